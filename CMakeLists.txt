@@ -112,11 +112,11 @@ endfunction()
 # These have a private name in common with a neighbour, so they are compiled alone in any case.
 set_source_files_properties(rendezvous/job_book.cc
   rendezvous/store_table.cc server/api/health_pages.cc server/api/v2_members.cc
-  server/api/v2_stats.cc server/api/v3/health.cc server/digest_desk.cc server/lease_desk.cc server/rpc/early_listen.cc server/tcpstore/session.cc
+  server/api/v2_stats.cc server/api/v3/health.cc server/coordination/digest_checker.cc server/coordination/lease_coordinator.cc server/rpc/early_listen.cc server/tcpstore/session.cc
   PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 # These hold planted bugs (raft/base/server_bug.h). The simulation compiles them anew, so nothing else may be in their objects.
-set(RALLY_SERVER_BUG_SOURCES server/requests.cc server/log_loop.cc server/agent_desk.cc server/lease_desk.cc server/node_loop.cc
+set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop.cc server/coordination/agent_liveness.cc server/coordination/lease_coordinator.cc server/node/node_loop.cc
   server/state/kept_answers.cc server/state/sessions.cc server/state/v3_state.cc
   storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run_answers.cc rendezvous/run_events.cc rendezvous/run_rounds.cc)
 if(NOT RALLY_SANITIZE)
@@ -144,7 +144,7 @@ rally_library(rally_snapshot SOURCES storage/snapshot/*.cc LINKS rally_fs rally_
 rally_library(rally_state SOURCES server/state/*.cc PROTOS server/state/command.proto
   LINKS rally_raft rally_v2 rally_mvcc rally_lease rally_rendezvous rally_engine rally_protobuf)
 # The v3 services know the seams server/api/api.h and server/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
-set(seams server/rpc/rpc.cc server/url.cc server/api/v2_json.cc)
+set(seams server/rpc/rpc.cc server/config/url.cc server/api/v2_json.cc)
 rally_library(rally_v3 SOURCES server/api/v3/*.cc ${seams} LINKS rally_etcd_api rally_v2 rally_base Boost::headers Boost::json OpenSSL::SSL)
 # Our own services: likewise.
 rally_library(rally_api SOURCES server/api/rally/*.cc LINKS rally_v3 rally_rendezvous)
@@ -154,9 +154,11 @@ rally_library(rally_cli SOURCES client/cli/*.cc LINKS rally_client rally_snapsho
 # Each compilation that sees CLI11 generates code for all of it, which takes 10 s and more, and commands need no speed.
 set_target_properties(rally_cli PROPERTIES UNITY_BUILD_BATCH_SIZE 0)
 target_compile_options(rally_cli PRIVATE ${quick})
-rally_library(rally_server SOURCES server/*.cc server/transport/*.cc server/rpc/*.cc server/api/*.cc server/tcpstore/*.cc server/obs/*.cc
+rally_library(rally_server SOURCES server/api/*.cc server/calls/*.cc server/config/*.cc server/coordination/*.cc server/node/*.cc
+  server/obs/*.cc server/requests/*.cc server/rpc/*.cc server/startup/*.cc server/system/*.cc server/tcpstore/*.cc server/threads/*.cc
+  server/transport/*.cc
   WITHOUT ${seams}
-  PROTOS server/cluster_info.proto
+  PROTOS server/coordination/cluster_info.proto
   LINKS rally_net rally_yaml rally_v3 rally_api rally_state rally_watch rally_wal rally_snapshot rally_nghttp2 Boost::headers Boost::json Boost::url OpenSSL::SSL rally_spdlog Threads::Threads)
 # The client library behind a C interface, for bindings (client/c/rallypoint_c.h). It is not part of `all`. protobuf and nghttp2
 # are shared libraries here, which a wheel carries beside it. deploy/wheel builds the portable form.

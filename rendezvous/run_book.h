@@ -7,7 +7,7 @@
 //        "rm" run 0 node    v1.Member
 // The calls of a node wait for "rm" run 0 node, the calls of observers for "rr" run.
 //
-// Only the leader knows which agents are alive (server/agent_desk.h), so that living agents cost no log entries. It reports a dead
+// Only the leader knows which agents are alive (server/coordination/agent_liveness.h), so that living agents cost no log entries. It reports a dead
 // agent as kLost.
 //
 // Pure; owned by the state machine.

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "raft/base/breath.h"
+#include "raft/base/yield.h"
 #include "rendezvous/tcpstore_cache_rules.h"
 
 namespace rallypoint::rendezvous {
@@ -46,7 +46,7 @@ Answer ask_fetch(const StoreTable& table, const v1::StoreRequest& request) {
   size_t bytes = 0;
   for (int i = 1; response.number() != 0 && i < request.keys_size() && bytes < tcpstore::kFetchBytesMax;
        ++i) {
-    breathe();
+    yield_point();
     const std::string* value = table.find(request.keys(i));
     response.add_present(value != nullptr);
     if (value == nullptr) continue;

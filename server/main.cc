@@ -13,18 +13,18 @@
 #include "client/cli/cli.h"
 #include "client/net/resolver.h"
 #include "raft/base/check.h"
-#include "server/bootstrap.h"
-#include "server/cores.h"
-#include "server/descriptors.h"
-#include "server/node.h"
+#include "server/config/options.h"
+#include "server/config/options_table.h"
+#include "server/node/node.h"
+#include "server/node/shared_loop.h"
 #include "server/obs/logging.h"
-#include "server/options.h"
-#include "server/options_table.h"
-#include "server/restore_command.h"
 #include "server/rpc/early_listen.h"
 #include "server/rpc/http_server.h"
-#include "server/shared_loop.h"
-#include "server/systemd.h"
+#include "server/startup/bootstrap.h"
+#include "server/startup/restore_command.h"
+#include "server/system/cores.h"
+#include "server/system/descriptors.h"
+#include "server/system/systemd.h"
 #include "server/tcpstore/listen.h"
 #include "storage/fs/posix_file_system.h"
 
@@ -108,7 +108,7 @@ int main(int argc, char** argv) {
   if (options.net_threads == 0 && SharedLoop::pays_off()) shared.emplace();
   Node node(options, file_system, std::move(*bootstrapped), shared ? &*shared : nullptr);
   if (Status status = node.listen(); !status.is_ok()) return fail(status);
-  HttpServer http(options, node, shared ? &shared->rounds() : nullptr);
+  HttpServer http(options, node, shared ? &shared->executor() : nullptr);
   if (Status status = http.listen(); !status.is_ok()) return fail(status);
   if (Status status = tcpstore::listen(http, options); !status.is_ok()) return fail(status);
   close_early_listeners();

@@ -52,15 +52,15 @@ const std::vector<Arrow>& arrows() {
       {"server/state/",
        {"raft/", "storage/engine/engine.h", "storage/v2/", "storage/mvcc/", "storage/lease/", "storage/watch/", "storage/auth/",
         "storage/etcd_api/", "rendezvous/"}},
-      {"server/transport/", {"raft/", "server/rounds.h", "server/obs/logging.h", "client/net/"}},
-      {"server/rpc/", {"server/api/", "server/obs/", "server/options.h", "server/mailbox.h", "server/rounds.h", "server/shared_loop.h", "server/cores.h",
+      {"server/transport/", {"raft/", "server/threads/loop_executor.h", "server/obs/logging.h", "client/net/"}},
+      {"server/rpc/", {"server/api/", "server/obs/", "server/config/options.h", "server/threads/mailbox.h", "server/threads/loop_executor.h", "server/node/shared_loop.h", "server/system/cores.h",
                        "client/net/", "raft/base/"}},
       {"server/api/",
-       {"server/rpc/", "server/obs/", "server/options.h", "server/state/v3_kinds.h", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
+       {"server/rpc/", "server/obs/", "server/config/options.h", "server/state/v3_kinds.h", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
         "storage/etcd_api/", "server/api/rally/services.h", "rendezvous/kinds.h", "raft/base/"}},
       {"server/api/rally/", {"server/api/", "server/rpc/", "rendezvous/", "raft/base/"}},
-      {"server/tcpstore/", {"server/rpc/", "server/api/", "server/obs/", "server/options.h", "rendezvous/", "raft/base/"}},
-      {"server/obs/", {"server/api/", "server/rpc/", "server/options.h", "raft/base/"}},
+      {"server/tcpstore/", {"server/rpc/", "server/api/", "server/obs/", "server/config/options.h", "rendezvous/", "raft/base/"}},
+      {"server/obs/", {"server/api/", "server/rpc/", "server/config/options.h", "raft/base/"}},
       {"server/", {"server/", "raft/", "storage/", "rendezvous/"}},
       {"server/main.cc", {"server/", "raft/", "storage/", "client/cli/cli.h", "client/net/"}},
       {"client/net/", {"raft/base/"}},
@@ -75,8 +75,8 @@ const std::vector<Arrow>& arrows() {
 /// Folders and files that promise to be pure: same input, same output, whatever the machine does.
 const std::vector<std::string_view> kPure = {
     "raft/",           "storage/v2/",   "storage/mvcc/",         "storage/lease/",         "storage/watch/",
-    "storage/auth/",   "rendezvous/",   "server/state/",         "server/cluster_info.",   "server/member_",
-    "server/requests.", "server/rally_requests.", "server/proposals.", "server/cluster_clock.", "server/follower_stats.", "client/rendezvous_session.", "client/watch_session.", "client/lease_session.", "client/kv.", "client/txn.", "storage/engine/memory_engine.", "storage/fs/memory_file_system.",
+    "storage/auth/",   "rendezvous/",   "server/state/",         "server/coordination/cluster_info.",   "server/member_",
+    "server/requests/requests.", "server/requests/rally_requests.", "server/calls/proposals.", "server/coordination/cluster_clock.", "server/coordination/follower_stats.", "client/rendezvous_session.", "client/watch_session.", "client/lease_session.", "client/kv.", "client/txn.", "storage/engine/memory_engine.", "storage/fs/memory_file_system.",
 };
 /// Of these a pure unit has no use.
 const std::vector<std::string_view> kImpure = {
@@ -246,19 +246,19 @@ TEST(TidyRules, SeeAForbiddenArrow) {
   EXPECT_FALSE(may_include("storage/lease/lessor.cc", "storage/mvcc/keyspace.h"));
   EXPECT_FALSE(may_include("server/api/v3/kv.cc", "raft/core.h"));
   EXPECT_FALSE(may_include("server/api/v3/kv.cc", "storage/mvcc/keyspace.h"));
-  EXPECT_FALSE(may_include("server/transport/loop.cc", "server/node.h"));
-  EXPECT_FALSE(may_include("server/node.cc", "client/client.h"));
-  EXPECT_FALSE(may_include("server/node.cc", "tests/state/support.h"));
-  EXPECT_FALSE(may_include("client/client.cc", "server/options.h"));
+  EXPECT_FALSE(may_include("server/transport/loop.cc", "server/node/node.h"));
+  EXPECT_FALSE(may_include("server/node/node.cc", "client/client.h"));
+  EXPECT_FALSE(may_include("server/node/node.cc", "tests/state/support.h"));
+  EXPECT_FALSE(may_include("client/client.cc", "server/config/options.h"));
   EXPECT_FALSE(may_include("unheard_of/unit.cc", "unheard_of/unit.h"));
-  EXPECT_TRUE(may_include("tests/sim/node.cc", "server/node_loop.h"));
+  EXPECT_TRUE(may_include("tests/sim/node.cc", "server/node/node_loop.h"));
 }
 
 TEST(TidyRules, SeeWhatIsNotPure) {
   EXPECT_THAT(check_source("raft/log.cc", {"auto now = std::chrono::steady_clock::now();"}), ElementsAre(HasSubstr("raft/log.cc:1: steady_clock in a unit")));
   EXPECT_THAT(check_source("raft/log.cc", {"// no std::thread here"}), IsEmpty()) << "a comment may speak of it";
   EXPECT_THAT(check_source("storage/wal/wal.cc", {"std::random_device device;"}), ElementsAre(HasSubstr("come in through parameters")));
-  EXPECT_THAT(check_source("server/node.cc", {"std::random_device device;"}), IsEmpty());
+  EXPECT_THAT(check_source("server/node/node.cc", {"std::random_device device;"}), IsEmpty());
 }
 
 TEST(TidyRules, SeeUntidyFiles) {

@@ -4,8 +4,8 @@
 #include "server/api/text.h"
 #include "server/api/v2_json.h"
 #include "server/api/v2_parse.h"
+#include "server/config/options.h"
 #include "server/obs/metrics.h"
-#include "server/options.h"
 
 namespace rallypoint::server {
 namespace {

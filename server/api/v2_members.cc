@@ -6,7 +6,7 @@
 
 #include "server/api/text.h"
 #include "server/api/v2_json.h"
-#include "server/options.h"
+#include "server/config/options.h"
 
 namespace rallypoint::server {
 namespace {

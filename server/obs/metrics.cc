@@ -10,8 +10,8 @@
 
 #include "server/api/health_pages.h"
 #include "server/api/text.h"
+#include "server/config/options.h"
 #include "server/obs/logging.h"
-#include "server/options.h"
 #include "server/rpc/net_loop.h"
 #include "server/rpc/rpc.h"
 

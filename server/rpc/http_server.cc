@@ -9,13 +9,13 @@
 #include <future>
 
 #include "raft/base/descriptor_shares.h"
-#include "server/api/services.h"
 #include "server/api/rally/services.h"
+#include "server/api/services.h"
 #include "server/api/v3/services.h"
-#include "server/cores.h"
 #include "server/obs/logging.h"
 #include "server/rpc/listener.h"
 #include "server/rpc/net_loop.h"
+#include "server/system/cores.h"
 
 namespace rallypoint::server {
 
@@ -39,7 +39,7 @@ struct HttpServer::Parts {
   const Options options;
   Backend& backend;
   const HttpLimits limits;
-  Rounds* const shared;
+  LoopExecutor* const shared;
   HttpCounters counters;
   Router router;
   Router metrics_router;  // of listen-metrics-urls
@@ -105,10 +105,10 @@ struct HttpServer::Parts {
   }
 };
 
-HttpServer::HttpServer(const Options& options, Backend& backend, Rounds* shared)
+HttpServer::HttpServer(const Options& options, Backend& backend, LoopExecutor* shared)
     : HttpServer(options, backend, limits_from(options), shared) {}
 
-HttpServer::HttpServer(const Options& options, Backend& backend, const HttpLimits& limits, Rounds* shared)
+HttpServer::HttpServer(const Options& options, Backend& backend, const HttpLimits& limits, LoopExecutor* shared)
     : parts_(new Parts{options, backend, limits, shared}) {
   register_v3_services(parts_->rpcs, {options.max_request_bytes, options.max_txn_ops, Duration::millis(options.election_timeout_ms)});
   register_rally_services(parts_->rpcs, {options.max_request_bytes});

@@ -18,7 +18,7 @@
 
 #include "raft/base/status.h"
 #include "server/api/api.h"
-#include "server/options.h"
+#include "server/config/options.h"
 #include "server/rpc/limits.h"
 
 namespace rallypoint::server {
@@ -26,7 +26,7 @@ namespace rallypoint::server {
 struct HttpCounters;
 class Connection;
 class NetLoop;
-class Rounds;
+class LoopExecutor;
 
 /// The limits as the options set them.
 HttpLimits limits_from(const Options& options);
@@ -34,8 +34,8 @@ HttpLimits limits_from(const Options& options);
 class HttpServer {
  public:
   /// `shared`: the one net loop runs in these rounds, start() comes before they begin, and stop() after they have ended.
-  HttpServer(const Options& options, Backend& backend, Rounds* shared = nullptr);
-  HttpServer(const Options& options, Backend& backend, const HttpLimits& limits, Rounds* shared = nullptr);
+  HttpServer(const Options& options, Backend& backend, LoopExecutor* shared = nullptr);
+  HttpServer(const Options& options, Backend& backend, const HttpLimits& limits, LoopExecutor* shared = nullptr);
   ~HttpServer();
 
   /// Binds all listen-client-urls; an error names the URL and what to do.

@@ -13,8 +13,8 @@
 #include <vector>
 
 #include "raft/base/status.h"
+#include "server/config/options.h"
 #include "server/obs/logging.h"
-#include "server/options.h"
 
 namespace rallypoint::server {
 

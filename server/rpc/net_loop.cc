@@ -13,16 +13,16 @@ namespace rallypoint::server {
 namespace asio = boost::asio;
 
 NetLoop::NetLoop(Backend& backend, const Router& router, const RpcTable& rpcs, const HttpLimits& limits, HttpCounters& counters,
-                 Rounds* shared)
+                 LoopExecutor* shared)
     : backend_(backend),
       router_(router),
       rpcs_(rpcs),
       limits_(limits),
       counters_(counters),
-      own_rounds_(shared == nullptr ? std::make_unique<Rounds>() : nullptr),
-      rounds_(shared == nullptr ? *own_rounds_ : *shared),
+      own_executor_(shared == nullptr ? std::make_unique<LoopExecutor>() : nullptr),
+      executor_(shared == nullptr ? *own_executor_ : *shared),
       timer_(context()),
-      sockets_(rounds_, [this](uint32_t slot, ReadySockets::Ready ready) {
+      sockets_(executor_, [this](uint32_t slot, ReadySockets::Ready ready) {
         if (Connection* connection = open_at(slot)) connection->on_ready(ready);
       }) {
   update_date();

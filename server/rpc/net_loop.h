@@ -3,7 +3,7 @@
 // deliver() is encoded first and then flushed with one write per connection. Alone, a request pays nothing for this.
 //
 // deliver(), stop() and post-like calls are thread safe; everything else belongs to the loop's thread. That is its own, or,
-// on few cores, the one whose rounds it shares (server/shared_loop.h).
+// on few cores, the one whose rounds it shares (server/node/shared_loop.h).
 // It never waits for the backend and never blocks on a socket.
 #pragma once
 
@@ -20,20 +20,20 @@
 #include <vector>
 
 #include "server/api/api.h"
-#include "server/mailbox.h"
 #include "server/rpc/connection.h"
 #include "server/rpc/http_counters.h"
 #include "server/rpc/limits.h"
 #include "server/rpc/router.h"
 #include "server/rpc/rpc.h"
-#include "server/rounds.h"
+#include "server/threads/loop_executor.h"
+#include "server/threads/mailbox.h"
 
 namespace rallypoint::server {
 
 class NetLoop final : public ReplySink {
  public:
   NetLoop(Backend& backend, const Router& router, const RpcTable& rpcs, const HttpLimits& limits, HttpCounters& counters,
-          Rounds* shared = nullptr);
+          LoopExecutor* shared = nullptr);
   ~NetLoop() override;
 
   /// Serves until stop(); the body of the loop's thread.
@@ -49,9 +49,9 @@ class NetLoop final : public ReplySink {
   /// A tick has passed: looks at all time limits.
   void on_tick();
 
-  boost::asio::io_context& context() { return rounds_.context(); }
-  void post(std::function<void()> work) { rounds_.post(std::move(work)); }
-  void took_ping() { rounds_.took_ping(); }
+  boost::asio::io_context& context() { return executor_.context(); }
+  void post(std::function<void()> work) { executor_.post(std::move(work)); }
+  void took_ping() { executor_.took_ping(); }
   /// A freshly accepted socket that belongs to context(). Counted in counters().connections by the caller.
   /// `router` serves it; gRPC is spoken only where that is router().
   void adopt(boost::asio::ip::tcp::socket&& socket, const Router& router);
@@ -111,8 +111,8 @@ class NetLoop final : public ReplySink {
   const RpcTable& rpcs_;
   const HttpLimits limits_;
   HttpCounters& counters_;
-  std::unique_ptr<Rounds> own_rounds_;  // none if they are shared
-  Rounds& rounds_;
+  std::unique_ptr<LoopExecutor> own_executor_;  // none if they are shared
+  LoopExecutor& executor_;
   boost::asio::steady_timer timer_;
   ReadySockets sockets_;
 

@@ -13,7 +13,7 @@ namespace {
 constexpr int kEventsMax = 256;
 }  // namespace
 
-ReadySockets::ReadySockets(Rounds& rounds, OnReady on_ready) : rounds_(rounds), epoll_(rounds.context()), on_ready_(std::move(on_ready)) {
+ReadySockets::ReadySockets(LoopExecutor& executor, OnReady on_ready) : executor_(executor), epoll_(executor.context()), on_ready_(std::move(on_ready)) {
   const int set = ::epoll_create1(EPOLL_CLOEXEC);
   RALLY_CHECK(set >= 0, "epoll_create1, errno", errno);
   epoll_.assign(set);
@@ -29,7 +29,7 @@ void ReadySockets::arm() {
   epoll_.async_wait(boost::asio::posix::stream_descriptor::wait_read, [this](boost::system::error_code error) {
     if (error) return;
     serve();
-    rounds_.post([this] { arm(); });  // not before the node has had its turn
+    executor_.post([this] { arm(); });  // not before the node has had its turn
   });
 }
 

@@ -10,7 +10,7 @@
 #include <cstdint>
 #include <functional>
 
-#include "server/rounds.h"
+#include "server/threads/loop_executor.h"
 
 namespace rallypoint::server {
 
@@ -24,7 +24,7 @@ class ReadySockets {
   /// `tag` as add() had it; perhaps of a socket that was closed in the same round.
   using OnReady = std::function<void(uint32_t tag, Ready ready)>;
 
-  ReadySockets(Rounds& rounds, OnReady on_ready);
+  ReadySockets(LoopExecutor& executor, OnReady on_ready);
 
   /// Until it is closed. What is ready already is told too.
   void add(int socket, uint32_t tag);
@@ -33,7 +33,7 @@ class ReadySockets {
   void arm();
   void serve();
 
-  Rounds& rounds_;
+  LoopExecutor& executor_;
   boost::asio::posix::stream_descriptor epoll_;
   OnReady on_ready_;
   bool armed_ = false;

@@ -100,7 +100,7 @@ class StateMachine {
   [[nodiscard]] const V3State& v3() const { return *v3_; }
   [[nodiscard]] const RallyState& rally() const { return rally_; }
   /// When the next lease (from cluster version 2 on) or v2 key ends, in cluster time. It takes an entry of that time: any, or from
-  /// version 2 on one that holds no commands, so that the leader can give clients time after an outage (server/cluster_clock.h).
+  /// version 2 on one that holds no commands, so that the leader can give clients time after an outage (server/coordination/cluster_clock.h).
   [[nodiscard]] std::optional<Instant> next_end();
   /// The same of any deadline in the state.
   [[nodiscard]] std::optional<Instant> next_deadline();

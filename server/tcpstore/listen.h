@@ -2,7 +2,7 @@
 #pragma once
 
 #include "raft/base/status.h"
-#include "server/options.h"
+#include "server/config/options.h"
 
 namespace rallypoint::server {
 class HttpServer;

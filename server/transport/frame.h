@@ -21,7 +21,7 @@
 // a shorter one of an earlier version lacks is 0 or empty (founding, endpoints).
 //
 // Instead of a Hello, a node that does not know its cluster yet sends Query (magic, version) and gets one Cluster frame
-// (server/cluster_info.proto: ClusterAnswer), and the end.
+// (server/coordination/cluster_info.proto: ClusterAnswer), and the end.
 #pragma once
 
 #include <cstddef>

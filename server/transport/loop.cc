@@ -24,10 +24,10 @@ constexpr auto kAcceptRetry = std::chrono::milliseconds(100);
 constexpr Duration kRejectedLogPeriod = Duration::seconds(1);
 }  // namespace
 
-Transport::Loop::Loop(TransportOptions options, TransportHandler& handler, Rounds* shared)
+Transport::Loop::Loop(TransportOptions options, TransportHandler& handler, LoopExecutor* shared)
     : options_(std::move(options)),
-      own_rounds_(shared == nullptr ? std::make_unique<Rounds>() : nullptr),
-      rounds_(shared == nullptr ? *own_rounds_ : *shared),
+      own_executor_(shared == nullptr ? std::make_unique<LoopExecutor>() : nullptr),
+      executor_(shared == nullptr ? *own_executor_ : *shared),
       context_{io_, options_, handler, stats_, 0, Duration::micros(options_.keepalive_interval.us / 4)} {
   const Status valid = options_.validate();
   RALLY_CHECK(valid.is_ok(), "status", valid);
@@ -40,12 +40,12 @@ Transport::Loop::~Loop() { stop(); }
 void Transport::Loop::start() {
   for (const auto& acceptor : acceptors_) accept(*acceptor);
   schedule_round();
-  if (own_rounds_) thread_ = std::thread([this] { io_.run(); });
+  if (own_executor_) thread_ = std::thread([this] { io_.run(); });
 }
 
 void Transport::Loop::stop() {
   if (std::exchange(stopped_, true)) return;
-  if (own_rounds_) io_.stop();
+  if (own_executor_) io_.stop();
   if (thread_.joinable()) thread_.join();
   for (auto& acceptor : acceptors_) {
     error_code ignored;
@@ -59,11 +59,11 @@ void Transport::Loop::stop() {
 }
 
 void Transport::Loop::set_cluster(ClusterFacts facts) {
-  rounds_.post([this, facts = std::move(facts)]() mutable { apply_facts(std::move(facts)); });
+  executor_.post([this, facts = std::move(facts)]() mutable { apply_facts(std::move(facts)); });
 }
 
 void Transport::Loop::wake(bool was_empty) {
-  if (was_empty) rounds_.post([this] { drain_mailbox(); });
+  if (was_empty) executor_.post([this] { drain_mailbox(); });
 }
 
 void Transport::Loop::send(std::vector<raft::Message>&& messages) {
@@ -326,7 +326,7 @@ void Transport::Loop::remove_later(Inbound& inbound) {
   const auto it = std::find_if(inbound_.begin(), inbound_.end(), [&](const auto& one) { return one.get() == &inbound; });
   if (it == inbound_.end()) return;
   // It may be in one of its own functions just now.
-  rounds_.post([keep = std::move(*it)] {});
+  executor_.post([keep = std::move(*it)] {});
   inbound_.erase(it);
   if (const auto guest = peers_.find(inbound.peer()); guest != peers_.end() && guest->second.is_guest && !is_connected_to_us(guest->first))
     drop_peer(guest);

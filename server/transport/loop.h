@@ -14,7 +14,7 @@
 #include <unordered_map>
 #include <vector>
 
-#include "server/rounds.h"
+#include "server/threads/loop_executor.h"
 #include "server/transport/inbound.h"
 #include "server/transport/link.h"
 #include "server/transport/transport.h"
@@ -23,7 +23,7 @@ namespace rallypoint::server {
 
 class Transport::Loop final : public Link::Events, public Inbound::Events {
  public:
-  Loop(TransportOptions options, TransportHandler& handler, Rounds* shared);
+  Loop(TransportOptions options, TransportHandler& handler, LoopExecutor* shared);
   ~Loop();
 
   // Any thread (listen, start, stop: the owner's).
@@ -86,9 +86,9 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
 
   const TransportOptions options_;
   TransportStats stats_;
-  std::unique_ptr<Rounds> own_rounds_;  ///< none if they are shared
-  Rounds& rounds_;
-  boost::asio::io_context& io_{rounds_.context()};
+  std::unique_ptr<LoopExecutor> own_executor_;  ///< none if they are shared
+  LoopExecutor& executor_;
+  boost::asio::io_context& io_{executor_.context()};
   boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_{io_.get_executor()};
   LoopContext context_;
   boost::asio::steady_timer round_timer_{io_};

@@ -2,7 +2,7 @@
 // node) go out and come in here; nothing is understood, nothing is kept, nothing is retried: Raft resends.
 //
 // Owned by the node. One thread of its own, the peer loop, so that clients cannot delay a heartbeat; or, on few cores,
-// the one whose rounds it shares (server/rounds.h). send(),
+// the one whose rounds it shares (server/threads/loop_executor.h). send(),
 // send_app(), set_peers() and stats() may be called from any thread; they never block and never call back. The
 // handler is called on the peer loop only.
 //
@@ -33,7 +33,7 @@
 
 namespace rallypoint::server {
 
-class Rounds;
+class LoopExecutor;
 
 /// "host:port", "10.0.0.1:2380", "[::1]:2380", or "unix://PATH". Names are resolved anew at every dial.
 using HostPort = std::string;
@@ -130,7 +130,7 @@ class Transport {
  public:
   /// Requires options.validate() OK. `handler` must outlive stop(). With `shared` there is no thread: those rounds'
   /// thread is the peer loop, and has ended when stop() is called.
-  Transport(TransportOptions options, TransportHandler& handler, Rounds* shared = nullptr);
+  Transport(TransportOptions options, TransportHandler& handler, LoopExecutor* shared = nullptr);
   ~Transport();  ///< stops
   Transport(const Transport&) = delete;
   Transport& operator=(const Transport&) = delete;

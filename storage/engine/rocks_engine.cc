@@ -11,9 +11,9 @@
 #include <chrono>
 #include <future>
 
-#include "raft/base/breath.h"
 #include "raft/base/damaged_data.h"
 #include "raft/base/descriptor_shares.h"
+#include "raft/base/yield.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -164,7 +164,7 @@ Status RocksEngine::scan(std::string_view from, std::string_view to, const Visit
 Status RocksEngine::write(const WriteBatch& batch) {
   rocksdb::WriteBatch rocks;
   for (const auto& operation : batch.operations()) {
-    breathe();
+    yield_point();
     switch (operation.kind) {
       case WriteBatch::Operation::Kind::kPut:
         rocks.Put(operation.key, operation.value);
@@ -189,7 +189,7 @@ Status RocksEngine::write(const WriteBatch& batch) {
   // A batch that takes a second or more, or one that must wait for a slow disk to take what came before: this thread may have duties
   // meanwhile.
   std::future<rocksdb::Status> written = std::async(std::launch::async, [&] { return db_->Write(options, &rocks); });
-  while (written.wait_for(std::chrono::microseconds(100)) != std::future_status::ready) breathe();
+  while (written.wait_for(std::chrono::microseconds(100)) != std::future_status::ready) yield_point();
   return from_rocks(written.get(), directory_);
 }
 

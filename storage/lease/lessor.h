@@ -1,7 +1,7 @@
 // Lessor: etcd's leases. A lease is a promise to delete its keys once nobody has renewed it for its time to live.
 //
 // Everything here is replicated and changes only by applied entries: which leases there are, with what time to live, which keys are
-// attached, and the cluster time at which each ends. Renewals stand in the log as well (server/lease_renewals.h), so every leader
+// attached, and the cluster time at which each ends. Renewals stand in the log as well (server/coordination/lease_renewals.h), so every leader
 // knows what was promised, and neither a change of the leader nor a restart makes a lease shorter or longer.
 //
 // Until cluster version 2 is in force, renewals and the time at which a lease ends are the leader's own knowledge, as in release

@@ -1,7 +1,7 @@
 #include "storage/mvcc/keyspace.h"
 
-#include "raft/base/breath.h"
 #include "raft/base/crc32c.h"
+#include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
 
 namespace rallypoint::mvcc {
@@ -27,7 +27,7 @@ Status Keyspace::State::check_revision(int64_t wanted) const {
 }
 
 Result<Bytes> Keyspace::State::row(const Version& version) const {
-  breathe();
+  yield_point();
   const Revision at = version.revision();
   if (const Bytes* cached = cache.find(at, version.place)) return *cached;
   auto value = engine->get(row_key(at, false));
@@ -68,7 +68,7 @@ void Keyspace::State::store(std::string_view key, std::string_view value, int64_
 }
 
 void Keyspace::State::erase(const std::string& key, const Revision& at) {
-  breathe();
+  yield_point();
   const KeyEntry* old = index.find(key);
   const Revision previous = pair_before(*old, at.main);
   if (old->lease != 0) leases.detach(old->lease, key);
@@ -215,7 +215,7 @@ Result<int64_t> Keyspace::history(int64_t from, int64_t to, size_t bytes_max, co
       next = name->revision.main;
       return false;
     }
-    breathe();
+    yield_point();
     current = name->revision.main;
     ++events;
     bytes += value.size() + kRowKeyBytes;

@@ -1,7 +1,7 @@
 // Reads: ranges of any revision with etcd's options (contracts/etcd.md B.2), at once or in slices.
 #include <algorithm>
 
-#include "raft/base/breath.h"
+#include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
 
 namespace rallypoint::mvcc {
@@ -71,7 +71,7 @@ class RangeWalk {
   [[nodiscard]] bool is_enough(const std::string& out) const { return work_left_ == 0 || out.size() >= bytes_end_; }
   /// A range in a transaction that writes has no slices, so it must let the node answer the other members.
   void work(size_t cost) {
-    breathe();
+    yield_point();
     work_left_ -= std::min(cost, work_left_);
   }
 

@@ -1,6 +1,6 @@
 // Transactions (contracts/etcd.md B.4). Three passes: which branches are taken, by the state before, nested ones too; whether
 // all of them can be executed; then the writes, so that nothing half-applies.
-#include "raft/base/breath.h"
+#include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
 
 namespace rallypoint::mvcc {
@@ -60,7 +60,7 @@ bool holds(const Keyspace::State& state, const Compare& compare, Status& engine)
   bool any = false;
   bool all = true;
   state.index.visit(compare.key(), compare.range_end(), [&](std::string_view, const KeyEntry& entry) {
-    breathe();
+    yield_point();
     if (!entry.exists()) return true;
     any = true;
     return all = holds_for(state, compare, &entry, engine);
@@ -161,7 +161,7 @@ class Execution {
     std::string out;
     std::vector<std::string> keys;
     state_.index.visit(request.key(), request.range_end(), [&](std::string_view key, const KeyEntry& entry) {
-      breathe();
+      yield_point();
       if (entry.exists()) keys.emplace_back(key);
       return true;
     });

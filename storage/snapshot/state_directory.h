@@ -12,7 +12,7 @@
 //                                    rename: from here on the new state counts
 //   4. remove(old path)              once the old engine is closed
 // A crash before 2 leaves the old state with its log. A crash between 2 and 3 leaves a log that begins behind the state: then the
-// next start does step 3 (server/bootstrap.cc); what was half loaded is removed by open().
+// next start does step 3 (server/startup/bootstrap.cc); what was half loaded is removed by open().
 //
 // Releases up to 0b5c9d8 replaced the state first and restarted the log then. What a crash between these two left is a state ahead
 // of its log: at every start the log is restarted at current().point if that is above its start.

@@ -6,8 +6,8 @@
 #include <cstdio>
 #include <utility>
 
-#include "raft/base/breath.h"
 #include "raft/base/check.h"
+#include "raft/base/yield.h"
 #include "storage/v2/v2_listing.h"
 #include "storage/v2/v2_node.h"
 
@@ -314,7 +314,7 @@ void Tree::detach(Node& node) {
 }
 
 void Tree::forget(Node& node) {
-  breathe();
+  yield_point();
   former_->save(node, index_, false);
   for (auto& [name, child] : node.children) forget(*child);
   if (node.deadline) deadlines_.erase(node.path);

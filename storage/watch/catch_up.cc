@@ -8,8 +8,8 @@
 #include <algorithm>
 #include <map>
 
-#include "raft/base/breath.h"
 #include "raft/base/server_bug.h"
+#include "raft/base/yield.h"
 #include "storage/watch/hub_state.h"
 
 namespace rallypoint::watch {
@@ -41,7 +41,7 @@ class WatchHub::State::Slice {
       : state_(state), events_(std::move(events)), upto_(upto), encoder_(events_, keyspace), header_(header), now_(now) {
     std::vector<Group*> found;
     for (size_t i = 0; i < events_.size(); ++i) {
-      breathe();
+      yield_point();
       found.clear();
       state.set.match(events_[i].key.view(), found);
       for (Group* group : found) {

@@ -2,8 +2,8 @@
 
 #include <algorithm>
 
-#include "raft/base/breath.h"
 #include "raft/base/server_bug.h"
+#include "raft/base/yield.h"
 #include "storage/watch/hub_state.h"
 
 namespace rallypoint::watch {
@@ -207,7 +207,7 @@ void WatchHub::publish(const std::vector<Event>& events, const Keyspace& keyspac
   std::vector<Group*> touched, found;
   std::vector<std::vector<uint32_t>> places;  // by the group's slot
   for (size_t i = 0; i < events.size(); ++i) {
-    breathe();
+    yield_point();
     found.clear();
     state.set.match(events[i].key.view(), found);
     for (Group* group : found) {
@@ -227,7 +227,7 @@ void WatchHub::publish(const std::vector<Event>& events, const Keyspace& keyspac
     bool is_readable = true;
     size_t bytes = 0;
     for (uint32_t i : places[group->slot]) {
-      breathe();
+      yield_point();
       auto field = encoder.get(i, group->prev_kv);
       if (!(is_readable = field.is_ok())) break;  // catching up meets the same error and returns it
       encoded.push_back({events[i].revision.main, *field});

@@ -45,7 +45,7 @@ class StoreCaching : public testing::Test, public server::Backend {
     options.listen_client_urls = {{"http", "127.0.0.1", 0}};
     server::HttpLimits limits;
     limits.clock_ticks = false;
-    http = std::make_unique<server::HttpServer>(options, *this, limits, &rounds);
+    http = std::make_unique<server::HttpServer>(options, *this, limits, &executor);
     ASSERT_TRUE(http->listen().is_ok());
     http->start();
     for (Agent* agent : {&one, &other})
@@ -99,7 +99,7 @@ class StoreCaching : public testing::Test, public server::Backend {
     for (int i = 0; i < count; ++i) {
       for (Agent* agent : {&one, &other})
         if (!agent->cut_off) poll(agent->loop);
-      poll(rounds.context());
+      poll(executor.context());
       nodes.step();
     }
   }
@@ -146,7 +146,7 @@ class StoreCaching : public testing::Test, public server::Backend {
 
   server::TestNodes nodes{{1}};
   MemberTime time{nodes.clock.now};
-  server::Rounds rounds;
+  server::LoopExecutor executor;
   std::unique_ptr<server::HttpServer> http;
   Agent one, other;
   int calls = 0, waits = 0;

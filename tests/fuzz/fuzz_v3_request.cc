@@ -8,7 +8,7 @@
 #include "raft/base/check.h"
 #include "server/api/rally/services.h"
 #include "server/api/v3/services.h"
-#include "server/requests.h"
+#include "server/requests/requests.h"
 #include "server/state/command.pb.h"
 #include "storage/engine/memory_engine.h"
 #include "tests/fuzz/choose.h"
@@ -82,7 +82,7 @@ class Node final : public Backend, public ReplySink {
     requests_.set_incarnation(1);
     machine_->set_local(kSelf, 1);
     machine_->v3().lessor().promote(now_, Duration::seconds(1));
-    requests_.agent_desk().promote(machine_->rally().runs(), now_);
+    requests_.agent_liveness().promote(machine_->rally().runs(), now_);
   }
 
   void run(Choose& choose) {
@@ -102,8 +102,8 @@ class Node final : public Backend, public ReplySink {
       work();
       if (choose.seldom()) {
         now_ = now_ + Duration::millis(200 * static_cast<int64_t>(choose.byte()));
-        requests_.lease_desk().tick(*machine_, now_, Term(1));
-        requests_.agent_desk().tick(machine_->rally().runs(), requests_.proposals(), now_, machine_->cluster_time(), Term(1));
+        requests_.lease_coordinator().tick(*machine_, now_, Term(1));
+        requests_.agent_liveness().tick(machine_->rally().runs(), requests_.proposals(), now_, machine_->cluster_time(), Term(1));
         requests_.tick(*machine_, now_, at());
         must(machine_->compact_slice(3).status());
         work();
@@ -153,7 +153,7 @@ class Node final : public Backend, public ReplySink {
  private:
   /// Another member's questions and reports, nearly right as well.
   void hear_member(Choose& choose) {
-    LeaseDesk& leases = requests_.lease_desk();
+    LeaseCoordinator& leases = requests_.lease_coordinator();
     const auto bytes_of = [](const auto& message) { return Bytes(message.SerializeAsString()); };
     pb::LeaseQuestions questions;
     pb::LeaseAnswers answers;
@@ -183,7 +183,7 @@ class Node final : public Backend, public ReplySink {
         report.set_full(!choose.often());
         for (auto* agents : {report.mutable_held(), report.mutable_released(), report.mutable_broken()})
           for (size_t i = choose.below(3); i > 0; --i) *agents->Add() = choose.often() ? rendezvous::AgentId{"n", "n", static_cast<uint64_t>(choose.number())}.key() : choose.text();
-        (void)requests_.agent_desk().on_report(NodeId(2), bytes_of(report), machine_->rally().runs(), now_);
+        (void)requests_.agent_liveness().on_report(NodeId(2), bytes_of(report), machine_->rally().runs(), now_);
     }
     (void)leases.take_answers(at().applied);
   }

@@ -1,5 +1,5 @@
-#include "raft/base/breath.h"
 #include "raft/base/random.h"
+#include "raft/base/yield.h"
 #include "tests/mvcc/support.h"
 
 namespace rallypoint::mvcc {
@@ -401,7 +401,7 @@ TEST_F(KeyspaceTest, ComparesAndCountsOfATransactionThatWritesYield) {
   txn.add_success()->mutable_request_put()->set_key("x");
   int yields = 0;
   const std::function<void()> count = [&] { ++yields; };
-  const Breath breath(count, 1);
+  const YieldScope yield_scope(count, 1);
   ASSERT_TRUE(keyspace->txn(txn, &kHeader).is_ok());
   EXPECT_GE(yields, 200);
 }

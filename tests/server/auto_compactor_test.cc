@@ -1,5 +1,5 @@
-// server/auto_compactor.h, in a time of our own.
-#include "server/auto_compactor.h"
+// server/coordination/auto_compactor.h, in a time of our own.
+#include "server/coordination/auto_compactor.h"
 
 #include <gtest/gtest.h>
 

@@ -1,5 +1,5 @@
-// server/cluster_info.h: by which rules the membership may change, and what a change leaves behind.
-#include "server/cluster_info.h"
+// server/coordination/cluster_info.h: by which rules the membership may change, and what a change leaves behind.
+#include "server/coordination/cluster_info.h"
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>

@@ -7,8 +7,8 @@
 #include <fstream>
 
 #include "raft/base/option_text.h"
-#include "server/cores.h"
-#include "server/options.h"
+#include "server/config/options.h"
+#include "server/system/cores.h"
 
 namespace rallypoint::server {
 namespace {

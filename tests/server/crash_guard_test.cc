@@ -1,5 +1,5 @@
 // Starts of a server whose log holds a command that crashes it.
-#include "server/crash_guard.h"
+#include "server/startup/crash_guard.h"
 
 #include <signal.h>
 #include <stdlib.h>

@@ -1,5 +1,5 @@
-// server/follower_stats.h, in a time of our own.
-#include "server/follower_stats.h"
+// server/coordination/follower_stats.h, in a time of our own.
+#include "server/coordination/follower_stats.h"
 
 #include <gtest/gtest.h>
 

@@ -8,7 +8,7 @@
 #include <string>
 #include <string_view>
 
-#include "server/options.h"
+#include "server/config/options.h"
 #include "server/rpc/http_counters.h"
 #include "server/rpc/limits.h"
 #include "tests/server/fake_backend.h"

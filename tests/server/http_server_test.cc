@@ -5,8 +5,8 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#include "server/descriptors.h"
 #include "server/rpc/net_loop.h"
+#include "server/system/descriptors.h"
 #include "tests/server/http_server_fixture.h"
 
 namespace rallypoint::server {

@@ -1,5 +1,5 @@
-// server/join.h: what a node with an empty directory makes of what others say.
-#include "server/join.h"
+// server/startup/join.h: what a node with an empty directory makes of what others say.
+#include "server/startup/join.h"
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>

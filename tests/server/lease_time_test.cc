@@ -5,7 +5,7 @@
 
 #include <set>
 
-#include "server/cluster_clock.h"
+#include "server/coordination/cluster_clock.h"
 #include "tests/server/node_loop_support.h"
 
 namespace rallypoint::server {

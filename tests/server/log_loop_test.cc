@@ -1,5 +1,5 @@
-// server/log_loop.h: many writes become one sync, in order; after an error nothing is told durable.
-#include "server/log_loop.h"
+// server/threads/log_loop.h: many writes become one sync, in order; after an error nothing is told durable.
+#include "server/threads/log_loop.h"
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>

@@ -1,9 +1,9 @@
-// server/member_requests.h: a client's change of the membership, from the request to its one answer.
-#include "server/member_requests.h"
+// server/coordination/member_requests.h: a client's change of the membership, from the request to its one answer.
+#include "server/coordination/member_requests.h"
 
 #include <gtest/gtest.h>
 
-#include "server/cluster_info.h"
+#include "server/coordination/cluster_info.h"
 
 namespace rallypoint::server {
 namespace {

@@ -11,8 +11,8 @@
 #include <string>
 #include <vector>
 
-#include "server/cluster_info.h"
-#include "server/node_loop.h"
+#include "server/coordination/cluster_info.h"
+#include "server/node/node_loop.h"
 #include "storage/engine/memory_engine.h"
 
 namespace rallypoint::server {

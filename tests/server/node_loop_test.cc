@@ -1,5 +1,5 @@
-// server/node_loop.h: whole nodes on one thread, in virtual time.
-#include "server/node_loop.h"
+// server/node/node_loop.h: whole nodes on one thread, in virtual time.
+#include "server/node/node_loop.h"
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>

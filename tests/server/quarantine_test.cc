@@ -1,5 +1,5 @@
-// server/quarantine.h, on a real directory.
-#include "server/quarantine.h"
+// server/startup/quarantine.h, on a real directory.
+#include "server/startup/quarantine.h"
 
 #include <gtest/gtest.h>
 

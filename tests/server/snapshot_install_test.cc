@@ -3,10 +3,10 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "server/bootstrap.h"
-#include "server/log_loop.h"
-#include "server/snapshot_point.h"
-#include "server/snapshotter.h"
+#include "server/startup/bootstrap.h"
+#include "server/threads/log_loop.h"
+#include "server/threads/snapshot_point.h"
+#include "server/threads/snapshotter.h"
 #include "tests/sim/node/disk.h"
 #include "tests/state/support.h"
 #include "tests/storage/wal_support.h"

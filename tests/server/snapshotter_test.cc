@@ -1,9 +1,9 @@
 // What followers are given of a dump, on a disk that lies.
-#include "server/snapshotter.h"
+#include "server/threads/snapshotter.h"
 
 #include <gtest/gtest.h>
 
-#include "server/snapshot_streams.h"
+#include "server/requests/snapshot_streams.h"
 #include "storage/engine/memory_engine.h"
 #include "storage/fs/memory_file_system.h"
 

@@ -29,7 +29,7 @@ class SteppedMember final : public Backend {
     options.listen_client_urls = {{"http", "127.0.0.1", 0}};
     options.listen_tcpstore_urls = {{"job", {"tcp", "127.0.0.1", 0}, "auto"},
                                     {"job", {"tcp", "127.0.0.1", 0}, "2.1"}};
-    server_ = std::make_unique<HttpServer>(options, *this, limits, &rounds_);
+    server_ = std::make_unique<HttpServer>(options, *this, limits, &executor_);
     for (const Status& status : {server_->listen(), tcpstore::listen(*server_, options)})
       EXPECT_TRUE(status.is_ok()) << status;
     for (const std::string& address : server_->addresses())
@@ -48,8 +48,8 @@ class SteppedMember final : public Backend {
 
   /// One event of the sockets: a connection, some bytes, a piece of posted work. False = there is none.
   bool step_sockets() {
-    rounds_.context().restart();
-    return rounds_.context().poll_one() != 0;
+    executor_.context().restart();
+    return executor_.context().poll_one() != 0;
   }
   /// The node takes what it was given, and answers. So much time passes that three steps answer everything,
   /// polls as well.
@@ -94,7 +94,7 @@ class SteppedMember final : public Backend {
   [[nodiscard]] uint16_t http_port() const { return ports_[0]; }
   [[nodiscard]] uint16_t tcpstore_port() const { return ports_[1]; }
   [[nodiscard]] uint16_t old_tcpstore_port() const { return ports_[2]; }  ///< of the dialect 2.1
-  [[nodiscard]] boost::asio::io_context& context() { return rounds_.context(); }
+  [[nodiscard]] boost::asio::io_context& context() { return executor_.context(); }
   TestNode& node() { return *nodes_.nodes.front(); }
 
   bool answers_at_once = false;  ///< before submit() returns
@@ -110,7 +110,7 @@ class SteppedMember final : public Backend {
   }
 
   TestNodes nodes_{{1}};
-  Rounds rounds_;
+  LoopExecutor executor_;
   std::unique_ptr<HttpServer> server_;
   std::vector<uint16_t> ports_;
 };

@@ -32,7 +32,7 @@ if(NOT RALLY_SANITIZE)
   list(TRANSFORM RALLY_SERVER_BUG_SOURCES PREPEND ${CMAKE_SOURCE_DIR}/ OUTPUT_VARIABLE sources_with_bugs)
   target_sources(rallypoint_node_sim PRIVATE ${sources_with_bugs})
   # It has a private name in common with another one of them.
-  set_source_files_properties(${CMAKE_SOURCE_DIR}/server/lease_desk.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+  set_source_files_properties(${CMAKE_SOURCE_DIR}/server/coordination/lease_coordinator.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
   target_compile_definitions(rallypoint_node_sim PRIVATE RALLY_SERVER_BUGS=1)
   add_test(NAME node_sim_planted_bugs COMMAND rallypoint_node_sim --bugs all --seeds-max 1000 --jobs 2)
   set_tests_properties(node_sim_planted_bugs PROPERTIES LABELS fast TIMEOUT 1200 PROCESSORS 2)

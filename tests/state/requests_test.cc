@@ -1,4 +1,4 @@
-#include "server/requests.h"
+#include "server/requests/requests.h"
 
 #include <malloc.h>
 
@@ -291,7 +291,7 @@ TEST_F(RequestsTest, ALeasesKeysAreAsNewAsItsTimeLeft) {
   answers.set_applied(machine->applied().index.value() + 2);
   answers.add_answers()->set_id(asked.questions(0).id());
   answers.mutable_answers(0)->set_ttl_s(30);
-  requests.lease_desk().on_answers(Bytes(answers.SerializeAsString()), *machine, at());
+  requests.lease_coordinator().on_answers(Bytes(answers.SerializeAsString()), *machine, at());
 
   Sink other;
   const auto write = [&](V3WriteKind kind, const google::protobuf::Message& message) {

@@ -1,4 +1,4 @@
-#include "server/options.h"
+#include "server/config/options.h"
 #include "tests/v3/fake_rpc.h"
 
 namespace rallypoint::server {

@@ -7,7 +7,7 @@
 
 #include "server/api/v3/handler.h"
 #include "server/api/v3/make.h"
-#include "server/options.h"
+#include "server/config/options.h"
 
 namespace rallypoint::server::v3 {
 namespace {

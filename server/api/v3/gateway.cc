@@ -193,7 +193,7 @@ class GatewayCall final : public Exchange, public Rpc {
     }
   }
   /// Writes the messages that are ready, in order, and then the end. The node counts a large message until it is destroyed
-  /// (server/output_budget.h), so the message is kept while its JSON is unsent.
+  /// (server/requests/output_budget.h), so the message is kept while its JSON is unsent.
   void write_printed() {
     for (; !printing_.empty() && printing_.front()->is_done; printing_.pop_front()) {
       const std::shared_ptr<PrintJob>& job = printing_.front();

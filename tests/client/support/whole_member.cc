@@ -8,7 +8,7 @@
 #include <filesystem>
 #include <string>
 
-#include "server/node.h"
+#include "server/node/node.h"
 #include "server/rpc/http_server.h"
 #include "storage/fs/posix_file_system.h"
 

@@ -1,6 +1,6 @@
 #include "tests/sim/node/node.h"
 
-#include "server/cluster_info.h"
+#include "server/coordination/cluster_info.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/history.h"
 #include "tests/sim/node/lease_client.h"
@@ -151,7 +151,7 @@ void SimNode::start() {
   settings.raft.uncommitted_bytes_max = profile.uncommitted_bytes_max;
   settings.seed = world_.random.next();
   settings.breath = {};  // each row read or deleted is long work
-  settings.breath_steps = 1;
+  settings.yield_steps = 1;
   settings.slices_per_turn_max = 1;  // so that writes come between slices
   settings.requests.v3.reads.at_once_keys_max = 2;
   settings.nonce = world_.random.next() | 1;

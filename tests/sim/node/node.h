@@ -6,10 +6,10 @@
 #include <memory>
 #include <vector>
 
-#include "server/bootstrap.h"
-#include "server/log_loop.h"
-#include "server/node_loop.h"
-#include "server/snapshotter.h"
+#include "server/node/node_loop.h"
+#include "server/startup/bootstrap.h"
+#include "server/threads/log_loop.h"
+#include "server/threads/snapshotter.h"
 #include "tests/sim/node/disk.h"
 #include "tests/sim/node/world.h"
 

@@ -1,0 +1,80 @@
+// Proposals: the writes of this node's clients, from the moment they are taken until they have been applied here. They
+// are proposed, proposed again when the log lacks them or the leader changes, and applied once however often that happens
+// (server/state/sessions.h).
+//
+// Owned by the node loop, single-threaded. Knows neither Raft nor what a write means.
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <functional>
+#include <limits>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "server/api/api.h"
+#include "server/calls/waiting_calls.h"
+
+namespace rallypoint::server {
+
+class Proposals {
+ public:
+  enum class Kind : uint8_t { kV2, kV3, kRally, kRenewals, kInternal };  ///< who waits; kRenewals: server/coordination/lease_renewals.h; kInternal: nobody
+  explicit Proposals(NodeId self) : self_(self) {}
+
+  /// Called once per process, when the registration has been applied: from now on writes can be proposed.
+  void set_incarnation(uint64_t incarnation) { incarnation_ = incarnation; }
+  [[nodiscard]] uint64_t incarnation() const { return incarnation_; }
+
+  /// `body`: an encoded pb::Command that has its body and no origin. Returns the write's sequence.
+  uint64_t add(Call call, Kind kind, std::string body, Instant deadline);
+  /// For what is true only now, and would do harm behind what is proposed later: it is proposed once. If the leader does not take it,
+  /// it is lost. Nobody waits for it.
+  void add_once(std::string body);
+
+  /// Commands to hand to the leader now. Empty before the registration.
+  std::vector<Bytes> take(Instant now);
+  /// Proposes everything outstanding again (the leader changed).
+  void again();
+  /// Proposes again what is not in the leader's log `retry_after` after its proposal. What `is_logged` finds there waits for again().
+  void retry(Instant now, Duration retry_after, const std::function<bool(uint64_t sequence)>& is_logged);
+
+  struct Waiter { Call call; Kind kind = Kind::kInternal; };
+  /// It was applied; whom to tell. nullopt: not ours any more.
+  std::optional<Waiter> finish(uint64_t sequence);
+  /// Ends those whose deadline has passed; cheap when there are none. `proposed` = it may still be executed. True: it goes on until it
+  /// is applied, since something follows from it.
+  void expire(Instant now, const std::function<bool(const Waiter&, bool proposed)>& late);
+  /// Ends those for which `is_applied` says so: applied by way of a snapshot, so that the answer is lost.
+  void finish_if(const std::function<bool(uint64_t sequence)>& is_applied, const std::function<void(const Waiter&)>& ended);
+
+  [[nodiscard]] size_t waiting() const { return writes_.size(); }
+  /// They would fill the memory, as when there is no majority and callers wait for long: no more are to be taken.
+  [[nodiscard]] bool is_full() const { return bytes_ > kBytesMax; }
+  static constexpr size_t kBytesMax = 256 << 20;
+
+ private:
+  struct Write {
+    Call call;
+    Kind kind = Kind::kInternal;
+    Bytes command;  ///< without its origin until it is first proposed
+    size_t bytes = 0;
+    Instant deadline;
+    bool proposed = false;
+    bool once = false;      ///< see add_once()
+    uint32_t times_missing = 0;  ///< how often retry() has not found it in the log of the present leader
+  };
+  static constexpr Instant kNever{std::numeric_limits<int64_t>::max()};
+  Waiter end(WaitingCalls<Write>::Iterator it);
+
+  NodeId self_;
+  uint64_t incarnation_ = 0;
+  WaitingCalls<Write> writes_;    ///< by sequence; the first one is the low water
+  size_t bytes_ = 0;              ///< that writes_ takes in memory
+  uint64_t propose_from_ = 1;     ///< the present leader has not been given the writes from this sequence on
+  std::vector<uint64_t> lost_;    ///< earlier ones that it must be given again
+  std::deque<std::pair<Instant, uint64_t>> to_check_;  ///< when which sequence was proposed, until retry() has looked for it
+};
+
+}  // namespace rallypoint::server

@@ -1,0 +1,79 @@
+#include "server/coordination/lease_renewals.h"
+
+#include <algorithm>
+
+#include "server/coordination/lease_answers.h"
+#include "server/state/command.pb.h"
+
+namespace rallypoint::server {
+namespace {
+constexpr Duration kTidy = Duration::seconds(1);
+}
+
+bool LeaseRenewals::needs_entry(int64_t lease, const lease::Lessor& lessor, Instant now) const {
+  const auto info = lessor.find(lease);
+  const auto renewed = renewed_.find(lease);
+  return info && (renewed == renewed_.end() || now > renewed->second + lease::Lessor::spare(info->granted_s));
+}
+
+void LeaseRenewals::answer(Call call, int64_t lease, const StateMachine& machine, const RaftPosition& at) {
+  const auto info = machine.v3().lessor().find(lease);
+  replies_.add(call, keep_alive_answer(machine, {cluster_id_, self_.value(), at.term.value()}, lease,
+                                       info ? info->granted_s : 0));
+}
+
+void LeaseRenewals::ask(Call call, int64_t lease, Instant deadline) {
+  renewals_.add({call, lease, deadline});
+}
+
+void LeaseRenewals::cancel(Call call) {
+  renewals_.cancel(call);
+}
+
+std::vector<LeaseRenewals::Renewal> LeaseRenewals::take(const Batch& batch) {
+  std::vector<Renewal> taken;
+  for (auto it = renewals_.lower_bound(batch.first); it != renewals_.end() && it->first < batch.end;)
+    taken.push_back(renewals_.take(it++));
+  return taken;
+}
+
+void LeaseRenewals::tick(Instant now) {
+  if (now - tidied_at_ > kTidy && !renewed_.empty()) {
+    tidied_at_ = now;
+    std::erase_if(renewed_,
+                  [&](const auto& renewed) { return now - renewed.second > lease::Lessor::kSpareMax; });
+  }
+  const Batch batch{proposed_below_, renewals_.next_number(), now};
+  if (is_idle() || (batch.end - batch.first < kFull && now < proposed_at_ + kTogether)) return;
+  proposed_below_ = batch.end;
+  auto it = renewals_.lower_bound(batch.first);
+  if (it == renewals_.end()) return;  // all were cancelled
+  proposed_at_ = now;
+  pb::Command command;
+  Instant deadline = it->second.deadline;
+  for (; it != renewals_.end(); ++it) {
+    command.mutable_lease_renewals()->add_ids(it->second.lease);
+    deadline = std::min(deadline, it->second.deadline);
+  }
+  proposals_.add({nullptr, next_number_}, Proposals::Kind::kRenewals, command.SerializeAsString(), deadline);
+  proposed_[next_number_++] = batch;
+}
+
+void LeaseRenewals::applied(uint64_t number, const StateMachine& machine, const RaftPosition& at) {
+  const auto batch = proposed_.extract(number);
+  if (batch.empty()) return;
+  for (const Renewal& renewal : take(batch.mapped())) {
+    // It may have ended since, in the same turn.
+    if (machine.v3().lessor().exists(renewal.lease)) renewed_[renewal.lease] = batch.mapped().asked;
+    answer(renewal.call, renewal.lease, machine, at);
+  }
+}
+
+void LeaseRenewals::failed(uint64_t number, const RaftPosition& at) {
+  const auto batch = proposed_.extract(number);
+  if (batch.empty()) return;
+  for (const Renewal& renewal : take(batch.mapped()))
+    replies_.fail(renewal.call, Status::unavailable("etcdserver: request timed out"), at);
+}
+
+}  // namespace rallypoint::server

@@ -1,0 +1,187 @@
+#include "server/requests/long_read.h"
+
+#include <optional>
+#include <string>
+
+#include "server/api/v2_json.h"
+#include "storage/mvcc/wire.h"
+#include "storage/v2/v2_listing.h"
+
+namespace rallypoint::server {
+namespace {
+
+using mvcc::Keyspace;
+
+class LongRange final : public LongRead {
+ public:
+  LongRange(V3Read request, size_t part_bytes) : request_(std::move(request)), part_bytes_(part_bytes) {}
+
+  /// Protobuf accepts fields in any order: the pairs come first, the header and the totals last.
+  Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override {
+    if (cursor_ == nullptr) RALLY_RETURN_IF_ERROR(open(context));
+    const bool is_stream = request_.kind == V3Read::Kind::kRangeStream;
+    if (is_stream && !gap_) gap_ = out.add_gap();
+    std::string piece;
+    const auto more = cursor_->next(Keyspace::kSliceBytes, piece);
+    if (!more.is_ok()) return more.status();
+    out.add(std::move(piece));
+    if (*more && (!is_stream || out.size() < part_bytes_)) return Progress::kIncomplete;
+    if (!*more) {
+      cursor_->append_totals(header_);
+      out.add(header_);
+    }
+    if (is_stream) {
+      out.fill(*std::exchange(gap_, std::nullopt),
+               mvcc::wire::message_prefix(etcdserverpb::RangeStreamResponse::kRangeResponseFieldNumber,
+                                          out.size()));
+    }
+    return *more ? Progress::kPart : Progress::kDone;
+  }
+  [[nodiscard]] int64_t pinned_revision() const override {
+    return cursor_ ? cursor_->pinned_revision() : INT64_MAX;
+  }
+  [[nodiscard]] size_t bytes_held() const override { return cursor_ ? cursor_->bytes_held() : 0; }
+
+ private:
+  Status open(const ReadContext& context) {
+    const Keyspace& keyspace = context.machine.v3().keyspace();
+    auto cursor = keyspace.open_cursor(static_cast<const etcdserverpb::RangeRequest&>(*request_.message));
+    if (!cursor.is_ok()) return cursor.status();
+    cursor_ = std::move(*cursor);
+    etcdserverpb::RangeResponse head;
+    fill_header(*head.mutable_header(), context.header, keyspace.revision());
+    header_ = head.SerializeAsString();
+    return Status::ok();
+  }
+
+  const V3Read request_;
+  const size_t part_bytes_;
+  std::unique_ptr<Keyspace::Cursor> cursor_;
+  std::string header_;
+  std::optional<size_t> gap_;  ///< for the length of the present part
+};
+
+class LongTxn final : public LongRead {
+ public:
+  explicit LongTxn(V3Read request) : request_(std::move(request)) {}
+
+  Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override {
+    const auto& txn = static_cast<const etcdserverpb::TxnRequest&>(*request_.message);
+    if (reader_ == nullptr) reader_ = context.machine.v3().keyspace().open_txn(txn, context.header);
+    const auto more = reader_->next(out);
+    if (!more.is_ok()) return more.status();
+    return *more ? Progress::kIncomplete : Progress::kDone;
+  }
+  [[nodiscard]] int64_t pinned_revision() const override {
+    return reader_ ? reader_->pinned_revision() : INT64_MAX;
+  }
+  [[nodiscard]] size_t bytes_held() const override { return reader_ ? reader_->bytes_held() : 0; }
+
+ private:
+  const V3Read request_;
+  std::unique_ptr<Keyspace::Reader> reader_;
+};
+
+class LongHash final : public LongRead {
+ public:
+  explicit LongHash(V3Read request) : request_(std::move(request)) {}
+
+  Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override {
+    const bool is_hash_kv = request_.kind == V3Read::Kind::kHashKv;
+    if (hasher_ == nullptr) {
+      const Keyspace& keyspace = context.machine.v3().keyspace();
+      const int64_t revision =
+          is_hash_kv ? static_cast<const etcdserverpb::HashKVRequest&>(*request_.message).revision() : 0;
+      RALLY_RETURN_IF_ERROR(keyspace.check_hash_revision(revision));
+      hasher_ = keyspace.open_hash(revision);
+      pinned_ = keyspace.compacted();
+      fill_header(*response_.mutable_header(), context.header, keyspace.revision());
+    }
+    const auto hash = hasher_->next();
+    if (!hash) return Progress::kIncomplete;
+    response_.set_hash(hash->hash);
+    if (is_hash_kv) {  // a HashResponse is the same message without these fields
+      response_.set_compact_revision(hash->compacted);
+      response_.set_hash_revision(hash->revision);
+    }
+    out.add(response_.SerializeAsString());
+    return Progress::kDone;
+  }
+  [[nodiscard]] int64_t pinned_revision() const override { return pinned_; }
+
+ private:
+  const V3Read request_;
+  std::unique_ptr<Keyspace::Hasher> hasher_;
+  int64_t pinned_ = INT64_MAX;
+  etcdserverpb::HashKVResponse response_;
+};
+
+class LongListing final : public LongRead, private v2::Listing::Visitor {
+ public:
+  explicit LongListing(v2::ReadRequest request) : request_(std::move(request)) {}
+
+  Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override {
+    const bool begins = !listing_;
+    if (begins) listing_.emplace(context.machine.tree(), request_, context.clock);
+    const auto* head = std::get_if<v2::EventPtr>(&listing_->head());
+    if (head == nullptr) return Progress::kDone;
+    if (begins) json_.enter((*head)->node);
+    const auto more = listing_->next(kNodesPerSlice, *this);
+    if (!more.is_ok()) return more.status();
+    if (!*more) json_.leave((*head)->node);
+    out.add(json_.take());
+    return *more ? Progress::kIncomplete : Progress::kDone;
+  }
+  void fill(Reply& reply, Bytes answer) const override {
+    if (const auto* head = std::get_if<v2::EventPtr>(&listing_->head())) {
+      reply.body = *head;
+      reply.etcd_index = (*head)->etcd_index;
+      reply.encoded = std::move(answer);
+    } else {
+      reply.body = std::get<v2::Error>(listing_->head());
+    }
+  }
+
+ private:
+  static constexpr size_t kNodesPerSlice = 128;
+  bool enter(const v2::NodeView& node) override {
+    json_.enter(node);
+    return json_.size() < Keyspace::kSliceBytes;
+  }
+  void leave(const v2::NodeView& node) override { json_.leave(node); }
+
+  const v2::ReadRequest request_;
+  std::optional<v2::Listing> listing_;
+  ListingEncoder json_;
+};
+
+class UnslicedRead final : public LongRead {
+ public:
+  explicit UnslicedRead(std::function<Bytes(const ReadContext&)> answer) : answer_(std::move(answer)) {}
+  Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override {
+    out.add(answer_(context).to_string());
+    return Progress::kDone;
+  }
+
+ private:
+  std::function<Bytes(const ReadContext&)> answer_;
+};
+
+}  // namespace
+
+std::unique_ptr<LongRead> make_long_read(V3Read request, size_t part_bytes) {
+  if (request.kind == V3Read::Kind::kTxn) return std::make_unique<LongTxn>(std::move(request));
+  if (request.kind == V3Read::Kind::kHash || request.kind == V3Read::Kind::kHashKv)
+    return std::make_unique<LongHash>(std::move(request));
+  return std::make_unique<LongRange>(std::move(request), part_bytes);
+}
+
+std::unique_ptr<LongRead> make_long_read(v2::ReadRequest request) {
+  return std::make_unique<LongListing>(std::move(request));
+}
+
+std::unique_ptr<LongRead> make_unsliced_read(std::function<Bytes(const ReadContext&)> answer) {
+  return std::make_unique<UnslicedRead>(std::move(answer));
+}
+
+}  // namespace rallypoint::server

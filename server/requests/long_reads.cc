@@ -1,0 +1,202 @@
+#include "server/requests/long_reads.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+namespace rallypoint::server {
+namespace {
+
+/// A read of so few keys costs about as much as receiving its request, so it never waits.
+constexpr size_t kSmallReadKeys = 16;
+/// What larger reads may copy at once in one turn, all together. Visiting a key counts as kBytesPerKey.
+constexpr size_t kAtOnceBytesPerTurn = size_t{256} << 10;
+constexpr size_t kBytesPerKey = 512;
+/// Reads of one connection that take turns. Later ones wait, and hold neither memory nor a revision.
+constexpr size_t kRunningMax = 8;
+constexpr size_t kJoinBytesPerSlice = size_t{128} << 10;
+/// What a waiting read takes in memory besides its request.
+constexpr size_t kJobOverhead = 512;
+/// Protobuf can't parse a larger message.
+constexpr size_t kLongReadBytesMax = INT32_MAX;
+
+}  // namespace
+
+bool LongReads::admit_at_once(const Call& call, size_t keys, size_t bytes) {
+  if (keys > limits_.at_once_keys_max) return false;
+  const bool is_counted = bytes >= OutputBudget::kCountedBytesMin;
+  if (keys <= kSmallReadKeys && !is_counted) {
+    ++small_reads_;
+    return true;
+  }
+  const size_t cost = bytes + keys * kBytesPerKey;
+  if (turn_bytes_ + cost > kAtOnceBytesPerTurn || (is_counted && !unsent_.has_room(call))) return false;
+  // A connection that floods the member must leave the allowance to the others.
+  const auto client = clients_.find(connection_of(call));
+  if (client != clients_.end() && client->second.queue.size() > kRunningMax) return false;
+  turn_bytes_ += cost;
+  return true;
+}
+
+void LongReads::add(const Call& call, std::unique_ptr<LongRead> read, size_t request_bytes,
+                    const RaftPosition& at) {
+  cancel(call);
+  if (request_bytes_ >= limits_.request_bytes_max ||
+      clients_[connection_of(call)].request_bytes >= limits_.connection_request_bytes_max)
+    return replies_.fail(call, Status::resource_exhausted("etcdserver: too many requests"), at);
+  Job& job = jobs_[call_key(call)];
+  job.call = call;
+  job.read = std::move(read);
+  job.request_bytes = request_bytes + kJobOverhead;
+  request_bytes_ += job.request_bytes;
+  clients_.at(connection_of(call)).request_bytes += job.request_bytes;
+  enqueue(job);
+}
+
+void LongReads::enqueue(Job& job) {
+  Client& client = clients_.at(connection_of(job.call));
+  job.queued = client.queue.insert(client.queue.end(), &job);
+  job.parked_since.reset();
+  if (!std::exchange(client.is_scheduled, true)) ready_.push_back(connection_of(job.call));
+}
+
+void LongReads::resume(const Call& call) {
+  if (const auto it = jobs_.find(call_key(call)); it != jobs_.end() && !it->second.queued)
+    enqueue(it->second);
+}
+
+void LongReads::cancel(const Call& call) {
+  if (const auto it = jobs_.find(call_key(call)); it != jobs_.end()) remove(it->second);
+}
+
+void LongReads::run_slice(const ReadContext& context, Instant now) {
+  const ConnectionKey connection = ready_.front();
+  ready_.pop_front();
+  Client& client = clients_.at(connection);
+  std::list<Job*>& queue = client.queue;
+  if (!queue.empty()) {
+    const auto running_end =
+        std::next(queue.begin(), static_cast<ptrdiff_t>(std::min(queue.size(), kRunningMax)));
+    const auto job =
+        std::find_if(queue.begin(), running_end, [&](const Job* next) { return claim_memory(*next); });
+    if (job == running_end) return pause(connection, now, context.at);
+    queue.splice(running_end, queue, job);
+    advance(**job, context);
+  }
+  client.paused_since.reset();
+  if (!queue.empty()) return ready_.push_back(connection);
+  client.is_scheduled = false;
+  if (client.request_bytes == 0) clients_.erase(connection);
+}
+
+void LongReads::pause(const ConnectionKey& connection, Instant now, const RaftPosition& at) {
+  paused_.push_back(connection);
+  Client& client = clients_.at(connection);
+  if (!client.paused_since) client.paused_since = now;
+  if (now - *client.paused_since < kPausedMax) return;
+  client.paused_since.reset();
+  const Status status = Status::resource_exhausted(
+      "rallypoint: the read has waited 60 s for memory because clients have not read their large answers; "
+      "try again or use another member");
+  while (!client.queue.empty()) fail(*client.queue.front(), status, at);
+}
+
+bool LongReads::claim_memory(const Job& job) {
+  if (&job == over_limit_) return true;
+  if (!unsent_.has_room(job.call, job.bytes)) return false;
+  const bool is_light = job.bytes < limits_.unsent.light_connection_bytes;
+  // However large that one answer is, it must not stop the light ones.
+  const size_t of_others = building_bytes_ - (over_limit_ != nullptr ? over_limit_->bytes : 0);
+  if (is_light ? of_others < 2 * limits_.building_bytes_max : building_bytes_ < limits_.building_bytes_max)
+    return true;
+  if (over_limit_ != nullptr) return false;
+  over_limit_ = &job;
+  return true;
+}
+
+void LongReads::advance(Job& job, const ReadContext& context) {
+  if (!job.begun) job.begun = begun_.insert(begun_.end(), &job);
+  if (job.progress == LongRead::Progress::kIncomplete) {
+    const auto progress = job.read->next(context, job.pieces);
+    if (!progress.is_ok()) return fail(job, progress.status(), context.at);
+    if (job.pieces.size() > kLongReadBytesMax)
+      return fail(job,
+                  Status::resource_exhausted(
+                      "rallypoint: the answer is larger than 2 GiB; read fewer keys at a time"),
+                  context.at);
+    job.progress = *progress;
+    building_bytes_ -= job.bytes;
+    job.bytes = job.pieces.size() + job.read->bytes_held();
+    building_bytes_ += job.bytes;
+  }
+  if (job.progress != LongRead::Progress::kIncomplete && job.pieces.join(kJoinBytesPerSlice))
+    send(job, context.at);
+}
+
+void LongReads::send(Job& job, const RaftPosition& at) {
+  const bool is_done =
+      std::exchange(job.progress, LongRead::Progress::kIncomplete) == LongRead::Progress::kDone;
+  Reply reply;
+  reply.final = is_done;
+  reply.raft_index = at.applied.value();
+  reply.raft_term = at.term.value();
+  job.read->fill(reply, unsent_.count(job.call, Bytes(job.pieces.take())));
+  replies_.add(job.call, std::move(reply));
+  is_done ? remove(job) : dequeue(job);
+}
+
+void LongReads::dequeue(Job& job) {
+  if (job.queued) clients_.at(connection_of(job.call)).queue.erase(*std::exchange(job.queued, std::nullopt));
+  building_bytes_ -= std::exchange(job.bytes, 0);
+  if (over_limit_ != &job) return;
+  over_limit_ = nullptr;
+  // The connection that has waited longest is the next to exceed the limit.
+  if (paused_.empty()) return;
+  ready_.push_front(paused_.front());
+  paused_.pop_front();
+}
+
+void LongReads::remove(Job& job) {
+  dequeue(job);
+  if (job.begun) begun_.erase(*job.begun);
+  const auto client = clients_.find(connection_of(job.call));
+  request_bytes_ -= job.request_bytes;
+  client->second.request_bytes -= job.request_bytes;
+  if (client->second.request_bytes == 0 && !client->second.is_scheduled) clients_.erase(client);
+  jobs_.erase(call_key(job.call));
+}
+
+void LongReads::fail(Job& job, Status status, const RaftPosition& at) {
+  if (status.code() == Code::kDataLoss || status.code() == Code::kInternal)
+    status = Status::data_loss("the state of this member can't be read: " + status.message());
+  replies_.fail(job.call, std::move(status), at);
+  remove(job);
+}
+
+void LongReads::retry_paused() {
+  ready_.insert(ready_.end(), paused_.begin(), paused_.end());
+  paused_.clear();
+}
+
+void LongReads::expire(int64_t compacted, Instant now, const RaftPosition& at) {
+  for (auto it = begun_.begin(); it != begun_.end();) {
+    Job& job = **it++;
+    if (!job.queued && !job.parked_since) job.parked_since = now;
+    if (job.read->pinned_revision() < compacted && !job.delays_compaction_since)
+      job.delays_compaction_since = now;
+    if (now - job.delays_compaction_since.value_or(now) >= kCompactionDelayMax)
+      fail(job, {Code::kOutOfRange, "etcdserver: mvcc: required revision has been compacted"}, at);
+    else if (now - job.parked_since.value_or(now) >= kParkedMax)
+      fail(job,
+           {Code::kDeadlineExceeded, "rallypoint: the next part of the range was not read for 10 minutes"},
+           at);
+  }
+}
+
+void LongReads::state_replaced(const RaftPosition& at) {
+  while (!begun_.empty())
+    fail(*begun_.front(), Status::unavailable("etcdserver: the state was replaced by a snapshot; try again"),
+         at);
+}
+
+}  // namespace rallypoint::server

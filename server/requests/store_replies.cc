@@ -1,0 +1,62 @@
+#include "server/requests/store_replies.h"
+
+#include "rendezvous/tcpstore_cache_rules.h"
+#include "rendezvous/tcpstore_translate.h"
+#include "server/obs/logging.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// All ranks of a job meet a full store at the same time. One line is enough.
+constexpr Duration kFullStoreWarningInterval = Duration::seconds(10);
+
+}  // namespace
+
+void StoreReplies::notice_revocations(const rendezvous::WorkerStore& store, Instant now) {
+  if (store.revocations() == revocations_seen_) return;
+  for (std::string& run : store.runs_revoked_after(revocations_seen_))
+    delays_.push_back({std::move(run), now, std::nullopt, {}});
+  revocations_seen_ = store.revocations();
+}
+
+void StoreReplies::add(const RallyCall& call, rendezvous::Answer answer, Instant now,
+                       const RaftPosition& at) {
+  if (answer.status.code() == Code::kResourceExhausted &&
+      (!warned_at_ || now - *warned_at_ >= kFullStoreWarningInterval)) {
+    warned_at_ = now;
+    log_warning("the worker store refused a request", {{"why", tcpstore::explain_refusal(answer.status)}});
+  }
+  if (Delay* delay = find_delay(call))
+    delay->replies.emplace_back(call.call, std::move(answer));
+  else
+    send(call.call, std::move(answer), at);
+}
+
+StoreReplies::Delay* StoreReplies::find_delay(const RallyCall& call) {
+  if (delays_.empty()) return nullptr;
+  rallypoint::v1::StoreRequest request;
+  if (!request.ParseFromArray(call.message.data(), static_cast<int>(call.message.size()))) return nullptr;
+  // This reply shows no value. It tells an agent to drop its cache, which should happen early.
+  if (request.operation() == rallypoint::v1::STORE_CACHE) return nullptr;
+  for (auto it = delays_.rbegin(); it != delays_.rend(); ++it)
+    if (it->run == request.run()) return &*it;
+  return nullptr;
+}
+
+void StoreReplies::expire(Instant now, const RaftPosition& at) {
+  last_response_ = {};
+  for (Delay& delay : delays_)
+    if (!delay.until && delay.noticed < now) delay.until = now + tcpstore::kRevocationDelay;
+  while (!delays_.empty() && delays_.front().until && *delays_.front().until <= now) {
+    for (auto& [call, answer] : delays_.front().replies) send(call, std::move(answer), at);
+    delays_.pop_front();
+  }
+}
+
+void StoreReplies::send(Call call, rendezvous::Answer answer, const RaftPosition& at) {
+  if (!answer.status.is_ok()) return replies_.fail(call, std::move(answer.status), at);
+  if (last_response_.view() != answer.response) last_response_ = Bytes(std::move(answer.response));
+  replies_.add(call, Bytes(last_response_));
+}
+
+}  // namespace rallypoint::server

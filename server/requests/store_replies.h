@@ -1,0 +1,57 @@
+// StoreReplies sends the replies of the worker store. After a write has changed a key that agents may have
+// cached, it delays all replies about that run until the agents' leases have ended, and keeps their order
+// (rendezvous/tcpstore_cache_rules.h). It also logs that a store is full, which TCPStore clients can't be
+// told.
+//
+// It keeps at most one reply for each call, for about kRevocationDelay. Owned by RallyRequests;
+// single-threaded.
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "rendezvous/worker_store.h"
+#include "server/api/api.h"
+#include "server/calls/replies.h"
+
+namespace rallypoint::server {
+
+class StoreReplies {
+ public:
+  explicit StoreReplies(Replies& replies) : replies_(replies) {}
+
+  /// Begins a delay for each run with a new revocation. Must be called between a change of the store and
+  /// add().
+  void notice_revocations(const rendezvous::WorkerStore& store, Instant now);
+  /// The store was replaced by one that counts its revocations anew.
+  void store_replaced() { revocations_seen_ = 0; }
+  /// Sends the final answer of a call, now or after its run's delay.
+  void add(const RallyCall& call, rendezvous::Answer answer, Instant now, const RaftPosition& at);
+  /// Sends the replies whose delay is over.
+  void expire(Instant now, const RaftPosition& at);
+  [[nodiscard]] bool is_delaying() const { return !delays_.empty(); }
+
+ private:
+  struct Delay {
+    std::string run;
+    Instant noticed;
+    /// Set at the first later reading of the clock, because `noticed` may have been read before the commit.
+    std::optional<Instant> until;
+    std::vector<std::pair<Call, rendezvous::Answer>> replies;
+  };
+
+  Delay* find_delay(const RallyCall& call);
+  void send(Call call, rendezvous::Answer answer, const RaftPosition& at);
+
+  Replies& replies_;
+  uint64_t revocations_seen_ = 0;
+  std::deque<Delay> delays_;  ///< oldest first
+  Bytes last_response_;       ///< until the next expire(); ranks that read one large value share its memory
+  std::optional<Instant> warned_at_;
+};
+
+}  // namespace rallypoint::server

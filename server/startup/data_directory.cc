@@ -1,0 +1,91 @@
+#include "server/startup/data_directory.h"
+
+#include <algorithm>
+#include <vector>
+
+#include "raft/base/damaged_data.h"
+#include "storage/wal/segment.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// Names in a directory but for hidden ones, which file systems leave there; none if it is not there.
+Result<std::vector<std::string>> names_in(storage::FileSystem& fs, const std::string& directory) {
+  auto there = fs.exists(directory);
+  if (!there.is_ok()) return there.status();
+  if (!*there) return std::vector<std::string>();
+  auto names = fs.list(directory);
+  if (names.is_ok()) std::erase_if(*names, [](const std::string& name) { return name.starts_with('.'); });
+  return names;
+}
+
+/// `member` is what etcd calls so: a directory with its snap/ and wal/.
+Result<bool> is_etcds_member(storage::FileSystem& fs, const std::string& member) {
+  for (const char* part : {"/snap", "/wal"}) {
+    auto there = fs.exists(member + part);
+    if (!there.is_ok() || *there) return there;
+  }
+  return false;
+}
+
+Status etcd_found(storage::FileSystem& fs, const std::string& member) {
+  const std::string database = member + "/snap/db";
+  auto there = fs.exists(database);
+  if (!there.is_ok()) return there.status();
+  const std::string advice =
+      *there ? "To take its keys over: stop etcd, run `rallypoint snapshot restore " + database +
+                   " --data-dir NEW` with this member's other options, and start with --data-dir NEW"
+             : "It has no " + database + " from which keys could be taken over";
+  return Status::failed_precondition(member + " holds data of etcd, which a new store would leave unused. " +
+                                     advice +
+                                     ". To begin without the keys of etcd, give an empty --data-dir");
+}
+
+/// Whether a member ran on this log. One that was only made has a single segment; the next is made as soon as
+/// there is time.
+bool was_written_to(const std::vector<std::string>& segments) {
+  return segments.size() > 1 || (segments.size() == 1 && segments[0] != storage::segment_name(1));
+}
+
+bool is_ours_in_state(const std::string& name) {
+  return name.starts_with("CURRENT_STATE") || name.starts_with("state-") || name == "snapshot";
+}
+
+}  // namespace
+
+Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& dir) {
+  auto below = is_etcds_member(fs, dir + "/member");
+  if (!below.is_ok()) return below.status();
+  if (*below) return etcd_found(fs, dir + "/member");
+  auto database = fs.exists(dir + "/snap/db");
+  if (!database.is_ok()) return database.status();
+  if (*database) return etcd_found(fs, dir);
+
+  auto log = names_in(fs, dir + "/wal"), state = names_in(fs, dir + "/state");
+  if (!log.is_ok()) return log.status();
+  if (!state.is_ok()) return state.status();
+  const auto is_foreign_segment = [](const std::string& name) { return !storage::parse_segment_name(name); };
+  const auto foreign_log = std::find_if(log->begin(), log->end(), is_foreign_segment);
+  const auto foreign_state = std::find_if_not(state->begin(), state->end(), is_ours_in_state);
+  if (foreign_log != log->end() || foreign_state != state->end()) {
+    const std::string found = foreign_log != log->end() ? "/wal/" + *foreign_log : "/state/" + *foreign_state;
+    return Status::failed_precondition("data directory " + dir + " holds another program's files, such as " +
+                                       dir + found +
+                                       ", which a new member would delete; give another --data-dir");
+  }
+  if (was_written_to(*log))
+    return Status::failed_precondition("data directory " + dir + " holds the log of a member, but " + dir +
+                                       "/identity is missing, without which it can't be "
+                                       "read. Put that file back from a copy of the directory; or, " +
+                                       kDamagedDataAdvice);
+  return Status::ok();
+}
+
+Status check_etcds_default(storage::FileSystem& fs, const std::string& name) {
+  const std::string member = "./" + name + ".etcd/member";
+  auto there = is_etcds_member(fs, member);
+  if (!there.is_ok()) return there.status();
+  return *there ? etcd_found(fs, member) : Status::ok();
+}
+
+}  // namespace rallypoint::server

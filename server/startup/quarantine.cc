@@ -1,0 +1,122 @@
+#include "server/startup/quarantine.h"
+
+#include <algorithm>
+#include <array>
+#include <charconv>
+#include <string_view>
+#include <vector>
+
+#include "server/system/checked_file.h"
+
+namespace rallypoint::server {
+namespace {
+constexpr const char* kWayBack = "way-back";
+constexpr std::string_view kCopyPrefix = "diverged-";
+constexpr size_t kReasonBytesMax = 1000;
+
+/// What a disk must have free for the member to come back beside `copy_bytes` of old data. The cluster's data, of about that size, is
+/// there twice for a moment: the snapshot that arrives and the state that is made of it. The rest is for the log.
+uint64_t room_needed(uint64_t copy_bytes, const storage::FileSystem::Space& disk) {
+  constexpr uint64_t kLogBytesMax = 256 << 20;
+  return 2 * copy_bytes + std::min(disk.total_bytes / 20, kLogBytesMax);
+}
+
+std::string note_of(const std::string& directory) { return directory + "/DIVERGED"; }
+std::string copy_path(const std::string& data_dir, uint64_t number) { return data_dir + "/" + std::string(kCopyPrefix) + std::to_string(number); }
+
+/// Numbers of the copies that are there, the oldest first.
+Result<std::vector<uint64_t>> copies_in(storage::FileSystem& fs, const std::string& data_dir) {
+  auto names = fs.list(data_dir);
+  if (!names.is_ok()) return names.status();
+  std::vector<uint64_t> numbers;
+  for (const std::string& name : *names) {
+    uint64_t number = 0;
+    const char* const end = name.data() + name.size();
+    if (name.starts_with(kCopyPrefix) && std::from_chars(name.data() + kCopyPrefix.size(), end, number).ptr == end) numbers.push_back(number);
+  }
+  std::sort(numbers.begin(), numbers.end());
+  return numbers;
+}
+}  // namespace
+
+Status leave_quarantine_note(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason, const JoinedCluster& cluster) {
+  pb::WayBack way;
+  way.set_cluster_id(cluster.cluster_id);
+  way.set_member_id(cluster.member.value());
+  *way.mutable_info() = cluster.info;
+  RALLY_RETURN_IF_ERROR(write_checked_file(fs, data_dir, kWayBack, way.SerializeAsString()));
+  auto file = fs.open(note_of(data_dir), storage::FileSystem::Mode::kCreateOrOpen);
+  if (!file.is_ok()) return file.status();
+  RALLY_RETURN_IF_ERROR((*file)->write_at(0, reason + "\n"));
+  RALLY_RETURN_IF_ERROR((*file)->sync());
+  return fs.sync_directory(data_dir);
+}
+
+Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, const std::string& data_dir) {
+  auto noted = fs.exists(note_of(data_dir));
+  if (!noted.is_ok()) return noted.status();
+  if (!*noted) return std::optional<PutAside>();
+
+  auto copies = copies_in(fs, data_dir);
+  if (!copies.is_ok()) return copies.status();
+  // The newest copy has no note if a crash cut the last try short: then this one goes on with it.
+  uint64_t number = copies->empty() ? 1 : copies->back();
+  if (!copies->empty()) {
+    auto is_whole = fs.exists(note_of(copy_path(data_dir, number)));
+    if (!is_whole.is_ok()) return is_whole.status();
+    if (*is_whole) ++number;
+  }
+  for (const uint64_t copy : *copies)
+    if (copy != number) RALLY_RETURN_IF_ERROR(fs.remove_all(copy_path(data_dir, copy)));
+
+  PutAside done;
+  const std::string aside = copy_path(data_dir, number);
+  for (const std::string& path : {data_dir + "/wal", data_dir + "/state", aside}) {
+    auto bytes = fs.size_of_all(path);
+    if (!bytes.is_ok()) return bytes.status();
+    done.bytes += *bytes;
+  }
+  auto space = fs.space(data_dir);
+  if (!space.is_ok()) return space.status();
+  done.free_bytes = space->free_bytes;
+  if (auto note = fs.open(note_of(data_dir), storage::FileSystem::Mode::kRead); note.is_ok())
+    if (auto text = (*note)->read_at(0, kReasonBytesMax); text.is_ok()) done.reason = text->substr(0, text->find('\n'));
+
+  // The identity first: without it nothing here counts. The note last: until then this begins again.
+  constexpr std::array kContent = {"identity", "wal", "state", "crashes", "DIVERGED"};
+  if (done.free_bytes < room_needed(done.bytes, *space)) {
+    RALLY_RETURN_IF_ERROR(fs.remove_all(aside));
+    for (const char* name : kContent) RALLY_RETURN_IF_ERROR(fs.remove_all(data_dir + "/" + name));
+    return std::optional(done);
+  }
+  RALLY_RETURN_IF_ERROR(fs.create_directories(aside));
+  for (const char* name : kContent) {
+    auto there = fs.exists(data_dir + "/" + name);
+    if (!there.is_ok()) return there.status();
+    if (!*there) continue;
+    RALLY_RETURN_IF_ERROR(fs.rename(data_dir + "/" + name, aside + "/" + name));
+    RALLY_RETURN_IF_ERROR(fs.sync_directory(aside));
+    RALLY_RETURN_IF_ERROR(fs.sync_directory(data_dir));
+  }
+  done.now_in = aside;
+  return std::optional(done);
+}
+
+Result<std::optional<JoinedCluster>> way_back(storage::FileSystem& fs, const std::string& data_dir) {
+  auto known = fs.exists(data_dir + "/" + kWayBack);
+  if (!known.is_ok()) return known.status();
+  if (!*known) return std::optional<JoinedCluster>();
+  auto bytes = read_checked_file(fs, data_dir, kWayBack);
+  if (!bytes.is_ok()) return bytes.status();
+  pb::WayBack way;
+  if (!way.ParseFromString(*bytes)) return Status::data_loss(data_dir + "/" + kWayBack + " is malformed");
+  return std::optional(JoinedCluster{way.cluster_id(), NodeId(way.member_id()), way.info()});
+}
+
+Status forget_way_back(storage::FileSystem& fs, const std::string& data_dir) {
+  auto known = fs.exists(data_dir + "/" + kWayBack);
+  if (!known.is_ok() || !*known) return known.status();
+  return fs.remove(data_dir + "/" + kWayBack);
+}
+
+}  // namespace rallypoint::server

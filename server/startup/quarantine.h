@@ -1,0 +1,39 @@
+// Quarantine: what becomes of a data directory whose state was found to differ from the cluster's (server/coordination/digest_checker.h).
+// The node leaves a note and stops. At its next start the directory's content is put aside, for whoever wants to see
+// what happened, and the member begins with nothing: it comes back as a learner and is given the cluster's data.
+//
+// One copy is kept, the newest, and none if the disk has no room for it beside the cluster's data: a member that differs
+// again and again must not fill its disk.
+//
+// Whatever its options say, it never founds a cluster again: it keeps who it is and where the others are.
+//
+//   <data-dir>/DIVERGED              the note, with the reason
+//   <data-dir>/way-back              pb::WayBack, until the member has a new identity
+//   <data-dir>/diverged-<n>/         what was put aside the n-th time
+#pragma once
+
+#include <optional>
+#include <string>
+
+#include "raft/base/status.h"
+#include "server/startup/join.h"
+#include "storage/fs/file_system.h"
+
+namespace rallypoint::server {
+
+/// Leaves the note; durable when it returns OK. `cluster`: where this member belongs.
+Status leave_quarantine_note(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason, const JoinedCluster& cluster);
+struct PutAside {
+  std::string now_in;           ///< the directory; empty: there was no room, so the content was removed
+  uint64_t bytes = 0;           ///< of the content
+  uint64_t free_bytes = 0;      ///< of the disk, before anything else is written
+  std::string reason;           ///< the note
+};
+/// If there is a note: puts the content aside, and removes older copies. Finishes what a crash left half done.
+Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, const std::string& data_dir);
+/// Where the member belongs whose data was put aside, if it has no new identity yet.
+Result<std::optional<JoinedCluster>> way_back(storage::FileSystem& fs, const std::string& data_dir);
+/// It has one now, durably.
+Status forget_way_back(storage::FileSystem& fs, const std::string& data_dir);
+
+}  // namespace rallypoint::server

@@ -1,0 +1,165 @@
+#include "server/threads/log_loop.h"
+
+#include <chrono>
+
+#include "raft/base/server_bug.h"
+#include "server/obs/logging.h"
+#include "server/threads/snapshot_point.h"
+
+namespace rallypoint::server {
+namespace {
+using SteadyClock = std::chrono::steady_clock;
+/// So long nothing came: time for the log's house-keeping.
+constexpr auto kIdle = std::chrono::milliseconds(5);
+/// A disk that takes longer must not hold up the node loop.
+constexpr Duration kQuick = Duration::millis(1);
+/// Nor one that stalled a moment ago.
+constexpr Duration kStall = Duration::millis(50), kStallCounts = Duration::seconds(10);
+/// Nor may a large write.
+constexpr size_t kQuickBytes = 256 << 10;
+
+}  // namespace
+
+LogLoop::LogLoop(storage::FileSystem& file_system, std::unique_ptr<storage::Wal> wal, std::string snapshots, Callbacks callbacks,
+                 const Clock& time)
+    : file_system_(file_system), wal_(std::move(wal)), snapshots_(std::move(snapshots)), callbacks_(std::move(callbacks)), time_(time) {}
+
+LogLoop::~LogLoop() { stop(); }
+
+void LogLoop::start() {
+  thread_ = std::thread([this] { run(); });
+}
+
+void LogLoop::stop() {
+  if (!thread_.joinable()) return;
+  post({{}, true});
+  thread_.join();
+}
+
+void LogLoop::submit(std::vector<raft::Write>&& writes) { post({std::move(writes), false}); }
+
+void LogLoop::post(Item item) {
+  ++queued_;
+  mailbox_.post(std::move(item));
+}
+
+bool LogLoop::write_now(std::vector<raft::Write>& writes) {
+  if (queued_ != 0) return false;
+  size_t bytes = 0;
+  for (const raft::Write& write : writes) {
+    if (write.chunk || write.compact_to) return false;
+    for (const raft::Entry& entry : write.entries) bytes += entry.payload.size();
+  }
+  std::unique_lock lock(log_mutex_, std::try_to_lock);
+  if (!lock || bytes > kQuickBytes || usual_ > kQuick || time_.monotonic() < slow_until_) return false;
+  if (Status status = append(writes); !status.is_ok()) return callbacks_.fatal(status), false;
+  written_now_ = true;
+  lock.unlock();
+  if (asleep_.exchange(false)) post({});
+  return true;
+}
+
+void LogLoop::run() {
+  bool more_to_prepare = true;
+  for (;;) {
+    std::vector<Item> items =
+        more_to_prepare ? mailbox_.take_until(SteadyClock::now() + kIdle) : mailbox_.take();
+    std::lock_guard lock(log_mutex_);
+    if (items.empty()) {
+      const bool busy = std::exchange(written_now_, false);
+      auto more = busy ? prepare() : tidy_up();
+      if (!more.is_ok()) return callbacks_.fatal(more.status());
+      more_to_prepare = *more || busy;
+      asleep_ = !more_to_prepare;
+      continue;
+    }
+    more_to_prepare = true;
+    if (!run(std::move(items))) return;
+  }
+}
+
+Result<bool> LogLoop::tidy_up() {
+  RALLY_RETURN_IF_ERROR(wal_->mark());
+  return prepare();
+}
+
+Result<bool> LogLoop::prepare() {
+  auto more = wal_->prepare_next();
+  const bool full = more.status().code() == Code::kResourceExhausted;
+  if (full && !disk_full_) log_warning("no room for the next log segment: this node stops when the present one is full; free disk space", {{"error", more.status()}});
+  disk_full_ = full;
+  return full ? Result<bool>(false) : more;
+}
+
+/// false: the loop ends.
+bool LogLoop::run(std::vector<Item> items) {
+  bool stop = false;
+  std::vector<raft::Write> writes;
+  for (Item& item : items) {
+    stop |= item.stop;
+    if (writes.empty()) writes = std::move(item.writes);
+    else std::move(item.writes.begin(), item.writes.end(), std::back_inserter(writes));
+  }
+  if (Status status = handle(writes); !status.is_ok()) return callbacks_.fatal(status), false;
+  queued_ -= static_cast<int>(items.size());
+  return !stop;
+}
+
+Status LogLoop::handle(std::vector<raft::Write>& writes) {
+  std::vector<raft::Write> run;  // up to the next chunk
+  for (raft::Write& write : writes) {
+    const bool has_chunk = write.chunk.has_value();
+    run.push_back(std::move(write));
+    if (!has_chunk) continue;
+    RALLY_RETURN_IF_ERROR(append(run));
+    const raft::SnapshotChunk chunk = *run.back().chunk;
+    const raft::WriteNumber number = run.back().number;
+    run.clear();
+    RALLY_RETURN_IF_ERROR(stage(chunk));
+    callbacks_.persisted(number);
+  }
+  if (run.empty()) return Status::ok();
+  RALLY_RETURN_IF_ERROR(append(run));
+  callbacks_.persisted(run.back().number);
+  return Status::ok();
+}
+
+Status LogLoop::append(const std::vector<raft::Write>& run) {
+  const Instant began = time_.monotonic();
+  RALLY_RETURN_IF_ERROR(wal_->append(run));
+  if (!RALLY_SERVER_BUG(kLogNotSynced)) RALLY_RETURN_IF_ERROR(wal_->sync());
+  uint64_t bytes = 0;
+  Index release;
+  for (const raft::Write& write : run) {
+    for (const raft::Entry& entry : write.entries) bytes += entry.payload.size();
+    if (write.compact_to) release = write.compact_to->index;
+  }
+  stats_.bytes += bytes;
+  const Duration taken = time_.monotonic() - began;
+  stats_.syncs.add(taken);
+  usual_.us += (taken.us - usual_.us) / 8;
+  if (taken > kStall) slow_until_ = began + taken + kStallCounts;
+  return release.is_zero() ? Status::ok() : wal_->release(release);
+}
+
+Status LogLoop::stage(const raft::SnapshotChunk& chunk) {
+  const storage::SnapshotPoint point = point_of(chunk.meta);
+  if (chunk.offset == 0 || receiver_ == nullptr || !(receiver_->point() == point)) {
+    if (chunk.offset != 0)
+      return Status::internal("a snapshot chunk at offset " + std::to_string(chunk.offset) + " has nothing before it");
+    auto begun = storage::SnapshotReceiver::begin(file_system_, snapshots_, point);
+    if (!begun.is_ok()) return begun.status();
+    receiver_ = std::move(*begun);
+    log_info("receiving a snapshot", {{"index", chunk.meta.index.value()}});
+  }
+  RALLY_RETURN_IF_ERROR(receiver_->append(chunk.offset, chunk.data.view()));
+  if (!chunk.last) return Status::ok();
+  auto file = std::exchange(receiver_, nullptr)->finish();
+  if (!file.is_ok()) return file.status();
+  RALLY_RETURN_IF_ERROR(wal_->restart_at(chunk.meta));
+  log_info("received a snapshot", {{"index", chunk.meta.index.value()}, {"rows", file->rows}, {"bytes", file->bytes}});
+  callbacks_.received(chunk.meta);
+  return Status::ok();
+}
+
+}  // namespace rallypoint::server

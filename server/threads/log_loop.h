@@ -1,0 +1,96 @@
+// LogLoop: makes the core's writes durable. One thread that owns the Wal: everything that queued during the last sync
+// goes into one write and one fdatasync, so batch size follows load by itself. A snapshot that comes in is staged and checked
+// here too, in the order of its writes; after its last piece the log begins behind it. Its state is loaded by the snapshotter:
+// that takes seconds, in which this member must go on to vote and to take entries.
+//
+// Where node and log share few cores, a follower's writes are made durable by the node loop itself (write_now): a hand-over
+// there and back costs as much as the write. The log's thread keeps the house then.
+//
+// It never retries and never goes on after an error: a failed write or sync, or a damaged snapshot on our own disk,
+// ends the process through `fatal`.
+#pragma once
+
+#include <atomic>
+#include <functional>
+#include <memory>
+#include <mutex>
+#include <string>
+#include <thread>
+#include <vector>
+
+#include "raft/types.h"
+#include "server/obs/histogram.h"
+#include "server/system/clock.h"
+#include "server/threads/mailbox.h"
+#include "storage/snapshot/snapshot_transfer.h"
+#include "storage/wal/wal.h"
+
+namespace rallypoint::server {
+
+struct LogStats {
+  std::atomic<uint64_t> bytes{0};  ///< payload bytes appended
+  Histogram syncs;                 ///< each with the write before it
+};
+
+class LogLoop {
+ public:
+  struct Callbacks {
+    std::function<void(raft::WriteNumber)> persisted;
+    /// A snapshot is here, whole and durable, and the log begins behind it: its state must be loaded now, or at the next start.
+    /// Before the persisted() of its last chunk.
+    std::function<void(const raft::SnapshotMeta&)> received;
+    std::function<void(const Status&)> fatal;  ///< does not return control to normal work
+  };
+  /// `snapshots`: the directory for those that come in. `time` must outlive the loop.
+  LogLoop(storage::FileSystem& file_system, std::unique_ptr<storage::Wal> wal, std::string snapshots, Callbacks callbacks, const Clock& time);
+  ~LogLoop();
+
+  void start();
+  /// Finishes what is queued, then joins.
+  void stop();
+  /// One turn, for a simulator, which starts no thread: makes everything durable that was submitted. false: it failed, and
+  /// `fatal` was told.
+  bool run_ready() { return run(mailbox_.try_take()); }
+  /// House-keeping, for when nothing waits; Result: whether there is more to do. A full disk is no error yet.
+  Result<bool> tidy_up();
+  [[nodiscard]] bool has_work() const { return !mailbox_.is_empty(); }
+  /// From the node loop. Never blocks.
+  void submit(std::vector<raft::Write>&& writes);
+  /// From the node loop, in its time: makes the writes durable at once, without a callback. Only if nothing is before them,
+  /// they are neither a snapshot's nor the log's cut, and the disk has been quick lately; else false, and they are as they were, and
+  /// submit() takes them.
+  bool write_now(std::vector<raft::Write>& writes);
+  [[nodiscard]] const LogStats& stats() const { return stats_; }
+
+ private:
+  struct Item {
+    std::vector<raft::Write> writes;
+    bool stop = false;
+  };
+  void post(Item item);
+  void run();
+  bool run(std::vector<Item> items);
+  Result<bool> prepare();
+  Status handle(std::vector<raft::Write>& writes);
+  Status append(const std::vector<raft::Write>& run);
+  Status stage(const raft::SnapshotChunk& chunk);
+
+  storage::FileSystem& file_system_;
+  std::unique_ptr<storage::Wal> wal_;
+  std::string snapshots_;
+  Callbacks callbacks_;
+  const Clock& time_;
+  std::unique_ptr<storage::SnapshotReceiver> receiver_;
+  Mailbox<Item> mailbox_;
+  std::mutex log_mutex_;            ///< guards wal_, once threads run
+  std::atomic<int> queued_{0};      ///< items posted and not yet handled
+  std::atomic<bool> asleep_{false}; ///< the thread waits without a limit
+  bool written_now_ = false;        ///< by write_now(), since the thread looked last; under log_mutex_
+  Duration usual_;                  ///< of an append and sync, lately; likewise
+  Instant slow_until_;              ///< the disk has stalled; likewise
+  bool disk_full_ = false;  ///< the last house-keeping found no room
+  LogStats stats_;
+  std::thread thread_;
+};
+
+}  // namespace rallypoint::server

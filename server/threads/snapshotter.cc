@@ -1,0 +1,182 @@
+#include "server/threads/snapshotter.h"
+
+#include <openssl/evp.h>
+
+#include <utility>
+
+#include "server/obs/logging.h"
+#include "server/threads/snapshot_point.h"
+#include "storage/snapshot/saved_snapshot.h"
+
+namespace rallypoint::server {
+namespace {
+constexpr size_t kPartBytes = 256 << 10;
+uint64_t padded(uint64_t bytes) { return (bytes + storage::kSnapshotPadBytes - 1) / storage::kSnapshotPadBytes * storage::kSnapshotPadBytes; }
+}  // namespace
+
+/// How far one client has read.
+struct Snapshotter::Saving {
+  std::shared_ptr<SharedDump> dump;
+  uint64_t offset = 0;
+  std::unique_ptr<EVP_MD_CTX, decltype(&EVP_MD_CTX_free)> digest{EVP_MD_CTX_new(), EVP_MD_CTX_free};
+};
+
+Snapshotter::Snapshotter(storage::FileSystem& file_system, storage::StateDirectory state, Callbacks callbacks)
+    : file_system_(file_system), state_(std::move(state)), directory_(state_.snapshots()), in_use_{state_.current().path}, callbacks_(std::move(callbacks)) {}
+
+Snapshotter::~Snapshotter() { stop(); }
+
+void Snapshotter::start() {
+  thread_ = std::thread([this] { run(); });
+}
+
+void Snapshotter::stop() {
+  is_stop_requested_ = true;
+  if (!thread_.joinable()) return;
+  jobs_.post([this] { stopping_ = true; });
+  thread_.join();
+  while (!saving_.empty()) end_saving(saving_.begin()->first);
+}
+
+void Snapshotter::run() {
+  while (!stopping_)
+    for (auto& job : jobs_.take()) job();
+}
+
+void Snapshotter::make(std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
+  // The view is taken here, on the node loop, so that it is exactly the state at `meta`.
+  std::shared_ptr<storage::EngineView> view = engine->snapshot();
+  jobs_.post([this, engine = std::move(engine), view = std::move(view), meta]() mutable {
+    auto written = storage::write_snapshot(file_system_, directory_, point_of(meta), *view, [this] { return is_stop_requested_.load(); });
+    view.reset();  // before its engine
+    engine.reset();
+    if (!written.is_ok()) return callbacks_.failed(written.status());
+    auto reader = storage::SnapshotReader::open(file_system_, written->path);
+    if (!reader.is_ok()) return callbacks_.failed(reader.status());
+    reader_ = std::move(*reader);
+    // Only the last dump: a snapshot that was received may still have to be loaded.
+    const std::string before = std::exchange(path_, written->path);
+    is_checked_ = true;
+    ++dumps_;
+    if (!before.empty() && before != path_) {
+      auto there = file_system_.exists(before);
+      if (Status status = there.is_ok() && *there ? file_system_.remove(before) : there.status(); !status.is_ok())
+        log_warning("an old snapshot can't be removed", {{"error", status}});
+    }
+    log_info("made a snapshot for a follower", {{"index", meta.index.value()}, {"bytes", written->bytes}});
+    callbacks_.ready({meta, written->bytes});
+  });
+}
+
+void Snapshotter::read(const raft::SnapshotRead& request) {
+  jobs_.post([this, request] { do_read(request); });
+}
+
+void Snapshotter::do_read(const raft::SnapshotRead& request) {
+  raft::SnapshotBytes answer{request.to, request.index, request.offset, {}, false, true};
+  // What has rotted here since it was written would end the follower that gets it, and the next try as well.
+  const bool begins = request.offset == 0;
+  if (begins && reader_ != nullptr && !std::exchange(is_checked_, false)) {
+    if (auto whole = storage::verify_snapshot(file_system_, path_); !whole.is_ok()) {
+      log_error("a snapshot for a follower has been damaged on this disk; a new one is made", {{"error", whole.status()}});
+      reader_.reset();
+    }
+  }
+  if (begins) begun_[request.to] = dumps_;
+  // Two dumps of the same index need not be equal byte for byte: no follower gets a mixture.
+  if (reader_ != nullptr && reader_->point().index == request.index && begun_[request.to] == dumps_) {
+    if (auto piece = reader_->read(request.offset, request.bytes); piece.is_ok()) {
+      answer.data = piece->data;
+      answer.last = piece->last;
+      answer.failed = false;
+    }
+  }
+  callbacks_.bytes(std::move(answer));
+}
+
+void Snapshotter::serve(const SnapshotJob& job, std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
+  if (job.what == SnapshotJob::What::kNext) return jobs_.post([this, id = job.id] { give_part(id); });
+  if (job.what == SnapshotJob::What::kEnd) return jobs_.post([this, id = job.id] { end_saving(id); });
+  std::shared_ptr<storage::EngineView> view = engine->snapshot();
+  jobs_.post([this, job, engine = std::move(engine), view = std::move(view), meta]() mutable {
+    SharedDump& dump = *job.dump;
+    if (dump.clients_++ == 0) {
+      dump.directory_ = directory_ + "/save-" + std::to_string(job.id) + std::string(storage::kUnfinishedSuffix);
+      dump.status_ = write_dump(dump, *view, meta);
+    }
+    view.reset();  // before its engine
+    engine.reset();
+    auto saving = std::make_unique<Saving>();
+    saving->dump = job.dump;
+    EVP_DigestInit_ex(saving->digest.get(), EVP_sha256(), nullptr);
+    saving_[job.id] = std::move(saving);
+    give_part(job.id);
+  });
+}
+
+Status Snapshotter::write_dump(SharedDump& dump, const storage::EngineView& view, const raft::SnapshotMeta& meta) {
+  const auto written = storage::write_snapshot(file_system_, dump.directory_, point_of(meta), view, [&] { return dump.is_abandoned_ || is_stop_requested_; });
+  if (!written.is_ok()) return written.status();
+  auto reader = storage::SnapshotReader::open(file_system_, written->path);
+  if (reader.is_ok()) dump.reader_ = std::move(*reader);
+  return reader.status();
+}
+
+void Snapshotter::end_saving(uint64_t id) {
+  const auto saving = saving_.extract(id);
+  if (saving.empty()) return;
+  SharedDump& dump = *saving.mapped()->dump;
+  if (--dump.clients_ != 0) return;
+  dump.reader_.reset();
+  (void)file_system_.remove_all(dump.directory_);
+}
+
+void Snapshotter::load(const raft::SnapshotMeta& meta) {
+  newest_received_ = meta.index.value();
+  jobs_.post([this, meta] {
+    if (meta.index.value() != newest_received_) return;  // its file may be gone
+    if (Status status = do_load(meta); !status.is_ok()) callbacks_.fatal(status);
+  });
+}
+
+Status Snapshotter::do_load(const raft::SnapshotMeta& meta) {
+  auto engine = state_.install(point_of(meta), callbacks_.open_engine);
+  if (!engine.is_ok()) return engine.status();
+  in_use_.push_back(state_.current().path);
+  log_info("installed a snapshot", {{"index", meta.index.value()}});
+  RALLY_RETURN_IF_ERROR(callbacks_.installed(std::move(*engine), meta));
+  return storage::remove_snapshots(file_system_, directory_, meta.index);
+}
+
+void Snapshotter::retire(std::shared_ptr<void> state) {
+  jobs_.post([this, state = std::move(state)]() mutable {
+    state.reset();
+    if (Status status = file_system_.remove_all(in_use_.front()); !status.is_ok())
+      log_warning("the state before the snapshot can't be removed", {{"path", in_use_.front()}, {"error", status}});
+    in_use_.pop_front();
+  });
+}
+
+void Snapshotter::give_part(uint64_t id) {
+  auto it = saving_.find(id);
+  if (it == saving_.end()) return;
+  Saving& saving = *it->second;
+  if (!saving.dump->status_.is_ok()) return callbacks_.part({id, saving.dump->status_, {}, 0, true});
+  storage::SnapshotReader& reader = *saving.dump->reader_;
+  SnapshotPart part{id, {}, {}, 0, saving.offset >= reader.bytes()};
+  if (part.is_last) {
+    part.bytes.resize(storage::kSnapshotDigestBytes);
+    EVP_DigestFinal_ex(saving.digest.get(), reinterpret_cast<unsigned char*>(part.bytes.data()), nullptr);
+  } else if (auto piece = reader.read(saving.offset, kPartBytes); piece.is_ok()) {
+    saving.offset += piece->data.size();
+    part.bytes = piece->data.to_string();
+    if (saving.offset >= reader.bytes()) part.bytes.resize(part.bytes.size() + padded(saving.offset) - saving.offset);
+    else part.remaining_bytes = padded(reader.bytes()) - saving.offset;
+    EVP_DigestUpdate(saving.digest.get(), part.bytes.data(), part.bytes.size());
+  } else {
+    part.status = piece.status();
+  }
+  callbacks_.part(std::move(part));
+}
+
+}  // namespace rallypoint::server

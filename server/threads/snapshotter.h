@@ -1,0 +1,114 @@
+// Snapshotter: the background loop, for what takes long and must keep neither the node loop nor the log waiting: it dumps the state
+// for followers that are behind the log, reads pieces of the dump, and loads the snapshot that a leader has sent. One thread; jobs
+// run in order.
+#pragma once
+
+#include <atomic>
+#include <deque>
+#include <functional>
+#include <map>
+#include <memory>
+#include <string>
+#include <thread>
+
+#include "raft/core.h"
+#include "server/threads/mailbox.h"
+#include "storage/engine/rocks_engine.h"
+#include "storage/fs/file_system.h"
+#include "storage/snapshot/snapshot_transfer.h"
+#include "storage/snapshot/state_directory.h"
+
+namespace rallypoint::server {
+
+/// A dump that one or more clients read (server/requests/snapshot_streams.h).
+class SharedDump {
+ public:
+  /// Stops the writing, because no client is left. From any thread.
+  void abandon() { is_abandoned_ = true; }
+
+ private:
+  friend class Snapshotter;  // only its thread uses the other fields
+  std::atomic<bool> is_abandoned_{false};
+  std::string directory_;  ///< its own, so that the dumps for followers do not remove it
+  Status status_;          ///< of writing it
+  std::unique_ptr<storage::SnapshotReader> reader_;
+  size_t clients_ = 0;
+};
+
+/// For a client that saves the state (storage/snapshot/saved_snapshot.h): a dump, given in parts, the digest at the end.
+struct SnapshotJob {
+  enum class What : uint8_t { kStart, kNext, kEnd };
+  uint64_t id = 0;
+  What what = What::kStart;
+  std::shared_ptr<SharedDump> dump = nullptr;  ///< of kStart
+};
+struct SnapshotPart {
+  uint64_t id = 0;
+  Status status;
+  std::string bytes;
+  uint64_t remaining_bytes = 0;  ///< of the dump, behind this part
+  bool is_last = false;          ///< `bytes` is the digest
+};
+
+class Snapshotter {
+ public:
+  struct Callbacks {
+    std::function<void(raft::SnapshotReady)> ready;
+    std::function<void(raft::SnapshotBytes)> bytes;
+    std::function<void(SnapshotPart)> part;
+    std::function<void(const Status&)> failed;  ///< a dump failed; the node goes on, the follower waits
+    /// A snapshot was loaded and is the valid state: the engine to go on with. An error is fatal.
+    std::function<Status(std::shared_ptr<storage::Engine>, const raft::SnapshotMeta&)> installed;
+    std::function<void(const Status&)> fatal;  ///< a snapshot can't be loaded; does not return control to normal work
+    storage::EngineOpener open_engine = storage::open_rocks_engine;  ///< for an installed snapshot, in an empty directory
+  };
+  Snapshotter(storage::FileSystem& file_system, storage::StateDirectory state, Callbacks callbacks);
+  ~Snapshotter();
+  void start();
+  /// Does not wait for dumps to be finished.
+  void stop();
+  /// The jobs that wait, for a simulator, which starts no thread.
+  void run_ready() {
+    for (auto& job : jobs_.try_take()) job();
+  }
+  [[nodiscard]] bool has_work() const { return !jobs_.is_empty(); }
+
+  /// Dumps the engine as it is now. `meta` is what it has applied. The engine lives until the dump is done.
+  void make(std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta);
+  void read(const raft::SnapshotRead& request);
+  /// kStart gives the first part, after dumping `engine` if the job is the first of its dump; kNext gives the next one. Every kStart
+  /// needs a kEnd. The last one of a dump deletes it.
+  void serve(const SnapshotJob& job, std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta);
+  /// Loads the snapshot file that was received, beside the state that is there. Only the newest counts.
+  void load(const raft::SnapshotMeta& meta);
+  /// An installed snapshot has taken the place of what `state` held open, a state machine with its engine: closes it and removes
+  /// its directory. In the order in which they were installed.
+  void retire(std::shared_ptr<void> state);
+
+ private:
+  struct Saving;
+  Status write_dump(SharedDump& dump, const storage::EngineView& view, const raft::SnapshotMeta& meta);
+  void end_saving(uint64_t id);
+  void give_part(uint64_t id);
+  void run();
+  void do_read(const raft::SnapshotRead& request);
+  Status do_load(const raft::SnapshotMeta& meta);
+  storage::FileSystem& file_system_;
+  storage::StateDirectory state_;
+  std::string directory_;                            ///< of snapshot files
+  std::deque<std::string> in_use_;                   ///< state directories, oldest first
+  std::atomic<uint64_t> newest_received_{0};         ///< index
+  Callbacks callbacks_;
+  std::unique_ptr<storage::SnapshotReader> reader_;  ///< of the newest dump
+  std::string path_;                                 ///< its file
+  uint64_t dumps_ = 0;                               ///< made so far
+  bool is_checked_ = false;                          ///< the newest has just been read back, as a whole
+  std::map<NodeId, uint64_t> begun_;                 ///< which dump each follower was given the beginning of
+  std::map<uint64_t, std::unique_ptr<Saving>> saving_;
+  Mailbox<std::function<void()>> jobs_;
+  std::atomic<bool> is_stop_requested_{false};
+  bool stopping_ = false;  ///< set by a job, so on the thread itself
+  std::thread thread_;
+};
+
+}  // namespace rallypoint::server
