@@ -405,6 +405,11 @@ struct Channel::Parts : std::enable_shared_from_this<Parts> {
   bool telling_posted = false;
 };
 
+Status check_options(const ChannelOptions& options) {
+  for (const std::string& text : options.endpoints) RALLY_RETURN_IF_ERROR(parse_endpoint(text).status());
+  return Status::ok();
+}
+
 Channel::Channel(asio::io_context& loop, ChannelOptions options, Timers& timers) : parts_(std::make_shared<Parts>(loop, std::move(options), timers)) {}
 Channel::~Channel() { parts_->close(); }
 

@@ -24,6 +24,7 @@
 #include <vector>
 
 #include "client/call_contact.h"
+#include "client/options.h"
 #include "client/timers.h"
 #include "raft/base/liveness.h"
 #include "raft/base/status.h"
@@ -39,7 +40,13 @@ struct ChannelOptions {
   Duration keepalive = Duration::seconds(6);       ///< with calls open, a member that has not answered for so long is asked (PING) ...
   Duration keepalive_timeout = Duration::seconds(2);  ///< ... and given up when neither that answer nor another came for so long
   uint32_t message_bytes_max = 64u << 20;          ///< a longer answer ends its call with ResourceExhausted
+  TlsOptions tls = {};
+  Credentials credentials = {};
+  Hooks hooks = {};
 };
+
+/// Returns the error that every call of a channel with these options would end with. It uses no network.
+Status check_options(const ChannelOptions& options);
 
 using Metadata = std::vector<std::pair<std::string, std::string>>;
 

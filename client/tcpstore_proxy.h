@@ -21,6 +21,14 @@ namespace rallypoint::client {
 
 class TcpStoreProxy {
  public:
+  /// The files of PyTorch's TORCH_TCPSTORE_TLS_{CERT,KEY,CA,PSK}: the first three, or the last one, or none for no TLS.
+  struct Tls {
+    std::string cert_file = {};
+    std::string key_file = {};
+    std::string ca_file = {};   ///< A worker needs a certificate from one of these CAs.
+    std::string psk_file = {};  ///< A pre-shared key of 32 to 256 bytes.
+  };
+
   struct Settings {
     std::string run;
     uint16_t port = 0;  ///< 0 = a free one
@@ -30,6 +38,7 @@ class TcpStoreProxy {
     std::function<void(const std::string& why)> on_refused;
     /// Where it listens: empty = loopback, "*" = all addresses of this machine, or one IP address.
     std::string host = {};
+    Tls tls = {};
   };
 
   /// Listens on IPv4, and on IPv6 if the machine has it; accepts after begin(). Unavailable: the port is taken.
