@@ -136,16 +136,17 @@ rally_library(rally_v2 SOURCES storage/v2/*.cc LINKS rally_base)
 rally_library(rally_etcd_api SOURCES storage/etcd_api/*.cc PROTOS storage/etcd_api/mvcc.proto storage/etcd_api/kv.proto storage/etcd_api/auth.proto
   storage/etcd_api/rpc.proto storage/etcd_api/lock.proto storage/etcd_api/election.proto storage/etcd_api/health.proto storage/etcd_api/reflection.proto LINKS rally_protobuf)
 rally_library(rally_mvcc SOURCES storage/mvcc/*.cc LINKS rally_etcd_api rally_base)
+rally_library(rally_auth SOURCES storage/auth/*.cc PROTOS storage/auth/auth_command.proto storage/auth/auth_rows.proto LINKS rally_etcd_api rally_base)
 rally_library(rally_lease SOURCES storage/lease/*.cc LINKS rally_base)
 rally_library(rally_rendezvous SOURCES rendezvous/*.cc PROTOS rendezvous/rendezvous.proto rendezvous/job.proto rendezvous/store.proto
   LINKS rally_base rally_protobuf)
 rally_library(rally_watch SOURCES storage/watch/*.cc LINKS rally_mvcc)
 rally_library(rally_snapshot SOURCES storage/snapshot/*.cc LINKS rally_fs rally_engine OpenSSL::SSL)
 rally_library(rally_state SOURCES server/state/*.cc PROTOS server/state/command.proto
-  LINKS rally_raft rally_v2 rally_mvcc rally_lease rally_rendezvous rally_engine rally_protobuf)
+  LINKS rally_raft rally_v2 rally_mvcc rally_lease rally_auth rally_rendezvous rally_engine rally_protobuf)
 # The v3 services know the seams server/api/api.h and server/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
 set(seams server/rpc/rpc.cc server/config/url.cc server/api/v2_json.cc)
-rally_library(rally_v3 SOURCES server/api/v3/*.cc ${seams} LINKS rally_etcd_api rally_v2 rally_base Boost::headers Boost::json OpenSSL::SSL)
+rally_library(rally_v3 SOURCES server/api/v3/*.cc ${seams} LINKS rally_auth rally_etcd_api rally_v2 rally_base Boost::headers Boost::json OpenSSL::SSL)
 # Our own services: likewise.
 rally_library(rally_api SOURCES server/api/rally/*.cc LINKS rally_v3 rally_rendezvous)
 rally_library(rally_net SOURCES client/net/*.cc LINKS rally_base Boost::headers Threads::Threads)

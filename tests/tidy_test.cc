@@ -56,7 +56,7 @@ const std::vector<Arrow>& arrows() {
       {"server/rpc/", {"server/api/", "server/obs/", "server/config/options.h", "server/threads/mailbox.h", "server/threads/loop_executor.h", "server/node/shared_loop.h", "server/system/cores.h",
                        "client/net/", "raft/base/"}},
       {"server/api/",
-       {"server/rpc/", "server/obs/", "server/config/options.h", "server/state/v3_kinds.h", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
+       {"server/rpc/", "server/obs/", "server/config/options.h", "server/state/v3_kinds.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
         "storage/etcd_api/", "server/api/rally/services.h", "rendezvous/kinds.h", "raft/base/"}},
       {"server/api/rally/", {"server/api/", "server/rpc/", "rendezvous/", "raft/base/"}},
       {"server/tcpstore/", {"server/rpc/", "server/api/", "server/obs/", "server/config/options.h", "rendezvous/", "raft/base/"}},

@@ -21,9 +21,10 @@ enum class ClusterVersion : uint32_t {
   k1 = 1,  ///< release 0.1.0 (data format 1). Its members do not state a version when they register.
   k2 = 2,  ///< lease renewals in the log, answers kept per client, digests without texts
   k3 = 3,  ///< rules for runs, jobs and worker stores that keep healthy jobs running
+  k4 = 4,  ///< users, roles and permissions
 };
 
-inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k3;
+inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k4;
 /// Of any release: members name sets of versions by bits.
 inline constexpr uint32_t kClusterVersionsMax = 31;
 

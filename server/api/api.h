@@ -26,8 +26,11 @@
 #include "rendezvous/kinds.h"
 #include "server/obs/histogram.h"
 #include "server/state/v3_kinds.h"
+#include "storage/auth/caller.h"
 #include "storage/v2/v2_stats.h"
 #include "storage/v2/v2_types.h"
+
+namespace rallypoint::auth { struct Policy; }
 
 namespace rallypoint::server {
 
@@ -37,6 +40,8 @@ class ReplySink;
 struct Call {
   ReplySink* sink = nullptr;
   uint64_t token = 0;
+  /// The node checks its rights when the request executes, and answers with Policy::refusal() as a Status if they do not suffice.
+  auth::Caller caller = auth::Caller::kAnonymous;
 };
 
 // ---- requests: net loop -> node -----------------------------------------------------------------------------
@@ -80,12 +85,15 @@ struct V3Write {
   std::string idempotency_key;  ///< empty = none; the same key and message again gets the first one's answer
   std::string temporary_key = {};  ///< a transaction that makes this key for its caller: deleted again if that is gone by then
   KeySession session = {};
+  std::string secret = {};  ///< of kAuth and kRunToken: auth::kSecretBytes random bytes
 };
 
 /// Reads the state. The message is one of RangeRequest, TxnRequest (only ranges inside), LeaseTimeToLiveRequest,
 /// LeaseLeasesRequest, HashKVRequest, HashRequest, AlarmRequest (GET), MemberListRequest, by `kind`.
+/// kAuthBarrier has no message and is open to every caller. After its answer, an encoded ResponseHeader, Backend::auth_policy() is
+/// at least as new as the cluster's was when the request was made.
 struct V3Read {
-  enum class Kind : uint8_t { kRange, kRangeStream, kTxn, kLeaseTimeToLive, kLeaseLeases, kHashKv, kHash, kAlarms, kMemberList, kStatus };
+  enum class Kind : uint8_t { kRange, kRangeStream, kTxn, kLeaseTimeToLive, kLeaseLeases, kHashKv, kHash, kAlarms, kMemberList, kStatus, kAuthBarrier };
   Call call;
   Kind kind = Kind::kRange;
   std::unique_ptr<google::protobuf::Message> message;
@@ -239,6 +247,11 @@ class Backend {
   [[nodiscard]] virtual ClusterView cluster_view() const = 0;
   /// Constant from the moment the server listens: it is in every answer of the keys API.
   [[nodiscard]] virtual uint64_t cluster_id() const = 0;
+  /// Users and roles as this member has applied them, published before any reply that follows from them. It takes a lock, so keep
+  /// the result until auth_serial() differs from its Policy::serial. Null if the backend has no users: authentication is off.
+  [[nodiscard]] virtual std::shared_ptr<const auth::Policy> auth_policy() const { return nullptr; }
+  /// Cheap enough for every request.
+  [[nodiscard]] virtual uint64_t auth_serial() const { return 0; }
 };
 
 // ---- answers: node -> net loop ------------------------------------------------------------------------------

@@ -100,7 +100,7 @@ Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* hea
     case V3WriteKind::kLeaseGrant: return full ? Outcome{no_space(), {}} : grant(write.request(), header, now);
     case V3WriteKind::kLeaseRevoke: return revoke(write.request(), header);
     case V3WriteKind::kAlarm: return alarm(write, header);
-    case V3WriteKind::kDowngrade: break;  // the state machine's
+    default: break;  // the state machine applies the other kinds
   }
   return Outcome{malformed(), {}};
 }

@@ -1,0 +1,82 @@
+#include "storage/auth/policy.h"
+
+namespace rallypoint::auth {
+namespace {
+
+bool rights_cover(const Rights& rights, Access access, std::string_view key, std::string_view end) {
+  if (rights.is_root) return true;
+  return (access == Access::kWrite || rights.read.covers(key, end)) &&
+         (access == Access::kRead || rights.write.covers(key, end));
+}
+
+template <class Rule>
+bool passes_rule(const Policy& policy, Caller caller, const Rule& rule) {
+  if (!policy.enabled || caller == Caller::kMember) return true;
+  const Principal* principal = policy.find(caller);
+  return principal != nullptr && rule(*principal);
+}
+
+template <class Rule>
+Status check_rule(const Policy& policy, Caller caller, const Rule& rule) {
+  return passes_rule(policy, caller, rule) ? Status::ok() : policy.refusal(caller);
+}
+
+bool is_root_principal(const Principal& principal) {
+  return principal.run.empty() && principal.user->rights->is_root;
+}
+
+}  // namespace
+
+const Principal* Policy::find(Caller caller) const {
+  const auto it = principals.find(caller);
+  return it == principals.end() ? nullptr : &it->second;
+}
+
+const User* Policy::find_user(std::string_view name) const {
+  const auto it = users.find(name);
+  return it == users.end() ? nullptr : it->second.get();
+}
+
+std::string Policy::signing_key(Caller caller) const {
+  const Principal* principal = find(caller);
+  if (!enabled || principal == nullptr || principal->secret.empty()) return {};
+  return secret + principal->secret;
+}
+
+Status Policy::check_authenticated(Caller caller) const {
+  return check_rule(*this, caller, [](const Principal&) { return true; });
+}
+
+Status Policy::check_user(Caller caller) const {
+  return check_rule(*this, caller, [](const Principal& principal) { return principal.run.empty(); });
+}
+
+Status Policy::check_root(Caller caller) const {
+  return check_rule(*this, caller, is_root_principal);
+}
+
+bool Policy::allows_everything(Caller caller) const {
+  return passes_rule(*this, caller, is_root_principal);
+}
+
+Status Policy::check_range(Caller caller, Access access, std::string_view key, std::string_view end) const {
+  return check_rule(*this, caller, [&](const Principal& principal) {
+    return principal.run.empty() && rights_cover(*principal.user->rights, access, key, end);
+  });
+}
+
+Status Policy::check_run(Caller caller, Access access, std::string_view run) const {
+  return check_rule(*this, caller, [&](const Principal& principal) {
+    if (!principal.run.empty() && principal.run != run) return false;
+    return rights_cover(*principal.user->rights, access, std::string(kJobsPrefix).append(run), {});
+  });
+}
+
+Status Policy::refusal(Caller caller) const {
+  if (caller == Caller::kAnonymous) return Status::invalid_argument("etcdserver: user name is empty");
+  if (caller != Caller::kUnknownName && find(caller) == nullptr)
+    return Status(Code::kUnauthenticated, "etcdserver: invalid auth token");
+  return Status(Code::kPermissionDenied, "etcdserver: permission denied");
+}
+
+}  // namespace rallypoint::auth
