@@ -1,0 +1,257 @@
+#include "client/net/tls_config.h"
+
+#include <openssl/err.h>
+
+#include <algorithm>
+#include <cstdlib>
+#include <string_view>
+
+#include "client/net/tls_stream.h"
+
+namespace rallypoint::net {
+namespace {
+
+/// A client that has sessions with more servers forgets one of them.
+constexpr size_t kClientSessionsMax = 256;
+constexpr long kSessionSeconds = 24L * 3600;
+/// An error message quotes at most so much of a name from the other side.
+constexpr size_t kQuotedNameBytesMax = 256;
+
+/// The paths that are compiled into a static OpenSSL are those of the build machine.
+void trust_system_authorities(SSL_CTX* context) {
+  const char* file = std::getenv("SSL_CERT_FILE");
+  const char* directory = std::getenv("SSL_CERT_DIR");
+  SSL_CTX_load_verify_dir(context, directory != nullptr ? directory : "/etc/ssl/certs");
+  if (file != nullptr && *file != '\0') {
+    SSL_CTX_load_verify_file(context, file);
+  } else {
+    for (const char* bundle :
+         {"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt",
+          "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"})
+      if (SSL_CTX_load_verify_file(context, bundle) == 1) break;
+  }
+  ERR_clear_error();
+}
+
+/// Translates IANA names into OpenSSL's list for TLS 1.2. As in etcd, the suites of TLS 1.3 are always on.
+Result<std::string> openssl_cipher_list(const std::vector<std::string>& suites) {
+  if (suites.empty()) return std::string("ECDHE+AESGCM+AES128:ECDHE+AESGCM:ECDHE+CHACHA20");
+  std::string list;
+  for (const std::string& suite : suites) {
+    // Lists that were written for etcd may name these broken ciphers, which OpenSSL does not have.
+    if (suite.find("_3DES_") != std::string::npos || suite.find("_RC4_") != std::string::npos) continue;
+    const std::string standard = suite.ends_with("POLY1305") ? suite + "_SHA256" : suite;  // Go's old names
+    const std::string name = OPENSSL_cipher_name(standard.c_str());
+    if (name == "(NONE)")
+      return Status::invalid_argument("the cipher suite \"" + suite + "\" is unknown; use names such as " +
+                                      "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256");
+    if (!name.starts_with("TLS_")) list += name + ":";
+  }
+  return list;
+}
+
+bool is_valid_for(X509* certificate, const std::string& host) {
+  return X509_check_ip_asc(certificate, host.c_str(), 0) == 1 ||
+         X509_check_host(certificate, host.data(), host.size(), X509_CHECK_FLAG_NEVER_CHECK_SUBJECT,
+                         nullptr) == 1;
+}
+
+std::string describe_rejection(int error, const X509& certificate, const std::string& server) {
+  switch (error) {
+    case X509_V_ERR_CERT_HAS_EXPIRED:
+    case X509_V_ERR_CERT_NOT_YET_VALID:
+      return validity_problem(certificate);
+    case X509_V_ERR_CERT_REVOKED:
+      return "is revoked";
+    case X509_V_ERR_CERT_REJECTED:
+      return "has none of the allowed names";
+    case X509_V_ERR_INVALID_PURPOSE:
+      return std::string("lacks the key usage ") + (server.empty() ? "clientAuth" : "serverAuth");
+    case X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT:
+      return "is self-signed and not trusted";
+    case X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN:
+    case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY:
+    case X509_V_ERR_CERT_SIGNATURE_FAILURE:
+      return "is signed by an unknown authority; check the CA file";
+    case X509_V_ERR_HOSTNAME_MISMATCH:
+    case X509_V_ERR_IP_ADDRESS_MISMATCH: {
+      std::string hosts;
+      for (const std::string& host : hosts_of(certificate)) hosts += host + ", ";
+      if (hosts.empty()) return "has no subject alternative name";
+      return "is valid for " + hosts.substr(0, kQuotedNameBytesMax) + "not for " +
+             server.substr(0, server.rfind(':'));
+    }
+    default:
+      return std::string("is invalid: ") + X509_verify_cert_error_string(error);
+  }
+}
+
+int select_protocol(SSL*, const unsigned char** chosen, unsigned char* chosen_size,
+                    const unsigned char* offered, unsigned offered_size, void* protocols) {
+  const auto& own = *static_cast<const std::string*>(protocols);
+  const int result = SSL_select_next_proto(const_cast<unsigned char**>(chosen), chosen_size,
+                                           reinterpret_cast<const unsigned char*>(own.data()),
+                                           static_cast<unsigned>(own.size()), offered, offered_size);
+  return result == OPENSSL_NPN_NEGOTIATED ? SSL_TLSEXT_ERR_OK : SSL_TLSEXT_ERR_NOACK;
+}
+
+/// OpenSSL verifies nothing when it resumes, so a session would outlive its certificate.
+bool has_expired_certificate(SSL_SESSION* session) {
+  const X509* certificate = SSL_SESSION_get0_peer(session);
+  return certificate != nullptr && !validity_problem(*certificate).empty();
+}
+
+SSL_TICKET_RETURN check_ticket(SSL*, SSL_SESSION* session, const unsigned char*, size_t,
+                               SSL_TICKET_STATUS status, void*) {
+  if ((status != SSL_TICKET_SUCCESS && status != SSL_TICKET_SUCCESS_RENEW) ||
+      has_expired_certificate(session))
+    return SSL_TICKET_RETURN_IGNORE_RENEW;
+  return status == SSL_TICKET_SUCCESS ? SSL_TICKET_RETURN_USE : SSL_TICKET_RETURN_USE_RENEW;
+}
+
+}  // namespace
+
+Status TlsConfig::initialize() {
+  handle_.reset(SSL_CTX_new(role_ == TlsRole::kServer ? TLS_server_method() : TLS_client_method()));
+  if (!handle_) return Status::internal("can't set up TLS: " + take_openssl_error());
+  SSL_CTX_set_options(handle(),
+                      SSL_OP_NO_RENEGOTIATION | SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_PRIORITIZE_CHACHA);
+  // An idle connection keeps no buffers. Without NO_AUTO_CHAIN, each handshake would verify this side's own
+  // certificate and send the CA, which the other side would have to parse.
+  SSL_CTX_set_mode(handle(), SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER |
+                                 SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
+  SSL_CTX_set_read_ahead(handle(), 1);  // One system call reads both the header and the body of a record.
+  RALLY_RETURN_IF_ERROR(set_algorithms());
+  RALLY_RETURN_IF_ERROR(set_own_certificate());
+  set_verification();
+  set_protocols();
+  set_resumption();
+  return Status::ok();
+}
+
+Status TlsConfig::set_algorithms() {
+  const Result<std::string> ciphers = openssl_cipher_list(settings_.cipher_suites);
+  if (!ciphers.is_ok()) return ciphers.status();
+  const bool allows_12 = settings_.version_min == TlsVersion::k12 && !ciphers->empty();
+  const bool allows_13 = settings_.version_max == TlsVersion::k13;
+  if (!allows_12 && !allows_13)
+    return Status::invalid_argument("the TLS versions and cipher suites together allow no connection");
+  SSL_CTX_set_min_proto_version(handle(), allows_12 ? TLS1_2_VERSION : TLS1_3_VERSION);
+  SSL_CTX_set_max_proto_version(handle(), allows_13 ? TLS1_3_VERSION : TLS1_2_VERSION);
+  SSL_CTX_set_security_level(handle(), 2);  // RSA needs 2048 bits, whatever the build of OpenSSL prefers.
+  SSL_CTX_set_ciphersuites(handle(),
+                           "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256");
+  // The default list also has finite field groups, with which one handshake can take 100 times as long.
+  SSL_CTX_set1_groups_list(handle(), "X25519:P-256:P-384:P-521");
+  if (allows_12 && SSL_CTX_set_cipher_list(handle(), ciphers->c_str()) != 1)
+    return Status::invalid_argument("can't use the cipher suites: " + take_openssl_error());
+  return Status::ok();
+}
+
+Status TlsConfig::set_own_certificate() {
+  const auto& [chain, key] = material_.own;
+  if (chain.empty()) return Status::ok();
+  bool ok = SSL_CTX_use_certificate(handle(), chain[0].get()) == 1 &&
+            SSL_CTX_use_PrivateKey(handle(), key.get()) == 1;
+  for (size_t i = 1; ok && i < chain.size(); ++i) ok = SSL_CTX_add1_chain_cert(handle(), chain[i].get()) == 1;
+  if (ok) return Status::ok();
+  return Status::invalid_argument("can't use the certificate in " + settings_.cert_file + ": " +
+                                  take_openssl_error());
+}
+
+void TlsConfig::set_verification() {
+  if (role_ == TlsRole::kServer ? material_.authorities.empty() : settings_.skip_verification) return;
+  if (material_.authorities.empty()) trust_system_authorities(handle());
+  for (const auto& authority : material_.authorities)
+    X509_STORE_add_cert(SSL_CTX_get_cert_store(handle()), authority.get());
+  // As in etcd, an intermediate CA in the file is trusted without its root, and a common name is no host
+  // name.
+  X509_VERIFY_PARAM* rules = SSL_CTX_get0_param(handle());
+  X509_VERIFY_PARAM_set_flags(rules, X509_V_FLAG_PARTIAL_CHAIN);
+  X509_VERIFY_PARAM_set_hostflags(rules,
+                                  X509_CHECK_FLAG_NEVER_CHECK_SUBJECT | X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS);
+  SSL_CTX_set_verify(handle(), SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
+  SSL_CTX_set_cert_verify_callback(handle(), verify_chain, this);
+}
+
+void TlsConfig::set_protocols() {
+  for (const std::string& protocol : settings_.protocols)
+    protocols_ += static_cast<char>(protocol.size()) + protocol;
+  if (protocols_.empty()) return;
+  if (role_ == TlsRole::kServer) return SSL_CTX_set_alpn_select_cb(handle(), select_protocol, &protocols_);
+  SSL_CTX_set_alpn_protos(handle(), reinterpret_cast<const unsigned char*>(protocols_.data()),
+                          static_cast<unsigned>(protocols_.size()));
+}
+
+void TlsConfig::set_resumption() {
+  SSL_CTX_set_session_cache_mode(handle(), SSL_SESS_CACHE_OFF);
+  SSL_CTX_set_timeout(handle(), kSessionSeconds);
+  // For each ticket OpenSSL parses the client's certificate again, and its default is two.
+  SSL_CTX_set_num_tickets(handle(), settings_.resume_sessions ? 1 : 0);
+  if (!settings_.resume_sessions) {
+    SSL_CTX_set_options(handle(), SSL_OP_NO_TICKET);
+  } else if (role_ == TlsRole::kServer) {
+    const unsigned char name[] = "rallypoint";  // Sessions with a client certificate need some name.
+    SSL_CTX_set_session_id_context(handle(), name, sizeof name);
+    SSL_CTX_set_session_ticket_cb(handle(), nullptr, check_ticket, nullptr);
+  } else {
+    SSL_CTX_set_session_cache_mode(handle(), SSL_SESS_CACHE_CLIENT | SSL_SESS_CACHE_NO_INTERNAL);
+    SSL_CTX_sess_set_new_cb(handle(), keep_session);
+  }
+}
+
+int TlsConfig::check_policy(X509_STORE_CTX& store) const {
+  const STACK_OF(X509)* chain = X509_STORE_CTX_get0_chain(&store);
+  // As in etcd, the file is trusted as it is: a list that is out of date must not lock everybody out.
+  for (int i = 0; i < sk_X509_num(chain); ++i)
+    for (const auto& list : material_.revoked)
+      if (X509_CRL_get0_by_cert(list.get(), nullptr, sk_X509_value(chain, i)) == 1)
+        return X509_V_ERR_CERT_REVOKED;
+  X509* certificate = X509_STORE_CTX_get0_cert(&store);
+  const auto& names = settings_.allowed_common_names;
+  if (!names.empty() && std::find(names.begin(), names.end(), common_name_of(*certificate)) == names.end())
+    return X509_V_ERR_CERT_REJECTED;
+  const auto& hosts = settings_.allowed_hosts;
+  const auto matches = [&](const std::string& host) { return is_valid_for(certificate, host); };
+  return hosts.empty() || std::any_of(hosts.begin(), hosts.end(), matches) ? X509_V_OK
+                                                                           : X509_V_ERR_CERT_REJECTED;
+}
+
+int TlsConfig::verify_chain(X509_STORE_CTX* store, void* self) {
+  const X509* culprit = X509_STORE_CTX_get0_cert(store);
+  if (X509_verify_cert(store) == 1) {
+    const int error = static_cast<const TlsConfig*>(self)->check_policy(*store);
+    if (error == X509_V_OK) return 1;
+    X509_STORE_CTX_set_error(store, error);
+  } else if (const X509* current = X509_STORE_CTX_get_current_cert(store)) {
+    culprit = current;
+  }
+  const auto* connection =
+      static_cast<SSL*>(X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx()));
+  auto& stream = *static_cast<TlsStream*>(SSL_get_app_data(connection));
+  stream.failure_ = stream.other_side() + "'s certificate \"" +
+                    common_name_of(*culprit).substr(0, kQuotedNameBytesMax) + "\" " +
+                    describe_rejection(X509_STORE_CTX_get_error(store), *culprit, stream.server_);
+  return 0;
+}
+
+// Sessions are copied in both directions, because OpenSSL invalidates that of a connection which breaks.
+int TlsConfig::keep_session(SSL* connection, SSL_SESSION* session) {
+  const auto& stream = *static_cast<TlsStream*>(SSL_get_app_data(connection));
+  TlsConfig& self = *stream.config_;
+  OpenSslPtr<SSL_SESSION> copy(SSL_SESSION_dup(session));
+  const std::lock_guard lock(self.sessions_mutex_);
+  if (self.sessions_.size() == kClientSessionsMax) self.sessions_.erase(self.sessions_.begin());
+  if (copy) self.sessions_[stream.server_] = std::move(copy);
+  return 0;
+}
+
+void TlsConfig::offer_session(SSL& connection, const std::string& server) {
+  const std::lock_guard lock(sessions_mutex_);
+  const auto found = sessions_.find(server);
+  if (found == sessions_.end() || has_expired_certificate(found->second.get())) return;
+  const OpenSslPtr<SSL_SESSION> copy(SSL_SESSION_dup(found->second.get()));
+  SSL_set_session(&connection, copy.get());
+}
+
+}  // namespace rallypoint::net
