@@ -23,6 +23,7 @@ void GrpcCall::finish(Status status) {
   finished_ = true;
   status_ = std::move(status);
   counted_.end(status_.code());
+  if (has_short_deadline_ && !status_.is_ok()) core_.pause_input(core_.limits_.short_deadline_pause);
   core_.retire(*this);
   if (!responded_) core_.respond(*this);
   else if (deferred_) deferred_ = false, nghttp2_session_resume_data(core_.session_, stream_);

@@ -49,6 +49,7 @@ class GrpcCall final : public Rpc {
   bool is_post_ = false;
   bool is_grpc_ = false;
   bool timeout_is_malformed_ = false;
+  bool has_short_deadline_ = false;  ///< see GrpcLimits::short_deadline
   Instant deadline_;        ///< 0 = none
   Instant wake_at_;         ///< 0 = none
   std::string in_;          ///< of a message that has not arrived whole

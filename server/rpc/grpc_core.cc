@@ -144,15 +144,21 @@ bool GrpcCore::count_control() {
 
 void GrpcCore::count_reset() {
   resets_paid_at_ = std::max(resets_paid_at_, host_.now()) + Duration::micros(1'000'000 / limits_.resets_per_second_max);
+  const int64_t burst_us = int64_t{1'000'000} * limits_.resets_burst_max / limits_.resets_per_second_max;
+  paused_until_ = std::max(paused_until_, Instant{resets_paid_at_.us - burst_us});
+}
+
+void GrpcCore::pause_input(Duration time) {
+  const Instant now = host_.now();
+  paused_until_ = std::min(std::max(paused_until_, now) + time, now + limits_.pause_max);
 }
 
 bool GrpcCore::pause_if_too_fast() {
-  if (resets_paid_at_.us == 0 || paused_) return paused_;
-  const Instant now = host_.now();
-  const Duration burst = Duration::micros(int64_t{1'000'000} * limits_.resets_burst_max / limits_.resets_per_second_max);
-  if (resets_paid_at_ - now <= burst) return false;
-  schedule(Instant{resets_paid_at_.us - burst.us}, kConnectionTimer);
-  return paused_ = true;
+  if (paused_until_.us == 0 || paused_) return paused_;
+  paused_ = host_.now() < paused_until_;
+  if (paused_) schedule(paused_until_, kConnectionTimer);
+  else paused_until_ = Instant();
+  return paused_;
 }
 
 int GrpcCore::begin_headers(int32_t stream) {
@@ -179,9 +185,10 @@ int GrpcCore::header(int32_t stream, std::string_view name, std::string_view val
   if (name == "content-type") {
     call->is_grpc_ = is_grpc_type(value);
   } else if (name == "grpc-timeout") {
-    call->timeout_is_malformed_ = false;
-    if (const auto timeout = parse_grpc_timeout(value)) call->deadline_ = host_.now() + *timeout;
-    else call->timeout_is_malformed_ = true;
+    const auto timeout = parse_grpc_timeout(value);
+    call->timeout_is_malformed_ = !timeout;
+    call->has_short_deadline_ = timeout && *timeout < limits_.short_deadline;
+    if (timeout) call->deadline_ = host_.now() + *timeout;
   } else if (name == "te" || name == "user-agent" || name == "grpc-accept-encoding" || name == "accept-encoding") {
     // Nobody asks for these.
   } else {

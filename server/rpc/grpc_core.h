@@ -59,7 +59,10 @@ class GrpcCore {
   void stop(const char* why = "etcdserver: server stopped");
   /// Asks the client whether it is there.
   void ping();
-  /// True if the client cancels calls too fast. Its input must then wait until a later on_time() ends the pause.
+  /// Makes the input wait this much longer.
+  void pause_input(Duration time);
+  /// True after pause_input(), or if the client cancels calls too fast. Its input must then wait until a later
+  /// on_time() ends the pause.
   bool pause_if_too_fast();
   /// Resets calls whose answers the client has stopped reading, the largest first, until `member_excess` bytes are freed
   /// and the streams are within GrpcLimits::stream_bytes_max.
@@ -68,6 +71,7 @@ class GrpcCore {
   [[nodiscard]] size_t timers() const { return timers_.size(); }
   /// Of its calls' headers, half received messages and unsent answers.
   [[nodiscard]] size_t held_bytes() const { return kept_bytes_ + receiving_bytes_ + output_memory(); }
+  [[nodiscard]] size_t receiving_bytes() const { return receiving_bytes_; }
   [[nodiscard]] size_t unsent_bytes() const { return waiting_bytes_ + stream_bytes_; }
   /// The same with the sent parts of messages that are still in memory.
   [[nodiscard]] size_t output_memory() const { return unsent_bytes() + retained_bytes_; }
@@ -143,10 +147,11 @@ class GrpcCore {
   size_t held_calls_ = 0;           ///< unfinished calls of held methods
   uint64_t requests_ = 0, pings_ = 0, frames_ = 0;
   Instant resets_paid_at_;          ///< when the resets so far would have ended at the allowed rate
+  Instant paused_until_;            ///< 0 = the input need not wait
   Instant second_began_;            ///< of controls_
   uint32_t controls_ = 0;
   bool ping_is_due_ = false;        ///< data has moved since the last ping; grpc-go then pings to measure the bandwidth
-  bool paused_ = false;
+  bool paused_ = false;             ///< the timer of the pause runs
   bool greeted_ = false;
   bool over_ = false;
   bool stopping_ = false;

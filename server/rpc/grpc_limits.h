@@ -4,6 +4,8 @@
 #include <cstddef>
 #include <cstdint>
 
+#include "raft/base/units.h"
+
 namespace rallypoint::server {
 
 struct GrpcLimits {
@@ -28,6 +30,11 @@ struct GrpcLimits {
   /// Streams that the client resets, at once and in the long run (CVE-2023-44487). Beyond: its input is read more slowly.
   uint32_t resets_burst_max = 20'000;
   uint32_t resets_per_second_max = 10'000;
+  /// A client whose deadlines are shorter than this calls again before its last call was executed. Each such call that
+  /// fails pauses the connection's input, up to a total that no lease or heartbeat notices.
+  Duration short_deadline = Duration::millis(2);
+  Duration short_deadline_pause = Duration::millis(1);
+  Duration pause_max = Duration::millis(100);
   /// Settings, and pings without a call or data in between. Beyond: the connection is closed.
   uint32_t controls_per_second_max = 3000;
   /// Receive windows: large, so that a client's packed calls never wait for an update.

@@ -21,7 +21,8 @@ constexpr size_t kTurnOutputBytes = 256 << 10, kTurnRequests = 4;
 }  // namespace
 
 Http1Session::Http1Session(NetLoop& loop, asio::ip::tcp::socket&& socket, const Router& router)
-    : Connection(loop), router_(router), socket_(std::move(socket)), unsent_(loop.counters().unsent_bytes) {}
+    : Connection(loop), router_(router), socket_(std::move(socket)),
+      partial_(loop.counters().partial_request_bytes, loop.limits().partial_request_bytes_max), unsent_(loop.counters().unsent_bytes) {}
 
 void Http1Session::start() {
   error_code ignored;
@@ -133,6 +134,7 @@ void Http1Session::parse() {
     const size_t used = parser_->put(input_.data(), error);
     input_.consume(used);
     if (error && error != http::error::need_more) return on_parse_error(error);
+    if (!partial_.set(parser_->is_done() ? 0 : request_.body.size())) return refuse_partial_request();
     if (parser_->is_done()) {
       ++requests;
       dispatch();
@@ -197,7 +199,11 @@ void Http1Session::refuse(int status, std::string_view text) {
   serving_ = true;
   keep_alive_ = false;
   respond_text(*this, status, text);
+  request_.clear();
+  partial_.set(0);
 }
+
+void Http1Session::refuse_partial_request() { refuse(503, std::string("503 Service Unavailable: ") + PartialRequests::kRefusal + "\n"); }
 
 // ---- the handler's side -------------------------------------------------------------------------------------
 
@@ -397,6 +403,10 @@ void Http1Session::on_tick(uint64_t tick) {
   if (unsent_.excess() != 0 && is_stalled()) {
     unsent_.set(0);
     return close();
+  }
+  if (partial_.must_evict(loop_.tick_time())) {
+    refuse_partial_request();
+    return flush();
   }
   if (exchange_ && wake_tick_ != 0 && tick >= wake_tick_) {
     wake_tick_ = 0;

@@ -19,6 +19,7 @@
 #include "server/rpc/exchange.h"
 #include "server/rpc/http1_parser.h"
 #include "server/rpc/output_queue.h"
+#include "server/rpc/partial_requests.h"
 #include "server/rpc/unsent_bytes.h"
 
 namespace rallypoint::server {
@@ -67,6 +68,7 @@ class Http1Session final : public Connection, public Responder {
   void dispatch();
   /// Answers outside of any handler, and closes behind the answer.
   void refuse(int status, std::string_view text);
+  void refuse_partial_request();
 
   // output
   void write_head(const ResponseHead& head, std::optional<size_t> body_bytes);
@@ -97,6 +99,7 @@ class Http1Session final : public Connection, public Responder {
   boost::beast::flat_buffer input_;
   Http1Request request_;
   std::optional<Http1Parser> parser_;  // of the request that is received or served
+  PartialRequests partial_;
 
   OutputQueue output_;
   UnsentBytes unsent_;

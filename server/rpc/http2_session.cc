@@ -19,8 +19,6 @@ namespace {
 
 /// Output of one connection before others have their turn.
 constexpr size_t kTurnBytes = 256 << 10;
-/// Likewise of its input, which is parsed in steps. A call has two frames, and one read can bring thousands.
-constexpr size_t kTurnFrames = 256, kParseStepBytes = 2 << 10;
 /// An idle connection keeps no larger output buffer.
 constexpr size_t kKeptBytes = 16 << 10;
 /// Thrown away after our last words, so that they arrive; a flood is cut off then.
@@ -42,7 +40,8 @@ GrpcLimits limits_for(const HttpLimits& limits) {
 }  // namespace
 
 Http2Session::Http2Session(NetLoop& loop, asio::ip::tcp::socket&& socket, std::string&& received)
-    : Connection(loop), socket_(socket.release()), received_(std::move(received)), unsent_(loop.counters().unsent_bytes),
+    : Connection(loop), socket_(socket.release()), received_(std::move(received)),
+      partial_(loop.counters().partial_request_bytes, loop.limits().partial_request_bytes_max), unsent_(loop.counters().unsent_bytes),
       timer_(loop.context()), core_(*this, loop.rpcs(), limits_for(loop.limits())) {}
 
 Http2Session::~Http2Session() {
@@ -85,7 +84,7 @@ void Http2Session::read() {
   }
   const std::span<char> buffer = loop_.read_buffer();
   const ssize_t got = ::recv(socket_, buffer.data(), buffer.size(), MSG_DONTWAIT);
-  if (got < 0 && errno == EAGAIN) return;
+  if (got < 0 && errno == EAGAIN) return pacer_.on_drained();
   if (got <= 0) return drop(got == 0 || errno == ECONNRESET);
   const auto bytes = static_cast<size_t>(got);
   loop_.counters().bytes_received.fetch_add(bytes, std::memory_order_relaxed);
@@ -101,6 +100,7 @@ void Http2Session::read() {
     else take(input);
   }
   if (bytes == buffer.size() || input_ends_) read_later();  // there may be more, and no event will tell of it
+  else if (received_.empty()) pacer_.on_drained();
 }
 
 /// All that an agent at rest says for hours. Its session need not hear of it: that would take twice the time, most of it
@@ -116,18 +116,27 @@ void Http2Session::answer_ping(std::string_view ping) {
   flush();
 }
 
-void Http2Session::take(std::string_view bytes) {
-  const uint64_t pings = core_.pings();
-  const uint64_t frames_end = core_.frames() + kTurnFrames;
-  std::string_view rest = bytes;
-  while (!rest.empty() && core_.frames() < frames_end && !core_.pause_if_too_fast()) {
-    const std::string_view step = rest.substr(0, kParseStepBytes);
-    rest.remove_prefix(step.size());
+std::string_view Http2Session::parse(std::string_view bytes) {
+  const bool is_paced = pacer_.is_flooding() && loop_.limits().clock_ticks;
+  const InputPacer::Turn turn = is_paced ? pacer_.next_turn(loop_.submitted() - submitted_, now()) : InputPacer::kFullTurn;
+  const uint64_t first_frame = core_.frames();
+  while (!bytes.empty() && core_.frames() - first_frame < turn.frames && !core_.pause_if_too_fast()) {
+    const std::string_view step = bytes.substr(0, turn.step_bytes);
+    bytes.remove_prefix(step.size());
     if (core_.receive(step)) continue;
     loop_.counters().bad_requests.fetch_add(1, std::memory_order_relaxed);
-    rest = {};
+    bytes = {};
   }
-  received_ = rest;
+  pacer_.on_parsed(core_.frames() - first_frame);
+  if (!bytes.empty() && turn.pause.us != 0) core_.pause_input(turn.pause);
+  return bytes;
+}
+
+void Http2Session::take(std::string_view bytes) {
+  const uint64_t pings = core_.pings();
+  received_ = parse(bytes);
+  if (!partial_.set(core_.receiving_bytes())) return refuse(PartialRequests::kRefusal);
+  if (partial_.is_counted()) loop_.rest_until(*this, 0);
   // gRPC pings along with large answers too, and waits for that.
   const bool only_pings = core_.pings() != pings && core_.requests() == counted_requests_ && core_.holds();
   if (only_pings) loop_.took_ping();
@@ -218,13 +227,15 @@ void Http2Session::set_deadline(HttpLimits::Millis time) {
 void Http2Session::on_tick(uint64_t tick) {
   if (deadline_tick_ != 0 && deadline_tick_ <= tick) return drop();
   if (lingering_) return;
+  partial_.set(core_.receiving_bytes());  // Calls may have ended without input.
+  if (partial_.must_evict(loop_.tick_time())) return refuse(PartialRequests::kRefusal);
   evict_if_stalled();
   if (output_.empty() && output_.capacity() > kKeptBytes) output_.shrink_to_fit();
   const HttpLimits& limits = loop_.limits();
   const auto quiet = limits.tick * (tick - quiet_since_tick_);
   const auto soonest = limits.keepalive_interval.count() == 0 ? limits.held_interval : std::min(limits.held_interval, limits.keepalive_interval);
   if (quiet < soonest) {
-    if (deadline_tick_ == 0 && core_.unsent_bytes() == 0) loop_.rest_until(*this, quiet_since_tick_ + soonest / limits.tick);
+    if (deadline_tick_ == 0 && core_.unsent_bytes() == 0 && !partial_.is_counted()) loop_.rest_until(*this, quiet_since_tick_ + soonest / limits.tick);
     return;
   }
   auto interval = limits.keepalive_interval, timeout = limits.keepalive_timeout;
@@ -251,6 +262,7 @@ void Http2Session::drop(bool client_ended) {
   if (is_closed()) return;  // the first reason counts
   gives_up_ = !client_ended;
   unsent_.set(0);
+  partial_.set(0);
   close();
 }
 
@@ -260,10 +272,12 @@ void Http2Session::on_close() {
   ::close(std::exchange(socket_, -1));
 }
 
+void Http2Session::on_stop() { refuse("etcdserver: server stopped"); }
+
 /// The client is told to go elsewhere, as far as the socket takes it without waiting.
-void Http2Session::on_stop() {
+void Http2Session::refuse(const char* reason) {
   gives_up_ = true;
-  core_.stop();
+  core_.stop(reason);
   flush();
   drop();
 }
@@ -273,6 +287,7 @@ uint64_t Http2Session::make_token() { return loop_.make_token(*this); }
 
 void Http2Session::submit(Request&& request) {
   if (auto* gone = std::get_if<CancelCall>(&request)) gone->given_up = gives_up_;
+  ++submitted_;
   loop_.submit(std::move(request));
 }
 

@@ -11,7 +11,9 @@
 
 #include "server/rpc/connection.h"
 #include "server/rpc/grpc_core.h"
+#include "server/rpc/input_pacer.h"
 #include "server/rpc/limits.h"
+#include "server/rpc/partial_requests.h"
 
 namespace rallypoint::server {
 
@@ -44,6 +46,10 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   void read_later();
   void answer_ping(std::string_view ping);
   void take(std::string_view bytes);
+  /// Parses as much as one turn allows, and returns the rest.
+  std::string_view parse(std::string_view bytes);
+  /// Ends all calls with Unavailable, and closes.
+  void refuse(const char* reason);
   void flush();
   void write();
   void evict_if_stalled();
@@ -70,6 +76,9 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   uint64_t counted_requests_ = 0;
   size_t lingered_bytes_ = 0;
   std::string received_;  ///< read from the socket, and waits for the next turn
+  uint64_t submitted_ = 0;  ///< its part of NetLoop::submitted()
+  InputPacer pacer_;
+  PartialRequests partial_;
   UnsentBytes unsent_;
   StallDetector stall_;
   boost::asio::steady_timer timer_;

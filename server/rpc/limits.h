@@ -24,6 +24,8 @@ struct HttpLimits {
   uint64_t body_bytes_max = 3 << 19;
   /// The same of the JSON gateway: a request of that size in JSON, whose base64 takes a third more. Beyond: 413.
   uint64_t gateway_body_bytes_max = 4 << 20;
+  /// Half-received requests of all connections together. Beyond: see server/rpc/partial_requests.h.
+  size_t partial_request_bytes_max = 512 << 20;
   /// Bytes that a client may send ahead of the answer (pipelining). Beyond: not read until it is answered.
   size_t ahead_bytes_max = 64 << 10;
   /// Bytes of a streaming watch that wait for a slow client. Beyond: the connection is closed; the client comes back

@@ -114,6 +114,7 @@ void NetLoop::submit(Request&& request) {
   // their requests go along.
   if (requests_.empty()) post([this] { flush_requests(); });
   requests_.push_back(std::move(request));
+  ++submitted_;
 }
 
 void NetLoop::flush_requests() {

@@ -67,6 +67,8 @@ class NetLoop final : public ReplySink {
   [[nodiscard]] const RpcTable& rpcs() const { return rpcs_; }
   Backend& backend() { return backend_; }
   void submit(Request&& request);
+  /// How often submit() was called.
+  [[nodiscard]] uint64_t submitted() const { return submitted_; }
   /// On a thread beside the loop's, one piece after the other; the results come back by deliver().
   void run_aside(std::function<void()> work);
   /// A token that leads a reply back to `connection`.
@@ -120,6 +122,7 @@ class NetLoop final : public ReplySink {
   std::vector<uint64_t> rest_until_;  // ticks, by slot
   std::vector<uint32_t> free_slots_;
   uint64_t serial_ = 0;
+  uint64_t submitted_ = 0;
   uint64_t tick_ = 0;
   Instant node_moved_;           // and seen at this tick: counted, not timed, for a process that was stopped was so as a whole
   uint64_t node_moved_tick_ = 0;

@@ -3,6 +3,7 @@
 #include "server/rpc/grpc_core.h"
 
 #include "server/api/v3/services.h"
+#include "server/rpc/input_pacer.h"
 #include "tests/server/http2_fixture.h"
 
 namespace rallypoint::server {
@@ -146,6 +147,31 @@ TEST_F(GrpcCoreAlone, AClientThatCancelsTooFastIsPausedAndKeepsItsConnection) {
   ASSERT_EQ(armed, clock + Duration::micros(100));
   core_->on_time(clock = *armed);
   EXPECT_FALSE(core_->pause_if_too_fast());
+}
+
+TEST_F(GrpcCoreAlone, OnlyMissedShortDeadlinesPauseTheInput) {
+  call(kRangePath, range(), "100u");
+  answer_all();
+  EXPECT_FALSE(core_->pause_if_too_fast());
+  for (const std::string_view timeout : {"1S", "100u"}) {
+    for (int i = 0; i < 500; ++i) call(kRangePath, range(), timeout);
+    core_->on_time(clock = clock + Duration::seconds(1));
+    EXPECT_EQ(core_->pause_if_too_fast(), timeout == "100u");
+  }
+  ASSERT_EQ(armed, clock + GrpcLimits().pause_max);
+  core_->on_time(clock = *armed);
+  EXPECT_FALSE(core_->pause_if_too_fast());
+}
+
+TEST(InputPacer, SlowsAFloodOnlyWhileOthersAreActive) {
+  InputPacer pacer;
+  const Instant now{1}, later = now + InputPacer::kActiveFor;
+  EXPECT_EQ(pacer.next_turn(1, now).pause.us, 0);
+  pacer.on_parsed(InputPacer::kFloodFrames);
+  EXPECT_GT(pacer.next_turn(2, now).pause.us, 0);
+  EXPECT_EQ(pacer.next_turn(2, later).pause.us, 0);
+  pacer.on_drained();
+  EXPECT_EQ(pacer.next_turn(3, later).pause.us, 0);
 }
 
 TEST_F(GrpcCoreAlone, ALostClientLeavesNothingBehind) {

@@ -1,0 +1,48 @@
+// InputPacer: how much of a gRPC connection's input is parsed in one turn of its net loop.
+//
+// A write needs several turns, and each waits for the input of all connections. So a connection that sends
+// thousands of calls at once gets short turns with pauses between them while other connections are active.
+// That still allows about 40,000 calls a second. A connection that is alone is never slowed down.
+//
+// Pure. Each connection owns one.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <utility>
+
+#include "raft/base/units.h"
+
+namespace rallypoint::server {
+
+class InputPacer {
+ public:
+  struct Turn {
+    size_t frames;      ///< A call has two.
+    size_t step_bytes;  ///< The frames are counted after each step of this size.
+    Duration pause;     ///< before the next turn, if input is left
+  };
+  static constexpr Turn kFullTurn{256, 2 << 10, {}};
+  static constexpr Turn kShortTurn{24, 256, Duration::micros(250)};
+  /// A connection floods the loop when it has sent this many frames faster than they were parsed.
+  static constexpr uint64_t kFloodFrames = 768;
+  /// Other connections count as active for this long after a request of theirs.
+  static constexpr Duration kActiveFor = Duration::millis(20);
+
+  void on_parsed(uint64_t frames) { backlog_frames_ += frames; }
+  /// The connection has no more input for now.
+  void on_drained() { backlog_frames_ = 0; }
+  [[nodiscard]] bool is_flooding() const { return backlog_frames_ >= kFloodFrames; }
+  /// `others_requests` counts the requests of all other connections of the loop.
+  [[nodiscard]] Turn next_turn(uint64_t others_requests, Instant now) {
+    if (std::exchange(others_requests_, others_requests) != others_requests) active_until_ = now + kActiveFor;
+    return is_flooding() && now < active_until_ ? kShortTurn : kFullTurn;
+  }
+
+ private:
+  uint64_t backlog_frames_ = 0;
+  uint64_t others_requests_ = 0;
+  Instant active_until_;
+};
+
+}  // namespace rallypoint::server
