@@ -126,6 +126,7 @@ Status TlsConfig::initialize() {
   set_verification();
   set_protocols();
   set_resumption();
+  set_shared_key();
   return Status::ok();
 }
 
@@ -198,6 +199,29 @@ void TlsConfig::set_resumption() {
     SSL_CTX_set_session_cache_mode(handle(), SSL_SESS_CACHE_CLIENT | SSL_SESS_CACHE_NO_INTERNAL);
     SSL_CTX_sess_set_new_cb(handle(), keep_session);
   }
+}
+
+void TlsConfig::set_shared_key() {
+  if (material_.shared_key.empty()) return;
+  SSL_CTX_set_min_proto_version(handle(), TLS1_3_VERSION);
+  SSL_CTX_set_ciphersuites(handle(), "TLS_AES_128_GCM_SHA256");
+  SSL_CTX_set_psk_find_session_callback(handle(), find_shared_key);
+}
+
+int TlsConfig::find_shared_key(SSL* connection, const unsigned char* identity, size_t size,
+                               SSL_SESSION** found) {
+  const TlsConfig& self = *static_cast<TlsStream*>(SSL_get_app_data(connection))->config_;
+  *found = nullptr;
+  if (std::string(identity, identity + size) != self.settings_.psk_identity) return 1;
+  const std::string& key = self.material_.shared_key;
+  OpenSslPtr<SSL_SESSION> session(SSL_SESSION_new());
+  if (!session || SSL_SESSION_set1_master_key(
+                      session.get(), reinterpret_cast<const unsigned char*>(key.data()), key.size()) != 1)
+    return 0;
+  SSL_SESSION_set_cipher(session.get(), SSL_get_pending_cipher(connection));
+  SSL_SESSION_set_protocol_version(session.get(), TLS1_3_VERSION);
+  *found = session.release();
+  return 1;
 }
 
 int TlsConfig::check_policy(X509_STORE_CTX& store) const {

@@ -18,6 +18,7 @@ struct TlsMaterial {
   KeyPair own;
   Certificates authorities;
   RevocationLists revoked;
+  std::string shared_key;
 };
 
 class TlsConfig {
@@ -39,12 +40,15 @@ class TlsConfig {
   void set_verification();
   void set_protocols();
   void set_resumption();
+  void set_shared_key();
   /// Applies the revocation lists and the allowed names to a trusted chain. Returns an X509_V_* code.
   int check_policy(X509_STORE_CTX& store) const;
 
   // OpenSSL calls these.
   static int verify_chain(X509_STORE_CTX* store, void* self);
   static int keep_session(SSL* connection, SSL_SESSION* session);
+  static int find_shared_key(SSL* connection, const unsigned char* identity, size_t size,
+                             SSL_SESSION** found);
 
   const TlsRole role_;
   const TlsSettings settings_;

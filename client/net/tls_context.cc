@@ -2,6 +2,7 @@
 
 #include <sys/stat.h>
 
+#include <array>
 #include <filesystem>
 #include <utility>
 
@@ -13,11 +14,15 @@ namespace {
 /// A load can fail for a passing reason, such as a lack of descriptors, so it is repeated after this time.
 constexpr std::chrono::seconds kReloadRetryInterval{10};
 
+auto file_paths(auto& settings) {
+  return std::array{&settings.cert_file, &settings.key_file, &settings.ca_file, &settings.crl_file,
+                    &settings.psk_file};
+}
+
 /// The result changes when a file is written or replaced, also behind a symbolic link as in Kubernetes.
 std::vector<int64_t> stamp_files(const TlsSettings& settings) {
   std::vector<int64_t> stamps;
-  for (const std::string* path :
-       {&settings.cert_file, &settings.key_file, &settings.ca_file, &settings.crl_file}) {
+  for (const std::string* path : file_paths(settings)) {
     struct stat file {};
     if (path->empty() || ::stat(path->c_str(), &file) != 0 || !S_ISREG(file.st_mode)) continue;
     stamps.insert(stamps.end(), {static_cast<int64_t>(file.st_ino), file.st_size, file.st_ctim.tv_sec,
@@ -32,10 +37,10 @@ Result<std::shared_ptr<TlsContext>> TlsContext::create(TlsRole role, TlsSettings
                                                        OnReload on_reload) {
   if (settings.cert_file.empty() && !settings.key_file.empty())
     return Status::invalid_argument("a key file was given without a certificate file");
-  if (settings.cert_file.empty() && role == TlsRole::kServer)
-    return Status::invalid_argument("a TLS server needs a certificate file");
+  if (role == TlsRole::kServer && settings.cert_file.empty() == settings.psk_file.empty())
+    return Status::invalid_argument("a TLS server needs either a certificate or a pre-shared key");
   if (settings.key_file.empty()) settings.key_file = settings.cert_file;
-  for (std::string* path : {&settings.cert_file, &settings.key_file, &settings.ca_file, &settings.crl_file}) {
+  for (std::string* path : file_paths(settings)) {
     std::error_code error;  // The program may change its directory before a reload.
     if (const auto absolute = std::filesystem::absolute(*path, error); !error && !path->empty())
       *path = absolute;
@@ -61,6 +66,7 @@ Status TlsContext::load() {
     take(read_key_pair(settings_.cert_file, settings_.key_file), material.own);
   if (!settings_.ca_file.empty()) take(read_certificates(settings_.ca_file), material.authorities);
   if (!settings_.crl_file.empty()) take(read_revocation_lists(settings_.crl_file), material.revoked);
+  if (!settings_.psk_file.empty()) take(read_shared_key(settings_.psk_file), material.shared_key);
   if (!config_) RALLY_RETURN_IF_ERROR(status);
   auto config = std::make_shared<TlsConfig>(role_, settings_, std::move(material));
   RALLY_RETURN_IF_ERROR(config->initialize());

@@ -41,7 +41,7 @@ std::string normalize_pem(const std::string& content) {
   return pem;
 }
 
-Result<std::string> read_tls_file(const std::string& path) {
+Result<std::string> read_raw_file(const std::string& path) {
   const auto unreadable = [&](int error) {
     return Status::invalid_argument("can't read " + path + ": " + std::generic_category().message(error));
   };
@@ -57,7 +57,12 @@ Result<std::string> read_tls_file(const std::string& path) {
   if (error != 0) return unreadable(error);
   if (content.size() > kTlsFileBytesMax) return unreadable(EFBIG);
   if (content.empty()) return Status::invalid_argument(path + " is empty");
-  return normalize_pem(content);
+  return content;
+}
+
+Result<std::string> read_tls_file(const std::string& path) {
+  const Result<std::string> content = read_raw_file(path);
+  return content.is_ok() ? normalize_pem(*content) : content;
 }
 
 OpenSslPtr<BIO> memory_reader(const std::string& content) {
@@ -133,6 +138,13 @@ Result<KeyPair> read_key_pair(const std::string& cert_path, const std::string& k
                                     cert_path);
   std::rotate(chain->begin(), own, own + 1);
   return KeyPair{std::move(*chain), *key};
+}
+
+Result<std::string> read_shared_key(const std::string& path) {
+  Result<std::string> key = read_raw_file(path);
+  if (!key.is_ok() || (key->size() >= 32 && key->size() <= 256)) return key;
+  return Status::invalid_argument(path + " has " + std::to_string(key->size()) +
+                                  " bytes, but a pre-shared key needs 32 to 256");
 }
 
 std::string common_name_of(const X509& certificate) {

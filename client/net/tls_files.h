@@ -42,6 +42,8 @@ Result<Certificates> read_certificates(const std::string& path);
 Result<RevocationLists> read_revocation_lists(const std::string& path);
 /// Fails if the key does not belong to a certificate of the file. It never asks for a passphrase.
 Result<KeyPair> read_key_pair(const std::string& cert_path, const std::string& key_path);
+/// Returns the bytes of the file, of which there must be 32 to 256.
+Result<std::string> read_shared_key(const std::string& path);
 
 /// Returns the subject's last common name, as etcd does, or an empty string.
 std::string common_name_of(const X509& certificate);

@@ -32,8 +32,12 @@ struct TlsSettings {
   std::vector<std::string> protocols;
   /// A client accepts any certificate. Traffic is encrypted, but the server could be anybody.
   bool skip_verification = false;
-  /// If this is false, every handshake is a full one.
+  /// If this is false, every handshake is a full one, and a server sends no tickets.
   bool resume_sessions = true;
+  /// A server may have a pre-shared key in place of certificates, as PyTorch's TCPStore does. The file holds
+  /// the raw key, and clients must use TLS 1.3 and this identity.
+  std::string psk_file;
+  std::string psk_identity;
 
   friend bool operator==(const TlsSettings&, const TlsSettings&) = default;
 };
