@@ -11,19 +11,10 @@
 #include "raft/base/option_text.h"
 #include "server/config/config_file.h"
 #include "server/config/options_table.h"
+#include "server/config/security_options.h"
 
 namespace rallypoint::server {
 namespace {
-
-using Values = std::map<std::string, std::string, std::less<>>;  // option -> text, from wherever it came
-
-/// Thrown nowhere: collects the first mistake.
-struct Mistake {
-  std::string text;
-  void set(std::string message) {
-    if (text.empty()) text = std::move(message);
-  }
-};
 
 size_t edit_distance(std::string_view a, std::string_view b) {
   std::vector<size_t> row(b.size() + 1);
@@ -75,7 +66,7 @@ std::string env_name(std::string_view prefix, std::string_view option) {
   return name;
 }
 
-void read_environment(const std::vector<std::string>& environment, Values& values, Options& options,
+void read_environment(const std::vector<std::string>& environment, OptionValues& values, Options& options,
                       std::vector<std::string>& warnings) {
   // RALLYPOINT_* is the more specific one and wins of ETCD_*; both lose against the command line.
   for (const std::string_view prefix : {"RALLYPOINT_", "ETCD_"}) {
@@ -102,7 +93,7 @@ void read_environment(const std::vector<std::string>& environment, Values& value
 bool has_member_data(const std::string& directory) { return ::access((directory + "/identity").c_str(), F_OK) == 0; }
 
 /// Replaces `values` with the settings of the file, as etcd does.
-Status read_config(const std::string& path, Values& values, std::vector<std::string>& warnings) {
+Status read_config(const std::string& path, OptionValues& values, std::vector<std::string>& warnings) {
   const auto settings = read_config_file(path);
   if (!settings.is_ok()) return settings.status();
   for (const auto& [name, value] : values)
@@ -125,37 +116,8 @@ Status read_config(const std::string& path, Values& values, std::vector<std::str
 
 // ---- texts to values: each message names the option, the value, what is allowed ------------------------------
 
-void take_number(const Values& values, const char* name, uint64_t low, uint64_t high, uint64_t& out, Mistake& mistake) {
-  const auto found = values.find(name);
-  if (found == values.end()) return;
-  const std::string& text = found->second;
-  const auto number = option_text::parse_unsigned(text);
-  if (!number || *number < low || *number > high)
-    return mistake.set("--" + std::string(name) + ": \"" + text + "\" is not a whole number from " + std::to_string(low) +
-                       " to " + std::to_string(high));
-  out = *number;
-}
-
-/// Returns nothing if the option is absent or not a number.
-std::optional<int64_t> signed_value(const Values& values, const char* name) {
-  const auto found = values.find(name);
-  return found == values.end() ? std::nullopt : option_text::parse_signed(found->second);
-}
-
-/// A time as Go writes it, e.g. 100ms, 1m30s, 1.5h. As in etcd, a negative time counts as 0, and a short one is raised to `low`.
-void take_millis(const Values& values, const char* name, uint64_t low, uint64_t& out, Mistake& mistake) {
-  constexpr uint64_t kCenturyMs = uint64_t{100} * 365 * 24 * 3'600'000;  // Longer times could overflow a clock.
-  const auto found = values.find(name);
-  if (found == values.end()) return;
-  const auto time = option_text::parse_duration(found->second);
-  if (!time)
-    return mistake.set("--" + std::string(name) + ": \"" + found->second + "\" is not a time of at least " + std::to_string(low) +
-                       "ms such as 5s, 100ms or 1m30s");
-  out = time->us <= 0 ? 0 : std::clamp<uint64_t>(time->us / 1000, low, kCenturyMs);
-}
-
 /// etcd's two options: what is counted, and how much of it is kept.
-void take_auto_compaction(Values values, AutoCompaction& out, Mistake& mistake) {
+void take_auto_compaction(OptionValues values, AutoCompaction& out, OptionError& mistake) {
   const char* const kRetention = "auto-compaction-retention";
   std::string mode = "periodic";
   if (const auto found = values.find("auto-compaction-mode"); found != values.end() && !found->second.empty()) mode = found->second;
@@ -173,7 +135,7 @@ void take_auto_compaction(Values values, AutoCompaction& out, Mistake& mistake) 
   if (amount != 0) out = {AutoCompaction::Mode::kTime, 0, Duration::millis(static_cast<int64_t>(amount))};
 }
 
-void take_urls(const Values& values, const char* name, std::vector<Url>& out, Mistake& mistake) {
+void take_urls(const OptionValues& values, const char* name, std::vector<Url>& out, OptionError& mistake) {
   const auto found = values.find(name);
   if (found == values.end()) return;
   std::vector<Url> urls;
@@ -187,7 +149,7 @@ void take_urls(const Values& values, const char* name, std::vector<Url>& out, Mi
   out = std::move(urls);
 }
 
-void take_tcpstore_urls(const Values& values, std::vector<TcpStoreUrl>& out, Mistake& mistake) {
+void take_tcpstore_urls(const OptionValues& values, std::vector<TcpStoreUrl>& out, OptionError& mistake) {
   const auto found = values.find("listen-tcpstore-urls");
   if (found == values.end()) return;
   const std::string example = "; write e.g. --listen-tcpstore-urls=my-run=tcp://127.0.0.1:29500";
@@ -198,18 +160,18 @@ void take_tcpstore_urls(const Values& values, std::vector<TcpStoreUrl>& out, Mis
     TcpStoreUrl entry;
     entry.run = part.substr(0, equals);
     const std::string scheme = option_text::to_lower(part.substr(equals + 1, scheme_end - equals - 1));
-    if (scheme == "tcp") entry.dialect = "auto";
+    if (scheme == "tcp" || scheme == "tls") entry.dialect = "auto";
     else if (scheme == "tcp+classic" || scheme == "tcp+2.1" || scheme == "tcp+strict") entry.dialect = scheme.substr(4);
-    else return wrong("has a scheme other than tcp, tcp+classic, tcp+2.1 and tcp+strict");
+    else return wrong("has a scheme other than tcp, tls, tcp+classic, tcp+2.1 and tcp+strict");
     auto url = Url::parse("http" + part.substr(scheme_end));
     if (!url.is_ok()) return wrong("has no host and port that can be listened on");
     entry.url = std::move(*url);
-    entry.url.scheme = "tcp";
+    entry.url.scheme = scheme.substr(0, 3);
     out.push_back(std::move(entry));
   }
 }
 
-void take_initial_cluster(const Values& values, const std::string& own_name, std::vector<InitialMember>& out, Mistake& mistake) {
+void take_initial_cluster(const OptionValues& values, const std::string& own_name, std::vector<InitialMember>& out, OptionError& mistake) {
   const auto found = values.find("initial-cluster");
   if (found == values.end()) return;
   const std::string example = "; write e.g. --initial-cluster=n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
@@ -249,7 +211,7 @@ std::string join(const std::vector<Url>& urls) {
 }
 
 /// What the options say together.
-void complete(const Values& values, Options& options, Mistake& mistake, std::vector<std::string>& warnings) {
+void complete(const OptionValues& values, Options& options, OptionError& mistake, std::vector<std::string>& warnings) {
   if (options.data_dir.empty()) options.data_dir = default_data_dir(options.name);
   if (options.advertise_client_urls.empty()) options.advertise_client_urls = options.listen_client_urls;
   for (const Url& url : options.advertise_client_urls)
@@ -290,7 +252,7 @@ void complete(const Values& values, Options& options, Mistake& mistake, std::vec
   }
 }
 
-void take_timing_and_limits(const Values& values, Options& options, Mistake& mistake) {
+void take_timing_and_limits(const OptionValues& values, Options& options, OptionError& mistake) {
   uint64_t heartbeat = options.heartbeat_interval_ms, election = options.election_timeout_ms;
   take_number(values, "heartbeat-interval", 1, 60'000, heartbeat, mistake);
   take_number(values, "election-timeout", 5, 50'000, election, mistake);
@@ -317,7 +279,7 @@ void take_timing_and_limits(const Values& values, Options& options, Mistake& mis
   }
 }
 
-void interpret(const Values& values, Options& options, Mistake& mistake, std::vector<std::string>& warnings) {
+void interpret(const OptionValues& values, Options& options, OptionError& mistake, std::vector<std::string>& warnings) {
   const auto take_text = [&](const char* name, std::string& out) {
     const auto found = values.find(name);
     if (found == values.end()) return;
@@ -365,7 +327,26 @@ void interpret(const Values& values, Options& options, Mistake& mistake, std::ve
   take_urls(values, "advertise-client-urls", options.advertise_client_urls, mistake);
   take_urls(values, "initial-advertise-peer-urls", options.initial_advertise_peer_urls, mistake);
   take_initial_cluster(values, options.name, options.initial_cluster, mistake);
+  take_security_options(values, options, mistake, warnings);
   if (mistake.text.empty()) complete(values, options, mistake, warnings);
+}
+
+void add_table_options(CLI::App& app, OptionValues& values) {
+  for (const OptionRow& row : option_table()) {
+    const std::string name = "--" + std::string(row.name);
+    const bool hidden = row.kind == OptionRow::Kind::kIgnored || row.kind == OptionRow::Kind::kRefused;
+    CLI::Option* option = nullptr;
+    if (row.is_flag) {
+      option = app.add_flag_function(
+          name, [&values, &row](int64_t count) { values[std::string(row.name)] = count > 0 ? "true" : "false"; },
+          std::string(row.help));
+    } else {
+      option = app.add_option_function<std::string>(
+          name, [&values, &row](const std::string& text) { values[std::string(row.name)] = text; }, std::string(row.help));
+      option->type_name(std::string(row.value_name))->multi_option_policy(CLI::MultiOptionPolicy::TakeLast);
+    }
+    option->group(hidden ? "" : std::string(row.group));
+  }
 }
 
 ParsedOptions fail(std::string message) {
@@ -383,26 +364,13 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   app.allow_extras();
   app.footer(std::string(help_examples()));
   app.get_formatter()->column_width(44);
-  bool help = false, version = false;
+  bool help = false, manual = false, version = false;
   app.add_flag("-h,--help", help, "Print this and exit.")->group("About");
+  app.add_flag("--help-markdown", manual, "Print the manual of all options and exit.")->group("About");
   app.add_flag("--version", version, "Print the version and exit.")->group("About");
 
-  Values values;
-  for (const OptionRow& row : option_table()) {
-    const std::string name = "--" + std::string(row.name);
-    const bool hidden = row.kind == OptionRow::Kind::kIgnored || row.kind == OptionRow::Kind::kRefused;
-    CLI::Option* option = nullptr;
-    if (row.is_flag) {
-      option = app.add_flag_function(
-          name, [&values, &row](int64_t count) { values[std::string(row.name)] = count > 0 ? "true" : "false"; },
-          std::string(row.help));
-    } else {
-      option = app.add_option_function<std::string>(
-          name, [&values, &row](const std::string& text) { values[std::string(row.name)] = text; }, std::string(row.help));
-      option->type_name(std::string(row.value_name))->multi_option_policy(CLI::MultiOptionPolicy::TakeLast);
-    }
-    option->group(hidden ? "" : std::string(row.group));
-  }
+  OptionValues values;
+  add_table_options(app, values);
 
   try {
     std::vector<std::string> reversed = double_dashes(args);
@@ -412,8 +380,8 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
     return fail(error.what());
   }
   ParsedOptions parsed;
-  if (help) {
-    parsed.out = app.help();
+  if (help || manual) {
+    parsed.out = help ? app.help() : options_manual();
     return parsed;
   }
   if (version) {
@@ -437,7 +405,7 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   Options options;
   options.listen_client_urls = {{"http", "127.0.0.1", 2379}};
   options.listen_peer_urls = {{"http", "localhost", 2380}};
-  Mistake mistake;
+  OptionError mistake;
   read_environment(environment, values, options, parsed.warnings);
   std::string source;
   if (const std::string path = values["config-file"]; !path.empty() && path != "false") {

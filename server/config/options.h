@@ -13,6 +13,7 @@
 #include <string_view>
 #include <vector>
 
+#include "client/net/tls_settings.h"
 #include "raft/base/status.h"
 #include "server/coordination/auto_compactor.h"
 
@@ -25,13 +26,14 @@ inline constexpr const char* kRallypointVersion = "0.1.0";
 
 /// scheme://host:port without a path. `host` has no brackets, also for IPv6. In unix://PATH, `host` is the path.
 struct Url {
-  std::string scheme;  ///< "http" or "unix" (or "https", once TLS is there)
+  std::string scheme;  ///< "http", "https", "unix" or "unixs"
   std::string host;
   uint16_t port = 0;
   /// "http://host:port", IPv6 in brackets, never a trailing slash.
   [[nodiscard]] std::string to_string() const;
-  [[nodiscard]] bool is_unix() const { return scheme == "unix"; }
-  /// "host:port", IPv6 in brackets. A Unix socket has neither, so it is the whole URL.
+  [[nodiscard]] bool is_unix() const { return scheme == "unix" || scheme == "unixs"; }
+  [[nodiscard]] bool is_tls() const { return scheme == "https" || scheme == "unixs" || scheme == "tls"; }
+  /// The form that the transport takes: "host:port" for http, and the whole URL for other schemes.
   [[nodiscard]] std::string host_port() const;
   friend bool operator==(const Url&, const Url&) = default;
   /// A port is required; a path other than "/" is refused.
@@ -48,9 +50,17 @@ struct InitialMember {
 /// One entry of listen-tcpstore-urls: the worker store of a run, for clients that speak torch's TCPStore protocol.
 struct TcpStoreUrl {
   std::string run;
-  Url url;              ///< its scheme is tcp
+  Url url;              ///< its scheme is tcp or tls
   std::string dialect;  ///< auto, classic, 2.1, strict
   friend bool operator==(const TcpStoreUrl&, const TcpStoreUrl&) = default;
+};
+
+/// The TLS options for clients, or those for peers.
+struct PortTls {
+  net::TlsSettings settings;
+  bool is_automatic = false;      ///< The member makes a self-signed certificate.
+  bool client_cert_auth = false;  ///< The common name of a client's certificate names its user.
+  [[nodiscard]] bool has_certificate() const { return is_automatic || !settings.cert_file.empty(); }
 };
 
 struct Options {
@@ -84,6 +94,17 @@ struct Options {
   std::string log_level = "info";            ///< debug, info, warn, error
   std::vector<std::string> log_outputs = {"stderr"};  ///< stderr, stdout or file paths
   bool exit_with_parent = false;             ///< RALLYPOINT_EXIT_WITH_PARENT=1: end when the parent process ends
+  PortTls client_tls;                        ///< also for the metrics and TCPStore ports
+  PortTls peer_tls;
+  std::string peer_client_cert_file;         ///< for connecting to peers; default: the pair of peer_tls
+  std::string peer_client_key_file;
+  bool peer_skip_client_san_verification = false;
+  uint64_t self_signed_cert_years = 1;
+  std::string tcpstore_psk_file;             ///< replaces client_tls on TCPStore ports
+  std::string auth_token = "simple";         ///< etcd's text, not yet validated: "simple" or "jwt,..."
+  uint64_t auth_token_ttl = 300;             ///< seconds
+  uint64_t bcrypt_cost = 10;                 ///< 4 .. 31
+  std::string audit_log;                     ///< a path; empty = none
   /// The node is alone by its options: no peer has to be reached, and the peer port is not worth failing for.
   [[nodiscard]] bool is_single_node() const { return initial_cluster.size() <= 1 && initial_cluster_is_new; }
 };

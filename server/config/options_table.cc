@@ -3,85 +3,231 @@
 namespace rallypoint::server {
 namespace {
 
-constexpr std::string_view kNode = "This node";
-constexpr std::string_view kCluster = "Cluster (read once, when the data directory is empty)";
-constexpr std::string_view kTuning = "Timing and limits";
-constexpr std::string_view kLog = "Log";
+constexpr std::string_view kMemberGroup = "Member";
+constexpr std::string_view kClusterGroup = "Cluster (read only when the data directory is empty)";
+constexpr std::string_view kClientTlsGroup = "TLS for client, metrics and TCPStore ports";
+constexpr std::string_view kPeerTlsGroup = "TLS between members";
+constexpr std::string_view kAllTlsGroup = "TLS for all ports";
+constexpr std::string_view kAuthGroup = "Authentication";
+constexpr std::string_view kLimitsGroup = "Timing and limits";
+constexpr std::string_view kLogGroup = "Log";
 
-constexpr std::string_view kNoTls = "TLS is not there yet, traffic would go in the clear";
+constexpr OptionRow flag_row(std::string_view name, std::string_view group, std::string_view help) {
+  return {name, "", group, help, OptionRow::Kind::kTaken, true};
+}
 
+/// The rows of a group must be adjacent.
+constexpr OptionRow kSupportedOptions[] = {
+    {"config-file", "FILE", kMemberGroup,
+     "Reads the options from a YAML or JSON file. As in etcd, all other options and their environment "
+     "variables are then ignored."},
+    {"name", "NAME", kMemberGroup, "The name of this member. It must be unique in the cluster. [default]"},
+    {"data-dir", "PATH", kMemberGroup,
+     "The directory for this member's data. No other member may ever use it. [./NAME.rallypoint]"},
+    {"listen-client-urls", "URLS", kMemberGroup,
+     "The URLs on which clients are served: http, https, unix or unixs. localhost means both IPv4 and IPv6. "
+     "An address that is given with both http and https serves both. [http://127.0.0.1:2379]"},
+    {"advertise-client-urls", "URLS", kMemberGroup,
+     "The URLs that clients are told to use. [listen-client-urls]"},
+    {"listen-peer-urls", "URLS", kMemberGroup,
+     "The URLs on which the other members are served. [http://localhost:2380]"},
+    {"listen-metrics-urls", "URLS", kMemberGroup,
+     "Additional URLs that serve only /metrics, /health, /livez and /readyz."},
+    {"listen-tcpstore-urls", "RUN=URL,...", kMemberGroup,
+     "Ports for PyTorch's TCPStore protocol, each for the worker store of one run. A URL is tcp://HOST:PORT "
+     "or tls://HOST:PORT. tcp+strict:// refuses PyTorch before 2.2. The protocol itself has no "
+     "authentication."},
+    {"metrics", "basic|extensive", kMemberGroup,
+     "With extensive, /metrics also reports the duration of calls (grpc_server_handling_seconds). [basic]"},
+    {"cors", "ORIGINS", kMemberGroup,
+     "The origins whose web pages may call this member, such as http://console:8080. [*]"},
+    flag_row("enable-v2", kMemberGroup, "Has no effect, because the v2 API is always on."),
+
+    {"initial-advertise-peer-urls", "URLS", kClusterGroup,
+     "The URLs that the other members are told to use. [this member's URLs in initial-cluster, or "
+     "listen-peer-urls]"},
+    {"initial-cluster", "NAME=URL,...", kClusterGroup,
+     "All members of the cluster. Give each member the same list. [this member alone]"},
+    {"initial-cluster-state", "new|existing", kClusterGroup,
+     "new creates a cluster. existing joins a cluster after 'member add'. [new]"},
+    {"initial-cluster-token", "TEXT", kClusterGroup,
+     "Distinguishes clusters whose members have the same URLs. [etcd-cluster]"},
+
+    {"cert-file", "FILE", kClientTlsGroup,
+     "This member's certificate, followed by any intermediate CAs. All TLS files are reloaded when they "
+     "change."},
+    {"key-file", "FILE", kClientTlsGroup, "The key of cert-file."},
+    {"trusted-ca-file", "FILE", kClientTlsGroup,
+     "Requires each client to have a certificate from one of these CAs."},
+    flag_row("client-cert-auth", kClientTlsGroup,
+             "Takes the common name of a client's certificate as its user name. It needs trusted-ca-file."),
+    {"client-crl-file", "FILE", kClientTlsGroup, "Refuses the client certificates in this revocation list."},
+    {"client-cert-allowed-cn", "NAMES", kClientTlsGroup,
+     "Accepts only client certificates with one of these common names."},
+    {"client-cert-allowed-hostname", "HOSTS", kClientTlsGroup,
+     "Accepts only client certificates that are valid for one of these hosts."},
+    flag_row("auto-tls", kClientTlsGroup,
+             "Makes a self-signed certificate in DATA-DIR/fixtures/client if cert-file is not set."),
+    {"tcpstore-psk-file", "FILE", kClientTlsGroup,
+     "TCPStore ports with tls:// use this pre-shared key of 32 to 256 bytes in place of certificates."},
+
+    {"peer-cert-file", "FILE", kPeerTlsGroup,
+     "This member's certificate for the other members, followed by any intermediate CAs."},
+    {"peer-key-file", "FILE", kPeerTlsGroup, "The key of peer-cert-file."},
+    {"peer-trusted-ca-file", "FILE", kPeerTlsGroup,
+     "Requires the other members to have a certificate from one of these CAs, in both directions."},
+    flag_row("peer-client-cert-auth", kPeerTlsGroup, "Refuses to start without peer-trusted-ca-file."),
+    {"peer-client-cert-file", "FILE", kPeerTlsGroup,
+     "A separate certificate for the connections that this member opens. [peer-cert-file]"},
+    {"peer-client-key-file", "FILE", kPeerTlsGroup, "The key of peer-client-cert-file."},
+    {"peer-crl-file", "FILE", kPeerTlsGroup, "Refuses the member certificates in this revocation list."},
+    {"peer-cert-allowed-cn", "NAMES", kPeerTlsGroup,
+     "Accepts connections only from certificates with one of these common names."},
+    {"peer-cert-allowed-hostname", "HOSTS", kPeerTlsGroup,
+     "Accepts connections only from certificates that are valid for one of these hosts."},
+    flag_row("peer-skip-client-san-verification", kPeerTlsGroup,
+             "Accepts a member that connects from an address which its certificate does not name, for "
+             "example through NAT."),
+    flag_row("peer-auto-tls", kPeerTlsGroup,
+             "Makes a self-signed certificate if peer-cert-file is not set. Traffic is encrypted, but "
+             "members are not verified."),
+
+    {"tls-min-version", "VERSION", kAllTlsGroup, "The lowest version: TLS1.2 or TLS1.3. [TLS1.2]"},
+    {"tls-max-version", "VERSION", kAllTlsGroup, "The highest version. [TLS1.3]"},
+    {"cipher-suites", "LIST", kAllTlsGroup,
+     "The IANA names of the cipher suites for TLS 1.2. Those of TLS 1.3 are always on. [ECDHE with AES-GCM "
+     "or ChaCha20]"},
+    {"self-signed-cert-validity", "N", kAllTlsGroup,
+     "The number of years for which the certificates of auto-tls and peer-auto-tls are valid. [1]"},
+
+    {"auth-token", "TYPE", kAuthGroup,
+     "The kind of tokens: simple, or jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=5m. [simple]"},
+    {"auth-token-ttl", "N", kAuthGroup, "The number of seconds for which a simple token is valid. [300]"},
+    {"bcrypt-cost", "N", kAuthGroup,
+     "The cost of password hashes, from 4 to 31. Each step doubles the time of a login. [10]"},
+    {"audit-log", "FILE", kAuthGroup, "Records who did what from which address, without values or secrets."},
+
+    {"heartbeat-interval", "MS", kLimitsGroup,
+     "The time between the leader's heartbeats. Choose about the round-trip time between members. [100]"},
+    {"election-timeout", "MS", kLimitsGroup,
+     "Members start an election after this time without a message from the leader. It must be at least 5 "
+     "heartbeats. [1000]"},
+    {"snapshot-count", "N", kLimitsGroup,
+     "The log is truncated after this many entries. A member that is further behind gets a snapshot. "
+     "[10000]"},
+    {"max-request-bytes", "BYTES", kLimitsGroup,
+     "The largest request of a client after decoding, at most 32 MiB. [1572864]"},
+    {"quota-backend-bytes", "BYTES", kLimitsGroup,
+     "The limit for the keys and values of all revisions. Above it, puts fail until space is freed. A "
+     "negative number means no limit. [2147483648]"},
+    {"max-txn-ops", "N", kLimitsGroup, "The most operations in each list of a transaction. [128]"},
+    {"watch-progress-notify-interval", "TIME", kLimitsGroup,
+     "The time between progress notifications of an idle watch, such as 5s. [10m]"},
+    {"max-client-connections", "N", kLimitsGroup,
+     "The most open client connections. Further ones are refused. [20000]"},
+    {"max-concurrent-streams", "N", kLimitsGroup,
+     "The most concurrent gRPC calls on one connection. [10000]"},
+    {"grpc-keepalive-interval", "TIME", kLimitsGroup,
+     "A gRPC client is pinged after this time of silence. 0s turns this off. [2h]"},
+    {"grpc-keepalive-timeout", "TIME", kLimitsGroup,
+     "The connection is closed if the client does not answer the ping within this time. [20s]"},
+    {"auto-compaction-mode", "periodic|revision", kLimitsGroup,
+     "Whether auto-compaction-retention is a time or a number of revisions. [periodic]"},
+    {"auto-compaction-retention", "VALUE", kLimitsGroup,
+     "The history to keep: a time such as 10m, a number of hours, or a number of revisions. 0 keeps all. "
+     "[0]"},
+
+    {"log-level", "LEVEL", kLogGroup, "One of debug, info, warn and error. [info]"},
+    {"log-outputs", "LIST", kLogGroup, "Where the log goes: stderr, stdout or the paths of files. [stderr]"},
+
+    {"experimental-watch-progress-notify-interval", "TIME", "",
+     "The same as watch-progress-notify-interval."},
+    flag_row("experimental-peer-skip-client-san-verification", "",
+             "The same as peer-skip-client-san-verification."),
+};
+
+/// Adds etcd's other options, so that a start script for etcd either works or is told why it does not.
 std::vector<OptionRow> make_table() {
   using Kind = OptionRow::Kind;
-  std::vector<OptionRow> table = {
-      {"config-file", "FILE", kNode, "A YAML or JSON file whose keys are these options. As in etcd, all other options and their environment variables are then ignored."},
-      {"name", "NAME", kNode, "Name of this member, unique in the cluster. [default]"},
-      {"data-dir", "PATH", kNode, "Where this member keeps its data. One directory belongs to one member for ever. [./NAME.rallypoint]"},
-      {"listen-client-urls", "URLS", kNode, "Where clients are served; several with commas. localhost listens on IPv4 and IPv6, unix://PATH on a Unix socket. [http://127.0.0.1:2379]"},
-      {"advertise-client-urls", "URLS", kNode, "What clients are told to connect to. [what is listened on]"},
-      {"metrics", "basic|extensive", kNode, "extensive: /metrics tells how long calls take, too (grpc_server_handling_seconds). [basic]"},
-      {"listen-metrics-urls", "URLS", kNode, "Where /metrics, /health, /livez and /readyz are served besides. [only with the clients]"},
-      {"listen-tcpstore-urls", "RUN=URL,...", kNode, "Where torch's TCPStore protocol is spoken, each port for one run's worker store; tcp://HOST:PORT, tcp+strict:// refuses torch before 2.2. Without any authentication, as the protocol is. [none]"},
-      {"cors", "ORIGINS", kNode, "Whose web pages may call this node from a browser, e.g. http://console:8080; several with commas. [*: all]"},
-      {"listen-peer-urls", "URLS", kNode, "Where the other members are served. [http://localhost:2380]"},
-      {"initial-advertise-peer-urls", "URLS", kCluster, "What the other members are told to connect to. [this member's part of initial-cluster, else what is listened on]"},
-      {"initial-cluster", "NAME=URL,...", kCluster, "All members that found the cluster, the same text on each. [this member alone]"},
-      {"initial-cluster-state", "new|existing", kCluster, "new: found a cluster; existing: join one, after its members were told of this one. [new]"},
-      {"initial-cluster-token", "TEXT", kCluster, "Keeps clusters apart whose members have equal URLs. [etcd-cluster]"},
-      {"heartbeat-interval", "MS", kTuning, "A leader speaks at least this often. About the round-trip time between members. [100]"},
-      {"election-timeout", "MS", kTuning, "Without a word from the leader for so long, members elect. At least 5 heartbeats. [1000]"},
-      {"snapshot-count", "N", kTuning, "The log is cut after so many entries; a member that is further behind gets a snapshot. [10000]"},
-      {"max-request-bytes", "BYTES", kTuning, "Largest request of a client after decoding, at most 32 MiB. [1572864]"},
-      {"quota-backend-bytes", "BYTES", kTuning, "Keys and values of all versions; beyond it nothing is stored until space is free; negative = no bound. [2147483648]"},
-      {"max-txn-ops", "N", kTuning, "Operations in each list of a transaction. [128]"},
-      {"watch-progress-notify-interval", "TIME", kTuning, "Between progress notes of a quiet watch, e.g. 5s. [10m]"},
-      {"experimental-watch-progress-notify-interval", "TIME", "", "etcd's older name of watch-progress-notify-interval."},
-      {"max-client-connections", "N", kTuning, "Client connections at a time; more are refused. [20000]"},
-      {"max-concurrent-streams", "N", kTuning, "gRPC calls at a time on one connection. [10000]"},
-      {"grpc-keepalive-interval", "TIME", kTuning, "A gRPC client that is silent for so long is asked whether it is there; 0s = never. [2h]"},
-      {"grpc-keepalive-timeout", "TIME", kTuning, "If it does not answer within this, its connection is closed. [20s]"},
-      {"auto-compaction-mode", "periodic|revision", kTuning, "What auto-compaction-retention counts: time, or revisions. [periodic]"},
-      {"auto-compaction-retention", "VALUE", kTuning, "History that is kept: a time such as 10m (a plain number: hours), or so many revisions. [0: all of it]"},
-      {"log-level", "LEVEL", kLog, "debug, info, warn or error. [info]"},
-      {"log-outputs", "LIST", kLog, "stderr, stdout or files, with commas. [stderr]"},
-      {"enable-v2", "", kNode, "Accepted for etcd's sake: the v2 API is always on.", Kind::kTaken, true},
-  };
-  // etcd's other options. A start script made for etcd shall work, or be told why not.
-  const auto ignored_flags = {"pre-vote", "enable-pprof", "strict-reconfig-check", "enable-grpc-gateway", "debug",
-                              "initial-election-tick-advance", "socket-reuse-port", "socket-reuse-address",
-                              "memory-mlock", "enable-log-rotation", "enable-distributed-tracing", "peer-skip-client-san-verification",
-                              "discovery-insecure-transport", "discovery-insecure-skip-tls-verify"};
+  std::vector<OptionRow> table(std::begin(kSupportedOptions), std::end(kSupportedOptions));
+  const auto ignored_flags = {"pre-vote",
+                              "enable-pprof",
+                              "strict-reconfig-check",
+                              "enable-grpc-gateway",
+                              "debug",
+                              "initial-election-tick-advance",
+                              "socket-reuse-port",
+                              "socket-reuse-address",
+                              "memory-mlock",
+                              "enable-log-rotation",
+                              "enable-distributed-tracing",
+                              "discovery-insecure-transport",
+                              "discovery-insecure-skip-tls-verify"};
   for (const char* name : ignored_flags) table.push_back({name, "", "", "", Kind::kIgnored, true});
-  const auto ignored = {"wal-dir", "downgrade-check-time", "distributed-tracing-address", "distributed-tracing-instance-id",
-                        "distributed-tracing-sampling-rate", "distributed-tracing-service-name",
-                        "auth-token", "auth-token-ttl", "bcrypt-cost", "logger", "log-format", "cipher-suites",
-                        "tls-min-version", "tls-max-version", "grpc-keepalive-min-time", "host-whitelist",
-                        "feature-gates", "max-learners", "max-snapshots",
-                        "max-wals", "backend-batch-interval", "backend-batch-limit", "corrupt-check-time",
-                        "compact-hash-check-time", "compaction-batch-limit", "compaction-sleep-interval",
-                        "warning-apply-duration", "warning-unary-request-duration", "snapshot-catchup-entries",
-                        "raft-read-timeout", "raft-write-timeout", "self-signed-cert-validity", "log-rotation-config-json",
-                        "log-package-levels", "v2-deprecation", "backend-bbolt-freelist-type",
-                        "bootstrap-defrag-threshold-megabytes", "proxy-failure-wait", "proxy-refresh-interval",
-                        "proxy-dial-timeout", "proxy-write-timeout", "proxy-read-timeout", "discovery-fallback",
-                        "discovery-cacert", "discovery-cert", "discovery-key", "discovery-user", "discovery-password",
-                        "discovery-dial-timeout", "discovery-request-timeout", "discovery-keepalive-time", "discovery-keepalive-timeout"};
+  const auto ignored = {"wal-dir",
+                        "downgrade-check-time",
+                        "distributed-tracing-address",
+                        "distributed-tracing-instance-id",
+                        "distributed-tracing-sampling-rate",
+                        "distributed-tracing-service-name",
+                        "logger",
+                        "log-format",
+                        "grpc-keepalive-min-time",
+                        "host-whitelist",
+                        "feature-gates",
+                        "max-learners",
+                        "max-snapshots",
+                        "max-wals",
+                        "backend-batch-interval",
+                        "backend-batch-limit",
+                        "corrupt-check-time",
+                        "compact-hash-check-time",
+                        "compaction-batch-limit",
+                        "compaction-sleep-interval",
+                        "warning-apply-duration",
+                        "warning-unary-request-duration",
+                        "snapshot-catchup-entries",
+                        "raft-read-timeout",
+                        "raft-write-timeout",
+                        "log-rotation-config-json",
+                        "log-package-levels",
+                        "v2-deprecation",
+                        "backend-bbolt-freelist-type",
+                        "bootstrap-defrag-threshold-megabytes",
+                        "proxy-failure-wait",
+                        "proxy-refresh-interval",
+                        "proxy-dial-timeout",
+                        "proxy-write-timeout",
+                        "proxy-read-timeout",
+                        "discovery-fallback",
+                        "discovery-cacert",
+                        "discovery-cert",
+                        "discovery-key",
+                        "discovery-user",
+                        "discovery-password",
+                        "discovery-dial-timeout",
+                        "discovery-request-timeout",
+                        "discovery-keepalive-time",
+                        "discovery-keepalive-timeout"};
   for (const char* name : ignored) table.push_back({name, "VALUE", "", "", Kind::kIgnored, false});
-  const auto tls_flags = {"client-cert-auth", "auto-tls", "peer-client-cert-auth", "peer-auto-tls"};
-  for (const char* name : tls_flags) table.push_back({name, "", "", kNoTls, Kind::kRefused, true});
-  const auto tls = {"cert-file", "key-file", "trusted-ca-file", "peer-cert-file", "peer-key-file", "peer-trusted-ca-file",
-                    "client-crl-file", "peer-crl-file", "peer-cert-allowed-cn", "peer-cert-allowed-hostname", "client-cert-allowed-hostname",
-                    "client-cert-file", "client-key-file"};
-  for (const char* name : tls) table.push_back({name, "FILE", "", kNoTls, Kind::kRefused, false});
-  table.push_back({"force-new-cluster", "", "", "a member can't leave its cluster behind this way", Kind::kRefused, true});
-  table.push_back({"unsafe-no-fsync", "", "", "what was acknowledged would be lost in a crash", Kind::kRefused, true});
-  for (const char* name : {"discovery", "discovery-srv", "discovery-srv-name", "discovery-proxy", "discovery-token", "discovery-endpoints"})
-    table.push_back({name, "VALUE", "", "members can't be discovered, list them in --initial-cluster", Kind::kRefused, false});
+  table.push_back({"force-new-cluster", "", "",
+                   "a member can't be separated from its cluster, use 'snapshot restore'", Kind::kRefused,
+                   true});
+  table.push_back(
+      {"unsafe-no-fsync", "", "", "acknowledged writes would be lost in a crash", Kind::kRefused, true});
+  for (const char* name : {"discovery", "discovery-srv", "discovery-srv-name", "discovery-proxy",
+                           "discovery-token", "discovery-endpoints"})
+    table.push_back({name, "VALUE", "", "members can't be discovered, list them in --initial-cluster",
+                     Kind::kRefused, false});
   // Existing deployments set these, so they must neither stop a member nor open a port.
-  table.push_back({"proxy", "VALUE", "", "this process is always a member, never a proxy", Kind::kIgnored, false});
-  table.push_back({"listen-client-http-urls", "VALUE", "", "add its URLs to --listen-client-urls, which serve both HTTP and gRPC", Kind::kIgnored, false});
-  // In etcd too, these have an effect only together with TLS options that are refused above.
-  for (const char* name : {"peer-client-cert-file", "peer-client-key-file", "client-cert-allowed-cn"})
-    table.push_back({name, "VALUE", "", "connections are not encrypted", Kind::kIgnored, false});
+  table.push_back(
+      {"proxy", "VALUE", "", "this process is always a member, never a proxy", Kind::kIgnored, false});
+  table.push_back({"listen-client-http-urls", "VALUE", "",
+                   "add its URLs to --listen-client-urls, which serve both HTTP and gRPC", Kind::kIgnored,
+                   false});
+  for (const char* name : {"client-cert-file", "client-key-file"})
+    table.push_back(
+        {name, "FILE", "", "a member never connects to its own client port", Kind::kIgnored, false});
   return table;
 }
 
@@ -100,15 +246,17 @@ const OptionRow* find_option(std::string_view name) {
 
 std::string_view help_intro() {
   return "rallypoint: a replicated store that speaks etcd's v3 and v2 APIs, for PyTorch Elastic and others.\n"
-         "Without options it runs one node for clients on 127.0.0.1:2379, its data in ./default.rallypoint.\n"
-         "Each option can also stand in the environment: --data-dir is ETCD_DATA_DIR or RALLYPOINT_DATA_DIR\n"
-         "(the command line wins). RALLYPOINT_EXIT_WITH_PARENT=1 ends the node with the process that started it.\n"
+         "Without options it runs one node for clients on 127.0.0.1:2379, with data in "
+         "./default.rallypoint.\n"
+         "Each option is also an environment variable: --data-dir is ETCD_DATA_DIR or RALLYPOINT_DATA_DIR\n"
+         "(the command line wins). RALLYPOINT_EXIT_WITH_PARENT=1 ends the node with the process that started "
+         "it.\n"
          "With a command it is a client (rallypoint put greeting hello): rallypoint help lists the commands.";
 }
 
 std::string_view help_examples() {
   return R"(Examples:
-  One node, and a look at it:
+  One node:
     rallypoint --data-dir /tmp/one &
     curl http://127.0.0.1:2379/v2/keys/greeting -XPUT -d value=hello
     curl http://127.0.0.1:2379/
@@ -118,16 +266,19 @@ std::string_view help_examples() {
       --listen-client-urls http://127.0.0.1:N2379 --listen-peer-urls http://127.0.0.1:N2380 \
       --initial-cluster n1=http://127.0.0.1:12380,n2=http://127.0.0.1:22380,n3=http://127.0.0.1:32380
 
-  On three machines: the same with their own addresses, http://10.0.0.1:2379 and so on.
+  On three machines, use their own addresses, such as http://10.0.0.1:2379.
 
-  A cluster of one from what snapshot save wrote; start it with the same options, then add members:
+  Create certificates for TLS, and print the options that use them:
+    rallypoint certs create --member n1=10.0.0.1 --member n2=10.0.0.2 --member n3=10.0.0.3
+
+  Restore a snapshot as a cluster of one member. Start it with the same options, then add members:
     rallypoint snapshot restore FILE --data-dir /tmp/new --initial-advertise-peer-urls http://10.0.0.1:2380
 
-  torchrun over it:
+  Use it with torchrun:
     torchrun --nnodes=2 --nproc_per_node=1 --rdzv_backend=etcd-v2 \
       --rdzv_endpoint=127.0.0.1:12379 --rdzv_id=job1 train.py
 
-  As the store that PyTorch's EtcdServer starts by itself:
+  Let PyTorch's EtcdServer start it:
     TORCHELASTIC_ETCD_BINARY_PATH=$(which rallypoint) python3 ...
 )";
 }

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -15,8 +16,8 @@ struct OptionRow {
   };
   std::string_view name;
   std::string_view value_name;
-  std::string_view group;
-  std::string_view help;
+  std::string_view group;  ///< If it is empty, --help does not show the option.
+  std::string_view help;   ///< It may end with the default in brackets.
   Kind kind = Kind::kTaken;
   bool is_flag = false;
 };
@@ -26,5 +27,7 @@ const std::vector<OptionRow>& option_table();
 const OptionRow* find_option(std::string_view name);
 std::string_view help_intro();
 std::string_view help_examples();
+/// Returns the text of server/OPTIONS.md.
+std::string options_manual();
 
 }  // namespace rallypoint::server

@@ -8,13 +8,13 @@
 
 namespace rallypoint::server {
 
-std::string Url::to_string() const { return scheme + "://" + (is_unix() ? host : host_port()); }
-
-std::string Url::host_port() const {
-  if (is_unix()) return to_string();
+std::string Url::to_string() const {
+  if (is_unix()) return scheme + "://" + host;
   const bool v6 = host.find(':') != std::string::npos;
-  return (v6 ? "[" + host + "]" : host) + ":" + std::to_string(port);
+  return scheme + "://" + (v6 ? "[" + host + "]" : host) + ":" + std::to_string(port);
 }
+
+std::string Url::host_port() const { return to_string().substr(scheme == "http" ? std::string_view("http://").size() : 0); }
 
 Result<Url> Url::parse(std::string_view text) {
   text = option_text::trim(text);
@@ -22,16 +22,16 @@ Result<Url> Url::parse(std::string_view text) {
   const auto wrong = [&](const std::string& why) {
     return Status::invalid_argument(quoted + " " + why + "; write e.g. http://10.0.0.1:2379");
   };
-  if (const auto path = option_text::parse_unix_url(text)) {
+  const bool is_unix_tls = option_text::to_lower(text).starts_with("unixs:");
+  if (const auto path = option_text::parse_unix_url(is_unix_tls ? "unix" + std::string(text.substr(5)) : std::string(text))) {
     if (path->empty()) return Status::invalid_argument(quoted + " has no path; write e.g. unix:///run/rallypoint/client.sock");
-    return Url{"unix", *path, 0};
+    return Url{is_unix_tls ? "unixs" : "unix", *path, 0};
   }
   Url url;
   const size_t scheme_end = text.find("://");
   if (scheme_end == std::string_view::npos) return wrong("has no scheme");
   url.scheme = option_text::to_lower(text.substr(0, scheme_end));
-  if (url.scheme == "https" || url.scheme == "unixs") return wrong("asks for TLS, which is not there yet");
-  if (url.scheme != "http") return wrong("has a scheme other than http and unix");
+  if (url.scheme != "http" && url.scheme != "https") return wrong("has a scheme other than http, https, unix and unixs");
   std::string_view rest = text.substr(scheme_end + 3);
   if (rest.ends_with('/')) rest.remove_suffix(1);
   if (rest.find_first_of("/?#@ \t") != std::string_view::npos) return wrong("has more than a host and a port");

@@ -17,6 +17,7 @@
 #include <utility>
 
 #include "server/api/api.h"
+#include "server/rpc/client_peer.h"
 #include "server/rpc/ready_sockets.h"
 
 namespace rallypoint::server {
@@ -48,6 +49,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   /// From any function, at any depth, as often as one likes.
   void close();
   [[nodiscard]] bool is_closed() const { return closed_; }
+  /// It is known from start() on.
+  [[nodiscard]] const ClientPeer& peer() const { return peer_; }
 
  protected:
   /// The last event: cancels what the node holds for the client, and closes the socket.
@@ -65,6 +68,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
  private:
   friend class NetLoop;
 
+  ClientPeer peer_;
   uint32_t slot_ = 0;            ///< its place in the loop's table
   bool resume_pending_ = false;  ///< on the loop's list of connections to resume
   bool closed_ = false;

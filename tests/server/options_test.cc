@@ -188,7 +188,7 @@ TEST(Options, SayWhatIsForgotten) {
 }
 
 TEST(Options, DoNotPretendToBeSecure) {
-  for (const char* option : {"--cert-file=/x", "--client-cert-auth", "--peer-auto-tls=true", "--listen-client-urls=https://a:1"}) {
+  for (const char* option : {"--cert-file=/x", "--client-cert-auth", "--peer-crl-file=/x", "--listen-client-urls=https://a:1"}) {
     const ParsedOptions parsed = parse({option});
     EXPECT_FALSE(parsed.options) << option;
     EXPECT_THAT(parsed.error, HasSubstr("TLS")) << option;
@@ -252,7 +252,7 @@ TEST(Options, HelpThatTeaches) {
   const ParsedOptions parsed = parse({"--help"});
   EXPECT_EQ(parsed.exit_code, 0);
   EXPECT_THAT(parsed.out, AllOf(HasSubstr("--initial-cluster"), HasSubstr("Three nodes on this machine"), HasSubstr("torchrun")));
-  EXPECT_THAT(parsed.out, testing::Not(HasSubstr("--cert-file"))) << "what has no effect is not advertised";
+  EXPECT_THAT(parsed.out, testing::Not(HasSubstr("--wal-dir"))) << "what has no effect is not advertised";
   EXPECT_EQ(parse({"-h"}).out, parsed.out);
 }
 

@@ -1,0 +1,154 @@
+#include "server/config/security_options.h"
+
+#include "raft/base/option_text.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// etcd has two sets of TLS options, and names them in two ways.
+struct TlsOptionNames {
+  std::string
+      prefix;  ///< It stands before cert-file, key-file, trusted-ca-file, client-cert-auth and auto-tls.
+  std::string side;  ///< It stands before crl-file and cert-allowed-*.
+};
+
+class SecurityOptionReader {
+ public:
+  SecurityOptionReader(const OptionValues& values, OptionError& mistake, std::vector<std::string>& warnings)
+      : values_(values), mistake_(mistake), warnings_(warnings) {}
+
+  void take_tls(Options& options) {
+    const TlsOptionNames client{"", "client-"}, peer{"peer-", "peer-"};
+    options.client_tls = read_port_tls(client);
+    options.peer_tls = read_port_tls(peer);
+    options.tcpstore_psk_file = text("tcpstore-psk-file");
+    take_peer_client_pair(options);
+    for (const std::string prefix : {"experimental-", ""})
+      take_flag(values_, prefix + "peer-skip-client-san-verification",
+                options.peer_skip_client_san_verification, mistake_);
+    if (options.client_tls.is_automatic || options.peer_tls.is_automatic)
+      take_number(values_, "self-signed-cert-validity", 1, 1000, options.self_signed_cert_years, mistake_);
+
+    check_urls("listen-client-urls", options.listen_client_urls, options.client_tls, client);
+    check_urls("listen-peer-urls", options.listen_peer_urls, options.peer_tls, peer);
+    for (const Url& url : options.listen_metrics_urls)
+      if (url.is_tls()) check_urls("listen-metrics-urls", {url}, options.client_tls, client);
+    for (const TcpStoreUrl& entry : options.listen_tcpstore_urls)
+      if (!entry.url.is_tls() || options.tcpstore_psk_file.empty())
+        check_urls("listen-tcpstore-urls", {entry.url}, options.client_tls, client);
+  }
+
+  void take_authentication(Options& options) {
+    if (!text("auth-token").empty()) options.auth_token = text("auth-token");
+    options.audit_log = text("audit-log");
+    if (const std::string ttl = text("auth-token-ttl"); !ttl.empty() && ttl != "0") {
+      if (const auto time = option_text::parse_duration(ttl); time && time->us >= 1'000'000)
+        options.auth_token_ttl = static_cast<uint64_t>(time->us / 1'000'000);
+      else
+        take_number(values_, "auth-token-ttl", 1, UINT32_MAX, options.auth_token_ttl, mistake_);
+    }
+    OptionError bad_cost;  // etcd also starts with a cost that is out of range.
+    take_number(values_, "bcrypt-cost", 4, 31, options.bcrypt_cost, bad_cost);
+    if (!bad_cost.text.empty()) warnings_.push_back(bad_cost.text + "; the default is used");
+  }
+
+ private:
+  [[nodiscard]] std::string text(const std::string& name) const { return text_value(values_, name); }
+
+  void require(const std::string& given, const std::string& needed) {
+    if (!text(given).empty() && text(needed).empty())
+      mistake_.set("--" + given + ": TLS also needs --" + needed);
+  }
+
+  void require_pair(const std::string& prefix) {
+    require(prefix + "cert-file", prefix + "key-file");
+    require(prefix + "key-file", prefix + "cert-file");
+  }
+
+  void warn_unused(const std::string& name) {
+    if (!text(name).empty())
+      warnings_.push_back("--" + name + " has no effect here; connections are not encrypted");
+  }
+
+  void take_version(const std::string& name, net::TlsVersion& out) {
+    std::string version = option_text::to_lower(text(name));
+    if (version.empty()) return;
+    version.erase(0, version.find_first_not_of("tlsv "));
+    if (version != "1.2" && version != "1.3")
+      mistake_.set("--" + name + ": \"" + text(name) + "\" is not one of TLS1.2, TLS1.3");
+    out = version == "1.2" ? net::TlsVersion::k12 : net::TlsVersion::k13;
+  }
+
+  PortTls read_port_tls(const TlsOptionNames& names) {
+    const auto& [prefix, side] = names;
+    const std::string ca_option = prefix + "trusted-ca-file";
+    PortTls tls;
+    net::TlsSettings& settings = tls.settings;
+    settings.cert_file = text(prefix + "cert-file");
+    settings.key_file = text(prefix + "key-file");
+    settings.ca_file = text(ca_option);
+    settings.crl_file = text(side + "crl-file");
+    settings.allowed_common_names = option_text::split_list(text(side + "cert-allowed-cn"));
+    settings.allowed_hosts = option_text::split_list(text(side + "cert-allowed-hostname"));
+    settings.cipher_suites = option_text::split_list(text("cipher-suites"));
+    take_flag(values_, prefix + "client-cert-auth", tls.client_cert_auth, mistake_);
+    take_flag(values_, prefix + "auto-tls", tls.is_automatic, mistake_);
+    if (!settings.cert_file.empty() && std::exchange(tls.is_automatic, false))
+      warnings_.push_back("--" + prefix + "auto-tls is ignored, because --" + prefix + "cert-file is set");
+
+    // Without a CA no certificate is asked for, so these options would protect nothing.
+    require_pair(prefix);
+    if (tls.client_cert_auth) require(prefix + "client-cert-auth", ca_option);
+    require(side + "crl-file", ca_option);
+    require(side + "cert-allowed-hostname", ca_option);
+    if (prefix.empty() && !tls.has_certificate())
+      warn_unused("client-cert-allowed-cn");  // Existing plain deployments set it.
+    else
+      require(side + "cert-allowed-cn", ca_option);
+
+    if (!tls.has_certificate() && settings.ca_file.empty()) return tls;
+    take_version("tls-min-version", settings.version_min);
+    take_version("tls-max-version", settings.version_max);
+    if (settings.version_min > settings.version_max)
+      mistake_.set("--tls-min-version: it is higher than --tls-max-version");
+    return tls;
+  }
+
+  void take_peer_client_pair(Options& options) {
+    if (!options.peer_tls.has_certificate() && options.peer_tls.settings.ca_file.empty()) {
+      warn_unused("peer-client-cert-file");
+      return warn_unused("peer-client-key-file");
+    }
+    require_pair("peer-client-");
+    options.peer_client_cert_file = text("peer-client-cert-file");
+    options.peer_client_key_file = text("peer-client-key-file");
+  }
+
+  void check_urls(const std::string& option, const std::vector<Url>& urls, const PortTls& tls,
+                  const TlsOptionNames& names) {
+    const std::string dashes = "--" + names.prefix;
+    for (const Url& url : urls) {
+      const std::string subject = "--" + option + ": " + url.to_string();
+      if (url.is_tls() && !tls.has_certificate())
+        mistake_.set(subject + " needs a TLS certificate; set " + dashes + "cert-file and " + dashes +
+                     "key-file ('rallypoint certs create' makes them), or " + dashes + "auto-tls");
+      if (!url.is_tls() && (tls.has_certificate() || !tls.settings.ca_file.empty()))
+        warnings_.push_back(subject + " accepts connections without TLS and without a certificate");
+    }
+  }
+
+  const OptionValues& values_;
+  OptionError& mistake_;
+  std::vector<std::string>& warnings_;
+};
+
+}  // namespace
+
+void take_security_options(const OptionValues& values, Options& options, OptionError& mistake,
+                           std::vector<std::string>& warnings) {
+  SecurityOptionReader reader(values, mistake, warnings);
+  reader.take_tls(options);
+  reader.take_authentication(options);
+}
+
+}  // namespace rallypoint::server
