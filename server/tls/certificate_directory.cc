@@ -1,0 +1,123 @@
+#include "server/tls/certificate_directory.h"
+
+#include <fcntl.h>
+#include <sys/file.h>
+#include <unistd.h>
+
+#include <random>
+
+#include "storage/fs/posix_file_system.h"
+
+namespace rallypoint::server {
+
+CertificateDirectory::~CertificateDirectory() {
+  if (lock_ >= 0) ::close(lock_);
+}
+
+bool CertificateDirectory::has(const std::string& file) const {
+  const Result<bool> exists = storage::PosixFileSystem().exists(path(file));
+  return !exists.is_ok() || *exists;  // An attempt to read it reports the error.
+}
+
+Status CertificateDirectory::open(bool may_create, int authority_days) {
+  if (!may_create && !has("ca.crt"))
+    return Status::not_found(directory_ + " has no CA; give the --dir that 'rallypoint certs create' made");
+  RALLY_RETURN_IF_ERROR(storage::PosixFileSystem().create_directories(path("issued")));
+  lock_ = ::open(directory_.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+  ::flock(lock_, LOCK_EX);  // Some network file systems have no locks. The command works there too.
+  is_new_ = !has("ca.crt") && !has("ca.key");
+  if (is_new_) RALLY_RETURN_IF_ERROR(create_authority(authority_days));
+  const Result<net::KeyPair> authority = net::read_key_pair(path("ca.crt"), path("ca.key"));
+  const std::string advice = "; a CA is never replaced, so choose another --dir for a new one";
+  if (!authority.is_ok()) return Status::failed_precondition(authority.status().message() + advice);
+  authority_ = *authority;
+  if (const std::string problem = net::validity_problem(*authority_.chain[0]); !problem.empty())
+    return Status::failed_precondition(path("ca.crt") + " " + problem + advice);
+  return has("crl.pem") ? Status::ok() : publish_revocations();
+}
+
+Status CertificateDirectory::create_authority(int days) {
+  // While a CA is replaced, two are trusted. The number lets people and programs tell them apart.
+  const std::string name = "Rallypoint CA " + std::to_string(std::random_device()());
+  const Result<net::KeyPair> made = issue_certificate({CertificateKind::kAuthority, name, {}, days}, nullptr);
+  if (!made.is_ok()) return made.status();
+  RALLY_RETURN_IF_ERROR(write_key(path("ca.key"), *made->key));
+  return write_certificates(path("ca.crt"), made->chain);
+}
+
+std::vector<std::string> CertificateDirectory::names() const {
+  const auto files = storage::PosixFileSystem().list(path("issued"));
+  std::vector<std::string> found;
+  for (const std::string& file : files.is_ok() ? *files : std::vector<std::string>())
+    if (const std::string name = file.substr(0, file.rfind('.')); has(name + ".crt")) found.push_back(name);
+  return found;
+}
+
+Result<CertificateRequest> CertificateDirectory::describe(const std::string& name) const {
+  const Result<net::Certificates> chain = net::read_certificates(path(name + ".crt"));
+  if (!chain.is_ok()) return chain.status();
+  X509& certificate = *chain->front();
+  if (X509_verify(&certificate, authority_.key.get()) != 1)
+    return Status::failed_precondition(path(name + ".crt") + " is from another CA; move it and its key away");
+  CertificateRequest request{CertificateKind::kClient, net::common_name_of(certificate),
+                             net::hosts_of(certificate)};
+  if (!request.hosts.empty()) request.kind = CertificateKind::kMember;
+  request.key.reset(X509_get_pubkey(&certificate),
+                    net::OpenSslFree());  // The private key may have been moved away.
+  return request;
+}
+
+Status CertificateDirectory::issue(const std::string& name, CertificateRequest request) {
+  if (has(name + ".crt")) {
+    const Result<CertificateRequest> existing = describe(name);
+    if (!existing.is_ok()) return existing.status();
+    if (existing->kind != request.kind)
+      return Status::already_exists("a member and a client can't both have the name \"" + name + "\"");
+    request.key = existing->key;
+  } else if (has(name + ".key")) {
+    return Status::already_exists(path(name + ".key") + " exists without a certificate; move it away");
+  }
+  const Result<net::KeyPair> made = issue_certificate(request, &authority_);
+  if (!made.is_ok()) return made.status();
+  RALLY_RETURN_IF_ERROR(append_to_list("issued/" + name + ".pem", made->chain));
+  if (!request.key) RALLY_RETURN_IF_ERROR(write_key(path(name + ".key"), *made->key));
+  return write_certificates(path(name + ".crt"), made->chain);
+}
+
+Status CertificateDirectory::renew(const std::string& name, int days) {
+  Result<CertificateRequest> request = describe(name);
+  if (!request.is_ok()) return request.status();
+  request->days = days;
+  return issue(name, *request);
+}
+
+Status CertificateDirectory::revoke(const std::string& name) {
+  const std::string history = "issued/" + name + ".pem";
+  const Result<net::Certificates> issued = read_list(history);
+  if (!issued.is_ok()) return issued.status();
+  if (issued->empty()) return Status::not_found(directory_ + " has no member or client \"" + name + "\"");
+  RALLY_RETURN_IF_ERROR(append_to_list("revoked.pem", *issued));
+  RALLY_RETURN_IF_ERROR(publish_revocations());
+  for (const std::string& file : {name + ".crt", name + ".key", history})
+    if (has(file)) RALLY_RETURN_IF_ERROR(storage::PosixFileSystem().remove(path(file)));
+  return Status::ok();
+}
+
+Result<net::Certificates> CertificateDirectory::read_list(const std::string& file) const {
+  return has(file) ? net::read_certificates(path(file)) : net::Certificates();
+}
+
+Status CertificateDirectory::append_to_list(const std::string& file,
+                                            const net::Certificates& certificates) const {
+  Result<net::Certificates> list = read_list(file);
+  if (!list.is_ok()) return list.status();
+  list->insert(list->end(), certificates.begin(), certificates.end());
+  return write_certificates(path(file), *list);
+}
+
+Status CertificateDirectory::publish_revocations() const {
+  const Result<net::Certificates> revoked = read_list("revoked.pem");
+  return revoked.is_ok() ? write_revocation_list(path("crl.pem"), authority_, *revoked) : revoked.status();
+}
+
+}  // namespace rallypoint::server

@@ -1,0 +1,143 @@
+#include "server/tls/issuer.h"
+
+#include <arpa/inet.h>
+#include <fcntl.h>
+#include <openssl/pem.h>
+#include <openssl/rand.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cctype>
+#include <cerrno>
+#include <cstdio>
+#include <filesystem>
+#include <set>
+#include <system_error>
+
+#include "storage/fs/posix_file_system.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// Certificates are valid from a day ago, so that machines whose clock is behind accept them.
+constexpr long kBackdateSeconds = 24L * 3600;
+
+bool is_ip_address(const std::string& host) {
+  in6_addr address;
+  return ::inet_pton(AF_INET, host.c_str(), &address) == 1 ||
+         ::inet_pton(AF_INET6, host.c_str(), &address) == 1;
+}
+
+std::string alternative_names(std::vector<std::string> hosts) {
+  hosts.insert(hosts.end(), {"localhost", "127.0.0.1", "::1"});
+  std::set<std::string> seen;
+  std::string names;
+  for (const std::string& host : hosts)
+    if (seen.insert(host).second) names += (is_ip_address(host) ? ",IP:" : ",DNS:") + host;
+  return names.substr(1);
+}
+
+bool add_extensions(X509* certificate, X509* issuer, const CertificateRequest& request) {
+  X509V3_CTX context{};
+  X509V3_set_ctx(&context, issuer, certificate, nullptr, nullptr, 0);
+  const auto add = [&](int type, const std::string& value) {
+    const net::OpenSslPtr<X509_EXTENSION> extension(
+        X509V3_EXT_nconf_nid(nullptr, &context, type, value.c_str()));
+    return extension && X509_add_ext(certificate, extension.get(), -1) == 1;
+  };
+  // Python 3.13 refuses certificates without the key identifiers.
+  if (!add(NID_subject_key_identifier, "hash") || !add(NID_authority_key_identifier, "keyid:always"))
+    return false;
+  if (request.kind == CertificateKind::kAuthority)
+    return add(NID_basic_constraints, "critical,CA:TRUE,pathlen:0") &&
+           add(NID_key_usage, "critical,keyCertSign,cRLSign");
+  if (!add(NID_basic_constraints, "critical,CA:FALSE") || !add(NID_key_usage, "critical,digitalSignature"))
+    return false;
+  if (request.kind == CertificateKind::kClient) return add(NID_ext_key_usage, "clientAuth");
+  return add(NID_ext_key_usage, "serverAuth,clientAuth") &&
+         add(NID_subject_alt_name, alternative_names(request.hosts));
+}
+
+template <class WritePem>
+Status replace_pem_file(const std::string& path, mode_t mode, WritePem write_pem) {
+  const std::string part = path + ".part";
+  ::unlink(part.c_str());
+  const int file = ::open(part.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode);
+  const net::OpenSslPtr<BIO> writer(file < 0 ? nullptr : BIO_new_fd(file, BIO_CLOSE));
+  if (!writer || !write_pem(writer.get()) || ::fsync(file) != 0 ||
+      std::rename(part.c_str(), path.c_str()) != 0)
+    return Status::unavailable("can't write " + path + ": " + std::generic_category().message(errno));
+  return storage::PosixFileSystem().sync_directory(std::filesystem::path(path).parent_path());
+}
+
+}  // namespace
+
+bool is_certificate_host(const std::string& host) {
+  if (is_ip_address(host)) return host != "0.0.0.0" && host != "::";
+  const std::string name = host.substr(host.starts_with("*.") ? 2 : 0);
+  const auto is_allowed = [](unsigned char c) {
+    return std::isalnum(c) != 0 || c == '-' || c == '_' || c == '.';
+  };
+  return name.size() <= 253 && name.find_first_not_of("0123456789.") != std::string::npos &&
+         ("." + name + ".").find("..") == std::string::npos &&
+         std::all_of(name.begin(), name.end(), is_allowed);
+}
+
+Result<net::KeyPair> issue_certificate(const CertificateRequest& request, const net::KeyPair* authority) {
+  net::KeyPair pair{{std::shared_ptr<X509>(X509_new(), net::OpenSslFree())}, request.key};
+  if (!pair.key) pair.key.reset(EVP_PKEY_Q_keygen(nullptr, nullptr, "EC", "P-256"), net::OpenSslFree());
+  const net::KeyPair& signer = authority != nullptr ? *authority : pair;
+  X509* certificate = pair.chain[0].get();
+  const auto* name = reinterpret_cast<const unsigned char*>(request.common_name.c_str());
+  uint64_t serial = 0;
+  const bool ok = certificate != nullptr && pair.key &&
+                  RAND_bytes(reinterpret_cast<unsigned char*>(&serial), sizeof serial) == 1 &&
+                  X509_set_version(certificate, X509_VERSION_3) == 1 &&
+                  ASN1_INTEGER_set_uint64(X509_get_serialNumber(certificate), serial) == 1 &&
+                  X509_gmtime_adj(X509_getm_notBefore(certificate), -kBackdateSeconds) != nullptr &&
+                  X509_time_adj_ex(X509_getm_notAfter(certificate), request.days, 0, nullptr) != nullptr &&
+                  X509_NAME_add_entry_by_NID(X509_get_subject_name(certificate), NID_commonName,
+                                             MBSTRING_UTF8, name, -1, -1, 0) == 1 &&
+                  X509_set_issuer_name(certificate, X509_get_subject_name(signer.chain[0].get())) == 1 &&
+                  X509_set_pubkey(certificate, pair.key.get()) == 1 &&
+                  add_extensions(certificate, signer.chain[0].get(), request) &&
+                  X509_sign(certificate, signer.key.get(), EVP_sha256()) > 0;
+  if (ok) return pair;
+  return Status::invalid_argument("can't make a certificate for \"" + request.common_name +
+                                  "\": " + net::take_openssl_error());
+}
+
+Status write_key(const std::string& path, const EVP_PKEY& key) {
+  return replace_pem_file(path, 0600, [&](BIO* file) {
+    return PEM_write_bio_PrivateKey(file, &key, nullptr, nullptr, 0, nullptr, nullptr) == 1;
+  });
+}
+
+Status write_certificates(const std::string& path, const net::Certificates& certificates) {
+  return replace_pem_file(path, 0644, [&](BIO* file) {
+    return std::all_of(certificates.begin(), certificates.end(),
+                       [&](const auto& one) { return PEM_write_bio_X509(file, one.get()) == 1; });
+  });
+}
+
+Status write_revocation_list(const std::string& path, const net::KeyPair& authority,
+                             const net::Certificates& revoked) {
+  const net::OpenSslPtr<X509_CRL> list(X509_CRL_new());
+  const std::shared_ptr<ASN1_TIME> now(X509_gmtime_adj(nullptr, 0), ASN1_TIME_free);
+  bool ok = list && now && X509_CRL_set_version(list.get(), X509_CRL_VERSION_2) == 1 &&
+            X509_CRL_set_issuer_name(list.get(), X509_get_subject_name(authority.chain[0].get())) == 1 &&
+            X509_CRL_set1_lastUpdate(list.get(), now.get()) == 1 &&
+            X509_CRL_set1_nextUpdate(list.get(), X509_get0_notAfter(authority.chain[0].get())) == 1;
+  for (size_t i = 0; ok && i < revoked.size(); ++i) {
+    X509_REVOKED* entry = X509_REVOKED_new();
+    ok = entry != nullptr && X509_CRL_add0_revoked(list.get(), entry) == 1 &&
+         X509_REVOKED_set_serialNumber(entry, X509_get_serialNumber(revoked[i].get())) == 1 &&
+         X509_REVOKED_set_revocationDate(entry, now.get()) == 1;
+  }
+  if (!ok || X509_CRL_sign(list.get(), authority.key.get(), EVP_sha256()) <= 0)
+    return Status::internal("can't make a revocation list: " + net::take_openssl_error());
+  return replace_pem_file(path, 0644,
+                          [&](BIO* file) { return PEM_write_bio_X509_CRL(file, list.get()) == 1; });
+}
+
+}  // namespace rallypoint::server
