@@ -165,7 +165,7 @@ Answer JobBook::ask(Kind kind, std::string_view bytes) const {
     return job == nullptr ? none(id) : then(*job);
   };
   switch (kind) {
-    case Kind::kListJobs: return with<v1::ListJobsRequest>(bytes, [&](const auto& request) { return list(request); });
+    case Kind::kListJobs: return with<v1::ListJobsRequest>(bytes, [&](const auto& request) { return list(request, [](std::string_view) { return true; }); });
     case Kind::kWaitJob: return with<v1::WaitJobRequest>(bytes, [&](const auto& request) { return wait(request); });
     case Kind::kGetParam: return with<v1::GetParamRequest>(bytes, [&](const auto& request) { return get_param(request); });
     case Kind::kShowJob:
@@ -195,12 +195,13 @@ Answer JobBook::show(const Job& job) const {
   return answer_of(response);
 }
 
-Answer JobBook::list(const v1::ListJobsRequest& request) const {
+Answer JobBook::list(const v1::ListJobsRequest& request, const std::function<bool(std::string_view)>& is_visible) const {
   constexpr uint32_t kMost = 1000;
   const auto limit = static_cast<int>(request.limit() == 0 ? kMost : std::min(request.limit(), kMost));
   v1::ListJobsResponse response;
   for (auto it = jobs_.upper_bound(request.after()); it != jobs_.end(); ++it) {
     if (request.running() && is_final(it->second.job->row().state())) continue;
+    if (!is_visible(it->first)) continue;
     if (response.jobs_size() == limit) {
       response.set_more(true);
       break;

@@ -15,6 +15,7 @@
 // Pure; owned by the state machine.
 #pragma once
 
+#include <functional>
 #include <map>
 #include <memory>
 #include <set>
@@ -58,6 +59,8 @@ class JobBook final : public Part {
   std::vector<std::string> take_forgotten() { return std::exchange(forgotten_, {}); }
   /// See Job::excuse().
   void excuse(std::string_view job, int64_t until_us, Touched& touched);
+  /// Answers a v1.ListJobsRequest with the jobs whose ids pass the filter.
+  [[nodiscard]] Answer list(const v1::ListJobsRequest& request, const std::function<bool(std::string_view)>& is_visible) const;
   [[nodiscard]] const Job* find(std::string_view job) const;
   [[nodiscard]] size_t size() const { return jobs_.size(); }
 
@@ -79,7 +82,6 @@ class JobBook final : public Part {
   /// The row of the job, and what only its run knows.
   [[nodiscard]] v1::Job view_of(const Job& job) const;
   [[nodiscard]] Answer show(const Job& job) const;
-  [[nodiscard]] Answer list(const v1::ListJobsRequest& request) const;
   [[nodiscard]] Answer wait(const v1::WaitJobRequest& request) const;
   [[nodiscard]] Answer get_param(const v1::GetParamRequest& request) const;
   static Answer none(std::string_view job);

@@ -29,6 +29,11 @@ constexpr ServerBugInfo kServerBugs[] = {
     {ServerBug::kRankTwice, "rank-twice", "two members of a round are given one rank"},
     {ServerBug::kDeadAgentsStay, "dead-agents-stay", "nobody is told of an agent that is gone"},
     {ServerBug::kLostAnswersRepeat, "lost-answers-repeat", "a write that is sent again after its answer was dropped is executed again"},
+    {ServerBug::kWritesUnchecked, "writes-unchecked", "permissions are not checked when a write is applied"},
+    {ServerBug::kNestedTxnUnchecked, "nested-txn-unchecked", "permissions are not checked inside a nested transaction"},
+    {ServerBug::kReadsCheckedEarly, "reads-checked-early", "a read is checked when it arrives, but not when it executes"},
+    {ServerBug::kStaleRefusal, "stale-refusal", "a member that is behind refuses a right that was just granted"},
+    {ServerBug::kRevokedWatchGoesOn, "revoked-watch-goes-on", "a watch continues after its permission was revoked"},
 };
 }  // namespace
 

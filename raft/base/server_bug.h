@@ -32,6 +32,11 @@ enum class ServerBug : int {
   kRankTwice,
   kDeadAgentsStay,
   kLostAnswersRepeat,
+  kWritesUnchecked,
+  kNestedTxnUnchecked,
+  kReadsCheckedEarly,
+  kStaleRefusal,
+  kRevokedWatchGoesOn,
   kCount,
 };
 

@@ -10,6 +10,7 @@
 #include <cstring>
 #include <memory>
 
+#include "server/startup/etcd_auth_import.h"
 #include "server/startup/etcd_log.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
@@ -76,7 +77,7 @@ std::optional<EtcdRevision> parse_revision(std::string_view bytes) {
   return EtcdRevision{{static_cast<int64_t>(main), static_cast<int64_t>(sub)}, is_delete};
 }
 
-Status import_leases(const storage::EtcdDatabase& database, lease::Lessor& leases,
+Status import_leases(const storage::EtcdDatabase& database, lease::Lessor& leases, ClusterVersion version,
                      storage::WriteBatch& batch) {
   RALLY_RETURN_IF_ERROR(database.scan(kLeases, [&](std::string_view key, std::string_view value) {
     // leasepb.Lease: ID = 1, TTL = 2, RemainingTTL = 3, all of them numbers.
@@ -95,6 +96,7 @@ Status import_leases(const storage::EtcdDatabase& database, lease::Lessor& lease
     if (remaining_s > 0) leases.checkpoint(id, leases.find(id)->grant, remaining_s);
     return Status::ok();
   }));
+  leases.set_version(version, {});
   leases.collect_changes(batch);
   return Status::ok();
 }
@@ -115,8 +117,12 @@ Result<uint64_t> import_etcd(storage::FileSystem& fs, const std::string& path, s
   RALLY_RETURN_IF_ERROR(check_complete(fs, path, *database));
 
   storage::WriteBatch batch;
+  const Result<bool> has_auth = import_etcd_auth(*database, batch);
+  if (!has_auth.is_ok()) return has_auth.status();
+  // An older release must not open data that authentication protects.
+  const ClusterVersion version = *has_auth ? ClusterVersion::k4 : ClusterVersion::k1;
   lease::Lessor leases({});
-  RALLY_RETURN_IF_ERROR(import_leases(*database, leases, batch));
+  RALLY_RETURN_IF_ERROR(import_leases(*database, leases, version, batch));
 
   uint64_t rows = 0, batch_bytes = 0;
   int64_t revision = 1, compacted = 0;  // a store that never held a key is at revision 1
@@ -152,7 +158,7 @@ Result<uint64_t> import_etcd(storage::FileSystem& fs, const std::string& path, s
       keyspace, uint64_t{0});  // the digest goes on from any number, which all members get from here
   batch.put(std::string(mvcc::kMetaRow), std::move(keyspace));
   pb::StateMeta meta;
-  meta.set_version(1);
+  meta.set_version(static_cast<uint64_t>(version));
   meta.set_index(kImportIndex.value());
   meta.set_term(kImportTerm.value());
   batch.put(std::string(rows::kMeta), meta.SerializeAsString());

@@ -1,6 +1,6 @@
 // EtcdImport: etcd's v3 keys as rows of this state machine, for `snapshot restore`. Keys keep their
 // revisions, history and leases, so a client goes on with a watch or a transaction where it was. Users and
-// roles, and the keys of etcd's v2 API, which lie in its log, are not taken over.
+// roles are imported too. The keys of etcd's v2 API, which lie in its log, are not.
 #pragma once
 
 #include <cstdint>

@@ -58,6 +58,9 @@ void KeptAnswers::set_version(ClusterVersion version, Instant now) {
     raised_at_ = now;
     is_dropped_at_unwritten_ = true;
   }
+  if (version < ClusterVersion::k4)
+    for (Answers::value_type& answer : by_key_)
+      if (std::exchange(answer.second.owner, 0) != 0) write(answer);
   version_ = version;
   plain_ = in_sessions_ = {};
   large_.clear();
@@ -85,7 +88,12 @@ void KeptAnswers::dissolve_sessions() {
 
 const mvcc::Outcome* KeptAnswers::find(const WriteKey& key, uint64_t request_hash, Instant now) const {
   const auto it = by_key_.find(std::string(key.text));
-  if (it != by_key_.end()) return it->second.request_hash == request_hash ? &it->second.outcome : &other_request_;
+  if (it != by_key_.end()) {
+    const Kept& kept = it->second;
+    // A write may be sent again after authentication was switched on or off.
+    const bool is_own = kept.owner == key.owner || kept.owner == 0 || key.owner == 0;
+    return is_own && kept.request_hash == request_hash ? &kept.outcome : &other_request_;
+  }
   return is_lost(key, now) && !RALLY_SERVER_BUG(kLostAnswersRepeat) ? &lost_ : nullptr;
 }
 
@@ -108,7 +116,7 @@ bool KeptAnswers::has_answer(const std::string& key) const {
 
 void KeptAnswers::keep(const WriteKey& key, uint64_t request_hash, const mvcc::Outcome& outcome, Instant now, size_t counts_as) {
   if (version_ < ClusterVersion::k2) counts_as = 0;
-  const auto [it, is_new] = by_key_.emplace(std::string(key.text), Kept{next_serial_++, request_hash, outcome, now, counts_as});
+  const auto [it, is_new] = by_key_.emplace(std::string(key.text), Kept{next_serial_++, request_hash, outcome, now, counts_as, key.owner});
   RALLY_CHECK(is_new);
   write(*it);
   if (const auto place = place_of(key)) return keep_in_session(*place, key.answered_below, *it);
@@ -239,6 +247,7 @@ void KeptAnswers::collect_changes(storage::WriteBatch& batch) {
     row.set_response(kept.outcome.response);
     row.set_cluster_time_us(kept.at.us);
     row.set_counts_as(kept.counts_as);
+    row.set_owner(kept.owner);
     if (kept.session != nullptr) {
       row.set_session_floor(kept.session->floor);
       row.set_session_began_us(kept.session->began.us);
@@ -272,7 +281,7 @@ Status KeptAnswers::load(const storage::EngineView& view) {
       damage = Status::data_loss("a kept answer in the state is malformed");
       return false;
     }
-    const Kept kept{rows::number_of(key), row.request_hash(), {Status(static_cast<Code>(row.code()), row.text()), row.response()}, {row.cluster_time_us()}, row.counts_as()};
+    const Kept kept{rows::number_of(key), row.request_hash(), {Status(static_cast<Code>(row.code()), row.text()), row.response()}, {row.cluster_time_us()}, row.counts_as(), row.owner()};
     next_serial_ = std::max({next_serial_, kept.serial + 1, row.session_used() + 1});
     Answers::value_type& answer = *by_key_.emplace(row.key(), kept).first;
     if (const auto place = parse(row.key()); place && row.session_floor() != 0) {

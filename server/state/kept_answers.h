@@ -1,5 +1,5 @@
 // KeptAnswers: the answers to writes that carried an idempotency key, so that a client may send a write again after a lost
-// connection and have it executed once. The same key with another request is refused.
+// connection and have it executed once. The same key with another request, or from another user, is refused.
 //
 // A key of the client's own choice is kept for a window of cluster time, and so many at most; older ones go first. Whoever comes
 // later with it has the write executed again.
@@ -40,6 +40,7 @@ struct WriteKey {
   std::string_view text;        ///< the idempotency key; empty = none
   uint64_t answered_below = 0;  ///< 0 = the key belongs to no session
   Duration first_sent;          ///< how long before its proposal it was sent for the first time; 0 = it was not sent before
+  uint64_t owner = 0;           ///< no other owner gets its answer; 0 = authentication is off (StateMachine::owner_of)
 
   template <class Write>
   void put_into(Write& write) const {
@@ -49,9 +50,9 @@ struct WriteKey {
     write.set_first_sent_us(static_cast<uint64_t>(first_sent.us));
   }
   template <class Write>
-  static WriteKey of(const Write& write) {
+  static WriteKey of(const Write& write, uint64_t owner = 0) {
     constexpr uint64_t kLongest = uint64_t{1} << 53;  // 285 years
-    return {write.idempotency_key(), write.answered_below(), Duration::micros(static_cast<int64_t>(std::min(write.first_sent_us(), kLongest)))};
+    return {write.idempotency_key(), write.answered_below(), Duration::micros(static_cast<int64_t>(std::min(write.first_sent_us(), kLongest))), owner};
   }
 };
 
@@ -105,6 +106,7 @@ class KeptAnswers {
     mvcc::Outcome outcome;
     Instant at;
     size_t counts_as = 0;
+    uint64_t owner = 0;
     Session* session = nullptr;  ///< null = the key is of the client's own choice
     uint64_t sequence = 0;
     bool is_unwritten = false;

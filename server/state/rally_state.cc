@@ -81,6 +81,7 @@ void RallyState::follow_runs(const rendezvous::Moment& moment, rendezvous::Touch
     name = name.substr(0, name.find('\0'));
     if (name == last) continue;
     last = name;
+    changed_runs_.push_back(last);
     const rendezvous::Run* run = runs_.find(last);
     if (run == nullptr) continue;
     const auto seats = run->round() != nullptr ? static_cast<uint32_t>(run->round()->seats_size()) : 0;

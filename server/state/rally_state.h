@@ -6,6 +6,9 @@
 
 #include <array>
 #include <optional>
+#include <string>
+#include <utility>
+#include <vector>
 
 #include "rendezvous/job_book.h"
 #include "rendezvous/part.h"
@@ -40,6 +43,8 @@ class RallyState {
   [[nodiscard]] const rendezvous::RunBook& runs() const { return runs_; }
   /// Agents that came since the last call.
   std::vector<rendezvous::AgentId> take_entered() { return runs_.take_entered(); }
+  /// Runs that changed or were forgotten since the last call.
+  std::vector<std::string> take_changed_runs() { return std::exchange(changed_runs_, {}); }
 
  private:
   /// The part that a kind belongs to; nullptr = none. The list below must have its hundreds in order.
@@ -56,6 +61,7 @@ class RallyState {
   mutable rendezvous::RunBook runs_;
   mutable rendezvous::WorkerStore store_;
   mutable rendezvous::JobBook jobs_{runs_};
+  std::vector<std::string> changed_runs_;
   /// By hundred: 0 is nobody's.
   std::array<rendezvous::Part*, 4> parts_{nullptr, &runs_, &store_, &jobs_};
 };

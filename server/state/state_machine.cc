@@ -71,6 +71,7 @@ Status StateMachine::load(const raft::Membership& bootstrap) {
   RALLY_RETURN_IF_ERROR(tree_.load(*engine_));
   RALLY_RETURN_IF_ERROR(sessions_.load(*engine_));
   RALLY_RETURN_IF_ERROR(rally_.load(*engine_));
+  RALLY_RETURN_IF_ERROR(auth_.load(*engine_));
   Status damage;
   RALLY_RETURN_IF_ERROR(engine_->scan(rows::kMember, rows::end_of(rows::kMember), [&](auto key, auto value) {
     pb::MemberAttributes member;
@@ -118,10 +119,12 @@ Status StateMachine::apply_commands(const raft::Entry& entry, Effects& effects) 
   const v2::Clock now{time_.cluster_time, time_.wall_unix_ns};
   if (version_ < ClusterVersion::k2 || decoded->commands.empty()) RALLY_RETURN_IF_ERROR(end_overdue(now, effects));
   v3_->expire(now.cluster_time);
+  auth_.expire(now.cluster_time);
   const auto begin = [&](uint32_t step, std::string_view command) { return guard_ == nullptr || guard_->begin(entry.index, step, command); };
   uint32_t step = ApplyGuard::kDeadlines;
   if (begin(step, {})) rally_.advance(moment(entry), effects.touched);
   else rally_.drop_due(moment(entry), effects.touched);
+  update_run_principals();
   for (std::string_view command : decoded->commands) {
     const bool is_left_out = !begin(++step, command);
     RALLY_RETURN_IF_ERROR(apply_command(command, entry, now, is_left_out, effects));
@@ -157,8 +160,10 @@ Status StateMachine::apply_command(std::string_view bytes, const raft::Entry& en
   }
   if (sessions_.admit(node, command.incarnation(), command.sequence(), command.low_water()) != Sessions::Verdict::kApply) return Status::ok();
   if (is_left_out) return Status::ok();  // nobody waits for an answer: the process that did has crashed
+  if (auth_.policy().enabled && !authorize(command, effects)) return Status::ok();
   if (command.body_case() == pb::Command::kRallyWrite) {
-    rendezvous::Answer answer = apply_rally(command.rally_write(), entry, effects);
+    rendezvous::Answer answer = apply_rally(command.rally_write(), owner_of(command), entry, effects);
+    update_run_principals();
     for (rendezvous::AgentId& agent : rally_.take_entered()) effects.agents_entered.push_back(std::move(agent));
     effects.answers.push_back({node, command.incarnation(), command.sequence(), std::move(answer)});
     return Status::ok();
@@ -183,9 +188,13 @@ Status StateMachine::apply_v3(const pb::Command& command, const raft::Entry& ent
       effects.answers.push_back({node, command.incarnation(), command.sequence(), apply_downgrade(write, entry)});
       return Status::ok();
     }
+    if (version_ >= ClusterVersion::k4 && (kind == V3WriteKind::kAuth || kind == V3WriteKind::kRunToken)) {
+      effects.answers.push_back({node, command.incarnation(), command.sequence(), kind == V3WriteKind::kAuth ? apply_auth(command, entry) : apply_run_token(command)});
+      return Status::ok();
+    }
     const bool wanted = local_ == std::pair(node, command.incarnation());
     const int64_t compacted = v3_->keyspace().compacted();
-    auto outcome = v3_->apply(write, {settings_.cluster_id, node.value(), entry.term.value()}, wanted, time_.cluster_time);
+    auto outcome = v3_->apply(write, {settings_.cluster_id, node.value(), entry.term.value()}, wanted, time_.cluster_time, owner_of(command));
     if (!outcome.is_ok()) return outcome.status();
     answer = std::move(*outcome);
     if (v3_->keyspace().compacted() != compacted) effects.compacted = v3_->keyspace().compacted();
@@ -216,6 +225,8 @@ mvcc::Outcome StateMachine::apply_downgrade(const pb::V3Write& write, const raft
     const bool is_again = downgrade_ && to == downgrade_->to;
     if (downgrade_ && !is_again) return {Status::failed_precondition("etcdserver: cluster has a downgrade job in progress"), {}};
     if (!is_again && (!to || *to >= version_)) return {Status::invalid_argument("etcdserver: invalid downgrade target version"), {}};
+    if (auth_.policy().enabled && to < ClusterVersion::k4)
+      return {Status::failed_precondition("rallypoint: cluster versions below 4.0 have no authentication; run 'auth disable' first"), {}};
     if (!is_again) downgrade_ = Downgrade{*to, entry.index};
   } else {
     if (!downgrade_) return {Status::failed_precondition("etcdserver: no inflight downgrade job"), {}};
@@ -229,9 +240,9 @@ mvcc::Outcome StateMachine::apply_downgrade(const pb::V3Write& write, const raft
 
 /// With an idempotency key it is executed once: later ones get the first one's answer. Of one that had to wait is noted that
 /// it was executed, and whoever sends it again waits for the same.
-rendezvous::Answer StateMachine::apply_rally(const pb::RallyWrite& write, const raft::Entry& entry, Effects& effects) {
+rendezvous::Answer StateMachine::apply_rally(const pb::RallyWrite& write, uint64_t owner, const raft::Entry& entry, Effects& effects) {
   using rendezvous::Answer;
-  const WriteKey key = WriteKey::of(write);
+  const WriteKey key = WriteKey::of(write, owner);
   const auto kind = static_cast<rendezvous::Kind>(write.kind());
   // A join is known by its agent's incarnation, and its answer may be large.
   const bool is_known = version_ >= ClusterVersion::k2 && kind == rendezvous::Kind::kJoin;
@@ -286,7 +297,7 @@ ClusterVersion StateMachine::common_version(Term term) const {
 }
 
 std::optional<Instant> StateMachine::next_end() { return earlier(tree_.next_deadline(), v3_->lessor().next_end()); }
-std::optional<Instant> StateMachine::next_deadline() { return earlier(next_end(), rally_.next_deadline()); }
+std::optional<Instant> StateMachine::next_deadline() { return earlier(next_end(), earlier(rally_.next_deadline(), auth_.next_deadline())); }
 
 Status StateMachine::write_batch() {
   if (!dirty_) return Status::ok();
@@ -315,6 +326,7 @@ Status StateMachine::write_batch() {
   batch.put(std::string(rows::kMeta), meta.SerializeAsString());
   v3_->collect_changes(batch);
   rally_.collect_changes(batch);
+  auth_.collect_changes(batch);
   dirty_ = false;
   RALLY_RETURN_IF_ERROR(engine_->write(batch));
   v3_->changes_written();
@@ -343,6 +355,7 @@ uint64_t StateMachine::digest() const { return tree_.digest() * 1000003 + runnin
 uint64_t StateMachine::running_digest() const {
   uint64_t sum = (tree_.index() * 31 + sessions_.digest()) * 31 + v3_->digest();
   sum = sum * 31 + rally_.digest();
+  if (version_ >= ClusterVersion::k4) sum += auth_.digest();
   for (const auto& [node, attributes] : attributes_) sum = sum * 1000003 + node.value() + crc32c(0, attributes.name);
   return sum;
 }

@@ -21,6 +21,7 @@
 #include "server/state/rally_state.h"
 #include "server/state/sessions.h"
 #include "server/state/v3_state.h"
+#include "storage/auth/auth_store.h"
 #include "storage/engine/engine.h"
 #include "storage/v2/v2_tree.h"
 
@@ -41,6 +42,7 @@ struct Effects {
     NodeId node;
     uint64_t incarnation = 0;
     uint64_t sequence = 0;
+    /// A v2 write that lacks a permission has an mvcc::Outcome.
     std::variant<v2::Outcome, mvcc::Outcome, rendezvous::Answer> outcome;
   };
   std::vector<Answer> answers;          ///< of commands applied (not of duplicates), in order
@@ -99,6 +101,7 @@ class StateMachine {
   [[nodiscard]] V3State& v3() { return *v3_; }
   [[nodiscard]] const V3State& v3() const { return *v3_; }
   [[nodiscard]] const RallyState& rally() const { return rally_; }
+  [[nodiscard]] const auth::AuthStore& auth() const { return auth_; }
   /// When the next lease (from cluster version 2 on) or v2 key ends, in cluster time. It takes an entry of that time: any, or from
   /// version 2 on one that holds no commands, so that the leader can give clients time after an outage (server/coordination/cluster_clock.h).
   [[nodiscard]] std::optional<Instant> next_end();
@@ -146,8 +149,17 @@ class StateMachine {
   /// Between two entries.
   Status change_version(ClusterVersion version);
   mvcc::Outcome apply_downgrade(const pb::V3Write& write, const raft::Entry& entry);
-  rendezvous::Answer apply_rally(const pb::RallyWrite& write, const raft::Entry& entry, Effects& effects);
+  rendezvous::Answer apply_rally(const pb::RallyWrite& write, uint64_t owner, const raft::Entry& entry, Effects& effects);
   [[nodiscard]] rendezvous::Moment moment(const raft::Entry& entry) const;
+
+  // state_machine_auth.cc
+  /// Adds a refusal to the answers and returns false if the command's caller lacks a permission.
+  bool authorize(const pb::Command& command, Effects& effects) const;
+  /// Who owns the leases and kept answers that a command creates: its user, or the principal of its run. 0 while authentication is off.
+  [[nodiscard]] uint64_t owner_of(const pb::Command& command) const;
+  mvcc::Outcome apply_auth(const pb::Command& command, const raft::Entry& entry);
+  mvcc::Outcome apply_run_token(const pb::Command& command);
+  void update_run_principals();
 
   std::shared_ptr<storage::Engine> engine_;
   Settings settings_;
@@ -157,6 +169,7 @@ class StateMachine {
   v2::Tree tree_;
   Sessions sessions_;
   RallyState rally_;
+  auth::AuthStore auth_;
   std::map<NodeId, MemberAttributes> attributes_;
   std::vector<NodeId> changed_attributes_;
   raft::SnapshotMeta applied_;

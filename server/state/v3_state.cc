@@ -60,17 +60,17 @@ void V3State::set_version(ClusterVersion version, Instant now) {
   kept_answers_.set_version(version, now);
 }
 
-Result<Outcome> V3State::apply(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now) {
-  const WriteKey key = WriteKey::of(write);
-  if (key.text.empty()) return execute(write, wanted ? &header : nullptr, now);
+Result<Outcome> V3State::apply(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now, uint64_t owner) {
+  const WriteKey key = WriteKey::of(write, owner);
+  if (key.text.empty()) return execute(write, wanted ? &header : nullptr, now, owner);
   const uint64_t hash = KeptAnswers::hash_of(write.request()) + write.kind();
   if (const Outcome* kept = kept_answers_.find(key, hash, now)) return *kept;
-  auto outcome = execute(write, &header, now);
+  auto outcome = execute(write, &header, now, owner);
   if (outcome.is_ok()) kept_answers_.keep(key, hash, *outcome, now);
   return outcome;
 }
 
-Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* header, Instant now) {
+Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* header, Instant now, uint64_t owner) {
   const auto kind = static_cast<V3WriteKind>(write.kind());
   if (kind != V3WriteKind::kAlarm && has_alarm(etcdserverpb::CORRUPT)) return Outcome{Status::data_loss("etcdserver: corrupt cluster"), {}};
   const bool full = has_alarm(etcdserverpb::NOSPACE);
@@ -97,7 +97,7 @@ Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* hea
       if (!parse(request, write.request())) return Outcome{malformed(), {}};
       return keyspace_->compact(request, header);
     }
-    case V3WriteKind::kLeaseGrant: return full ? Outcome{no_space(), {}} : grant(write.request(), header, now);
+    case V3WriteKind::kLeaseGrant: return full ? Outcome{no_space(), {}} : grant(write.request(), header, now, owner);
     case V3WriteKind::kLeaseRevoke: return revoke(write.request(), header);
     case V3WriteKind::kAlarm: return alarm(write, header);
     default: break;  // the state machine applies the other kinds
@@ -105,10 +105,10 @@ Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* hea
   return Outcome{malformed(), {}};
 }
 
-Result<Outcome> V3State::grant(std::string_view bytes, const HeaderInfo* header, Instant now) {
+Result<Outcome> V3State::grant(std::string_view bytes, const HeaderInfo* header, Instant now, uint64_t owner) {
   etcdserverpb::LeaseGrantRequest request;
   if (!parse(request, bytes) || request.id() == 0) return Outcome{malformed(), {}};
-  auto ttl = lessor_.grant(request.id(), request.ttl(), now);
+  auto ttl = lessor_.grant(request.id(), request.ttl(), now, owner);
   if (!ttl.is_ok()) return Outcome{ttl.status(), {}};
   if (header == nullptr) return Outcome{};
   etcdserverpb::LeaseGrantResponse response;

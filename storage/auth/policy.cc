@@ -27,6 +27,10 @@ bool is_root_principal(const Principal& principal) {
 
 }  // namespace
 
+Caller Policy::add_principal(Principal principal) {
+  return principals.emplace(Caller{next_principal++}, std::move(principal)).first->first;
+}
+
 const Principal* Policy::find(Caller caller) const {
   const auto it = principals.find(caller);
   return it == principals.end() ? nullptr : &it->second;

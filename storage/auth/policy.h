@@ -72,6 +72,10 @@ struct Policy {
   std::map<std::string, std::shared_ptr<const User>, std::less<>> users;
   std::map<std::string, std::shared_ptr<const Role>, std::less<>> roles;
   std::map<Caller, Principal> principals;
+  uint64_t next_principal = static_cast<uint64_t>(Caller::kFirstPrincipal);
+
+  /// Returns its new id.
+  Caller add_principal(Principal principal);
 
   /// These return null if there is none.
   [[nodiscard]] const Principal* find(Caller caller) const;

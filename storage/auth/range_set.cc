@@ -31,4 +31,13 @@ bool RangeSet::covers(std::string_view key, std::string_view end) const {
   return !limit || (key < *limit && end != kOpenEnd && end <= *limit);
 }
 
+bool RangeSet::covers_all(const std::set<std::string, std::less<>>& keys) const {
+  for (auto key = keys.begin(); key != keys.end();) {
+    if (!covers(*key)) return false;
+    const std::optional<std::string>& limit = std::prev(ranges_.upper_bound(*key))->second;
+    key = limit ? keys.lower_bound(*limit) : keys.end();
+  }
+  return true;
+}
+
 }  // namespace rallypoint::auth

@@ -5,6 +5,7 @@
 #include <functional>
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 
@@ -12,12 +13,19 @@ namespace rallypoint::auth {
 
 inline constexpr std::string_view kOpenEnd{"\0", 1};
 
+/// False if no key can be in the range.
+inline bool has_keys(std::string_view key, std::string_view end) {
+  return end.empty() ? !key.empty() : end == kOpenEnd || key < end;
+}
+
 class RangeSet {
  public:
   /// Ignores a range that contains no key.
   void add(std::string_view key, std::string_view end);
   /// A range that contains no key counts as `key` alone.
   [[nodiscard]] bool covers(std::string_view key, std::string_view end = {}) const;
+  /// Takes one step per range that it meets, not per key.
+  [[nodiscard]] bool covers_all(const std::set<std::string, std::less<>>& keys) const;
 
  private:
   /// From the first key to the exclusive end; nullopt = open. Ranges neither overlap nor touch.

@@ -13,6 +13,7 @@ namespace rallypoint::lease {
 namespace {
 
 // Rows: 'l' + id:be64 (sign bit flipped) -> granted_s:be64 ends_us:be64 grant:be64, until version 2 with remaining_s for ends_us
+//                                           From version 4 on, owner:be64 follows if the lease has one.
 //       'l' + "#"                        -> the number of the newest grant:be64
 constexpr char kRowPrefix = 'l';
 constexpr std::string_view kGrantsRow = "l#";
@@ -51,6 +52,7 @@ struct Lessor::State {
     int64_t granted_s = 0;
     int64_t remaining_s = 0;                        ///< checkpointed; 0 = none
     Grant grant = 0;
+    uint64_t owner = 0;
     std::unique_ptr<std::set<std::string, std::less<>>> keys;  ///< null = none
     // A lease stays where it is in a heap when it is renewed: when its time there comes it is looked at, and put off. So renewing
     // costs no more than finding it.
@@ -92,7 +94,7 @@ struct Lessor::State {
   /// The field of a row that tells how long it lives.
   [[nodiscard]] int64_t time_in_row(const Lease& lease) const { return replicates_time() ? lease.expires.us : lease.remaining_s; }
   [[nodiscard]] uint64_t digest_of(int64_t id, const Lease& lease) const {
-    return mix(static_cast<uint64_t>(id) * 31 + mix(static_cast<uint64_t>(lease.granted_s) + mix(lease.grant)) + static_cast<uint64_t>(time_in_row(lease)));
+    return mix(static_cast<uint64_t>(id) * 31 + mix(static_cast<uint64_t>(lease.granted_s) + mix(lease.grant + mix(lease.owner))) + static_cast<uint64_t>(time_in_row(lease)));
   }
   static Instant end_of(const Lease& lease) { return lease.expires + spare(lease.granted_s); }
   /// Changes what digest and row say of it.
@@ -132,6 +134,14 @@ struct Lessor::State {
 void Lessor::set_version(ClusterVersion version, Instant now) {
   State& state = *state_;
   if (state.version == version) return;
+  if (version < ClusterVersion::k4)
+    for (auto& named : state.leases)
+      if (named.second.owner != 0) state.change(named, [](State::Lease& lease) { lease.owner = 0; });
+  // Between versions 2 and 3, released members give every lease its full time again. Later changes keep the deadlines.
+  if (std::min(state.version, version) >= ClusterVersion::k2 && std::max(state.version, version) >= ClusterVersion::k4) {
+    state.version = version;
+    return;
+  }
   std::unordered_map<int64_t, Instant> ends;  // stop_clock() forgets them
   if (state.replicates_time())
     for (const auto& [id, lease] : state.leases) ends[id] = lease.expires;
@@ -166,13 +176,14 @@ Status Lessor::load(const storage::EngineView& view) {
   Status damage;
   RALLY_RETURN_IF_ERROR(view.scan(std::string(1, kRowPrefix), std::string(1, kRowPrefix + 1), [&](std::string_view key, std::string_view value) {
     if (key == kGrantsRow && value.size() == 8) return state.grants = static_cast<Grant>(number_at(value, 0)), true;
-    if (key.size() != 9 || value.size() != 24) return damage = Status::data_loss("a lease row of the state is malformed"), false;
+    if (key.size() != 9 || (value.size() != 24 && value.size() != 32)) return damage = Status::data_loss("a lease row of the state is malformed"), false;
     const int64_t id = static_cast<int64_t>(static_cast<uint64_t>(number_at(key, 1)) ^ uint64_t{1} << 63);
     auto& named = *state.leases.try_emplace(id).first;
     State::Lease& lease = named.second;
     lease.granted_s = number_at(value, 0);
     (state.replicates_time() ? lease.expires.us : lease.remaining_s) = number_at(value, 8);
     lease.grant = static_cast<Grant>(number_at(value, 16));
+    if (value.size() == 32) lease.owner = static_cast<uint64_t>(number_at(value, 24));
     if (lease.granted_s <= 0 || lease.remaining_s < 0 || lease.remaining_s > lease.granted_s || lease.expires.us < 0)
       return damage = Status::data_loss("a lease row of the state has impossible times"), false;
     if (state.replicates_time()) state.expiries.push(State::end_of(lease), named);
@@ -182,7 +193,7 @@ Status Lessor::load(const storage::EngineView& view) {
   return damage;
 }
 
-Result<int64_t> Lessor::grant(int64_t id, int64_t ttl_s, Instant now) {
+Result<int64_t> Lessor::grant(int64_t id, int64_t ttl_s, Instant now, uint64_t owner) {
   State& state = *state_;
   RALLY_CHECK(id != 0);
   if (ttl_s > state.settings.ttl_max_s) return Status(Code::kOutOfRange, "etcdserver: too large lease TTL");
@@ -192,6 +203,7 @@ Result<int64_t> Lessor::grant(int64_t id, int64_t ttl_s, Instant now) {
   State::Lease& lease = named.second;
   lease.granted_s = std::max(ttl_s, state.settings.ttl_min_s);
   lease.grant = ++state.grants;
+  lease.owner = owner;
   state.grants_changed = true;
   if (state.replicates_time()) {
     lease.expires = State::after(now, lease.granted_s);
@@ -295,6 +307,7 @@ void Lessor::collect_changes(storage::WriteBatch& batch) {
     append_number(row, it->second.granted_s);
     append_number(row, state_->time_in_row(it->second));
     append_number(row, static_cast<int64_t>(it->second.grant));
+    if (it->second.owner != 0) append_number(row, static_cast<int64_t>(it->second.owner));
     batch.put(row_key(id), std::move(row));
   }
   state_->changed.clear();
@@ -303,7 +316,12 @@ void Lessor::collect_changes(storage::WriteBatch& batch) {
 std::optional<Lessor::Info> Lessor::find(int64_t id) const {
   auto it = state_->leases.find(id);
   if (it == state_->leases.end()) return std::nullopt;
-  return Info{it->second.granted_s, it->second.remaining_s, it->second.grant, state_->replicates_time() ? it->second.expires : Instant()};
+  return Info{it->second.granted_s, it->second.remaining_s, it->second.grant, state_->replicates_time() ? it->second.expires : Instant(), it->second.owner};
+}
+
+const std::set<std::string, std::less<>>* Lessor::find_keys(int64_t id) const {
+  const auto it = state_->leases.find(id);
+  return it == state_->leases.end() ? nullptr : it->second.keys.get();
 }
 
 std::vector<std::string> Lessor::keys(int64_t id) const {

@@ -15,6 +15,7 @@
 #include <cstdint>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -43,7 +44,7 @@ class Lessor final : public mvcc::LeaseBook {
   // ---- replicated: by applied requests; `now` is cluster time ----
   /// Effective time to live in seconds. FailedPrecondition "etcdserver: lease already exists", OutOfRange. `id` is not 0:
   /// the node that proposes chooses one.
-  Result<int64_t> grant(int64_t id, int64_t ttl_s, Instant now = {});
+  Result<int64_t> grant(int64_t id, int64_t ttl_s, Instant now = {}, uint64_t owner = 0);
   /// Takes the lease out and returns its keys, sorted; the caller deletes them. NotFound "etcdserver: requested lease not found".
   Result<std::vector<std::string>> revoke(int64_t id);
   /// It has its full time again, from `now` on. Nothing happens if there is no such lease. From version 2 on.
@@ -75,9 +76,12 @@ class Lessor final : public mvcc::LeaseBook {
     int64_t remaining_s = 0;  ///< checkpointed; 0 = none, and always from version 2 on
     Grant grant = 0;
     Instant ends = {};        ///< its client takes it for lost then, in cluster time; 0 until version 2
+    uint64_t owner = 0;       ///< the id of the user who granted it; 0 = authentication was off
   };
   [[nodiscard]] std::optional<Info> find(int64_t id) const;
   [[nodiscard]] std::vector<std::string> keys(int64_t id) const;  ///< sorted
+  /// The same without a copy; null if there are none.
+  [[nodiscard]] const std::set<std::string, std::less<>>* find_keys(int64_t id) const;
   [[nodiscard]] std::vector<int64_t> leases() const;              ///< by id
   [[nodiscard]] size_t size() const;
   [[nodiscard]] uint64_t digest() const;

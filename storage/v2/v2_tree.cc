@@ -162,6 +162,11 @@ std::optional<Error> Tree::check_compare(const WriteRequest& request, const Node
   return error(101, compare_cause(request, node, value_ok, index_ok));
 }
 
+bool Tree::is_directory(std::string_view path) const {
+  const Node* node = find(path).node;
+  return node != nullptr && node->dir;
+}
+
 std::optional<Error> Tree::would_fail(const WriteRequest& request) const {
   return check(request, action_of(request), find(request.path));
 }

@@ -57,6 +57,8 @@ class Tree {
   /// compare be answered like a linearizable read, without a log entry.
   [[nodiscard]] std::optional<Error> would_fail(const WriteRequest& request) const;
 
+  [[nodiscard]] bool is_directory(std::string_view path) const;
+
   /// Reads all at once. A Listing (storage/v2/v2_listing.h) reads in slices.
   [[nodiscard]] Outcome read(const ReadRequest& request, const Clock& now, bool with_children = true) const;
   /// The nodes that read() visits, and the bytes of their paths and values. Counting stops above `nodes_max`.

@@ -174,6 +174,26 @@ void WatchHub::State::create(Stream& stream, const WatchCreateRequest& request, 
   else set_next(watcher, request.start_revision() == 0 ? keyspace.revision() + 1 : request.start_revision());
 }
 
+void WatchHub::refuse(StreamId id, const std::string& reason, const Keyspace& keyspace, const HeaderInfo& header) {
+  handle(id, {}, keyspace, header, {});  // creates the stream
+  state_->refuse(*state_->streams.at(id), reason, 0, keyspace, header);
+}
+
+void WatchHub::cancel_if(StreamId id, const CancelReason& reason_for, const Keyspace& keyspace, const HeaderInfo& header) {
+  Stream* stream = state_->find(id);
+  if (stream == nullptr) return;
+  stream->watchers.for_each([&](Watcher& watcher) {
+    yield_point();
+    const std::string reason = reason_for(watcher.group->key(), watcher.group->range_end());
+    if (reason.empty()) return;
+    std::string response = response_head(header, keyspace.revision());
+    mvcc::wire::append_bool(response, kCanceled, true);
+    mvcc::wire::append_bytes(response, kCancelReason, reason);
+    state_->send(*stream, watcher.id, Bytes(std::move(response)));
+    state_->remove(watcher);
+  });
+}
+
 void WatchHub::close(StreamId id) {
   State& state = *state_;
   auto it = state.streams.find(id);

@@ -11,8 +11,10 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "raft/base/bytes.h"
@@ -66,6 +68,11 @@ class WatchHub {
   /// A message of a client; the stream is made by its first one. Answers are in take_output().
   void handle(StreamId stream, const etcdserverpb::WatchRequest& request, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header,
               Instant now);
+  /// Answers a create request with this cancel reason, in place of handle().
+  void refuse(StreamId stream, const std::string& reason, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
+  /// Returns why a watcher of this range must end; empty = it continues.
+  using CancelReason = std::function<std::string(std::string_view key, std::string_view range_end)>;
+  void cancel_if(StreamId stream, const CancelReason& reason_for, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
   void close(StreamId stream);
   /// false: the stream's queue is full, produce nothing more for it; true: it has drained.
   void set_flow(StreamId stream, bool open);

@@ -1,0 +1,103 @@
+// AuthStore: the replicated Policy with its rows and digest, and the lifetime of the principals of runs.
+//
+//   token issued --> pending --run opens--> active --run closes--> ending --> deleted
+//
+// A pending principal is deleted a week after its last token, or when its user's password changes. An active
+// one survives a password change, because workers cannot log in again. An ending one lasts a minute, so that
+// agents can learn how the run ended, and is deleted at once if the run opens again.
+//
+// Rows:  "u#" pb.AuthMeta,  "ur" name: authpb.Role,  "uu" name: pb.AuthUser,  "uw" id: pb.RunPrincipal.
+// Releases before cluster version 4 ignore these rows and keep them.
+//
+// Pure: time and randomness come with the commands. Owned by the state machine.
+#pragma once
+
+#include <map>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "raft/base/units.h"
+#include "storage/auth/policy.h"
+#include "storage/engine/engine.h"
+
+namespace rallypoint::pb {
+class AuthCommand;
+}
+
+namespace rallypoint::auth {
+
+class AuthStore {
+ public:
+  static constexpr Duration kPendingFor = Duration::seconds(int64_t{7} * 24 * 3600);
+  static constexpr Duration kEndingFor = Duration::seconds(60);
+  /// Beyond these, a token for another run is refused with ResourceExhausted.
+  static constexpr size_t kRunPrincipalsMax = 20'000;
+  static constexpr size_t kRunPrincipalsPerUserMax = 5'000;
+
+  /// Requires a new store. DataLoss if a row is malformed.
+  Status load(const storage::EngineView& view);
+  /// Applies all changes or none. It does not check who asks. `secret` is random.
+  Status apply(const pb::AuthCommand& command, std::string_view secret);
+
+  /// Returns the principal of the caller's tokens for this run, and creates it if necessary.
+  /// Requires that the caller is a principal with the rights on the run.
+  Result<Caller> issue_run_principal(Caller caller, const std::string& run, bool is_open,
+                                     std::string_view secret, Instant now);
+  /// Must be called whenever a run may have opened or closed.
+  void follow_run(std::string_view run, bool is_open, Instant now);
+  /// Deletes the principals whose time is over.
+  void expire(Instant now);
+  [[nodiscard]] std::optional<Instant> next_deadline() const;
+  /// True for the principal of a run that has closed.
+  [[nodiscard]] bool is_ending(Caller caller) const;
+
+  [[nodiscard]] const Policy& policy() const { return policy_; }
+  void collect_changes(storage::WriteBatch& batch) { batch.append(std::exchange(changes_, {})); }
+  /// 0 for a store that was never changed.
+  [[nodiscard]] uint64_t digest() const { return digest_; }
+
+ private:
+  /// The numbers are those of pb.RunPrincipal.Phase.
+  enum class Phase : uint8_t { kPending = 0, kActive = 1, kEnding = 2 };
+  struct Lifetime {
+    std::string run;
+    Caller user = Caller::kAnonymous;  ///< User::id
+    Phase phase = Phase::kPending;
+    Instant ends;  ///< unused while it is active
+  };
+
+  // auth_store.cc
+  void track(Caller id, const Lifetime& lifetime);
+  void set_phase(Caller id, Phase phase, Instant now);
+  void delete_run_principal(Caller id);
+  void delete_revoked_run_principals(const Policy& before);
+  [[nodiscard]] std::vector<Caller> principals_of(std::string_view run) const;
+
+  // auth_store_rows.cc. The load functions return false for a malformed row.
+  bool load_meta(const std::string& value);
+  bool load_role(const std::string& value);
+  bool load_user(const std::string& value);
+  bool load_run_principal(const std::string& value);
+  void save_with_next_serial();
+  void save_users_and_roles(const Policy& before);
+  /// Erases the row if the principal is gone.
+  void save_run_principal(Caller id);
+  void put_row(const std::string& key, std::string value);
+  void erase_row(const std::string& key);
+  void hash_row(const std::string& key, std::string_view value);
+
+  Policy policy_;
+  std::map<Caller, Lifetime> lifetimes_;  ///< of the principals of runs; the next three are its indexes
+  std::set<std::pair<std::string, Caller>> by_run_;
+  std::set<std::pair<Instant, Caller>> deadlines_;
+  std::map<Caller, size_t> count_by_user_;
+  storage::WriteBatch changes_;
+  std::map<std::string, uint64_t> row_hashes_;
+  uint64_t digest_ = 0;  ///< the sum of row_hashes_
+};
+
+}  // namespace rallypoint::auth

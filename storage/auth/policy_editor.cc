@@ -1,0 +1,248 @@
+#include "storage/auth/policy_editor.h"
+
+#include "raft/base/yield.h"
+#include "storage/auth/auth_command.pb.h"
+
+namespace rallypoint::auth {
+namespace {
+
+Status user_not_found() {
+  return Status::failed_precondition("etcdserver: user name not found");
+}
+Status role_not_found() {
+  return Status::failed_precondition("etcdserver: role name not found");
+}
+Status invalid_management() {
+  return Status::invalid_argument("etcdserver: invalid auth management");
+}
+
+Status limit_reached(size_t limit, const std::string& things) {
+  return Status::resource_exhausted("rallypoint: the limit of " + std::to_string(limit) + " " + things +
+                                    " is reached");
+}
+
+Status check_name(const std::string& kind, const std::string& name) {
+  if (name.empty()) return Status::invalid_argument("etcdserver: " + kind + " name is empty");
+  if (name.size() <= kNameBytesMax) return Status::ok();
+  return Status::invalid_argument("rallypoint: the " + kind + " name has " + std::to_string(name.size()) +
+                                  " bytes; at most " + std::to_string(kNameBytesMax) + " are allowed");
+}
+
+class PolicyEditor {
+ public:
+  PolicyEditor(Policy& policy, std::string_view secret, bool allow_missing_role)
+      : policy_(policy), secret_(secret), allow_missing_role_(allow_missing_role) {}
+
+  Status apply(const pb::AuthChange& change) {
+    switch (change.change_case()) {
+      case pb::AuthChange::kEnable:
+        return enable();
+      case pb::AuthChange::kDisable:
+        return disable();
+      case pb::AuthChange::kUserAdd:
+        return add_user(change.user_add());
+      case pb::AuthChange::kUserDelete:
+        return delete_user(change.user_delete().name());
+      case pb::AuthChange::kUserChangePassword:
+        return change_password(change.user_change_password());
+      case pb::AuthChange::kUserGrantRole:
+        return grant_role(change.user_grant_role().user(), change.user_grant_role().role());
+      case pb::AuthChange::kUserRevokeRole:
+        return revoke_role(change.user_revoke_role().name(), change.user_revoke_role().role());
+      case pb::AuthChange::kRoleAdd:
+        return add_role(change.role_add().name());
+      case pb::AuthChange::kRoleDelete:
+        return delete_role(change.role_delete().role());
+      case pb::AuthChange::kRoleGrantPermission:
+        return grant_permission(change.role_grant_permission());
+      case pb::AuthChange::kRoleRevokePermission:
+        return revoke_permission(change.role_revoke_permission());
+      case pb::AuthChange::CHANGE_NOT_SET:
+        break;
+    }
+    return invalid_management();
+  }
+
+ private:
+  /// As in etcd, enabling does not count as a revision, but disabling does.
+  Status enable() {
+    if (policy_.enabled) return Status::ok();
+    const User* root = policy_.find_user(kRoot);
+    if (root == nullptr) return Status::failed_precondition("etcdserver: root user does not exist");
+    if (!root->roles.contains(kRoot))
+      return Status::failed_precondition("etcdserver: root user does not have root role");
+    policy_.enabled = true;
+    policy_.secret = secret_;
+    return Status::ok();
+  }
+
+  Status disable() { return std::exchange(policy_.enabled, false) ? count_revision() : Status::ok(); }
+
+  Status add_user(const etcdserverpb::AuthUserAddRequest& request) {
+    RALLY_RETURN_IF_ERROR(check_name("user", request.name()));
+    if (policy_.users.contains(request.name()))
+      return Status::failed_precondition("etcdserver: user name already exists");
+    if (policy_.users.size() >= kUsersMax) return limit_reached(kUsersMax, "users");
+    const auto user = std::make_shared<User>();
+    user->name = request.name();
+    if (!request.options().no_password()) user->password_hash = request.hashedpassword();
+    user->id = policy_.add_principal({user, {}, {}});
+    user->login = policy_.add_principal({user, {}, secret_});
+    policy_.users[user->name] = user;
+    return count_revision();
+  }
+
+  Status delete_user(const std::string& name) {
+    if (policy_.enabled && name == kRoot) return invalid_management();
+    if (policy_.users.erase(name) == 0) return user_not_found();
+    std::erase_if(policy_.principals, [&](const auto& entry) { return entry.second.user->name == name; });
+    return count_revision();
+  }
+
+  Status change_password(const etcdserverpb::AuthUserChangePasswordRequest& request) {
+    const auto user = edit_user(request.name());
+    if (!user) return user_not_found();
+    user->password_hash = request.hashedpassword();
+    policy_.principals.erase(user->login);
+    user->login = policy_.add_principal({user, {}, secret_});
+    return count_revision();
+  }
+
+  Status grant_role(const std::string& name, const std::string& role) {
+    const auto user = edit_user(name);
+    if (!user) return user_not_found();
+    if (role != kRoot && !policy_.roles.contains(role) && !allow_missing_role_) return role_not_found();
+    RALLY_RETURN_IF_ERROR(check_name("role", role));
+    if (!user->roles.insert(role).second) return Status::ok();
+    return user->roles.size() > kRolesMax ? limit_reached(kRolesMax, "roles") : count_revision();
+  }
+
+  Status revoke_role(const std::string& name, const std::string& role) {
+    if (policy_.enabled && name == kRoot && role == kRoot) return invalid_management();
+    const auto user = edit_user(name);
+    if (!user) return user_not_found();
+    if (user->roles.erase(role) == 0)
+      return Status::failed_precondition("etcdserver: role is not granted to the user");
+    return count_revision();
+  }
+
+  Status add_role(const std::string& name) {
+    RALLY_RETURN_IF_ERROR(check_name("role", name));
+    if (policy_.roles.contains(name))
+      return Status::failed_precondition("etcdserver: role name already exists");
+    if (policy_.roles.size() >= kRolesMax) return limit_reached(kRolesMax, "roles");
+    policy_.roles[name] = std::make_shared<Role>();
+    return count_revision();
+  }
+
+  Status delete_role(const std::string& role) {
+    if (policy_.enabled && role == kRoot) return invalid_management();
+    if (policy_.roles.erase(role) == 0) return role_not_found();
+    for (const auto& [name, user] : policy_.users)
+      if (user->roles.contains(role)) edit_user(name)->roles.erase(role);
+    return count_revision();
+  }
+
+  Status grant_permission(const etcdserverpb::AuthRoleGrantPermissionRequest& request) {
+    if (!request.has_perm()) return Status::invalid_argument("etcdserver: permission not given");
+    const authpb::Permission& permission = request.perm();
+    if (!has_keys(permission.key(), permission.range_end()) ||
+        !authpb::Permission::Type_IsValid(permission.permtype()))
+      return invalid_management();
+    const auto role = edit_role(request.name());
+    if (!role) return role_not_found();
+    role->permissions[{permission.key(), permission.range_end()}] =
+        static_cast<Access>(permission.permtype());
+    if (role->permissions.size() > kPermissionsPerRoleMax)
+      return limit_reached(kPermissionsPerRoleMax, "permissions per role");
+    return count_revision();
+  }
+
+  Status revoke_permission(const etcdserverpb::AuthRoleRevokePermissionRequest& request) {
+    const auto role = edit_role(request.role());
+    if (!role) return role_not_found();
+    if (role->permissions.erase({request.key(), request.range_end()}) == 0)
+      return Status::failed_precondition("etcdserver: permission is not granted to the role");
+    return count_revision();
+  }
+
+  /// Returns an object that no older policy shares, or null if there is none of that name.
+  template <class T>
+  std::shared_ptr<T> unshare(std::map<std::string, std::shared_ptr<const T>, std::less<>>& objects,
+                             const std::string& name) {
+    const auto it = objects.find(name);
+    if (it == objects.end()) return nullptr;
+    if (!copies_.contains(it->second.get())) {
+      it->second = std::make_shared<T>(*it->second);
+      copies_.insert(it->second.get());
+    }
+    return std::const_pointer_cast<T>(it->second);
+  }
+
+  std::shared_ptr<User> edit_user(const std::string& name) {
+    auto user = unshare(policy_.users, name);
+    if (user) user->rights = nullptr;
+    return user;
+  }
+
+  std::shared_ptr<Role> edit_role(const std::string& role) {
+    for (const auto& [name, user] : policy_.users)
+      if (user->rights && user->roles.contains(role)) edit_user(name);
+    return unshare(policy_.roles, role);
+  }
+
+  Status count_revision() {
+    ++policy_.revision;
+    return Status::ok();
+  }
+
+  Policy& policy_;
+  std::string secret_;
+  bool allow_missing_role_;
+  std::set<const void*> copies_;  ///< made by unshare()
+};
+
+std::shared_ptr<const Rights> merge_roles(const Policy& policy, const User& user) {
+  auto rights = std::make_shared<Rights>();
+  rights->is_root = user.roles.contains(kRoot);
+  for (const std::string& name : user.roles) {
+    yield_point();
+    const auto role = policy.roles.find(name);
+    if (role == policy.roles.end()) continue;
+    for (const auto& [range, access] : role->second->permissions) {
+      if (access != Access::kWrite) rights->read.add(range.first, range.second);
+      if (access != Access::kRead) rights->write.add(range.first, range.second);
+    }
+  }
+  return rights;
+}
+
+}  // namespace
+
+Result<Policy> edit_policy(const Policy& before, const pb::AuthCommand& command, std::string_view secret) {
+  Policy after = before;
+  PolicyEditor editor(after, secret, command.allow_missing_role());
+  for (const pb::AuthChange& change : command.changes()) {
+    yield_point();
+    RALLY_RETURN_IF_ERROR(editor.apply(change));
+  }
+  complete_policy(after);
+  return after;
+}
+
+void complete_policy(Policy& policy) {
+  std::map<decltype(User::roles), std::shared_ptr<const Rights>> rights_of_roles;
+  for (const auto& [name, user] : policy.users)
+    if (user->rights) rights_of_roles.try_emplace(user->roles, user->rights);
+  for (auto& [name, user] : policy.users) {
+    if (user->rights) continue;
+    std::shared_ptr<const Rights>& rights = rights_of_roles[user->roles];
+    if (!rights) rights = merge_roles(policy, *user);
+    auto completed = std::make_shared<User>(*user);
+    completed->rights = rights;
+    user = std::move(completed);
+  }
+  for (auto& [id, principal] : policy.principals) principal.user = policy.users.at(principal.user->name);
+}
+
+}  // namespace rallypoint::auth
