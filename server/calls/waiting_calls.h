@@ -44,9 +44,13 @@ class WaitingCalls {
   }
   /// Removes all items of the call.
   void cancel(const Call& call) {
+    for (auto it = find_call(call); it != end(); it = find_call(call)) take(it);
+  }
+  /// The oldest item of the call, or end().
+  Iterator find_call(const Call& call) {
     update_indexes();
-    auto it = by_call_.lower_bound({call_key(call), 0});
-    while (it != by_call_.end() && it->first == call_key(call)) take(find((it++)->second));
+    const auto it = by_call_.lower_bound({call_key(call), 0});
+    return it != by_call_.end() && it->first == call_key(call) ? find(it->second) : end();
   }
   /// The item with the earliest deadline if that is `now` or earlier, else end().
   Iterator find_expired(Instant now) {

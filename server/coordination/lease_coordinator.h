@@ -1,21 +1,21 @@
-// LeaseCoordinator: leases until cluster version 2 is in force, as release 0.1.0 has them. Then server/coordination/lease_renewals.h takes its place.
+// LeaseCoordinator: leases at cluster version 1, where only the leader knows when a lease ends. From version
+// 2 on, server/coordination/lease_renewals.h replaces it.
 //
-// What a client asks about a lease and only the leader knows: a renewal, and how much time is left. At a
-// follower the question is forwarded, and asked again when the leader changes; at the leader it waits for a read index,
-// so that it is answered by a leader that was confirmed after the question came (etcd#13915). Renewing a lease with a
-// checkpointed remainder first commits the removal of that note, or the next leader would cut the lease short.
+// A question is a renewal or a request for the time left. A follower forwards it. The leader answers after a
+// read index, which proves that it still led when the question arrived (etcd#13915).
 //
-// It also does the leader's duties: proposes the revoking of leases that ran out, and checkpoints.
-// Owned by the node loop, single-threaded.
+//   follower:  kNew --> kForwarded ---> (kAwaitsApply) ---------------> reply
+//   leader:    kNew --> kConfirming --> (kAwaitsCheckpointRemoval) ---> reply, or kAnswered for a follower
+//
+// When the leader changes, a member's own questions return to kNew and those of other members are dropped.
+// The leader also proposes the expiry of leases and their checkpoints.
+//
+// Owned by Requests, single-threaded.
 #pragma once
 
 #include <cstdint>
-#include <deque>
-#include <limits>
-#include <map>
-#include <optional>
-#include <unordered_map>
-#include <variant>
+#include <set>
+#include <utility>
 #include <vector>
 
 #include "server/calls/proposals.h"
@@ -27,82 +27,93 @@ namespace rallypoint::server {
 
 class LeaseCoordinator {
  public:
-  enum class What : uint8_t { kRenew, kTimeLeft, kTimeLeftAndKeys };
-  /// A question at the leader, waiting for its read index.
-  struct Pending {
-    NodeId from;      ///< zero: asked here
-    uint64_t id = 0;  ///< the asker's
+  enum class Kind : uint8_t { kRenew, kTimeLeft, kTimeLeftAndKeys };
+  struct Question {
+    Call call;  ///< empty if a follower has forwarded the question
     int64_t lease = 0;
-    bool renew = false;
-  };
-
-  /// `session`: random per process.
-  LeaseCoordinator(NodeId self, uint64_t session, uint64_t cluster_id, Proposals& proposals, Replies& replies);
-
-  struct Asked {
-    Call call;
-    int64_t lease = 0;
-    What what = What::kRenew;
+    Kind kind = Kind::kRenew;
     Instant deadline;
-    Instant sent;
-    bool pending = false;  ///< at the leader: waits for a read index
   };
 
-  void ask(Call call, int64_t lease, What what, Instant deadline);
-  void cancel(Call call);
-  /// Nothing waits here any more.
-  std::vector<Asked> take_all();
+  /// `session` is random per process.
+  LeaseCoordinator(NodeId self, uint64_t session, uint64_t cluster_id, Proposals& proposals,
+                   Replies& replies);
 
-  /// At a follower: what to send to the leader now; empty = nothing.
-  Bytes take_forward(Instant now, Duration retry_after);
-  /// At the leader: what was asked here and by others since the last call; each waits for a read index.
-  std::vector<Pending> take_pending();
-  /// The leader changed: everything that waits here is asked again.
+  /// Adds the question of a client of this member.
+  void ask(const Question& question);
+  void cancel(Call call);
+  /// Fails the questions whose deadline has passed.
+  void expire(Instant now, const RaftPosition& at);
   void leader_changed();
-  /// Questions of another member, at the leader.
-  void on_questions(NodeId from, const Bytes& message);
-  /// The leader's answers to ours.
+  /// Answers the questions that have waited for the entries up to `at`.
+  void applied(bool leases_changed, const StateMachine& machine, const RaftPosition& at);
+  /// Removes all questions, and returns those of this member's clients.
+  std::vector<Question> take_all();
+  [[nodiscard]] bool is_idle() const { return questions_.empty(); }
+
+  // At a follower.
+  /// Returns a pb::LeaseQuestions with the new questions and those unanswered for `retry_after`. Empty if
+  /// there are none.
+  Bytes take_questions_for_leader(Instant now, Duration retry_after);
   void on_answers(const Bytes& message, const StateMachine& machine, const RaftPosition& at);
 
-  /// The leader was confirmed after the question came.
-  void confirmed(const Pending& pending, StateMachine& machine, Instant now, const RaftPosition& at);
-  /// Entries were applied: answers that were ahead of this member, and renewals that waited for the removal of a checkpoint.
-  void applied(bool leases_changed, StateMachine& machine, const RaftPosition& at);
-  /// Answers for other members, one message each; `applied`: as far as the state is that they are of.
+  // At the leader.
+  void on_questions(NodeId from, const Bytes& message);
+  /// Returns the ids of the new questions, each of which needs a read index. Those of followers end at
+  /// `deadline`.
+  std::vector<uint64_t> start_confirming(Instant deadline);
+  /// The read index of the question has been applied.
+  void confirmed(uint64_t id, StateMachine& machine, Instant now, const RaftPosition& at);
+  /// Returns one pb::LeaseAnswers for each follower that has answers.
   std::vector<std::pair<NodeId, Bytes>> take_answers(Index applied);
-
-  /// The leader's duties; `term` is its own.
+  /// Proposes the expiries and checkpoints that are due.
   void tick(StateMachine& machine, Instant now, Term term);
-  [[nodiscard]] bool is_idle() const { return asked_.empty(); }
-  /// Ends what is too old; cheap when nothing is.
-  void expire(Instant now, const RaftPosition& at);
 
  private:
-  struct Held {
-    Pending pending;
-    int64_t ttl_s = 0;
+  enum class State : uint8_t {
+    kNew,
+    kForwarded,
+    /// The leader has answered. The lease's keys come from this member's state, which must be as new.
+    kAwaitsApply,
+    kConfirming,
+    /// The lease is renewed, but the next leader would still use the shorter time of its checkpoint.
+    kAwaitsCheckpointRemoval,
+    kAnswered,
   };
-  struct Early {
-    uint64_t id = 0;
-    int64_t ttl_s = 0;
-    Index applied;
+  struct OpenQuestion : Question {
+    NodeId follower = {};  ///< zero for a client of this member
+    uint64_t id_at_follower = 0;
+    State state = State::kNew;
+    Instant forwarded_at = {};  ///< in kForwarded
+    int64_t ttl_s = 0;          ///< the answer, once it is known
+    Index leader_applied = {};  ///< in kAwaitsApply
   };
-  void release_held(StateMachine& machine, const RaftPosition& at);
-  void answer(const Pending& pending, int64_t ttl_s, const StateMachine& machine, const RaftPosition& at);
-  void finish(uint64_t id, int64_t ttl_s, const StateMachine& machine, const RaftPosition& at);
+  using Iterator = WaitingCalls<OpenQuestion>::Iterator;
+
+  // Only these three change by_state_.
+  void add(const OpenQuestion& question);
+  void set_state(Iterator it, State state);
+  OpenQuestion remove(Iterator it);
+
+  /// Calls `visit` for the questions in this state, oldest first. It may change or remove the question that
+  /// it gets.
+  template <class Visit>
+  void for_each_in(State state, Visit visit);
+  /// Makes the question wait for the next leader. A follower sends its own questions again.
+  void restart(Iterator it);
+  void answer(Iterator it, int64_t ttl_s, const StateMachine& machine, const RaftPosition& at);
+  /// Proposes the command until it is applied.
+  void propose(const pb::Command& command);
 
   NodeId self_;
   uint64_t cluster_id_;
   Proposals& proposals_;
   Replies& replies_;
-  /// By id. Ids begin at random: an answer to a question of this member's last process must fit none of this one.
-  WaitingCalls<Asked> asked_;
-  uint64_t new_from_ = 0;            ///< questions from this id on may have to be handed to the leader
-  Instant checked_at_;               ///< when take_forward() last looked for lost questions
-  std::vector<Pending> from_others_;
-  std::deque<Early> early_;          ///< the leader's word on the time left, whose keys are not known here yet
-  std::unordered_multimap<int64_t, Held> held_;  ///< by lease: renewed, but its checkpoint is not gone yet
-  std::map<NodeId, std::vector<std::pair<uint64_t, int64_t>>> answers_;
+  /// Ids start at a random number, so that a late answer to an earlier process matches no question.
+  WaitingCalls<OpenQuestion> questions_;
+  std::set<std::pair<State, uint64_t>> by_state_;  ///< an index of questions_
+  std::set<int64_t> removals_proposed_;            ///< leases whose checkpoint is being removed
+  Instant overdue_checked_at_;
 };
 
 }  // namespace rallypoint::server

@@ -1,14 +1,20 @@
-// RallyRequests: the calls of rallypoint.v1 that wait at this node: on their way through the log, for a read
-// index, or for something to happen in the state (rendezvous/part.h says how a request travels). A held call
-// costs its message and three small entries here; it stays at this member through changes of the leader, and
-// ends with its answer, at its caller's deadline, or when its caller is gone.
+// RallyRequests: the calls of rallypoint.v1 at this member. They have the steps of
+// server/requests/requests.h, and can also wait for a change of the state, such as the end of a round
+// (rendezvous/part.h).
 //
-// Owned by the node loop (server/requests/requests.h), single-threaded. It decides and answers; it knows neither Raft
-// nor sockets.
+//   state        entered when                            left by
+//   kConfirming  admit() gets a read                     execute_read(), at the read index
+//   kProposed    admit() gets a write, or a read has to  write_applied()
+//                write (Answer::What::kLog)
+//   kParked      there is no answer yet (kWait)          execute_read(), when one of its keys is touched
+//
+// A call stays at this member when the leader changes. It ends with its answer, at its deadline, or when its
+// client leaves. An agent counts as alive while it has an open call (server/coordination/agent_liveness.h).
+//
+// Owned by Requests, single-threaded.
 #pragma once
 
 #include <cstdint>
-#include <limits>
 #include <map>
 #include <set>
 #include <string>
@@ -16,97 +22,85 @@
 #include <utility>
 #include <vector>
 
-#include "server/api/api.h"
-#include "server/calls/proposals.h"
-#include "server/calls/replies.h"
 #include "server/coordination/agent_liveness.h"
+#include "server/requests/request_queues.h"
 #include "server/requests/store_replies.h"
-#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
 
 class RallyRequests {
  public:
   struct Settings {
-    Duration timeout = Duration::seconds(7);  ///< for the log or a read index, if the caller waits longer
+    Duration timeout = Duration::seconds(7);  ///< of the states kConfirming and kProposed
   };
-  /// A call that waits for a read index.
-  struct Question {
-    uint64_t id;
-    bool patient = false;  ///< RallyCall::patient
-  };
+  RallyRequests(const Settings& settings, RequestQueues& queues, AgentLiveness& agents)
+      : settings_(settings), queues_(queues), agents_(agents), store_replies_(queues.replies) {}
 
-  RallyRequests(const Settings& settings, Proposals& proposals, Replies& replies, AgentLiveness& agents)
-      : settings_(settings), proposals_(proposals), replies_(replies), agents_(agents) {}
+  void admit(RallyCall&& request, const RequestContext& context);
+  /// Evaluates the call on the present state, and then answers, proposes or parks it. Ignores a call that has
+  /// ended.
+  void execute_read(uint64_t id, const RequestContext& context);
+  void write_applied(Call call, rendezvous::Answer answer, const RequestContext& context);
+  /// Evaluates the parked calls whose keys were touched, in order of arrival.
+  void entries_applied(const Effects& effects, const RequestContext& context);
+  /// Evaluates all parked calls.
+  void state_replaced(const RequestContext& context);
 
-  void take(RallyCall&& request, Instant now);
-  /// What has been taken since the last call and must wait for a read index, each until when at most.
-  std::vector<std::pair<Question, Instant>> take_questions() { return std::exchange(questions_, {}); }
-  /// Its read index has been applied.
-  void ask(Question question, const StateMachine& machine, Instant now, const RaftPosition& at);
-  /// It has waited too long for one.
-  void unanswered(Question question, Instant now, const RaftPosition& at);
-  /// What applying its log entry gave.
-  void answer(Call call, rendezvous::Answer answer, const StateMachine& machine, Instant now,
-              const RaftPosition& at);
-  /// Entries were applied: who waits for one of these keys is asked for again, in the order in which they
-  /// came.
-  void touched(const rendezvous::Touched& keys, const StateMachine& machine, Instant now,
-               const RaftPosition& at);
-  void state_replaced(const StateMachine& machine, Instant now, const RaftPosition& at);
-  void expire(Instant now, const RaftPosition& at);
-  /// The first that expire() will end; far away if there is none.
-  [[nodiscard]] Instant next_deadline() const {
-    if (store_replies_.is_delaying()) return {};
-    return deadlines_.empty() ? Instant{std::numeric_limits<int64_t>::max()} : deadlines_.begin()->first;
-  }
+  void fail_read(uint64_t id, Status status, Instant now, const RaftPosition& at);
+  void fail_write(Call call, Status status, Instant now, const RaftPosition& at);
+  /// Releases the state of the call without a reply. Unknown calls are ignored.
   void cancel(Call call, Instant now, AgentLiveness::End how);
-  /// This member has heard of no leader since then. Its agents believe that they live as long as it holds their calls, but
-  /// the rest of the cluster may have missed them for as long: they are sent to another member while they have time.
+  /// Fails the parked calls whose deadline has passed, and sends delayed replies of the worker store.
+  void expire(Instant now, const RaftPosition& at);
+  /// When expire() has work next.
+  [[nodiscard]] Instant next_deadline() const;
+
+  /// This member has had no leader since `since`, so it cannot report its agents as alive. Fails their calls
+  /// early enough for them to reach another member.
   void alone(Instant since, const StateMachine& machine, Instant now, const RaftPosition& at);
-  /// This member does not apply what the others have committed, as when its disk hangs: whoever waits here for news hears it late. The
-  /// calls that can be made at another member are sent there.
+  /// This member does not apply committed entries, for example because its disk hangs. Fails the calls whose
+  /// clients can use another member.
   void fell_behind(Instant now, const RaftPosition& at);
 
-  [[nodiscard]] size_t held() const { return calls_.size(); }
-
  private:
-  using CallKey = std::pair<ReplySink*, uint64_t>;
-  struct Held {
-    RallyCall call;
-    Instant taken;
-    Instant deadline;               ///< the caller's; kNever = as long as it stays
-    std::vector<std::string> keys;  ///< it is parked under these
-    std::string waits_for;
-    std::string agent;              ///< whose life it vouches for; empty = nobody's
-    bool long_grace = false;        ///< WatchRequest.long_grace
-  };
+  enum class State : uint8_t { kExecuting, kConfirming, kProposed, kParked };
   static constexpr Instant kNever{INT64_MAX};
-  using Calls = std::unordered_map<uint64_t, Held>;
+  struct OpenCall {
+    uint64_t id = 0;
+    RallyCall request;
+    State state = State::kExecuting;  ///< kExecuting only within a step
+    Instant admitted;
+    Instant deadline = kNever;
+    std::vector<std::string> wake_keys;  ///< in kParked
+    std::string waits_for;               ///< in kParked: the text for the timeout error
+    std::string agent;                   ///< the agent that this call keeps alive, or empty
+    bool long_grace = false;             ///< WatchRequest.long_grace
+  };
 
-  [[nodiscard]] static WriteKey key_of(const Held& held, Instant now);
-  void propose(const Held& held, Instant now);
-  void ask_now(uint64_t id, const StateMachine& machine, Instant now, const RaftPosition& at);
-  void reply(const Held& held, rendezvous::Answer answer, const StateMachine& machine, Instant now, const RaftPosition& at);
-  void unpark(uint64_t id, Held& held);
-  void finish(Calls::iterator it, Instant now, AgentLiveness::End how = AgentLiveness::End::kAnswered);
-  void send_away(uint64_t id, const char* why, Instant now, const RaftPosition& at);
-  [[nodiscard]] Instant soon(const Held& held, Instant now) const {
-    return std::min(held.deadline, now + settings_.timeout);
-  }
+  /// Changes the state, and keeps parked_by_key_ and parked_by_deadline_ up to date.
+  void set_state(OpenCall& open, State state);
+  void propose(OpenCall& open, Instant now);
+  void park(OpenCall& open, rendezvous::Answer answer);
+  // These three destroy `open`.
+  void reply(OpenCall& open, rendezvous::Answer answer, const RequestContext& context);
+  void redirect(OpenCall& open, const char* reason, Instant now, const RaftPosition& at);
+  void close(OpenCall& open, Instant now, AgentLiveness::End how);
+
+  OpenCall* find(Call call);
+  [[nodiscard]] Instant step_deadline(const OpenCall& open, Instant now) const;
+  [[nodiscard]] static WriteKey write_key(const OpenCall& open, Instant now);
+  [[nodiscard]] static Duration leaderless_limit(const OpenCall& open, const StateMachine& machine);
 
   Settings settings_;
-  Proposals& proposals_;
-  Replies& replies_;
+  RequestQueues& queues_;
   AgentLiveness& agents_;
-  StoreReplies store_replies_{replies_};
-  uint64_t next_ = 1;  ///< ids grow: the order in which calls came
+  StoreReplies store_replies_;
+  uint64_t next_id_ = 1;         ///< ids are in order of arrival
   bool had_long_grace_ = false;  ///< when entries were last applied
-  Calls calls_;
+  std::unordered_map<uint64_t, OpenCall> calls_;
   std::map<CallKey, uint64_t> id_of_call_;
-  std::unordered_map<std::string, std::set<uint64_t>> parked_;
-  std::set<std::pair<Instant, uint64_t>> deadlines_;  ///< of parked calls that have one
-  std::vector<std::pair<Question, Instant>> questions_;
+  std::unordered_map<std::string, std::set<uint64_t>> parked_by_key_;
+  std::set<std::pair<Instant, uint64_t>> parked_by_deadline_;  ///< without those at kNever
 };
 
 }  // namespace rallypoint::server

@@ -1,9 +1,11 @@
-// ReadIndexBatches: reads that wait for a read index. One round is under way at a time and what comes meanwhile shares the next
-// (thesis 6.4), so that the cost of a round is shared by more reads the more of them there are. Members far apart answer
-// late; then a new round starts every few milliseconds all the same. Readings that are patient (polls) make a round of their
-// own only every few milliseconds: ten thousand of them a second, each alone, would cost a core. A round has an id that never repeats in a process;
-// one whose answer is lost is asked for again under a new id, so that an old confirmation can never serve a younger read
-// (etcd#20418).
+// ReadIndexBatches: linearizable reads that wait for a read index (Raft thesis 6.4).
+//
+//   new --start_batch()--> unconfirmed --confirm()--> confirmed --index applied--> take_ready()
+//    ^                          |
+//    +------ retry_batch() -----+
+//
+// One batch is unconfirmed at a time, and the reads that arrive meanwhile share the next one. A batch id is
+// never reused, so a late confirmation cannot serve a newer read (etcd#20418).
 //
 // Owned by the node loop, single-threaded.
 #pragma once
@@ -12,6 +14,7 @@
 #include <cstdint>
 #include <limits>
 #include <map>
+#include <optional>
 #include <utility>
 #include <vector>
 
@@ -20,94 +23,106 @@
 
 namespace rallypoint::server {
 
-template <class Reading>  // has `Call call` and `Instant deadline`
+/// `Read` has `Call call` and `Instant deadline`.
+template <class Read>
 class ReadIndexBatches {
  public:
-  /// `patient`: it may wait for others, up to kPatientRounds after the round before; alone it need not.
-  void add(Reading reading, bool patient = false) {
-    urgent_ |= !patient;
-    readings_.add(std::move(reading));
+  /// A poll may wait up to kPollInterval for other reads to share its batch.
+  void add(Read read, bool is_poll = false) {
+    has_urgent_read_ |= !is_poll;
+    reads_.add(std::move(read));
   }
 
-  [[nodiscard]] bool is_empty() const { return readings_.empty() && rounds_.empty(); }
-  /// A read index must be asked for: everything new waits for it under this id; 0 = nothing new, or not yet.
-  uint64_t take(Instant now) {
-    if (readings_.lower_bound(asked_below_) == readings_.end() || (!urgent_ && now < last_asked_ + kPatientRounds)) return 0;
-    const auto is_under_way = [&](const auto& round) { return !round.second.confirmed && now < round.second.asked + kPatience; };
-    if (std::any_of(rounds_.begin(), rounds_.end(), is_under_way)) return 0;
-    urgent_ = false;
-    last_asked_ = now;
-    const uint64_t id = next_++;
-    rounds_.emplace(id, Round{asked_below_, readings_.next_number(), now, {}, false});
-    asked_below_ = readings_.next_number();
-    return id;
+  /// Puts all new reads into a batch. Returns the id under which to request its read index, or 0 if no batch
+  /// is due.
+  uint64_t start_batch(Instant now) {
+    if (reads_.lower_bound(batched_below_) == reads_.end()) return 0;
+    if (!has_urgent_read_ && now < last_started_ + kPollInterval) return 0;
+    for (const auto& [id, batch] : batches_)
+      if (!batch.index && now < batch.started + kOverlapAfter) return 0;
+    has_urgent_read_ = false;
+    last_started_ = now;
+    batches_.emplace(next_id_, Batch{batched_below_, reads_.next_number(), now, std::nullopt});
+    batched_below_ = reads_.next_number();
+    return next_id_++;
   }
-  void confirmed(uint64_t id, Index index) {
-    if (auto it = rounds_.find(id); it != rounds_.end()) it->second.index = index, it->second.confirmed = true;
+
+  /// Records the read index of a batch. Unknown ids are ignored.
+  void confirm(uint64_t id, Index index) {
+    if (const auto it = batches_.find(id); it != batches_.end()) it->second.index = index;
   }
-  void failed(uint64_t id) {
-    auto it = rounds_.find(id);
-    if (it == rounds_.end()) return;
-    asked_below_ = std::min(asked_below_, it->second.first);
-    urgent_ = true;
-    rounds_.erase(it);
+
+  /// Moves the reads of a batch into the next one. Unknown ids are ignored.
+  void retry_batch(uint64_t id) {
+    const auto it = batches_.find(id);
+    if (it == batches_.end()) return;
+    batched_below_ = std::min(batched_below_, it->second.first);
+    has_urgent_read_ = true;
+    batches_.erase(it);
   }
-  /// The readings whose index has been applied, kReadyMax at a time.
-  std::vector<Reading> take_ready(Index applied) {
-    std::vector<Reading> ready;
-    for (auto it = rounds_.begin(); it != rounds_.end();) {
-      if (!it->second.confirmed || applied < it->second.index) {
-        ++it;
-        continue;
-      }
-      // A read index is valid for every reading that came before it was asked for.
-      ready_below_ = std::max(ready_below_, it->second.end);
-      it = rounds_.erase(it);
+
+  /// Retries the batches that were not confirmed within `retry_after`.
+  void retry_overdue(Instant now, Duration retry_after) {
+    for (auto it = batches_.begin(); it != batches_.end();) {
+      const auto& [id, batch] = *it++;
+      if (batch.index || now <= batch.started + retry_after) continue;
+      ++overdue_batches_;
+      retry_batch(id);
     }
-    while (has_ready() && ready.size() < kReadyMax) ready.push_back(readings_.take(readings_.begin()));
+  }
+
+  /// Removes and returns up to kReadyMax reads whose read index has been applied.
+  std::vector<Read> take_ready(Index applied) {
+    std::erase_if(batches_, [&](const auto& entry) {
+      const Batch& batch = entry.second;
+      if (!batch.index || applied < *batch.index) return false;
+      // A read index is valid for every read that arrived before it was requested.
+      ready_below_ = std::max(ready_below_, batch.end);
+      return true;
+    });
+    std::vector<Read> ready;
+    while (has_ready() && ready.size() < kReadyMax) ready.push_back(reads_.take(reads_.begin()));
     return ready;
   }
-  /// True if take_ready() has left some for its next call.
-  [[nodiscard]] bool has_ready() { return !readings_.empty() && readings_.begin()->first < ready_below_; }
-  /// Asks again for what was not confirmed within `retry_after`.
-  void retry(Instant now, Duration retry_after) {
-    std::vector<uint64_t> lost;
-    for (const auto& [id, round] : rounds_)
-      if (!round.confirmed && round.asked + retry_after < now) lost.push_back(id);
-    slow_ += lost.size();
-    for (uint64_t id : lost) failed(id);
+
+  /// Removes and returns the reads whose deadline has passed.
+  std::vector<Read> take_expired(Instant now) {
+    std::vector<Read> expired;
+    for (auto it = reads_.find_expired(now); it != reads_.end(); it = reads_.find_expired(now))
+      expired.push_back(reads_.take(it));
+    return expired;
   }
-  /// How often that was, since the start.
-  [[nodiscard]] uint64_t slow() const { return slow_; }
-  /// Takes out what is too old; cheap when nothing is.
-  std::vector<Reading> take_expired(Instant now) {
-    std::vector<Reading> old;
-    for (auto it = readings_.find_expired(now); it != readings_.end(); it = readings_.find_expired(now)) old.push_back(readings_.take(it));
-    return old;
-  }
-  /// Drops the readings of the call.
-  void cancel(const Call& call) { readings_.cancel(call); }
+
+  /// Drops the reads of the call.
+  void cancel(const Call& call) { reads_.cancel(call); }
+
+  [[nodiscard]] bool is_empty() const { return reads_.empty() && batches_.empty(); }
+  /// True if take_ready() has left reads for its next call.
+  [[nodiscard]] bool has_ready() { return !reads_.empty() && reads_.begin()->first < ready_below_; }
+  /// How many batches retry_overdue() has retried.
+  [[nodiscard]] uint64_t overdue_batches() const { return overdue_batches_; }
 
  private:
-  struct Round {
-    uint64_t first = 0, end = 0;  ///< numbers of the readings that it was asked for
-    Instant asked;
-    Index index;
-    bool confirmed = false;
+  struct Batch {
+    uint64_t first = 0, end = 0;  ///< the numbers of its reads in reads_
+    Instant started;
+    std::optional<Index> index;  ///< set when the batch is confirmed
   };
-  static constexpr Duration kPatience = Duration::millis(5);
-  /// A tick of the node loop (NodeSettings::tick) wakes who waits for it.
-  static constexpr Duration kPatientRounds = Duration::millis(8);
-  /// After an outage very many readings become ready at once. The rest waits for the next turn.
+  /// Distant members confirm late. After this time the next batch starts anyway.
+  static constexpr Duration kOverlapAfter = Duration::millis(5);
+  /// Ten thousand polls a second would use a whole core if each had its own batch.
+  static constexpr Duration kPollInterval = Duration::millis(8);
+  /// After an outage very many reads become ready at once. The rest waits for the next turn.
   static constexpr size_t kReadyMax = 512;
-  WaitingCalls<Reading> readings_;
-  uint64_t asked_below_ = 0;  ///< readings with lower numbers have a round
-  uint64_t ready_below_ = 0;  ///< readings with lower numbers may be served
-  bool urgent_ = false;  ///< a reading without a round is not patient
-  Instant last_asked_{std::numeric_limits<int64_t>::min() / 2};
-  std::map<uint64_t, Round> rounds_;
-  uint64_t next_ = 1;
-  uint64_t slow_ = 0;
+
+  WaitingCalls<Read> reads_;
+  uint64_t batched_below_ = 0;    ///< reads with lower numbers are in a batch
+  uint64_t ready_below_ = 0;      ///< reads with lower numbers may be executed
+  bool has_urgent_read_ = false;  ///< one of the new reads is not a poll
+  Instant last_started_{std::numeric_limits<int64_t>::min() / 2};
+  std::map<uint64_t, Batch> batches_;
+  uint64_t next_id_ = 1;
+  uint64_t overdue_batches_ = 0;
 };
 
 }  // namespace rallypoint::server

@@ -85,7 +85,7 @@ TEST_F(RallyCalls, ACallerThatGivesUpHearsForWhat) {
   nodes.run(Duration::millis(2500));
   EXPECT_FALSE(follower.answered(waits));
   nodes.run(Duration::millis(500));
-  EXPECT_THAT(answer(follower, waits), HasSubstr("DeadlineExceeded: waited in vain for key 'k' of run 'job'"));
+  EXPECT_THAT(answer(follower, waits), HasSubstr("DeadlineExceeded: timed out waiting for key 'k' of run 'job'"));
   call(follower, request_of(v1::STORE_SET, {"k"}, {"v"}));
   nodes.run(Duration::seconds(1));
   EXPECT_EQ(follower.answers.by_token[waits].size(), 1u);

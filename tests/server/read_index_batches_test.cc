@@ -1,4 +1,4 @@
-// Which reads share a round, and when a round begins.
+// Which reads share a batch, and when a batch begins.
 #include "server/requests/read_index_batches.h"
 
 #include <gtest/gtest.h>
@@ -13,66 +13,66 @@ struct Reading {
 };
 
 struct ReadIndexBatchesTest : testing::Test {
-  /// The names of the readings that index `applied` lets go, in order.
+  /// The names of the reads that index `applied` lets go, in order.
   std::vector<int> ready(uint64_t applied) {
     std::vector<int> names;
-    for (const Reading& reading : rounds.take_ready(Index(applied))) names.push_back(reading.name);
+    for (const Reading& read : batches.take_ready(Index(applied))) names.push_back(read.name);
     return names;
   }
   static Instant at(int64_t ms) { return Instant() + Duration::millis(ms); }
 
-  ReadIndexBatches<Reading> rounds;
+  ReadIndexBatches<Reading> batches;
 };
 
-TEST_F(ReadIndexBatchesTest, OneRoundIsUnderWayAndWhatComesMeanwhileSharesTheNext) {
-  rounds.add({1});
-  const uint64_t first = rounds.take(at(100));
+TEST_F(ReadIndexBatchesTest, OneBatchIsUnderWayAndWhatComesMeanwhileSharesTheNext) {
+  batches.add({1});
+  const uint64_t first = batches.start_batch(at(100));
   ASSERT_NE(first, 0);
-  rounds.add({2});
-  rounds.add({3});
-  EXPECT_EQ(rounds.take(at(101)), 0);
-  rounds.confirmed(first, Index(7));
+  batches.add({2});
+  batches.add({3});
+  EXPECT_EQ(batches.start_batch(at(101)), 0);
+  batches.confirm(first, Index(7));
   EXPECT_EQ(ready(6), std::vector<int>());
   EXPECT_EQ(ready(7), std::vector<int>{1});
-  const uint64_t second = rounds.take(at(101));
+  const uint64_t second = batches.start_batch(at(101));
   ASSERT_GT(second, first);
-  rounds.confirmed(second, Index(7));
+  batches.confirm(second, Index(7));
   EXPECT_EQ(ready(7), (std::vector<int>{2, 3}));
-  EXPECT_TRUE(rounds.is_empty());
+  EXPECT_TRUE(batches.is_empty());
 }
 
-TEST_F(ReadIndexBatchesTest, PatientReadingsWaitForCompanyAndOthersTakeThemAlong) {
-  rounds.add({1}, true);
-  const uint64_t first = rounds.take(at(100));
-  ASSERT_NE(first, 0) << "alone, long after the round before: it need not wait";
-  rounds.confirmed(first, Index(1));
-  rounds.add({2}, true);
-  rounds.add({3}, true);
-  EXPECT_EQ(rounds.take(at(104)), 0);
-  const uint64_t second = rounds.take(at(108));
+TEST_F(ReadIndexBatchesTest, PollsWaitToShareABatchUnlessAnotherReadStartsOne) {
+  batches.add({1}, true);
+  const uint64_t first = batches.start_batch(at(100));
+  ASSERT_NE(first, 0) << "alone, long after the batch before: it need not wait";
+  batches.confirm(first, Index(1));
+  batches.add({2}, true);
+  batches.add({3}, true);
+  EXPECT_EQ(batches.start_batch(at(104)), 0);
+  const uint64_t second = batches.start_batch(at(108));
   ASSERT_NE(second, 0);
-  rounds.confirmed(second, Index(1));
+  batches.confirm(second, Index(1));
   EXPECT_EQ(ready(1), (std::vector<int>{1, 2, 3}));
-  rounds.add({4}, true);
-  EXPECT_EQ(rounds.take(at(109)), 0);
-  rounds.add({5});
-  rounds.confirmed(rounds.take(at(109)), Index(1));
+  batches.add({4}, true);
+  EXPECT_EQ(batches.start_batch(at(109)), 0);
+  batches.add({5});
+  batches.confirm(batches.start_batch(at(109)), Index(1));
   EXPECT_EQ(ready(1), (std::vector<int>{4, 5}));
 }
 
-TEST_F(ReadIndexBatchesTest, ALostRoundIsAskedForAgainAtOnceAndItsLateAnswerServesNobody) {
-  rounds.add({1}, true);
-  const uint64_t lost = rounds.take(at(100));
-  rounds.failed(lost);
-  const uint64_t again = rounds.take(at(101));
+TEST_F(ReadIndexBatchesTest, ALostBatchIsAskedForAgainAtOnceAndItsLateAnswerServesNobody) {
+  batches.add({1}, true);
+  const uint64_t lost = batches.start_batch(at(100));
+  batches.retry_batch(lost);
+  const uint64_t again = batches.start_batch(at(101));
   ASSERT_GT(again, lost);
-  rounds.confirmed(lost, Index(1));
+  batches.confirm(lost, Index(1));
   EXPECT_EQ(ready(1), std::vector<int>());
-  rounds.confirmed(again, Index(1));
+  batches.confirm(again, Index(1));
   EXPECT_EQ(ready(1), std::vector<int>{1});
 }
 
-/// Counts how often the call of a reading is looked at.
+/// Counts how often the call of a read is looked at.
 struct ObservedCall {
   Call call;
   size_t* looks;
@@ -87,21 +87,21 @@ TEST_F(ReadIndexBatchesTest, CancellingAReadDoesNotVisitTheOthers) {
   ReadIndexBatches<Observed> observed;
   size_t looks = 0;
   for (uint64_t token = 0; token < 2000; ++token) observed.add({{{nullptr, token}, &looks}, at(1000)});
-  const uint64_t round = observed.take(at(100));
+  const uint64_t batch = observed.start_batch(at(100));
   for (uint64_t token = 1; token < 2000; ++token) observed.cancel({nullptr, token});
   EXPECT_LE(looks, 4000u);
-  observed.confirmed(round, Index(1));
+  observed.confirm(batch, Index(1));
   EXPECT_EQ(observed.take_ready(Index(1)).size(), 1u);
 }
 
 TEST_F(ReadIndexBatchesTest, ManyReadyReadsAreServedInSeveralTurnsAndALaterReadIsNotAmongThem) {
-  for (int i = 0; i < 600; ++i) rounds.add({i});
-  rounds.confirmed(rounds.take(at(100)), Index(1));
+  for (int i = 0; i < 600; ++i) batches.add({i});
+  batches.confirm(batches.start_batch(at(100)), Index(1));
   EXPECT_EQ(ready(1).size(), 512u);
-  rounds.add({600});
-  EXPECT_TRUE(rounds.has_ready());
+  batches.add({600});
+  EXPECT_TRUE(batches.has_ready());
   EXPECT_EQ(ready(1).back(), 599);
-  EXPECT_FALSE(rounds.has_ready());
+  EXPECT_FALSE(batches.has_ready());
 }
 
 }  // namespace

@@ -1,0 +1,138 @@
+#include "server/requests/v3_writes.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "server/state/command.pb.h"
+
+namespace rallypoint::server {
+namespace {
+
+constexpr Duration kAlarmRetryInterval = Duration::seconds(1);
+/// The alarm is cleared below this share of the quota. At 100 it would be raised and cleared all the time.
+constexpr int64_t kAlarmClearPercent = 95;
+/// A write of a session that waited longer could be executed after its own retry, whose answer is no longer
+/// kept. Must be less than KeptAnswers::Settings::first_sent_margin. The client sends the write again.
+constexpr Duration kSessionWriteTimeoutMax = Duration::seconds(25);
+
+bool parse_v3_message(std::string_view bytes, google::protobuf::Message& message) {
+  return message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
+}
+
+bool is_physical_compaction(const V3Write& write) {
+  if (write.kind != V3WriteKind::kCompact) return false;
+  etcdserverpb::CompactionRequest compaction;
+  return parse_v3_message(write.message.view(), compaction) && compaction.physical();
+}
+
+}  // namespace
+
+void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& context) {
+  pb::Command command;
+  auto* body = command.mutable_v3_write();
+  body->set_kind(static_cast<uint32_t>(write.kind));
+  body->set_request(write.message.data(), write.message.size());
+  WriteKey{write.idempotency_key, write.session.answered_below, write.session.first_sent}.put_into(*body);
+  if (is_physical_compaction(write)) physical_compactions_.insert(call_key(write.call));
+  if (!write.temporary_key.empty()) temporary_keys_[call_key(write.call)] = {std::move(write.temporary_key)};
+  if (write.session.answered_below != 0) deadline = std::min(deadline, context.now + kSessionWriteTimeoutMax);
+  queues_.proposals.add(write.call, Proposals::Kind::kV3, command.SerializeAsString(), deadline);
+}
+
+void V3Writes::write_applied(Call call, mvcc::Outcome outcome, const RequestContext& context) {
+  if (!outcome.status.is_ok()) return fail_write(call, std::move(outcome.status), context.at);
+  if (const auto temporary = temporary_keys_.extract(call_key(call));
+      temporary && temporary.mapped().is_abandoned)
+    return delete_temporary_key(temporary.mapped(), outcome.response, context.now);
+  Bytes response(std::move(outcome.response));
+  if (physical_compactions_.erase(call_key(call)) == 0)
+    return queues_.replies.add(call, queues_.long_reads.unsent().count(call, std::move(response)));
+  compaction_answers_.emplace(call_key(call), std::move(response));
+  answer_physical_compactions(context.machine);
+}
+
+bool V3Writes::write_timed_out(Call call, bool was_proposed, const RaftPosition& at) {
+  cancel(call);
+  if (!was_proposed) temporary_keys_.erase(call_key(call));
+  // etcd has one text for both cases. Only Unavailable says that the write was not executed.
+  queues_.replies.fail(
+      call, {was_proposed ? Code::kOutcomeUnknown : Code::kUnavailable, "etcdserver: request timed out"}, at);
+  return temporary_keys_.contains(call_key(call));
+}
+
+void V3Writes::fail_write(Call call, Status status, const RaftPosition& at) {
+  temporary_keys_.erase(call_key(call));
+  physical_compactions_.erase(call_key(call));
+  queues_.replies.fail(call, std::move(status), at);
+}
+
+void V3Writes::cancel(Call call) {
+  if (const auto it = temporary_keys_.find(call_key(call)); it != temporary_keys_.end())
+    it->second.is_abandoned = true;
+  physical_compactions_.erase(call_key(call));
+  compaction_answers_.erase(call_key(call));
+}
+
+void V3Writes::answer_physical_compactions(const StateMachine& machine) {
+  if (compaction_answers_.empty() || machine.v3().keyspace().has_rows_to_delete()) return;
+  for (auto& [call, response] : std::exchange(compaction_answers_, {}))
+    queues_.replies.add({call.first, call.second}, std::move(response));
+}
+
+void V3Writes::delete_temporary_key(const TemporaryKey& temporary, std::string_view txn_response,
+                                    Instant now) {
+  etcdserverpb::TxnResponse creation;
+  if (!parse_v3_message(txn_response, creation) || !creation.succeeded()) return;
+  // The client may have written the key again through another member. Then the key stays.
+  etcdserverpb::TxnRequest txn;
+  etcdserverpb::Compare& unchanged = *txn.add_compare();
+  unchanged.set_target(etcdserverpb::Compare::MOD);
+  unchanged.set_key(temporary.key);
+  unchanged.set_mod_revision(creation.header().revision());
+  txn.add_success()->mutable_request_delete_range()->set_key(temporary.key);
+  propose_internal(V3WriteKind::kTxn, txn, now);
+}
+
+bool V3Writes::exceeds_quota(const V3Write& write, const V3State& state) const {
+  if (state.keyspace().live_bytes() + static_cast<int64_t>(write.message.size()) <= settings_.quota_bytes)
+    return false;
+  // A retry must get its kept answer, even if its first try has filled the quota.
+  if (write.session.first_sent.us != 0 || state.kept_answers().has(write.idempotency_key)) return false;
+  if (write.kind != V3WriteKind::kTxn)
+    return write.kind == V3WriteKind::kPut || write.kind == V3WriteKind::kLeaseGrant;
+  etcdserverpb::TxnRequest txn;
+  return parse_v3_message(write.message.view(), txn) && V3State::puts_something(txn);
+}
+
+Status V3Writes::enforce_quota(const V3Write& write, const RequestContext& context) {
+  if (!exceeds_quota(write, context.machine.v3())) return Status::ok();
+  if (!context.machine.v3().has_alarm(etcdserverpb::NOSPACE))
+    propose_alarm(etcdserverpb::AlarmRequest::ACTIVATE, context.now);
+  return Status::resource_exhausted("etcdserver: mvcc: database space exceeded");
+}
+
+void V3Writes::clear_quota_alarm(const StateMachine& machine, Instant now) {
+  if (machine.v3().keyspace().live_bytes() > settings_.quota_bytes / 100 * kAlarmClearPercent) return;
+  for (const auto& [alarm, is_automatic] : machine.v3().alarms())
+    if (is_automatic) return propose_alarm(etcdserverpb::AlarmRequest::DEACTIVATE, now);
+}
+
+void V3Writes::propose_alarm(etcdserverpb::AlarmRequest::AlarmAction action, Instant now) {
+  if (now <= alarm_proposed_at_ + kAlarmRetryInterval) return;
+  alarm_proposed_at_ = now;
+  etcdserverpb::AlarmRequest alarm;
+  alarm.set_action(action);
+  alarm.set_alarm(etcdserverpb::NOSPACE);
+  if (action == etcdserverpb::AlarmRequest::ACTIVATE) alarm.set_memberid(self_.value());
+  propose_internal(V3WriteKind::kAlarm, alarm, now);
+}
+
+void V3Writes::propose_internal(V3WriteKind kind, const google::protobuf::Message& message, Instant now) {
+  pb::Command command;
+  command.mutable_v3_write()->set_kind(static_cast<uint32_t>(kind));
+  command.mutable_v3_write()->set_request(message.SerializeAsString());
+  command.mutable_v3_write()->set_automatic(kind == V3WriteKind::kAlarm);
+  queues_.proposals.add({}, Proposals::Kind::kInternal, command.SerializeAsString(), now + settings_.timeout);
+}
+
+}  // namespace rallypoint::server

@@ -1,0 +1,48 @@
+#include "server/requests/watch_streams.h"
+
+#include <utility>
+
+namespace rallypoint::server {
+
+watch::StreamId WatchStreams::open(Call call) {
+  const auto [it, is_new] = stream_of_call_.try_emplace(call_key(call), next_stream_);
+  if (is_new) call_of_stream_[next_stream_++] = call;
+  return it->second;
+}
+
+void WatchStreams::set_flow(Call call, bool is_open) {
+  if (const auto it = stream_of_call_.find(call_key(call)); it != stream_of_call_.end())
+    hub_.set_flow(it->second, is_open);
+}
+
+void WatchStreams::close(Call call) {
+  const auto it = stream_of_call_.find(call_key(call));
+  if (it == stream_of_call_.end()) return;
+  hub_.close(it->second);
+  call_of_stream_.erase(it->second);
+  stream_of_call_.erase(it);
+}
+
+void WatchStreams::flush(Replies& replies) {
+  for (watch::StreamOutput& output : hub_.take_output()) {
+    const auto it = call_of_stream_.find(output.stream);
+    if (it == call_of_stream_.end()) continue;
+    WatchParts parts;
+    parts.parts.reserve(output.parts.size());
+    for (watch::Part& part : output.parts) parts.parts.push_back({part.watch_id, std::move(part.response)});
+    Reply reply;
+    reply.body = std::move(parts);
+    reply.final = false;
+    replies.add(it->second, std::move(reply));
+  }
+}
+
+bool WatchStreams::has_room(watch::StreamId stream) const {
+  return unsent_.has_room(call_of_stream_.at(stream));
+}
+
+Bytes WatchStreams::count(watch::StreamId stream, Bytes response) {
+  return unsent_.count(call_of_stream_.at(stream), std::move(response));
+}
+
+}  // namespace rallypoint::server

@@ -1,0 +1,44 @@
+// WatchStreams connects the v3 Watch calls of this member with the streams of its WatchHub, and limits the
+// memory of the events that clients have not read.
+//
+// Owned by V3Requests, single-threaded.
+#pragma once
+
+#include <map>
+#include <unordered_map>
+
+#include "server/calls/replies.h"
+#include "server/calls/waiting_calls.h"
+#include "server/requests/output_budget.h"
+#include "storage/watch/watch_hub.h"
+
+namespace rallypoint::server {
+
+class WatchStreams final : private watch::OutputMeter {
+ public:
+  WatchStreams(const watch::WatchHub::Settings& settings, const OutputBudget::Limits& limits)
+      : hub_(settings, this), unsent_(limits) {}
+
+  /// Returns the stream of the call, which is new at the call's first message.
+  watch::StreamId open(Call call);
+  /// Pauses or resumes the events of a stream. Unknown calls are ignored, also by close().
+  void set_flow(Call call, bool is_open);
+  void close(Call call);
+  /// Moves the hub's output into the replies.
+  void flush(Replies& replies);
+
+  watch::WatchHub& hub() { return hub_; }
+  [[nodiscard]] const watch::WatchHub& hub() const { return hub_; }
+
+ private:
+  [[nodiscard]] bool has_room(watch::StreamId stream) const override;
+  Bytes count(watch::StreamId stream, Bytes response) override;
+
+  watch::WatchHub hub_;
+  OutputBudget unsent_;
+  watch::StreamId next_stream_ = 1;
+  std::map<CallKey, watch::StreamId> stream_of_call_;
+  std::unordered_map<watch::StreamId, Call> call_of_stream_;
+};
+
+}  // namespace rallypoint::server
