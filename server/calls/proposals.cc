@@ -40,6 +40,7 @@ std::vector<Bytes> Proposals::take(Instant now) {
       origin.set_node(self_.value());
       origin.set_incarnation(incarnation_);
       origin.set_sequence(it->first);
+      origin.set_caller(static_cast<uint64_t>(write.kind == Kind::kInternal ? auth::Caller::kMember : write.call.caller));
       origin.set_low_water(writes_.begin()->first);
       std::string command;
       command.reserve(48 + write.command.size());

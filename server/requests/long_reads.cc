@@ -65,6 +65,13 @@ void LongReads::resume(const Call& call) {
     enqueue(it->second);
 }
 
+std::vector<Call> LongReads::calls() const {
+  std::vector<Call> calls;
+  calls.reserve(jobs_.size());
+  for (const auto& [key, job] : jobs_) calls.push_back(job.call);
+  return calls;
+}
+
 void LongReads::cancel(const Call& call) {
   if (const auto it = jobs_.find(call_key(call)); it != jobs_.end()) remove(it->second);
 }

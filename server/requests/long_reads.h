@@ -1,5 +1,5 @@
-// LongReads: decides which reads are answered at once, and runs the others in slices (server/requests/long_read.h).
-// Connections take turns, so a client gains nothing by sending many reads.
+// LongReads: decides which reads are answered at once, and runs the others in slices
+// (server/requests/long_read.h). Connections take turns, so a client gains nothing by sending many reads.
 //
 //   queued --> running --> joining its pieces --> answered
 //     ^                          |
@@ -61,6 +61,7 @@ class LongReads {
   /// The client of a stream is ready for the next part. Unknown calls are ignored, also by cancel().
   void resume(const Call& call);
   void cancel(const Call& call);
+  [[nodiscard]] std::vector<Call> calls() const;
 
   [[nodiscard]] bool has_work() const { return !ready_.empty(); }
   /// Runs at most one slice. Requires has_work().

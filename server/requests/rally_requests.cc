@@ -4,6 +4,8 @@
 
 #include "raft/base/liveness.h"
 #include "raft/base/yield.h"
+#include "server/requests/access_checks.h"
+#include "server/state/access_rules.h"
 #include "server/state/command.pb.h"
 
 namespace rallypoint::server {
@@ -35,6 +37,21 @@ v1::WatchRequest watch_request_of(const RallyCall& call) {
   return request;
 }
 
+Status check_rally_access(const RallyCall& call, const StateMachine& machine) {
+  return AccessRules(machine, call.call.caller).check_rally(call.kind, call.message.view());
+}
+
+/// Evaluates the call. A list has only the jobs that the caller may read.
+Answer ask_as_caller(const RallyCall& call, const StateMachine& machine) {
+  if (call.kind != rendezvous::Kind::kListJobs) return machine.rally().ask(call.kind, call.message.view());
+  v1::ListJobsRequest request;
+  if (!request.ParseFromString(call.message.to_string()))
+    return Answer::failed(Status::invalid_argument("malformed request"));
+  return machine.rally().jobs().list(request, [&](std::string_view job) {
+    return machine.auth().policy().check_run(call.call.caller, auth::Access::kRead, job).is_ok();
+  });
+}
+
 }  // namespace
 
 void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
@@ -62,6 +79,8 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   RallyCall& request = open.request;
   const StateMachine& machine = context.machine;
   set_state(open, State::kExecuting);
+  if (Status status = check_rally_access(request, machine); !status.is_ok())
+    return fail_read(id, std::move(status), context.now, context.at);
   if (!request.logged && !request.idempotency_key.empty()) {
     // An earlier try may have written. If so, the log returns its kept answer.
     const KeptAnswers& kept = machine.v3().kept_answers();
@@ -75,7 +94,7 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
     watch.clear_seen();
     request.message = Bytes(watch.SerializeAsString());
   }
-  Answer answer = machine.rally().ask(request.kind, request.message.view());
+  Answer answer = ask_as_caller(request, machine);
   switch (answer.what) {
     case Answer::What::kDone:
       return reply(open, std::move(answer), context);
@@ -153,6 +172,16 @@ void RallyRequests::state_replaced(const RequestContext& context) {
   std::set<uint64_t> parked;
   for (const auto& [key, ids] : parked_by_key_) parked.insert(ids.begin(), ids.end());
   for (const uint64_t id : parked) execute_read(id, context);
+}
+
+void RallyRequests::policy_changed(const PolicyChange& change, const RequestContext& context) {
+  for (auto it = calls_.begin(); it != calls_.end();) {
+    const OpenCall& open = (it++)->second;
+    // Calls in the other states are checked at their next step.
+    if (open.state != State::kParked || !change.may_restrict(open.request.call.caller)) continue;
+    if (Status status = check_rally_access(open.request, context.machine); !status.is_ok())
+      fail_read(open.id, std::move(status), context.now, context.at);
+  }
 }
 
 void RallyRequests::reply(OpenCall& open, Answer answer, const RequestContext& context) {

@@ -45,6 +45,8 @@ class RallyRequests {
   void entries_applied(const Effects& effects, const RequestContext& context);
   /// Evaluates all parked calls.
   void state_replaced(const RequestContext& context);
+  /// Ends the calls that have lost a permission.
+  void policy_changed(const PolicyChange& change, const RequestContext& context);
 
   void fail_read(uint64_t id, Status status, Instant now, const RaftPosition& at);
   void fail_write(Call call, Status status, Instant now, const RaftPosition& at);

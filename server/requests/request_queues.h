@@ -17,6 +17,8 @@
 
 namespace rallypoint::server {
 
+struct PolicyChange;
+
 /// The member at the time of a step.
 struct RequestContext {
   const StateMachine& machine;
@@ -34,9 +36,13 @@ struct WaitingRead {
   struct LeaseQuestionId {
     uint64_t id;
   };
+  /// Refers to a request in AccessGate.
+  struct GatedRequestId {
+    uint64_t id;
+  };
 
-  Call call;  ///< empty for the two ids, whose owners handle cancellation
-  std::variant<V2Read, V2Write, V3Read, V3KeepAlive, RallyCallId, LeaseQuestionId> request;
+  Call call;  ///< empty for RallyCallId and LeaseQuestionId, whose owners handle cancellation
+  std::variant<V2Read, V2Write, V3Read, V3KeepAlive, RallyCallId, LeaseQuestionId, GatedRequestId> request;
   Instant deadline;
 };
 

@@ -6,6 +6,7 @@
 
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
+#include "server/requests/access_checks.h"
 
 namespace rallypoint::server {
 namespace {
@@ -36,18 +37,22 @@ void Requests::take(std::vector<Request>&& batch, StateMachine& machine, Instant
   const RequestContext context{machine, now, at};
   for (Request& request : batch) {
     yield_point();
-    if (queues_.proposals.is_full() && refuse_write(request, at)) continue;
-    admit(std::move(request), context, clock);
+    if (gate_.admit(request, context)) admit(std::move(request), context, clock);
   }
   renewals_.tick(now);
 }
 
 void Requests::admit(Request&& request, const RequestContext& context, const v2::Clock& clock) {
+  if (interceptor_ && interceptor_(request)) return;
+  if (queues_.proposals.is_full() && refuse_write(request, context.at)) return;
   const ByRequestKind handlers{
       [&](V2Write& write) { v2_.admit(std::move(write), context); },
       [&](V2Read& read) { v2_.admit(std::move(read), context, clock); },
       [&](V2Watch& watch) { v2_.admit(watch, context); },
-      [&](CancelWatch& cancellation) { v2_.cancel(cancellation.call); },
+      [&](CancelWatch& cancellation) {
+        gate_.cancel(cancellation.call);
+        v2_.cancel(cancellation.call);
+      },
       [&](V3Write& write) { v3_.admit(std::move(write), context); },
       [&](V3Read& read) {
         if (RALLY_SERVER_BUG(kReadUnconfirmed)) read.linearizable = false;
@@ -80,6 +85,7 @@ bool Requests::refuse_write(const Request& request, const RaftPosition& at) {
 }
 
 void Requests::cancel(const CancelCall& request, Instant now) {
+  gate_.cancel(request.call);
   v3_.cancel(request.call);
   rally_.cancel(request.call, now,
                 request.given_up ? AgentLiveness::End::kGivenUp : AgentLiveness::End::kBroken);
@@ -102,6 +108,11 @@ void Requests::serve_reads(StateMachine& machine, Instant now, const v2::Clock& 
   const RequestContext context{machine, now, at};
   const Index applied = RALLY_SERVER_BUG(kServeBeforeApplied) ? Index(UINT64_MAX) : at.applied;
   for (WaitingRead& ready : queues_.reads.take_ready(applied)) {
+    if (Status status = check_access(ready, machine);
+        !status.is_ok() && !RALLY_SERVER_BUG(kReadsCheckedEarly)) {
+      queues_.replies.fail(ready.call, std::move(status), at);
+      continue;
+    }
     const ByRequestKind handlers{
         [&](V2Read& read) { v2_.execute_read(read, context, clock); },
         [&](V2Write& write) { v2_.execute_read(write, ready.deadline, context); },
@@ -114,6 +125,10 @@ void Requests::serve_reads(StateMachine& machine, Instant now, const v2::Clock& 
           ++keyless_reads_;
           rally_.execute_read(call.id, context);
         },
+        [&](WaitingRead::GatedRequestId gated) {
+          if (auto request = gate_.execute_read(gated.id, context))
+            admit(std::move(*request), context, clock);
+        },
         [&](WaitingRead::LeaseQuestionId question) {
           lease_coordinator_.confirmed(question.id, machine, now, at);
         },
@@ -124,6 +139,7 @@ void Requests::serve_reads(StateMachine& machine, Instant now, const v2::Clock& 
 
 void Requests::applied(Effects& effects, StateMachine& machine, Instant now, const RaftPosition& at) {
   const RequestContext context{machine, now, at};
+  follow_policy(context);
   for (Effects::Answer& answer : effects.answers) {
     if (answer.node != self_ || answer.incarnation != incarnation()) continue;
     if (const auto waiter = queues_.proposals.finish(answer.sequence))
@@ -133,6 +149,17 @@ void Requests::applied(Effects& effects, StateMachine& machine, Instant now, con
   rally_.entries_applied(effects, context);
   v3_.entries_applied(effects, context);
   v2_.entries_applied(effects, context);
+}
+
+void Requests::follow_policy(const RequestContext& context) {
+  const auth::Policy& policy = context.machine.auth().policy();
+  if (policy.serial == policy_.serial()) return;
+  const auto before = policy_.exchange(policy);
+  if (!policy.enabled || RALLY_SERVER_BUG(kRevokedWatchGoesOn)) return;
+  const PolicyChange change{*before, policy};
+  v2_.policy_changed(change, context);
+  v3_.policy_changed(change, context);
+  rally_.policy_changed(change, context);
 }
 
 void Requests::write_applied(const Proposals::Waiter& waiter, Effects::Answer& answer,
@@ -154,6 +181,7 @@ void Requests::write_applied(const Proposals::Waiter& waiter, Effects::Answer& a
 
 void Requests::state_replaced(const StateMachine& machine, Instant now, const RaftPosition& at) {
   const RequestContext context{machine, now, at};
+  follow_policy(context);
   v2_.state_replaced(context);
   v3_.state_replaced(context);
   rally_.state_replaced(context);
@@ -220,8 +248,10 @@ void Requests::read_timed_out(const WaitingRead& read, Instant now, const RaftPo
   ++reads_timed_out_;
   // LeaseCoordinator::expire() ends its own questions.
   if (std::holds_alternative<WaitingRead::LeaseQuestionId>(read.request)) return;
-  const bool is_v3 =
-      std::holds_alternative<V3Read>(read.request) || std::holds_alternative<V3KeepAlive>(read.request);
+  const bool is_gated = std::holds_alternative<WaitingRead::GatedRequestId>(read.request);
+  if (is_gated && !gate_.cancel(read.call)) return;  // an earlier message of the stream has timed out
+  const bool is_v3 = is_gated || std::holds_alternative<V3Read>(read.request) ||
+                     std::holds_alternative<V3KeepAlive>(read.request);
   const Status status = Status::unavailable(is_v3 ? "etcdserver: request timed out"
                                                   : "no leader answered in time; nothing was changed");
   if (const auto* call = std::get_if<WaitingRead::RallyCallId>(&read.request))

@@ -7,6 +7,7 @@
 //             +--> [reads: wait for a read index] --> execute_read() --> [long_reads] --+
 //             +-- serializable -----------------------^                  (if large)
 //
+// Before admit(), the AccessGate checks the permissions.
 // The queues in brackets are in RequestQueues. A call leaves them early by cancel() or at its deadline.
 // Writes and reads are retried after an election, so a client sees a pause and not an error. A write is
 // applied once however often it is proposed (server/state/sessions.h).
@@ -15,12 +16,16 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
+#include <utility>
 #include <vector>
 
 #include "server/api/api.h"
 #include "server/coordination/agent_liveness.h"
 #include "server/coordination/lease_coordinator.h"
 #include "server/coordination/lease_renewals.h"
+#include "server/requests/access_gate.h"
+#include "server/requests/published_policy.h"
 #include "server/requests/rally_requests.h"
 #include "server/requests/request_queues.h"
 #include "server/requests/v2_requests.h"
@@ -43,8 +48,18 @@ class Requests {
   void set_incarnation(uint64_t incarnation) { queues_.proposals.set_incarnation(incarnation); }
   [[nodiscard]] uint64_t incarnation() const { return queues_.proposals.incarnation(); }
 
-  /// Admits a batch from a net loop. `now` is the monotonic clock, and `clock` is the time for TTLs. The
-  /// batch must not contain ChangeMember, V3MoveLeader or V3Defragment, which the node loop handles.
+  /// Sees each request that has passed the gate, and returns true if it has handled it. It must handle
+  /// ChangeMember, V3MoveLeader and V3Defragment.
+  using Interceptor = std::function<bool(const Request&)>;
+  void set_interceptor(Interceptor interceptor) { interceptor_ = std::move(interceptor); }
+
+  /// If users or roles have changed, publishes them and ends the calls that have lost a permission. Must be
+  /// called once before clients connect; applied() and state_replaced() call it themselves.
+  void follow_policy(const RequestContext& context);
+  /// Thread safe.
+  [[nodiscard]] const PublishedPolicy& published_policy() const { return policy_; }
+
+  /// Admits a batch from a net loop. `now` is the monotonic clock, and `clock` is the time for TTLs.
   void take(std::vector<Request>&& batch, StateMachine& machine, Instant now, const v2::Clock& clock,
             const RaftPosition& at);
 
@@ -122,6 +137,9 @@ class Requests {
   V2Requests v2_;
   V3Requests v3_;
   RallyRequests rally_;
+  AccessGate gate_{queues_, v3_};
+  PublishedPolicy policy_;
+  Interceptor interceptor_;
   uint64_t keyless_reads_ = 0;
   uint64_t writes_timed_out_ = 0;
   uint64_t reads_timed_out_ = 0;

@@ -23,6 +23,13 @@ void SnapshotStreams::resume(const Call& call) {
     jobs_.push_back({it->second, SnapshotJob::What::kNext});
 }
 
+std::vector<Call> SnapshotStreams::calls() const {
+  std::vector<Call> calls;
+  calls.reserve(clients_.size());
+  for (const auto& [key, client] : clients_) calls.push_back(client.call);
+  return calls;
+}
+
 void SnapshotStreams::cancel(const Call& call) {
   if (const auto it = id_of_call_.find(call_key(call)); it != id_of_call_.end()) remove(it->second);
 }

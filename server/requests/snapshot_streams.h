@@ -35,6 +35,7 @@ class SnapshotStreams {
   /// The client is ready for the next part. Unknown calls are ignored, also by cancel().
   void resume(const Call& call);
   void cancel(const Call& call);
+  [[nodiscard]] std::vector<Call> calls() const;
   /// Sends a part that the snapshotter has read.
   void send(SnapshotPart&& part, const etcdserverpb::ResponseHeader& header, Instant now,
             const RaftPosition& at);

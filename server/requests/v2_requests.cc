@@ -4,6 +4,8 @@
 #include <vector>
 
 #include "server/api/v2_json.h"
+#include "server/requests/access_checks.h"
+#include "server/state/access_rules.h"
 #include "server/state/command.pb.h"
 #include "server/state/v2_command.h"
 
@@ -44,7 +46,7 @@ void V2Requests::admit(const V2Watch& watch, const RequestContext& context) {
   headers.final = false;
   queues_.replies.add(watch.call, std::move(headers));
 
-  const Watch entry{watch.call, tree.index()};
+  const Watch entry{watch.call, tree.index(), watch.request};
   const auto& started = std::get<v2::WatcherHub::Started>(added);
   for (const v2::EventPtr& event : started.events)
     send_event(entry, event, {}, !started.registered && &event == &started.events.back(), context.at);
@@ -103,6 +105,17 @@ void V2Requests::state_replaced(const RequestContext& context) {
   }
   watches_.clear();
   watch_of_call_.clear();
+}
+
+void V2Requests::policy_changed(const PolicyChange& change, const RequestContext& context) {
+  for (auto it = watches_.begin(); it != watches_.end();) {
+    const Watch& watch = (it++)->second;
+    if (!change.may_restrict(watch.call.caller)) continue;
+    Status status = AccessRules(context.machine, watch.call.caller).check(watch.request);
+    if (status.is_ok()) continue;
+    queues_.replies.fail(watch.call, std::move(status), context.at);
+    cancel(watch.call);
+  }
 }
 
 void V2Requests::cancel(Call call) {

@@ -37,6 +37,8 @@ class V2Requests {
   void entries_applied(const Effects& effects, const RequestContext& context);
   /// Ends all watches, because they have missed events.
   void state_replaced(const RequestContext& context);
+  /// Ends the calls that have lost a permission.
+  void policy_changed(const PolicyChange& change, const RequestContext& context);
   /// Drops the call's read or watch. Unknown calls are ignored.
   void cancel(Call call);
 
@@ -46,6 +48,7 @@ class V2Requests {
   struct Watch {
     Call call;
     uint64_t etcd_index = 0;  ///< at its registration
+    v2::WatchRequest request;
   };
 
   void propose(const V2Write& write, Instant deadline);

@@ -4,6 +4,8 @@
 #include <memory>
 
 #include "server/coordination/lease_answers.h"
+#include "server/requests/access_checks.h"
+#include "server/state/access_rules.h"
 
 namespace rallypoint::server {
 namespace {
@@ -13,10 +15,12 @@ const Message& as(const std::unique_ptr<google::protobuf::Message>& message) {
   return static_cast<const Message&>(*message);
 }
 
-Bytes leases_answer(const ReadContext& context) {
+Bytes leases_answer(auth::Caller caller, const ReadContext& context) {
+  const AccessRules rules(context.machine, caller);
   etcdserverpb::LeaseLeasesResponse response;
   fill_header(*response.mutable_header(), context.header, context.machine.v3().keyspace().revision());
-  for (int64_t id : context.machine.v3().lessor().leases()) response.add_leases()->set_id(id);
+  for (int64_t id : context.machine.v3().lessor().leases())
+    if (rules.check_lease(id).is_ok()) response.add_leases()->set_id(id);
   return Bytes(response.SerializeAsString());
 }
 
@@ -125,12 +129,16 @@ void V3Requests::read_in_slices(V3Read&& read, const RaftPosition& at) {
 
 /// Leases have no versions, so a list of them or of their keys is made in one step.
 void V3Requests::read_leases(const V3Read& read, const ReadContext& context) {
-  std::function<Bytes(const ReadContext&)> make = leases_answer;
+  const auth::Caller caller = read.call.caller;
+  std::function<Bytes(const ReadContext&)> make = std::bind_front(leases_answer, caller);
   size_t items_max = context.machine.v3().lessor().size();
   if (read.kind == V3Read::Kind::kLeaseTimeToLive) {
     const auto& wanted = as<etcdserverpb::LeaseTimeToLiveRequest>(read.message);
     items_max = wanted.keys() ? context.machine.v3().keyspace().keys() : 0;
-    make = [id = wanted.id(), keys = wanted.keys()](const ReadContext& then) {
+    make = [wanted, caller](const ReadContext& then) {
+      const int64_t id = wanted.id();
+      // Other keys may have been attached while the read waited.
+      const bool keys = wanted.keys() && AccessRules(then.machine, caller).check(wanted).is_ok();
       const int64_t left_s = then.machine.v3().lessor().time_left_s(id, then.clock.cluster_time).value_or(-1);
       return time_to_live_answer(then.machine, then.header, id, left_s, keys);
     };
@@ -156,7 +164,9 @@ void V3Requests::read_alarms(const V3Read& read, const RequestContext& context) 
 void V3Requests::renew(const V3KeepAlive& renewal, Instant deadline, const RequestContext& context) {
   if (context.machine.cluster_version() < ClusterVersion::k2)
     return lease_coordinator_.ask({renewal.call, renewal.lease, LeaseCoordinator::Kind::kRenew, deadline});
-  if (renewals_.needs_entry(renewal.lease, context.machine.v3().lessor(), context.now))
+  // Renewals in the log name no caller, so permissions are checked at a read index first.
+  if (!context.machine.auth().policy().enabled &&
+      renewals_.needs_entry(renewal.lease, context.machine.v3().lessor(), context.now))
     return renewals_.ask(renewal.call, renewal.lease, deadline);
   queues_.reads.add({renewal.call, renewal, deadline});
 }
@@ -198,6 +208,35 @@ void V3Requests::state_replaced(const RequestContext& context) {
   queues_.long_reads.state_replaced(context.at);
   lease_coordinator_.applied(/*leases_changed=*/true, context.machine, context.at);
   watches_.hub().state_replaced(context.machine.v3().keyspace(), header(context.at), context.now);
+}
+
+void V3Requests::policy_changed(const PolicyChange& change, const RequestContext& context) {
+  if (!lease_coordinator_.is_idle()) take_over_lease_questions(context);  // it checks no permissions
+  for (const auto& [stream, call] : watches_.calls()) {
+    if (!change.may_restrict(call.caller)) continue;
+    const auto reason_for = [&change, caller = call.caller](std::string_view key, std::string_view end) {
+      const Status status = change.after.check_range(caller, auth::Access::kRead, key, end);
+      return status.is_ok() ? std::string() : cancel_reason_of(status);
+    };
+    watches_.hub().cancel_if(stream, reason_for, context.machine.v3().keyspace(), header(context.at));
+  }
+  for (const Call& call : snapshots_.calls()) {
+    if (change.after.allows_everything(call.caller)) continue;
+    snapshots_.cancel(call);
+    queues_.replies.fail(call, change.after.refusal(call.caller), context.at);
+  }
+  // Long reads do not expose their ranges. After this error, clients log in and send the request again.
+  for (const Call& call : queues_.long_reads.calls()) {
+    if (!change.may_restrict(call.caller)) continue;
+    queues_.long_reads.cancel(call);
+    queues_.replies.fail(call, Status::invalid_argument("etcdserver: revision of auth store is old"),
+                         context.at);
+  }
+}
+
+void V3Requests::refuse_watch(Call call, const Status& refusal, const RequestContext& context) {
+  watches_.hub().refuse(watches_.open(call), cancel_reason_of(refusal), context.machine.v3().keyspace(),
+                        header(context.at));
 }
 
 void V3Requests::cancel(Call call) {

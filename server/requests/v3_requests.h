@@ -46,6 +46,10 @@ class V3Requests {
   /// Notifies watchers and waiting lease questions.
   void entries_applied(const Effects& effects, const RequestContext& context);
   void state_replaced(const RequestContext& context);
+  /// Ends the calls that have lost a permission.
+  void policy_changed(const PolicyChange& change, const RequestContext& context);
+  /// Answers a request to create a watcher. The stream stays open.
+  void refuse_watch(Call call, const Status& refusal, const RequestContext& context);
   /// Releases the state of a call whose client has left. Unknown calls are ignored.
   void cancel(Call call);
   void tick(const RequestContext& context);

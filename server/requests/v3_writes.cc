@@ -32,6 +32,7 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
   auto* body = command.mutable_v3_write();
   body->set_kind(static_cast<uint32_t>(write.kind));
   body->set_request(write.message.data(), write.message.size());
+  if (!write.secret.empty()) body->set_secret(write.secret);
   WriteKey{write.idempotency_key, write.session.answered_below, write.session.first_sent}.put_into(*body);
   if (is_physical_compaction(write)) physical_compactions_.insert(call_key(write.call));
   if (!write.temporary_key.empty()) temporary_keys_[call_key(write.call)] = {std::move(write.temporary_key)};

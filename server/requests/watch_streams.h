@@ -27,6 +27,7 @@ class WatchStreams final : private watch::OutputMeter {
   /// Moves the hub's output into the replies.
   void flush(Replies& replies);
 
+  [[nodiscard]] const std::unordered_map<watch::StreamId, Call>& calls() const { return call_of_stream_; }
   watch::WatchHub& hub() { return hub_; }
   [[nodiscard]] const watch::WatchHub& hub() const { return hub_; }
 

@@ -1,0 +1,64 @@
+// AccessGate checks the permissions of a request when it arrives at the node loop.
+//
+// This member may be behind the cluster, so a refusal is not final at once: the request waits for a read
+// index and is checked again. Thus a right that was just granted works on every member, and a refused write
+// costs no log entry. A right that was just revoked may pass the gate, so there is a second check:
+//
+//   write                       when it is applied (server/state/access_rules.h)
+//   linearizable read, renewal  at its read index; the gate skips these
+//   watch, parked call, stream  whenever users or roles change
+//   membership change           it always waits here for a read index
+//   serializable read           none: its data are as old as the permissions
+//
+// Auth commands also wait here for cluster version 4, which a new cluster reaches just after its election.
+//
+// Owned by Requests, single-threaded.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+
+#include "server/calls/waiting_calls.h"
+#include "server/requests/request_queues.h"
+#include "server/requests/v3_requests.h"
+
+namespace rallypoint::server {
+
+class AccessGate {
+ public:
+  /// While the waiting requests take more memory, refusals are final at once.
+  static constexpr size_t kBytesMax = 64 << 20;
+  /// Then an auth command fails, because some member runs an older release or is down.
+  static constexpr Duration kVersionWaitMax = Duration::seconds(3);
+
+  AccessGate(RequestQueues& queues, V3Requests& v3) : queues_(queues), v3_(v3) {}
+
+  /// Returns true if the request may go on now. Otherwise the gate has taken it.
+  bool admit(Request& request, const RequestContext& context);
+  /// Decides a waiting request at its read index. Returns it if it may go on.
+  std::optional<Request> execute_read(uint64_t id, const RequestContext& context);
+  /// Drops the call's requests without a reply. Returns false if it has none here.
+  bool cancel(const Call& call);
+
+ private:
+  struct Waiting {
+    Call call;
+    Instant deadline;
+    Instant arrived;
+    size_t bytes = 0;
+    Request request;
+  };
+
+  [[nodiscard]] bool must_wait(const Request& request, const StateMachine& machine);
+  void wait(Request&& request, const RequestContext& context);
+  Waiting remove(WaitingCalls<Waiting>::Iterator it);
+  /// Answers the request and returns true if it must not go on.
+  bool answer_here(const Waiting& waiting, const RequestContext& context);
+
+  RequestQueues& queues_;
+  V3Requests& v3_;
+  WaitingCalls<Waiting> waiting_;
+  size_t bytes_ = 0;
+};
+
+}  // namespace rallypoint::server
