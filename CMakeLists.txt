@@ -160,7 +160,7 @@ set_target_properties(rally_cli PROPERTIES UNITY_BUILD_BATCH_SIZE 0)
 target_compile_options(rally_cli PRIVATE ${quick})
 rally_library(rally_server SOURCES server/api/*.cc server/calls/*.cc server/config/*.cc server/coordination/*.cc server/node/*.cc
   server/obs/*.cc server/requests/*.cc server/rpc/*.cc server/startup/*.cc server/system/*.cc server/tcpstore/*.cc server/threads/*.cc
-  server/transport/*.cc
+  server/tls/*.cc server/transport/*.cc
   WITHOUT ${seams}
   PROTOS server/coordination/cluster_info.proto
   LINKS rally_net rally_yaml rally_v3 rally_api rally_state rally_watch rally_wal rally_snapshot rally_nghttp2 Boost::headers Boost::json Boost::url OpenSSL::SSL rally_spdlog Threads::Threads)

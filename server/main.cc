@@ -26,6 +26,8 @@
 #include "server/system/descriptors.h"
 #include "server/system/systemd.h"
 #include "server/tcpstore/listen.h"
+#include "server/tls/certs_command.h"
+#include "server/tls/member_tls.h"
 #include "storage/fs/posix_file_system.h"
 
 namespace {
@@ -67,7 +69,9 @@ bool begins_with_command_option(const std::vector<std::string>& arguments) {
 int main(int argc, char** argv) {
   open_standard_descriptors();
   net::use_only_hosts_file_and_dns();
+  net::ignore_system_openssl_config();
   const std::vector<std::string> arguments(argv + std::min(argc, 1), argv + argc);
+  if (const auto exit_code = run_certs_command(arguments)) return *exit_code;
   if (const auto exit_code = run_restore_command(client::cli::without_global_options(arguments))) return *exit_code;
   if (client::cli::is_command(arguments) || begins_with_command_option(arguments)) {
     close_early_listeners();
@@ -94,8 +98,10 @@ int main(int argc, char** argv) {
   set_check_failure_hook(log_and_abort);
   for (const std::string& warning : parsed.warnings) log_warning(warning);
 
+  const Result<MemberTls> tls = load_member_tls(options);
+  if (!tls.is_ok()) return fail(tls.status());
   storage::PosixFileSystem file_system;
-  auto bootstrapped = bootstrap(options, file_system);
+  auto bootstrapped = bootstrap(options, file_system, real_join_tools(*tls));
   if (!bootstrapped.is_ok()) return fail(bootstrapped.status());
   log_info("starting", {{"member", bootstrapped->identity.member.value()},
                         {"cluster", bootstrapped->identity.cluster_id},
@@ -106,10 +112,10 @@ int main(int argc, char** argv) {
                         {"cores", usable_cores()}});
   std::optional<SharedLoop> shared;
   if (options.net_threads == 0 && SharedLoop::pays_off()) shared.emplace();
-  Node node(options, file_system, std::move(*bootstrapped), shared ? &*shared : nullptr);
+  Node node(options, file_system, std::move(*bootstrapped), shared ? &*shared : nullptr, *tls);
   if (Status status = node.listen(); !status.is_ok()) return fail(status);
   HttpServer http(options, node, shared ? &shared->executor() : nullptr);
-  if (Status status = http.listen(); !status.is_ok()) return fail(status);
+  if (Status status = http.listen(*tls); !status.is_ok()) return fail(status);
   if (Status status = tcpstore::listen(http, options); !status.is_ok()) return fail(status);
   close_early_listeners();
   http.start();

@@ -50,6 +50,17 @@ Result<std::string> openssl_cipher_list(const std::vector<std::string>& suites) 
   return list;
 }
 
+/// Requires 2048 bits of RSA keys and refuses SHA-1, whatever the build of OpenSSL prefers. As in etcd, the
+/// signature on this side's own certificate is left for the other side to judge.
+void set_security_level(SSL_CTX* context) {
+  static const auto standard = SSL_CTX_get_security_callback(context);
+  SSL_CTX_set_security_level(context, 2);
+  SSL_CTX_set_security_callback(context, [](const SSL* connection, const SSL_CTX* owner, int check, int bits,
+                                            int algorithm, void* subject, void* extra) {
+    return check == SSL_SECOP_CA_MD ? 1 : standard(connection, owner, check, bits, algorithm, subject, extra);
+  });
+}
+
 bool is_valid_for(X509* certificate, const std::string& host) {
   return X509_check_ip_asc(certificate, host.c_str(), 0) == 1 ||
          X509_check_host(certificate, host.data(), host.size(), X509_CHECK_FLAG_NEVER_CHECK_SUBJECT,
@@ -139,7 +150,7 @@ Status TlsConfig::set_algorithms() {
     return Status::invalid_argument("the TLS versions and cipher suites together allow no connection");
   SSL_CTX_set_min_proto_version(handle(), allows_12 ? TLS1_2_VERSION : TLS1_3_VERSION);
   SSL_CTX_set_max_proto_version(handle(), allows_13 ? TLS1_3_VERSION : TLS1_2_VERSION);
-  SSL_CTX_set_security_level(handle(), 2);  // RSA needs 2048 bits, whatever the build of OpenSSL prefers.
+  set_security_level(handle());
   SSL_CTX_set_ciphersuites(handle(),
                            "TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256");
   // The default list also has finite field groups, with which one handshake can take 100 times as long.

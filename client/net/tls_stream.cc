@@ -10,6 +10,9 @@
 namespace rallypoint::net {
 namespace {
 
+/// Then a call returns, so that records without data can't keep an event loop busy.
+constexpr int kSocketReadsPerCallMax = 8;
+
 /// SSL_get_error() needs an empty queue. Looking at the queue costs much less than clearing it.
 void clear_stale_errors() {
   if (ERR_peek_error() != 0) ERR_clear_error();
@@ -64,7 +67,7 @@ int TlsStream::read_socket(BIO* bio, char* data, int size) {
   BIO_clear_retry_flags(bio);
   if (!self.socket_drained_) {
     const ssize_t got = ::recv(self.socket_, data, static_cast<size_t>(size), MSG_DONTWAIT);
-    self.socket_drained_ = got < size;
+    self.socket_drained_ = got < size || ++self.socket_reads_ == kSocketReadsPerCallMax;
     if (got > 0) return static_cast<int>(got);
     if (got == 0) self.input_ended_ = true;
     if (got < 0 && errno != EAGAIN) self.error_ = errno;
@@ -122,6 +125,7 @@ std::string TlsStream::describe_error() const {
 TlsStream::Progress TlsStream::handshake() {
   clear_stale_errors();
   socket_drained_ = false;
+  socket_reads_ = 0;
   const int result = SSL_do_handshake(ssl_);
   if (result == 1) {
     has_input_ = SSL_has_pending(ssl_) == 1;
@@ -136,6 +140,7 @@ TlsStream::Progress TlsStream::handshake() {
 ssize_t TlsStream::receive(char* data, size_t size) {
   clear_stale_errors();
   socket_drained_ = false;
+  socket_reads_ = 0;
   size_t total = 0;
   while (total < size && error_ == 0 && !input_ended_) {
     size_t got = 0;
@@ -146,7 +151,7 @@ ssize_t TlsStream::receive(char* data, size_t size) {
     total += got;
     if (socket_drained_ && SSL_has_pending(ssl_) == 0) break;
   }
-  has_input_ = total == size || error_ != 0 || input_ended_;
+  has_input_ = total == size || socket_reads_ == kSocketReadsPerCallMax || error_ != 0 || input_ended_;
   if (total != 0 || (input_ended_ && error_ == 0)) return static_cast<ssize_t>(total);
   errno = error_ != 0 ? error_ : EAGAIN;
   return -1;

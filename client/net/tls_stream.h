@@ -64,9 +64,10 @@ class TlsStream {
   std::shared_ptr<TlsConfig> config_;
   ssl_st* ssl_;
   const int socket_;
-  int error_ = 0;  ///< It is the errno of every call after the stream has failed.
+  int error_ = 0;         ///< It is the errno of every call after the stream has failed.
+  int socket_reads_ = 0;  ///< It counts those of the current call.
   bool has_input_ = false;
-  bool socket_drained_ = false;  ///< The current call has read all that the socket had.
+  bool socket_drained_ = false;  ///< The current call does not read the socket again.
   bool input_ended_ = false;
   std::string server_;  ///< It is "host:port" on a client, and empty on a server.
   std::string failure_;

@@ -76,7 +76,7 @@ ClusterFacts facts_of(const StateMachine& machine, uint64_t cluster_id) {
 
 }  // namespace
 
-Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrapped bootstrapped, SharedLoop* shared)
+Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrapped bootstrapped, SharedLoop* shared, const MemberTls& tls)
     : options_(options),
       lock_(std::move(bootstrapped.lock)),
       cluster_id_(bootstrapped.identity.cluster_id),
@@ -87,6 +87,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
 
   TransportOptions transport;
   transport.cluster_id = identity.cluster_id;
+  transport.tls = tls;
   transport.self = identity.member;
   transport.directory = identity.directory;
   for (const Url& url : options.listen_peer_urls) transport.listen.push_back(url.host_port());

@@ -21,7 +21,8 @@ namespace rallypoint::server {
 class Node final : public Backend, public TransportHandler {
  public:
   /// `shared`: run node and peer loop there; must outlive the node. null = on threads of their own.
-  Node(const Options& options, storage::FileSystem& file_system, Bootstrapped bootstrapped, SharedLoop* shared = nullptr);
+  Node(const Options& options, storage::FileSystem& file_system, Bootstrapped bootstrapped, SharedLoop* shared = nullptr,
+       const MemberTls& tls = {});
   ~Node() override;
 
   /// Binds the peer port.

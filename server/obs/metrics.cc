@@ -237,6 +237,9 @@ void append_metrics(std::string& out, const ClusterView& view, const HttpCounter
   page.counter("rallypoint_log_lines_dropped_total", double(dropped_log_lines()), "Log lines dropped because an output was blocked or too slow.");
   page.counter("rallypoint_http_connections_refused_total", double(counters.connections_refused.load()),
                "Client connections refused because of max-client-connections.");
+  page.counter("rallypoint_tls_handshakes_total", double(counters.tls_handshakes.load()), "Completed TLS handshakes of clients.");
+  page.counter("rallypoint_tls_resumptions_total", double(counters.tls_resumptions.load()), "Completed TLS handshakes that resumed a session.");
+  page.counter("rallypoint_tls_failures_total", double(counters.tls_failures.load()), "Client connections that ended before their TLS handshake did.");
   page.counter("rallypoint_http_requests_total", double(counters.requests.load()), "HTTP requests received.");
   page.counter("rallypoint_http_bad_requests_total", double(counters.bad_requests.load()),
                "HTTP requests that were malformed, too large or too slow.");

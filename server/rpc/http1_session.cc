@@ -20,20 +20,19 @@ constexpr size_t kReadBytesMin = 4 << 10;
 constexpr size_t kTurnOutputBytes = 256 << 10, kTurnRequests = 4;
 }  // namespace
 
-Http1Session::Http1Session(NetLoop& loop, asio::ip::tcp::socket&& socket, const Router& router)
-    : Connection(loop), router_(router), socket_(std::move(socket)),
+Http1Session::Http1Session(NetLoop& loop, net::Stream&& stream, const Router& router)
+    : Connection(loop), router_(router), stream_(std::move(stream)),
       partial_(loop.counters().partial_request_bytes, loop.limits().partial_request_bytes_max), unsent_(loop.counters().unsent_bytes) {}
 
 void Http1Session::start() {
   error_code ignored;
-  socket_.non_blocking(true, ignored);
-  socket_.set_option(asio::ip::tcp::no_delay(true), ignored);
+  stream_.socket().set_option(asio::ip::tcp::no_delay(true), ignored);
   // A peer whose machine died while it waits in a watch is found by the kernel's probes.
-  socket_.set_option(asio::socket_base::keep_alive(true), ignored);
+  stream_.socket().set_option(asio::socket_base::keep_alive(true), ignored);
   using KeepIdle = asio::detail::socket_option::integer<IPPROTO_TCP, TCP_KEEPIDLE>;
   using KeepInterval = asio::detail::socket_option::integer<IPPROTO_TCP, TCP_KEEPINTVL>;
-  socket_.set_option(KeepIdle(30), ignored);
-  socket_.set_option(KeepInterval(10), ignored);
+  stream_.socket().set_option(KeepIdle(30), ignored);
+  stream_.socket().set_option(KeepInterval(10), ignored);
   // A new connection has to say something soon; only one that was used before may rest long.
   set_deadline(loop_.limits().header_timeout);
   read();
@@ -45,15 +44,15 @@ void Http1Session::read() {
   if (reading_ || input_ended_) return;
   // Ahead of the answer only so much is taken. A body is not ahead: the parser takes it out of the buffer.
   if ((serving_ || closing_ || resume_posted_ || write_waiting_) && !lingering_ && input_.size() >= loop_.limits().ahead_bytes_max) {
-    if (!std::exchange(end_awaited_, true)) loop_.watch(socket_.native_handle(), *this);
+    if (!std::exchange(end_awaited_, true)) loop_.watch(stream_.socket().native_handle(), *this);
     return;
   }
   reading_ = true;
   // Room is made when there is something to read: parse() may have emptied the buffer by then, and its room lies elsewhere.
-  socket_.async_wait(asio::ip::tcp::socket::wait_read, while_open([this](error_code error) {
+  stream_.async_wait_readable(while_open([this](error_code error) {
     const size_t room = std::max(kReadBytesMin, input_.capacity() - input_.size());
     size_t bytes = 0;
-    if (!error) bytes = socket_.read_some(input_.prepare(std::min<size_t>(room, 64 << 10)), error);
+    if (!error) bytes = stream_.read_some(input_.prepare(std::min<size_t>(room, 64 << 10)), error);
     on_read(error, bytes);
   }));
 }
@@ -75,10 +74,11 @@ void Http1Session::on_read(error_code error, size_t bytes) {
   if (protocol_ == Protocol::kUnknown) {
     protocol_ = look();
     if (protocol_ == Protocol::kUnknown) return read();
+    if (protocol_ == Protocol::kTls) refuse(400, "400 Bad Request: this port does not use TLS; use an http:// URL\n");
     if (protocol_ == Protocol::kHttp2 && &router_ != &loop_.router()) return close();  // no gRPC on a metrics port
     if (protocol_ == Protocol::kHttp2) {
       const auto received = input_.data();
-      return loop_.become_http2(*this, std::move(socket_), std::string(static_cast<const char*>(received.data()), received.size()));
+      return loop_.become_http2(*this, std::move(stream_), std::string(static_cast<const char*>(received.data()), received.size()));
     }
   }
   resume();
@@ -98,6 +98,7 @@ Http1Session::Protocol Http1Session::look() {
   constexpr std::string_view kPreface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
   const auto data = input_.data();
   const std::string_view received(static_cast<const char*>(data.data()), std::min(data.size(), kPreface.size()));
+  if (received.starts_with('\x16')) return Protocol::kTls;  // a handshake record (RFC 8446 5.1)
   if (!kPreface.starts_with(received)) return Protocol::kHttp1;
   return received.size() == kPreface.size() ? Protocol::kHttp2 : Protocol::kUnknown;
 }
@@ -177,8 +178,8 @@ void Http1Session::dispatch() {
   request.method = request_.method;
   request.target = request_.target;
   // Absolute form (RFC 9112 3.2.2), as a client sends it to a proxy.
-  if (request.target.starts_with("http://")) {
-    const size_t slash = request.target.find('/', 7);
+  if (request.target.starts_with("http://") || request.target.starts_with("https://")) {
+    const size_t slash = request.target.find('/', request.target.find("//") + 2);
     request.target = slash == std::string_view::npos ? std::string_view("/") : request.target.substr(slash);
   }
   const size_t mark = request.target.find('?');
@@ -331,7 +332,7 @@ void Http1Session::write_cors() {
 void Http1Session::write() {
   for (size_t allowed = kTurnOutputBytes; allowed != 0 && !output_.empty();) {
     error_code error;
-    const size_t bytes = socket_.write_some(asio::buffer(output_.front().substr(0, allowed)), error);
+    const size_t bytes = stream_.write_some(asio::buffer(output_.front().substr(0, allowed)), error);
     if (error == asio::error::would_block) return wait_until_writable();
     if (error) return close();
     allowed -= bytes;
@@ -359,7 +360,7 @@ void Http1Session::flush() {
 void Http1Session::wait_until_writable() {
   if (std::exchange(write_waiting_, true)) return;
   set_deadline(loop_.limits().write_timeout);
-  socket_.async_wait(asio::ip::tcp::socket::wait_write, while_open([this](error_code failed) {
+  stream_.socket().async_wait(asio::ip::tcp::socket::wait_write, while_open([this](error_code failed) {
     write_waiting_ = false;
     if (failed) return close();
     // The deadline of the present state replaces that of the write.
@@ -387,8 +388,7 @@ void Http1Session::linger() {
   // Closing at once with unread input would make the kernel reset the connection and throw the answer away, so:
   // close our half, and read until the client closes its own (or time is up). RFC 9112 9.6.
   lingering_ = true;
-  error_code ignored;
-  socket_.shutdown(asio::ip::tcp::socket::shutdown_send, ignored);
+  stream_.shutdown_send();
   if (input_ended_) return close();
   input_.consume(input_.size());
   set_deadline(loop_.limits().linger_timeout);
@@ -432,8 +432,7 @@ void Http1Session::on_close() {
   if (exchange_) exchange_->on_gone();
   exchange_.reset();
   finished_exchange_.reset();
-  error_code ignored;
-  socket_.close(ignored);
+  stream_.close();
 }
 
 }  // namespace rallypoint::server

@@ -9,12 +9,12 @@
 // Connection. The loop's thread only. Never blocks, never throws at its callers.
 #pragma once
 
-#include <boost/asio/ip/tcp.hpp>
 #include <boost/beast/core/flat_buffer.hpp>
 #include <optional>
 #include <string>
 #include <string_view>
 
+#include "client/net/stream.h"
 #include "server/rpc/connection.h"
 #include "server/rpc/exchange.h"
 #include "server/rpc/http1_parser.h"
@@ -29,7 +29,7 @@ class Router;
 
 class Http1Session final : public Connection, public Responder {
  public:
-  Http1Session(NetLoop& loop, boost::asio::ip::tcp::socket&& socket, const Router& router);
+  Http1Session(NetLoop& loop, net::Stream&& stream, const Router& router);
 
   void start() override;
   void on_reply(Reply&& reply) override;
@@ -61,7 +61,7 @@ class Http1Session final : public Connection, public Responder {
   void read();
   void on_read(boost::system::error_code error, size_t bytes);
   /// Whether the first bytes are those of HTTP/2 (RFC 9113 3.4), or may still become so.
-  enum class Protocol : uint8_t { kUnknown, kHttp1, kHttp2 };
+  enum class Protocol : uint8_t { kUnknown, kHttp1, kHttp2, kTls };
   Protocol look();
   void parse();
   void on_parse_error(boost::system::error_code error);
@@ -94,7 +94,7 @@ class Http1Session final : public Connection, public Responder {
   [[nodiscard]] bool has_room();
 
   const Router& router_;
-  boost::asio::ip::tcp::socket socket_;
+  net::Stream stream_;
 
   boost::beast::flat_buffer input_;
   Http1Request request_;

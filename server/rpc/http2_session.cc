@@ -12,7 +12,6 @@
 
 namespace rallypoint::server {
 
-namespace asio = boost::asio;
 using boost::system::error_code;
 
 namespace {
@@ -39,8 +38,8 @@ GrpcLimits limits_for(const HttpLimits& limits) {
 
 }  // namespace
 
-Http2Session::Http2Session(NetLoop& loop, asio::ip::tcp::socket&& socket, std::string&& received)
-    : Connection(loop), socket_(socket.release()), received_(std::move(received)),
+Http2Session::Http2Session(NetLoop& loop, net::Stream&& stream, std::string&& received)
+    : Connection(loop), tls_(stream.release_tls()), socket_(stream.socket().release()), received_(std::move(received)),
       partial_(loop.counters().partial_request_bytes, loop.limits().partial_request_bytes_max), unsent_(loop.counters().unsent_bytes),
       timer_(loop.context()), core_(*this, loop.rpcs(), limits_for(loop.limits())) {}
 
@@ -53,6 +52,11 @@ void Http2Session::start() {
   quiet_since_tick_ = loop_.tick();
   take(std::exchange(received_, {}));
   loop_.watch(socket_, *this);
+  if (tls_ && tls_->has_input()) read_later();
+}
+
+ssize_t Http2Session::send(const char* data, size_t size) {
+  return tls_ ? tls_->send(data, size) : ::send(socket_, data, size, MSG_DONTWAIT | MSG_NOSIGNAL);
 }
 
 void Http2Session::on_ready(ReadySockets::Ready ready) {
@@ -83,8 +87,9 @@ void Http2Session::read() {
     return read_later();
   }
   const std::span<char> buffer = loop_.read_buffer();
-  const ssize_t got = ::recv(socket_, buffer.data(), buffer.size(), MSG_DONTWAIT);
-  if (got < 0 && errno == EAGAIN) return pacer_.on_drained();
+  const ssize_t got = tls_ ? tls_->receive(buffer.data(), buffer.size()) : ::recv(socket_, buffer.data(), buffer.size(), MSG_DONTWAIT);
+  const bool tls_has_more = tls_ && (tls_->has_input() || input_ends_);
+  if (got < 0 && errno == EAGAIN) return tls_has_more ? read_later() : pacer_.on_drained();
   if (got <= 0) return drop(got == 0 || errno == ECONNRESET);
   const auto bytes = static_cast<size_t>(got);
   loop_.counters().bytes_received.fetch_add(bytes, std::memory_order_relaxed);
@@ -99,7 +104,7 @@ void Http2Session::read() {
     if (rests_ && seldom && written_ == output_.size() && is_ping(input)) answer_ping(input);
     else take(input);
   }
-  if (bytes == buffer.size() || input_ends_) read_later();  // there may be more, and no event will tell of it
+  if (bytes == buffer.size() || input_ends_ || tls_has_more) read_later();  // there may be more, and no event will tell of it
   else if (received_.empty()) pacer_.on_drained();
 }
 
@@ -110,7 +115,7 @@ void Http2Session::answer_ping(std::string_view ping) {
   std::array<char, kPingBytes> answer;
   ping.copy(answer.data(), answer.size());
   answer[kFlagsAt] = NGHTTP2_FLAG_ACK;
-  const ssize_t sent = ::send(socket_, answer.data(), answer.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+  const ssize_t sent = send(answer.data(), answer.size());
   if (sent == static_cast<ssize_t>(answer.size())) return;
   output_.append(answer.data() + std::max<ssize_t>(sent, 0), answer.size() - static_cast<size_t>(std::max<ssize_t>(sent, 0)));
   flush();
@@ -193,7 +198,7 @@ void Http2Session::write() {
       core_.produce(output_);
       if (output_.empty()) break;
     }
-    const ssize_t sent = ::send(socket_, output_.data() + written_, output_.size() - written_, MSG_DONTWAIT | MSG_NOSIGNAL);
+    const ssize_t sent = send(output_.data() + written_, output_.size() - written_);
     if (sent < 0 && errno == EAGAIN) {
       write_waiting_ = true;
       set_deadline(loop_.limits().write_timeout);
@@ -215,6 +220,7 @@ void Http2Session::linger() {
   lingering_ = gives_up_ = true;
   core_.lost();
   timer_.cancel();
+  if (tls_) tls_->send_close_notify();
   ::shutdown(socket_, SHUT_WR);
   set_deadline(loop_.limits().linger_timeout);
 }
@@ -269,6 +275,8 @@ void Http2Session::drop(bool client_ended) {
 void Http2Session::on_close() {
   core_.lost();
   timer_.cancel();
+  if (tls_) tls_->send_close_notify();
+  tls_.reset();
   ::close(std::exchange(socket_, -1));
 }
 

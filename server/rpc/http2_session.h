@@ -5,10 +5,10 @@
 // Its lifetime is that of every Connection. The loop's thread only.
 #pragma once
 
-#include <boost/asio/ip/tcp.hpp>
 #include <boost/asio/steady_timer.hpp>
 #include <string>
 
+#include "client/net/stream.h"
 #include "server/rpc/connection.h"
 #include "server/rpc/grpc_core.h"
 #include "server/rpc/input_pacer.h"
@@ -20,7 +20,7 @@ namespace rallypoint::server {
 class Http2Session final : public Connection, private GrpcCore::Host {
  public:
   /// `received`: what the client has sent so far, its preface at least.
-  Http2Session(NetLoop& loop, boost::asio::ip::tcp::socket&& socket, std::string&& received);
+  Http2Session(NetLoop& loop, net::Stream&& stream, std::string&& received);
   ~Http2Session() override;
 
   void start() override;
@@ -42,6 +42,8 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   void arm(Instant at) override;
   bool pauses_streams() const override { return unsent_.pauses_streams(); }
 
+  /// Works like send(2), through TLS if the connection has it.
+  ssize_t send(const char* data, size_t size);
   void read();
   void read_later();
   void answer_ping(std::string_view ping);
@@ -60,6 +62,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   void drop(bool client_ended = false);
 
   // What a PING touches comes first, side by side: ten thousand of them find nothing of it in the cache.
+  std::unique_ptr<net::TlsStream> tls_;  ///< null on a plain connection
   int socket_;                     ///< -1 after on_close(). Not asio's: server/rpc/ready_sockets.h
   bool rests_ = false;             ///< a call is held, and its client's last word was a PING and nothing else
   bool pinged_ = false;            ///< by us, since the client was last heard

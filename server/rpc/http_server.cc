@@ -7,15 +7,18 @@
 #include <boost/asio/post.hpp>
 #include <csignal>
 #include <future>
+#include <list>
 
 #include "raft/base/descriptor_shares.h"
 #include "server/api/rally/services.h"
 #include "server/api/services.h"
 #include "server/api/v3/services.h"
 #include "server/obs/logging.h"
+#include "server/rpc/http1_session.h"
 #include "server/rpc/listener.h"
 #include "server/rpc/net_loop.h"
 #include "server/system/cores.h"
+#include "server/tls/handshaker.h"
 
 namespace rallypoint::server {
 
@@ -36,6 +39,14 @@ HttpLimits limits_from(const Options& options) {
 }
 
 struct HttpServer::Parts {
+  /// Says how the connections of one listen URL are served.
+  struct Service {
+    enum class Kind : uint8_t { kClients, kMetrics, kTcpStore };
+    Kind kind;
+    MakeConnection make;
+    HandshakeRules tls;  // It has no context on a plain port.
+  };
+
   const Options options;
   Backend& backend;
   const HttpLimits limits;
@@ -46,7 +57,9 @@ struct HttpServer::Parts {
   RpcTable rpcs;
   std::vector<std::unique_ptr<NetLoop>> loops;
   std::vector<std::unique_ptr<Listener>> listeners;  // all on loops[0]
-  std::vector<std::shared_ptr<const MakeConnection>> makes;  // of listen_for()
+  std::list<Service> services;
+  MemberTls tls;
+  Handshaker handshaker{{.threads = std::min(usable_cores(), 8U), .has_low_priority = true}};  // of loops[0]'s thread
   std::vector<std::thread> threads;
   size_t next_loop = 0;  // of loops[0]'s thread, like the next
   LogInterval refusal_log;
@@ -58,20 +71,57 @@ struct HttpServer::Parts {
     return **std::find_if(loops.begin(), loops.end(), [&](const auto& loop) { return &loop->context() == &socket.get_executor().context(); });
   }
 
-  void accepted(tcp::socket&& socket, const Router& router) {
-    NetLoop& loop = loop_of(socket);
-    next_loop = (next_loop + 1) % loops.size();
-    if (const std::string why = admit(socket, &router == &metrics_router); !why.empty()) return refuse(socket, why);
-    if (&loop == loops.front().get()) return loop.adopt(std::move(socket), router);
-    asio::post(loop.context(), [&loop, &router, s = std::move(socket)]() mutable { loop.adopt(std::move(s), router); });
+  Status listen(const Url& url, const char* option, Service service) {
+    if (url.is_tls()) service.tls.context = service.kind == Service::Kind::kTcpStore ? tls.tcpstore : tls.clients;
+    RALLY_CHECK(!url.is_tls() || service.tls.context != nullptr);
+    auto acceptors = bind_url(loops.front()->context(), url, option);
+    if (!acceptors.is_ok()) return acceptors.status();
+    const Service& kept = services.emplace_back(std::move(service));
+    for (tcp::acceptor& acceptor : acceptors.value())
+      listeners.push_back(std::make_unique<Listener>(
+          std::move(acceptor), [this]() -> asio::io_context& { return next().context(); },
+          [this, &kept](tcp::socket&& socket) { accepted(std::move(socket), kept); }));
+    return Status::ok();
   }
 
-  void accepted(tcp::socket&& socket, const HttpServer::MakeConnection& make) {
+  Status listen_http(const std::vector<Url>& urls, const char* option, Service::Kind kind, const Router& routes) {
+    // A connection speaks HTTP/1.1 until its first bytes say otherwise.
+    const auto make = [&routes](NetLoop& loop, net::Stream&& stream) { return std::make_shared<Http1Session>(loop, std::move(stream), routes); };
+    for (const Url& url : urls) {
+      const bool is_mixed = std::any_of(urls.begin(), urls.end(), [&](const Url& other) {
+        return other.host == url.host && other.port == url.port && other.is_tls() != url.is_tls();
+      });
+      if (url.is_tls() || !is_mixed) RALLY_RETURN_IF_ERROR(listen(url, option, {kind, make, {.allows_plain = is_mixed}}));
+    }
+    return Status::ok();
+  }
+
+  void accepted(tcp::socket&& socket, const Service& service) {
     NetLoop& loop = loop_of(socket);
     next_loop = (next_loop + 1) % loops.size();
-    if (!admit(socket, false).empty()) return;  // closed: the protocol has no other answer
-    if (&loop == loops.front().get()) return loop.adopt(make(loop, std::move(socket)));
-    asio::post(loop.context(), [&loop, &make, s = std::move(socket)]() mutable { loop.adopt(make(loop, std::move(s))); });
+    if (const std::string why = admit(socket, service.kind == Service::Kind::kMetrics); !why.empty()) {
+      if (!service.tls.context && service.kind != Service::Kind::kTcpStore) refuse(socket, why);  // Others can't read the text.
+      return;
+    }
+    if (service.tls.context)
+      return handshaker.run(std::move(socket), service.tls, [this, &loop, &service](Result<net::Stream> stream) {
+        if (stream.is_ok()) return serve(loop, std::move(*stream), service);
+        counters.tls_failures.fetch_add(1, std::memory_order_relaxed);
+        counters.connections.fetch_sub(1, std::memory_order_relaxed);
+      });
+    if (&loop == loops.front().get()) return serve(loop, net::Stream(std::move(socket)), service);
+    asio::post(loop.context(), [this, &loop, &service, s = std::move(socket)]() mutable { serve(loop, net::Stream(std::move(s)), service); });
+  }
+
+  /// Runs on the thread of `loop`.
+  void serve(NetLoop& loop, net::Stream&& stream, const Service& service) {
+    ClientPeer peer{remote_address_of(stream.socket())};
+    if (const net::TlsStream* secured = stream.tls()) {
+      counters.tls_handshakes.fetch_add(1, std::memory_order_relaxed);
+      if (secured->is_resumed()) counters.tls_resumptions.fetch_add(1, std::memory_order_relaxed);
+      if (options.client_tls.client_cert_auth) peer.common_name = secured->common_name();
+    }
+    loop.adopt(service.make(loop, std::move(stream)), std::move(peer));
   }
 
   /// Counts the connection and returns nothing, or returns why it must be refused.
@@ -126,34 +176,16 @@ HttpServer::~HttpServer() {
   parts_->listeners.clear();
 }
 
-Status HttpServer::listen() {
+Status HttpServer::listen(const MemberTls& tls) {
+  using Kind = Parts::Service::Kind;
   Parts& parts = *parts_;
-  const auto listen_on = [&parts](const std::vector<Url>& urls, const char* option, const Router& router) {
-    for (const Url& url : urls) {
-      auto acceptors = bind_url(parts.loops.front()->context(), url, option);
-      if (!acceptors.is_ok()) return acceptors.status();
-      for (tcp::acceptor& acceptor : acceptors.value())
-        parts.listeners.push_back(std::make_unique<Listener>(
-            std::move(acceptor), [&parts]() -> asio::io_context& { return parts.next().context(); },
-            [&parts, &router](tcp::socket&& socket) { parts.accepted(std::move(socket), router); }));
-    }
-    return Status::ok();
-  };
-  RALLY_RETURN_IF_ERROR(listen_on(parts.options.listen_client_urls, "listen-client-urls", parts.router));
-  return listen_on(parts.options.listen_metrics_urls, "listen-metrics-urls", parts.metrics_router);
+  parts.tls = tls;
+  RALLY_RETURN_IF_ERROR(parts.listen_http(parts.options.listen_client_urls, "listen-client-urls", Kind::kClients, parts.router));
+  return parts.listen_http(parts.options.listen_metrics_urls, "listen-metrics-urls", Kind::kMetrics, parts.metrics_router);
 }
 
 Status HttpServer::listen_for(const Url& url, const char* option, MakeConnection make) {
-  Parts& parts = *parts_;
-  auto acceptors = bind_url(parts.loops.front()->context(), url, option);
-  if (!acceptors.is_ok()) return acceptors.status();
-  const auto shared_make = std::make_shared<const MakeConnection>(std::move(make));
-  parts.makes.push_back(shared_make);
-  for (tcp::acceptor& acceptor : acceptors.value())
-    parts.listeners.push_back(std::make_unique<Listener>(
-        std::move(acceptor), [&parts]() -> asio::io_context& { return parts.next().context(); },
-        [&parts, &made = *shared_make](tcp::socket&& socket) { parts.accepted(std::move(socket), made); }));
-  return Status::ok();
+  return parts_->listen(url, option, {Parts::Service::Kind::kTcpStore, std::move(make)});
 }
 
 void HttpServer::start() {
@@ -173,10 +205,10 @@ void HttpServer::start() {
 }
 
 void HttpServer::stop() {
-  if (parts_->shared != nullptr) return parts_->loops.front()->stop_shared();
-  for (auto& loop : parts_->loops) loop->stop();
+  for (auto& loop : parts_->loops) parts_->shared != nullptr ? loop->stop_shared() : loop->stop();
   for (std::thread& thread : parts_->threads) thread.join();
   parts_->threads.clear();
+  parts_->handshaker.stop();
 }
 
 void HttpServer::pass(HttpLimits::Millis time) {

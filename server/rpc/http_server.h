@@ -10,16 +10,17 @@
 // (to nobody) until the server is destroyed; so: stop the server, stop the backend, then destroy the server.
 #pragma once
 
-#include <boost/asio/ip/tcp.hpp>
 #include <functional>
 #include <memory>
 #include <thread>
 #include <vector>
 
+#include "client/net/stream.h"
 #include "raft/base/status.h"
 #include "server/api/api.h"
 #include "server/config/options.h"
 #include "server/rpc/limits.h"
+#include "server/tls/member_tls.h"
 
 namespace rallypoint::server {
 
@@ -39,9 +40,9 @@ class HttpServer {
   ~HttpServer();
 
   /// Binds all listen-client-urls; an error names the URL and what to do.
-  Status listen();
-  /// Besides: connections to this URL are served by what `make` makes of them, on the net loop that it is given.
-  using MakeConnection = std::function<std::shared_ptr<Connection>(NetLoop& loop, boost::asio::ip::tcp::socket&& socket)>;
+  Status listen(const MemberTls& tls = {});
+  /// Call it after listen(). Connections to this TCPStore URL are served by what `make` makes of them, on the net loop that it is given.
+  using MakeConnection = std::function<std::shared_ptr<Connection>(NetLoop& loop, net::Stream&& stream)>;
   Status listen_for(const Url& url, const char* option, MakeConnection make);
   void start();
   void stop();

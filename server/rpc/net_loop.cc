@@ -5,12 +5,9 @@
 
 #include <ctime>
 
-#include "server/rpc/http1_session.h"
 #include "server/rpc/http2_session.h"
 
 namespace rallypoint::server {
-
-namespace asio = boost::asio;
 
 NetLoop::NetLoop(Backend& backend, const Router& router, const RpcTable& rpcs, const HttpLimits& limits, HttpCounters& counters,
                  LoopExecutor* shared)
@@ -124,12 +121,7 @@ void NetLoop::flush_requests() {
   backend_.submit(std::move(batch));
 }
 
-void NetLoop::adopt(asio::ip::tcp::socket&& socket, const Router& router) {
-  // HTTP/1.1 until the first bytes say otherwise.
-  adopt(std::make_shared<Http1Session>(*this, std::move(socket), router));
-}
-
-void NetLoop::adopt(std::shared_ptr<Connection> connection) {
+void NetLoop::adopt(std::shared_ptr<Connection> connection, ClientPeer peer) {
   if (stopping_) {
     counters_.connections.fetch_sub(1, std::memory_order_relaxed);
     return;
@@ -140,6 +132,7 @@ void NetLoop::adopt(std::shared_ptr<Connection> connection) {
     slots_.emplace_back();
     rest_until_.emplace_back();
   }
+  connection->peer_ = std::move(peer);
   connection->slot_ = free_slots_.back();
   free_slots_.pop_back();
   slots_[connection->slot_] = connection;
@@ -147,9 +140,10 @@ void NetLoop::adopt(std::shared_ptr<Connection> connection) {
   connection->start();
 }
 
-void NetLoop::become_http2(Connection& old, asio::ip::tcp::socket&& socket, std::string&& received) {
-  auto connection = std::make_shared<Http2Session>(*this, std::move(socket), std::move(received));
+void NetLoop::become_http2(Connection& old, net::Stream&& stream, std::string&& received) {
+  auto connection = std::make_shared<Http2Session>(*this, std::move(stream), std::move(received));
   connection->slot_ = old.slot_;
+  connection->peer_ = std::move(old.peer_);
   old.close();
   slots_[old.slot_] = connection;
   connection->start();

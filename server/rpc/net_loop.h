@@ -19,6 +19,7 @@
 #include <thread>
 #include <vector>
 
+#include "client/net/stream.h"
 #include "server/api/api.h"
 #include "server/rpc/connection.h"
 #include "server/rpc/http_counters.h"
@@ -52,18 +53,14 @@ class NetLoop final : public ReplySink {
   boost::asio::io_context& context() { return executor_.context(); }
   void post(std::function<void()> work) { executor_.post(std::move(work)); }
   void took_ping() { executor_.took_ping(); }
-  /// A freshly accepted socket that belongs to context(). Counted in counters().connections by the caller.
-  /// `router` serves it; gRPC is spoken only where that is router().
-  void adopt(boost::asio::ip::tcp::socket&& socket, const Router& router);
-
-  /// Likewise, of another protocol: the connection was made for this loop.
-  void adopt(std::shared_ptr<Connection> connection);
+  /// Takes a new connection that was made for this loop. The caller has counted it in counters().connections.
+  void adopt(std::shared_ptr<Connection> connection, ClientPeer peer);
 
   // For its connections:
   /// From now on connection.on_ready() is told of this socket, which asio does not know.
   void watch(int socket, const Connection& connection) { sockets_.add(socket, connection.slot_); }
   /// The first bytes of a connection were HTTP/2's: another session takes its socket and its place in the table.
-  void become_http2(Connection& old, boost::asio::ip::tcp::socket&& socket, std::string&& received);
+  void become_http2(Connection& old, net::Stream&& stream, std::string&& received);
   [[nodiscard]] const RpcTable& rpcs() const { return rpcs_; }
   Backend& backend() { return backend_; }
   void submit(Request&& request);

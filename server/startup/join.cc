@@ -117,8 +117,9 @@ Result<JoinedCluster> match_cluster(const Options& options, const pb::ClusterAns
   return JoinedCluster{answer.cluster_id(), NodeId(self->id()), answer.info()};
 }
 
-JoinTools real_join_tools() {
-  return {ask_cluster, [](Duration time) { std::this_thread::sleep_for(std::chrono::microseconds(time.us)); }};
+JoinTools real_join_tools(const MemberTls& tls) {
+  return {[tls](const HostPort& endpoint, Duration timeout) { return ask_cluster(endpoint, timeout, tls); },
+          [](Duration time) { std::this_thread::sleep_for(std::chrono::microseconds(time.us)); }};
 }
 
 Result<JoinedCluster> join_cluster(const Options& options, const JoinTools& tools) {

@@ -32,7 +32,7 @@ struct JoinTools {
   std::function<Result<Bytes>(const HostPort&, Duration timeout)> ask;  ///< server/transport/cluster_query.h
   std::function<void(Duration)> pause;
 };
-[[nodiscard]] JoinTools real_join_tools();
+[[nodiscard]] JoinTools real_join_tools(const MemberTls& tls = {});
 
 /// For `existing`. Tries for some seconds: the members may lag behind the change that added this node.
 Result<JoinedCluster> join_cluster(const Options& options, const JoinTools& tools);

@@ -29,8 +29,8 @@ Status listen(HttpServer& server, const Options& options) {
     port->name = member + " " + std::to_string(index++);
     port->process = process;
     port->dialect = dialect_of(entry.dialect);
-    RALLY_RETURN_IF_ERROR(server.listen_for(entry.url, "listen-tcpstore-urls", [port](NetLoop& loop, boost::asio::ip::tcp::socket&& socket) -> std::shared_ptr<Connection> {
-      return std::make_shared<TcpStoreSession>(loop, std::move(socket), port);
+    RALLY_RETURN_IF_ERROR(server.listen_for(entry.url, "listen-tcpstore-urls", [port](NetLoop& loop, net::Stream&& stream) -> std::shared_ptr<Connection> {
+      return std::make_shared<TcpStoreSession>(loop, std::move(stream), port);
     }));
     log_info("a TCPStore port is open", {{"run", entry.run}, {"url", entry.url.to_string()}});
   }

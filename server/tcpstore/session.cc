@@ -34,18 +34,17 @@ Instant now() {
 
 }  // namespace
 
-TcpStoreSession::TcpStoreSession(NetLoop& loop, asio::ip::tcp::socket&& socket, std::shared_ptr<tcpstore::Port> port)
-    : Connection(loop), socket_(std::move(socket)), port_(std::move(port)), decoder_(port_->dialect, port_->limits), undecided_(loop.context()) {}
+TcpStoreSession::TcpStoreSession(NetLoop& loop, net::Stream&& stream, std::shared_ptr<tcpstore::Port> port)
+    : Connection(loop), stream_(std::move(stream)), port_(std::move(port)), decoder_(port_->dialect, port_->limits), undecided_(loop.context()) {}
 
 void TcpStoreSession::start() {
   // A client counts before it sends anything, because old ones send nothing when they connect.
   period_ = port_->clients.add();
   error_code ignored;
-  socket_.non_blocking(true, ignored);
-  socket_.set_option(asio::ip::tcp::no_delay(true), ignored);
-  socket_.set_option(asio::socket_base::keep_alive(true), ignored);
+  stream_.socket().set_option(asio::ip::tcp::no_delay(true), ignored);
+  stream_.socket().set_option(asio::socket_base::keep_alive(true), ignored);
   using KeepIdle = asio::detail::socket_option::integer<IPPROTO_TCP, TCP_KEEPIDLE>;
-  socket_.set_option(KeepIdle(60), ignored);
+  stream_.socket().set_option(KeepIdle(60), ignored);
   read();
 }
 
@@ -56,9 +55,9 @@ void TcpStoreSession::read() {
   if (!lingering_ && (ending_ || (busy() && decoder_.buffered() >= kAheadBytesMax) || output_.size() - written_ >= kAheadBytesMax)) return;
   reading_ = true;
   // Ready first, and then read into the loop's own buffer: ten thousand silent connections hold none.
-  socket_.async_wait(asio::ip::tcp::socket::wait_read, while_open([this](error_code error) {
+  stream_.async_wait_readable(while_open([this](error_code error) {
     size_t bytes = 0;
-    if (!error) bytes = socket_.read_some(asio::buffer(loop_.read_buffer().data(), loop_.read_buffer().size()), error);
+    if (!error) bytes = stream_.read_some(asio::buffer(loop_.read_buffer().data(), loop_.read_buffer().size()), error);
     on_read(error, bytes);
   }));
 }
@@ -245,10 +244,10 @@ void TcpStoreSession::flush() {
   if (write_waiting_) return;
   while (written_ < output_.size()) {
     error_code error;
-    const size_t bytes = socket_.write_some(asio::buffer(output_.data() + written_, output_.size() - written_), error);
+    const size_t bytes = stream_.write_some(asio::buffer(output_.data() + written_, output_.size() - written_), error);
     if (error == asio::error::would_block) {
       write_waiting_ = true;
-      socket_.async_wait(asio::ip::tcp::socket::wait_write, while_open([this](error_code failed) {
+      stream_.socket().async_wait(asio::ip::tcp::socket::wait_write, while_open([this](error_code failed) {
         write_waiting_ = false;
         if (failed) return close();
         resume();
@@ -274,9 +273,7 @@ void TcpStoreSession::end(const std::string& why) {
     loop_.counters().bad_requests.fetch_add(1, std::memory_order_relaxed);
     if (const uint64_t count = ++port_->complaints; count <= 10 || count % 1000 == 0 || now().us >= port_->next_complaint_us) {
       port_->next_complaint_us = (now() + kComplaintInterval).us;
-      error_code ignored;
-      const auto peer = socket_.remote_endpoint(ignored);
-      log_warning("a TCPStore connection was ended", {{"run", port_->run}, {"peer", ignored ? "" : peer.address().to_string()}, {"why", why}, {"so_far", count}});
+      log_warning("a TCPStore connection was ended", {{"run", port_->run}, {"peer", peer().address}, {"why", why}, {"so_far", count}});
     }
   }
   flush();
@@ -285,8 +282,7 @@ void TcpStoreSession::end(const std::string& why) {
 /// A reset would abort old clients' processes, so: our half is closed, and theirs read to its end.
 void TcpStoreSession::linger() {
   lingering_ = true;
-  error_code ignored;
-  socket_.shutdown(asio::ip::tcp::socket::shutdown_send, ignored);
+  stream_.shutdown_send();
   if (input_ended_) return close();
   linger_tick_ = loop_.tick_after(loop_.limits().linger_timeout);
   read();
@@ -296,8 +292,7 @@ void TcpStoreSession::on_close() {
   cancel_call();
   if (period_ != 0 && port_->clients.remove()) report_port(v1::STORE_DETACH);
   undecided_.cancel();
-  error_code ignored;
-  socket_.close(ignored);
+  stream_.close();
 }
 
 }  // namespace rallypoint::server

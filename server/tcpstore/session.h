@@ -10,11 +10,11 @@
 // Its lifetime is that of every Connection. The loop's thread only.
 #pragma once
 
-#include <boost/asio/ip/tcp.hpp>
 #include <boost/asio/steady_timer.hpp>
 #include <memory>
 #include <string>
 
+#include "client/net/stream.h"
 #include "rendezvous/store.pb.h"
 #include "rendezvous/tcpstore_translate.h"
 #include "server/rpc/connection.h"
@@ -24,7 +24,7 @@ namespace rallypoint::server {
 
 class TcpStoreSession final : public Connection {
  public:
-  TcpStoreSession(NetLoop& loop, boost::asio::ip::tcp::socket&& socket, std::shared_ptr<tcpstore::Port> port);
+  TcpStoreSession(NetLoop& loop, net::Stream&& stream, std::shared_ptr<tcpstore::Port> port);
 
   void start() override;
   void on_reply(Reply&& reply) override;
@@ -58,7 +58,7 @@ class TcpStoreSession final : public Connection {
   /// Whether the client takes its answers; if not, its next message waits.
   [[nodiscard]] bool has_room();
 
-  boost::asio::ip::tcp::socket socket_;
+  net::Stream stream_;
   const std::shared_ptr<tcpstore::Port> port_;
   tcpstore::Decoder decoder_;
   boost::asio::steady_timer undecided_;  ///< for the one message whose end only silence tells

@@ -109,7 +109,6 @@ HandshakeLoop::HandshakeLoop(const Handshaker::Settings& settings)
 HandshakeLoop::~HandshakeLoop() {
   io_.stop();
   thread_.join();
-  for (const JobPtr& job : stages_[kRunning]) job->lookups.clear();
 }
 
 void HandshakeLoop::add(HandshakeSocket socket, HandshakeRules rules, Handshaker::Done done) {

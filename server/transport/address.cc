@@ -40,4 +40,19 @@ std::string to_text(const tcp::endpoint& endpoint) {
   return (endpoint.address().is_v6() ? "[" + host + "]" : host) + ":" + std::to_string(endpoint.port());
 }
 
+std::string without_tls(const std::string& address) {
+  if (address.starts_with("https://")) return address.substr(address.find("//") + 2);
+  return address.starts_with("unixs://") ? "unix" + address.substr(address.find(':')) : address;
+}
+
+Result<HandshakeRules> rules_for_dialing(const std::string& address, const MemberTls& tls) {
+  const std::string plain = without_tls(address);
+  if (plain == address) return HandshakeRules();
+  if (!tls.to_peers) return Status::failed_precondition("it uses TLS, so set --peer-cert-file, --peer-key-file and --peer-trusted-ca-file");
+  if (plain.starts_with("unix://")) return HandshakeRules{tls.to_peers, "localhost"};
+  const Result<SplitAddress> split = split_address(plain);
+  if (!split.is_ok()) return split.status();
+  return HandshakeRules{tls.to_peers, split->host.empty() ? "localhost" : split->host, split->port};
+}
+
 }  // namespace rallypoint::server

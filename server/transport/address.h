@@ -7,6 +7,8 @@
 #include <string>
 
 #include "raft/base/status.h"
+#include "server/tls/handshaker.h"
+#include "server/tls/member_tls.h"
 
 namespace rallypoint::server {
 
@@ -19,5 +21,10 @@ Result<SplitAddress> split_address(const std::string& text);
 /// The endpoint, if the host is an address and not a name.
 std::optional<boost::asio::ip::tcp::endpoint> numeric_endpoint(const SplitAddress& address);
 std::string to_text(const boost::asio::ip::tcp::endpoint& endpoint);
+
+/// Turns "https://host:port" into "host:port", and "unixs://PATH" into "unix://PATH". Others stay as they are.
+std::string without_tls(const std::string& address);
+/// Says how to secure a connection to `address`. The result has no context if the address is plain.
+Result<HandshakeRules> rules_for_dialing(const std::string& address, const MemberTls& tls);
 
 }  // namespace rallypoint::server

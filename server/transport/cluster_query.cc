@@ -27,7 +27,8 @@ constexpr size_t kAnswerBytesMax = 1 << 20;
 /// One question, in its steps; each ends in fail() or in an answer.
 class Question {
  public:
-  Question(const HostPort& endpoint, std::chrono::microseconds timeout) : endpoint_(endpoint), timeout_(timeout) {}
+  Question(const HostPort& endpoint, std::chrono::microseconds timeout, HandshakeRules tls)
+      : endpoint_(endpoint), tls_(std::move(tls)), timeout_(timeout) {}
 
   Result<Bytes> ask() {
     connect();
@@ -41,20 +42,24 @@ class Question {
   void fail(std::string why) { why_ = std::move(why); }
 
   void connect() {
-    if (const auto path = option_text::parse_unix_url(endpoint_)) return on_connected(net::connect_unix(socket_, *path));
-    const Result<SplitAddress> address = split_address(endpoint_);
+    if (const auto path = option_text::parse_unix_url(without_tls(endpoint_))) return on_connected(net::connect_unix(stream_.socket(), *path));
+    const Result<SplitAddress> address = split_address(without_tls(endpoint_));
     if (!address.is_ok()) return fail(address.status().message());
     why_ = "DNS did not answer in time";
     resolver_.resolve(address->host, address->port, [this](const Result<net::Addresses>& found) {
       if (!found.is_ok()) return fail(found.status().message());
       why_.clear();
-      asio::async_connect(socket_, *found, [this](const error_code& error, const tcp::endpoint&) { on_connected(error); });
+      asio::async_connect(stream_.socket(), *found, [this](const error_code& error, const tcp::endpoint&) { on_connected(error); });
     });
   }
 
   void on_connected(const error_code& error) {
     if (error) return fail(error.message());
-    write();
+    if (!tls_.context) return write();
+    stream_.async_handshake(*tls_.context, tls_.host, tls_.port, [this](const error_code& failed) {
+      if (failed) return fail("the TLS handshake failed: " + stream_.describe(failed));
+      write();
+    });
   }
 
   void write() {
@@ -63,7 +68,7 @@ class Question {
     iovec piece;
     queue.gather(&piece, 1);
     question_.assign(static_cast<const char*>(piece.iov_base), piece.iov_len);
-    asio::async_write(socket_, asio::buffer(question_), [this](const error_code& error, size_t) {
+    asio::async_write(stream_, asio::buffer(question_), [this](const error_code& error, size_t) {
       if (error) return fail(error.message());
       read();
     });
@@ -71,8 +76,8 @@ class Question {
 
   void read() {
     const auto space = reader_.space();
-    socket_.async_read_some(asio::buffer(space.data(), space.size()), [this](const error_code& error, size_t bytes) {
-      if (error) return fail(error == asio::error::eof ? "it hung up; it may be of an earlier version" : error.message());
+    stream_.async_read_some(asio::buffer(space.data(), space.size()), [this](const error_code& error, size_t bytes) {
+      if (error) return fail(error == asio::error::eof ? "it hung up; it may require TLS, or be of an earlier version" : stream_.describe(error));
       reader_.received(bytes);
       Result<std::optional<Frame>> frame = reader_.next();
       if (!frame.is_ok()) return fail(frame.status().message());
@@ -83,10 +88,11 @@ class Question {
   }
 
   const HostPort endpoint_;
+  const HandshakeRules tls_;
   const std::chrono::microseconds timeout_;
   asio::io_context io_{1};
   net::Resolver resolver_{io_};
-  tcp::socket socket_{io_};
+  net::Stream stream_{tcp::socket(io_)};
   FrameReader reader_{kAnswerBytesMax};
   std::string question_;
   std::optional<Bytes> answer_;
@@ -95,8 +101,10 @@ class Question {
 
 }  // namespace
 
-Result<Bytes> ask_cluster(const HostPort& endpoint, Duration timeout) {
-  return Question(endpoint, std::chrono::microseconds(timeout.us)).ask();
+Result<Bytes> ask_cluster(const HostPort& endpoint, Duration timeout, const MemberTls& tls) {
+  const Result<HandshakeRules> rules = rules_for_dialing(endpoint, tls);
+  if (!rules.is_ok()) return Status::unavailable(endpoint + ": " + rules.status().message());
+  return Question(endpoint, std::chrono::microseconds(timeout.us), *rules).ask();
 }
 
 }  // namespace rallypoint::server

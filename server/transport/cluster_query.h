@@ -7,6 +7,6 @@
 namespace rallypoint::server {
 
 /// The body of the answer, an encoded pb::ClusterAnswer. Unavailable: nobody answered there within `timeout`.
-Result<Bytes> ask_cluster(const HostPort& endpoint, Duration timeout);
+Result<Bytes> ask_cluster(const HostPort& endpoint, Duration timeout, const MemberTls& tls = {});
 
 }  // namespace rallypoint::server

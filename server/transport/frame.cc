@@ -63,6 +63,8 @@ Result<FrameHead> get_frame_head(std::string_view bytes, size_t length_max) {
     return Status::invalid_argument("a HTTP request; this is the port for members, clients use the client URL");
   }
   const auto length = get<uint32_t>(bytes, 0);
+  if (length > length_max && bytes.starts_with("\x16\x03"))
+    return Status::invalid_argument("a TLS handshake, but this port has no https URL in --listen-peer-urls");
   const auto type = static_cast<uint8_t>(bytes[8]);
   if (length > length_max) {
     return Status::invalid_argument("a frame of " + std::to_string(length) + " bytes, at most " +

@@ -6,10 +6,10 @@
 
 namespace rallypoint::server {
 
-Inbound::Inbound(LoopContext& context, boost::asio::ip::tcp::socket socket, Events& events)
+Inbound::Inbound(LoopContext& context, net::Stream stream, Events& events)
     : context_(context),
       events_(events),
-      connection_(std::make_shared<PeerConnection>(context, std::move(socket), *this)),
+      connection_(std::make_shared<PeerConnection>(context, std::move(stream), *this)),
       remote_(connection_->remote()) {}
 
 Status Inbound::on_frame(Frame frame) {

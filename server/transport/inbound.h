@@ -28,7 +28,7 @@ class Inbound final : public PeerConnection::Owner {
     ~Events() = default;
   };
 
-  Inbound(LoopContext& context, boost::asio::ip::tcp::socket socket, Events& events);
+  Inbound(LoopContext& context, net::Stream stream, Events& events);
 
   void start() { connection_->start(); }
   void tick() { connection_->tick(); }

@@ -102,13 +102,17 @@ void Link::try_next_endpoint() {
     if (dial_errors_.empty()) dial_errors_ = "it has no address; ";
     return dial_failed(dial_errors_.substr(0, dial_errors_.size() - 2), any_refused_ && !any_other_error_);
   }
-  const HostPort endpoint = endpoints_[next_endpoint_++];
+  const HostPort& given = endpoints_[next_endpoint_++];
+  const Result<HandshakeRules> rules = rules_for_dialing(given, context_.options.tls);
+  if (!rules.is_ok()) return skip_endpoint(given + ": " + rules.status().message());
+  tls_ = *rules;
+  const HostPort endpoint = without_tls(given);
   if (const auto path = option_text::parse_unix_url(endpoint)) {
     socket_ = tcp::socket(context_.io);
     // As with TCP, the result comes later: the caller may be the connection that has just broken.
     asio::post(context_.io, [self = shared_from_this(), dial = dial_, endpoint, error = net::connect_unix(socket_, *path)] {
       if (dial != self->dial_) return;
-      if (!error) return self->greet();
+      if (!error) return self->secure();
       self->note_connect_error(error, endpoint);
       self->try_next_endpoint();
     });
@@ -172,11 +176,23 @@ void Link::on_connected() {
     dial_failed(to_text(remote) + ": Connection refused", true);
     return;
   }
-  greet();
+  secure();
 }
 
-void Link::greet() {
-  connection_ = std::make_shared<PeerConnection>(context_, std::move(socket_), *this);
+void Link::secure() {
+  if (!tls_.context) return greet(net::Stream(std::move(socket_)));
+  context_.dial_handshaker.run(std::move(socket_), tls_, [weak = weak_from_this(), dial = dial_](Result<net::Stream> stream) {
+    const auto self = weak.lock();
+    if (!self || dial != self->dial_) return;
+    if (stream.is_ok()) return self->greet(std::move(*stream));
+    const std::string why = "TLS with " + self->tls_.host + ": " + stream.status().message();
+    if (self->next_endpoint_ < self->endpoints_.size()) return self->skip_endpoint(why);
+    self->on_closed(Status::unavailable(why));
+  });
+}
+
+void Link::greet(net::Stream stream) {
+  connection_ = std::make_shared<PeerConnection>(context_, std::move(stream), *this);
   const TransportOptions& options = context_.options;
   connection_->enqueue(FrameType::kHello, encode_hello({kPeerProtocolVersion, lane_, options.cluster_id, options.self,
                                                         peer_, options.directory, context_.facts.founding, own_endpoints()}));
@@ -234,7 +250,7 @@ Status Link::on_frame(Frame frame) {
   failures_ = 0;
   last_logged_.clear();
   context_.stats.links_up.fetch_add(1, std::memory_order_relaxed);
-  log_info(name() + " up at=" + connection_->remote() + " directory=" +
+  log_info(name() + " up at=" + connection_->remote() + (tls_.context ? " tls=true" : "") + " directory=" +
            std::to_string(welcome.value().directory.value()));
   events_.on_link_up(peer_, lane_);
   return Status::ok();

@@ -70,7 +70,9 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   void skip_endpoint(const std::string& why);
   void connect_from(size_t candidate);
   void on_connected();
-  void greet();
+  /// Runs the TLS handshake if the endpoint asks for one, and then greets.
+  void secure();
+  void greet(net::Stream stream);
   void note_connect_error(const boost::system::error_code& error, const std::string& address);
   /// Where others find this member, as far as it knows: told in every hello.
   [[nodiscard]] std::vector<HostPort> own_endpoints() const;
@@ -99,6 +101,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   uint64_t connect_began_ = 0;           ///< round of LoopContext::now
   size_t next_endpoint_ = 0;             ///< index into endpoints_
   std::vector<Endpoint> candidates_;     ///< the addresses of the endpoint before that
+  HandshakeRules tls_;                   ///< of that endpoint
   std::string dial_errors_;
   bool any_refused_ = false;             ///< of this dial
   bool any_other_error_ = false;

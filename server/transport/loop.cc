@@ -47,6 +47,8 @@ void Transport::Loop::stop() {
   if (std::exchange(stopped_, true)) return;
   if (own_executor_) io_.stop();
   if (thread_.joinable()) thread_.join();
+  accept_handshaker_.stop();
+  context_.dial_handshaker.stop();
   for (auto& acceptor : acceptors_) {
     error_code ignored;
     acceptor->socket.close(ignored);
@@ -247,30 +249,40 @@ Status Transport::Loop::bind(const tcp::endpoint& endpoint) {
 
 Status Transport::Loop::listen() {
   for (const HostPort& text : options_.listen) {
-    if (const auto path = option_text::parse_unix_url(text)) {
-      auto acceptor = std::make_unique<Acceptor>(io_);
-      RALLY_RETURN_IF_ERROR(net::listen_unix(acceptor->socket, *path, kListenBacklog));
-      acceptors_.push_back(std::move(acceptor));
-      continue;
-    }
-    Result<SplitAddress> address = split_address(text);
-    if (!address.is_ok()) return address.status();
-    if (const auto endpoint = numeric_endpoint(*address)) {
-      RALLY_RETURN_IF_ERROR(bind(*endpoint));
-      continue;
-    }
-    const auto results = net::resolve_blocking(address->host, address->port);
-    if (!results.is_ok()) return Status::unavailable("can not resolve peer address " + text + ": " + results.status().message());
-    // A name like localhost may have an IPv6 address on a host without IPv6: one that works is enough.
-    Status last = Status::unavailable("peer address " + text + " has no address");
-    bool bound = false;
-    for (const auto& result : *results) {
-      last = bind(result);
-      bound = bound || last.is_ok();
-    }
-    if (!bound) return last;
+    const HostPort plain = without_tls(text);
+    const bool is_tls = plain != text;
+    const bool is_mixed = std::any_of(options_.listen.begin(), options_.listen.end(),
+                                      [&](const HostPort& other) { return other != text && without_tls(other) == plain; });
+    if (is_mixed && !is_tls) continue;
+    RALLY_CHECK(!is_tls || options_.tls.from_peers != nullptr);
+    const size_t first = acceptors_.size();
+    RALLY_RETURN_IF_ERROR(listen_on(plain));
+    for (size_t i = first; is_tls && i < acceptors_.size(); ++i)
+      acceptors_[i]->tls = {.context = options_.tls.from_peers, .allows_plain = is_mixed, .checks_address = options_.tls.checks_peer_addresses};
   }
   return Status::ok();
+}
+
+Status Transport::Loop::listen_on(const HostPort& text) {
+  if (const auto path = option_text::parse_unix_url(text)) {
+    auto acceptor = std::make_unique<Acceptor>(io_);
+    RALLY_RETURN_IF_ERROR(net::listen_unix(acceptor->socket, *path, kListenBacklog));
+    acceptors_.push_back(std::move(acceptor));
+    return Status::ok();
+  }
+  Result<SplitAddress> address = split_address(text);
+  if (!address.is_ok()) return address.status();
+  if (const auto endpoint = numeric_endpoint(*address)) return bind(*endpoint);
+  const auto results = net::resolve_blocking(address->host, address->port);
+  if (!results.is_ok()) return Status::unavailable("can not resolve peer address " + text + ": " + results.status().message());
+  // A name like localhost may have an IPv6 address on a host without IPv6: one that works is enough.
+  Status last = Status::unavailable("peer address " + text + " has no address");
+  bool bound = false;
+  for (const auto& result : *results) {
+    last = bind(result);
+    bound = bound || last.is_ok();
+  }
+  return bound ? Status::ok() : last;
 }
 
 std::vector<HostPort> Transport::Loop::listening() const {
@@ -286,7 +298,7 @@ std::vector<HostPort> Transport::Loop::listening() const {
 void Transport::Loop::accept(Acceptor& acceptor) {
   acceptor.socket.async_accept(io_, [this, &acceptor](const error_code& error, tcp::socket socket) {
     if (!error) {
-      on_accepted(std::move(socket));
+      secure(std::move(socket), acceptor.tls);
       accept(acceptor);
     } else if (error != asio::error::operation_aborted) {
       // Out of file descriptors, most likely: it would fail again at once.
@@ -299,14 +311,22 @@ void Transport::Loop::accept(Acceptor& acceptor) {
   });
 }
 
-void Transport::Loop::on_accepted(tcp::socket socket) {
+void Transport::Loop::secure(tcp::socket socket, const HandshakeRules& tls) {
+  if (!tls.context) return on_accepted(net::Stream(std::move(socket)));
+  accept_handshaker_.run(std::move(socket), tls, [this](Result<net::Stream> stream) {
+    if (stream.is_ok()) return on_accepted(std::move(*stream));
+    stats_.rejected.fetch_add(1, std::memory_order_relaxed);
+  });
+}
+
+void Transport::Loop::on_accepted(net::Stream stream) {
   if (!make_room_for_inbound()) {
     stats_.rejected.fetch_add(1, std::memory_order_relaxed);
     log_rejected("refused a connection: all " + std::to_string(options_.inbound_connections_max) +
                  " are taken by members");
     return;
   }
-  inbound_.push_back(std::make_shared<Inbound>(context_, std::move(socket), *this));
+  inbound_.push_back(std::make_shared<Inbound>(context_, std::move(stream), *this));
   stats_.inbound.store(inbound_.size(), std::memory_order_relaxed);
   inbound_.back()->start();
 }

@@ -6,6 +6,7 @@
 #include <boost/asio/ip/tcp.hpp>
 #include <boost/asio/steady_timer.hpp>
 
+#include <algorithm>
 #include <array>
 #include <memory>
 #include <mutex>
@@ -41,6 +42,7 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
     explicit Acceptor(boost::asio::io_context& io) : socket(io), retry_timer(io) {}
     boost::asio::ip::tcp::acceptor socket;
     boost::asio::steady_timer retry_timer;  ///< Not shared: setting a timer wakes those that wait for it.
+    HandshakeRules tls;                     ///< It has no context on a plain port.
   };
   struct Peer {
     std::array<std::shared_ptr<Link>, kLanes> links;
@@ -71,9 +73,11 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
   void on_link_refused(NodeId peer, Lane lane) override;
   void on_link_removed(NodeId peer) override { context_.handler.on_removed(peer); }
 
+  Status listen_on(const HostPort& text);
   Status bind(const boost::asio::ip::tcp::endpoint& endpoint);
   void accept(Acceptor& acceptor);
-  void on_accepted(boost::asio::ip::tcp::socket socket);
+  void secure(boost::asio::ip::tcp::socket socket, const HandshakeRules& tls);
+  void on_accepted(net::Stream stream);
   /// Room for one more: by ending the oldest stranger, if need be.
   bool make_room_for_inbound();
   void remove_later(Inbound& inbound);
@@ -91,6 +95,8 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
   boost::asio::io_context& io_{executor_.context()};
   boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_{io_.get_executor()};
   LoopContext context_;
+  /// Its descriptors count against the share of the peer port (raft/base/descriptor_shares.h).
+  Handshaker accept_handshaker_{{.pending_max = std::max<size_t>(options_.inbound_connections_max / 2, 1)}};
   boost::asio::steady_timer round_timer_{io_};
   std::vector<std::unique_ptr<Acceptor>> acceptors_;
   std::unordered_map<NodeId, Peer> peers_;

@@ -10,6 +10,7 @@
 #include <cstdint>
 #include <string>
 
+#include "server/tls/handshaker.h"
 #include "server/transport/transport.h"
 
 namespace rallypoint::server {
@@ -22,6 +23,8 @@ struct LoopContext {
   uint64_t now = 0;           ///< housekeeping rounds so far
   Duration round;             ///< how long one lasts
   ClusterFacts facts = {};
+  /// Outgoing connections have their own, so that strangers at the peer port can't delay them.
+  Handshaker dial_handshaker{Handshaker::Settings()};
 
   /// A length of time in rounds, at least one.
   [[nodiscard]] uint64_t rounds(Duration duration) const {

@@ -16,6 +16,9 @@ using boost::system::error_code;
 
 /// Pieces of one write. Linux takes 1024; half of that on the stack is plenty to amortise a call.
 constexpr size_t kPiecesMax = 512;
+constexpr size_t kTlsRecordBytes = 16 << 10;
+/// After so much was encrypted, the other connections have their turn.
+constexpr size_t kTlsTurnBytesMax = 1 << 20;
 
 }  // namespace
 
@@ -27,16 +30,16 @@ void tune_socket(asio::ip::tcp::socket& socket) {
   socket.non_blocking(true, ignored);
 }
 
-PeerConnection::PeerConnection(LoopContext& context, asio::ip::tcp::socket socket, Owner& owner)
+PeerConnection::PeerConnection(LoopContext& context, net::Stream stream, Owner& owner)
     : context_(context),
-      socket_(std::move(socket)),
+      stream_(std::move(stream)),
       owner_(&owner),
       queue_(context.options.queue_bytes_max, context.options.queue_frames_max),
       reader_(context.options.hello_bytes_max),
       opened_(context.now),
       last_heard_(context.now),
       last_wrote_(context.now) {
-  tune_socket(socket_);
+  tune_socket(stream_.socket());
 }
 
 void PeerConnection::start() { read(); }
@@ -48,15 +51,15 @@ void PeerConnection::established(PeerTraffic& peer) {
 }
 
 std::string PeerConnection::remote() {
-  if (auto url = net::unix_url_of(socket_.native_handle())) return *url;
+  if (auto url = net::unix_url_of(stream_.socket().native_handle())) return *url;
   error_code error;
-  const auto endpoint = socket_.remote_endpoint(error);
+  const auto endpoint = stream_.socket().remote_endpoint(error);
   return error ? "unknown" : to_text(endpoint);
 }
 
 void PeerConnection::read() {
   const std::span<char> space = reader_.space();
-  socket_.async_read_some(asio::buffer(space.data(), space.size()),
+  stream_.async_read_some(asio::buffer(space.data(), space.size()),
                           [self = shared_from_this()](const error_code& error, size_t bytes) {
                             self->on_read(error, bytes);
                           });
@@ -65,7 +68,7 @@ void PeerConnection::read() {
 void PeerConnection::on_read(const error_code& error, size_t bytes) {
   if (!is_open()) return;
   if (error) {
-    fail(Status::unavailable(error == asio::error::eof ? "closed by the peer" : error.message()));
+    fail(Status::unavailable(error == asio::error::eof ? "closed by the peer" : stream_.describe(error)));
     return;
   }
   last_heard_ = context_.now;
@@ -95,33 +98,49 @@ void PeerConnection::on_read(const error_code& error, size_t bytes) {
   }
 }
 
-void PeerConnection::flush() {
-  if (!is_open() || waiting_to_write_) return;
+size_t PeerConnection::write_some(error_code& error) {
   std::array<iovec, kPiecesMax> pieces;
-  while (!queue_.empty()) {
+  const size_t count = queue_.gather(pieces.data(), pieces.size());
+  if (stream_.tls() == nullptr) {
     msghdr header{};
     header.msg_iov = pieces.data();
-    header.msg_iovlen = queue_.gather(pieces.data(), pieces.size());
-    const ssize_t written = ::sendmsg(socket_.native_handle(), &header, MSG_NOSIGNAL | MSG_DONTWAIT);
-    if (written < 0) {
-      const int code = errno;
-      if (code == EINTR) continue;
-      if (code == EAGAIN || code == EWOULDBLOCK) return wait_to_write();
-      return fail(Status::unavailable(error_code(code, boost::system::system_category()).message()));
-    }
+    header.msg_iovlen = count;
+    const ssize_t written = ::sendmsg(stream_.socket().native_handle(), &header, MSG_NOSIGNAL | MSG_DONTWAIT);
+    if (written >= 0) return static_cast<size_t>(written);
+    error.assign(errno, boost::system::system_category());
+    return 0;
+  }
+  // Each TLS record costs a system call, so the pieces are copied into full ones.
+  std::array<char, kTlsRecordBytes> record;
+  size_t size = 0;
+  for (size_t i = 0; i < count && size < record.size(); ++i)
+    size += asio::buffer_copy(asio::buffer(record) + size, asio::buffer(pieces[i].iov_base, pieces[i].iov_len));
+  return stream_.write_some(asio::buffer(record, size), error);
+}
+
+void PeerConnection::flush() {
+  if (!is_open() || waiting_to_write_) return;
+  for (size_t turn_bytes = 0; !queue_.empty();) {
+    if (stream_.tls() != nullptr && turn_bytes >= kTlsTurnBytesMax) return wait_to_write();
+    error_code error;
+    const size_t written = write_some(error);
+    if (error == asio::error::interrupted) continue;
+    if (error == asio::error::would_block) return wait_to_write();
+    if (error) return fail(Status::unavailable(stream_.describe(error)));
+    turn_bytes += written;
     const size_t frames = queue_.frames();
-    queue_.consume(static_cast<size_t>(written));
+    queue_.consume(written);
     last_wrote_ = context_.now;
     context_.stats.writes.fetch_add(1, std::memory_order_relaxed);
-    context_.stats.sent_bytes.fetch_add(static_cast<uint64_t>(written), std::memory_order_relaxed);
-    if (peer_ != nullptr) peer_->sent_bytes.fetch_add(static_cast<uint64_t>(written), std::memory_order_relaxed);
+    context_.stats.sent_bytes.fetch_add(written, std::memory_order_relaxed);
+    if (peer_ != nullptr) peer_->sent_bytes.fetch_add(written, std::memory_order_relaxed);
     context_.stats.sent_frames.fetch_add(frames - queue_.frames(), std::memory_order_relaxed);
   }
 }
 
 void PeerConnection::wait_to_write() {
   waiting_to_write_ = true;
-  socket_.async_wait(asio::ip::tcp::socket::wait_write, [self = shared_from_this()](const error_code& error) {
+  stream_.socket().async_wait(asio::ip::tcp::socket::wait_write, [self = shared_from_this()](const error_code& error) {
     self->waiting_to_write_ = false;
     // An error of the socket itself shows at the read or at the next write.
     if (error != asio::error::operation_aborted) self->flush();
@@ -149,8 +168,7 @@ void PeerConnection::tick() {
 void PeerConnection::close() {
   if (!is_open()) return;
   owner_ = nullptr;
-  error_code ignored;
-  socket_.close(ignored);
+  stream_.close();
 }
 
 void PeerConnection::fail(const Status& why) {

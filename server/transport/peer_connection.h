@@ -14,6 +14,7 @@
 #include <span>
 #include <string_view>
 
+#include "client/net/stream.h"
 #include "raft/base/status.h"
 #include "server/transport/frame_queue.h"
 #include "server/transport/frame_reader.h"
@@ -37,7 +38,7 @@ class PeerConnection : public std::enable_shared_from_this<PeerConnection> {
   };
 
   /// Takes a connected socket. The first frame is limited to hello_bytes_max until established() is called.
-  PeerConnection(LoopContext& context, boost::asio::ip::tcp::socket socket, Owner& owner);
+  PeerConnection(LoopContext& context, net::Stream stream, Owner& owner);
 
   /// Begins to read.
   void start();
@@ -62,11 +63,13 @@ class PeerConnection : public std::enable_shared_from_this<PeerConnection> {
  private:
   void read();
   void on_read(const boost::system::error_code& error, size_t bytes);
+  /// Writes from the front of the queue without waiting, and returns the number of bytes.
+  size_t write_some(boost::system::error_code& error);
   void wait_to_write();
   void fail(const Status& why);
 
   LoopContext& context_;
-  boost::asio::ip::tcp::socket socket_;
+  net::Stream stream_;
   Owner* owner_;  ///< null = closed
   FrameQueue queue_;
   FrameReader reader_;

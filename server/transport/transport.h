@@ -29,13 +29,14 @@
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "raft/message.h"
-
+#include "server/tls/member_tls.h"
 
 namespace rallypoint::server {
 
 class LoopExecutor;
 
 /// "host:port", "10.0.0.1:2380", "[::1]:2380", or "unix://PATH". Names are resolved anew at every dial.
+/// With TLS it is "https://host:port" or "unixs://PATH".
 using HostPort = std::string;
 
 /// Where a member's peer port is. Several endpoints are tried in order.
@@ -50,6 +51,7 @@ struct TransportOptions {
   NodeId self;                    ///< not 0
   DirectoryId directory;          ///< told to peers, for their logs
   std::vector<HostPort> listen;   ///< port 0 = any free one, see Transport::listening()
+  MemberTls tls;                  ///< An address that `listen` has with and without TLS accepts both.
 
   size_t frame_bytes_max = 64 << 20;        ///< a larger frame ends its connection
   size_t queue_bytes_max = 32 << 20;        ///< per link; one frame always fits into an empty queue

@@ -26,6 +26,7 @@ import tempfile
 import time
 import urllib.parse
 
+from certificates import Certificates
 from processes import Process, take_unexpected_ends
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
@@ -141,9 +142,16 @@ class Answer:
         return f"{self.status} {self.body[:200]!r}"
 
 
-def request(port, method, path, form=None, query=None, timeout=10.0, host="127.0.0.1"):
+def http_connection(host, port, timeout, tls=None):
+    """`tls` is an SSLContext, such as Node.tls."""
+    if tls:
+        return http.client.HTTPSConnection(host, port, timeout=timeout, context=tls)
+    return http.client.HTTPConnection(host, port, timeout=timeout)
+
+
+def request(port, method, path, form=None, query=None, timeout=10.0, host="127.0.0.1", tls=None):
     """One request on a connection of its own. OSError or HTTPException = the outcome is unknown."""
-    connection = http.client.HTTPConnection(host, port, timeout=timeout)
+    connection = http_connection(host, port, timeout, tls)
     try:
         headers, body = {}, None
         if query:
@@ -169,8 +177,13 @@ class Node:
         self.number = number
         self.name = f"n{number}"
         self.client_port, self.peer_port = client_port, peer_port
-        self.client_url = f"http://127.0.0.1:{client_port}"
-        self.peer_url = f"http://127.0.0.1:{peer_port}"
+        self.tls, self.tls_arguments = None, []  # the SSLContext of requests, and the member's options
+        if cluster.certificates:
+            cluster.certificates.add_member(self.name)
+            self.tls, self.tls_arguments = cluster.certificates.context(), cluster.certificates.member_arguments(self.name)
+        scheme = "https" if self.tls else "http"
+        self.client_url = f"{scheme}://127.0.0.1:{client_port}"
+        self.peer_url = f"{scheme}://127.0.0.1:{peer_port}"
         self.data_dir = cluster.base / self.name
         self.log_path = cluster.base / f"{self.name}.log"
         self.process = None
@@ -183,7 +196,7 @@ class Node:
                 "--listen-client-urls", self.client_url, "--advertise-client-urls", self.client_url,
                 "--listen-peer-urls", self.peer_url, "--initial-advertise-peer-urls", self.peer_url,
                 "--initial-cluster", self.cluster.initial_cluster(), "--initial-cluster-state", self.cluster_state,
-                "--initial-cluster-token", self.cluster.token, *self.cluster.arguments, *self.more_arguments]
+                "--initial-cluster-token", self.cluster.token, *self.tls_arguments, *self.cluster.arguments, *self.more_arguments]
 
     def start(self, arguments=None, **popen):
         assert not self.alive(), f"{self.name} is running"
@@ -233,13 +246,13 @@ class Node:
         self.process.send_signal(signal.SIGCONT)
 
     def get(self, path, timeout=5.0, **query):
-        return request(self.client_port, "GET", path, query=query, timeout=timeout)
+        return request(self.client_port, "GET", path, query=query, timeout=timeout, tls=self.tls)
 
     def put(self, key, value, timeout=10.0, **form):
-        return request(self.client_port, "PUT", "/v2/keys" + key, form={"value": value, **form}, timeout=timeout)
+        return request(self.client_port, "PUT", "/v2/keys" + key, form={"value": value, **form}, timeout=timeout, tls=self.tls)
 
     def read(self, key, timeout=10.0, **query):
-        return request(self.client_port, "GET", "/v2/keys" + key, query=query, timeout=timeout)
+        return request(self.client_port, "GET", "/v2/keys" + key, query=query, timeout=timeout, tls=self.tls)
 
     def healthy(self):
         try:
@@ -278,12 +291,14 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, size=3, binary=None, arguments=(), environment=None, directory=None, keep=False):
+    def __init__(self, size=3, binary=None, arguments=(), environment=None, directory=None, keep=False, tls=False):
+        """With `tls`, clients and peers use mutual TLS, and the requests of a Node have the certificate of root."""
         self.binary = binary or find_binary()
         self.arguments, self.environment = list(arguments), dict(environment or {})
         self.base = pathlib.Path(directory or tempfile.mkdtemp(prefix="rallypoint-test-"))
         self.keep = keep or bool(os.environ.get("RALLYPOINT_KEEP_DATA"))
         self.token = base64.b16encode(os.urandom(6)).decode()
+        self.certificates = Certificates(self.binary, self.base / "certs") if tls else None
         ports = free_ports(2 * size)
         self.nodes = [Node(self, number, ports[2 * number - 2], ports[2 * number - 1]) for number in range(1, size + 1)]
 

@@ -84,9 +84,11 @@ class Call:
 
 
 class GrpcConnection:
-    def __init__(self, port, host="127.0.0.1", stream_window=1 << 20, timeout=20.0):
+    def __init__(self, port, host="127.0.0.1", stream_window=1 << 20, timeout=20.0, tls=None):
         self.socket = socket.create_connection((host, port), timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         self.timeout = timeout
         self.http2 = h2.connection.H2Connection(h2.config.H2Configuration(client_side=True, header_encoding="utf-8"))
         self.http2.local_settings = h2.settings.Settings(

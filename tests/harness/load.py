@@ -5,13 +5,12 @@ server says with another status is kept by status: on Rallypoint a 5xx within it
 means unknown.
 """
 import contextlib
-import http.client
 import random
 import threading
 import time
 import urllib.parse
 
-from cluster import UNKNOWN_OUTCOME, Answer
+from cluster import UNKNOWN_OUTCOME, Answer, http_connection
 
 
 class DataError(AssertionError):
@@ -41,7 +40,7 @@ class Session:
         """An Answer; raises one of UNKNOWN_OUTCOME and turns to the next member when there is none."""
         try:
             if self.connection is None:
-                self.connection = http.client.HTTPConnection("127.0.0.1", self.node().client_port, timeout=self.timeout)
+                self.connection = http_connection("127.0.0.1", self.node().client_port, self.timeout, self.node().tls)
             body = urllib.parse.urlencode(form) if form is not None else None
             headers = {"Content-Type": "application/x-www-form-urlencoded"} if form is not None else {}
             self.connection.request(method, path, body=body, headers=headers)

@@ -26,7 +26,7 @@ def call(node, path, body, timeout=20.0, deadline=None):
     headers = {"Content-Type": "application/json"}
     if deadline is not None:
         headers["Grpc-Timeout"] = f"{int(deadline * 1000)}m"
-    return post_json(node.client_port, "/rallypoint/v1" + path, body, headers, timeout, RallyError)
+    return post_json(node.client_port, "/rallypoint/v1" + path, body, headers, timeout, RallyError, tls=node.tls)
 
 
 def store(node, operation, keys=(), values=(), run="job", attempt=0, amount=0, **how):

@@ -26,9 +26,11 @@ class Closed(Exception):
 
 
 class TcpStoreClient:
-    def __init__(self, port, host="127.0.0.1", timeout=20.0, start=VALIDATE):
+    def __init__(self, port, host="127.0.0.1", timeout=20.0, start=VALIDATE, tls=None):
         self.socket = socket.create_connection((host, port), timeout=timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls:
+            self.socket = tls.wrap_socket(self.socket, server_hostname=host)
         self.socket.sendall(start)
 
     def close(self):

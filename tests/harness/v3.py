@@ -4,8 +4,9 @@ An error of the API is a V3Error with its gRPC code; anything else that ends a c
 outcome unknown, as in cluster.py.
 """
 import base64
-import http.client
 import json
+
+from cluster import http_connection
 
 INVALID_ARGUMENT, RESOURCE_EXHAUSTED, UNAVAILABLE = 3, 8, 14
 
@@ -24,9 +25,9 @@ def decode(text):
     return base64.b64decode(text or "").decode()
 
 
-def post_json(port, path, body, headers, timeout, error, host="127.0.0.1"):
+def post_json(port, path, body, headers, timeout, error, host="127.0.0.1", tls=None):
     """The answer's fields; error(code, message) is raised if the gateway says no."""
-    connection = http.client.HTTPConnection(host, port, timeout=timeout)
+    connection = http_connection(host, port, timeout, tls)
     try:
         connection.request("POST", path, body=json.dumps(body), headers=headers)
         answer = connection.getresponse()
@@ -50,7 +51,7 @@ class V3:
             headers["Grpc-Timeout"] = f"{int(deadline * 1000)}m"
         if idempotency_key is not None:
             headers["Rallypoint-Idempotency-Key"] = idempotency_key
-        return post_json(self.node.client_port, "/v3" + path, body or {}, headers, timeout, V3Error, self.host)
+        return post_json(self.node.client_port, "/v3" + path, body or {}, headers, timeout, V3Error, self.host, self.node.tls)
 
     def put(self, key, value, lease=0, **how):
         return self.post("/kv/put", {"key": encode(key), "value": encode(value), "lease": lease}, **how)
@@ -124,7 +125,7 @@ class V3:
         create = {"key": encode(key), "start_revision": start_revision}
         if range_end is not None:
             create["range_end"] = encode(range_end)
-        connection = http.client.HTTPConnection(self.host, self.node.client_port, timeout=timeout)
+        connection = http_connection(self.host, self.node.client_port, timeout, self.node.tls)
         try:
             connection.request("POST", "/v3/watch", body=json.dumps({"create_request": create}))
             answer = connection.getresponse()
