@@ -280,6 +280,9 @@ class Node:
         """User and system time of the process so far, ended threads included, in nanosecond steps."""
         return time.clock_gettime((~self.process.pid << 3) | 2)  # Linux: CPUCLOCK_SCHED of a process
 
+    def wait_logged(self, text, seconds=START_SECONDS_MAX):
+        wait_for(f"{self.name} logs {text!r}", lambda: text in self.log_path.read_text(errors="replace"), seconds)
+
     def log_tail(self, lines=15):
         try:
             return "\n".join(self.log_path.read_text(errors="replace").splitlines()[-lines:])
