@@ -73,6 +73,7 @@ target_link_libraries(rally_protobuf INTERFACE Threads::Threads)
 rally_static(rally_nghttp2 nghttp2)
 rally_static(rally_jemalloc jemalloc)
 rally_static(rally_yaml yaml)
+rally_static(rally_crypt crypt)
 # Debian has no static spdlog and fmt; header-only they are.
 add_library(rally_spdlog INTERFACE)
 target_compile_definitions(rally_spdlog INTERFACE SPDLOG_FMT_EXTERNAL FMT_HEADER_ONLY)
@@ -120,7 +121,7 @@ set_source_files_properties(rendezvous/job_book.cc
 
 # These hold planted bugs (raft/base/server_bug.h). The simulation compiles them anew, so nothing else may be in their objects.
 set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop.cc server/coordination/agent_liveness.cc server/coordination/lease_coordinator.cc server/node/node_loop.cc
-  server/state/kept_answers.cc server/state/sessions.cc server/state/v3_state.cc
+  server/requests/access_gate.cc server/state/access_rules.cc server/state/kept_answers.cc server/state/sessions.cc server/state/v3_state.cc
   storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run_answers.cc rendezvous/run_events.cc rendezvous/run_rounds.cc)
 if(NOT RALLY_SANITIZE)
   set_source_files_properties(${RALLY_SERVER_BUG_SOURCES} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
@@ -149,7 +150,7 @@ rally_library(rally_state SOURCES server/state/*.cc PROTOS server/state/command.
   LINKS rally_raft rally_v2 rally_mvcc rally_lease rally_auth rally_rendezvous rally_engine rally_protobuf)
 # The v3 services know the seams server/api/api.h and server/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
 set(seams server/rpc/rpc.cc server/config/url.cc server/api/v2_json.cc)
-rally_library(rally_v3 SOURCES server/api/v3/*.cc ${seams} LINKS rally_auth rally_etcd_api rally_v2 rally_base Boost::headers Boost::json OpenSSL::SSL)
+rally_library(rally_v3 SOURCES server/api/v3/*.cc server/auth/*.cc ${seams} LINKS rally_auth rally_crypt rally_etcd_api rally_v2 rally_base Boost::headers Boost::json OpenSSL::SSL)
 # Our own services: likewise.
 rally_library(rally_api SOURCES server/api/rally/*.cc LINKS rally_v3 rally_rendezvous)
 rally_library(rally_net SOURCES client/net/*.cc LINKS rally_base OpenSSL::SSL Boost::headers Threads::Threads)

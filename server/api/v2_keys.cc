@@ -1,6 +1,7 @@
 #include "server/api/v2_keys.h"
 
 #include "server/api/text.h"
+#include "server/api/v2_auth.h"
 #include "server/api/v2_json.h"
 #include "server/api/v2_parse.h"
 
@@ -13,6 +14,7 @@ constexpr int kDuringLeaderElection = 301;
 
 /// The node gave up on a request. Nothing better than a 500 exists in v2; the node only does so after its time-out.
 v2::Error to_v2_error(const Status& status, uint64_t index) {
+  if (is_auth_refusal(status)) return insufficient_credentials();
   const bool no_leader = status.code() == Code::kUnavailable;
   return {no_leader ? kDuringLeaderElection : kRaftInternalError, status.message(), index};
 }

@@ -5,6 +5,7 @@
 #include <set>
 
 #include "server/api/text.h"
+#include "server/api/v2_auth.h"
 #include "server/api/v2_json.h"
 #include "server/config/options.h"
 
@@ -137,6 +138,7 @@ void V2MembersHandler::on_reply(Reply&& reply, Responder& responder) const {
     head.add("X-Etcd-Cluster-Id", cluster_id_);
     return responder.respond(head, "");
   }
+  if (is_auth_refusal(*status)) return respond_v2_refusal(responder, *status, backend_.cluster_id());
   if (status->code() == Code::kNotFound) {
     const std::vector<uint64_t> removed = backend_.cluster_view().removed_members;
     const bool was_member = std::find(removed.begin(), removed.end(), reply.etcd_index) != removed.end();
@@ -147,12 +149,6 @@ void V2MembersHandler::on_reply(Reply&& reply, Responder& responder) const {
   if (status->message() == "etcdserver: member ID already exist") return respond_message(responder, 409, "membership: ID exists");
   // etcd says "Internal Server Error" and keeps the reason to itself.
   respond_message(responder, status->code() == Code::kInvalidArgument ? 400 : 500, status->message());
-}
-
-void V2AuthHandler::handle(const HttpRequest& request, Responder& responder) const {
-  if (request.is_get() && request.path == "/v2/auth/enable")
-    return responder.respond(ResponseHead(200, kJson), "{\"enabled\":false}\n");
-  responder.respond(ResponseHead(501, kJson), "{\"message\":\"auth: authentication is not implemented by this version of rallypoint\"}\n");
 }
 
 }  // namespace rallypoint::server

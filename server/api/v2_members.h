@@ -1,4 +1,4 @@
-// /v2/members and /v2/machines: who is in the cluster, and changing it. Also the stub of /v2/auth.
+// /v2/members and /v2/machines: who is in the cluster, and changing it.
 // Source of the rules: etcd 3.4 as observed. Stateless; any net loop.
 #pragma once
 
@@ -30,12 +30,6 @@ class V2MembersHandler final : public Handler {
 
   const Backend& backend_;
   const std::string cluster_id_;  // in hex; on every answer
-};
-
-/// v2 auth is not there: it says that it is off, and refuses to be switched on.
-class V2AuthHandler final : public Handler {
- public:
-  void handle(const HttpRequest& request, Responder& responder) const override;
 };
 
 }  // namespace rallypoint::server

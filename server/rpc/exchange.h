@@ -17,6 +17,7 @@
 
 #include "raft/base/check.h"
 #include "server/api/api.h"
+#include "server/rpc/requester.h"
 
 namespace rallypoint::server {
 
@@ -33,6 +34,12 @@ struct HttpRequest {
   std::string_view body;
   std::span<const HttpField> metadata;  ///< what gRPC would call so: see http1_parser.h
   [[nodiscard]] bool is_get() const { return method == "GET" || method == "HEAD"; }
+  /// The value of a field of `metadata`, or nothing.
+  [[nodiscard]] std::string_view field(std::string_view name) const {
+    for (const auto& [key, value] : metadata)
+      if (key == name) return value;
+    return {};
+  }
 };
 
 /// Status line and headers of an answer, without those that the session knows better (length, connection, date).
@@ -90,7 +97,7 @@ class Exchange {
 
 /// Where the answer to one request goes. Exactly one of: respond(); or begin_stream(), any number of stream_part(),
 /// end_stream(). Views are copied before the calls return. After the last call the request is over.
-class Responder {
+class Responder : public Requester {
  public:
   virtual void respond(const ResponseHead& head, std::string_view body) = 0;
   /// Likewise, without copying a large body.
@@ -105,11 +112,11 @@ class Responder {
   /// A new call for the backend; its replies go to `handler`. `is_watch`: when the client disappears, the session
   /// cancels the call with CancelWatch. One call at a time.
   virtual Call await(const Handler& handler, bool is_watch) = 0;
-  /// Goes to the backend together with all other requests of this round of the loop.
-  virtual void submit(Request&& request) = 0;
 
   /// Instead of await(): replies and all else that happens go to the exchange. First of all, and once.
   virtual void keep(std::unique_ptr<Exchange> exchange) = 0;
+  /// Undoes keep() and new_call(), so that another handler can serve the request.
+  virtual std::unique_ptr<Exchange> release() = 0;
   /// Of an exchange: a new call for the backend, in place of the one before.
   virtual Call new_call() = 0;
   /// Bytes of the answer that the connection has not taken yet.

@@ -23,19 +23,20 @@ void GrpcCall::finish(Status status) {
   finished_ = true;
   status_ = std::move(status);
   counted_.end(status_.code());
+  report_result(static_cast<int>(status_.code()));
   if (has_short_deadline_ && !status_.is_ok()) core_.pause_input(core_.limits_.short_deadline_pause);
   core_.retire(*this);
   if (!responded_) core_.respond(*this);
   else if (deferred_) deferred_ = false, nghttp2_session_resume_data(core_.session_, stream_);
 }
 
-Call GrpcCall::call() { return token_ == 0 ? new_call() : Call{core_.host_.sink(), token_}; }
+Call GrpcCall::call() { return token_ == 0 ? new_call() : Call{core_.host_.sink(), token_, caller()}; }
 
 Call GrpcCall::new_call() {
   if (token_ != 0) core_.by_token_.erase(token_);
   token_ = core_.host_.make_token();
   core_.by_token_[token_] = this;
-  return {core_.host_.sink(), token_};
+  return {core_.host_.sink(), token_, caller()};
 }
 
 void GrpcCall::submit(Request&& request) { core_.host_.submit(std::move(request)); }
@@ -55,6 +56,8 @@ void GrpcCall::wake_after(Duration delay) {
   wake_at_ = core_.host_.now() + delay;
   core_.schedule(wake_at_, stream_);
 }
+
+const ClientPeer& GrpcCall::peer() const { return core_.host_.peer(); }
 
 Backend& GrpcCall::backend() { return core_.host_.backend(); }
 

@@ -31,6 +31,7 @@ class GrpcCall final : public Rpc {
   [[nodiscard]] Duration time_left() const override;
   void wake_after(Duration delay) override;
   Backend& backend() override;
+  [[nodiscard]] const ClientPeer& peer() const override;
 
  private:
   friend class GrpcCore;

@@ -31,6 +31,7 @@ class GrpcCore {
     virtual uint64_t make_token() = 0;
     virtual void submit(Request&& request) = 0;
     virtual Backend& backend() = 0;
+    [[nodiscard]] virtual const ClientPeer& peer() const { return kUnknownPeer; }
     virtual Instant now() const = 0;
     /// on_time() is due then; an earlier one that was armed still stands.
     virtual void arm(Instant at) = 0;

@@ -213,7 +213,7 @@ Call Http1Session::await(const Handler& handler, bool is_watch) {
   handler_ = &handler;
   token_ = loop_.make_token(*this);
   watching_ = is_watch;
-  return {&loop_, token_};
+  return {&loop_, token_, caller()};
 }
 
 void Http1Session::keep(std::unique_ptr<Exchange> exchange) {
@@ -221,9 +221,18 @@ void Http1Session::keep(std::unique_ptr<Exchange> exchange) {
   exchange_ = std::move(exchange);
 }
 
+std::unique_ptr<Exchange> Http1Session::release() {
+  token_ = wake_tick_ = 0;
+  return std::move(exchange_);
+}
+
+bool Http1Session::is_from_foreign_page() const {
+  return !request_.origin.empty() && std::ranges::count(loop_.limits().cors, request_.origin) == 0;
+}
+
 Call Http1Session::new_call() {
   token_ = loop_.make_token(*this);
-  return {&loop_, token_};
+  return {&loop_, token_, caller()};
 }
 
 void Http1Session::wake_after(Duration delay) { wake_tick_ = loop_.tick_after(std::chrono::milliseconds((delay.us + 999) / 1000)); }
@@ -300,6 +309,7 @@ void Http1Session::finish_request() {
 // ---- output -------------------------------------------------------------------------------------------------
 
 void Http1Session::write_head(const ResponseHead& head, std::optional<size_t> body_bytes) {
+  report_result(head.status());
   http1::append_status_line(output_.tail(), head.status());
   for (const ResponseHead::Field& field : head) http1::append_field(output_.tail(), field.name, field.value);
   if (!head.content_type().empty()) http1::append_field(output_.tail(), "Content-Type", head.content_type());

@@ -47,7 +47,10 @@ class Http1Session final : public Connection, public Responder {
   Call await(const Handler& handler, bool is_watch) override;
   void submit(Request&& request) override;
   void keep(std::unique_ptr<Exchange> exchange) override;
+  std::unique_ptr<Exchange> release() override;
   Call new_call() override;
+  [[nodiscard]] const ClientPeer& peer() const override { return Connection::peer(); }
+  [[nodiscard]] bool is_from_foreign_page() const override;
   [[nodiscard]] size_t queued_bytes() const override { return output_.size(); }
   [[nodiscard]] bool is_backed_up() const override { return full_; }
   void wake_after(Duration delay) override;

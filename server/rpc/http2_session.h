@@ -38,6 +38,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   uint64_t make_token() override;
   void submit(Request&& request) override;
   Backend& backend() override;
+  [[nodiscard]] const ClientPeer& peer() const override { return Connection::peer(); }
   Instant now() const override;
   void arm(Instant at) override;
   bool pauses_streams() const override { return unsent_.pauses_streams(); }

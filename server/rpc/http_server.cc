@@ -10,6 +10,7 @@
 #include <list>
 
 #include "raft/base/descriptor_shares.h"
+#include "server/api/gate.h"
 #include "server/api/rally/services.h"
 #include "server/api/services.h"
 #include "server/api/v3/services.h"
@@ -57,12 +58,30 @@ struct HttpServer::Parts {
   RpcTable rpcs;
   std::vector<std::unique_ptr<NetLoop>> loops;
   std::vector<std::unique_ptr<Listener>> listeners;  // all on loops[0]
+  std::unique_ptr<Gate> gate;  // destroyed before the loops
+  Status setup;                // of fill_tables(); listen() reports it
   std::list<Service> services;
   MemberTls tls;
   Handshaker handshaker{{.threads = std::min(usable_cores(), 8U), .has_low_priority = true}};  // of loops[0]'s thread
   std::vector<std::thread> threads;
   size_t next_loop = 0;  // of loops[0]'s thread, like the next
   LogInterval refusal_log;
+
+  Status fill_tables() {
+    auto made = Gate::make(options, backend);
+    RALLY_RETURN_IF_ERROR(made.status());
+    gate = std::move(*made);
+    Authenticator& authenticator = gate->authenticator();
+    register_v3_services(rpcs, {options.max_request_bytes, options.max_txn_ops, Duration::millis(options.election_timeout_ms), &authenticator});
+    register_rally_services(rpcs, {options.max_request_bytes, &authenticator.tokens});
+    add_services(router, backend, rpcs, counters, authenticator.passwords);
+    add_status_services(metrics_router, backend, rpcs, counters);
+    for (const auto& method : rpcs.methods()) method->counts->is_timed = options.extensive_metrics && !method->held;
+    gate->guard(rpcs);
+    gate->guard(router);
+    gate->guard(metrics_router);
+    return Status::ok();
+  }
 
   NetLoop& next() { return *loops[next_loop]; }
 
@@ -160,11 +179,7 @@ HttpServer::HttpServer(const Options& options, Backend& backend, LoopExecutor* s
 
 HttpServer::HttpServer(const Options& options, Backend& backend, const HttpLimits& limits, LoopExecutor* shared)
     : parts_(new Parts{options, backend, limits, shared}) {
-  register_v3_services(parts_->rpcs, {options.max_request_bytes, options.max_txn_ops, Duration::millis(options.election_timeout_ms)});
-  register_rally_services(parts_->rpcs, {options.max_request_bytes});
-  add_services(parts_->router, backend, parts_->rpcs, parts_->counters);
-  add_status_services(parts_->metrics_router, backend, parts_->rpcs, parts_->counters);
-  for (const auto& method : parts_->rpcs.methods()) method->counts->is_timed = options.extensive_metrics && !method->held;
+  parts_->setup = parts_->fill_tables();
   const unsigned cores = usable_cores();
   const unsigned threads = shared != nullptr ? 1 : options.net_threads != 0 ? options.net_threads : std::clamp(cores - 1, 1u, 8u);
   for (unsigned i = 0; i < threads; ++i)
@@ -179,6 +194,7 @@ HttpServer::~HttpServer() {
 Status HttpServer::listen(const MemberTls& tls) {
   using Kind = Parts::Service::Kind;
   Parts& parts = *parts_;
+  RALLY_RETURN_IF_ERROR(parts.setup);
   parts.tls = tls;
   RALLY_RETURN_IF_ERROR(parts.listen_http(parts.options.listen_client_urls, "listen-client-urls", Kind::kClients, parts.router));
   return parts.listen_http(parts.options.listen_metrics_urls, "listen-metrics-urls", Kind::kMetrics, parts.metrics_router);
@@ -209,6 +225,7 @@ void HttpServer::stop() {
   for (std::thread& thread : parts_->threads) thread.join();
   parts_->threads.clear();
   parts_->handshaker.stop();
+  if (AuditLog* log = audit_log()) log->close();
 }
 
 void HttpServer::pass(HttpLimits::Millis time) {
@@ -229,6 +246,8 @@ std::vector<std::string> HttpServer::addresses() const {
   for (const auto& listener : parts_->listeners) all.push_back(listener->address());
   return all;
 }
+
+AuditLog* HttpServer::audit_log() const { return parts_->gate != nullptr ? parts_->gate->audit_log().get() : nullptr; }
 
 const HttpCounters& HttpServer::counters() const { return parts_->counters; }
 

@@ -25,6 +25,7 @@
 namespace rallypoint::server {
 
 struct HttpCounters;
+class AuditLog;
 class Connection;
 class NetLoop;
 class LoopExecutor;
@@ -55,6 +56,8 @@ class HttpServer {
   /// "127.0.0.1:2379" ...
   [[nodiscard]] std::vector<std::string> addresses() const;
   [[nodiscard]] const HttpCounters& counters() const;
+  /// Null without the option audit-log.
+  [[nodiscard]] AuditLog* audit_log() const;
 
  private:
   struct Parts;

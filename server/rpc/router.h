@@ -13,19 +13,35 @@
 
 namespace rallypoint::server {
 
+/// It has no default, so a route without one does not compile.
+struct RoutePermission {
+  RoutePermission(Permission both) : to_read(both), to_change(both) {}  // NOLINT: implicit by design
+  RoutePermission(Permission read, Permission change) : to_read(read), to_change(change) {}
+  Permission to_read;  ///< GET and HEAD
+  Permission to_change;
+};
+
 class Router {
  public:
-  void add(std::string prefix, std::unique_ptr<Handler> handler) { add({std::move(prefix), std::move(handler), false}); }
-  void add_page(std::string path, std::unique_ptr<Handler> handler) { add({std::move(path), std::move(handler), true}); }
-  /// The handler for a path; one that answers 404 if there is none.
-  [[nodiscard]] const Handler& find(std::string_view path) const;
-
- private:
   struct Route {
     std::string prefix;
+    RoutePermission permission;
     std::unique_ptr<Handler> handler;
     bool is_page;
   };
+
+  void add(std::string prefix, RoutePermission permission, std::unique_ptr<Handler> handler) {
+    add({std::move(prefix), permission, std::move(handler), false});
+  }
+  void add_page(std::string path, RoutePermission permission, std::unique_ptr<Handler> handler) {
+    add({std::move(path), permission, std::move(handler), true});
+  }
+  /// The handler for a path; one that answers 404 if there is none.
+  [[nodiscard]] const Handler& find(std::string_view path) const;
+  /// For the gate, which wraps the handlers before the server starts.
+  std::vector<Route>& routes() { return routes_; }
+
+ private:
   void add(Route route);
   std::vector<Route> routes_;  // longest prefix first
 };

@@ -16,6 +16,7 @@
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "server/api/api.h"
+#include "server/rpc/requester.h"
 #include "server/rpc/rpc_counts.h"
 
 namespace google::protobuf { class Descriptor; }
@@ -27,7 +28,7 @@ inline constexpr size_t kRpcStreamHighWater = 1 << 20;
 inline constexpr size_t kRpcStreamEarlyHighWater = 16 << 10;
 
 /// Where an RPC's answers go, and what a handler may ask of its transport. Lives longer than the handler.
-class Rpc {
+class Rpc : public Requester {
  public:
   /// One message, of two parts of which the second is copied (a shared body and what is the receiver's own).
   virtual void send(const Bytes& message, std::string_view own_part = {}) = 0;
@@ -43,8 +44,6 @@ class Rpc {
   /// earlier ones are dropped from then on.
   virtual Call call() = 0;
   virtual Call new_call() = 0;
-  /// Goes to the backend together with all other requests of this round of the loop.
-  virtual void submit(Request&& request) = 0;
 
   /// A request header (gRPC metadata or HTTP field), lower case; empty = not there.
   [[nodiscard]] virtual std::string_view metadata(std::string_view name) const = 0;
@@ -73,21 +72,20 @@ class RpcHandler {
   virtual void on_cancel() {}
 };
 
-/// What auth will ask for, once it is on; every method says it from the first day. kKeys: by the keys that the
-/// request names, operation by operation.
-enum class Permission : uint8_t { kOpen, kAuthenticated, kKeys, kRoot };
-
 struct RpcMethod {
+  using Make = std::function<std::unique_ptr<RpcHandler>(Rpc&)>;
+  explicit RpcMethod(Permission required) : permission(required) {}
+
   std::string_view path;  ///< "/etcdserverpb.KV/Put"
   bool client_streams = false;
   bool server_streams = false;
   bool held = false;  ///< one answer, but it may wait for what others do: a client that is gone must not keep its place
   size_t message_bytes_max = 0;  ///< of a request, if the method takes more than GrpcLimits::message_bytes_max
-  Permission permission = Permission::kRoot;
+  Permission permission;  ///< it has no default, so a method without one does not compile
   std::vector<std::string_view> gateway_paths;  ///< "/kv/put": below the prefix of its API; empty = not in the gateway
   const google::protobuf::Descriptor* request = nullptr;
   const google::protobuf::Descriptor* response = nullptr;
-  std::function<std::unique_ptr<RpcHandler>(Rpc&)> make;
+  Make make;
   std::unique_ptr<RpcCounts> counts = std::make_unique<RpcCounts>();
 };
 

@@ -6,6 +6,7 @@
 #include <string>
 
 #include "rendezvous/tcpstore_decoder.h"
+#include "server/obs/audit_log.h"
 #include "server/tcpstore/port_clients.h"
 
 namespace rallypoint::server::tcpstore {
@@ -19,6 +20,7 @@ struct Port {
   PortClients clients;
   Dialect dialect = Dialect::kAuto;
   DecoderLimits limits;
+  AuditLog* audit_log = nullptr;  ///< null without the option audit-log
   /// Connections that were ended because of what came over them; the log names the first ones, then every thousandth, and one
   /// after each pause.
   std::atomic<uint64_t> complaints{0};

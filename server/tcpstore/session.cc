@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "rendezvous/store_request.h"
+#include "server/auth/authenticator.h"
 #include "server/obs/logging.h"
 #include "server/rpc/net_loop.h"
 #include "rendezvous/tcpstore_translate.h"
@@ -38,6 +39,7 @@ TcpStoreSession::TcpStoreSession(NetLoop& loop, net::Stream&& stream, std::share
     : Connection(loop), stream_(std::move(stream)), port_(std::move(port)), decoder_(port_->dialect, port_->limits), undecided_(loop.context()) {}
 
 void TcpStoreSession::start() {
+  if (!admit()) return;
   // A client counts before it sends anything, because old ones send nothing when they connect.
   period_ = port_->clients.add();
   error_code ignored;
@@ -46,6 +48,29 @@ void TcpStoreSession::start() {
   using KeepIdle = asio::detail::socket_option::integer<IPPROTO_TCP, TCP_KEEPIDLE>;
   stream_.socket().set_option(KeepIdle(60), ignored);
   read();
+}
+
+bool TcpStoreSession::admit() {
+  const auth::Policy& policy = current_policy(loop_.backend());
+  if (admitted_serial_ == policy.serial) return true;
+  caller_ = caller_of_certificate(policy, peer().common_name);
+  const Status status = policy.check_run(caller_, auth::Access::kReadWrite, port_->run);
+  if (!admitted_serial_ || !status.is_ok()) audit(policy, status.code());
+  if (status.is_ok()) {
+    admitted_serial_ = policy.serial;
+  } else {
+    end("authentication is enabled, so the client needs the certificate of a user who may read and write " +
+        std::string(auth::kJobsPrefix) + port_->run);
+  }
+  return status.is_ok();
+}
+
+void TcpStoreSession::audit(const auth::Policy& policy, Code result) const {
+  if (port_->audit_log == nullptr) return;
+  AuditRecord record{.address = peer().address, .action = "TCPStore", .result = code_name(result)};
+  (policy.find(caller_) != nullptr ? record.user : record.claimed) = peer().common_name;
+  record.add_object("run", port_->run);
+  port_->audit_log->add(record);
 }
 
 // ---- input --------------------------------------------------------------------------------------------------
@@ -121,6 +146,7 @@ void TcpStoreSession::serve() {
 
 void TcpStoreSession::take(Message&& message) {
   loop_.counters().requests.fetch_add(1, std::memory_order_relaxed);
+  if (!admit()) return;
   cancel_call();  // only a wait can be under way
   if (!attempt_known_) renew_port();
   op_ = message.op;
@@ -149,7 +175,7 @@ uint64_t TcpStoreSession::report_port(v1::StoreOperation operation) {
   report.add_values(port_->process);
   report.set_amount(period_);
   const uint64_t token = loop_.make_token(*this);
-  loop_.submit(RallyCall{{&loop_, token}, rendezvous::Kind::kStoreCall, Bytes(report.SerializeAsString()), false, {}});
+  loop_.submit(RallyCall{{&loop_, token, auth::Caller::kMember}, rendezvous::Kind::kStoreCall, Bytes(report.SerializeAsString()), false, {}});
   return token;
 }
 
@@ -176,7 +202,7 @@ void TcpStoreSession::submit(v1::StoreRequest&& request) {
   token_ = loop_.make_token(*this);
   // A question may be asked again if no leader answers; what changes something is tried by the node as long as it may be.
   const bool logged = rendezvous::must_log(request);
-  loop_.submit(RallyCall{{&loop_, token_}, rendezvous::Kind::kStoreCall, Bytes(request.SerializeAsString()), logged, {}, {}, op_ == Op::kCheck});
+  loop_.submit(RallyCall{{&loop_, token_, caller_}, rendezvous::Kind::kStoreCall, Bytes(request.SerializeAsString()), logged, {}, {}, op_ == Op::kCheck});
   request_ = std::move(request);
 }
 
@@ -226,6 +252,7 @@ void TcpStoreSession::answered(const Bytes& bytes) {
 void TcpStoreSession::on_tick(uint64_t tick) {
   if (linger_tick_ != 0 && linger_tick_ <= tick) return close();
   if (message_tick_ != 0 && message_tick_ <= tick && !ending_) return end("the rest of a message has not come within 60 s");
+  if (ending_ || !admit()) return;
   renew_port();
   if (retry_tick_ != 0 && retry_tick_ <= tick) {
     retry_tick_ = 0;

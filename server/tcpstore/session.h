@@ -12,6 +12,7 @@
 
 #include <boost/asio/steady_timer.hpp>
 #include <memory>
+#include <optional>
 #include <string>
 
 #include "client/net/stream.h"
@@ -34,6 +35,10 @@ class TcpStoreSession final : public Connection {
  private:
   void on_close() override;
 
+  /// Ends the connection unless its certificate names a user who may read and write the run. It is called
+  /// again and again, because users change; the node checks each request as well.
+  bool admit();
+  void audit(const auth::Policy& policy, Code result) const;
   void read();
   void on_read(boost::system::error_code error, size_t bytes);
   /// Serves what has been received, up to something that must be waited for.
@@ -63,6 +68,8 @@ class TcpStoreSession final : public Connection {
   tcpstore::Decoder decoder_;
   boost::asio::steady_timer undecided_;  ///< for the one message whose end only silence tells
 
+  auth::Caller caller_ = auth::Caller::kAnonymous;
+  std::optional<uint64_t> admitted_serial_;  ///< of the policy that admitted it last
   uint64_t token_ = 0;               ///< of the call that the node has; 0 = none
   v1::StoreRequest request_;         ///< of that call
   tcpstore::Op op_ = tcpstore::Op::kPing;

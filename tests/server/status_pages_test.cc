@@ -183,10 +183,5 @@ TEST_F(SidePages, UnknownPathsAre404) {
     EXPECT_THAT(ask(get(path)), AllOf(StartsWith("HTTP/1.1 404"), HasSubstr("404 page not found"))) << path;
 }
 
-TEST_F(SidePages, AuthSaysThatItIsOff) {
-  EXPECT_THAT(ask(get("/v2/auth/enable")), HasSubstr("{\"enabled\":false}"));
-  EXPECT_THAT(ask(send_json("PUT", "/v2/auth/enable", "")), StartsWith("HTTP/1.1 501"));
-}
-
 }  // namespace
 }  // namespace rallypoint::server

@@ -38,6 +38,7 @@ class FakeResponder final : public Responder, private ReplySink {
   Call await(const Handler&, bool) override { return new_call(); }
   void submit(Request&& request) override { requests.push_back(std::move(request)); }
   void keep(std::unique_ptr<Exchange> kept) override { exchange = std::move(kept); }
+  std::unique_ptr<Exchange> release() override { return std::move(exchange); }
   Call new_call() override { return {this, ++token}; }
   bool is_backed_up() const override { return queued_bytes() > kRpcStreamHighWater; }
   size_t queued_bytes() const override { return queued; }

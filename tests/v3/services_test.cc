@@ -42,7 +42,6 @@ TEST_F(V3Services, TheTableHoldsWhatTheProtosDeclare) {
 
 TEST_F(V3Services, EveryMethodWithoutTheRightMessageEndsInAnError) {
   for (const auto& method : table.methods()) {
-    if (method->path.starts_with("/etcdserverpb.Auth/")) continue;
     rpc.finished.reset();
     rpc.requests.clear();
     handler = method->make(rpc);
@@ -54,18 +53,12 @@ TEST_F(V3Services, EveryMethodWithoutTheRightMessageEndsInAnError) {
 }
 
 TEST_F(V3Services, AuthIsOff) {
-  size_t methods = 0;
-  for (const auto& method : table.methods()) {
-    if (!method->path.starts_with("/etcdserverpb.Auth/") || method->path.ends_with("AuthStatus")) continue;
-    rpc.finished.reset();
-    handler = method->make(rpc);
-    handler->on_message("");
-    expect_ended(Status::failed_precondition("etcdserver: authentication is not enabled"));
-    ++methods;
-  }
-  EXPECT_EQ(methods, 16u);
+  open("/etcdserverpb.Auth/Authenticate", AuthenticateRequest());
+  reply(take<V3Read>(), ResponseHeader());
+  expect_ended(Status::failed_precondition("etcdserver: authentication is not enabled"));
   rpc.finished.reset();
   open("/etcdserverpb.Auth/AuthStatus", AuthStatusRequest());
+  reply(take<V3Read>(), ResponseHeader());
   expect_ended(Status::ok());
   EXPECT_FALSE(sent<AuthStatusResponse>().enabled());
 }

@@ -12,6 +12,7 @@
 #include "rendezvous/run_request.h"
 #include "rendezvous/store_request.h"
 #include "server/api/key_session.h"
+#include "server/api/rally/run_token.h"
 
 namespace rallypoint::server {
 namespace {
@@ -87,10 +88,9 @@ class Table {
   template <class Request, class Response>
   void add(std::string_view path, Kind kind, Permission permission,
            std::vector<std::string_view> gateway_paths, Plan<Request> plan) {
-    RpcMethod method;
+    RpcMethod method(permission);
     method.path = path;
     method.held = true;
-    method.permission = permission;
     method.gateway_paths = std::move(gateway_paths);
     method.request = Request::descriptor();
     method.response = Response::descriptor();
@@ -124,40 +124,41 @@ Result<bool> plan(Request& request) {
 void register_rally_services(RpcTable& table, const RallySettings& settings) {
   using enum Permission;
   Table t(table, settings);
-  t.add<v1::StoreRequest, v1::StoreResponse>("/rallypoint.v1.Store/Call", Kind::kStoreCall, kAuthenticated,
+  t.add<v1::StoreRequest, v1::StoreResponse>("/rallypoint.v1.Store/Call", Kind::kStoreCall, kRun,
                                              {"/store/call"}, plan_store);
-  t.add<v1::SubmitRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Submit", Kind::kSubmit, kAuthenticated, {"/jobs/submit"}, plan<v1::SubmitRequest, true>);
-  t.add<v1::ListJobsRequest, v1::ListJobsResponse>("/rallypoint.v1.Jobs/List", Kind::kListJobs, kAuthenticated, {"/jobs/list"}, plan<v1::ListJobsRequest, false>);
-  t.add<v1::ShowRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Show", Kind::kShowJob, kAuthenticated, {"/jobs/show"}, plan<v1::ShowRequest, false>);
-  t.add<v1::WaitJobRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Wait", Kind::kWaitJob, kAuthenticated, {"/jobs/wait"}, plan<v1::WaitJobRequest, false>);
-  t.add<v1::MoveRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Move", Kind::kMoveJob, kAuthenticated, {"/jobs/move"}, plan<v1::MoveRequest, true>);
-  t.add<v1::HistoryRequest, v1::HistoryResponse>("/rallypoint.v1.Jobs/History", Kind::kJobHistory, kAuthenticated, {"/jobs/history"}, plan<v1::HistoryRequest, false>);
-  t.add<v1::SetParamRequest, v1::ParamResponse>("/rallypoint.v1.Jobs/SetParam", Kind::kSetParam, kAuthenticated, {"/jobs/param/set"}, plan<v1::SetParamRequest, true>);
-  t.add<v1::GetParamRequest, v1::ParamResponse>("/rallypoint.v1.Jobs/GetParam", Kind::kGetParam, kAuthenticated, {"/jobs/param/get"}, plan<v1::GetParamRequest, false>);
-  t.add<v1::ListParamsRequest, v1::ListParamsResponse>("/rallypoint.v1.Jobs/ListParams", Kind::kListParams, kAuthenticated, {"/jobs/param/list"}, plan<v1::ListParamsRequest, false>);
-  t.add<v1::ReportRequest, v1::ReportResponse>("/rallypoint.v1.Jobs/Report", Kind::kReport, kAuthenticated, {"/jobs/report"}, plan<v1::ReportRequest, true>);
-  t.add<v1::WorkersRequest, v1::WorkersResponse>("/rallypoint.v1.Jobs/Workers", Kind::kWorkers, kAuthenticated, {"/jobs/workers"}, plan<v1::WorkersRequest, false>);
-  t.add<v1::BarrierRequest, v1::BarrierResponse>("/rallypoint.v1.Jobs/Barrier", Kind::kBarrier, kAuthenticated, {"/jobs/barrier"}, plan<v1::BarrierRequest, true>);
-  t.add<v1::JoinRequest, v1::JoinResponse>("/rallypoint.v1.Rendezvous/Join", Kind::kJoin, kAuthenticated,
+  t.add<v1::SubmitRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Submit", Kind::kSubmit, kRun, {"/jobs/submit"}, plan<v1::SubmitRequest, true>);
+  t.add<v1::ListJobsRequest, v1::ListJobsResponse>("/rallypoint.v1.Jobs/List", Kind::kListJobs, kRun, {"/jobs/list"}, plan<v1::ListJobsRequest, false>);
+  t.add<v1::ShowRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Show", Kind::kShowJob, kRun, {"/jobs/show"}, plan<v1::ShowRequest, false>);
+  t.add<v1::WaitJobRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Wait", Kind::kWaitJob, kRun, {"/jobs/wait"}, plan<v1::WaitJobRequest, false>);
+  t.add<v1::MoveRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Move", Kind::kMoveJob, kRun, {"/jobs/move"}, plan<v1::MoveRequest, true>);
+  t.add<v1::HistoryRequest, v1::HistoryResponse>("/rallypoint.v1.Jobs/History", Kind::kJobHistory, kRun, {"/jobs/history"}, plan<v1::HistoryRequest, false>);
+  t.add<v1::SetParamRequest, v1::ParamResponse>("/rallypoint.v1.Jobs/SetParam", Kind::kSetParam, kRun, {"/jobs/param/set"}, plan<v1::SetParamRequest, true>);
+  t.add<v1::GetParamRequest, v1::ParamResponse>("/rallypoint.v1.Jobs/GetParam", Kind::kGetParam, kRun, {"/jobs/param/get"}, plan<v1::GetParamRequest, false>);
+  t.add<v1::ListParamsRequest, v1::ListParamsResponse>("/rallypoint.v1.Jobs/ListParams", Kind::kListParams, kRun, {"/jobs/param/list"}, plan<v1::ListParamsRequest, false>);
+  t.add<v1::ReportRequest, v1::ReportResponse>("/rallypoint.v1.Jobs/Report", Kind::kReport, kRun, {"/jobs/report"}, plan<v1::ReportRequest, true>);
+  t.add<v1::WorkersRequest, v1::WorkersResponse>("/rallypoint.v1.Jobs/Workers", Kind::kWorkers, kRun, {"/jobs/workers"}, plan<v1::WorkersRequest, false>);
+  t.add<v1::BarrierRequest, v1::BarrierResponse>("/rallypoint.v1.Jobs/Barrier", Kind::kBarrier, kRun, {"/jobs/barrier"}, plan<v1::BarrierRequest, true>);
+  t.add<v1::JoinRequest, v1::JoinResponse>("/rallypoint.v1.Rendezvous/Join", Kind::kJoin, kRun,
                                            {"/rendezvous/join"}, plan<v1::JoinRequest, true>);
-  t.add<v1::WatchRequest, v1::WatchResponse>("/rallypoint.v1.Rendezvous/Watch", Kind::kWatch, kAuthenticated,
+  t.add<v1::WatchRequest, v1::WatchResponse>("/rallypoint.v1.Rendezvous/Watch", Kind::kWatch, kRun,
                                              {"/rendezvous/watch"}, plan<v1::WatchRequest, false>);
-  t.add<v1::LeaveRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Leave", Kind::kLeave, kAuthenticated,
+  t.add<v1::LeaveRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Leave", Kind::kLeave, kRun,
                                            {"/rendezvous/leave"}, plan<v1::LeaveRequest, true>);
-  t.add<v1::CloseRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Close", Kind::kClose, kAuthenticated,
+  t.add<v1::CloseRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Close", Kind::kClose, kRun,
                                            {"/rendezvous/close"}, plan<v1::CloseRequest, true>);
-  t.add<v1::ReopenRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Reopen", Kind::kReopen, kAuthenticated,
+  t.add<v1::ReopenRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Reopen", Kind::kReopen, kRun,
                                             {"/rendezvous/reopen"}, plan<v1::ReopenRequest, true>);
-  t.add<v1::ConfigureRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Configure", Kind::kConfigure, kAuthenticated,
+  t.add<v1::ConfigureRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Configure", Kind::kConfigure, kRun,
                                                {"/rendezvous/configure"}, plan<v1::ConfigureRequest, true>);
-  t.add<v1::FailRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Fail", Kind::kFail, kAuthenticated,
+  t.add<v1::FailRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Fail", Kind::kFail, kRun,
                                           {"/rendezvous/fail"}, plan<v1::FailRequest, true>);
-  t.add<v1::PromiseRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Promise", Kind::kPromise, kAuthenticated,
+  t.add<v1::PromiseRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Promise", Kind::kPromise, kRun,
                                              {"/rendezvous/promise"}, plan<v1::PromiseRequest, true>);
-  t.add<v1::HealthRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Health", Kind::kHealth, kAuthenticated,
+  t.add<v1::HealthRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Health", Kind::kHealth, kRun,
                                             {"/rendezvous/health"}, plan<v1::HealthRequest, true>);
-  t.add<v1::DescribeRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Describe", Kind::kDescribe, kAuthenticated,
+  t.add<v1::DescribeRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Describe", Kind::kDescribe, kRun,
                                               {"/rendezvous/describe"}, plan<v1::DescribeRequest, false>);
+  table.add(run_token_method(kRun, settings.tokens));
 }
 
 }  // namespace rallypoint::server

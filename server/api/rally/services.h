@@ -8,8 +8,11 @@
 
 namespace rallypoint::server {
 
+class Tokens;
+
 struct RallySettings {
   size_t request_bytes_max = 3 << 19;  ///< of what may go into the log: option max-request-bytes
+  const Tokens* tokens = nullptr;      ///< without it, the tokens of runs are empty
 };
 
 /// Where the JSON gateway has them; RpcMethod::gateway_paths are below it.

@@ -157,7 +157,7 @@ class ObserveHandler final : public StepsHandler {
         return watch_from(event.kv().mod_revision() + 1, event.kv().key()), false;
       }
     }
-    if (response.canceled() && response.compact_revision() == 0) return fail(Status::unavailable(response.cancel_reason())), false;
+    if (response.canceled() && response.compact_revision() == 0) return fail(status_of_canceled_watch(response)), false;
     if (response.canceled()) return look(), false;  // compacted meanwhile
     return true;
   }

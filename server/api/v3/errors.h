@@ -26,6 +26,9 @@ inline constexpr FixedError kDuplicateKey{Code::kInvalidArgument, "etcdserver: d
 inline constexpr FixedError kInvalidSortOption{Code::kInvalidArgument, "etcdserver: invalid sort option"};
 inline constexpr FixedError kMemberBadUrls{Code::kInvalidArgument, "etcdserver: given member URLs are invalid"};
 inline constexpr FixedError kRequestTooLarge{Code::kInvalidArgument, "etcdserver: request is too large"};
+inline constexpr FixedError kUserEmpty{Code::kInvalidArgument, "etcdserver: user name is empty"};
+inline constexpr FixedError kAuthFailed{Code::kInvalidArgument, "etcdserver: authentication failed, invalid user ID or password"};
+inline constexpr FixedError kInvalidAuthManagement{Code::kInvalidArgument, "etcdserver: invalid auth management"};
 inline constexpr FixedError kWrongDowngradeFormat{Code::kInvalidArgument, "etcdserver: wrong downgrade target version format"};
 inline constexpr FixedError kInvalidDowngradeTarget{Code::kInvalidArgument, "etcdserver: invalid downgrade target version"};
 inline constexpr FixedError kLeaseTtlTooLarge{Code::kOutOfRange, "etcdserver: too large lease TTL"};
@@ -34,10 +37,14 @@ inline constexpr FixedError kLeaseNotFound{Code::kNotFound, "etcdserver: request
 inline constexpr FixedError kMemberNotFound{Code::kNotFound, "etcdserver: member not found"};
 inline constexpr FixedError kMemberExists{Code::kFailedPrecondition, "etcdserver: member ID already exist"};
 inline constexpr FixedError kPeerUrlExists{Code::kFailedPrecondition, "etcdserver: Peer URLs already exists"};
+inline constexpr FixedError kUserNotFound{Code::kFailedPrecondition, "etcdserver: user name not found"};
+inline constexpr FixedError kRoleNotFound{Code::kFailedPrecondition, "etcdserver: role name not found"};
 inline constexpr FixedError kAuthNotEnabled{Code::kFailedPrecondition, "etcdserver: authentication is not enabled"};
 inline constexpr FixedError kNotLeader{Code::kFailedPrecondition, "etcdserver: not leader"};
 inline constexpr FixedError kBadTransferee{Code::kFailedPrecondition, "etcdserver: bad leader transferee"};
 inline constexpr FixedError kNoDowngrade{Code::kFailedPrecondition, "etcdserver: no inflight downgrade job"};
+inline constexpr FixedError kPermissionDenied{Code::kPermissionDenied, "etcdserver: permission denied"};
+inline constexpr FixedError kInvalidAuthToken{Code::kUnauthenticated, "etcdserver: invalid auth token"};
 inline constexpr FixedError kNoLeader{Code::kUnavailable, "etcdserver: no leader"};
 inline constexpr FixedError kTimeout{Code::kUnavailable, "etcdserver: request timed out"};
 inline constexpr FixedError kWatchCanceled{Code::kCancelled, "etcdserver: watch canceled"};

@@ -136,14 +136,16 @@ class GatewayCall final : public Exchange, public Rpc {
     over_ = true;
     if (status.is_ok() && unreadable_) status = Status::internal(std::string(kNoUtf8));
     counted_.end(status.code());
+    report_result(static_cast<int>(status.code()));
     status_ = std::move(status);
     write_printed();
   }
   size_t queued_bytes() const override { return responder_.queued_bytes() + printing_bytes_; }
   bool is_backed_up() const override { return printing_bytes_ > kRpcStreamHighWater || responder_.is_backed_up(); }
-  Call call() override { return call_.token == 0 ? new_call() : call_; }
+  Call call() override { return call_.token == 0 ? new_call() : Call{call_.sink, call_.token, caller()}; }
   Call new_call() override {
     call_ = responder_.new_call();
+    call_.caller = caller();
     if (token_for_jobs_ == nullptr) return call_;
     *token_for_jobs_ = call_.token;
     // A job may just have reported to the former call, whose replies the session drops.
@@ -151,11 +153,9 @@ class GatewayCall final : public Exchange, public Rpc {
     return call_;
   }
   void submit(Request&& request) override { responder_.submit(std::move(request)); }
-  std::string_view metadata(std::string_view name) const override {
-    for (const auto& [key, value] : request_.metadata)
-      if (key == name) return value;
-    return {};
-  }
+  std::string_view metadata(std::string_view name) const override { return request_.field(name); }
+  const ClientPeer& peer() const override { return responder_.peer(); }
+  bool is_from_foreign_page() const override { return responder_.is_from_foreign_page(); }
   Duration time_left() const override { return time_left_; }
   Backend& backend() override { return backend_; }
   void wake_after(Duration delay) override {

@@ -33,11 +33,11 @@ bool V3Handler::parse(std::string_view bytes, google::protobuf::Message& message
   return false;
 }
 
-bool V3Handler::submit_write(V3WriteKind kind, std::string_view message) {
+bool V3Handler::submit_write(V3WriteKind kind, std::string_view message, std::string secret) {
   if (message.size() > settings_.request_bytes_max) return fail(kRequestTooLarge), false;
   const std::string_view key = rpc_.metadata("rallypoint-idempotency-key");
   if (key.size() > kIdempotencyKeyMax) return fail(kKeyOfIdempotencyTooLong), false;
-  submit(V3Write{rpc_.call(), kind, Bytes::copy_of(message), rpc_.time_left(), std::string(key), {}, key_session(rpc_)});
+  submit(V3Write{rpc_.call(), kind, Bytes::copy_of(message), rpc_.time_left(), std::string(key), {}, key_session(rpc_), std::move(secret)});
   return true;
 }
 

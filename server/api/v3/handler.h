@@ -46,7 +46,7 @@ class V3Handler : public RpcHandler {
   void answer(const google::protobuf::Message& message) { answer(Bytes(message.SerializeAsString())); }
 
   /// Submits; the answer comes to on_reply. False = refused, and finished.
-  bool submit_write(V3WriteKind kind, std::string_view message);
+  bool submit_write(V3WriteKind kind, std::string_view message, std::string secret = {});
   void submit_read(V3Read::Kind kind, std::unique_ptr<google::protobuf::Message> message, bool linearizable);
   template <class R>
   void submit(R&& request) {

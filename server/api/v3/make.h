@@ -43,8 +43,13 @@ Made make_move_leader(Rpc& rpc, const V3Settings& settings);
 Made make_downgrade(Rpc& rpc, const V3Settings& settings);
 
 Made make_auth_status(Rpc& rpc, const V3Settings& settings);
-/// Any other method of the auth service, while there is no auth.
-Made make_auth_not_enabled(Rpc& rpc, const V3Settings& settings);
+Made make_authenticate(Rpc& rpc, const V3Settings& settings);
+Made make_user_get(Rpc& rpc, const V3Settings& settings);
+Made make_user_list(Rpc& rpc, const V3Settings& settings);
+Made make_role_get(Rpc& rpc, const V3Settings& settings);
+Made make_role_list(Rpc& rpc, const V3Settings& settings);
+/// Every method that changes users or roles, by the type of its request.
+Made make_auth_change(Rpc& rpc, const V3Settings& settings, const google::protobuf::Descriptor& request);
 
 Made make_lock(Rpc& rpc, const V3Settings& settings);
 Made make_unlock(Rpc& rpc, const V3Settings& settings);

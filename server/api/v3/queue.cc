@@ -92,7 +92,7 @@ void QueueHandler::look() {
 
 bool QueueHandler::on_watch(const pb::WatchResponse& response) {
   if (response.canceled() && response.compact_revision() == 0)
-    return give_up(Status::unavailable(response.cancel_reason())), false;
+    return give_up(status_of_canceled_watch(response)), false;
   bool again = response.canceled();  // compacted meanwhile: another look will tell
   for (const mvccpb::Event& event : response.events()) again |= event.type() == mvccpb::Event::DELETE;
   if (again) look();
@@ -113,11 +113,14 @@ void QueueHandler::on_wake() {
 
 void QueueHandler::leave() {
   cancel_call();
-  // Nobody waits for these: the call is over, and its answers are dropped.
+  // Nobody waits for these: the call is over, and its answers are dropped. They undo only what this call has made, also if
+  // its user has lost the right to do so.
+  Call as_member = rpc_.call();
+  as_member.caller = auth::Caller::kMember;
   if (lease_is_ours_) {
     pb::LeaseRevokeRequest revoke;
     revoke.set_id(lease_);
-    rpc_.submit(V3Write{rpc_.call(), V3WriteKind::kLeaseRevoke, Bytes(revoke.SerializeAsString()), {}, {}});
+    rpc_.submit(V3Write{as_member, V3WriteKind::kLeaseRevoke, Bytes(revoke.SerializeAsString()), {}, {}});
   } else if (written_ != 0) {
     pb::TxnRequest txn;
     pb::Compare& unchanged = *txn.add_compare();
@@ -125,7 +128,7 @@ void QueueHandler::leave() {
     unchanged.set_key(key_);
     unchanged.set_mod_revision(written_);
     txn.add_success()->mutable_request_delete_range()->set_key(key_);
-    rpc_.submit(V3Write{rpc_.call(), V3WriteKind::kTxn, Bytes(txn.SerializeAsString()), {}, {}});
+    rpc_.submit(V3Write{as_member, V3WriteKind::kTxn, Bytes(txn.SerializeAsString()), {}, {}});
   }
 }
 

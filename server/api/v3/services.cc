@@ -29,10 +29,15 @@ class Table {
     add<Request, Response>(path, streams, permission, std::move(gateway_paths),
                            [make, settings = settings_](Rpc& rpc) { return make(rpc, *settings); });
   }
+  template <class Request, class Response>
+  void add_auth_change(std::string_view path, Permission permission, std::string_view gateway_path) {
+    add<Request, Response>(path, Streams::kNone, permission, {gateway_path},
+                           [](Rpc& rpc, const V3Settings& settings) { return v3::make_auth_change(rpc, settings, *Request::descriptor()); });
+  }
   /// Health and reflection need to know which services there are.
   template <class Request, class Response>
-  void add_about(std::string_view path, Streams streams, Made (*make)(Rpc&, const V3Settings&, const RpcTable&)) {
-    add<Request, Response>(path, streams, kOpen, {},
+  void add_about(std::string_view path, Streams streams, Permission permission, Made (*make)(Rpc&, const V3Settings&, const RpcTable&)) {
+    add<Request, Response>(path, streams, permission, {},
                            [make, settings = settings_, &table = table_](Rpc& rpc) { return make(rpc, *settings, table); });
   }
 
@@ -40,12 +45,11 @@ class Table {
   template <class Request, class Response>
   void add(std::string_view path, Streams streams, Permission permission, std::vector<std::string_view> gateway_paths,
            std::function<Made(Rpc&)> make) {
-    RpcMethod method;
+    RpcMethod method(permission);
     method.path = path;
     method.client_streams = streams == Streams::kBoth;
     method.server_streams = streams != Streams::kNone;
     method.held = path == "/v3lockpb.Lock/Lock" || path == "/v3electionpb.Election/Campaign";
-    method.permission = permission;
     method.gateway_paths = std::move(gateway_paths);
     method.request = Request::descriptor();
     method.response = Response::descriptor();
@@ -72,11 +76,11 @@ void register_v3_services(RpcTable& table, const V3Settings& settings) {
 
   t.add<etcd::WatchRequest, etcd::WatchResponse>("/etcdserverpb.Watch/Watch", kBoth, kKeys, {"/watch"}, v3::make_watch);
 
-  t.add<etcd::LeaseGrantRequest, etcd::LeaseGrantResponse>("/etcdserverpb.Lease/LeaseGrant", kNone, kAuthenticated, {"/lease/grant"}, v3::make_lease_grant);
+  t.add<etcd::LeaseGrantRequest, etcd::LeaseGrantResponse>("/etcdserverpb.Lease/LeaseGrant", kNone, kUser, {"/lease/grant"}, v3::make_lease_grant);
   t.add<etcd::LeaseRevokeRequest, etcd::LeaseRevokeResponse>("/etcdserverpb.Lease/LeaseRevoke", kNone, kKeys, {"/lease/revoke", "/kv/lease/revoke"}, v3::make_lease_revoke);
   t.add<etcd::LeaseKeepAliveRequest, etcd::LeaseKeepAliveResponse>("/etcdserverpb.Lease/LeaseKeepAlive", kBoth, kKeys, {"/lease/keepalive"}, v3::make_lease_keep_alive);
   t.add<etcd::LeaseTimeToLiveRequest, etcd::LeaseTimeToLiveResponse>("/etcdserverpb.Lease/LeaseTimeToLive", kNone, kKeys, {"/lease/timetolive", "/kv/lease/timetolive"}, v3::make_lease_time_to_live);
-  t.add<etcd::LeaseLeasesRequest, etcd::LeaseLeasesResponse>("/etcdserverpb.Lease/LeaseLeases", kNone, kAuthenticated, {"/lease/leases", "/kv/lease/leases"}, v3::make_lease_leases);
+  t.add<etcd::LeaseLeasesRequest, etcd::LeaseLeasesResponse>("/etcdserverpb.Lease/LeaseLeases", kNone, kUser, {"/lease/leases", "/kv/lease/leases"}, v3::make_lease_leases);
 
   t.add<etcd::MemberListRequest, etcd::MemberListResponse>("/etcdserverpb.Cluster/MemberList", kNone, kAuthenticated, {"/cluster/member/list"}, v3::make_member_list);
   t.add<etcd::MemberAddRequest, etcd::MemberAddResponse>("/etcdserverpb.Cluster/MemberAdd", kNone, kRoot, {"/cluster/member/add"}, v3::make_member_add);
@@ -84,7 +88,8 @@ void register_v3_services(RpcTable& table, const V3Settings& settings) {
   t.add<etcd::MemberUpdateRequest, etcd::MemberUpdateResponse>("/etcdserverpb.Cluster/MemberUpdate", kNone, kRoot, {"/cluster/member/update"}, v3::make_member_update);
   t.add<etcd::MemberPromoteRequest, etcd::MemberPromoteResponse>("/etcdserverpb.Cluster/MemberPromote", kNone, kRoot, {"/cluster/member/promote"}, v3::make_member_promote);
 
-  t.add<etcd::AlarmRequest, etcd::AlarmResponse>("/etcdserverpb.Maintenance/Alarm", kNone, kRoot, {"/maintenance/alarm"}, v3::make_alarm);
+  // `etcdctl endpoint health` lists the alarms. The node lets only root change them.
+  t.add<etcd::AlarmRequest, etcd::AlarmResponse>("/etcdserverpb.Maintenance/Alarm", kNone, kAuthenticated, {"/maintenance/alarm"}, v3::make_alarm);
   t.add<etcd::StatusRequest, etcd::StatusResponse>("/etcdserverpb.Maintenance/Status", kNone, kAuthenticated, {"/maintenance/status"}, v3::make_status);
   t.add<etcd::DefragmentRequest, etcd::DefragmentResponse>("/etcdserverpb.Maintenance/Defragment", kNone, kRoot, {"/maintenance/defragment"}, v3::make_defragment);
   t.add<etcd::HashRequest, etcd::HashResponse>("/etcdserverpb.Maintenance/Hash", kNone, kRoot, {"/maintenance/hash"}, v3::make_hash);
@@ -93,23 +98,23 @@ void register_v3_services(RpcTable& table, const V3Settings& settings) {
   t.add<etcd::MoveLeaderRequest, etcd::MoveLeaderResponse>("/etcdserverpb.Maintenance/MoveLeader", kNone, kRoot, {"/maintenance/transfer-leadership"}, v3::make_move_leader);
   t.add<etcd::DowngradeRequest, etcd::DowngradeResponse>("/etcdserverpb.Maintenance/Downgrade", kNone, kRoot, {"/maintenance/downgrade"}, v3::make_downgrade);
 
-  t.add<etcd::AuthEnableRequest, etcd::AuthEnableResponse>("/etcdserverpb.Auth/AuthEnable", kNone, kRoot, {"/auth/enable"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthDisableRequest, etcd::AuthDisableResponse>("/etcdserverpb.Auth/AuthDisable", kNone, kRoot, {"/auth/disable"}, v3::make_auth_not_enabled);
+  t.add_auth_change<etcd::AuthEnableRequest, etcd::AuthEnableResponse>("/etcdserverpb.Auth/AuthEnable", kRoot, "/auth/enable");
+  t.add_auth_change<etcd::AuthDisableRequest, etcd::AuthDisableResponse>("/etcdserverpb.Auth/AuthDisable", kRoot, "/auth/disable");
   t.add<etcd::AuthStatusRequest, etcd::AuthStatusResponse>("/etcdserverpb.Auth/AuthStatus", kNone, kOpen, {"/auth/status"}, v3::make_auth_status);
-  t.add<etcd::AuthenticateRequest, etcd::AuthenticateResponse>("/etcdserverpb.Auth/Authenticate", kNone, kOpen, {"/auth/authenticate"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthUserAddRequest, etcd::AuthUserAddResponse>("/etcdserverpb.Auth/UserAdd", kNone, kRoot, {"/auth/user/add"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthUserGetRequest, etcd::AuthUserGetResponse>("/etcdserverpb.Auth/UserGet", kNone, kAuthenticated, {"/auth/user/get"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthUserListRequest, etcd::AuthUserListResponse>("/etcdserverpb.Auth/UserList", kNone, kRoot, {"/auth/user/list"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthUserDeleteRequest, etcd::AuthUserDeleteResponse>("/etcdserverpb.Auth/UserDelete", kNone, kRoot, {"/auth/user/delete"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthUserChangePasswordRequest, etcd::AuthUserChangePasswordResponse>("/etcdserverpb.Auth/UserChangePassword", kNone, kRoot, {"/auth/user/changepw"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthUserGrantRoleRequest, etcd::AuthUserGrantRoleResponse>("/etcdserverpb.Auth/UserGrantRole", kNone, kRoot, {"/auth/user/grant"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthUserRevokeRoleRequest, etcd::AuthUserRevokeRoleResponse>("/etcdserverpb.Auth/UserRevokeRole", kNone, kRoot, {"/auth/user/revoke"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthRoleAddRequest, etcd::AuthRoleAddResponse>("/etcdserverpb.Auth/RoleAdd", kNone, kRoot, {"/auth/role/add"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthRoleGetRequest, etcd::AuthRoleGetResponse>("/etcdserverpb.Auth/RoleGet", kNone, kAuthenticated, {"/auth/role/get"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthRoleListRequest, etcd::AuthRoleListResponse>("/etcdserverpb.Auth/RoleList", kNone, kRoot, {"/auth/role/list"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthRoleDeleteRequest, etcd::AuthRoleDeleteResponse>("/etcdserverpb.Auth/RoleDelete", kNone, kRoot, {"/auth/role/delete"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthRoleGrantPermissionRequest, etcd::AuthRoleGrantPermissionResponse>("/etcdserverpb.Auth/RoleGrantPermission", kNone, kRoot, {"/auth/role/grant"}, v3::make_auth_not_enabled);
-  t.add<etcd::AuthRoleRevokePermissionRequest, etcd::AuthRoleRevokePermissionResponse>("/etcdserverpb.Auth/RoleRevokePermission", kNone, kRoot, {"/auth/role/revoke"}, v3::make_auth_not_enabled);
+  t.add<etcd::AuthenticateRequest, etcd::AuthenticateResponse>("/etcdserverpb.Auth/Authenticate", kNone, kOpen, {"/auth/authenticate"}, v3::make_authenticate);
+  t.add_auth_change<etcd::AuthUserAddRequest, etcd::AuthUserAddResponse>("/etcdserverpb.Auth/UserAdd", kRoot, "/auth/user/add");
+  t.add<etcd::AuthUserGetRequest, etcd::AuthUserGetResponse>("/etcdserverpb.Auth/UserGet", kNone, kUser, {"/auth/user/get"}, v3::make_user_get);
+  t.add<etcd::AuthUserListRequest, etcd::AuthUserListResponse>("/etcdserverpb.Auth/UserList", kNone, kRoot, {"/auth/user/list"}, v3::make_user_list);
+  t.add_auth_change<etcd::AuthUserDeleteRequest, etcd::AuthUserDeleteResponse>("/etcdserverpb.Auth/UserDelete", kRoot, "/auth/user/delete");
+  t.add_auth_change<etcd::AuthUserChangePasswordRequest, etcd::AuthUserChangePasswordResponse>("/etcdserverpb.Auth/UserChangePassword", kRoot, "/auth/user/changepw");
+  t.add_auth_change<etcd::AuthUserGrantRoleRequest, etcd::AuthUserGrantRoleResponse>("/etcdserverpb.Auth/UserGrantRole", kRoot, "/auth/user/grant");
+  t.add_auth_change<etcd::AuthUserRevokeRoleRequest, etcd::AuthUserRevokeRoleResponse>("/etcdserverpb.Auth/UserRevokeRole", kRoot, "/auth/user/revoke");
+  t.add_auth_change<etcd::AuthRoleAddRequest, etcd::AuthRoleAddResponse>("/etcdserverpb.Auth/RoleAdd", kRoot, "/auth/role/add");
+  t.add<etcd::AuthRoleGetRequest, etcd::AuthRoleGetResponse>("/etcdserverpb.Auth/RoleGet", kNone, kUser, {"/auth/role/get"}, v3::make_role_get);
+  t.add<etcd::AuthRoleListRequest, etcd::AuthRoleListResponse>("/etcdserverpb.Auth/RoleList", kNone, kRoot, {"/auth/role/list"}, v3::make_role_list);
+  t.add_auth_change<etcd::AuthRoleDeleteRequest, etcd::AuthRoleDeleteResponse>("/etcdserverpb.Auth/RoleDelete", kRoot, "/auth/role/delete");
+  t.add_auth_change<etcd::AuthRoleGrantPermissionRequest, etcd::AuthRoleGrantPermissionResponse>("/etcdserverpb.Auth/RoleGrantPermission", kRoot, "/auth/role/grant");
+  t.add_auth_change<etcd::AuthRoleRevokePermissionRequest, etcd::AuthRoleRevokePermissionResponse>("/etcdserverpb.Auth/RoleRevokePermission", kRoot, "/auth/role/revoke");
 
   t.add<v3lockpb::LockRequest, v3lockpb::LockResponse>("/v3lockpb.Lock/Lock", kNone, kKeys, {"/lock/lock"}, v3::make_lock);
   t.add<v3lockpb::UnlockRequest, v3lockpb::UnlockResponse>("/v3lockpb.Lock/Unlock", kNone, kKeys, {"/lock/unlock"}, v3::make_unlock);
@@ -121,11 +126,11 @@ void register_v3_services(RpcTable& table, const V3Settings& settings) {
   t.add<elect::LeaderRequest, elect::LeaderResponse>("/v3electionpb.Election/Observe", kServer, kKeys, {"/election/observe"}, v3::make_observe);
   t.add<elect::ResignRequest, elect::ResignResponse>("/v3electionpb.Election/Resign", kNone, kKeys, {"/election/resign"}, v3::make_resign);
 
-  t.add_about<grpc::health::v1::HealthCheckRequest, grpc::health::v1::HealthCheckResponse>("/grpc.health.v1.Health/Check", kNone, v3::make_health_check);
-  t.add_about<grpc::health::v1::HealthCheckRequest, grpc::health::v1::HealthCheckResponse>("/grpc.health.v1.Health/Watch", kServer, v3::make_health_watch);
+  t.add_about<grpc::health::v1::HealthCheckRequest, grpc::health::v1::HealthCheckResponse>("/grpc.health.v1.Health/Check", kNone, kOpen, v3::make_health_check);
+  t.add_about<grpc::health::v1::HealthCheckRequest, grpc::health::v1::HealthCheckResponse>("/grpc.health.v1.Health/Watch", kServer, kOpen, v3::make_health_watch);
   namespace about = grpc::reflection::v1;
   for (const char* path : {"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"})
-    t.add_about<about::ServerReflectionRequest, about::ServerReflectionResponse>(path, kBoth, v3::make_reflection);
+    t.add_about<about::ServerReflectionRequest, about::ServerReflectionResponse>(path, kBoth, kOpen, v3::make_reflection);
 }
 
 }  // namespace rallypoint::server

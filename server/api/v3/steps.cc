@@ -81,6 +81,12 @@ void StepsHandler::on_writable() {
   submit(V3WatchFlow{rpc_.call(), true});
 }
 
+Status status_of_canceled_watch(const pb::WatchResponse& response) {
+  for (const FixedError& refusal : {kUserEmpty, kInvalidAuthToken, kPermissionDenied})
+    if (response.cancel_reason().ends_with(refusal.text)) return refusal;
+  return Status::unavailable(response.cancel_reason());
+}
+
 std::string queue_prefix(std::string_view name) { return std::string(name) + '/'; }
 std::string queue_end(std::string_view name) { return std::string(name) + static_cast<char>('/' + 1); }
 

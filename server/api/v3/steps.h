@@ -50,6 +50,9 @@ class StepsHandler : public V3Handler {
   bool held_ = false;  // the watch's events
 };
 
+/// A refusal keeps its code. Any other reason is Unavailable.
+Status status_of_canceled_watch(const etcdserverpb::WatchResponse& response);
+
 /// The queue under `name`: "name/".
 std::string queue_prefix(std::string_view name);
 /// What lies behind all keys of the queue.

@@ -1,0 +1,70 @@
+// Gate: the one place that every RPC and every HTTP request passes before its handler sees it.
+//
+// It identifies the caller (server/auth/admission.h), enforces the Permission of the method or route, and
+// writes the audit log. The node then checks the caller's rights on keys and runs, in log order; it also ends
+// open streams whose rights are gone. A request that is admitted at once and not audited runs without a
+// wrapper.
+//
+// The server owns the gate. It must be destroyed before the net loops, because its worker delivers to them.
+#pragma once
+
+#include <atomic>
+#include <memory>
+#include <string>
+
+#include "server/auth/admission.h"
+#include "server/obs/audit_log.h"
+#include "server/rpc/router.h"
+#include "server/rpc/rpc.h"
+
+namespace rallypoint::server {
+
+struct Options;
+
+/// The record of one request, which is written when its last owner drops it.
+class AuditedRequest {
+ public:
+  AuditedRequest(std::shared_ptr<AuditLog> log, const Requester& requester, std::string action);
+  ~AuditedRequest() { log_->add(record); }
+  AuditedRequest(const AuditedRequest&) = delete;
+  AuditedRequest& operator=(const AuditedRequest&) = delete;
+
+  /// Call it after the admission has decided.
+  void set_user(const auth::Policy& policy, auth::Caller caller, const Admission& admission);
+
+  AuditRecord record;
+
+ private:
+  const std::shared_ptr<AuditLog> log_;
+};
+
+class Gate {
+ public:
+  /// Fails if the options name a key or an audit log that cannot be used.
+  static Result<std::unique_ptr<Gate>> make(const Options& options, const Backend& backend);
+
+  /// These put the gate in front of everything in the table, which must be complete.
+  void guard(RpcTable& table);
+  void guard(Router& router);
+
+  Authenticator& authenticator() { return authenticator_; }
+  /// Null without the option audit-log.
+  [[nodiscard]] const std::shared_ptr<AuditLog>& audit_log() const { return audit_log_; }
+
+ private:
+  class GuardedRpc;
+  class GuardedRoute;
+  class WaitingRequest;
+  /// While the messages of all RPCs that wait for admission are this large, more get "too many requests".
+  static constexpr size_t kWaitingBytesMax = 64 << 20;
+
+  Gate(const Options& options, const Backend& backend, std::optional<JwtKey> jwt);
+
+  const Backend& backend_;
+  Authenticator authenticator_;
+  std::shared_ptr<AuditLog> audit_log_;
+  /// Shared with the waiting RPCs, which the net loops destroy.
+  const std::shared_ptr<std::atomic<size_t>> waiting_bytes_ = std::make_shared<std::atomic<size_t>>(0);
+};
+
+}  // namespace rallypoint::server

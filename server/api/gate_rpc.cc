@@ -1,0 +1,214 @@
+// The part of the gate for RPCs, over gRPC and through the JSON gateway.
+
+#include <google/protobuf/descriptor.h>
+#include <google/protobuf/io/coded_stream.h>
+#include <google/protobuf/wire_format_lite.h>
+
+#include <algorithm>
+#include <utility>
+#include <vector>
+
+#include "server/api/gate.h"
+#include "server/api/v3/handler.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// Only fields with these names are audited, so a new field cannot leak a value or a secret.
+constexpr std::string_view kAuditedFields[] = {"key",      "range_end", "name",     "user",      "role",
+                                               "permType", "run",       "job",      "operation", "to",
+                                               "ID",       "targetID",  "peerURLs", "action"};
+
+/// Lists the keys and names in an encoded request. It reads the wire form, so large values are not copied.
+class AuditedFields {
+ public:
+  static void add_to(AuditRecord& record, const google::protobuf::Descriptor& type,
+                     std::string_view message) {
+    if (!AuditedFields(record).scan(type, message, 0)) record.add_object("incomplete", "true");
+  }
+
+ private:
+  using Field = google::protobuf::FieldDescriptor;
+  using Wire = google::protobuf::internal::WireFormatLite;
+  /// At these limits the list ends with "incomplete".
+  static constexpr int kFieldsMax = 2048;
+  static constexpr int kDepthMax = 16;
+  static constexpr size_t kListBytesMax = 16 << 10;
+
+  explicit AuditedFields(AuditRecord& record) : record_(record) {}
+
+  bool scan(const google::protobuf::Descriptor& type, std::string_view message, int depth) {
+    google::protobuf::io::CodedInputStream input(reinterpret_cast<const uint8_t*>(message.data()),
+                                                 static_cast<int>(message.size()));
+    while (const uint32_t tag = input.ReadTag()) {
+      if (++fields_ > kFieldsMax || depth > kDepthMax || record_.objects.size() > kListBytesMax) return false;
+      const Field* field = type.FindFieldByNumber(Wire::GetTagFieldNumber(tag));
+      const Wire::WireType form = Wire::GetTagWireType(tag);
+      if (uint64_t number = 0; field != nullptr && form == Wire::WIRETYPE_VARINT) {
+        if (!input.ReadVarint64(&number)) return false;
+        add_number(*field, number);
+      } else if (int size = 0; field != nullptr && form == Wire::WIRETYPE_LENGTH_DELIMITED) {
+        if (!input.ReadVarintSizeAsInt(&size) || !input.Skip(size)) return false;
+        const std::string_view bytes = message.substr(input.CurrentPosition() - size, size);
+        if (field->message_type() == nullptr) add(*field, bytes);
+        if (field->message_type() != nullptr && !scan(*field->message_type(), bytes, depth + 1)) return false;
+      } else if (!Wire::SkipField(&input, tag)) {
+        return false;
+      }
+    }
+    return true;
+  }
+
+  void add_number(const Field& field, uint64_t number) {
+    const auto* named = field.enum_type() != nullptr
+                            ? field.enum_type()->FindValueByNumber(static_cast<int>(number))
+                            : nullptr;
+    add(field, named != nullptr ? named->name() : std::to_string(number));
+  }
+
+  void add(const Field& field, std::string_view value) {
+    if (std::ranges::count(kAuditedFields, field.name()) != 0) record_.add_object(field.name(), value);
+  }
+
+  AuditRecord& record_;
+  int fields_ = 0;
+};
+
+/// etcd's clients expect the refusal of a watch in this message.
+Bytes refused_watch_response(const Status& refusal) {
+  etcdserverpb::WatchResponse response;
+  response.mutable_header();
+  response.set_watch_id(-1);
+  response.set_created(true);
+  response.set_canceled(true);
+  response.set_cancel_reason("rpc error: code = " + std::string(code_name(refusal.code())) +
+                             " desc = " + refusal.message());
+  return Bytes(response.SerializeAsString());
+}
+
+}  // namespace
+
+/// An RPC that is audited, or that waits for its admission. Its handler is made only after that.
+class Gate::GuardedRpc final : public RpcHandler {
+ public:
+  GuardedRpc(Gate& gate, const RpcMethod& method, const RpcMethod::Make& make, Rpc& rpc, Admission admission)
+      : gate_(gate),
+        method_(method),
+        make_(make),
+        rpc_(rpc),
+        admission_(std::move(admission)),
+        all_waiting_bytes_(gate.waiting_bytes_) {
+    if (gate.audit_log_ != nullptr)
+      audited_ = std::make_shared<AuditedRequest>(gate.audit_log_, rpc, std::string(method.path));
+    // The transports destroy a finished handler only after its functions have returned.
+    rpc.observe_result([this](int code) {
+      is_finished_ = true;
+      if (audited_) std::exchange(audited_, nullptr)->record.result = code_name(static_cast<Code>(code));
+    });
+  }
+  ~GuardedRpc() override { *all_waiting_bytes_ -= waiting_bytes_; }
+
+  void on_message(std::string_view message) override {
+    if (!has_begun_) {
+      if (audited_) AuditedFields::add_to(audited_->record, *method_.request, message);
+      begin();
+    }
+    if (handler_) return pass_on(message);
+    const size_t bytes = message.size() + sizeof(std::string);
+    waiting_bytes_ += bytes;
+    if ((*all_waiting_bytes_ += bytes) > kWaitingBytesMax) {
+      admission_.cancel();
+      return rpc_.finish(v3::kTooManyRequests);
+    }
+    waiting_.emplace_back(message);
+  }
+  void on_half_close() override {
+    if (!has_begun_) begin();
+    is_half_closed_ = true;
+    if (handler_) handler_->on_half_close();
+  }
+  void on_reply(Reply&& reply) override {
+    if (handler_) return handler_->on_reply(std::move(reply));
+    if (const std::optional<Status> decision = admission_.on_reply(reply)) on_decision(*decision);
+  }
+  void on_writable() override {
+    if (handler_) handler_->on_writable();
+  }
+  void on_wake() override {
+    if (handler_) handler_->on_wake();
+  }
+  void on_cancel() override {
+    if (handler_) return handler_->on_cancel();
+    if (has_begun_) admission_.cancel();
+  }
+
+ private:
+  [[nodiscard]] bool is_watch() const {
+    return method_.response == etcdserverpb::WatchResponse::descriptor();
+  }
+
+  void begin() {
+    has_begun_ = true;
+    if (admission_.try_at_once()) return on_decision(Status::ok());
+    admission_.begin(rpc_.call());
+  }
+
+  void on_decision(const Status& decision) {
+    if (audited_) audited_->set_user(current_policy(gate_.backend_), rpc_.caller(), admission_);
+    if (!decision.is_ok()) {
+      if (is_watch() && decision.code() != Code::kUnavailable) rpc_.send(refused_watch_response(decision));
+      return rpc_.finish(decision);
+    }
+    handler_ = make_(rpc_);
+    *all_waiting_bytes_ -= std::exchange(waiting_bytes_, 0);
+    for (const std::string& message : std::exchange(waiting_, {}))
+      if (!is_finished_) pass_on(message);
+    if (is_half_closed_ && !is_finished_) handler_->on_half_close();
+  }
+
+  void pass_on(std::string_view message) {
+    // A stream may last for weeks, so its start has a line too. So has each further request for a watch.
+    const bool is_first = !std::exchange(has_passed_message_, true);
+    if (audited_ && method_.server_streams && (is_first || is_watch())) {
+      AuditRecord record = audited_->record;
+      record.result = "Requested";
+      record.objects.clear();
+      AuditedFields::add_to(record, *method_.request, message);
+      if (is_first || !record.objects.empty()) gate_.audit_log_->add(record);
+    }
+    handler_->on_message(message);
+  }
+
+  Gate& gate_;
+  const RpcMethod& method_;
+  const RpcMethod::Make& make_;
+  Rpc& rpc_;
+  Admission admission_;
+  std::shared_ptr<AuditedRequest> audited_;
+  std::unique_ptr<RpcHandler> handler_;  ///< Null until the RPC is admitted.
+  std::vector<std::string> waiting_;     ///< The messages until then.
+  size_t waiting_bytes_ = 0;
+  const std::shared_ptr<std::atomic<size_t>> all_waiting_bytes_;
+  bool has_begun_ = false;
+  bool has_passed_message_ = false;
+  bool is_half_closed_ = false;
+  bool is_finished_ = false;
+};
+
+void Gate::guard(RpcTable& table) {
+  for (const std::unique_ptr<RpcMethod>& row : table.methods()) {
+    // Of the open methods, only logins are audited.
+    if (row->permission == Permission::kOpen &&
+        row->request != etcdserverpb::AuthenticateRequest::descriptor())
+      continue;
+    row->make = [this, &method = *row, make = row->make](Rpc& rpc) -> std::unique_ptr<RpcHandler> {
+      const std::string_view token = rpc.metadata("token");
+      Admission admission(authenticator_, backend_, rpc, method.permission,
+                          token.empty() ? rpc.metadata("authorization") : token);
+      if (audit_log_ == nullptr && admission.try_at_once()) return make(rpc);
+      return std::make_unique<GuardedRpc>(*this, method, make, rpc, std::move(admission));
+    };
+  }
+}
+
+}  // namespace rallypoint::server

@@ -1,0 +1,112 @@
+#include "server/auth/admission.h"
+
+#include <strings.h>
+
+#include "raft/base/option_text.h"
+#include "server/auth/coarse_clock.h"
+#include "server/auth/crypto.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// Removes a scheme such as "Basic " if it is there. Its case does not matter (RFC 9110 11.1).
+bool remove_scheme(std::string_view& credentials, std::string_view scheme) {
+  if (credentials.size() < scheme.size() || credentials[scheme.size() - 1] != ' ') return false;
+  if (strncasecmp(credentials.data(), scheme.data(), scheme.size()) != 0) return false;
+  credentials = option_text::trim(credentials.substr(scheme.size()));
+  return true;
+}
+
+Status check_permission(const auth::Policy& policy, auth::Caller caller, Permission permission) {
+  switch (permission) {
+    case Permission::kOpen:
+      return Status::ok();
+    case Permission::kAuthenticated:
+    case Permission::kRun:
+      return policy.check_authenticated(caller);
+    case Permission::kUser:
+    case Permission::kKeys:
+      return policy.check_user(caller);
+    case Permission::kRoot:
+    case Permission::kOfMethod:
+      break;
+  }
+  return policy.check_root(caller);
+}
+
+}  // namespace
+
+Admission::Admission(Authenticator& authenticator, const Backend& backend, Requester& requester,
+                     Permission permission, std::string_view credentials)
+    : authenticator_(authenticator), backend_(backend), requester_(requester), permission_(permission) {
+  if (!remove_scheme(credentials, "Basic ")) {
+    remove_scheme(credentials, "Bearer ");
+    token_ = credentials;
+  } else if (!requester.is_from_foreign_page()) {
+    const std::string pair = crypto::from_base64(credentials).value_or("");
+    const size_t colon = pair.find(':');
+    password_ = Password{pair.substr(0, colon), colon == std::string::npos ? "" : pair.substr(colon + 1)};
+  }
+}
+
+std::string Admission::claimed_user() const {
+  if (password_) return password_->user;
+  return token_.empty() ? requester_.peer().common_name : "";
+}
+
+LoginAttempt Admission::attempt_of(const auth::User* user) const {
+  return {requester_.peer().address, password_->user, password_->text,
+          user != nullptr ? user->password_hash : std::string_view()};
+}
+
+auth::Caller Admission::identify(const auth::Policy& policy) const {
+  if (!token_.empty() && policy.enabled)
+    return authenticator_.tokens.verify(policy, token_, coarse_wall_time());
+  if (!token_.empty() || requester_.is_from_foreign_page()) return auth::Caller::kAnonymous;
+  return caller_of_certificate(policy, requester_.peer().common_name);
+}
+
+Status Admission::decide(const auth::Policy& policy, auth::Caller caller) {
+  requester_.set_caller(caller);
+  return check_permission(policy, caller, permission_);
+}
+
+bool Admission::try_at_once() {
+  requester_.set_caller(auth::Caller::kAnonymous);
+  if (permission_ == Permission::kOpen) return true;
+  const auth::Policy& policy = current_policy(backend_);
+  if (password_) {
+    const auth::User* user = policy.find_user(password_->user);
+    if (user == nullptr) return !policy.enabled;
+    return authenticator_.passwords.is_known(attempt_of(user)) && decide(policy, user->login).is_ok();
+  }
+  // A token suggests that another member has enabled authentication already.
+  if (!policy.enabled && !token_.empty() && !policy.users.empty()) return false;
+  return decide(policy, identify(policy)).is_ok();
+}
+
+void Admission::begin(Call call) {
+  call_ = call;
+  requester_.submit(policy_barrier(call, kLoginBarrierTimeout));
+}
+
+std::optional<Status> Admission::on_reply(const Reply& reply) {
+  const auth::Policy& policy = current_policy(backend_);
+  Status status = status_of(reply);
+  if (checked_login_) {
+    if (status.is_ok()) return decide(policy, *checked_login_);
+    return policy.enabled ? status : Status::ok();
+  }
+  if (password_) {
+    const auth::User* user = policy.find_user(password_->user);
+    checked_login_ = user != nullptr ? user->login : auth::Caller::kAnonymous;
+    authenticator_.passwords.check(attempt_of(user), deliver_to(call_));
+    return std::nullopt;
+  }
+  const auth::Caller caller = identify(policy);
+  // Without the barrier a token may be too new for this member. Its client should try another one.
+  if (caller == auth::Caller::kBadToken && !status.is_ok()) return Status::unavailable(status.message());
+  return decide(policy, caller);
+}
+
+}  // namespace rallypoint::server
