@@ -1,23 +1,57 @@
 #include "client/client.h"
 
+#include <unistd.h>
+
 #include "raft/base/check.h"
 
 namespace rallypoint::client {
+namespace {
 
-Client::Client(ChannelOptions options, Timers& timers)
-    : timers_(timers),
-      work_(boost::asio::make_work_guard(loop_)),
-      channel_(std::make_unique<Channel>(loop_, std::move(options), timers)),
-      thread_([this] { loop_.run(); }) {}
-
-Client::~Client() {
-  require_other_thread();
-  boost::asio::post(loop_, [this] { channel_.reset(); });  // behind calls that are still on their way to it
-  work_.reset();
-  thread_.join();
+template <class... Arguments>
+void move_to_thread(CallbackThread& thread, std::function<void(Arguments...)>& hook) {
+  if (!hook) return;
+  const auto original = std::make_shared<std::function<void(Arguments...)>>(std::move(hook));
+  hook = [&thread, original](Arguments... arguments) { thread.post(nullptr, [=] { (*original)(arguments...); }); };
 }
 
-void Client::require_other_thread() const { RALLY_CHECK(std::this_thread::get_id() != thread_.get_id()); }
+}  // namespace
+
+Client::Client(ChannelOptions options, Timers& timers) : timers_(timers), process_id_(::getpid()), threads_(std::make_unique<Threads>()) {
+  move_to_thread(callbacks(), options.hooks.on_log);
+  move_to_thread(callbacks(), options.hooks.on_connection);
+  channel_ = std::make_unique<Channel>(loop(), std::move(options), timers);
+  threads_->io = std::thread([this] { loop().run(); });
+}
+
+Client::~Client() {
+  if (is_inherited()) {
+    // The sockets and the epoll set are shared with the parent, so the child must not shut them down.
+    (void)channel_.release();
+    (void)threads_.release();
+    return;
+  }
+  require_other_thread();
+  callbacks().stop();
+  boost::asio::post(loop(), [this] { channel_.reset(); });  // behind calls that are still on their way to it
+  threads_->work.reset();
+  threads_->io.join();
+}
+
+bool Client::is_io_thread() const { return threads_->loop.get_executor().running_in_this_thread(); }
+
+bool Client::is_inherited() const { return ::getpid() != process_id_; }
+
+Status Client::prepare_to_wait() const {
+  if (is_inherited()) return Status::failed_precondition("the client was created before fork(); create a new one in this process");
+  if (is_io_thread()) return Status::failed_precondition("a handler on the client's I/O thread cannot wait for the cluster; use async_call() there");
+  threads_->callbacks.resume_io();
+  return Status::ok();
+}
+
+void Client::require_other_thread() const {
+  const Status status = prepare_to_wait();
+  RALLY_CHECK(status.is_ok(), "status", status);
+}
 
 Result<std::optional<mvccpb::KeyValue>> Client::get(std::string_view key, const GetOptions& options) {
   auto answer = range(key, options);
@@ -52,11 +86,15 @@ Result<pb::MemberListResponse> Client::members() {
 Result<pb::StatusResponse> Client::status() { return call(kStatus, {}); }
 
 std::string Client::endpoint() {
-  return run([this] { return channel().endpoint(); });
+  if (is_inherited()) return {};
+  return run([this] { return channel_ ? channel_->endpoint() : std::string(); });
 }
 
 void Client::set_endpoints(std::vector<std::string> endpoints) {
-  run([this, &endpoints] { channel().set_endpoints(std::move(endpoints)); });
+  if (is_inherited()) return;
+  run([this, &endpoints] {
+    if (channel_) channel_->set_endpoints(std::move(endpoints));
+  });
 }
 
 Status Client::sync_endpoints() {

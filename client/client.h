@@ -11,6 +11,15 @@
 // A call that fails on the way is sent again (client/channel.h), writes too: they carry an idempotency key, so each is done once.
 // A call that ended with DeadlineExceeded or Unavailable may have been done.
 //
+// Threads. A client has an I/O thread and, once it needs one, a callback thread. No callback may throw.
+// - Handlers of async_call() run on the I/O thread, unless they have an executor. They must not block. A function that waits for
+//   the cluster returns FailedPrecondition there, and a destructor sends its request without waiting.
+// - KeptLease::on_lost() and the hooks run on the callback thread, one at a time. They may call every function.
+// - A forked child has neither thread and needs a new client. Blocking calls of the inherited one return FailedPrecondition, and
+//   destructors leave the parent's leases and locks alone.
+//
+// Errors. A Result holds either a value or a Status. Test is_ok() first: reading the value of an error aborts the process.
+//
 // Programs with a loop of their own use a Channel on it and client/method.h's call(); nothing here is needed for that.
 // Watches, leases, locks and elections: client/watch.h, lease.h, lock.h, election.h.
 #pragma once
@@ -28,6 +37,7 @@
 #include <string_view>
 #include <thread>
 
+#include "client/callback_thread.h"
 #include "client/channel.h"
 #include "client/kv.h"
 #include "client/txn.h"
@@ -35,12 +45,15 @@
 
 namespace rallypoint::client {
 
+/// For destructors in a forked child: never frees a state whose sockets and mutexes belong to the parent's threads.
+inline void keep_for_ever(std::shared_ptr<void> state) { new std::shared_ptr<void>(std::move(state)); }
+
 class Client {
  public:
   /// `timers` must outlive it.
   explicit Client(ChannelOptions options = {}, Timers& timers = system_timers());
   /// Open calls end with Cancelled, and so does what their handlers ask then. What was made with the client must be gone before
-  /// it. Not to be called on its own thread.
+  /// it. It waits for the callbacks, and must not be called on the I/O thread.
   ~Client();
   Client(const Client&) = delete;
   Client& operator=(const Client&) = delete;
@@ -73,7 +86,7 @@ class Client {
   Result<typename M::Response> call(const M& method, const typename M::Request& request, CallOptions options = {}) {
     std::promise<Result<typename M::Response>> promise;
     auto answer = promise.get_future();
-    require_other_thread();
+    RALLY_RETURN_IF_ERROR(prepare_to_wait());
     async_call(method, request, std::move(options), [&promise](Result<typename M::Response> result) { promise.set_value(std::move(result)); });
     return answer.get();
   }
@@ -86,9 +99,9 @@ class Client {
         [this](auto handler, const M& method, typename M::Request request, CallOptions options) {
           // Of a handler that can only be moved; Answered must be copyable.
           auto held = std::make_shared<decltype(handler)>(std::move(handler));
-          auto executor = boost::asio::get_associated_executor(*held, loop_.get_executor());
+          auto executor = boost::asio::get_associated_executor(*held, loop().get_executor());
           auto work = boost::asio::make_work_guard(executor);
-          boost::asio::post(loop_, [this, method, request = std::move(request), options = std::move(options), held, executor, work]() mutable {
+          boost::asio::post(loop(), [this, method, request = std::move(request), options = std::move(options), held, executor, work]() mutable {
             const Answered<M> done = [held, executor, work](Answer answer) {
               boost::asio::dispatch(executor, [held, answer = std::move(answer)]() mutable { std::move (*held)(std::move(answer)); });
             };
@@ -109,25 +122,44 @@ class Client {
   [[nodiscard]] Instant now() const { return timers_.now(); }
   /// On the client's thread only.
   Channel& channel() { return *channel_; }
-  boost::asio::io_context& loop() { return loop_; }
+  boost::asio::io_context& loop() { return threads_->loop; }
+  CallbackThread& callbacks() { return threads_->callbacks; }
   /// Runs `work` on the client's thread and waits for it.
   template <class Work>
   auto run(Work work) {
+    if (is_io_thread()) return work();
     require_other_thread();
     std::packaged_task<decltype(work())()> task(std::move(work));
     auto result = task.get_future();
-    boost::asio::post(loop_, [&task] { task(); });
+    boost::asio::post(loop(), [&task] { task(); });
     return result.get();
   }
-  /// A wait on the thread that would end it would never end.
+  /// For destructors: like call(), but on the I/O thread the request is still sent, and the result is FailedPrecondition.
+  template <class M>
+  Result<typename M::Response> call_or_send(const M& method, const typename M::Request& request, const CallOptions& options = {}) {
+    if (is_io_thread() && channel_) client::call(*channel_, method, request, options, [](const auto&) {});
+    return call(method, request, options);
+  }
+  /// Must precede each wait for the I/O thread. Returns FailedPrecondition if the wait would never end.
+  Status prepare_to_wait() const;
+  /// The same, but it aborts the process on an error.
   void require_other_thread() const;
+  [[nodiscard]] bool is_io_thread() const;
+  /// True in a forked child of the process that created the client.
+  [[nodiscard]] bool is_inherited() const;
 
  private:
+  struct Threads {
+    boost::asio::io_context loop{1};
+    boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work{loop.get_executor()};
+    CallbackThread callbacks{loop};
+    std::thread io;
+  };
+
   Timers& timers_;
-  boost::asio::io_context loop_{1};
-  boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_;
+  const int process_id_;
+  std::unique_ptr<Threads> threads_;
   std::unique_ptr<Channel> channel_;
-  std::thread thread_;
 };
 
 }  // namespace rallypoint::client

@@ -5,19 +5,12 @@
 namespace rallypoint::client {
 
 Result<std::unique_ptr<Leadership>> Leadership::campaign(KeptLease& lease, std::string_view election, std::string_view value, Duration timeout) {
-  v3electionpb::CampaignRequest request;
-  request.set_name(std::string(election));
-  request.set_lease(lease.id());
-  request.set_value(std::string(value));
-  CallOptions options;
-  options.timeout = timeout.us > 0 ? timeout : Duration::micros(-1);
-  options.held = true;
-  const auto answer = lease.client().call(kCampaign, request, options);
+  const auto answer = wait_until_elected(lease, election, value, timeout);
   if (!answer.is_ok()) {
     leave_queue(lease, election);
     return answer.status();
   }
-  return std::unique_ptr<Leadership>(new Leadership(lease, answer->leader()));
+  return std::unique_ptr<Leadership>(new Leadership(lease, *answer));
 }
 
 Leadership::~Leadership() {
@@ -36,7 +29,7 @@ Status Leadership::resign() {
   if (resigned_.exchange(true)) return Status::ok();
   v3electionpb::ResignRequest request;
   *request.mutable_leader() = leader_;
-  return lease_.client().call(kResign, request).status();
+  return lease_.client().call_or_send(kResign, request).status();
 }
 
 Result<std::optional<mvccpb::KeyValue>> leader_of(Client& client, std::string_view election) {

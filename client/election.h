@@ -2,7 +2,7 @@
 // longest (v3electionpb; etcd's own clients take part in the same elections).
 //
 //   auto office = Leadership::campaign(*lease, "scheduler", "host-7");   // waits until it is elected
-//   client.txn(Txn().when((*office)->is_ours()).then(put("plan", "...")));
+//   if (office.is_ok()) client.txn(Txn().when((*office)->is_ours()).then(put("plan", "...")));
 //
 // As with locks, what a leader writes should carry its fence.
 #pragma once
@@ -22,7 +22,8 @@ namespace rallypoint::client {
 /// Thread-safe.
 class Leadership {
  public:
-  /// Waits for at most `timeout` (0 = for ever). The lease must outlive it.
+  /// Waits for at most `timeout` (0 = for ever). The lease must outlive it. A lost lease fails at once, so grant a new one to
+  /// campaign again. The new leadership has a higher fence.
   static Result<std::unique_ptr<Leadership>> campaign(KeptLease& lease, std::string_view election, std::string_view value, Duration timeout = {});
   /// Resigns; the next one is elected at once.
   ~Leadership();

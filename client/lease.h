@@ -3,6 +3,7 @@
 // LeaseKeeper is for a program with a loop. KeptLease is for threads:
 //
 //   auto lease = KeptLease::grant(client, Duration::seconds(10));
+//   if (!lease.is_ok()) return lease.status();
 //   client.put("workers/7", "here", {.lease = (*lease)->id()});   // gone when this process is
 //   ...
 //   if ((*lease)->is_lost()) stop_working();
@@ -49,6 +50,8 @@ class KeptLease {
  public:
   /// A new lease of `ttl` (whole seconds, at least the server's minimum).
   static Result<std::unique_ptr<KeptLease>> grant(Client& client, Duration ttl);
+  /// The same with a timeout, which has the meaning of CallOptions::timeout.
+  static Result<std::unique_ptr<KeptLease>> grant(Client& client, Duration ttl, Duration timeout);
   /// Revokes it, which deletes its keys, unless it is lost; waits for that at most its remaining time.
   ~KeptLease();
   KeptLease(const KeptLease&) = delete;
@@ -60,8 +63,14 @@ class KeptLease {
   [[nodiscard]] Status status() const;
   /// True if it was lost in that time.
   bool wait_lost(Duration timeout) const;
-  /// Called once, on the client's thread, when it is lost; at once if it is.
+  /// Called once when the lease is lost, or soon if it is lost already, and never after the destructor. It runs on the client's
+  /// callback thread, and may use the client and destroy the lease. The I/O thread pauses until the callback returns or makes its
+  /// first blocking call of the client; until then, it may use Client::channel() and the data of I/O handlers.
   void on_lost(std::function<void(Status why)> told);
+  /// Stops the renewal and deletes the lease's keys. It waits for at most `timeout` (0 = the lease's remaining time). Returns an
+  /// error if the lease was lost before, or if no member answered; it then expires by itself. Afterwards status() is not OK, but
+  /// on_lost() is not called for that.
+  Status revoke(Duration timeout = {});
   [[nodiscard]] Client& client() const { return client_; }
 
  private:

@@ -30,7 +30,8 @@ void LeaseSession::tick(Instant now) {
   }
   if (open_at_ && now >= *open_at_) return open(now);
   if (!ask_at_ || now < *ask_at_) return;
-  if (asked_.size() >= 2) {  // two thirds of its time in silence: another member may do better
+  // The member is silent. The last third of the lease's time is left for another member.
+  if (!asked_.empty() && (lives_until_ - now).us <= ttl_.us / 2) {
     actions_.close = true;
     asked_.clear();
     return open(now);

@@ -8,6 +8,7 @@
 // carry its fence: to this store by is_ours(), to other ones by fence(), which grows from holder to holder.
 #pragma once
 
+#include <atomic>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -20,7 +21,8 @@ namespace rallypoint::client {
 /// Thread-safe.
 class HeldLock {
  public:
-  /// Waits for it for at most `timeout` (0 = for ever) with a lease of its own, of `ttl`. DeadlineExceeded: others have it.
+  /// Waits for it for at most `timeout` (0 = for ever) with a lease of its own, of `ttl`. DeadlineExceeded: others have it, or the
+  /// member is silent. Unavailable: no member can be reached. Leaving the queue can take another half second.
   static Result<std::unique_ptr<HeldLock>> take(Client& client, std::string_view name, Duration ttl, Duration timeout = {});
   /// With a lease of the caller, which must outlive the lock. One lease takes a lock once: the second time it has it already.
   static Result<std::unique_ptr<HeldLock>> take(KeptLease& lease, std::string_view name, Duration timeout = {});
@@ -29,8 +31,12 @@ class HeldLock {
   HeldLock(const HeldLock&) = delete;
   HeldLock& operator=(const HeldLock&) = delete;
 
+  /// Releases the lock now. OK means that it was held until this call. Aborted means that it was lost or released before. After
+  /// another error, it may stay taken until its lease ends.
+  Status release();
+
   /// False from the moment on at which it may be lost.
-  [[nodiscard]] bool is_held() const { return !lease_.is_lost(); }
+  [[nodiscard]] bool is_held() const { return !released_ && !lease_.is_lost(); }
   [[nodiscard]] KeptLease& lease() const { return lease_; }
   /// It exists as long as the lock is held.
   [[nodiscard]] const std::string& key() const { return key_; }
@@ -48,6 +54,7 @@ class HeldLock {
   KeptLease& lease_;
   std::string key_;
   int64_t fence_ = 0;
+  std::atomic<bool> released_{false};
 };
 
 }  // namespace rallypoint::client

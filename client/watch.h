@@ -62,8 +62,14 @@ class WatchQueue {
   WatchQueue(const WatchQueue&) = delete;
   WatchQueue& operator=(const WatchQueue&) = delete;
 
-  /// Nothing if nothing came in time, or if the watch is over: kCompacted or kEnded was the last, or cancel() was called.
+  /// Nothing if nothing came in time, or if the watch is over: kCompacted or kEnded was the last, or cancel() was called. On the
+  /// I/O thread it does not wait.
   std::optional<WatchNews> next(Duration timeout);
+  /// next() has returned every event up to this revision, so another watch can continue at revision() + 1. It is 0 before kStarted,
+  /// unless the options have a start revision.
+  [[nodiscard]] int64_t revision() const;
+  /// `ready` is called on the I/O thread whenever the queue stops being empty, and at once if it is not empty. It must not block.
+  void on_ready(std::function<void()> ready);
   void request_progress();
   /// Wakes whoever waits in next().
   void cancel();

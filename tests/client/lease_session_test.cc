@@ -85,6 +85,15 @@ TEST_F(Keeping, AnotherStreamIsTriedAfterSilence) {
   EXPECT_EQ(opens, 1);
 }
 
+TEST_F(Keeping, AMemberThatGoesSilentAfterARenewalIsLeftBeforeTheLeaseEnds) {
+  session.begin(at(0));
+  session.on_message(answer(9), at(10));
+  (void)session.take_actions();
+  answers = false;
+  run(6000);
+  EXPECT_EQ(opens, 1);
+}
+
 TEST_F(Keeping, ALostStreamIsOpenedAgainWithGrowingPauses) {
   session.begin(at(0));
   (void)session.take_actions();
