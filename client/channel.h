@@ -1,17 +1,17 @@
-// A channel: calls to a cluster of which any member will do. It keeps a connection to one member (HTTP/2, gRPC's
-// protocol), packs the calls of a turn of the loop into one write, and goes to another member when that one is gone, or answers
-// nothing though its connection lives.
+// Channel: sends gRPC calls to any member of a cluster. It keeps one HTTP/2 connection, writes the calls of
+// one turn of the loop together, logs in, and changes to another member when its member fails.
 //
-// Everything here is touched by the thread that runs the io_context, and by no other; client/client.h is the blocking,
-// thread-safe front.
+// Threads. Only the thread that runs the io_context may use a channel, and all handlers run there. They may
+// call every function of the channel and destroy it, but must not block or throw. client/client.h is
+// thread-safe.
 //
-// Sending again. A call whose connection broke, or that was answered Unavailable, is sent again through another member,
-// with growing pauses, until its deadline: always if CallOptions::repeatable says that twice is as good as once or if it
-// carries an idempotency key (README.md, "Use it"); else only while nothing of it has left this process or its answer says
-// that it was not executed. So no call is executed twice that may not be.
+// Retries. If a call's connection breaks or the answer is Unavailable, the channel sends the call again, with
+// growing pauses, until its deadline. It does so only if the call is repeatable, has an idempotency key, or
+// cannot have been executed. If the cluster has lost the answer to a call with a key, the call ends with
+// DeadlineExceeded. After DeadlineExceeded or Unavailable, a call may or may not have been executed.
 //
-// The key of a call that must be executed once comes from the channel's session (client/call_session.h). If the cluster has lost
-// the answer to such a call, it ends with DeadlineExceeded: whether it was executed is unknown, as after any time-out.
+// The parts: client/dispatcher.h (the states of calls), client/dialer.h (the choice of the member),
+// client/login.h (tokens) and client/connection.h (HTTP/2).
 #pragma once
 
 #include <boost/asio/io_context.hpp>
@@ -33,13 +33,19 @@
 namespace rallypoint::client {
 
 struct ChannelOptions {
-  /// host:port or http://host:port, IPv6 in brackets; at least one. They are tried in a random order, so that clients spread.
+  /// At least one of host:port, http://host:port, https://host:port and unix://path, with IPv6 addresses in
+  /// brackets. They are tried in a random order, which spreads the clients over the members.
   std::vector<std::string> endpoints = {"127.0.0.1:2379"};
-  Duration dial_timeout = liveness::kDialTimeout;  ///< per member, name look-up included; dials overlap (client/dial_plan.h)
-  Duration call_timeout = Duration::seconds(10);   ///< of calls that set none; 0 = none
-  Duration keepalive = Duration::seconds(6);       ///< with calls open, a member that has not answered for so long is asked (PING) ...
-  Duration keepalive_timeout = Duration::seconds(2);  ///< ... and given up when neither that answer nor another came for so long
-  uint32_t message_bytes_max = 64u << 20;          ///< a longer answer ends its call with ResourceExhausted
+  /// For each member, including the name lookup and the handshakes. Dials overlap (client/dial_plan.h).
+  Duration dial_timeout = liveness::kDialTimeout;
+  /// For calls that set no timeout. 0 means none.
+  Duration call_timeout = Duration::seconds(10);
+  /// While calls are open, the member gets a PING at this interval.
+  Duration keepalive = Duration::seconds(6);
+  /// The channel leaves a member that answers neither the PING nor a call within this time.
+  Duration keepalive_timeout = Duration::seconds(2);
+  /// A longer answer ends its call with ResourceExhausted.
+  uint32_t message_bytes_max = 64u << 20;
   TlsOptions tls = {};
   Credentials credentials = {};
   Hooks hooks = {};
@@ -51,84 +57,98 @@ Status check_options(const ChannelOptions& options);
 using Metadata = std::vector<std::pair<std::string, std::string>>;
 
 struct CallOptions {
-  Duration timeout;             ///< 0 = ChannelOptions::call_timeout; negative = none
-  bool repeatable = false;      ///< reads, and writes that may be done twice
-  bool held = false;            ///< answered when something happens: that it was not in time says nothing about the member
-  /// Held at a member for news: one that gets no news itself, as when its disk hangs, may end it with Unavailable. When the channel
-  /// leaves a member, because it keeps silent or can do nothing, this call goes along if it is repeatable; others stay there until they
-  /// are answered.
+  /// 0 means ChannelOptions::call_timeout, and a negative value means none.
+  Duration timeout;
+  /// Executing the call twice does no harm.
+  bool repeatable = false;
+  /// The call waits at the member for an event, so its timeout does not count against the member.
+  bool held = false;
+  /// A member that makes no progress may end the call with Unavailable. If the call is also repeatable, it
+  /// follows the channel to the next member. Other calls stay at their member until they are answered.
   bool movable = false;
-  std::string idempotency_key;  ///< 1 to 128 bytes; empty = none
-  bool once = false;            ///< it must not be executed twice: without a key it gets the next one of the channel's session
-  /// It changes nothing before it can be answered, as when it takes the next item of a queue: while a member that lives has held it
-  /// without an answer, it was not executed.
+  /// 1 to 128 bytes, or empty for none.
+  std::string idempotency_key;
+  /// The call must not be executed twice. Without a key, it gets one from client/call_session.h.
+  bool once = false;
+  /// The call changes nothing until it can be answered, like a pop from an empty queue. So it was not
+  /// executed in the time for which a live member held it.
   bool changes_last = false;
-  Metadata metadata;            ///< names in lower case
-  /// The call does not wait for a member to come up: it ends with Unavailable when a dial of each endpoint has failed.
+  /// The names must be in lower case.
+  Metadata metadata;
+  /// The call ends with Unavailable as soon as a dial of each endpoint has failed.
   bool fail_fast = false;
-  std::shared_ptr<CallContact> contact = nullptr;  ///< for a heartbeat call, which must not be repeatable
+  /// Set for a heartbeat call, which must not be repeatable.
+  std::shared_ptr<CallContact> contact = nullptr;
 };
 
-/// A call that was begun; 0 is none.
+/// Identifies a call of one channel. No call has the id 0.
 using CallId = uint64_t;
 
-/// An open stream of messages in both directions. Dropping the last reference to it cancels it; its handlers are not called
-/// afterwards. It ends with its connection: whoever can resume (client/watch.h) opens another one.
+/// A stream of messages in both directions. Dropping the last reference cancels it. It ends with Unavailable
+/// when its connection breaks or its token must be renewed; its owner then opens another one.
 class Stream {
  public:
   virtual ~Stream() = default;
   virtual void send(std::string message) = 0;
-  /// No more will be sent; the answers still come.
+  /// Tells the member that no more messages follow. Answers still arrive.
   virtual void close_sending() = 0;
+  /// No handler is called afterwards.
   virtual void cancel() = 0;
-  /// The same, because an answer that was due has not come: what begins next goes to another member.
+  /// Cancels the stream because an answer is overdue. Later calls go to another member.
   virtual void give_up() = 0;
+  /// Reports an error that arrived inside a message. Returns true if a new token can help, in which case the
+  /// next stream will have one.
+  virtual bool renew_token(const Status& /*error*/) { return false; }
 };
 
 struct StreamHandlers {
   std::function<void(std::string_view message)> on_message;
-  /// Once, the last of all; not after cancel().
+  /// Called once, after the last message, unless the stream was cancelled.
   std::function<void(Status status)> on_end;
 };
 
-/// It does not look for the leader, on purpose. Any member answers: a follower passes writes on and confirms reads itself
-/// (ARCHITECTURE.md). So clients spread over all members, and a change of the leader costs none of them its connection.
+class Dispatcher;
+
+/// A channel does not look for the leader, because a follower forwards writes and confirms reads itself. So
+/// clients spread over all members, and an election breaks no connection.
 class Channel {
  public:
   using Done = std::function<void(Status status, std::string response)>;
 
-  /// Nothing is dialled before the first call. An endpoint that cannot be read as one is an error of every call.
+  /// The first call connects. With invalid options, every call ends with the error of check_options().
   /// `timers` must outlive the channel.
   Channel(boost::asio::io_context& loop, ChannelOptions options, Timers& timers = system_timers());
-  /// Open calls end with Cancelled, before it returns.
+  /// Ends the open calls with Cancelled before it returns.
   ~Channel();
   Channel(const Channel&) = delete;
   Channel& operator=(const Channel&) = delete;
 
-  /// One request, one response, both in protobuf's wire form. `method` is e.g. "/etcdserverpb.KV/Range". `done` is called
-  /// once, never inside this function.
+  /// Starts a call of a method such as "/etcdserverpb.KV/Range". The request and the response are serialized
+  /// protobuf messages. `done` is called once, and never inside this function.
   CallId call(std::string_view method, std::string request, CallOptions options, Done done);
-  /// `done` is not called any more; the server is told.
+  /// Cancels the call at the member. Its `done` is not called.
   void cancel(CallId id);
 
-  /// options.repeatable and the key do not count: a stream is opened once, through a member that answers; if none does, each
-  /// having been tried, it ends with Unavailable. Without options.timeout it lasts. A request that is known already may be
-  /// sent along with `first` (empty = none).
-  std::shared_ptr<Stream> open(std::string_view method, std::string first, CallOptions options, StreamHandlers handlers);
+  /// Opens a stream, and sends `first` unless it is empty. A stream is never retried: it ends with
+  /// Unavailable when a dial of each endpoint has failed. It has no deadline unless `options` sets one.
+  std::shared_ptr<Stream> open(std::string_view method, std::string first, CallOptions options,
+                               StreamHandlers handlers);
 
-  /// The member that calls go to now, as it was given in the options; empty = not connected.
+  /// The connected member as the options name it, or an empty string.
   [[nodiscard]] std::string endpoint() const;
-  /// Another set of members; open calls stay where they are. Without any, those that wait for a connection go on waiting.
+  /// Open calls stay at their member. If the list is empty, calls that wait for a connection keep waiting.
   void set_endpoints(std::vector<std::string> endpoints);
 
   [[nodiscard]] boost::asio::io_context& loop() const;
-  /// The time of the channel, for what is built on it.
+  /// Classes that are built on the channel use its clock and timers.
   [[nodiscard]] Instant now() const;
   [[nodiscard]] std::unique_ptr<Timer> make_timer() const;
 
  private:
-  struct Parts;
-  std::shared_ptr<Parts> parts_;
+  boost::asio::io_context& loop_;
+  Timers& timers_;
+  const Duration call_timeout_;
+  const std::shared_ptr<Dispatcher> dispatcher_;
 };
 
 }  // namespace rallypoint::client

@@ -68,16 +68,9 @@ struct Connection::Callbacks {
   static int on_frame(nghttp2_session*, const nghttp2_frame* frame, void* data) {
     Connection& connection = self(data);
     if (frame->hd.type == NGHTTP2_PING && (frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) connection.on_ping_answered();
-    if (frame->hd.type == NGHTTP2_SETTINGS && (frame->hd.flags & NGHTTP2_FLAG_ACK) == 0 && !connection.ready_) {
-      connection.ready_ = true;
-      if (connection.on_ready_) std::exchange(connection.on_ready_, nullptr)(Status::ok());
-    }
-    if (frame->hd.type == NGHTTP2_GOAWAY && !connection.retired_) {
-      // Streams that it took go on; nghttp2 closes the others as refused.
-      Lost lost = std::exchange(connection.on_lost_, nullptr);
-      connection.retired_ = true;
-      if (lost) lost(Status::unavailable("member " + connection.where() + " is shutting down"));
-    }
+    if (frame->hd.type == NGHTTP2_SETTINGS && (frame->hd.flags & NGHTTP2_FLAG_ACK) == 0) connection.has_settings_ = true;
+    if (frame->hd.type == NGHTTP2_GOAWAY)
+      connection.on_goaway(frame->goaway.error_code, {reinterpret_cast<const char*>(frame->goaway.opaque_data), frame->goaway.opaque_data_len});
     return connection.closed_ ? NGHTTP2_ERR_CALLBACK_FAILURE : 0;
   }
   static int on_stream_close(nghttp2_session*, int32_t id, uint32_t code, void* data) {
@@ -118,21 +111,22 @@ struct Connection::Callbacks {
   }
 };
 
-std::shared_ptr<Connection> Connection::dial(asio::io_context& loop, Timers& timers, const Endpoint& endpoint, const ChannelOptions& options, Ready ready, Lost lost) {
-  std::shared_ptr<Connection> connection(new Connection(loop, timers, endpoint, options, std::move(ready), std::move(lost)));
+std::shared_ptr<Connection> Connection::dial(asio::io_context& loop, Timers& timers, const Route& route, const ChannelOptions& options, Ready ready, Lost lost) {
+  std::shared_ptr<Connection> connection(new Connection(loop, timers, route, options, std::move(ready), std::move(lost)));
   connection->resolve();
   return connection;
 }
 
-Connection::Connection(asio::io_context& loop, Timers& timers, Endpoint endpoint, const ChannelOptions& options, Ready ready, Lost lost)
+Connection::Connection(asio::io_context& loop, Timers& timers, const Route& route, const ChannelOptions& options, Ready ready, Lost lost)
     : loop_(loop),
       timers_(timers),
-      endpoint_(std::move(endpoint)),
+      endpoint_(route.endpoint),
+      tls_(route.tls),
       options_(options),
       on_ready_(std::move(ready)),
       on_lost_(std::move(lost)),
       resolver_(loop),
-      socket_(loop),
+      socket_(asio::ip::tcp::socket(loop)),
       timer_(timers.make(loop)) {}
 
 Connection::~Connection() {
@@ -146,13 +140,14 @@ void Connection::resolve() {
   const auto on_connected = [self = shared_from_this()](error_code error) {
     if (self->closed_) return;
     if (error) return self->close(Status::unavailable("member " + self->where() + " can't be reached: " + error.message()));
+    if (self->tls_) return self->start_tls();
     self->connected();
   };
   if (!endpoint_.unix_path.empty())
-    return asio::post(loop_, [on_connected, error = net::connect_unix(socket_, endpoint_.unix_path)] { on_connected(error); });
+    return asio::post(loop_, [on_connected, error = net::connect_unix(socket_.socket(), endpoint_.unix_path)] { on_connected(error); });
   const auto connect = [this, on_connected](const Result<net::Addresses>& found) {
     if (!found.is_ok()) return close(Status::unavailable("member " + where() + ": there is no host of that name: " + found.status().message()));
-    asio::async_connect(socket_, *found, [on_connected](error_code error, const asio::ip::tcp::endpoint&) { on_connected(error); });
+    asio::async_connect(socket_.socket(), *found, [on_connected](error_code error, const asio::ip::tcp::endpoint&) { on_connected(error); });
   };
   const auto port = static_cast<uint16_t>(std::stoi(endpoint_.port));
   error_code error;
@@ -161,9 +156,38 @@ void Connection::resolve() {
   resolver_.resolve(endpoint_.host, port, connect);
 }
 
+void Connection::start_tls() {
+  const std::string& name = options_.tls.server_name.empty() ? endpoint_.host : options_.tls.server_name;
+  socket_.async_handshake(*tls_, name, static_cast<uint16_t>(std::stoi(endpoint_.port)), [self = shared_from_this()](error_code error) {
+    if (self->closed_) return;
+    if (error) return self->on_socket_error(error);
+    self->connected();
+  });
+}
+
+std::string Connection::describe_security() const {
+  if (socket_.tls() == nullptr) return "";
+  return socket_.tls()->is_resumed() ? " with TLS (resumed)" : " with TLS";
+}
+
+void Connection::on_socket_error(const error_code& error) {
+  if (!ready_ && socket_.has_tls_failure()) return close(Status(Code::kUnauthenticated, "no TLS connection to member " + where() + ": " + socket_.describe(error)));
+  const char* hint = ready_ ? "" : tls_ ? "; if it does not use TLS, write http://" : "; if it uses TLS, write https://";
+  close(Status::unavailable("the connection to member " + where() + " broke: " + socket_.describe(error) + hint));
+}
+
+void Connection::on_goaway(uint32_t code, std::string_view text) {
+  const bool needs_tls = code == NGHTTP2_INADEQUATE_SECURITY;
+  const std::string reason = "member " + where() + (needs_tls ? " refused the connection: " + std::string(text) : " is shutting down");
+  if (!ready_) return close(Status(needs_tls ? Code::kUnauthenticated : Code::kUnavailable, reason));
+  // The streams that the member has accepted continue. nghttp2 closes the others as refused.
+  retired_ = true;
+  if (const Lost lost = std::exchange(on_lost_, nullptr)) lost(Status::unavailable(reason));
+}
+
 void Connection::connected() {
   error_code ignored;
-  socket_.set_option(asio::ip::tcp::no_delay(true), ignored);
+  socket_.socket().set_option(asio::ip::tcp::no_delay(true), ignored);
   start_session();
   read_buffer_ = std::make_unique_for_overwrite<char[]>(kReadBytes);
   heard_at_ = timers_.now();
@@ -190,7 +214,7 @@ int32_t Connection::open(std::string_view method, const Metadata& metadata, Dura
   if (!is_open()) return 0;
   const std::string authority = endpoint_.authority();
   const std::string timeout_text = timeout.us > 0 ? (timeout.us < 100'000'000 ? std::to_string(timeout.us) + "u" : std::to_string(std::min<int64_t>(timeout.us / 1000, 99'999'999)) + "m") : "";
-  std::vector<nghttp2_nv> fields = {field(":method", "POST"), field(":scheme", "http"), field(":path", method), field(":authority", authority),
+  std::vector<nghttp2_nv> fields = {field(":method", "POST"), field(":scheme", tls_ ? "https" : "http"), field(":path", method), field(":authority", authority),
                                     field("te", "trailers"), field("content-type", "application/grpc"), field("user-agent", "rallypoint-client")};
   if (!timeout_text.empty()) fields.push_back(field("grpc-timeout", timeout_text));
   for (const auto& [name, value] : metadata) fields.push_back(field(name, value));
@@ -256,10 +280,9 @@ void Connection::abandon() {
 void Connection::close(const Status& why) {
   if (closed_) return;
   closed_ = true;
-  error_code ignored;
   resolver_.cancel();
   timer_->cancel();
-  socket_.close(ignored);
+  socket_.close();
   const auto self = shared_from_this();
   auto streams = std::exchange(streams_, {});
   for (auto& [id, stream] : streams) {
@@ -310,10 +333,12 @@ void Connection::end_stream(int32_t id, StreamSink::End end) {
 void Connection::read() {
   socket_.async_read_some(asio::buffer(read_buffer_.get(), kReadBytes), [self = shared_from_this()](error_code error, size_t size) {
     if (self->closed_) return;
-    if (error) return self->close(Status::unavailable("the connection to member " + self->where() + " broke: " + error.message()));
+    if (error) return self->on_socket_error(error);
     const ssize_t taken = nghttp2_session_mem_recv(self->session_, reinterpret_cast<const uint8_t*>(self->read_buffer_.get()), size);
     if (self->closed_) return;
     if (taken < 0) return self->close(Status::unavailable("member " + self->where() + " does not speak HTTP/2: " + nghttp2_strerror(static_cast<int>(taken))));
+    // Only now, because a member that refuses the connection sends its GOAWAY together with its SETTINGS.
+    if (self->has_settings_ && !std::exchange(self->ready_, true)) std::exchange(self->on_ready_, nullptr)(Status::ok());
     if (self->ready_ && !self->watching_) self->watch_silence();
     self->flush_later();
     self->read();
@@ -403,7 +428,8 @@ void Connection::flush() {
   asio::async_write(socket_, asio::buffer(writing_), [self = shared_from_this()](error_code error, size_t) {
     self->write_pending_ = false;
     if (self->closed_) return;
-    if (error) return self->close(Status::unavailable("the connection to member " + self->where() + " broke: " + error.message()));
+    if (error && !self->ready_) return;  // The pending read fails too, and it finds the cause in the member's TLS alert.
+    if (error) return self->on_socket_error(error);
     self->flush();
   });
 }

@@ -15,8 +15,9 @@
 #include <unordered_map>
 
 #include "client/channel.h"
-#include "client/endpoint.h"
 #include "client/net/resolver.h"
+#include "client/net/stream.h"
+#include "client/route.h"
 
 struct nghttp2_session;
 
@@ -46,9 +47,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   using Ready = std::function<void(Status)>;
   using Lost = std::function<void(Status)>;
 
-  /// Dials. `ready` is called once: when the server has answered as one that speaks HTTP/2, or with Unavailable. `lost` is called
-  /// once, after `ready` with OK, when the connection is gone; its streams have been told before.
-  static std::shared_ptr<Connection> dial(boost::asio::io_context& loop, Timers& timers, const Endpoint& endpoint, const ChannelOptions& options, Ready ready, Lost lost);
+  /// Dials. `ready` is called once: when the server has answered as one that speaks HTTP/2, with Unauthenticated if TLS has
+  /// failed, or with Unavailable. `lost` is called once, after `ready` with OK, when the connection is gone; its streams have been told before.
+  static std::shared_ptr<Connection> dial(boost::asio::io_context& loop, Timers& timers, const Route& route, const ChannelOptions& options, Ready ready, Lost lost);
   ~Connection();
 
   /// Begins a stream; `first` is sent if it is not empty or `ends`, which says that nothing else follows. `timeout` 0 = none.
@@ -67,14 +68,19 @@ class Connection : public std::enable_shared_from_this<Connection> {
 
   [[nodiscard]] const Endpoint& endpoint() const { return endpoint_; }
   [[nodiscard]] bool is_open() const { return ready_ && !closed_ && !retired_; }
+  /// For the log: empty, " with TLS" or " with TLS (resumed)".
+  [[nodiscard]] std::string describe_security() const;
   [[nodiscard]] size_t streams() const { return streams_.size(); }
 
  private:
   struct Callbacks;
   struct OpenStream;
-  Connection(boost::asio::io_context& loop, Timers& timers, Endpoint endpoint, const ChannelOptions& options, Ready ready, Lost lost);
+  Connection(boost::asio::io_context& loop, Timers& timers, const Route& route, const ChannelOptions& options, Ready ready, Lost lost);
   void resolve();
+  void start_tls();
   void connected();
+  void on_socket_error(const boost::system::error_code& error);
+  void on_goaway(uint32_t code, std::string_view text);
   void start_session();
   void read();
   void flush_later();
@@ -89,16 +95,18 @@ class Connection : public std::enable_shared_from_this<Connection> {
   boost::asio::io_context& loop_;
   Timers& timers_;
   Endpoint endpoint_;
+  const std::shared_ptr<net::TlsContext> tls_;  ///< null for a plain connection
   const ChannelOptions options_;
   Ready on_ready_;
   Lost on_lost_;
   net::Resolver resolver_;
-  boost::asio::ip::tcp::socket socket_;
+  net::Stream socket_;
   const std::unique_ptr<Timer> timer_;  ///< dialling, then silence
   nghttp2_session* session_ = nullptr;
   std::unordered_map<int32_t, std::unique_ptr<OpenStream>> streams_;
   std::string writing_;
   std::unique_ptr<char[]> read_buffer_;
+  bool has_settings_ = false;  ///< the member's first SETTINGS frame has arrived
   bool ready_ = false;
   bool closed_ = false;
   bool retired_ = false;

@@ -16,13 +16,16 @@ Result<Endpoint> parse_endpoint(std::string_view text) {
   Endpoint endpoint;
   endpoint.text = text;
   std::string_view rest = option_text::trim(text);
-  if (const auto path = option_text::parse_unix_url(rest)) {
-    if (path->empty()) return wrong("the Unix socket has no path");
-    return Endpoint{"localhost", "0", endpoint.text, *path};
-  }
   const std::string lower = option_text::to_lower(rest);
-  if (lower.starts_with("https://") || lower.starts_with("unixs://")) return wrong("TLS is not built yet");
-  if (lower.starts_with("http://")) rest.remove_prefix(7);
+  const bool is_secure_unix = lower.starts_with("unixs://");
+  if (const auto path = is_secure_unix ? std::optional(std::string(rest.substr(8))) : option_text::parse_unix_url(rest)) {
+    if (path->empty()) return wrong("the Unix socket has no path");
+    return Endpoint{"localhost", "0", endpoint.text, *path, is_secure_unix};
+  }
+  if (lower.starts_with("http://") || lower.starts_with("https://")) {
+    endpoint.uses_tls = lower.starts_with("https://");
+    rest.remove_prefix(rest.find("//") + 2);
+  }
   if (rest.ends_with('/')) rest.remove_suffix(1);
   if (rest.starts_with('[')) {
     const size_t end = rest.find(']');

@@ -1,6 +1,8 @@
-// Where a member listens, as people write it: host:port or http://host:port, an IPv6 address in brackets, or unix://PATH.
+// Where a member listens, as people write it: host:port, http://host:port or https://host:port, an IPv6 address in
+// brackets, or unix://PATH or unixs://PATH.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -13,6 +15,7 @@ struct Endpoint {
   std::string port;
   std::string text;  ///< as it was given
   std::string unix_path;  ///< If it is not empty, the client connects there, and `host` and `port` only fill the header.
+  std::optional<bool> uses_tls = {};  ///< Not set if the text has no scheme.
 
   /// "host:port" for the :authority header.
   [[nodiscard]] std::string authority() const;

@@ -1,4 +1,4 @@
-// The options for security and diagnostics that the light API (client/rallypoint.h) and the full API
+// The options for security and diagnostics that the light API (client/light/client.h) and the full API
 // (client/channel.h) share. They are plain values and need only the standard library.
 #pragma once
 
@@ -11,13 +11,17 @@ namespace rallypoint::client {
 /// An https:// endpoint always uses TLS, and an http:// endpoint never does. An endpoint without a scheme
 /// uses TLS if any of these fields is set. The files are in PEM format.
 struct TlsOptions {
-  std::string ca_file = {};    ///< The CAs that may sign a member's certificate. Empty: the system's CAs.
-  std::string cert_file = {};  ///< The client's certificate, for mutual TLS.
-  std::string key_file = {};   ///< The private key of `cert_file`.
-  std::string server_name =
-      {};  ///< The name that a member's certificate must have. Empty: the endpoint's host.
-  bool insecure_skip_verify =
-      false;  ///< Accepts any certificate, so anyone on the path can pose as a member.
+  /// The CAs that may sign a member's certificate. By default, the system's CAs may.
+  std::string ca_file = {};
+  /// The client's certificate and its private key, for mutual TLS. Changed files apply to new connections.
+  std::string cert_file = {};
+  std::string key_file = {};
+  /// The name that a member's certificate must have. By default, it is the endpoint's host.
+  std::string server_name = {};
+  /// Accepts any certificate, so anyone on the path can pose as a member.
+  bool insecure_skip_verify = false;
+  /// If this is false, every connection makes a full handshake.
+  bool resume_sessions = true;
 
   auto operator<=>(const TlsOptions&) const = default;
 };
@@ -30,6 +34,9 @@ struct Credentials {
   std::string password = {};
   /// A token that was issued earlier, such as a worker's run token. It can be renewed only if `user` is set.
   std::string token = {};
+  /// If it is set, the client exchanges its login or certificate for a token that is valid only for this run,
+  /// its job and its worker store, and that lasts as long as the run.
+  std::string run = {};
 };
 
 enum class LogLevel { kDebug, kInfo, kWarning };

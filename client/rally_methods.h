@@ -20,6 +20,7 @@ inline constexpr Method<v1::FailRequest, v1::RunResponse> kFail{"/rallypoint.v1.
 inline constexpr Method<v1::PromiseRequest, v1::RunResponse> kPromise{"/rallypoint.v1.Rendezvous/Promise", true};
 inline constexpr Method<v1::HealthRequest, v1::RunResponse> kHealth{"/rallypoint.v1.Rendezvous/Health", true};
 inline constexpr Method<v1::DescribeRequest, v1::RunResponse> kDescribe{"/rallypoint.v1.Rendezvous/Describe"};
+inline constexpr Method<v1::TokenRequest, v1::TokenResponse> kRunToken{"/rallypoint.v1.Rendezvous/Token"};
 
 inline constexpr Method<v1::SubmitRequest, v1::JobResponse> kSubmitJob{"/rallypoint.v1.Jobs/Submit", true};
 inline constexpr Method<v1::ListJobsRequest, v1::ListJobsResponse> kListJobs{"/rallypoint.v1.Jobs/List"};

@@ -3,6 +3,7 @@
 #include <boost/asio/ip/v6_only.hpp>
 #include <set>
 
+#include "client/net/tls_context.h"
 #include "client/tcpstore_session.h"
 
 namespace rallypoint::client {
@@ -18,6 +19,24 @@ constexpr int kBacklog = 65535;
 constexpr Duration kAcceptPause = Duration::millis(100);
 /// To find a port that is free in IPv4 and in IPv6. After that, listen() fails.
 constexpr int kFreePortTriesMax = 16;
+
+/// Returns null if the port does not use TLS.
+Result<std::shared_ptr<net::TlsContext>> make_store_tls(const TcpStoreProxy::Tls& tls) {
+  const int files = !tls.cert_file.empty() + !tls.key_file.empty() + !tls.ca_file.empty();
+  const int shared_keys = !tls.psk_file.empty() + !tls.psk.empty();
+  if (files + shared_keys == 0) return std::shared_ptr<net::TlsContext>();
+  if (!(files == 3 && shared_keys == 0) && !(files == 0 && shared_keys == 1))
+    return Status::invalid_argument("TLS for the store needs either a certificate with its key and a CA, or one pre-shared key");
+  net::TlsSettings settings;
+  settings.cert_file = tls.cert_file;
+  settings.key_file = tls.key_file;
+  settings.ca_file = tls.ca_file;
+  settings.psk_file = tls.psk_file;
+  settings.psk = tls.psk;
+  settings.psk_identity = "torch.distributed.TCPStore.psk.v1";
+  settings.resume_sessions = false;  // PyTorch's client would take a ticket for the reply to its wait.
+  return net::TlsContext::create(net::TlsRole::kServer, std::move(settings));
+}
 }  // namespace
 
 struct TcpStoreProxy::Parts : std::enable_shared_from_this<Parts> {
@@ -59,7 +78,7 @@ struct TcpStoreProxy::Parts : std::enable_shared_from_this<Parts> {
     auto session = std::make_shared<TcpStoreSession>(std::move(socket), store, settings.dialect, settings.limits, std::move(hooks));
     if (bare_keys) session->use_bare_keys();
     sessions.insert(session);
-    session->start();
+    session->start(tls);
   }
   void end() {
     ++begun;
@@ -80,6 +99,7 @@ struct TcpStoreProxy::Parts : std::enable_shared_from_this<Parts> {
   const Settings settings;
   tcp::acceptor first, second;  ///< of IPv4 and IPv6
   const std::unique_ptr<Timer> first_pause, second_pause;
+  std::shared_ptr<net::TlsContext> tls;
   std::shared_ptr<StoreCaller> store;
   std::set<std::shared_ptr<TcpStoreSession>> sessions;
   bool bare_keys = false;
@@ -87,7 +107,10 @@ struct TcpStoreProxy::Parts : std::enable_shared_from_this<Parts> {
 };
 
 Result<std::unique_ptr<TcpStoreProxy>> TcpStoreProxy::listen(Channel& channel, Settings settings) {
+  const auto tls = make_store_tls(settings.tls);
+  RALLY_RETURN_IF_ERROR(tls.status());
   auto parts = std::make_shared<Parts>(channel, std::move(settings));
+  parts->tls = *tls;
   const uint16_t wanted = parts->settings.port;
   const std::string& host = parts->settings.host;
   const bool everywhere = host == "*" || host == "0.0.0.0" || host == "::";

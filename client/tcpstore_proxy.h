@@ -21,12 +21,13 @@ namespace rallypoint::client {
 
 class TcpStoreProxy {
  public:
-  /// The files of PyTorch's TORCH_TCPSTORE_TLS_{CERT,KEY,CA,PSK}: the first three, or the last one, or none for no TLS.
+  /// PyTorch's TORCH_TCPSTORE_TLS_{CERT,KEY,CA,PSK_FILE,PSK}. Set the first three, or one of the last two, or none for no TLS.
   struct Tls {
     std::string cert_file = {};
     std::string key_file = {};
     std::string ca_file = {};   ///< A worker needs a certificate from one of these CAs.
     std::string psk_file = {};  ///< A pre-shared key of 32 to 256 bytes.
+    std::string psk = {};       ///< The key itself, in place of its file.
   };
 
   struct Settings {
@@ -42,7 +43,7 @@ class TcpStoreProxy {
   };
 
   /// Listens on IPv4, and on IPv6 if the machine has it; accepts after begin(). Unavailable: the port is taken.
-  /// InvalidArgument: the host is no IP address.
+  /// InvalidArgument: the host is no IP address, or the TLS settings cannot be used.
   static Result<std::unique_ptr<TcpStoreProxy>> listen(Channel& channel, Settings settings);
   ~TcpStoreProxy();
   TcpStoreProxy(const TcpStoreProxy&) = delete;

@@ -20,6 +20,10 @@ constexpr Duration kUndecided = Duration::millis(50);
 constexpr Duration kLinger = Duration::seconds(2);
 /// Received and not served, or answered and not sent: nothing more is read until it is less.
 constexpr size_t kAheadBytesMax = 1 << 20;
+constexpr Duration kHandshakeTimeout = Duration::seconds(10);
+constexpr char kTlsHandshakeRecord = 0x16;
+/// PyTorch's client explains the problem if it gets this number as the reply to its first PING.
+constexpr uint32_t kTlsRequiredReply = 0x7F4C5352;
 constexpr size_t kReadBytes = 64 << 10;
 /// Further writes of a connection stay in its decoder, where reads do not wait for them.
 constexpr size_t kLaterWritesMax = 1024;
@@ -30,12 +34,37 @@ bool has_no_reply(Op op) { return op == Op::kSet || op == Op::kMultiSet || op ==
 TcpStoreSession::TcpStoreSession(asio::ip::tcp::socket socket, std::shared_ptr<StoreCaller> store, tcpstore::Dialect dialect, const tcpstore::DecoderLimits& limits, Hooks hooks)
     : socket_(std::move(socket)), store_(std::move(store)), decoder_(dialect, limits), hooks_(std::move(hooks)), timer_(store_->channel().make_timer()) {}
 
-void TcpStoreSession::start() {
+void TcpStoreSession::start(const std::shared_ptr<net::TlsContext>& tls) {
   error_code ignored;
-  socket_.set_option(asio::ip::tcp::no_delay(true), ignored);
-  socket_.set_option(asio::socket_base::keep_alive(true), ignored);  // the worker may be on another machine
-  socket_.non_blocking(true, ignored);
-  read();
+  socket_.socket().set_option(asio::ip::tcp::no_delay(true), ignored);
+  socket_.socket().set_option(asio::socket_base::keep_alive(true), ignored);  // the worker may be on another machine
+  socket_.socket().non_blocking(true, ignored);
+  if (!tls) return read();
+  heard_ = true;  // No PyTorch that has TLS opens a silent connection.
+  timer_->set(store_->channel().now() + kHandshakeTimeout, [self = shared_from_this()] { self->finish(); });
+  accept_tls(tls);
+}
+
+void TcpStoreSession::accept_tls(const std::shared_ptr<net::TlsContext>& tls) {
+  socket_.async_wait_readable([this, self = shared_from_this(), tls](error_code error) {
+    char first = 0;
+    if (!error) socket_.socket().receive(asio::buffer(&first, 1), asio::socket_base::message_peek, error);
+    if (error == asio::error::would_block) return accept_tls(tls);
+    if (error) return finish();
+    if (first == kTlsHandshakeRecord) return socket_.async_handshake(*tls, "", 0, [self](error_code failed) { self->on_handshake(failed); });
+    tcpstore::append_number(output_, kTlsRequiredReply, 4);
+    end("this port uses TLS and the client does not; give it PyTorch 2.16 or later and the agent's TORCH_TCPSTORE_TLS_* variables");
+    resume();
+  });
+}
+
+void TcpStoreSession::on_handshake(error_code error) {
+  timer_->cancel();
+  if (!error) return read();
+  end(socket_.has_tls_failure() ? "a worker's TLS handshake failed: " + socket_.describe(error) : "");
+  // The rest of the input is discarded without TLS. Closing at once could reset the connection before the client reads the alert.
+  socket_.release_tls().reset();
+  resume();
 }
 
 // ---- input ----
@@ -44,7 +73,7 @@ void TcpStoreSession::read() {
   if (reading_ || closed_ || input_ended_ || (!ending_ && busy() && decoder_.buffered() >= kAheadBytesMax)) return;
   reading_ = true;
   // Ready first, and then read: silent connections, of which old clients have one each, hold no buffer.
-  socket_.async_wait(asio::ip::tcp::socket::wait_read, [self = shared_from_this()](error_code error) {
+  socket_.async_wait_readable([self = shared_from_this()](error_code error) {
     if (error || self->closed_) return self->on_read(error, {});
     thread_local std::vector<char> buffer(kReadBytes);
     const size_t bytes = self->socket_.read_some(asio::buffer(buffer), error);
@@ -218,8 +247,7 @@ void TcpStoreSession::write() {
     if (!ending_) return;
     if (input_ended_) return finish();
     // A reset would abort old clients' processes, so: our half is closed, and theirs read to its end.
-    error_code ignored;
-    socket_.shutdown(asio::ip::tcp::socket::shutdown_send, ignored);
+    socket_.shutdown_send();
     return;
   }
   writing_.swap(output_);
@@ -256,8 +284,7 @@ void TcpStoreSession::close() {
   if (std::exchange(closed_, true)) return;
   cancel_call();
   timer_->cancel();
-  error_code ignored;
-  socket_.close(ignored);
+  socket_.close();
 }
 
 }  // namespace rallypoint::client

@@ -13,6 +13,7 @@
 #include <optional>
 #include <string>
 
+#include "client/net/stream.h"
 #include "client/store_caller.h"
 #include "rendezvous/tcpstore_decoder.h"
 #include "rendezvous/tcpstore_translate.h"
@@ -29,13 +30,16 @@ class TcpStoreSession : public std::enable_shared_from_this<TcpStoreSession> {
 
   /// See TcpStoreProxy::use_bare_keys(). Before start().
   void use_bare_keys() { bare_keys_ = true; }
-  void start();
+  /// With a context, the client must use TLS.
+  void start(const std::shared_ptr<net::TlsContext>& tls = nullptr);
   /// At once; nobody is told.
   void close();
   /// Nothing has come yet. Clients up to torch 2.0 open a second connection that stays so, and burn a core when it is closed.
   [[nodiscard]] bool silent() const { return !heard_; }
 
  private:
+  void accept_tls(const std::shared_ptr<net::TlsContext>& tls);
+  void on_handshake(boost::system::error_code error);
   void read();
   void on_read(boost::system::error_code error, std::string_view bytes);
   void resume();
@@ -57,7 +61,7 @@ class TcpStoreSession : public std::enable_shared_from_this<TcpStoreSession> {
   /// True while the next message must wait, for an answer or for the client to read.
   [[nodiscard]] bool busy() const;
 
-  boost::asio::ip::tcp::socket socket_;
+  net::Stream socket_;
   std::shared_ptr<StoreCaller> store_;
   tcpstore::Decoder decoder_;
   Hooks hooks_;

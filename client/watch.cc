@@ -6,7 +6,9 @@
 namespace rallypoint::client {
 
 struct Watcher::Parts : std::enable_shared_from_this<Parts> {
-  explicit Parts(Channel& channel) : channel(channel), timer(channel.make_timer()) {}
+  explicit Parts(Channel& channel) : channel(channel), timer(channel.make_timer()) {
+    session.set_token_renewal([this](const Status& refusal) { return stream && stream->renew_token(refusal); });
+  }
 
   /// Does what the session wants, and tells its news, later: nothing of it happens inside a call from outside.
   void pump() {

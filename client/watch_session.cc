@@ -27,9 +27,14 @@ bool is_final(Code code) {
   }
 }
 
+/// The protocol has only a text for the end of one watch.
 Status refusal(const std::string& reason) {
-  const bool permission = reason.find("permission denied") != std::string::npos;
-  return Status(permission ? Code::kPermissionDenied : Code::kCancelled, "the server ended the watch: " + (reason.empty() ? "it gives no reason" : reason));
+  const auto mentions = [&](const char* text) { return reason.find(text) != std::string::npos; };
+  Code code = Code::kCancelled;
+  if (mentions("permission denied")) code = Code::kPermissionDenied;
+  else if (mentions("invalid auth token")) code = Code::kUnauthenticated;
+  else if (mentions("range is empty") || mentions("code = InvalidArgument")) code = Code::kInvalidArgument;
+  return Status(code, "the server ended the watch: " + (reason.empty() ? "it gives no reason" : reason));
 }
 
 }  // namespace
@@ -121,6 +126,8 @@ void WatchSession::on_message(std::string_view bytes) {
   if (state_ != StreamState::kOpen) return;
   etcdserverpb::WatchResponse response;
   if (!response.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return lose(Status::internal("an answer to a watch is malformed"));
+  if (response.canceled() && renew_token_ && renew_token_(refusal(response.cancel_reason())))
+    return lose(Status::unavailable("the client must log in again: " + response.cancel_reason()));
   heard_ = true;
   interruption_told_ = false;
   const uint64_t cluster = response.header().cluster_id();

@@ -10,6 +10,7 @@
 
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <map>
 #include <optional>
 #include <string>
@@ -59,6 +60,9 @@ class WatchSession {
   void go_on(Id id);
   /// Asks for a note of progress; it comes when everything before it has been told.
   void request_progress();
+
+  /// `renew` is asked when the server ends a watch. If it returns true, all watches resume on a new stream.
+  void set_token_renewal(std::function<bool(const Status& refusal)> renew) { renew_token_ = std::move(renew); }
 
   void on_message(std::string_view bytes);
   void on_end(const Status& status);
@@ -114,6 +118,7 @@ class WatchSession {
   bool heard_ = false;            ///< of this stream, so the next pause is short again
   bool interruption_told_ = false;
   int losses_ = 0;
+  std::function<bool(const Status& refusal)> renew_token_;
   Actions actions_;
 };
 

@@ -37,7 +37,10 @@ Result<std::shared_ptr<TlsContext>> TlsContext::create(TlsRole role, TlsSettings
                                                        OnReload on_reload) {
   if (settings.cert_file.empty() && !settings.key_file.empty())
     return Status::invalid_argument("a key file was given without a certificate file");
-  if (role == TlsRole::kServer && settings.cert_file.empty() == settings.psk_file.empty())
+  if (!settings.psk.empty() && (settings.psk.size() < 32 || settings.psk.size() > 256))
+    return Status::invalid_argument("a pre-shared key must have 32 to 256 bytes");
+  const bool has_shared_key = !settings.psk_file.empty() || !settings.psk.empty();
+  if (role == TlsRole::kServer && settings.cert_file.empty() != has_shared_key)
     return Status::invalid_argument("a TLS server needs either a certificate or a pre-shared key");
   if (settings.key_file.empty()) settings.key_file = settings.cert_file;
   for (std::string* path : file_paths(settings)) {
@@ -67,6 +70,7 @@ Status TlsContext::load() {
   if (!settings_.ca_file.empty()) take(read_certificates(settings_.ca_file), material.authorities);
   if (!settings_.crl_file.empty()) take(read_revocation_lists(settings_.crl_file), material.revoked);
   if (!settings_.psk_file.empty()) take(read_shared_key(settings_.psk_file), material.shared_key);
+  if (!settings_.psk.empty()) material.shared_key = settings_.psk;
   if (!config_) RALLY_RETURN_IF_ERROR(status);
   auto config = std::make_shared<TlsConfig>(role_, settings_, std::move(material));
   RALLY_RETURN_IF_ERROR(config->initialize());

@@ -38,6 +38,8 @@ struct TlsSettings {
   /// the raw key, and clients must use TLS 1.3 and this identity.
   std::string psk_file;
   std::string psk_identity;
+  /// The pre-shared key itself, in place of psk_file.
+  std::string psk;
 
   friend bool operator==(const TlsSettings&, const TlsSettings&) = default;
 };
