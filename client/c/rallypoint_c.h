@@ -2,7 +2,8 @@
 // the TCPStore proxy. The Python package loads it with ctypes.
 //
 // Every function may be called from any thread; those that wait do so outside of any interpreter. A handle belongs to the
-// process that made it: after a fork the child makes its own and forgets the parent's without closing it.
+// process that made it: after a fork the child makes its own and forgets the parent's without closing it. fork() is safe while other
+// threads use the library.
 //
 // Text goes in as UTF-8, JSON by protobuf's mapping: field names as in the .proto files, bytes in base64, 64-bit numbers as
 // strings or numbers (they come out as strings). Text that comes out is the caller's, to be freed with rp_free().
@@ -24,11 +25,13 @@ typedef struct rp_client rp_client;
 typedef struct rp_stream rp_stream;
 typedef struct rp_agent rp_agent;
 typedef struct rp_store rp_store;
+typedef struct rp_poller rp_poller;
 
 void rp_free(char* text);
 
 // options: {"endpoints": ["host:port"], "dial_timeout_ms", "call_timeout_ms", "for_agents": true}. With for_agents it has the
 // keepalive that an agent's fence counts on. Null: *out says what is wrong.
+// For security (client/options.h): "ca_file", "cert_file", "key_file", "server_name", "insecure_skip_verify", "user", "password", "token".
 rp_client* rp_open(const char* options, char** out);
 // From any thread: open calls and streams end with CANCELLED, agents stop, and nothing new is begun.
 void rp_shutdown(rp_client* client);
@@ -57,6 +60,32 @@ void rp_stream_cancel(rp_stream* stream);
 // The same, because an answer that was due has not come: what begins next goes to another member.
 void rp_stream_give_up(rp_stream* stream);
 void rp_stream_close(rp_stream* stream);
+// Waits like rp_stream_next(), but takes nothing. Returns 0 if a message or the end is ready, and RP_TIMEOUT otherwise.
+int rp_stream_wait(rp_stream* stream, double timeout_s);
+
+// The next three functions do not wait. Each returns a stream that only receives, or null with the cause in *out.
+//
+// Starts a call like rp_call(). The stream has the answer as its only message, or ends with the error. Closing it cancels the call.
+rp_stream* rp_call_start(rp_client* client, const char* method, const char* request, double timeout_s, int repeatable, const char* key, char** out);
+// Starts a watch that resumes by itself (client/watch.h). request: a WatchCreateRequest. The messages are WatchResponses with whole
+// revisions, and header.revision says up to where the events are complete. Before the one with "created", a message may say in
+// "cancel_reason" why the watch has not started yet. A compaction ends the stream with OUT_OF_RANGE.
+rp_stream* rp_watch_start(rp_client* client, const char* request, char** out);
+// Renews a lease until the stream is closed (client/lease.h). age_s: the time since its grant was sent. The stream has no messages
+// and ends when the lease is lost.
+rp_stream* rp_lease_keep(rp_client* client, int64_t id, double ttl_s, double age_s, char** out);
+// The seconds for which the lease of this stream is certain to live; 0 = it is lost. A forked child may call this too.
+double rp_lease_seconds_left(rp_stream* stream);
+
+// A poller lets an event loop wait for any number of streams with one file descriptor. Null: *out has the cause.
+rp_poller* rp_poller_open(char** out);
+// The descriptor is readable while rp_poller_take() has a tag.
+int rp_poller_descriptor(rp_poller* poller);
+// Reports `tag` once, as soon as the stream has a message or has ended. It replaces an earlier tag of this stream.
+void rp_poller_arm(rp_poller* poller, rp_stream* stream, uint64_t tag);
+// Moves up to `capacity` reported tags into `tags`, and returns their number.
+int rp_poller_take(rp_poller* poller, uint64_t* tags, int capacity);
+void rp_poller_close(rp_poller* poller);
 
 // An agent of a run (client/rendezvous_client.h). settings: {"run", "node": {...}, "config": {...}, "job_key", "dialect",
 // "take_over", "members", "fenced", "resumable"}; node and config as in rendezvous.proto; an incarnation of 0 is replaced by a random one.
@@ -77,6 +106,8 @@ void rp_agent_close(rp_agent* agent);
 rp_store* rp_store_listen(rp_client* client, const char* run, int port, char** out);
 // The same on `host`: "" = loopback, "*" = all addresses of this machine, or one IP address.
 rp_store* rp_store_listen_on(rp_client* client, const char* run, const char* host, int port, char** out);
+// The same with settings: {"run", "host", "port"}, and for TLS either {"cert_file", "key_file", "ca_file"}, {"psk"} or {"psk_file"}.
+rp_store* rp_store_open(rp_client* client, const char* settings, char** out);
 // Why the port has ended connections of workers since the last call, one reason a line; "" = it has not. The protocol has no
 // errors, so the caller should log them. It does not wait. At most 16 different reasons are kept.
 char* rp_store_errors(rp_store* store);
