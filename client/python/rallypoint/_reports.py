@@ -2,23 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any
 
+from ._waiting import run
 from .errors import DeadlineExceeded, RallypointError, ResourceExhausted, Unavailable
 
 log = logging.getLogger("rallypoint")
 
 _RETRY_SECONDS = 0.5
+Send = Callable[[], Coroutine[Any, Any, None]]
 
 
 def is_outage(error: RallypointError) -> bool:
     """True if the error says nothing about the request. The base class stands for unknown and internal errors."""
     return isinstance(error, (Unavailable, DeadlineExceeded, ResourceExhausted)) or type(error) is RallypointError
+
+
+async def _send_nothing() -> None:
+    pass
 
 
 class Reports:
@@ -30,9 +37,9 @@ class Reports:
     def _reset(self) -> None:
         self._pid = os.getpid()
         self._lock = threading.Lock()
-        self._pending: dict[int, Callable[[], Any]] = {}  # by rank; the thread runs while this is not empty
+        self._pending: dict[int, Send] = {}  # by rank; the thread runs while this is not empty
 
-    def send(self, rank: int, call: Callable[[], Any]) -> None:
+    async def send(self, rank: int, call: Send) -> None:
         if self._pid != os.getpid():  # The thread does not exist in a forked child.
             self._reset()
         with self._lock:
@@ -40,28 +47,34 @@ class Reports:
                 self._pending[rank] = call
                 return
         try:
-            call()
+            await call()
         except RallypointError as error:
             if not is_outage(error):
                 raise
             log.warning("a report was not delivered; the newest one is sent when the cluster takes it: %s", error)
-            with self._lock:
-                if not self._pending:
-                    threading.Thread(target=self._retry, name="rallypoint-reports", daemon=True).start()
-                self._pending[rank] = call
+            self._defer(rank, call)
+        except asyncio.CancelledError:
+            self._defer(rank, call)
+            raise
+
+    def _defer(self, rank: int, call: Send) -> None:
+        with self._lock:
+            if not self._pending:
+                threading.Thread(target=self._retry, name="rallypoint-reports", daemon=True).start()
+            self._pending[rank] = call
 
     def discard(self, rank: int) -> None:
         if self._pid == os.getpid():
             with self._lock:
                 if rank in self._pending:
-                    self._pending[rank] = lambda: None  # Only the thread removes entries.
+                    self._pending[rank] = _send_nothing  # Only the thread removes entries.
 
     def _retry(self) -> None:
         while True:
             with self._lock:
                 rank, call = next(iter(self._pending.items()))
             try:
-                call()
+                run(call())
             except RallypointError as error:
                 if is_outage(error):
                     time.sleep(_RETRY_SECONDS)

@@ -1,380 +1,294 @@
-"""Client: keys, transactions, leases and watches of a cluster; any member will do, and another takes over when one dies."""
-import base64
-import contextlib
-import random
+"""The blocking client. Each method runs its counterpart in rallypoint.aio without an event loop."""
+
+from __future__ import annotations
+
+import inspect
 import threading
-import time
-from dataclasses import dataclass, field
-from typing import Any, Iterator, List, Optional, Union
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Any, overload
 
-from . import _native
-from .errors import Cancelled, DeadlineExceeded, NotFound, OutOfRange, RallypointError, Unavailable
+from . import aio
+from ._client_base import ClientBase
+from ._forwarded import forwarded
+from ._native import Message, Native
+from ._waiting import outside_run, run
+from .aio.leases import OnLost
+from .aio.watches import OnError, OnEvent, log_error
+from .keys import Event, EventType, KeyValue, KeyValues, LeaseOrId, RangeOptions, Text, Value, prefix_end
+from .locks import Election, Lock
+from .security import EtcdClientCredentials
+from .txn import Txn, TxnResult
 
-Text = Union[str, bytes]
+if TYPE_CHECKING:
+    from typing import Self
 
+    from typing_extensions import Unpack
 
-def _bytes(text: Text) -> bytes:
-    return text.encode() if isinstance(text, str) else bytes(text)
-
-
-def _b64(text: Text) -> str:
-    return base64.b64encode(_bytes(text)).decode()
-
-
-def _unb64(text: str) -> bytes:
-    return base64.b64decode(text)
-
-
-def prefix_end(prefix: Text) -> bytes:
-    """The end of the range of all keys with that prefix, as etcd has it."""
-    key = bytearray(_bytes(prefix))
-    while key and key[-1] == 0xFF:
-        key.pop()
-    if not key:
-        return b"\0"
-    key[-1] += 1
-    return bytes(key)
-
-
-@dataclass(frozen=True)
-class EtcdClientCredentials:
-    """Name and password of a user. Kept for programs that pass them; the server has no users yet, and says so if they are needed."""
-    username: str
-    password: str = field(repr=False)
-
-
-@dataclass(frozen=True)
-class KeyValue:
-    key: bytes
-    value: bytes
-    create_revision: int
-    mod_revision: int
-    version: int   #: 1 after its creation
-    lease: int     #: 0 = none
-
-    @staticmethod
-    def _of(fields: dict) -> "KeyValue":
-        return KeyValue(_unb64(fields["key"]), _unb64(fields["value"]), int(fields["create_revision"]), int(fields["mod_revision"]),
-                        int(fields["version"]), int(fields["lease"]))
-
-
-@dataclass(frozen=True)
-class Event:
-    """One change of a key. `type` is "PUT" or "DELETE"; of a deletion the value is empty."""
-    type: str
-    kv: KeyValue
-    previous: Optional[KeyValue]
-
-    @property
-    def key(self) -> bytes:
-        return self.kv.key
-
-    @property
-    def value(self) -> bytes:
-        return self.kv.value
-
-
-def _now() -> float:
-    """Seconds since the machine started, with the time in which it slept: a lease goes on then."""
-    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+__all__ = ["Client", "EtcdClientCredentials", "Event", "KeyValue", "Lease", "Text", "Watch", "prefix_end"]
 
 
 class Lease:
-    """A lease that is kept alive as long as this object is open: `with client.lease(10) as lease: client.put(k, v, lease=lease)`.
+    """A lease that is renewed until it is closed. The end of a `with` block revokes it.
 
-    `lost` is true once the server does not know it any more, and from the moment on at which it may have ended: its time is over since
-    the last renewal that was answered was sent. `on_lost` is called once then, in another thread.
+    `on_lost` is called once, in a new thread, if it is lost.
     """
 
-    def __init__(self, client: "Client", ttl: int, on_lost=None):
-        self._client, self.ttl, self._on_lost = client, int(ttl), on_lost
-        sent = _now()
-        answer = client._call("/etcdserverpb.Lease/LeaseGrant", {"TTL": self.ttl}, key=True)
-        self.id = int(answer["ID"])
-        self.ttl = int(answer["TTL"])
-        self._lives_until = sent + self.ttl
-        self._ended = False
-        self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._keep, name=f"lease-{self.id:x}", daemon=True)
-        self._thread.start()
+    id: int = forwarded("id", "The id of the lease.")
+    ttl: int = forwarded("ttl", "The seconds that the cluster has granted.")
+
+    def __init__(self, client: Client, ttl: int, on_lost: OnLost = None) -> None:
+        self._aio = aio.Lease(client._aio, ttl, on_lost)
+        run(self._aio._grant())
 
     @property
     def lost(self) -> bool:
-        return self._ended or _now() >= self._lives_until
-
-    def _keep(self) -> None:
-        stream = None
-        while not self._stop.is_set() and not self.lost:
-            try:
-                if stream is None:
-                    stream = self._client._native.stream("/etcdserverpb.Lease/LeaseKeepAlive")
-                sent = _now()
-                stream.send({"ID": self.id})
-                answer = stream.next(timeout=self._at_most(max(self.ttl / 3, 1.0)))
-                if answer is None:
-                    raise Unavailable("the member has ended the stream")
-                if int(answer["TTL"]) <= 0:
-                    break  # the server does not know it
-                self._lives_until = sent + int(answer["TTL"])
-            except Cancelled:  # the client was closed
-                self._ended = True
-                return
-            except DeadlineExceeded:
-                stream.give_up()
-                stream = None
-            except (RallypointError, TypeError):
-                if stream is not None:
-                    stream.close()
-                stream = None
-            self._stop.wait(self._at_most(self.ttl / 3 if stream is not None else min(self.ttl / 10, 0.5)))
-        if stream is not None:
-            stream.close()
-        if not self._stop.is_set():
-            self._ended = True
-            if self._on_lost:
-                self._on_lost()
-
-    def _at_most(self, seconds: float) -> float:
-        """No longer than it lives for certain."""
-        return max(0.0, min(seconds, self._lives_until - _now()))
+        """True from the moment at which the lease may have ended, even if the cluster cannot be asked."""
+        return self._aio.lost
 
     def remaining(self) -> int:
-        """Seconds that it has left; -1 = it is gone."""
-        return int(self._client._call("/etcdserverpb.Lease/LeaseTimeToLive", {"ID": self.id}, repeatable=True)["TTL"])
+        """Asks the cluster for the seconds that are left. Returns -1 if the lease is gone."""
+        return run(self._aio.remaining())
 
     def revoke(self) -> None:
-        """Its keys go with it. No error if it is gone already."""
-        self.close()
-        with _native.to_the_end(), contextlib.suppress(NotFound):
-            self._client._call("/etcdserverpb.Lease/LeaseRevoke", {"ID": self.id}, key=True)
+        """Ends the lease and deletes its keys. It is no error if the lease is gone."""
+        run(self._aio.revoke())
 
     def close(self) -> None:
-        """It is not kept alive any more; it ends by itself."""
-        self._stop.set()
+        """Stops the renewals, so that the lease expires."""
+        run(self._aio.close())
 
-    def __enter__(self) -> "Lease":
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
-        self.revoke()
-
-
-class Pause:
-    """Between two tries, growing: members that have no leader send every stream away at once, and are busy enough."""
-
-    def __init__(self):
-        self._seconds = 0.05
-
-    def __call__(self):
-        time.sleep(self._seconds * random.uniform(0.5, 1.0))
-        self._seconds = min(2 * self._seconds, 1.0)
+    def __exit__(self, kind: object = None, error: object = None, trace: object = None) -> None:
+        run(self._aio.__aexit__(kind, error, trace))
 
 
 class Watch:
-    """The changes of a key or a range from a revision on, in order, each once, over deaths of members:
+    """The changes of a key or a range, in order and once each, also when members die. Any thread may close it.
 
-        with client.watch("config/", prefix=True) as watch:
-            for event in watch: ...
-
-    OutOfRange: the history from there on has been compacted; read the keys again and watch from the revision that you got.
+    with client.watch("config/", prefix=True) as watch:
+        for event in watch: ...
     """
 
-    def __init__(self, client: "Client", key: Text, range_end: Optional[Text] = None, prefix: bool = False, start_revision: int = 0, prev_kv: bool = False):
-        self._client = client
-        end = prefix_end(key) if prefix else _bytes(range_end) if range_end is not None else b""
-        self._request = {"key": _b64(key), "range_end": _b64(end), "prev_kv": prev_kv, "progress_notify": True}
-        self._next = start_revision  # the revision to go on from; 0 = not known yet
-        self._events: list = []
-        self._stream: Any = None
-        self._closed = False
-        self._lock = threading.RLock()  # the collector may call close() at any point
-        self._pause = Pause()
-        until = time.monotonic() + client.timeout
-        while True:  # so that no change after this moment is missed
-            try:
-                self._take(self._message(client.timeout))
-                break
-            except Unavailable:
-                self._drop()
-                if time.monotonic() > until:
-                    raise
-                self._pause()
+    def __init__(
+        self,
+        client: Client,
+        key: Text,
+        range_end: Text | None = None,
+        prefix: bool = False,
+        start_revision: int = 0,
+        prev_kv: bool = False,
+        *,
+        only: EventType | None = None,
+    ) -> None:
+        self._aio = run(aio.Watch(client._aio, key, range_end, prefix, start_revision, prev_kv, only=only)._started())
 
     @property
     def revision(self) -> int:
-        """Everything up to here has been seen."""
-        return self._next - 1
+        """All events up to this revision have been returned. A new watch can resume at `revision + 1`."""
+        return self._aio.revision
 
-    def _message(self, timeout):
-        stream = self._stream
-        if stream is None:
-            stream = self._client._native.stream("/etcdserverpb.Watch/Watch", {"create_request": {**self._request, "start_revision": self._next}})
-            with self._lock:
-                self._stream = stream
-                if self._closed:
-                    stream.cancel()
-        return stream.next(timeout)
+    def next(self, timeout: float | None = None) -> Event | None:
+        """Returns the next event, or None after close().
 
-    def _drop(self):
-        with self._lock:
-            stream, self._stream = self._stream, None
-        if stream is not None:
-            stream.close()
+        Raises DeadlineExceeded after `timeout` seconds, and OutOfRange if the next revision has been compacted.
+        """
+        return run(self._aio.next(timeout))
 
-    def _take(self, response):
-        if response is None:
-            raise Unavailable("the stream ended")
-        if int(response["compact_revision"]) != 0:
-            raise OutOfRange(f"revision {self._next} has been compacted; the oldest that is left is {response['compact_revision']}")
-        if response["canceled"]:
-            raise Unavailable(response["cancel_reason"] or "the watch was cancelled")
-        revision = int(response["header"]["revision"])
-        for fields in response["events"]:
-            event = Event(fields["type"], KeyValue._of(fields["kv"]), KeyValue._of(fields["prev_kv"]) if fields.get("prev_kv") else None)
-            if event.kv.mod_revision >= self._next:
-                self._events.append(event)
-        if response["created"]:
-            self._next = self._next or revision + 1
-        elif response["events"]:
-            if not response["fragment"]:
-                self._next = max(self._next, self._events[-1].kv.mod_revision + 1 if self._events else self._next)
-        else:
-            self._next = max(self._next, revision + 1)  # a progress note
+    def subscribe(self, callback: OnEvent, on_error: OnError = None) -> Self:
+        """Calls `callback` for each event, in a new thread, until the watch is closed.
 
-    def next(self, timeout: Optional[float] = None) -> Optional[Event]:
-        """The next event; None after close(). DeadlineExceeded if there is none within `timeout` seconds."""
-        until = None if timeout is None else time.monotonic() + timeout
-        while not self._events:
-            if self._closed:
-                return None
-            left = -1.0 if until is None else max(0.0, until - time.monotonic())
-            try:
-                self._take(self._message(left))
-                self._pause = Pause()
-            except Unavailable:
-                self._drop()
-                self._pause()
-            except Cancelled:
-                self._drop()
-                if not self._closed:  # the client was
-                    raise
-            if until is not None and time.monotonic() > until and not self._events:
-                raise DeadlineExceeded("no event in time")
-        return self._events.pop(0)
+        `on_error` gets each exception of `callback`, and the error that ends the watch. By default they are logged.
+        """
+        if inspect.iscoroutinefunction(callback) or inspect.iscoroutinefunction(on_error):
+            raise TypeError("an async callback needs a watch of rallypoint.aio")
+        delivery = self._aio._deliver(outside_run(callback), outside_run(on_error or log_error))
+        threading.Thread(target=run, args=(delivery,), name="rallypoint-watch", daemon=True).start()
+        return self
+
+    def close(self) -> None:
+        """Ends the watch. Waiting calls of next() return None."""
+        run(self._aio.close())
 
     def __iter__(self) -> Iterator[Event]:
-        while True:
-            event = self.next()
-            if event is None:
-                return
-            yield event
+        yield from iter(self.next, None)
 
-    def close(self) -> None:
-        """From any thread; whoever waits gets None."""
-        self._closed = True
-        with self._lock:
-            if self._stream is not None:
-                self._stream.cancel()
-
-    def __enter__(self) -> "Watch":
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.close()
 
 
-class Client:
-    """A cluster, by one or more of its members.
+class Client(ClientBase):
+    """A client of a cluster. It is thread-safe, works in forked children and can be pickled.
 
-    Client("a:2379,b:2379") · Client(host="a", port=2379) · Client(members=["a:2379", "b:2379"]); nothing = RALLYPOINT_ENDPOINTS or
-    127.0.0.1:2379. `timeout`: seconds that a call may take. Writes carry an idempotency key, so they are sent again when a member
-    dies, and executed once. Thread-safe, and usable in forked children.
+    When a member dies, calls are sent again through another one, and each write is executed once.
     """
 
-    def __init__(self, endpoints=None, *, host: Optional[str] = None, port: Optional[int] = None, members=None,
-                 credentials: Optional[EtcdClientCredentials] = None, timeout: float = 10.0):
-        self.endpoints: List[str] = _native.endpoints_of(host, port, members, endpoints)
-        self.timeout, self.credentials = timeout, credentials
-        self._native = _native.Native(self.endpoints, call_timeout=timeout)
+    def _attach(self, native: Native) -> None:
+        self._native = native
+        self._aio = aio.Client(native.endpoints, use_environment=False)
+        self._aio._attach(native)
 
-    def _call(self, method, request, **how):
+    def _call(self, method: str, request: Message, **how: Any) -> Message:
         return self._native.call(method, request, **how)
 
-    def close(self) -> None:
-        self._native.close()
-
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.close()
 
-    # ---- keys ----
+    def close(self) -> None:
+        """Ends all calls, watches and lease renewals of this client."""
+        run(self._aio.close())
 
-    def get(self, key: Text, revision: int = 0) -> Optional[bytes]:
-        """The value; None if the key is not there."""
-        found = self.get_kv(key, revision)
-        return found.value if found else None
+    def get(self, key: Text, revision: int = 0) -> bytes | None:
+        """Returns the value, or None if the key does not exist. `revision` reads an earlier state."""
+        return run(self._aio.get(key, revision))
 
-    def get_kv(self, key: Text, revision: int = 0) -> Optional[KeyValue]:
-        answer = self._call("/etcdserverpb.KV/Range", {"key": _b64(key), "revision": revision}, repeatable=True)
-        return KeyValue._of(answer["kvs"][0]) if answer["kvs"] else None
+    def get_kv(self, key: Text, revision: int = 0) -> KeyValue | None:
+        """Like get(), but also returns the key's revisions, version and lease."""
+        return run(self._aio.get_kv(key, revision))
 
-    def range(self, key: Text, range_end: Optional[Text] = None, *, prefix: bool = False, limit: int = 0, revision: int = 0, keys_only: bool = False) -> List[KeyValue]:
-        """Pairs in order of their keys."""
-        end = prefix_end(key) if prefix else _bytes(range_end) if range_end is not None else b""
-        answer = self._call("/etcdserverpb.KV/Range", {"key": _b64(key or b"\0"), "range_end": _b64(end), "limit": limit, "revision": revision, "keys_only": keys_only},
-                            repeatable=True)
-        return [KeyValue._of(fields) for fields in answer["kvs"]]
+    def range(
+        self,
+        key: Text,
+        range_end: Text | None = None,
+        *,
+        prefix: bool = False,
+        limit: int = 0,
+        revision: int = 0,
+        keys_only: bool = False,
+        **options: Unpack[RangeOptions],
+    ) -> KeyValues:
+        """Returns the pairs from `key` up to but excluding `range_end`, or all with the prefix `key`.
 
-    def put(self, key: Text, value: Text, lease: Union[Lease, int, None] = None) -> int:
-        """The revision of the write."""
-        answer = self._call("/etcdserverpb.KV/Put", {"key": _b64(key), "value": _b64(value), "lease": lease.id if isinstance(lease, Lease) else lease or 0}, key=True)
-        return int(answer["header"]["revision"])
+        sort_by: "key" (default), "value", "version", "create_revision" or "mod_revision". `descending` reverses it.
+        min_mod_revision, max_mod_revision, min_create_revision, max_create_revision: inclusive filters.
+        serializable: the member answers alone, so the result may be stale.
+        """
+        return run(
+            self._aio.range(
+                key, range_end, prefix=prefix, limit=limit, revision=revision, keys_only=keys_only, **options
+            )
+        )
 
-    def delete(self, key: Text, range_end: Optional[Text] = None, *, prefix: bool = False) -> int:
-        """How many keys were deleted."""
-        end = prefix_end(key) if prefix else _bytes(range_end) if range_end is not None else b""
-        return int(self._call("/etcdserverpb.KV/DeleteRange", {"key": _b64(key), "range_end": _b64(end)}, key=True)["deleted"])
+    def count(self, key: Text, range_end: Text | None = None, *, prefix: bool = False) -> int:
+        """Returns the number of keys in the range, without transferring them."""
+        return run(self._aio.count(key, range_end, prefix=prefix))
 
-    def put_if_absent(self, key: Text, value: Text, lease: Union[Lease, int, None] = None) -> bool:
-        """Whether it was written."""
-        return self.compare_and_set(key, None, value, lease)
-
-    def compare_and_set(self, key: Text, expected: Optional[Text], value: Text, lease: Union[Lease, int, None] = None) -> bool:
-        """Writes if the key has the expected value (None: if it is not there)."""
-        compare: dict = {"key": _b64(key), "result": "EQUAL"}
-        compare.update({"target": "CREATE", "create_revision": 0} if expected is None else {"target": "VALUE", "value": _b64(expected)})
-        put = {"key": _b64(key), "value": _b64(value), "lease": lease.id if isinstance(lease, Lease) else lease or 0}
-        return self.txn(compare=[compare], success=[{"request_put": put}])["succeeded"]
-
-    def txn(self, compare=(), success=(), failure=()) -> dict:
-        """A transaction as etcd's TxnRequest has it (etcd's rpc.proto); keys and values in base64. The TxnResponse."""
-        return self._call("/etcdserverpb.KV/Txn", {"compare": list(compare), "success": list(success), "failure": list(failure)}, key=True)
+    def exists(self, key: Text) -> bool:
+        """Returns whether the key exists."""
+        return run(self._aio.exists(key))
 
     def revision(self) -> int:
-        return int(self._call("/etcdserverpb.KV/Range", {"key": _b64("\0"), "count_only": True}, repeatable=True)["header"]["revision"])
+        """Returns the cluster's revision. Each write increases it."""
+        return run(self._aio.revision())
+
+    def put(self, key: Text, value: Value, lease: LeaseOrId = None) -> int:
+        """Writes a key and returns the revision. Numbers are stored as decimal text. The key ends with `lease`."""
+        return run(self._aio.put(key, value, lease))
+
+    def get_and_put(self, key: Text, value: Value, lease: LeaseOrId = None) -> KeyValue | None:
+        """Like put(), but returns the pair that it replaced (etcd's prev_kv)."""
+        return run(self._aio.get_and_put(key, value, lease))
+
+    def delete(self, key: Text, range_end: Text | None = None, *, prefix: bool = False) -> int:
+        """Deletes a key or a range, and returns the number of keys. The empty prefix deletes all keys."""
+        return run(self._aio.delete(key, range_end, prefix=prefix))
+
+    def get_and_delete(self, key: Text, range_end: Text | None = None, *, prefix: bool = False) -> KeyValues:
+        """Like delete(), but returns the deleted pairs (etcd's prev_kv)."""
+        return run(self._aio.get_and_delete(key, range_end, prefix=prefix))
+
+    def put_if_absent(self, key: Text, value: Value, lease: LeaseOrId = None) -> bool:
+        """Writes the key unless it exists. Returns whether it was written."""
+        return run(self._aio.put_if_absent(key, value, lease))
+
+    def compare_and_set(self, key: Text, expected: Value | None, value: Value, lease: LeaseOrId = None) -> bool:
+        """Writes the key if it has the expected value, or is missing for None. Returns whether it was written."""
+        return run(self._aio.compare_and_set(key, expected, value, lease))
+
+    def increment(self, key: Text, amount: int = 1) -> int:
+        """Adds to a decimal integer atomically and returns the sum. A missing key counts as 0, and a lease stays.
+
+        Raises Aborted if other writers were faster for all of the client's timeout.
+        """
+        return run(self._aio.increment(key, amount))
+
+    @overload
+    def txn(self, compare: Txn) -> TxnResult: ...
+    @overload
+    def txn(
+        self, compare: Iterable[Message] = (), success: Iterable[Message] = (), failure: Iterable[Message] = ()
+    ) -> Message: ...
+    def txn(
+        self, compare: Txn | Iterable[Message] = (), success: Iterable[Message] = (), failure: Iterable[Message] = ()
+    ) -> TxnResult | Message:
+        """Runs a Txn atomically; see rallypoint.txn.
+
+        It also takes the three lists of etcd's TxnRequest as JSON with base64, and then returns the TxnResponse.
+        """
+        return run(self._aio.txn(compare, success, failure))  # type: ignore[arg-type]
 
     def compact(self, revision: int) -> None:
-        self._call("/etcdserverpb.KV/Compact", {"revision": revision}, key=True)
+        """Discards the history before `revision`."""
+        run(self._aio.compact(revision))
 
-    # ---- leases, watches ----
-
-    def lease(self, ttl: int, on_lost=None) -> Lease:
-        """A lease of `ttl` seconds, kept alive until it is closed."""
+    def lease(self, ttl: int, on_lost: OnLost = None) -> Lease:
+        """Returns a lease of `ttl` seconds that is renewed until it is closed."""
         return Lease(self, ttl, on_lost)
 
-    def watch(self, key: Text, range_end: Optional[Text] = None, *, prefix: bool = False, start_revision: int = 0, prev_kv: bool = False) -> Watch:
-        return Watch(self, key, range_end, prefix, start_revision, prev_kv)
+    def grant(self, ttl: int) -> int:
+        """Returns the id of a lease that is not renewed. Its keys expire after `ttl` seconds."""
+        return run(self._aio.grant(ttl))
 
-    # ---- the cluster ----
+    def revoke(self, lease: int) -> None:
+        """Ends the lease with this id and deletes its keys. It is no error if the lease is gone."""
+        run(self._aio.revoke(lease))
 
-    def members(self) -> List[dict]:
-        """Dicts with name, id, peer_urls, client_urls, learner."""
-        answer = self._call("/etcdserverpb.Cluster/MemberList", {}, repeatable=True)
-        return [{"name": member["name"], "id": int(member["ID"]), "peer_urls": member["peerURLs"], "client_urls": member["clientURLs"], "learner": member["isLearner"]}
-                for member in answer["members"]]
+    def time_to_live(self, lease: int) -> int:
+        """Returns the seconds that the lease with this id has left, or -1 if it is gone."""
+        return run(self._aio.time_to_live(lease))
 
-    def status(self) -> dict:
-        """Of the member that answers: version, leader, raft term and index, sizes, errors."""
-        return self._call("/etcdserverpb.Maintenance/Status", {}, repeatable=True)
+    def watch(
+        self,
+        key: Text,
+        range_end: Text | None = None,
+        *,
+        prefix: bool = False,
+        start_revision: int = 0,
+        prev_kv: bool = False,
+        only: EventType | None = None,
+    ) -> Watch:
+        """Watches a key or a range, from now or from `start_revision` on.
+
+        prev_kv: events have the pair from before the change. only: "PUT" or "DELETE" omits the other events.
+        """
+        return Watch(self, key, range_end, prefix, start_revision, prev_kv, only=only)
+
+    def lock(self, name: str, ttl: int = 10, on_lost: OnLost = None) -> Lock:
+        """Returns a Lock that is not acquired yet."""
+        return Lock(self, name, ttl, on_lost)
+
+    def election(self, name: str, ttl: int = 10, on_lost: OnLost = None) -> Election:
+        """Returns an Election in which this client does not campaign yet."""
+        return Election(self, name, ttl, on_lost)
+
+    def members(self) -> list[Message]:
+        """Returns a dict for each member, with name, id, peer_urls, client_urls and learner."""
+        return run(self._aio.members())
+
+    def status(self) -> Message:
+        """Returns etcd's StatusResponse of the member that answers: version, leader, raftTerm, dbSize and more."""
+        return run(self._aio.status())
+
+    def call(self, method: str, request: Message, *, repeatable: bool = False) -> Message:
+        """Calls any unary method, such as "/etcdserverpb.Auth/UserList". Messages are protobuf's JSON as dicts.
+
+        repeatable: the call may be sent again when a member dies, because executing it twice does no harm.
+        """
+        return run(self._aio.call(method, request, repeatable=repeatable))

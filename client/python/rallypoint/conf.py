@@ -1,5 +1,5 @@
 """What --rdzv_conf may say: settings of the run, by names and units for people, and of the agent."""
-from typing import Any, Dict, List, Tuple
+from typing import Any, Dict, List, Optional, Tuple
 
 from .errors import InvalidArgument
 
@@ -61,17 +61,17 @@ _NODES = {
 }
 
 
-def _field(key, value, numbers):
+def _field(key: str, value: Any, numbers: Dict[str, Tuple[str, str]]) -> Optional[Tuple[str, int]]:
     """(field of the run's config, its value), or None if the key is not one of the run's."""
     try:
         if key in _SECONDS:
-            return _SECONDS[key][0], int(float(value) * 1000)
+            return _SECONDS[key][0], int(float(value) * 1000) or int(float(value) > 0)  # 0 would mean no limit
         return (numbers[key][0], int(value)) if key in numbers else None
     except (TypeError, ValueError, OverflowError):
         raise InvalidArgument(f"{key}={value!r} is not a number ({(_SECONDS.get(key) or numbers[key])[1]})") from None
 
 
-def of_run(settings):
+def of_run(settings: Dict[str, Any]) -> Dict[str, int]:
     """Settings of the run alone, as RunConfig has them."""
     numbers, config = {**_NUMBERS, **_NODES}, {}
     for key, value in settings.items():
@@ -95,7 +95,8 @@ def notes(others: Dict[str, Any]) -> List[str]:
 
 def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
     """rdzv_conf checked: (config of the run, the other keys)."""
-    run_config, others = {}, {}
+    run_config: Dict[str, int] = {}
+    others: Dict[str, Any] = {}
     for key, value in config.items():
         field = _field(key, value, _NUMBERS)
         if field is not None:

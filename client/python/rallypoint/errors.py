@@ -14,35 +14,50 @@ class RallypointError(Exception):
 
 
 class Cancelled(RallypointError):
+    """The client was closed, or the object belongs to the parent process."""
     code = 1
 
 
 class InvalidArgument(RallypointError, ValueError):
+    """The request can never succeed as it is."""
     code = 3
 
 
 class DeadlineExceeded(RallypointError, TimeoutError):
+    """The time ran out. A write may have been executed."""
     code = 4
 
 
 class NotFound(RallypointError, KeyError):
+    """The lease, job or run does not exist."""
     code = 5
 
-    def __str__(self):
+    def __str__(self) -> str:
         return self.message
 
 
 class AlreadyExists(RallypointError):
+    """The name or id is in use."""
     code = 6
 
 
+class PermissionDenied(RallypointError):
+    """The user's roles or the run token do not allow the request."""
+    code = 7
+
+
 class ResourceExhausted(RallypointError):
+    """A limit of the cluster was reached, such as its space quota."""
     code = 8
 
 
 class FailedPrecondition(RallypointError):
     """Also: the attempt or the round that was named is over (the fence)."""
     code = 9
+
+
+class LockLost(FailedPrecondition):
+    """The lock was lost inside its `with` block, so another holder may have run at the same time."""
 
 
 class Aborted(RallypointError):
@@ -60,10 +75,19 @@ class Unavailable(RallypointError, ConnectionError):
     code = 14
 
 
+class Unauthenticated(RallypointError):
+    """A certificate, password or token is missing or was refused."""
+    code = 16
+
+
 _BY_CODE = {kind.code: kind for kind in (Cancelled, InvalidArgument, DeadlineExceeded, NotFound, AlreadyExists, ResourceExhausted,
-                                         FailedPrecondition, Aborted, OutOfRange, Unavailable)}
+                                         FailedPrecondition, Aborted, OutOfRange, Unavailable, PermissionDenied, Unauthenticated)}
+# etcd reports these with the code of InvalidArgument.
+_LOGIN_ERRORS = ("etcdserver: authentication failed", "etcdserver: user name is empty")
 
 
-def error_of(code, message):
+def error_of(code: int, message: str) -> RallypointError:
     """The exception for a status."""
+    if code == InvalidArgument.code and any(text in message for text in _LOGIN_ERRORS):
+        return Unauthenticated(message)
     return _BY_CODE.get(code, RallypointError)(message, code)

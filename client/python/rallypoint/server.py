@@ -17,22 +17,25 @@ import subprocess
 import tempfile
 import threading
 import time
-from typing import Optional
+from typing import Any, Dict, Optional
 
 from . import _native
+from ._waiting import run
 from .client import Client, EtcdClientCredentials
 from .errors import DeadlineExceeded, NotFound, RallypointError, Unavailable
 from .jobs import Job, JobInfo
+from .security import LOGIN_SETTINGS, TLS_SETTINGS, Tls, variable_of
 
 
 def find_free_port() -> int:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+        return int(probe.getsockname()[1])
 
 
-def _environment():
-    ours = {name: value for name, value in os.environ.items() if name not in ("RALLYPOINT_BINARY", "RALLYPOINT_C_LIBRARY")}
+def _environment() -> Dict[str, str]:
+    of_clients = {"RALLYPOINT_BINARY", "RALLYPOINT_C_LIBRARY", *map(variable_of, TLS_SETTINGS + LOGIN_SETTINGS)}
+    ours = {name: value for name, value in os.environ.items() if name not in of_clients}
     # The kernel ends the node with the thread that started it, so only the main one may ask for that.
     if threading.current_thread() is threading.main_thread():
         ours["RALLYPOINT_EXIT_WITH_PARENT"] = "1"
@@ -46,14 +49,18 @@ class Server:
     process serves the job's state there as JSON. log_file: where the node's log (attached: this object's) goes.
     """
 
-    def __init__(self, client: Optional[Client] = None, run_id: Optional[str] = None, *, endpoints=None, credentials: Optional[EtcdClientCredentials] = None,
+    def __init__(self, client: Optional[Client] = None, run_id: Optional[str] = None, *, endpoints: _native.Endpoints = None,
+                 credentials: Optional[EtcdClientCredentials] = None,
                  metrics_port: Optional[int] = None, log_file: Optional[str] = None, data_dir: Optional[str] = None, host: str = "localhost",
-                 port: Optional[int] = None):
+                 port: Optional[int] = None, tls: Optional[Tls] = None) -> None:
         self.run_id, self.host = run_id, host
-        self._client = client or (Client(endpoints, credentials=credentials) if endpoints else None)
+        self._client = client or (Client(endpoints, credentials=credentials, tls=tls) if endpoints else None)
         self._embedded = self._client is None
         self._metrics_port, self._log_file, self._data_dir, self._port = metrics_port, log_file, data_dir, port
-        self._process = self._own_dir = self._pages = None
+        self._process: Optional[subprocess.Popen[bytes]] = None
+        self._own_dir: Optional[str] = None
+        self._pages: Any = None
+        self._pid = os.getpid()  # of the process that called start()
         self._stopped = threading.Event()
         self._ended_before = 0  # the job's newest event, if that was its end when we started
         self._log = logging.getLogger(f"rallypoint.server.{run_id or 'node'}")
@@ -65,8 +72,10 @@ class Server:
 
     # ---- life ----
 
-    def start(self, timeout: float = 60.0, num_retries: int = 3, stderr=None) -> "Server":
+    def start(self, timeout: float = 60.0, num_retries: int = 3, stderr: Any = None) -> "Server":
         """Returns when it answers. Unavailable: it did not within `timeout` seconds; the message has the node's last words."""
+        if self._process is None:
+            self._pid = os.getpid()
         if self._embedded and self._process is None:
             self._start_node(timeout, num_retries, stderr)
         self.client.members()
@@ -78,11 +87,11 @@ class Server:
             self._ended_before = info.events if info.ended else 0
             self._log.info("job %s is %s", self.run_id, info.state)
         if self._metrics_port is not None and not self._embedded:
-            self._serve_pages()
+            self._serve_pages(self._metrics_port)
         self._stopped.clear()
         return self
 
-    def _start_node(self, timeout, num_retries, stderr):
+    def _start_node(self, timeout: float, num_retries: int, stderr: Any) -> None:
         for attempt in range(num_retries):
             try:
                 return self._start_once(timeout, stderr)
@@ -91,7 +100,7 @@ class Server:
                 if attempt + 1 == num_retries:
                     raise
 
-    def _start_once(self, timeout, stderr):
+    def _start_once(self, timeout: float, stderr: Any) -> None:
         port, peer = self._port or find_free_port(), find_free_port()
         folder = self._data_dir
         if folder is None:
@@ -108,11 +117,12 @@ class Server:
                                              env=_environment(), start_new_session=True)
         finally:
             log.close()
-        self._client = Client(host="127.0.0.1", port=port, timeout=min(timeout, 10.0))
+        self._client = Client(host="127.0.0.1", port=port, timeout=min(timeout, 10.0), use_environment=False)
         until = time.monotonic() + timeout
         while True:
             try:
-                return self._client.status()
+                self._client.status()
+                return
             except RallypointError as error:
                 if self._process.poll() is not None or time.monotonic() > until:
                     with open(self._log_file or os.path.join(folder, "log"), errors="replace") as said:
@@ -126,7 +136,7 @@ class Server:
         if self.run_id:
             if self._ended_before:
                 with contextlib.suppress(NotFound):  # it was forgotten meanwhile
-                    self.job._wait(timeout, seen=self._ended_before)
+                    run(self.job._aio._wait(timeout, seen=self._ended_before))
             info = self.job.wait(None if until is None else until - time.monotonic())
             self._log.info("job %s: %s %s", self.run_id, info.state, info.cause)
             return info
@@ -139,6 +149,8 @@ class Server:
     def stop(self) -> None:
         """Ends the embedded node, and what it kept in a temporary folder. The cluster that it was attached to goes on."""
         self._stopped.set()
+        if self._pid != os.getpid():  # A forked child must not delete the data of its parent's node.
+            return
         pages, self._pages = self._pages, None
         if pages is not None:
             pages.shutdown()
@@ -163,16 +175,16 @@ class Server:
     def __enter__(self) -> "Server":
         return self.start()
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.stop()
 
-    def _serve_pages(self):
+    def _serve_pages(self, port: int) -> None:
         import http.server
         import json
         outer = self
 
         class Page(http.server.BaseHTTPRequestHandler):
-            def do_GET(self):
+            def do_GET(self) -> None:
                 try:
                     body, status = json.dumps({"run_id": outer.run_id, "job": dict(outer.job.show()) if outer.run_id else None}), 200
                 except RallypointError as error:
@@ -182,35 +194,42 @@ class Server:
                 self.end_headers()
                 self.wfile.write(body.encode())
 
-            def log_message(self, *_):
+            def log_message(self, *_: object) -> None:
                 pass
 
-        self._pages = http.server.ThreadingHTTPServer(("127.0.0.1", self._metrics_port), Page)
+        self._pages = http.server.ThreadingHTTPServer(("127.0.0.1", port), Page)
         threading.Thread(target=self._pages.serve_forever, daemon=True).start()
 
     # ---- what it offers ----
 
     @property
     def client(self) -> Client:
+        """The server's own client."""
         if self._client is None:
             raise RuntimeError("the server has not been started")
         return self._client
 
     @property
     def job(self) -> Job:
+        """The job with the id `run_id`."""
         if not self.run_id:
             raise RuntimeError("this server has no run_id")
         return Job(self.client, self.run_id)
 
     # torch's EtcdServer
     def get_host(self) -> str:
+        """Returns the host of the first member."""
         return self.client.endpoints[0].rsplit(":", 1)[0] if not self._embedded else self.host
 
     def get_port(self) -> int:
+        """Returns the client port of the first member."""
         return int(self.client.endpoints[0].rsplit(":", 1)[1])
 
     def get_endpoint(self) -> str:
+        """Returns host:port of the first member."""
         return f"{self.get_host()}:{self.get_port()}"
 
     def get_client(self) -> Client:
-        return Client(self.client.endpoints)
+        """Returns a new client with the same certificates and user. The caller closes it."""
+        security = self.client._native.security
+        return Client(self.client.endpoints, tls=security.tls, credentials=security.credentials, token=security.token, use_environment=False)

@@ -12,9 +12,11 @@ import torch.distributed as dist
 
 from . import _native, _torch_versions
 from ._store_port import LoggingPort
-from .client import Client, _b64, _unb64
+from ._waiting import run as _run
+from .client import Client
 from .errors import DeadlineExceeded, InvalidArgument
-from .jobs import _held
+from .keys import decode, encode_key, encode_value
+from .security import Security
 
 _TorchStoreError = getattr(dist, "DistStoreError", RuntimeError)
 
@@ -36,9 +38,9 @@ def agent_store(timeout: float = 300.0) -> dist.TCPStore:
 
 
 @functools.lru_cache(maxsize=None)
-def _port(pid: int, endpoints: Tuple[str, ...], run: str, attempt: int) -> LoggingPort:
+def _port(pid: int, endpoints: Tuple[str, ...], security: Security, run: str, attempt: int) -> LoggingPort:
     """The port lasts as long as the process `pid`, because torch uses and clones a store after its Python object is gone."""
-    port = LoggingPort(_native.Native(list(endpoints)), run)
+    port = LoggingPort(_native.Native(list(endpoints), security=security), run)
     port.use_bare_keys()
     port.begin(attempt)
     atexit.register(port.log_errors)
@@ -56,11 +58,6 @@ def _seconds(timeout) -> Optional[float]:
     return timeout.total_seconds() if isinstance(timeout, datetime.timedelta) else float(timeout)
 
 
-def _raw(value) -> bytes:
-    """torch gives text, bytes, or (1.13, through PrefixStore) a list of numbers."""
-    return value.encode() if isinstance(value, str) else bytes(value)
-
-
 class Store(dist.TCPStore):
     """The keys of one attempt of a run (0: those of the run itself, which last until they are cleared).
 
@@ -70,21 +67,21 @@ class Store(dist.TCPStore):
 
     def __init__(self, client: Client, run: str, attempt: int = 0, timeout: float = 300.0):
         _torch_versions.refuse_store_tls()
-        port = _port(os.getpid(), tuple(client.endpoints), run, attempt or 0).port
+        port = _port(os.getpid(), tuple(client.endpoints), client._native.security, run, attempt or 0).port
         super().__init__("127.0.0.1", port, None, False, wait_for_workers=False)
         self._client, self.run, self.attempt = client, run, attempt
         self.set_timeout(timeout)
 
     def _ask(self, operation, keys=(), values=(), timeout=None, **more):
-        request = {"run": self.run, "attempt": self.attempt, "operation": "STORE_" + operation, "keys": [_b64(_raw(key)) for key in keys],
-                   "values": [_b64(_raw(value)) for value in values], **more}
+        request = {"run": self.run, "attempt": self.attempt, "operation": "STORE_" + operation, "keys": [encode_key(key) for key in keys],
+                   "values": [encode_value(value) for value in values], **more}
         return self._client._call("/rallypoint.v1.Store/Call", request, timeout=timeout, key=True)
 
     def _wait(self, operation, keys, timeout, **how):
         keys, seconds = list(keys), self._seconds if timeout is None else _seconds(timeout)
-        request = {"run": self.run, "attempt": self.attempt, "operation": "STORE_" + operation, "keys": [_b64(_raw(key)) for key in keys]}
+        request = {"run": self.run, "attempt": self.attempt, "operation": "STORE_" + operation, "keys": [encode_key(key) for key in keys]}
         try:
-            return _held(self._client, "/rallypoint.v1.Store/Call", request, seconds, **how)
+            return _run(self._client._native.hold("/rallypoint.v1.Store/Call", request, seconds, **how))
         except DeadlineExceeded as late:
             raise StoreTimeout(f"after {seconds or 0:g} s not all are there: {', '.join(map(str, keys[:8]))}; {late}") from None
 
@@ -99,13 +96,13 @@ class Store(dist.TCPStore):
         self._ask("SET", [key], [value])
 
     def get(self, key):
-        return _unb64(self._wait("GET", [key], None)["values"][0])
+        return decode(self._wait("GET", [key], None)["values"][0])
 
     def add(self, key, amount):
         return int(self._ask("ADD", [key], amount=int(amount))["number"])
 
     def compare_set(self, key, expected, desired):
-        return _unb64(self._ask("COMPARE_SET", [key], [expected, desired])["values"][0])
+        return decode(self._ask("COMPARE_SET", [key], [expected, desired])["values"][0])
 
     def wait(self, keys, timeout=None):
         self._wait("WAIT", keys, timeout)
@@ -127,7 +124,7 @@ class Store(dist.TCPStore):
         self._ask("APPEND", [key], [value])
 
     def multi_get(self, keys: List[str]):
-        return [_unb64(value) for value in self._wait("GET", keys, None)["values"]]
+        return [decode(value) for value in self._wait("GET", keys, None)["values"]]
 
     def multi_set(self, keys: List[str], values):
         self._ask("SET", keys, values)
@@ -136,7 +133,7 @@ class Store(dist.TCPStore):
         return True
 
     def list_keys(self):
-        return [_unb64(key).decode() for key in self._ask("LIST")["values"]]
+        return [decode(key).decode() for key in self._ask("LIST")["values"]]
 
     def queue_push(self, key, value):
         self._ask("QUEUE_PUSH", [key], [value])
@@ -144,11 +141,11 @@ class Store(dist.TCPStore):
     def queue_pop(self, key, block=True):
         if block:
             # What is taken must not be taken twice: the key makes a repeated call the same one.
-            return _unb64(self._wait("QUEUE_POP", [key], None, key=True)["values"][0])
+            return decode(self._wait("QUEUE_POP", [key], None, key=True)["values"][0])
         answer = self._ask("QUEUE_POP", [key], no_wait=True)
         if not answer["found"]:
             raise QueueEmpty(f"queue {key} is empty")
-        return _unb64(answer["values"][0])
+        return decode(answer["values"][0])
 
     def queue_len(self, key):
         return int(self._ask("QUEUE_LENGTH", [key])["number"])

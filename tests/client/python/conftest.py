@@ -1,9 +1,10 @@
 """Fixtures for tests of the Python package, which is used from the source."""
 import os
+import secrets
 
 import pytest
 
-from cluster import find_binary, find_c_library
+from cluster import Cluster, find_binary, find_c_library
 
 os.environ["RALLYPOINT_C_LIBRARY"] = find_c_library()
 os.environ["RALLYPOINT_BINARY"] = find_binary()
@@ -19,3 +20,16 @@ def client(endpoints):
     import rallypoint
     with rallypoint.Client(endpoints) as made:
         yield made
+
+
+@pytest.fixture(scope="module")
+def shared():
+    """A client of one member that all tests of a file share. Each test keeps its keys under `prefix`."""
+    import rallypoint
+    with Cluster(1, binary=find_binary()) as cluster, rallypoint.Client(port=cluster.nodes[0].client_port) as made:
+        yield made
+
+
+@pytest.fixture
+def prefix():
+    return secrets.token_hex(4) + "/"

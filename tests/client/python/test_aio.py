@@ -1,11 +1,10 @@
-"""rallypoint.aio on a cluster of three: it waits in threads, which are no burden to the event loop, to each other, to forks and to the end."""
+"""rallypoint.aio on a cluster of three: cancellation, many waiting tasks, forks and the end of the program."""
 import asyncio
 import multiprocessing
 import os
 import pathlib
 import subprocess
 import sys
-import threading
 
 import pytest
 
@@ -97,18 +96,15 @@ def test_who_is_cancelled_lets_go_of_nothing_that_another_task_holds(endpoints):
     asyncio.run(main())
 
 
-def test_what_came_in_the_moment_of_cancelling_is_given_back():
+def test_what_came_in_the_moment_of_cancelling_is_given_back(shared, prefix):
     async def main():
-        goes_on, given_back = threading.Event(), []
-        task = asyncio.ensure_future(aio._run(goes_on.wait, undo=lambda: given_back.append(goes_on.is_set())))
-        await asyncio.sleep(0.1)
-        task.cancel()
-        await asyncio.sleep(0.1)
-        assert not given_back and not task.done()
-        goes_on.set()
-        with pytest.raises(asyncio.CancelledError):
-            await task
-        assert given_back == [True]
+        async with aio.Client(shared.endpoints) as client:
+            task = asyncio.ensure_future(client.lock(prefix, ttl=600).acquire())
+            while not shared.count(prefix, prefix=True):  # This blocks the loop, so the task has not heard that it won.
+                await asyncio.sleep(0)
+            if task.cancel():
+                await asyncio.wait([task])
+                assert await client.lock(prefix).acquire(timeout=10)
 
     asyncio.run(main())
 
@@ -141,7 +137,6 @@ def test_more_tasks_wait_than_any_pool_has_threads(endpoints):
 
         async with aio.Client(endpoints, timeout=60) as client:
             assert sum(await asyncio.wait_for(asyncio.gather(*(work(client) for _ in range(300))), 120)) == 300
-        assert len(aio._idle) <= aio._IDLE_MOST
 
     asyncio.run(main())
 
@@ -154,7 +149,7 @@ def _child(client, queue):
     asyncio.run(main())
 
 
-def test_a_forked_child_has_threads_of_its_own(endpoints):
+def test_a_forked_child_can_use_the_client_on_its_own_loop(endpoints):
     client, context = aio.Client(endpoints), multiprocessing.get_context("fork")
 
     async def main():

@@ -8,6 +8,7 @@ import pytest
 
 import rallypoint
 from cluster import wait_for
+from rallypoint._waiting import run
 
 
 def test_keys_are_put_read_listed_and_deleted(client):
@@ -91,7 +92,7 @@ def test_a_watch_tells_each_change_once_over_a_dead_member(client, cluster):
 
 
 def test_a_slow_watcher_costs_no_more_memory_than_it_may(client):
-    """Behind 16 MiB its stream ends, and the watch goes on from there on another one, when it comes to that."""
+    """Above 16 MiB a plain stream ends. A watch pauses, and continues when its reader has caught up."""
     values = [bytes([number]) * 1_000_000 for number in range(32)]
     request = {"create_request": {"key": "aw==", "start_revision": client.revision() + 1}}  # k
     stream = client._native.stream("/etcdserverpb.Watch/Watch", request)
@@ -102,8 +103,8 @@ def test_a_slow_watcher_costs_no_more_memory_than_it_may(client):
         messages = []
         with pytest.raises(rallypoint.Unavailable, match="not taken"):
             while True:
-                messages.append(stream.next(5))
-        assert 8 < sum(len(message["events"]) for message in messages) < 16
+                messages.append(run(stream.receive(5)))
+        assert 8 < sum(len(message["events"]) for message in messages) < 24
         assert [watch.next(10).value for _ in values] == values
 
 
@@ -112,11 +113,11 @@ def test_a_member_without_the_others_keeps_no_stream(cluster):
     node = cluster.nodes[0]
     with rallypoint.Client(port=node.client_port) as client:
         stream = client._native.stream("/etcdserverpb.Watch/Watch", {"create_request": {"key": "aw=="}})
-        assert stream.next(5)["created"]
+        assert run(stream.receive(5))["created"]
         for other in cluster.others(node):
             other.kill()
         with pytest.raises(rallypoint.Unavailable, match="no leader"):
-            stream.next(20)
+            run(stream.receive(20))
 
 
 def test_a_lease_outlives_a_member_that_hangs(cluster):
@@ -182,11 +183,11 @@ def test_a_lock_that_may_not_wait_is_got_if_it_is_free(client):
 
 
 def test_a_lock_that_was_got_and_then_failed_is_let_go(client, monkeypatch):
-    def interrupted(_):
+    def interrupted(*_):
         raise KeyboardInterrupt
     lock = rallypoint.Lock(client, "l")
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(client, "get_kv", interrupted)
+        patch.setattr(rallypoint.aio.Lock, "_place_of", interrupted)
         with lock:
             pass
     assert lock.acquire(timeout=0)

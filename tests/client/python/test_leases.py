@@ -1,83 +1,78 @@
-"""Until when a lease and what it guards may be taken for held, with the time in the test's hand and without a cluster."""
+"""What a holder learns when its lease ends. tests/client has the rules of renewal, with simulated time."""
 
-import types
-from collections.abc import Iterator
+import asyncio
+import threading
+import time
+from typing import Any
 
 import pytest
 import rallypoint
-import rallypoint.client
-from rallypoint.errors import DeadlineExceeded
-
-TTL = 10
+from cluster import wait_for
+from rallypoint import Client, Election, Lock, aio
 
 
-class Member:
-    """The client of a lease and the member behind it: a renewal is answered after so many seconds each, in the end not at all."""
-
-    def __init__(self, answers_after: list[float]):
-        self.now, self.answers_after = 1000.0, answers_after
-        self.renewed_at = self.now  #: when the last renewal that was answered came, at the earliest
-        self.sent = self.now
-        self._native = types.SimpleNamespace(stream=lambda method: self)
-
-    def _call(self, method: str, request: dict, **_: object) -> dict:
-        self.now += 0.5
-        return {"ID": "5", "TTL": str(TTL)}
-
-    def send(self, request: dict) -> None:
-        self.sent = self.now
-
-    def next(self, timeout: float) -> dict | None:
-        time_taken = self.answers_after.pop(0) if self.answers_after else float("inf")
-        self.now += min(time_taken, timeout)
-        if time_taken > timeout:
-            raise DeadlineExceeded("nothing came in time")
-        self.renewed_at = self.sent
-        return {"ID": "5", "TTL": str(TTL)}
-
-    def give_up(self) -> None:
-        pass
-
-    def close(self) -> None:
-        pass
-
-    # ---- what it has in place of the module `threading` ----
-    def Event(self) -> "Member":
-        return self
-
-    def is_set(self) -> bool:
-        return False
-
-    def wait(self, seconds: float) -> None:
-        self.now += max(seconds, 0.001)
-
-    def Thread(self, **_: object) -> "Member":
-        return self
-
-    def start(self) -> None:
-        pass
+def revoke_holder(client: Client, name: str) -> None:
+    client._call("/etcdserverpb.Lease/LeaseRevoke", {"ID": client.range(name, prefix=True)[0].lease})
 
 
-@pytest.fixture(params=[[], [0.1], [3.0], [0.1, 3.2, 3.3]], ids=str)
-def member(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
-    made = Member(list(request.param))
-    monkeypatch.setattr(rallypoint.client, "threading", made)
-    monkeypatch.setattr(rallypoint.client, "_now", lambda: made.now)
-    yield made
+def test_a_lock_counts_as_lost_before_the_cluster_can_give_it_away(make_cluster: Any) -> None:
+    node, told = make_cluster(1).nodes[0], threading.Event()
+    with Client(port=node.client_port) as client:
+        lock = Lock(client, "door", 2, told.set)
+        assert lock.acquire() and not lock.lost
+        node.kill()
+        time.sleep(2)  # The last renewal was sent before the kill.
+        assert lock.lost and told.wait(10)
 
 
-def test_a_lease_is_lost_before_the_server_can_have_ended_it(member: Member) -> None:
-    told: list[float] = []
-    lease = rallypoint.client.Lease(member, TTL, lambda: told.append(member.now))  # type: ignore[arg-type]
-    lease._keep()  # what its thread does, until the lease is lost
-    # The server counts from when a renewal came, and that is not before it was sent.
-    assert told == [pytest.approx(member.renewed_at + TTL, abs=0.01)]
-    assert lease.lost
+def test_a_lock_that_was_lost_inside_its_block_raises(shared: Client, prefix: str) -> None:
+    with pytest.raises(rallypoint.FailedPrecondition, match="was lost"), Lock(shared, prefix):
+        revoke_holder(shared, prefix)
+    with pytest.raises(rallypoint.LockLost), Lock(shared, prefix) as lock:
+        shared.delete(lock.key)
+        assert not shared.txn(rallypoint.Txn().when(lock.is_ours()))
+    with pytest.raises(ZeroDivisionError), lock:  # The block's own exception takes precedence.
+        revoke_holder(shared, prefix)
+        raise ZeroDivisionError
+    with pytest.raises(rallypoint.FailedPrecondition):
+        lock.is_ours()
 
 
-def test_whoever_asks_after_a_pause_of_the_process_is_told_that_the_lock_is_lost(member: Member) -> None:
-    lock = rallypoint.Lock(member, "door", TTL)  # type: ignore[arg-type]
-    lock._lease = rallypoint.client.Lease(member, TTL)  # type: ignore[arg-type]
-    assert not lock.lost
-    member.now += TTL  # no thread of the process ran
-    assert lock.lost
+@pytest.mark.parametrize("is_noticed", [False, True])
+def test_an_election_campaigns_again_after_a_loss(shared: Client, prefix: str, is_noticed: bool) -> None:
+    with Election(shared, prefix, ttl=2 if is_noticed else 60) as election:
+        assert election.campaign("first")
+        fence = election.fence
+        revoke_holder(shared, prefix)
+        if is_noticed:
+            wait_for("the loss", lambda: election.lost, 10)
+            assert election.fence == 0
+        assert election.campaign("second") and election.fence > fence and election.leader() == b"second"
+
+
+def test_an_async_on_lost_is_awaited_on_its_loop(shared: Client, prefix: str) -> None:
+    async def main() -> None:
+        called = asyncio.get_running_loop().create_future()
+
+        async def on_lost() -> None:
+            called.set_result(asyncio.get_running_loop())
+
+        async with aio.Client(shared.endpoints) as client:
+            await client.put(prefix, "v", lease=await client.lease(2, on_lost))
+            revoke_holder(shared, prefix)
+            assert await asyncio.wait_for(called, 10) is asyncio.get_running_loop()
+
+    asyncio.run(main())
+
+
+def test_a_write_grants_a_lease_that_nobody_awaited(shared: Client, prefix: str) -> None:
+    async def main() -> None:
+        async with aio.Client(shared.endpoints) as client:
+            lease = client.lease(60)
+            await asyncio.gather(client.put(prefix + "a", "v", lease), client.put_if_absent(prefix + "b", "v", lease))
+            first, second = await client.range(prefix, prefix=True)
+            assert 0 != first.lease == second.lease == lease.id
+            with pytest.raises(RuntimeError, match="not granted"):
+                rallypoint.txn.put("k", "v", client.lease(60))
+
+    asyncio.run(main())

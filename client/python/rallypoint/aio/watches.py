@@ -1,0 +1,160 @@
+"""Watches. The library resumes them on another member and pauses them for slow readers (client/watch.h)."""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import inspect
+import threading
+from collections.abc import AsyncGenerator, Callable, Generator
+from typing import TYPE_CHECKING, Any, Optional
+
+from .._reports import log
+from .._waiting import Deadline, readable
+from ..errors import Cancelled, DeadlineExceeded, InvalidArgument, RallypointError, Unavailable
+from ..keys import Event, EventType, Text, key_range
+
+if TYPE_CHECKING:
+    from typing import Self
+
+    from .client import Client
+
+OnEvent = Callable[[Event], object]
+OnError = Optional[Callable[[Exception], object]]
+
+_FILTERS = {None: [], "PUT": ["NODELETE"], "DELETE": ["NOPUT"]}
+_subscriptions: set[asyncio.Task[None]] = set()  # An event loop refers to its tasks only weakly.
+
+
+def log_error(error: Exception) -> None:
+    log.error("a watch with a callback has failed", exc_info=error)
+
+
+async def _call(function: Callable[[Any], object], argument: object) -> None:
+    if inspect.isawaitable(result := function(argument)):
+        await result
+
+
+class Watch:
+    """The changes of a key or a range, in order and once each, also when members die.
+
+    The request is sent at once, and later writes through the same client wait for it. `await watch` and `async with`
+    return when the cluster has confirmed it. See rallypoint.Client.watch() for the arguments.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        key: Text,
+        range_end: Text | None = None,
+        prefix: bool = False,
+        start_revision: int = 0,
+        prev_kv: bool = False,
+        *,
+        only: EventType | None = None,
+    ) -> None:
+        if only not in _FILTERS:
+            raise InvalidArgument(f"only={only!r} is neither 'PUT' nor 'DELETE'")
+        request = key_range(key, range_end, prefix)
+        request.update(start_revision=start_revision, prev_kv=prev_kv, filters=_FILTERS[only], progress_notify=True)
+        self._native = client._native
+        self._stream = self._native.watch(request)
+        self._lock = threading.RLock()  # It keeps the events in order if several threads read.
+        self._events: collections.deque[Event] = collections.deque()  # the rest of one message
+        self._received = max(start_revision, 0) - 1  # All events up to this revision have been received.
+        self._has_started = self._is_closed = False
+        self._delay_reason = "no member has answered"
+
+    @property
+    def revision(self) -> int:
+        """All events up to this revision have been returned. A new watch can resume at `revision + 1`."""
+        with self._lock:
+            return self._events[0].kv.mod_revision - 1 if self._events else self._received
+
+    async def next(self, timeout: float | None = None) -> Event | None:
+        """Returns the next event, or None after close().
+
+        Raises DeadlineExceeded after `timeout` seconds, and OutOfRange if the next revision has been compacted.
+        """
+        deadline = Deadline(timeout)
+        try:
+            if not self._has_started and deadline.left > self._native.timeout:
+                await self._started()
+            while (event := self._pop()) is None:
+                await readable(self._stream.handle, deadline.left)
+                while self._receive():
+                    pass
+                if not self._events and not deadline.left:
+                    raise DeadlineExceeded("no event in time")
+            return event
+        except Cancelled:
+            if self._is_closed:
+                return None
+            raise
+
+    def subscribe(self, callback: OnEvent, on_error: OnError = None) -> Self:
+        """Calls `callback` for each event, in a task, until the watch is closed. Both functions may be async.
+
+        `on_error` gets each exception of `callback`, and the error that ends the watch. By default they are logged.
+        """
+        task = asyncio.get_running_loop().create_task(self._deliver(callback, on_error or log_error))
+        _subscriptions.add(task)
+        task.add_done_callback(_subscriptions.discard)
+        return self
+
+    async def close(self) -> None:
+        """Ends the watch. Waiting calls of next() return None."""
+        self._is_closed = True
+        self._stream.close()
+
+    async def __aiter__(self) -> AsyncGenerator[Event, None]:
+        while (event := await self.next()) is not None:
+            yield event
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        return self._started().__await__()
+
+    async def __aenter__(self) -> Self:
+        return await self._started()
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    def _pop(self) -> Event | None:
+        with self._stream.handle, self._lock:
+            return self._events.popleft() if self._events else None
+
+    def _receive(self) -> bool:
+        """Takes one message unless events are waiting. Returns whether it took one."""
+        with self._lock:
+            response = None if self._events else self._stream.take()
+            if response is None:
+                return False
+            self._events.extend([Event._of(fields) for fields in response["events"]])
+            self._received = int(response["header"]["revision"])
+            self._has_started |= response["created"]
+            self._delay_reason = response["cancel_reason"]
+            return True
+
+    async def _started(self) -> Self:
+        deadline = Deadline(self._native.timeout)
+        while not self._has_started:
+            if not deadline.left:
+                raise Unavailable(f"the watch has not started in {self._native.timeout:g} s: {self._delay_reason}")
+            await readable(self._stream.handle, deadline.left)
+            if not self._has_started:
+                self._receive()
+        return self
+
+    async def _deliver(self, callback: OnEvent, on_error: Callable[[Exception], object]) -> None:
+        try:
+            while not self._is_closed and (event := await self.next()) is not None:
+                try:
+                    await _call(callback, event)
+                except Exception as error:  # noqa: BLE001
+                    await _call(on_error, error)
+        except RallypointError as error:
+            if not self._native.handle.is_released:
+                await _call(on_error, error)
+        finally:
+            await self.close()

@@ -1,0 +1,34 @@
+"""Runs short Python programs that use the package, in processes of their own."""
+
+import os
+import pathlib
+import re
+import subprocess
+import sys
+import textwrap
+from typing import Any
+
+import rallypoint
+
+PACKAGE = pathlib.Path(rallypoint.__file__).parents[1]
+_PRELUDE = "import os, signal, sys, threading, time, rallypoint\nclient = rallypoint.Client(timeout=60)\n"
+
+
+def environment(endpoints: list[str], **more: str) -> dict[str, str]:
+    return {**os.environ, "PYTHONPATH": str(PACKAGE), "RALLYPOINT_ENDPOINTS": ",".join(endpoints), **more}
+
+
+def output_of(command: list[str], **options: Any) -> str:
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False, **options)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    return ended.stdout
+
+
+def run_program(code: str, endpoints: list[str], **variables: str) -> str:
+    """Returns the output of the code, which finds a `client` and the usual modules."""
+    return output_of([sys.executable, "-c", _PRELUDE + textwrap.dedent(code)], env=environment(endpoints, **variables))
+
+
+def manual_code() -> str:
+    """Returns all examples of the manual as one program."""
+    return "\n".join(re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text(), re.DOTALL))
