@@ -178,6 +178,7 @@ rp_store* rp_store_open(rp_client* client, const char* settings, char** out) {
                                         {"cert_file", &parsed.tls.cert_file},
                                         {"key_file", &parsed.tls.key_file},
                                         {"ca_file", &parsed.tls.ca_file},
+                                        {"psk", &parsed.tls.psk},
                                         {"psk_file", &parsed.tls.psk_file}});
   if (!status.is_ok()) return return_null(status, out);
   return open_store(client, std::move(parsed), port, out);

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "client/c/handles.h"
+#include "client/net/tls_context.h"
 #include "client/rally_methods.h"
 #include "client/rendezvous_client.h"
 
@@ -65,6 +66,7 @@ Result<ChannelOptions> read_client_options(const char* text) {
                                         {"insecure_skip_verify", &options.tls.insecure_skip_verify},
                                         {"user", &options.credentials.user},
                                         {"password", &options.credentials.password},
+                                        {"run", &options.credentials.run},
                                         {"token", &options.credentials.token}});
   RALLY_RETURN_IF_ERROR(status);
   return for_agents ? RendezvousClient::options_for(options) : options;
@@ -114,7 +116,10 @@ rp_client* rp_open(const char* options, char** out) {
   if (!parsed.is_ok()) return return_null(parsed.status(), out);
   try {
     auto client = std::make_unique<rp_client>();
-    client->loop.run([&] { client->channel = std::make_unique<Channel>(client->loop.context(), *parsed); });
+    client->loop.run([&] {
+      net::ignore_system_openssl_config();  // The library has its own copy of OpenSSL.
+      client->channel = std::make_unique<Channel>(client->loop.context(), *parsed);
+    });
     *out = nullptr;
     return client.release();
   } catch (const std::exception& error) {  // The process has no thread or descriptor left.

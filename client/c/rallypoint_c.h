@@ -31,7 +31,7 @@ void rp_free(char* text);
 
 // options: {"endpoints": ["host:port"], "dial_timeout_ms", "call_timeout_ms", "for_agents": true}. With for_agents it has the
 // keepalive that an agent's fence counts on. Null: *out says what is wrong.
-// For security (client/options.h): "ca_file", "cert_file", "key_file", "server_name", "insecure_skip_verify", "user", "password", "token".
+// For security (client/options.h): "ca_file", "cert_file", "key_file", "server_name", "insecure_skip_verify", "user", "password", "token", "run".
 rp_client* rp_open(const char* options, char** out);
 // From any thread: open calls and streams end with CANCELLED, agents stop, and nothing new is begun.
 void rp_shutdown(rp_client* client);

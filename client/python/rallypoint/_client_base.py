@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from typing import Any
 
 from ._native import Endpoints, Native, endpoints_of
 from .security import EtcdClientCredentials, Security, Tls, environment_settings
@@ -52,6 +53,9 @@ class ClientBase:
 
     def _attach(self, native: Native) -> None:
         self._native = native
+
+    def _on_new_watch(self, watch: Any) -> None:
+        """A blocking client has nothing to do, because its watches start in their constructor."""
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({','.join(self.endpoints)!r})"

@@ -22,14 +22,18 @@ from .errors import (
     DeadlineExceeded,
     FailedPrecondition,
     NotFound,
+    PermissionDenied,
     RallypointError,
+    Unauthenticated,
     Unavailable,
 )
 from .jobs import FINAL
+from .security import Security
 
 log = logging.getLogger("rallypoint.torchrun")
 
 Message = dict[str, Any]  # a protobuf message as JSON
+_UNIMPLEMENTED = 12  # gRPC's code
 _WORKER_FAILED_DOUBT = 1  # Run.cause_doubt
 # After a freeze, workers get as long as it lasted, within these bounds, to fail from timeouts that expired meanwhile.
 _AFTER_FREEZE_SECONDS_MIN, _AFTER_FREEZE_SECONDS_MAX = 10.0, 180.0
@@ -48,13 +52,13 @@ class Round:
 
 
 class Membership:
-    def __init__(self, endpoints: list[str], settings: Message) -> None:
+    def __init__(self, endpoints: list[str], settings: Message, security: Security) -> None:
         """`settings` are those of rp_agent_open."""
         self.run: str = settings["run"]
         self.name: str = settings["node"]["name"]
         self.is_fenced: bool = settings["fenced"]
         self.incarnation = secrets.randbits(63) + 1
-        self.native = _native.Native(endpoints, for_agents=True)
+        self.native = _native.Native(endpoints, for_agents=True, security=security)
         node = {**settings["node"], "incarnation": self.incarnation}
         self.agent = _native.Agent(self.native, {**settings, "node": node, "resumable": True})
         self.round = Round()  # the newest one in which this node had a seat
@@ -173,6 +177,17 @@ class Membership:
         text = "run %s: the cluster does not answer at %s (--rdzv_endpoint): %s; trying for up to %.0f s (join_timeout)"
         log.warning(text, self.run, ", ".join(self.native.endpoints), error, self._join_seconds)
 
+    def worker_token(self) -> str:
+        """Returns a token that is valid only for this run. It is empty if the cluster needs none."""
+        if not self.native.security.names_user:
+            return ""
+        try:
+            return str(self.call_patiently("Rendezvous/Token", {"run": self.run})["token"])
+        except RallypointError as error:
+            if error.code != _UNIMPLEMENTED:  # A member of release 0.1.0 has no users.
+                raise
+            return ""
+
     def _brief(self) -> Message:
         return {"run": self.run, "node": self.name, "brief": True}
 
@@ -181,12 +196,27 @@ class Membership:
     def open(self, reopen: bool | None) -> None:
         """Reopens a run that an earlier launch has closed. With None, a cancelled job stays closed."""
         try:
+            self._probe()
+            self._reopen(reopen)
+        except (Unauthenticated, PermissionDenied) as error:
+            self.was_refused = True
+            advice = "check cacert, cert, key, user and password_file in --rdzv_conf"
+            if isinstance(error, PermissionDenied):
+                advice = f"the user needs the permission readwrite on the key /rallypoint/jobs/{self.run}"
+            raise rendezvous_api().RendezvousConnectionError(f"run {self.run}: {error}; {advice}") from None
+
+    def _probe(self) -> None:
+        try:
             self.native.probe(2.5)
         except (Unavailable, DeadlineExceeded) as error:  # The cluster may be starting together with the job.
             self._warn_of_silence(error)
+        except (Unauthenticated, PermissionDenied):
+            pass  # The probe names no run. The next call shows whether this run is allowed.
         except RallypointError as error:
             self.was_refused = True
             raise rendezvous_api().RendezvousConnectionError(f"--rdzv_endpoint: {error}") from None
+
+    def _reopen(self, reopen: bool | None) -> None:
         state, cause = self._job_end()
         if state == "JOB_CANCELLED" and reopen is None:
             self.was_refused = True

@@ -18,6 +18,7 @@ import socket
 import urllib.parse
 
 from . import _torch_versions
+from ._agent_security import WorkerVariables
 from ._membership import Membership, Round, log
 from ._store_port import LoggingPort
 from .errors import FailedPrecondition, NotFound, Unavailable
@@ -78,6 +79,7 @@ class RoundSetup:
         self._membership, self._is_local, self._address, self._fixed_port = membership, is_local, address, port
         self._own: LoggingPort | None = None
         self._shared: LoggingPort | None = None
+        self._variables = WorkerVariables(membership.native.security.tls)
         self._user_switches = {name: os.environ[name] for name in _torch_versions.GLOO_SWITCHES if name in os.environ}
 
     @property
@@ -89,25 +91,31 @@ class RoundSetup:
         assert self._own is not None
         return int(self._own.port)
 
+    def open(self) -> LoggingPort:
+        """Opens the agent's own port. Doing so before the join keeps a node with a bad certificate out of the round."""
+        self._own = self._own or self._listen()
+        return self._own
+
     def begin(self, round_: Round) -> tuple[str, int] | None:
         """Returns MASTER_ADDR and MASTER_PORT, or None if the round ended before all its agents had met."""
         membership = self._membership
-        self._own = self._own or self._listen()
-        self._own.begin(round_.attempt)
+        self.open().begin(round_.attempt)
         try:
             master = self._meet(round_, self._open_shared(round_))
         except FailedPrecondition:
             return None
         if master and (self._is_local or not self._can_reach(master)):
             master = None
+        token = membership.worker_token()
         if membership.end_cause is not None:
             return None
+        self._variables.export(token)
         os.environ.update(
             RALLYPOINT_RUN=membership.run,
             RALLYPOINT_ROUND=str(round_.number),
             RALLYPOINT_ATTEMPT=str(round_.attempt),
             RALLYPOINT_NODE=membership.name,
-            RALLYPOINT_ENDPOINTS=",".join(membership.native.endpoints),
+            RALLYPOINT_ENDPOINTS=",".join(membership.native.security.urls(membership.native.endpoints)),
             RALLYPOINT_STORE_PORT=str(self.own_port),
         )
         self._set_gloo_switches(round_.world_size if self._is_uniform else 0)
@@ -118,6 +126,7 @@ class RoundSetup:
             if port is not None:
                 port.close()
         self._own = self._shared = None
+        self._variables.restore()
         self._set_gloo_switches(0)
 
     def _listen(self, port: int = 0, all_interfaces: bool = False) -> LoggingPort:

@@ -6,7 +6,7 @@ import contextlib
 import logging
 import threading
 
-from . import _native
+from . import _native, _torch_versions
 from .errors import Cancelled
 
 log = logging.getLogger("rallypoint.store")
@@ -16,7 +16,7 @@ _POLL_SECONDS = 0.25
 
 class LoggingPort(_native.StorePort):
     def __init__(self, native: _native.Native, run: str, port: int = 0, host: str = "") -> None:
-        super().__init__(native, {"run": run, "port": port, "host": host})
+        super().__init__(native, {"run": run, "port": port, "host": host, **_torch_versions.store_tls()})
         self._run = run
         self._closed = threading.Event()
         threading.Thread(target=self._poll, name="rallypoint-store", daemon=True).start()

@@ -9,6 +9,7 @@ import datetime
 import functools
 import os
 import sys
+import warnings
 from typing import Any
 
 from .errors import InvalidArgument
@@ -123,17 +124,22 @@ def has_store_tls() -> bool:
     return "tls_cert" in (dist.TCPStore.__init__.__doc__ or "")
 
 
-def refuse_store_tls() -> None:
-    """Raises InvalidArgument if the environment makes every TCPStore of this PyTorch use TLS (since 2.16)."""
+def store_tls() -> dict[str, str]:
+    """Returns the settings for rp_store_open that match what each TCPStore takes from the environment (since 2.16)."""
     prefix = "TORCH_TCPSTORE_TLS_"
-    names = [prefix + name for name in ("CERT", "KEY", "CA", "PSK", "PSK_FILE") if os.environ.get(prefix + name)]
-    if os.environ.get(prefix + "REQUIRE") == "1":
-        names.append(prefix + "REQUIRE")
-    if names and has_store_tls():
+    settings = {"CERT": "cert_file", "KEY": "key_file", "CA": "ca_file", "PSK": "psk", "PSK_FILE": "psk_file"}
+    given = [name for name in settings if os.environ.get(prefix + name)]
+    if not given and os.environ.get(prefix + "REQUIRE") != "1":
+        return {}
+    if not has_store_tls():
+        warnings.warn(f"PyTorch {version()} ignores {prefix}*, so the store has no TLS; it needs 2.16", stacklevel=1)
+        return {}
+    if given not in (["CERT", "KEY", "CA"], ["PSK"], ["PSK_FILE"]):
+        found = ", ".join(given) or "REQUIRE"
         raise InvalidArgument(
-            f"the environment asks for a TCPStore with TLS, which Rallypoint does not support; unset {', '.join(names)}, "
-            "or use --rdzv_backend=c10d"
+            f"{prefix}*: the environment has {found}; set either CERT, KEY and CA, or PSK_FILE, or PSK"
         )
+    return {settings[name]: os.environ[prefix + name] for name in given}
 
 
 def find_in_callers(kind: type) -> Any:

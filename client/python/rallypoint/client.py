@@ -82,7 +82,7 @@ class Watch:
         *,
         only: EventType | None = None,
     ) -> None:
-        self._aio = run(aio.Watch(client._aio, key, range_end, prefix, start_revision, prev_kv, only=only)._started())
+        self._aio = run(aio.Watch(client, key, range_end, prefix, start_revision, prev_kv, only=only)._started())
 
     @property
     def revision(self) -> int:

@@ -34,13 +34,20 @@ _OTHERS = {
     "node_address": "MASTER_ADDR if this node has rank 0 (default: --local_addr, or the address that reaches the cluster)",
     "master_port": "MASTER_PORT if this node has rank 0 (default: a free port)",
     "data": "free JSON about this node for the others",
+    "protocol": "https: use TLS even if no certificate is named",
+    "cacert": "file with the CAs of the members",
+    "cert": "file with this node's certificate",
+    "key": "file with its private key",
+    "server_name": "the name in the members' certificates (default: the endpoint's host)",
+    "user": "the user that the agent logs in as",
+    "password_file": "file with that user's password",
     "timeout": "torchrun's own; not used",
     "read_timeout": "of other backends; not used",
     "is_host": "of other backends; not used",
     "keep_alive_interval": "of c10d; times keep_alive_max_attempt, it can lengthen the default heartbeat_timeout",
     "keep_alive_max_attempt": "see keep_alive_interval",
 }
-_CHOICES = {"on_lost": ("stop", "continue"), "store": ("shared", "local")}
+_CHOICES = {"on_lost": ("stop", "continue"), "store": ("shared", "local"), "protocol": ("http", "https")}
 # Keys of torch's own backends -> why they have no effect here.
 _IGNORED = {
     "close_timeout": "closing a run waits for no other node",
@@ -49,9 +56,8 @@ _IGNORED = {
     "cas_backoff_max_seconds": "nodes do not compete for a key when they join",
     "rank": "the cluster assigns the ranks",
     "etcd_prefix": "runs are not stored under keys; --rdzv_id separates jobs",
-    "protocol": "the plug-in always uses gRPC without TLS",
 }
-_TLS = ("ssl_cert", "ssl_cert_key", "ca_cert", "cert", "key", "cacert")
+_ALIASES = {"ca_cert": "cacert", "ssl_cert": "cert", "ssl_cert_key": "key", "username": "user"}
 _HEARTBEAT_DEFAULT_MS = 30_000
 
 
@@ -98,11 +104,13 @@ def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
     run_config: Dict[str, int] = {}
     others: Dict[str, Any] = {}
     for key, value in config.items():
+        key = _ALIASES.get(key, key)
         field = _field(key, value, _NUMBERS)
         if field is not None:
             run_config[field[0]] = field[1]
-        elif key in _TLS or (key == "protocol" and str(value).strip().lower() == "https"):
-            raise InvalidArgument(f"--rdzv_conf: {key} asks for TLS, which Rallypoint does not support; remove it")
+        elif key in ("password", "token") or (key == "user" and ":" in str(value) and "password_file" not in config):
+            raise InvalidArgument("--rdzv_conf appears in process lists and in torchrun's log, so it takes no password or token; "
+                                  "use password_file=PATH, RALLYPOINT_PASSWORD or RALLYPOINT_TOKEN")
         elif key in _CHOICES:
             others[key] = str(value).strip().lower()
             if others[key] not in _CHOICES[key]:

@@ -11,7 +11,7 @@ from .errors import InvalidArgument
 
 Path = Union[str, "os.PathLike[str]"]
 
-# A setting `name` has the environment variable RALLYPOINT_NAME.
+# A setting `name` has the environment variable RALLYPOINT_NAME. The first five follow the fields of Tls.
 TLS_SETTINGS = ("cacert", "cert", "key", "server_name", "insecure_skip_tls_verify")
 LOGIN_SETTINGS = ("user", "password", "password_file", "token")
 _PASSWORD_BYTES_MAX = 4096
@@ -113,10 +113,15 @@ class Security:
     tls: Tls | None = None
     credentials: EtcdClientCredentials | None = None
     token: str | None = dataclasses.field(default=None, repr=False)
+    run: str = ""  # The channel exchanges its login for a token that is valid only for this run.
+
+    @property
+    def names_user(self) -> bool:
+        return bool(self.credentials or self.token or (self.tls and self.tls.cert))
 
     def completed(self, settings: Mapping[str, str]) -> Security:
         """Takes what is missing from `settings`. A client that has a user, token or certificate stays that user."""
-        if self.credentials or self.token or (self.tls and self.tls.cert):
+        if self.names_user:
             return dataclasses.replace(self, tls=self.tls or _tls_of(settings))
         credentials = _credentials_of(settings)
         return Security(self.tls or _tls_of(settings), credentials, None if credentials else settings.get("token"))
@@ -127,10 +132,10 @@ class Security:
 
     def channel_options(self) -> dict[str, Any]:
         """Returns the options for rp_open."""
-        options: dict[str, Any] = {"token": self.token}
+        options: dict[str, Any] = {"token": self.token, "run": self.run}
         if self.credentials:
             options.update(user=self.credentials.username, password=self.credentials.password)
         if tls := self.tls:
             options.update(ca_file=tls.ca_cert, cert_file=tls.cert, key_file=tls.key or tls.cert)
             options.update(server_name=tls.server_name, insecure_skip_verify=tls.insecure_skip_verify)
-        return options
+        return {name: value for name, value in options.items() if value}

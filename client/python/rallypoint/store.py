@@ -6,7 +6,7 @@ import atexit
 import datetime
 import functools
 import os
-from typing import List, Optional, Tuple
+from typing import Any, Iterable, List, Optional, Tuple, Union
 
 import torch.distributed as dist
 
@@ -15,9 +15,10 @@ from ._store_port import LoggingPort
 from ._waiting import run as _run
 from .client import Client
 from .errors import DeadlineExceeded, InvalidArgument
-from .keys import decode, encode_key, encode_value
+from .keys import Text, Value, decode, encode_key, encode_value
 from .security import Security
 
+Timeout = Union[float, datetime.timedelta, None]
 _TorchStoreError = getattr(dist, "DistStoreError", RuntimeError)
 
 
@@ -47,12 +48,12 @@ def _port(pid: int, endpoints: Tuple[str, ...], security: Security, run: str, at
     return port
 
 
-def _torch_timeout(timeout) -> datetime.timedelta:
+def _torch_timeout(timeout: Timeout) -> datetime.timedelta:
     """For torch, zero means no limit."""
     return datetime.timedelta(seconds=0 if timeout is None else max(_seconds(timeout), 0.001))
 
 
-def _seconds(timeout) -> Optional[float]:
+def _seconds(timeout: Timeout) -> Optional[float]:
     if timeout is None:
         return None
     return timeout.total_seconds() if isinstance(timeout, datetime.timedelta) else float(timeout)
@@ -65,19 +66,18 @@ class Store(dist.TCPStore):
     directly: so they all exist in each version of PyTorch, work in forked children, and raise errors that name their cause.
     """
 
-    def __init__(self, client: Client, run: str, attempt: int = 0, timeout: float = 300.0):
-        _torch_versions.refuse_store_tls()
+    def __init__(self, client: Client, run: str, attempt: int = 0, timeout: Timeout = 300.0):
         port = _port(os.getpid(), tuple(client.endpoints), client._native.security, run, attempt or 0).port
         super().__init__("127.0.0.1", port, None, False, wait_for_workers=False)
         self._client, self.run, self.attempt = client, run, attempt
         self.set_timeout(timeout)
 
-    def _ask(self, operation, keys=(), values=(), timeout=None, **more):
+    def _ask(self, operation: str, keys: Iterable[Text] = (), values: Iterable[Value] = (), timeout: Optional[float] = None, **more: Any) -> Any:
         request = {"run": self.run, "attempt": self.attempt, "operation": "STORE_" + operation, "keys": [encode_key(key) for key in keys],
                    "values": [encode_value(value) for value in values], **more}
         return self._client._call("/rallypoint.v1.Store/Call", request, timeout=timeout, key=True)
 
-    def _wait(self, operation, keys, timeout, **how):
+    def _wait(self, operation: str, keys: Iterable[Text], timeout: Timeout, **how: Any) -> Any:
         keys, seconds = list(keys), self._seconds if timeout is None else _seconds(timeout)
         request = {"run": self.run, "attempt": self.attempt, "operation": "STORE_" + operation, "keys": [encode_key(key) for key in keys]}
         try:
@@ -86,59 +86,75 @@ class Store(dist.TCPStore):
             raise StoreTimeout(f"after {seconds or 0:g} s not all are there: {', '.join(map(str, keys[:8]))}; {late}") from None
 
     @property
-    def _seconds(self):
+    def _seconds(self) -> Optional[float]:
         return self.timeout.total_seconds() or None
 
-    def set_timeout(self, timeout):
+    def set_timeout(self, timeout: Timeout) -> None:
+        """Sets how long get(), wait() and queue_pop() wait. None means no limit."""
         super().set_timeout(_torch_timeout(timeout))
 
-    def set(self, key, value):
+    def set(self, key: Text, value: Value) -> None:
+        """Writes the key."""
         self._ask("SET", [key], [value])
 
-    def get(self, key):
+    def get(self, key: Text) -> bytes:
+        """Waits for the key and returns its value."""
         return decode(self._wait("GET", [key], None)["values"][0])
 
-    def add(self, key, amount):
+    def add(self, key: Text, amount: int) -> int:
+        """Adds to a counter and returns the sum."""
         return int(self._ask("ADD", [key], amount=int(amount))["number"])
 
-    def compare_set(self, key, expected, desired):
+    def compare_set(self, key: Text, expected: Value, desired: Value) -> bytes:
+        """Writes the key if it has the expected value. The result is that of torch's TCPStore."""
         return decode(self._ask("COMPARE_SET", [key], [expected, desired])["values"][0])
 
-    def wait(self, keys, timeout=None):
+    def wait(self, keys: Iterable[Text], timeout: Timeout = None) -> None:
+        """Waits until all keys exist, or raises StoreTimeout."""
         self._wait("WAIT", keys, timeout)
 
-    def check(self, keys):
+    def check(self, keys: Iterable[Text]) -> bool:
+        """Returns whether all keys exist."""
         return bool(self._ask("CHECK", keys)["found"])
 
-    def delete_key(self, key):
+    def delete_key(self, key: Text) -> bool:
+        """Deletes the key and returns whether it existed."""
         return bool(self._ask("DELETE", [key])["found"])
 
     deleteKey = delete_key
 
-    def num_keys(self):
+    def num_keys(self) -> int:
+        """Returns the number of keys."""
         return int(self._ask("COUNT")["number"])
 
     getNumKeys = num_keys
 
-    def append(self, key, value):
+    def append(self, key: Text, value: Value) -> None:
+        """Appends to the key's value."""
         self._ask("APPEND", [key], [value])
 
-    def multi_get(self, keys: List[str]):
+    def multi_get(self, keys: Iterable[Text]) -> List[bytes]:
+        """Waits for all keys and returns their values."""
         return [decode(value) for value in self._wait("GET", keys, None)["values"]]
 
-    def multi_set(self, keys: List[str], values):
+    def multi_set(self, keys: Iterable[Text], values: Iterable[Value]) -> None:
+        """Writes several keys at once."""
         self._ask("SET", keys, values)
 
-    def has_extended_api(self):
+    def has_extended_api(self) -> bool:
+        """Tells torch that append(), multi_get() and multi_set() exist."""
         return True
 
-    def list_keys(self):
+    def list_keys(self) -> List[str]:
+        """Returns all keys."""
         return [decode(key).decode() for key in self._ask("LIST")["values"]]
 
-    def queue_push(self, key, value):
+    def queue_push(self, key: Text, value: Value) -> None:
+        """Adds a value to the end of a queue."""
         self._ask("QUEUE_PUSH", [key], [value])
 
-    def queue_pop(self, key, block=True):
+    def queue_pop(self, key: Text, block: bool = True) -> bytes:
+        """Takes the first value of a queue. Without `block`, an empty queue raises QueueEmpty."""
         if block:
             # What is taken must not be taken twice: the key makes a repeated call the same one.
             return decode(self._wait("QUEUE_POP", [key], None, key=True)["values"][0])
@@ -147,8 +163,10 @@ class Store(dist.TCPStore):
             raise QueueEmpty(f"queue {key} is empty")
         return decode(answer["values"][0])
 
-    def queue_len(self, key):
+    def queue_len(self, key: Text) -> int:
+        """Returns the length of a queue."""
         return int(self._ask("QUEUE_LENGTH", [key])["number"])
 
-    def clone(self):
+    def clone(self) -> "Store":
+        """Returns another store with the same keys."""
         return Store(self._client, self.run, self.attempt, self._seconds)

@@ -5,6 +5,7 @@ PyTorch 2.5 and later find it by its entry point. With older ones (from 1.13), r
 
 This module has the rendezvous handler and the entry points. The handler's parts:
 
+    _agent_security  finds the agent's credentials, and keeps its password from the workers
     _membership      joins the run, receives its news and leaves it
     _round_setup     opens the TCPStore ports and prepares the workers' environment
     _supervisor      follows the workers of torch's agent, and decides what their failures cost
@@ -24,6 +25,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from . import _native, _torch_versions, node_name
+from ._agent_security import agent_security
 from ._membership import Membership, log
 from ._round_setup import RoundSetup
 from ._supervisor import Supervisor, describe_exit, is_signal, shortened
@@ -43,10 +45,7 @@ from .errors import (  # noqa: F401
     Unavailable,
 )
 from .jobs import FINAL  # noqa: F401
-
-
-def _is_true(value: object) -> bool:
-    return str(value).lower() in ("1", "true", "t", "yes", "y")
+from .security import is_true as _is_true
 
 
 class RallypointRendezvousHandler:
@@ -62,7 +61,8 @@ class RallypointRendezvousHandler:
         conf: dict[str, Any] | None = None,
     ) -> None:
         run_config, options = _conf(conf or {})
-        _torch_versions.refuse_store_tls()
+        security = agent_security(options, endpoints, run)
+        _torch_versions.store_tls()  # Wrong settings must fail before this node joins a round.
         for note in _conf_notes(options):
             log.warning("--rdzv_conf: %s", note)
         name, self._name_holder = options.get("node_name"), None
@@ -85,7 +85,7 @@ class RallypointRendezvousHandler:
             "fenced": options.get("on_lost") != "continue",
         }
         self._options = options
-        self._membership = Membership(endpoints, settings)
+        self._membership = Membership(endpoints, settings, security)
         self._agent = self._membership.agent
         self._setup = RoundSetup(
             self._membership, options.get("store") == "local", address, options.get("master_port", 0)
@@ -129,6 +129,7 @@ class RallypointRendezvousHandler:
         """Joins rounds until one lasts long enough for its agents to meet. Returns MASTER_ADDR and MASTER_PORT."""
         membership, round_ = self._membership, None
         if not self._is_open:  # A run that is closed later stays closed, because that is the end of this job.
+            self._setup.open()
             reopen = self._options.get("reopen")
             membership.open(None if reopen is None else _is_true(reopen))
             self._is_open = True

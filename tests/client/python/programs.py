@@ -19,8 +19,10 @@ def environment(endpoints: list[str], **more: str) -> dict[str, str]:
 
 
 def output_of(command: list[str], **options: Any) -> str:
-    ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False, **options)
-    assert ended.returncode == 0, ended.stdout + ended.stderr
+    ended = subprocess.run(
+        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120, check=False, **options
+    )
+    assert ended.returncode == 0, ended.stdout
     return ended.stdout
 
 

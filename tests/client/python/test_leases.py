@@ -71,7 +71,8 @@ def test_a_write_grants_a_lease_that_nobody_awaited(shared: Client, prefix: str)
             lease = client.lease(60)
             await asyncio.gather(client.put(prefix + "a", "v", lease), client.put_if_absent(prefix + "b", "v", lease))
             first, second = await client.range(prefix, prefix=True)
-            assert 0 != first.lease == second.lease == lease.id
+            assert first.lease != 0
+            assert first.lease == second.lease == lease.id
             with pytest.raises(RuntimeError, match="not granted"):
                 rallypoint.txn.put("k", "v", client.lease(60))
 

@@ -102,13 +102,14 @@ def test_the_agent_logs_why_its_port_closed_a_connection(handler_of: Any, caplog
     assert "TLS" in caplog.text
 
 
-def test_tls_for_the_store_is_refused_at_the_start(handler_of: Any, monkeypatch: Any) -> None:
-    monkeypatch.setenv("TORCH_TCPSTORE_TLS_REQUIRE", "0")
+def test_conflicting_tls_settings_for_the_store_are_refused_at_the_start(handler_of: Any, monkeypatch: Any) -> None:
+    monkeypatch.setenv("TORCH_TCPSTORE_TLS_CA", "ca.pem")
     monkeypatch.setenv("TORCH_TCPSTORE_TLS_PSK", "secret")
     if tuple(map(int, _torch_versions.version().split(".")[:2])) < (2, 16):
-        handler_of("a")  # This PyTorch ignores the variable.
+        with pytest.warns(UserWarning, match="the store has no TLS"):
+            handler_of("a")
         monkeypatch.setattr(_torch_versions, "has_store_tls", lambda: True)
-    with pytest.raises(rallypoint.InvalidArgument, match="unset TORCH_TCPSTORE_TLS_PSK, or"):
+    with pytest.raises(rallypoint.InvalidArgument, match="has CA, PSK; set either"):
         handler_of("a")
 
 
@@ -118,7 +119,11 @@ def test_options_of_other_backends_are_accepted_or_explained(handler_of: Any, ca
     assert conf.check({"keep_alive_interval": "20"})[0] == {"heartbeat_ms": 60_000}
     assert conf.check({"keep_alive_interval": "20", "heartbeat_timeout": "40"})[0] == {"heartbeat_ms": 40_000}
     for options, message in (
-        ({"protocol": "https"}, "asks for TLS"),
+        ({"protocol": "ftp"}, "http, https"),
+        ({"password": "secret"}, "use password_file"),
+        ({"user": "alice:secret"}, "use password_file"),
+        ({"user": "alice"}, "has no password"),
+        ({"ca_cert": "missing.pem"}, "cannot read missing.pem"),
         ({"master_port": "70000"}, "from 0 to 65535"),
         ({"store": "tcp"}, "shared, local"),
         ({"run": "none"}, "--rdzv_id.*PET_RDZV_ID.*rdzvId"),

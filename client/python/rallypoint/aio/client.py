@@ -37,6 +37,9 @@ class Client(ClientBase, Ready):
         self._native = native
         self._starting: set[weakref.ref[Watch]] = set()  # Writes wait for these watches.
 
+    def _on_new_watch(self, watch: Watch) -> None:
+        self._starting.add(weakref.ref(watch, self._starting.discard))
+
     def __getstate__(self) -> dict[str, Any]:
         return {**vars(self), "_starting": set()}
 
@@ -220,9 +223,7 @@ class Client(ClientBase, Ready):
 
         prev_kv: events have the pair from before the change. only: "PUT" or "DELETE" omits the other events.
         """
-        watch = Watch(self, key, range_end, prefix, start_revision, prev_kv, only=only)
-        self._starting.add(weakref.ref(watch, self._starting.discard))
-        return watch
+        return Watch(self, key, range_end, prefix, start_revision, prev_kv, only=only)
 
     def lock(self, name: str, ttl: int = 10, on_lost: OnLost = None) -> Lock:
         """Returns a Lock that is not acquired yet."""

@@ -9,6 +9,7 @@ import threading
 from collections.abc import AsyncGenerator, Callable, Generator
 from typing import TYPE_CHECKING, Any, Optional
 
+from .._client_base import ClientBase
 from .._reports import log
 from .._waiting import Deadline, readable
 from ..errors import Cancelled, DeadlineExceeded, InvalidArgument, RallypointError, Unavailable
@@ -16,8 +17,6 @@ from ..keys import Event, EventType, Text, key_range
 
 if TYPE_CHECKING:
     from typing import Self
-
-    from .client import Client
 
 OnEvent = Callable[[Event], object]
 OnError = Optional[Callable[[Exception], object]]
@@ -44,7 +43,7 @@ class Watch:
 
     def __init__(
         self,
-        client: Client,
+        client: ClientBase,
         key: Text,
         range_end: Text | None = None,
         prefix: bool = False,
@@ -64,6 +63,7 @@ class Watch:
         self._received = max(start_revision, 0) - 1  # All events up to this revision have been received.
         self._has_started = self._is_closed = False
         self._delay_reason = "no member has answered"
+        client._on_new_watch(self)
 
     @property
     def revision(self) -> int:
