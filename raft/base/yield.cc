@@ -6,13 +6,17 @@ namespace rallypoint {
 
 thread_local YieldScope* YieldScope::current_ = nullptr;
 
-YieldScope::YieldScope(const std::function<void()>& duties, uint32_t steps) : duties_(duties), steps_(steps), before_(std::exchange(current_, this)) {}
-YieldScope::~YieldScope() { current_ = before_; }
+YieldScope::YieldScope(const std::function<void()>& handler, uint32_t steps)
+    : handler_(handler), steps_per_yield_(steps), outer_(std::exchange(current_, this)) {}
 
-void YieldScope::take() {
-  taken_ = 0;
+YieldScope::~YieldScope() {
+  current_ = outer_;
+}
+
+void YieldScope::run_handler() {
+  steps_ = 0;
   current_ = nullptr;
-  duties_();
+  handler_();
   current_ = this;
 }
 

@@ -1,6 +1,7 @@
-// YieldScope: a piece of work that may take seconds (deleting a million keys in one transaction) calls yield_point() at every step. If
-// its thread has duties beside it, as the node loop has towards the other members, they are seen to now and then; else it costs
-// next to nothing. The duties must not touch what the work is about.
+// Cooperative yielding. Work that may take seconds and cannot be split, such as deleting a million keys in
+// one transaction, calls yield_point() at every step. A thread that must stay responsive installs a handler
+// with a YieldScope: the node loop answers the other members from there. Without a scope, yield_point() does
+// nothing.
 #pragma once
 
 #include <cstdint>
@@ -8,27 +9,29 @@
 
 namespace rallypoint {
 
-/// While it lives, yield_point() sees to `duties` on this thread, once in `steps` calls, and never from within them.
+/// While it exists, every `steps`-th yield_point() on this thread calls `handler`. The handler must outlive
+/// the scope and must not touch the data of the interrupted work. Yield points inside the handler do nothing.
 class YieldScope {
  public:
-  explicit YieldScope(const std::function<void()>& duties, uint32_t steps = 256);
+  explicit YieldScope(const std::function<void()>& handler, uint32_t steps = 256);
   ~YieldScope();
   YieldScope(const YieldScope&) = delete;
   YieldScope& operator=(const YieldScope&) = delete;
 
  private:
   friend void yield_point();
-  void take();
+  void run_handler();
 
   static thread_local YieldScope* current_;
-  const std::function<void()>& duties_;
-  const uint32_t steps_;
-  uint32_t taken_ = 0;
-  YieldScope* const before_;
+  const std::function<void()>& handler_;
+  const uint32_t steps_per_yield_;
+  uint32_t steps_ = 0;  ///< since the handler last ran
+  YieldScope* const outer_;
 };
 
 inline void yield_point() {
-  if (YieldScope::current_ != nullptr && ++YieldScope::current_->taken_ >= YieldScope::current_->steps_) YieldScope::current_->take();
+  YieldScope* const scope = YieldScope::current_;
+  if (scope != nullptr && ++scope->steps_ >= scope->steps_per_yield_) scope->run_handler();
 }
 
 }  // namespace rallypoint

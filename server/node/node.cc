@@ -116,7 +116,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
                              fatal});
   loop_ = std::make_unique<NodeLoop>(
       settings_from(options, identity, crash_guard_.get()), std::move(bootstrapped.restored), std::move(bootstrapped.machine),
-      NodeLoop::Ports{
+      NodeLoop::Callbacks{
           .write =
               [this](std::vector<raft::Write>&& writes, bool may_wait) {
                 if (shared_ != nullptr && may_wait && log_->write_now(writes)) return true;
@@ -138,7 +138,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
             fatal(Status::data_loss(status.message() + "; started again it puts its data aside and gets the cluster's"));
           },
           .fatal = fatal,
-          .serve = shared == nullptr ? std::function<void()>() : [shared] { shared->serve_in_turn(); },
+          .serve = shared == nullptr ? std::function<void()>() : [shared] { shared->serve_sockets(); },
           .log_stats = &log_->stats(),
           .peer_stats = &transport_->stats()},
       clock_);

@@ -1,7 +1,7 @@
 #include "server/node/shared_loop.h"
 
 #include <sys/prctl.h>
-
+#include <algorithm>
 #include <boost/asio/steady_timer.hpp>
 #include <chrono>
 
@@ -10,27 +10,40 @@
 
 namespace rallypoint::server {
 namespace {
-/// Completions handled in one round: a client that sends without a pause must not keep the node waiting.
-constexpr int kRoundMax = 256;
+
 constexpr unsigned kFewCores = 2;
-/// A round that took so many requests is busy: the loop rests before it looks at the sockets again.
+/// Further handlers wait until after the turn, so that a client that never pauses cannot starve the node
+/// loop.
+constexpr int kHandlersPerIterationMax = 256;
+
+/// The sleep after at least kBusyRequests requests. Clients that were answered together send their next
+/// requests together, so it halves the CPU time of linearizable reads from 64 callers. A single caller never
+/// waits for it. Calls of rallypoint.v1 do not count: 256 ranks exchange addresses a fifth faster without it.
+constexpr auto kBusySleep = std::chrono::microseconds(100);
 constexpr uint64_t kBusyRequests = 2;
-constexpr auto kRest = std::chrono::microseconds(100);
-/// After a round of polls alone (RallyCall::patient): they do not mind, and thousands a second come one by one otherwise.
-constexpr auto kPatientRest = std::chrono::milliseconds(1);
-/// After a round of pings alone, once nobody has asked for anything for kQuiet.
-constexpr Duration kQuietRest = Duration::millis(20), kQuiet = Duration::seconds(1);
-constexpr unsigned long kTimerSlackNs = 1000;  // the kernel's own would add half as much again to the rest
+/// The sleep after only polls. Thousands arrive each second, and each would otherwise cost a wake-up. A write
+/// that arrives in the meantime waits too.
+constexpr auto kPollSleep = std::chrono::milliseconds(1);
+/// The sleep after only pings of agents, if the member has had no other demand for kQuietTime.
+constexpr Duration kPingSleep = Duration::millis(20);
+constexpr Duration kQuietTime = Duration::seconds(1);
+/// The kernel's default would lengthen kBusySleep by half.
+constexpr unsigned long kTimerSlackNs = 1000;
+
 }  // namespace
 
-SharedLoop::~SharedLoop() { join(); }
+SharedLoop::~SharedLoop() {
+  join();
+}
 
-bool SharedLoop::pays_off() { return usable_cores() <= kFewCores; }
+bool SharedLoop::pays_off() {
+  return usable_cores() <= kFewCores;
+}
 
 void SharedLoop::start(NodeLoop& node) {
-  // From a handler of this thread the node's turn follows anyway.
+  // An event from this thread needs no wake-up, because a turn follows anyway.
   node.mailbox().set_waker([this] {
-    if (!executor_.is_here()) executor_.post([] {});
+    if (!executor_.is_attached_thread()) executor_.post([] {});
   });
   thread_ = std::thread([this, &node] { run(node); });
 }
@@ -41,44 +54,45 @@ void SharedLoop::join() {
 
 void SharedLoop::run(NodeLoop& node) {
   ::prctl(PR_SET_TIMERSLACK, kTimerSlackNs);
-  executor_.begin();
-  uint64_t taken = 0, patient_taken = 0, rally_taken = 0, pings_taken = 0;
-  boost::asio::steady_timer pause(executor_.context());
+  executor_.attach_thread();
+  boost::asio::steady_timer slice_timer(executor_.context());
   while (!node.is_done()) {
-    const uint64_t requests = node.requests_taken() - std::exchange(taken, node.requests_taken());
-    const uint64_t rally = node.rally_taken() - std::exchange(rally_taken, node.rally_taken());
-    const uint64_t patient = node.patient_taken() - std::exchange(patient_taken, node.patient_taken());
-    const uint64_t pings = executor_.pings_taken() - std::exchange(pings_taken, executor_.pings_taken());
-    if (requests != 0 && requests == patient) std::this_thread::sleep_for(kPatientRest);
-    else if (requests - patient - rally >= kBusyRequests) std::this_thread::sleep_for(kRest);
-    else if (pings != 0 && !executor_.has_posted()) std::this_thread::sleep_for(std::chrono::microseconds(node.may_rest(kQuiet, kQuietRest).us));
+    sleep_for_larger_batch(node);
     if (!node.wants_turn() && !executor_.has_posted()) {
       const std::chrono::steady_clock::time_point until(std::chrono::microseconds(node.next_tick().us));
       // run_one_until() rounds up to milliseconds, and a pause between slices is shorter.
-      if (node.has_slices() && pause.expiry() != until) {
-        pause.expires_at(until);
-        pause.async_wait([](boost::system::error_code) {});
+      if (node.has_slices() && slice_timer.expiry() != until) {
+        slice_timer.expires_at(until);
+        slice_timer.async_wait([](boost::system::error_code) {});
       }
       executor_.context().run_one_until(until);
     }
     serve_sockets();
-    executor_.run_posted();
     if (!node.wants_turn()) continue;
     node.turn();
     executor_.run_posted();
   }
   serve_sockets();
-  executor_.run_posted();
 }
 
-void SharedLoop::serve_in_turn() {
-  serve_sockets();
-  executor_.run_posted();
+/// The length of the sleep depends on what the last iteration received.
+void SharedLoop::sleep_for_larger_batch(NodeLoop& node) {
+  const LoadMeter::Counts requests = node.take_request_counts();
+  const uint64_t pings = executor_.take_ping_count();
+  if (requests.polls != 0 && requests.rally_calls + requests.others == 0) {
+    std::this_thread::sleep_for(kPollSleep);
+  } else if (requests.others >= kBusyRequests) {
+    std::this_thread::sleep_for(kBusySleep);
+  } else if (pings != 0 && !executor_.has_posted()) {
+    const Duration sleep = std::min(node.idle_time_left(kQuietTime), kPingSleep);
+    std::this_thread::sleep_for(std::chrono::microseconds(sleep.us));
+  }
 }
 
 void SharedLoop::serve_sockets() {
-  for (int i = 0; i < kRoundMax && executor_.context().poll_one() != 0; ++i) {
-  }
+  for (int i = 0; i < kHandlersPerIterationMax; ++i)
+    if (executor_.context().poll_one() == 0) break;
+  executor_.run_posted();
 }
 
 }  // namespace rallypoint::server

@@ -1,12 +1,15 @@
-// LoopExecutor: an event loop's context, and work put off until the sockets of the present round have been served. Where a
-// thread runs rounds (server/node/shared_loop.h), what it posts itself is queued here: a handler posted to the context would
-// cost a wait for sockets between each two steps of a request, of which a round needs one. Everywhere else, and from
-// other threads, posting is the context's own.
+// LoopExecutor: the Asio context of an event loop, with a cheaper way for the loop to post work to itself.
+//
+// Asio polls the sockets between a handler and the work that it posts, which costs a system call for each
+// step of a request. So a thread that drives the context by hand (server/node/shared_loop.h) can attach
+// itself. What it posts is then queued here until it calls run_posted(). All other threads post to the
+// context.
 #pragma once
 
 #include <atomic>
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/post.hpp>
+#include <cstdint>
 #include <functional>
 #include <thread>
 #include <utility>
@@ -17,30 +20,38 @@ namespace rallypoint::server {
 class LoopExecutor {
  public:
   boost::asio::io_context& context() { return context_; }
-  /// Any thread. The work runs on the loop's, never before post() has returned.
+  /// Any thread may call this. The work runs on the loop's thread, and never inside this call.
   void post(std::function<void()> work) {
-    if (is_here()) later_.push_back(std::move(work));
-    else boost::asio::post(context_, std::move(work));
+    if (is_attached_thread())
+      posted_.push_back(std::move(work));
+    else
+      boost::asio::post(context_, std::move(work));
+  }
+  [[nodiscard]] bool is_attached_thread() const {
+    return attached_.load(std::memory_order_relaxed) == std::this_thread::get_id();
   }
 
-  // For the thread that runs rounds; without one these are not called.
-  void begin() { runner_ = std::this_thread::get_id(); }
-  [[nodiscard]] bool is_here() const { return runner_.load(std::memory_order_relaxed) == std::this_thread::get_id(); }
-  [[nodiscard]] bool has_posted() const { return !later_.empty(); }
-  /// Signs of life and nothing else were read from a client with a held call; how often until now.
-  void took_ping() { ++pings_; }
-  [[nodiscard]] uint64_t pings_taken() const { return pings_; }
-  /// What was posted until now, in that order; what that posts waits for the next call.
+  // Only the loop's thread may call the following methods.
+
+  void attach_thread() { attached_ = std::this_thread::get_id(); }
+  [[nodiscard]] bool has_posted() const { return !posted_.empty(); }
+  /// Runs the queued work in order. Work that is posted meanwhile waits for the next call.
   void run_posted() {
-    running_.swap(later_);
+    running_.swap(posted_);
     for (auto& work : running_) work();
     running_.clear();
   }
 
+  /// Counts a read from an agent's connection that contained only pings.
+  void took_ping() { ++pings_; }
+  /// Returns the number of such reads since the last call.
+  uint64_t take_ping_count() { return std::exchange(pings_, 0); }
+
  private:
   boost::asio::io_context context_{1};
-  std::atomic<std::thread::id> runner_{};
-  std::vector<std::function<void()>> later_, running_;
+  std::atomic<std::thread::id> attached_{};
+  std::vector<std::function<void()>> posted_;
+  std::vector<std::function<void()>> running_;  ///< a member only to keep its capacity
   uint64_t pings_ = 0;
 };
 

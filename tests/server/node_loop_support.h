@@ -67,8 +67,8 @@ class TestNode {
     EXPECT_TRUE(machine.is_ok()) << machine.status();
     log.applied = (*machine)->applied().index;
     settings.requests.session = settings.nonce;
-    NodeLoop::Ports ports;
-    ports.write = [this](std::vector<raft::Write>&& writes, bool may_wait) {
+    NodeLoop::Callbacks callbacks;
+    callbacks.write = [this](std::vector<raft::Write>&& writes, bool may_wait) {
       for (const raft::Write& write : writes) written = write.number, ++writes_made;
       const bool is_next = persisted.value() + writes.size() == written.value();
       std::move(writes.begin(), writes.end(), std::back_inserter(writes_under_way));
@@ -77,21 +77,21 @@ class TestNode {
       keep_durable();
       return true;
     };
-    ports.send = [this](std::vector<raft::Message>&& messages) {
+    callbacks.send = [this](std::vector<raft::Message>&& messages) {
       for (raft::Message& message : messages) {
         const NodeId to = message.to;
         out.push_back({std::move(message), to, 0, {}});
       }
     };
-    ports.send_app = [this](NodeId to, uint8_t type, Bytes payload) { out.push_back({std::nullopt, to, type, std::move(payload)}); };
-    ports.make_snapshot = [this](auto, const raft::SnapshotMeta&) { ++snapshots_wanted; };
-    ports.read_snapshot = [](const raft::SnapshotRead&) {};
-    ports.save_snapshot = [](const SnapshotJob&, auto, const raft::SnapshotMeta&) {};
-    ports.members_changed = [this](const StateMachine& machine) { members = cluster_info_of(machine.applied().membership); };
-    ports.removed = [this](const std::string&) { removed = true; };
-    ports.diverged = [this](const Status& status) { diverged = status; };
-    ports.fatal = [](const Status& status) { ADD_FAILURE() << "the node stops: " << status; };
-    loop = std::make_unique<NodeLoop>(settings, log, std::move(*machine), std::move(ports), clock_);
+    callbacks.send_app = [this](NodeId to, uint8_t type, Bytes payload) { out.push_back({std::nullopt, to, type, std::move(payload)}); };
+    callbacks.make_snapshot = [this](auto, const raft::SnapshotMeta&) { ++snapshots_wanted; };
+    callbacks.read_snapshot = [](const raft::SnapshotRead&) {};
+    callbacks.save_snapshot = [](const SnapshotJob&, auto, const raft::SnapshotMeta&) {};
+    callbacks.members_changed = [this](const StateMachine& machine) { members = cluster_info_of(machine.applied().membership); };
+    callbacks.removed = [this](const std::string&) { removed = true; };
+    callbacks.diverged = [this](const Status& status) { diverged = status; };
+    callbacks.fatal = [](const Status& status) { ADD_FAILURE() << "the node stops: " << status; };
+    loop = std::make_unique<NodeLoop>(settings, log, std::move(*machine), std::move(callbacks), clock_);
   }
   /// The process is killed and started again: what was durable is there.
   void restart() {

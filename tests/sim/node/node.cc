@@ -150,7 +150,7 @@ void SimNode::start() {
   settings.raft.snapshot_chunk_bytes = profile.snapshot_chunk_bytes;
   settings.raft.uncommitted_bytes_max = profile.uncommitted_bytes_max;
   settings.seed = world_.random.next();
-  settings.breath = {};  // each row read or deleted is long work
+  settings.yield_interval = {};  // each row read or deleted is long work
   settings.yield_steps = 1;
   settings.slices_per_turn_max = 1;  // so that writes come between slices
   settings.requests.v3.reads.at_once_keys_max = 2;
@@ -165,13 +165,13 @@ void SimNode::start() {
   settings.requests.v3.watch.fragment_bytes = profile.watch_fragment_bytes;
   settings.requests.v3.watch.progress_every = profile.progress_every;
   settings.requests.v3.watch.catch_up_bytes = profile.watch_fragment_bytes * 2;
-  process_->loop = std::make_unique<server::NodeLoop>(std::move(settings), std::move(booted->restored), std::move(booted->machine), ports(), clock_);
+  process_->loop = std::make_unique<server::NodeLoop>(std::move(settings), std::move(booted->restored), std::move(booted->machine), callbacks(), clock_);
   seen_index_ = {};
   world_.history->started(index_);
   wake({});
 }
 
-server::NodeLoop::Ports SimNode::ports() {
+server::NodeLoop::Callbacks SimNode::callbacks() {
   return {
       .write =
           [this](std::vector<raft::Write>&& writes, bool may_wait) {

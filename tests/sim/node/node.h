@@ -66,7 +66,7 @@ class SimNode {
 
   [[nodiscard]] server::KeptAnswers::Settings answers() const;  ///< how many are kept
   Result<server::Bootstrapped> boot();
-  [[nodiscard]] server::NodeLoop::Ports ports();
+  [[nodiscard]] server::NodeLoop::Callbacks callbacks();
   void send(raft::Message message);
   void send_app(NodeId to, uint8_t type, Bytes payload);
   /// A loop of this life stops the node.

@@ -1,0 +1,130 @@
+#include "server/node/applier.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+#include "server/coordination/cluster_info.h"
+#include "server/obs/logging.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// A longer lag means that the log's disk hangs or that a snapshot is on its way.
+constexpr Duration kApplyLagMax = Duration::seconds(2);
+
+void log_version_changes(ClusterVersion before, ClusterVersion after, const Effects& effects) {
+  const auto number = static_cast<uint32_t>(after);
+  if (after != before) log_info("the cluster version has changed", {{"cluster_version", number}});
+  for (const NodeId member : effects.outdated)
+    log_error(
+        "a member runs an older release, which can't take part in this cluster any more: start it with the "
+        "release of the other members",
+        {{"member", member.value()}, {"cluster_version", number}});
+}
+
+}  // namespace
+
+void Applier::enqueue(std::vector<raft::Entry>&& committed) {
+  std::move(committed.begin(), committed.end(), std::back_inserter(queue_));
+}
+
+void Applier::apply() {
+  StateMachine& machine = *replica_.machine;
+  const ClusterVersion version_before = machine.cluster_version();
+  const std::vector<raft::Entry> entries = std::exchange(queue_, {});
+  Effects effects = execute(entries);
+  lagging_since_.reset();
+  // An older release cannot read a state from before the version was lowered.
+  if (machine.cluster_version() < version_before) observers_.log_compactor.require(replica_.applied());
+  replica_.core.step(raft::Applied{replica_.applied()});
+  if (observers_.requests.incarnation() == 0) adopt_registration();
+  if (replica_.is_leader() && machine.applied().term == replica_.soft.term)
+    replica_.established_in = replica_.soft.term;
+  update_leader_timers();
+
+  observers_.requests.applied(effects, machine, replica_.now, replica_.position());
+  for (const Effects::DigestMark& mark : effects.digest_marks)
+    if (const Status same = observers_.digests.applied(mark); !same.is_ok())
+      return replica_.callbacks.diverged(same);
+  if (effects.members_changed) on_members_changed();
+  log_version_changes(version_before, machine.cluster_version(), effects);
+}
+
+Effects Applier::execute(const std::vector<raft::Entry>& entries) {
+  Effects effects;
+  const Instant began = replica_.time.monotonic();
+  for (const raft::Entry& entry : entries) {
+    replica_.stop_on_error(replica_.machine->apply(entry, effects));
+    observers_.log_compactor.on_applied(entry);
+  }
+  const Instant executed = replica_.time.monotonic();
+  replica_.stop_on_error(replica_.machine->write_batch());
+  const Instant written = replica_.time.monotonic();
+  observers_.view.count_apply(written - began, written - executed);
+  observers_.time_keeper.on_applied(replica_, written);
+  return effects;
+}
+
+/// Once the registration of this process is applied, it may propose commands.
+void Applier::adopt_registration() {
+  const uint64_t incarnation =
+      replica_.machine->sessions().incarnation_of(replica_.id(), replica_.settings.nonce);
+  if (incarnation == 0) return;
+  observers_.requests.set_incarnation(incarnation);
+  observers_.member_requests.set_incarnation(incarnation);
+  replica_.machine->set_local(replica_.id(), incarnation);
+}
+
+void Applier::install(SnapshotInstalled& snapshot) {
+  const Index index = snapshot.machine->applied().index;
+  if (index != snapshot.meta.index)
+    return replica_.callbacks.fatal(
+        Status::data_loss("the installed snapshot's state is at index " + std::to_string(index.value()) +
+                          ", but it was sent as " + std::to_string(snapshot.meta.index.value())));
+  std::erase_if(queue_, [&](const raft::Entry& entry) { return entry.index <= index; });
+  replica_.callbacks.retire_state(std::exchange(replica_.machine, std::move(snapshot.machine)));
+  replica_.machine->set_local(replica_.id(), observers_.requests.incarnation());
+  replica_.machine->set_guard(replica_.settings.guard);
+  lagging_since_.reset();
+  observers_.log_compactor.on_snapshot_installed(index);
+  observers_.time_keeper.on_applied(replica_, replica_.now);
+  observers_.requests.state_replaced(*replica_.machine, replica_.now, replica_.position());
+  on_members_changed();
+}
+
+void Applier::update_leader_timers() {
+  const bool leads = replica_.is_established_leader();
+  AgentLiveness& agents = observers_.requests.agent_liveness();
+  if (leads && !agents.is_promoted()) agents.promote(replica_.machine->rally().runs(), replica_.now);
+  if (!leads && agents.is_promoted()) agents.demote();
+
+  // From cluster version 2 on, leases expire by the cluster time in the log.
+  const bool times_leases = leads && replica_.machine->cluster_version() < ClusterVersion::k2;
+  lease::Lessor& lessor = replica_.machine->v3().lessor();
+  if (times_leases && !lessor.is_promoted())
+    lessor.promote(replica_.now, replica_.settings.election_timeout());
+  if (!times_leases && lessor.is_promoted()) lessor.demote();
+}
+
+void Applier::on_members_changed() {
+  const pb::ClusterInfo info = cluster_info_of(replica_.machine->applied().membership);
+  observers_.member_requests.applied(info);
+  replica_.callbacks.members_changed(*replica_.machine);
+  observers_.view.publish();
+  if (was_removed(info, replica_.id())) on_removed("its removal was committed");
+}
+
+void Applier::on_removed(const std::string& why) {
+  if (std::exchange(removed_, true)) return;
+  observers_.member_requests.removed_self();
+  replica_.callbacks.removed(why);
+}
+
+void Applier::check_lag() {
+  if (replica_.applied() < replica_.core.commit()) note_lag();
+  if (lagging_since_ && replica_.now - *lagging_since_ >= kApplyLagMax)
+    observers_.requests.rally().fell_behind(replica_.now, replica_.position());
+}
+
+}  // namespace rallypoint::server

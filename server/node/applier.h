@@ -1,0 +1,70 @@
+// Applier: applies committed entries and received snapshots to the state machine, and informs the parts that
+// depend on the state.
+//
+// A write is acknowledged from here: apply() passes its result to Requests::applied(). It is durable by then,
+// because Raft commits an entry only after a majority has synced it to its log. The engine is not synced;
+// after a crash the member applies the log again.
+//
+// Owned by the node loop, single-threaded.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "server/coordination/member_requests.h"
+#include "server/node/log_compactor.h"
+#include "server/node/replica.h"
+#include "server/node/time_keeper.h"
+#include "server/node/view_publisher.h"
+
+namespace rallypoint::server {
+
+class Applier {
+ public:
+  /// The parts that are informed when the state changes.
+  struct Observers {
+    Requests& requests;
+    MemberRequests& member_requests;
+    DigestChecker& digests;
+    TimeKeeper& time_keeper;
+    LogCompactor& log_compactor;
+    ViewPublisher& view;
+  };
+  Applier(Replica& replica, Observers observers) : replica_(replica), observers_(observers) {}
+
+  void enqueue(std::vector<raft::Entry>&& committed);
+  [[nodiscard]] bool can_apply() const { return !queue_.empty() && !replica_.is_loading(); }
+  [[nodiscard]] bool has_queued_entry_of(Term term) const {
+    return !queue_.empty() && queue_.back().term == term;
+  }
+  /// Applies all queued entries as one batch of the engine. Requires can_apply().
+  void apply();
+  /// Replaces the state, and drops the queued entries that the snapshot contains.
+  void install(SnapshotInstalled& snapshot);
+
+  /// Starts or stops the timers of agents and leases, which only an established leader runs.
+  void update_leader_timers();
+  /// Stops this member because it was removed from the cluster.
+  void on_removed(const std::string& why);
+
+  /// Notes that the state lacks committed entries. Any progress clears the note.
+  void note_lag() {
+    if (!lagging_since_) lagging_since_ = replica_.now;
+  }
+  /// Sends waiting agents to other members if the state has lagged for long without progress.
+  void check_lag();
+
+ private:
+  Effects execute(const std::vector<raft::Entry>& entries);
+  void adopt_registration();
+  void on_members_changed();
+
+  Replica& replica_;
+  const Observers observers_;
+  std::vector<raft::Entry> queue_;  ///< empty between turns, unless a snapshot is being loaded
+  std::optional<Instant> lagging_since_;
+  bool removed_ = false;
+};
+
+}  // namespace rallypoint::server

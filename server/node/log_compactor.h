@@ -1,0 +1,55 @@
+// LogCompactor: decides when the start of the Raft log is discarded, and how much of it.
+//
+// The engine has no write-ahead log of its own, so an entry may go only after the engine has flushed its
+// effects. A compaction therefore takes two steps: one starts a flush in the background, and the next
+// discards entries up to what is durable by then.
+//
+// Owned by the node loop, single-threaded.
+#pragma once
+
+#include <algorithm>
+#include <cstdint>
+#include <deque>
+
+#include "server/node/replica.h"
+
+namespace rallypoint::server {
+
+class LogCompactor {
+ public:
+  explicit LogCompactor(Replica& replica);
+
+  void on_applied(const raft::Entry& entry) {
+    sizes_.push_back({entry.index, entry.payload.size() + kEntryOverheadBytes});
+    bytes_ += sizes_.back().bytes;
+  }
+  void on_snapshot_installed(Index index);
+  /// Has the log compacted at least up to `index`, however short it is.
+  void require(Index index) { required_ = std::max(required_, index); }
+  /// Called once a second.
+  void step();
+
+  /// True while a downgrade waits for the removal of entries that the older release cannot read.
+  [[nodiscard]] bool delays_downgrade() const;
+
+ private:
+  /// The approximate memory of an entry besides its payload.
+  static constexpr size_t kEntryOverheadBytes = 96;
+  struct EntrySize {
+    Index index;
+    size_t bytes;
+  };
+
+  [[nodiscard]] bool is_due() const;
+  /// The last entry that need not be kept for followers that lag.
+  [[nodiscard]] Index last_unneeded() const;
+
+  Replica& replica_;
+  Index compacted_;  ///< the last entry that was discarded
+  Index required_;
+  std::deque<EntrySize> sizes_;  ///< of the applied entries after compacted_
+  uint64_t bytes_ = 0;           ///< the sum of sizes_
+  bool flush_started_ = false;
+};
+
+}  // namespace rallypoint::server

@@ -1,0 +1,93 @@
+// The input and output of a node loop. Events arrive in its mailbox, and it acts through callbacks. Node
+// connects both to threads, disks and sockets; the simulation connects them to models of these.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <variant>
+#include <vector>
+
+#include "raft/core.h"
+#include "server/api/api.h"
+#include "server/requests/snapshot_streams.h"
+#include "server/state/state_machine.h"
+#include "server/threads/log_loop.h"
+
+namespace rallypoint::server {
+
+class TransportStats;
+
+/// The messages between members that are not part of Raft. The numbers are part of the peer protocol.
+enum PeerAppType : uint8_t {
+  kForwardedCommands = 1,
+  kLeaseQuestions = 2,
+  kLeaseAnswers = 3,
+  kMemberChange = 4,
+  kMemberChangeAnswer = 5,
+  kDigestReport = 6,
+  kAgentReport = 7,
+  kAgentReportAll = 8,  ///< the leader has missed a report and asks for a full one
+};
+
+struct PeerApp {
+  NodeId from;
+  uint8_t type;  ///< a PeerAppType; unknown types are ignored
+  Bytes payload;
+};
+/// The process of a peer has ended.
+struct PeerLost {
+  NodeId peer;
+  Term heard_in = {};  ///< the term in which a deferred event arrived; 0 = the current term
+};
+/// A peer says that this member was removed from the cluster.
+struct PeerRemovedUs {
+  NodeId peer;
+};
+/// The snapshotter has loaded a snapshot from the leader. The log already begins after it.
+struct SnapshotInstalled {
+  std::unique_ptr<StateMachine> machine;
+  raft::SnapshotMeta meta;
+};
+/// The snapshotter could not make a snapshot for a follower.
+struct SnapshotFailed {
+  Status status;
+};
+/// Ends the loop. A leader first tries to transfer leadership.
+struct Shutdown {};
+
+using NodeEvent = std::variant<std::vector<Request>, std::vector<raft::Message>, PeerApp, PeerLost,
+                               PeerRemovedUs, raft::Persisted, SnapshotInstalled, raft::SnapshotReady,
+                               raft::SnapshotBytes, SnapshotPart, SnapshotFailed, Shutdown>;
+
+/// All are called on the loop's thread. Unless a comment says otherwise, they must be set and must not block.
+struct NodeCallbacks {
+  /// Appends to the log. If `may_wait`, it may block until the writes are durable and return true. Otherwise
+  /// it returns false, and raft::Persisted arrives later.
+  std::function<bool(std::vector<raft::Write>&&, bool may_wait)> write;
+  std::function<void(std::vector<raft::Message>&&)> send;
+  std::function<void(NodeId to, uint8_t type, Bytes payload)> send_app;
+  /// These two serve a follower that needs a snapshot.
+  std::function<void(std::shared_ptr<storage::Engine>, const raft::SnapshotMeta&)> make_snapshot;
+  std::function<void(const raft::SnapshotRead&)> read_snapshot;
+  /// Serves a client that saves a snapshot.
+  std::function<void(const SnapshotJob&, std::shared_ptr<storage::Engine>, const raft::SnapshotMeta&)>
+      save_snapshot;
+  /// Takes the state that a snapshot has replaced, because closing a large state takes long.
+  std::function<void(std::unique_ptr<StateMachine>)> retire_state = [](auto) {};
+  /// A membership change or a member's registration was applied.
+  std::function<void(const StateMachine&)> members_changed;
+  /// This member was removed from the cluster and must stop. Called once.
+  std::function<void(const std::string& why)> removed;
+  /// This member's state differs from the majority's. It must stop and never use this data again.
+  std::function<void(const Status&)> diverged;
+  /// This member must stop at once.
+  std::function<void(const Status&)> fatal;
+  /// Reads and writes the sockets in the middle of a turn. Null if other threads own the sockets.
+  std::function<void()> serve = nullptr;
+  const LogStats* log_stats = nullptr;         ///< for the view; may be null
+  const TransportStats* peer_stats = nullptr;  ///< for the view; may be null
+};
+
+}  // namespace rallypoint::server

@@ -1,0 +1,49 @@
+// NodeSettings: the parameters of a node loop. Node derives them from the options, and tests set them
+// directly. They never change while the loop runs.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "raft/core.h"
+#include "server/coordination/auto_compactor.h"
+#include "server/coordination/digest_checker.h"
+#include "server/requests/requests.h"
+#include "server/state/state_machine.h"
+
+namespace rallypoint::server {
+
+struct NodeSettings {
+  raft::Config raft;
+  uint64_t seed = 0;  ///< seeds the election jitter
+  uint64_t cluster_id = 0;
+  Duration tick = Duration::millis(10);
+
+  /// The log is compacted after this many entries (--snapshot-count).
+  uint64_t compact_entries = 10000;
+  /// A compaction keeps this many entries for followers that lag a little.
+  uint64_t keep_entries = 5000;
+  /// The log is also compacted when it takes this much memory. At most half of that is kept.
+  uint64_t compact_bytes = 64 << 20;
+  AutoCompaction auto_compaction;
+  Duration digest_period = DigestChecker::kPeriod;
+
+  /// During long work on the state, the loop answers the other members at this interval.
+  Duration yield_interval = Duration::millis(50);
+  /// It reads the clock once in this many calls of yield_point().
+  uint32_t yield_steps = 256;
+  /// Bounds a turn under a simulated clock. With a real clock, SlicePacer ends the slices sooner.
+  uint32_t slices_per_turn_max = 256;
+
+  uint64_t nonce = 0;  ///< random per process; identifies its registration
+  std::string name;
+  std::vector<std::string> client_urls;
+  StateSettings state;
+  Requests::Limits requests;
+  ApplyGuard* guard = nullptr;  ///< skips commands that crashed an earlier process; may be null
+
+  [[nodiscard]] Duration election_timeout() const { return Duration::micros(tick.us * raft.election_ticks); }
+};
+
+}  // namespace rallypoint::server

@@ -1,0 +1,108 @@
+#include "server/node/peer_messages.h"
+
+#include "server/obs/logging.h"
+
+namespace rallypoint::server {
+
+void PeerMessages::receive(const PeerApp& message) {
+  switch (message.type) {
+    case kLeaseAnswers:
+      return requests_.lease_coordinator().on_answers(message.payload, *replica_.machine,
+                                                      replica_.position());
+    case kAgentReportAll:
+      return requests_.agent_liveness().report_all();
+    case kMemberChangeAnswer:
+      return membership_.on_answer(message.payload, replica_.now);
+    default:
+      if (replica_.is_leader()) receive_as_leader(message);
+  }
+}
+
+void PeerMessages::receive_as_leader(const PeerApp& message) {
+  switch (message.type) {
+    case kForwardedCommands:
+      return proposer_.on_forwarded(message.from, message.payload);
+    case kLeaseQuestions:
+      return requests_.lease_coordinator().on_questions(message.from, message.payload);
+    case kDigestReport:
+      return digests_.on_report(message.from, message.payload);
+    case kAgentReport:
+      if (!accept_agent_report(message.from, message.payload))
+        replica_.callbacks.send_app(message.from, kAgentReportAll, {});
+      return;
+    case kMemberChange:
+      if (auto change = MembershipCoordinator::decode(message.from, message.payload))
+        start_member_change(*change);
+      return;
+    default:
+      return;  // A newer release may send other types.
+  }
+}
+
+void PeerMessages::send_member_changes() {
+  if (replica_.has_leader()) {
+    for (const pb::MemberChange& change : membership_.take_due(replica_.now)) {
+      if (replica_.is_leader())
+        start_member_change(change);
+      else
+        replica_.send_to_leader(kMemberChange, Bytes(change.SerializeAsString()));
+    }
+  }
+  for (auto& [to, answer] : membership_.take_answers(replica_.now))
+    replica_.callbacks.send_app(to, kMemberChangeAnswer, std::move(answer));
+  for (auto& [call, reply] : membership_.requests().take_replies()) {
+    reply.raft_index = replica_.applied().value();
+    reply.raft_term = replica_.soft.term.value();
+    requests_.replies().add(call, std::move(reply));
+  }
+}
+
+void PeerMessages::start_member_change(const pb::MemberChange& change) {
+  auto event = membership_.ask(change, replica_.core, *replica_.machine, replica_.is_established_leader());
+  if (!event) return;
+  replica_.core.step(std::move(*event));
+  process_output_();  // The next change is judged by the result of this one.
+}
+
+void PeerMessages::send_lease_questions() {
+  if (replica_.is_leader()) return requests_.take_lease_questions_here(replica_.now);
+  if (!replica_.has_leader()) return;
+  if (Bytes questions = requests_.take_lease_questions(replica_.now); !questions.empty())
+    replica_.send_to_leader(kLeaseQuestions, std::move(questions));
+}
+
+void PeerMessages::send_lease_answers() {
+  for (auto& [to, answers] : requests_.lease_coordinator().take_answers(replica_.applied()))
+    replica_.callbacks.send_app(to, kLeaseAnswers, std::move(answers));
+}
+
+void PeerMessages::send_agent_report() {
+  if (!replica_.has_leader()) return;
+  Bytes report = requests_.agent_liveness().take_report(replica_.now);
+  if (report.empty()) return;
+  if (!replica_.is_leader()) return replica_.send_to_leader(kAgentReport, std::move(report));
+  if (!accept_agent_report(replica_.id(), report)) requests_.agent_liveness().report_all();
+}
+
+bool PeerMessages::accept_agent_report(NodeId from, const Bytes& report) {
+  return requests_.agent_liveness().on_report(from, report, replica_.machine->rally().runs(), replica_.now);
+}
+
+void PeerMessages::exchange_digests() {
+  if (!replica_.has_leader()) return;
+  if (Bytes report = digests_.take_report(); !report.empty()) {
+    if (replica_.is_leader())
+      digests_.on_report(replica_.id(), report);
+    else
+      replica_.send_to_leader(kDigestReport, std::move(report));
+  }
+  if (replica_.is_established_leader()) {
+    const Status same = digests_.tick(*replica_.machine, requests_.proposals(), replica_.now);
+    if (!same.is_ok()) return replica_.callbacks.diverged(same);
+  }
+  const bool differs = !digests_.difference().empty();
+  if (differs && !difference_logged_) log_error(digests_.difference());
+  difference_logged_ = differs;
+}
+
+}  // namespace rallypoint::server

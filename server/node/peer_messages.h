@@ -1,0 +1,55 @@
+// PeerMessages: carries the messages that members exchange outside of Raft (PeerAppType) between the
+// transport and the classes of server/coordination/. Each exchange is between a member and the leader. On the
+// leader, its own messages take a short cut. Messages may be lost, and their senders repeat them.
+//
+// Owned by the node loop, single-threaded.
+#pragma once
+
+#include <functional>
+#include <utility>
+
+#include "server/coordination/membership_coordinator.h"
+#include "server/node/proposer.h"
+#include "server/node/replica.h"
+
+namespace rallypoint::server {
+
+class PeerMessages {
+ public:
+  /// `process_output` must handle all pending output of the core.
+  PeerMessages(Replica& replica, Requests& requests, Proposer& proposer, MembershipCoordinator& membership,
+               DigestChecker& digests, std::function<void()> process_output)
+      : replica_(replica),
+        requests_(requests),
+        proposer_(proposer),
+        membership_(membership),
+        digests_(digests),
+        process_output_(std::move(process_output)) {}
+
+  void receive(const PeerApp& message);
+
+  /// Sends requested membership changes to the leader, and their results to members and clients.
+  void send_member_changes();
+  void send_lease_questions();
+  void send_lease_answers();
+  /// Tells the leader which agents are connected to this member.
+  void send_agent_report();
+  /// Reports this member's digest. The leader also compares the reports.
+  void exchange_digests();
+
+ private:
+  void receive_as_leader(const PeerApp& message);
+  void start_member_change(const pb::MemberChange& change);
+  /// Returns false if an earlier report of that member is missing.
+  bool accept_agent_report(NodeId from, const Bytes& report);
+
+  Replica& replica_;
+  Requests& requests_;
+  Proposer& proposer_;
+  MembershipCoordinator& membership_;
+  DigestChecker& digests_;
+  const std::function<void()> process_output_;
+  bool difference_logged_ = false;
+};
+
+}  // namespace rallypoint::server

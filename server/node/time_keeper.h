@@ -1,0 +1,48 @@
+// TimeKeeper: connects the cluster clock (server/coordination/cluster_clock.h) with the log.
+//
+// The state knows the time only from the stamps of entries. So a leader proposes an empty entry when a
+// deadline has passed or the cluster version must change. While deadlines are pending it also proposes time
+// marks, from which the next leader continues to count.
+//
+// Owned by the node loop, single-threaded.
+#pragma once
+
+#include <optional>
+#include <vector>
+
+#include "server/coordination/cluster_clock.h"
+#include "server/node/replica.h"
+#include "server/state/entry.h"
+
+namespace rallypoint::server {
+
+class TimeKeeper {
+ public:
+  /// Continues from the newest time mark in `log`, if this machine made it and has not rebooted since.
+  TimeKeeper(const NodeSettings& settings, const std::vector<raft::Entry>& log, Instant state_time,
+             const Clock& time);
+
+  [[nodiscard]] Instant cluster_time(Instant monotonic) const { return clock_.now(monotonic); }
+  /// The time for an entry that is proposed in this turn.
+  [[nodiscard]] EntryTime stamp(const Replica& replica) const {
+    return {clock_.now(replica.now), replica.time.wall_unix_ns()};
+  }
+
+  void begin_turn(Instant now);
+  /// Entries or a snapshot were applied at the monotonic time `at`.
+  void on_applied(const Replica& replica, Instant at);
+  void on_new_leader(const Replica& replica);
+  void stop_leading() { clock_.leave_office(); }
+  /// Proposes an empty entry or a time mark if one is due. At most one of them is in flight.
+  void propose_if_due(Replica& replica);
+
+ private:
+  void propose_mark_if_due(Replica& replica, Instant deadline);
+  void propose(Replica& replica, Bytes entry);
+
+  ClusterClock clock_;
+  Index last_proposed_;
+  std::optional<Instant> last_mark_;  ///< in cluster time
+};
+
+}  // namespace rallypoint::server

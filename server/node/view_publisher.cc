@@ -1,0 +1,176 @@
+#include "server/node/view_publisher.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "server/coordination/cluster_info.h"
+#include "server/transport/transport.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// The default of etcd's --warning-apply-duration.
+constexpr Duration kSlowApply = Duration::millis(100);
+
+/// False while the membership still names a data directory that this member has lost.
+bool names_our_directory(const raft::Membership& membership, const raft::Config& config) {
+  const raft::Member* self = raft::find_member(membership, config.id);
+  if (self == nullptr) return false;
+  // A learner's directory is recorded when it is promoted.
+  const bool is_new_learner =
+      self->directory.is_zero() && raft::find_in(membership.learners, self->id) != nullptr;
+  return self->directory == config.directory || is_new_learner;
+}
+
+ViewRole view_role_of(const Replica& replica) {
+  if (replica.is_leader()) return ViewRole::kLeader;
+  if (replica.soft.role != raft::Role::kFollower) return ViewRole::kCandidate;
+  return is_learner_by_choice(replica.machine->applied().membership, replica.id()) ? ViewRole::kLearner
+                                                                                   : ViewRole::kFollower;
+}
+
+}  // namespace
+
+ViewPublisher::ViewPublisher(const Replica& replica, const Requests& requests, const DigestChecker& digests,
+                             const LogCompactor& log_compactor)
+    : replica_(replica), requests_(requests), digests_(digests), log_compactor_(log_compactor) {
+  counted_.cluster_id = replica.settings.cluster_id;
+  counted_.member_id = replica.id().value();
+  counted_.start_unix_ns = replica.time.wall_unix_ns();
+}
+
+ClusterView ViewPublisher::view() const {
+  const std::lock_guard lock(mutex_);
+  ClusterView view = published_;
+  view.moved_at.us = active_at_us_.load(std::memory_order_relaxed);
+  return view;
+}
+
+void ViewPublisher::publish() {
+  published_at_ = replica_.now;
+  ClusterView view = counted_;
+  add_members(view);
+  add_raft_state(view);
+  add_traffic(view);
+  add_store(view);
+  const std::lock_guard lock(mutex_);
+  published_ = std::move(view);
+}
+
+void ViewPublisher::count_received(const raft::Message& message) {
+  if (std::holds_alternative<raft::AppendRequest>(message.body)) ++counted_.append_requests_received;
+  if (replica_.is_leader()) followers_.received(message, replica_.now);
+}
+
+void ViewPublisher::count_sent(const raft::Message& message) {
+  if (std::holds_alternative<raft::AppendRequest>(message.body)) ++counted_.append_requests_sent;
+  followers_.sent(message, replica_.now);
+}
+
+void ViewPublisher::count_apply(Duration total, Duration engine_write) {
+  counted_.commits.add(engine_write);
+  if (total > kSlowApply) ++counted_.slow_applies;
+}
+
+void ViewPublisher::count_new_leader() {
+  ++counted_.leader_changes;
+  counted_.leader_start_unix_ns = replica_.time.wall_unix_ns();
+  followers_.clear();
+}
+
+void ViewPublisher::add_members(ClusterView& view) const {
+  const raft::Membership& membership = replica_.machine->applied().membership;
+  const auto& registered = replica_.machine->attributes();
+  const pb::ClusterInfo cluster = cluster_info_of(membership);
+  for (const auto& info : cluster.members()) {
+    const NodeId id(info.id());
+    Member member{info.id(),
+                  info.name(),
+                  {info.peer_urls().begin(), info.peer_urls().end()},
+                  {},
+                  is_learner_by_choice(membership, id)};
+    if (const auto it = registered.find(id); it != registered.end()) {
+      member.name = it->second.name;
+      member.client_urls = it->second.client_urls;
+    } else if (id == replica_.id()) {
+      member.client_urls = replica_.settings.client_urls;  // It is about to register these.
+    }
+    view.members.push_back(std::move(member));
+  }
+  std::sort(view.members.begin(), view.members.end(),
+            [](const Member& a, const Member& b) { return a.id < b.id; });
+  view.removed_members.assign(cluster.removed().begin(), cluster.removed().end());
+}
+
+const char* ViewPublisher::unhealthy_reason() const {
+  const raft::Membership& membership = replica_.machine->applied().membership;
+  if (replica_.machine->founding() == 0 && membership.voters.size() > 1)
+    return "the first start waits until all members of --initial-cluster run";
+  if (requests_.incarnation() == 0) return "not registered with a leader yet";
+  if (!names_our_directory(membership, replica_.settings.raft) || will_vote(membership, replica_.id()))
+    return "catching up with the leader; this member does not vote yet";
+  return "";
+}
+
+void ViewPublisher::add_raft_state(ClusterView& view) const {
+  view.leader_id = replica_.soft.leader.value();
+  view.role = view_role_of(replica_);
+  view.raft_term = replica_.soft.term.value();
+  view.commit_index = replica_.core.commit().value();
+  view.applied_index = replica_.applied().value();
+  view.unhealthy_reason = unhealthy_reason();
+  view.difference = digests_.difference();
+  if (const auto& downgrade = replica_.machine->downgrade()) view.downgrade_to = downgrade->to;
+  view.cluster_version = log_compactor_.delays_downgrade() ? replica_.settings.state.newest
+                                                           : replica_.machine->cluster_version();
+}
+
+void ViewPublisher::add_traffic(ClusterView& view) const {
+  view.proposals_pending = requests_.writes_waiting();
+  view.proposals_failed = requests_.writes_failed();
+  view.slow_reads = requests_.slow_reads();
+  view.failed_reads = requests_.reads_failed();
+  if (const LogStats* log = replica_.callbacks.log_stats) {
+    view.wal_syncs = log->syncs.picture();
+    view.wal_bytes_written = log->bytes;
+  }
+  if (replica_.is_leader())
+    for (const Member& member : view.members)
+      if (member.id != view.member_id) view.followers.push_back(followers_.of(NodeId(member.id)));
+  if (const TransportStats* peers = replica_.callbacks.peer_stats)
+    peers->each_peer([&view](NodeId peer, const PeerTraffic& traffic) {
+      view.peers.push_back({peer.value(), traffic.sent_bytes, traffic.received_bytes, traffic.dropped});
+    });
+}
+
+void ViewPublisher::add_store(ClusterView& view) const {
+  StateMachine& machine = *replica_.machine;
+  const mvcc::Keyspace& keyspace = machine.v3().keyspace();
+  const lease::Lessor& lessor = machine.v3().lessor();
+  const watch::WatchHub& hub = requests_.v3().hub();
+  view.store = {.revision = keyspace.revision(),
+                .compacted = std::max<int64_t>(keyspace.compacted(), 0),
+                .keys = keyspace.keys(),
+                .leases = lessor.size(),
+                .puts = keyspace.counts().puts,
+                .deletes = keyspace.counts().deletes,
+                .ranges = keyspace.counts().ranges,
+                .txns = keyspace.counts().txns,
+                .leases_granted = lessor.counts().granted,
+                .leases_revoked = lessor.counts().revoked,
+                .leases_expired = lessor.counts().expired,
+                .leases_renewed = lessor.counts().renewed,
+                .watchers = hub.watchers(),
+                .slow_watchers = hub.slow_watchers(),
+                .watch_streams = hub.streams(),
+                .events = hub.events_sent()};
+  view.db_bytes = machine.engine()->bytes_used();
+  view.db_bytes_in_use = static_cast<uint64_t>(keyspace.live_bytes());
+  view.quota_bytes = requests_.v3().quota_bytes();
+  for (const auto& [alarm, by_quota] : machine.v3().alarms())
+    view.alarms.push_back({alarm.first, alarm.second});
+  view.v2 = machine.tree().stats();
+  view.v2_watchers = requests_.watchers();
+}
+
+}  // namespace rallypoint::server

@@ -1,0 +1,59 @@
+// ViewPublisher: keeps the node loop's statistics, and publishes a ClusterView for other threads. Status
+// pages, health checks and metrics read that copy, so they work even while the loop is blocked.
+//
+// Owned by the node loop. Any thread may call view(); only the loop's thread may call the other methods.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <mutex>
+
+#include "server/coordination/follower_stats.h"
+#include "server/node/log_compactor.h"
+#include "server/node/replica.h"
+
+namespace rallypoint::server {
+
+class ViewPublisher {
+ public:
+  ViewPublisher(const Replica& replica, const Requests& requests, const DigestChecker& digests,
+                const LogCompactor& log_compactor);
+
+  [[nodiscard]] ClusterView view() const;
+  void publish();
+  void publish_if_due() {
+    if (replica_.now - published_at_ >= kInterval) publish();
+  }
+  /// Shows health checks that the loop is making progress.
+  void set_active_at(Instant now) { active_at_us_.store(now.us, std::memory_order_relaxed); }
+
+  void count_received(const raft::Message& message);
+  void count_sent(const raft::Message& message);
+  /// A batch of entries took `total` to apply, of which `engine_write` went into writing it to the engine.
+  void count_apply(Duration total, Duration engine_write);
+  void count_late_heartbeat() { ++counted_.late_heartbeats; }
+  void count_new_leader();
+
+ private:
+  static constexpr Duration kInterval = Duration::millis(50);
+
+  void add_members(ClusterView& view) const;
+  void add_raft_state(ClusterView& view) const;
+  void add_traffic(ClusterView& view) const;
+  void add_store(ClusterView& view) const;
+  [[nodiscard]] const char* unhealthy_reason() const;
+
+  const Replica& replica_;
+  const Requests& requests_;
+  const DigestChecker& digests_;
+  const LogCompactor& log_compactor_;
+  ClusterView counted_;  ///< only the constant fields and those that this class counts
+  FollowerStats followers_;
+  Instant published_at_;
+
+  std::atomic<int64_t> active_at_us_{0};
+  mutable std::mutex mutex_;
+  ClusterView published_;  ///< guarded by mutex_
+};
+
+}  // namespace rallypoint::server
