@@ -6,6 +6,16 @@ project(rallypoint VERSION 0.1.0 LANGUAGES CXX)
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 set(CMAKE_CXX_EXTENSIONS OFF)
+
+# Other projects get only the client library (client/README.md).
+include(CMakeDependentOption)
+cmake_dependent_option(RALLY_CLIENT_ONLY "build only rallypoint::client, which needs no RocksDB or jemalloc" OFF PROJECT_IS_TOP_LEVEL ON)
+option(RALLY_INSTALL "build rallypoint::client, and let 'cmake --install' install it and the server" ${PROJECT_IS_TOP_LEVEL})
+if(RALLY_CLIENT_ONLY)
+  add_subdirectory(client/package)
+  return()
+endif()
+
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 set(RALLY_SANITIZE "" CACHE STRING "comma-separated sanitizers, e.g. address,undefined")
 option(RALLY_FUZZ "instrument the server for libFuzzer, and build its targets too (needs clang)" OFF)
@@ -155,6 +165,9 @@ rally_library(rally_v3 SOURCES server/api/v3/*.cc server/auth/*.cc ${seams} LINK
 rally_library(rally_api SOURCES server/api/rally/*.cc LINKS rally_v3 rally_rendezvous)
 rally_library(rally_net SOURCES client/net/*.cc LINKS rally_base OpenSSL::SSL Boost::headers Threads::Threads)
 rally_library(rally_client SOURCES client/*.cc LINKS rally_net rally_etcd_api rally_rendezvous rally_base rally_nghttp2 Boost::headers Threads::Threads)
+# Only tests link this one. Users get the light API from client/package.
+rally_library(rally_light SOURCES client/light/*.cc LINKS rally_client)
+target_compile_options(rally_light PRIVATE -O0)
 rally_library(rally_cli SOURCES client/cli/*.cc LINKS rally_client rally_snapshot rally_spdlog OpenSSL::SSL)
 # Each compilation that sees CLI11 generates code for all of it, which takes 10 s and more, and commands need no speed.
 set_target_properties(rally_cli PROPERTIES UNITY_BUILD_BATCH_SIZE 0)
@@ -202,6 +215,11 @@ if(TARGET rally_server AND EXISTS ${CMAKE_SOURCE_DIR}/server/main.cc)
     endif()
     target_link_libraries(rallypoint PRIVATE rally_jemalloc)  # the sanitizers bring their own
   endif()
+endif()
+
+if(RALLY_INSTALL)
+  add_subdirectory(client/package)
+  install(TARGETS rallypoint COMPONENT server)
 endif()
 
 # `pip install` needs no test libraries, and the Python package's sdist has no tests.

@@ -83,6 +83,9 @@ target_link_libraries(test_agent PRIVATE rally_flags rally_client)
 # Likewise writers, a watch and a lease.
 add_executable(test_client_workload client/workload.cc)
 target_link_libraries(test_client_workload PRIVATE rally_flags rally_client)
+add_executable(test_client_driver client/cpp/driver.cc)
+target_link_libraries(test_client_driver PRIVATE rally_flags rally_light)
+target_compile_options(test_client_driver PRIVATE -O0)
 
 include(${CMAKE_CURRENT_SOURCE_DIR}/sim/sim.cmake OPTIONAL)
 include(${CMAKE_CURRENT_SOURCE_DIR}/bench/bench.cmake OPTIONAL)
