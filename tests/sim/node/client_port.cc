@@ -80,7 +80,7 @@ uint64_t ClientPort::call(size_t index, const Make& make, Handler handler) {
     return token;
   }
   const Open& open = calls_[token] = {index, node.life(), std::move(handler), false};
-  server::Request request = make({&node.sink(), token});
+  server::Request request = make({&node.sink(), token, caller_});
   const Duration patience = patience_of(request);
   const Duration hop = send(open, std::move(request));
   if (patience.us > 0) check_answered(token, world_.now() + hop, Duration::micros(patience.us + patience.us * world_.profile.drift_ppm / 1'000'000));
@@ -91,7 +91,7 @@ void ClientPort::more(uint64_t token, const Make& make) {
   auto it = calls_.find(token);
   if (it == calls_.end() || it->second.ended) return;
   SimNode& node = world_.node(it->second.node);
-  if (node.is_up() && node.life() == it->second.life) send(it->second, make({&node.sink(), token}));
+  if (node.is_up() && node.life() == it->second.life) send(it->second, make({&node.sink(), token, caller_}));
 }
 
 void ClientPort::hang_up(uint64_t token) {

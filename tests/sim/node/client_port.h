@@ -34,6 +34,8 @@ class ClientPort {
 
   explicit ClientPort(World& world) : world_(world), last_in_(world.profile.nodes), last_out_(world.profile.nodes) {}
 
+  /// Who makes the calls from now on, unless their `make` says otherwise.
+  void set_caller(auth::Caller caller) { caller_ = caller; }
   /// A new call at a member; `make` gets the call and gives the request. Returns its token.
   uint64_t call(size_t node, const Make& make, Handler handler);
   /// A write with an idempotency key: while it is not known whether it was done, it is sent again through any member, at most so many
@@ -62,6 +64,7 @@ class ClientPort {
   std::map<uint64_t, Open> calls_;
   std::vector<Instant> last_in_, last_out_;
   uint64_t next_ = 1;
+  auth::Caller caller_ = auth::Caller::kAnonymous;
 };
 
 }  // namespace rallypoint::node_sim

@@ -1,6 +1,7 @@
 #include "tests/sim/node/cluster.h"
 
 #include "tests/sim/node/agent.h"
+#include "tests/sim/node/auth_client.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/history.h"
 #include "tests/sim/node/kv_client.h"
@@ -49,6 +50,10 @@ class Cluster {
     until("there is a leader", Duration::seconds(30), [&] { return leader() != nullptr; });
     if (profile_.upgraded_at.us == 0)
       until("cluster version 2", Duration::seconds(10), [&] { return leader() != nullptr && leader()->machine().cluster_version() >= ClusterVersion::k2; });
+    if (profile_.authentication) {
+      auth_.start();
+      until("authentication is on", Duration::seconds(20), [&] { return auth_.is_enabled(); });
+    }
     for (auto& client : kv_) client->start();
     for (auto& client : watches_) client->start();
     for (auto& client : leases_) client->start();
@@ -166,6 +171,7 @@ class Cluster {
   Gathering gathering_;
   Counter counter_;
   Launcher launcher_{world_};
+  AuthClient auth_{world_};
   std::vector<std::unique_ptr<SimNode>> nodes_;
   std::vector<std::unique_ptr<KvClient>> kv_, provers_;
   std::vector<std::unique_ptr<WatchClient>> watches_;

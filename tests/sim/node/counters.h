@@ -69,6 +69,11 @@ class Counters {
       {"leases found gone", 0},
       {"leases renewed", 0},
       {"leases revoked", 0},
+      // permissions
+      {"calls denied", 0},
+      {"calls permitted", 0},
+      {"permissions changed", 0},
+      {"watchers canceled by revocation", 0},
       // rendezvous
       {"agents died", 0},
       {"agents replaced", 0},

@@ -53,6 +53,7 @@ Profile Profile::draw(Random& random) {
     p.pause_max = Duration::millis(6000);
   }
   if (p.upgraded_at.us == 0) p.answers_max = random.between(1, 8);
+  p.authentication = p.upgraded_at.us == 0 && random.chance(1, 2);
   return p;
 }
 

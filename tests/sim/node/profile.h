@@ -38,6 +38,7 @@ struct Profile {
   // clients
   size_t kv_clients = 4, watch_clients = 4, lease_clients = 2, agents = 4, adders = 1;
   size_t keys = 5;
+  bool authentication = false;
   Duration think_max;
 
   static Profile draw(Random& random);

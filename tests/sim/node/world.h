@@ -72,6 +72,7 @@ inline constexpr const char* kRound = "one decision per round, the same for all"
 inline constexpr const char* kRank = "a rank has one holder, inside the world";
 inline constexpr const char* kJoin = "every join ends or is explained";
 inline constexpr const char* kStore = "worker store: every call counts once";
+inline constexpr const char* kPermissions = "calls follow the permissions of their time";
 inline constexpr const char* kAnswers = "every call has one answer";
 inline constexpr const char* kStops = "a node stops only for a fault of its disk";
 inline constexpr const char* kProgress = "progress after healing";
