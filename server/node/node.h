@@ -34,6 +34,8 @@ class Node final : public Backend, public TransportHandler {
   void submit(std::vector<Request>&& requests) override;
   [[nodiscard]] ClusterView cluster_view() const override;
   [[nodiscard]] uint64_t cluster_id() const override { return cluster_id_; }
+  [[nodiscard]] std::shared_ptr<const auth::Policy> auth_policy() const override { return loop_->published_policy().get(); }
+  [[nodiscard]] uint64_t auth_serial() const override { return loop_->published_policy().serial(); }
 
  private:
   void on_messages(std::vector<raft::Message>&& messages) override;
