@@ -25,11 +25,11 @@
 #include "server/node/peer_messages.h"
 #include "server/node/proposer.h"
 #include "server/node/replica.h"
-#include "server/node/slice_pacer.h"
 #include "server/node/tick_planner.h"
 #include "server/node/time_keeper.h"
 #include "server/node/view_publisher.h"
 #include "server/threads/mailbox.h"
+#include "server/threads/slice_pacer.h"
 
 namespace rallypoint::server {
 

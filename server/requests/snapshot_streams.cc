@@ -46,6 +46,7 @@ void SnapshotStreams::remove(uint64_t id) {
 }
 
 std::vector<SnapshotJob> SnapshotStreams::take_jobs(Index applied) {
+  for (const auto& [number, dump] : dumps_) dump.shared->set_applied(applied);
   for (auto& [id, client] : clients_) {
     if (client.dump != 0) continue;
     if (dumps_.empty() || dumps_.rbegin()->second.applied < client.needs) {

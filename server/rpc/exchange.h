@@ -33,6 +33,7 @@ struct HttpRequest {
   std::string_view content_type;
   std::string_view body;
   std::span<const HttpField> metadata;  ///< what gRPC would call so: see http1_parser.h
+  std::string* body_storage = nullptr;  ///< if set, a handler may move from it instead of copying `body`
   [[nodiscard]] bool is_get() const { return method == "GET" || method == "HEAD"; }
   /// The value of a field of `metadata`, or nothing.
   [[nodiscard]] std::string_view field(std::string_view name) const {

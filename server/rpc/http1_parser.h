@@ -96,6 +96,8 @@ class Http1Parser final : public boost::beast::http::basic_parser<true> {
     if (length && *length <= Http1Request::kKeptBodyBytes) request_.body.reserve(*length);
   }
   size_t on_body_impl(string_view part, error_code& error) override {
+    // A string that doubles would copy megabytes in one turn of the loop.
+    if (request_.body.size() >= Http1Request::kKeptBodyBytes) request_.body.reserve(content_length().value_or(0));
     request_.body.append(part.data(), part.size());
     if (is_form_) {  // The limit applies to the decoded size, in which %XX is one byte.
       escapes_ += static_cast<size_t>(std::count(part.begin(), part.end(), '%'));

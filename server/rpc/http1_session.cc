@@ -15,7 +15,7 @@ namespace http = boost::beast::http;
 using boost::system::error_code;
 
 namespace {
-constexpr size_t kReadBytesMin = 4 << 10;
+constexpr size_t kReadBytesMin = 4 << 10, kLargeBodyReadBytes = 16 << 10;
 /// What one connection may write, and how many pipelined requests it may begin, before the others have their turn.
 constexpr size_t kTurnOutputBytes = 256 << 10, kTurnRequests = 4;
 }  // namespace
@@ -50,7 +50,7 @@ void Http1Session::read() {
   reading_ = true;
   // Room is made when there is something to read: parse() may have emptied the buffer by then, and its room lies elsewhere.
   stream_.async_wait_readable(while_open([this](error_code error) {
-    const size_t room = std::max(kReadBytesMin, input_.capacity() - input_.size());
+    const size_t room = std::max(partial_.is_counted() ? kLargeBodyReadBytes : kReadBytesMin, input_.capacity() - input_.size());
     size_t bytes = 0;
     if (!error) bytes = stream_.read_some(input_.prepare(std::min<size_t>(room, 64 << 10)), error);
     on_read(error, bytes);
@@ -81,7 +81,9 @@ void Http1Session::on_read(error_code error, size_t bytes) {
       return loop_.become_http2(*this, std::move(stream_), std::string(static_cast<const char*>(received.data()), received.size()));
     }
   }
-  resume();
+  // A large body gets one read per turn of the loop.
+  if (partial_.is_counted()) resume_later();
+  else resume();
 }
 
 void Http1Session::on_ready(ReadySockets::Ready ready) {
@@ -187,6 +189,7 @@ void Http1Session::dispatch() {
   if (mark != std::string_view::npos) request.query = request.target.substr(mark + 1);
   request.content_type = request_.content_type;
   request.body = request_.body;
+  request.body_storage = &request_.body;
   request.metadata = request_.metadata;
 
   serving_ = true;

@@ -25,10 +25,13 @@ class SharedDump {
  public:
   /// Stops the writing, because no client is left. From any thread.
   void abandon() { is_abandoned_ = true; }
+  /// While this index changes, other clients are writing, and the dump is written with pauses. From any thread.
+  void set_applied(Index index) { applied_ = index.value(); }
 
  private:
   friend class Snapshotter;  // only its thread uses the other fields
   std::atomic<bool> is_abandoned_{false};
+  std::atomic<uint64_t> applied_{0};
   std::string directory_;  ///< its own, so that the dumps for followers do not remove it
   Status status_;          ///< of writing it
   std::unique_ptr<storage::SnapshotReader> reader_;

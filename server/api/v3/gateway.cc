@@ -81,7 +81,8 @@ class GatewayCall final : public Exchange, public Rpc {
     parsing_ = std::make_shared<ParseJob>();
     parsing_->type = method_.request;
     parsing_->is_stream = method_.client_streams;
-    parsing_->rest = Bytes::copy_of(request_.body);
+    const bool can_move = is_long && request_.body_storage != nullptr;
+    parsing_->rest = can_move ? Bytes(std::move(*request_.body_storage)) : Bytes::copy_of(request_.body);
     if (is_long) return run_aside(parsing_, request_.body.size());
     parsing_->run();
     give_parsed();

@@ -1,10 +1,10 @@
-// SlicePacer: how much of the node loop's time goes to long work: long reads, and history for watchers.
+// SlicePacer: how much of a thread's time goes to long work: long reads, history for watchers, backups.
 //
 // A put needs three turns of the leader and two of a follower, and each may have to wait for long work. A
 // loop that never sleeps also takes the core from the log's thread. So while other clients are active, long
 // work runs for kBurst and then pauses for twice as long as it has run. Otherwise it runs without pauses.
 //
-// Pure: the node loop passes the time in.
+// Pure: the owner passes the time in.
 #pragma once
 
 #include <algorithm>
