@@ -15,7 +15,7 @@ from grpc_client import WINDOW_MAX, field
 
 DATA, HEADERS, RESET, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
 END_STREAM, END_HEADERS = 1, 4
-RANGE, WATCH = "/etcdserverpb.KV/Range", "/etcdserverpb.Watch/Watch"
+PUT, RANGE, WATCH = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range", "/etcdserverpb.Watch/Watch"
 
 
 @dataclass(frozen=True)
@@ -174,9 +174,24 @@ def rejected_json(target: Target) -> Iterator[None]:
     return repeat_http(target, 8, "POST /v3/kv/txn", 400, body)
 
 
+def half_sent_requests(target: Target) -> Iterator[None]:
+    clients = [socket.create_connection(("127.0.0.1", target.port)) for _ in target.times(100)]
+    for client in clients:
+        client.sendall(b"POST /v3/kv/put HTTP/1.0\r\nContent-Length: 2000000\r\n\r\n" + bytes(1_000_000))
+        yield
+    time.sleep(3600)
+
+
+def waiting_writes(target: Target) -> Iterator[None]:
+    return never_read(target, 1000, PUT, field(1, "waiting") + field(2, bytes(10_000)))
+
+
+ONE_PUT = field(2, field(2, field(1, "small/0") + field(2, "v")))
 COUNT_ALL = field(2, field(1, prefix("small") + field(9, 1)))
 KINDS: dict[str, Callable[[Target], Iterator[None]]] = {
     "counting-txns": lambda target: repeat(target, 4, "/etcdserverpb.KV/Txn", COUNT_ALL * 128),
+    "writing-txns": lambda target: repeat(target, 4, "/etcdserverpb.KV/Txn", ONE_PUT + COUNT_ALL * 127),
+    "half-sent-requests": half_sent_requests,
     "rejected-json": rejected_json,
     "v2-directories": lambda target: repeat_http(target, 30, "GET /v2/keys/directory", 200),
     "cancelled-reads": cancelled_reads,
@@ -193,3 +208,6 @@ KINDS: dict[str, Callable[[Target], Iterator[None]]] = {
     "unread-range-streams": lambda target: never_read(target, 300, RANGE + "Stream", prefix("large")),
     "pinging-reader": pinging_reader,
 }
+# These run while the followers are stopped.
+WITHOUT_QUORUM = {"no-quorum-reads": cancelled_reads, "no-quorum-writes": waiting_writes}
+KINDS |= WITHOUT_QUORUM

@@ -8,6 +8,7 @@ The ordinary clients put, watch, get, list 50 keys and renew a lease, 200 times 
 A stall counts for every call that was due during it. Their p99 beside an abusive client is compared with their p99
 in all pauses between the abusive clients. The abusive client has the lowest priority, as if it had its own machine.
 The store holds 200,000 small keys, 120 MB of history of 3,000 large keys, and a v2 directory of 100,000 keys.
+For the kinds "no-quorum-*" the followers are stopped, so the ordinary clients only make serializable reads.
 The exit status is 1 if a row has a remark in capitals or an agent was stopped. "work" counts what the abusive client
 has finished.
 """
@@ -26,13 +27,12 @@ import time
 from collections.abc import Callable
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from abusive_clients import DATA, KINDS, RANGE, WATCH, Frames, Target, prefix
+from abusive_clients import DATA, KINDS, PUT, RANGE, WATCH, WITHOUT_QUORUM, Frames, Target, prefix
 from cluster import Cluster, Node, find_release
 from grpc_client import GrpcConnection, field
 from own_agents import OwnAgent
 from v3 import V3
 
-PUT = "/etcdserverpb.KV/Put"
 INTERVAL_S = 0.005
 GROWTH_MIB_MAX = 256
 Times = dict[str, list[float]]
@@ -61,6 +61,7 @@ def fill(leader: Node, scale: float) -> Target:
 
 class OrdinaryClients:
     def __init__(self, leader: Node) -> None:
+        self.has_quorum = True
         self.caller, self.watcher = (Frames(leader.client_port, timeout_s=60) for _ in range(2))
         V3(leader).grant(60, lease=7)
         self.watcher.send(self.watcher.call(WATCH, field(1, field(1, "ordinary"))))
@@ -84,13 +85,15 @@ class OrdinaryClients:
             took = time.monotonic() - began
             times[name] += [took - missed * INTERVAL_S for missed in range(max(1, int(took / INTERVAL_S)))]
 
+        consistency = b"" if self.has_quorum else field(7, 1)
         end = time.monotonic() + seconds
         while (began := time.monotonic()) < end:
-            record("put", began, lambda: self.call(PUT, field(1, "ordinary") + field(2, bytes(256))))
-            record("watch", began, self.wait_for_event)
-            record("get", time.monotonic(), lambda: self.call(RANGE, field(1, "ordinary")))
-            record("list", time.monotonic(), lambda: self.call(RANGE, prefix("listed")))
-            record("lease", time.monotonic(), lambda: self.call("/etcdserverpb.Lease/LeaseKeepAlive", field(1, 7)))
+            if self.has_quorum:
+                record("put", began, lambda: self.call(PUT, field(1, "ordinary") + field(2, bytes(256))))
+                record("watch", began, self.wait_for_event)
+                record("lease", time.monotonic(), lambda: self.call("/etcdserverpb.Lease/LeaseKeepAlive", field(1, 7)))
+            record("get", time.monotonic(), lambda: self.call(RANGE, field(1, "ordinary") + consistency))
+            record("list", time.monotonic(), lambda: self.call(RANGE, prefix("listed") + consistency))
             time.sleep(max(0, began + INTERVAL_S - time.monotonic()))
         return times
 
@@ -114,8 +117,10 @@ def p99_ms(times: Times) -> dict[str, float]:
     return {name: 1000 * sorted(each)[len(each) * 99 // 100] for name, each in pooled.items()}
 
 
-def run(leader: Node, target: Target, kinds: list[str], seconds: float) -> bool:
-    clients, rows = OrdinaryClients(leader), []
+def run(clients: OrdinaryClients, leader: Node, target: Target, kinds: list[str], seconds: float) -> bool:
+    if not kinds:
+        return True
+    rows = []
     alone: Times = collections.defaultdict(list)
     for kind in kinds:
         clients.measure(seconds / 4)  # The member finishes what the last client has left.
@@ -161,12 +166,19 @@ def main() -> None:
         try:
             for agent in agents:
                 agent.wait("joined")
-            passed = run(leader, target, options.kinds, options.seconds)
+            clients = OrdinaryClients(leader)
+            kinds = [kind for kind in options.kinds if kind not in WITHOUT_QUORUM]
+            passed = run(clients, leader, target, kinds, options.seconds)
             stopped = sum(bool(agent.told("lost") or agent.told("broken")) for agent in agents)
             print("agents that were stopped:", stopped)
         finally:
             for agent in agents:
                 agent.kill()
+        for follower in cluster.others(leader):
+            follower.pause()
+        clients.has_quorum = False
+        kinds = [kind for kind in options.kinds if kind in WITHOUT_QUORUM]
+        passed &= run(clients, leader, target, kinds, options.seconds)
     sys.exit(0 if passed and not stopped else 1)
 
 
