@@ -1,14 +1,14 @@
-// DigestChecker: members compare what applying the same log has made of their states. From time to time the leader logs a
-// mark; whoever applies it notes the running digest of its state there and tells the leader. What most voters say is
-// what the state is, and goes into the log with the next mark: a member that has something else at that mark knows by
-// itself that it must not serve any more. If no majority agrees, nobody can be trusted: alarm CORRUPT, as etcd's.
+// DigestChecker verifies that all members have the same state after the same log.
 //
-// All this holds among members whose newest cluster version is the same. If a member differs only from those of other
-// releases, as in the middle of an upgrade, the fault may be in either release, and who is right is not decided by their
-// number: difference() tells it, and all go on.
+// The leader logs a mark periodically. Each member reports its running digest at the mark, and the next mark
+// carries the digest of the majority of voters. A member with another digest stops. Without a majority the
+// leader raises the CORRUPT alarm, as etcd does.
 //
-// It finds what applies differently on one machine (a bug, a flipped bit in memory), not what rots on a disk; there the
-// engine's checksums do. Owned by the node loop, single-threaded, no clock of its own.
+// This applies among members with the same newest cluster version. If different releases disagree, either may
+// be wrong. Then all members continue, and difference() describes the problem.
+//
+// It detects bugs and memory errors. The engine's checksums detect damage on disk.
+// Owned by the node loop, single-threaded.
 #pragma once
 
 #include <cstdint>
@@ -27,48 +27,51 @@ namespace rallypoint::server {
 
 class DigestChecker {
  public:
-  /// Between marks; none is made while nothing changes.
+  /// The time between marks. An idle cluster logs none.
   static constexpr Duration kPeriod = Duration::seconds(10);
 
-  DigestChecker(NodeId self, Duration period = kPeriod, ClusterVersion newest = kNewestClusterVersion) : self_(self), period_(period), newest_(newest) {}
+  DigestChecker(NodeId self, Duration period = kPeriod, ClusterVersion newest = kNewestClusterVersion)
+      : self_(self), period_(period), newest_(newest) {}
 
-  /// A mark was applied here. DataLoss: this member's state is not the one that most members have.
+  /// Records a mark. Returns DataLoss if this member's state differs from the majority's.
   Status applied(const Effects::DigestMark& mark);
-  /// What to tell the leader of the last mark, once; empty = nothing. A leader takes it for itself.
+  /// Returns the report of the last mark once, else nothing. The leader passes its own to on_report().
   Bytes take_report();
-  /// At the leader: what a member says of its last mark. Malformed reports are dropped.
+  /// At the leader: records the report of a member. Malformed reports are dropped.
   void on_report(NodeId from, const Bytes& report);
 
-  /// At the leader, every now and then: compares, and proposes what is due. DataLoss as above.
+  /// At the leader: compares the reports, and proposes a mark or the alarm. Fails like applied().
   Status tick(const StateMachine& machine, Proposals& proposals, Instant now);
-  /// How this member's state differs from that of members of other releases; empty = it does not, as far as is known.
+  /// How this member's state differs from that of members of other releases. Empty if none is known.
   [[nodiscard]] const std::string& difference() const { return difference_; }
-  /// Another leader: reports go there.
-  void leader_changed() { told_ = 0; }
+  /// Repeats the last report for the new leader.
+  void leader_changed() { reported_mark_ = 0; }
 
  private:
   struct Verdict {
-    std::optional<uint64_t> agreed;  ///< what a majority of the voters has
-    uint32_t versions = 0;           ///< the versions of all who have it, as in pb::DigestReport
-    bool differs = false;            ///< and somebody of one of these versions has not
-    bool other_differs = false;      ///< or somebody of another one
-    bool disputed = false;           ///< all voters have spoken and no majority agrees; nor do those of one version
+    std::optional<uint64_t> agreed;  ///< the digest of a majority of the voters
+    uint32_t versions = 0;           ///< of the members with that digest, as in pb::DigestReport
+    bool differs = false;            ///< a member of one of these versions has another digest
+    bool releases_differ = false;    ///< only different releases disagree
+    bool disputed =
+        false;  ///< all voters have reported, without a majority, and members of one version disagree
   };
   [[nodiscard]] Verdict verdict(const StateMachine& machine) const;
   void propose(Proposals& proposals, const std::string& body, Instant now);
-  /// DataLoss if somebody of this member's own version has the other digest, too.
-  Status compare(uint64_t theirs, uint32_t versions);
+  /// Returns DataLoss if the majority has another digest and includes a member of this version.
+  Status compare(uint64_t majority_digest, uint32_t versions);
 
   NodeId self_;
   Duration period_;
-  ClusterVersion newest_;  ///< that this member knows
-  uint64_t index_ = 0;   ///< the last mark applied here; 0 = none since the start
+  ClusterVersion newest_;   ///< that this member knows
+  uint64_t last_mark_ = 0;  ///< the last mark applied here; 0 = none since the start
   uint64_t digest_ = 0;
-  uint64_t told_ = 0;    ///< the mark that was reported
-  std::map<uint64_t, std::map<NodeId, uint64_t>> reports_;  ///< mark -> member -> digest; of the last marks only
+  uint64_t reported_mark_ = 0;  ///< the mark that was reported
+  std::map<uint64_t, std::map<NodeId, uint64_t>>
+      reports_;  ///< mark -> member -> digest; of the last marks only
   Instant marked_at_;
   std::string difference_;
-  uint64_t settled_ = 0;  ///< mark whose disagreement has been proposed
+  uint64_t announced_mark_ = 0;  ///< the last mark whose disagreement was proposed
 };
 
 }  // namespace rallypoint::server

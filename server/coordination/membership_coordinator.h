@@ -1,6 +1,6 @@
-// MembershipCoordinator: changes of the membership, on both sides. What this node's clients ask for goes to the leader and is
-// answered (server/coordination/member_requests.h); what any member asks this node for while it leads is planned by the rules
-// (server/coordination/cluster_info.h), put to the core, and answered unless the entry itself will tell.
+// MembershipCoordinator handles both sides of a membership change. Every member sends its clients' requests
+// to the leader (server/coordination/member_requests.h). The leader checks each request
+// (server/coordination/cluster_info.h), passes it to Raft, and sends the result back.
 //
 // Owned by the node loop, single-threaded; it knows neither sockets nor threads.
 #pragma once
@@ -19,31 +19,33 @@ class MembershipCoordinator {
  public:
   explicit MembershipCoordinator(NodeId self) : self_(self), requests_(self) {}
 
-  // ---- this node's clients
+  // At every member.
   MemberRequests& requests() { return requests_; }
-  /// To be sent to the leader now, as frames; or, if this node leads, to be put to ask().
+  /// Returns the requests to send to the leader now. The leader passes its own to ask().
   std::vector<pb::MemberChange> take_due(Instant now) { return requests_.take_due(now); }
-  /// A frame of the leader.
+  /// Handles an answer of the leader.
   void on_answer(const Bytes& frame, Instant now);
 
-  // ---- the leader
-  /// A frame of a member; nothing if it is malformed or speaks for somebody else.
+  // At the leader.
+  /// Returns nothing if the request is malformed or names another sender.
   [[nodiscard]] static std::optional<pb::MemberChange> decode(NodeId from, const Bytes& frame);
-  /// What the core is to be asked for, if anything. `core` leads; `settled` = it has applied an entry of its own term.
-  [[nodiscard]] std::optional<raft::Event> ask(const pb::MemberChange& change, const raft::Core& core, const StateMachine& machine, bool settled);
-  /// The core's word on what ask() gave it.
+  /// Returns the event for Raft, or nothing if the request is already answered. `core` must be the leader.
+  [[nodiscard]] std::optional<raft::Event> ask(const pb::MemberChange& change, const raft::Core& core,
+                                               const StateMachine& machine, bool has_applied_own_term);
+  /// Handles Raft's result for an event of ask().
   void decided(const raft::MembershipResult& result);
-  /// Frames for other members. Answers to this node's own requests have been told to them.
+  /// Returns the answers for other members, and passes this member's own to requests().
   std::vector<std::pair<NodeId, Bytes>> take_answers(Instant now);
 
  private:
-  void answer(const pb::ChangeId& to, const Status& status, bool again);
+  void answer(const pb::ChangeId& to, const Status& status, bool should_retry);
 
   NodeId self_;
   MemberRequests requests_;
   uint64_t next_tag_ = 1;
-  std::map<uint64_t, pb::ChangeId> asked_;  ///< by tag: what the core works on
-  uint64_t handed_over_for_ = 0;  ///< the last removal of this leader for which it tried to hand leadership over first
+  std::map<uint64_t, pb::ChangeId> in_progress_;  ///< by Raft's tag
+  /// The sequence of the last request to remove this leader, for which it has tried to transfer leadership.
+  uint64_t transfer_tried_for_ = 0;
   std::vector<pb::MemberChangeAnswer> answers_;
 };
 

@@ -1,5 +1,5 @@
 // Leases through changes of the leader, as the node drives them: grants, revokes and checkpoints are entries of a log that
-// every lessor applies; an entry is lost or void when its leader is gone; renewals are acknowledged as the lease desk does.
+// every lessor applies; an entry is lost or void when its leader is gone; renewals are acknowledged as LeaseCoordinator does.
 // What must hold, whatever happens: a lease whose renewal was acknowledged does not end before its time; a lease that nobody
 // renews ends within its time, plus for every change of the leader the grace and one checkpoint interval; the lessors of all
 // members agree. Seeded: a failure prints the seed.

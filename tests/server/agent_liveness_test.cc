@@ -12,7 +12,7 @@ using ::testing::HasSubstr;
 using ::testing::IsEmpty;
 
 /// A leader (node 1) and a follower (node 2), and what they tell each other.
-struct Desks {
+struct LivenessCluster {
   Story story;
   AgentLiveness leader{NodeId(1), 11};
   AgentLiveness follower{NodeId(2), 22};
@@ -20,7 +20,7 @@ struct Desks {
   Instant now{50'000'000};
   bool connected = true;
 
-  Desks() {
+  LivenessCluster() {
     proposals.set_incarnation(1);
     leader.promote(story.book, now);
     story.nodes(2, 3);
@@ -74,7 +74,7 @@ struct Desks {
 };
 
 TEST(AgentLiveness, AHeldCallIsAHeartbeatThatCostsNothing) {
-  Desks d;
+  LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   EXPECT_THAT(d.pass(100), IsEmpty());
@@ -82,7 +82,7 @@ TEST(AgentLiveness, AHeldCallIsAHeartbeatThatCostsNothing) {
 }
 
 TEST(AgentLiveness, ABrokenConnectionLeavesAWindowToComeBackThroughAnyMember) {
-  Desks d;
+  LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   d.pass(1);
@@ -96,7 +96,7 @@ TEST(AgentLiveness, ABrokenConnectionLeavesAWindowToComeBackThroughAnyMember) {
 }
 
 TEST(AgentLiveness, BetweenTwoCallsAnAgentHasItsHeartbeat) {
-  Desks d;
+  LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   for (int i = 0; i < 5; ++i) {
@@ -110,7 +110,7 @@ TEST(AgentLiveness, BetweenTwoCallsAnAgentHasItsHeartbeat) {
 }
 
 TEST(AgentLiveness, AMembersDeathIsNeverItsAgentsDeath) {
-  Desks d;
+  LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   d.pass(1);
@@ -121,7 +121,7 @@ TEST(AgentLiveness, AMembersDeathIsNeverItsAgentsDeath) {
 }
 
 TEST(AgentLiveness, AgentsThatDieWithTheirMemberAreLostInTheEnd) {
-  Desks d;
+  LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   d.pass(1);
@@ -132,7 +132,7 @@ TEST(AgentLiveness, AgentsThatDieWithTheirMemberAreLostInTheEnd) {
 }
 
 TEST(AgentLiveness, ANewLeaderGivesEverybodyItsFullTime) {
-  Desks d;
+  LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   d.pass(1);
@@ -146,7 +146,7 @@ TEST(AgentLiveness, ANewLeaderGivesEverybodyItsFullTime) {
 }
 
 TEST(AgentLiveness, AReportThatIsMissingIsMadeUpFor) {
-  Desks d;
+  LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   d.pass(1);
@@ -160,7 +160,7 @@ TEST(AgentLiveness, AReportThatIsMissingIsMadeUpFor) {
 }
 
 TEST(AgentLiveness, APromiseExcusesNeitherASilentAgentNorABrokenConnection) {
-  Desks d;
+  LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   d.pass(1);
@@ -168,7 +168,7 @@ TEST(AgentLiveness, APromiseExcusesNeitherASilentAgentNorABrokenConnection) {
   d.follower.released(d.key("b"), AgentLiveness::End::kAnswered, d.now);
   EXPECT_THAT(d.pass(12), IsEmpty());
   EXPECT_THAT(d.pass(3), ElementsAre(HasSubstr("b: not heard")));
-  Desks e;
+  LivenessCluster e;
   e.join("a", e.leader);
   e.join("b", e.follower);
   e.pass(1);
@@ -178,7 +178,7 @@ TEST(AgentLiveness, APromiseExcusesNeitherASilentAgentNorABrokenConnection) {
 }
 
 TEST(AgentLiveness, ARestartedAgentNeedNotWaitForItsOldSelf) {
-  Desks d;
+  LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   d.replace("b", AgentLiveness::End::kBroken);
@@ -189,7 +189,7 @@ TEST(AgentLiveness, ARestartedAgentNeedNotWaitForItsOldSelf) {
 
 /// It may live, and go on training until it has found out: another machine may have taken its name.
 TEST(AgentLiveness, OneThatHasNotHungUpItselfHasItsTimeWhoeverWantsItsPlace) {
-  Desks d;
+  LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   d.replace("b", AgentLiveness::End::kGivenUp);
@@ -200,7 +200,7 @@ TEST(AgentLiveness, OneThatHasNotHungUpItselfHasItsTimeWhoeverWantsItsPlace) {
 
 TEST(AgentLiveness, TheLateCancellationOfAnOlderCallDoesNotShortenTheGrace) {
   for (const bool at_same_member : {false, true}) {
-    Desks d;
+    LivenessCluster d;
     d.story.config.set_heartbeat_ms(30'000);
     d.join("a", d.leader);
     d.join("b", d.follower);
@@ -216,7 +216,7 @@ TEST(AgentLiveness, TheLateCancellationOfAnOlderCallDoesNotShortenTheGrace) {
 }
 
 TEST(AgentLiveness, WhoLeftIsForgotten) {
-  Desks d;
+  LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   d.pass(1);

@@ -139,9 +139,9 @@ TEST(DigestChecker, AnIdleClusterLogsNoMarks) {
 }
 
 TEST(DigestChecker, AReportThatIsNoneIsDropped) {
-  DigestChecker desk(NodeId(1));
-  desk.on_report(NodeId(2), Bytes(std::string("\xff\xff\xff")));
-  EXPECT_TRUE(desk.take_report().empty()) << "no mark, no report";
+  DigestChecker checker(NodeId(1));
+  checker.on_report(NodeId(2), Bytes(std::string("\xff\xff\xff")));
+  EXPECT_TRUE(checker.take_report().empty()) << "no mark, no report";
 }
 
 }  // namespace
