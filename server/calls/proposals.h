@@ -49,6 +49,11 @@ class Proposals {
   /// Ends those for which `is_applied` says so: applied by way of a snapshot, so that the answer is lost.
   void finish_if(const std::function<bool(uint64_t sequence)>& is_applied, const std::function<void(const Waiter&)>& ended);
 
+  /// True if the call has a waiting write of this kind.
+  [[nodiscard]] bool has(const Call& call, Kind kind) {
+    const auto it = writes_.find_call(call);
+    return it != writes_.end() && it->second.kind == kind;
+  }
   [[nodiscard]] size_t waiting() const { return writes_.size(); }
   /// They would fill the memory, as when there is no majority and callers wait for long: no more are to be taken.
   [[nodiscard]] bool is_full() const { return bytes_ > kBytesMax; }

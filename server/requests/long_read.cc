@@ -61,25 +61,18 @@ class LongRange final : public LongRead {
   std::optional<size_t> gap_;  ///< for the length of the present part
 };
 
-class LongTxn final : public LongRead {
+class LongTxn final : public LongReader {
  public:
   explicit LongTxn(V3Read request) : request_(std::move(request)) {}
 
   Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override {
     const auto& txn = static_cast<const etcdserverpb::TxnRequest&>(*request_.message);
     if (reader_ == nullptr) reader_ = context.machine.v3().keyspace().open_txn(txn, context.header);
-    const auto more = reader_->next(out);
-    if (!more.is_ok()) return more.status();
-    return *more ? Progress::kIncomplete : Progress::kDone;
+    return LongReader::next(context, out);
   }
-  [[nodiscard]] int64_t pinned_revision() const override {
-    return reader_ ? reader_->pinned_revision() : INT64_MAX;
-  }
-  [[nodiscard]] size_t bytes_held() const override { return reader_ ? reader_->bytes_held() : 0; }
 
  private:
   const V3Read request_;
-  std::unique_ptr<Keyspace::Reader> reader_;
 };
 
 class LongHash final : public LongRead {
@@ -157,17 +150,27 @@ class LongListing final : public LongRead, private v2::Listing::Visitor {
 
 class UnslicedRead final : public LongRead {
  public:
-  explicit UnslicedRead(std::function<Bytes(const ReadContext&)> answer) : answer_(std::move(answer)) {}
+  explicit UnslicedRead(std::function<Result<std::string>(const ReadContext&)> answer)
+      : answer_(std::move(answer)) {}
   Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override {
-    out.add(answer_(context).to_string());
+    auto answer = answer_(context);
+    if (!answer.is_ok()) return answer.status();
+    out.add(std::move(*answer));
     return Progress::kDone;
   }
+  [[nodiscard]] bool ends_with_policy_change() const override { return false; }
 
  private:
-  std::function<Bytes(const ReadContext&)> answer_;
+  std::function<Result<std::string>(const ReadContext&)> answer_;
 };
 
 }  // namespace
+
+Result<LongRead::Progress> LongReader::next(const ReadContext&, mvcc::Pieces& out) {
+  const auto more = reader_->next(out);
+  if (!more.is_ok()) return more.status();
+  return *more ? Progress::kIncomplete : Progress::kDone;
+}
 
 std::unique_ptr<LongRead> make_long_read(V3Read request, size_t part_bytes) {
   if (request.kind == V3Read::Kind::kTxn) return std::make_unique<LongTxn>(std::move(request));
@@ -180,7 +183,7 @@ std::unique_ptr<LongRead> make_long_read(v2::ReadRequest request) {
   return std::make_unique<LongListing>(std::move(request));
 }
 
-std::unique_ptr<LongRead> make_unsliced_read(std::function<Bytes(const ReadContext&)> answer) {
+std::unique_ptr<LongRead> make_unsliced_read(std::function<Result<std::string>(const ReadContext&)> answer) {
   return std::make_unique<UnslicedRead>(std::move(answer));
 }
 

@@ -1,5 +1,6 @@
-// LongRead: one read that is done in slices of about 0.1 ms: a range, a read-only transaction, a hash or a v2
-// directory. It reads the state as of its first slice and holds nothing before that.
+// LongRead: one read that is done in slices of about 0.1 ms: a range, a read-only transaction, a hash, a list
+// or a v2 directory. It reads the state as of its first slice and holds nothing before that. Only the answer
+// of a write has its state from the start.
 //
 // LongReads (server/requests/long_reads.h) owns it and decides when it runs. Single-threaded.
 #pragma once
@@ -40,13 +41,31 @@ class LongRead {
   [[nodiscard]] virtual int64_t pinned_revision() const { return INT64_MAX; }
   /// The memory in use besides the pieces.
   [[nodiscard]] virtual size_t bytes_held() const { return 0; }
+  /// True if permissions were checked before the read had its state. Then it must end when its caller may
+  /// have lost one.
+  [[nodiscard]] virtual bool ends_with_policy_change() const { return true; }
+};
+
+/// A LongRead whose slices come from the keyspace. A subclass may set the reader in its first slice.
+class LongReader : public LongRead {
+ public:
+  explicit LongReader(std::shared_ptr<mvcc::Reader> reader = nullptr) : reader_(std::move(reader)) {}
+  Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override;
+  [[nodiscard]] int64_t pinned_revision() const override {
+    return reader_ ? reader_->pinned_revision() : INT64_MAX;
+  }
+  [[nodiscard]] size_t bytes_held() const override { return reader_ ? reader_->bytes_held() : 0; }
+
+ protected:
+  std::shared_ptr<mvcc::Reader> reader_;
 };
 
 /// Requires the kind kRange, kRangeStream, kTxn, kHash or kHashKv. A stream's messages have about
 /// `part_bytes`.
 std::unique_ptr<LongRead> make_long_read(V3Read request, size_t part_bytes);
 std::unique_ptr<LongRead> make_long_read(v2::ReadRequest request);
-/// For an answer that can't be sliced. It still waits for its turn and for memory.
-std::unique_ptr<LongRead> make_unsliced_read(std::function<Bytes(const ReadContext&)> answer);
+/// For an answer that can't be sliced. It still waits for its turn and for memory. `answer` checks the
+/// permissions.
+std::unique_ptr<LongRead> make_unsliced_read(std::function<Result<std::string>(const ReadContext&)> answer);
 
 }  // namespace rallypoint::server

@@ -40,10 +40,24 @@ bool LongReads::admit_at_once(const Call& call, size_t keys, size_t bytes) {
 
 void LongReads::add(const Call& call, std::unique_ptr<LongRead> read, size_t request_bytes,
                     const RaftPosition& at) {
+  if (add_job(call, std::move(read), request_bytes) == nullptr)
+    replies_.fail(call, Status::resource_exhausted("etcdserver: too many requests"), at);
+}
+
+void LongReads::add_write_answer(const Call& call, std::shared_ptr<mvcc::Reader> reader,
+                                 const RaftPosition& at) {
+  const size_t bytes = reader->bytes_held();
+  Job* job = add_job(call, std::make_unique<LongReader>(std::move(reader)), bytes);
+  if (job == nullptr) return replies_.fail(call, mvcc::answer_lost("too many large answers wait"), at);
+  job->answers_write = true;
+  job->begun = begun_.insert(begun_.end(), job);  // it already refers to the state and pins a revision
+}
+
+LongReads::Job* LongReads::add_job(const Call& call, std::unique_ptr<LongRead> read, size_t request_bytes) {
   cancel(call);
   if (request_bytes_ >= limits_.request_bytes_max ||
       clients_[connection_of(call)].request_bytes >= limits_.connection_request_bytes_max)
-    return replies_.fail(call, Status::resource_exhausted("etcdserver: too many requests"), at);
+    return nullptr;
   Job& job = jobs_[call_key(call)];
   job.call = call;
   job.read = std::move(read);
@@ -51,6 +65,7 @@ void LongReads::add(const Call& call, std::unique_ptr<LongRead> read, size_t req
   request_bytes_ += job.request_bytes;
   clients_.at(connection_of(call)).request_bytes += job.request_bytes;
   enqueue(job);
+  return &job;
 }
 
 void LongReads::enqueue(Job& job) {
@@ -65,10 +80,11 @@ void LongReads::resume(const Call& call) {
     enqueue(it->second);
 }
 
-std::vector<Call> LongReads::calls() const {
+std::vector<Call> LongReads::revocable_calls() const {
   std::vector<Call> calls;
   calls.reserve(jobs_.size());
-  for (const auto& [key, job] : jobs_) calls.push_back(job.call);
+  for (const auto& [key, job] : jobs_)
+    if (!job.answers_write && job.read->ends_with_policy_change()) calls.push_back(job.call);
   return calls;
 }
 
@@ -176,6 +192,7 @@ void LongReads::remove(Job& job) {
 void LongReads::fail(Job& job, Status status, const RaftPosition& at) {
   if (status.code() == Code::kDataLoss || status.code() == Code::kInternal)
     status = Status::data_loss("the state of this member can't be read: " + status.message());
+  if (job.answers_write) status = mvcc::answer_lost(status.message());
   replies_.fail(job.call, std::move(status), at);
   remove(job);
 }

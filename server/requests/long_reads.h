@@ -58,10 +58,15 @@ class LongReads {
 
   /// The call gets its answer or an error, unless it is cancelled.
   void add(const Call& call, std::unique_ptr<LongRead> read, size_t request_bytes, const RaftPosition& at);
+  /// The same for the answer of a write that was applied. Every error says that the write was executed.
+  void add_write_answer(const Call& call, std::shared_ptr<mvcc::Reader> reader, const RaftPosition& at);
   /// The client of a stream is ready for the next part. Unknown calls are ignored, also by cancel().
   void resume(const Call& call);
   void cancel(const Call& call);
-  [[nodiscard]] std::vector<Call> calls() const;
+  /// The calls that must end if their caller may have lost a permission. Not writes: their clients would
+  /// repeat them.
+  [[nodiscard]] std::vector<Call> revocable_calls() const;
+  [[nodiscard]] const Limits& limits() const { return limits_; }
 
   [[nodiscard]] bool has_work() const { return !ready_.empty(); }
   /// Runs at most one slice. Requires has_work().
@@ -82,6 +87,7 @@ class LongReads {
     Call call;
     std::unique_ptr<LongRead> read;
     size_t request_bytes = 0;
+    bool answers_write = false;
     mvcc::Pieces pieces;
     LongRead::Progress progress = LongRead::Progress::kIncomplete;
     size_t bytes = 0;                                 ///< its share of building_bytes_
@@ -97,6 +103,8 @@ class LongReads {
     std::optional<Instant> paused_since;
   };
 
+  /// Returns null if too many requests wait.
+  Job* add_job(const Call& call, std::unique_ptr<LongRead> read, size_t request_bytes);
   void enqueue(Job& job);
   /// May make the job the one that exceeds the limit.
   bool claim_memory(const Job& job);

@@ -52,6 +52,18 @@ Answer ask_as_caller(const RallyCall& call, const StateMachine& machine) {
   });
 }
 
+/// Reads that never park, and whose answers can have many megabytes.
+bool is_listing(rendezvous::Kind kind) {
+  using enum rendezvous::Kind;
+  return kind == kListJobs || kind == kJobHistory || kind == kListParams || kind == kWorkers;
+}
+
+/// Reads of one job, parameter or run. Unlike the calls that keep a run going, they may wait for memory.
+bool is_lookup(rendezvous::Kind kind) {
+  using enum rendezvous::Kind;
+  return kind == kShowJob || kind == kWaitJob || kind == kGetParam || kind == kDescribe;
+}
+
 }  // namespace
 
 void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
@@ -94,7 +106,11 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
     watch.clear_seen();
     request.message = Bytes(watch.SerializeAsString());
   }
+  if (is_listing(request.kind)) return move_to_long_reads(open, context);
   Answer answer = ask_as_caller(request, machine);
+  if (is_lookup(request.kind) && answer.response.size() >= OutputBudget::kCountedBytesMin &&
+      !queues_.long_reads.unsent().has_room(request.call))
+    return move_to_long_reads(open, context);
   switch (answer.what) {
     case Answer::What::kDone:
       return reply(open, std::move(answer), context);
@@ -103,6 +119,20 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
     case Answer::What::kWait:
       return park(open, std::move(answer));
   }
+}
+
+void RallyRequests::move_to_long_reads(OpenCall& open, const RequestContext& context) {
+  const auto evaluate = [request = open.request](const ReadContext& then) -> Result<std::string> {
+    RALLY_RETURN_IF_ERROR(check_rally_access(request, then.machine));
+    Answer answer = ask_as_caller(request, then.machine);
+    if (answer.what != Answer::What::kDone)
+      return Status::unavailable("the state changed while the call waited for memory; try again");
+    RALLY_RETURN_IF_ERROR(answer.status);
+    return std::move(answer.response);
+  };
+  queues_.long_reads.add(open.request.call, make_unsliced_read(evaluate), open.request.message.size(),
+                         context.at);
+  close(open, context.now, AgentLiveness::End::kAnswered);
 }
 
 void RallyRequests::propose(OpenCall& open, Instant now) {
@@ -190,8 +220,10 @@ void RallyRequests::reply(OpenCall& open, Answer answer, const RequestContext& c
     store_replies_.notice_revocations(context.machine.rally().store(), context.now);
     store_replies_.add(request, std::move(answer), context.now, context.at);
   } else if (answer.status.is_ok()) {
-    queues_.replies.add(request.call,
-                        with_long_grace(request.kind, std::move(answer.response), context.machine));
+    Bytes response = with_long_grace(request.kind, std::move(answer.response), context.machine);
+    if (is_lookup(request.kind))
+      response = queues_.long_reads.unsent().count(request.call, std::move(response));
+    queues_.replies.add(request.call, std::move(response));
   } else {
     queues_.replies.fail(request.call, std::move(answer.status), context.at);
   }

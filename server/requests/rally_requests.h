@@ -83,7 +83,9 @@ class RallyRequests {
   void set_state(OpenCall& open, State state);
   void propose(OpenCall& open, Instant now);
   void park(OpenCall& open, rendezvous::Answer answer);
-  // These three destroy `open`.
+  // These four destroy `open`.
+  /// Lets the read wait for its connection's turn and for memory. It is evaluated then.
+  void move_to_long_reads(OpenCall& open, const RequestContext& context);
   void reply(OpenCall& open, rendezvous::Answer answer, const RequestContext& context);
   void redirect(OpenCall& open, const char* reason, Instant now, const RaftPosition& at);
   void close(OpenCall& open, Instant now, AgentLiveness::End how);

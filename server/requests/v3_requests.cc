@@ -1,11 +1,9 @@
 #include "server/requests/v3_requests.h"
 
-#include <functional>
 #include <memory>
 
-#include "server/coordination/lease_answers.h"
 #include "server/requests/access_checks.h"
-#include "server/state/access_rules.h"
+#include "server/requests/lease_reads.h"
 
 namespace rallypoint::server {
 namespace {
@@ -13,15 +11,6 @@ namespace {
 template <class Message>
 const Message& as(const std::unique_ptr<google::protobuf::Message>& message) {
   return static_cast<const Message&>(*message);
-}
-
-Bytes leases_answer(auth::Caller caller, const ReadContext& context) {
-  const AccessRules rules(context.machine, caller);
-  etcdserverpb::LeaseLeasesResponse response;
-  fill_header(*response.mutable_header(), context.header, context.machine.v3().keyspace().revision());
-  for (int64_t id : context.machine.v3().lessor().leases())
-    if (rules.check_lease(id).is_ok()) response.add_leases()->set_id(id);
-  return Bytes(response.SerializeAsString());
 }
 
 }  // namespace
@@ -86,7 +75,7 @@ void V3Requests::execute_read(V3Read&& read, const RequestContext& context, cons
       return read_in_slices(std::move(read), context.at);
     case Kind::kLeaseTimeToLive:
     case Kind::kLeaseLeases:
-      return read_leases(read, {context.machine, clock, context.at, header(context.at)});
+      return read_leases(read, {context.machine, clock, context.at, header(context.at)}, queues_);
     case Kind::kAlarms:
       return read_alarms(read, context);
     case Kind::kAuthBarrier:
@@ -125,27 +114,6 @@ void V3Requests::read_in_slices(V3Read&& read, const RaftPosition& at) {
   const Call call = read.call;
   const size_t request_bytes = read.message ? read.message->ByteSizeLong() : 0;
   queues_.long_reads.add(call, make_long_read(std::move(read), settings_.part_bytes), request_bytes, at);
-}
-
-/// Leases have no versions, so a list of them or of their keys is made in one step.
-void V3Requests::read_leases(const V3Read& read, const ReadContext& context) {
-  const auth::Caller caller = read.call.caller;
-  std::function<Bytes(const ReadContext&)> make = std::bind_front(leases_answer, caller);
-  size_t items_max = context.machine.v3().lessor().size();
-  if (read.kind == V3Read::Kind::kLeaseTimeToLive) {
-    const auto& wanted = as<etcdserverpb::LeaseTimeToLiveRequest>(read.message);
-    items_max = wanted.keys() ? context.machine.v3().keyspace().keys() : 0;
-    make = [wanted, caller](const ReadContext& then) {
-      const int64_t id = wanted.id();
-      // Other keys may have been attached while the read waited.
-      const bool keys = wanted.keys() && AccessRules(then.machine, caller).check(wanted).is_ok();
-      const int64_t left_s = then.machine.v3().lessor().time_left_s(id, then.clock.cluster_time).value_or(-1);
-      return time_to_live_answer(then.machine, then.header, id, left_s, keys);
-    };
-  }
-  if (queues_.long_reads.admit_at_once(read.call, items_max, 0))
-    return queues_.replies.add(read.call, make(context));
-  queues_.long_reads.add(read.call, make_unsliced_read(std::move(make)), 0, context.at);
 }
 
 void V3Requests::read_alarms(const V3Read& read, const RequestContext& context) {
@@ -226,7 +194,7 @@ void V3Requests::policy_changed(const PolicyChange& change, const RequestContext
     queues_.replies.fail(call, change.after.refusal(call.caller), context.at);
   }
   // Long reads do not expose their ranges. After this error, clients log in and send the request again.
-  for (const Call& call : queues_.long_reads.calls()) {
+  for (const Call& call : queues_.long_reads.revocable_calls()) {
     if (!change.may_restrict(call.caller)) continue;
     queues_.long_reads.cancel(call);
     queues_.replies.fail(call, Status::invalid_argument("etcdserver: revision of auth store is old"),

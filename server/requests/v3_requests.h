@@ -90,7 +90,6 @@ class V3Requests {
   [[nodiscard]] etcdserverpb::ResponseHeader response_header(const RequestContext& context) const;
   void read_keys(V3Read&& read, const RequestContext& context);
   void read_in_slices(V3Read&& read, const RaftPosition& at);
-  void read_leases(const V3Read& read, const ReadContext& context);
   void read_alarms(const V3Read& read, const RequestContext& context);
   void renew(const V3KeepAlive& renewal, Instant deadline, const RequestContext& context);
   /// Continues the questions that wait in LeaseCoordinator under the rules of cluster version 2.

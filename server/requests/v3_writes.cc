@@ -35,16 +35,28 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
   if (!write.secret.empty()) body->set_secret(write.secret);
   WriteKey{write.idempotency_key, write.session.answered_below, write.session.first_sent}.put_into(*body);
   if (is_physical_compaction(write)) physical_compactions_.insert(call_key(write.call));
-  if (!write.temporary_key.empty()) temporary_keys_[call_key(write.call)] = {std::move(write.temporary_key)};
+  if (!write.temporary_key.empty()) temporary_keys_[call_key(write.call)] = std::move(write.temporary_key);
   if (write.session.answered_below != 0) deadline = std::min(deadline, context.now + kSessionWriteTimeoutMax);
   queues_.proposals.add(write.call, Proposals::Kind::kV3, command.SerializeAsString(), deadline);
 }
 
 void V3Writes::write_applied(Call call, mvcc::Outcome outcome, const RequestContext& context) {
   if (!outcome.status.is_ok()) return fail_write(call, std::move(outcome.status), context.at);
-  if (const auto temporary = temporary_keys_.extract(call_key(call));
-      temporary && temporary.mapped().is_abandoned)
-    return delete_temporary_key(temporary.mapped(), outcome.response, context.now);
+  const bool is_abandoned = abandoned_.erase(call_key(call)) != 0;
+  if (const auto temporary = temporary_keys_.extract(call_key(call))) {
+    // No slices: if the client left between them, the key would stay. Such a write reads only its lock's
+    // queue.
+    if (const auto reader = std::exchange(outcome.reader, nullptr)) {
+      auto response = reader->read_all();
+      if (!response.is_ok()) return fail_write(call, response.status(), context.at);
+      outcome.response = std::move(*response);
+    }
+    if (is_abandoned) return delete_temporary_key(temporary.mapped(), outcome.response, context.now);
+  }
+  if (outcome.reader != nullptr) {
+    if (!is_abandoned) queues_.long_reads.add_write_answer(call, std::move(outcome.reader), context.at);
+    return;
+  }
   Bytes response(std::move(outcome.response));
   if (physical_compactions_.erase(call_key(call)) == 0)
     return queues_.replies.add(call, queues_.long_reads.unsent().count(call, std::move(response)));
@@ -53,23 +65,27 @@ void V3Writes::write_applied(Call call, mvcc::Outcome outcome, const RequestCont
 }
 
 bool V3Writes::write_timed_out(Call call, bool was_proposed, const RaftPosition& at) {
-  cancel(call);
-  if (!was_proposed) temporary_keys_.erase(call_key(call));
   // etcd has one text for both cases. Only Unavailable says that the write was not executed.
-  queues_.replies.fail(
-      call, {was_proposed ? Code::kOutcomeUnknown : Code::kUnavailable, "etcdserver: request timed out"}, at);
-  return temporary_keys_.contains(call_key(call));
+  const Status status(was_proposed ? Code::kOutcomeUnknown : Code::kUnavailable,
+                      "etcdserver: request timed out");
+  if (!was_proposed || !temporary_keys_.contains(call_key(call))) {
+    fail_write(call, status, at);
+    return false;
+  }
+  abandoned_.insert(call_key(call));
+  queues_.replies.fail(call, status, at);
+  return true;
 }
 
 void V3Writes::fail_write(Call call, Status status, const RaftPosition& at) {
+  abandoned_.erase(call_key(call));
   temporary_keys_.erase(call_key(call));
   physical_compactions_.erase(call_key(call));
   queues_.replies.fail(call, std::move(status), at);
 }
 
 void V3Writes::cancel(Call call) {
-  if (const auto it = temporary_keys_.find(call_key(call)); it != temporary_keys_.end())
-    it->second.is_abandoned = true;
+  if (queues_.proposals.has(call, Proposals::Kind::kV3)) abandoned_.insert(call_key(call));
   physical_compactions_.erase(call_key(call));
   compaction_answers_.erase(call_key(call));
 }
@@ -80,17 +96,16 @@ void V3Writes::answer_physical_compactions(const StateMachine& machine) {
     queues_.replies.add({call.first, call.second}, std::move(response));
 }
 
-void V3Writes::delete_temporary_key(const TemporaryKey& temporary, std::string_view txn_response,
-                                    Instant now) {
+void V3Writes::delete_temporary_key(const std::string& key, std::string_view txn_response, Instant now) {
   etcdserverpb::TxnResponse creation;
   if (!parse_v3_message(txn_response, creation) || !creation.succeeded()) return;
   // The client may have written the key again through another member. Then the key stays.
   etcdserverpb::TxnRequest txn;
   etcdserverpb::Compare& unchanged = *txn.add_compare();
   unchanged.set_target(etcdserverpb::Compare::MOD);
-  unchanged.set_key(temporary.key);
+  unchanged.set_key(key);
   unchanged.set_mod_revision(creation.header().revision());
-  txn.add_success()->mutable_request_delete_range()->set_key(temporary.key);
+  txn.add_success()->mutable_request_delete_range()->set_key(key);
   propose_internal(V3WriteKind::kTxn, txn, now);
 }
 

@@ -1,5 +1,6 @@
 // V3Writes: the v3 writes of this member from their proposal until their answer, and the storage quota.
 //
+// A large answer is built in slices by LongReads.
 // Most writes need no state here. There are two exceptions:
 //   - A write with a temporary key, such as a place in a lock's queue. If its client leaves before it is
 //   applied, the
@@ -45,14 +46,9 @@ class V3Writes {
   void answer_physical_compactions(const StateMachine& machine);
 
  private:
-  struct TemporaryKey {
-    std::string key;
-    bool is_abandoned = false;  ///< its client has left or timed out
-  };
-
   [[nodiscard]] bool exceeds_quota(const V3Write& write, const V3State& state) const;
   void propose_alarm(etcdserverpb::AlarmRequest::AlarmAction action, Instant now);
-  void delete_temporary_key(const TemporaryKey& temporary, std::string_view txn_response, Instant now);
+  void delete_temporary_key(const std::string& key, std::string_view txn_response, Instant now);
   /// Proposes a write for which no client waits.
   void propose_internal(V3WriteKind kind, const google::protobuf::Message& message, Instant now);
 
@@ -60,9 +56,10 @@ class V3Writes {
   Settings settings_;
   RequestQueues& queues_;
   Instant alarm_proposed_at_;
-  std::map<CallKey, TemporaryKey> temporary_keys_;  ///< until the write is applied
-  std::set<CallKey> physical_compactions_;          ///< until the write is applied
-  std::map<CallKey, Bytes> compaction_answers_;     ///< from then until the rows are deleted
+  std::set<CallKey> abandoned_;                    ///< waiting writes whose client has left or timed out
+  std::map<CallKey, std::string> temporary_keys_;  ///< until the write is applied
+  std::set<CallKey> physical_compactions_;         ///< until the write is applied
+  std::map<CallKey, Bytes> compaction_answers_;    ///< from then until the rows are deleted
 };
 
 }  // namespace rallypoint::server

@@ -61,6 +61,14 @@ void V3State::set_version(ClusterVersion version, Instant now) {
 }
 
 Result<Outcome> V3State::apply(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now, uint64_t owner) {
+  auto outcome = execute_once(write, header, wanted, now, owner);
+  if (!outcome.is_ok() || !outcome->is_deferred()) return outcome;
+  if (!wanted) return Outcome{};
+  const auto open = [&](auto request) { return parse(request, write.request()) ? keyspace_->open_answer(request, *outcome, header) : Outcome{malformed(), {}}; };
+  return static_cast<V3WriteKind>(write.kind()) == V3WriteKind::kTxn ? open(etcdserverpb::TxnRequest()) : open(etcdserverpb::DeleteRangeRequest());
+}
+
+Result<Outcome> V3State::execute_once(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now, uint64_t owner) {
   const WriteKey key = WriteKey::of(write, owner);
   if (key.text.empty()) return execute(write, wanted ? &header : nullptr, now, owner);
   const uint64_t hash = KeptAnswers::hash_of(write.request()) + write.kind();
@@ -74,6 +82,9 @@ Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* hea
   const auto kind = static_cast<V3WriteKind>(write.kind());
   if (kind != V3WriteKind::kAlarm && has_alarm(etcdserverpb::CORRUPT)) return Outcome{Status::data_loss("etcdserver: corrupt cluster"), {}};
   const bool full = has_alarm(etcdserverpb::NOSPACE);
+  // A kept answer is replicated state, and older members keep all of it.
+  const mvcc::WriteRules rules{.defers_large_answer = version_ >= ClusterVersion::k4 || write.idempotency_key().empty(),
+                               .limits_visits = version_ >= ClusterVersion::k4};
   switch (kind) {
     case V3WriteKind::kPut: {
       etcdserverpb::PutRequest request;
@@ -84,13 +95,13 @@ Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* hea
     case V3WriteKind::kDeleteRange: {
       etcdserverpb::DeleteRangeRequest request;
       if (!parse(request, write.request())) return Outcome{malformed(), {}};
-      return keyspace_->delete_range(request, header);
+      return keyspace_->delete_range(request, header, rules);
     }
     case V3WriteKind::kTxn: {
       etcdserverpb::TxnRequest request;
       if (!parse(request, write.request())) return Outcome{malformed(), {}};
       if (full && puts_something(request)) return Outcome{no_space(), {}};
-      return keyspace_->txn(request, header);
+      return keyspace_->txn(request, header, rules);
     }
     case V3WriteKind::kCompact: {
       etcdserverpb::CompactionRequest request;

@@ -338,6 +338,25 @@ std::vector<int64_t> Lessor::leases() const {
   return ids;
 }
 
+Result<std::vector<int64_t>> Lessor::stored_leases(const storage::EngineView& view, int64_t first, size_t count) {
+  std::vector<int64_t> ids;
+  const std::string from = row_key(first);
+  RALLY_RETURN_IF_ERROR(view.scan(from, std::string(1, kRowPrefix + 1), [&](std::string_view key, std::string_view) {
+    if (key.size() == from.size()) ids.push_back(number_at(key, 1) ^ INT64_MIN);  // not kGrantsRow
+    return ids.size() < count;
+  }));
+  return ids;
+}
+
+Lessor::KeysSize Lessor::keys_size(int64_t id, size_t keys_max) const {
+  const auto it = state_->leases.find(id);
+  if (it == state_->leases.end() || !it->second.keys) return {};
+  KeysSize size{it->second.keys->size(), 0};
+  if (size.keys > keys_max) return size;
+  for (const std::string& key : *it->second.keys) size.bytes += key.size();
+  return size;
+}
+
 size_t Lessor::size() const { return state_->leases.size(); }
 uint64_t Lessor::digest() const { return state_->digest; }
 const Lessor::Counts& Lessor::counts() const { return state_->counts; }

@@ -83,6 +83,11 @@ class Lessor final : public mvcc::LeaseBook {
   /// The same without a copy; null if there are none.
   [[nodiscard]] const std::set<std::string, std::less<>>* find_keys(int64_t id) const;
   [[nodiscard]] std::vector<int64_t> leases() const;              ///< by id
+  /// Up to `count` ids from `first` on, in order, from the rows of `view`.
+  static Result<std::vector<int64_t>> stored_leases(const storage::EngineView& view, int64_t first, size_t count);
+  /// The number and the total length of a lease's keys. The length is 0 if there are more than `keys_max`.
+  struct KeysSize { size_t keys = 0, bytes = 0; };
+  [[nodiscard]] KeysSize keys_size(int64_t id, size_t keys_max) const;
   [[nodiscard]] size_t size() const;
   [[nodiscard]] uint64_t digest() const;
   /// What became of leases here since the start; those that expired were revoked, too. Not part of the state.

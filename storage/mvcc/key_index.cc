@@ -124,6 +124,11 @@ KeyIndex::Dead KeyIndex::take_tombstone() {
   return {dead.version.revision(), true, dead.version.row_bytes};
 }
 
+size_t KeyIndex::retained_tombstones(int64_t compacted) const {
+  const auto is_dead = [&](const Superseded& tombstone) { return tombstone.at <= compacted; };
+  return static_cast<size_t>(tombstones_.end() - std::partition_point(tombstones_.begin(), tombstones_.end(), is_dead));
+}
+
 bool KeyIndex::has_dead(int64_t compacted) const {
   return (!superseded_.empty() && superseded_.front().at <= compacted) || (!tombstones_.empty() && tombstones_.front().at <= compacted);
 }

@@ -72,6 +72,13 @@ struct KeyEntry {
   [[nodiscard]] bool exists() const { return !newest.is_tombstone; }
   /// The version readable at a revision; null = none, or a tombstone.
   [[nodiscard]] const Version* at(int64_t revision) const;
+  /// The same just before a change, which may be in the middle of a transaction.
+  [[nodiscard]] const Version* visible_before(const Revision& change) const {
+    const Version* found = newest.main < change.main ? &newest : before(change);
+    return found != nullptr && !found->is_tombstone ? found : nullptr;
+  }
+  /// False if physical compaction may already have removed the entry on another member. Replicated rules must not count it then.
+  [[nodiscard]] bool is_retained(int64_t compacted) const { return exists() || newest.main >= compacted; }
   /// The version written at `revision`; null = there is none any more.
   [[nodiscard]] const Version* written_at(const Revision& revision) const;
   /// The version before the one at `revision`, whatever it is; null = none known.
@@ -101,6 +108,8 @@ class KeyIndex {
   }
   [[nodiscard]] const Map& map() const { return map_; }
   [[nodiscard]] size_t live() const { return live_; }
+  /// The number of deletes that are not compacted. It does not depend on the progress of physical compaction.
+  [[nodiscard]] size_t retained_tombstones(int64_t compacted) const;
 
   /// A new version of the key; the former newest one becomes an older one. Returns the entry.
   KeyEntry& put(std::string_view key, const Version& version, int64_t create_revision, int64_t number, int64_t lease);

@@ -24,7 +24,7 @@
 #include "storage/etcd_api/kv.pb.h"
 #include "storage/mvcc/event.h"
 #include "storage/mvcc/lease_book.h"
-#include "storage/mvcc/pieces.h"
+#include "storage/mvcc/reader.h"
 
 namespace rallypoint::mvcc {
 
@@ -35,10 +35,24 @@ struct HeaderInfo {
   uint64_t raft_term = 0;
 };
 
-/// A request's result. `status` as the client sees it (code and text as etcd's: contracts A.5), never an engine error.
+/// A request's result. `status` as the client sees it (code and text as in etcd), never an engine error.
 struct Outcome {
   Status status;
-  std::string response;  ///< encoded response message; empty if the status is not OK or nobody asked for it
+  std::string response;  ///< encoded response message; empty if the request failed or nobody asked for it
+  std::shared_ptr<Reader> reader = nullptr;  ///< from Keyspace::open_answer(): builds the response
+
+  /// True if the write was executed and its answer is large. Then `response` is the input of Keyspace::open_answer(), and `status`
+  /// is what the client gets if that cannot be called, for example from an older release after a downgrade.
+  [[nodiscard]] bool is_deferred() const { return status.code() == Code::kDeadlineExceeded && !response.empty(); }
+};
+
+/// The error for a write that was executed but cannot be answered. Clients do not repeat a write after this code.
+Status answer_lost(const std::string& reason);
+
+/// Limits on the time for which one write blocks the event loop.
+struct WriteRules {
+  bool defers_large_answer = false;  ///< see Outcome::is_deferred()
+  bool limits_visits = false;        ///< see Keyspace::Settings::txn_visits_base
 };
 
 class Keyspace {
@@ -46,6 +60,13 @@ class Keyspace {
   struct Settings {
     size_t cache_bytes_max = 32 << 20;   ///< values kept in memory beside what waits for the engine
     size_t txn_operations_max = 128;     ///< per list of a transaction; nested: what the outer ones leave
+    /// An answer is deferred if its ranges and previous pairs visit more keys or bytes than this.
+    size_t answer_keys_max = 512;
+    size_t answer_bytes_max = 64 << 10;
+    /// The compares and deletes of a transaction may visit this many keys, and the whole keyspace this many times more.
+    /// Beyond that it fails with InvalidArgument and changes nothing.
+    size_t txn_visits_base = 1'000'000;
+    size_t txn_visits_per_key = 4;
   };
 
   /// Loads the index from the rows of `engine`, which must outlive the keyspace; tells `leases` of every attached key.
@@ -55,8 +76,11 @@ class Keyspace {
   // ---- writes, called by the state machine only; requests may be anything that parses ----
   // `header` null = nobody waits for the answer here: it is not made. Engine errors come as the Result's status.
   Result<Outcome> put(const etcdserverpb::PutRequest& request, const HeaderInfo* header);
-  Result<Outcome> delete_range(const etcdserverpb::DeleteRangeRequest& request, const HeaderInfo* header);
-  Result<Outcome> txn(const etcdserverpb::TxnRequest& request, const HeaderInfo* header);
+  Result<Outcome> delete_range(const etcdserverpb::DeleteRangeRequest& request, const HeaderInfo* header, WriteRules rules = {});
+  Result<Outcome> txn(const etcdserverpb::TxnRequest& request, const HeaderInfo* header, WriteRules rules = {});
+  /// Turns the deferred outcome of `request` into one with a reader, or into an error if a revision that it needs is compacted.
+  [[nodiscard]] Outcome open_answer(const etcdserverpb::TxnRequest& request, const Outcome& deferred, const HeaderInfo& header) const;
+  [[nodiscard]] Outcome open_answer(const etcdserverpb::DeleteRangeRequest& request, const Outcome& deferred, const HeaderInfo& header) const;
   /// Marks the revision as compacted; the rows go slice by slice (compact_slice).
   Result<Outcome> compact(const etcdserverpb::CompactionRequest& request, const HeaderInfo* header);
   /// Deletes these keys (sorted) as one revision, for a lease that ends; no revision if none of them exists.
@@ -99,16 +123,9 @@ class Keyspace {
   /// Copying this much takes about as long as a slice should.
   static constexpr size_t kSliceBytes = 64 << 10;
 
-  /// A read-only transaction in slices. It sees the keyspace as it was when it was opened.
-  class Reader {
-   public:
-    virtual ~Reader() = default;
-    /// Adds to the encoded TxnResponse. Returns false at the end. Fails with the client's status or an engine error.
-    virtual Result<bool> next(Pieces& out) = 0;
-    [[nodiscard]] virtual int64_t pinned_revision() const = 0;
-    [[nodiscard]] virtual size_t bytes_held() const = 0;
-  };
-  /// The request must outlive the reader.
+  /// The keys that have this lease now, as fields of a LeaseTimeToLiveResponse. Visits all keys.
+  [[nodiscard]] std::unique_ptr<Reader> open_lease_keys(int64_t lease) const;
+  /// A read-only transaction in slices, on the keyspace as it is now. The request must outlive the reader.
   [[nodiscard]] std::unique_ptr<Reader> open_txn(const etcdserverpb::TxnRequest& request, const HeaderInfo& header) const;
 
   /// Upper bounds of the keys that a read visits and of the bytes of the rows that it reads. Counting stops above `keys_max`.

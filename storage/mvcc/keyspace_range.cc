@@ -1,4 +1,4 @@
-// Reads: ranges of any revision with etcd's options (contracts/etcd.md B.2), at once or in slices.
+// Reads: ranges of any revision with etcd's options, at once or in slices.
 #include <algorithm>
 
 #include "raft/base/yield.h"
@@ -24,9 +24,10 @@ bool is_within(int64_t revision, int64_t min, int64_t max) { return (min == 0 ||
 /// leaves a sorted run, and when all keys were seen the runs are merged while they go out, so no slice has to sort them all.
 class RangeWalk {
  public:
-  /// The request must outlive it. `newest`: the revision to read if the request names none.
-  RangeWalk(const Keyspace::State& state, const RangeRequest& request, int64_t newest)
-      : state_(state), request_(request), revision_(request.revision() <= 0 ? newest : request.revision()), limit_(request.limit() > 0 ? request.limit() : INT64_MAX),
+  /// The request must outlive it. See make_cursor() for the other arguments.
+  RangeWalk(const Keyspace::State& state, const RangeRequest& request, Revision view, uint32_t pairs_field)
+      : state_(state), request_(request), view_(request.revision() <= 0 ? view : end_of_revision(request.revision())), pairs_field_(pairs_field),
+        limit_(request.limit() > 0 ? request.limit() : INT64_MAX),
         is_sorted_(request.sort_target() != RangeRequest::KEY || request.sort_order() == RangeRequest::DESCEND),
         asks_for_numbers_(request.min_create_revision() != 0 || request.max_create_revision() != 0 || request.sort_target() == RangeRequest::VERSION ||
                           request.sort_target() == RangeRequest::CREATE || (request.keys_only() && !is_sorted_)) {}
@@ -69,7 +70,7 @@ class RangeWalk {
   };
 
   [[nodiscard]] bool is_enough(const std::string& out) const { return work_left_ == 0 || out.size() >= bytes_end_; }
-  /// A range in a transaction that writes has no slices, so it must let the node answer the other members.
+  /// A range in an answer that cannot be deferred has no slices, so it must let the node answer the other members.
   void work(size_t cost) {
     yield_point();
     work_left_ -= std::min(cost, work_left_);
@@ -101,7 +102,7 @@ class RangeWalk {
         return has_seen_all_ = false;
       }
       work(1);
-      const Version* version = entry.at(revision_);
+      const Version* version = entry.visible_before(view_);
       if (version == nullptr) return true;
       ++count_;
       if (!request_.count_only()) status = take(key, entry, *version, run, out);
@@ -159,13 +160,13 @@ class RangeWalk {
     if (!request_.keys_only()) {
       work(kCachedRowWork);
       if (const Bytes* cached = state_.cache.find(version.revision(), version.place)) {  // spares the atomic count of a copy
-        wire::append_message(out, 2, cached->view());
+        wire::append_message(out, pairs_field_, cached->view());
         return Status::ok();
       }
       work(row_work(version));
       auto row = state_.row(version);
       if (!row.is_ok()) return row.status();
-      wire::append_message(out, 2, row->view());
+      wire::append_message(out, pairs_field_, row->view());
       return Status::ok();
     }
     Bytes row;
@@ -174,14 +175,16 @@ class RangeWalk {
     append_key(pair, out);
     return Status::ok();
   }
-  static void append_key(Pair pair, std::string& out) {
+  void append_key(Pair pair, std::string& out) const {
     pair.value = {};
-    wire::append_message(out, 2, encode_pair(pair));
+    wire::append_message(out, pairs_field_, encode_pair(pair));
   }
 
   const Keyspace::State& state_;
   const RangeRequest& request_;
-  const int64_t revision_, limit_;
+  const Revision view_;
+  const uint32_t pairs_field_;
+  const int64_t limit_;
   const bool is_sorted_;
   const bool asks_for_numbers_;  ///< when a pair was made and how often written: of older versions only their rows know
   size_t bytes_end_ = 0, work_left_ = 0;
@@ -196,7 +199,7 @@ class RangeWalk {
 
 Status append_range(const Keyspace::State& state, const RangeRequest& request, int64_t newest, std::string& out) {
   ++state.counts.ranges;
-  RangeWalk walk(state, request, newest);
+  RangeWalk walk(state, request, end_of_revision(newest), kRangePairsField);
   const auto more = walk.next(SIZE_MAX, SIZE_MAX, out);
   if (!more.is_ok()) return more.status();
   wire::append_bool(out, 3, walk.more());
@@ -220,8 +223,8 @@ namespace {
 /// A walk with the request that it is about, its revision pinned: no key or row that it needs goes away between two slices.
 class RangeCursor final : public Keyspace::Cursor {
  public:
-  RangeCursor(const Keyspace::State& state, const RangeRequest& request, int64_t newest)
-      : pin_(state, request.revision() <= 0 ? newest : request.revision()), request_(request), walk_(state, request_, newest) {}
+  RangeCursor(const Keyspace::State& state, const RangeRequest& request, Revision view, uint32_t pairs_field)
+      : pin_(state, request.revision() <= 0 ? view.main : request.revision()), request_(request), walk_(state, request_, view, pairs_field) {}
 
   Result<bool> next(size_t bytes_max, std::string& response) override { return walk_.next(bytes_max, kSliceWork, response); }
   [[nodiscard]] int64_t count() const override { return walk_.count(); }
@@ -241,12 +244,12 @@ Result<std::unique_ptr<Keyspace::Cursor>> Keyspace::open_cursor(const RangeReque
   if (request.key().empty()) return key_missing();
   RALLY_RETURN_IF_ERROR(check_sort(request));
   RALLY_RETURN_IF_ERROR(state_->check_revision(request.revision()));
-  return make_cursor(*state_, request, state_->revision);
+  return make_cursor(*state_, request, end_of_revision(state_->revision));
 }
 
-std::unique_ptr<Keyspace::Cursor> make_cursor(const Keyspace::State& state, const RangeRequest& request, int64_t newest) {
+std::unique_ptr<Keyspace::Cursor> make_cursor(const Keyspace::State& state, const RangeRequest& request, Revision view, uint32_t pairs_field) {
   ++state.counts.ranges;
-  return std::make_unique<RangeCursor>(state, request, newest);
+  return std::make_unique<RangeCursor>(state, request, view, pairs_field);
 }
 
 void Keyspace::Cursor::append_totals(std::string& response) const {

@@ -62,7 +62,7 @@ int64_t oldest_revision_read(const Keyspace::State& state, const TxnRequest& txn
 }
 
 /// Gives the bytes that Keyspace::read_txn() would have given when the reader was opened.
-class TxnReader final : public Keyspace::Reader {
+class TxnReader final : public Reader {
  public:
   TxnReader(const Keyspace::State& state, const TxnRequest& request, const HeaderInfo& header)
       : state_(state),
@@ -167,7 +167,7 @@ class TxnReader final : public Keyspace::Reader {
     if (range.revision() > revision_) return future_error();
     if (range.revision() > 0 && range.revision() < compacted_) return compacted_error();
     append_header(header_, {}, revision_);
-    range_ = make_cursor(state_, range, revision_);
+    range_ = make_cursor(state_, range, end_of_revision(revision_));
     return Status::ok();
   }
 
@@ -185,10 +185,7 @@ class TxnReader final : public Keyspace::Reader {
   }
 
   void end_operation(uint32_t field, Pieces& out) const {
-    const size_t size = out.size() - levels_.back().size_before;
-    const std::string inner = wire::message_prefix(field, size);
-    out.fill(levels_.back().gap,
-             wire::message_prefix(TxnResponse::kResponsesFieldNumber, inner.size() + size) + inner);
+    out.fill(levels_.back().gap, operation_prefix(field, out.size() - levels_.back().size_before));
   }
 
   const Keyspace::State& state_;
@@ -203,6 +200,11 @@ class TxnReader final : public Keyspace::Reader {
 
 }  // namespace
 
+std::string operation_prefix(uint32_t kind, size_t response_bytes) {
+  const std::string inner = wire::message_prefix(kind, response_bytes);
+  return wire::message_prefix(TxnResponse::kResponsesFieldNumber, inner.size() + response_bytes) + inner;
+}
+
 Keyspace::Cost Keyspace::cost_of(const RangeRequest& request, size_t keys_max) const {
   CostEstimate estimate{*state_, keys_max};
   estimate.add(request);
@@ -215,7 +217,7 @@ Keyspace::Cost Keyspace::cost_of(const TxnRequest& request, size_t keys_max) con
   return estimate.cost;
 }
 
-std::unique_ptr<Keyspace::Reader> Keyspace::open_txn(const TxnRequest& request,
+std::unique_ptr<Reader> Keyspace::open_txn(const TxnRequest& request,
                                                      const HeaderInfo& header) const {
   RALLY_CHECK(is_read_only(request), "operations", request.success_size());
   ++state_->counts.txns;

@@ -65,8 +65,15 @@ inline constexpr size_t kSliceWork = 512;
 /// The cost of a row that may have to come from the engine.
 inline size_t row_work(const Version& version) { return 16 + version.row_bytes / 256; }
 
-/// A cursor for a request that has been checked. `newest` is the revision to read if the request names none.
-std::unique_ptr<Keyspace::Cursor> make_cursor(const Keyspace::State& state, const etcdserverpb::RangeRequest& request, int64_t newest);
+inline constexpr uint32_t kRangePairsField = etcdserverpb::RangeResponse::kKvsFieldNumber;
+/// The view that includes all changes of a revision.
+inline Revision end_of_revision(int64_t revision) { return {revision, INT64_MAX}; }
+/// A cursor for a request that has been checked. If the request names no revision, it sees the changes before `view`. It pins
+/// `view.main`; for a view inside a revision the caller must pin the revision before.
+std::unique_ptr<Keyspace::Cursor> make_cursor(const Keyspace::State& state, const etcdserverpb::RangeRequest& request, Revision view,
+                                              uint32_t pairs_field = kRangePairsField);
+/// The tags and lengths before the response of one operation in a TxnResponse. `kind` is its field number in ResponseOp.
+std::string operation_prefix(uint32_t kind, size_t response_bytes);
 /// `entry` null = no such key: compares as zeros, and never by value. An engine error goes to `engine`.
 bool holds_for(const Keyspace::State& state, const etcdserverpb::Compare& compare, const KeyEntry* entry, Status& engine);
 /// InvalidArgument if one of the transaction's own lists is too long.

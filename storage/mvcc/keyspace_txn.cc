@@ -1,7 +1,10 @@
-// Transactions (contracts/etcd.md B.4). Three passes: which branches are taken, by the state before, nested ones too; whether
+// Transactions. Three passes: which branches are taken, by the state before, nested ones too; whether
 // all of them can be executed; then the writes, so that nothing half-applies.
+#include <utility>
+
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
+#include "storage/mvcc/write_trace.h"
 
 namespace rallypoint::mvcc {
 namespace {
@@ -56,11 +59,47 @@ Status check_txn_size(const Keyspace::State& state, const TxnRequest& request) {
 
 namespace {
 
-bool holds(const Keyspace::State& state, const Compare& compare, Status& engine) {
+/// Counts the keys that the compares and deletes of a transaction visit. Every member must do this work in one step, and must
+/// get the same count.
+class VisitBudget {
+ public:
+  VisitBudget(const Keyspace::State& state, bool is_limited) : state_(state), limit_(is_limited ? limit_of(state) : SIZE_MAX) {}
+
+  /// Returns false if the limit is exceeded.
+  bool visit(const KeyEntry& entry) {
+    yield_point();
+    if (entry.is_retained(state_.compacted)) ++visits_;
+    return visits_ <= limit_;
+  }
+  void count_put() { ++puts_; }
+  void count_delete(const DeleteRangeRequest& request) {
+    if (limit_ == SIZE_MAX || request.range_end().empty()) return;
+    // Only a delete without an end may overlap the transaction's own puts, which are not in the index yet.
+    if (request.range_end() == std::string_view("\0", 1)) visits_ += puts_;
+    state_.index.visit(request.key(), request.range_end(), [&](std::string_view, const KeyEntry& entry) { return visit(entry); });
+  }
+  [[nodiscard]] Status status() const {
+    if (visits_ <= limit_) return Status::ok();
+    return Status::invalid_argument("rallypoint: the compares and deletes of this transaction visit more than " + std::to_string(limit_) +
+                                    " keys; use fewer overlapping ranges");
+  }
+
+ private:
+  static size_t limit_of(const Keyspace::State& state) {
+    const size_t keys = state.index.live() + state.index.retained_tombstones(state.compacted);
+    return state.settings.txn_visits_base + state.settings.txn_visits_per_key * keys;
+  }
+
+  const Keyspace::State& state_;
+  const size_t limit_;
+  size_t visits_ = 0, puts_ = 0;
+};
+
+bool holds(const Keyspace::State& state, const Compare& compare, VisitBudget& budget, Status& engine) {
   bool any = false;
   bool all = true;
   state.index.visit(compare.key(), compare.range_end(), [&](std::string_view, const KeyEntry& entry) {
-    yield_point();
+    if (!budget.visit(entry)) return false;
     if (!entry.exists()) return true;
     any = true;
     return all = holds_for(state, compare, &entry, engine);
@@ -74,15 +113,18 @@ struct Decision {
   std::vector<Decision> nested;
 };
 
-Decision decide(const Keyspace::State& state, const TxnRequest& request, Status& engine) {
+Decision decide(const Keyspace::State& state, const TxnRequest& request, VisitBudget& budget, Status& engine) {
   Decision decision;
   for (const Compare& compare : request.compare()) {
-    if (holds(state, compare, engine)) continue;
+    if (holds(state, compare, budget, engine)) continue;
     decision.succeeded = false;
     break;
   }
-  for (const RequestOp& operation : decision.succeeded ? request.success() : request.failure())
-    if (operation.has_request_txn()) decision.nested.push_back(decide(state, operation.request_txn(), engine));
+  for (const RequestOp& operation : decision.succeeded ? request.success() : request.failure()) {
+    if (operation.has_request_put()) budget.count_put();
+    if (operation.has_request_delete_range()) budget.count_delete(operation.request_delete_range());
+    if (operation.has_request_txn()) decision.nested.push_back(decide(state, operation.request_txn(), budget, engine));
+  }
   return decision;
 }
 
@@ -121,12 +163,14 @@ Status check(const Keyspace::State& state, const TxnRequest& request, const Deci
 /// Executes what was decided and found good. Engine errors stop it: the node stops with them.
 class Execution {
  public:
-  Execution(Keyspace::State& state, bool wanted) : state_(state), wanted_(wanted) {}
+  Execution(Keyspace::State& state, const HeaderInfo* header, WriteRules rules)
+      : state_(state), header_(header), may_defer_(rules.defers_large_answer), wanted_(header != nullptr) {}
 
   /// TxnResponse without its header.
   std::string run(const TxnRequest& request, const Decision& decision) {
     std::string out;
     wire::append_bool(out, 2, decision.succeeded);
+    trace_.add(decision.succeeded ? 1 : 0);
     size_t nested = 0;
     for (const RequestOp& operation : decision.succeeded ? request.success() : request.failure()) {
       if (!engine.is_ok()) return {};
@@ -144,17 +188,25 @@ class Execution {
           break;
         default: break;
       }
-      if (!wanted_) continue;
-      std::string wrapped;
-      wire::append_message(wrapped, field, response);
-      wire::append_message(out, 3, wrapped);
+      if (wanted_) out.append(operation_prefix(field, response.size())).append(response);
     }
     return out;
   }
 
   /// The revision that a read inside sees and that inner headers show.
   [[nodiscard]] int64_t revision() const { return sub_ > 0 ? state_.revision + 1 : state_.revision; }
-  [[nodiscard]] bool changed() const { return sub_ > 0; }
+  /// Completes the revision. `body` is the result of run() or erase().
+  Result<Outcome> finish(const std::string& body) {
+    RALLY_RETURN_IF_ERROR(engine);
+    const int64_t before = std::exchange(state_.revision, revision());
+    state_.meta_changed |= sub_ > 0;
+    if (header_ == nullptr) return Outcome{};
+    if (!wanted_) return trace_.finish(before, state_.revision);
+    Outcome outcome;
+    mvcc::append_header(outcome.response, *header_, state_.revision);
+    outcome.response += body;
+    return outcome;
+  }
   /// `with_header`: the short one of an answer inside a transaction.
   std::string erase(const DeleteRangeRequest& request, bool with_header = true) {
     ++state_.counts.deletes;
@@ -165,6 +217,8 @@ class Execution {
       if (entry.exists()) keys.emplace_back(key);
       return true;
     });
+    trace_.add(keys.size());
+    if (request.prev_kv()) defer_if_large(request.key(), request.range_end(), revision(), true);
     std::string before;
     for (const std::string& key : keys) {
       if (request.prev_kv() && wanted_) {
@@ -183,6 +237,17 @@ class Execution {
   Status engine;
 
  private:
+  /// Adds a range to the size of the answer, and stops building the answer if it gets too large. All members decide alike,
+  /// because the outcome may become a kept answer.
+  void defer_if_large(std::string_view key, std::string_view range_end, int64_t at, bool reads_rows) {
+    if (!may_defer_ || !wanted_) return;
+    state_.index.visit(key, range_end, [&](std::string_view, const KeyEntry& entry) {
+      yield_point();
+      if (entry.is_retained(state_.compacted)) ++cost_.keys;
+      if (const Version* version = reads_rows ? entry.at(at) : nullptr) cost_.bytes += version->row_bytes;
+      return wanted_ = cost_.keys <= state_.settings.answer_keys_max && cost_.bytes <= state_.settings.answer_bytes_max;
+    });
+  }
   void append_header(std::string& out) {
     std::string header;
     wire::append_number(header, 3, revision());
@@ -190,6 +255,7 @@ class Execution {
   }
   std::string range(const RangeRequest& request) {
     std::string out;
+    defer_if_large(request.key(), request.range_end(), request.revision() > 0 ? request.revision() : revision(), !request.count_only());
     if (!wanted_) return out;
     append_header(out);
     engine = append_range(state_, request, revision(), out);
@@ -199,6 +265,7 @@ class Execution {
     std::string out;
     const KeyEntry* old = state_.index.find(request.key());
     const bool exists = old != nullptr && old->exists();
+    if (request.prev_kv()) defer_if_large(request.key(), {}, revision(), true);
     Bytes before;
     if (exists && (request.ignore_value() || (request.prev_kv() && wanted_))) {
       auto row = state_.row(old->newest);
@@ -217,15 +284,13 @@ class Execution {
   }
 
   Keyspace::State& state_;
-  bool wanted_;
+  const HeaderInfo* const header_;
+  const bool may_defer_;
+  bool wanted_;          ///< the answer is being built; false if nobody needs it or it is deferred
+  Keyspace::Cost cost_;  ///< of the answer so far
+  WriteTrace trace_;
   int64_t sub_ = 0;
 };
-
-void finish(Keyspace::State& state, const Execution& execution) {
-  if (!execution.changed()) return;
-  ++state.revision;
-  state.meta_changed = true;
-}
 
 bool reads_only(const google::protobuf::RepeatedPtrField<RequestOp>& operations) {
   for (const RequestOp& operation : operations) {
@@ -238,34 +303,22 @@ bool reads_only(const google::protobuf::RepeatedPtrField<RequestOp>& operations)
 
 }  // namespace
 
-Result<Outcome> Keyspace::delete_range(const DeleteRangeRequest& request, const HeaderInfo* header) {
+Result<Outcome> Keyspace::delete_range(const DeleteRangeRequest& request, const HeaderInfo* header, WriteRules rules) {
   if (request.key().empty()) return Outcome{key_missing(), {}};
-  Execution execution(*state_, header != nullptr);
-  const std::string body = execution.erase(request, false);
-  if (!execution.engine.is_ok()) return execution.engine;
-  finish(*state_, execution);
-  if (header == nullptr) return Outcome{};
-  Outcome outcome;
-  append_header(outcome.response, *header, state_->revision);
-  outcome.response += body;
-  return outcome;
+  Execution execution(*state_, header, rules);
+  return execution.finish(execution.erase(request, false));
 }
 
-Result<Outcome> Keyspace::txn(const TxnRequest& request, const HeaderInfo* header) {
+Result<Outcome> Keyspace::txn(const TxnRequest& request, const HeaderInfo* header, WriteRules rules) {
   Status engine;
-  const Decision decision = decide(*state_, request, engine);
+  VisitBudget budget(*state_, rules.limits_visits);
+  const Decision decision = decide(*state_, request, budget, engine);
   RALLY_RETURN_IF_ERROR(engine);
+  if (Status status = budget.status(); !status.is_ok()) return Outcome{status, {}};
   if (Status status = check(*state_, request, decision); !status.is_ok()) return Outcome{status, {}};
   ++state_->counts.txns;
-  Execution execution(*state_, header != nullptr);
-  const std::string body = execution.run(request, decision);
-  if (!execution.engine.is_ok()) return execution.engine;
-  finish(*state_, execution);
-  if (header == nullptr) return Outcome{};
-  Outcome outcome;
-  append_header(outcome.response, *header, state_->revision);
-  outcome.response += body;
-  return outcome;
+  Execution execution(*state_, header, rules);
+  return execution.finish(execution.run(request, decision));
 }
 
 bool Keyspace::is_read_only(const TxnRequest& request) { return reads_only(request.success()) && reads_only(request.failure()); }

@@ -187,7 +187,18 @@ class KeyspaceModel : public KeyspaceTest, public testing::WithParamInterface<ui
     answer.mutable_header()->set_member_id(kHeader.member_id);
     answer.mutable_header()->set_raft_term(kHeader.raft_term);
     answer.mutable_header()->set_revision(twin.revision);
-    EXPECT_EQ(parsed<TxnResponse>(keyspace->txn(request, &kHeader).value()).DebugString(), answer.DebugString()) << request.DebugString();
+    Outcome outcome = keyspace->txn(request, &kHeader, {.defers_large_answer = true, .limits_visits = true}).value();
+    if (outcome.is_deferred()) {
+      outcome = keyspace->open_answer(request, outcome, kHeader);
+      // Neither later writes nor a compaction change the answer.
+      random_put();
+      random_delete();
+      random_compact();
+      write();
+      compact_all();
+      outcome.response = outcome.reader->read_all().value();
+    }
+    EXPECT_EQ(parsed<TxnResponse>(outcome).DebugString(), answer.DebugString()) << request.DebugString();
   }
   void random_compact() {
     const int64_t revision = static_cast<int64_t>(random.below(static_cast<size_t>(twin.revision) + 2));
@@ -290,6 +301,7 @@ TEST_P(KeyspaceModel, DoesWhatItsTwinDoes) {
   SCOPED_TRACE("replay: RALLYPOINT_SEED=" + std::to_string(seed));
   random = Random(seed);
   settings.cache_bytes_max = random.below(2) == 0 ? 0 : 4096;
+  if (seed % 2 == 0) settings.answer_keys_max = random.below(3);
   book.leases[1], book.leases[2];
   reopen();
   for (int step = 0; step < 400 && !HasFailure(); ++step) {
