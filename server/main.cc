@@ -22,6 +22,7 @@
 #include "server/rpc/http_server.h"
 #include "server/startup/bootstrap.h"
 #include "server/startup/restore_command.h"
+#include "server/startup/root_password_reset.h"
 #include "server/system/cores.h"
 #include "server/system/descriptors.h"
 #include "server/system/systemd.h"
@@ -117,6 +118,8 @@ int main(int argc, char** argv) {
   HttpServer http(options, node, shared ? &shared->executor() : nullptr);
   if (Status status = http.listen(*tls); !status.is_ok()) return fail(status);
   if (Status status = tcpstore::listen(http, options); !status.is_ok()) return fail(status);
+  RootPasswordReset root_password;
+  if (Status status = root_password.submit_if_requested(options, node); !status.is_ok()) return fail(status);
   close_early_listeners();
   http.start();
   node.start();

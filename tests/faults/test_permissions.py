@@ -1,0 +1,134 @@
+"""What permissions do over time: open calls after a revocation, a restore from etcd, a lost root password."""
+
+import base64
+import contextlib
+import gzip
+import http.client
+import json
+import pathlib
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+from cluster import Cluster, Node
+from test_from_etcd import restore
+from v3 import V3, V3Error, encode, post_json
+
+# From etcd 3.4.23 with authentication on: the users root and ann, whose passwords are their names. Ann may read the
+# prefix a/. The key a/1 has a lease of 5000 s.
+ETCD_DATABASE = pathlib.Path(__file__).parent / "testdata" / "etcd-3.4.23-users.db.gz"
+RALLY = "/rallypoint/v1"
+PREFIXES = ("/a/", "/rallypoint/jobs/a-")
+
+
+@pytest.fixture(autouse=True)
+def only_own(own: bool) -> None:
+    if not own:
+        pytest.skip("etcd has other rules")
+
+
+class Login:
+    def __init__(self, node: Node, name: str, password: str = "") -> None:
+        self.port = node.client_port
+        self.token = V3(node).post("/auth/authenticate", {"name": name, "password": password or name})["token"]
+
+    def post(self, path: str, **body: Any) -> Any:
+        return post_json(self.port, path, body, {"Authorization": self.token}, 15, V3Error)
+
+
+@contextlib.contextmanager
+def open_call(node: Node, path: str, credentials: str, body: Any = None) -> Iterator[http.client.HTTPConnection]:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.client_port, timeout=15)) as connection:
+        connection.request("POST" if body else "GET", path, body and json.dumps(body), {"Authorization": credentials})
+        yield connection
+
+
+def enable_authentication(node: Node) -> None:
+    store = V3(node)
+    for name in ("root", "ann"):
+        store.post("/auth/user/add", {"name": name, "password": name})
+        store.post("/auth/role/add", {"name": name})
+        store.post("/auth/user/grant", {"user": name, "role": name})
+    for prefix in PREFIXES:
+        end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
+        permission = {"permType": "READWRITE", "key": encode(prefix), "range_end": encode(end)}
+        store.post("/auth/role/grant", {"name": "ann", "perm": permission})
+    store.post("/auth/enable")
+
+
+@pytest.fixture
+def node(make_cluster: Callable[..., Cluster]) -> Node:
+    member: Node = make_cluster(1, "--bcrypt-cost", "4").nodes[0]
+    enable_authentication(member)
+    return member
+
+
+def test_a_revocation_ends_watches_and_held_calls_on_another_member(make_cluster: Callable[..., Cluster]) -> None:
+    first, second, _ = make_cluster(3, "--bcrypt-cost", "4").nodes
+    enable_authentication(first)
+    root, ann = Login(first, "root"), Login(second, "ann")
+    with (
+        open_call(second, RALLY + "/jobs/wait", ann.token, {"job": "a-1"}) as held,
+        open_call(second, "/v3/watch", ann.token, {"create_request": {"key": encode("/a/k")}}) as v3_watch,
+        open_call(second, "/v2/keys/a/k?wait=true", "Basic " + base64.b64encode(b"ann:ann").decode()) as v2_watch,
+    ):
+        v3_events, v2_events = v3_watch.getresponse(), v2_watch.getresponse()
+        assert json.loads(v3_events.readline())["result"]["created"] and v2_events.status == 200
+        root.post("/v3/auth/role/grant", name="ann", perm={"key": encode("other")})
+        root.post("/v3/kv/put", key=encode("/a/k"))
+        assert json.loads(v3_events.readline())["result"]["events"], "another change leaves the watch open"
+
+        root.post("/v3/auth/user/revoke", name="ann", role="ann")
+        reason = json.loads(v3_events.readline())["result"]["cancel_reason"]
+        assert reason == "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
+        assert json.loads(v2_events.read())["errorCode"] == 110
+        assert held.getresponse().status == 403
+
+
+def test_lists_show_only_what_the_user_may_use(node: Node) -> None:
+    root, ann = Login(node, "root"), Login(node, "ann")
+    for job in ("0", "a-1", "b"):
+        root.post(RALLY + "/jobs/submit", job=job)
+    listed = ann.post(RALLY + "/jobs/list", limit=1)
+    assert [job["id"] for job in listed["jobs"]] == ["a-1"] and not listed.get("more")
+    root.post("/v3/lease/grant", ID=1, TTL=100)
+    ann.post("/v3/lease/grant", ID=2, TTL=100)
+    assert ann.post("/v3/lease/leases")["leases"] == [{"ID": "2"}]
+    assert len(root.post("/v3/lease/leases")["leases"]) == 2
+
+
+def test_a_refused_write_costs_no_log_entry(node: Node) -> None:
+    ann = Login(node, "ann")
+    before = int(ann.post("/v3/maintenance/status")["raftIndex"])
+    for _ in range(200):
+        with pytest.raises(V3Error, match="permission denied"):
+            ann.post("/v3/kv/put", key=encode("/b"))
+    assert int(ann.post("/v3/maintenance/status")["raftIndex"]) < before + 20
+
+
+def test_a_lost_root_password_is_reset_by_a_file(node: Node) -> None:
+    old, ann = Login(node, "root"), Login(node, "ann")
+    node.terminate()
+    file = node.data_dir / "new-root-password"
+    file.write_bytes(b"\xef\xbb\xbfnew secret\r\n")
+    node.start().wait_healthy()
+    node.wait_logged("the root password was reset")
+    assert not file.exists()
+    assert Login(node, "root", "new secret").post("/v3/auth/status")["enabled"]
+    ann.post("/v3/kv/put", key=encode("/a/k"))
+    with pytest.raises(V3Error, match="invalid auth token"):
+        old.post("/v3/kv/put", key=encode("/a/k"))
+
+
+def test_etcds_users_are_restored(make_cluster: Callable[..., Cluster], tmp_path: pathlib.Path) -> None:
+    node = make_cluster(1, start=False).nodes[0]
+    (tmp_path / "saved.db").write_bytes(gzip.decompress(ETCD_DATABASE.read_bytes()))
+    assert restore(node, tmp_path / "saved.db").returncode == 0
+    node.start().wait_healthy()
+    with pytest.raises(V3Error, match="user name is empty"):
+        V3(node).get("a/1")
+    ann = Login(node, "ann")
+    lease = ann.post("/v3/kv/range", key=encode("a/1"))["kvs"][0]["lease"]
+    assert 4000 < int(ann.post("/v3/lease/timetolive", ID=lease)["TTL"]) <= 5000
+    with pytest.raises(V3Error, match="permission denied"):
+        ann.post("/v3/kv/put", key=encode("a/1"))
