@@ -124,7 +124,7 @@ void Applier::on_removed(const std::string& why) {
 void Applier::check_lag() {
   if (replica_.applied() < replica_.core.commit()) note_lag();
   if (lagging_since_ && replica_.now - *lagging_since_ >= kApplyLagMax)
-    observers_.requests.rally().fell_behind(replica_.now, replica_.position());
+    observers_.requests.rally().redirect_movable_calls(replica_.now, replica_.position());
 }
 
 }  // namespace rallypoint::server

@@ -126,7 +126,8 @@ void NodeLoop::tick(Instant last_active) {
     requests_.tick(machine, now, replica_.position());
     proposer_.retry_lost();
     applier_.check_lag();
-    if (!replica_.has_leader()) requests_.rally().alone(leader_seen_at_, machine, now, replica_.position());
+    if (!replica_.has_leader())
+      requests_.rally().redirect_agents(leader_seen_at_, machine, now, replica_.position());
   }
   membership_.requests().tick(now);
   peers_.exchange_digests();
@@ -163,7 +164,7 @@ void NodeLoop::replicate() {
 
 void NodeLoop::serve_reads() {
   requests_.serve_reads(*replica_.machine, replica_.now, ttl_clock(), replica_.position());
-  const uint64_t read_id = replica_.has_leader() ? requests_.take_read(replica_.now) : 0;
+  const uint64_t read_id = replica_.has_leader() ? requests_.start_read_batch(replica_.now) : 0;
   if (read_id == 0) return;
   replica_.core.step(raft::Read{read_id});
   process_output();  // A single voter confirms the read index at once.
@@ -354,9 +355,9 @@ void NodeLoop::dispatch(raft::Output& output) {
   applier_.enqueue(std::move(output.committed));
   for (const raft::ReadResult& read : output.reads) {
     if (read.status.is_ok())
-      requests_.read_confirmed(read.id, read.index);
+      requests_.confirm_read_batch(read.id, read.index);
     else
-      requests_.read_failed(read.id);
+      requests_.retry_read_batch(read.id);
   }
   for (const raft::TransferResult& result : output.transfer_results)
     maintenance_.on_transfer_result(result.status);

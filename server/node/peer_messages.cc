@@ -65,7 +65,7 @@ void PeerMessages::start_member_change(const pb::MemberChange& change) {
 }
 
 void PeerMessages::send_lease_questions() {
-  if (replica_.is_leader()) return requests_.take_lease_questions_here(replica_.now);
+  if (replica_.is_leader()) return requests_.confirm_lease_questions(replica_.now);
   if (!replica_.has_leader()) return;
   if (Bytes questions = requests_.take_lease_questions(replica_.now); !questions.empty())
     replica_.send_to_leader(kLeaseQuestions, std::move(questions));

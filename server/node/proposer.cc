@@ -102,7 +102,7 @@ void Proposer::retry_lost() {
 
 void Proposer::on_new_leader() {
   registered_at_ = Instant();
-  requests_.propose_again();
+  requests_.leader_changed();
 }
 
 }  // namespace rallypoint::server

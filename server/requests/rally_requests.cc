@@ -267,7 +267,8 @@ Instant RallyRequests::next_deadline() const {
   return parked_by_deadline_.empty() ? kNever : parked_by_deadline_.begin()->first;
 }
 
-void RallyRequests::alone(Instant since, const StateMachine& machine, Instant now, const RaftPosition& at) {
+void RallyRequests::redirect_agents(Instant since, const StateMachine& machine, Instant now,
+                                    const RaftPosition& at) {
   if (now - since < liveness::kLeaderlessMin) return;
   for (auto it = calls_.begin(); it != calls_.end();) {
     OpenCall& open = (it++)->second;
@@ -276,7 +277,7 @@ void RallyRequests::alone(Instant since, const StateMachine& machine, Instant no
   }
 }
 
-void RallyRequests::fell_behind(Instant now, const RaftPosition& at) {
+void RallyRequests::redirect_movable_calls(Instant now, const RaftPosition& at) {
   for (auto it = calls_.begin(); it != calls_.end();) {
     OpenCall& open = (it++)->second;
     if (open.request.movable) redirect(open, "this member is behind the others; ask another one", now, at);

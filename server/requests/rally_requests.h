@@ -59,10 +59,10 @@ class RallyRequests {
 
   /// This member has had no leader since `since`, so it cannot report its agents as alive. Fails their calls
   /// early enough for them to reach another member.
-  void alone(Instant since, const StateMachine& machine, Instant now, const RaftPosition& at);
+  void redirect_agents(Instant since, const StateMachine& machine, Instant now, const RaftPosition& at);
   /// This member does not apply committed entries, for example because its disk hangs. Fails the calls whose
   /// clients can use another member.
-  void fell_behind(Instant now, const RaftPosition& at);
+  void redirect_movable_calls(Instant now, const RaftPosition& at);
 
  private:
   enum class State : uint8_t { kExecuting, kConfirming, kProposed, kParked };

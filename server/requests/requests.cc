@@ -91,13 +91,13 @@ void Requests::cancel(const CancelCall& request, Instant now) {
                 request.given_up ? AgentLiveness::End::kGivenUp : AgentLiveness::End::kBroken);
 }
 
-void Requests::propose_again() {
+void Requests::leader_changed() {
   queues_.proposals.again();
   lease_coordinator_.leader_changed();
   agents_.report_all();
 }
 
-void Requests::take_lease_questions_here(Instant now) {
+void Requests::confirm_lease_questions(Instant now) {
   const Instant deadline = now + limits_.request_timeout;
   for (const uint64_t id : lease_coordinator_.start_confirming(deadline))
     queues_.reads.add({{}, WaitingRead::LeaseQuestionId{id}, deadline});

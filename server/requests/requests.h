@@ -66,13 +66,13 @@ class Requests {
   /// Returns the commands to send to the leader now. They stay in the queue until they are applied.
   std::vector<Bytes> take_proposals(Instant now) { return queues_.proposals.take(now); }
   /// Sends all waiting writes, lease questions and agent reports again, because the leader has changed.
-  void propose_again();
+  void leader_changed();
 
   /// Returns the id under which to request a read index for the new reads, or 0 if none is due.
-  uint64_t take_read(Instant now) { return queues_.reads.start_batch(now); }
-  void read_confirmed(uint64_t id, Index index) { queues_.reads.confirm(id, index); }
+  uint64_t start_read_batch(Instant now) { return queues_.reads.start_batch(now); }
+  void confirm_read_batch(uint64_t id, Index index) { queues_.reads.confirm(id, index); }
   /// Raft has refused this read index. Its reads wait for the next one.
-  void read_failed(uint64_t id) { queues_.reads.retry_batch(id); }
+  void retry_read_batch(uint64_t id) { queues_.reads.retry_batch(id); }
   /// Executes reads whose read index has been applied.
   void serve_reads(StateMachine& machine, Instant now, const v2::Clock& clock, const RaftPosition& at);
   /// True if serve_reads() has left reads for its next call.
@@ -83,7 +83,7 @@ class Requests {
     return lease_coordinator_.take_questions_for_leader(now, limits_.retry_after);
   }
   /// At the leader: makes the new lease questions wait for a read index.
-  void take_lease_questions_here(Instant now);
+  void confirm_lease_questions(Instant now);
 
   /// Answers the writes that were applied, and notifies watchers and parked calls.
   void applied(Effects& effects, StateMachine& machine, Instant now, const RaftPosition& at);

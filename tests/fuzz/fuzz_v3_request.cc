@@ -216,9 +216,9 @@ class Node final : public Backend, public ReplySink {
       bool idle = batch_.empty();
       requests_.take(std::exchange(batch_, {}), *machine_, now_, {}, at());
       if (auto commands = requests_.take_proposals(now_); !commands.empty()) commit(commands), idle = false;
-      requests_.take_lease_questions_here(now_);
-      if (const uint64_t read = requests_.take_read(now_)) {
-        requests_.read_confirmed(read, machine_->applied().index);
+      requests_.confirm_lease_questions(now_);
+      if (const uint64_t read = requests_.start_read_batch(now_)) {
+        requests_.confirm_read_batch(read, machine_->applied().index);
         requests_.serve_reads(*machine_, now_, {}, at());
         idle = false;
       }

@@ -217,7 +217,7 @@ TEST_F(LargeAnswers, ParametersWaitUntilTheClientHasReadItsEarlierAnswers) {
     take(RallyCall{
         {&sink, ++token << 20}, kind, Bytes(request.SerializeAsString()), logged, {}});  // one connection
     commit(requests.take_proposals(now));
-    requests.read_confirmed(requests.take_read(now), at().applied);
+    requests.confirm_read_batch(requests.start_read_batch(now), at().applied);
     requests.serve_reads(*machine, now, {}, at());
     run_slices();
   };

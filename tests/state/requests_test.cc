@@ -33,7 +33,7 @@ TEST_F(RequestsTest, BeforeTheRegistrationNothingIsProposed) {
 TEST_F(RequestsTest, ProposedAgainAfterALeaderChangeItIsAppliedAndAnsweredOnce) {
   write(put_request("/k", "v"));
   const auto first = requests.take_proposals(now);
-  requests.propose_again();
+  requests.leader_changed();
   const auto again = requests.take_proposals(now);
   ASSERT_EQ(again, first);
   commit(first);
@@ -112,9 +112,9 @@ TEST_F(RequestsTest, ALosingCompareIsConfirmedByAReadAndCostsNoEntry) {
   compare.prev_value = "other";
   write(compare);
   EXPECT_TRUE(requests.take_proposals(now).empty());
-  const uint64_t read = requests.take_read(now);
+  const uint64_t read = requests.start_read_batch(now);
   ASSERT_NE(read, 0u);
-  requests.read_confirmed(read, machine->applied().index);
+  requests.confirm_read_batch(read, machine->applied().index);
   requests.serve_reads(*machine, now, {}, at());
   requests.flush();
   ASSERT_EQ(sink.replies.size(), 2u);
@@ -126,8 +126,8 @@ TEST_F(RequestsTest, ACompareThatWouldWinByTheReadIndexIsProposed) {
   v2::WriteRequest compare = put_request("/k", "w");
   compare.prev_value = "v";
   write(compare);  // the key is not there yet on this member
-  const uint64_t read = requests.take_read(now);
-  requests.read_confirmed(read, machine->applied().index + 1);
+  const uint64_t read = requests.start_read_batch(now);
+  requests.confirm_read_batch(read, machine->applied().index + 1);
   requests.serve_reads(*machine, now, {}, at());
   EXPECT_TRUE(requests.take_proposals(now).empty()) << "the read index has not been reached";
   Effects effects;
@@ -145,9 +145,9 @@ TEST_F(RequestsTest, ACompareThatWouldWinByTheReadIndexIsProposed) {
 
 TEST_F(RequestsTest, ReadsOfOneTurnShareABatchAndWaitForItsIndex) {
   for (uint64_t i = 1; i <= 3; ++i) take(V2Read{{&sink, i}, {"/none", false, false}, true});
-  const uint64_t read = requests.take_read(now);
-  EXPECT_EQ(requests.take_read(now), 0u);
-  requests.read_confirmed(read, machine->applied().index + 1);
+  const uint64_t read = requests.start_read_batch(now);
+  EXPECT_EQ(requests.start_read_batch(now), 0u);
+  requests.confirm_read_batch(read, machine->applied().index + 1);
   requests.serve_reads(*machine, now, {}, at());
   requests.flush();
   EXPECT_TRUE(sink.replies.empty());
@@ -160,12 +160,12 @@ TEST_F(RequestsTest, ReadsOfOneTurnShareABatchAndWaitForItsIndex) {
 
 TEST_F(RequestsTest, AFailedBatchIsAskedAgainUnderANewId) {
   take(V2Read{{&sink, 1}, {"/none", false, false}, true});
-  const uint64_t first = requests.take_read(now);
-  requests.read_failed(first);
-  const uint64_t second = requests.take_read(now);
+  const uint64_t first = requests.start_read_batch(now);
+  requests.retry_read_batch(first);
+  const uint64_t second = requests.start_read_batch(now);
   EXPECT_NE(second, 0u);
   EXPECT_NE(second, first);
-  requests.read_confirmed(first, Index(1));  // late: belongs to nobody
+  requests.confirm_read_batch(first, Index(1));  // late: belongs to nobody
   requests.serve_reads(*machine, now, {}, at());
   requests.flush();
   EXPECT_TRUE(sink.replies.empty());
