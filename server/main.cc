@@ -58,6 +58,13 @@ bool begins_with_command_option(const std::vector<std::string>& arguments) {
   return !is_for_server && client::cli::contains_command(arguments);
 }
 
+client::cli::ProgramInfo program_info() {
+  client::cli::ProgramInfo info{kRallypointVersion, kEtcdVersion, {}};
+  for (const OptionRow& row : option_table())
+    if (row.kind == OptionRow::Kind::kTaken) info.server_options.emplace_back(row.name);
+  return info;
+}
+
 /// A failed check would print to stderr itself, and never reach its abort if that is a full pipe.
 [[noreturn]] void log_and_abort(const std::string& message) {
   log_error(message);
@@ -76,7 +83,7 @@ int main(int argc, char** argv) {
   if (const auto exit_code = run_restore_command(client::cli::without_global_options(arguments))) return *exit_code;
   if (client::cli::is_command(arguments) || begins_with_command_option(arguments)) {
     close_early_listeners();
-    return client::cli::run(argc, argv);
+    return client::cli::run(argc, argv, program_info());
   }
   ParsedOptions parsed = parse_options(argc, argv);
   std::fputs(parsed.out.c_str(), stdout);

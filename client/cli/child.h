@@ -1,16 +1,41 @@
-// Another program that a command runs: for each event of a watch, or while a lock is held.
+// Programs that a command runs: one for each event of a watch, or one while a lock is held.
+// They share the standard streams of this process and are searched in PATH. Of two variables with the same
+// name, they get the later one. A program that a signal ended has the exit code 128 + the signal's number.
 #pragma once
 
-#include <string>
+#include <optional>
 #include <vector>
 
+#include "client/cli/text.h"
 #include "raft/base/status.h"
 
 namespace rallypoint::client::cli {
 
-/// Starts it, found like a shell finds it, with its own standard streams being ours; its process id. NotFound and others say why not.
-Result<int> start_child(const std::vector<std::string>& words, const std::vector<std::string>& environment);
-/// Its exit code, 128 + the signal that ended it; -1 = it runs, if `wait` is not set.
-int exit_code_of_child(int process, bool wait);
+/// Runs a program and returns its exit code. Fails with NotFound if it cannot be started.
+Result<int> run_child(const Words& words, const Words& environment);
+
+/// A program and all processes that descend from it. This process adopts and reaps the orphans among them.
+///
+/// A new process group would not be enough: torchrun and timeout move their children to other groups. It
+/// would also cut the program off from the terminal and from signals that are sent to the caller's group.
+class ProcessTree {
+ public:
+  /// Fails with NotFound if the program cannot be started.
+  Status start(const Words& words, const Words& environment);
+  /// Reaps the processes that have ended. Returns the exit code of the program once it has ended.
+  std::optional<int> poll();
+  [[nodiscard]] bool has_ended() { return poll() && processes().empty(); }
+  /// Signals all processes. Without /proc, only the program itself is known.
+  void signal(int number) const;
+
+ private:
+  /// Lists parents first, so that a shell is signaled before it can start its next command.
+  [[nodiscard]] std::vector<int> processes() const;
+
+  int root_ = 0;
+  std::optional<int> exit_code_;
+  std::vector<int>
+      inherited_;  ///< Descendants from before start(), as after `tee log & exec rallypoint ...`.
+};
 
 }  // namespace rallypoint::client::cli

@@ -1,5 +1,5 @@
-// What a sub-command is made of: a row in the table of commands (cli.cc), its options, what it works with and how it ends.
-// Exit codes are etcdctl's.
+// The parts of a command: its row in the command table, its options, the context in which it runs and its
+// outcome. Exit codes are etcdctl's.
 #pragma once
 
 #include <CLI/CLI.hpp>
@@ -12,8 +12,10 @@
 #include <vector>
 
 #include "client/channel.h"
+#include "client/cli/cli.h"
 #include "client/cli/printer.h"
 #include "client/cli/session.h"
+#include "client/cli/text.h"
 
 namespace rallypoint::client::cli {
 
@@ -34,47 +36,66 @@ struct Outcome {
   std::string error;
   std::string hint;
 
-  static Outcome bad_arguments(std::string error, std::string hint = {}) { return {kExitBadArguments, std::move(error), std::move(hint)}; }
+  static Outcome bad_arguments(std::string error, std::string hint = {}) {
+    return {kExitBadArguments, std::move(error), std::move(hint)};
+  }
 };
 
-/// Ok unless the format has no form for it.
+/// Converts the status of a printer, which fails if its format does not support the response.
 Outcome printed(const Status& status);
 
-/// Options that every command has.
+/// The options of all commands.
 struct GlobalOptions {
-  std::vector<std::string> endpoints = {"127.0.0.1:2379"};
-  Duration dial_timeout = Duration::seconds(2);
+  Words endpoints = {"127.0.0.1:2379"};
+  Duration dial_timeout = Duration::seconds(2);  ///< With 0, only `command_timeout` applies.
   Duration command_timeout = Duration::seconds(5);
   std::string write_out = "simple";
   bool hex = false;
-  std::string tls_option;  ///< One of --cacert, --cert and --key, if any was given.
+  bool help = false;
+
+  std::string cacert, cert, key, server_name;
+  bool insecure_transport = true;
+  bool insecure_skip_tls_verify = false;
+  std::string user;  ///< May be "name:password" until Context::prepare_credentials() has run.
+  std::string password, password_file;
+  std::string token;
 };
 
-/// What a command works with.
-struct Context {
-  Context(GlobalOptions global, std::vector<std::string> arguments, std::vector<std::string> after_dashes, std::vector<std::string> environment, std::istream& in,
-          std::ostream& out, std::ostream& err, Printer& printer)
-      : global(std::move(global)), arguments(std::move(arguments)), after_dashes(std::move(after_dashes)), environment(std::move(environment)), in(in), out(out), err(err),
-        printer(printer) {}
-
-  GlobalOptions global;
-  std::vector<std::string> arguments;  ///< without the command's own words and without options
-  std::vector<std::string> after_dashes;  ///< behind "--"; they are the last of `arguments` too
-  std::vector<std::string> environment;
+/// The surroundings of a command. Tests replace them.
+struct Process {
+  const ProgramInfo& program;
+  const Words& environment;
   std::istream& in;
   std::ostream& out;
   std::ostream& err;
-  Printer& printer;
+};
 
-  /// Value of NAME=value in the environment; empty = not there.
+/// The parsed command line and the connection to one cluster.
+struct Context : Process {
+  Context(const Process& process, GlobalOptions global, Words arguments, Words after_dashes, Printer& printer)
+      : Process(process),
+        global(std::move(global)),
+        arguments(std::move(arguments)),
+        after_dashes(std::move(after_dashes)),
+        printer(printer) {}
+
+  GlobalOptions global;
+  Words arguments;     ///< Without the name of the command and without options.
+  Words after_dashes;  ///< The words after "--". They are also the end of `arguments`.
+  Printer& printer;
+  std::string_view option_prefix = "--";  ///< How messages name the TLS and user options of this cluster.
+
+  /// Checks the TLS and user options and asks for a missing password. Must precede the first session.
+  Outcome prepare_credentials();
+  /// Returns the value of an environment variable, or an empty text.
   [[nodiscard]] std::string variable(std::string_view name) const;
-  /// Calls to any of the endpoints. Made at the first use, so that wrong arguments cost nothing.
+  /// Returns the session that uses any of the endpoints. It is created on first use.
   Session& session();
-  /// Calls to that one alone.
+  /// Creates a session that uses only this endpoint.
   std::unique_ptr<Session> session_to(const std::string& endpoint);
-  /// The endpoints, or with `all` every member's client URLs.
-  Result<std::vector<std::string>> members(bool all);
-  /// The same outcome for a failed call, whichever it was: the server's words, and what to do next.
+  /// Returns the endpoints, or with `all` the client URLs of all members.
+  Result<Words> members(bool all);
+  /// Describes a failed call with its cause and a remedy. `before` says what was attempted.
   [[nodiscard]] Outcome failed(const Status& status, std::string_view before = {}) const;
 
  private:
@@ -83,17 +104,31 @@ struct Context {
 
 using Run = std::function<Outcome(Context&)>;
 
+/// The Command::declare of a command that has no options of its own.
+template <Outcome (*function)(Context&)>
+Run without_options(CLI::App&) {
+  return function;
+}
+
+/// A local command contacts no member, so it never asks for a password.
+enum class Reach { kCluster, kLocal };
+
 struct Command {
   std::string_view name;       ///< "lease grant"
   std::string_view arguments;  ///< "<ttl>"
   std::string_view summary;
-  std::string_view details;    ///< may be empty
-  std::string_view examples;   ///< lines as they are typed in, with # comments
-  Run (*declare)(CLI::App& app);  ///< adds its options; what it returns runs it
+  std::string_view details;   ///< May be empty. The help wraps it.
+  std::string_view examples;  ///< Shell lines of at most 78 columns.
+  /// Adds the options and returns the function to run. Null if server/main.cc runs the command.
+  Run (*declare)(CLI::App& app) = nullptr;
   std::string_view group = "Keys";
+  Reach reach = Reach::kCluster;
 };
 
-/// Each file of commands has one.
+/// Defragments the members one after the other and prints a line for each.
+Outcome defragment(Context& c, const Words& endpoints);
+
+// Each file of commands returns its rows.
 std::vector<Command> kv_commands();
 std::vector<Command> txn_commands();
 std::vector<Command> watch_commands();
@@ -106,5 +141,10 @@ std::vector<Command> snapshot_commands();
 std::vector<Command> job_commands();
 std::vector<Command> store_commands();
 std::vector<Command> top_commands();
+std::vector<Command> auth_commands();
+std::vector<Command> check_commands();
+std::vector<Command> mirror_commands();
+std::vector<Command> help_commands();
+std::vector<Command> completion_commands();
 
 }  // namespace rallypoint::client::cli

@@ -1,8 +1,13 @@
-// What commands share (command.h): the session, whom to ask, and how a failure is told.
+// Implements Context of command.h: credentials, sessions and the descriptions of failed calls.
 #include <fmt/format.h>
 
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <fstream>
+
 #include "client/cli/command.h"
-#include "storage/etcd_api/rpc.pb.h"
+#include "client/cli/terminal.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -10,21 +15,101 @@ namespace {
 ChannelOptions channel_options(const GlobalOptions& global, std::vector<std::string> endpoints) {
   ChannelOptions options;
   options.endpoints = std::move(endpoints);
-  options.dial_timeout = global.dial_timeout;
+  for (std::string& endpoint : options.endpoints)
+    if (!global.insecure_transport && endpoint.find("://") == std::string::npos &&
+        !endpoint.starts_with("unix"))
+      endpoint.insert(0, "https://");
+  options.dial_timeout = global.dial_timeout.us > 0 ? global.dial_timeout : global.command_timeout;
   options.call_timeout = global.command_timeout;
   options.message_bytes_max = 1u << 30;
+  options.tls = {.ca_file = global.cacert,
+                 .cert_file = global.cert,
+                 .key_file = global.key,
+                 .server_name = global.server_name,
+                 .insecure_skip_verify = global.insecure_skip_tls_verify};
+  options.credentials = {.user = global.user, .password = global.password, .token = global.token};
   return options;
+}
+
+/// The first row whose text occurs in an error gives its remedy. {0} is "--" or "--dest-".
+constexpr std::pair<std::string_view, std::string_view> kRemedies[] = {
+    {"user name is empty",
+     "Authentication is enabled. Log in with {0}user=NAME, or use a client certificate."},
+    {"authentication failed",
+     "Check {0}user and the password. root can set a new one with `rallypoint user passwd`."},
+    {"invalid auth token", "The token has expired or belongs to another cluster. Log in with {0}user=NAME."},
+    {"etcdserver: permission denied",
+     "No role of this user allows it. See `rallypoint user get NAME --detail`."},
+    {"root user does not exist", "Create it first: rallypoint user add root"},
+    {"user name not found", "`rallypoint user list` shows the users."},
+    {"user name already exists", "`rallypoint user passwd` changes the password of an existing user."},
+    {"role name not found", "`rallypoint role list` shows the roles, and `rallypoint role add` creates one."},
+    {"role is not granted", "`rallypoint user get NAME` shows the roles of a user."},
+    {"permission is not granted",
+     "Name the range exactly as it was granted. See `rallypoint role get NAME`."},
+    {"invalid auth management",
+     "The user root must keep the role root while authentication is enabled, and a range must not be empty."},
+    {"certificate",
+     "{0}cacert must name the CA of the members. If they require a client certificate, add {0}cert and "
+     "{0}key."},
+    {"space exceeded",
+     "Delete unneeded keys, then run: rallypoint compact <revision>; rallypoint defrag; rallypoint alarm "
+     "disarm"},
+    {"has been compacted", "The history of that revision was discarded. Use a newer revision."},
+    {"is a future revision", "`rallypoint get anything -w json` shows the current revision."},
+    {"lease not found", "The lease has expired or was revoked. `rallypoint lease list` shows the leases."},
+    {"member not found", "`rallypoint member list` shows the ids."},
+    {"request is too large", "Send less data, or start the members with a larger --max-request-bytes."},
+    {"too many operations", "Split the transaction, or start the members with a larger --max-txn-ops."},
+};
+
+Result<std::string> read_password_file(const std::string& path, std::ostream& err) {
+  std::ifstream file(path);
+  if (!file)
+    return Status::invalid_argument(
+        fmt::format("can't read the password file {}: {}", path, std::strerror(errno)));
+  auto password = read_password("", file, err);
+  if (!password.is_ok())
+    return Status::invalid_argument("the first line of " + path + " contains no password");
+  return password;
 }
 
 }  // namespace
 
 Outcome printed(const Status& status) {
-  return status.is_ok() ? Outcome{} : Outcome{kExitBadFeature, status.message(), "-w json works everywhere."};
+  return status.is_ok() ? Outcome{}
+                        : Outcome{kExitBadFeature, status.message(),
+                                  "The request was executed. Use -w simple or -w json to see its response."};
+}
+
+Outcome Context::prepare_credentials() {
+  if (global.cert.empty() != global.key.empty())
+    return Outcome::bad_arguments(fmt::format("{0}cert and {0}key must be given together", option_prefix));
+  const auto plain =
+      std::find_if(global.endpoints.begin(), global.endpoints.end(),
+                   [](const std::string& endpoint) { return endpoint.starts_with("http://"); });
+  if (plain != global.endpoints.end() && !(global.cacert.empty() && global.cert.empty()))
+    err << "Warning: the connection to " << *plain
+        << " is not encrypted. Write https:// to use the certificates.\n";
+
+  if (global.user.empty()) global.password.clear();
+  if (global.user.empty() || !global.password.empty() || split_user(global.user, global.password)) return {};
+  auto password =
+      global.password_file.empty()
+          ? read_password(option_prefix == "--" ? "Password: " : "Destination password: ", in, err)
+          : read_password_file(global.password_file, err);
+  if (!password.is_ok())
+    return {kExitError, password.status().message(),
+            fmt::format("User {} needs a password. The command's --help shows the ways to give it.",
+                        global.user)};
+  global.password = std::move(*password);
+  return {};
 }
 
 std::string Context::variable(std::string_view name) const {
   for (const std::string& entry : environment)
-    if (entry.starts_with(name) && entry.size() > name.size() && entry[name.size()] == '=') return entry.substr(name.size() + 1);
+    if (entry.starts_with(name) && entry.size() > name.size() && entry[name.size()] == '=')
+      return entry.substr(name.size() + 1);
   return {};
 }
 
@@ -42,13 +127,15 @@ Result<std::vector<std::string>> Context::members(bool all) {
   auto list = session().call(kMemberList, etcdserverpb::MemberListRequest());
   if (!list.is_ok()) return list.status();
   std::vector<std::string> urls;
-  for (const etcdserverpb::Member& member : list->members()) urls.insert(urls.end(), member.clienturls().begin(), member.clienturls().end());
+  for (const etcdserverpb::Member& member : list->members())
+    urls.insert(urls.end(), member.clienturls().begin(), member.clienturls().end());
   return urls;
 }
 
 Outcome Context::failed(const Status& status, std::string_view before) const {
   Outcome outcome{kExitError, status.message(), {}};
-  const bool from_server = status.message().starts_with("etcdserver:") || status.message().starts_with("rallypoint:");
+  const bool from_server =
+      status.message().starts_with("etcdserver:") || status.message().starts_with("rallypoint:");
   const std::string where = fmt::format("{}", fmt::join(global.endpoints, ", "));
   switch (status.code()) {
     case Code::kUnavailable:
@@ -58,18 +145,24 @@ Outcome Context::failed(const Status& status, std::string_view before) const {
         break;
       }
       outcome.error = fmt::format("no answer from {}: {}", where, status.message());
-      outcome.hint = "Does it run there, and is that its client URL? `rallypoint` starts a server on 127.0.0.1:2379; --endpoints=host:port,... names another one.";
+      outcome.hint = "Check that a member runs there, and whether it uses http:// or https://.";
+      if (option_prefix == "--") outcome.hint += " --endpoints=host:port,... selects other members.";
       break;
-    case Code::kUnimplemented: outcome.hint = "The server at " + where + " has no such call; is it another one, or an older version?"; break;
-    case Code::kUnauthenticated:
-    case Code::kPermissionDenied: outcome.hint = "This client does not tell who it is yet; use etcdctl --user=name:password."; break;
-    case Code::kResourceExhausted:
-      if (status.message().find("space exceeded") != std::string::npos)
-        outcome.hint = "Delete what is not needed, then: rallypoint compact <revision>; rallypoint defrag; rallypoint alarm disarm";
+    case Code::kUnimplemented:
+      outcome.hint =
+          "The server at " + where + " does not support this command. It may be etcd or an older release.";
       break;
-    case Code::kCancelled: outcome.code = kExitInterrupted; break;
-    default: break;
+    case Code::kCancelled:
+      outcome.code = kExitInterrupted;
+      break;
+    default:
+      break;
   }
+  const auto* remedy = std::find_if(std::begin(kRemedies), std::end(kRemedies), [&](const auto& row) {
+    return status.message().find(row.first) != std::string::npos;
+  });
+  if (remedy != std::end(kRemedies)) outcome.hint = fmt::format(fmt::runtime(remedy->second), option_prefix);
+  if (status.message().starts_with("etcdserver: authentication failed")) outcome.code = kExitBadConnection;
   if (!before.empty()) outcome.error = fmt::format("{} ({})", before, outcome.error);
   return outcome;
 }

@@ -45,7 +45,7 @@ Outcome wait_until_ready(Context& c) {
       if (status.is_ok() && status->downgradeinfo().enabled()) break;
       if (std::chrono::steady_clock::now() > deadline)
         return {kExitError, "member " + endpoint + " is not ready for the older release yet",
-                "Start it with the present release until its metric rallypoint_cluster_version is the lower "
+                "Start it with the current release until its metric rallypoint_cluster_version is the lower "
                 "one."};
       std::this_thread::sleep_for(std::chrono::milliseconds(200));
     }
@@ -71,13 +71,13 @@ Run declare_downgrade_cancel(CLI::App&) {
 
 std::vector<Command> downgrade_commands() {
   return {
-      {"downgrade validate", "<version>", "Whether the cluster can go back to that version.", kVersions,
+      {"downgrade validate", "<version>", "Checks whether a downgrade is possible.", kVersions,
        "rallypoint downgrade validate 1.0", declare_downgrade_validate, "Cluster"},
-      {"downgrade enable", "<version>", "Lets members be started as an older release.",
+      {"downgrade enable", "<version>", "Prepares the members for an older release.",
        "Waits until all members are ready. The newer version comes back when all members run the newer "
        "release again.",
        "rallypoint downgrade enable 1.0", declare_downgrade_enable, "Cluster"},
-      {"downgrade cancel", "", "Stays with the newer release after all.", "", "rallypoint downgrade cancel",
+      {"downgrade cancel", "", "Cancels a downgrade.", "", "rallypoint downgrade cancel",
        declare_downgrade_cancel, "Cluster"},
   };
 }

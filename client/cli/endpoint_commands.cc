@@ -7,6 +7,7 @@
 
 #include "client/cli/command.h"
 #include "client/cli/options.h"
+#include "client/cli/table.h"
 #include "client/cli/text.h"
 
 namespace rallypoint::client::cli {
@@ -29,13 +30,13 @@ std::vector<Result<typename M::Response>> ask_each(Context& c, const std::vector
 
 std::shared_ptr<bool> add_cluster_flag(CLI::App& app) {
   auto cluster = std::make_shared<bool>(false);
-  app.add_flag("--cluster", *cluster, "All members of the cluster, by its own list.");
+  app.add_flag("--cluster", *cluster, "Use all members instead of only --endpoints.");
   return cluster;
 }
 
 Outcome some_failed(const Context& c, bool any) {
   if (!any) return {};
-  return {kExitError, {}, fmt::format("Not every member answered. Are all of {} client URLs of running members?", fmt::join(c.global.endpoints, ", "))};
+  return {kExitError, {}, fmt::format("Some members failed; the reasons are above. `rallypoint status --endpoints={}` shows all members.", fmt::join(c.global.endpoints, ","))};
 }
 
 Run declare_status_of_each(CLI::App& app) {
@@ -75,14 +76,14 @@ Run declare_health(CLI::App& app) {
     const Outcome outcome = printed(c.printer.health(all));
     const bool sick = std::any_of(all.begin(), all.end(), [](const EndpointHealth& one) { return !one.healthy; });
     if (outcome.code != kExitOk || !sick) return outcome;
-    return {kExitError, "unhealthy cluster", "A member that is unhealthy does not run, or sees no majority: rallypoint status"};
+    return {kExitError, "unhealthy cluster", "An unhealthy member is down, refuses this client or cannot reach a majority. See `rallypoint status`."};
   };
 }
 
 Run declare_hash(CLI::App& app) {
   const auto cluster = add_cluster_flag(app);
   const auto rev = std::make_shared<int64_t>(0);
-  add_number(app, "--rev", *rev, "Up to this revision, so that members can be compared; 0 = all.");
+  add_number(app, "--rev", *rev, "Hash the history up to this revision. The default is the newest.");
   return [cluster, rev](Context& c) -> Outcome {
     auto endpoints = c.members(*cluster);
     if (!endpoints.is_ok()) return c.failed(endpoints.status());
@@ -104,19 +105,7 @@ Run declare_defrag(CLI::App& app) {
   return [cluster](Context& c) -> Outcome {
     auto endpoints = c.members(*cluster);
     if (!endpoints.is_ok()) return c.failed(endpoints.status());
-    CallOptions patient;
-    patient.timeout = Duration::seconds(3600);
-    int failures = 0;
-    for (const std::string& endpoint : *endpoints) {  // one after the other, so that only one of them is slower
-      const auto session = c.session_to(endpoint);
-      // Is it there? That question has the usual time-out.
-      Status status = session->call(kStatus, etcdserverpb::StatusRequest()).status();
-      if (status.is_ok())
-        status = session->call(kDefragment, etcdserverpb::DefragmentRequest(), patient).status();
-      if (status.is_ok()) fmt::print(c.out, "Finished defragmenting etcd member[{}]\n", endpoint);
-      else ++failures, fmt::print(c.err, "Failed to defragment etcd member[{}] ({})\n", endpoint, status.message());
-    }
-    return some_failed(c, failures != 0);
+    return defragment(c, *endpoints);
   };
 }
 
@@ -153,9 +142,9 @@ Run declare_alarm_disarm(CLI::App&) {
 
 Run declare_move_leader(CLI::App&) {
   return [](Context& c) -> Outcome {
-    if (c.arguments.size() != 1) return Outcome::bad_arguments("move-leader command needs 1 argument", "The id of the member that is to lead; `rallypoint member list` shows them.");
+    if (c.arguments.size() != 1) return Outcome::bad_arguments("move-leader command needs 1 argument", "Give the id of the new leader. `rallypoint member list` shows the ids.");
     const auto target = to_uint64(c.arguments[0], 16);
-    if (!target) return Outcome::bad_arguments("\"" + c.arguments[0] + "\" is not a member's id, which is hexadecimal", "`rallypoint member list` shows them.");
+    if (!target) return Outcome::bad_arguments("\"" + c.arguments[0] + "\" is not a hexadecimal member id", "`rallypoint member list` shows the ids.");
     auto endpoints = c.members(true);  // only the leader can hand it over
     if (!endpoints.is_ok()) return c.failed(endpoints.status());
     const auto answers = ask_each(c, *endpoints, kStatus, etcdserverpb::StatusRequest());
@@ -166,7 +155,7 @@ Run declare_move_leader(CLI::App&) {
       auto response = c.session_to((*endpoints)[i])->call(kMoveLeader, request);
       return response.is_ok() ? printed(c.printer.move_leader(answers[i].value().leader(), *target, *response)) : c.failed(response.status());
     }
-    return {kExitError, "no leader answers", "See: rallypoint status"};
+    return {kExitError, "no leader answers", "`rallypoint status` shows which members are down."};
   };
 }
 
@@ -198,7 +187,7 @@ Outcome overview(Context& c, const etcdserverpb::MemberListResponse& list) {
                           std::to_string(s.raftterm()), std::to_string(s.raftappliedindex()), std::to_string(newest - std::min(newest, s.raftappliedindex())),
                           size_text(static_cast<uint64_t>(s.dbsize())), size_text(static_cast<uint64_t>(s.dbsizeinuse()))});
   }
-  c.out << columns(table) << errors;
+  c.out << columns(table, c.printer.width) << errors;
   fmt::print(c.out, "{} of {} voting members answer; {}\n", answering, voters, leader.empty() ? "nobody leads" : leader + " leads");
   return answering * 2 > voters && !leader.empty() ? Outcome{} : Outcome{kExitError, "no majority: nothing can be written or read consistently", "Start the members that do not answer."};
 }
@@ -218,20 +207,36 @@ Run declare_cluster_status(CLI::App&) {
 
 }  // namespace
 
+Outcome defragment(Context& c, const Words& endpoints) {
+  CallOptions patient;
+  patient.timeout = Duration::seconds(3600);
+  int failures = 0;
+  for (const std::string& endpoint : endpoints) {  // one after the other, so that only one of them is slower
+    const auto session = c.session_to(endpoint);
+    // Is it there? That question has the usual time-out.
+    Status status = session->call(kStatus, etcdserverpb::StatusRequest()).status();
+    if (status.is_ok())
+      status = session->call(kDefragment, etcdserverpb::DefragmentRequest(), patient).status();
+    if (status.is_ok()) fmt::print(c.out, "Finished defragmenting etcd member[{}]\n", endpoint);
+    else ++failures, fmt::print(c.err, "Failed to defragment etcd member[{}] ({})\n", endpoint, status.message());
+  }
+  return some_failed(c, failures != 0);
+}
+
 std::vector<Command> endpoint_commands() {
   return {
-      {"status", "", "The cluster at a glance.", "Asks every member, who leads, how far it is. Exit code 1 without a majority. -w json: as endpoint status --cluster.",
+      {"status", "", "Shows the role and progress of every member.", "The exit code is 1 without a majority. With -w, it prints the same as `endpoint status --cluster`.",
        "rallypoint status", declare_cluster_status, "Cluster"},
-      {"endpoint status", "", "What each endpoint says of itself.", "Columns: endpoint, id, version, size, leader, learner, term, index, applied index, errors.",
+      {"endpoint status", "", "Shows the status of each endpoint.", "Columns: endpoint, id, version, size, leader, learner, term, index, applied index, errors.",
        "rallypoint endpoint status --cluster -w table", declare_status_of_each, "Cluster"},
-      {"endpoint health", "", "Whether each endpoint serves.", "Reads a key through it. Exit code 1 if one does not.",
+      {"endpoint health", "", "Checks that each endpoint serves reads.", "The exit code is 1 if an endpoint is unhealthy.",
        "rallypoint endpoint health --endpoints=10.0.0.1:2379,10.0.0.2:2379", declare_health, "Cluster"},
-      {"endpoint hashkv", "", "A hash of each endpoint's history.", "Equal at equal revisions, unless something is broken.", "rallypoint endpoint hashkv --cluster --rev=1000",
+      {"endpoint hashkv", "", "Prints a hash of each endpoint's history.", "Healthy members have the same hash at the same revision.", "rallypoint endpoint hashkv --cluster --rev=1000",
        declare_hash, "Cluster"},
-      {"defrag", "", "Gives the disk back what was deleted.", "One member after the other; they serve meanwhile.", "rallypoint defrag --cluster", declare_defrag, "Cluster"},
+      {"defrag", "", "Frees the disk space of deleted data.", "Members are processed one at a time and keep serving requests.", "rallypoint defrag --cluster", declare_defrag, "Cluster"},
       {"alarm list", "", "Shows the alarms.", "NOSPACE: the quota is used up. CORRUPT: a member's data differs.", "rallypoint alarm list", declare_alarm_list, "Cluster"},
-      {"alarm disarm", "", "Ends all alarms.", "", "rallypoint alarm disarm", declare_alarm_disarm, "Cluster"},
-      {"move-leader", "<id>", "Has another member lead.", "", "rallypoint move-leader 8e9e05c52164694d", declare_move_leader, "Cluster"},
+      {"alarm disarm", "", "Clears all alarms.", "", "rallypoint alarm disarm", declare_alarm_disarm, "Cluster"},
+      {"move-leader", "<id>", "Transfers the leadership to another member.", "", "rallypoint move-leader 8e9e05c52164694d", declare_move_leader, "Cluster"},
   };
 }
 

@@ -47,6 +47,16 @@ std::string rally_json(const google::protobuf::Message& message) {
   return text;
 }
 
+std::string rally_json(const JobView& view) {
+  return "{\"job\":" + rally_json(view.job) + ",\"run\":" + (view.run ? rally_json(*view.run) : "null") + ",\"workers\":" + rally_json(view.workers) + '}';
+}
+
+std::string rally_json(const std::vector<v1::Job>& jobs) {
+  v1::ListJobsResponse all;
+  all.mutable_jobs()->Assign(jobs.begin(), jobs.end());
+  return rally_json(all);
+}
+
 int64_t wall_now_us() {
   return std::chrono::duration_cast<std::chrono::microseconds>(std::chrono::system_clock::now().time_since_epoch()).count();
 }

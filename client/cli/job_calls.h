@@ -18,6 +18,8 @@ Result<JobView> look_at_job(Session& session, const std::string& job);
 
 /// protobuf's own JSON, names as in the proto file: what the gateway below /rallypoint/v1 answers.
 std::string rally_json(const google::protobuf::Message& message);
+std::string rally_json(const JobView& view);
+std::string rally_json(const std::vector<v1::Job>& jobs);
 
 int64_t wall_now_us();
 

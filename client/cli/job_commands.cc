@@ -4,6 +4,7 @@
 #include "client/cli/command.h"
 #include "client/cli/job_calls.h"
 #include "client/cli/options.h"
+#include "client/cli/table.h"
 #include "client/cli/text.h"
 
 namespace rallypoint::client::cli {
@@ -29,18 +30,12 @@ Outcome outcome_of(const v1::Job& job) { return {!is_final(job.state()) || job.s
 
 Run declare_job_list(CLI::App& app) {
   const auto running = std::make_shared<bool>(false);
-  app.add_flag("--running", *running, "Only those that have not ended.");
+  app.add_flag("--running", *running, "List only the jobs that have not ended.");
   return [running](Context& c) -> Outcome {
     if (!c.arguments.empty()) return Outcome::bad_arguments("job list takes no argument", "rallypoint job show <id> shows one.");
     auto jobs = list_jobs(c.session(), *running);
     if (!jobs.is_ok()) return c.failed(jobs.status());
-    if (!c.printer.is_json()) {
-      c.out << job_list(*jobs, wall_now_us());
-      return {};
-    }
-    v1::ListJobsResponse all;
-    all.mutable_jobs()->Assign(jobs->begin(), jobs->end());
-    c.out << rally_json(all) << '\n';
+    c.out << (c.printer.is_json() ? rally_json(*jobs) + '\n' : job_list(*jobs, wall_now_us(), c.printer.width));
     return {};
   };
 }
@@ -53,9 +48,9 @@ Run declare_show(CLI::App&) {
     auto view = look_at_job(c.session(), *id);
     if (!view.is_ok()) return no_job(c, view.status());
     if (c.printer.is_json()) {
-      c.out << "{\"job\":" << rally_json(view->job) << ",\"run\":" << (view->run ? rally_json(*view->run) : "null") << ",\"workers\":" << rally_json(view->workers) << "}\n";
+      c.out << rally_json(*view) << '\n';
     } else {
-      c.out << job_page(*view, wall_now_us(), 0, 0);
+      c.out << job_page(*view, wall_now_us(), 0, c.printer.width);
       if (std::string data = view->job.data(); !data.empty()) {
         for (char& ch : data) ch = static_cast<unsigned char>(ch) < ' ' || ch == 0x7F ? ' ' : ch;  // it is somebody else's, and this a terminal
         c.out << "data: " << data << '\n';
@@ -118,7 +113,7 @@ Run declare_job_watch(CLI::App&) {
 
 Run declare_cancel(CLI::App& app) {
   const auto reason = std::make_shared<std::string>();
-  add_text(app, "--reason", *reason, "Told to everybody who takes part, and kept.");
+  add_text(app, "--reason", *reason, "The reason for the agents and the job's history.");
   return [reason](Context& c) -> Outcome {
     Outcome wrong;
     const auto id = one_job(c, "cancel", wrong);
@@ -133,6 +128,19 @@ Run declare_cancel(CLI::App& app) {
     else c.out << "job " << *id << " " << state_name(response->job().state()) << '\n';
     return {};
   };
+}
+
+Outcome print_job_token(Context& c) {
+  Outcome wrong;
+  const auto id = one_job(c, "token", wrong);
+  if (!id) return wrong;
+  v1::TokenRequest request;
+  request.set_run(*id);
+  auto response = c.session().call(kRunToken, request);
+  if (!response.is_ok()) return c.failed(response.status());
+  if (response->token().empty()) c.err << "Authentication is disabled, so the token is empty.\n";
+  c.out << (c.printer.is_json() ? rally_json(*response) : response->token()) << '\n';
+  return {};
 }
 
 struct ParamOptions {
@@ -159,7 +167,7 @@ Outcome list_params(Context& c, const std::string& job) {
   Table table{{"NAME", "VERSION", "VALUE"}, {}};
   for (const v1::Param& param : response->params())
     if (!param.erased()) table.rows.push_back({shown(param.name(), 60), std::to_string(param.version()), shown(param.value(), 100)});
-  c.out << (table.rows.empty() ? "no parameters\n" : columns(table));
+  c.out << (table.rows.empty() ? "no parameters\n" : columns(table, c.printer.width));
   return {};
 }
 
@@ -174,7 +182,7 @@ Outcome get_param(Context& c, const ParamOptions& options) {
   }
   if (!response.is_ok()) {
     Outcome outcome = c.failed(response.status());
-    if (response.status().code() == Code::kNotFound) outcome.hint = "`rallypoint job params " + c.arguments[0] + "` shows those that are there.";
+    if (response.status().code() == Code::kNotFound) outcome.hint = "`rallypoint job params " + c.arguments[0] + "` lists the parameters.";
     return outcome;
   }
   return show_param(c, response->param());
@@ -196,14 +204,14 @@ Outcome set_param(Context& c, const ParamOptions& options) {
 
 Run declare_params(CLI::App& app) {
   const auto options = std::make_shared<ParamOptions>();
-  app.add_flag("--erase", options->erase, "Take it away.");
-  app.add_flag("--wait", options->wait, "Wait until it is newer than now (or than --if-version), and show that.");
-  add_number(app, "--if-version", options->if_version, "Set it only if this is its version; 0 = it must not be there.", 0);
+  app.add_flag("--erase", options->erase, "Delete the parameter.");
+  app.add_flag("--wait", options->wait, "Wait for the next version, or for one after --if-version, and print it.");
+  add_number(app, "--if-version", options->if_version, "Set the parameter only if it has this version. 0 means that it must not exist.", 0);
   return [options](Context& c) -> Outcome {
     const size_t count = c.arguments.size();
     if (count == 0 || count > 3) return Outcome::bad_arguments("job params takes a job's id, a name and a value; the last two may be left out", kShowJobIds);
-    if (options->erase && count != 2) return Outcome::bad_arguments("--erase goes with a job's id and a name");
-    if (options->wait && (count != 2 || options->erase)) return Outcome::bad_arguments("--wait goes with a job's id and a name");
+    if (options->erase && count != 2) return Outcome::bad_arguments("--erase requires a job's id and a parameter name, and no value");
+    if (options->wait && (count != 2 || options->erase)) return Outcome::bad_arguments("--wait requires a job's id and a parameter name, and no value");
     if (count == 1) return list_params(c, c.arguments[0]);
     return count == 3 || options->erase ? set_param(c, *options) : get_param(c, *options);
   };
@@ -214,17 +222,19 @@ Run declare_params(CLI::App& app) {
 std::vector<Command> job_commands() {
   return {
       {"job list", "", "Lists the jobs.", "", "rallypoint job list --running\nrallypoint job list -w json", declare_job_list, "Jobs"},
-      {"job show", "<job>", "Shows a job: its state, nodes, ranks, steps, and whom it waits for.", "", "rallypoint job show train-7", declare_show, "Jobs"},
-      {"job watch", "<job>", "Shows what becomes of a job, until it ends.", "Exit code 0 if it succeeded, 1 if not. -w json: an event a line.", "rallypoint job watch train-7",
+      {"job show", "<job>", "Shows the state, nodes, ranks and steps of a job.", "", "rallypoint job show train-7", declare_show, "Jobs"},
+      {"job watch", "<job>", "Prints the events of a job until it ends.", "The exit code is 0 if the job succeeded and 1 otherwise. With -w json, each line is one event.", "rallypoint job watch train-7",
        declare_job_watch, "Jobs"},
-      {"job history", "<job>", "Shows everything that became of a job.", "", "rallypoint job history train-7", declare_history, "Jobs"},
-      {"job cancel", "<job>", "Ends a job; everybody who takes part is told.", "", "rallypoint job cancel train-7 --reason='wrong learning rate'", declare_cancel, "Jobs"},
-      {"job params", "<job> [name] [value]", "Shows, reads or sets parameters that all workers see.", "",
-       "rallypoint job params train-7                     # all\n"
-       "rallypoint job params train-7 lr                  # one\n"
+      {"job history", "<job>", "Prints the past events of a job.", "", "rallypoint job history train-7", declare_history, "Jobs"},
+      {"job cancel", "<job>", "Cancels a job and notifies its agents.", "", "rallypoint job cancel train-7 --reason='wrong learning rate'", declare_cancel, "Jobs"},
+      {"job token", "<job>", "Prints a token that is valid only for one job.", "The token gives no access to keys, and it expires with the job.",
+       "export RALLYPOINT_TOKEN=$(rallypoint job token train-7 --user=trainer)", without_options<print_job_token>, "Jobs"},
+      {"job params", "<job> [name] [value]", "Lists, reads or sets the parameters of a job.", "All workers of the job can read them.",
+       "rallypoint job params train-7                     # lists all\n"
+       "rallypoint job params train-7 lr                  # reads one\n"
        "rallypoint job params train-7 lr 0.001            # sets it\n"
        "rallypoint job params train-7 lr 0.001 --if-version=3\n"
-       "rallypoint job params train-7 lr --wait           # until somebody sets it\n"
+       "rallypoint job params train-7 lr --wait           # waits for a change\n"
        "rallypoint job params train-7 lr --erase",
        declare_params, "Jobs"},
   };

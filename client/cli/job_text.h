@@ -23,7 +23,7 @@ struct JobView {
 std::string state_name(v1::JobState state);
 [[nodiscard]] bool is_final(v1::JobState state);
 
-std::string job_list(const std::vector<v1::Job>& jobs, int64_t now_us);
+std::string job_list(const std::vector<v1::Job>& jobs, int64_t now_us, size_t width = 0);
 std::string event_line(const v1::JobEvent& event);
 /// A page of at most `lines` lines of at most `width` columns (0 = as many as it takes). Nodes that something is wrong with come
 /// first, so that they are on it even if there are thousands.

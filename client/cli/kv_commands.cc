@@ -54,11 +54,11 @@ Run declare_del(CLI::App& app) {
 
 Run declare_compact(CLI::App& app) {
   const auto physical = std::make_shared<bool>(false);
-  app.add_flag("--physical", *physical, "Wait until the old versions are gone from the disk.");
+  app.add_flag("--physical", *physical, "Wait until the old versions are removed from the disk.");
   return [physical](Context& c) -> Outcome {
-    if (c.arguments.size() != 1) return Outcome::bad_arguments("compaction command needs 1 argument", "`rallypoint get anything -w json` shows the present revision.");
+    if (c.arguments.size() != 1) return Outcome::bad_arguments("compaction command needs 1 argument", "`rallypoint get anything -w json` shows the current revision.");
     const auto revision = to_int64(c.arguments[0]);
-    if (!revision) return {kExitError, "\"" + c.arguments[0] + "\" is not a revision: it is a whole number", "`rallypoint get anything -w json` shows the present one."};
+    if (!revision) return {kExitError, "\"" + c.arguments[0] + "\" is not a revision; write a whole number", "`rallypoint get anything -w json` shows the current revision."};
     etcdserverpb::CompactionRequest request;
     request.set_revision(*revision);
     request.set_physical(*physical);
@@ -76,25 +76,25 @@ Run declare_compact(CLI::App& app) {
 std::vector<Command> kv_commands() {
   return {
       {"get", "<key> [range_end]", "Gets a key or a range of keys.",
-       "With range_end: all keys from <key> to before it. Prints a key and its value on a line each.",
+       "A range includes <key> and excludes range_end. Each key and each value is printed on its own line.",
        "rallypoint get greeting\n"
        "rallypoint get --prefix jobs/ --keys-only\n"
        "rallypoint get --prefix '' --count-only          # how many keys there are\n"
-       "rallypoint get greeting --rev=3 -w json          # as it was; bytes in base64\n"
+       "rallypoint get greeting --rev=3 -w json          # an older version\n"
        "rallypoint get --from-key m --limit=10 --sort-by=MODIFY --order=DESCEND",
        declare_get},
-      {"put", "<key> <value>", "Sets a key.", "Without <value> it is read from the standard input. A value that begins with a dash goes behind --.",
+      {"put", "<key> <value>", "Sets a key.", "A missing value is read from the standard input. A value that begins with a dash must follow --.",
        "rallypoint put greeting hello\n"
        "rallypoint put config < config.json\n"
        "rallypoint put -- offset -5\n"
-       "rallypoint put node/7 alive --lease=32695410dcc0ca06   # gone with the lease",
+       "rallypoint put node/7 alive --lease=32695410dcc0ca06",
        declare_put},
-      {"del", "<key> [range_end]", "Deletes a key or a range of keys.", "Prints how many.",
+      {"del", "<key> [range_end]", "Deletes a key or a range of keys.", "Prints the number of deleted keys.",
        "rallypoint del greeting\n"
        "rallypoint del --prefix jobs/ --prev-kv\n"
-       "rallypoint del a m                                # from a to before m",
+       "rallypoint del a m                                # includes a, excludes m",
        declare_del},
-      {"compact", "<revision>", "Forgets the history before a revision.", "Values that are current stay, however old they are.",
+      {"compact", "<revision>", "Discards the history before a revision.", "The current value of every key is kept.",
        "rallypoint compact 1200\n"
        "rallypoint compact 1200 --physical",
        declare_compact, "Cluster"},

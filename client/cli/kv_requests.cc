@@ -9,42 +9,40 @@ namespace {
 
 using etcdserverpb::RangeRequest;
 
-std::string upper(std::string text) {
-  for (char& c : text) c = static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
-  return text;
-}
-
 }  // namespace
 
+void add_range_flags(CLI::App& app, bool& prefix, bool& from_key) {
+  app.add_flag("--prefix", prefix, "Select all keys that begin with <key>.");
+  app.add_flag("--from-key", from_key, "Select <key> and all keys that sort after it.");
+}
+
 void declare_options(CLI::App& app, GetOptions& o) {
-  app.add_flag("--prefix", o.prefix, "All keys that begin with <key>; of an empty one: all keys.");
-  app.add_flag("--from-key", o.from_key, "All keys from <key> on.");
-  add_number(app, "--rev", o.rev, "As it was at this revision.");
-  add_number(app, "--limit", o.limit, "So many at most; 0 = all.");
-  add_text(app, "--order", o.order, "ASCEND or DESCEND.", "ORDER");
-  add_text(app, "--sort-by", o.sort_by, "CREATE, KEY, MODIFY, VALUE or VERSION.", "WHAT");
-  app.add_flag("--keys-only", o.keys_only, "No values.");
-  app.add_flag("--count-only", o.count_only, "Only how many.");
-  app.add_flag("--print-value-only", o.value_only, "Values alone, with -w simple.");
-  add_text(app, "--consistency", o.consistency, "l: the newest. s: what this member has, perhaps older, without asking the others.", "l|s");
-  add_number(app, "--min-mod-rev", o.min_mod, "Changed at this revision or later.");
-  add_number(app, "--max-mod-rev", o.max_mod, "... or earlier.");
-  add_number(app, "--min-create-rev", o.min_create, "Made at this revision or later.");
-  add_number(app, "--max-create-rev", o.max_create, "... or earlier.");
+  add_range_flags(app, o.prefix, o.from_key);
+  add_number(app, "--rev", o.rev, "Read the keys as they were at this revision.");
+  add_number(app, "--limit", o.limit, "Return at most this many keys. 0 means no limit.");
+  add_text(app, "--order", o.order, "The sort order.", "ASCEND|DESCEND");
+  add_text(app, "--sort-by", o.sort_by, "The field to sort by.", "CREATE|KEY|MODIFY|VALUE|VERSION");
+  app.add_flag("--keys-only", o.keys_only, "Print only the keys.");
+  app.add_flag("--count-only", o.count_only, "Print only the number of keys.");
+  app.add_flag("--print-value-only", o.value_only, "Print only the values. Requires -w simple.");
+  add_text(app, "--consistency", o.consistency, "l is linearizable. s is serializable: it needs no leader, but may return old data. [l]", "l|s");
+  add_number(app, "--min-mod-rev", o.min_mod, "Skip keys last changed before this revision.");
+  add_number(app, "--max-mod-rev", o.max_mod, "Skip keys last changed after this revision.");
+  add_number(app, "--min-create-rev", o.min_create, "Skip keys created before this revision.");
+  add_number(app, "--max-create-rev", o.max_create, "Skip keys created after this revision.");
 }
 
 void declare_options(CLI::App& app, PutOptions& o) {
-  add_lease(app, "--lease", o.lease, "The key is deleted with this lease (hexadecimal).");
-  app.add_flag("--prev-kv", o.prev_kv, "Show what was there before.");
-  app.add_flag("--ignore-value", o.ignore_value, "Keep the value; for a new lease.");
-  app.add_flag("--ignore-lease", o.ignore_lease, "Keep the lease; for a new value.");
+  add_lease(app, "--lease", o.lease, "Delete the key when this lease ends.");
+  app.add_flag("--prev-kv", o.prev_kv, "Also print the previous value.");
+  app.add_flag("--ignore-value", o.ignore_value, "Keep the value and change only the lease.");
+  app.add_flag("--ignore-lease", o.ignore_lease, "Keep the lease and change only the value.");
 }
 
 void declare_options(CLI::App& app, DelOptions& o) {
-  app.add_flag("--prefix", o.prefix, "All keys that begin with <key>; of an empty one: all keys.");
-  app.add_flag("--from-key", o.from_key, "All keys from <key> on.");
-  app.add_flag("--range", o.range, "Says that [key, range_end) is meant.");
-  app.add_flag("--prev-kv", o.prev_kv, "Show what was deleted.");
+  add_range_flags(app, o.prefix, o.from_key);
+  app.add_flag("--range", o.range, "Has no effect: range_end always selects a range.");
+  app.add_flag("--prev-kv", o.prev_kv, "Also print the deleted keys and values.");
 }
 
 Result<KeyRange> key_range(const Words& arguments, bool prefix, bool from_key, const std::string& command) {
@@ -75,17 +73,17 @@ Result<RangeRequest> get_request(const GetOptions& o, const Words& arguments) {
   request.set_min_create_revision(o.min_create);
   request.set_max_create_revision(o.max_create);
   if (o.consistency == "s") request.set_serializable(true);
-  else if (o.consistency != "l") return Status::unimplemented("unknown consistency flag \"" + o.consistency + "\"; it is l or s");
+  else if (o.consistency != "l") return Status::unimplemented("unknown consistency flag \"" + o.consistency + "\"; use l or s");
 
   const std::string order = upper(o.order), by = upper(o.sort_by);
   if (order == "ASCEND") request.set_sort_order(RangeRequest::ASCEND);
   else if (order == "DESCEND") request.set_sort_order(RangeRequest::DESCEND);
-  else if (!order.empty()) return Status::unimplemented("bad sort order " + o.order + "; it is ASCEND or DESCEND");
+  else if (!order.empty()) return Status::unimplemented("bad sort order " + o.order + "; use ASCEND or DESCEND");
   if (by == "CREATE") request.set_sort_target(RangeRequest::CREATE);
   else if (by == "MODIFY") request.set_sort_target(RangeRequest::MOD);
   else if (by == "VALUE") request.set_sort_target(RangeRequest::VALUE);
   else if (by == "VERSION") request.set_sort_target(RangeRequest::VERSION);
-  else if (!by.empty() && by != "KEY") return Status::unimplemented("bad sort target " + o.sort_by + "; it is CREATE, KEY, MODIFY, VALUE or VERSION");
+  else if (!by.empty() && by != "KEY") return Status::unimplemented("bad sort target " + o.sort_by + "; use CREATE, KEY, MODIFY, VALUE or VERSION");
   // Keys come in that order by themselves.
   if (request.sort_target() == RangeRequest::KEY && request.sort_order() == RangeRequest::ASCEND) request.set_sort_order(RangeRequest::NONE);
   return request;

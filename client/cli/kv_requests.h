@@ -23,6 +23,7 @@ struct DelOptions {
   bool prefix = false, from_key = false, range = false, prev_kv = false;
 };
 
+void add_range_flags(CLI::App& app, bool& prefix, bool& from_key);
 void declare_options(CLI::App& app, GetOptions& options);
 void declare_options(CLI::App& app, PutOptions& options);
 void declare_options(CLI::App& app, DelOptions& options);

@@ -12,19 +12,19 @@ namespace {
 /// The one argument, an id; nullopt and the outcome that says what is wrong.
 std::optional<int64_t> one_lease(const Context& c, const char* command, Outcome& wrong) {
   if (c.arguments.size() != 1) {
-    wrong = Outcome::bad_arguments(fmt::format("lease {} command needs lease ID as argument", command), "`rallypoint lease list` shows them.");
+    wrong = Outcome::bad_arguments(fmt::format("lease {} command needs lease ID as argument", command), "`rallypoint lease list` shows the ids.");
     return std::nullopt;
   }
   const auto id = to_lease_id(c.arguments[0]);
-  if (!id) wrong = Outcome::bad_arguments("bad lease ID arg (\"" + c.arguments[0] + "\"), expecting ID in Hex", "`rallypoint lease list` shows them.");
+  if (!id) wrong = Outcome::bad_arguments("bad lease ID arg (\"" + c.arguments[0] + "\"), expecting ID in Hex", "`rallypoint lease list` shows the ids.");
   return id;
 }
 
 Run declare_grant(CLI::App& app) {
   const auto id = std::make_shared<int64_t>(0);
-  add_lease(app, "--id", *id, "Its id; 0 = the server chooses.");
+  add_lease(app, "--id", *id, "The id in hexadecimal. By default the server chooses one.");
   return [id](Context& c) -> Outcome {
-    if (c.arguments.size() != 1) return Outcome::bad_arguments("lease grant command needs TTL argument", "In seconds, e.g.: rallypoint lease grant 60");
+    if (c.arguments.size() != 1) return Outcome::bad_arguments("lease grant command needs TTL argument", "Give the time to live in seconds, e.g.: rallypoint lease grant 60");
     const auto ttl = to_int64(c.arguments[0]);
     if (!ttl) return Outcome::bad_arguments("bad TTL (\"" + c.arguments[0] + "\" is not a whole number of seconds)");
     etcdserverpb::LeaseGrantRequest request;
@@ -49,7 +49,7 @@ Run declare_revoke(CLI::App&) {
 
 Run declare_time_to_live(CLI::App& app) {
   const auto keys = std::make_shared<bool>(false);
-  app.add_flag("--keys", *keys, "With the keys that are attached to it.");
+  app.add_flag("--keys", *keys, "Also print the keys that are attached to it.");
   return [keys](Context& c) -> Outcome {
     Outcome wrong;
     const auto id = one_lease(c, "timetolive", wrong);
@@ -80,7 +80,7 @@ Run declare_lease_list(CLI::App&) {
 
 Run declare_keep_alive(CLI::App& app) {
   const auto only_once = std::make_shared<bool>(false);
-  app.add_flag("--once", *only_once, "Once, and then it is the next one's turn.");
+  app.add_flag("--once", *only_once, "Renew the lease once and exit.");
   return [only_once](Context& c) -> Outcome {
     Outcome wrong;
     const auto id = one_lease(c, "keep-alive", wrong);
@@ -109,14 +109,14 @@ Run declare_keep_alive(CLI::App& app) {
 
 std::vector<Command> lease_commands() {
   return {
-      {"lease grant", "<ttl>", "Makes a lease of so many seconds.", "Keys that are put with it are deleted when it ends.",
+      {"lease grant", "<ttl>", "Creates a lease that lasts <ttl> seconds.", "Keys that are put with it are deleted when it ends.",
        "rallypoint lease grant 60\n"
        "rallypoint put node/7 alive --lease=32695410dcc0ca06",
        declare_grant, "Leases"},
-      {"lease revoke", "<id>", "Ends a lease now, with its keys.", "", "rallypoint lease revoke 32695410dcc0ca06", declare_revoke, "Leases"},
-      {"lease timetolive", "<id>", "Says how long a lease has.", "", "rallypoint lease timetolive 32695410dcc0ca06 --keys", declare_time_to_live, "Leases"},
+      {"lease revoke", "<id>", "Ends a lease and deletes its keys.", "", "rallypoint lease revoke 32695410dcc0ca06", declare_revoke, "Leases"},
+      {"lease timetolive", "<id>", "Shows the remaining time of a lease.", "", "rallypoint lease timetolive 32695410dcc0ca06 --keys", declare_time_to_live, "Leases"},
       {"lease list", "", "Lists the leases.", "", "rallypoint lease list", declare_lease_list, "Leases"},
-      {"lease keep-alive", "<id>", "Renews a lease, again and again.", "Until it is stopped, or the lease ends.",
+      {"lease keep-alive", "<id>", "Renews a lease periodically.", "Runs until Ctrl-C or until the lease ends.",
        "rallypoint lease keep-alive 32695410dcc0ca06\n"
        "rallypoint lease keep-alive --once 32695410dcc0ca06",
        declare_keep_alive, "Leases"},

@@ -1,7 +1,7 @@
 // lock and elect.
+#include <fmt/format.h>
 #include <boost/asio/signal_set.hpp>
 #include <csignal>
-#include <fmt/format.h>
 
 #include "client/cli/child.h"
 #include "client/cli/command.h"
@@ -13,7 +13,16 @@
 namespace rallypoint::client::cli {
 namespace {
 
-/// A lease that lives as long as the command: whoever holds a lock by it and dies gives it up with it.
+constexpr Duration kProcessPollInterval = Duration::millis(50);
+/// A process that SIGKILL has not ended by then is blocked in the kernel or belongs to another user.
+constexpr Duration kKillWaitMax = Duration::seconds(2);
+
+struct LockOptions {
+  int64_t ttl = 10;
+  Duration kill_after = Duration::seconds(5);
+};
+
+/// A lease that is renewed while the command runs.
 class Lease {
  public:
   static Result<std::unique_ptr<Lease>> make(Session& session, int64_t ttl_seconds) {
@@ -24,7 +33,7 @@ class Lease {
     if (!granted.is_ok()) return granted.status();
     return std::unique_ptr<Lease>(new Lease(session, granted->id(), Duration::seconds(granted->ttl()), sent));
   }
-  /// Everything that hangs on it is given up.
+  /// Releases the lock or the leadership.
   Status revoke() {
     etcdserverpb::LeaseRevokeRequest request;
     request.set_id(id);
@@ -35,88 +44,127 @@ class Lease {
   const int64_t id;
 
  private:
-  Lease(Session& session, int64_t id, Duration ttl, Instant granted_at) : id(id), session_(session), keeper_(session.channel(), id, ttl, granted_at, {}) {}
+  Lease(Session& session, int64_t id, Duration ttl, Instant granted_at)
+      : id(id), session_(session), keeper_(session.channel(), id, ttl, granted_at, {}) {}
   Session& session_;
   LeaseKeeper keeper_;
 };
 
-/// A held call, as long as the lease lives. Cancelled: a signal came.
+/// Waits for the response as long as the lease lives. Fails with Cancelled after a signal.
 template <class M>
-Result<typename M::Response> held_call(Session& session, const Lease& lease, const M& method, const typename M::Request& request) {
+Result<typename M::Response> held_call(Session& session, const Lease& lease, const M& method,
+                                       const typename M::Request& request) {
   auto answer = session.call_unless([&] { return !lease.status().is_ok(); }, method, request, held());
   if (!answer.is_ok() && !lease.status().is_ok()) return lease.status();
   return answer;
 }
 
-Outcome show_key(Context& c, const std::string& key) {
-  etcdserverpb::RangeRequest request;
-  request.set_key(key);
-  auto response = c.session().call(kRange, request);
-  if (!response.is_ok()) return c.failed(response.status());
-  const Outcome outcome = printed(c.printer.get(*response));
-  c.out.flush();
+Outcome session_expired(const std::string& error = "session expired") {
+  return {kExitError, error,
+          "The lease was revoked or not renewed in time, so another client may have taken over. A longer "
+          "--ttl tolerates longer outages."};
+}
+
+/// Runs `work` with a new lease, which is revoked afterwards.
+Outcome with_lease(Context& c, int64_t ttl, const std::function<Outcome(const Lease&)>& work) {
+  c.session().catch_signals();
+  auto lease = Lease::make(c.session(), ttl);
+  if (!lease.is_ok()) return c.failed(lease.status());
+  Outcome outcome = work(**lease);
+  c.session().forget_signal();
+  if ((*lease)->status().is_ok()) (void)(*lease)->revoke();
   return outcome;
 }
 
-/// Until it has ended. The lease goes on meanwhile; if it is lost, the command is told to end, as others may hold the lock now.
-Outcome run_while_locked(Context& c, const Lease& lease, const Words& words, const v3lockpb::LockResponse& lock) {
-  Words environment = c.environment;
-  environment.push_back("ETCD_LOCK_KEY=" + lock.key());
-  environment.push_back(fmt::format("ETCD_LOCK_REV={}", lock.header().revision()));
-  boost::asio::signal_set ended(c.session().loop(), SIGCHLD);
+Result<pb::RangeResponse> read_key(Context& c, const std::string& key) {
+  pb::RangeRequest request;
+  request.set_key(key);
+  return c.session().call(kRange, request);
+}
+
+/// Prints the key and waits for a signal. Returns `lost` if the lease ends first.
+Outcome hold_key(Context& c, const Lease& lease, const std::string& key, const Outcome& lost) {
+  auto response = read_key(c, key);
+  if (!response.is_ok()) return c.failed(response.status());
+  if (Outcome outcome = printed(c.printer.get(*response)); outcome.code != kExitOk) return outcome;
   c.out.flush();
-  auto child = start_child(words, environment);
-  if (!child.is_ok()) return {kExitError, child.status().message(), {}};
-  int code = -1;
-  std::function<void()> wait = [&] {
-    ended.async_wait([&](boost::system::error_code error, int) {
-      if (!error && (code = exit_code_of_child(*child, false)) < 0) wait();
-    });
-  };
-  wait();
-  code = exit_code_of_child(*child, false);  // it may have been quicker
-  c.session().run_until([&] { return code >= 0 || !lease.status().is_ok(); });
-  if (code < 0) {
-    ::kill(*child, SIGTERM);  // a signal to us, or the lease is lost
-    code = exit_code_of_child(*child, true);
-    if (!lease.status().is_ok()) return {kExitError, "session expired", "The lease was lost, so somebody else may hold the lock; the command was told to end."};
+  c.session().run_until([&] { return !lease.status().is_ok(); });
+  return c.session().interrupted() ? Outcome{} : lost;
+}
+
+/// Waits for all processes to end, and kills those that are left after `grace`.
+void wait_or_kill(Session& session, ProcessTree& tree, Duration grace) {
+  const Instant kill_at = session.channel().now() + grace;
+  while (!tree.has_ended() && session.channel().now() < kill_at + kKillWaitMax) {
+    if (session.channel().now() >= kill_at) tree.signal(SIGKILL);
+    if (session.interrupted()) session.await_signal();
+    session.pause(kProcessPollInterval);
   }
-  return {code, {}, {}};
+}
+
+Outcome run_while_locked(Context& c, const Lease& lease, const std::string& key, Duration kill_after) {
+  // The fencing token is the key's create_revision, as in the libraries. The revision in the response's
+  // header can be larger than the token of the next holder.
+  const auto stored = read_key(c, key);
+  if (!stored.is_ok()) return c.failed(stored.status());
+  if (stored->kvs().empty()) return session_expired();
+  Words environment = c.environment;
+  environment.push_back("ETCD_LOCK_KEY=" + key);
+  environment.push_back(fmt::format("ETCD_LOCK_REV={}", stored->kvs(0).create_revision()));
+
+  Session& session = c.session();
+  boost::asio::signal_set child_ended(session.loop(), SIGCHLD);
+  const auto is_armed = std::make_shared<bool>(false);
+  ProcessTree tree;
+  if (Status status = tree.start({c.arguments.begin() + 1, c.arguments.end()}, environment); !status.is_ok())
+    return {kExitError, status.message(), "Check the name of the program and PATH."};
+  const auto ended_or_lost = [&] {
+    if (!std::exchange(*is_armed, true)) child_ended.async_wait([is_armed](auto, int) { *is_armed = false; });
+    return tree.poll() || !lease.status().is_ok();
+  };
+  session.run_until(ended_or_lost);
+  if (const auto code = tree.poll(); code && !session.interrupted() && lease.status().is_ok())
+    return {*code, {}, {}};
+
+  tree.signal(SIGTERM);
+  if (session.interrupted()) {
+    // The lock is still held, so the program may take its time until a second signal arrives.
+    session.await_signal();
+    session.run_until(ended_or_lost);
+  }
+  wait_or_kill(session, tree, kill_after);
+  if (!tree.has_ended())
+    c.err << "Warning: some processes of the command could not be killed and still run.\n";
+  return lease.status().is_ok() ? Outcome{tree.poll().value_or(kExitInterrupted), {}, {}} : session_expired();
 }
 
 Run declare_lock(CLI::App& app) {
-  const auto ttl = std::make_shared<int64_t>(10);
-  add_number(app, "--ttl", *ttl, "Seconds after which the lock is free if this process dies. [10]", 1);
-  return [ttl](Context& c) -> Outcome {
-    if (c.arguments.empty()) return Outcome::bad_arguments("lock takes a lock name argument and an optional command to execute");
-    Session& session = c.session();
-    session.catch_signals();
-    auto lease = Lease::make(session, *ttl);
-    if (!lease.is_ok()) return c.failed(lease.status());
-    v3lockpb::LockRequest request;
-    request.set_name(c.arguments[0]);
-    request.set_lease((*lease)->id);
-    auto lock = held_call(session, **lease, kLock, request);
-    Outcome outcome;
-    if (!lock.is_ok()) {
-      outcome = lock.status().code() == Code::kCancelled ? Outcome{kExitError, "interrupted while it waited for the lock", {}} : c.failed(lock.status());
-    } else if (c.arguments.size() > 1) {
-      outcome = run_while_locked(c, **lease, {c.arguments.begin() + 1, c.arguments.end()}, *lock);
-    } else if (outcome = show_key(c, lock->key()); outcome.code == kExitOk) {
-      session.run_until([&] { return !(*lease)->status().is_ok(); });
-      if (!session.interrupted()) outcome = {kExitError, "session expired", {}};
-    }
-    session.forget_signal();
-    if ((*lease)->status().is_ok()) (void)(*lease)->revoke();
-    return outcome;
+  const auto options = std::make_shared<LockOptions>();
+  add_number(app, "--ttl", options->ttl, "Seconds until the lock is released if this process dies. [10]", 1);
+  add_duration(app, "--kill-after", options->kill_after,
+               "Time between SIGTERM and SIGKILL when the lock is lost. [5s]");
+  return [options](Context& c) -> Outcome {
+    if (c.arguments.empty())
+      return Outcome::bad_arguments("lock takes a lock name argument and an optional command to execute");
+    return with_lease(c, options->ttl, [&](const Lease& lease) -> Outcome {
+      v3lockpb::LockRequest request;
+      request.set_name(c.arguments[0]);
+      request.set_lease(lease.id);
+      const auto lock = held_call(c.session(), lease, kLock, request);
+      if (lock.status().code() == Code::kCancelled)
+        return {kExitError, "interrupted while it waited for the lock", {}};
+      if (!lock.is_ok()) return c.failed(lock.status());
+      if (c.arguments.size() == 1) return hold_key(c, lease, lock->key(), session_expired());
+      return run_while_locked(c, lease, lock->key(), options->kill_after);
+    });
   };
 }
 
 Outcome observe(Context& c) {
   Session& session = c.session();
   session.catch_signals();
-  // An observer goes on trying for ever. If nobody can be reached to begin with, that is said.
-  if (const auto reached = session.call(kStatus, {}); !reached.is_ok()) return c.failed(reached.status());
+  // An observer retries forever, so an unreachable cluster is reported first.
+  if (const auto reached = session.call(kMemberList, {}); !reached.is_ok()) return c.failed(reached.status());
   std::optional<Status> refused;
   Outcome outcome;
   const auto show = [&](const v3electionpb::LeaderResponse& leader) {
@@ -127,7 +175,8 @@ Outcome observe(Context& c) {
     outcome = printed(c.printer.get(range));
     c.out.flush();
   };
-  const Observer observer(session.channel(), c.arguments[0], show, [&](Status why) { refused = std::move(why); });
+  const Observer observer(session.channel(), c.arguments[0], show,
+                          [&](Status why) { refused = std::move(why); });
   session.run_until([&] { return refused.has_value() || outcome.code != kExitOk; });
   return refused ? c.failed(*refused) : outcome;
 }
@@ -135,34 +184,30 @@ Outcome observe(Context& c) {
 Run declare_elect(CLI::App& app) {
   const auto listen = std::make_shared<bool>(false);
   const auto ttl = std::make_shared<int64_t>(10);
-  app.add_flag("-l,--listen", *listen, "Only show who leads.");
-  add_number(app, "--ttl", *ttl, "Seconds after which another one leads if this process dies. [10]", 1);
+  app.add_flag("-l,--listen", *listen, "Print each new leader instead of campaigning.");
+  add_number(app, "--ttl", *ttl, "Seconds until the leadership ends if this process dies. [10]", 1);
   return [listen, ttl](Context& c) -> Outcome {
-    if (c.arguments.empty() || c.arguments.size() > 2) return Outcome::bad_arguments("elect takes one election name argument and an optional proposal argument");
+    if (c.arguments.empty() || c.arguments.size() > 2)
+      return Outcome::bad_arguments(
+          "elect takes one election name argument and an optional proposal argument");
     if (c.arguments.size() == 1) {
-      if (!*listen) return Outcome::bad_arguments("no proposal argument but -l not set", "e.g.: rallypoint elect coordinator $(hostname)");
+      if (!*listen)
+        return Outcome::bad_arguments("no proposal argument but -l not set",
+                                      "e.g.: rallypoint elect coordinator $(hostname)");
       return observe(c);
     }
-    if (*listen) return Outcome::bad_arguments("a proposal and -l do not go together");
-    Session& session = c.session();
-    session.catch_signals();
-    auto lease = Lease::make(session, *ttl);
-    if (!lease.is_ok()) return c.failed(lease.status());
-    v3electionpb::CampaignRequest request;
-    request.set_name(c.arguments[0]);
-    request.set_value(c.arguments[1]);
-    request.set_lease((*lease)->id);
-    auto won = held_call(session, **lease, kCampaign, request);
-    Outcome outcome;
-    if (!won.is_ok()) {
-      outcome = won.status().code() == Code::kCancelled ? Outcome{kExitError, "interrupted while it waited to be elected", {}} : c.failed(won.status());
-    } else if (outcome = show_key(c, won->leader().key()); outcome.code == kExitOk) {
-      session.run_until([&] { return !(*lease)->status().is_ok(); });
-      if (!session.interrupted()) outcome = {kExitError, "elect: session expired", {}};
-    }
-    session.forget_signal();
-    if ((*lease)->status().is_ok()) (void)(*lease)->revoke();
-    return outcome;
+    if (*listen) return Outcome::bad_arguments("-l only observes the election and takes no proposal");
+    return with_lease(c, *ttl, [&](const Lease& lease) -> Outcome {
+      v3electionpb::CampaignRequest request;
+      request.set_name(c.arguments[0]);
+      request.set_value(c.arguments[1]);
+      request.set_lease(lease.id);
+      const auto won = held_call(c.session(), lease, kCampaign, request);
+      if (won.status().code() == Code::kCancelled)
+        return {kExitError, "interrupted while it waited to be elected", {}};
+      if (!won.is_ok()) return c.failed(won.status());
+      return hold_key(c, lease, won->leader().key(), session_expired("elect: session expired"));
+    });
   };
 }
 
@@ -170,13 +215,17 @@ Run declare_elect(CLI::App& app) {
 
 std::vector<Command> lock_commands() {
   return {
-      {"lock", "<name> [command...]", "Holds a lock until it is stopped, or while a command runs.",
-       "Waits until it is free; whoever waits longest is next. Prints the key that exists while it is held, whose create_revision is a\n"
-       "fencing token. A command finds them in ETCD_LOCK_KEY and ETCD_LOCK_REV; its exit code is ours.",
+      {"lock", "<name> [command...]", "Holds a lock, optionally while a command runs.",
+       "Clients get the lock in the order in which they asked. Without a command, prints the key of the lock "
+       "and holds it until Ctrl-C.\n\n"
+       "A command gets the key in ETCD_LOCK_KEY and its create revision, a fencing token, in ETCD_LOCK_REV. "
+       "Its exit code is passed on. If the lock is lost, the command and all processes that it started get "
+       "SIGTERM, then SIGKILL.",
        "rallypoint lock deploy                            # until Ctrl-C\n"
        "rallypoint lock deploy -- ./deploy.sh --fast",
        declare_lock, "Locks"},
-      {"elect", "<name> [proposal]", "Becomes the leader of an election, or shows who is.", "Waits until it is elected, and is it until it is stopped.",
+      {"elect", "<name> [proposal]", "Campaigns in an election, or observes it.",
+       "Waits until it is elected, then stays the leader until Ctrl-C.",
        "rallypoint elect coordinator $(hostname)\n"
        "rallypoint elect -l coordinator",
        declare_elect, "Locks"},

@@ -42,8 +42,8 @@ Run declare_member_list(CLI::App&) {
 Run declare_add(CLI::App& app) {
   const auto urls = std::make_shared<std::string>();
   const auto learner = std::make_shared<bool>(false);
-  add_text(app, "--peer-urls", *urls, "Where the new member will listen for the others.", "URL,...");
-  app.add_flag("--learner", *learner, "It gets everything and does not vote, until it is promoted.");
+  add_text(app, "--peer-urls", *urls, "The URLs at which the other members reach it.", "URL,...");
+  app.add_flag("--learner", *learner, "Add a member that does not vote until it is promoted.");
   return [urls, learner](Context& c) -> Outcome {
     if (c.arguments.empty()) return Outcome::bad_arguments("member name not provided", "e.g.: rallypoint member add n4 --peer-urls=http://10.0.0.4:2380");
     if (c.arguments.size() > 1) return Outcome::bad_arguments("too many arguments", "Several URLs are separated by commas, without blanks.");
@@ -87,7 +87,7 @@ Run declare_promote(CLI::App&) {
 
 Run declare_update(CLI::App& app) {
   const auto urls = std::make_shared<std::string>();
-  add_text(app, "--peer-urls", *urls, "Where it listens for the others from now on.", "URL,...");
+  add_text(app, "--peer-urls", *urls, "The new URLs at which the other members reach it.", "URL,...");
   return [urls](Context& c) -> Outcome {
     Outcome wrong;
     const auto id = one_member(c, "update", wrong);
@@ -107,7 +107,7 @@ std::vector<Command> member_commands() {
   return {
       {"member list", "", "Lists the members.", "Columns: id, started or unstarted, name, peer URLs, client URLs, whether it is a learner.",
        "rallypoint member list\nrallypoint member list -w table", declare_member_list, "Cluster"},
-      {"member add", "<name>", "Adds a member, which is to be started then.", "Prints with what.",
+      {"member add", "<name>", "Adds a member to the cluster.", "Prints the environment variables with which to start the new member.",
        "rallypoint member add n4 --peer-urls=http://10.0.0.4:2380", declare_add, "Cluster"},
       {"member remove", "<id>", "Removes a member.", "", "rallypoint member remove 8e9e05c52164694d", declare_remove, "Cluster"},
       {"member promote", "<id>", "Makes a learner a voter.", "", "rallypoint member promote 8e9e05c52164694d", declare_promote, "Cluster"},

@@ -2,7 +2,9 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <array>
+#include <variant>
 
 #include "client/cli/text.h"
 #include "raft/base/option_text.h"
@@ -12,96 +14,163 @@ namespace {
 
 constexpr const char* kGlobalGroup = "Options of all commands";
 
-CLI::Option* add(CLI::App& app, const std::string& name, std::function<void(const std::string&)> take, const std::string& help, const std::string& type) {
+CLI::Option* add(CLI::App& app, const std::string& name, std::function<void(const std::string&)> take,
+                 const std::string& help, const std::string& type) {
   CLI::Option* option = app.add_option_function<std::string>(name, std::move(take), help);
   option->type_name(type)->multi_option_policy(CLI::MultiOptionPolicy::TakeLast);
   return option;
 }
 
-/// One global option by its name without dashes; the reason if the value is wrong.
-Status set_global(GlobalOptions& options, std::string_view name, const std::string& value) {
-  const auto wrong = [&](std::string_view what) { return Status::invalid_argument(fmt::format("--{}: \"{}\" {}", name, value, what)); };
-  const auto duration = [&](Duration& to) {
-    const auto read = to_duration(value);
-    if (!read || read->us <= 0) return wrong("is no length of time; write e.g. 5s, 500ms or 1m30s");
-    to = *read;
-    return Status::ok();
-  };
-  if (name == "endpoints") {
-    options.endpoints = option_text::split_list(value);
-    if (options.endpoints.empty()) return wrong("names no member; write host:port,host:port");
-  } else if (name == "dial-timeout") {
-    return duration(options.dial_timeout);
-  } else if (name == "command-timeout") {
-    return duration(options.command_timeout);
-  } else if (name == "write-out") {
-    options.write_out = value;
-  } else if (name == "hex") {
-    if (value != "true" && value != "false") return wrong("is neither true nor false");
-    options.hex = value == "true";
-  }
+struct GlobalRow {
+  std::string_view name;
+  std::variant<std::string GlobalOptions::*, bool GlobalOptions::*, Duration GlobalOptions::*,
+               Words GlobalOptions::*>
+      field;
+  std::string_view type;  ///< Empty for a flag.
+  const char* help;
+};
+
+/// Rows are applied in this order, in which "user" must precede the passwords and tokens.
+constexpr std::array<GlobalRow, 16> kGlobals = {{
+    {"endpoints", &GlobalOptions::endpoints, "HOST:PORT,...",
+     "The members to use. May be repeated. [127.0.0.1:2379]"},
+    {"dial-timeout", &GlobalOptions::dial_timeout, "TIME",
+     "Time limit for connecting to one member. With 0, only --command-timeout applies. [2s]"},
+    {"command-timeout", &GlobalOptions::command_timeout, "TIME",
+     "Time limit for a request with all retries. [5s]"},
+    {"write-out", &GlobalOptions::write_out, "simple|json|fields|table|protobuf",
+     "The output format. [simple]"},
+    {"hex", &GlobalOptions::hex, "", "Print keys and values in hexadecimal."},
+    {"cacert", &GlobalOptions::cacert, "FILE", "Verify the members with these CA certificates."},
+    {"cert", &GlobalOptions::cert, "FILE", "Present this client certificate."},
+    {"key", &GlobalOptions::key, "FILE", "The private key of --cert."},
+    {"server-name", &GlobalOptions::server_name, "NAME",
+     "Expect this name in the certificates of members instead of the host of the endpoint."},
+    {"insecure-transport", &GlobalOptions::insecure_transport, "",
+     "With =false, use TLS even without https:// or certificate options. [true]"},
+    {"insecure-skip-tls-verify", &GlobalOptions::insecure_skip_tls_verify, "",
+     "Accept any server certificate. For tests only."},
+    {"user", &GlobalOptions::user, "NAME[:PASSWORD]", "Log in as this user. Asks for a missing password."},
+    {"password-file", &GlobalOptions::password_file, "FILE",
+     "Read the password from the first line of a file."},
+    {"password", &GlobalOptions::password, "TEXT",
+     "The password. It is visible in the process list, unlike RALLYPOINT_PASSWORD."},
+    {"token", &GlobalOptions::token, "TEXT", "Send this token instead of logging in."},
+    {"auth-jwt-token", &GlobalOptions::token, "TEXT", "The same as --token."},
+}};
+
+/// These options of etcdctl are accepted and have no effect.
+constexpr std::array kIgnoredWithValue = {"--keepalive-time", "--keepalive-timeout", "--discovery-srv-name",
+                                          "--max-request-bytes", "--max-recv-bytes"};
+constexpr std::array kIgnoredFlags = {"--debug", "--insecure-discovery"};
+
+Status parse_value(const std::string& text, std::string& value) {
+  value = text;
   return Status::ok();
 }
 
-struct GlobalRow {
-  const char* name;
-  const char* flags;
-  const char* type;
-  const char* help;
-};
-constexpr std::array<GlobalRow, 4> kGlobals = {{
-    {"endpoints", "--endpoints", "HOST:PORT,...", "Members to ask; any of them will do. [127.0.0.1:2379] (ETCDCTL_ENDPOINTS, RALLYPOINT_ENDPOINTS)"},
-    {"dial-timeout", "--dial-timeout", "TIME", "For one member to be reached. [2s]"},
-    {"command-timeout", "--command-timeout", "TIME", "For the answer; other members are tried until then. [5s]"},
-    {"write-out", "-w,--write-out", "FORMAT", "simple, json, fields, table or protobuf. [simple]"},
-}};
-/// Of etcdctl's; they have no effect here or none yet.
-/// etcdctl's credentials have no effect either on a server without authentication.
-constexpr std::array kIgnoredWithValue = {"--keepalive-time", "--keepalive-timeout", "--discovery-srv-name", "--max-request-bytes",
-                                          "--max-recv-bytes", "--user", "--password", "--auth-jwt-token"};
-constexpr std::array kIgnoredFlags = {"--debug", "--insecure-transport", "--insecure-discovery", "--insecure-skip-tls-verify"};
-constexpr std::array kTlsOptions = {"--cacert", "--cert", "--key"};
+Status parse_value(const std::string& text, bool& value) {
+  const auto parsed = option_text::parse_bool(text);
+  if (!parsed) return Status::invalid_argument(go_quoted(text) + " is neither true nor false");
+  value = *parsed;
+  return Status::ok();
+}
+
+Status parse_value(const std::string& text, Duration& value) {
+  const auto parsed = to_duration(text);
+  if (!parsed)
+    return Status::invalid_argument(go_quoted(text) + " is not a duration; write e.g. 5s, 500ms or 1m30s");
+  value = *parsed;
+  return Status::ok();
+}
+
+Status parse_value(const std::string& text, Words& endpoints) {
+  endpoints = option_text::split_list(text);
+  return endpoints.empty()
+             ? Status::invalid_argument(go_quoted(text) + " names no member; write host:port,host:port")
+             : Status::ok();
+}
+
+Status set_global(GlobalOptions& options, const GlobalRow& row, const std::string& text) {
+  RALLY_RETURN_IF_ERROR(std::visit([&](auto field) { return parse_value(text, options.*field); }, row.field));
+  if (options.command_timeout.us == 0)
+    return Status::invalid_argument("no request can finish in 0s; write e.g. 5s");
+  // Credentials on the command line override those of another kind in the environment.
+  if (row.name == "password-file" || (row.name == "user" && text.find(':') != std::string::npos))
+    options.password.clear();
+  if (row.name == "user") options.token.clear();
+  return Status::ok();
+}
+
+CLI::Option* add_global_option(CLI::App& app, const GlobalRow& row, GlobalOptions& options) {
+  const std::string name = fmt::format("--{}", row.name);
+  if (const auto* flag = std::get_if<bool GlobalOptions::*>(&row.field))
+    return app.add_flag(name, options.**flag, row.help);
+  const auto take = [name, &row, &options](const std::string& text) {
+    if (Status status = set_global(options, row, text); !status.is_ok())
+      throw CLI::ValidationError(name, status.message());
+  };
+  CLI::Option* option =
+      add(app, row.name == "write-out" ? "-w," + name : name, take, row.help, std::string(row.type));
+  return row.name == "endpoints" ? option->join(',') : option;
+}
 
 }  // namespace
 
-void add_number(CLI::App& app, const std::string& name, int64_t& value, const std::string& help, int64_t least) {
-  add(app, name, [name, least, &value](const std::string& text) {
-    const auto number = option_text::parse_signed(text);
-    if (!number) throw CLI::ValidationError(name, "\"" + text + "\" is not a whole number");
-    if (*number < least) throw CLI::ValidationError(name, text + " is less than " + std::to_string(least));
-    value = *number;
-  }, help, "N");
+void add_number(CLI::App& app, const std::string& name, int64_t& value, const std::string& help,
+                int64_t least) {
+  add(
+      app, name,
+      [name, least, &value](const std::string& text) {
+        const auto number = option_text::parse_signed(text);
+        if (!number) throw CLI::ValidationError(name, "\"" + text + "\" is not a whole number");
+        if (*number < least)
+          throw CLI::ValidationError(name, text + " is less than " + std::to_string(least));
+        value = *number;
+      },
+      help, "N");
 }
 
 void add_duration(CLI::App& app, const std::string& name, Duration& value, const std::string& help) {
-  add(app, name, [name, &value](const std::string& text) {
-    const auto read = to_duration(text);
-    if (!read) throw CLI::ValidationError(name, "\"" + text + "\" is no length of time; write e.g. 5s, 500ms or 1m30s");
-    value = *read;
-  }, help, "TIME");
+  add(
+      app, name,
+      [name, &value](const std::string& text) {
+        if (Status status = parse_value(text, value); !status.is_ok())
+          throw CLI::ValidationError(name, status.message());
+      },
+      help, "TIME");
 }
 
 void add_lease(CLI::App& app, const std::string& name, int64_t& value, const std::string& help) {
-  add(app, name, [&value](const std::string& text) {
-    const auto id = to_lease_id(text);
-    if (!id) throw CLI::ParseError("bad lease ID (\"" + text + "\"), expecting ID in Hex: write it as `lease grant` prints it", kExitBadArguments);
-    value = *id;
-  }, help, "ID");
+  add(
+      app, name,
+      [&value](const std::string& text) {
+        const auto id = to_lease_id(text);
+        if (!id)
+          throw CLI::ParseError(
+              "bad lease ID (\"" + text + "\"), expecting ID in Hex: write it as `lease grant` prints it",
+              kExitBadArguments);
+        value = *id;
+      },
+      help, "ID");
 }
 
-void add_text(CLI::App& app, const std::string& name, std::string& value, const std::string& help, const std::string& type) {
-  add(app, name, [&value](const std::string& text) { value = text; }, help, type);
+void add_text(CLI::App& app, const std::string& name, std::string& value, const std::string& help,
+              const std::string& type) {
+  add(
+      app, name, [&value](const std::string& text) { value = text; }, help, type);
 }
 
 Status read_environment(const std::vector<std::string>& environment, GlobalOptions& options) {
   for (const std::string_view prefix : {"ETCDCTL_", "RALLYPOINT_"}) {
     for (const GlobalRow& row : kGlobals) {
       std::string variable(prefix);
-      for (const char c : std::string_view(row.name)) variable += c == '-' ? '_' : static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
+      for (const char c : std::string_view(row.name))
+        variable += c == '-' ? '_' : static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
       for (const std::string& entry : environment) {
         if (!entry.starts_with(variable + "=") || entry.size() == variable.size() + 1) continue;
-        if (Status status = set_global(options, row.name, entry.substr(variable.size() + 1)); !status.is_ok())
-          return Status::invalid_argument("the environment's " + variable + ", " + status.message());
+        if (Status status = set_global(options, row, entry.substr(variable.size() + 1)); !status.is_ok())
+          return Status::invalid_argument("environment variable " + variable + ": " + status.message());
       }
     }
   }
@@ -109,34 +178,38 @@ Status read_environment(const std::vector<std::string>& environment, GlobalOptio
 }
 
 void add_global_options(CLI::App& app, GlobalOptions& options) {
-  for (const GlobalRow& row : kGlobals) {
-    const std::string name = row.name;
-    add(app, row.flags, [name, &options](const std::string& text) {
-      if (Status status = set_global(options, name, text); !status.is_ok()) throw CLI::ValidationError(status.message());
-    }, row.help, row.type)->group(kGlobalGroup);
-  }
-  app.add_flag("--hex", options.hex, "Print keys and values as \\x61\\x62.")->group(kGlobalGroup);
-  for (const char* name : kIgnoredWithValue) add(app, name, [](const std::string&) {}, "", "")->group("");
+  for (const GlobalRow& row : kGlobals) add_global_option(app, row, options)->group(kGlobalGroup);
+  for (const char* name : kIgnoredWithValue)
+    add(
+        app, name, [](const std::string&) {}, "", "")
+        ->group("");
   for (const char* name : kIgnoredFlags) app.add_flag(name)->group("");
-  for (const char* name : kTlsOptions)
-    add(app, name, [name, &options](const std::string& file) {
-      if (!file.empty()) options.tls_option = name;
-    }, "", "")->group("");
-  add(app, "-d,--discovery-srv", [](const std::string& domain) {
-    if (!domain.empty()) throw CLI::ValidationError("--discovery-srv", "members can't be discovered; list them in --endpoints");
-  }, "", "")->group("");
+  add(
+      app, "-d,--discovery-srv",
+      [](const std::string& domain) {
+        if (!domain.empty())
+          throw CLI::ValidationError("--discovery-srv",
+                                     "DNS discovery is not supported; list the members in --endpoints");
+      },
+      "", "")
+      ->group("");
 }
 
 bool is_global_option(const std::string& argument, bool& takes_value) {
   const bool has_value = argument.find('=') != std::string::npos;
   const std::string name = argument.substr(0, argument.find('='));
   takes_value = false;
-  if (name == "--hex" || std::find(kIgnoredFlags.begin(), kIgnoredFlags.end(), name) != kIgnoredFlags.end()) return true;
+  if (std::find(kIgnoredFlags.begin(), kIgnoredFlags.end(), name) != kIgnoredFlags.end()) return true;
   // -wjson is this option, but -wal-dir is one of the server.
-  if (name.starts_with("-w") && name.find('-', 1) == std::string::npos) return takes_value = argument == "-w", true;
-  const bool known = std::any_of(kGlobals.begin(), kGlobals.end(), [&](const GlobalRow& row) { return name == "--" + std::string(row.name); }) ||
-                     std::find(kIgnoredWithValue.begin(), kIgnoredWithValue.end(), name) != kIgnoredWithValue.end() ||
-                     std::find(kTlsOptions.begin(), kTlsOptions.end(), name) != kTlsOptions.end() || name == "-d" || name == "--discovery-srv";
+  if (name.starts_with("-w") && name.find('-', 1) == std::string::npos)
+    return takes_value = argument == "-w", true;
+  const auto* row = std::find_if(kGlobals.begin(), kGlobals.end(),
+                                 [&](const GlobalRow& one) { return name == fmt::format("--{}", one.name); });
+  if (row != kGlobals.end() && row->type.empty()) return true;
+  const bool known =
+      row != kGlobals.end() ||
+      std::find(kIgnoredWithValue.begin(), kIgnoredWithValue.end(), name) != kIgnoredWithValue.end() ||
+      name == "-d" || name == "--discovery-srv";
   takes_value = known && !has_value;
   return known;
 }

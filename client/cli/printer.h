@@ -63,6 +63,8 @@ class Printer {
   virtual Status alarm(const etcdserverpb::AlarmResponse&) = 0;
   virtual Status move_leader(uint64_t from, uint64_t to, const etcdserverpb::MoveLeaderResponse&) = 0;
   virtual Status snapshot_status(const SnapshotStatus&) = 0;
+  /// Prints any response of the Auth service. `text` is its form in the simple format.
+  virtual Status auth(const google::protobuf::Message& response, const std::string& text) = 0;
 
   /// Our own messages have two forms, text for people and JSON.
   [[nodiscard]] virtual bool is_json() const { return false; }
@@ -70,6 +72,7 @@ class Printer {
   /// simple only: keys without values' lines, values without keys.
   bool value_only = false;
   bool count_only = false;
+  size_t width = 0;  ///< The width of the terminal, or 0 for pipes and files.
 
  protected:
   std::ostream& out_;

@@ -151,8 +151,33 @@ class FieldsPrinter final : public Printer {
     field("Size", s.bytes);
     return Status::ok();
   }
+  Status auth(const Message& r, const std::string&) override {
+    const Message& first = r.GetReflection()->GetMessage(r, r.GetDescriptor()->FindFieldByName("header"));
+    header(static_cast<const etcdserverpb::ResponseHeader&>(first));
+    if (const auto* role = dynamic_cast<const etcdserverpb::AuthRoleGetResponse*>(&r)) {
+      for (const authpb::Permission& permission : role->perm()) {
+        field("PermType", " " + authpb::Permission::Type_Name(permission.permtype()));  // etcdctl prints two blanks.
+        field("Key", go_quoted(permission.key()));
+        field("RangeEnd", go_quoted(permission.range_end()));
+      }
+    }
+    if (const auto* list = dynamic_cast<const etcdserverpb::AuthRoleListResponse*>(&r)) names("Roles", list->roles());
+    // etcdctl refuses this format for the remaining responses.
+    if (const auto* user = dynamic_cast<const etcdserverpb::AuthUserGetResponse*>(&r)) names("Roles", user->roles());
+    if (const auto* list = dynamic_cast<const etcdserverpb::AuthUserListResponse*>(&r)) names("Users", list->users());
+    if (const auto* state = dynamic_cast<const etcdserverpb::AuthStatusResponse*>(&r)) {
+      field("Enabled", state->enabled());
+      field("AuthRevision", state->authrevision());
+    }
+    return Status::ok();
+  }
 
  private:
+  void names(std::string_view label, const google::protobuf::RepeatedPtrField<std::string>& all) {
+    out_ << go_quoted(label) << " :";
+    for (const std::string& name : all) out_ << ' ' << go_quoted(name);
+    out_ << '\n';
+  }
   template <class Value>
   void field(std::string_view name, const Value& value) { fmt::print(out_, "\"{}\" : {}\n", name, value); }
 
@@ -199,6 +224,7 @@ class ProtobufPrinter final : public Printer {
   Status alarm(const etcdserverpb::AlarmResponse& r) override { return bytes(r); }
   Status move_leader(uint64_t, uint64_t, const etcdserverpb::MoveLeaderResponse& r) override { return bytes(r); }
   Status snapshot_status(const SnapshotStatus&) override { return none("protobuf"); }
+  Status auth(const Message& r, const std::string&) override { return bytes(r); }
 
  private:
   Status bytes(const Message& message) {
@@ -215,7 +241,7 @@ Result<std::unique_ptr<Printer>> make_printer(std::string_view format, bool hex,
   if (format == "fields") return make_fields_printer(out);
   if (format == "table") return make_table_printer(out);
   if (format == "protobuf") return make_protobuf_printer(out);
-  return Status::invalid_argument("unsupported output format: \"" + std::string(format) + "\" is none of simple, json, fields, table, protobuf");
+  return Status::invalid_argument("unsupported output format: \"" + std::string(format) + "\"; use simple, json, fields, table or protobuf");
 }
 
 std::unique_ptr<Printer> make_fields_printer(std::ostream& out) { return std::make_unique<FieldsPrinter>(out); }

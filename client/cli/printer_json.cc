@@ -26,6 +26,7 @@ class JsonPrinter final : public Printer {
   Status member_list(const etcdserverpb::MemberListResponse& r) override { return whole(r); }
   Status alarm(const etcdserverpb::AlarmResponse& r) override { return whole(r); }
   Status move_leader(uint64_t, uint64_t, const etcdserverpb::MoveLeaderResponse& r) override { return whole(r); }
+  Status auth(const Message& r, const std::string&) override { return whole(r); }
 
   // Of the following etcd's client has structs of its own, without leaving out what is empty.
   Status watch(const etcdserverpb::WatchResponse& r) override {

@@ -3,6 +3,7 @@
 #include <fmt/ostream.h>
 
 #include "client/cli/printer.h"
+#include "client/cli/table.h"
 #include "client/cli/text.h"
 
 namespace rallypoint::client::cli {
@@ -95,6 +96,10 @@ class SimplePrinter final : public Printer {
     return line("Leadership transferred from " + member_id(from) + " to " + member_id(to));
   }
   Status snapshot_status(const SnapshotStatus& s) override { return line(fmt::format("{:x}, {}, {}, {}", s.hash, s.revision, s.keys, size_text(static_cast<uint64_t>(s.bytes)))); }
+  Status auth(const google::protobuf::Message&, const std::string& text) override {
+    out_ << text;
+    return Status::ok();
+  }
   [[nodiscard]] bool is_simple() const override { return true; }
 
  private:
@@ -136,6 +141,7 @@ class TablePrinter final : public Printer {
   Status member_promote(uint64_t, const etcdserverpb::MemberPromoteResponse&) override { return none(); }
   Status alarm(const etcdserverpb::AlarmResponse&) override { return none(); }
   Status move_leader(uint64_t, uint64_t, const etcdserverpb::MoveLeaderResponse&) override { return none(); }
+  Status auth(const google::protobuf::Message&, const std::string&) override { return none(); }
 
   Status member_list(const etcdserverpb::MemberListResponse& r) override {
     return show({{"ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"}, member_rows(r)});
@@ -161,7 +167,7 @@ class TablePrinter final : public Printer {
  private:
   static Status none() { return Status::unimplemented("table not supported as output format"); }
   Status show(const Table& table) {
-    out_ << framed(table);
+    out_ << framed(table, width);
     return Status::ok();
   }
 };

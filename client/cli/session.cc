@@ -1,7 +1,6 @@
 #include "client/cli/session.h"
 
 #include <boost/asio/executor_work_guard.hpp>
-#include <boost/asio/signal_set.hpp>
 #include <boost/asio/steady_timer.hpp>
 #include <chrono>
 #include <csignal>
@@ -13,11 +12,15 @@ Session::Session(ChannelOptions options) : loop_(1), channel_(loop_, std::move(o
 
 void Session::catch_signals() {
   if (signals_) return;
-  auto signals = std::make_shared<boost::asio::signal_set>(loop_, SIGINT, SIGTERM);
-  signals->async_wait([this, keep = std::weak_ptr(signals)](boost::system::error_code error, int) {
+  signals_.emplace(loop_, SIGINT, SIGTERM);
+  await_signal();
+}
+
+void Session::await_signal() {
+  interrupted_ = false;
+  signals_->async_wait([this](boost::system::error_code error, int) {
     if (!error) interrupted_ = true;
   });
-  signals_ = signals;
 }
 
 void Session::forget_signal() {

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <boost/asio/io_context.hpp>
+#include <boost/asio/signal_set.hpp>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -38,9 +39,14 @@ class Session {
   [[nodiscard]] bool interrupted() const { return interrupted_; }
   /// What follows (giving up a lock) is done all the same; the next signal ends the process.
   void forget_signal();
+  /// Clears interrupted() and keeps catching signals.
+  void await_signal();
 
   /// Runs what is open until done() is true (looked at after every event) or a signal was caught: false. `limit` 0 = none.
   bool run_until(const std::function<bool()>& done, Duration limit = {});
+
+  /// Runs the loop for this time, or until a signal is caught.
+  void pause(Duration time) { run_until([] { return false; }, time); }
 
   Channel& channel() { return channel_; }
   boost::asio::io_context& loop() { return loop_; }
@@ -48,11 +54,14 @@ class Session {
  private:
   boost::asio::io_context loop_;
   Channel channel_;
-  std::shared_ptr<void> signals_;
+  std::optional<boost::asio::signal_set> signals_;
   bool interrupted_ = false;
 };
 
 /// Calls that the server holds until there is something to say have no deadline.
 CallOptions held();
+
+/// The time before a stream that failed is opened again.
+inline constexpr Duration kReopenPause = Duration::millis(200);
 
 }  // namespace rallypoint::client::cli

@@ -26,7 +26,7 @@ Outcome clear_worker_store(Context& context) {
 }  // namespace
 
 std::vector<Command> store_commands() {
-  return {{"store clear", "<run>", "Removes the keys and queues of a run without rounds.",
+  return {{"store clear", "<run>", "Empties the worker store of a run without rounds.",
            "Such a run uses a port of --listen-tcpstore-urls. The keys of a torchrun round are not affected.",
            "rallypoint store clear train-7", [](CLI::App&) -> Run { return clear_worker_store; }, "Jobs"}};
 }

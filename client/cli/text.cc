@@ -34,10 +34,7 @@ size_t utf8_length(std::string_view bytes) {
   return overlong || beyond ? 0 : length;
 }
 
-/// Columns on a terminal, one for each character.
-size_t width_of(std::string_view text) {
-  return static_cast<size_t>(std::count_if(text.begin(), text.end(), [](char c) { return (static_cast<unsigned char>(c) & 0xC0) != 0x80; }));
-}
+bool starts_character(char byte) { return (static_cast<unsigned char>(byte) & 0xC0) != 0x80; }
 
 /// digits with at most `places` behind the point, no zeros at the end.
 std::string fraction(int64_t number, int64_t unit) {
@@ -269,50 +266,41 @@ std::string nearest(std::string_view word, const std::vector<std::string>& known
   return best;
 }
 
-namespace {
-
-std::vector<size_t> widths(const Table& table) {
-  std::vector<size_t> all(table.head.size());
-  for (size_t i = 0; i < all.size(); ++i) {
-    all[i] = width_of(table.head[i]);
-    for (const auto& row : table.rows) all[i] = std::max(all[i], width_of(row[i]));
-  }
-  return all;
+std::string upper(std::string text) {
+  for (char& c : text) c = static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
+  return text;
 }
 
-}  // namespace
-
-std::string framed(const Table& table) {
-  const std::vector<size_t> width = widths(table);
-  std::string line = "+";
-  for (const size_t w : width) line += std::string(w + 2, '-') + "+";
-  line += '\n';
-  std::string out = line + "|";
-  for (size_t i = 0; i < width.size(); ++i) {
-    const size_t room = width[i] - width_of(table.head[i]);
-    out += ' ' + std::string(room / 2, ' ') + table.head[i] + std::string(room - room / 2, ' ') + " |";
-  }
-  out += '\n' + line;
-  for (const auto& row : table.rows) {
-    out += '|';
-    for (size_t i = 0; i < width.size(); ++i) out += ' ' + std::string(width[i] - width_of(row[i]), ' ') + row[i] + " |";
-    out += '\n';
-  }
-  return out + line;
+bool split_user(std::string& user, std::string& password) {
+  const size_t colon = user.find(':');
+  if (colon == std::string::npos) return false;
+  password = user.substr(colon + 1);
+  user.resize(colon);
+  return true;
 }
 
-std::string columns(const Table& table) {
-  const std::vector<size_t> width = widths(table);
-  std::string out;
-  const auto add = [&](const std::vector<std::string>& row) {
-    std::string line;
-    for (size_t i = 0; i < width.size(); ++i) line += row[i] + std::string(width[i] - width_of(row[i]) + 2, ' ');
-    line.erase(line.find_last_not_of(' ') + 1);
-    out += line + '\n';
-  };
-  add(table.head);
-  for (const auto& row : table.rows) add(row);
-  return out;
+size_t width_of(std::string_view text) {
+  return static_cast<size_t>(std::count_if(text.begin(), text.end(), starts_character));
+}
+
+std::string_view truncated(std::string_view line, size_t width) {
+  size_t used = 0;
+  for (size_t i = 0; width != 0 && i < line.size(); ++i)
+    if (starts_character(line[i]) && ++used > width) return line.substr(0, i);
+  return line;
+}
+
+Words wrap_lines(std::string_view text, size_t width) {
+  Words lines;
+  while (!text.empty()) {
+    const std::string_view paragraph = text.substr(0, text.find('\n'));
+    size_t end = truncated(paragraph, width).size();
+    if (const size_t blank = paragraph.rfind(' ', end); end < paragraph.size() && blank != 0) end = std::min(end, blank);
+    lines.emplace_back(text.substr(0, end));
+    text.remove_prefix(end);
+    if (text.starts_with(' ') || text.starts_with('\n')) text.remove_prefix(1);
+  }
+  return lines;
 }
 
 }  // namespace rallypoint::client::cli

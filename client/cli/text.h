@@ -1,4 +1,4 @@
-// Small pieces of text, both ways: numbers, durations, quoted and hexadecimal bytes, sizes, tables. Where etcdctl has a
+// Small pieces of text, both ways: numbers, durations, quoted and hexadecimal bytes, sizes. Where etcdctl has a
 // form for it, it is that one, so that scripts which read etcdctl's output read ours. Pure.
 #pragma once
 
@@ -47,13 +47,15 @@ std::optional<std::string> unquoted(std::string_view literal);
 /// The one of `known` that `word` was probably meant to be; empty = none is near.
 std::string nearest(std::string_view word, const std::vector<std::string>& known);
 
-struct Table {
-  std::vector<std::string> head;
-  std::vector<std::vector<std::string>> rows;
-};
-/// With a frame, heads in the middle, cells to the right: etcdctl's.
-std::string framed(const Table& table);
-/// For people: columns two blanks apart, to the left, heads in capitals.
-std::string columns(const Table& table);
+std::string upper(std::string text);
+/// Moves the password out of "name:password". Returns false if there is no colon.
+bool split_user(std::string& user, std::string& password);
+
+/// Counts one terminal column for each UTF-8 character.
+size_t width_of(std::string_view text);
+/// Returns the first `width` columns. A width of 0 means no limit.
+std::string_view truncated(std::string_view line, size_t width);
+/// Splits the text at newlines, and lines longer than `width` at blanks if possible. A width of 0 means no limit.
+Words wrap_lines(std::string_view text, size_t width);
 
 }  // namespace rallypoint::client::cli

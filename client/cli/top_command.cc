@@ -1,127 +1,156 @@
-// top: a page that is drawn again and again.
+// The command `top`: a page about the jobs that is redrawn periodically.
 #include <fmt/format.h>
-#include <sys/ioctl.h>
-#include <unistd.h>
+
+#include <algorithm>
+#include <boost/asio/signal_set.hpp>
+#include <csignal>
 
 #include "client/cli/command.h"
 #include "client/cli/job_calls.h"
 #include "client/cli/options.h"
-#include "client/cli/text.h"
+#include "client/cli/terminal.h"
 
 namespace rallypoint::client::cli {
 namespace {
 
-struct Screen {
-  size_t lines = 0, width = 0;  ///< 0 = no end: not a terminal
+/// The user is told about a missing answer after this time. The request goes on until --command-timeout.
+constexpr Duration kTopNoticeDelay = Duration::millis(400);
+
+struct TopOptions {
+  bool once = false;
+  Duration interval = Duration::seconds(1);
 };
-Screen screen() {
-  winsize size{};
-  if (::isatty(STDOUT_FILENO) != 1 || ::ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) != 0 || size.ws_row < 8 || size.ws_col < 20) return {};
-  return {static_cast<size_t>(size.ws_row) - 1, size.ws_col};
-}
 
-/// The first lines that fit, each cut to the width.
-std::string fitted(const std::string& text, const Screen& screen) {
-  if (screen.lines == 0) return text;
-  std::string out;
-  size_t from = 0;
-  for (size_t line = 0; line < screen.lines && from < text.size(); ++line) {
-    const size_t end = text.find('\n', from);
-    size_t columns = 0, stop = from;
-    for (; stop < end; ++stop)
-      if ((static_cast<unsigned char>(text[stop]) & 0xC0) != 0x80 && ++columns > screen.width) break;
-    out += text.substr(from, stop - from) + '\n';
-    from = end + 1;
-  }
-  return out;
-}
-
-/// The page: of the job that was named, else of the only one that runs, else the list of those that run.
-Result<std::string> page(Context& c, const Screen& screen) {
-  Session& session = c.session();
+/// Describes the named job, or else the only running job, or else lists the jobs.
+Result<std::string> fetch_page(Context& c, size_t lines, size_t width) {
   std::string job = c.arguments.empty() ? std::string() : c.arguments[0];
-  const int64_t now = wall_now_us();
-  const auto above = [&] { return fmt::format("rallypoint top  {}  member {}\n", wall_time(now), session.channel().endpoint()); };  // known after a call
   if (job.empty()) {
-    auto jobs = list_jobs(session, true);
+    auto jobs = list_jobs(c.session(), true);
     if (!jobs.is_ok()) return jobs.status();
     if (jobs->empty()) {
-      auto ended = list_jobs(session, false);
+      auto ended = list_jobs(c.session(), false);
       if (!ended.is_ok()) return ended.status();
-      return above() + fmt::format("no job runs; {} have ended\n", ended->size()) + (ended->empty() ? "" : job_list(*ended, now));
+      return fmt::format("no job runs; {} have ended\n", ended->size()) +
+             (ended->empty() ? "" : job_list(*ended, wall_now_us(), width));
     }
-    if (jobs->size() > 1) return above() + job_list(*jobs, now) + "rallypoint top <job> shows one of them\n";
+    if (jobs->size() > 1)
+      return job_list(*jobs, wall_now_us(), width) + "rallypoint top <job> shows one of them\n";
     job = jobs->front().id();
   }
-  auto view = look_at_job(session, job);
+  auto view = look_at_job(c.session(), job);
   if (!view.is_ok()) return view.status();
-  return above() + job_page(*view, now, screen.lines == 0 ? 0 : screen.lines - 1, screen.width);
+  return job_page(*view, wall_now_us(), lines, width);
 }
 
+template <class Value>
+Outcome print_as_json(Context& c, const Result<Value>& result) {
+  if (!result.is_ok()) return c.failed(result.status());
+  c.out << rally_json(result.value()) << '\n';
+  return {};
+}
+
+class Top {
+ public:
+  Top(Context& context, const TopOptions& options)
+      : c_(context),
+        options_(options),
+        is_full_screen_(context.printer.width != 0 && !options.once),
+        resized_(context.session().loop(), SIGWINCH) {}
+
+  Outcome run() {
+    c_.session().catch_signals();
+    if (is_full_screen_) c_.out << "\033[?1049h\033[?25l";  // Uses the alternate screen and hides the cursor.
+    Status status = refresh();
+    while (status.is_ok() && !options_.once && !c_.session().interrupted()) {
+      wait();
+      status = refresh();
+    }
+    if (is_full_screen_) c_.out << "\033[?25h\033[?1049l" << std::flush;
+    return status.is_ok() || c_.session().interrupted() ? Outcome{} : c_.failed(status);
+  }
+
+ private:
+  /// Draws one page. An outage is not an error if the cluster has answered before.
+  Status refresh() {
+    const TerminalSize size = terminal_size(c_.out);
+    const auto notice = c_.session().channel().make_timer();
+    notice->set(c_.session().channel().now() + kTopNoticeDelay, [this] { report_silence(); });
+    auto page = fetch_page(c_, is_full_screen_ ? std::max<size_t>(size.lines, 2) - 1 : 0, size.width);
+    notice->cancel();
+    const std::string title = "rallypoint top  " + wall_time(wall_now_us());
+    if (page.is_ok()) {
+      page_ = std::move(*page);
+      draw(fmt::format("{}  member {}\n{}", title, c_.session().channel().endpoint(), page_));
+      return Status::ok();
+    }
+    const Code code = page.status().code();
+    if (page_.empty() || (code != Code::kUnavailable && code != Code::kDeadlineExceeded))
+      return page.status();
+    page_ = fmt::format("no answer: {}\n", page.status().message());
+    draw(title + '\n' + page_);
+    return Status::ok();
+  }
+
+  void report_silence() {
+    const std::string notice =
+        fmt::format("no answer from {}; still trying\n", fmt::join(c_.global.endpoints, ", "));
+    if (is_full_screen_)
+      draw(notice + page_);
+    else if (c_.session().channel().endpoint().empty())
+      c_.err << notice;
+  }
+
+  /// Waits for the interval, a new size of the terminal or the loss of the connection.
+  void wait() {
+    Channel& channel = c_.session().channel();
+    const auto was_resized = std::make_shared<bool>(false);
+    if (is_full_screen_) resized_.async_wait([was_resized](auto, int) { *was_resized = true; });
+    const std::string member = channel.endpoint();
+    c_.session().run_until([&] { return *was_resized || channel.endpoint() != member; }, options_.interval);
+    resized_.cancel();
+  }
+
+  void draw(const std::string& text) {
+    if (!is_full_screen_) {
+      c_.out << text << (options_.once ? "" : "\n") << std::flush;
+      return;
+    }
+    // Lines are overwritten one by one to avoid flicker. A newline after the last one would scroll.
+    const TerminalSize size = terminal_size(c_.out);
+    Words lines = wrap_lines(text, 0);
+    lines.resize(size.lines);
+    for (std::string& line : lines) line = fmt::format("\033[K{}", truncated(line, size.width));
+    c_.out << fmt::format("\033[H{}", fmt::join(lines, "\n")) << std::flush;
+  }
+
+  Context& c_;
+  const TopOptions options_;
+  const bool is_full_screen_;
+  boost::asio::signal_set resized_;
+  std::string page_;  ///< The text below the title. It is empty until the first answer.
+};
+
 Run declare_top(CLI::App& app) {
-  struct Options {
-    bool once = false;
-    Duration interval = Duration::seconds(1);
-  };
-  const auto options = std::make_shared<Options>();
-  app.add_flag("--once", options->once, "One page, and that is all.");
-  add_duration(app, "--interval", options->interval, "Between two pages. [1s]");
+  const auto options = std::make_shared<TopOptions>();
+  app.add_flag("--once", options->once, "Print one page and exit.");
+  add_duration(app, "--interval", options->interval, "Time between two pages. [1s]");
   return [options](Context& c) -> Outcome {
-    if (c.arguments.size() > 1) return Outcome::bad_arguments("top takes a job's id, or nothing", "`rallypoint job list` shows the jobs.");
-    if (c.printer.is_json()) {
-      if (c.arguments.empty()) {
-        auto jobs = list_jobs(c.session(), true);
-        if (!jobs.is_ok()) return c.failed(jobs.status());
-        v1::ListJobsResponse all;
-        all.mutable_jobs()->Assign(jobs->begin(), jobs->end());
-        c.out << rally_json(all) << '\n';
-        return {};
-      }
-      auto view = look_at_job(c.session(), c.arguments[0]);
-      if (!view.is_ok()) return c.failed(view.status());
-      c.out << "{\"job\":" << rally_json(view->job) << ",\"run\":" << (view->run ? rally_json(*view->run) : "null") << ",\"workers\":" << rally_json(view->workers) << "}\n";
-      return {};
-    }
-    const bool terminal = ::isatty(STDOUT_FILENO) == 1 && !options->once;
-    c.session().catch_signals();
-    if (terminal) c.out << "\033[?1049h\033[?25l";  // the other screen, without a cursor
-    Outcome outcome;
-    bool any = false;
-    while (!c.session().interrupted()) {
-      const Screen size = terminal ? screen() : Screen{};
-      auto text = page(c, size);
-      if (!text.is_ok()) {
-        if (c.session().interrupted()) break;
-        // A cluster that elects a leader comes back; what was never there does not.
-        const bool passing = text.status().code() == Code::kUnavailable || text.status().code() == Code::kDeadlineExceeded;
-        if (!any || options->once || !passing) {
-          outcome = c.failed(text.status());
-          break;
-        }
-        text = fmt::format("rallypoint top  {}\nno answer: {}\n", wall_time(wall_now_us()), text.status().message());
-      }
-      any = true;
-      // Line by line over the old page, so that nothing flickers.
-      if (terminal) {
-        std::string drawn = "\033[H";
-        for (const char ch : fitted(*text, size)) drawn += ch == '\n' ? "\033[K\n" : std::string(1, ch);
-        c.out << drawn << "\033[J" << std::flush;
-      } else {
-        c.out << *text << (options->once ? "" : "\n") << std::flush;
-      }
-      if (options->once) break;
-      c.session().run_until([] { return false; }, options->interval);
-    }
-    if (terminal) c.out << "\033[?25h\033[?1049l" << std::flush;
-    return outcome;
+    if (c.arguments.size() > 1)
+      return Outcome::bad_arguments("top takes at most one argument, the id of a job",
+                                    "`rallypoint job list` shows the jobs.");
+    if (!c.printer.is_json()) return Top(c, *options).run();
+    if (c.arguments.empty()) return print_as_json(c, list_jobs(c.session(), true));
+    return print_as_json(c, look_at_job(c.session(), c.arguments[0]));
   };
 }
 
 }  // namespace
 
 std::vector<Command> top_commands() {
-  return {{"top", "[job]", "A live page: nodes, ranks, steps, who is waited for and why.",
-           "Without a job: the one that runs, or the list of those that run. Until Ctrl-C.", "rallypoint top\nrallypoint top train-7 --once", declare_top, "Jobs"}};
+  return {{"top", "[job]", "Shows a live view of nodes, ranks and steps.",
+           "Without an argument it shows the running job, or a list if there are several. Nodes with "
+           "problems come first. Ctrl-C ends it.",
+           "rallypoint top\nrallypoint top train-7 --once", declare_top, "Jobs"}};
 }
 
 }  // namespace rallypoint::client::cli

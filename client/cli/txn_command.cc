@@ -19,7 +19,7 @@ Status read_part(Context& c, const std::function<Status(const std::string&)>& ta
 
 Run declare_txn(CLI::App& app) {
   const auto interactive = std::make_shared<bool>(false);
-  app.add_flag("-i,--interactive", *interactive, "Say what comes next.");
+  app.add_flag("-i,--interactive", *interactive, "Print a prompt before each part.");
   return [interactive](Context& c) -> Outcome {
     if (!c.arguments.empty()) return Outcome::bad_arguments("txn command does not accept argument", "The transaction comes from the standard input.");
     const auto ask = [&](const char* what) {
@@ -52,13 +52,14 @@ Run declare_txn(CLI::App& app) {
 }  // namespace
 
 std::vector<Command> txn_commands() {
-  return {{"txn", "", "Does several things at once, if something holds.",
+  return {{"txn", "", "Runs a conditional transaction.",
            "Reads three parts from the standard input, each of which ends with an empty line:\n"
-           "  compares, all of which must hold: target(\"key\") op \"value\", target: version, create, mod, value, lease; op: = != < >\n"
-           "  what is done then: get, put, del, with their options\n"
-           "  what is done otherwise\n"
-           "Prints SUCCESS or FAILURE, and each answer. Nobody sees one without the other.",
-           "# take the lock unless somebody has it\n"
+           "  1. Comparisons of the form target(\"key\") op \"value\".\n"
+           "     Targets: version, create, mod, value, lease. Operators: = != < >\n"
+           "  2. The get, put and del requests to run if all comparisons are true.\n"
+           "  3. The requests to run otherwise.\n"
+           "The requests are applied atomically. Prints SUCCESS or FAILURE and each response.",
+           "# Create the key unless it exists.\n"
            "printf 'create(\"lock\") = \"0\"\\n\\nput lock me\\n\\nget lock\\n\\n' | rallypoint txn\n"
            "rallypoint txn -i",
            declare_txn}};

@@ -77,7 +77,7 @@ Result<Compare> parse_compare(std::string_view line) {
   else if (op == "!=") compare.set_result(Compare::NOT_EQUAL);
   else if (op == "<") compare.set_result(Compare::LESS);
   else if (op == ">") compare.set_result(Compare::GREATER);
-  else return malformed(line, "\"" + std::string(op) + "\" is none of =, !=, < and >");
+  else return malformed(line, "\"" + std::string(op) + "\" is not one of =, !=, < and >");
 
   if (target == "val" || target == "value") {
     compare.set_target(Compare::VALUE);
@@ -89,7 +89,7 @@ Result<Compare> parse_compare(std::string_view line) {
   else if (target == "c" || target == "create") compare.set_target(Compare::CREATE), compare.set_create_revision(number.value_or(0));
   else if (target == "m" || target == "mod") compare.set_target(Compare::MOD), compare.set_mod_revision(number.value_or(0));
   else if (target == "lease") compare.set_target(Compare::LEASE), compare.set_lease(number.value_or(0));
-  else return malformed(line, "\"" + std::string(target) + "\" is none of version, create, mod, value and lease");
+  else return malformed(line, "\"" + std::string(target) + "\" is not one of version, create, mod, value and lease");
   if (!number) return malformed(line, "\"" + *value + "\" is not a number");
   return compare;
 }
@@ -113,7 +113,7 @@ Result<etcdserverpb::RequestOp> parse_request(std::string_view line) {
     if (!request.is_ok()) return wrong(request.status().message());
     *op.mutable_request_delete_range() = std::move(*request);
   } else {
-    return wrong("\"" + kind + "\" is none of get, put and del");
+    return wrong("\"" + kind + "\" is not one of get, put and del");
   }
   return op;
 }

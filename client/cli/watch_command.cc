@@ -23,10 +23,10 @@ struct WatchOptions {
 };
 
 void declare_options(CLI::App& app, WatchOptions& o) {
-  app.add_flag("--prefix", o.prefix, "All keys that begin with <key>; of an empty one: all keys.");
-  add_number(app, "--rev", o.rev, "From this revision on, past ones too; 0 = from now on.");
-  app.add_flag("--prev-kv", o.prev_kv, "Show what was there before, too.");
-  app.add_flag("--progress-notify", o.progress_notify, "Say up to which revision nothing has happened, now and then.");
+  app.add_flag("--prefix", o.prefix, "Watch all keys that begin with <key>.");
+  add_number(app, "--rev", o.rev, "Start at this revision instead of now.");
+  app.add_flag("--prev-kv", o.prev_kv, "Also print the previous value.");
+  app.add_flag("--progress-notify", o.progress_notify, "Print the current revision periodically while nothing changes.");
 }
 
 Result<etcdserverpb::WatchCreateRequest> create_request(const WatchOptions& o, const Words& words) {
@@ -45,7 +45,7 @@ class Watch {
  public:
   explicit Watch(Context& context)
       : c_(context),
-        watching_(context.session(), [this](int64_t id, const WatchResponse& r) { show(id, r); },
+        watching_(context.session(), context.global.command_timeout, [this](int64_t id, const WatchResponse& r) { show(id, r); },
                   [this](const Status& status) { c_.err << "connection lost (" << status.message() << "); trying again\n"; }) {}
 
   void add(etcdserverpb::WatchCreateRequest request, Words command) { commands_[watching_.add(std::move(request))] = std::move(command); }
@@ -83,10 +83,10 @@ class Watch {
     environment.push_back(fmt::format("ETCD_WATCH_EVENT_TYPE={}", go_quoted(mvccpb::Event::EventType_Name(event.type()))));
     environment.push_back("ETCD_WATCH_KEY=" + go_quoted(event.kv().key()));
     environment.push_back("ETCD_WATCH_VALUE=" + go_quoted(event.kv().value()));
-    auto child = start_child(command, environment);
+    auto child = run_child(command, environment);
     if (!child.is_ok()) {
       outcome_ = {kExitBadArguments, child.status().message(), {}};
-    } else if (const int code = exit_code_of_child(*child, true); code != 0) {
+    } else if (const int code = *child; code != 0) {
       c_.err << "command " << go_quoted(command[0]) << " ended with " << code << '\n';
     }
   }
@@ -140,7 +140,7 @@ class Watch {
 Run declare_watch(CLI::App& app) {
   const auto options = std::make_shared<WatchOptions>();
   declare_options(app, *options);
-  app.add_flag("-i,--interactive", options->interactive, "Lines `watch ...` and `progress` from the standard input.");
+  app.add_flag("-i,--interactive", options->interactive, "Read `watch ...` and `progress` commands from the standard input.");
   return [options](Context& c) -> Outcome {
     if (options->interactive) {
       Watch watch(c);
@@ -152,7 +152,7 @@ Run declare_watch(CLI::App& app) {
       if (const std::string end = c.variable("ETCDCTL_WATCH_RANGE_END"); !end.empty() && !options->prefix) words.push_back(end);
     }
     auto request = create_request(*options, words);
-    if (!request.is_ok()) return Outcome::bad_arguments(request.status().message(), "A command to run at each event goes behind --.");
+    if (!request.is_ok()) return Outcome::bad_arguments(request.status().message(), "A command to run for each event must follow --.");
     Watch watch(c);
     watch.add(std::move(*request), c.after_dashes);
     return watch.run(false);
@@ -162,11 +162,11 @@ Run declare_watch(CLI::App& app) {
 }  // namespace
 
 std::vector<Command> watch_commands() {
-  return {{"watch", "<key> [range_end] [-- command...]", "Shows what changes, as it changes.",
-           "Goes on until it is stopped, through other members if one dies; nothing is missed or shown twice.\n"
-           "A command behind -- is run for each event, which it finds in ETCD_WATCH_EVENT_TYPE, _KEY, _VALUE and _REVISION.",
+  return {{"watch", "<key> [range_end] [-- command...]", "Prints changes of keys as they happen.",
+           "Runs until Ctrl-C. If a member fails, it continues on another one without missing or repeating an event.\n\n"
+           "A command after -- runs for each event. It gets ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and ETCD_WATCH_REVISION.",
            "rallypoint watch greeting\n"
-           "rallypoint watch --prefix jobs/ --rev=1           # all of the past first\n"
+           "rallypoint watch --prefix jobs/ --rev=1           # starts with the history\n"
            "rallypoint watch --prefix nodes/ -- sh -c 'echo changed: $ETCD_WATCH_KEY'",
            declare_watch}};
 }

@@ -5,14 +5,14 @@
 namespace rallypoint::client::cli {
 
 namespace {
-constexpr auto kPause = std::chrono::milliseconds(200);  ///< between streams that were lost
 constexpr std::string_view kNoLeader = "etcdserver: no leader";  ///< a member's word that another one may do better
 
 bool passing(Code code) { return code == Code::kUnavailable || code == Code::kUnknown || code == Code::kOk || code == Code::kInternal || code == Code::kCancelled; }
 }  // namespace
 
-Watching::Watching(Session& session, OnResponse on_response, std::function<void(const Status&)> on_broken)
-    : session_(session), on_response_(std::move(on_response)), on_broken_(std::move(on_broken)), timer_(session.loop()) {
+Watching::Watching(Session& session, Duration open_timeout, OnResponse on_response, std::function<void(const Status&)> on_broken)
+    : session_(session), open_deadline_(session.channel().now() + open_timeout),
+      on_response_(std::move(on_response)), on_broken_(std::move(on_broken)), timer_(session.loop()) {
   open();
 }
 
@@ -47,7 +47,11 @@ void Watching::ask_progress() {
 
 void Watching::on_message(std::string_view bytes) {
   etcdserverpb::WatchResponse response;
-  if (!response.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return on_end(Status::internal("the watch's answer can't be read"));
+  if (!response.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return on_end(Status::internal("the member sent a malformed watch response"));
+  if (response.canceled() && stream_->renew_token(Status(Code::kCancelled, response.cancel_reason()))) {
+    stream_->cancel();
+    return on_end(Status::unavailable(response.cancel_reason()));
+  }
   was_open_ = true;
   broken_ = false;
   int64_t id = response.watch_id();
@@ -76,12 +80,13 @@ void Watching::on_message(std::string_view bytes) {
 }
 
 void Watching::on_end(const Status& status) {
-  if ((!was_open_ && status.message() != kNoLeader) || !passing(status.code())) {
+  const bool was_reached = was_open_ || status.message() == kNoLeader;
+  if ((!was_reached && session_.channel().now() >= open_deadline_) || !passing(status.code())) {
     failed_ = status.is_ok() ? Status::unavailable("the server closed the watch") : status;
     return;
   }
-  if (!std::exchange(broken_, true)) on_broken_(status);
-  timer_.expires_after(kPause);
+  if (was_reached && !std::exchange(broken_, true)) on_broken_(status);
+  timer_.expires_after(std::chrono::microseconds(kReopenPause.us));
   timer_.async_wait([this](boost::system::error_code error) {
     if (!error) open();
   });

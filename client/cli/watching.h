@@ -23,7 +23,8 @@ class Watching {
   /// A watcher's answer that has something to show: events, a progress note, its end.
   using OnResponse = std::function<void(int64_t watch_id, const etcdserverpb::WatchResponse&)>;
   /// `on_broken`: the connection is lost, and will be tried again; for a note to the user, once until something comes again.
-  Watching(Session& session, OnResponse on_response, std::function<void(const Status&)> on_broken);
+  /// The first stream is retried for `open_timeout`, later ones without a limit.
+  Watching(Session& session, Duration open_timeout, OnResponse on_response, std::function<void(const Status&)> on_broken);
 
   /// Its id.
   int64_t add(etcdserverpb::WatchCreateRequest request);
@@ -40,6 +41,7 @@ class Watching {
   void on_end(const Status& status);
 
   Session& session_;
+  const Instant open_deadline_;
   const OnResponse on_response_;
   const std::function<void(const Status&)> on_broken_;
   std::map<int64_t, etcdserverpb::WatchCreateRequest> watchers_;

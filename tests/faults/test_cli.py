@@ -12,6 +12,7 @@ import pytest
 
 from agents import Agent
 from cluster import REPOSITORY, wait_for
+from command_line import Cli
 from rally import call
 
 ETCDCTL = shutil.which("etcdctl")
@@ -21,26 +22,6 @@ ETCDCTL = shutil.which("etcdctl")
 def only_ours(own):
     if not own:
         pytest.skip("etcd's binary has no sub-commands")
-
-
-class Cli:
-    def __init__(self, program, endpoints):
-        self.program, self.endpoints = program, endpoints
-
-    def start(self, *arguments, **popen):
-        environment = dict(os.environ, ETCDCTL_API="3", ETCDCTL_ENDPOINTS=self.endpoints)
-        return subprocess.Popen([self.program, *arguments], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment, **popen)
-
-    def __call__(self, *arguments, stdin="", timeout=30):
-        """Exit code, output, errors (without etcdctl's log)."""
-        process = self.start(*arguments)
-        out, err = process.communicate(stdin, timeout)
-        return process.returncode, out, "".join(line for line in err.splitlines(True) if not line.startswith("{"))
-
-    def ok(self, *arguments, **how):
-        code, out, err = self(*arguments, **how)
-        assert code == 0, f"{arguments}: {err}"
-        return out
 
 
 def endpoints(cluster):

@@ -6,6 +6,8 @@
 
 #include <sstream>
 
+#include "client/cli/text.h"
+
 namespace rallypoint::client::cli {
 namespace {
 
@@ -65,7 +67,7 @@ TEST(Cli, AWrongValueIsNamedWithWhatIsAllowed) {
   EXPECT_THAT(run_line({"get", "a", "--rev=x"}).err, HasSubstr("\"x\" is not a whole number"));
   EXPECT_THAT(run_line({"get", "a", "--command-timeout=5"}).err, HasSubstr("write e.g. 5s"));
   EXPECT_THAT(run_line({"put", "a", "b", "--lease=xyz"}).err, HasSubstr("expecting ID in Hex"));
-  EXPECT_THAT(run_line({"put", "a", "-5"}).err, HasSubstr("goes behind --"));
+  EXPECT_THAT(run_line({"put", "a", "-5"}).err, HasSubstr("must follow --"));
   EXPECT_THAT(run_line({"member", "remove", "n1"}).err, HasSubstr("member list"));
   EXPECT_THAT(run_line({"get", "a"}, {}, {"ETCDCTL_DIAL_TIMEOUT=soon"}).err, HasSubstr("ETCDCTL_DIAL_TIMEOUT"));
 }
@@ -85,6 +87,19 @@ TEST(Cli, HelpListsEveryCommandAndTeachesByExamples) {
   for (const std::vector<std::string>& line : {std::vector<std::string>{"get", "--help"}, {"help", "get"}, {"--endpoints=x:1", "get", "-h"}})
     EXPECT_THAT(run_line(line).out, AllOf(HasSubstr("Usage: rallypoint get <key>"), HasSubstr("Examples:"), HasSubstr("--from-key")));
   EXPECT_THAT(run_line({"lease"}).out, HasSubstr("lease timetolive"));
+}
+
+TEST(Cli, EveryHelpTextFits80Columns) {
+  std::istringstream list(run_line({"help"}).out);
+  int commands = 0;
+  for (std::string entry; std::getline(list, entry);) {
+    EXPECT_LE(entry.size(), 80u) << entry;
+    if (!entry.starts_with("  ")) continue;
+    const Ended help = run_line(*split_words("help" + entry.substr(0, entry.find("  ", 2))));
+    commands += help.out.find("Examples:") != std::string::npos;
+    for (const std::string& line : wrap_lines(help.out, 0)) EXPECT_LE(line.size(), 80u) << line;
+  }
+  EXPECT_GT(commands, 50);
 }
 
 }  // namespace

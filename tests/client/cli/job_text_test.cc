@@ -137,5 +137,13 @@ TEST(CliJobText, AnEventIsOneLine) {
   EXPECT_EQ(event_line(event), "2027-01-15 08:00:00Z  restarting     round 3, attempt 12  exit code 9 (node-1)");
 }
 
+TEST(JobPage, ASmallTerminalShowsTheWorstNodeAndItsProblem) {
+  JobView view = running(100);
+  view.run->mutable_members(70)->set_unhealthy(true);
+  const std::string page = job_page(view, kNow, 5, 40);
+  EXPECT_EQ(std::count(page.begin(), page.end(), '\n'), 5);
+  EXPECT_THAT(page, AllOf(HasSubstr("running"), HasSubstr("node-70"), HasSubstr("not healthy"), HasSubstr("99 more")));
+}
+
 }  // namespace
 }  // namespace rallypoint::client::cli

@@ -5,6 +5,8 @@
 
 #include "client/kv.h"
 
+#include "client/cli/table.h"
+
 namespace rallypoint::client::cli {
 namespace {
 
@@ -85,6 +87,16 @@ TEST(CliText, ATableHasItsCellsToTheRightAndItsHeadsInTheMiddle) {
 TEST(CliText, WhatIsShownToPeopleIsOneLineOfBoundedWidth) {
   EXPECT_EQ(shown("a\nb", 10), "a\\nb");
   EXPECT_EQ(shown("ééééé", 4), "ééé…");
+}
+
+TEST(Table, FitsEveryWidthWithoutLosingText) {
+  const Table table{{"A", "B", "C"}, {{"name", std::string(50, 'x'), "x é xx xxx é xxxx xxxxx é xxxxx"}, {"", "", ""}}};
+  for (size_t width = 9; width < 110; ++width) {
+    for (const std::string& text : {framed(table, width), columns(table, width)}) {
+      EXPECT_EQ(std::count(text.begin(), text.end(), 'x'), 70) << text;
+      for (const std::string& line : wrap_lines(text, 0)) EXPECT_LE(width_of(line), width) << text;
+    }
+  }
 }
 
 }  // namespace

@@ -42,11 +42,11 @@ TEST(CliTxnText, WhatIsWrongWithACompareIsSaid) {
                                                                                  {"(\"k\") = \"1\"", "target(\"key\")"},
                                                                                  {"mod(k) = \"1\"", "key is not in double quotes"},
                                                                                  {"mod(\"k\" = \"1\"", "parenthesis"},
-                                                                                 {"mod(\"k\") => \"1\"", "\"=>\" is none of"},
+                                                                                 {"mod(\"k\") => \"1\"", "\"=>\" is not one of"},
                                                                                  {"mod(\"k\") =", "value is not"},
                                                                                  {"mod(\"k\") = \"1", "value is not"},
                                                                                  {"mod(\"k\") = \"x\"", "not a number"},
-                                                                                 {"age(\"k\") = \"1\"", "\"age\" is none of"}}) {
+                                                                                 {"age(\"k\") = \"1\"", "\"age\" is not one of"}}) {
     auto compare = parse_compare(line);
     ASSERT_FALSE(compare.is_ok()) << line;
     EXPECT_EQ(compare.status().code(), Code::kInvalidArgument);
@@ -64,7 +64,7 @@ TEST(CliTxnText, RequestsHaveTheOptionsOfTheirCommands) {
 }
 
 TEST(CliTxnText, WhatIsWrongWithARequestIsSaid) {
-  EXPECT_THAT(parse_request("copy a b").status().message(), HasSubstr("\"copy\" is none of get, put and del"));
+  EXPECT_THAT(parse_request("copy a b").status().message(), HasSubstr("\"copy\" is not one of get, put and del"));
   EXPECT_THAT(parse_request("put k \"v").status().message(), HasSubstr("quote"));
   EXPECT_THAT(parse_request("put k").status().message(), HasSubstr("put command needs"));
   EXPECT_THAT(parse_request("get k --limit=x").status().message(), HasSubstr("\"x\" is not a whole number"));
