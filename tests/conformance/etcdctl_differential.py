@@ -513,7 +513,7 @@ def members_in_order(text):
         return sort_lines(text)
 
 
-PARTS = ("keys", "transactions", "leases", "watches", "locks", "maintenance", "mirror", "members")  # auth() waits for users and roles; by name it runs: `... 3.4 auth`
+PARTS = ("keys", "transactions", "leases", "watches", "locks", "maintenance", "mirror", "members", "auth")
 
 
 def main():
@@ -526,15 +526,15 @@ def main():
     if not wanted or "current" in wanted:
         pairs["current"] = (foreign.go_program("go.etcd.io/etcd/etcdctl/v3", "go.etcd.io/etcd/etcdctl/v3"),
                             foreign.go_program("go.etcd.io/etcd/server/v3", "go.etcd.io/etcd/server/v3"), ())
-    parts = [part for part in (*PARTS, "auth") if part in wanted] or PARTS
+    parts = [part for part in PARTS if part in wanted] or PARTS
     foreign.isolate()
     began, results = time.monotonic(), foreign.Results(ALLOWED)
     for label, (etcdctl, etcd, arguments) in pairs.items():
         with tempfile.TemporaryDirectory() as work:
             for name in ("etcd", "subject"):
                 os.mkdir(os.path.join(work, name))
-            with foreign.Servers(etcd, first_port=12379, arguments=arguments, directory=os.path.join(work, "etcd")) as reference, \
-                    foreign.Servers(subject, first_port=22379, directory=os.path.join(work, "subject")) as ours:
+            with foreign.Servers(etcd, first_port=12379, arguments=(*arguments, "--bcrypt-cost=4"), directory=os.path.join(work, "etcd")) as reference, \
+                    foreign.Servers(subject, first_port=22379, arguments=("--bcrypt-cost=4",), directory=os.path.join(work, "subject")) as ours:
                 run = Differential(label, Side("etcd", etcdctl, reference), Side("rallypoint", etcdctl, ours), results, show)
                 for part in parts:
                     getattr(run, part)()

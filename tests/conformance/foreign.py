@@ -20,6 +20,7 @@ import pathlib
 import re
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -27,6 +28,7 @@ import time
 import xml.etree.ElementTree
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+from certificates import Certificates  # noqa: E402,F401
 from cluster import find_binary, is_etcd, wait_for  # noqa: E402,F401
 
 CACHE = pathlib.Path(os.environ.get("RALLYPOINT_CACHE", "~/.cache/rallypoint")).expanduser()
@@ -116,12 +118,16 @@ def python_environment(name, packages):
 # ---- servers ----
 
 class Servers:
-    """A cluster on given names and the ports 2379, 2381, ...: where suites look for one. `with` starts and ends it."""
+    """A cluster on given names and the ports 2379, 2381, ...: where suites look for one. `with` starts and ends it.
 
-    def __init__(self, binary, names=("n1", "n2", "n3"), first_port=2379, arguments=(), prefix="", directory=None):
+    With `tls`, the SSLContext for the health checks, the client URLs use https. `arguments` must then name the certificates.
+    """
+
+    def __init__(self, binary, names=("n1", "n2", "n3"), first_port=2379, arguments=(), prefix="", directory=None, tls=None, peer_scheme="http"):
+        self.tls = tls
         self.binary, self.names, self.arguments, self.prefix = binary, names, list(arguments), prefix
-        self.client_urls = [f"http://127.0.0.1:{first_port + 2 * i}" for i in range(len(names))]
-        self.peer_urls = [f"http://127.0.0.1:{first_port + 2 * i + 1}" for i in range(len(names))]
+        self.client_urls = [f"{'https' if tls else 'http'}://127.0.0.1:{first_port + 2 * i}" for i in range(len(names))]
+        self.peer_urls = [f"{peer_scheme}://127.0.0.1:{first_port + 2 * i + 1}" for i in range(len(names))]
         self.base = pathlib.Path(directory or tempfile.mkdtemp(prefix="rallypoint-foreign-"))
         self.processes = []
 
@@ -140,7 +146,8 @@ class Servers:
             return subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def healthy(self, url):
-        connection = http.client.HTTPConnection(url.removeprefix("http://"), timeout=1)
+        address = url.partition("://")[2]
+        connection = http.client.HTTPSConnection(address, timeout=1, context=self.tls) if self.tls else http.client.HTTPConnection(address, timeout=1)
         try:
             connection.request("GET", "/health")
             return str(json.loads(connection.getresponse().read())["health"]) == "true"
@@ -178,6 +185,21 @@ class Servers:
             shutil.rmtree(self.base, ignore_errors=True)
 
 
+def secured_servers(binary, directory):
+    """Three members with mutual TLS for clients and peers. `directory` gets ca.crt, root.crt and root.key, among others."""
+    certificates = Certificates(binary, pathlib.Path(directory))
+    certificates.add_member("member")
+    return Servers(binary, arguments=[*certificates.member_arguments("member"), "--bcrypt-cost=4"], tls=certificates.context(), peer_scheme="https")
+
+
+def trusting(ca_file):
+    """An SSLContext for a suite's own test certificates, whose names and extensions may be outdated."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.load_verify_locations(ca_file)
+    return context
+
+
 # ---- summing up ----
 
 class Results:
@@ -195,6 +217,16 @@ class Results:
         else:
             reason = next((why for pattern, why in self.known.items() if re.search(pattern, name)), None)
             self.excused.append((name, reason)) if reason else self.failures.append((name, detail))
+
+    def add_program(self, command):
+        """Runs a program that prints "PASS name" or "FAIL name: reason" for each of its checks."""
+        done = subprocess.run(command, capture_output=True, text=True, timeout=300)
+        for line in done.stdout.splitlines():
+            outcome, _, name = line.partition(" ")
+            if outcome in ("PASS", "FAIL"):
+                self.add(name.split(":")[0], "passed" if outcome == "PASS" else "failed", name)
+        if done.returncode != 0:
+            self.add("the whole", "failed", done.stderr[-300:])
 
     def add_junit(self, path):
         for case in xml.etree.ElementTree.parse(path).iter("testcase"):

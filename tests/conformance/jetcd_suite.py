@@ -1,12 +1,15 @@
 #!/usr/bin/python3
 """jetcd, the Java client of etcd, unmodified, on a Rallypoint cluster: a check for each of its services, with one member killed in
-between. (jetcd's own tests start etcd in containers.)
+between, then checks of mutual TLS, users and roles. The checks are ours, because jetcd's own tests start etcd in containers.
+
+    tests/conformance/jetcd_suite.py [secured]      # secured: only the second part
 
 jetcd comes from Maven; a JDK 17 or later and mvn are needed. Other settings: see foreign.py.
 """
 import os
 import subprocess
 import sys
+import tempfile
 import time
 
 import foreign
@@ -18,6 +21,7 @@ POM = f"""<project><modelVersion>4.0.0</modelVersion>
 """
 PROGRAM = r"""
 import io.etcd.jetcd.*;
+import io.etcd.jetcd.auth.*;
 import io.etcd.jetcd.election.*;
 import io.etcd.jetcd.kv.*;
 import io.etcd.jetcd.lease.*;
@@ -46,7 +50,52 @@ public class Suite {
     return false;
   }
 
-  public static void main(String[] args) throws Exception {
+  static boolean refused(String reason, CompletableFuture<?> call) throws Exception {
+    try { get(call); return false; } catch (ExecutionException e) {
+      for (Throwable t = e; t != null; t = t.getCause()) if (t.toString().contains(reason)) return true;
+      throw e;
+    }
+  }
+  static ClientBuilder tls(String endpoints, String folder) throws Exception {
+    return Client.builder().endpoints(endpoints.split(",")).authority("127.0.0.1").sslContext(
+        c -> c.trustManager(new File(folder, "ca.crt")).keyManager(new File(folder, "root.crt"), new File(folder, "root.key")));
+  }
+
+  static void secured(String endpoints, String folder) throws Exception {
+    Client root = tls(endpoints, folder).build();
+    Auth auth = root.getAuthClient();
+    check("mutual TLS", () -> get(root.getKVClient().put(b("a1"), b("1"))).getHeader().getRevision() == 2);
+    check("roles are added", () -> { get(auth.roleAdd(b("root"))); get(auth.roleAdd(b("r"))); return get(auth.roleList()).getRoles().equals(List.of("r", "root")); });
+    check("a permission is granted", () -> { get(auth.roleGrantPermission(b("r"), b("a"), b("b"), Permission.Type.READWRITE));
+      return s(get(auth.roleGet(b("r"))).getPermissions().get(0).getRangeEnd()).equals("b"); });
+    check("users are added", () -> { get(auth.userAdd(b("root"), b("pw"))); get(auth.userAdd(b("u"), b("old"))); return get(auth.userList()).getUsers().equals(List.of("root", "u")); });
+    check("roles are granted", () -> { get(auth.userGrantRole(b("root"), b("root"))); get(auth.userGrantRole(b("u"), b("r"))); return get(auth.userGet(b("u"))).getRoles().equals(List.of("r")); });
+    get(auth.userChangePassword(b("u"), b("pw")));
+    get(auth.authEnable());
+    Client user = tls(endpoints, folder).user(b("u")).password(b("pw")).build();
+    KV kv = user.getKVClient();
+    check("a user reads its range", () -> get(kv.get(b("a1"))).getCount() == 1);
+    check("another key is refused", () -> refused("permission denied", kv.put(b("b"), b("1"))));
+    check("a user watches", () -> { CompletableFuture<WatchResponse> seen = new CompletableFuture<>();
+      try (Watch.Watcher w = user.getWatchClient().watch(b("a1"), WatchOption.builder().withRevision(1).build(), seen::complete)) { return get(seen).getEvents().size() == 1; } });
+    check("a token is renewed", () -> { get(auth.userChangePassword(b("u"), b("pw"))); return get(kv.get(b("a1"))).getCount() == 1; });
+    check("a permission is revoked", () -> { get(auth.roleRevokePermission(b("r"), b("a"), b("b"))); return refused("permission denied", kv.get(b("a1"))); });
+    check("the old password is refused", () -> refused("authentication failed", tls(endpoints, folder).user(b("u")).password(b("old")).build().getKVClient().get(b("a1"))));
+    check("users and roles are deleted", () -> { get(auth.authDisable()); get(auth.userRevokeRole(b("u"), b("r"))); get(auth.userDelete(b("u"))); get(auth.roleDelete(b("r")));
+      return get(auth.userList()).getUsers().size() == 1 && get(auth.roleList()).getRoles().size() == 1; });
+  }
+
+  public static void main(String[] args) {
+    try {
+      if (args[0].startsWith("https")) secured(args[0], args[1]); else plain(args);
+      Runtime.getRuntime().halt(0);
+    } catch (Exception e) {
+      System.err.println(e);
+      Runtime.getRuntime().halt(1);
+    }
+  }
+
+  static void plain(String[] args) throws Exception {
     Client client = Client.builder().endpoints(args[0].split(",")).build();
     KV kv = client.getKVClient();
     check("put and get", () -> { get(kv.put(b("a"), b("1"))); return s(get(kv.get(b("a"))).getKvs().get(0).getValue()).equals("1"); });
@@ -99,7 +148,6 @@ public class Suite {
     check("writes go on when a member is killed", () -> until(() -> { try { get(kv.put(b("w/2"), b("2"))); return true; } catch (Exception e) { return false; } }));
     check("and the watch sees them", () -> { WatchResponse r = seen.poll(20, TimeUnit.SECONDS); return r != null && r.getEvents().stream().anyMatch(e -> s(e.getKeyValue().getKey()).equals("w/2")); });
     watcher.close();
-    Runtime.getRuntime().halt(0);
   }
 }
 """
@@ -125,14 +173,13 @@ def main():
     classpath = build()
     foreign.isolate()
     began, results = time.monotonic(), foreign.Results()
-    with foreign.Servers(binary) as servers:
-        done = subprocess.run(["java", "-cp", classpath, "Suite", servers.endpoints, str(servers.processes[0].pid)], capture_output=True, text=True, timeout=300)
-        for line in done.stdout.splitlines():
-            outcome, _, name = line.partition(" ")
-            if outcome in ("PASS", "FAIL"):
-                results.add(name.split(":")[0], "passed" if outcome == "PASS" else "failed", name)
-        if done.returncode != 0:
-            results.add("the whole", "failed", done.stderr[-600:])
+    suite = ["java", "-cp", classpath, "Suite"]
+    if "secured" not in sys.argv:
+        with foreign.Servers(binary) as servers:
+            results.add_program([*suite, servers.endpoints, str(servers.processes[0].pid)])
+    if not foreign.is_baseline():
+        with tempfile.TemporaryDirectory() as work, foreign.secured_servers(binary, work) as servers:
+            results.add_program([*suite, servers.endpoints, work])
     return results.finish(began)
 
 

@@ -5,8 +5,8 @@
 
 The npm package has no tests, so a checkout of the project microsoft/etcd3 is needed, with its dependencies installed and
 its TypeScript compiled (lib/test/*.test.js there), as its readme says. Node 16 or later (Debian: nodejs).
-The suite speaks TLS alone, with certificates of its own: an etcd gets those as options; in front of the binary, as long as
-it speaks no TLS, stands tls_front.js. Other settings: see foreign.py. On etcd 3.4.23: 155 pass, 2 are skipped.
+The suite uses only TLS. The server gets the suite's own certificate.
+Other settings: see foreign.py. On etcd 3.4.23: 155 pass, 2 are skipped.
 """
 import json
 import os
@@ -18,9 +18,6 @@ import time
 
 import foreign
 
-AUTH = "users and roles (auth) are not built yet"
-KNOWN = {r"(?i)\b(auth|role|user|password)|\(#114\)": AUTH}  # #114 sets a user up first
-
 
 def main():
     binary, tree = foreign.find_binary(), os.environ.get("ETCD3_SOURCE", "")
@@ -30,19 +27,16 @@ def main():
     tree = pathlib.Path(tree).resolve()
     certificates = tree / "src" / "test" / "certs"
     certificate, key = certificates / "certs" / "etcd0.localhost.crt", certificates / "private" / "etcd0.localhost.key"
-    began, results, front = time.monotonic(), foreign.Results(KNOWN), None
-    with tempfile.TemporaryDirectory() as work, foreign.Servers(binary, ("n1",), first_port=2479) as servers:
-        front = subprocess.Popen(["node", str(pathlib.Path(__file__).parent / "tls_front.js"), "2379", "2479",
-                                  str(certificate), str(key)], stdout=subprocess.PIPE)
-        front.stdout.readline()
+    began, results = time.monotonic(), foreign.Results()
+    arguments = [f"--cert-file={certificate}", f"--key-file={key}", "--bcrypt-cost=4"]
+    tls = foreign.trusting(certificates / "certs" / "ca.crt")
+    with tempfile.TemporaryDirectory() as work, foreign.Servers(binary, ("n1",), arguments=arguments, tls=tls) as servers:
         version = foreign.etcd_version(binary) if foreign.is_baseline() else "3.4.23"
         environment = dict(os.environ, ETCD_ADDR="127.0.0.1:2379", ETCD_VERSION=version)
         out = os.path.join(work, "report.json")
         ran = subprocess.run(["node", "node_modules/mocha/bin/mocha.js", "--reporter", "json", "--reporter-option", f"output={out}",
                               *sys.argv[1:]], cwd=tree, env=environment, capture_output=True, text=True)
         pathlib.Path(os.environ.get("RALLYPOINT_SUITE_LOG", "/dev/null")).write_text(ran.stdout + ran.stderr)
-        front.kill()
-        front.wait()
         if not os.path.exists(out):
             foreign.say((ran.stdout + ran.stderr)[-3000:])
             raise SystemExit(f"mocha ended with {ran.returncode} and no report")

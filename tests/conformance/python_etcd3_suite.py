@@ -20,7 +20,6 @@ import foreign
 
 PACKAGES = ["grpcio", "protobuf==3.20.3", "six", "tenacity==6.1.0", "hypothesis", "mock", "pytest", "pytest-timeout"]
 KNOWN = {
-    "test_user_pwd_auth": "users and roles (auth) are not built yet",
     "test_snapshot": "etcdctl reads the saved file as etcd's own store format; a snapshot of ours is restored by our own tool",
 }
 # The released tests are older than Hypothesis's dislike of fixtures that live through several examples.
@@ -32,6 +31,28 @@ def patient(name, *arguments, **settings):
     settings.setdefault("max_examples", 20)
     register(name, *arguments, **settings)
 type.__setattr__(hypothesis.settings, "register_profile", staticmethod(patient))
+"""
+# The suite's TLS tests never connect, so these checks of ours use the library on a secured cluster.
+SECURED = """
+import subprocess, sys, etcd3, grpc
+ca, cert, key = (f"{sys.argv[1]}/{name}" for name in ("ca.crt", "root.crt", "root.key"))
+for line in ("user add root:pw", "user add u:pw", "role add r", "role grant-permission r readwrite k", "user grant-role u r", "auth enable"):
+    subprocess.run(["etcdctl", "--endpoints=https://127.0.0.1:2379", "--cacert", ca, "--cert", cert, "--key", key, *line.split()], check=True)
+def connect(**user):
+    return etcd3.client("127.0.0.1", ca_cert=ca, cert_cert=cert, cert_key=key, timeout=20, **user)
+def check(name, expected, function):
+    try:
+        result = str(function())
+    except (grpc.RpcError, etcd3.Etcd3Exception) as error:
+        result = repr(error)
+    print("PASS" if expected in result else "FAIL", f"{name}: {result!r}")
+user = connect(user="u", password="pw")
+check("the certificate names the user", "revision", lambda: connect().put("k", "written"))
+check("a user reads", "written", lambda: user.get("k"))
+check("a user watches", "written", lambda: user.watch_once("k", timeout=20, start_revision=1).value)
+check("another key is refused", "permission denied", lambda: user.get("other"))
+check("a wrong password is refused", "authentication failed", lambda: connect(user="u", password="wrong"))
+check("a missing certificate is refused", "ConnectionFailed", lambda: etcd3.client("127.0.0.1", ca_cert=ca).get("k"))
 """
 
 
@@ -73,6 +94,9 @@ def main():
         if not servers.alive():
             results.add("a member ended", "failed", "see its log")
             servers.show_logs()
+    if not foreign.is_baseline():
+        with tempfile.TemporaryDirectory() as work, foreign.secured_servers(binary, work):
+            results.add_program(["env", f"PYTHONPATH={tree}", python, "-c", SECURED, work])
     return results.finish(began)
 
 

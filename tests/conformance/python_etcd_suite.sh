@@ -4,8 +4,8 @@
 #   tests/conformance/python_etcd_suite.sh [pytest arguments]      e.g. -k 'not ssl'
 # RALLYPOINT_BINARY=path: the binary (default: the newest build); /usr/bin/etcd gives the baseline.
 # The suite starts `etcd` from PATH by itself, on ports 6001.. and 8001..; a wrapper stands there for the binary.
-# test_ssl (TLS) and test_auth (v2 users and roles) test what a later release brings: their failures are shown and do not
-# count. Exit 0 = everything of unit/ and test_simple passed.
+# PYTHON_ETCD_SOURCE=folder takes a checkout of the project jplana/python-etcd instead, in which every test must pass.
+# In Debian's version, only the tests named in `outdated` may fail; they fail on etcd too.
 set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)"
 python=/usr/bin/python3
@@ -15,6 +15,12 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 printf '#!/bin/sh\nexec "%s" "$@" --enable-v2=true\n' "$binary" >"$work/etcd"
 chmod +x "$work/etcd"
+outdated='test_auth.py::.*::test_names|TestEncryptedAccess::test_get_set_authenticated'
+if [ -n "${PYTHON_ETCD_SOURCE:-}" ]; then
+  PYTHONPATH=$(realpath -e "$PYTHON_ETCD_SOURCE/src")
+  export PYTHONPATH
+  outdated='^$'
+fi
 tests=$($python -c 'import etcd.tests, os; print(os.path.dirname(etcd.tests.__file__))')
 echo "binary $binary, tests $tests"
 cd "$work"
@@ -23,11 +29,7 @@ status=0
 PATH="$work:$PATH" $python -m pytest -q -p no:cacheprovider -W ignore --tb=short "$@" "$tests" >"$log" 2>&1 || status=$?
 cp "$log" "${RALLYPOINT_SUITE_LOG:-/dev/null}"
 grep -E '^(FAILED|ERROR)|^E  ' "$log" | sort | uniq -c | sort -rn | head -n 40 || true
-counted=0
-for file in unit/ integration/test_simple integration/test_ssl test_auth; do
-  failures=$(grep -cE "^(FAILED|ERROR) .*tests/$file" "$log" || true)
-  echo "   $file: $failures not passed"
-  case $file in unit/|integration/test_simple) counted=$((counted + failures)) ;; esac
-done
+counted=$(grep -E '^(FAILED|ERROR) .*\.py' "$log" | grep -cvE "$outdated" || true)
+echo "   unexpected failures: $counted"
 tail -n 1 "$log"
 [ $status -le 1 ] && [ $counted -eq 0 ]
