@@ -3,10 +3,12 @@
 #include <sys/resource.h>
 
 #include <CLI/CLI.hpp>
+#include <csignal>
 #include <cstdio>
 #include <set>
 #include <thread>
 
+#include "client/net/tls_context.h"
 #include "raft/base/check.h"
 #include "rendezvous/rendezvous.pb.h"
 #include "rendezvous/store.pb.h"
@@ -29,7 +31,18 @@ struct Options {
   size_t nodes = 128;
   double seconds = 10;
   std::string run = "bench";
+  int64_t reconnect_ms = 500;
+  uint16_t failover_port = 0;
+  bool uses_tls = false;
+  /// The nodes do not verify the members, which leaves more of this machine's cores to those.
+  net::TlsSettings tls{.skip_verification = true};
 };
+
+/// Each node makes a full handshake, as agents on different machines do.
+std::shared_ptr<net::TlsContext> make_tls(Options options) {
+  options.tls.resume_sessions = false;
+  return options.uses_tls ? net::TlsContext::create(net::TlsRole::kClient, options.tls).value() : nullptr;
+}
 
 /// Wall time and CPU time of the servers since its construction.
 class Span {
@@ -59,7 +72,7 @@ class Span {
 
 class Load {
  public:
-  explicit Load(Options options) : options_(std::move(options)), nodes_(options_.ports, options_.nodes), seats_(options_.nodes) {
+  explicit Load(Options options) : options_(std::move(options)), nodes_(options_.ports, options_.nodes, make_tls(options_)), seats_(options_.nodes) {
     nodes_.on_answer([this](size_t node, uint64_t tag, const std::string& failure, std::string_view message) {
       if (failure.empty()) return answered(node, static_cast<Tag>(tag), message);
       if (++failures_ <= 3) std::fprintf(stderr, "   node %zu: %s\n", node, failure.c_str());
@@ -160,8 +173,23 @@ class Load {
     const double first = span.seconds();
     until("all to hear", [&] { return told_ == options_.nodes - 1; });
     std::printf("FIGURES {\"work\": \"death\", \"nodes\": %zu, \"reconnect\": %.3f, \"first\": %.4f, \"last\": %.4f, \"cpu\": %.4f, \"failures\": %lu}\n",
-                options_.nodes, kReconnectMs / 1000.0, first, span.seconds(), span.cpu_seconds(), failures_);
+                options_.nodes, static_cast<double>(options_.reconnect_ms) / 1000.0, first, span.seconds(), span.cpu_seconds(), failures_);
     std::fflush(stdout);
+  }
+
+  /// The first of the members is killed, and all nodes watch their round again at another one.
+  void failover() {
+    constexpr size_t kListenBacklog = 4000;
+    told_ = 0;
+    ::kill(options_.pids.front(), SIGKILL);
+    options_.pids.erase(options_.pids.begin());
+    const uint64_t requests = nodes_.requests();
+    Span span(options_);
+    nodes_.move_to(options_.failover_port);
+    RALLY_CHECK(nodes_.connect(60, kListenBacklog), "connected within 60 s, of", options_.nodes);
+    const double connected = span.seconds();
+    watch_all();
+    report("failover", span, nodes_.requests() - requests, [&] { std::printf(", \"connect\": %.4f, \"told\": %zu", connected, told_); });
   }
 
   /// What the servers need for an agent that waits for others who do not come, and for its connection.
@@ -179,7 +207,6 @@ class Load {
   }
 
  private:
-  static constexpr int64_t kReconnectMs = 500;
   static constexpr double kPingSeconds = 7;  // RendezvousSession::kKeepalive
   struct Seat {
     uint64_t round = 0, attempt = 0, serial = 0;
@@ -209,7 +236,7 @@ class Load {
     node->add_topology("rack" + std::to_string(i / 16));
     auto* config = request.mutable_config();
     config->set_min_nodes(static_cast<uint32_t>(min_nodes_ != 0 ? min_nodes_ : options_.nodes));
-    config->set_reconnect_ms(kReconnectMs);
+    config->set_reconnect_ms(options_.reconnect_ms);
     request.set_after_round(after);
     nodes_.call(i, kJoin, request, kJoined);
   }
@@ -330,13 +357,18 @@ int main(int argc, char** argv) {
   std::vector<std::string> works;
   std::string dialect = "strict";
   CLI::App app("Simulated nodes for tests/bench/rendezvous_table.py");
-  app.add_option("works", works, "rounds, then any of steady, exchange, monitor, death; or memory, tcpstore, tcpmonitor; or agents, until stdin ends")->required();
+  app.add_option("works", works, "rounds, then any of steady, exchange, monitor, death, failover; or memory, tcpstore, tcpmonitor; or agents, until stdin ends")->required();
   app.add_option("--ports", options.ports, "of the members, on loopback; node i talks to the i-th, round and round")->delimiter(',')->required();
   app.add_option("--pids", options.pids, "of the servers, whose CPU time and memory count")->delimiter(',');
   app.add_option("--nodes", options.nodes);
   app.add_option("--seconds", options.seconds, "of steady and monitor");
   app.add_option("--run", options.run);
   app.add_option("--dialect", dialect, "of tcpstore: classic or strict");
+  app.add_option("--reconnect-ms", options.reconnect_ms);
+  app.add_option("--failover-port", options.failover_port, "where the nodes go after failover has killed the first of --pids");
+  app.add_flag("--tls", options.uses_tls);
+  app.add_option("--cert", options.tls.cert_file);
+  app.add_option("--key", options.tls.key_file);
   CLI11_PARSE(app, argc, argv);
   rlimit files{};
   getrlimit(RLIMIT_NOFILE, &files);
@@ -361,6 +393,7 @@ int main(int argc, char** argv) {
     else if (work == "exchange") load.exchange();
     else if (work == "monitor") load.monitor();
     else if (work == "death") load.death();
+    else if (work == "failover") load.failover();
     else if (work == "memory") load.memory();
     else RALLY_CHECK(false, "no work", work);
   }

@@ -58,7 +58,8 @@ std::string header_block(std::string_view path) {
 
 }  // namespace
 
-Nodes::Nodes(std::vector<uint16_t> ports, size_t count) : ports_(std::move(ports)), nodes_(count), epoll_(epoll_create1(EPOLL_CLOEXEC)) {
+Nodes::Nodes(std::vector<uint16_t> ports, size_t count, std::shared_ptr<net::TlsContext> tls)
+    : ports_(std::move(ports)), nodes_(count), tls_(std::move(tls)), epoll_(epoll_create1(EPOLL_CLOEXEC)) {
   RALLY_CHECK(nghttp2_hd_inflate_new(&inflater_) == 0);
   RALLY_CHECK(nghttp2_hd_inflate_change_table_size(inflater_, 0) == 0);
 }
@@ -70,7 +71,7 @@ Nodes::~Nodes() {
   nghttp2_hd_inflate_del(inflater_);
 }
 
-bool Nodes::connect(int seconds) {
+bool Nodes::connect(int seconds, size_t window_nodes) {
   std::string greeting = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", settings, window;
   append_setting(settings, NGHTTP2_SETTINGS_HEADER_TABLE_SIZE, 0);
   append_setting(settings, NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, kWindowMax);
@@ -81,7 +82,7 @@ bool Nodes::connect(int seconds) {
   size_t begun = 0;
   while (greeted_ < nodes_.size()) {
     // Not more at once than a listening socket queues.
-    for (; begun < nodes_.size() && begun < greeted_ + 500; ++begun) {
+    for (; begun < nodes_.size() && begun < greeted_ + window_nodes; ++begun) {
       Node& node = nodes_[begun];
       node.fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
       RALLY_CHECK(node.fd >= 0, "errno", errno, "of node", begun);
@@ -93,6 +94,8 @@ bool Nodes::connect(int seconds) {
       address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
       RALLY_CHECK(::connect(node.fd, reinterpret_cast<sockaddr*>(&address), sizeof address) == 0 || errno == EINPROGRESS, "errno", errno);
       node.output = greeting;
+      node.handshaking = tls_ != nullptr;
+      if (tls_) node.tls = std::make_unique<net::TlsStream>(*tls_, node.fd, "127.0.0.1");
       node.write_waiting = true;
       epoll_event event{EPOLLIN | EPOLLOUT, {.u64 = begun}};
       RALLY_CHECK(epoll_ctl(epoll_, EPOLL_CTL_ADD, node.fd, &event) == 0);
@@ -101,6 +104,22 @@ bool Nodes::connect(int seconds) {
     turn(100);
   }
   return true;
+}
+
+void Nodes::move_to(uint16_t port) {
+  for (size_t index = 0; index < nodes_.size(); ++index) close(index);
+  ports_ = {port};
+  greeted_ = 0;
+}
+
+void Nodes::handshake(size_t index) {
+  using Progress = net::TlsStream::Progress;
+  Node& node = nodes_[index];
+  const Progress progress = node.tls->handshake();
+  RALLY_CHECK(progress != Progress::kFailed, "node", index, "errno", errno, "TLS", node.tls->failure());
+  node.handshaking = progress != Progress::kDone;
+  if (node.handshaking) watch(index, progress == Progress::kWantsWrite);
+  else flush(index);
 }
 
 void Nodes::watch(size_t index, bool write) {
@@ -114,7 +133,8 @@ void Nodes::watch(size_t index, bool write) {
 void Nodes::flush(size_t index) {
   Node& node = nodes_[index];
   while (!node.output.empty()) {
-    const ssize_t sent = send(node.fd, node.output.data(), node.output.size(), MSG_NOSIGNAL);
+    const ssize_t sent = node.tls ? node.tls->send(node.output.data(), node.output.size())
+                                  : send(node.fd, node.output.data(), node.output.size(), MSG_NOSIGNAL);
     if (sent < 0 && errno == EAGAIN) return watch(index, true);
     if (sent < 0) return dropped(index, strerror(errno));
     node.output.erase(0, static_cast<size_t>(sent));
@@ -161,6 +181,10 @@ bool Nodes::turn(int patience_ms) {
   for (int i = 0; i < count; ++i) {
     const size_t index = events[i].data.u64;
     if (nodes_[index].fd < 0) continue;
+    if (nodes_[index].handshaking) {
+      handshake(index);
+      continue;
+    }
     if ((events[i].events & EPOLLOUT) != 0) flush(index);
     if (nodes_[index].fd >= 0 && (events[i].events & ~uint32_t{EPOLLOUT}) != 0) read(index);
   }
@@ -170,7 +194,7 @@ bool Nodes::turn(int patience_ms) {
 void Nodes::read(size_t index) {
   static char buffer[256 << 10];
   const int fd = nodes_[index].fd;
-  const ssize_t got = recv(fd, buffer, sizeof buffer, 0);
+  const ssize_t got = nodes_[index].tls ? nodes_[index].tls->receive(buffer, sizeof buffer) : recv(fd, buffer, sizeof buffer, 0);
   if (got < 0 && errno == EAGAIN) return;
   if (got <= 0) return dropped(index, got == 0 ? "the server closed the connection" : strerror(errno));
   Node& node = nodes_[index];

@@ -13,6 +13,8 @@
 #include <string_view>
 #include <vector>
 
+#include "client/net/tls_stream.h"
+
 struct nghttp2_hd_inflater;
 
 namespace rallypoint::bench {
@@ -22,14 +24,17 @@ class Nodes {
   /// The answer of a call; `failure` is empty if it is one. `tag` is the caller's.
   using OnAnswer = std::function<void(size_t node, uint64_t tag, const std::string& failure, std::string_view message)>;
 
-  /// Node i talks to ports[i % size].
-  Nodes(std::vector<uint16_t> ports, size_t count);
+  /// Node i talks to ports[i % size], with TLS if there is a context.
+  Nodes(std::vector<uint16_t> ports, size_t count, std::shared_ptr<net::TlsContext> tls);
   ~Nodes();
   Nodes(const Nodes&) = delete;
   Nodes& operator=(const Nodes&) = delete;
 
   /// Connects all and waits until each has heard the server's settings. False: not within the time.
-  [[nodiscard]] bool connect(int seconds);
+  /// At most `window_nodes` nodes connect at a time.
+  [[nodiscard]] bool connect(int seconds, size_t window_nodes = 500);
+  /// Closes all connections. The next connect() goes to `port`.
+  void move_to(uint16_t port);
   void on_answer(OnAnswer handler) { on_answer_ = std::move(handler); }
   void call(size_t node, std::string_view path, const google::protobuf::MessageLite& request, uint64_t tag = 0);
   /// What our client does on a connection that was silent for RendezvousSession::kKeepalive.
@@ -49,13 +54,15 @@ class Nodes {
   struct Node {
     int fd = -1;
     bool greeted = false;
-    bool connecting = true;
+    bool handshaking = false;
+    std::unique_ptr<net::TlsStream> tls;
     bool write_waiting = false;
     int32_t next_stream = 1;
     std::string input, output;
     std::vector<Call> calls;
   };
 
+  void handshake(size_t index);
   void read(size_t index);
   void flush(size_t index);
   void watch(size_t index, bool write);
@@ -66,6 +73,7 @@ class Nodes {
 
   std::vector<uint16_t> ports_;
   std::vector<Node> nodes_;
+  std::shared_ptr<net::TlsContext> tls_;
   OnAnswer on_answer_;
   nghttp2_hd_inflater* inflater_ = nullptr;  ///< for all: their tables are empty by their settings
   int epoll_ = -1;

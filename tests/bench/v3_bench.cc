@@ -24,7 +24,8 @@ using namespace rallypoint::bench;  // NOLINT
   std::fprintf(stderr, "v3_bench: %s\n"
                "usage: v3_bench put|range|range-serializable|txn|watch|keepalive|fill|idle-watchers --endpoints host:port,... --pids pid,...\n"
                "  [--connections 8] [--outstanding 64] [--seconds 3] [--warm-up 1] [--keys 10000] [--value-bytes 256]\n"
-               "  [--streams 8] [--watchers 10000] [--leases 1000] [--seed 1] [--client stock|own]\n", why.c_str());
+               "  [--streams 8] [--watchers 10000] [--leases 1000] [--seed 1] [--client stock|own]\n"
+               "  with the own client: [--cacert FILE] [--cert FILE] [--key FILE] [--user NAME] [--password TEXT]\n", why.c_str());
   std::exit(2);
 }
 
@@ -43,7 +44,7 @@ int main(int argc, char** argv) {
   std::map<std::string, std::string> options = {
       {"endpoints", ""}, {"pids", ""}, {"connections", "8"}, {"outstanding", "64"}, {"seconds", "3"}, {"warm-up", "1"},
       {"keys", "10000"}, {"value-bytes", "256"}, {"streams", "8"}, {"watchers", "10000"}, {"leases", "1000"},
-      {"seed", "1"}, {"client", "stock"}};
+      {"seed", "1"}, {"client", "stock"}, {"cacert", ""}, {"cert", ""}, {"key", ""}, {"user", ""}, {"password", ""}};
   for (int i = 2; i < argc; i += 2) {
     const std::string name = argv[i];
     if (!name.starts_with("--") || !options.contains(name.substr(2)) || i + 1 == argc) usage("what is " + name + "?");
@@ -72,7 +73,9 @@ int main(int argc, char** argv) {
   if (options["client"] != "stock" && options["client"] != "own") usage("no client " + options["client"]);
 
   Meter meter(pids);
-  const auto client = options["client"] == "own" ? make_own_client(endpoints, plan.connections) : make_stock_client(endpoints, plan.connections);
+  const auto client = options["client"] == "own"
+      ? make_own_client(endpoints, plan.connections, {options["cacert"], options["cert"], options["key"]}, {options["user"], options["password"]})
+      : make_stock_client(endpoints, plan.connections);
   if (work == "watch") {
     run_watch(*client, plan, meter);
   } else if (work == "keepalive") {

@@ -18,9 +18,8 @@ class OwnStream final : public Stream {
 
 class OwnClient final : public Client {
  public:
-  OwnClient(const std::vector<std::string>& endpoints, size_t connections) {
+  OwnClient(const std::vector<std::string>& endpoints, size_t connections, client::ChannelOptions options) {
     for (size_t i = 0; i < connections; ++i) {
-      client::ChannelOptions options;
       options.endpoints = {endpoints[i % endpoints.size()]};
       channels_.push_back(std::make_unique<client::Channel>(loop_, options));
     }
@@ -49,8 +48,9 @@ class OwnClient final : public Client {
 
 }  // namespace
 
-std::unique_ptr<Client> make_own_client(const std::vector<std::string>& endpoints, size_t connections) {
-  return std::make_unique<OwnClient>(endpoints, connections);
+std::unique_ptr<Client> make_own_client(const std::vector<std::string>& endpoints, size_t connections,
+                                        const client::TlsOptions& tls, const client::Credentials& credentials) {
+  return std::make_unique<OwnClient>(endpoints, connections, client::ChannelOptions{.tls = tls, .credentials = credentials});
 }
 
 }  // namespace rallypoint::bench

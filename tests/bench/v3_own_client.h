@@ -5,11 +5,13 @@
 #include <string>
 #include <vector>
 
+#include "client/options.h"
 #include "tests/bench/v3_client.h"
 
 namespace rallypoint::bench {
 
 /// Connection i goes to endpoints[i % size]. Endpoints are "host:port".
-std::unique_ptr<Client> make_own_client(const std::vector<std::string>& endpoints, size_t connections);
+std::unique_ptr<Client> make_own_client(const std::vector<std::string>& endpoints, size_t connections,
+                                        const client::TlsOptions& tls, const client::Credentials& credentials);
 
 }  // namespace rallypoint::bench
