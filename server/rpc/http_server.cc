@@ -62,7 +62,7 @@ struct HttpServer::Parts {
   Status setup;                // of fill_tables(); listen() reports it
   std::list<Service> services;
   MemberTls tls;
-  Handshaker handshaker{{.threads = std::min(usable_cores(), 8U), .has_low_priority = true}};  // of loops[0]'s thread
+  Handshaker handshaker{{.threads = std::min(usable_cores(), 8U)}};  // of loops[0]'s thread
   std::vector<std::thread> threads;
   size_t next_loop = 0;  // of loops[0]'s thread, like the next
   LogInterval refusal_log;

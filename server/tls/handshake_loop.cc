@@ -2,7 +2,6 @@
 
 #include <poll.h>
 #include <pthread.h>
-#include <sys/resource.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -31,7 +30,6 @@ constexpr uint64_t kCrowdedTicksMax = 8;
 constexpr size_t kLoggedReasonsMax = 64;
 /// Further hosts of a certificate are not looked up.
 constexpr size_t kHostLookupsMax = 32;
-constexpr int kHandshakeNiceness = 5;
 
 // RFC 8446 5.1
 constexpr uint8_t kHandshakeRecord = 22;
@@ -96,11 +94,8 @@ struct HandshakeLoop::Job {
 HandshakeLoop::HandshakeLoop(const Handshaker::Settings& settings)
     : pending_max_(settings.pending_max / settings.threads),
       running_max_(kRunningHandshakesMax / settings.threads) {
-  thread_ = std::thread([this, has_low_priority = settings.has_low_priority] {
+  thread_ = std::thread([this] {
     pthread_setname_np(pthread_self(), "handshake");
-    const auto thread = static_cast<id_t>(::gettid());
-    if (has_low_priority)
-      ::setpriority(PRIO_PROCESS, thread, ::getpriority(PRIO_PROCESS, thread) + kHandshakeNiceness);
     const auto work = boost::asio::make_work_guard(io_);
     io_.run();
   });

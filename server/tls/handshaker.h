@@ -35,8 +35,6 @@ class Handshaker {
     unsigned threads = 1;
     /// With more unfinished handshakes, the oldest one fails.
     size_t pending_max = 16384;
-    /// The event loops go first when they share a core with these threads.
-    bool has_low_priority = false;
   };
   using Done = std::function<void(Result<net::Stream>)>;
 
