@@ -71,35 +71,37 @@ Nodes::~Nodes() {
   nghttp2_hd_inflate_del(inflater_);
 }
 
-bool Nodes::connect(int seconds, size_t window_nodes) {
+void Nodes::open(size_t index) {
   std::string greeting = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", settings, window;
   append_setting(settings, NGHTTP2_SETTINGS_HEADER_TABLE_SIZE, 0);
   append_setting(settings, NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, kWindowMax);
   append_frame(greeting, NGHTTP2_SETTINGS, 0, 0, settings);
   append32(window, kWindowMax - 65535);
   append_frame(greeting, NGHTTP2_WINDOW_UPDATE, 0, 0, window);
+  Node& node = nodes_[index];
+  node.fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+  RALLY_CHECK(node.fd >= 0, "errno", errno, "of node", index);
+  const int on = 1;
+  setsockopt(node.fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+  sockaddr_in address{};
+  address.sin_family = AF_INET;
+  address.sin_port = htons(ports_[index % ports_.size()]);
+  address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+  RALLY_CHECK(::connect(node.fd, reinterpret_cast<sockaddr*>(&address), sizeof address) == 0 || errno == EINPROGRESS, "errno", errno);
+  node.output = greeting;
+  node.handshaking = tls_ != nullptr;
+  if (tls_) node.tls = std::make_unique<net::TlsStream>(*tls_, node.fd, "127.0.0.1");
+  node.write_waiting = true;
+  epoll_event event{EPOLLIN | EPOLLOUT, {.u64 = index}};
+  RALLY_CHECK(epoll_ctl(epoll_, EPOLL_CTL_ADD, node.fd, &event) == 0);
+}
+
+bool Nodes::connect(int seconds, size_t window_nodes) {
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(seconds);
   size_t begun = 0;
   while (greeted_ < nodes_.size()) {
     // Not more at once than a listening socket queues.
-    for (; begun < nodes_.size() && begun < greeted_ + window_nodes; ++begun) {
-      Node& node = nodes_[begun];
-      node.fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-      RALLY_CHECK(node.fd >= 0, "errno", errno, "of node", begun);
-      const int on = 1;
-      setsockopt(node.fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-      sockaddr_in address{};
-      address.sin_family = AF_INET;
-      address.sin_port = htons(ports_[begun % ports_.size()]);
-      address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
-      RALLY_CHECK(::connect(node.fd, reinterpret_cast<sockaddr*>(&address), sizeof address) == 0 || errno == EINPROGRESS, "errno", errno);
-      node.output = greeting;
-      node.handshaking = tls_ != nullptr;
-      if (tls_) node.tls = std::make_unique<net::TlsStream>(*tls_, node.fd, "127.0.0.1");
-      node.write_waiting = true;
-      epoll_event event{EPOLLIN | EPOLLOUT, {.u64 = begun}};
-      RALLY_CHECK(epoll_ctl(epoll_, EPOLL_CTL_ADD, node.fd, &event) == 0);
-    }
+    for (; begun < nodes_.size() && begun < greeted_ + window_nodes; ++begun) open(begun);
     if (std::chrono::steady_clock::now() > deadline) return false;
     turn(100);
   }
@@ -116,7 +118,8 @@ void Nodes::handshake(size_t index) {
   using Progress = net::TlsStream::Progress;
   Node& node = nodes_[index];
   const Progress progress = node.tls->handshake();
-  RALLY_CHECK(progress != Progress::kFailed, "node", index, "errno", errno, "TLS", node.tls->failure());
+  RALLY_CHECK(node.tls->failure().empty(), "node", index, "TLS", node.tls->failure());
+  if (progress == Progress::kFailed) return dropped(index, strerror(errno));
   node.handshaking = progress != Progress::kDone;
   if (node.handshaking) watch(index, progress == Progress::kWantsWrite);
   else flush(index);
@@ -273,7 +276,9 @@ void Nodes::finish(size_t index, int32_t stream, const std::string& failure) {
 
 void Nodes::dropped(size_t index, const std::string& why) {
   const auto calls = std::move(nodes_[index].calls);
+  const bool was_connecting = tls_ && !nodes_[index].greeted;
   close(index);
+  if (was_connecting) return open(index);  // A crowded member ends slow handshakes, and real agents try again too.
   RALLY_CHECK(on_answer_ != nullptr, "node", index, "ended", why);
   for (const Call& call : calls) on_answer_(index, call.tag, why, {});
 }

@@ -62,6 +62,7 @@ class Nodes {
     std::vector<Call> calls;
   };
 
+  void open(size_t index);
   void handshake(size_t index);
   void read(size_t index);
   void flush(size_t index);

@@ -14,6 +14,7 @@ import concurrent.futures
 import contextlib
 import json
 import pathlib
+import signal
 import socket
 import ssl
 import statistics
@@ -105,7 +106,7 @@ def agents(options: argparse.Namespace) -> Rows:
 def failover(options: argparse.Namespace) -> Rows:
     with Cluster(3, options.binary, tls=True) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
         leader, victim = cluster.leader(), cluster.followers()[0]
-        victim.process.may_end = True
+        victim.process.signals_sent.add(signal.SIGKILL)  # The load program sends it.
         term = int(V3(leader).status()["raftTerm"])
         ports = ["--ports", victim.client_port, "--failover-port", leader.client_port, "--reconnect-ms", 15000]
         load = pool.submit(run_agents, options, [victim, *cluster.others(victim)], "rounds", "failover", *ports)
