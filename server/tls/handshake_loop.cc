@@ -14,6 +14,10 @@
 
 #include "client/net/resolver.h"
 
+// It is null in builds without jemalloc.
+extern "C" [[gnu::weak]] int mallctl(const char* name, void* value, size_t* size, void* new_value,
+                                     size_t new_size);
+
 namespace rallypoint::server {
 namespace {
 
@@ -26,6 +30,8 @@ constexpr std::array<uint64_t, 4> kStageTicksMax = {20, 40, 20, 4};
 /// replaces those that have run for kCrowdedTicksMax.
 constexpr size_t kRunningHandshakesMax = 2048;
 constexpr uint64_t kCrowdedTicksMax = 8;
+/// After so many handshakes at a time, their memory is worth returning to the system.
+constexpr size_t kBurstHandshakesMin = 16;
 /// Further reasons for failures are not logged in the same minute.
 constexpr size_t kLoggedReasonsMax = 64;
 /// Further hosts of a certificate are not looked up.
@@ -45,6 +51,15 @@ HandshakeSocket move_to_loop(HandshakeSocket& socket, const HandshakeSocket::exe
                error);  // Only connect and bind need the right family.
   if (error) ::close(descriptor);
   return moved;
+}
+
+/// jemalloc returns free pages only while their thread allocates, so the buffers of a burst would stay
+/// resident.
+void release_free_pages() {
+  unsigned arena = 0;
+  size_t size = sizeof arena;
+  if (mallctl == nullptr || mallctl("thread.arena", &arena, &size, nullptr, 0) != 0) return;
+  mallctl(("arena." + std::to_string(arena) + ".purge").c_str(), nullptr, nullptr, nullptr, 0);
 }
 
 bool has_hung_up(HandshakeSocket& socket) {
@@ -189,6 +204,7 @@ void HandshakeLoop::start_next() {
     abandon(running.front(), "too many handshakes are unfinished");
   }
   set_stage(job, kRunning);
+  had_burst_ |= pending() >= kBurstHandshakesMin;
   job->tls = std::make_unique<net::TlsStream>(*job->rules.context, job->socket.native_handle(),
                                               job->rules.host, job->rules.port);
   advance(job);
@@ -279,6 +295,7 @@ void HandshakeLoop::schedule_tick() {
     tick_scheduled_ = false;
     ++tick_;
     expire();
+    if (pending() == 0 && std::exchange(had_burst_, false)) release_free_pages();
     schedule_start();
     schedule_tick();
   });

@@ -63,6 +63,7 @@ class HandshakeLoop {
   std::array<std::list<JobPtr>, kOutside> stages_;  ///< The oldest job of each stage comes first.
   uint64_t tick_ = 0;  ///< Time is counted, so that it does not pass while the process is stopped.
   bool tick_scheduled_ = false;
+  bool had_burst_ = false;
   bool start_scheduled_ = false;
   std::map<std::string, LogInterval> logged_reasons_;
   LogInterval reasons_reset_;
