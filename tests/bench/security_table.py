@@ -6,7 +6,7 @@ calls       The members' CPU time per call, with our client on 64 connections. T
 agents      Simulated agents with mutual TLS (rendezvous_bench.cc): the members' memory, and their idle CPU time.
 failover    All agents are at one follower, which is killed. They make full handshakes with the leader, while
             another client writes. The agents' own TLS runs on the same cores.
-handshakes  Full TLS 1.3 handshakes with ECDSA P-256 and one small request, per second of the server's CPU time.
+handshakes  Full TLS 1.3 handshakes with ECDSA and ECDHE on P-256 and one request, per second of server CPU time.
 """
 
 import argparse
@@ -149,6 +149,7 @@ def handshakes(options: argparse.Namespace) -> Rows:
         with Cluster(1, options.binary, ours, tls=True) as cluster:
             node, directory, port = cluster.nodes[0], cluster.certificates.directory, free_ports(1)[0]
             (directory / "version").write_text("1")
+            node.tls.set_ecdh_curve("prime256v1")  # A slow curve would hide all other costs.
             command = f"openssl s_server -quiet -WWW -accept 127.0.0.1:{port} -cert n1.crt -key n1.key -num_tickets 1"
             with subprocess.Popen([*command.split(), *theirs], cwd=directory, stderr=subprocess.DEVNULL) as server:
                 try:
