@@ -19,6 +19,8 @@ import time
 import foreign
 
 KNOWN = {
+    r"^TestAuthLeaseLeases$": "we list the leases that a user may see; etcd refuses the whole list if there is any other",
+    r"/no_password_without_noPassword_set$": "we refuse an empty password; a user without one needs --no-password",
 }
 RESULT = re.compile(r"^ *--- (PASS|FAIL|SKIP): (\S+)", re.M)
 OUTCOMES = {"PASS": "passed", "FAIL": "failed", "SKIP": "skipped"}

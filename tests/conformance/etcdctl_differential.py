@@ -520,10 +520,11 @@ def main():
     show = "--show" in sys.argv
     wanted = [word for word in sys.argv[1:] if not word.startswith("-")]
     subject = foreign.find_binary()
+    versions = [word for word in wanted if word not in PARTS] or ["3.4", "current"]
     pairs = {}
-    if not wanted or "3.4" in wanted:
+    if "3.4" in versions:
         pairs["3.4"] = ("/usr/bin/etcdctl", "/usr/bin/etcd", ("--logger=zap",))
-    if not wanted or "current" in wanted:
+    if "current" in versions:
         pairs["current"] = (foreign.go_program("go.etcd.io/etcd/etcdctl/v3", "go.etcd.io/etcd/etcdctl/v3"),
                             foreign.go_program("go.etcd.io/etcd/server/v3", "go.etcd.io/etcd/server/v3"), ())
     parts = [part for part in PARTS if part in wanted] or PARTS

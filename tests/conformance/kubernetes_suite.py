@@ -49,6 +49,7 @@ def etcdctl(line: str) -> "subprocess.CompletedProcess[str]":
     return subprocess.run(
         ["etcdctl", "--endpoints=https://127.0.0.1:2379", *options(ETCD_CLIENT), *line.split()],
         capture_output=True,
+        check=False,
         text=True,
     )
 

@@ -32,7 +32,7 @@ def test_output_and_exit_codes_are_etcdctls(make_cluster: MakeCluster, binary: s
     for line in LIKE_ETCDCTL.split(";"):
         theirs, ours = (cli(*shlex.split(line), "-w", output, stdin="secret\n") for cli in clients)
         if "not supported as output format" in theirs[2]:
-            assert re.search('^"(Roles|Users)" :', ours[1], re.M), line
+            assert re.search('^"(Roles|Users)" :', ours[1], re.MULTILINE), line
             continue
         assert (ours[0], re.sub(r"\d{12,}", "ID", ours[1])) == (theirs[0], re.sub(r"\d{12,}", "ID", theirs[1])), line
         if theirs[2].startswith("Error: etcdserver"):

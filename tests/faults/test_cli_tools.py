@@ -1,8 +1,10 @@
 """The command line's locks, retries, mirror, load check, completion and output on terminals."""
 
+import contextlib
 import json
 import os
 import re
+import select
 import shutil
 import signal
 import socket
@@ -105,6 +107,33 @@ def test_streams_are_retried_until_the_command_timeout(
     node.start().wait_healthy()
     cli.ok("put", "k", "v")
     assert process.stdout.readline().startswith(expected)
+
+
+def relay(listener: socket.socket, port: int, bytes_max: int) -> None:
+    """Forwards one connection to the port, and cuts it after `bytes_max`."""
+    with (
+        listener.accept()[0] as client,
+        socket.create_connection(("127.0.0.1", port)) as member,
+        contextlib.suppress(ConnectionError),
+    ):
+        while bytes_max > 0:
+            sender = select.select([client, member], [], [], 20)[0][0]
+            if not (data := sender.recv(65536)):
+                return
+            (member if sender is client else client).sendall(data)
+            bytes_max -= len(data)
+
+
+def test_a_broken_snapshot_transfer_starts_again(cli: Cli, start: Start, tmp_path: Path) -> None:
+    for number in range(4):
+        cli.ok("put", f"large{number}", stdin=os.urandom(500_000).hex())
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(20)
+        save = start(Cli(cli.program, f"127.0.0.1:{listener.getsockname()[1]}"), "snapshot", "save", f"{tmp_path}/db")
+        for bytes_max in (1_500_000, 100_000_000):
+            relay(listener, int(cli.endpoints.rpartition(":")[2]), bytes_max)
+    assert save.wait(20) == 0
+    cli.ok("snapshot", "status", f"{tmp_path}/db")
 
 
 def test_a_mirror_copies_everything_across_restarts(make_cluster: MakeCluster, binary: str, start: Start) -> None:

@@ -8,7 +8,7 @@ import select
 import struct
 import subprocess
 import termios
-from typing import Any
+from typing import Any, Self
 
 
 class Cli:
@@ -67,7 +67,7 @@ class Terminal:
 
     def expect(self, pattern: str) -> str:
         """Returns the new output up to the end of the first match, without carriage returns."""
-        while not (match := re.search(pattern.encode(), self.unread, re.S)):
+        while not (match := re.search(pattern.encode(), self.unread, re.DOTALL)):
             assert select.select([self.master], [], [], 20)[0], f"no {pattern!r} in {self.unread!r}"
             self.unread += os.read(self.master, 65536).replace(b"\r", b"")
         seen, self.unread = self.unread[: match.end()], self.unread[match.end() :]
@@ -82,7 +82,7 @@ class Terminal:
     def echoes(self) -> bool:
         return bool(termios.tcgetattr(self.master)[3] & termios.ECHO)
 
-    def __enter__(self) -> "Terminal":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
