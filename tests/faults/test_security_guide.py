@@ -1,0 +1,59 @@
+"""The commands of "A secured 3-node cluster in five minutes" in deploy/SECURITY.md work as written."""
+
+import collections
+import importlib.util
+import json
+import os
+import pathlib
+import re
+import subprocess
+
+import pytest
+from cluster import REPOSITORY, free_ports, slowness
+from processes import Process
+from torch_job import PYTHON, package_environment
+
+# Debian's PyTorch 1.13 finds no plug-ins, and fails on the defaults of -r and -t.
+TORCHRUN = f"""
+torchrun() {{
+  case $1 in *rallypoint) module=rallypoint.torchrun ;; *) module=torch.distributed.run ;; esac
+  {PYTHON} -m $module -r 1 -t 1 --log_dir torch --monitor_interval 0.1 "$@"
+}}
+"""
+TRAIN = """
+import os, torch.distributed
+torch.distributed.init_process_group("gloo")
+torch.distributed.barrier()
+open(os.environ["TORCHELASTIC_RUN_ID"] + ".trained", "w")
+"""
+
+
+def run_guide(binary: str, directory: pathlib.Path, steps: int, client: str) -> None:
+    blocks = re.findall(r"```sh\n(.*?)```", (REPOSITORY / "deploy/SECURITY.md").read_text(), re.DOTALL)
+    assert len(blocks) == 5
+    ports: dict[str, int] = collections.defaultdict(lambda: free_ports(1)[0])
+    script = re.sub(r":23\d\d", lambda port: f":{ports[port[0]]}", "".join(blocks[:steps]))
+    script = script.replace("rallypoint --endpoints", f"{client} --endpoints")
+    (directory / "rallypoint").symlink_to(binary)
+    environment = dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}", **package_environment())
+    command = ["bash", "-ec", f"{TORCHRUN}{script}kill $(jobs -p); wait"]
+    shell = Process(command, cwd=directory, env=environment, stdin=subprocess.DEVNULL, start_new_session=True)
+    try:
+        assert shell.wait(180) == 0
+    finally:
+        shell.kill_group()
+    records = [json.loads(line) for path in directory.glob("*.audit") for line in path.read_text().splitlines()]
+    seen = {(record["action"], record["result"]) for record in records if record.get("user") == "vision"}
+    assert {("/etcdserverpb.KV/Put", "OK"), ("/etcdserverpb.KV/Range", "PermissionDenied")} <= seen
+
+
+def test_etcdctl_takes_the_same_commands(binary: str, tmp_path: pathlib.Path) -> None:
+    run_guide(binary, tmp_path, 4, "etcdctl")
+
+
+def test_the_guide_works_up_to_training(binary: str, tmp_path: pathlib.Path) -> None:
+    if importlib.util.find_spec("torch") is None or slowness() > 1:
+        pytest.skip("needs PyTorch, and a binary without sanitizers")
+    (tmp_path / "train.py").write_text(TRAIN)
+    run_guide(binary, tmp_path, 5, "rallypoint")
+    assert sorted(path.stem for path in tmp_path.glob("*.trained")) == ["vision-1", "vision-2"]
