@@ -29,7 +29,7 @@ status=0
 PATH="$work:$PATH" $python -m pytest -q -p no:cacheprovider -W ignore --tb=short "$@" "$tests" >"$log" 2>&1 || status=$?
 cp "$log" "${RALLYPOINT_SUITE_LOG:-/dev/null}"
 grep -E '^(FAILED|ERROR)|^E  ' "$log" | sort | uniq -c | sort -rn | head -n 40 || true
-counted=$(grep -E '^(FAILED|ERROR) .*\.py' "$log" | grep -cvE "$outdated" || true)
+counted=$(grep -E '^(FAILED|ERROR) [^ ]+\.py' "$log" | grep -cvE "$outdated" || true)
 echo "   unexpected failures: $counted"
 tail -n 1 "$log"
 [ $status -le 1 ] && [ $counted -eq 0 ]
