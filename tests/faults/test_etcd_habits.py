@@ -61,6 +61,18 @@ def test_clients_and_peers_use_unix_sockets(make_cluster: MakeCluster) -> None:
     assert subprocess.check_output(["etcdctl", "--endpoints", endpoint, "get", "k"], timeout=30) == b"k\nkept\n"
 
 
+def test_a_watch_may_start_before_the_first_election(make_cluster: MakeCluster) -> None:
+    first, second = make_cluster(2, start=False).nodes
+    first.start().wait_logged("ready to serve")
+    body, headers = b'{"create_request":{"key":"aw=="}}', {"Grpc-Metadata-Hasleader": "true"}
+    request = urllib.request.Request(first.client_url + "/v3/watch", body, headers)
+    with urllib.request.urlopen(request, timeout=20) as stream:
+        assert json.loads(stream.readline())["result"]["created"]
+        second.start().wait_healthy()
+        V3(second).put("k", "v")
+        assert json.loads(stream.readline())["result"]["events"]
+
+
 def test_a_member_may_change_its_name(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(2)
     node, other = cluster.nodes

@@ -8,6 +8,10 @@ namespace {
 constexpr size_t kIdempotencyKeyMax = 128;
 constexpr int kElectionsWithoutLeader = 3;
 
+/// etcd accepts no client before its first election, so a watch that starts together with a new cluster does not expect
+/// "no leader". Such a stream is admitted, and on_wake() ends it if the election fails. Revision 1 is the empty store.
+bool awaits_first_leader(const ClusterView& view) { return view.leader_changes == 0 && view.store.revision == 1; }
+
 }  // namespace
 
 Status as_seen_by_client(Status status) {
@@ -53,7 +57,7 @@ void UnaryHandler::on_reply(Reply&& reply) {
 
 bool StreamHandler::open() {
   if (opened_) return true;
-  if (!admit()) return false;
+  if (wants_leader() && !awaits_first_leader(rpc_.backend().cluster_view()) && !admit()) return false;
   opened_ = true;
   if (wants_leader()) rpc_.wake_after(settings_.election_timeout);
   return true;
