@@ -74,18 +74,6 @@ class AuditedFields {
   int fields_ = 0;
 };
 
-/// etcd's clients expect the refusal of a watch in this message.
-Bytes refused_watch_response(const Status& refusal) {
-  etcdserverpb::WatchResponse response;
-  response.mutable_header();
-  response.set_watch_id(-1);
-  response.set_created(true);
-  response.set_canceled(true);
-  response.set_cancel_reason("rpc error: code = " + std::string(code_name(refusal.code())) +
-                             " desc = " + refusal.message());
-  return Bytes(response.SerializeAsString());
-}
-
 }  // namespace
 
 /// An RPC that is audited, or that waits for its admission. Its handler is made only after that.
@@ -155,10 +143,10 @@ class Gate::GuardedRpc final : public RpcHandler {
 
   void on_decision(const Status& decision) {
     if (audited_) audited_->set_user(current_policy(gate_.backend_), rpc_.caller(), admission_);
-    if (!decision.is_ok()) {
-      if (is_watch() && decision.code() != Code::kUnavailable) rpc_.send(refused_watch_response(decision));
-      return rpc_.finish(decision);
-    }
+    // As in etcd, a watch stream stays open and the node cancels each watch with the reason. Clients look for
+    // it there, and etcd's Go client hangs if the stream ends right after such a message.
+    const bool node_refuses = is_watch() && decision == current_policy(gate_.backend_).refusal(rpc_.caller());
+    if (!decision.is_ok() && !node_refuses) return rpc_.finish(decision);
     handler_ = make_(rpc_);
     *all_waiting_bytes_ -= std::exchange(waiting_bytes_, 0);
     for (const std::string& message : std::exchange(waiting_, {}))

@@ -95,6 +95,12 @@ def test_enabling_ends_what_was_opened_before(make_cluster: Any) -> None:
     assert Http(metrics_port, root.credentials).request("GET", "/metrics").status == 200
 
 
+def test_a_watch_without_a_user_is_told_why(make_cluster: Any) -> None:
+    node, _ = start(make_cluster)
+    command = ["etcdctl", "--endpoints", node.client_url, "watch", "/a"]
+    assert NO_USER in subprocess.run(command, capture_output=True, text=True, timeout=20, check=False).stderr
+
+
 def test_a_follower_that_is_behind_accepts_new_users_and_tokens(make_cluster: Any) -> None:
     cluster = make_cluster(3, "--bcrypt-cost=4")
     leader, behind = cluster.leader(), cluster.followers()[0]

@@ -3,12 +3,13 @@
 import itertools
 import random
 import re
+import time
 from typing import Any
 
 import pytest
 from auth_clients import BAD_PASSWORD, BAD_TOKEN, DENIED, NO_USER, Grpc, Http, basic, error_of, gateway_paths, methods
 from auth_model import CALLERS, DIRECTORIES, GRANTS, LEASED_KEYS, OWN_RUN, REQUESTS, Caller, Request, run_rights
-from cluster import REPOSITORY, Cluster, Node, free_ports
+from cluster import REPOSITORY, Cluster, Node, free_ports, wait_for
 from tcpstore import Closed, TcpStoreClient
 from v3 import encode
 
@@ -103,6 +104,16 @@ def disagreement(client: Any, request: Request, caller: Caller, proof: str) -> s
     return "" if error == expected else error or "allowed"
 
 
+def restarts_from_snapshot(node: Node, other: Node) -> bool:
+    """Members cut their logs about every two seconds, and do not show when."""
+    node.kill()
+    writer, end = Http(other.client_port, tls=other.tls), time.monotonic() + 2
+    while time.monotonic() < end:
+        writer.call("KV/Put", {"key": encode("filler")})
+    node.start().wait_healthy().read("/")
+    return "installed a snapshot" in node.log_path.read_text()
+
+
 def test_the_matrix_has_every_rpc_and_route(make_cluster: Any) -> None:
     metrics = make_cluster(1).nodes[0].get("/metrics").body.decode()
     labels = re.findall(r'grpc_server_started_total\{grpc_method="(\w+)",grpc_service="[\w.]*\.(\w+)"', metrics)
@@ -133,8 +144,8 @@ def test_every_cell_agrees_with_the_model(make_cluster: Any, figure: Any, is_ful
     matrix.add_users(leader)
     matrix.check(leader, parts[0])
     matrix.check(follower, parts[1])
-    late.start().wait_logged("installed a snapshot")
-    matrix.check(late.wait_healthy(), parts[2])
+    wait_for("a snapshot is installed", lambda: restarts_from_snapshot(late, leader), 60)
+    matrix.check(late, parts[2])
     for node in cluster.nodes:
         node.kill()
     matrix.check(cluster.start().nodes[0], parts[3])
