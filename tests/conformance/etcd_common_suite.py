@@ -19,6 +19,7 @@ import time
 import foreign
 
 KNOWN = {
+    r"^TestMember(Add|Remove)/(\w+/)?StrictReconfigCheck/NoWaitForQuorum/Peer": "etcd refuses changes until peers were connected for 5 s; we do not wait that long",
     r"^TestAuthLeaseLeases$": "we list the leases that a user may see; etcd refuses the whole list if there is any other",
     r"/no_password_without_noPassword_set$": "we refuse an empty password; a user without one needs --no-password",
 }
