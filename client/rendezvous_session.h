@@ -43,7 +43,7 @@ namespace rallypoint::client {
 
 class RendezvousSession {
  public:
-  /// What the channel must be told (ChannelOptions) for the fence to hold: a dead connection is known before the server knows.
+  /// Upper limits for the fields of ChannelOptions; its shorter default keepalive of 6 s stays in effect.
   static constexpr Duration kKeepalive = liveness::kPingInterval, kKeepaliveTimeout = liveness::kPingTimeout;
   /// tick() must come at least so often while is_member(): a longer gap counts as time in which anything may have happened.
   static constexpr Duration kTick = liveness::kAgentTick;

@@ -2,7 +2,7 @@
 // It has no clock, no I/O, no threads, no logging and no randomness but its seed: the same events give the
 // same outputs, byte for byte.
 //
-// Owned by the core loop; not thread safe. step() never blocks, is total (any well-formed message in any
+// Owned by the node loop; not thread safe. step() never blocks, is total (any well-formed message in any
 // state) and finishes its work before it returns. Input from peers can never make it abort; a broken
 // invariant does.
 //

@@ -169,7 +169,7 @@ Answer RunBook::ask(Kind kind, std::string_view bytes) const {
       return with(v1::WatchRequest(),
                   [](const Run& run, const auto& request) { return run.ask_watch(request); });
     case Kind::kDescribe:
-      return with(v1::DescribeRequest(), [](const Run& run, const auto& request) { return run.describe(request); });
+      return with(v1::DescribeRequest(), [&](const Run& run, const auto& request) { return run.describe(request, now_); });
     case Kind::kLeave:
     case Kind::kClose:
     case Kind::kReopen:

@@ -46,6 +46,8 @@ class RunBook final : public Part {
   void collect_changes(storage::WriteBatch& batch) override;
   [[nodiscard]] uint64_t digest() const override;
 
+  /// Sets the time of the newest applied entry, from which Describe counts remaining times.
+  void set_time(Instant now) { now_ = now; }
   /// Deletes a closed run with all its rows, because its job was forgotten. Does nothing if the run is open.
   void forget(std::string_view run, Touched& touched);
   /// In place of advance(), which can't process them: closes the runs that have a due deadline, and forgets closed ones.
@@ -78,6 +80,7 @@ class RunBook final : public Part {
 
   Runs runs_;
   RunWorld world_;
+  Instant now_;
   std::set<std::pair<int64_t, std::string_view>> deadlines_;  ///< of runs; views of their ids
   // The digest is of rows, which are made when somebody asks for it or for them.
   mutable std::vector<Entry*> changed_;

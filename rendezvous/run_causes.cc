@@ -1,7 +1,7 @@
-// Run: the root cause of a broken round and the restart budget, by the rules of cluster version 3.
+// Run: the root cause of a broken round, the failures of nodes, and the restart budget.
 //
 // When a machine dies, the workers of all other nodes fail at once, and the death is noticed seconds later.
-// So a failed worker is at first only the provisional cause:
+// So from cluster version 3 on, a failed worker is at first only the provisional cause:
 //
 //   a worker fails --> provisional --+-- a node of the round is lost ------> final: that node
 //                                    +-- a node says it was stopped first -> final: that node, no failure
@@ -24,6 +24,44 @@ constexpr int64_t kRefillMs = 3'600'000;
 constexpr int64_t kBlamedRejoinMs = 5000;
 
 }  // namespace
+
+/// Counts a failure of the node. Too many within the flap window start its cool-down.
+void Run::note_failure(NodeRecord& record) {
+  const v1::RunConfig& config = row_.config();
+  roster_.edit(record, [&](v1::Member& row) {
+    auto& failures = *row.mutable_failures_us();
+    const int64_t from = now_us() - config.flap_window_ms() * 1000;
+    failures.erase(failures.begin(),
+                   std::find_if(failures.begin(), failures.end(), [&](int64_t at) { return at > from; }));
+    // Only the newest flap_failures are kept.
+    if (failures.size() >= static_cast<int>(config.flap_failures()))
+      failures.erase(failures.begin(),
+                     failures.begin() + 1 + failures.size() - static_cast<int>(config.flap_failures()));
+    failures.Add(now_us());
+    if (config.cool_down_ms() != 0 && failures.size() >= static_cast<int>(config.flap_failures()))
+      row.set_excluded_until_us(now_us() + config.cool_down_ms() * 1000);
+  });
+}
+
+/// Takes back the node's newest failure, because it was the consequence of another one.
+void Run::revoke_failure(NodeRecord& record) {
+  roster_.edit(record, [&](v1::Member& row) {
+    if (row.failures_us_size() != 0) row.mutable_failures_us()->RemoveLast();
+    if (row.failures_us_size() < static_cast<int>(row_.config().flap_failures()))
+      row.clear_excluded_until_us();
+  });
+}
+
+/// Makes this node the culprit of the broken round if its cause is more certain. Returns whether it did.
+bool Run::set_root_cause(const NodeRecord& record, const std::string& reason, Doubt doubt) {
+  if (row_.state() != v1::FORMING || !row_.broken() || row_.cause_doubt() <= doubt) return false;
+  row_.set_cause_doubt(doubt);
+  if (NodeRecord* before = roster_.find(row_.culprit())) revoke_failure(*before);
+  row_.set_cause(reason);
+  row_.set_culprit(record.row.node().name());
+  world_.touched->push_back(row_key(row_.id()));  // The job copies the cause.
+  return true;
+}
 
 /// Copies the cause to fields that outlast the start of the next round.
 void Run::record_end(v1::RoundEnd::Kind kind) {
@@ -52,15 +90,15 @@ v1::RoundEnd Run::round_end() const {
 }
 
 /// Marks the cause of the round that has just broken as provisional. `reporter` was seated in that round.
-void Run::doubt_cause(Doubt doubt, const Member& reporter) {
+void Run::mark_cause_provisional(Doubt doubt, const NodeRecord& reporter) {
   row_.set_cause_doubt(doubt);
   if (!has_version_3()) return;
-  // Twice the limit, because a new leader gives every agent its full time again.
-  row_.set_cause_final_us(now_.now.us + 2 * patience(reporter.row).silent_ms() * 1000);
+  // Twice the limit, because a new leader restarts every agent's silence limit.
+  row_.set_cause_final_us(now_us() + 2 * patience(reporter.row).silent_ms() * 1000);
 }
 
 bool Run::is_culprit_seated() const {
-  const Member* culprit = find(row_.culprit());
+  const NodeRecord* culprit = roster_.find(row_.culprit());
   return culprit != nullptr && culprit->row.state() == v1::SEATED;
 }
 
@@ -69,13 +107,13 @@ void Run::finalize_cause() {
   row_.clear_cause_final_us();
   world_.touched->push_back(row_key(row_.id()));
   if (!is_culprit_seated()) return;
-  const int64_t until_us = now_.now.us + std::min(row_.config().rejoin_ms(), kBlamedRejoinMs) * 1000;
+  const int64_t until_us = now_us() + std::min(row_.config().rejoin_ms(), kBlamedRejoinMs) * 1000;
   row_.set_rejoin_until_us(std::max(row_.rejoin_until_us(), until_us));
 }
 
 /// A node of the broken round is gone before it has rejoined. Decides whether that is the root cause.
-void Run::reconsider_cause(Member& member, const std::string& cause, Departure departure) {
-  const bool is_culprit = row_.culprit() == member.row.node().name();
+void Run::reconsider_cause(NodeRecord& record, const std::string& cause, Departure departure) {
+  const bool is_culprit = row_.culprit() == record.row.node().name();
   const bool is_lost = departure == Departure::kLost;
   // The workers that failed during a resize may have failed because of this node.
   const bool explains_resize = is_lost && row_.ended_kind() == v1::RoundEnd::RESIZED;
@@ -87,11 +125,11 @@ void Run::reconsider_cause(Member& member, const std::string& cause, Departure d
   if (replaces) {
     finalize_cause();
     // A dying machine may still report its own worker. Both facts help the reader.
-    blame(member, is_culprit ? cause + "; before that, " + row_.cause() : cause, kLost);
+    set_root_cause(record, is_culprit ? cause + "; before that, " + row_.cause() : cause, kLost);
     record_end(is_lost ? v1::RoundEnd::NODE_LOST : v1::RoundEnd::NODE_LEFT);
   }
   if (is_lost) {
-    note_failure(member);
+    note_failure(record);
   } else if (replaces) {
     row_.set_failures(row_.failures() - 1);
     row_.clear_backoff_until_us();
@@ -100,24 +138,24 @@ void Run::reconsider_cause(Member& member, const std::string& cause, Departure d
 }
 
 void Run::settle_cause() {
-  const uint32_t unheard = counts_.seated - (is_culprit_seated() ? 1 : 0);
-  if (unheard == 0 || row_.cause_final_us() <= now_.now.us) finalize_cause();
+  const uint32_t unheard = counts().seated - (is_culprit_seated() ? 1 : 0);
+  if (unheard == 0 || row_.cause_final_us() <= now_us()) finalize_cause();
   if (row_.failures() <= row_.config().restart_budget()) row_.clear_over_budget();  // the budget was raised
   if (row_.over_budget() && row_.cause_final_us() == 0) close_over_budget();
 }
 
 void Run::close_over_budget() {
-  shut("rallypoint",
-       "the restart budget of " + std::to_string(row_.config().restart_budget()) +
-           " is spent; at last: " + row_.cause(),
-       false);
+  close_run("rallypoint",
+            "the restart budget of " + std::to_string(row_.config().restart_budget()) +
+                " is spent; at last: " + row_.cause(),
+            false);
 }
 
 void Run::refill_budget() {
   if (!has_version_3() || row_.state() != v1::RUNNING) return;
   // The time that it takes to detect a hang is no evidence of a healthy round.
-  if (row_.refill_us() == 0) row_.set_refill_us(now_.now.us + (kRefillMs + row_.config().hang_ms()) * 1000);
-  while (row_.failures() != 0 && row_.refill_us() <= now_.now.us) {
+  if (row_.refill_us() == 0) row_.set_refill_us(now_us() + (kRefillMs + row_.config().hang_ms()) * 1000);
+  while (row_.failures() != 0 && row_.refill_us() <= now_us()) {
     row_.set_failures(row_.failures() - 1);
     row_.set_refill_us(row_.refill_us() + kRefillMs * 1000);
   }

@@ -1,5 +1,7 @@
 #include "rendezvous/run_config.h"
 
+#include "raft/base/liveness.h"
+
 namespace rallypoint::rendezvous {
 namespace {
 
@@ -28,8 +30,8 @@ Result<v1::RunConfig> merged_config(const v1::RunConfig& base, const v1::RunConf
   RALLY_FIELD(max_nodes, all.min_nodes(), 1, 100'000);
   RALLY_FIELD(last_call_ms, 30'000, 0, kDay);
   RALLY_FIELD(join_timeout_ms, 600'000, 1, 30 * kDay);
-  RALLY_FIELD(heartbeat_ms, 12'000, 100, kDay);
-  RALLY_FIELD(reconnect_ms, 3'000, 0, kDay);
+  RALLY_FIELD(heartbeat_ms, liveness::kRunHeartbeatMs, 100, kDay);
+  RALLY_FIELD(reconnect_ms, liveness::kRunReconnectMs, 0, kDay);
   RALLY_FIELD(restart_budget, 100, 0, 1'000'000);
   RALLY_FIELD(backoff_ms, 0, 0, kDay);
   RALLY_FIELD(backoff_max_ms, 300'000, 0, kDay);

@@ -1,4 +1,4 @@
-// Run: the public events. Each one checks the request, changes members and the state of the run, and then the
+// Run: the public events. Each one checks the request, changes nodes and the state of the run, and then the
 // run settles.
 #include <optional>
 
@@ -31,7 +31,7 @@ std::string dialect_text(const std::string& dialect) {
 template <class Change>
 Status Run::take_event(const Moment& moment, Change&& change) {
   RALLY_CHECK(!std::exchange(in_event_, true), "an event inside another one, run", row_.id());
-  now_ = moment;
+  event_time_ = moment.now;
   waiting_for_.reset();
   row_.set_changed_wall_us(moment.wall_us);
   row_changed_ = true;
@@ -47,48 +47,59 @@ Status Run::join(const v1::JoinRequest& request, const Moment& moment) {
   bool has_replaced = false;
   const Status status = take_event(moment, [&]() -> Result<Next> {
     RALLY_RETURN_IF_ERROR(check_join(request));
-    if (request.after_round() == 0) {
-      wanted = merged_config({}, request.config()).value();
-      if (all_there() == 0) *row_.mutable_config() = *wanted;
-      if (wanted->SerializeAsString() == row_.config().SerializeAsString()) wanted.reset();
-    }
+    if (request.after_round() == 0) wanted = offer_config(request.config());
     auto found = find_or_add(node.name());
     if (!found.is_ok()) return found.status();
-    Member& member = **found;
-    if (is_there(member) && member.row.node().incarnation() != node.incarnation()) {
-      if (!request.take_over() && member.row.state() != v1::DONE) {
-        challenge(member, node);
-        note_wanted(member, wanted);
+    NodeRecord& record = **found;
+    if (record.is_present() && record.row.node().incarnation() != node.incarnation()) {
+      if (!request.take_over() && record.row.state() != v1::DONE) {
+        challenge(record, node);
+        set_requested_config(record, wanted);
         return Next::kSettle;
       }
       has_replaced = true;
-      // The agent that waited for the name is told that it is taken.
-      edit(member, [](v1::Member& row) { row.clear_challenger(), row.clear_challenge_until_us(); });
-      gone(member, Code::kAlreadyExists, "was replaced by another agent of its name, at " + node.address(),
-           member.row.state() == v1::SEATED ? Departure::kLost : Departure::kLeft);
+      evict_for(record, node);
       return Next::kSettle;
     }
-    if (member.row.state() == v1::SEATED && row_.state() == v1::RUNNING) {
+    if (record.row.state() == v1::SEATED && row_.state() == v1::RUNNING) {
       if (request.after_round() < row_.last_round())
         return Next::kNothing;  // it asks again for the seat that it has
-      // It may have heard of newcomers before another member finished.
-      if (is_resizing() || (counts_.ready != 0 && counts_.promised == 0)) {
-        break_round(resize_cause(), "", v1::RoundEnd::RESIZED);
-      } else {
-        // Its workers failed. When one node dies the workers of all others fail, and any of them may be the
-        // first to come.
-        break_round("node " + node.name() + " asked for a new round", "", v1::RoundEnd::ASKED);
-        doubt_cause(kAsked, member);
-      }
+      break_round_on_request(record);
     }
     return admit(request, wanted);
   });
   if (!status.is_ok() || !has_replaced) return status;
   // The new agent comes in an event of its own: without the old one the run may have completed a round,
   // forgotten the node, or closed.
-  RALLY_CHECK(!RALLY_SERVER_BUG(kTakeOverKeepsNode) || find(node.name()) != nullptr,
+  RALLY_CHECK(!RALLY_SERVER_BUG(kTakeOverKeepsNode) || roster_.find(node.name()) != nullptr,
               "a forgotten node is used:", node.name());
   return take_event(moment, [&] { return admit(request, wanted); });
+}
+
+/// An empty run takes the config of a new agent at once. Returns that config if the run has another one.
+std::optional<v1::RunConfig> Run::offer_config(const v1::RunConfig& requested) {
+  v1::RunConfig config = merged_config({}, requested).value();
+  if (nodes_present() == 0) *row_.mutable_config() = config;
+  if (config.SerializeAsString() == row_.config().SerializeAsString()) return std::nullopt;
+  return config;
+}
+
+/// Removes the node's agent, and any challenger, because the agent `node` takes the name over.
+void Run::evict_for(NodeRecord& record, const v1::Node& node) {
+  roster_.edit(record, clear_challenge);
+  remove_agent(record, Code::kAlreadyExists,
+               "was replaced by another agent of its name, at " + node.address(),
+               record.row.state() == v1::SEATED ? Departure::kLost : Departure::kLeft);
+}
+
+/// A seated agent has asked for the next round.
+void Run::break_round_on_request(NodeRecord& record) {
+  // It may have heard of newcomers before another node finished.
+  if (is_resizing() || (counts().ready != 0 && counts().promised == 0))
+    return break_round(resize_cause(), "", v1::RoundEnd::RESIZED);
+  // Its workers have failed. When one node dies, the workers of all others fail, so this one is not blamed.
+  break_round("node " + record.row.node().name() + " asked for a new round", "", v1::RoundEnd::ASKED);
+  mark_cause_provisional(kAsked, record);
 }
 
 Status Run::check_join(const v1::JoinRequest& request) {
@@ -97,7 +108,7 @@ Status Run::check_join(const v1::JoinRequest& request) {
                                        row_.job_key() + "\", yours \"" + request.job_key() +
                                        "\"): use another run id, or the same job_key if they are one job");
   if (row_.state() == v1::CLOSED) return closed_status();
-  if (all_there() == 0 || row_.dialect().empty()) row_.set_dialect(request.dialect());
+  if (nodes_present() == 0 || row_.dialect().empty()) row_.set_dialect(request.dialect());
   if (row_.dialect() != request.dialect())
     return Status::failed_precondition("the nodes of run \"" + row_.id() + "\" exchange their ranks as " +
                                        dialect_text(row_.dialect()) + " does, and this one as " +
@@ -115,13 +126,13 @@ Result<Run::Next> Run::admit(const v1::JoinRequest& request, const std::optional
   if (row_.state() == v1::CLOSED) return closed_status();  // the round that broke was one failure too many
   auto found = find_or_add(node.name());
   if (!found.is_ok()) return found.status();
-  Member& member = **found;
-  const bool is_new_agent = !is_there(member) || member.row.node().incarnation() != node.incarnation();
-  enter(member, node);
-  if (is_new_agent) note_wanted(member, wanted);
+  NodeRecord& record = **found;
+  const bool is_new_agent = !record.is_present() || record.row.node().incarnation() != node.incarnation();
+  enqueue_agent(record, node);
+  if (is_new_agent) set_requested_config(record, wanted);
   if (has_version_3() && row_.state() == v1::FORMING && request.after_round() != 0 &&
       request.after_round() == row_.last_round())
-    edit(member, [](v1::Member& row) {
+    roster_.edit(record, [](v1::Member& row) {
       row.set_survivor(true);
       if (!row.has_challenger())
         row.clear_wanted();  // a launch that was refused before the upgrade may have left it
@@ -129,87 +140,90 @@ Result<Run::Next> Run::admit(const v1::JoinRequest& request, const std::optional
   return Next::kSettle;
 }
 
-void Run::note_wanted(Member& member, const std::optional<v1::RunConfig>& wanted) {
-  if (!wanted && !member.row.has_wanted()) return;
-  edit(member, [&](v1::Member& row) { wanted ? void(*row.mutable_wanted() = *wanted) : row.clear_wanted(); });
+void Run::set_requested_config(NodeRecord& record, const std::optional<v1::RunConfig>& wanted) {
+  if (!wanted && !record.row.has_wanted()) return;
+  roster_.edit(record,
+               [&](v1::Member& row) { wanted ? void(*row.mutable_wanted() = *wanted) : row.clear_wanted(); });
 }
 
-void Run::enter(Member& member, const v1::Node& node) {
+/// Makes the agent wait for a seat: it becomes WAITING, or SPARE if the running round is full.
+void Run::enqueue_agent(NodeRecord& record, const v1::Node& node) {
   // An agent that asks again keeps its place in the queue and its time.
-  const bool again = (member.row.state() == v1::WAITING || member.row.state() == v1::SPARE) &&
-                     member.row.node().incarnation() == node.incarnation();
-  const bool room = row_.state() != v1::RUNNING || counts_.seated + counts_.ready < row_.config().max_nodes();
+  const bool again = (record.row.state() == v1::WAITING || record.row.state() == v1::SPARE) &&
+                     record.row.node().incarnation() == node.incarnation();
+  const bool room =
+      row_.state() != v1::RUNNING || counts().seated + counts().ready < row_.config().max_nodes();
   const int64_t delay_ms =
       std::min(row_.config().last_call_ms(), row_.config().reconnect_ms() + kNewcomerStaysMs);
   const bool is_delayed = has_version_3() && row_.state() == v1::RUNNING && delay_ms != 0;
-  edit(member, [&](v1::Member& row) {
+  roster_.edit(record, [&](v1::Member& row) {
     *row.mutable_node() = node;
     row.clear_gone_reason();
     row.clear_gone_code();
     if (again) return;
     row.set_state(room ? v1::WAITING : v1::SPARE);
-    if (is_delayed) row.set_announce_us(now_.now.us + delay_ms * 1000);
+    if (is_delayed) row.set_announce_us(now_us() + delay_ms * 1000);
     row.set_join_order(row_.joins() + 1);
-    row.set_joined_us(now_.now.us);
-    row.clear_promise_until_us();
-    row.clear_promise_reason();
+    set_waiting_since(row, now_us());
+    clear_promise(row);
     row.clear_decision();
   });
   if (again) return;
   row_.set_joins(row_.joins() + 1);
   world_.entered.push_back({row_.id(), node.name(), node.incarnation()});
-  touch(member);
+  wake(record);
 }
 
-/// Two agents have one name. The first one keeps it while it lives; that is known when its time is up.
-void Run::challenge(Member& member, const v1::Node& node) {
-  const Patience patience = this->patience(member.row);
-  const int64_t until = now_.now.us + liveness::kChallengeExtra.us + patience.silent_ms() * 1000;
+/// A second agent claims the name of a node. It gets the name if the first is lost within the silence limit.
+void Run::challenge(NodeRecord& record, const v1::Node& node) {
+  const Patience patience = this->patience(record.row);
+  const int64_t until = now_us() + liveness::kChallengeExtra.us + patience.silent_ms() * 1000;
   const bool again =
-      member.row.has_challenger() && member.row.challenger().incarnation() == node.incarnation();
-  edit(member, [&](v1::Member& row) {
+      record.row.has_challenger() && record.row.challenger().incarnation() == node.incarnation();
+  roster_.edit(record, [&](v1::Member& row) {
     *row.mutable_challenger() = node;
     if (!again) row.set_challenge_until_us(until);
   });
   world_.entered.push_back({row_.id(), node.name(), node.incarnation()});
-  touch(member);  // an earlier challenger is told that it has lost
+  wake(record);  // an earlier challenger is told that it has lost
 }
 
 /// The challenger does not get the name, so the config that it asked for must not take effect.
 void Run::dismiss_challenger(v1::Member& row) const {
-  row.clear_challenger();
-  row.clear_challenge_until_us();
+  clear_challenge(row);
   if (has_version_3()) row.clear_wanted();
 }
 
-/// True if the agent only waited for the place of another one of its name, and does so no more.
+/// Dismisses this agent if it is the node's challenger, and returns whether it was.
 bool Run::withdraw_challenge(std::string_view node, uint64_t incarnation) {
-  Member* member = find(node);
-  if (member == nullptr || incarnation == 0 || !member->row.has_challenger() ||
-      member->row.challenger().incarnation() != incarnation)
+  NodeRecord* record = roster_.find(node);
+  if (record == nullptr || incarnation == 0 || !record->row.has_challenger() ||
+      record->row.challenger().incarnation() != incarnation)
     return false;
-  edit(*member, [&](v1::Member& row) { dismiss_challenger(row); });
-  touch(*member);
+  roster_.edit(*record, [&](v1::Member& row) { dismiss_challenger(row); });
+  wake(*record);
   return true;
 }
 
 Status Run::leave(const v1::LeaveRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
     if (withdraw_challenge(request.node(), request.incarnation())) return Next::kNothing;
-    auto found = present(request.node(), request.incarnation());
+    auto found = find_agent(request.node(), request.incarnation());
     if (!found.is_ok()) return found.status();
-    Member& member = **found;
-    if (member.row.state() == v1::DONE) return Next::kNothing;
-    if (!request.finished() || member.row.state() != v1::SEATED || row_.state() != v1::RUNNING) {
-      gone(member, Code::kCancelled, "left" + (request.reason().empty() ? "" : ": " + request.reason()),
-           was_stopped_first(request) ? Departure::kStoppedFirst : Departure::kLeft);
+    NodeRecord& record = **found;
+    if (record.row.state() == v1::DONE) return Next::kNothing;
+    if (!request.finished() || record.row.state() != v1::SEATED || row_.state() != v1::RUNNING) {
+      remove_agent(record, Code::kCancelled,
+                   "left" + (request.reason().empty() ? "" : ": " + request.reason()),
+                   was_stopped_first(request) ? Departure::kStoppedFirst : Departure::kLeft);
       return Next::kSettle;
     }
-    edit(member, [](v1::Member& row) {
-      row.set_state(v1::DONE), row.clear_promise_until_us(), row.clear_promise_reason();
+    roster_.edit(record, [](v1::Member& row) {
+      row.set_state(v1::DONE);
+      clear_promise(row);
     });
-    touch(member);
-    if (counts_.seated == 0) shut(request.node(), "all nodes have finished", true);
+    wake(record);
+    if (counts().seated == 0) close_run(request.node(), "all nodes have finished", true);
     return Next::kSettle;
   });
 }
@@ -217,11 +231,11 @@ Status Run::leave(const v1::LeaveRequest& request, const Moment& moment) {
 void Run::lost(const v1::Lost& lost, const Moment& moment) {
   (void)take_event(moment, [&]() -> Result<Next> {
     if (withdraw_challenge(lost.node(), lost.incarnation())) return Next::kNothing;
-    Member* member = find(lost.node());
-    if (member == nullptr || !is_there(*member) || member->row.node().incarnation() != lost.incarnation())
+    NodeRecord* record = roster_.find(lost.node());
+    if (record == nullptr || !record->is_present() || record->row.node().incarnation() != lost.incarnation())
       return Next::kNothing;
-    if (member->row.state() == v1::DONE) return Next::kNothing;  // its work is done, so the round goes on
-    gone(*member, Code::kAborted, "was lost: " + lost.reason(), Departure::kLost);
+    if (record->row.state() == v1::DONE) return Next::kNothing;  // its work is done, so the round goes on
+    remove_agent(*record, Code::kAborted, "was lost: " + lost.reason(), Departure::kLost);
     return Next::kSettle;
   });
 }
@@ -236,10 +250,10 @@ Status Run::fail(const v1::FailRequest& request, const Moment& moment) {
       return Status::failed_precondition("round " + std::to_string(request.round()) + " of run \"" +
                                          row_.id() + "\" is over; the newest is " +
                                          std::to_string(row_.last_round()));
-    auto found = present(request.node(), 0);
+    auto found = find_agent(request.node(), 0);
     if (!found.is_ok()) return found.status();
-    Member& member = **found;
-    if (member.row.last_round() != request.round())
+    NodeRecord& record = **found;
+    if (record.row.last_round() != request.round())
       return Status::failed_precondition("node \"" + request.node() + "\" had no seat in round " +
                                          std::to_string(request.round()));
     const std::string reason = "a worker on node " + request.node() + " failed" +
@@ -249,9 +263,9 @@ Status Run::fail(const v1::FailRequest& request, const Moment& moment) {
       break_round(resize_cause() + "; meanwhile " + reason, "", v1::RoundEnd::RESIZED);
     } else if (row_.state() == v1::RUNNING) {
       break_round(reason, request.node(), v1::RoundEnd::WORKER_FAILED);
-      doubt_cause(kWorkerFailed, member);
-    } else if (blame(member, reason, kWorkerFailed)) {
-      note_failure(member);
+      mark_cause_provisional(kWorkerFailed, record);
+    } else if (set_root_cause(record, reason, kWorkerFailed)) {
+      note_failure(record);
       record_end(v1::RoundEnd::WORKER_FAILED);
     }
     return Next::kSettle;
@@ -263,10 +277,10 @@ Status Run::promise(const v1::PromiseRequest& request, const Moment& moment) {
     if (request.for_ms() < 0 || request.for_ms() > kPromiseMsMax)
       return Status::invalid_argument("for_ms is " + std::to_string(request.for_ms()) +
                                       "; allowed are 0 to " + std::to_string(kPromiseMsMax));
-    auto found = present(request.node(), request.incarnation());
+    auto found = find_agent(request.node(), request.incarnation());
     if (!found.is_ok()) return found.status();
     if ((*found)->row.state() == v1::DONE) return Next::kNothing;
-    edit(**found, [&](v1::Member& row) {
+    roster_.edit(**found, [&](v1::Member& row) {
       row.set_promise_until_us(request.for_ms() == 0 ? 0 : moment.now.us + request.for_ms() * 1000);
       row.set_promise_reason(request.for_ms() == 0 ? "" : request.reason());
     });
@@ -282,7 +296,7 @@ Status Run::health(const v1::HealthRequest& request, const Moment& moment) {
                                       std::to_string(30 * kPromiseMsMax));
     auto found = find_or_add(request.node());
     if (!found.is_ok()) return found.status();
-    edit(**found, [&](v1::Member& row) {
+    roster_.edit(**found, [&](v1::Member& row) {
       const bool was_parked = row.unhealthy();
       row.set_unhealthy(!request.healthy());
       row.set_health_reason(request.healthy() ? "" : request.reason());
@@ -291,7 +305,7 @@ Status Run::health(const v1::HealthRequest& request, const Moment& moment) {
                                   : moment.now.us +
                                         (request.valid_ms() == 0 ? kHealthMs : request.valid_ms()) * 1000);
       if (request.healthy() && was_parked)
-        row.set_joined_us(moment.now.us);  // the time for which it was parked does not count as waiting
+        set_waiting_since(row, moment.now.us);  // the time for which it was parked does not count as waiting
     });
     return Next::kSettle;
   });
@@ -300,7 +314,7 @@ Status Run::health(const v1::HealthRequest& request, const Moment& moment) {
 Status Run::close(const v1::CloseRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
     if (row_.state() == v1::CLOSED) return Next::kNothing;
-    shut(request.by(), request.reason(), request.succeeded());
+    close_run(request.by(), request.reason(), request.succeeded());
     return Next::kSettle;
   });
 }
@@ -323,10 +337,13 @@ Status Run::reopen(const v1::ReopenRequest& request, const Moment& moment) {
     row_.clear_succeeded();
     clear_end();
     // The failures of its nodes belong to the time before it was closed.
-    for (auto& [name, member] : members_)
-      if (member.row.failures_us_size() != 0 || member.row.excluded_until_us() != 0)
-        edit(member, [](v1::Member& row) { row.clear_failures_us(), row.clear_excluded_until_us(); });
-    touch_all();
+    for (auto& [name, record] : roster_)
+      if (record.row.failures_us_size() != 0 || record.row.excluded_until_us() != 0)
+        roster_.edit(record, [](v1::Member& row) {
+          row.clear_failures_us();
+          row.clear_excluded_until_us();
+        });
+    wake_all();
     return Next::kSettle;
   });
 }
@@ -336,7 +353,7 @@ Status Run::configure(const v1::ConfigureRequest& request, const Moment& moment)
     auto config = merged_config(row_.config(), request.config());
     if (!config.is_ok()) return config.status();
     *row_.mutable_config() = std::move(*config);
-    forget_wanted();
+    on_config_changed();
     return Next::kSettle;
   });
 }
@@ -344,34 +361,36 @@ Status Run::configure(const v1::ConfigureRequest& request, const Moment& moment)
 void Run::expire(const Moment& moment) {
   // A last call or a back-off may be over.
   (void)take_event(moment, []() -> Result<Next> { return Next::kSettle; });
-  while (!deadlines_.empty() && deadlines_.begin()->first <= moment.now.us)
+  while (NodeRecord* record = roster_.first_due(moment.now.us))
     (void)take_event(moment, [&]() -> Result<Next> {
-      expire_member(*find(deadlines_.begin()->second));
+      expire_node(*record);
       return Next::kSettle;
     });
 }
 
-/// One of the member's deadlines has passed.
-void Run::expire_member(Member& member) {
-  const int64_t now = now_.now.us;
-  const bool was_parked = is_parked(member);
-  const bool is_late = row_.state() == v1::FORMING && member.row.state() == v1::WAITING && !was_parked &&
-                       member.row.joined_us() + row_.config().join_timeout_ms() * 1000 <= now;
-  edit(member, [&](v1::Member& row) {
-    const auto is_due = [&](int64_t at) { return at != 0 && at <= now; };
-    if (row.unhealthy() && is_due(row.health_until_us()))
-      row.set_unhealthy(false), row.clear_health_reason(), row.clear_health_until_us();
+/// One of the node's deadlines has passed.
+void Run::expire_node(NodeRecord& record) {
+  const int64_t now = now_us();
+  const bool was_parked = record.is_parked();
+  const auto is_due = [now](int64_t at) { return at != 0 && at <= now; };
+  const bool is_late = is_due(roster_.join_deadline(record));
+  roster_.edit(record, [&](v1::Member& row) {
+    if (row.unhealthy() && is_due(row.health_until_us())) {
+      row.set_unhealthy(false);
+      row.clear_health_reason();
+      row.clear_health_until_us();
+    }
     if (is_due(row.excluded_until_us())) row.clear_excluded_until_us();
-    if (is_due(row.promise_until_us())) row.clear_promise_until_us(), row.clear_promise_reason();
+    if (is_due(row.promise_until_us())) clear_promise(row);
     if (is_due(row.challenge_until_us())) dismiss_challenger(row);
     if (is_due(row.announce_us())) row.clear_announce_us();
-    if (was_parked && !row.unhealthy() && row.excluded_until_us() == 0) row.set_joined_us(now);
+    if (was_parked && !row.unhealthy() && row.excluded_until_us() == 0) set_waiting_since(row, now);
   });
-  touch(member);
+  wake(record);
   if (is_late)
-    gone(member, Code::kDeadlineExceeded,
-         "waited " + seconds_text(row_.config().join_timeout_ms() * 1000) + "; " + waiting_for(),
-         Departure::kLeft);
+    remove_agent(record, Code::kDeadlineExceeded,
+                 "waited " + seconds_text(row_.config().join_timeout_ms() * 1000) + "; " + waiting_for(),
+                 Departure::kLeft);
 }
 
 }  // namespace rallypoint::rendezvous

@@ -22,24 +22,33 @@ int64_t backoff_us(int64_t first_ms, int64_t most_ms, uint32_t failures) {
 
 }  // namespace
 
-/// Draws the conclusions of an event. Called by take_event() alone.
+/// Makes the transitions that an event has made due. Only take_event() calls it. The steps that may close the
+/// run or change its config come before a round can start.
 void Run::settle() {
   settle_cause();
-  begin_anew();
+  adopt_requested_config();
   close_if_abandoned();
-  promote();
+  promote_spares();
+  update_last_call();
   if (is_round_due()) {
-    complete();
-    forget(false);
+    start_round();
+    forget_absent_nodes(/*also_never_seated=*/false);
   }
-  news();
+  announce_newcomers();
   refill_budget();
+  row_.set_check_us(next_check_us());
+}
+
+/// When the run must settle again if no event comes; 0 = never.
+int64_t Run::next_check_us() const {
   int64_t next = row_.state() == v1::RUNNING ? row_.refill_us() : row_.cause_final_us();
   if (row_.state() == v1::FORMING && row_.last_call_us() != 0)
-    for (const int64_t at : {row_.last_call_us(), row_.short_call_us(), row_.backoff_until_us(), row_.rejoin_until_us()})
-      if (at > now_.now.us && (next == 0 || at < next)) next = at;
-  if (row_.empty_since_us() != 0 && row_.config().abandon_ms() != 0) next = row_.empty_since_us() + row_.config().abandon_ms() * 1000;
-  row_.set_check_us(next);
+    for (const int64_t at :
+         {row_.last_call_us(), row_.short_call_us(), row_.backoff_until_us(), row_.rejoin_until_us()})
+      if (at > now_us() && (next == 0 || at < next)) next = at;
+  if (row_.empty_since_us() != 0 && row_.config().abandon_ms() != 0)
+    next = row_.empty_since_us() + row_.config().abandon_ms() * 1000;
+  return next;
 }
 
 /// The only function that changes the state of a run. It resets what belongs to the state that ends.
@@ -62,157 +71,124 @@ void Run::change_state(v1::RunState to) {
   row_.clear_refill_us();
 }
 
-/// The agents of a job may all be killed and started again at once: then the run still has the old ones, for some seconds. When
-/// they are gone, and all that are there are new and asked for another config than the run's, theirs holds.
-void Run::begin_anew() {
-  if (counts_.wanting == 0 || counts_.wanting != all_there()) return;
-  if (has_version_3() && counts_.seated != 0) return;  // a seated agent is not new
+/// If a job is killed and launched again at once, the run still has the old agents for some seconds. When
+/// only new agents are left and all asked for another config, the run adopts that of the first.
+void Run::adopt_requested_config() {
+  if (counts().requesting_config == 0 || counts().requesting_config != nodes_present()) return;
+  if (has_version_3() && counts().seated != 0) return;  // a seated agent is not new
   const v1::Member* first = nullptr;
-  for (const auto& [name, member] : members_)
-    if (is_there(member) && (first == nullptr || member.row.join_order() < first->join_order())) first = &member.row;
+  for (const auto& [name, record] : roster_)
+    if (record.is_present() && (first == nullptr || record.row.join_order() < first->join_order()))
+      first = &record.row;
   *row_.mutable_config() = first->wanted();
-  forget_wanted();
+  on_config_changed();
 }
 
-void Run::forget_wanted() {
-  for (auto& [name, member] : members_) {
-    if (member.row.has_wanted()) edit(member, [](v1::Member& row) { row.clear_wanted(); });
-    schedule(member);
+void Run::on_config_changed() {
+  for (auto& [name, record] : roster_) {
+    if (record.row.has_wanted()) roster_.edit(record, [](v1::Member& row) { row.clear_wanted(); });
   }
-  world_.touched->push_back(row_key(row_.id()));  // its job follows the config, also without news
+  roster_.reschedule();
+  world_.touched->push_back(row_key(row_.id()));  // The job copies the config.
 }
 
-/// If all agents are lost or stopped at once, nobody ends the run, and callers that wait for the job's end would wait for ever.
+/// If all agents are lost or stopped at once, nobody ends the run, and callers that wait for the job's end
+/// would wait for ever.
 void Run::close_if_abandoned() {
   if (!is_empty()) return row_.set_empty_since_us(0);
-  if (row_.empty_since_us() == 0) row_.set_empty_since_us(now_.now.us);
+  if (row_.empty_since_us() == 0) row_.set_empty_since_us(now_us());
   const int64_t limit = row_.config().abandon_ms() * 1000;
-  if (limit == 0 || now_.now.us < row_.empty_since_us() + limit) return;
-  shut("rallypoint", "nobody has been there for " + seconds_text(limit) + (row_.cause().empty() ? "" : "; at last: " + row_.cause()), false);
+  if (limit == 0 || now_us() < row_.empty_since_us() + limit) return;
+  close_run("rallypoint",
+            "nobody has been there for " + seconds_text(limit) +
+                (row_.cause().empty() ? "" : "; at last: " + row_.cause()),
+            false);
   row_.set_empty_since_us(0);
 }
 
 /// A spare becomes a newcomer when there is room for it.
-void Run::promote() {
+void Run::promote_spares() {
   if (row_.state() != v1::RUNNING) return;
-  while (counts_.spares != 0 && counts_.seated + counts_.ready < row_.config().max_nodes()) {
-    Member* first = nullptr;
-    for (auto& [name, member] : members_)
-      if (member.row.state() == v1::SPARE && !is_parked(member) &&
-          (first == nullptr || member.row.join_order() < first->row.join_order()))
-        first = &member;
-    edit(*first, [&](v1::Member& row) { row.set_state(v1::WAITING), row.set_joined_us(now_.now.us); });
+  while (counts().spares != 0 && counts().seated + counts().ready < row_.config().max_nodes()) {
+    NodeRecord* first = nullptr;
+    for (auto& [name, record] : roster_)
+      if (record.row.state() == v1::SPARE && !record.is_parked() &&
+          (first == nullptr || record.row.join_order() < first->row.join_order()))
+        first = &record;
+    roster_.edit(*first, [&](v1::Member& row) {
+      row.set_state(v1::WAITING);
+      set_waiting_since(row, now_us());
+    });
   }
 }
 
-/// Members are told that somebody waits, and whether for a checkpoint; not how many in each moment, or a
-/// crowd of newcomers would wake a crowd of members each time. Once a member's work is done the others' is about to be: nobody stops
-/// them for a newcomer, nor for that member if it is started again.
-void Run::news() {
-  const bool newcomers = row_.state() == v1::RUNNING && counts_.ready > counts_.unannounced && finished() == 0;
-  const bool deferred = newcomers && counts_.promised != 0;
+/// Tells the seated agents whether newcomers wait, and whether a checkpoint defers the resize. A change of
+/// their number is not announced, or each newcomer would wake every agent. Once a node has finished, the
+/// others are about to, so the round is not stopped for newcomers any more.
+void Run::announce_newcomers() {
+  const bool newcomers =
+      row_.state() == v1::RUNNING && counts().ready > counts().unannounced && nodes_finished() == 0;
+  const bool deferred = newcomers && counts().promised != 0;
   if (newcomers == row_.announced_newcomers() && deferred == row_.announced_deferred()) return;
   row_.set_announced_newcomers(newcomers);
   row_.set_announced_deferred(deferred);
-  if (has_version_3() && newcomers && !deferred) row_.set_resize_until_us(now_.now.us + row_.config().rejoin_ms() * 1000);
+  if (has_version_3() && newcomers && !deferred)
+    row_.set_resize_until_us(now_us() + row_.config().rejoin_ms() * 1000);
   row_.set_serial(row_.serial() + 1);
-  touch_all();
+  wake_all();
 }
 
 std::string Run::resize_cause() const {
-  return counts_.ready == 0 ? "resized: the newcomers are gone again" : "resized: " + std::to_string(counts_.ready) + " newcomers wait";
+  return counts().ready == 0 ? "resized: the newcomers are gone again"
+                             : "resized: " + std::to_string(counts().ready) + " newcomers wait";
 }
 
-/// When all survivors are back and no other node has come, nothing suggests that one will, and the whole job is idle meanwhile.
+/// When all survivors are back and no other node has come, nothing suggests that one will, and the whole job
+/// is idle meanwhile.
 void Run::shorten_last_call() {
-  const bool applies = counts_.seated == 0 && counts_.survivors == candidates() && candidates() >= row_.config().min_nodes();
+  const bool applies =
+      counts().seated == 0 && counts().survivors == candidates() && candidates() >= row_.config().min_nodes();
   if (!applies) return row_.clear_short_call_us();
-  if (row_.short_call_us() == 0) row_.set_short_call_us(now_.now.us + std::max(row_.config().last_call_ms() / 10, kShortCallMsMin) * 1000);
+  if (row_.short_call_us() == 0)
+    row_.set_short_call_us(now_us() + std::max(row_.config().last_call_ms() / 10, kShortCallMsMin) * 1000);
 }
 
-/// Whether the next round is complete. Begins the last call when there are enough nodes, and takes it back if there are not.
-bool Run::is_round_due() {
-  if (row_.state() != v1::FORMING) return false;
-  const v1::RunConfig& config = row_.config();
+/// The last call runs while a forming run has at least min_nodes.
+void Run::update_last_call() {
+  if (row_.state() != v1::FORMING) return;
   shorten_last_call();
-  if (candidates() < config.min_nodes()) {
+  if (candidates() < row_.config().min_nodes())
     row_.set_last_call_us(0);
-    return false;
-  }
-  if (row_.last_call_us() == 0) row_.set_last_call_us(now_.now.us + config.last_call_ms() * 1000);
-  // The blamed agent rejoins only when it knows the final cause.
-  if (row_.over_budget() || (row_.cause_final_us() != 0 && is_culprit_seated())) return false;
-  // The size of an earlier launch says nothing about how many nodes will come now.
-  const bool is_new_launch = round_ == nullptr || (has_version_3() && counts_.survivors == 0);
-  const uint32_t last_time = is_new_launch ? 0 : round_->nodes();
-  const bool everybody = counts_.seated == 0 && (candidates() >= config.max_nodes() ||
-                                                 (last_time != 0 && candidates() >= last_time));
-  // A living member of the last round comes back when its workers have stopped. A round without it would break at once,
-  // because it would come as a newcomer.
-  const bool waited = counts_.seated == 0 || (row_.rejoin_until_us() <= now_.now.us && counts_.promised == 0);
-  const bool called = last_call_end_us() <= now_.now.us && waited;
-  return (everybody || called) && row_.backoff_until_us() <= now_.now.us;
+  else if (row_.last_call_us() == 0)
+    row_.set_last_call_us(now_us() + row_.config().last_call_ms() * 1000);
 }
 
-void Run::complete() {
+bool Run::is_round_due() const {
+  if (row_.state() != v1::FORMING || candidates() < row_.config().min_nodes()) return false;
+  if (row_.over_budget() || now_us() < row_.backoff_until_us()) return false;
+  // The blamed agent rejoins only when it knows the final cause.
+  if (row_.cause_final_us() != 0 && is_culprit_seated()) return false;
+  const bool last_call_is_over = last_call_end_us() <= now_us();
+  // Agents of the last round rejoin when their workers have stopped. A round without them would break at
+  // once, because they would come as newcomers.
+  if (counts().seated != 0)
+    return last_call_is_over && row_.rejoin_until_us() <= now_us() && counts().promised == 0;
+  // The size of an earlier launch says nothing about how many nodes will come now.
+  const bool is_new_launch = round_ == nullptr || (has_version_3() && counts().survivors == 0);
+  const bool has_previous_size = !is_new_launch && candidates() >= round_->nodes();
+  return last_call_is_over || has_previous_size || candidates() >= row_.config().max_nodes();
+}
+
+/// FORMING -> RUNNING.
+void Run::start_round() {
   RALLY_CHECK(row_.state() == v1::FORMING && candidates() >= row_.config().min_nodes(), "run", row_.id(),
               "candidates", candidates());
-  std::vector<Candidate> chosen;
-  chosen.reserve(candidates());
-  for (const auto& [name, member] : members_) {
-    const v1::Member& row = member.row;
-    if ((row.state() == v1::WAITING || row.state() == v1::SPARE) && !is_parked(member))
-      chosen.push_back({&row.node(), row.last_round() != 0 && row.last_round() == row_.last_round(),
-                        row.last_rank(), row.join_order()});
-  }
-  Seating seating = assign_seats(std::move(chosen), row_.config().max_nodes(), row_.rank_zero());
+  Seating seating = assign_seats(list_candidates(), row_.config().max_nodes(), row_.rank_zero());
   RALLY_CHECK(!seating.seats.empty(), "run", row_.id());
 
-  auto round = std::make_shared<v1::Round>();
-  round->set_number(row_.last_round() + 1);
-  round->set_attempt(++world_.attempts);
-  world_.attempts_changed = true;
-  world_.attempt_changes.push_back({row_.id(), round->attempt(), true});
-  round->set_began_us(now_.now.us);
-  round->set_nodes(static_cast<uint32_t>(seating.seats.size()));
-  const v1::Seat& last = seating.seats.back();
-  round->set_world_size(last.first_rank() + last.node().local_world_size());
-  *round->mutable_rank_zero() = seating.seats.front().node();
-  round->set_heartbeat_ms(row_.config().heartbeat_ms());
-  round->set_reconnect_ms(row_.config().reconnect_ms());
-
-  for (auto& [name, member] : members_) {
-    if (member.row.survivor()) edit(member, [](v1::Member& row) { row.clear_survivor(); });
-    if (member.row.state() == v1::SEATED) {
-      touch(member);
-      remove(member, Code::kAborted, "did not come back for round " + std::to_string(round->number()) + " in time");
-    } else if (is_there(member) && is_parked(member)) {
-      v1::Decision& decision = seating.decisions.emplace_back();
-      decision.set_node(name);
-      decision.set_text(
-          "left out: " +
-          (member.row.unhealthy()
-               ? "it is not healthy" +
-                     (member.row.health_reason().empty() ? "" : ": " + member.row.health_reason())
-               : std::to_string(member.row.failures_us_size()) + " failures within " +
-                     seconds_text(row_.config().flap_window_ms() * 1000)));
-    }
-  }
-  for (v1::Seat& seat : seating.seats)
-    edit(*find(seat.node().name()), [&](v1::Member& row) {
-      row.set_state(v1::SEATED);
-      row.set_last_round(round->number());
-      row.set_last_rank(RALLY_SERVER_BUG(kRankTwice) ? seat.group_rank() / 2 : seat.group_rank());
-      row.clear_decision();
-      row.clear_wanted();
-    });
-  for (const std::string& spare : seating.spares)
-    edit(*find(spare), [](v1::Member& row) { row.set_state(v1::SPARE); });
-  for (v1::Decision& decision : seating.decisions) {
-    edit(*find(decision.node()), [&](v1::Member& row) { row.set_decision(decision.text()); });
-    *round->add_decisions() = std::move(decision);
-  }
-  for (v1::Seat& seat : seating.seats) *round->add_seats() = std::move(seat);
+  std::shared_ptr<v1::Round> round = new_round(seating);
+  leave_out_nodes(round->number(), seating);
+  seat_nodes(std::move(seating), *round);
 
   change_state(v1::RUNNING);
   row_.set_last_round(round->number());
@@ -226,8 +202,78 @@ void Run::complete() {
   round_changed_ = true;
   encode_round();
   // Nodes that go on waiting have no join timeout while the run is running.
-  for (auto& [name, member] : members_) schedule(member);
-  touch_all();
+  roster_.reschedule();
+  wake_all();
+}
+
+std::vector<Candidate> Run::list_candidates() const {
+  std::vector<Candidate> chosen;
+  chosen.reserve(candidates());
+  for (const auto& [name, record] : roster_) {
+    const v1::Member& row = record.row;
+    if (record.wants_seat() && !record.is_parked())
+      chosen.push_back({&row.node(), row.last_round() != 0 && row.last_round() == row_.last_round(),
+                        row.last_rank(), row.join_order()});
+  }
+  return chosen;
+}
+
+/// Begins an attempt, and returns its round without seats and decisions.
+std::shared_ptr<v1::Round> Run::new_round(const Seating& seating) {
+  auto round = std::make_shared<v1::Round>();
+  round->set_number(row_.last_round() + 1);
+  round->set_attempt(++world_.attempts);
+  world_.attempts_changed = true;
+  world_.attempt_changes.push_back({row_.id(), round->attempt(), true});
+  round->set_began_us(now_us());
+  round->set_nodes(static_cast<uint32_t>(seating.seats.size()));
+  const v1::Seat& last = seating.seats.back();
+  round->set_world_size(last.first_rank() + last.node().local_world_size());
+  *round->mutable_rank_zero() = seating.seats.front().node();
+  round->set_heartbeat_ms(row_.config().heartbeat_ms());
+  round->set_reconnect_ms(row_.config().reconnect_ms());
+  return round;
+}
+
+/// Removes the agents that did not rejoin, and records why parked nodes get no seat.
+void Run::leave_out_nodes(uint64_t round, Seating& seating) {
+  for (auto& [name, record] : roster_) {
+    if (record.row.survivor()) roster_.edit(record, [](v1::Member& row) { row.clear_survivor(); });
+    if (record.row.state() == v1::SEATED) {
+      wake(record);
+      mark_absent(record, Code::kAborted,
+                  "did not come back for round " + std::to_string(round) + " in time");
+    } else if (record.is_present() && record.is_parked()) {
+      v1::Decision& decision = seating.decisions.emplace_back();
+      decision.set_node(name);
+      decision.set_text(
+          "left out: " +
+          (record.row.unhealthy()
+               ? "it is not healthy" +
+                     (record.row.health_reason().empty() ? "" : ": " + record.row.health_reason())
+               : std::to_string(record.row.failures_us_size()) + " failures within " +
+                     seconds_text(row_.config().flap_window_ms() * 1000)));
+    }
+  }
+}
+
+/// Writes the seats and decisions into the rows of the nodes and into the round.
+void Run::seat_nodes(Seating seating, v1::Round& round) {
+  for (v1::Seat& seat : seating.seats)
+    roster_.edit(*roster_.find(seat.node().name()), [&](v1::Member& row) {
+      row.set_state(v1::SEATED);
+      row.set_last_round(round.number());
+      row.set_last_rank(RALLY_SERVER_BUG(kRankTwice) ? seat.group_rank() / 2 : seat.group_rank());
+      row.clear_decision();
+      row.clear_wanted();
+    });
+  for (const std::string& spare : seating.spares)
+    roster_.edit(*roster_.find(spare), [](v1::Member& row) { row.set_state(v1::SPARE); });
+  for (v1::Decision& decision : seating.decisions) {
+    roster_.edit(*roster_.find(decision.node()), [&](v1::Member& row) { row.set_decision(decision.text()); });
+    *round.add_decisions() = std::move(decision);
+  }
+  for (v1::Seat& seat : seating.seats) *round.add_seats() = std::move(seat);
 }
 
 void Run::encode_round() {
@@ -256,6 +302,7 @@ void Run::end_attempt() {
   row_.set_attempt(0);
 }
 
+/// RUNNING -> FORMING.
 void Run::break_round(const std::string& cause, const std::string& culprit, v1::RoundEnd::Kind kind) {
   const bool is_failure = kind != v1::RoundEnd::NODE_LEFT && kind != v1::RoundEnd::RESIZED;
   RALLY_CHECK(row_.state() == v1::RUNNING, "run", row_.id(), "state", row_.state());
@@ -265,23 +312,27 @@ void Run::break_round(const std::string& cause, const std::string& culprit, v1::
   row_.set_culprit(culprit);
   row_.set_cause_doubt(kLost);
   record_end(kind);
-  row_.set_rejoin_until_us(now_.now.us + row_.config().rejoin_ms() * 1000);
+  row_.set_rejoin_until_us(now_us() + row_.config().rejoin_ms() * 1000);
   if (is_failure) {
     const v1::RunConfig& config = row_.config();
     row_.set_failures(row_.failures() + 1);
     row_.set_backoff_until_us(
         config.backoff_ms() == 0
             ? 0
-            : now_.now.us + backoff_us(config.backoff_ms(), config.backoff_max_ms(), row_.failures()));
-    if (Member* member = find(culprit)) note_failure(*member);
+            : now_us() + backoff_us(config.backoff_ms(), config.backoff_max_ms(), row_.failures()));
+    if (NodeRecord* record = roster_.find(culprit)) note_failure(*record);
   }
-  for (auto& [name, member] : members_) {
-    const v1::MemberState state = member.row.state();
+  for (auto& [name, record] : roster_) {
+    const v1::MemberState state = record.row.state();
     if (state == v1::SPARE || state == v1::WAITING)
-      edit(member, [&](v1::Member& row) { row.set_state(v1::WAITING), row.set_joined_us(now_.now.us), row.clear_announce_us(); });
-    if (state == v1::DONE) remove(member, Code::kAborted, "had finished when the round broke");
+      roster_.edit(record, [&](v1::Member& row) {
+        row.set_state(v1::WAITING);
+        set_waiting_since(row, now_us());
+        row.clear_announce_us();
+      });
+    if (state == v1::DONE) mark_absent(record, Code::kAborted, "had finished when the round broke");
   }
-  touch_all();
+  wake_all();
   if (!is_failure || row_.failures() <= row_.config().restart_budget()) return;
   if (has_version_3())
     row_.set_over_budget(true);  // see settle_cause()
@@ -289,90 +340,57 @@ void Run::break_round(const std::string& cause, const std::string& culprit, v1::
     close_over_budget();
 }
 
-void Run::note_failure(Member& member) {
-  const v1::RunConfig& config = row_.config();
-  edit(member, [&](v1::Member& row) {
-    auto& failures = *row.mutable_failures_us();
-    const int64_t from = now_.now.us - config.flap_window_ms() * 1000;
-    failures.erase(failures.begin(),
-                   std::find_if(failures.begin(), failures.end(), [&](int64_t at) { return at > from; }));
-    // More than decide need not be kept.
-    if (failures.size() >= static_cast<int>(config.flap_failures()))
-      failures.erase(failures.begin(),
-                     failures.begin() + 1 + failures.size() - static_cast<int>(config.flap_failures()));
-    failures.Add(now_.now.us);
-    if (config.cool_down_ms() != 0 && failures.size() >= static_cast<int>(config.flap_failures()))
-      row.set_excluded_until_us(now_.now.us + config.cool_down_ms() * 1000);
-  });
-}
-
-/// Its newest failure was not its own.
-void Run::forgive(Member& member) {
-  edit(member, [&](v1::Member& row) {
-    if (row.failures_us_size() != 0) row.mutable_failures_us()->RemoveLast();
-    if (row.failures_us_size() < static_cast<int>(row_.config().flap_failures())) row.clear_excluded_until_us();
-  });
-}
-
-/// When a machine dies the workers of all others fail within a moment; its own death is known seconds later.
-bool Run::blame(const Member& member, const std::string& reason, Doubt doubt) {
-  if (row_.state() != v1::FORMING || !row_.broken() || row_.cause_doubt() <= doubt) return false;
-  row_.set_cause_doubt(doubt);
-  if (Member* before = find(row_.culprit())) forgive(*before);
-  row_.set_cause(reason);
-  row_.set_culprit(member.row.node().name());
-  world_.touched->push_back(row_key(row_.id()));  // its job follows
-  return true;
-}
-
-/// The only function by which a member leaves the run. Its row stays: its rank and its failures are remembered.
-void Run::remove(Member& member, Code code, const std::string& reason) {
-  edit(member, [&](v1::Member& row) {
+/// The only function that makes a node absent. Its row stays, with its last rank and its failures.
+void Run::mark_absent(NodeRecord& record, Code code, const std::string& reason) {
+  roster_.edit(record, [&](v1::Member& row) {
     row.set_state(v1::MEMBER_STATE_UNSPECIFIED);
     row.clear_survivor();
     row.clear_announce_us();
     row.set_gone_reason(reason);
     row.set_gone_code(static_cast<int>(code));
-    row.clear_promise_until_us();
-    row.clear_promise_reason();
+    clear_promise(row);
   });
 }
 
-/// An agent is gone: its round breaks, and an agent that waited for its name takes its place.
-void Run::gone(Member& member, Code code, const std::string& reason, Departure departure) {
+/// Removes the node's agent. If it had a seat, its round breaks. A challenger takes its place.
+void Run::remove_agent(NodeRecord& record, Code code, const std::string& reason, Departure departure) {
   const bool is_failure = departure == Departure::kLost;
-  const bool had_seat = member.row.state() == v1::SEATED, breaks = had_seat && row_.state() == v1::RUNNING;
-  const std::string name = member.row.node().name();
-  touch(member);
-  remove(member, code, reason);
-  if (!member.row.has_challenger()) edit(member, [](v1::Member& row) { row.clear_wanted(); });
+  const bool had_seat = record.row.state() == v1::SEATED, breaks = had_seat && row_.state() == v1::RUNNING;
+  const std::string name = record.row.node().name();
+  wake(record);
+  mark_absent(record, code, reason);
+  if (!record.row.has_challenger()) roster_.edit(record, [](v1::Member& row) { row.clear_wanted(); });
   const std::string cause = "node " + name + " " + reason;
   if (breaks) {
     break_round(cause, name, is_failure ? v1::RoundEnd::NODE_LOST : v1::RoundEnd::NODE_LEFT);
   } else if (had_seat && has_version_3()) {
-    reconsider_cause(member, cause, departure);
+    reconsider_cause(record, cause, departure);
   } else {
-    if (is_failure) note_failure(member);
-    if (had_seat && row_.culprit() != name && blame(member, cause, kLost) && !is_failure)
-      row_.set_failures(row_.failures() - 1), row_.set_backoff_until_us(0);  // the break counted as a failure and was none
+    if (is_failure) note_failure(record);
+    if (had_seat && row_.culprit() != name && set_root_cause(record, cause, kLost) && !is_failure) {
+      // The end of the round was counted as a failure, but was none.
+      row_.set_failures(row_.failures() - 1);
+      row_.set_backoff_until_us(0);
+    }
   }
-  if (!member.row.has_challenger()) return;
-  const v1::Node challenger = member.row.challenger();
-  edit(member, [](v1::Member& row) { row.clear_challenger(), row.clear_challenge_until_us(); });
-  if (row_.state() != v1::CLOSED) enter(member, challenger);
+  if (!record.row.has_challenger()) return;
+  const v1::Node challenger = record.row.challenger();
+  roster_.edit(record, clear_challenge);
+  if (row_.state() != v1::CLOSED) enqueue_agent(record, challenger);
 }
 
-void Run::shut(const std::string& by, const std::string& cause, bool succeeded) {
-  touch_all();
+/// FORMING or RUNNING -> CLOSED.
+void Run::close_run(const std::string& by, const std::string& cause, bool succeeded) {
+  wake_all();
   change_state(v1::CLOSED);
   row_.set_broken(row_.last_round() != 0);
   row_.set_closed_by(by);
   row_.set_cause(cause);
   row_.set_succeeded(succeeded);
-  for (auto& [name, member] : members_) {
-    if (!is_there(member) && !member.row.has_challenger()) continue;
-    remove(member, Code::kFailedPrecondition, "was there when the run was closed");
-    edit(member, [](v1::Member& row) { row.clear_challenger(), row.clear_challenge_until_us(); });
+  for (auto& [name, record] : roster_) {
+    if (!record.is_present() && !record.row.has_challenger()) continue;
+    mark_absent(record, Code::kFailedPrecondition, "was there when the run was closed");
+    roster_.edit(record, clear_challenge);
   }
 }
 

@@ -1,4 +1,4 @@
-// The TCPStore protocol of PyTorch, as bytes: what clients of every version send (contracts/tcpstore.md).
+// The TCPStore protocol of PyTorch, as bytes: what clients of every version send.
 //
 // There is no framing and no error answer. A message begins with one byte that says what it is, and its fields follow: numbers
 // of 8 bytes, little-endian; a key or a value is its length and that many bytes; a list is a count and so many keys. So what

@@ -1,5 +1,5 @@
 // TCPStore messages as requests to the worker store, and its answers as bytes. Where torch's two servers differ, the answers are
-// those of the newer one (contracts/tcpstore.md, section 3), but a key that exists always wakes who waits for it.
+// those of the newer one, but a key that exists always wakes who waits for it.
 //
 // Pure.
 #pragma once

@@ -1,17 +1,16 @@
 #include "rendezvous/worker_store.h"
 
 #include <algorithm>
-#include <charconv>
 
 #include "rendezvous/row_hash.h"
 #include "rendezvous/store_caching.h"
 #include "rendezvous/store_ports.h"
+#include "rendezvous/store_reads.h"
 #include "rendezvous/store_request.h"
 
 namespace rallypoint::rendezvous {
 namespace {
 
-constexpr size_t kAlongBytesMax = 4096;  // of a value that comes along with a wait
 constexpr uint64_t kVersion2TableBytesMax = 512 << 20;
 constexpr uint64_t kVersion2StoreBytesMax = uint64_t{2} << 30;
 
@@ -22,73 +21,6 @@ std::string attempt_value(uint64_t attempt) {
   std::string value;
   for (int shift = 56; shift >= 0; shift -= 8) value.push_back(static_cast<char>(attempt >> shift));
   return value;
-}
-
-/// The number that a value's text begins with, as strtoll reads it, for that is what the clients' own server
-/// does.
-Result<int64_t> number_in(std::string_view key, const std::string* value) {
-  if (value == nullptr) return int64_t{0};
-  std::string_view text = *value;
-  while (!text.empty() && (text.front() == ' ' || (text.front() >= '\t' && text.front() <= '\r')))
-    text.remove_prefix(1);
-  if (text.starts_with('+') && text.size() > 1 && text[1] >= '0' && text[1] <= '9') text.remove_prefix(1);
-  int64_t number = 0;
-  const auto parsed = std::from_chars(text.data(), text.data() + text.size(), number);
-  if (parsed.ec == std::errc()) return number;
-  return Status::failed_precondition("key '" + printable(key) + "' holds '" + printable(*value) +
-                                     "', which is no 64-bit number");
-}
-
-Answer answer_of(const v1::StoreResponse& response) {
-  return Answer::done(response.SerializeAsString());
-}
-
-Answer wait_for_key(const StoreTable& table, const v1::StoreRequest& request, const std::string& key) {
-  return Answer::wait({table.wait_key(key), table.prefix()},
-                      "key '" + printable(key) + "' of run '" + printable(request.run()) + "'");
-}
-
-Answer get_values(const StoreTable& table, const v1::StoreRequest& request) {
-  v1::StoreResponse response;
-  response.set_found(true);
-  size_t bytes = 0;
-  for (const std::string& key : request.keys()) {
-    const std::string* value = table.find(key);
-    if (value == nullptr && !request.no_wait()) return wait_for_key(table, request, key);
-    if (value == nullptr)
-      response.set_found(false);
-    else if ((bytes += value->size()) > StoreRequestLimits::kAnswerBytesMax)
-      return Answer::failed(Status::resource_exhausted(
-          "the values are more than " + std::to_string(StoreRequestLimits::kAnswerBytesMax) +
-          " bytes; ask for fewer keys at once"));
-    response.add_values(value == nullptr ? std::string() : *value);
-  }
-  return answer_of(response);
-}
-
-/// Answers STORE_WAIT and STORE_CHECK.
-Answer check_keys(const StoreTable& table, const v1::StoreRequest& request) {
-  v1::StoreResponse response;
-  const std::string* missing = nullptr;
-  int count = 0;
-  for (const std::string& key : request.keys())
-    if (!table.exists(key)) missing = missing == nullptr ? &key : missing, ++count;
-  if (missing != nullptr && request.operation() == v1::STORE_WAIT && !request.no_wait()) {
-    Answer answer = wait_for_key(table, request, *missing);
-    if (count == request.keys_size()) return answer;
-    // What is there now counts for good, even if somebody deletes it meanwhile.
-    v1::StoreRequest rest = request;
-    rest.clear_keys();
-    for (const std::string& key : request.keys())
-      if (!table.exists(key)) rest.add_keys(key);
-    answer.ask_with = rest.SerializeAsString();
-    return answer;
-  }
-  response.set_found(missing == nullptr);
-  if (request.with_value() && missing == nullptr && request.keys_size() == 1)
-    if (const std::string* value = table.find(request.keys(0)); value != nullptr && value->size() <= kAlongBytesMax)
-      response.add_values(*value);
-  return answer_of(response);
 }
 
 }  // namespace
@@ -117,7 +49,7 @@ void WorkerStore::end_attempt(const std::string& name, uint64_t attempt, Touched
   if (!it->second.loose) runs_.erase(it);
 }
 
-/// The attempt and its table; who waits for one of its keys hears of it.
+/// Deletes the run's attempt and its table, and wakes the calls that wait for its keys.
 void WorkerStore::drop(Run& run, Touched& touched) {
   if (run.attempt == 0) return;
   bytes_ -= run.table->bytes();
@@ -174,8 +106,9 @@ Answer WorkerStore::apply(Kind kind, std::string_view bytes, const Moment& momen
   if (!table.is_ok()) return Answer::failed(table.status());
   const uint64_t bytes_before = (*table)->bytes(), digest_before = (*table)->digest();
   const size_t revoked_before = (*table)->revoked_patterns();
-  Answer answer = change(**table, request, moment.now, touched);
-  if (version_ >= ClusterVersion::k3 && request.from_port() && request.attempt() == 0 && (*table)->digest() != digest_before)
+  Answer answer = write(**table, request, moment.now, touched);
+  if (version_ >= ClusterVersion::k3 && request.from_port() && request.attempt() == 0 &&
+      (*table)->digest() != digest_before)
     mark_written_by_port(**table, rows_);
   if ((*table)->revoked_patterns() != revoked_before) {
     runs_.at(request.run()).last_revocation = ++revocations_;
@@ -183,8 +116,8 @@ Answer WorkerStore::apply(Kind kind, std::string_view bytes, const Moment& momen
   }
   bytes_ += (*table)->bytes() - bytes_before;
   tables_digest_ += (*table)->digest() - digest_before;
-  if (request.attempt() == 0 &&
-      (*table)->is_empty()) {  // so that what nobody uses leaves nothing behind, as after a restart
+  if (request.attempt() == 0 && (*table)->is_empty()) {
+    // An empty table has no rows, so a member that restarts would not have it either.
     const auto it = runs_.find(request.run());
     it->second.loose.reset();
     if (it->second.attempt == 0) runs_.erase(it);
@@ -199,7 +132,7 @@ Answer WorkerStore::ask(Kind kind, std::string_view bytes) const {
   if (Status status = validate(request); !status.is_ok()) return Answer::failed(std::move(status));
   auto table = find(request);
   if (!table.is_ok()) return Answer::failed(table.status());
-  return *table != nullptr ? look(**table, request) : look(StoreTable(request.run(), 0), request);
+  return *table != nullptr ? read(**table, request) : read(StoreTable(request.run(), 0), request);
 }
 
 Status WorkerStore::room_for(const StoreTable& table, const v1::StoreRequest& request) const {
@@ -208,15 +141,17 @@ Status WorkerStore::room_for(const StoreTable& table, const v1::StoreRequest& re
     limits.bytes_max = std::min(limits.bytes_max, kVersion2StoreBytesMax);
     limits.table.bytes_max = std::min(limits.table.bytes_max, kVersion2TableBytesMax);
   }
-  // Room is asked for as if nothing was replaced: it is a bound, not an account.
+  // This is an upper bound: values that the request replaces are not subtracted.
   uint64_t bytes = 0;
   for (const std::string& key : request.keys()) bytes += key.size();
   for (const std::string& value : request.values())
     bytes += value.size() + (request.operation() == v1::STORE_QUEUE_PUSH ? request.keys(0).size() : 0);
   if (bytes_ + bytes > limits.bytes_max)
-    return Status::resource_exhausted("the worker stores of this cluster are full: " + std::to_string(bytes_) +
-                                      " bytes of at most " + std::to_string(limits.bytes_max));
-  return table.room_for(static_cast<size_t>(std::max(request.keys_size(), request.values_size())), bytes, limits.table);
+    return Status::resource_exhausted(
+        "the worker stores of this cluster are full: " + std::to_string(bytes_) + " bytes of at most " +
+        std::to_string(limits.bytes_max));
+  return table.room_for(static_cast<size_t>(std::max(request.keys_size(), request.values_size())), bytes,
+                        limits.table);
 }
 
 bool WorkerStore::changes_ports(const StoreTable& table, const v1::StoreRequest& request) const {
@@ -237,145 +172,157 @@ Answer WorkerStore::add(StoreTable& table, const v1::StoreRequest& request, Touc
   // Wraps on overflow, as torch's own server does.
   const auto sum = static_cast<int64_t>(static_cast<uint64_t>(*number) +
                                         static_cast<uint64_t>(barrier ? 1 : request.amount()));
-  // The key is an ordinary one, so its coming is told; then who waits hears only when all are there: with ten thousand
-  // ranks anything else would be fifty million answers.
-  const bool tells = !barrier || table.find(first) == nullptr || sum >= request.amount();
+  // A barrier wakes the waiting calls only when its key is created and when it is complete. Waking them at
+  // each arrival would cost fifty million evaluations for ten thousand ranks.
+  const bool wakes = !barrier || table.find(first) == nullptr || sum >= request.amount();
   table.set(first, std::to_string(sum), rows_);
-  if (tells) touched.push_back(table.wait_key(first));
-  if (barrier) return look(table, request);
+  if (wakes) touched.push_back(table.wait_key(first));
+  if (barrier) return await_barrier(table, request);
   response.set_number(sum);
   response.add_values(std::to_string(sum));
   return answer_of(response);
 }
 
-Answer WorkerStore::change(StoreTable& table, const v1::StoreRequest& request, Instant now, Touched& touched) {
+void WorkerStore::set_and_wake(StoreTable& table, std::string_view key, std::string_view value,
+                               Touched& touched) {
+  table.set(key, value, rows_);
+  touched.push_back(table.wait_key(key));
+}
+
+Answer WorkerStore::set(StoreTable& table, const v1::StoreRequest& request, Touched& touched) {
+  if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
+  for (int i = 0; i < request.keys_size(); ++i)
+    set_and_wake(table, request.keys(i), request.values(i), touched);
+  return Answer::done({});
+}
+
+Answer WorkerStore::compare_set(StoreTable& table, const v1::StoreRequest& request, Touched& touched) {
+  const std::string& expected = request.values(0);
+  const std::string* value = table.find(request.keys(0));
+  const bool matches = value != nullptr ? *value == expected : expected.empty();
   v1::StoreResponse response;
-  const std::string first = request.keys_size() > 0 ? request.keys(0) : std::string();
-  const auto room = [&] { return room_for(table, request); };
-  const auto set = [&](std::string_view key, std::string_view value) {
-    table.set(key, value, rows_);
-    touched.push_back(table.wait_key(key));
-  };
-  switch (request.operation()) {
-    case v1::STORE_SET:
-      if (Status status = room(); !status.is_ok()) return Answer::failed(std::move(status));
-      for (int i = 0; i < request.keys_size(); ++i) set(request.keys(i), request.values(i));
-      break;
-    case v1::STORE_ADD:
-    case v1::STORE_BARRIER: return add(table, request, touched);
-    case v1::STORE_COMPARE_SET: {
-      const std::string* value = table.find(first);
-      const bool wins = value != nullptr ? *value == request.values(0) : request.values(0).empty();
-      // Nothing there, but something expected: the expected value comes back, as from torch's own server.
-      if (!wins) response.add_values(value != nullptr ? *value : request.values(0));
-      if (!wins) break;
-      if (Status status = room(); !status.is_ok()) return Answer::failed(std::move(status));
-      set(first, request.values(1));
-      response.add_values(request.values(1));
-      response.set_found(true);
-      break;
-    }
-    case v1::STORE_DELETE:
-      response.set_found(table.erase(first, rows_));
-      break;
-    case v1::STORE_APPEND: {
-      const std::string* value = table.find(first);
-      if (value != nullptr && value->size() + request.values(0).size() > StoreRequestLimits::kValueBytesMax)
-        return Answer::failed(Status::resource_exhausted(
-            "key '" + printable(first) + "' holds " + std::to_string(value->size()) +
-            " bytes; a value may have " + std::to_string(StoreRequestLimits::kValueBytesMax)));
-      if (Status status = room(); !status.is_ok()) return Answer::failed(std::move(status));
-      set(first, value != nullptr ? *value + request.values(0) : request.values(0));
-      break;
-    }
-    case v1::STORE_QUEUE_PUSH:
-      if (Status status = room(); !status.is_ok()) return Answer::failed(std::move(status));
-      for (const std::string& item : request.values()) table.push(first, item, rows_);
-      touched.push_back(table.wait_key(first));
-      response.set_number(static_cast<int64_t>(table.queue_length(first)));
-      break;
-    case v1::STORE_QUEUE_POP:
-      if (table.queue_length(first) == 0) return look(table, request);
-      response.set_number(static_cast<int64_t>(table.queue_length(first)));
-      response.set_found(true);
-      response.add_values(table.pop(first, rows_));
-      break;
-    case v1::STORE_CLEAR:
-      response.set_number(static_cast<int64_t>(table.keys()));
-      table.clear(rows_);
-      break;
-    case v1::STORE_CACHE: return apply_cache(table, request, now, rows_);
-    case v1::STORE_ATTACH:
-    case v1::STORE_RENEW:
-    case v1::STORE_DETACH:
-      response.set_found(request.operation() == v1::STORE_RENEW && !is_attached(table, request) && table.keys() == 0);
-      if (changes_ports(table, request))
-        if (Status status = apply_port(table, request, now, rows_); !status.is_ok()) return Answer::failed(std::move(status));
-      response.set_number(static_cast<int64_t>(attempt_of(request.run())));
-      break;
-    default:
-      return look(table, request);  // a question that went through the log is answered all the same
+  if (!matches) {
+    // For a missing key, PyTorch's server returns the expected value too.
+    response.add_values(value != nullptr ? *value : expected);
+    return answer_of(response);
   }
+  if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
+  set_and_wake(table, request.keys(0), request.values(1), touched);
+  response.add_values(request.values(1));
+  response.set_found(true);
   return answer_of(response);
 }
 
-Answer WorkerStore::look(const StoreTable& table, const v1::StoreRequest& request) const {
+Answer WorkerStore::append(StoreTable& table, const v1::StoreRequest& request, Touched& touched) {
+  const std::string& key = request.keys(0);
+  const std::string* value = table.find(key);
+  if (value != nullptr && value->size() + request.values(0).size() > StoreRequestLimits::kValueBytesMax)
+    return Answer::failed(Status::resource_exhausted(
+        "key '" + printable(key) + "' holds " + std::to_string(value->size()) + " bytes; a value may have " +
+        std::to_string(StoreRequestLimits::kValueBytesMax)));
+  if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
+  set_and_wake(table, key, value != nullptr ? *value + request.values(0) : request.values(0), touched);
+  return Answer::done({});
+}
+
+Answer WorkerStore::push(StoreTable& table, const v1::StoreRequest& request, Touched& touched) {
+  if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
+  const std::string& key = request.keys(0);
+  for (const std::string& item : request.values()) table.push(key, item, rows_);
+  touched.push_back(table.wait_key(key));
+  return number_answer(table.queue_length(key));
+}
+
+Answer WorkerStore::pop(StoreTable& table, const v1::StoreRequest& request) {
+  const size_t length = table.queue_length(request.keys(0));
+  if (length == 0) return await_queue_item(table, request);
   v1::StoreResponse response;
+  response.set_number(static_cast<int64_t>(length));
+  response.set_found(true);
+  response.add_values(table.pop(request.keys(0), rows_));
+  return answer_of(response);
+}
+
+/// Applies STORE_ATTACH, STORE_RENEW and STORE_DETACH.
+Answer WorkerStore::update_port(StoreTable& table, const v1::StoreRequest& request, Instant now) {
+  v1::StoreResponse response;
+  response.set_found(request.operation() == v1::STORE_RENEW && !is_attached(table, request) &&
+                     table.keys() == 0);
+  if (changes_ports(table, request))
+    if (Status status = apply_port(table, request, now, rows_); !status.is_ok())
+      return Answer::failed(std::move(status));
+  response.set_number(static_cast<int64_t>(attempt_of(request.run())));
+  return answer_of(response);
+}
+
+Answer WorkerStore::write(StoreTable& table, const v1::StoreRequest& request, Instant now, Touched& touched) {
   switch (request.operation()) {
-    case v1::STORE_GET: return get_values(table, request);
-    case v1::STORE_WAIT:
-    case v1::STORE_CHECK: return check_keys(table, request);
-    case v1::STORE_ADD: {
-      const std::string* value = table.find(request.keys(0));
-      if (value == nullptr || request.amount() != 0) return Answer::log();
-      auto number = number_in(request.keys(0), value);
-      if (!number.is_ok()) return Answer::failed(number.status());
-      if (std::to_string(*number) != *value) return Answer::log();  // adding writes the number as it should be
-      response.set_number(*number);
-      response.add_values(*value);
-      break;
+    case v1::STORE_SET:
+      return set(table, request, touched);
+    case v1::STORE_ADD:
+    case v1::STORE_BARRIER:
+      return add(table, request, touched);
+    case v1::STORE_COMPARE_SET:
+      return compare_set(table, request, touched);
+    case v1::STORE_APPEND:
+      return append(table, request, touched);
+    case v1::STORE_QUEUE_PUSH:
+      return push(table, request, touched);
+    case v1::STORE_QUEUE_POP:
+      return pop(table, request);
+    case v1::STORE_DELETE: {
+      v1::StoreResponse response;
+      response.set_found(table.erase(request.keys(0), rows_));
+      return answer_of(response);
     }
-    case v1::STORE_CACHE: return version_ >= ClusterVersion::k3 ? ask_cache(table, request) : answer_of(response);
-    case v1::STORE_FETCH: return ask_fetch(table, request);
+    case v1::STORE_CLEAR: {
+      const size_t deleted = table.keys();
+      table.clear(rows_);
+      return number_answer(deleted);
+    }
+    case v1::STORE_CACHE:
+      return apply_cache(table, request, now, rows_);
     case v1::STORE_ATTACH:
     case v1::STORE_RENEW:
     case v1::STORE_DETACH:
-      if (changes_ports(table, request)) return Answer::log();
-      [[fallthrough]];
-    case v1::STORE_ATTEMPT: response.set_number(static_cast<int64_t>(attempt_of(request.run()))); break;
-    case v1::STORE_BARRIER: {
-      auto number = number_in(request.keys(0), table.find(request.keys(0)));
-      if (!number.is_ok()) return Answer::failed(number.status());
-      if (*number < request.amount()) {
-        Answer answer = wait_for_key(table, request, request.keys(0));
-        answer.waits_for = "barrier '" + printable(request.keys(0)) + "': " + std::to_string(*number) +
-                           " of " + std::to_string(request.amount()) + " have come";
-        return answer;
-      }
-      response.set_number(*number);
-      response.set_found(true);
-      break;
-    }
+      return update_port(table, request, now);
+    default:
+      return read(table, request);  // A read may come through the log too.
+  }
+}
+
+Answer WorkerStore::read(const StoreTable& table, const v1::StoreRequest& request) const {
+  switch (request.operation()) {
+    case v1::STORE_GET:
+      return get_values(table, request);
+    case v1::STORE_WAIT:
+    case v1::STORE_CHECK:
+      return check_keys(table, request);
+    case v1::STORE_ADD:
+      return read_counter(table, request);
+    case v1::STORE_BARRIER:
+      return await_barrier(table, request);
     case v1::STORE_COUNT:
-      response.set_number(static_cast<int64_t>(table.keys()));
-      break;
+      return number_answer(table.keys());
+    case v1::STORE_LIST:
+      return list_keys(table);
     case v1::STORE_QUEUE_POP:
-      if (table.queue_length(request.keys(0)) != 0) return Answer::log();
-      if (!request.no_wait()) return wait_for_key(table, request, request.keys(0));
-      break;
+      return await_queue_item(table, request);
     case v1::STORE_QUEUE_LENGTH:
-      response.set_number(static_cast<int64_t>(table.queue_length(request.keys(0))));
-      break;
-    case v1::STORE_LIST: {
-      std::map<std::string_view, bool> sorted;
-      for (const auto& [key, value] : table.all()) sorted.emplace(key, true);
-      for (const auto& [key, present] : sorted) response.add_values(std::string(key));
-      break;
-    }
+      return number_answer(table.queue_length(request.keys(0)));
+    case v1::STORE_CACHE:
+      return version_ >= ClusterVersion::k3 ? ask_cache(table, request) : Answer::done({});
+    case v1::STORE_FETCH:
+      return ask_fetch(table, request);
+    case v1::STORE_ATTACH:
+    case v1::STORE_RENEW:
+    case v1::STORE_DETACH:
+      return changes_ports(table, request) ? Answer::log() : number_answer(attempt_of(request.run()));
+    case v1::STORE_ATTEMPT:
+      return number_answer(attempt_of(request.run()));
     default:
       return Answer::log();
   }
-  return answer_of(response);
 }
 
 void WorkerStore::collect_changes(storage::WriteBatch& batch) {

@@ -1,8 +1,10 @@
-// WorkerStore: replaces the TCPStore on rank 0. Each attempt of a run has a replicated table of keys and queues, which does not depend
-// on any process of the job and is deleted when the attempt ends. Messages: rendezvous/store.proto.
+// WorkerStore: replaces the TCPStore on rank 0. Each attempt of a run has a replicated table of keys and
+// queues, which does not depend on any process of the job and is deleted when the attempt ends. Messages:
+// rendezvous/store.proto.
 //
-// Fencing: a run has at most one attempt at a time (begin_attempt, end_attempt). A request for another attempt is refused, so that a
-// worker of an old round can't disturb the next one. Attempt 0 is for runs without rounds and always exists.
+// Fencing: a run has at most one attempt at a time (begin_attempt, end_attempt). A request for another
+// attempt is refused, so that a worker of an old round can't disturb the next one. Attempt 0 is for runs
+// without rounds and always exists.
 //
 // Pure; see rendezvous/part.h.
 #pragma once
@@ -62,18 +64,28 @@ class WorkerStore final : public Part {
     std::unique_ptr<StoreTable> loose;  ///< attempt 0; made by the first write
     uint64_t last_revocation = 0;       ///< a value of revocations()
   };
-  /// nullptr = attempt 0, and nothing has been written yet. FailedPrecondition = another attempt is, or none.
+  /// nullptr = attempt 0, and nothing has been written yet. FailedPrecondition = it is not the run's current
+  /// attempt.
   [[nodiscard]] Result<const StoreTable*> find(const v1::StoreRequest& request) const;
-  /// For a write.
+  /// Like find(), but creates the table of attempt 0.
   Result<StoreTable*> table_for(const v1::StoreRequest& request);
   /// ResourceExhausted if what the request writes may not fit.
   [[nodiscard]] Status room_for(const StoreTable& table, const v1::StoreRequest& request) const;
-  Answer change(StoreTable& table, const v1::StoreRequest& request, Instant now, Touched& touched);
+  /// Executes a request from the log, with one of the functions below.
+  Answer write(StoreTable& table, const v1::StoreRequest& request, Instant now, Touched& touched);
   Answer add(StoreTable& table, const v1::StoreRequest& request, Touched& touched);
+  Answer set(StoreTable& table, const v1::StoreRequest& request, Touched& touched);
+  Answer compare_set(StoreTable& table, const v1::StoreRequest& request, Touched& touched);
+  Answer append(StoreTable& table, const v1::StoreRequest& request, Touched& touched);
+  Answer push(StoreTable& table, const v1::StoreRequest& request, Touched& touched);
+  Answer pop(StoreTable& table, const v1::StoreRequest& request);
+  Answer update_port(StoreTable& table, const v1::StoreRequest& request, Instant now);
+  void set_and_wake(StoreTable& table, std::string_view key, std::string_view value, Touched& touched);
   /// False if the row is malformed.
   bool load_table_row(std::string_view key, std::string_view value);
   [[nodiscard]] bool changes_ports(const StoreTable& table, const v1::StoreRequest& request) const;
-  [[nodiscard]] Answer look(const StoreTable& table, const v1::StoreRequest& request) const;
+  /// Answers without changing the table, or says that the request must wait or go through the log.
+  [[nodiscard]] Answer read(const StoreTable& table, const v1::StoreRequest& request) const;
   void drop(Run& run, Touched& touched);
 
   Limits limits_;

@@ -28,8 +28,8 @@ constexpr size_t kLinesMax = 600;   ///< beyond: it certainly does
 
 // ---- the rules --------------------------------------------------------------------------------------------------
 
-/// Arrows: whoever stands in the first column (the longest prefix counts) may include what stands in the second, and
-/// its own folder. A name that ends in a slash stands for everything below it.
+/// The include rules, from the lowest layer to the highest. A file belongs to the row with the longest matching `from`.
+/// It may include files of its own row, and files of EARLIER rows that match `to`. So the rows cannot form a cycle.
 struct Arrow {
   std::string_view from;
   std::vector<std::string_view> to;
@@ -49,28 +49,60 @@ const std::vector<Arrow>& arrows() {
       {"storage/watch/", {"storage/mvcc/", "storage/etcd_api/", "raft/base/"}},
       {"storage/auth/", {"storage/engine/engine.h", "storage/etcd_api/", "raft/base/"}},
       {"rendezvous/", {"storage/engine/engine.h", "raft/base/"}},
+      {"client/net/", {"raft/base/"}},
+      {"client/", {"client/net/", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "rendezvous/store.pb.h", "rendezvous/tcpstore_",
+        "raft/base/"}},
+      {"client/cli/", {"client/", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "raft/base/",
+                        "storage/snapshot/", "storage/fs/", "storage/mvcc/row.h"}},
       {"server/state/",
        {"raft/", "storage/engine/engine.h", "storage/v2/", "storage/mvcc/", "storage/lease/", "storage/watch/", "storage/auth/",
         "storage/etcd_api/", "rendezvous/"}},
+      {"server/obs/", {"raft/base/"}},
+      {"server/system/", {"server/obs/logging.h", "storage/fs/", "raft/base/"}},
+      {"server/config/", {"client/net/tls_settings.h", "raft/base/"}},
+      // The types and formats that the protocols share with the node loop.
+      {"server/api/api.h", {"server/obs/histogram.h", "server/state/v3_kinds.h", "storage/auth/",
+        "storage/v2/v2_types.h", "storage/v2/v2_stats.h", "rendezvous/kinds.h", "raft/base/"}},
+      {"server/api/v2_json.", {"storage/v2/v2_types.h", "storage/v2/v2_stats.h", "raft/base/"}},
+      {"server/api/text.", {"server/api/v2_json.h", "raft/base/"}},
+      {"server/api/v3/errors.h", {"raft/base/"}},
+      {"server/obs/audit_log.", {"server/obs/", "server/api/text.h", "server/api/v2_json.h", "raft/base/"}},
+      {"server/obs/metrics.h", {"server/api/api.h", "raft/base/"}},
+      // Threads and connections.
+      {"server/threads/", {"server/obs/", "server/system/", "storage/engine/", "storage/fs/", "storage/snapshot/",
+        "storage/wal/", "raft/"}},
       {"server/tls/", {"server/config/options.h", "server/obs/logging.h", "storage/fs/", "client/net/", "raft/base/"}},
-      {"server/config/", {"server/coordination/auto_compactor.h", "client/net/tls_settings.h", "raft/base/"}},
-      {"server/transport/", {"raft/", "server/tls/", "server/threads/loop_executor.h", "server/obs/logging.h", "client/net/"}},
-      {"server/rpc/", {"server/tls/", "server/api/", "server/obs/", "server/config/options.h", "server/threads/mailbox.h", "server/threads/loop_executor.h", "server/node/shared_loop.h", "server/system/cores.h",
-                       "client/net/", "raft/base/"}},
-      {"server/api/",
-       {"server/rpc/", "server/obs/", "server/config/options.h", "server/state/v3_kinds.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
-        "storage/etcd_api/", "server/auth/", "server/api/rally/services.h", "rendezvous/kinds.h", "raft/base/"}},
-      {"server/auth/", {"server/api/api.h", "server/api/v3/errors.h", "server/rpc/requester.h", "storage/auth/", "raft/base/"}},
-      {"server/api/rally/", {"server/api/", "server/auth/", "server/rpc/", "rendezvous/", "raft/base/"}},
-      {"server/tcpstore/", {"server/auth/", "client/net/", "server/rpc/", "server/api/", "server/obs/", "server/config/options.h", "rendezvous/", "raft/base/"}},
-      {"server/obs/", {"server/api/", "server/rpc/", "server/config/options.h", "raft/base/"}},
-      {"server/", {"server/", "raft/", "storage/", "rendezvous/"}},
-      {"server/main.cc", {"server/", "raft/", "storage/", "client/cli/cli.h", "client/net/"}},
-      {"client/net/", {"raft/base/"}},
-      {"client/cli/", {"client/", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "raft/base/",
-                        "storage/snapshot/", "storage/fs/", "storage/mvcc/row.h"}},
-      {"client/", {"client/net/", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "rendezvous/store.pb.h", "rendezvous/tcpstore_",
+      {"server/transport/", {"server/tls/", "server/threads/loop_executor.h", "server/obs/logging.h", "client/net/",
+        "raft/"}},
+      {"server/rpc/", {"server/api/api.h", "server/tls/", "server/obs/", "server/config/options.h",
+        "server/threads/mailbox.h", "server/threads/loop_executor.h", "client/net/", "raft/base/"}},
+      // The protocols of clients. They know neither Raft nor the state.
+      {"server/auth/", {"server/api/api.h", "server/api/v3/errors.h", "server/rpc/requester.h", "storage/auth/",
         "raft/base/"}},
+      {"server/api/", {"server/api/", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
+        "server/state/v3_kinds.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
+        "storage/etcd_api/", "rendezvous/kinds.h", "raft/base/"}},
+      {"server/api/rally/", {"server/api/", "server/auth/", "server/rpc/", "rendezvous/", "raft/base/"}},
+      {"server/obs/metrics.cc", {"server/obs/", "server/api/", "server/rpc/", "server/config/options.h", "raft/base/"}},
+      {"server/rpc/http_server.cc", {"server/rpc/", "server/api/", "server/auth/", "server/tls/", "server/obs/",
+        "server/config/options.h", "server/threads/loop_executor.h", "server/system/cores.h", "client/net/",
+        "raft/base/"}},
+      {"server/tcpstore/", {"server/api/", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
+        "rendezvous/", "client/net/", "raft/base/"}},
+      // The node loop and its parts.
+      {"server/calls/", {"server/api/api.h", "server/state/", "raft/base/"}},
+      {"server/coordination/", {"server/calls/", "server/api/api.h", "server/state/", "server/config/auto_compaction.h",
+        "storage/etcd_api/", "rendezvous/", "raft/"}},
+      {"server/requests/", {"server/coordination/", "server/calls/", "server/api/api.h", "server/api/v2_json.h",
+        "server/state/", "server/obs/logging.h", "server/threads/snapshotter.h", "storage/auth/", "storage/etcd_api/",
+        "storage/mvcc/", "storage/v2/", "storage/watch/", "rendezvous/", "raft/base/"}},
+      {"server/startup/", {"server/api/api.h", "server/auth/", "server/config/", "server/coordination/cluster_info.", "server/state/", "server/transport/",
+        "server/system/", "server/obs/logging.h", "server/rpc/early_listen.h", "server/threads/snapshot_point.h",
+        "storage/", "raft/"}},
+      {"server/node/", {"server/startup/", "server/requests/", "server/coordination/", "server/calls/", "server/auth/",
+        "server/api/api.h", "server/transport/", "server/threads/", "server/config/", "server/system/", "server/obs/",
+        "server/state/", "storage/auth/", "raft/"}},
+      {"server/main.cc", {"server/", "storage/", "client/cli/cli.h", "client/net/", "raft/"}},
   };
   return all;
 }
@@ -78,8 +110,15 @@ const std::vector<Arrow>& arrows() {
 /// Folders and files that promise to be pure: same input, same output, whatever the machine does.
 const std::vector<std::string_view> kPure = {
     "raft/",           "storage/v2/",   "storage/mvcc/",         "storage/lease/",         "storage/watch/",
-    "storage/auth/",   "rendezvous/",   "server/state/",         "server/coordination/cluster_info.",   "server/member_",
-    "server/requests/requests.", "server/requests/rally_requests.", "server/calls/proposals.", "server/coordination/cluster_clock.", "server/coordination/follower_stats.", "client/rendezvous_session.", "client/watch_session.", "client/lease_session.", "client/kv.", "client/txn.", "storage/engine/memory_engine.", "storage/fs/memory_file_system.",
+    "storage/auth/",   "rendezvous/",   "server/state/",         "server/calls/",          "server/coordination/",
+    "server/requests/", "client/rendezvous_session.", "client/watch_session.", "client/lease_session.", "client/kv.", "client/txn.", "storage/engine/memory_engine.", "storage/fs/memory_file_system.",
+};
+/// The exceptions within those folders.
+const std::vector<std::string_view> kNotPure = {
+    "raft/base/check.cc",                  // prints a message before it aborts
+    "server/requests/output_budget.cc",    // shares counters with the net loops
+    "server/requests/published_policy.h",  // shares the policy with the net loops
+    "server/requests/store_replies.cc",    // logs refused requests
 };
 /// Of these a pure unit has no use.
 const std::vector<std::string_view> kImpure = {
@@ -114,17 +153,20 @@ std::optional<std::string> included_by(std::string_view line) {
   return end == std::string_view::npos ? std::nullopt : std::optional(std::string(line.substr(kInclude.size(), end - kInclude.size())));
 }
 
-bool may_include(std::string_view path, std::string_view target) {
-  if (path.starts_with("tests/")) return true;
+/// Null if no row matches.
+const Arrow* row_of(std::string_view path, const std::vector<Arrow>& rules) {
   const Arrow* best = nullptr;
-  for (const Arrow& arrow : arrows())
+  for (const Arrow& arrow : rules)
     if (path.starts_with(arrow.from) && (best == nullptr || best->from.size() < arrow.from.size())) best = &arrow;
-  if (best == nullptr) return false;  // a new folder needs an arrow
-  // Its own folder, down to the next one that has arrows of its own.
-  const Arrow* home = nullptr;
-  for (const Arrow& arrow : arrows())
-    if (target.starts_with(arrow.from) && (home == nullptr || home->from.size() < arrow.from.size())) home = &arrow;
-  return home == best || starts_with_any(target, best->to);
+  return best;
+}
+
+bool may_include(std::string_view path, std::string_view target, const std::vector<Arrow>& rules = arrows()) {
+  if (path.starts_with("tests/")) return true;
+  const Arrow* from = row_of(path, rules);
+  const Arrow* to = row_of(target, rules);
+  if (from == nullptr || to == nullptr) return false;  // A new folder needs a row.
+  return to == from || (to < from && starts_with_any(target, from->to));
 }
 
 std::vector<std::string> hosts_in(const std::string& line) {
@@ -151,7 +193,7 @@ Findings check_source(const std::string& path, const std::vector<std::string>& l
     if (lines.empty() || !lines[0].starts_with("// ")) find(0, "a header begins with a comment that says what it is");
     if (std::find(lines.begin(), lines.end(), "#pragma once") == lines.end()) find(0, "a header without #pragma once");
   }
-  const bool pure = starts_with_any(path, kPure) && path != "raft/base/check.cc";  // the last words before an abort
+  const bool pure = starts_with_any(path, kPure) && !starts_with_any(path, kNotPure);
   const bool tidy_itself = path == "tests/tidy_test.cc";
   for (size_t i = 0; i < lines.size(); ++i) {
     const std::string& line = lines[i];
@@ -218,7 +260,7 @@ const std::map<std::string, std::vector<std::string>>& files() {
       for (const auto& item : fs::recursive_directory_iterator(top)) {
         const std::string path = item.path().string();
         if (!item.is_regular_file() || path.find("/build") != std::string::npos || path.find("__pycache__") != std::string::npos ||
-            path.find("/corpus/") != std::string::npos)
+            path.find("_cache/") != std::string::npos || path.find("/corpus/") != std::string::npos)
           continue;
         found.emplace(path, lines_of(item.path()));
       }
@@ -257,7 +299,17 @@ TEST(TidyRules, SeeAForbiddenArrow) {
   EXPECT_TRUE(may_include("tests/sim/node.cc", "server/node/node_loop.h"));
 }
 
+TEST(TidyRules, CannotAllowACycle) {
+  const std::vector<Arrow> cyclic = {{"low/", {"high/"}}, {"high/", {"low/"}}};
+  EXPECT_TRUE(may_include("high/a.cc", "low/b.h", cyclic));
+  EXPECT_FALSE(may_include("low/b.cc", "high/a.h", cyclic));
+  EXPECT_FALSE(may_include("server/config/options.h", "server/coordination/auto_compactor.h"));
+  EXPECT_FALSE(may_include("server/coordination/agent_liveness.cc", "server/requests/requests.h"));
+  EXPECT_FALSE(may_include("server/loose_file.cc", "server/api/api.h"));
+}
+
 TEST(TidyRules, SeeWhatIsNotPure) {
+  EXPECT_THAT(check_source("server/coordination/new.cc", {"std::mutex mutex;"}), ElementsAre(HasSubstr("promises to be pure")));
   EXPECT_THAT(check_source("raft/log.cc", {"auto now = std::chrono::steady_clock::now();"}), ElementsAre(HasSubstr("raft/log.cc:1: steady_clock in a unit")));
   EXPECT_THAT(check_source("raft/log.cc", {"// no std::thread here"}), IsEmpty()) << "a comment may speak of it";
   EXPECT_THAT(check_source("storage/wal/wal.cc", {"std::random_device device;"}), ElementsAre(HasSubstr("come in through parameters")));

@@ -36,7 +36,7 @@ struct NodeRow {
 
 /// What the workers of one node have said.
 struct Reports {
-  int64_t step_least = INT64_MAX, newest_us = 0, standing_since_us = INT64_MAX;
+  int64_t step_least = INT64_MAX, last_report_us = 0, standing_since_us = INT64_MAX;
   size_t count = 0;
   bool behind = false;
   std::string behind_ranks;
@@ -51,7 +51,7 @@ std::map<std::string, Reports> by_node(const v1::WorkersResponse& workers, uint6
     Reports& reports = all[worker.node()];
     ++reports.count;
     reports.step_least = std::min(reports.step_least, worker.step());
-    reports.newest_us = std::max(reports.newest_us, worker.reported_us());
+    reports.last_report_us = std::max(reports.last_report_us, worker.reported_us());
     reports.standing_since_us = std::min(reports.standing_since_us, worker.progressed_us());
     if (worker.behind())
       reports.behind_ranks +=
@@ -62,7 +62,7 @@ std::map<std::string, Reports> by_node(const v1::WorkersResponse& workers, uint6
 
 NodeRow node_row(const v1::Member& member, const v1::Round& round,
                  const std::map<std::string, Reports>& reports, const v1::WorkersResponse& workers,
-                 int64_t newest_us) {
+                 int64_t last_report_us) {
   NodeRow row;
   const std::string& name = member.node().name();
   const bool seated = member.state() == v1::SEATED || member.state() == v1::DONE;
@@ -87,11 +87,11 @@ NodeRow node_row(const v1::Member& member, const v1::Round& round,
     const int64_t behind = workers.median_step() - r.step_least;
     step = std::to_string(r.step_least);
     lag = behind > 0 ? std::to_string(behind) : "0";
-    said = rough_time(newest_us - r.newest_us);
+    said = rough_time(last_report_us - r.last_report_us);
     if (r.behind) note("rank " + r.behind_ranks + " is a straggler", 4);
     if (member.state() != v1::DONE && r.standing_since_us != 0 &&
-        newest_us - r.standing_since_us > 30'000'000)
-      note("no step for " + rough_time(newest_us - r.standing_since_us), 3);
+        last_report_us - r.standing_since_us > 30'000'000)
+      note("no step for " + rough_time(last_report_us - r.standing_since_us), 3);
   }
   std::string state;
   switch (member.state()) {
@@ -131,10 +131,10 @@ std::vector<NodeRow> node_rows(const JobView& view) {
   if (!view.run) return rows;
   const v1::Round& round = view.run->newest();
   const auto reports = by_node(view.workers, round.attempt());
-  int64_t newest_us = 0;
-  for (const auto& [node, report] : reports) newest_us = std::max(newest_us, report.newest_us);
+  int64_t last_report_us = 0;
+  for (const auto& [node, report] : reports) last_report_us = std::max(last_report_us, report.last_report_us);
   for (const v1::Member& member : view.run->members())
-    rows.push_back(node_row(member, round, reports, view.workers, newest_us));
+    rows.push_back(node_row(member, round, reports, view.workers, last_report_us));
   std::stable_sort(rows.begin(), rows.end(), [](const NodeRow& a, const NodeRow& b) {
     return a.trouble != b.trouble ? a.trouble > b.trouble : a.order < b.order;
   });

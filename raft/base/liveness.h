@@ -31,7 +31,8 @@
 namespace rallypoint::liveness {
 
 // ---- the agent ----
-/// PINGs are most of what idle agents cost, so they are rare. The timer may be late by a sixteenth.
+/// PINGs are most of what idle agents cost, so they are rare. This is the longest interval; a channel with
+/// default options pings every 6 s. The timer may be late by a sixteenth.
 inline constexpr Duration kPingInterval = Duration::seconds(7);
 inline constexpr Duration kPingTimeout = Duration::millis(1500);
 /// The agent checks its fence at least this often.
@@ -47,6 +48,8 @@ inline constexpr Duration kConfirmTimeoutMin = Duration::seconds(2);
 inline constexpr Duration kConfirmTimeoutMax = Duration::seconds(7);
 /// The heartbeat_ms that the client library asks for if its user names none.
 inline constexpr Duration kDefaultHeartbeat = Duration::seconds(30);
+/// What a run gets if its first request names no heartbeat_ms or reconnect_ms.
+inline constexpr int64_t kRunHeartbeatMs = 12'000, kRunReconnectMs = 3'000;
 /// With the defaults, a network pause of this length does not reach the fence.
 inline constexpr Duration kHarmlessPause = Duration::seconds(10);
 

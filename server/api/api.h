@@ -187,7 +187,7 @@ struct StoreView {
 
 /// A consistent picture of this member and the cluster, some 50 ms old at most.
 struct ClusterView {
-  Instant moved_at;             ///< when the node was last seen to work, on the monotonic clock; 0 = it has not begun
+  Instant active_at;            ///< when the node loop last read the monotonic clock; 0 = it has not begun
   uint64_t cluster_id = 0;
   uint64_t member_id = 0;
   std::vector<Member> members;  ///< sorted by id, own one included

@@ -15,7 +15,7 @@
 
 #include "client/net/tls_settings.h"
 #include "raft/base/status.h"
-#include "server/coordination/auto_compactor.h"
+#include "server/config/auto_compaction.h"
 
 namespace rallypoint::server {
 

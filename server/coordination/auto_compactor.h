@@ -10,15 +10,9 @@
 #include <optional>
 
 #include "raft/base/units.h"
+#include "server/config/auto_compaction.h"
 
 namespace rallypoint::server {
-
-struct AutoCompaction {
-  enum class Mode : uint8_t { kOff, kRevisions, kTime };
-  Mode mode = Mode::kOff;
-  int64_t revisions = 0;  ///< kept, at least 1
-  Duration time;          ///< kept, at least 1 s
-};
 
 class AutoCompactor {
  public:

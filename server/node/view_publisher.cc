@@ -42,7 +42,7 @@ ViewPublisher::ViewPublisher(const Replica& replica, const Requests& requests, c
 ClusterView ViewPublisher::view() const {
   const std::lock_guard lock(mutex_);
   ClusterView view = published_;
-  view.moved_at.us = active_at_us_.load(std::memory_order_relaxed);
+  view.active_at.us = active_at_us_.load(std::memory_order_relaxed);
   return view;
 }
 

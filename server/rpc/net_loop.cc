@@ -199,9 +199,9 @@ void NetLoop::on_tick() {
 void NetLoop::watch_node() {
   const ClusterView view = backend_.cluster_view();
   if (view.members.size() < 2) return;  // there is nobody to send them to
-  const Instant moved = view.moved_at;
-  if (moved != node_moved_ || moved.us == 0) node_moved_ = moved, node_moved_tick_ = tick_;
-  if ((tick_ - node_moved_tick_) * limits_.tick < limits_.hang_time) return;
+  const Instant active_at = view.active_at;
+  if (active_at != node_active_at_ || active_at.us == 0) node_active_at_ = active_at, node_active_tick_ = tick_;
+  if ((tick_ - node_active_tick_) * limits_.tick < limits_.hang_time) return;
   for (size_t slot = 0; slot < slots_.size(); ++slot)
     if (Connection* connection = open_at(slot)) connection->on_hang();
 }

@@ -121,8 +121,8 @@ class NetLoop final : public ReplySink {
   uint64_t serial_ = 0;
   uint64_t submitted_ = 0;
   uint64_t tick_ = 0;
-  Instant node_moved_;           // and seen at this tick: counted, not timed, for a process that was stopped was so as a whole
-  uint64_t node_moved_tick_ = 0;
+  Instant node_active_at_;           // and seen at this tick: counted, not timed, for a process that was stopped was so as a whole
+  uint64_t node_active_tick_ = 0;
   std::string date_;
   std::string scratch_;
   std::array<char, 64 << 10> read_buffer_;

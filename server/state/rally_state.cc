@@ -48,6 +48,7 @@ Answer RallyState::ask(Kind kind, std::string_view request) const {
 }
 
 void RallyState::advance(const rendezvous::Moment& moment, rendezvous::Touched& touched) {
+  set_time(moment.now);
   const size_t first = touched.size();
   for (Part* part : parts_) {
     if (part == nullptr) continue;

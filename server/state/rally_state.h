@@ -25,6 +25,7 @@ class RallyState {
   RallyState& operator=(const RallyState&) = delete;
   /// Before load().
   void set_version(ClusterVersion version);
+  void set_time(Instant now) { runs_.set_time(now); }
   Status load(const storage::EngineView& view);
   /// A request of a kind that nobody knows is an answer, too: Unimplemented.
   rendezvous::Answer apply(const pb::RallyWrite& write, const rendezvous::Moment& moment,

@@ -70,6 +70,7 @@ Status StateMachine::load(const raft::Membership& bootstrap) {
   if (meta.downgrade_to() != 0) downgrade_ = Downgrade{static_cast<ClusterVersion>(meta.downgrade_to()), Index(meta.downgrade_at())};
   RALLY_RETURN_IF_ERROR(tree_.load(*engine_));
   RALLY_RETURN_IF_ERROR(sessions_.load(*engine_));
+  rally_.set_time(time_.cluster_time);
   RALLY_RETURN_IF_ERROR(rally_.load(*engine_));
   RALLY_RETURN_IF_ERROR(auth_.load(*engine_));
   Status damage;

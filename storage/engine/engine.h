@@ -3,7 +3,7 @@
 // last flush). All of one apply batch goes in with one write(), applied index included, so that state and index can
 // never part.
 //
-// Single writer (the apply loop); snapshots may be read from any thread.
+// Single writer (the node loop); snapshots may be read from any thread.
 #pragma once
 
 #include <cstdint>

@@ -2,7 +2,7 @@
 // crash takes from the memtable is applied again from there. One column family, so that one flush covers
 // everything.
 //
-// write(), start_flush() and flush() belong to the apply loop; snapshots and get_persisted() may be used from
+// write(), start_flush() and flush() belong to the node loop; snapshots and get_persisted() may be used from
 // any thread. A background error (full disk, damaged table) comes back from every later write(); the node
 // must stop then, or, for a full disk, may be started again once there is room.
 #pragma once

@@ -1,7 +1,7 @@
 // Tree: the state behind etcd's v2 keys API: directories and files with an index of their own, TTLs, compare
 // operations, and the history of the last events.
 //
-// Part of the replicated state machine; owned by the apply loop, single-threaded. Pure and deterministic: the same
+// Part of the replicated state machine; owned by the node loop, single-threaded. Pure and deterministic: the same
 // calls with the same clocks give the same state on every node, byte for byte. It never looks at a clock, never
 // wakes a watcher (WatcherHub does) and never touches the engine: it reports what changed as rows (collect_changes)
 // and is rebuilt from rows (load). Values are shared, never copied.

@@ -1,6 +1,6 @@
 // WatcherHub: who waits for what on this node, and which events each of them gets.
 //
-// Not replicated: every node has its own watchers. Owned by the apply loop, like the Tree whose events it is fed;
+// Not replicated: every node has its own watchers. Owned by the node loop, like the Tree whose events it is fed;
 // never blocks, never does I/O: it answers with tokens, and the caller writes to the sockets. Indexed by path, so
 // that thousands of watchers of other keys cost nothing when a key changes.
 // Source of the rules: etcd's v2 API as observed (one event for a long poll, hidden keys, parents' deletes).

@@ -1,10 +1,9 @@
-// Watchers that are behind: one slice of history at a time, read once for all who stand inside it.
+// Sends history to watchers that are behind, one slice at a time. A slice is read once for all watchers whose
+// next revision lies in it. Watchers with the same next revision form a cohort.
 //
-// Slices go to three places in turn:
-//   1. The sweep goes from the oldest watcher to the present and takes along everybody whom it passes. So watchers at any number of
-//      revisions cost one pass over the history. The other two places at most triple that.
-//   2. The watchers nearest to the present, which need only a few slices.
-//   3. Each cohort in rotation, so that a watcher that has left the sweep through flow control does not wait for the next one.
+//   stalled <-- its stream is full ---- behind -- reaches the present --> synced
+//           --- resume_stalled() ---->    |
+//                                         +-- cancel_compacted() --> canceled
 #include <algorithm>
 #include <map>
 
@@ -19,17 +18,30 @@ using mvcc::Event;
 using mvcc::HeaderInfo;
 using mvcc::Keyspace;
 
-/// Bounds on how long a slice takes, whoever is behind.
+/// Where a slice starts. The three take turns.
+enum class SliceStart : uint8_t {
+  /// The sweep goes from the oldest watcher to the present and takes along all that it passes. So any number
+  /// of
+  /// cohorts costs one pass over the history. The other two at most triple that.
+  kSweep,
+  /// The cohort nearest to the present, which needs only a few slices.
+  kNewest,
+  /// Each cohort in rotation, so that a watcher that was stalled need not wait for the next sweep.
+  kRotation,
+};
+constexpr uint64_t kSliceStarts = 3;
+
+/// These bound the time that one slice takes.
 constexpr size_t kWatchersPerSlice = 512;
 constexpr size_t kEventsPerSlice = 128;
 constexpr size_t kEncodedBytesPerSlice = 512 << 10;
 
-/// The events of a slice that one group wants, and the responses made of them: watchers of a group that begin with the same
-/// event share theirs.
+/// The events of a slice that one group wants, and the responses made of them: watchers of a group that begin
+/// with the same event share theirs.
 struct Share {
   Group* group = nullptr;
-  std::vector<uint32_t> places;                       ///< in the slice's events
-  std::map<size_t, std::vector<Bytes>> responses;     ///< by the first event (index in `places`)
+  std::vector<uint32_t> places;                    ///< in the slice's events
+  std::map<size_t, std::vector<Bytes>> responses;  ///< by the first event (index in `places`)
 };
 
 }  // namespace
@@ -37,8 +49,14 @@ struct Share {
 /// One slice of history, and its delivery. While it lives, Group::slot is the index of the group's share.
 class WatchHub::State::Slice {
  public:
-  Slice(State& state, std::vector<Event> events, int64_t upto, const Keyspace& keyspace, const HeaderInfo& header, Instant now)
-      : state_(state), events_(std::move(events)), upto_(upto), encoder_(events_, keyspace), header_(header), now_(now) {
+  Slice(State& state, std::vector<Event> events, int64_t upto, const Keyspace& keyspace,
+        const HeaderInfo& header, Instant now)
+      : state_(state),
+        events_(std::move(events)),
+        upto_(upto),
+        encoder_(events_, keyspace),
+        header_(header),
+        now_(now) {
     std::vector<Group*> found;
     for (size_t i = 0; i < events_.size(); ++i) {
       yield_point();
@@ -60,13 +78,16 @@ class WatchHub::State::Slice {
   Slice(const Slice&) = delete;
   Slice& operator=(const Slice&) = delete;
 
-  [[nodiscard]] bool is_used_up() const { return served_ >= kWatchersPerSlice || encoded_bytes_ >= kEncodedBytesPerSlice; }
+  [[nodiscard]] bool is_used_up() const {
+    return served_ >= kWatchersPerSlice || encoded_bytes_ >= kEncodedBytesPerSlice;
+  }
 
   /// Moves the cohort at `next` past the slice. If the slice is used up before, some of its watchers stay.
   Status serve_cohort(int64_t next) {
     Cohorts& behind = state_.behind;
     if (upto_ == state_.published) {
-      for (Watcher* watcher; !is_used_up() && (watcher = behind.first_at(next)) != nullptr;) RALLY_RETURN_IF_ERROR(serve(*watcher, next));
+      for (Watcher* watcher; !is_used_up() && (watcher = behind.first_at(next)) != nullptr;)
+        RALLY_RETURN_IF_ERROR(serve(*watcher, next));
       return Status::ok();
     }
     for (const Share& share : shares_) {
@@ -86,18 +107,24 @@ class WatchHub::State::Slice {
     if (watcher.group->slot != UINT32_MAX) {
       const auto sent = send_events(watcher, shares_[watcher.group->slot], next);
       if (!sent.is_ok()) return sent.status();
-      if (!*sent) return state_.set_next(watcher, next), Status::ok();
+      if (!*sent) {
+        state_.set_next(watcher, next);  // This stalls it, because its stream is full.
+        return Status::ok();
+      }
     }
     const int64_t after = upto_ + (RALLY_SERVER_BUG(kCatchUpSkips) ? 2 : 1);
-    if (upto_ == state_.published) state_.set_synced(watcher);
-    else state_.set_next(watcher, after);
+    if (upto_ == state_.published)
+      state_.set_synced(watcher);
+    else
+      state_.set_next(watcher, after);
     return Status::ok();
   }
 
   /// False if the watcher's stream can't take them now.
   Result<bool> send_events(Watcher& watcher, Share& share, int64_t next) {
-    const auto begin = std::lower_bound(share.places.begin(), share.places.end(), next,
-                                        [&](uint32_t place, int64_t revision) { return events_[place].revision.main < revision; });
+    const auto begin = std::lower_bound(
+        share.places.begin(), share.places.end(), next,
+        [&](uint32_t place, int64_t revision) { return events_[place].revision.main < revision; });
     if (begin == share.places.end()) return true;
     std::vector<Bytes>& responses = share.responses[static_cast<size_t>(begin - share.places.begin())];
     std::vector<EncodedEvent> encoded;
@@ -111,7 +138,8 @@ class WatchHub::State::Slice {
     }
     if (!state_.admit(*watcher.stream, bytes)) return false;
     if (responses.empty()) {
-      responses = responses_of(header_, encoded, upto_, watcher.group->fragment, state_.settings.fragment_bytes);
+      responses =
+          responses_of(header_, encoded, upto_, watcher.group->fragment, state_.settings.fragment_bytes);
       encoded_bytes_ += bytes;
     }
     for (const Bytes& response : responses) state_.send(watcher, response, now_);
@@ -136,7 +164,8 @@ void WatchHub::State::resume_stalled() {
     resuming.pop_front();
     if (stream == nullptr) continue;
     stream->is_resuming = false;
-    for (; left > 0 && takes(*stream) && !stream->stalled.empty(); --left) set_next(*stream->stalled.first(), stream->stalled.first()->next);
+    for (; left > 0 && takes(*stream) && !stream->stalled.empty(); --left)
+      set_next(*stream->stalled.first(), stream->stalled.first()->next);
     resume(*stream);
   }
 }
@@ -161,31 +190,41 @@ bool WatchHub::State::cancel_compacted(const Keyspace& keyspace, const HeaderInf
 }
 
 Status WatchHub::State::serve_slice(const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
-  const uint64_t place = slices++ % 3;
-  const bool sweeps = place == 0;
+  const auto start = static_cast<SliceStart>(slices++ % kSliceStarts);
+  const bool sweeps = start == SliceStart::kSweep;
   int64_t from = behind.newest();
   if (sweeps) from = behind.at_or_after(sweep_at).value_or(behind.oldest());
-  if (place == 2) from = rotation_at = behind.before(rotation_at).value_or(from);
+  if (start == SliceStart::kRotation) from = rotation_at = behind.before(rotation_at).value_or(from);
   std::vector<Event> events;
-  const auto stopped = keyspace.history(from, published, settings.catch_up_bytes, [&](Event&& event) { events.push_back(std::move(event)); }, kEventsPerSlice);
+  const auto stopped = keyspace.history(
+      from, published, settings.catch_up_bytes, [&](Event&& event) { events.push_back(std::move(event)); },
+      kEventsPerSlice);
   if (!stopped.is_ok()) return stopped.status();
   Slice slice(*this, std::move(events), *stopped - 1, keyspace, header, now);
-  for (auto next = behind.at_or_after(from); next && *next < *stopped && !slice.is_used_up(); next = behind.at_or_after(from))
+  for (auto next = behind.at_or_after(from); next && *next < *stopped && !slice.is_used_up();
+       next = behind.at_or_after(from))
     RALLY_RETURN_IF_ERROR(slice.serve_cohort(*next));
   // At the present the sweep begins again. Watchers that fall behind all the time must not keep it there.
-  if (sweeps) sweep_at = *stopped > published ? 0 : std::min(*stopped, behind.at_or_after(from).value_or(*stopped));
-  if (behind.empty()) sweep_at = 0, slices = 0;
+  if (sweeps)
+    sweep_at = *stopped > published ? 0 : std::min(*stopped, behind.at_or_after(from).value_or(*stopped));
+  if (behind.empty()) {
+    sweep_at = 0;
+    slices = 0;
+  }
   return Status::ok();
 }
 
 Result<bool> WatchHub::catch_up(const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
   State& state = *state_;
   state.resume_stalled();
-  if (state.cancel_compacted(keyspace, header) && !state.behind.empty()) RALLY_RETURN_IF_ERROR(state.serve_slice(keyspace, header, now));
+  if (state.cancel_compacted(keyspace, header) && !state.behind.empty())
+    RALLY_RETURN_IF_ERROR(state.serve_slice(keyspace, header, now));
   state.answer_progress(keyspace, header);
   return has_work();
 }
 
-bool WatchHub::has_work() const { return !state_->behind.empty() || !state_->resuming.empty(); }
+bool WatchHub::has_work() const {
+  return !state_->behind.empty() || !state_->resuming.empty();
+}
 
 }  // namespace rallypoint::watch

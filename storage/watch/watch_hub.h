@@ -2,7 +2,7 @@
 // and told at once, from events that are encoded once for all of them; the others catch up from the keyspace's history in
 // slices. One ordered queue per stream, progress notes included: a note never overtakes an event that it vouches for.
 //
-// Pure: no clock, no sockets. Owned by the node loop; single-threaded. Rules: contracts/etcd.md B.6.
+// Pure: no clock, no sockets. Owned by the node loop; single-threaded. The rules are etcd's.
 // Memory: a stream that does not keep up is held back by set_flow(false); then only the next revision of each of its
 // watchers is kept, and the events are read again from history when it drains. So memory is bounded by watchers, not events.
 //

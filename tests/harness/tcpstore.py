@@ -1,4 +1,4 @@
-"""A TCPStore client of torch 2.2 and later, in bytes (contracts/tcpstore.md, section 3): what no installed torch sends."""
+"""A TCPStore client of torch 2.2 and later, in bytes: what no installed torch sends."""
 import os
 import socket
 import struct

@@ -1,4 +1,4 @@
-// The replicated part of the lessor, and reads (contracts/etcd.md B.7).
+// The replicated part of the lessor, and reads.
 #include "storage/lease/lessor.h"
 
 #include <gmock/gmock.h>

@@ -49,7 +49,8 @@ TEST(Run, OnceAMemberHasFinishedNobodyIsLetInUnlessTheRoundBreaks) {
   again.nodes(2, 2).all_join({"a", "b"});
   const uint64_t serial = joined(again.ask("b")).serial();
   again.leave("a", true);
-  EXPECT_THAT(again.send(Kind::kJoin, again.join_request("a", 77)), Waits()) << "a supervisor has started it again";
+  EXPECT_THAT(again.send(Kind::kJoin, again.join_request("a", 77)), Waits())
+      << "a supervisor has started it again";
   EXPECT_THAT(again.watch("b", 1, serial), Waits());
   Story grows;
   grows.config.set_last_call_ms(0);
@@ -58,7 +59,8 @@ TEST(Run, OnceAMemberHasFinishedNobodyIsLetInUnlessTheRoundBreaks) {
   const auto news = told(grows.watch("b", 1, 0));
   EXPECT_EQ(news.newcomers(), 1u);
   grows.leave("a", true);
-  EXPECT_EQ(told(grows.watch("b", 1, news.serial())).newcomers(), 0u) << "who has not stopped its workers yet need not";
+  EXPECT_EQ(told(grows.watch("b", 1, news.serial())).newcomers(), 0u)
+      << "who has not stopped its workers yet need not";
 }
 
 TEST(Run, ClosedTellsEverybodyWhyAndReopenedItGoesOnCounting) {
@@ -77,6 +79,17 @@ TEST(Run, ClosedTellsEverybodyWhyAndReopenedItGoesOnCounting) {
   EXPECT_THAT(s.seats(), ElementsAre("a", "b"));
   EXPECT_GT(s.run().round()->attempt(), attempt);
   EXPECT_EQ(s.run().row().failures(), 0u);
+}
+
+TEST(Run, DescribeCountsFromTheNewestEntry) {
+  Story s;
+  s.config.set_last_call_ms(30'000);
+  s.nodes(1, 2).join("a");
+  s.book.set_time(s.moment.now + Duration::seconds(10));
+  v1::DescribeRequest request;
+  request.set_run("job");
+  EXPECT_THAT(s.book.ask(Kind::kDescribe, request.SerializeAsString()).response,
+              ::testing::HasSubstr("last call for another 20.0 s"));
 }
 
 }  // namespace

@@ -29,17 +29,17 @@ void FakeBackend::submit(std::vector<Request>&& requests) {
 ClusterView FakeBackend::cluster_view() const {
   std::lock_guard lock(mutex_);
   ClusterView now = view;
-  if (now.moved_at.us != 0) return now;
+  if (now.active_at.us != 0) return now;
   const int64_t time = std::chrono::duration_cast<std::chrono::microseconds>(
                            std::chrono::steady_clock::now().time_since_epoch())
                            .count();
-  now.moved_at.us = moved_us_ = std::max(time, moved_us_ + 1);  // since the last look in any case
+  now.active_at.us = moved_us_ = std::max(time, moved_us_ + 1);  // since the last look in any case
   return now;
 }
 
 void FakeBackend::stand_still() {
   std::lock_guard lock(mutex_);
-  view.moved_at.us = 1;
+  view.active_at.us = 1;
 }
 
 std::optional<Request> FakeBackend::next() {

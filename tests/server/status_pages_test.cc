@@ -65,7 +65,7 @@ TEST_F(SidePages, HealthTellsAlarms) {
 }
 
 TEST_F(SidePages, ANodeThatHangsIsNotAlive) {
-  backend.view.moved_at = Instant{1};
+  backend.view.active_at = Instant{1};
   EXPECT_THAT(ask(get("/livez")), AllOf(StartsWith("HTTP/1.1 503"), HasSubstr("is its disk stuck?")));
   EXPECT_THAT(ask(get("/health?serializable=true")), StartsWith("HTTP/1.1 503"));
 }

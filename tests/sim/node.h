@@ -1,4 +1,4 @@
-// Node: one simulated member - the driver of a Core as server/ is in the product: log loop, apply loop,
+// Node: one simulated member - the driver of a Core as server/ is in the product: log loop, node loop,
 // snapshots, reads, all in virtual time. Its process starts, crashes, pauses; its disk outlives it until it
 // is wiped.
 #pragma once

@@ -85,7 +85,7 @@ TEST(TcpStoreDecoder, TakesBytesInAnyPieces) {
 }
 
 TEST(TcpStoreDecoder, ReadsWhatTorch113Sends) {
-  // Captured (contracts/tcpstore.md, section 9).
+  // Captured.
   const auto hex = [](std::string_view digits) {
     std::string bytes;
     for (size_t i = 0; i + 1 < digits.size(); i += 2) bytes.push_back(static_cast<char>(std::stoi(std::string(digits.substr(i, 2)), nullptr, 16)));

@@ -1,4 +1,4 @@
-// Creating, canceling, and what a watcher that is up to date is told (contracts/etcd.md B.6).
+// Creating, canceling, and what a watcher that is up to date is told.
 #include "storage/watch/watch_hub.h"
 
 #include "tests/watch/support.h"

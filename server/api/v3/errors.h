@@ -1,5 +1,5 @@
 // The errors of etcd's v3 API: code and text. Clients look the text up in tables of their own, so each must match byte for
-// byte; the list is contracts/etcd.md A.5, in its order. Only what this folder itself says is here: what the state
+// byte. Only what this folder itself says is here: what the state
 // machine finds comes from there with code and text.
 #pragma once
 
