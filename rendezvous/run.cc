@@ -30,7 +30,7 @@ Run::Run(v1::Run row, RunWorld& world) : row_(std::move(row)), world_(world), ro
 // ---- Nodes
 
 void Run::wake(const NodeRecord& record) {
-  world_.touched->push_back(member_key(row_.id(), record.row.node().name()));
+  world_.touched->push_back(node_key(row_.id(), record.row.node().name()));
 }
 
 void Run::wake_all() {
@@ -88,7 +88,7 @@ std::string Run::row_key(std::string_view id) {
 std::string Run::round_key(std::string_view id) {
   return "ro" + std::string(id);
 }
-std::string Run::member_key(std::string_view id, std::string_view node) {
+std::string Run::node_key(std::string_view id, std::string_view node) {
   return Roster::row_key(id, node);
 }
 
@@ -145,7 +145,7 @@ void Run::erase_rows(storage::WriteBatch& batch, uint64_t& digest) const {
   };
   erase(row_key(row_.id()), row_hash_);
   if (round_ != nullptr) erase(round_key(row_.id()), round_hash_);
-  for (const auto& [name, record] : roster_) erase(member_key(row_.id(), name), record.row_hash);
+  for (const auto& [name, record] : roster_) erase(node_key(row_.id(), name), record.row_hash);
 }
 
 void Run::collect(storage::WriteBatch& batch, uint64_t& digest) {

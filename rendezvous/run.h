@@ -82,17 +82,17 @@ class Run {
   /// True if the workers of the node have ended well in the running round.
   [[nodiscard]] bool has_finished(std::string_view node) const;
   [[nodiscard]] const v1::Run& row() const { return row_; }
-  [[nodiscard]] const Roster::Nodes& members() const { return roster_.nodes(); }
+  [[nodiscard]] const Roster::Nodes& nodes() const { return roster_.nodes(); }
   /// The newest round; null = there was none yet.
   [[nodiscard]] const v1::Round* round() const { return round_.get(); }
   /// How long an agent may be silent, and how long it may take to reconnect. A seated agent relies on the
   /// times of its round, so shorter times apply only from the next round on.
-  struct Patience {
+  struct Timeouts {
     int64_t heartbeat_ms = 0, reconnect_ms = 0;
     /// Includes the time that an agent needs to find out that its connection is dead.
     [[nodiscard]] int64_t silent_ms() const { return liveness::silence_limit_ms(heartbeat_ms, reconnect_ms); }
   };
-  [[nodiscard]] Patience patience(const v1::Member& record) const;
+  [[nodiscard]] Timeouts timeouts(const v1::Member& record) const;
   /// What the run waits for, as text for people; empty = nothing. Remaining times count from `now` or from
   /// the last event, whichever is later.
   [[nodiscard]] std::string waiting_for(Instant now = {}) const;
@@ -113,7 +113,7 @@ class Run {
   void erase_rows(storage::WriteBatch& batch, uint64_t& digest) const;
   static std::string row_key(std::string_view id);
   static std::string round_key(std::string_view id);
-  static std::string member_key(std::string_view id, std::string_view node);
+  static std::string node_key(std::string_view id, std::string_view node);
 
  private:
   [[nodiscard]] bool has_version_3() const { return world_.version >= ClusterVersion::k3; }

@@ -93,7 +93,7 @@ Answer Run::ask_join(const v1::JoinRequest& request) const {
   if (record == nullptr) return Answer::log();
   const v1::Member& row = record->row;
   const auto wait = [&] {
-    return Answer::wait({member_key(row_.id(), row.node().name())},
+    return Answer::wait({node_key(row_.id(), row.node().name())},
                         nodes_text(candidates()) + " of run \"" + row_.id() +
                             "\" were there when last asked, at least " +
                             std::to_string(row_.config().min_nodes()) + " must come");
@@ -180,14 +180,14 @@ Answer Run::ask_watch(const v1::WatchRequest& request) const {
   // A caller that is up to date waits. Its open call shows that the agent is alive.
   if (response.lost() || response.serial() != request.seen())
     return Answer::done(response.SerializeAsString());
-  return Answer::wait({request.node().empty() ? row_key(row_.id()) : member_key(row_.id(), request.node())});
+  return Answer::wait({request.node().empty() ? row_key(row_.id()) : node_key(row_.id(), request.node())});
 }
 
-Run::Patience Run::patience(const v1::Member& record) const {
-  Patience patience{row_.config().heartbeat_ms(), row_.config().reconnect_ms()};
-  if (record.state() != v1::SEATED) return patience;
-  return {std::max(patience.heartbeat_ms, round_->heartbeat_ms()),
-          std::max(patience.reconnect_ms, round_->reconnect_ms())};
+Run::Timeouts Run::timeouts(const v1::Member& record) const {
+  Timeouts timeouts{row_.config().heartbeat_ms(), row_.config().reconnect_ms()};
+  if (record.state() != v1::SEATED) return timeouts;
+  return {std::max(timeouts.heartbeat_ms, round_->heartbeat_ms()),
+          std::max(timeouts.reconnect_ms, round_->reconnect_ms())};
 }
 
 bool Run::has_finished(std::string_view node) const {

@@ -94,7 +94,7 @@ void Run::mark_cause_provisional(Doubt doubt, const NodeRecord& reporter) {
   row_.set_cause_doubt(doubt);
   if (!has_version_3()) return;
   // Twice the limit, because a new leader restarts every agent's silence limit.
-  row_.set_cause_final_us(now_us() + 2 * patience(reporter.row).silent_ms() * 1000);
+  row_.set_cause_final_us(now_us() + 2 * timeouts(reporter.row).silent_ms() * 1000);
 }
 
 bool Run::is_culprit_seated() const {

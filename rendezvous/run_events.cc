@@ -176,8 +176,8 @@ void Run::enqueue_agent(NodeRecord& record, const v1::Node& node) {
 
 /// A second agent claims the name of a node. It gets the name if the first is lost within the silence limit.
 void Run::challenge(NodeRecord& record, const v1::Node& node) {
-  const Patience patience = this->patience(record.row);
-  const int64_t until = now_us() + liveness::kChallengeExtra.us + patience.silent_ms() * 1000;
+  const Timeouts timeouts = this->timeouts(record.row);
+  const int64_t until = now_us() + liveness::kChallengeExtra.us + timeouts.silent_ms() * 1000;
   const bool again =
       record.row.has_challenger() && record.row.challenger().incarnation() == node.incarnation();
   roster_.edit(record, [&](v1::Member& row) {

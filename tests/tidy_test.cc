@@ -82,6 +82,8 @@ const std::vector<Arrow>& arrows() {
       {"server/api/", {"server/api/", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
         "server/state/v3_kinds.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
         "storage/etcd_api/", "rendezvous/kinds.h", "raft/base/"}},
+      {"server/api/rally/services.h", {"server/api/", "server/rpc/", "raft/base/"}},
+      {"server/api/services.cc", {"server/api/", "server/rpc/", "server/auth/", "server/obs/", "server/config/options.h"}},
       {"server/api/rally/", {"server/api/", "server/auth/", "server/rpc/", "rendezvous/", "raft/base/"}},
       {"server/obs/metrics.cc", {"server/obs/", "server/api/", "server/rpc/", "server/config/options.h", "raft/base/"}},
       {"server/rpc/http_server.cc", {"server/rpc/", "server/api/", "server/auth/", "server/tls/", "server/obs/",

@@ -21,8 +21,8 @@ constexpr Duration kLossProposalTimeout = Duration::seconds(1'000'000'000);  // 
 const v1::Member* find_agent_seat(const RunBook& runs, const AgentId& agent, bool* is_challenger) {
   const Run* run = runs.find(agent.run);
   if (run == nullptr) return nullptr;
-  const auto it = run->members().find(agent.node);
-  if (it == run->members().end()) return nullptr;
+  const auto it = run->nodes().find(agent.node);
+  if (it == run->nodes().end()) return nullptr;
   const auto& row = it->second.row;
   *is_challenger = row.has_challenger() && row.challenger().incarnation() == agent.incarnation;
   if (*is_challenger) return &row;
@@ -148,11 +148,11 @@ void AgentLiveness::start_countdown(const std::string& agent, TrackedAgent& trac
     tracked_agents_.erase(agent);
     return;
   }
-  const Run::Patience patience = runs.find(id->run)->patience(*seat);
+  const Run::Timeouts timeouts = runs.find(id->run)->timeouts(*seat);
   tracked.why = why;
   tracked.since = now;
-  Duration time = Duration::millis(why == End::kBroken ? patience.reconnect_ms : patience.silent_ms());
-  if (why == End::kGivenUp) time = liveness::grace(patience.heartbeat_ms, patience.reconnect_ms);
+  Duration time = Duration::millis(why == End::kBroken ? timeouts.reconnect_ms : timeouts.silent_ms());
+  if (why == End::kGivenUp) time = liveness::grace(timeouts.heartbeat_ms, timeouts.reconnect_ms);
   if (why == End::kBroken && !is_challenger && seat->has_challenger()) time = {};
   set_deadline(agent, tracked, now + time);
 }
@@ -196,7 +196,7 @@ void AgentLiveness::promote(const RunBook& runs, Instant now) {
   promoted_ = true;
   report_all_ = true;
   for (const auto& [id, entry] : runs.runs())
-    for (const auto& [name, member] : entry.run->members()) {
+    for (const auto& [name, member] : entry.run->nodes()) {
       std::vector<AgentId> agents{{id, name, member.row.node().incarnation()}};
       if (member.row.has_challenger()) agents.push_back({id, name, member.row.challenger().incarnation()});
       for (const AgentId& agent : agents)
@@ -228,8 +228,8 @@ void AgentLiveness::entered(const std::vector<AgentId>& agents, const RunBook& r
     // An agent that has closed its connection is lost at once if a new agent wants its seat.
     const Run* run = runs.find(agent.run);
     if (run == nullptr) continue;
-    const auto member = run->members().find(agent.node);
-    if (member == run->members().end() || !member->second.row.has_challenger()) continue;
+    const auto member = run->nodes().find(agent.node);
+    if (member == run->nodes().end() || !member->second.row.has_challenger()) continue;
     const std::string other = AgentId{agent.run, agent.node, member->second.row.node().incarnation()}.key();
     if (const auto it = tracked_agents_.find(other);
         it != tracked_agents_.end() && it->second.members == 0 && it->second.why == End::kBroken)

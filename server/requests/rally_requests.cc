@@ -310,9 +310,9 @@ Duration RallyRequests::leaderless_limit(const OpenCall& open, const StateMachin
   const auto agent = rendezvous::AgentId::of_key(open.agent);
   const rendezvous::Run* run = agent ? machine.rally().runs().find(agent->run) : nullptr;
   if (run == nullptr) return liveness::kLeaderlessMin;
-  const auto known = run->members().find(agent->node);
+  const auto known = run->nodes().find(agent->node);
   const auto timeouts =
-      run->patience(known == run->members().end() ? v1::Member::default_instance() : known->second.row);
+      run->timeouts(known == run->nodes().end() ? v1::Member::default_instance() : known->second.row);
   return liveness::leaderless_limit(timeouts.heartbeat_ms, timeouts.reconnect_ms, open.long_grace);
 }
 

@@ -96,7 +96,7 @@ void RallyState::fail_hanging(const rendezvous::Moment& moment, rendezvous::Touc
     const rendezvous::Run* run = runs_.find(hang.job);
     if (run == nullptr) continue;
     int64_t promised = 0;
-    for (const auto& [name, member] : run->members()) promised = std::max(promised, member.row.promise_until_us());
+    for (const auto& [name, member] : run->nodes()) promised = std::max(promised, member.row.promise_until_us());
     if (promised > moment.now.us) {
       jobs_.excuse(hang.job, promised, touched);
       continue;

@@ -50,10 +50,10 @@ TEST(Run, AMachineThatDiedIsTheCauseThoughAnotherOnesWorkerFailedFirst) {
   t.fail("a", 1, "connection reset by peer");
   t.fail("b", 1, "connection reset by peer");
   EXPECT_EQ(t.run().row().culprit(), "a");
-  EXPECT_NE(t.run().members().at("a").row.excluded_until_us(), 0);
+  EXPECT_NE(t.run().nodes().at("a").row.excluded_until_us(), 0);
   t.lose("c", "its connection broke");
   EXPECT_EQ(t.run().row().culprit(), "c");
-  EXPECT_EQ(t.run().members().at("a").row.excluded_until_us(), 0) << "it did nothing wrong";
+  EXPECT_EQ(t.run().nodes().at("a").row.excluded_until_us(), 0) << "it did nothing wrong";
   t.fail("b", 1, "exit code 1");
   EXPECT_EQ(t.run().row().culprit(), "c");
 }

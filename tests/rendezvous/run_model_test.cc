@@ -182,7 +182,7 @@ class World {
   }
   [[nodiscard]] size_t known_nodes() const {
     size_t nodes = 0;
-    for (const auto& [id, entry] : book().runs()) nodes += entry.run->members().size();
+    for (const auto& [id, entry] : book().runs()) nodes += entry.run->nodes().size();
     return nodes;
   }
   void advance() {
@@ -221,7 +221,7 @@ class World {
   void answered(Agent& agent, const Answer& answer) {
     if (answer.what == Answer::What::kWait) {
       agent.keys = answer.keys;
-      const auto& member = book().find(agent.run)->members().at(agent.name).row;
+      const auto& member = book().find(agent.run)->nodes().at(agent.name).row;
       const bool challenges =
           member.has_challenger() && member.challenger().incarnation() == agent.incarnation;
       EXPECT_TRUE(!why(agent.run).empty() || member.state() == v1::SPARE || challenges)

@@ -28,7 +28,7 @@ TEST(Run, EarlyNodesWaitAndTheLastOneCompletesTheRoundForAll) {
   EXPECT_EQ(b.round().world_size(), 3u);
   EXPECT_EQ(b.round().rank_zero().name(), "a");
   EXPECT_EQ(b.round().seats_size(), 0) << "nobody asked for the list";
-  EXPECT_THAT(s.touched, ::testing::Contains(Run::member_key("job", "a")));
+  EXPECT_THAT(s.touched, ::testing::Contains(Run::node_key("job", "a")));
   const auto a = joined(s.ask("a"));
   EXPECT_EQ(a.round().attempt(), b.round().attempt());
   EXPECT_EQ(a.seat().group_rank(), 0u);
@@ -283,7 +283,7 @@ TEST(Run, NewcomersAreAnnouncedOnceAndACheckpointPutsThemOff) {
   s.touched.clear();
   s.join("d");
   EXPECT_THAT(s.watch("a", 1, news.serial()), Waits()) << "one more is no news";
-  EXPECT_THAT(s.touched, ::testing::Not(::testing::Contains(Run::member_key("job", "a"))));
+  EXPECT_THAT(s.touched, ::testing::Not(::testing::Contains(Run::node_key("job", "a"))));
   s.pass(20);
   news = told(s.watch("a", 1, news.serial()));
   EXPECT_FALSE(news.deferred());
@@ -437,15 +437,15 @@ TEST(Run, ShorterTimesHoldFromTheNextRoundOn) {
   request.mutable_config()->set_heartbeat_ms(5'000);
   request.mutable_config()->set_reconnect_ms(3'000);
   s.send(Kind::kConfigure, request);
-  const auto patience = [&](const std::string& name) { return s.run().patience(s.run().members().at(name).row); };
+  const auto timeouts = [&](const std::string& name) { return s.run().timeouts(s.run().nodes().at(name).row); };
   EXPECT_EQ(joined(s.ask("a")).reconnect_ms(), 30'000) << "what its workers go by";
-  EXPECT_EQ(patience("a").reconnect_ms, 30'000);
-  EXPECT_EQ(patience("a").heartbeat_ms, 20'000);
+  EXPECT_EQ(timeouts("a").reconnect_ms, 30'000);
+  EXPECT_EQ(timeouts("a").heartbeat_ms, 20'000);
   s.fail("a", 1);
   s.all_join({"a", "b"}, 1);
   EXPECT_EQ(joined(s.ask("a", 1)).reconnect_ms(), 3'000);
-  EXPECT_EQ(patience("a").reconnect_ms, 3'000);
-  EXPECT_EQ(patience("a").heartbeat_ms, 5'000);
+  EXPECT_EQ(timeouts("a").reconnect_ms, 3'000);
+  EXPECT_EQ(timeouts("a").heartbeat_ms, 5'000);
 }
 
 TEST(Run, WhoComesFirstIntoAnEmptyRunSaysHowItIs) {
@@ -534,7 +534,7 @@ TEST(Run, NamesThatSomebodyInventsAreNotKeptForEver) {
     if (s.round() != 0) break;
   }
   s.check();
-  EXPECT_LE(s.run().members().size(), 1013u);
+  EXPECT_LE(s.run().nodes().size(), 1013u);
 }
 
 TEST(Run, ALostThatAnotherTermsLeaderFoundIsVoid) {

@@ -142,7 +142,7 @@ class Story {
     for (const auto& seat : run().round()->seats()) names.push_back(seat.node().name());
     return names;
   }
-  v1::MemberState state_of(const std::string& name) const { return run().members().at(name).row.state(); }
+  v1::MemberState state_of(const std::string& name) const { return run().nodes().at(name).row.state(); }
   /// The agent's process is another one now.
   void restart(const std::string& name) { ++incarnations_[name]; }
   uint64_t incarnation_of(const std::string& name) {

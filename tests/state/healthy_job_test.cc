@@ -168,7 +168,7 @@ TEST_F(HealthyJob, ANodeThatReportsItsWorkerAndThenDiesCountsAsLost) {
   join("b", 1);
   lose("a");
   EXPECT_EQ(end_for("b").kind(), v1::RoundEnd::NODE_LOST);
-  EXPECT_EQ(state->runs().find("r")->members().at("a").row.failures_us_size(), 1);
+  EXPECT_EQ(state->runs().find("r")->nodes().at("a").row.failures_us_size(), 1);
 }
 
 TEST_F(HealthyJob, TheNextRoundWaitsForTheAgentThatWaitsForTheCause) {
@@ -274,7 +274,7 @@ TEST_F(HealthyJob, ARefusedLaunchLeavesTheConfigAlone) {
   EXPECT_THAT(parsed<v1::RunResponse>(describe("a")).waiting_for(), HasSubstr("already running as node a"));
   lose("b", 2);
   pass(60);
-  EXPECT_FALSE(state->runs().find("r")->members().at("a").row.has_wanted());
+  EXPECT_FALSE(state->runs().find("r")->nodes().at("a").row.has_wanted());
   fail("a");
   join("a", 1);
   join("b", 1);

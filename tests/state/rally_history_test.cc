@@ -64,7 +64,7 @@ class RallyHistoryTest : public RallyStateTest {
     };
     for (const auto& [id, entry] : state->runs().runs()) {
       EXPECT_LE(last_field(entry.run->row()), v1::Run::kDialectFieldNumber);
-      for (const auto& [name, member] : entry.run->members())
+      for (const auto& [name, member] : entry.run->nodes())
         EXPECT_LE(last_field(member.row), v1::Member::kWantedFieldNumber);
     }
   }
