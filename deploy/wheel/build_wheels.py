@@ -32,6 +32,7 @@ def configure(source: Path, folder: Path, **variables: str | Path) -> None:
 def configure_library(target: str) -> Path:
     zig = next(install_tools().glob("lib/*/site-packages/ziglang/zig"))
     folder = CACHE / f"library-{target}"
+    sources = unpack_sources("source-wheel")
     if not (folder / "build.ninja").exists():
         configure(
             HERE,
@@ -43,7 +44,7 @@ def configure_library(target: str) -> Path:
             CMAKE_TRY_COMPILE_TARGET_TYPE="STATIC_LIBRARY",
             CMAKE_C_COMPILER_ID_TEST_FLAGS_FIRST="-c",
             CMAKE_CXX_COMPILER_ID_TEST_FLAGS_FIRST="-c",
-            SOURCE_PACKAGES=unpack_sources("source-wheel"),
+            SOURCE_PACKAGES=sources,
         )
     return folder
 

@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
+import zipfile
 
 import pytest
 
@@ -73,3 +74,9 @@ def test_its_floor_is_what_its_name_says(wheel, tmp_path):
     assert "[torchrun.handlers]\nrallypoint = rallypoint.torchrun:get_handler" in points
     assert next(tmp_path.rglob("py.typed")) and "Requires-Python: >=3.9" in next(tmp_path.rglob("METADATA")).read_text()
     assert "Requires-Dist" not in next(tmp_path.rglob("METADATA")).read_text()
+
+
+def test_it_has_the_license_of_each_library(wheel):
+    listed = re.findall(r"(?m)^build +(lib\S+)-dev", (REPOSITORY / "deploy" / "packages.txt").read_text())
+    packed = {path.name for path in zipfile.Path(wheel, "rallypoint/_lib/licenses/").iterdir()}
+    assert "libssl" in listed and packed >= {*listed, "Apache-2.0"}
