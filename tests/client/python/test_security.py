@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 import rallypoint
-from cluster import Cluster, find_binary
+from cluster import Cluster, find_binary, wait_for
 from programs import manual_code, output_of, run_program
 from rallypoint import Client, EtcdClientCredentials, Tls, aio
 from rallypoint.keys import key_range
-from training import PYTHON, python_environment
+from training import PYTHON, Training, python_environment
 
 PASSWORD = "pässword, with: = signs"
 ALICE = EtcdClientCredentials(username="alice", password=PASSWORD)
@@ -34,7 +34,7 @@ for allowed_to_alice in (lambda: client.get("alice/k"), rallypoint.Job(client, "
 
 
 class Secured:
-    """One member that asks for client certificates. The certificate `nobody` belongs to no user."""
+    """A cluster that asks for client certificates. The certificate `nobody` belongs to no user."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.certificates, self.endpoint = cluster.certificates, f"127.0.0.1:{cluster.nodes[0].client_port}"
@@ -152,12 +152,12 @@ def test_workers_get_a_token_for_their_run_and_no_password(secured: Secured) -> 
     secured.torchrun(job.id, secured.conf("nobody") + ",user=alice", WORKER, RALLYPOINT_PASSWORD=PASSWORD)
     first = job.show()
     secured.torchrun(job.id, secured.conf("alice"), WORKER)  # This opens the run again.
-    assert first.state == job.state == "SUCCEEDED" and job.show().attempt > first.attempt
+    assert first.state == job.state == "SUCCEEDED" and job.show().round > first.round
 
 
 def test_an_agent_is_told_which_permission_it_lacks(secured: Secured) -> None:
     with pytest.raises(AssertionError, match="readwrite on the key /rallypoint/jobs/bob-1"):
-        secured.torchrun("bob-1", secured.conf("alice"), "")
+        secured.torchrun("bob-1", secured.conf("alice"), "pass")
 
 
 @pytest.mark.long
@@ -172,7 +172,7 @@ def test_an_agent_can_work_with_a_run_token_alone(secured: Secured) -> None:
 )
 def test_the_etcd_backends_of_pytorch_log_in_by_certificate(secured: Secured, backend: str, names: str) -> None:
     conf = "protocol=https," + names.format(secured.certificates.ca, *secured.certificates.pair("alice"))
-    secured.torchrun(backend, conf, "", f"--rdzv_backend={backend}")
+    secured.torchrun(backend, conf, "pass", f"--rdzv_backend={backend}")
 
 
 @pytest.mark.skipif("RALLYPOINT_TORCH_PYTHON" not in os.environ, reason="needs PyTorch 2.16: RALLYPOINT_TORCH_PYTHON")
@@ -200,3 +200,23 @@ dist.destroy_process_group()
     variables = {f"TORCH_TCPSTORE_TLS_{name}": value for name, value in settings.items()}
     conf = secured.conf("alice") + ",node_address=127.0.0.1"
     secured.torchrun(f"alice-{mode}", conf, worker, "--nproc_per_node=2", **variables)
+
+
+@pytest.mark.long
+def test_training_survives_a_new_password_and_a_dead_member(make_cluster: Any, tmp_path: pathlib.Path) -> None:
+    cluster = make_cluster(3, "--bcrypt-cost=4", tls=True)
+    secured, file = Secured(cluster), tmp_path / "password"
+    file.write_text(PASSWORD, encoding="utf-8")
+    endpoints = ",".join(node.client_url for node in cluster.nodes)
+    conf = f"{secured.conf('nobody')},user=alice,password_file={file},node_address=127.0.0.1"
+    training = Training(tmp_path, 2, endpoints, run="alice-train", conf=conf)
+    try:
+        names = [training.start_agent() for _ in range(2)]
+        wait_for("the start", training.starts, 120)
+        secured.manage("UserChangePassword", name="alice", password="another")
+        cluster.leader().kill()
+        training.kill_worker(names[0])
+        training.finish(180)
+        assert len(training.starts()) >= 2
+    finally:
+        training.stop()
