@@ -31,7 +31,7 @@ std::string why_not_local(const ClusterView& view) {
   if (view.active_at.us == 0) return "";  // it starts
   const Instant now{std::chrono::duration_cast<std::chrono::microseconds>(std::chrono::steady_clock::now().time_since_epoch()).count()};
   const Duration age = now - view.active_at;
-  return age < kHangs ? "" : "the node has not moved for " + std::to_string(age.us / 1'000'000) + " s; is its disk stuck?";
+  return age < kHangs ? "" : "the node loop has been blocked for " + std::to_string(age.us / 1'000'000) + " s; is its disk stuck?";
 }
 std::string why_not_corrupt(const ClusterView& view) {
   const bool raised = std::any_of(view.alarms.begin(), view.alarms.end(), [](const auto& alarm) { return alarm.type == etcdserverpb::CORRUPT; });

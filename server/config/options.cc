@@ -217,7 +217,7 @@ void complete(const OptionValues& values, Options& options, OptionError& mistake
   for (const Url& url : options.advertise_client_urls)
     if (url.host == "0.0.0.0" || url.host == "::")
       warnings.push_back("clients are told to use " + url.to_string() +
-                         ", which leads nowhere from another machine; set --advertise-client-urls");
+                         ", which other machines cannot reach; set --advertise-client-urls");
 
   const auto own = std::find_if(options.initial_cluster.begin(), options.initial_cluster.end(),
                                 [&](const InitialMember& member) { return member.name == options.name; });

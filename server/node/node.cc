@@ -95,7 +95,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   transport_ = std::make_unique<Transport>(std::move(transport), *this, shared_ ? &shared_->executor() : nullptr);
 
   if (auto guard = CrashGuard::open(options.data_dir); guard.is_ok()) crash_guard_ = std::move(*guard);
-  else log_warning("a request that crashes this server will do so at each start", {{"error", guard.status()}});
+  else log_warning("can't record crashes, so a request that crashes this member would do so at each start", {{"error", guard.status()}});
 
   log_ = std::make_unique<LogLoop>(
       file_system, std::move(bootstrapped.wal), bootstrapped.state_directory->snapshots(),
@@ -134,7 +134,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
           .diverged = [this, &file_system](const Status& status) {
             const JoinedCluster cluster{cluster_id_, loop_->id(), cluster_info_of(loop_->machine().applied().membership)};
             if (Status left = leave_quarantine_note(file_system, options_.data_dir, status.message(), cluster); !left.is_ok())
-              log_error("no note can be left in the data directory: move it away by hand before this member starts again", {{"error", left}});
+              log_error("can't mark the data directory as diverged; move it away before this member starts again", {{"error", left}});
             fatal(Status::data_loss(status.message() + "; started again it puts its data aside and gets the cluster's"));
           },
           .fatal = fatal,
@@ -189,7 +189,7 @@ void Node::on_founded_twice(NodeId peer) {
   const std::vector<NodeId> known = *std::atomic_load(&known_);
   if (is_restored_ || std::find(known.begin(), known.end(), peer) != known.end()) {
     if (founded_twice_log_.count_one() == 0) return;
-    return log_warning(is_restored_ ? "a member of the cluster from before the restore calls, and is turned away; stop it if it is not needed"
+    return log_warning(is_restored_ ? "refused a member of the cluster from before the restore; stop it if it is not needed"
                                     : "a member calls whose data directory was lost and founded the cluster a second time; it is turned away",
                        {{"peer", peer.value()}});
   }
@@ -211,7 +211,7 @@ void Node::members_changed(const StateMachine& machine) {
 
 /// Ends like one that was asked to: what was acknowledged is with the others.
 void Node::removed(const std::string& why) {
-  log_error("this member was removed from the cluster, so it stops; its data directory is of no use any more", {{"why", why}});
+  log_error("this member was removed from the cluster, so it stops; its data directory can be deleted", {{"why", why}});
   ::kill(::getpid(), SIGTERM);
 }
 

@@ -160,9 +160,9 @@ Status reconcile(Bootstrapped& node, storage::Wal::Recovered& recovered) {
 void tell_put_aside(const PutAside& done) {
   if (done.now_in.empty())
     return log_warning("the state here was found to differ from the cluster's; it was removed, as the disk has no room for a copy beside the "
-                       "cluster's data, and this member begins with nothing",
+                       "cluster's data, which this member now gets from the leader",
                        {{"why", done.reason}, {"bytes", done.bytes}, {"free_bytes", done.free_bytes}});
-  log_warning("the state here was found to differ from the cluster's; it was put aside, and this member begins with nothing. Older copies were "
+  log_warning("the state here was found to differ from the cluster's; it was put aside, and this member gets the data from the leader. Older copies were "
               "removed; remove this one when nobody needs it",
               {{"why", done.reason}, {"now_in", done.now_in}, {"bytes", done.bytes}, {"free_bytes", done.free_bytes}});
 }
@@ -310,7 +310,7 @@ Result<Bootstrapped> bootstrap(const Options& options, storage::FileSystem& fs, 
     recovered = storage::Wal::create(fs, dir + "/wal", node.identity.directory, {}, beginning->membership);
   }
   if (!recovered.is_ok()) return recovered.status();
-  if (recovered->torn_tail_repaired) log_warning("cut a torn write off the end of the log; nothing acknowledged was in it");
+  if (recovered->torn_tail_repaired) log_warning("cut a torn write off the end of the log; it held no acknowledged write");
   RALLY_RETURN_IF_ERROR(open_state(fs, dir, std::move(*recovered), storage::open_rocks_engine, node));
   RALLY_RETURN_IF_ERROR(check_cluster(options, node.identity, node.machine->applied().membership, node.restored));
   const bool is_renamed = node.identity.name != options.name;

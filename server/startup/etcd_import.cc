@@ -86,11 +86,11 @@ Status import_leases(const storage::EtcdDatabase& database, lease::Lessor& lease
     uint64_t fields[4] = {}, number = 0;
     for (uint32_t tag = in.ReadTag(); tag != 0; tag = in.ReadTag()) {
       if ((tag & 7) != 0 || !in.ReadVarint64(&number))
-        return Status::data_loss("a lease of etcd's is malformed");
+        return Status::data_loss("a lease in etcd's database is malformed");
       if (tag >> 3 < std::size(fields)) fields[tag >> 3] = number;
     }
     const auto id = static_cast<int64_t>(fields[1]), remaining_s = static_cast<int64_t>(fields[3]);
-    if (key.size() != 8 || id == 0) return Status::data_loss("a lease of etcd's is malformed");
+    if (key.size() != 8 || id == 0) return Status::data_loss("a lease in etcd's database is malformed");
     if (auto granted = leases.grant(id, static_cast<int64_t>(fields[2])); !granted.is_ok())
       return granted.status();
     if (remaining_s > 0) leases.checkpoint(id, leases.find(id)->grant, remaining_s);

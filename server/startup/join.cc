@@ -130,7 +130,7 @@ Result<JoinedCluster> join_cluster(const Options& options, const JoinTools& tool
     Asked asked = ask_all(options, tools, kAskTimeout);
     if (!asked.newest) {
       last = Status::unavailable("cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs: " +
-                                 (asked.errors.empty() ? "--initial-cluster names nobody but this node" : asked.errors));
+                                 (asked.errors.empty() ? "--initial-cluster names nobody but this node; list the other members too" : asked.errors));
     } else if (Status one = asked.check_one_cluster(); !one.is_ok()) {
       last = one;
     } else if (asked.newest->applied() == 0) {

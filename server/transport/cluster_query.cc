@@ -82,7 +82,7 @@ class Question {
       Result<std::optional<Frame>> frame = reader_.next();
       if (!frame.is_ok()) return fail(frame.status().message());
       if (!frame->has_value() || (*frame)->type == FrameType::kKeepAlive) return read();
-      if ((*frame)->type != FrameType::kCluster) return fail("it sent another frame than the answer");
+      if ((*frame)->type != FrameType::kCluster) return fail("it answered with an unexpected frame");
       answer_ = (*frame)->body;
     });
   }

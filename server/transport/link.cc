@@ -234,7 +234,7 @@ void Link::retry_after(Duration delay) {
 // ---- what the connection tells --------------------------------------------------------------------------------
 
 Status Link::on_frame(Frame frame) {
-  if (up_) return Status::invalid_argument("the acceptor sent a frame, only keep-alives are its to send");
+  if (up_) return Status::invalid_argument("the peer sent data on a connection on which it may only send keep-alives");
   if (frame.type == FrameType::kReject) {
     const Result<Reject> reject = decode_reject(frame.body.view());
     if (reject.is_ok() && reject->reason == RejectReason::kRemoved) events_.on_link_removed(peer_);

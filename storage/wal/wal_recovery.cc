@@ -76,7 +76,7 @@ class Replay {
         if (!record.is_ok()) return damaged(segment, frame.body_offset, record.status());
         if (std::holds_alternative<SegmentRecord>(*record) != first) {
           return damaged(segment, frame.body_offset,
-                         Status::data_loss("a segment record is first, and only there"));
+                         Status::data_loss("a segment must have exactly one segment record, at its start"));
         }
         Status status = std::visit([&](auto& part) { return take(segment, part); }, *record);
         if (status.code() == Code::kFailedPrecondition) return status;
@@ -115,7 +115,7 @@ class Replay {
   static Status damaged(const FoundSegment& segment, uint64_t offset, const Status& why) {
     return Status::data_loss(
         "log segment " + segment.path + ", frame with body at offset " + std::to_string(offset) +
-        ": the checksum is right but the content is not: " + why.message() + "; " + kDamagedLogAdvice);
+        ": the checksum matches, but the content is invalid: " + why.message() + "; " + kDamagedLogAdvice);
   }
 
   Status take(const FoundSegment& segment, const SegmentRecord& record) {
