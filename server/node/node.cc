@@ -135,7 +135,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
             const JoinedCluster cluster{cluster_id_, loop_->id(), cluster_info_of(loop_->machine().applied().membership)};
             if (Status left = leave_quarantine_note(file_system, options_.data_dir, status.message(), cluster); !left.is_ok())
               log_error("can't mark the data directory as diverged; move it away before this member starts again", {{"error", left}});
-            fatal(Status::data_loss(status.message() + "; started again it puts its data aside and gets the cluster's"));
+            fatal(Status::data_loss(status.message() + "; restart this member: it then sets its data aside and gets the leader's"));
           },
           .fatal = fatal,
           .serve = shared == nullptr ? std::function<void()>() : [shared] { shared->serve_sockets(); },
@@ -190,7 +190,7 @@ void Node::on_founded_twice(NodeId peer) {
   if (is_restored_ || std::find(known.begin(), known.end(), peer) != known.end()) {
     if (founded_twice_log_.count_one() == 0) return;
     return log_warning(is_restored_ ? "refused a member of the cluster from before the restore; stop it if it is not needed"
-                                    : "a member calls whose data directory was lost and founded the cluster a second time; it is turned away",
+                                    : "refused a member that lost its data and founded the cluster a second time; restart it with an empty --data-dir and --initial-cluster-state existing",
                        {{"peer", peer.value()}});
   }
   fatal(Status::failed_precondition(

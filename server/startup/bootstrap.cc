@@ -66,7 +66,7 @@ Result<Beginning> begin(const Options& options, const std::optional<JoinedCluste
     auto founded = find_founded(options, tools);
     if (!founded.is_ok()) return founded.status();
     if (founded->has_value()) {
-      log_warning("the cluster is there already and counts this member in: its directory was lost, so it comes back and is given the data",
+      log_warning("this member belongs to a running cluster but has no data; it rejoins and gets the data from the leader",
                   {{"member", (*founded)->member.value()}});
       return joined(**founded);
     }

@@ -85,8 +85,10 @@ bool CrashGuard::begin(Index entry, uint32_t step, std::string_view command) {
   if (!crashes_.empty()) {
     const auto crash = crashes_.find({entry.value(), step});
     if (crash != crashes_.end() && crash->second >= kCrashesMax) {
-      log_error("left out a step of the log: the server crashed each time that it applied it",
-                {{"entry", entry.value()}, {"step", step}, {"crashes", crash->second}});
+      log_error(
+          "left out a step of the log because applying it crashed this member repeatedly; report the file "
+          "'crashes' of the data directory",
+          {{"entry", entry.value()}, {"step", step}, {"crashes", crash->second}});
       return false;
     }
   }

@@ -146,7 +146,7 @@ Result<uint64_t> import_etcd(storage::FileSystem& fs, const std::string& path, s
   RALLY_RETURN_IF_ERROR(database->scan(kMeta, [&](std::string_view key, std::string_view value) {
     if (key != kScheduledCompaction && key != kFinishedCompaction) return Status::ok();
     const auto at = parse_revision(value);
-    if (!at) return Status::data_loss("etcd's note of the compacted revision is malformed");
+    if (!at) return Status::data_loss("the compacted revision in etcd's database is malformed");
     compacted = std::max(compacted, at->revision.main);
     return Status::ok();
   }));

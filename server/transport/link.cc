@@ -240,7 +240,7 @@ Status Link::on_frame(Frame frame) {
     if (reject.is_ok() && reject->reason == RejectReason::kRemoved) events_.on_link_removed(peer_);
     return Status(Code::kFailedPrecondition, reject.is_ok() ? reject.value().text : reject.status().message());
   }
-  if (frame.type != FrameType::kWelcome) return Status::invalid_argument("no answer to the hello but another frame");
+  if (frame.type != FrameType::kWelcome) return Status::invalid_argument("the peer answered the hello with an unexpected frame");
   const Result<Welcome> welcome = decode_welcome(frame.body.view());
   if (!welcome.is_ok()) return welcome.status();
 

@@ -112,7 +112,7 @@ Status EtcdDatabase::walk_page(uint64_t id, Walk& walk) const {
 
 Status EtcdDatabase::walk_content(uint64_t id, std::string_view page, Walk& walk) const {
   const uint16_t flags = number_at<uint16_t>(page, 8), count = number_at<uint16_t>(page, 10);
-  if (flags != kBranch && flags != kLeaf) return damaged(id, "is of another kind than the tree's");
+  if (flags != kBranch && flags != kLeaf) return damaged(id, "has an unexpected page type");
   if (kPageHeadBytes + count * kElementBytes > page.size()) return damaged(id, "has more elements than room");
   for (size_t i = 0; i < count; ++i) {
     const size_t element = kPageHeadBytes + i * kElementBytes;
