@@ -72,8 +72,15 @@ Status TlsContext::load() {
   if (!settings_.psk_file.empty()) take(read_shared_key(settings_.psk_file), material.shared_key);
   if (!settings_.psk.empty()) material.shared_key = settings_.psk;
   if (!config_) RALLY_RETURN_IF_ERROR(status);
-  auto config = std::make_shared<TlsConfig>(role_, settings_, std::move(material));
-  RALLY_RETURN_IF_ERROR(config->initialize());
+  auto config = std::make_shared<TlsConfig>(role_, settings_, material);
+  if (const Status refusal = config->initialize(); !refusal.is_ok()) {
+    if (!config_) return refusal;
+    // OpenSSL can refuse a pair that was read without an error, for example because its key is too short.
+    status = refusal;
+    material.own = config_->material().own;
+    config = std::make_shared<TlsConfig>(role_, settings_, std::move(material));
+    RALLY_RETURN_IF_ERROR(config->initialize());
+  }
   config_ = std::move(config);
   return status;
 }

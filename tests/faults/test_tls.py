@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from certificates import Certificates
 from cluster import Cluster, free_ports, request, wait_for
 from grpc_client import GrpcConnection, field
 from tcpstore import PING, VALIDATE, TcpStoreClient
@@ -226,6 +227,59 @@ def test_files_are_reloaded_and_bad_ones_leave_the_old_in_use(make_cluster: Any)
     assert connect(node).getpeercert(True) not in (first, renewed)
     with pytest.raises(ssl.SSLError, match="revoked"):
         connect(node, leaver)
+
+
+def test_a_weak_new_key_does_not_delay_a_revocation(make_cluster: Any) -> None:
+    cluster = make_cluster(1, tls=True)
+    node, certificates = cluster.nodes[0], cluster.certificates
+    first = connect(node).getpeercert(True)
+    certificates.add_client("leaver")
+    leaver = certificates.context("leaver")
+    certificates.run("revoke", "leaver")
+    openssl(certificates.directory, "req -x509 -nodes -newkey rsa:1024 -subj /CN=n1 -keyout n1.key -out n1.crt")
+    with pytest.raises(ssl.SSLError, match="revoked"):
+        connect(node, leaver)
+    assert connect(node).getpeercert(True) == first
+    node.wait_logged("key too small")
+
+
+def test_ca_is_replaced_without_a_restart(make_cluster: Any) -> None:
+    """These are the steps of deploy/TLS.md."""
+    cluster = make_cluster(1, tls=True)
+    node, old, new = cluster.nodes[0], cluster.certificates, Certificates(cluster.binary, cluster.base / "new")
+    new.add_member("n1")
+    new.add_client("leaver")
+    leaver = new.context("leaver")
+    new.run("revoke", "leaver")
+    for name in ["ca.crt", "crl.pem"]:
+        (old.directory / name).write_text((old.directory / name).read_text() + (new.directory / name).read_text())
+    early, late = new.context(), old.context()
+    early.load_verify_locations(old.ca)
+    connect(node, early)
+    for path in new.pair("n1"):
+        shutil.copy(path, old.directory)
+    before = connect(node, late)
+    with pytest.raises(ssl.SSLError, match="revoked"):
+        connect(node, leaver)
+    shutil.copy(new.ca, old.ca)
+    connect(node, new.context())
+    with pytest.raises(ssl.SSLError, match="unknown ca"):
+        connect(node, late, before.session)
+
+
+def test_members_dial_with_their_client_certificate_and_system_cas_verify_them(make_cluster: Any) -> None:
+    cluster = make_cluster(2, tls=True, start=False)
+    certificates = cluster.certificates
+    sign(certificates.directory, "dialer", extension="extendedKeyUsage=clientAuth")
+    cert, key = certificates.pair("dialer")
+    for node in cluster.nodes:
+        node.tls_arguments = [option.replace("cn=rallypoint-member", "cn=dialer") for option in node.tls_arguments]
+        node.more_arguments = [f"--peer-client-cert-file={cert}", f"--peer-client-key-file={key}"]
+        node.start()
+    node.wait_healthy()
+    put = [cluster.binary, "put", "k", "v", "--endpoints", node.client_url, "--cert", cert, "--key", key]
+    assert "unknown authority" in run(*put)
+    assert run("env", f"SSL_CERT_FILE={certificates.ca}", *put) == "OK\n"
 
 
 def test_chains_are_read_however_they_were_saved(make_cluster: Any) -> None:
