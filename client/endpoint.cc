@@ -22,6 +22,8 @@ Result<Endpoint> parse_endpoint(std::string_view text) {
     if (path->empty()) return wrong("the Unix socket has no path");
     return Endpoint{"localhost", "0", endpoint.text, *path, is_secure_unix};
   }
+  if (rest.find('@') != std::string_view::npos)  // The message must not repeat the password.
+    return Status::invalid_argument("an endpoint contains '@'; it must be host:port, and the user and password have their own options");
   if (lower.starts_with("http://") || lower.starts_with("https://")) {
     endpoint.uses_tls = lower.starts_with("https://");
     rest.remove_prefix(rest.find("//") + 2);
@@ -41,7 +43,7 @@ Result<Endpoint> parse_endpoint(std::string_view text) {
   else if (!rest.empty()) return wrong("something follows the address");
   else rest = "2379";
   if (endpoint.host.empty()) return wrong("there is no host");
-  if (endpoint.host.find_first_of("/@?# ") != std::string::npos) return wrong("the host has characters that no host has");
+  if (endpoint.host.find_first_of("/?# ") != std::string::npos) return wrong("the host has characters that no host has");
   if (rest.empty() || rest.size() > 5 || !std::all_of(rest.begin(), rest.end(), [](unsigned char c) { return std::isdigit(c) != 0; }) || std::stoi(std::string(rest)) > 65535 ||
       std::stoi(std::string(rest)) == 0)
     return wrong("\"" + std::string(rest) + "\" is no port from 1 to 65535");

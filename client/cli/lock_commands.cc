@@ -28,8 +28,13 @@ class Lease {
   static Result<std::unique_ptr<Lease>> make(Session& session, int64_t ttl_seconds) {
     etcdserverpb::LeaseGrantRequest request;
     request.set_ttl(ttl_seconds);
-    const Instant sent = LeaseKeeper::now();
+    Instant sent = LeaseKeeper::now();
     auto granted = session.call(kLeaseGrant, request);
+    // The TTL counts from the request, so a lease that has waited long for a member is replaced.
+    if (granted.is_ok() && (LeaseKeeper::now() - sent).us > Duration::seconds(granted->ttl()).us / 2) {
+      sent = LeaseKeeper::now();
+      granted = session.call(kLeaseGrant, request);
+    }
     if (!granted.is_ok()) return granted.status();
     return std::unique_ptr<Lease>(new Lease(session, granted->id(), Duration::seconds(granted->ttl()), sent));
   }
@@ -107,7 +112,7 @@ Outcome run_while_locked(Context& c, const Lease& lease, const std::string& key,
   // header can be larger than the token of the next holder.
   const auto stored = read_key(c, key);
   if (!stored.is_ok()) return c.failed(stored.status());
-  if (stored->kvs().empty()) return session_expired();
+  if (stored->kvs().empty() || !lease.status().is_ok()) return session_expired();
   Words environment = c.environment;
   environment.push_back("ETCD_LOCK_KEY=" + key);
   environment.push_back(fmt::format("ETCD_LOCK_REV={}", stored->kvs(0).create_revision()));

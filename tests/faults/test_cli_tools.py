@@ -252,3 +252,19 @@ def test_the_tab_key_completes(binary: str, tmp_path: Path, shell: str, setup: s
         ):
             terminal.type("rallypoint " + re.sub(r"\[.*?\]", "\t", line) + "\n")
             assert terminal.expect(r"ran\(.*?\)").split("ran(")[-1] == re.sub(r"[][]", "", line) + ")"
+
+
+def test_a_lock_may_wait_for_the_cluster_longer_than_its_ttl(
+    make_cluster: MakeCluster, binary: str, start: Start
+) -> None:
+    node = make_cluster(1, start=False).nodes[0]
+    process = start(Cli(binary, node.client_url), "lock", "x", "--ttl=2", "--command-timeout=30s", "--", "echo", "ran")
+    with pytest.raises(subprocess.TimeoutExpired):
+        process.wait(2.1)
+    node.start()
+    assert process.communicate(timeout=30)[0] == "ran\n" and process.returncode == 0
+
+
+def test_a_password_in_an_endpoint_is_not_printed(binary: str) -> None:
+    code, _, errors = Cli(binary, "http://alice:secret@127.0.0.1:1")("get", "k")
+    assert code != 0 and "'@'" in errors and "secret" not in errors
