@@ -47,7 +47,11 @@ def endpoints_of(
     for text in given:
         for part in str(text).split(","):
             part = part.strip().rstrip("/")
-            if part:
+            if part.lower().startswith(("unix://", "unixs://")):
+                found.append(part)
+            elif "@" in part:  # The message must not repeat the password.
+                raise InvalidArgument("an endpoint contains '@'; pass the user and password as credentials instead")
+            elif part:
                 bare = part.split("://", 1)[-1]
                 has_port = bare.rsplit("]", 1)[-1].count(":") == 1 if bare.startswith("[") else bare.count(":") == 1
                 found.append(part if has_port else f"{part}:{port or _DEFAULT_PORT}")

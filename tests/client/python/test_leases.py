@@ -1,8 +1,10 @@
 """What a holder learns when its lease ends. tests/client has the rules of renewal, with simulated time."""
 
 import asyncio
+import concurrent.futures
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -77,3 +79,54 @@ def test_a_write_grants_a_lease_that_nobody_awaited(shared: Client, prefix: str)
                 rallypoint.txn.put("k", "v", client.lease(60))
 
     asyncio.run(main())
+
+
+def test_an_outage_longer_than_the_ttl_returns_nothing_that_is_lost(make_cluster: Any) -> None:
+    node, told = make_cluster(1).nodes[0], threading.Event()
+    with ThreadPoolExecutor() as pool, Client(port=node.client_port, timeout=30) as client:
+        holder = client.grant(600)
+        for name in ("q/lock/0", "q/election/0"):
+            client.put(name, "", holder)
+        lock, election = Lock(client, "q/lock", 2, told.set), Election(client, "q/election", 2, told.set)
+        waits = [pool.submit(lock.acquire), pool.submit(election.campaign)]
+        wait_for("both waiters", lambda: client.count("q/", prefix=True) == 4, 10)
+        node.kill()
+        lease = pool.submit(client.lease, 2)
+        time.sleep(2)
+        node.start()
+        client.revoke(holder)
+        assert all(wait.result(30) for wait in waits)
+        assert (lock.lost, election.lost, lease.result(30).lost, told.is_set()) == (False,) * 4
+        assert client.txn(rallypoint.Txn().when(lock.is_ours(), election.is_ours()))
+
+
+def test_a_failed_resignation_ends_the_leadership(shared: Client, prefix: str, monkeypatch: Any) -> None:
+    give_back = shared._native.give_back
+
+    async def fail_to_resign(method: str, *arguments: Any) -> None:
+        if method.endswith("Resign"):
+            raise rallypoint.Unavailable("no member answers")
+        await give_back(method, *arguments)
+
+    monkeypatch.setattr(shared._native, "give_back", fail_to_resign)
+    with shared.election(prefix) as first, shared.election(prefix) as second:
+        assert first.campaign()
+        with pytest.raises(rallypoint.Unavailable):
+            first.resign()
+        assert second.campaign(timeout=5)
+
+
+def test_an_observer_repeats_nothing_after_a_restart(make_cluster: Any) -> None:
+    node = make_cluster(1).nodes[0]
+    with ThreadPoolExecutor() as pool, Client(port=node.client_port) as client, client.election("e", 60) as election:
+        election.campaign("first")
+        values = election.observe()
+        assert next(values) == b"first"
+        node.kill()
+        node.start()
+        assert election.leader() == b"first"
+        following = pool.submit(lambda: next(values))
+        with pytest.raises(concurrent.futures.TimeoutError):
+            following.result(0.3)
+        election.proclaim("second")
+        assert following.result(10) == b"second"

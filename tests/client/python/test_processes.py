@@ -112,3 +112,11 @@ def test_clients_and_jobs_can_be_pickled(shared: Client, prefix: str) -> None:
     asyncio.run(asynchronous.put(prefix, "v"))
     assert shared.get(prefix) == b"v"
     asyncio.run(watch.close())
+
+
+def test_endpoints_may_be_sockets_and_may_not_contain_a_password() -> None:
+    sockets = ["unix:///run/a@b.sock", "unixs://member.sock"]
+    assert Client(sockets).endpoints == sockets
+    with pytest.raises(rallypoint.InvalidArgument, match="credentials") as refused:
+        Client("http://alice:secret@127.0.0.1:1")
+    assert "secret" not in str(refused.value)

@@ -137,7 +137,12 @@ class Lease:
 
     async def _grant(self, timeout: float | None = None) -> None:
         sent, loop = _now(), running_loop()
-        self._id, self.ttl = await grant(self._native, self.ttl, timeout)
+        lease, ttl = await grant(self._native, self.ttl, timeout)
+        # The TTL counts from the request, so a lease that has waited long for a member is replaced.
+        if (waited := _now() - sent) > ttl / 2:
+            sent = _now()
+            lease, ttl = await grant(self._native, ttl, timeout and max(timeout - waited, CLEANUP_SECONDS))
+        self._id, self.ttl = lease, ttl
         keeper = self._keeper = Stream(self._native, lib().rp_lease_keep, self._id, self.ttl, _now() - sent)
         in_background(keeper.handle, lambda: self._on_keeper_end(keeper, loop))
 
@@ -148,8 +153,8 @@ class Lease:
             pass
         except RallypointError as error:
             log.info("lease %x is lost: %s", self._id, error)
-            if self._on_lost is not None:
-                threading.Thread(target=_call_on_lost, args=(self._on_lost, loop), daemon=True).start()
+            if (on_lost := self._on_lost) is not None:
+                threading.Thread(target=_call_on_lost, args=(on_lost, loop), daemon=True).start()
         keeper.close()
 
     async def _revoke(self, patience: float | None) -> None:

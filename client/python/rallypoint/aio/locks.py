@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from .. import txn
 from .._native import Message
 from .._waiting import Backoff, Deadline
-from ..errors import Cancelled, DeadlineExceeded, FailedPrecondition, LockLost, NotFound, Unavailable
-from ..keys import KeyValues, Text, Value, decode, encode_key, encode_value, to_bytes
+from ..errors import Cancelled, DeadlineExceeded, FailedPrecondition, LockLost, NotFound, RallypointError, Unavailable
+from ..keys import KeyValue, KeyValues, Text, Value, decode, encode_key, encode_value, to_bytes
 from ._base import CLEANUP_SECONDS, Ready, is_interruption
 from .leases import Lease, OnLost
 
@@ -27,6 +27,10 @@ class _Place:
 
     key: bytes
     fence: int
+
+
+class _LostInQueue(Exception):
+    """The lease was lost before it came first, for example in a long outage."""
 
 
 class _Queue(Ready):
@@ -65,7 +69,7 @@ class _Queue(Ready):
         return max(deadline.left, CLEANUP_SECONDS) if deadline.left < self._native.timeout else None
 
     async def _new_lease(self, deadline: Deadline) -> Lease:
-        lease = Lease(self._client, self._ttl, self._on_lost)
+        lease = Lease(self._client, self._ttl)
         await lease._grant(self._step_timeout(deadline))
         return lease
 
@@ -78,15 +82,39 @@ class _Queue(Ready):
         answer = await self._native.request("/etcdserverpb.KV/Txn", enter._request, key=True)
         return _Place(key, int(answer["header"]["revision"])) if answer["succeeded"] else None
 
+    async def _confirmed(self, lease: Lease, entering: Awaitable[_Place | None]) -> _Place | None:
+        """Awaits the first place, and checks that the lease still lives. From then on, its loss calls on_lost."""
+        try:
+            place = await entering
+        except RallypointError as error:
+            if isinstance(error, Cancelled) or not lease.lost:
+                raise
+            raise _LostInQueue from None
+        if place is not None and not lease.lost:
+            lease._on_lost = self._on_lost
+        if lease.lost:  # It is read again, so that no loss goes unreported.
+            raise _LostInQueue
+        return place
+
     async def _leave(self, hurry: bool = False) -> None:
         lease, self._lease, self._place = self._lease, None, None
         if lease is not None:
             await lease._release(hurry or lease.lost)
 
 
-def _deadline_of(timeout: float | None) -> Deadline:
-    """The timeout 0 means one try without waiting for others. A negative one means no limit."""
-    return Deadline(None if timeout is None or timeout <= 0 else timeout)
+async def _queue_up(enter: Callable[[Deadline], Awaitable[bool]], timeout: float | None) -> bool:
+    """Calls `enter`, and again if its lease is lost. The timeout 0 means one try, and a negative one no limit."""
+    deadline = Deadline(None if timeout is None or timeout <= 0 else timeout)
+    while True:
+        try:
+            return await enter(deadline)
+        except _LostInQueue:
+            if timeout == 0 or not deadline.left:
+                return False
+        except DeadlineExceeded:
+            if timeout == 0 or deadline.left > CLEANUP_SECONDS:  # It was the client's timeout that ended.
+                raise
+            return False
 
 
 class Lock(_Queue):
@@ -102,17 +130,16 @@ class Lock(_Queue):
         """Returns False after `timeout` seconds. With 0 it does not wait for other holders."""
         if self._lease is not None and not self._lease._is_inherited:
             raise RuntimeError(f"lock {self.name} is held by this object already")
-        deadline, lease, place = _deadline_of(timeout), None, None
+        return await _queue_up(lambda deadline: self._enter(deadline, timeout == 0), timeout)
+
+    async def _enter(self, deadline: Deadline, is_one_try: bool) -> bool:
+        lease = await self._new_lease(deadline)
         try:
-            lease = await self._new_lease(deadline)
-            place = await (self._enter_if_empty(lease, b"") if timeout == 0 else self._wait(lease, deadline))
-            if place is not None:
+            entering = self._enter_if_empty(lease, b"") if is_one_try else self._wait(lease, deadline)
+            if (place := await self._confirmed(lease, entering)) is not None:
                 self._lease, self._place, self.fence = lease, place, place.fence
-        except DeadlineExceeded:
-            if timeout == 0 or deadline.left > CLEANUP_SECONDS:  # It was the client's timeout that ended.
-                raise
         finally:
-            if lease is not None and self._lease is not lease:
+            if self._lease is not lease:
                 await lease._release(hurry=True)
         return place is not None
 
@@ -159,22 +186,20 @@ class Election(_Queue):
 
     async def campaign(self, value: Value = b"", timeout: float | None = None) -> bool:
         """Waits until this object leads, also after a loss. Returns False after `timeout` seconds; 0 tries once."""
-        deadline = _deadline_of(timeout)
+        return await _queue_up(lambda deadline: self._enter(value, deadline, timeout == 0), timeout)
+
+    async def _enter(self, value: Value, deadline: Deadline, is_one_try: bool) -> bool:
         try:
             if self._lease is not None and not self._lease.lost and not self._lease._is_inherited:
                 with contextlib.suppress(NotFound):  # The lease was revoked after its last renewal.
-                    return await self._campaign(self._lease, value, deadline, timeout == 0)
+                    return await self._campaign(self._lease, value, deadline, is_one_try)
             await self._leave(hurry=True)
             lease = await self._new_lease(deadline)
             if self._lease is not None:  # Another task campaigns with this object.
                 await lease._release(hurry=True)
-                return await self.campaign(value, timeout)
+                return await self._enter(value, deadline, is_one_try)
             self._lease = lease
-            return await self._campaign(lease, value, deadline, timeout == 0)
-        except DeadlineExceeded:
-            if timeout == 0 or deadline.left > CLEANUP_SECONDS:  # It was the client's timeout that ended.
-                raise
-            return False
+            return await self._campaign(lease, value, deadline, is_one_try)
         finally:
             if self._place is None:
                 await self._leave(hurry=True)  # The call may have won just when it ended.
@@ -191,12 +216,16 @@ class Election(_Queue):
 
     async def observe(self) -> AsyncGenerator[bytes, None]:
         """Yields each value of each leader, until the client is closed."""
-        backoff = Backoff()
+        backoff, seen = Backoff(), (0, 0)
         while True:
             stream = self._native.stream("/v3electionpb.Election/Observe", {"name": encode_key(self.name)})
             try:
                 while True:
-                    yield decode((await stream.receive())["kv"]["value"])
+                    leader = KeyValue._of((await stream.receive())["kv"])
+                    # A new stream repeats the present value, or an older one if its member lags.
+                    if (revisions := (leader.create_revision, leader.mod_revision)) > seen:
+                        seen = revisions
+                        yield leader.value
                     backoff = Backoff()
             except Unavailable:
                 await backoff.pause()
@@ -209,7 +238,11 @@ class Election(_Queue):
         """Lets the next candidate lead. It does nothing unless this process leads."""
         if self._place is not None and self._lease is not None and not self._lease._is_inherited:
             request, self._place = {"leader": self._leader_key()}, None
-            await self._native.give_back("/v3electionpb.Election/Resign", request)
+            try:
+                await self._native.give_back("/v3electionpb.Election/Resign", request)
+            except BaseException:
+                await self._leave(hurry=True)  # A lease that is still renewed would block all candidates.
+                raise
 
     async def close(self) -> None:
         """Resigns and revokes the lease."""
@@ -222,14 +255,21 @@ class Election(_Queue):
         await self._leave(hurry=is_interruption(error))
 
     async def _campaign(self, lease: Lease, value: Value, deadline: Deadline, is_one_try: bool) -> bool:
+        try:
+            self._place = await self._confirmed(lease, self._wait(lease, value, deadline, is_one_try))
+        except _LostInQueue:
+            if self._lease is not lease:
+                raise Cancelled(f"election {self.name} was closed during the campaign") from None
+            raise
+        return self._place is not None
+
+    async def _wait(self, lease: Lease, value: Value, deadline: Deadline, is_one_try: bool) -> _Place | None:
         if is_one_try and self._place is None:
-            self._place = await self._enter_if_empty(lease, value)
-            return self._place is not None
+            return await self._enter_if_empty(lease, value)
         request = {"name": encode_key(self.name), "lease": lease.id, "value": encode_value(value)}
         timeout = None if is_one_try else deadline.call_timeout
         leader = (await self._native.request("/v3electionpb.Election/Campaign", request, timeout, True))["leader"]
-        self._place = _Place(decode(leader["key"]), int(leader["rev"]))
-        return True
+        return _Place(decode(leader["key"]), int(leader["rev"]))
 
     def _leader_key(self) -> Message:
         place, lease = self._own_place(), self._lease.id if self._lease else 0
