@@ -51,11 +51,14 @@ void LeaseRenewals::tick(Instant now) {
   proposed_at_ = now;
   pb::Command command;
   Instant deadline = it->second.deadline;
+  // The command is the member's own only if the member has checked the permissions of every renewal.
+  Call origin{nullptr, next_number_, auth::Caller::kMember};
   for (; it != renewals_.end(); ++it) {
+    if (it->second.call.caller != auth::Caller::kMember) origin.caller = auth::Caller::kAnonymous;
     command.mutable_lease_renewals()->add_ids(it->second.lease);
     deadline = std::min(deadline, it->second.deadline);
   }
-  proposals_.add({nullptr, next_number_}, Proposals::Kind::kRenewals, command.SerializeAsString(), deadline);
+  proposals_.add(origin, Proposals::Kind::kRenewals, command.SerializeAsString(), deadline);
   proposed_[next_number_++] = batch;
 }
 

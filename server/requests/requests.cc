@@ -166,8 +166,10 @@ void Requests::write_applied(const Proposals::Waiter& waiter, Effects::Answer& a
                              const RequestContext& context) {
   if (waiter.kind == Proposals::Kind::kInternal) return;
   if (waiter.kind == Proposals::Kind::kRenewals) {
-    // The command has no effect if the cluster was downgraded after it was proposed.
-    if (context.machine.cluster_version() < ClusterVersion::k2)
+    // The command has no effect if a downgrade or `auth enable` came first. The clients try again.
+    const auto* outcome = std::get_if<mvcc::Outcome>(&answer.outcome);
+    const bool was_refused = outcome != nullptr && !outcome->status.is_ok();
+    if (was_refused || context.machine.cluster_version() < ClusterVersion::k2)
       return renewals_.failed(waiter.call.token, context.at);
     return renewals_.applied(waiter.call.token, context.machine, context.at);
   }
@@ -201,6 +203,9 @@ void Requests::write_applied_by_snapshot(const Proposals::Waiter& waiter, const 
     case Proposals::Kind::kRally:
       return rally_.fail_write(waiter.call, status, context.now, context.at);
     case Proposals::Kind::kRenewals:
+      // The snapshot does not say whether unchecked renewals were refused.
+      if (!context.machine.auth().policy().allows_everything(waiter.call.caller))
+        return renewals_.failed(waiter.call.token, context.at);
       return renewals_.applied(waiter.call.token, context.machine, context.at);
     case Proposals::Kind::kInternal:
       return;

@@ -78,11 +78,12 @@ Status AccessRules::check_command(const pb::Command& command) const {
       const auto request = from_proto(command.v2_write());
       return request ? check(*request) : policy_.refusal(caller_);
     }
+    case pb::Command::kLeaseRenewals:  // a member proposes the renewals that it has checked as kMember
+      break;
     case pb::Command::kRegisterNode:
     case pb::Command::kLeaseExpiry:
     case pb::Command::kLeaseCheckpoints:
     case pb::Command::kDigestReport:
-    case pb::Command::kLeaseRenewals:  // each renewal was checked like a linearizable read
     case pb::Command::kTimeMark:
     case pb::Command::BODY_NOT_SET:
       return Status::ok();

@@ -33,10 +33,16 @@ class AccessGateTest : public RequestsTest {
                .grant("ann", auth::Access::kReadWrite, "/a")
                .enable());
   }
+  void grant_lease(int64_t id) {
+    etcdserverpb::LeaseGrantRequest grant;
+    grant.set_id(id);
+    send(V3WriteKind::kLeaseGrant, grant);
+    commit(requests.take_proposals(now));
+  }
   Call ann() { return {&sink, ++token, machine->auth().policy().users.at("ann")->login}; }
   void confirm_reads() {
     now = now + Duration::millis(10);
-    requests.read_confirmed(requests.take_read(now), at().applied);
+    requests.confirm_read_batch(requests.start_read_batch(now), at().applied);
     requests.serve_reads(*machine, now, {}, at());
     requests.flush();
   }
@@ -87,10 +93,7 @@ TEST_F(AccessGateTest, AWatchStreamKeepsItsOrder) {
 TEST_F(AccessGateTest, RequestsOutsideTheLogSeeARevocationBeforeTheirReadIndex) {
   enable();
   change(Changes().grant_role("ann", "root"));
-  etcdserverpb::LeaseGrantRequest grant;
-  grant.set_id(7);
-  send(V3WriteKind::kLeaseGrant, grant);
-  commit(requests.take_proposals(now));
+  grant_lease(7);
   v2::WriteRequest failing = put_request("/a", "v");
   failing.prev_value = "other";
   take(V2Write{ann(), failing});
@@ -110,6 +113,22 @@ TEST_F(AccessGateTest, AV2WriteThatPassedTheGateIsRefusedInLogOrder) {
   commit(requests.take_proposals(now));
   expect_failures(1, Code::kPermissionDenied);
   EXPECT_EQ(value_of(*machine, "/a"), "e100");
+}
+
+TEST_F(AccessGateTest, OnlyCheckedRenewalsTakeEffectAfterEnabling) {
+  raise_version();
+  grant_lease(7);
+  send(V3WriteKind::kAuth, Changes().add_account("root").add_account("ann").enable().command);
+  take(V3KeepAlive{{&sink, ++token}, 7});
+  commit(requests.take_proposals(now));
+  expect_failures(1, Code::kUnavailable);
+
+  take(V3KeepAlive{ann(), 7});
+  confirm_reads();
+  requests.expire(now, at());
+  ASSERT_EQ(requests.writes_waiting(), 1U);
+  commit(requests.take_proposals(now));
+  EXPECT_TRUE(std::holds_alternative<Bytes>(sink.replies.at(0).body));
 }
 
 TEST_F(AccessGateTest, EnablingEndsAnonymousStreams) {
