@@ -6,11 +6,12 @@ import gzip
 import http.client
 import json
 import pathlib
+import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from cluster import Cluster, Node
+from cluster import Cluster, Node, slowness, wait_for
 from test_from_etcd import restore
 from v3 import V3, V3Error, encode, post_json
 
@@ -79,10 +80,72 @@ def test_a_revocation_ends_watches_and_held_calls_on_another_member(make_cluster
         assert json.loads(v3_events.readline())["result"]["events"], "another change leaves the watch open"
 
         root.post("/v3/auth/user/revoke", name="ann", role="ann")
+        revoked = time.monotonic()
         reason = json.loads(v3_events.readline())["result"]["cancel_reason"]
         assert reason == "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
         assert json.loads(v2_events.read())["errorCode"] == 110
         assert held.getresponse().status == 403
+        seconds = time.monotonic() - revoked
+        print(f"the calls ended {seconds:.4f} s after the revocation")
+        assert seconds < slowness()
+
+
+@pytest.mark.parametrize("path", ["/v3/lock/lock", "/v3/election/campaign"])
+def test_a_waiter_needs_its_rights_until_it_is_first(node: Node, path: str) -> None:
+    root, ann = Login(node, "root"), Login(node, "ann")
+
+    def count_keys() -> int:
+        return int(root.post("/v3/kv/range", key=encode("/"), range_end=encode("0"))["count"])
+
+    root.post("/v3/lease/grant", ID=1, TTL=100)
+    ann.post("/v3/lease/grant", ID=2, TTL=100)
+    for name, lease in (("/b", 0), ("/b", 2), ("/a/q", 1)):
+        with pytest.raises(V3Error, match="permission denied"):
+            ann.post(path, name=encode(name), lease=lease)
+    ann.post(path, name=encode("/a/own"), lease=2)
+    assert ann.post("/v3/lease/keepalive", ID=2)["result"]["TTL"] == "100"
+    root.post(path, name=encode("/a/q"), lease=1)
+    with (
+        open_call(node, path, ann.token, {"name": encode("/a/q"), "lease": 2}) as with_lease,
+        open_call(node, path, ann.token, {"name": encode("/a/q")}) as without_lease,
+    ):
+        wait_for("both waiters", lambda: count_keys() == 4, 5)
+        root.post("/v3/auth/user/revoke", name="ann", role="ann")
+        assert with_lease.getresponse().status == without_lease.getresponse().status == 403
+    wait_for("the removal of their keys", lambda: count_keys() == 2, 5)
+    assert len(root.post("/v3/lease/leases")["leases"]) == 2
+
+
+def test_a_reader_can_only_observe_an_election(node: Node) -> None:
+    root, ann = Login(node, "root"), Login(node, "ann")
+    name = encode("/b")
+    leader = root.post("/v3/election/campaign", name=name)["leader"]
+    root.post("/v3/auth/role/grant", name="ann", perm={"key": encode("/b/"), "range_end": encode("/b0")})
+    for path, body in (
+        ("/v3/election/campaign", {"name": name}),
+        ("/v3/election/proclaim", {"leader": leader}),
+        ("/v3/election/resign", {"leader": leader}),
+        ("/v3/lock/unlock", {"key": leader["key"]}),
+    ):
+        with pytest.raises(V3Error, match="permission denied"):
+            ann.post(path, **body)
+    with open_call(node, "/v3/election/observe", ann.token, {"name": name}) as observer:
+        leaders = observer.getresponse()
+        assert json.loads(leaders.readline())["result"]["kv"]["key"] == leader["key"]
+        root.post("/v3/auth/user/revoke", name="ann", role="ann")
+        assert b"permission denied" in leaders.read()
+
+
+def test_a_member_without_a_leader_does_not_say_that_authentication_is_off(
+    make_cluster: Callable[..., Cluster],
+) -> None:
+    first, second = make_cluster(2, "--bcrypt-cost", "4").nodes
+    V3(first).post("/auth/user/add", {"name": "ann", "password": "ann"})
+    with pytest.raises(V3Error, match="not enabled"):
+        Login(first, "ann")
+    second.kill()
+    with pytest.raises(V3Error, match="timed out|no leader"):
+        Login(first, "ann")
 
 
 def test_lists_show_only_what_the_user_may_use(node: Node) -> None:

@@ -171,6 +171,9 @@ class AuthenticateHandler final : public UnaryHandler {
 
   void on_reply(Reply&& reply) override {
     const auth::Policy& policy = current_policy(rpc_.backend());
+    // Clients go on without a token after kAuthNotEnabled, so a member that may be behind must not say it.
+    if (!policy.enabled && !policy.users.empty() && !barrier_ && !status_of(reply).is_ok())
+      return finish(Status::unavailable(status_of(reply).message()));
     if (!policy.enabled || settings_.authenticator == nullptr) return finish(kAuthNotEnabled);
     const auth::User* user = policy.find_user(name_);
     const std::string_view hash = user != nullptr ? user->password_hash : std::string_view();
