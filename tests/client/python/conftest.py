@@ -1,6 +1,7 @@
 """Fixtures for tests of the Python package, which is used from the source."""
 import os
 import secrets
+from unittest import mock
 
 import pytest
 
@@ -8,6 +9,13 @@ from cluster import Cluster, find_binary, find_c_library
 
 os.environ["RALLYPOINT_C_LIBRARY"] = find_c_library()
 os.environ["RALLYPOINT_BINARY"] = find_binary()
+
+
+@pytest.fixture(autouse=True)
+def own_environment():
+    """The plug-in sets RALLYPOINT_ENDPOINTS and more for its workers, which must not reach the next test."""
+    with mock.patch.dict(os.environ):
+        yield
 
 
 @pytest.fixture
@@ -26,7 +34,7 @@ def client(endpoints):
 def shared():
     """A client of one member that all tests of a file share. Each test keeps its keys under `prefix`."""
     import rallypoint
-    with Cluster(1, binary=find_binary()) as cluster, rallypoint.Client(port=cluster.nodes[0].client_port) as made:
+    with Cluster(1, binary=find_binary()) as cluster, rallypoint.Client("127.0.0.1", port=cluster.nodes[0].client_port) as made:
         yield made
 
 
