@@ -75,11 +75,11 @@ const std::vector<Arrow>& arrows() {
       {"server/transport/", {"server/tls/", "server/threads/loop_executor.h", "server/obs/logging.h", "client/net/",
         "raft/"}},
       {"server/rpc/", {"server/api/api.h", "server/tls/", "server/obs/", "server/config/options.h",
-        "server/threads/mailbox.h", "server/threads/loop_executor.h", "client/net/", "raft/base/"}},
+        "server/threads/background_pacer.h", "server/threads/mailbox.h", "server/threads/loop_executor.h", "client/net/", "raft/base/"}},
       // The protocols of clients. They know neither Raft nor the state.
       {"server/auth/", {"server/api/api.h", "server/api/v3/errors.h", "server/rpc/requester.h", "storage/auth/",
         "raft/base/"}},
-      {"server/api/", {"server/api/", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
+      {"server/api/", {"server/threads/background_pacer.h", "server/api/", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
         "server/state/v3_kinds.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
         "storage/etcd_api/", "rendezvous/kinds.h", "raft/base/"}},
       {"server/api/rally/services.h", {"server/api/", "server/rpc/", "raft/base/"}},

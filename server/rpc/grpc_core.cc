@@ -1,6 +1,10 @@
 #include "server/rpc/grpc_core.h"
 
+#include <sys/mman.h>
+#include <unistd.h>
+
 #include <algorithm>
+#include <cstdlib>
 
 #include "server/rpc/grpc_timeout.h"
 
@@ -14,6 +18,17 @@ constexpr size_t kKeptInputBytes = 4 << 10;
 bool is_grpc_type(std::string_view value) {
   constexpr std::string_view kType = "application/grpc";
   return value.starts_with(kType) && (value.size() == kType.size() || value[kType.size()] == '+' || value[kType.size()] == ';');
+}
+
+/// Each session has a frame buffer of 16 KiB, of which we use a few bytes. The allocator may take it from pages that
+/// TLS buffers have made resident, so those pages are returned to the kernel.
+void* reallocate_untouched(void* old, size_t bytes, void*) {
+  if (old != nullptr || bytes < (16 << 10)) return std::realloc(old, bytes);
+  static const auto page = static_cast<size_t>(::sysconf(_SC_PAGESIZE));
+  void* const block = std::malloc(bytes);
+  void* first_page = block;
+  if (block != nullptr && std::align(page, page, first_page, bytes) != nullptr) ::madvise(first_page, bytes / page * page, MADV_DONTNEED);
+  return block;
 }
 
 }  // namespace
@@ -106,7 +121,11 @@ GrpcCore::GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits) 
   // It would keep as many closed streams as may be open at once, for a tree of priorities that gRPC's clients do not use.
   nghttp2_option_set_no_closed_streams(option, 1);
   nghttp2_option_set_no_auto_window_update(option, 1);  // data() says what the client may send more
-  RALLY_CHECK(nghttp2_session_server_new2(&session_, GrpcCallbacks::all(), this, option) == 0);
+  nghttp2_mem memory{.malloc = [](size_t bytes, void*) { return std::malloc(bytes); },
+                     .free = [](void* block, void*) { std::free(block); },
+                     .calloc = [](size_t count, size_t bytes, void*) { return std::calloc(count, bytes); },
+                     .realloc = reallocate_untouched};
+  RALLY_CHECK(nghttp2_session_server_new3(&session_, GrpcCallbacks::all(), this, option, &memory) == 0);
   nghttp2_option_del(option);
   const nghttp2_settings_entry settings[] = {{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, limits_.streams_max},
                                              {NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, limits_.stream_window_bytes},

@@ -60,6 +60,8 @@ class GrpcCore {
   void stop(const char* why = "etcdserver: server stopped");
   /// Asks the client whether it is there.
   void ping();
+  /// Has the host's timer armed for this time.
+  void wake_at(Instant at) { schedule(at, kConnectionTimer); }
   /// Makes the input wait this much longer.
   void pause_input(Duration time);
   /// True after pause_input(), or if the client cancels calls too fast. Its input must then wait until a later

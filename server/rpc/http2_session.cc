@@ -18,6 +18,7 @@ namespace {
 
 /// Output of one connection before others have their turn.
 constexpr size_t kTurnBytes = 256 << 10;
+constexpr Duration kWritePause = Duration::micros(400);
 /// An idle connection keeps no larger output buffer.
 constexpr size_t kKeptBytes = 16 << 10;
 /// Thrown away after our last words, so that they arrive; a flood is cut off then.
@@ -187,11 +188,18 @@ void Http2Session::evict_if_stalled() {
   flush();
 }
 
+/// While other connections are active, a large answer is sent with pauses, so that the loop gives up its core.
+void Http2Session::write_later() {
+  const bool pauses = loop_.limits().clock_ticks && pacer_.are_others_active(loop_.submitted() - submitted_, now());
+  if (pauses) core_.wake_at(now() + kWritePause);
+  else post_flush();
+}
+
 void Http2Session::write() {
   size_t turn = 0;
   while (!write_waiting_) {
     // A client that reads as fast as we write would have the loop for itself, and all others would wait.
-    if (turn >= kTurnBytes) return post_flush();
+    if (turn >= kTurnBytes) return write_later();
     if (written_ == output_.size()) {
       output_.clear();
       written_ = 0;

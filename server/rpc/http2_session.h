@@ -57,6 +57,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   void write();
   void evict_if_stalled();
   void post_flush();
+  void write_later();
   void linger();
   void set_deadline(HttpLimits::Millis time);
   /// Closes. `client_ended`: the client did, so it knows that its calls are over.

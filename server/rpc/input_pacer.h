@@ -34,9 +34,12 @@ class InputPacer {
   void on_drained() { backlog_frames_ = 0; }
   [[nodiscard]] bool is_flooding() const { return backlog_frames_ >= kFloodFrames; }
   /// `others_requests` counts the requests of all other connections of the loop.
-  [[nodiscard]] Turn next_turn(uint64_t others_requests, Instant now) {
+  bool are_others_active(uint64_t others_requests, Instant now) {
     if (std::exchange(others_requests_, others_requests) != others_requests) active_until_ = now + kActiveFor;
-    return is_flooding() && now < active_until_ ? kShortTurn : kFullTurn;
+    return now < active_until_;
+  }
+  [[nodiscard]] Turn next_turn(uint64_t others_requests, Instant now) {
+    return are_others_active(others_requests, now) && is_flooding() ? kShortTurn : kFullTurn;
   }
 
  private:

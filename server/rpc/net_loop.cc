@@ -6,6 +6,7 @@
 #include <ctime>
 
 #include "server/rpc/http2_session.h"
+#include "server/threads/background_pacer.h"
 
 namespace rallypoint::server {
 
@@ -95,6 +96,7 @@ void NetLoop::run_aside(std::function<void()> work) {
     for (;;)
       for (const auto& next : aside_.take()) {
         if (!next) return;
+        BackgroundPacer pacer(counters_.requests);
         next();
       }
   });

@@ -2,11 +2,10 @@
 
 #include <openssl/evp.h>
 
-#include <chrono>
 #include <utility>
 
 #include "server/obs/logging.h"
-#include "server/threads/slice_pacer.h"
+#include "server/threads/background_pacer.h"
 #include "server/threads/snapshot_point.h"
 #include "storage/snapshot/saved_snapshot.h"
 
@@ -14,25 +13,6 @@ namespace rallypoint::server {
 namespace {
 constexpr size_t kPartBytes = 256 << 10;
 uint64_t padded(uint64_t bytes) { return (bytes + storage::kSnapshotPadBytes - 1) / storage::kSnapshotPadBytes * storage::kSnapshotPadBytes; }
-
-/// Makes this thread sleep between slices of its work, so that the log gets the disk and the loops get a core.
-class DumpPacer {
- public:
-  void step(uint64_t applied) {
-    const Instant end = now();
-    if (end - began_ < SlicePacer::kBurst) return;
-    pacer_.observe(applied, end);
-    pacer_.ran(began_, end);
-    std::this_thread::sleep_for(std::chrono::microseconds((pacer_.paused_until() - end).us));
-    began_ = now();
-  }
-
- private:
-  static Instant now() { return {std::chrono::steady_clock::now().time_since_epoch() / std::chrono::microseconds(1)}; }
-
-  SlicePacer pacer_;
-  Instant began_ = now();
-};
 }  // namespace
 
 /// How far one client has read.
@@ -136,9 +116,9 @@ void Snapshotter::serve(const SnapshotJob& job, std::shared_ptr<storage::Engine>
 }
 
 Status Snapshotter::write_dump(SharedDump& dump, const storage::EngineView& view, const raft::SnapshotMeta& meta) {
-  DumpPacer pacer;
+  BackgroundPacer pacer(dump.applied_);
   const auto written = storage::write_snapshot(file_system_, dump.directory_, point_of(meta), view, [&] {
-    pacer.step(dump.applied_);
+    BackgroundPacer::step();
     return dump.is_abandoned_ || is_stop_requested_;
   });
   if (!written.is_ok()) return written.status();

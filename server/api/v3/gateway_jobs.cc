@@ -1,9 +1,9 @@
 #include "server/api/v3/gateway_jobs.h"
 
+#include <google/protobuf/arena.h>
 #include <google/protobuf/message.h>
 
 #include <algorithm>
-#include <memory>
 #include <utility>
 
 #include "server/api/v3/json.h"
@@ -17,9 +17,10 @@ constexpr ptrdiff_t kShortJobValues = 512;
 /// The net loop and the node handle this many messages of one stream at a time.
 constexpr size_t kMessagesPerRun = 128;
 
-std::unique_ptr<google::protobuf::Message> new_message(const google::protobuf::Descriptor* type) {
-  return std::unique_ptr<google::protobuf::Message>(
-      google::protobuf::MessageFactory::generated_factory()->GetPrototype(type)->New());
+/// An arena frees a message of many parts much faster.
+google::protobuf::Message* new_message(const google::protobuf::Descriptor* type,
+                                       google::protobuf::Arena& arena) {
+  return google::protobuf::MessageFactory::generated_factory()->GetPrototype(type)->New(&arena);
 }
 
 }  // namespace
@@ -34,7 +35,8 @@ void ParseJob::run() {
   messages.clear();
   std::string_view text = rest.view();
   const auto parse = [&](std::string_view json) {
-    const auto message = new_message(type);
+    google::protobuf::Arena arena;
+    auto* message = new_message(type, arena);
     status = parse_json(json, *message);
     if (status.is_ok()) messages.push_back(message->SerializeAsString());
   };
@@ -53,7 +55,8 @@ bool PrintJob::is_long() const {
 }
 
 void PrintJob::run() {
-  const auto response = new_message(type);
+  google::protobuf::Arena arena;
+  auto* response = new_message(type, arena);
   const bool is_readable = own_part.empty()
                                ? response->ParseFromArray(message.data(), static_cast<int>(message.size()))
                                : response->ParseFromString(message.to_string().append(own_part));

@@ -11,6 +11,7 @@
 #include <optional>
 
 #include "server/api/v2_json.h"
+#include "server/threads/background_pacer.h"
 
 namespace rallypoint::server::v3 {
 namespace {
@@ -22,6 +23,7 @@ using google::protobuf::Message;
 using google::protobuf::Reflection;
 
 constexpr size_t kDepthMax = 200;  // more than a transaction that can be read needs
+constexpr size_t kParseStepBytes = 4 << 10;
 constexpr std::string_view kSpace = " \t\r\n";
 
 Status wrong(const FieldDescriptor& field, std::string_view what) {
@@ -150,6 +152,7 @@ Status parse_value(const json::value& value, Message& message, const FieldDescri
 }
 
 Status parse_object(const json::object& object, Message& message) {
+  BackgroundPacer::step();
   for (const auto& [key, value] : object) {
     const std::string name(key.data(), key.size());
     const FieldDescriptor* field = message.GetDescriptor()->FindFieldByName(name);
@@ -225,8 +228,15 @@ Status parse_json(std::string_view text, Message& message) {
   json::parse_options options;
   options.max_depth = kDepthMax;
   boost::system::error_code error;
-  json::parser parser({}, options);
-  parser.write_some(text.data(), text.size(), error);  // It stops after the first value; etcd ignores the rest too.
+  json::monotonic_resource memory;  // It frees all values at once.
+  json::stream_parser parser({}, options);
+  parser.reset(&memory);
+  // The parser stops after the first value; etcd ignores the rest too.
+  while (!text.empty() && !error && !parser.done()) {
+    text.remove_prefix(parser.write_some(text.data(), std::min(text.size(), kParseStepBytes), error));
+    BackgroundPacer::step();
+  }
+  if (!error && !parser.done()) parser.finish(error);
   if (error) return Status::invalid_argument("json: " + error.message());
   const json::value value = parser.release();
   const auto* object = value.if_object();
@@ -235,6 +245,7 @@ Status parse_json(std::string_view text, Message& message) {
 }
 
 void append_json(std::string& out, const Message& message) {
+  BackgroundPacer::step();
   std::vector<const FieldDescriptor*> fields;
   message.GetReflection()->ListFields(message, &fields);
   out += '{';
