@@ -191,8 +191,10 @@ void Http2Session::evict_if_stalled() {
 /// While other connections are active, a large answer is sent with pauses, so that the loop gives up its core.
 void Http2Session::write_later() {
   const bool pauses = loop_.limits().clock_ticks && pacer_.are_others_active(loop_.submitted() - submitted_, now());
-  if (pauses) core_.wake_at(now() + kWritePause);
-  else post_flush();
+  if (!pauses) return post_flush();
+  if (now() < write_resumes_at_) return;  // The timer is set.
+  write_resumes_at_ = now() + kWritePause;
+  core_.wake_at(write_resumes_at_);
 }
 
 void Http2Session::write() {

@@ -82,6 +82,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   size_t lingered_bytes_ = 0;
   std::string received_;  ///< read from the socket, and waits for the next turn
   uint64_t submitted_ = 0;  ///< its part of NetLoop::submitted()
+  Instant write_resumes_at_;  ///< the end of the newest pause of write_later()
   InputPacer pacer_;
   PartialRequests partial_;
   UnsentBytes unsent_;

@@ -28,6 +28,12 @@ std::string from_json(std::string_view text) {
   return status.is_ok() ? message.ShortDebugString() : status.to_string();
 }
 
+TEST(V3JsonIn, AStepOfTheParserMayEndAtAnyByte) {
+  const std::string json = R"({"key":"\u0059Q==","\ud83d\ude00é":null,"lease":-12,"prev_kv":true} rest)";
+  for (size_t cut = 0; cut <= json.size(); ++cut)
+    EXPECT_EQ(from_json<PutRequest>(std::string(4096 - cut, ' ') + json), R"(key: "a" lease: -12 prev_kv: true)") << cut;
+}
+
 TEST(V3JsonOut, LeavesDefaultsOut) {
   EXPECT_EQ(to_json<RangeResponse>(""), "{}");
   EXPECT_EQ(to_json<PutRequest>("lease: 0 prev_kv: false"), "{}");
