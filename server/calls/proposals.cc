@@ -9,8 +9,8 @@ namespace rallypoint::server {
 namespace {
 /// What a waiting write takes in memory besides its command.
 constexpr size_t kWriteOverhead = 320;
-/// A larger command that the log lacks may still be on a slow link, where copies would delay it further. It is repeated after 1, 2, 4
-/// and then every kRetryPeriodsMax periods.
+/// A larger command that the log lacks may still be on a slow link, where copies would delay it further. It
+/// is repeated after 1, 2, 4 and then every kRetryPeriodsMax periods.
 constexpr size_t kLargeCommandBytes = 16 << 10;
 constexpr uint32_t kRetryPeriodsMax = 8;
 }  // namespace
@@ -21,7 +21,9 @@ uint64_t Proposals::add(Call call, Kind kind, std::string body, Instant deadline
   return writes_.add({call, kind, Bytes(std::move(body)), bytes, deadline});
 }
 
-void Proposals::add_once(std::string body) { writes_.find(add({}, Kind::kInternal, std::move(body), kNever))->second.once = true; }
+void Proposals::add_once(std::string body) {
+  writes_.find(add({}, Kind::kInternal, std::move(body), kNever))->second.once = true;
+}
 
 Proposals::Waiter Proposals::end(WaitingCalls<Write>::Iterator it) {
   const Write write = writes_.take(it);
@@ -40,7 +42,8 @@ std::vector<Bytes> Proposals::take(Instant now) {
       origin.set_node(self_.value());
       origin.set_incarnation(incarnation_);
       origin.set_sequence(it->first);
-      origin.set_caller(static_cast<uint64_t>(write.kind == Kind::kInternal ? auth::Caller::kMember : write.call.caller));
+      origin.set_caller(
+          static_cast<uint64_t>(write.kind == Kind::kInternal ? auth::Caller::kMember : write.call.caller));
       origin.set_low_water(writes_.begin()->first);
       std::string command;
       command.reserve(48 + write.command.size());
@@ -50,8 +53,10 @@ std::vector<Bytes> Proposals::take(Instant now) {
     }
     commands.push_back(write.command);
     // Whatever is encoded from now on has a higher low water and stands behind it in the log.
-    if (write.once) end(it);
-    else to_check_.emplace_back(now, it->first);
+    if (write.once)
+      end(it);
+    else
+      to_check_.emplace_back(now, it->first);
   };
   for (const uint64_t sequence : std::exchange(lost_, {}))
     if (const auto it = writes_.find(sequence); it != writes_.end()) propose(it);
@@ -72,8 +77,10 @@ void Proposals::retry(Instant now, Duration retry_after, const std::function<boo
     const auto it = writes_.find(to_check_.front().second);
     if (it == writes_.end() || is_logged(it->first)) continue;
     const uint32_t times = ++it->second.times_missing;
-    if (it->second.bytes < kLargeCommandBytes || std::has_single_bit(times) || times % kRetryPeriodsMax == 0) lost_.push_back(it->first);
-    else to_check_.emplace_back(now, it->first);
+    if (it->second.bytes < kLargeCommandBytes || std::has_single_bit(times) || times % kRetryPeriodsMax == 0)
+      lost_.push_back(it->first);
+    else
+      to_check_.emplace_back(now, it->first);
   }
 }
 
@@ -85,12 +92,15 @@ std::optional<Proposals::Waiter> Proposals::finish(uint64_t sequence) {
 
 void Proposals::expire(Instant now, const std::function<bool(const Waiter&, bool)>& late) {
   for (auto it = writes_.find_expired(now); it != writes_.end(); it = writes_.find_expired(now)) {
-    if (late({it->second.call, it->second.kind}, it->second.proposed)) writes_.set_deadline(it, kNever);
-    else end(it);
+    if (late({it->second.call, it->second.kind}, it->second.proposed))
+      writes_.set_deadline(it, kNever);
+    else
+      end(it);
   }
 }
 
-void Proposals::finish_if(const std::function<bool(uint64_t)>& is_applied, const std::function<void(const Waiter&)>& ended) {
+void Proposals::finish_if(const std::function<bool(uint64_t)>& is_applied,
+                          const std::function<void(const Waiter&)>& ended) {
   for (auto it = writes_.begin(); it != writes_.end();) {
     const auto write = it++;
     if (is_applied(write->first)) ended(end(write));

@@ -1,10 +1,11 @@
-// ClusterClock: the time that drives every deadline in the state, in microseconds. The leader counts on its monotonic clock and
-// stamps each entry, once a second at least while something can run out. Whoever leads next goes on from the newest stamp that it
-// has: its own monotonic clock tells how long ago that was, over a restart of the process too. So the time goes on over any sequence
-// of leaders and restarts, and never faster than real time. Wall clocks have no part in it.
+// ClusterClock: the time that drives every deadline in the state, in microseconds. The leader counts on its
+// monotonic clock and stamps each entry, once a second at least while something can run out. Whoever leads
+// next goes on from the newest stamp that it has: its own monotonic clock tells how long ago that was, over a
+// restart of the process too. So the time goes on over any sequence of leaders and restarts, and never faster
+// than real time. Wall clocks have no part in it.
 //
-// Of the time without a stamp, two elections' at most count: in a longer outage nobody could renew anything. After an outage
-// nothing runs out for a while, so that clients who could not renew have their turn first.
+// Of the time without a stamp, two elections' at most count: in a longer outage nobody could renew anything.
+// After an outage nothing runs out for a while, so that clients who could not renew have their turn first.
 //
 // Pure: the owner hands the monotonic clock in.
 #pragma once
@@ -37,8 +38,8 @@ class ClusterClock {
     if (office_ && after(*office_, stamp.monotonic) < stamp.time) office_ = stamp;
     if (newest_ < stamp.time || (is_all && stamp.time < newest_)) stamp_ = stamp, newest_ = stamp.time;
   }
-  /// This member leads from now on. `newest`: the newest stamp in its log. What it counted in an earlier office, and stamps that others
-  /// have cut from its log, were never the cluster's time.
+  /// This member leads from now on. `newest`: the newest stamp in its log. What it counted in an earlier
+  /// office, and stamps that others have cut from its log, were never the cluster's time.
   void take_office(Instant monotonic, Instant newest) {
     if (newest < newest_) stamp_ = {newest, monotonic}, newest_ = newest;
     office_ = stamp_;
@@ -56,7 +57,8 @@ class ClusterClock {
   static constexpr Duration kPause = Duration::millis(200);
   /// `known`: the time that this member or its log had before.
   void go_on(Instant monotonic, Instant known) {
-    if (RALLY_SERVER_BUG(kLeadersLoseTime)) office_->monotonic = office_->monotonic + Duration::micros((monotonic - office_->monotonic).us / 2);
+    if (RALLY_SERVER_BUG(kLeadersLoseTime))
+      office_->monotonic = office_->monotonic + Duration::micros((monotonic - office_->monotonic).us / 2);
     office_ = {std::max(after(*office_, monotonic), known), monotonic};
     const Duration outage = office_->time - known;
     // Whoever is held up all the time must not wait all the time.

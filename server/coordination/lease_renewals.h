@@ -7,7 +7,8 @@
 // What counts is when the member asked for the earlier renewal: the entry's time is later than that, whatever
 // the clocks say.
 //
-// Until version 2 renewals go to the leader (server/coordination/lease_coordinator.h). Owned by the node loop, single-threaded.
+// Until version 2 renewals go to the leader (server/coordination/lease_coordinator.h). Owned by the node
+// loop, single-threaded.
 #pragma once
 
 #include <cstdint>

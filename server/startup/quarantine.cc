@@ -14,15 +14,20 @@ constexpr const char* kWayBack = "way-back";
 constexpr std::string_view kCopyPrefix = "diverged-";
 constexpr size_t kReasonBytesMax = 1000;
 
-/// What a disk must have free for the member to come back beside `copy_bytes` of old data. The cluster's data, of about that size, is
-/// there twice for a moment: the snapshot that arrives and the state that is made of it. The rest is for the log.
+/// What a disk must have free for the member to come back beside `copy_bytes` of old data. The cluster's
+/// data, of about that size, is there twice for a moment: the snapshot that arrives and the state that is
+/// made of it. The rest is for the log.
 uint64_t room_needed(uint64_t copy_bytes, const storage::FileSystem::Space& disk) {
   constexpr uint64_t kLogBytesMax = 256 << 20;
   return 2 * copy_bytes + std::min(disk.total_bytes / 20, kLogBytesMax);
 }
 
-std::string note_of(const std::string& directory) { return directory + "/DIVERGED"; }
-std::string copy_path(const std::string& data_dir, uint64_t number) { return data_dir + "/" + std::string(kCopyPrefix) + std::to_string(number); }
+std::string note_of(const std::string& directory) {
+  return directory + "/DIVERGED";
+}
+std::string copy_path(const std::string& data_dir, uint64_t number) {
+  return data_dir + "/" + std::string(kCopyPrefix) + std::to_string(number);
+}
 
 /// Numbers of the copies that are there, the oldest first.
 Result<std::vector<uint64_t>> copies_in(storage::FileSystem& fs, const std::string& data_dir) {
@@ -32,14 +37,17 @@ Result<std::vector<uint64_t>> copies_in(storage::FileSystem& fs, const std::stri
   for (const std::string& name : *names) {
     uint64_t number = 0;
     const char* const end = name.data() + name.size();
-    if (name.starts_with(kCopyPrefix) && std::from_chars(name.data() + kCopyPrefix.size(), end, number).ptr == end) numbers.push_back(number);
+    if (name.starts_with(kCopyPrefix) &&
+        std::from_chars(name.data() + kCopyPrefix.size(), end, number).ptr == end)
+      numbers.push_back(number);
   }
   std::sort(numbers.begin(), numbers.end());
   return numbers;
 }
 }  // namespace
 
-Status leave_quarantine_note(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason, const JoinedCluster& cluster) {
+Status leave_quarantine_note(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason,
+                             const JoinedCluster& cluster) {
   pb::WayBack way;
   way.set_cluster_id(cluster.cluster_id);
   way.set_member_id(cluster.member.value());
@@ -80,7 +88,8 @@ Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, c
   if (!space.is_ok()) return space.status();
   done.free_bytes = space->free_bytes;
   if (auto note = fs.open(note_of(data_dir), storage::FileSystem::Mode::kRead); note.is_ok())
-    if (auto text = (*note)->read_at(0, kReasonBytesMax); text.is_ok()) done.reason = text->substr(0, text->find('\n'));
+    if (auto text = (*note)->read_at(0, kReasonBytesMax); text.is_ok())
+      done.reason = text->substr(0, text->find('\n'));
 
   // The identity first: without it nothing here counts. The note last: until then this begins again.
   constexpr std::array kContent = {"identity", "wal", "state", "crashes", "DIVERGED"};

@@ -1,6 +1,6 @@
-// Snapshotter: the background loop, for what takes long and must keep neither the node loop nor the log waiting: it dumps the state
-// for followers that are behind the log, reads pieces of the dump, and loads the snapshot that a leader has sent. One thread; jobs
-// run in order.
+// Snapshotter: the background loop, for what takes long and must keep neither the node loop nor the log
+// waiting: it dumps the state for followers that are behind the log, reads pieces of the dump, and loads the
+// snapshot that a leader has sent. One thread; jobs run in order.
 #pragma once
 
 #include <atomic>
@@ -25,7 +25,8 @@ class SharedDump {
  public:
   /// Stops the writing, because no client is left. From any thread.
   void abandon() { is_abandoned_ = true; }
-  /// While this index changes, other clients are writing, and the dump is written with pauses. From any thread.
+  /// While this index changes, other clients are writing, and the dump is written with pauses. From any
+  /// thread.
   void set_applied(Index index) { applied_ = index.value(); }
 
  private:
@@ -38,7 +39,8 @@ class SharedDump {
   size_t clients_ = 0;
 };
 
-/// For a client that saves the state (storage/snapshot/saved_snapshot.h): a dump, given in parts, the digest at the end.
+/// For a client that saves the state (storage/snapshot/saved_snapshot.h): a dump, given in parts, the digest
+/// at the end.
 struct SnapshotJob {
   enum class What : uint8_t { kStart, kNext, kEnd };
   uint64_t id = 0;
@@ -62,8 +64,10 @@ class Snapshotter {
     std::function<void(const Status&)> failed;  ///< a dump failed; the node goes on, the follower waits
     /// A snapshot was loaded and is the valid state: the engine to go on with. An error is fatal.
     std::function<Status(std::shared_ptr<storage::Engine>, const raft::SnapshotMeta&)> installed;
-    std::function<void(const Status&)> fatal;  ///< a snapshot can't be loaded; does not return control to normal work
-    storage::EngineOpener open_engine = storage::open_rocks_engine;  ///< for an installed snapshot, in an empty directory
+    std::function<void(const Status&)>
+        fatal;  ///< a snapshot can't be loaded; does not return control to normal work
+    storage::EngineOpener open_engine =
+        storage::open_rocks_engine;  ///< for an installed snapshot, in an empty directory
   };
   Snapshotter(storage::FileSystem& file_system, storage::StateDirectory state, Callbacks callbacks);
   ~Snapshotter();
@@ -79,13 +83,13 @@ class Snapshotter {
   /// Dumps the engine as it is now. `meta` is what it has applied. The engine lives until the dump is done.
   void make(std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta);
   void read(const raft::SnapshotRead& request);
-  /// kStart gives the first part, after dumping `engine` if the job is the first of its dump; kNext gives the next one. Every kStart
-  /// needs a kEnd. The last one of a dump deletes it.
+  /// kStart gives the first part, after dumping `engine` if the job is the first of its dump; kNext gives the
+  /// next one. Every kStart needs a kEnd. The last one of a dump deletes it.
   void serve(const SnapshotJob& job, std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta);
   /// Loads the snapshot file that was received, beside the state that is there. Only the newest counts.
   void load(const raft::SnapshotMeta& meta);
-  /// An installed snapshot has taken the place of what `state` held open, a state machine with its engine: closes it and removes
-  /// its directory. In the order in which they were installed.
+  /// An installed snapshot has taken the place of what `state` held open, a state machine with its engine:
+  /// closes it and removes its directory. In the order in which they were installed.
   void retire(std::shared_ptr<void> state);
 
  private:
@@ -98,9 +102,9 @@ class Snapshotter {
   Status do_load(const raft::SnapshotMeta& meta);
   storage::FileSystem& file_system_;
   storage::StateDirectory state_;
-  std::string directory_;                            ///< of snapshot files
-  std::deque<std::string> in_use_;                   ///< state directories, oldest first
-  std::atomic<uint64_t> newest_received_{0};         ///< index
+  std::string directory_;                     ///< of snapshot files
+  std::deque<std::string> in_use_;            ///< state directories, oldest first
+  std::atomic<uint64_t> newest_received_{0};  ///< index
   Callbacks callbacks_;
   std::unique_ptr<storage::SnapshotReader> reader_;  ///< of the newest dump
   std::string path_;                                 ///< its file

@@ -217,8 +217,7 @@ Keyspace::Cost Keyspace::cost_of(const TxnRequest& request, size_t keys_max) con
   return estimate.cost;
 }
 
-std::unique_ptr<Reader> Keyspace::open_txn(const TxnRequest& request,
-                                                     const HeaderInfo& header) const {
+std::unique_ptr<Reader> Keyspace::open_txn(const TxnRequest& request, const HeaderInfo& header) const {
   RALLY_CHECK(is_read_only(request), "operations", request.success_size());
   ++state_->counts.txns;
   return std::make_unique<TxnReader>(*state_, request, header);
