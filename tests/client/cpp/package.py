@@ -5,6 +5,7 @@ The client is compiled once, without optimization. A compiler cache provides its
 
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 
@@ -62,7 +63,7 @@ def scratch(tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
 def prefix(scratch: pathlib.Path) -> pathlib.Path:
     build = scratch / "build" / "_deps" / "rallypoint-build"
     run("cmake", "-S", REPOSITORY, "-B", build, "-DRALLY_CLIENT_ONLY=ON", *OPTIONS)
-    cache = (build / "CMakeCache.txt").read_text().lower()
+    cache = re.sub(r"(?m)^//.*", "", (build / "CMakeCache.txt").read_text().lower())  # without help texts
     assert not [name for name in ("rocksdb", "jemalloc", "spdlog", "yaml", "gtest") if name in cache]
     run("cmake", "--build", build)
     run("cmake", "--install", build, "--prefix", scratch / "installed")
