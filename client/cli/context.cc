@@ -15,10 +15,15 @@ namespace {
 ChannelOptions channel_options(const GlobalOptions& global, std::vector<std::string> endpoints) {
   ChannelOptions options;
   options.endpoints = std::move(endpoints);
-  for (std::string& endpoint : options.endpoints)
-    if (!global.insecure_transport && endpoint.find("://") == std::string::npos &&
-        !endpoint.starts_with("unix"))
+  const bool has_tls_options = !(global.cacert + global.cert + global.key + global.server_name).empty();
+  for (std::string& endpoint : options.endpoints) {
+    if (endpoint.find("://") != std::string::npos || endpoint.starts_with("unix")) continue;
+    if (!global.insecure_transport) {
       endpoint.insert(0, "https://");
+    } else if (global.insecure_skip_tls_verify && !has_tls_options) {
+      endpoint.insert(0, "http://");  // As in etcdctl, that option alone does not switch TLS on.
+    }
+  }
   options.dial_timeout = global.dial_timeout.us > 0 ? global.dial_timeout : global.command_timeout;
   options.call_timeout = global.command_timeout;
   options.message_bytes_max = 1u << 30;

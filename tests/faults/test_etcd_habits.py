@@ -136,6 +136,7 @@ def test_options_of_commands_may_stand_anywhere(make_cluster: MakeCluster) -> No
             assert run(cluster, line) == "OK\n"
     for options in ("--prefix --keys-only", "--keys-only=true --limit 1"):
         assert run(cluster, f"{here} {options} get k") == "k\n\n"
+    assert run(cluster, f"{here.replace('http://', '')} --insecure-skip-tls-verify put k v") == "OK\n"
     assert "is healthy" in run(cluster, f"--cluster {here} endpoint health")
     assert "needs an argument: --user" in run(cluster, f"{here} get k --user", 1)
     assert "etcd Version" in run(cluster, "--name get --version")
