@@ -41,6 +41,7 @@ void SnapshotStreams::remove(uint64_t id) {
   if (dump == dumps_.end()) return;
   jobs_.push_back({id, SnapshotJob::What::kEnd});
   if (--dump->second.clients != 0) return;
+  was_abandoned_ = !dump->second.is_written;
   dump->second.shared->abandon();
   dumps_.erase(dump);
 }
@@ -51,6 +52,7 @@ std::vector<SnapshotJob> SnapshotStreams::take_jobs(Index applied) {
     if (client.dump != 0) continue;
     if (dumps_.empty() || dumps_.rbegin()->second.applied < client.needs) {
       if (dumps_.size() >= kDumpsMax || (!dumps_.empty() && !dumps_.rbegin()->second.is_written)) break;
+      if (was_abandoned_ && !client.has_waited) break;
       dumps_[id].applied = applied;
     }
     auto& [number, dump] = *dumps_.rbegin();
@@ -90,6 +92,8 @@ void SnapshotStreams::expire(Instant now, const RaftPosition& at) {
                            (clients_.size() >= kClientsMax || clients_.rbegin()->second.dump == 0);
   for (auto it = clients_.begin(); it != clients_.end();) {
     auto& [id, client] = *it++;
+    if (client.since.us == 0) client.since = now;
+    client.has_waited = now - client.since >= kWaitAfterAbandoned;
     if (client.due.us == 0) continue;
     if (!others_wait) client.due = now + kLagMax;
     if (now < client.due) continue;

@@ -28,6 +28,9 @@ class SnapshotStreams {
   /// While one of these limits keeps others out, a client that is kLagMax behind this rate is ended.
   static constexpr int64_t kBytesPerSecondMin = 1 << 20;
   static constexpr Duration kLagMax = Duration::seconds(30);
+  /// After a dump was abandoned, the next one starts only for a client that has waited this long. Otherwise a
+  /// client that keeps cancelling would keep the disk busy.
+  static constexpr Duration kWaitAfterAbandoned = Duration::seconds(1);
 
   explicit SnapshotStreams(Replies& replies) : replies_(replies) {}
 
@@ -39,7 +42,7 @@ class SnapshotStreams {
   /// Sends a part that the snapshotter has read.
   void send(SnapshotPart&& part, const etcdserverpb::ResponseHeader& header, Instant now,
             const RaftPosition& at);
-  /// Ends slow clients if others wait for them.
+  /// Call this periodically. It ends slow clients if others wait for them.
   void expire(Instant now, const RaftPosition& at);
   /// What the snapshotter must do now. A new dump is of the state at `applied`.
   std::vector<SnapshotJob> take_jobs(Index applied);
@@ -47,9 +50,11 @@ class SnapshotStreams {
  private:
   struct Client {
     Call call;
-    Index needs;        ///< the applied index when the call came
-    uint64_t dump = 0;  ///< 0 = it waits for one
-    Instant due = {};   ///< when it must have read what it was sent; 0 = it was sent nothing
+    Index needs;         ///< the applied index when the call came
+    uint64_t dump = 0;   ///< 0 = it waits for one
+    Instant due = {};    ///< when it must have read what it was sent; 0 = it was sent nothing
+    Instant since = {};  ///< of the first expire() after its call
+    bool has_waited = false;
   };
   struct Dump {
     Index applied;
@@ -65,6 +70,7 @@ class SnapshotStreams {
   std::map<uint64_t, Dump> dumps_;  ///< by the id of the first client
   std::vector<SnapshotJob> jobs_;
   uint64_t next_id_ = 1;
+  bool was_abandoned_ = false;  ///< the last dump ended before it was written
 };
 
 }  // namespace rallypoint::server

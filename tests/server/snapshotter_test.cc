@@ -122,6 +122,12 @@ TEST_F(SnapshotClientsTest, ADumpIsAbandonedWhenItsClientsHaveGone) {
   snapshotter.run_ready();
   EXPECT_EQ(parts.at(0).status.code(), Code::kCancelled);
   EXPECT_EQ(dumps(), 0u);
+
+  streams.add({this, 2}, at);
+  streams.expire(now, at), run();
+  EXPECT_EQ(dumps(), 0u) << "the next client has to stay for a while";
+  streams.expire(now + SnapshotStreams::kWaitAfterAbandoned, at), run();
+  EXPECT_EQ(dumps(), 1u);
 }
 
 TEST_F(SnapshotClientsTest, DumpsAreAbandonedWhenTheMemberStops) {
