@@ -1,0 +1,20 @@
+module rallypoint/faults
+
+go 1.19
+
+require (
+	github.com/anishathalye/porcupine v1.0.2
+	github.com/hanwen/go-fuse/v2 v2.3.0
+	go.etcd.io/etcd/api/v3 v3.5.9
+	golang.org/x/sys v0.0.0-20220520151302-bc2c85ada10a
+	google.golang.org/grpc v1.41.0
+)
+
+require (
+	github.com/gogo/protobuf v1.3.2 // indirect
+	github.com/golang/protobuf v1.5.2 // indirect
+	golang.org/x/net v0.0.0-20210405180319-a5a99cb37ef4 // indirect
+	golang.org/x/text v0.3.5 // indirect
+	google.golang.org/genproto v0.0.0-20210602131652-f16073e35f0c // indirect
+	google.golang.org/protobuf v1.26.0 // indirect
+)

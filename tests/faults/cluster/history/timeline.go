@@ -1,0 +1,75 @@
+// Package history records what happened in a run, on one time axis.
+package history
+
+import (
+	"sync"
+	"time"
+)
+
+// Outcome says what a client knows about one of its calls.
+type Outcome int
+
+const (
+	// OK means that the call was executed and answered.
+	OK Outcome = iota
+	// Failed means that the call has certainly changed nothing.
+	Failed
+	// Unknown means that the call may take effect at any time after its start, or never.
+	Unknown
+)
+
+// Call is one request of a workload. All times count from the start of the run.
+type Call struct {
+	Start, End time.Duration
+	Write      bool
+	Outcome    Outcome
+}
+
+// Fault is a period in which one fault was active.
+type Fault struct {
+	Start, End time.Duration
+	Kind       string
+	Detail     string
+}
+
+// Timeline is the clock of a run and its log of calls and faults. Any goroutine may use it.
+type Timeline struct {
+	start  time.Time
+	mutex  sync.Mutex
+	calls  []Call
+	faults []Fault
+}
+
+// NewTimeline returns a timeline that starts now.
+func NewTimeline() *Timeline { return &Timeline{start: time.Now()} }
+
+// Now returns the monotonic time since the start of the run. Clock faults do not affect it.
+func (t *Timeline) Now() time.Duration { return time.Since(t.start) }
+
+// AddCall records a call that has ended.
+func (t *Timeline) AddCall(call Call) {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	t.calls = append(t.calls, call)
+}
+
+// AddFault records a fault that has ended.
+func (t *Timeline) AddFault(fault Fault) {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	t.faults = append(t.faults, fault)
+}
+
+// Calls returns a copy of the calls, in the order in which they were added.
+func (t *Timeline) Calls() []Call {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	return append([]Call(nil), t.calls...)
+}
+
+// Faults returns a copy of the faults, in the order in which they were added.
+func (t *Timeline) Faults() []Fault {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	return append([]Fault(nil), t.faults...)
+}
