@@ -24,7 +24,7 @@ set_tests_properties(sim_same_seed_same_trace PROPERTIES LABELS fast)
 
 # Whole members in one thread (node/), likewise. The sources that hold planted bugs (RALLY_SERVER_BUG_SOURCES) are compiled
 # anew here, and the linker takes these before it looks into the libraries.
-file(GLOB node_sim_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_LIST_DIR}/node/*.cc)
+file(GLOB_RECURSE node_sim_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_LIST_DIR}/node/*.cc)
 add_executable(rallypoint_node_sim ${node_sim_sources} ${CMAKE_CURRENT_LIST_DIR}/hunt.cc ${CMAKE_CURRENT_LIST_DIR}/seeds.cc)
 target_link_libraries(rallypoint_node_sim PRIVATE rally_server)
 set_target_properties(rallypoint_node_sim PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 12)

@@ -74,6 +74,7 @@ void ClientPort::call_until_known(const Make& make, const char* repeated, Handle
 
 uint64_t ClientPort::call(size_t index, const Make& make, Handler handler) {
   const uint64_t token = next_++;
+  world_.counters.add("calls");
   SimNode& node = world_.node(index);
   if (!node.is_up()) {
     world_.scheduler.after(Duration::millis(1), [handler = std::move(handler)] { handler(nullptr); });

@@ -48,6 +48,7 @@ class Counters {
       {"snapshots installed", 0},
       // keys
       {"answers forgotten", 0},
+      {"calls", 0},
       {"compactions", 0},
       {"linearizable reads", 0},
       {"revisions", 0},

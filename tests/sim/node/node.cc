@@ -3,7 +3,7 @@
 #include "server/coordination/cluster_info.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/history.h"
-#include "tests/sim/node/lease_client.h"
+#include "tests/sim/node/clients/lease_client.h"
 #include "tests/sim/node/network.h"
 
 namespace rallypoint::node_sim {

@@ -41,6 +41,8 @@ struct World {
   [[nodiscard]] Duration between(Duration low, Duration high) const {
     return Duration::micros(static_cast<int64_t>(random.between(static_cast<uint64_t>(low.us), static_cast<uint64_t>(high.us))));
   }
+  /// Runs the scheduler until the condition holds. It is a violation if that takes longer than `time`.
+  void until(const char* what, Duration time, const std::function<bool()>& condition) const;
 };
 
 template <class... Words>
@@ -77,6 +79,12 @@ inline constexpr const char* kAnswers = "every call has one answer";
 inline constexpr const char* kStops = "a node stops only for a fault of its disk";
 inline constexpr const char* kProgress = "progress after healing";
 }  // namespace property
+
+inline void World::until(const char* what, Duration time, const std::function<bool()>& condition) const {
+  const Instant end = now() + time;
+  while (!condition())
+    if (!scheduler.run_one(end)) broken(property::kProgress, "in vain waited for:", what);
+}
 
 }  // namespace rallypoint::node_sim
 

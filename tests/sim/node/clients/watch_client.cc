@@ -1,4 +1,4 @@
-#include "tests/sim/node/watch_client.h"
+#include "tests/sim/node/clients/watch_client.h"
 
 #include "tests/sim/node/node.h"
 

@@ -1,4 +1,4 @@
-#include "tests/sim/node/kv_client.h"
+#include "tests/sim/node/clients/kv_client.h"
 
 namespace rallypoint::node_sim {
 

@@ -1,4 +1,4 @@
-#include "tests/sim/node/lease_client.h"
+#include "tests/sim/node/clients/lease_client.h"
 
 namespace rallypoint::node_sim {
 

@@ -7,7 +7,7 @@
 #include <string>
 
 #include "server/state/state_machine.h"
-#include "tests/sim/node/kv_client.h"
+#include "tests/sim/node/clients/kv_client.h"
 
 namespace rallypoint::node_sim {
 

@@ -1,4 +1,4 @@
-#include "tests/sim/node/auth_client.h"
+#include "tests/sim/node/clients/auth_client.h"
 
 #include <memory>
 

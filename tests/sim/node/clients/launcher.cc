@@ -1,4 +1,4 @@
-#include "tests/sim/node/launcher.h"
+#include "tests/sim/node/clients/launcher.h"
 
 namespace rallypoint::node_sim {
 

@@ -7,8 +7,8 @@
 #include <string>
 
 #include "rendezvous/rendezvous.pb.h"
-#include "tests/sim/node/agent.h"
 #include "tests/sim/node/client_port.h"
+#include "tests/sim/node/clients/agent.h"
 
 namespace rallypoint::node_sim {
 

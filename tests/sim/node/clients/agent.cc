@@ -1,4 +1,4 @@
-#include "tests/sim/node/agent.h"
+#include "tests/sim/node/clients/agent.h"
 
 #include "rendezvous/store.pb.h"
 #include "tests/sim/node/node.h"
