@@ -29,6 +29,7 @@ func Dial(url string, config *tls.Config) (*grpc.ClientConn, error) {
 	}
 	_, address, _ := strings.Cut(url, "://")
 	return grpc.Dial(address, grpc.WithTransportCredentials(security), grpc.WithNoProxy(), grpc.WithDisableRetry(),
+		grpc.WithStatsHandler(deliveryObserver{}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: CallTimeout}),
 		grpc.WithConnectParams(grpc.ConnectParams{
@@ -42,7 +43,8 @@ func (e *Env) Read(send func(context.Context) error) (history.Call, error) {
 	return e.record(history.Call{Outcome: history.Failed}, send)
 }
 
-// Write runs a call that may change something, and records it. After an error its outcome is unknown.
+// Write runs a call that may change something, and records it. After an error its outcome is unknown,
+// unless no gRPC or HTTP request that used the given context got a connection. Then it has failed.
 func (e *Env) Write(send func(context.Context) error) (history.Call, error) {
 	return e.record(history.Call{Write: true, Outcome: history.Unknown}, send)
 }
@@ -50,11 +52,14 @@ func (e *Env) Write(send func(context.Context) error) (history.Call, error) {
 func (e *Env) record(call history.Call, send func(context.Context) error) (history.Call, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), CallTimeout)
 	defer cancel()
+	ctx, delivery := observeDelivery(ctx)
 	call.Start = e.Timeline.Now()
 	err := send(ctx)
 	call.End = e.Timeline.Now()
 	if err == nil {
 		call.Outcome = history.OK
+	} else if delivery.neverSent() {
+		call.Outcome = history.Failed
 	}
 	e.Timeline.AddCall(call)
 	return call, err
