@@ -304,6 +304,8 @@ Status Run::health(const v1::HealthRequest& request, const Moment& moment) {
                                   ? 0
                                   : moment.now.us +
                                         (request.valid_ms() == 0 ? kHealthMs : request.valid_ms()) * 1000);
+      if (RALLY_SERVER_BUG(kHealthEndsEarly) && row.unhealthy())
+        row.set_health_until_us(moment.now.us + request.valid_ms() * 100);
       if (request.healthy() && was_parked)
         set_waiting_since(row, moment.now.us);  // the time for which it was parked does not count as waiting
     });

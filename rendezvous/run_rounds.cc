@@ -108,7 +108,7 @@ void Run::close_if_abandoned() {
 
 /// A spare becomes a newcomer when there is room for it.
 void Run::promote_spares() {
-  if (row_.state() != v1::RUNNING) return;
+  if (row_.state() != v1::RUNNING || RALLY_SERVER_BUG(kSpareStaysSpare)) return;
   while (counts().spares != 0 && counts().seated + counts().ready < row_.config().max_nodes()) {
     NodeRecord* first = nullptr;
     for (auto& [name, record] : roster_)
@@ -128,7 +128,7 @@ void Run::promote_spares() {
 void Run::announce_newcomers() {
   const bool newcomers =
       row_.state() == v1::RUNNING && counts().ready > counts().unannounced && nodes_finished() == 0;
-  const bool deferred = newcomers && counts().promised != 0;
+  const bool deferred = newcomers && counts().promised != 0 && !RALLY_SERVER_BUG(kPromiseIgnored);
   if (newcomers == row_.announced_newcomers() && deferred == row_.announced_deferred()) return;
   row_.set_announced_newcomers(newcomers);
   row_.set_announced_deferred(deferred);
@@ -211,7 +211,8 @@ std::vector<Candidate> Run::list_candidates() const {
   chosen.reserve(candidates());
   for (const auto& [name, record] : roster_) {
     const v1::Member& row = record.row;
-    if (record.wants_seat() && !record.is_parked())
+    const bool is_parked = RALLY_SERVER_BUG(kFlappingNodeSeated) ? row.unhealthy() : record.is_parked();
+    if (record.wants_seat() && !is_parked)
       chosen.push_back({&row.node(), row.last_round() != 0 && row.last_round() == row_.last_round(),
                         row.last_rank(), row.join_order()});
   }
@@ -334,6 +335,7 @@ void Run::break_round(const std::string& cause, const std::string& culprit, v1::
   }
   wake_all();
   if (!is_failure || row_.failures() <= row_.config().restart_budget()) return;
+  if (RALLY_SERVER_BUG(kBudgetOffByOne) && row_.failures() == row_.config().restart_budget() + 1) return;
   if (has_version_3())
     row_.set_over_budget(true);  // see settle_cause()
   else

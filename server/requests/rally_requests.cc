@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "raft/base/liveness.h"
+#include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
 #include "server/requests/access_checks.h"
 #include "server/state/access_rules.h"
@@ -64,6 +65,17 @@ bool is_lookup(rendezvous::Kind kind) {
   return kind == kShowJob || kind == kWaitJob || kind == kGetParam || kind == kDescribe;
 }
 
+/// True for a repeated pop to which an empty queue is no answer. An earlier try may have taken an item whose
+/// answer is lost, or may still reach the log and take one after this call has ended. The log reports the
+/// first case and prevents the second.
+bool is_uncertain_pop(const RallyCall& call, bool is_answer_lost) {
+  if (call.kind != rendezvous::Kind::kStoreCall || call.session.first_sent.us == 0) return false;
+  v1::StoreRequest request;
+  return request.ParseFromArray(call.message.data(), static_cast<int>(call.message.size())) &&
+         request.operation() == v1::STORE_QUEUE_POP && (request.no_wait() || is_answer_lost) &&
+         !RALLY_SERVER_BUG(kRepeatedPopOnlyReads);
+}
+
 }  // namespace
 
 void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
@@ -97,8 +109,11 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
     // An earlier try may have written. If so, the log returns its kept answer.
     const KeptAnswers& kept = machine.v3().kept_answers();
     if (kept.has_answer(request.idempotency_key)) return propose(open, context.now);
+    const bool is_lost = kept.is_lost(write_key(open, context.now), machine.cluster_time());
+    if (!kept.has(request.idempotency_key) && is_uncertain_pop(request, is_lost))
+      return propose(open, context.now);
     // If it certainly has not, this call counts as the first try, however long it waits.
-    if (!kept.is_lost(write_key(open, context.now), machine.cluster_time())) request.session.first_sent = {};
+    if (!is_lost) request.session.first_sent = {};
   }
   if (open.long_grace && !has_long_grace(machine)) {
     // After a downgrade the agent must shorten its fence. A watch without `seen` is answered at once.
@@ -141,7 +156,8 @@ void RallyRequests::propose(OpenCall& open, Instant now) {
   auto* write = command.mutable_rally_write();
   write->set_kind(static_cast<uint32_t>(open.request.kind));
   write->set_request(open.request.message.data(), open.request.message.size());
-  write_key(open, now).put_into(*write);
+  if (open.request.kind < rendezvous::Kind::kSubmit || !RALLY_SERVER_BUG(kJobWritesRepeat))
+    write_key(open, now).put_into(*write);
   queues_.proposals.add(open.request.call, Proposals::Kind::kRally, command.SerializeAsString(),
                         step_deadline(open, now));
 }
@@ -199,6 +215,7 @@ void RallyRequests::entries_applied(const Effects& effects, const RequestContext
 void RallyRequests::state_replaced(const RequestContext& context) {
   store_replies_.store_replaced();
   had_long_grace_ = has_long_grace(context.machine);
+  if (RALLY_SERVER_BUG(kHeldCallsSkipSnapshot)) return;
   std::set<uint64_t> parked;
   for (const auto& [key, ids] : parked_by_key_) parked.insert(ids.begin(), ids.end());
   for (const uint64_t id : parked) execute_read(id, context);
@@ -216,7 +233,7 @@ void RallyRequests::policy_changed(const PolicyChange& change, const RequestCont
 
 void RallyRequests::reply(OpenCall& open, Answer answer, const RequestContext& context) {
   const RallyCall& request = open.request;
-  if (request.kind == rendezvous::Kind::kStoreCall) {
+  if (request.kind == rendezvous::Kind::kStoreCall && !RALLY_SERVER_BUG(kCacheLeaseIgnored)) {
     store_replies_.notice_revocations(context.machine.rally().store(), context.now);
     store_replies_.add(request, std::move(answer), context.now, context.at);
   } else if (answer.status.is_ok()) {

@@ -46,21 +46,32 @@ void Requests::admit(Request&& request, const RequestContext& context, const v2:
   if (interceptor_ && interceptor_(request)) return;
   if (queues_.proposals.is_full() && refuse_write(request, context.at)) return;
   const ByRequestKind handlers{
-      [&](V2Write& write) { v2_.admit(std::move(write), context); },
+      [&](V2Write& write) {
+        if (RALLY_SERVER_BUG(kV2CompareUnconfirmed))
+          return v2_.execute_read(write, context.now + limits_.request_timeout, context);
+        v2_.admit(std::move(write), context);
+      },
       [&](V2Read& read) { v2_.admit(std::move(read), context, clock); },
       [&](V2Watch& watch) { v2_.admit(watch, context); },
       [&](CancelWatch& cancellation) {
         gate_.cancel(cancellation.call);
         v2_.cancel(cancellation.call);
       },
-      [&](V3Write& write) { v3_.admit(std::move(write), context); },
+      [&](V3Write& write) {
+        if (RALLY_SERVER_BUG(kQuotaUnchecked) && write.idempotency_key.empty())
+          write.session.first_sent.us = 1;  // retries are exempt
+        v3_.admit(std::move(write), context);
+      },
       [&](V3Read& read) {
         if (RALLY_SERVER_BUG(kReadUnconfirmed)) read.linearizable = false;
         v3_.admit(std::move(read), context, clock);
       },
       [&](V3KeepAlive& renewal) { v3_.admit(renewal, context); },
       [&](V3WatchMessage& message) { v3_.admit(message, context); },
-      [&](V3Snapshot& snapshot) { v3_.admit(snapshot, context); },
+      [&](V3Snapshot& snapshot) {
+        if (RALLY_SERVER_BUG(kOldDumpShared)) return v3_.snapshots().add(snapshot.call, {});
+        v3_.admit(snapshot, context);
+      },
       [&](V3WatchFlow& flow) { v3_.set_flow(flow); },
       [&](V3More& more) { v3_.resume(more.call); },
       [&](RallyCall& call) { rally_.admit(std::move(call), context); },
@@ -86,7 +97,7 @@ bool Requests::refuse_write(const Request& request, const RaftPosition& at) {
 
 void Requests::cancel(const CancelCall& request, Instant now) {
   gate_.cancel(request.call);
-  v3_.cancel(request.call);
+  if (!RALLY_SERVER_BUG(kVanishedClientStays)) v3_.cancel(request.call);
   rally_.cancel(request.call, now,
                 request.given_up ? AgentLiveness::End::kGivenUp : AgentLiveness::End::kBroken);
 }
@@ -184,7 +195,7 @@ void Requests::write_applied(const Proposals::Waiter& waiter, Effects::Answer& a
 void Requests::state_replaced(const StateMachine& machine, Instant now, const RaftPosition& at) {
   const RequestContext context{machine, now, at};
   follow_policy(context);
-  v2_.state_replaced(context);
+  if (!RALLY_SERVER_BUG(kV2WatchSkipsSnapshot)) v2_.state_replaced(context);
   v3_.state_replaced(context);
   rally_.state_replaced(context);
   queues_.proposals.finish_if(

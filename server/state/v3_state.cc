@@ -95,6 +95,7 @@ Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* hea
     case V3WriteKind::kDeleteRange: {
       etcdserverpb::DeleteRangeRequest request;
       if (!parse(request, write.request())) return Outcome{malformed(), {}};
+      if (RALLY_SERVER_BUG(kDeleteIgnoresEnd)) request.clear_range_end();
       return keyspace_->delete_range(request, header, rules);
     }
     case V3WriteKind::kTxn: {
@@ -230,7 +231,7 @@ bool V3State::puts_something(const etcdserverpb::TxnRequest& request) {
   const auto any = [](const auto& operations) {
     for (const auto& operation : operations) {
       if (operation.has_request_put()) return true;
-      if (operation.has_request_txn() && puts_something(operation.request_txn())) return true;
+      if (operation.has_request_txn() && puts_something(operation.request_txn()) && !RALLY_SERVER_BUG(kNestedPutIgnoresAlarm)) return true;
     }
     return false;
   };

@@ -1,6 +1,7 @@
 // Reads: ranges of any revision with etcd's options, at once or in slices.
 #include <algorithm>
 
+#include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
 
@@ -119,7 +120,7 @@ class RangeWalk {
   }
 
   Status take(std::string_view key, const KeyEntry& entry, const Version& version, std::vector<Match>& run, std::string& out) {
-    if (!is_sorted_ && more()) return Status::ok();  // only counted
+    if ((!is_sorted_ || RALLY_SERVER_BUG(kLimitBeforeSort)) && more()) return Status::ok();  // only counted
     if (!is_within(version.main, request_.min_mod_revision(), request_.max_mod_revision())) return Status::ok();
     // Of a key's newest version the index knows all but the value, of the others the revision alone.
     Pair pair{key, entry.create_revision, version.main, entry.version, {}, entry.lease};

@@ -120,7 +120,7 @@ void WatchHub::handle(StreamId id, const etcdserverpb::WatchRequest& request, co
     std::string response = response_head(header, keyspace.revision());
     mvcc::wire::append_bool(response, kCanceled, true);
     state.send(*stream, watcher->id, Bytes(std::move(response)));
-    state.remove(*watcher);
+    if (!RALLY_SERVER_BUG(kCanceledWatcherStays)) state.remove(*watcher);
   } else if (request.has_progress_request()) {
     // Answered when all of its watchers are synced; several questions meanwhile have one answer. (etcd drops the question.)
     state.progress_requests.insert(id);

@@ -159,6 +159,30 @@ TEST_F(RallyCalls, ACallOfASessionIsNeverExecutedTwice) {
   EXPECT_EQ(wait_for(leader, call(leader, request_of(v1::STORE_GET, {"k"}))), "ab");
 }
 
+TEST_F(RallyCalls, ALateFirstTryTakesNothingAfterItsRetryFoundTheQueueEmpty) {
+  ASSERT_TRUE(nodes.run_until([&] { return nodes.leader()->loop->machine().cluster_version() >= ClusterVersion::k2; }));
+  TestNode& node = nodes.follower();
+  auto pop = request_of(v1::STORE_QUEUE_POP, {"q"});
+  pop.set_no_wait(true);
+  EXPECT_EQ(wait_for(node, call_once(node, pop, "s/1", {1, Duration::seconds(1)})), "-");
+  wait_for(node, call(node, request_of(v1::STORE_QUEUE_PUSH, {"q"}, {"a"})));
+  EXPECT_EQ(wait_for(node, call_once(node, pop, "s/1", {1, {}})), "-");
+  EXPECT_EQ(wait_for(node, call(node, pop)), "a");
+}
+
+TEST_F(RallyCalls, ARepeatedPopWhoseAnswerIsLostSaysSoThoughTheQueueIsEmpty) {
+  ASSERT_TRUE(nodes.run_until([&] { return nodes.leader()->loop->machine().cluster_version() >= ClusterVersion::k2; }));
+  TestNode& node = nodes.follower();
+  auto pop = request_of(v1::STORE_QUEUE_POP, {"q"});
+  wait_for(node, call(node, request_of(v1::STORE_QUEUE_PUSH, {"q"}, {"a", "b"})));
+  EXPECT_EQ(wait_for(node, call_once(node, pop, "s/1", {1, {}})), "a");
+  EXPECT_EQ(wait_for(node, call_once(node, pop, "s/2", {2, {}})), "b");
+  for (const bool no_wait : {true, false}) {
+    pop.set_no_wait(no_wait);
+    EXPECT_THAT(wait_for(node, call_once(node, pop, "s/1", {1, Duration::seconds(1)})), HasSubstr("the outcome of this write is unknown"));
+  }
+}
+
 /// Both members hold it, proposed before there was anything to take: what was kept then is that it waits.
 TEST_F(RallyCalls, ATakeThatCameTooLateIsOnceAllTheSame) {
   auto pop = request_of(v1::STORE_QUEUE_POP, {"q"});
