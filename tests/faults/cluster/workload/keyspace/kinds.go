@@ -11,4 +11,9 @@ var Kinds = []workload.Kind{
 	{Name: "register", Needs: workload.V3, New: newRegister, SelfTest: selfTestRegisters},
 	{Name: "cas", Needs: workload.V3, New: newCompareAndSet, SelfTest: selfTestRegisters},
 	{Name: "set", Needs: workload.V3, New: newSet, SelfTest: selfTestSet},
+	{Name: "append", Needs: workload.V3, New: newLists, SelfTest: selfTestLists},
+	{Name: "bank", Needs: workload.V3, New: newBank, SelfTest: selfTestBank},
+	{Name: "watch", Needs: workload.V3, New: newWatches, SelfTest: selfTestWatches},
+	{Name: "v2", Needs: workload.V2, New: newTree, SelfTest: selfTestTree},
+	{Name: "counter", Needs: workload.Rallypoint, New: newCounter, SelfTest: selfTestCounter},
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"rallypoint/faults/history"
 	"rallypoint/faults/workload"
@@ -36,6 +37,14 @@ func (f folder) one(number int) *pb.RangeRequest { return &pb.RangeRequest{Key: 
 
 func (f folder) all() *pb.RangeRequest {
 	return &pb.RangeRequest{Key: []byte(f + "/"), RangeEnd: []byte(f + "0")}
+}
+
+func (f folder) byNumber(response *pb.RangeResponse) map[int]mvccpb.KeyValue {
+	keys := map[int]mvccpb.KeyValue{}
+	for _, found := range response.GetKvs() {
+		keys[f.number(found.Key)] = *found
+	}
+	return keys
 }
 
 func rangeOp(request *pb.RangeRequest) *pb.RequestOp {

@@ -1,0 +1,60 @@
+package keyspace
+
+import "rallypoint/faults/history"
+
+const (
+	accounts       = 6
+	openingBalance = 10
+)
+
+// statement has all balances at one revision.
+type statement struct {
+	revisionCall
+	Source   string
+	Balances [accounts]int
+}
+
+// checkBank requires that the first statement was read right after the accounts were opened.
+func checkBank(statements []statement) []history.Verdict {
+	verdict := history.Verdict{Property: "Every read of the bank shows the same total"}
+	byRevision := map[int64]statement{}
+	for _, read := range statements {
+		if read.Revision < statements[0].Revision && read.Balances == [accounts]int{} {
+			continue // A new member may answer a serializable read before it has the accounts.
+		}
+		verdict.Checked++
+		total := 0
+		for _, balance := range read.Balances {
+			total += balance
+			if balance < 0 {
+				violate(&verdict, "the %s %v has a negative balance: %v", read.Source, read, read.Balances)
+			}
+		}
+		if total != accounts*openingBalance {
+			violate(&verdict, "the %s %v has a total of %d: %v", read.Source, read, total, read.Balances)
+		} else if other, known := byRevision[read.Revision]; !known {
+			byRevision[read.Revision] = read
+		} else if other.Balances != read.Balances {
+			violate(&verdict, "the %s %v has %v and contradicts the %s %v, which has %v",
+				read.Source, read, read.Balances, other.Source, other, other.Balances)
+		}
+	}
+	return []history.Verdict{verdict}
+}
+
+func correctBank() []statement {
+	return []statement{
+		{revisionCall: revisionCall{Revision: 5}, Balances: [accounts]int{10, 10, 10, 10, 10, 10}},
+		{revisionCall: revisionCall{Revision: 6}, Balances: [accounts]int{0, 20, 10, 10, 10, 10}},
+		{revisionCall: revisionCall{Revision: 1}},
+	}
+}
+
+func selfTestBank() error {
+	return selfTest(correctBank, checkBank, []corruption[[]statement]{
+		{"total of 70", func(h []statement) { h[1].Balances[0] = 10 }},
+		{"total of 0", func(h []statement) { h[2].Revision = 7 }},
+		{"negative", func(h []statement) { h[1].Balances[0], h[1].Balances[1] = -1, 21 }},
+		{"contradicts", func(h []statement) { h[1].Revision = 5 }},
+	})
+}
