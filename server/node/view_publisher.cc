@@ -47,14 +47,17 @@ ClusterView ViewPublisher::view() const {
 }
 
 void ViewPublisher::publish() {
+  add_members(counted_);
+  publish_with_same_members();
+}
+
+void ViewPublisher::publish_with_same_members() {
   published_at_ = replica_.now;
-  ClusterView view = counted_;
-  add_members(view);
-  add_raft_state(view);
-  add_traffic(view);
-  add_store(view);
+  add_raft_state(counted_);
+  add_traffic(counted_);
+  add_store(counted_);
   const std::lock_guard lock(mutex_);
-  published_ = std::move(view);
+  published_ = counted_;
 }
 
 void ViewPublisher::count_received(const raft::Message& message) {
@@ -82,6 +85,7 @@ void ViewPublisher::add_members(ClusterView& view) const {
   const raft::Membership& membership = replica_.machine->applied().membership;
   const auto& registered = replica_.machine->attributes();
   const pb::ClusterInfo cluster = cluster_info_of(membership);
+  view.members.clear();
   for (const auto& info : cluster.members()) {
     const NodeId id(info.id());
     Member member{info.id(),
@@ -120,6 +124,7 @@ void ViewPublisher::add_raft_state(ClusterView& view) const {
   view.applied_index = replica_.applied().value();
   view.unhealthy_reason = unhealthy_reason();
   view.difference = digests_.difference();
+  view.downgrade_to.reset();
   if (const auto& downgrade = replica_.machine->downgrade()) view.downgrade_to = downgrade->to;
   view.cluster_version = log_compactor_.delays_downgrade() ? replica_.settings.state.newest
                                                            : replica_.machine->cluster_version();
@@ -134,6 +139,8 @@ void ViewPublisher::add_traffic(ClusterView& view) const {
     view.wal_syncs = log->syncs.picture();
     view.wal_bytes_written = log->bytes;
   }
+  view.followers.clear();
+  view.peers.clear();
   if (replica_.is_leader())
     for (const Member& member : view.members)
       if (member.id != view.member_id) view.followers.push_back(followers_.of(NodeId(member.id)));
@@ -167,6 +174,7 @@ void ViewPublisher::add_store(ClusterView& view) const {
   view.db_bytes = machine.engine()->bytes_used();
   view.db_bytes_in_use = static_cast<uint64_t>(keyspace.live_bytes());
   view.quota_bytes = requests_.v3().quota_bytes();
+  view.alarms.clear();
   for (const auto& [alarm, by_quota] : machine.v3().alarms())
     view.alarms.push_back({alarm.first, alarm.second});
   view.v2 = machine.tree().stats();

@@ -20,9 +20,10 @@ class ViewPublisher {
                 const LogCompactor& log_compactor);
 
   [[nodiscard]] ClusterView view() const;
+  /// Must be called when the membership or a registration has changed.
   void publish();
   void publish_if_due() {
-    if (replica_.now - published_at_ >= kInterval) publish();
+    if (replica_.now - published_at_ >= kInterval) publish_with_same_members();
   }
   /// Shows health checks that the loop is making progress.
   void set_active_at(Instant now) { active_at_us_.store(now.us, std::memory_order_relaxed); }
@@ -37,6 +38,7 @@ class ViewPublisher {
  private:
   static constexpr Duration kInterval = Duration::millis(50);
 
+  void publish_with_same_members();
   void add_members(ClusterView& view) const;
   void add_raft_state(ClusterView& view) const;
   void add_traffic(ClusterView& view) const;
@@ -47,7 +49,7 @@ class ViewPublisher {
   const Requests& requests_;
   const DigestChecker& digests_;
   const LogCompactor& log_compactor_;
-  ClusterView counted_;  ///< only the constant fields and those that this class counts
+  ClusterView counted_;  ///< the next view; it is kept, so that publishing allocates no memory
   FollowerStats followers_;
   Instant published_at_;
 
