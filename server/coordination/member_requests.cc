@@ -1,5 +1,6 @@
 #include "server/coordination/member_requests.h"
 
+#include "raft/base/server_bug.h"
 #include "server/coordination/cluster_info.h"
 
 namespace rallypoint::server {
@@ -13,7 +14,7 @@ void MemberRequests::take(ChangeMember request, Instant now) {
   waiting.change.set_kind(static_cast<uint32_t>(request.kind));
   waiting.change.set_id(request.id);
   for (std::string& url : request.peer_urls) waiting.change.add_peer_urls(std::move(url));
-  waiting.change.set_learner(request.learner);
+  waiting.change.set_learner(request.learner && !RALLY_SERVER_BUG(kLearnerFlagLost));
   waiting_.emplace(next_sequence_++, std::move(waiting));
 }
 
@@ -30,14 +31,17 @@ std::vector<pb::MemberChange> MemberRequests::take_due(Instant now) {
       if (static_cast<ChangeMember::Kind>(change.kind()) == ChangeMember::Kind::kAdd) change.set_id(added_member_id(change).value());
     }
     waiting.due = now + limits_.retry;
-    waiting.under_way = true;
+    ++waiting.open_copies;
     due.push_back(change);
   }
   return due;
 }
 
 void MemberRequests::send_again() {
-  for (auto& [sequence, waiting] : waiting_) waiting.due = Instant();
+  for (auto& [sequence, waiting] : waiting_) {
+    waiting.due = Instant();
+    waiting.has_older_copy |= std::exchange(waiting.open_copies, 0) > 0;
+  }
 }
 
 void MemberRequests::answered(const pb::MemberChangeAnswer& answer, Instant now) {
@@ -53,16 +57,22 @@ void MemberRequests::answered(const pb::MemberChangeAnswer& answer, Instant now)
     return;
   }
   Status status(static_cast<Code>(answer.code()), answer.text());
-  if (!answer.again()) return finish(it, std::move(status));
+  if (waiting.open_copies > 0) --waiting.open_copies;
+  // A leader gives one of etcd's reasons only when it has committed an entry of its term and no change is in progress.
+  // Then the entries of earlier leaders are either applied or lost.
+  if (!answer.again() || status.message().starts_with("etcdserver: ")) waiting.has_older_copy = false;
+  if (RALLY_SERVER_BUG(kPendingChangeRefused)) waiting.open_copies = 0, waiting.has_older_copy = false;
+  if (!answer.again() && !waiting.may_take_effect()) return finish(it, std::move(status));
   waiting.refusal = std::move(status);
-  waiting.under_way = false;
-  waiting.due = now + limits_.again;
+  // After a final refusal, only the answers to the other copies are awaited.
+  waiting.due = answer.again() ? now + limits_.again : waiting.deadline + limits_.retry;
 }
 
 void MemberRequests::applied(const pb::ClusterInfo& info) {
   for (auto it = waiting_.begin(); it != waiting_.end();) {
     const auto next = std::next(it);
-    if (it->second.change.has_by() && has_taken_effect(info, it->second.change.by())) finish(it, Status::ok());
+    if (it->second.change.has_by() && (has_taken_effect(info, it->second.change.by()) || RALLY_SERVER_BUG(kChangeConfirmedEarly)))
+      finish(it, Status::ok());
     it = next;
   }
 }
@@ -83,9 +93,9 @@ void MemberRequests::tick(Instant now) {
   for (auto it = waiting_.begin(); it != waiting_.end();) {
     const auto next = std::next(it);
     Waiting& waiting = it->second;
-    const bool unhealthy = !waiting.under_way && waiting.refusal.message() == "etcdserver: unhealthy cluster";
+    const bool unhealthy = !waiting.may_take_effect() && waiting.refusal.message() == "etcdserver: unhealthy cluster";
     if (waiting.deadline < now || (unhealthy && waiting.unhealthy_at < now)) {
-      if (waiting.under_way)
+      if (waiting.may_take_effect())
         finish(it, Status::outcome_unknown("the cluster did not answer in time; the change may still be made: look at the list of members"));
       else if (!waiting.refusal.is_ok())
         finish(it, waiting.refusal);

@@ -52,8 +52,11 @@ class MemberRequests {
     Instant deadline;
     Instant unhealthy_at;
     Instant due;          ///< when to send next
-    bool under_way = false;  ///< sent, and no answer: it may yet take effect
+    uint32_t open_copies = 0;     ///< sent to the present leader and not refused
+    bool has_older_copy = false;  ///< an earlier leader has not refused its copy, and may have appended it
     Status refusal;       ///< the last one
+
+    [[nodiscard]] bool may_take_effect() const { return open_copies > 0 || has_older_copy; }
   };
   void finish(std::map<uint64_t, Waiting>::iterator it, Status status);
 

@@ -113,6 +113,37 @@ TEST_F(MemberRequestsTest, WithoutAWordTheOutcomeIsUnknownAndWithoutALeaderNothi
   EXPECT_EQ(outcome(), "Unavailable: etcdserver: no leader");
 }
 
+TEST_F(MemberRequestsTest, ARefusedCopyLeavesTheOutcomeOfAnotherCopyUnknown) {
+  for (const bool leader_changes : {false, true}) {
+    ask(Kind::kRemove, 5);
+    (void)sent();
+    if (leader_changes) requests.send_again();
+    now = now + Duration::seconds(2);
+    answer(sent(), Status::unavailable("another membership change is under way; try again"), true);
+    now = now + Duration::seconds(9);
+    requests.tick(now);
+    EXPECT_TRUE(outcome().starts_with("OutcomeUnknown: ")) << leader_changes;
+  }
+}
+
+TEST_F(MemberRequestsTest, AFinalRefusalWaitsForTheOtherCopiesAtTheSameLeader) {
+  const Status behind = Status::failed_precondition("etcdserver: can only promote a learner member which is in sync with leader");
+  ask(Kind::kPromote, 5);
+  (void)sent();
+  now = now + Duration::seconds(2);
+  const pb::MemberChange change = sent();
+  answer(change, behind, false);
+  EXPECT_EQ(outcome(), "0 replies");
+  answer(change, behind, false);
+  EXPECT_EQ(outcome(), behind.to_string());
+
+  ask(Kind::kPromote, 5);
+  (void)sent();
+  requests.send_again();
+  answer(sent(), behind, false);
+  EXPECT_EQ(outcome(), behind.to_string()) << "the new leader knows that the first copy is lost";
+}
+
 TEST_F(MemberRequestsTest, ARemovedMemberAnswersItsOwnRemovalFromTheLeadersWord) {
   ask(Kind::kRemove, 1);
   answer(sent(), Status::ok(), false);
