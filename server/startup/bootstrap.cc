@@ -293,6 +293,7 @@ Result<Bootstrapped> bootstrap(const Options& options, storage::FileSystem& fs, 
     auto identity = read_identity(fs, dir);
     if (!identity.is_ok()) return identity.status();
     node.identity = *identity;
+    RALLY_RETURN_IF_ERROR(fs.sync_directory(dir));  // The last process may have ended before the identity was durable.
     recovered = storage::Wal::open(fs, dir + "/wal", node.identity.directory);
   } else {
     // A first start that was cut short left nothing that counts: nobody was answered before the identity stood.

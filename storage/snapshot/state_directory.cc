@@ -2,6 +2,7 @@
 
 #include "raft/base/check.h"
 #include "raft/base/damaged_data.h"
+#include "raft/base/server_bug.h"
 #include "storage/snapshot/snapshot_format.h"
 
 namespace rallypoint::storage {
@@ -48,6 +49,8 @@ Result<StateDirectory> StateDirectory::open(FileSystem& file_system, std::string
       return Status::data_loss(pointer + " names " + directory.current_.path +
                                ", which is missing; " + kDamagedDataAdvice);
     }
+    // The last process may have ended before it synced the pointer. The old one must not return once its state is gone.
+    if (!RALLY_SERVER_BUG(kCachedPointerTrusted)) RALLY_RETURN_IF_ERROR(file_system.sync_directory(directory.root_));
   }
   RALLY_RETURN_IF_ERROR(directory.remove_others());
   RALLY_RETURN_IF_ERROR(remove_unfinished_snapshots(file_system, directory.snapshots()));

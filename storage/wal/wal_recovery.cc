@@ -7,6 +7,7 @@
 #include <memory>
 
 #include "raft/base/check.h"
+#include "raft/base/server_bug.h"
 #include "storage/wal/wal.h"
 
 namespace rallypoint::storage {
@@ -59,6 +60,14 @@ Status clean_tail(FoundSegment& segment) {
     at += count;
   }
   return segment.file->sync();
+}
+
+/// Writes the frames again that no later frame confirms as durable. After a failed sync, Linux keeps the
+/// pages readable but marks them clean, so another sync alone would never bring them to the disk.
+Status rewrite_unconfirmed(FoundSegment& segment) {
+  const ScannedSegment& scan = segment.scan;
+  if (scan.end <= scan.durable || RALLY_SERVER_BUG(kCachedLogTrusted)) return Status::ok();
+  return segment.file->write_at(scan.durable, scan.data.view().substr(scan.durable, scan.end - scan.durable));
 }
 
 /// Takes records in order and holds what they amount to.
@@ -265,7 +274,10 @@ Result<Wal::Recovered> Wal::open(FileSystem& file_system, std::string directory,
   // Nothing is changed on the disk before all of it was understood.
   FoundSegment& last = segments[begun - 1];
   recovered.torn_tail_repaired = !last.scan.damage.empty();
+  RALLY_RETURN_IF_ERROR(rewrite_unconfirmed(last));
   RALLY_RETURN_IF_ERROR(clean_tail(last));
+  // The last process may have removed a segment without a sync. Removing the next one could then leave a hole.
+  RALLY_RETURN_IF_ERROR(file_system.sync_directory(directory));
   for (size_t i = segments.size(); i-- > begun + 1;) {
     RALLY_RETURN_IF_ERROR(file_system.remove(segments[i].path));
     RALLY_RETURN_IF_ERROR(file_system.sync_directory(directory));

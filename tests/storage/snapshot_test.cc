@@ -320,6 +320,22 @@ TEST(StateDirectory, BeginsEmptyAndIsFoundAgain) {
   EXPECT_EQ(state->prepare(kPoint).status().code(), Code::kAlreadyExists);
 }
 
+TEST(StateDirectory, SurvivesAKillDuringASwitchAndThenAPowerLoss) {
+  for (uint64_t seed = 0; seed < 80; ++seed) {
+    MemoryFileSystem files;
+    auto state = StateDirectory::open(files, "data");
+    ASSERT_TRUE(state->prepare(kPoint).is_ok());
+    files.halt_at(1 + seed % 8);
+    (void)state->switch_to(kPoint);
+    files.kill_process();
+    const SnapshotPoint found = StateDirectory::open(files, "data")->current().point;
+    files.crash(seed);
+    state = StateDirectory::open(files, "data");
+    ASSERT_TRUE(state.is_ok()) << state.status();
+    EXPECT_EQ(state->current().point, found);
+  }
+}
+
 TEST(StateDirectory, DamagedPointerAndMissingStateAreDataLoss) {
   MemoryFileSystem files;
   ASSERT_TRUE(StateDirectory::open(files, "data").is_ok());

@@ -266,6 +266,37 @@ TEST_F(WalTest, FailedSyncIsFinal) {
   EXPECT_EQ(model_of(reopen()), model_) << "what was acknowledged before is there";
 }
 
+TEST_F(WalTest, WhatARestartFindsAfterAFailedSyncSurvivesAPowerLoss) {
+  auto log = create();
+  put(*log.wal, {entries_write(1, 1, 2)});
+  ASSERT_TRUE(append(*log.wal, {entries_write(1, 3, 2)}).is_ok());
+  files_.fail_syncs(Status::data_loss("EIO"));
+  ASSERT_FALSE(log.wal->sync().is_ok());
+  files_.kill_process();
+  const LogModel found = model_of(reopen());
+  ASSERT_EQ(found.last(), Index(4)) << "the page cache still has the entries";
+  files_.crash(1);
+  EXPECT_EQ(model_of(reopen()), found);
+}
+
+TEST_F(WalTest, ARemovalThatAKillLeftUnsyncedMakesNoHole) {
+  for (uint64_t seed = 0; seed < 20; ++seed) {
+    files_ = MemoryFileSystem();
+    model_ = {};
+    auto log = create();
+    for (uint64_t i = 1; i <= 40; ++i) put(*log.wal, {entries_write(1, i, 1, std::string(500, 'x'))});
+    ASSERT_TRUE(log.wal->restart_at(start_meta(1, 40)).is_ok());
+    files_.halt_at(1);
+    ASSERT_FALSE(log.wal->release(Index(40)).is_ok());
+    files_.kill_process();
+    log = reopen();
+    files_.halt_at(1);
+    ASSERT_FALSE(log.wal->release(Index(40)).is_ok());
+    files_.crash(seed);
+    ASSERT_TRUE(open().is_ok()) << open().status();
+  }
+}
+
 TEST_F(WalTest, FullDiskIsFinalAndLosesNothingAcknowledged) {
   auto log = create();
   files_.set_capacity(6000);
