@@ -122,16 +122,8 @@ func (c *Client) Read(send func(context.Context) error) history.Call {
 	return call
 }
 
-// Write is Env.Write, and moves after an error. Without a connection it sends nothing, so that an outage
-// does not fill the history with unknown outcomes.
+// Write is Env.Write, and moves after an error.
 func (c *Client) Write(send func(context.Context) error) history.Call {
-	if c.Conn().GetState() == connectivity.TransientFailure {
-		c.Move()
-		now := c.Env.Timeline.Now()
-		call := history.Call{Start: now, End: now, Write: true, Outcome: history.Failed}
-		c.Env.Timeline.AddCall(call)
-		return call
-	}
 	call, _ := c.Env.Write(c.limited(send))
 	return call
 }
