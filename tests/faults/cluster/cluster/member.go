@@ -1,0 +1,246 @@
+package cluster
+
+import (
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"rallypoint/faults/host/clock"
+	"rallypoint/faults/host/disk"
+	"rallypoint/faults/host/network"
+	"rallypoint/faults/workload"
+)
+
+const (
+	restartPause = 500 * time.Millisecond
+	// A member that has not stopped this long after SIGTERM is killed.
+	terminationTimeout = 3 * time.Second
+	// A paused process notices an error of its disk only when it continues.
+	exitDelayMax = 15 * time.Second
+)
+
+// Exit describes a process that ended although the test did not stop it.
+type Exit struct {
+	Member string
+	Status string
+	// Crashed is true if a signal ended the process.
+	Crashed bool
+	// Expected is true if the process had a reason to stop, such as a failing disk.
+	Expected bool
+	LogTail  string
+}
+
+// Member is a host and its server process. A process that ends is restarted, as by systemd.
+// Faults may overlap, so each one returns the function that ends it, and the member counts them.
+type Member struct {
+	workload.Endpoint
+	Name  string
+	Host  int
+	Disk  *disk.Disk
+	Clock clock.Clock
+
+	cluster *Cluster
+	peerURL string
+
+	mutex     sync.Mutex
+	binary    string
+	arguments []string // It is nil while the host is not part of the cluster.
+	process   *process // It is nil while none runs.
+	kills     int
+	pauses    int
+	excuses   int
+	starts    int
+	exits     []Exit
+}
+
+type process struct {
+	command     *exec.Cmd
+	ended       chan struct{}
+	excusedAt   time.Time
+	terminating bool
+}
+
+func (m *Member) String() string { return m.Name }
+
+// Kill sends SIGKILL and keeps the member down until the returned function is called.
+func (m *Member) Kill() (restart func()) {
+	m.change(func() { m.kills++ })
+	return func() { m.change(func() { m.kills-- }) }
+}
+
+// Pause freezes the process until the returned function is called.
+func (m *Member) Pause() (resume func()) {
+	m.change(func() { m.pauses++ })
+	return func() { m.change(func() { m.pauses-- }) }
+}
+
+// CutPower stops the host without closing its connections, and loses what its disk has not synced.
+func (m *Member) CutPower() (restore func()) {
+	heal := m.cluster.Network.Cut(network.Around(m.Host))
+	m.change(func() {
+		m.kills++
+		m.signal(syscall.SIGSTOP) // Otherwise the process could see the errors of its disk.
+		m.Disk.CutPower()
+		m.stop()
+		must(m.Disk.RestorePower())
+		must(m.changeBootID())
+	})
+	return func() {
+		heal()
+		m.change(func() { m.kills-- })
+	}
+}
+
+// ExpectExit allows the member to stop by itself until shortly after the returned function is called.
+func (m *Member) ExpectExit() (done func()) {
+	m.change(func() { m.excuses++ })
+	return func() { m.change(func() { m.excuses-- }) }
+}
+
+// Upgrade stops the process with SIGTERM and starts the binary under test.
+func (m *Member) Upgrade() {
+	var old *process
+	m.change(func() {
+		m.binary = m.cluster.Server.Binary
+		if old = m.process; old != nil {
+			old.terminating = true
+			m.signal(syscall.SIGTERM)
+		}
+	})
+	if old != nil {
+		select {
+		case <-old.ended:
+		case <-time.After(terminationTimeout):
+		}
+		m.change(m.stop)
+	}
+}
+
+// Exits returns the number of starts, and the processes that ended by themselves.
+func (m *Member) Exits() (starts int, exits []Exit) {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	return m.starts, append(exits, m.exits...)
+}
+
+// MemoryBytes returns the resident memory of the process, or 0 if none runs.
+func (m *Member) MemoryBytes() int64 {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	if m.process == nil {
+		return 0
+	}
+	var virtual, resident int64
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", m.process.command.Process.Pid))
+	if _, err := fmt.Sscan(string(text), &virtual, &resident); err != nil {
+		return 0
+	}
+	return resident * int64(os.Getpagesize())
+}
+
+func (m *Member) enable(state string, members []*Member) {
+	m.change(func() { m.arguments = m.commandLine(state, members) })
+}
+
+func (m *Member) disable() { m.change(func() { m.arguments = nil }) }
+
+// change applies an update and then starts, stops or freezes the process as the new state demands.
+func (m *Member) change(update func()) {
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	if m.process != nil && m.excuses > 0 {
+		m.process.excusedAt = time.Now()
+	}
+	update()
+	switch {
+	case m.kills > 0 || m.arguments == nil:
+		m.stop()
+	case m.pauses > 0:
+		m.signal(syscall.SIGSTOP)
+	case m.process == nil:
+		m.start()
+	default:
+		m.signal(syscall.SIGCONT)
+	}
+}
+
+func (m *Member) start() {
+	output, err := os.OpenFile(m.path("log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	must(err)
+	defer output.Close()
+	started := &process{command: exec.Command(m.binary, m.arguments...), ended: make(chan struct{})}
+	started.command.Stdout, started.command.Stderr = output, output
+	started.command.Env = []string{} // Variables such as ETCD_NAME would change the server's options.
+	must(m.cluster.Network.On(m.Host, func() error {
+		if m.cluster.ClockFaults {
+			return m.Clock.Start(started.command)
+		}
+		return started.command.Start()
+	}))
+	m.process = started
+	m.starts++
+	go m.supervise(started)
+}
+
+func (m *Member) supervise(started *process) {
+	_ = started.command.Wait() // ProcessState holds the same information.
+	close(started.ended)
+	m.mutex.Lock()
+	defer m.mutex.Unlock()
+	if m.process == started {
+		m.recordExit(false)
+		time.AfterFunc(restartPause, func() { m.change(func() {}) })
+	}
+}
+
+func (m *Member) stop() {
+	if m.process != nil {
+		m.signal(syscall.SIGKILL)
+		<-m.process.ended
+		m.recordExit(true)
+	}
+}
+
+func (m *Member) recordExit(killed bool) {
+	ended := m.process
+	m.process = nil
+	state := ended.command.ProcessState
+	status := state.Sys().(syscall.WaitStatus)
+	if killed && status.Signal() == syscall.SIGKILL || ended.terminating && (state.Success() || status.Signal() == syscall.SIGTERM) {
+		return
+	}
+	expected := m.excuses > 0 || time.Since(ended.excusedAt) < exitDelayMax
+	exit := Exit{Member: m.Name, Status: state.String(), Crashed: status.Signaled(), Expected: expected, LogTail: m.lastLogLines()}
+	log.Printf("%s has ended by itself: %s (expected: %t)", m, exit.Status, exit.Expected)
+	m.exits = append(m.exits, exit)
+}
+
+func (m *Member) signal(signal syscall.Signal) {
+	if m.process != nil {
+		_ = m.process.command.Process.Signal(signal) // It fails only if the process has ended, which supervise notices.
+	}
+}
+
+func (m *Member) lastLogLines() string {
+	const bytesMax = 600
+	text, err := os.ReadFile(m.path("log"))
+	if err != nil {
+		return err.Error()
+	}
+	if len(text) > bytesMax {
+		text = text[len(text)-bytesMax:]
+	}
+	return strings.TrimSpace(string(text))
+}
+
+// must ends the run if the test's own machinery has failed.
+func must(err error) {
+	if err != nil {
+		panic(err)
+	}
+}

@@ -1,0 +1,179 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"rallypoint/faults/workload"
+)
+
+const (
+	probeKey = "probe"
+	// etcd's members are replaced again if they have not joined after this time.
+	joinTimeout = 30 * time.Second
+)
+
+func retry(ctx context.Context, attempt func(context.Context) error) error {
+	for {
+		limited, cancel := context.WithTimeout(ctx, workload.CallTimeout)
+		err := attempt(limited)
+		cancel()
+		if err == nil || !workload.Sleep(ctx, retryPause) {
+			return err
+		}
+	}
+}
+
+// Retry tries the members in turn until the attempt succeeds or ctx ends.
+func (c *Cluster) Retry(ctx context.Context, attempt func(context.Context, *grpc.ClientConn) error) error {
+	next := 0
+	return retry(ctx, func(ctx context.Context) error {
+		next++
+		return attempt(ctx, c.Members[next%len(c.Members)].Conn)
+	})
+}
+
+// AwaitWrite returns when the member has acknowledged a write.
+// It makes a new connection, because TCP may need many seconds to resume an old one after a partition.
+func (m *Member) AwaitWrite(ctx context.Context) error {
+	connection, err := workload.Dial(m.URL, m.cluster.TLS)
+	if err != nil {
+		return err
+	}
+	defer connection.Close()
+	err = retry(ctx, func(ctx context.Context) error {
+		// A short deadline is fair to a server that drops writes during an election.
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err := etcdserverpb.NewKVClient(connection).Put(ctx, &etcdserverpb.PutRequest{Key: []byte(probeKey)})
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("%s serves no write: %w", m, err)
+	}
+	return nil
+}
+
+// AwaitHealth returns when /health succeeds, which tells an operator that the member votes.
+func (m *Member) AwaitHealth(ctx context.Context) error {
+	client := http.Client{Transport: &http.Transport{TLSClientConfig: m.cluster.TLS}}
+	defer client.CloseIdleConnections()
+	return retry(ctx, func(ctx context.Context) error {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, m.URL+"/health", nil)
+		if err != nil {
+			return err
+		}
+		response, err := client.Do(request)
+		if err != nil {
+			return fmt.Errorf("%s is not healthy: %w", m, err)
+		}
+		defer response.Body.Close()
+		body, err := io.ReadAll(response.Body)
+		if response.StatusCode != http.StatusOK {
+			return fmt.Errorf("%s is not healthy: %s", m, body)
+		}
+		return err
+	})
+}
+
+// memberIDs returns the current id of each host that is in the cluster.
+func (c *Cluster) memberIDs(ctx context.Context, connection *grpc.ClientConn) (map[*Member]uint64, error) {
+	// MemberList of etcd 3.4 is not linearizable, so a read brings the member up to date first.
+	if _, err := etcdserverpb.NewKVClient(connection).Range(ctx, &etcdserverpb.RangeRequest{Key: []byte(probeKey)}); err != nil {
+		return nil, err
+	}
+	list, err := etcdserverpb.NewClusterClient(connection).MemberList(ctx, &etcdserverpb.MemberListRequest{Linearizable: true})
+	ids := map[*Member]uint64{}
+	for _, listed := range list.GetMembers() {
+		for _, host := range c.Hosts() {
+			if len(listed.PeerURLs) > 0 && listed.PeerURLs[0] == host.peerURL {
+				ids[host] = listed.ID
+			}
+		}
+	}
+	return ids, err
+}
+
+// Remove takes a member out of the cluster, then stops it and erases its disk.
+func (c *Cluster) Remove(ctx context.Context, member *Member) error {
+	defer member.ExpectExit()()
+	err := c.Retry(ctx, func(ctx context.Context, connection *grpc.ClientConn) error {
+		ids, err := c.memberIDs(ctx, connection)
+		if err == nil && ids[member] != 0 {
+			_, err = etcdserverpb.NewClusterClient(connection).MemberRemove(ctx, &etcdserverpb.MemberRemoveRequest{ID: ids[member]})
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("cannot remove %s: %w", member, err)
+	}
+	log.Printf("%s is removed", member)
+	member.erase()
+	return nil
+}
+
+// Add makes a host with an empty disk a member and waits until it is healthy. All other members must be in the cluster.
+func (c *Cluster) Add(ctx context.Context, member *Member) error {
+	for {
+		err := c.Retry(ctx, func(ctx context.Context, connection *grpc.ClientConn) error {
+			ids, err := c.memberIDs(ctx, connection)
+			if err == nil && ids[member] == 0 {
+				request := &etcdserverpb.MemberAddRequest{PeerURLs: []string{member.peerURL}}
+				_, err = etcdserverpb.NewClusterClient(connection).MemberAdd(ctx, request)
+			}
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("cannot add %s: %w", member, err)
+		}
+		log.Printf("%s is added", member)
+		if c.Server.IsRallypoint() {
+			return c.join(ctx, member)
+		}
+		// An etcd whose first start was interrupted may never start again.
+		limited, cancel := context.WithTimeout(ctx, joinTimeout)
+		err = c.join(limited, member)
+		cancel()
+		if err == nil || c.Remove(ctx, member) != nil {
+			return err
+		}
+	}
+}
+
+// Wipe erases a member's disk and brings the member back as the server's manual says.
+func (c *Cluster) Wipe(ctx context.Context, member *Member) error {
+	member.erase()
+	log.Printf("%s is wiped", member)
+	if c.Server.IsRallypoint() {
+		return c.join(ctx, member)
+	}
+	if err := c.Remove(ctx, member); err != nil {
+		return err
+	}
+	return c.Add(ctx, member)
+}
+
+func (c *Cluster) join(ctx context.Context, member *Member) error {
+	defer member.ExpectExit()() // A new member may give up if it reaches no other.
+	members := c.Members
+	if member == c.Spare {
+		members = c.Hosts()
+	}
+	member.enable("existing", members)
+	return member.AwaitHealth(ctx)
+}
+
+func (m *Member) erase() {
+	m.change(func() {
+		m.arguments = nil
+		m.stop()
+		must(m.Disk.Wipe())
+	})
+}

@@ -1,0 +1,56 @@
+package nemesis
+
+// Kind is one kind of fault.
+type Kind struct {
+	Name string
+	// Exclusive faults remove a member or its data. Only one runs at a time, because no server survives the loss
+	// of a majority's data. It ends when the cluster is complete again.
+	Exclusive bool
+	// NeedsSecurity is true if the cluster must use TLS and authentication.
+	NeedsSecurity bool
+	// NeedsClock is true if the fault changes a member's clock, which does not work on every processor.
+	NeedsClock bool
+	// inject returns when the fault is over. An error ends the run.
+	inject func(*fault) error
+}
+
+// Kinds lists all faults.
+var Kinds = []Kind{
+	{Name: "kill", inject: killOne},
+	{Name: "kill-majority", inject: killMajority},
+	{Name: "kill-all", inject: killAll},
+	{Name: "pause", inject: pause},
+	{Name: "power-loss", inject: cutPower},
+	{Name: "overload", inject: overload},
+
+	{Name: "partition", inject: partition},
+	{Name: "partition-one-way", inject: partitionOneWay},
+	{Name: "partition-partial", inject: partitionPartly},
+	{Name: "partition-flapping", inject: partitionRepeatedly},
+	{Name: "packet-delay", inject: delayPackets},
+	{Name: "packet-loss", inject: losePackets},
+	{Name: "packet-duplication", inject: duplicatePackets},
+	{Name: "packet-reordering", inject: reorderPackets},
+
+	{Name: "clock-jump", inject: jumpClock, NeedsClock: true},
+	{Name: "clock-drift", inject: driftClock, NeedsClock: true},
+
+	{Name: "disk-slow", inject: slowDisk},
+	{Name: "disk-stall", inject: stallDisk},
+	{Name: "disk-full", inject: fillDisk},
+	{Name: "disk-errors", inject: failDisk},
+	{Name: "bit-flip", inject: flipBits, Exclusive: true},
+
+	{Name: "member-add", inject: addMember, Exclusive: true},
+	{Name: "member-remove", inject: removeMember, Exclusive: true},
+	{Name: "member-replace", inject: replaceMember, Exclusive: true},
+	{Name: "member-wipe", inject: wipeMember, Exclusive: true},
+	{Name: "upgrade", inject: upgrade, Exclusive: true},
+
+	{Name: "transfer", inject: transferLeadership},
+	{Name: "compaction", inject: compact},
+	{Name: "snapshot", inject: saveSnapshots},
+	{Name: "defragmentation", inject: defragment},
+	{Name: "certificates", inject: renewCertificates, NeedsSecurity: true},
+	{Name: "users", inject: changeUsers, NeedsSecurity: true},
+}

@@ -1,0 +1,114 @@
+package runner
+
+import (
+	"fmt"
+	"time"
+
+	"rallypoint/faults/cluster"
+	"rallypoint/faults/history"
+	"rallypoint/faults/nemesis"
+)
+
+const (
+	progressDelayMax = 5 * time.Second
+	memoryBytesMax   = 512 << 20
+	diskBytesMax     = 1 << 30
+)
+
+// observations is the history of the cluster itself, apart from the workloads.
+type observations struct {
+	Recoveries []recovery
+	Hashes     []hashes
+	Samples    []history.Sample
+	Starts     int
+	Exits      []cluster.Exit
+	Accesses   []nemesis.Access
+}
+
+// recovery describes the cluster after an episode.
+type recovery struct {
+	Time time.Duration
+	// FirstWrite is the time until any member acknowledged a write.
+	FirstWrite time.Duration
+	// Failures has an entry for each member that needed a repair.
+	Failures []string
+}
+
+// hashes holds the answers of members that have compacted equally far, by member.
+type hashes struct {
+	Revision int64
+	Values   map[string]uint32
+}
+
+// judge makes a verdict from a function that describes a wrong item and returns "" for a correct one.
+func judge[Item any](property string, items []Item, violation func(Item) string) history.Verdict {
+	verdict := history.Verdict{Property: property, Checked: len(items)}
+	for _, item := range items {
+		if text := violation(item); text != "" {
+			verdict.Violations = append(verdict.Violations, text)
+		}
+	}
+	return verdict
+}
+
+func (o *observations) check() []history.Verdict {
+	exits := judge("A member stops only for a reason, and never crashes", o.Exits, wrongExit)
+	exits.Checked = o.Starts
+	verdicts := []history.Verdict{
+		judge("Writes resume within 5 election timeouts after faults", o.Recoveries, slowRecovery),
+		judge("Each member recovers without an operator", o.Recoveries, failedRecovery),
+		judge("All members have equal hashes", o.Hashes, unequalHashes),
+		judge("A member needs at most 512 MiB of memory and 1 GiB of disk", o.Samples, excessiveUse),
+		exits,
+	}
+	if len(o.Accesses) > 0 {
+		verdicts = append(verdicts, judge("Changed permissions apply on all members at once", o.Accesses, wrongAccess))
+	}
+	return verdicts
+}
+
+func slowRecovery(r recovery) string {
+	if r.FirstWrite <= progressDelayMax {
+		return ""
+	}
+	return fmt.Sprintf("The faults ended at %.1f s, and no write succeeded for %.1f s.", r.Time.Seconds(), r.FirstWrite.Seconds())
+}
+
+func failedRecovery(r recovery) string {
+	if len(r.Failures) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("After the faults that ended at %.1f s: %v", r.Time.Seconds(), r.Failures)
+}
+
+func unequalHashes(h hashes) string {
+	distinct := map[uint32]bool{}
+	for _, value := range h.Values {
+		distinct[value] = true
+	}
+	if len(distinct) <= 1 {
+		return ""
+	}
+	return fmt.Sprintf("The hashes at revision %d are %v.", h.Revision, h.Values)
+}
+
+func excessiveUse(s history.Sample) string {
+	if s.MemoryBytes <= memoryBytesMax && s.DiskBytes <= diskBytesMax {
+		return ""
+	}
+	return fmt.Sprintf("At %.1f s: %d MiB of memory and %d MiB of disk.", s.Time.Seconds(), s.MemoryBytes>>20, s.DiskBytes>>20)
+}
+
+func wrongExit(e cluster.Exit) string {
+	if e.Expected && !e.Crashed {
+		return ""
+	}
+	return fmt.Sprintf("%s ended with %s. Its log ends with: %s", e.Member, e.Status, e.LogTail)
+}
+
+func wrongAccess(a nemesis.Access) string {
+	if a.Permitted == a.Accepted {
+		return ""
+	}
+	return fmt.Sprintf("A write of %s through %s: permitted is %t, but accepted is %t.", a.User, a.Member, a.Permitted, a.Accepted)
+}

@@ -1,0 +1,204 @@
+// Package runner tests one server: it starts a cluster, runs workloads under faults, and collects the verdicts.
+package runner
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"sync"
+	"time"
+
+	"rallypoint/faults/cluster"
+	"rallypoint/faults/history"
+	"rallypoint/faults/host/clock"
+	"rallypoint/faults/host/isolate"
+	"rallypoint/faults/nemesis"
+	"rallypoint/faults/workload"
+	"rallypoint/faults/workload/coordination"
+	"rallypoint/faults/workload/keyspace"
+)
+
+const (
+	// The start of the cluster, a repair and each final check may take this long.
+	stageTimeout = 2 * time.Minute
+	// The workloads continue after the last fault, so that leases can expire and deaths can be noticed.
+	finalCalm = 10 * time.Second
+	// With such a short log, members that were away often need a snapshot.
+	snapshotOption = "--snapshot-count=100"
+)
+
+// Workloads lists all workloads.
+var Workloads = concatenate(keyspace.Kinds, coordination.Kinds)
+
+// Task runs one test in namespaces of its own.
+var Task = isolate.Task[Config, history.Result]{Name: "faults", Function: test}
+
+// Config describes the test of one server.
+type Config struct {
+	Cluster cluster.Config
+	// No episode begins after this time.
+	Duration          time.Duration
+	Faults, Workloads map[string]bool
+	Rate              float64
+	// IgnoreSyncs makes the disks lose synced data, so that the test must fail.
+	IgnoreSyncs bool
+}
+
+type run struct {
+	Config
+	cluster   *cluster.Cluster
+	env       *workload.Env
+	faults    []nemesis.Kind
+	workloads []workload.Workload
+	observed  observations
+	result    history.Result
+}
+
+func test(config Config) history.Result {
+	log.SetFlags(log.Ltime | log.Lmicroseconds | log.LUTC)
+	r := &run{Config: config}
+	r.selectFaults()
+	if err := r.start(); err != nil {
+		return history.Result{Error: err.Error()}
+	}
+	stop := r.startClients()
+	err := r.injectFaults()
+	time.Sleep(finalCalm)
+	stop()
+	if err == nil {
+		err = r.compareHashes()
+	}
+	if err != nil {
+		r.result.Error = err.Error()
+	}
+	r.result.Duration, r.result.Samples = r.env.Timeline.Now(), r.observed.Samples
+	r.result.Calls, r.result.Faults = r.env.Timeline.Calls(), r.env.Timeline.Faults()
+	r.check()
+	if !r.result.Passed() {
+		r.keepData()
+	}
+	return r.result
+}
+
+func (r *run) selectFaults() {
+	for _, kind := range nemesis.Kinds {
+		switch {
+		case !r.Faults[kind.Name]:
+		case kind.NeedsClock && !clock.Supported():
+			r.result.Skipped = append(r.result.Skipped, kind.Name+": it needs an x86-64 processor")
+		default:
+			r.faults = append(r.faults, kind)
+			r.Cluster.Secure = r.Cluster.Secure || kind.NeedsSecurity
+			r.Cluster.ClockFaults = r.Cluster.ClockFaults || kind.NeedsClock
+		}
+	}
+}
+
+func (r *run) start() (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), stageTimeout)
+	defer cancel()
+	r.Cluster.Arguments = append([]string{snapshotOption}, r.Cluster.Arguments...)
+	if r.cluster, err = cluster.Start(ctx, r.Cluster); err != nil {
+		return err
+	}
+	r.env = &workload.Env{TLS: r.cluster.TLS, Timeline: history.NewTimeline(), Seed: r.Cluster.Seed, Dir: r.Cluster.Dir, Rate: r.Rate}
+	log.Print("the cluster is ready; this is 0 s")
+	for _, member := range r.cluster.Members {
+		r.env.Endpoints = append(r.env.Endpoints, member.Endpoint)
+		member.Disk.SetIgnoreSyncs(r.IgnoreSyncs)
+	}
+	for _, kind := range Workloads {
+		switch {
+		case !r.Workloads[kind.Name]:
+		case !r.Cluster.Server.APIs[kind.Needs]:
+			r.result.Skipped = append(r.result.Skipped, fmt.Sprintf("%s: it needs the API %s", kind.Name, kind.Needs))
+		default:
+			created := kind.New(r.env)
+			if err := created.Setup(ctx); err != nil {
+				return fmt.Errorf("cannot set up the workload %s: %w", kind.Name, err)
+			}
+			r.workloads = append(r.workloads, created)
+		}
+	}
+	return nil
+}
+
+func (r *run) startClients() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var group sync.WaitGroup
+	launch := func(function func(context.Context)) {
+		group.Add(1)
+		go func() {
+			defer group.Done()
+			function(ctx)
+		}()
+	}
+	launch(r.sample)
+	for _, each := range r.workloads {
+		launch(each.Run)
+	}
+	return func() {
+		cancel()
+		group.Wait()
+	}
+}
+
+func (r *run) injectFaults() (err error) {
+	injector := nemesis.New(r.cluster, r.env, r.faults)
+	for episode := 0; err == nil && (episode == 0 || r.env.Timeline.Now() < r.Duration); episode++ {
+		time.Sleep(calmBefore(episode))
+		var recovered recovery
+		err = injector.RunEpisode(func() { recovered = r.awaitFirstWrite() })
+		if err == nil {
+			recovered.Failures, err = r.repairMembers()
+		}
+		if err == nil {
+			err = r.compareHashes()
+		}
+		r.observed.Recoveries = append(r.observed.Recoveries, recovered)
+	}
+	r.observed.Accesses = injector.Accesses
+	return err
+}
+
+// calmBefore is sometimes long, because checkers of deadlines need periods in which the cluster works.
+func calmBefore(episode int) time.Duration {
+	if episode%8 == 0 {
+		return 4 * time.Second
+	}
+	return 200 * time.Millisecond
+}
+
+func (r *run) check() {
+	timeout := stageTimeout
+	if r.result.Error != "" {
+		timeout = workload.CallTimeout // The final reads probably fail, but the histories are still judged and saved.
+	}
+	for _, each := range r.workloads {
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
+		r.result.Verdicts = append(r.result.Verdicts, each.Check(ctx)...)
+		cancel()
+	}
+	for _, member := range r.cluster.Hosts() {
+		starts, exits := member.Exits()
+		r.observed.Starts += starts
+		r.observed.Exits = append(r.observed.Exits, exits...)
+	}
+	r.result.Verdicts = append(r.result.Verdicts, r.observed.check()...)
+}
+
+func (r *run) keepData() {
+	if err := r.env.Save("cluster", r.observed); err != nil {
+		log.Printf("cannot save the observations: %v", err)
+	}
+	if err := r.cluster.Export(); err != nil {
+		log.Printf("cannot save the disks: %v", err)
+	}
+}
+
+func concatenate(lists ...[]workload.Kind) (all []workload.Kind) {
+	for _, list := range lists {
+		all = append(all, list...)
+	}
+	return all
+}
