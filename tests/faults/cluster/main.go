@@ -12,6 +12,7 @@ import (
 
 	"rallypoint/faults/cluster"
 	"rallypoint/faults/history"
+	"rallypoint/faults/report"
 	"rallypoint/faults/runner"
 )
 
@@ -57,7 +58,11 @@ func testServers(arguments []string) error {
 	for _, result := range results {
 		printSummary(result)
 	}
-	// REPORT
+	reportPath := filepath.Join(options.output, "report.html")
+	if err := report.Write(reportPath, results); err != nil {
+		return fmt.Errorf("cannot write the report: %w", err)
+	}
+	fmt.Printf("Report: %s\n", reportPath)
 	if !results[0].Passed() {
 		fmt.Printf("Histories, logs and disks: %s\nTo repeat the run: %s\n", configs[0].Cluster.Dir, options.command)
 		return errFailed
