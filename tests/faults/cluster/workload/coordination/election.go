@@ -63,6 +63,8 @@ type (
 type electionWorkload struct {
 	queue
 	record electionHistory
+	// open is the stream that is being read, or nil. The queue's mutex protects it.
+	open *observation
 }
 
 func newElection(env *workload.Env) workload.Workload {
@@ -86,27 +88,44 @@ func (w *electionWorkload) poll(ctx context.Context, client *rpc.Client) {
 	})
 	if call.Outcome == history.OK {
 		w.record.Polls = append(w.record.Polls, sighting{call, response.Leader})
+		w.compareWithStream(client.Endpoint, sighting{call, response.Leader})
 	}
 	w.env.Pause(ctx, client.Random, 3)
+}
+
+func (w *electionWorkload) compareWithStream(endpoint int, polled sighting) {
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	if w.open != nil && w.open.Endpoint == endpoint && w.open.last().position() < polled.position() {
+		w.open.Behind = append(w.open.Behind, polled.Start)
+	}
+}
+
+func (w *electionWorkload) setOpen(stream *observation) {
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	w.open = stream
 }
 
 func (w *electionWorkload) observe(ctx context.Context, client *rpc.Client) {
 	limited, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer time.AfterFunc(client.Between(time.Second, 20*time.Second), cancel).Stop()
+	defer time.AfterFunc(client.Between(time.Second, 40*time.Second), cancel).Stop()
 	client.Move()
+	stream := &observation{Endpoint: client.Endpoint}
 	start := w.env.Timeline.Now()
-	var seen []sighting
-	stream, err := rpc.Open(limited, client.Conn(), electionMethods+"Observe", leaderRequest{electionName})
+	messages, err := rpc.Open(limited, client.Conn(), electionMethods+"Observe", leaderRequest{electionName})
+	if err == nil {
+		w.record.Streams = append(w.record.Streams, stream)
+		w.setOpen(stream)
+	}
 	for err == nil {
 		var response leaderResponse
-		if err = stream.RecvMsg(&response); err == nil {
-			seen = append(seen, sighting{history.Call{Start: start, End: w.env.Timeline.Now()}, response.Leader})
+		if err = messages.RecvMsg(&response); err == nil {
+			rules.Record(&w.mutex, &stream.Seen, sighting{history.Call{Start: start, End: w.env.Timeline.Now()}, response.Leader})
 		}
 	}
-	if seen != nil {
-		w.record.Streams = append(w.record.Streams, seen)
-	}
+	w.setOpen(nil)
 	workload.Sleep(ctx, 3*rpc.RetryPause)
 }
 
@@ -133,10 +152,11 @@ func (electionService) acquire(ctx context.Context, conn *grpc.ClientConn, own *
 	return call, func() int64 { return response.Leader.Revision }
 }
 
-func (electionService) write(ctx context.Context, conn *grpc.ClientConn, own *turn, value string) (int64, error) {
+func (electionService) write(ctx context.Context, conn *grpc.ClientConn, own *turn, write *fencedWrite) error {
 	var response proclaimResponse
-	err := rpc.Invoke(ctx, conn, electionMethods+"Proclaim", proclaimRequest{keyOf(own), value}, &response)
-	return response.Header.Revision, ignore(err, "election: not leader")
+	err := rpc.Invoke(ctx, conn, electionMethods+"Proclaim", proclaimRequest{keyOf(own), write.Value}, &response)
+	write.Revision = response.Header.Revision
+	return ignore(err, "election: not leader")
 }
 
 func (electionService) release(ctx context.Context, conn *grpc.ClientConn, own *turn) error {

@@ -14,10 +14,25 @@ type sighting struct {
 	proclamation
 }
 
+// observation is one Observe stream.
+type observation struct {
+	Endpoint int
+	Seen     []sighting
+	// Behind has the times of the polls to which its member told more than to the stream.
+	Behind []time.Duration
+}
+
+func (o *observation) last() sighting {
+	if o.Seen == nil {
+		return sighting{}
+	}
+	return o.Seen[len(o.Seen)-1]
+}
+
 type electionHistory struct {
 	queueHistory
 	Polls   []sighting
-	Streams [][]sighting
+	Streams []*observation
 }
 
 // position orders proclamations by their leader first: a successor's key can be older than the last
@@ -30,15 +45,29 @@ func (h *electionHistory) Judge() []history.Verdict {
 	verdict := history.Verdict{Property: "Observers see the present leader and its proclamations in order"}
 	all := append([]sighting(nil), h.Polls...)
 	for _, stream := range h.Streams {
-		all = append(all, stream...)
-		for i := 1; i < len(stream); i++ {
-			if before, seen := stream[i-1], stream[i]; seen.position() < before.position() {
-				rules.Violate(&verdict, "a stream went back from %+v to %+v at %v", before.proclamation, seen.proclamation, seen.End)
-			}
-		}
+		all = append(all, stream.Seen...)
+		checkStream(&verdict, stream)
 	}
 	h.checkSightings(&verdict, all)
 	return append(h.queueHistory.Judge(), verdict)
+}
+
+func checkStream(verdict *history.Verdict, stream *observation) {
+	for i := 1; i < len(stream.Seen); i++ {
+		if before, seen := stream.Seen[i-1], stream.Seen[i]; seen.position() < before.position() {
+			rules.Violate(verdict, "a stream went back from %+v to %+v at %v", before.proclamation, seen.proclamation, seen.End)
+		}
+	}
+	seconds := map[time.Duration]bool{}
+	for _, at := range stream.Behind {
+		if at > stream.last().End {
+			seconds[at/time.Second] = true
+		}
+	}
+	if time.Duration(len(seconds))*time.Second > ignoredMax {
+		rules.Violate(verdict, "a stream was silent after %v, although its member showed news to polls in %d seconds",
+			stream.last().End, len(seconds))
+	}
 }
 
 // knownPositions returns how far the election was known to have come at each time.
@@ -73,8 +102,11 @@ func (h *electionHistory) checkSightings(verdict *history.Verdict, all []sightin
 	for _, own := range h.Turns {
 		byKey[own.Key] = own
 	}
+	revisions := map[string]int64{}
 	for _, seen := range all {
 		verdict.Checked++
+		other := revisions[seen.Key+seen.Value]
+		revisions[seen.Key+seen.Value] = seen.Revision
 		switch {
 		case seen.Key == "":
 			if until := heldByStart.Below(seen.Start); seen.End < until {
@@ -82,6 +114,8 @@ func (h *electionHistory) checkSightings(verdict *history.Verdict, all []sightin
 			}
 		case !proclaimed(byKey[seen.Key], seen):
 			rules.Violate(verdict, "an observer saw %+v at %v, which nobody had proclaimed", seen.proclamation, seen.End)
+		case other != 0 && other != seen.Revision:
+			rules.Violate(verdict, "%+v was applied twice: it also has revision %d", seen.proclamation, other)
 		case seen.position() < known.Below(seen.Start):
 			rules.Violate(verdict, "an observer saw %+v, which was outdated when it asked at %v", seen.proclamation, seen.Start)
 		case seen.End < heldByToken.Below(seen.Token):

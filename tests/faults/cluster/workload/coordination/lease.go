@@ -100,8 +100,23 @@ func (w *leaseWorkload) list(ctx context.Context, endpoint workload.Endpoint) er
 	return nil
 }
 
+// awaitsExpiry returns true while a lease that should have expired during Run has keys and time left.
+func (w *leaseWorkload) awaitsExpiry() bool {
+	last := w.record.Listings[len(w.record.Listings)-1]
+	for _, lease := range w.record.Leases {
+		if last.Keys[lease.ID] > 0 && lease.Renewed.End+lease.TTL < w.record.Healed {
+			return last.Start <= w.record.Healed+finalExpiryMax
+		}
+	}
+	return false
+}
+
 func (w *leaseWorkload) Check(ctx context.Context) []history.Verdict {
+	w.record.Healed = w.env.Timeline.Now()
 	err := w.env.Retry(ctx, w.list)
+	for err == nil && w.awaitsExpiry() && workload.Sleep(ctx, 3*rpc.RetryPause) {
+		err = w.env.Retry(ctx, w.list)
+	}
 	w.record.Faults = w.env.Timeline.Faults()
 	return rules.SaveAndJudge(w.env, "lease", &w.record, err)
 }

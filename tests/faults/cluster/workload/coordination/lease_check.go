@@ -12,6 +12,9 @@ import (
 // expired leases (0.5 s), and the commit.
 const expirySlack = 3 * time.Second
 
+// finalExpiryMax bounds the life of a lease on the healed cluster, however many renewals had no answer.
+const finalExpiryMax = 40 * time.Second
+
 type ownedLease struct {
 	session
 	// Attached is the revision at which its keys were written, or 0 if the outcome is unknown.
@@ -29,7 +32,9 @@ type leaseHistory struct {
 	Leases []*ownedLease
 	// Listings come from one client, one after the other.
 	Listings []listing
-	Faults   rules.Faults
+	// Healed is the start of the final listings.
+	Healed time.Duration
+	Faults rules.Faults
 }
 
 func (h *leaseHistory) Judge() []history.Verdict {
@@ -89,11 +94,12 @@ func (h *leaseHistory) checkExpiry(verdict *history.Verdict, lease *ownedLease, 
 	}
 	limit := h.Faults.Longest(lease.TTL+expirySlack, lease.Renewed.Start, last) * time.Duration(1+lease.UnknownRenewals)
 	served := rules.Served(probes)
-	if served > limit {
+	late := served > limit || last > h.Healed+finalExpiryMax && served > lease.TTL+expirySlack
+	if late {
 		rules.Violate(verdict, "lease %x, last renewed for %v at %v, still had keys at %v, after one leader had worked for %v",
 			lease.ID, lease.TTL, lease.Renewed.End, last, served)
 	}
-	if served > limit || gone != nil && lease.Revoke == nil {
+	if late || gone != nil && lease.Revoke == nil {
 		verdict.Checked++
 	}
 }
@@ -108,6 +114,8 @@ func checkKeys(verdict *history.Verdict, lease *ownedLease, present []*listing, 
 			rules.Violate(verdict, "the keys of lease %x were gone at %v and back at %v", lease.ID, gone.End, seen.End)
 		case acknowledgedBefore(lease.Revoke, seen.Start):
 			rules.Violate(verdict, "lease %x was revoked at %v and had keys at %v", lease.ID, lease.Revoke.End, seen.Start)
+		case acknowledgedBefore(lease.Denied, seen.Start):
+			rules.Violate(verdict, "lease %x was denied a renewal at %v and had keys at %v", lease.ID, lease.Denied.End, seen.Start)
 		default:
 			continue
 		}

@@ -46,15 +46,19 @@ func (lockService) acquire(ctx context.Context, conn *grpc.ClientConn, own *turn
 	return call, func() int64 { return response.Header.Revision }
 }
 
-func (lockService) write(ctx context.Context, conn *grpc.ClientConn, own *turn, value string) (int64, error) {
+func (lockService) write(ctx context.Context, conn *grpc.ClientConn, own *turn, write *fencedWrite) error {
 	exists := &pb.Compare{Key: []byte(own.Key), Target: pb.Compare_CREATE, Result: pb.Compare_GREATER,
 		TargetUnion: &pb.Compare_CreateRevision{}}
-	response, err := pb.NewKVClient(conn).Txn(ctx,
-		&pb.TxnRequest{Compare: []*pb.Compare{exists}, Success: []*pb.RequestOp{put("lock/resource", value, 0)}})
-	if !response.GetSucceeded() {
-		return 0, err
+	change := put("lock/resource", write.Value, 0)
+	change.GetRequestPut().PrevKv = true
+	response, err := pb.NewKVClient(conn).Txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{exists}, Success: []*pb.RequestOp{change}})
+	for _, part := range response.GetResponses() {
+		write.Revision = response.Header.Revision
+		if previous := part.GetResponsePut().GetPrevKv(); previous != nil {
+			write.Replaced = string(previous.Value)
+		}
 	}
-	return response.Header.Revision, nil
+	return err
 }
 
 func (lockService) release(ctx context.Context, conn *grpc.ClientConn, own *turn) error {

@@ -24,8 +24,8 @@ const (
 type service interface {
 	// acquire starts the call that waits for the turn. After its success, token returns the fencing token.
 	acquire(ctx context.Context, conn *grpc.ClientConn, own *turn) (call *rpc.Held, token func() int64)
-	// write returns the revision of a write that only the holder may make, or 0 if it is refused.
-	write(ctx context.Context, conn *grpc.ClientConn, own *turn, value string) (int64, error)
+	// write makes a write that only the holder may make, and fills in its result.
+	write(ctx context.Context, conn *grpc.ClientConn, own *turn, write *fencedWrite) error
 	release(ctx context.Context, conn *grpc.ClientConn, own *turn) error
 }
 
@@ -67,7 +67,7 @@ func (q *queue) takeTurn(ctx context.Context, client *rpc.Client) {
 		return
 	}
 	client.Wander()
-	own.Ahead, _ = q.place(client.Conn(), own)
+	own.Ahead, _ = place(q.list(client.Conn()), own.Key)
 	for left := 1 + client.Random.Intn(3); left > 0 && ctx.Err() == nil; left-- {
 		q.write(client, own)
 		q.env.Pause(ctx, client.Random, 2)
@@ -95,10 +95,13 @@ func (q *queue) wait(ctx context.Context, client *rpc.Client, own *turn) bool {
 	conn, patience := client.Conn(), client.Between(time.Second, 8*time.Second)
 	own.Acquire = history.Call{Start: q.env.Timeline.Now(), Outcome: history.Unknown}
 	call, token := q.service.acquire(ctx, conn, own)
+	if client.Random.Intn(8) == 0 && workload.Sleep(call.Ended, 20*time.Millisecond) {
+		q.dropOut(ctx, client, own)
+	}
 	listed := own.Acquire.Start
 	for workload.Sleep(call.Ended, queuePollInterval) && q.env.Timeline.Now() < listed+patience && own.Ignored <= ignoredMax {
 		own.renewIfDue(client)
-		if ahead, found := q.place(conn, own); found {
+		if ahead, found := place(q.list(conn), own.Key); found {
 			listed = q.env.Timeline.Now()
 			if ahead == 0 {
 				own.Ignored += queuePollInterval
@@ -112,30 +115,44 @@ func (q *queue) wait(ctx context.Context, client *rpc.Client, own *turn) bool {
 	return own.Acquire.Outcome == history.OK
 }
 
-// place returns the number of older keys, if the read succeeds and finds the turn's key.
-func (q *queue) place(conn *grpc.ClientConn, own *turn) (ahead int, found bool) {
+// dropOut revokes the lease of a waiter and leaves its call open.
+func (q *queue) dropOut(ctx context.Context, client *rpc.Client, own *turn) {
+	keys := q.list(client.Conn())
+	if ahead, _ := place(keys, own.Key); ahead > 0 {
+		own.revoke(ctx, client)
+		_, behind := place(q.list(client.Conn()), keys[ahead-1])
+		own.DroppedOut = behind && own.Revoke.Outcome == history.OK
+	}
+}
+
+func place(keys []string, key string) (ahead int, found bool) {
+	for index := range keys {
+		if keys[index] == key {
+			return index, true
+		}
+	}
+	return 0, false
+}
+
+// list returns the keys of the queue, the oldest first. It returns none if the read fails.
+func (q *queue) list(conn *grpc.ClientConn) (keys []string) {
 	q.env.Read(func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, ownerTimeout)
 		defer cancel()
 		request := keysBelow(q.name)
 		request.SortTarget, request.SortOrder = pb.RangeRequest_CREATE, pb.RangeRequest_ASCEND
 		response, err := pb.NewKVClient(conn).Range(ctx, request)
-		for index, pair := range response.GetKvs() {
-			if string(pair.Key) == own.Key {
-				ahead, found = index, true
-			}
+		for _, pair := range response.GetKvs() {
+			keys = append(keys, string(pair.Key))
 		}
 		return err
 	})
-	return ahead, found
+	return keys
 }
 
 func (q *queue) write(client *rpc.Client, own *turn) {
 	client.Wander()
 	write := fencedWrite{Value: fmt.Sprintf("%x/%d", own.ID, len(own.Writes))}
-	write.Call = client.Write(func(ctx context.Context) (err error) {
-		write.Revision, err = q.service.write(ctx, client.Conn(), own, write.Value)
-		return err
-	})
+	write.Call = client.Write(func(ctx context.Context) error { return q.service.write(ctx, client.Conn(), own, &write) })
 	own.Writes = append(own.Writes, write)
 }

@@ -16,6 +16,8 @@ type fencedWrite struct {
 	Value string
 	// Revision is 0 unless the write is known to be accepted.
 	Revision int64
+	// Replaced is the value before an accepted write. Only the lock workload learns it.
+	Replaced string
 }
 
 func (w fencedWrite) refused() bool { return w.Outcome == history.OK && w.Revision == 0 }
@@ -28,6 +30,8 @@ type turn struct {
 	Token   int64
 	// Ignored is how long the member listed the key as the oldest without answering Acquire.
 	Ignored time.Duration
+	// DroppedOut is true if an older key was still in the queue after the lease had been revoked.
+	DroppedOut bool
 	// Ahead counts the older keys in the queue after Acquire has succeeded.
 	Ahead   int
 	Writes  []fencedWrite
@@ -116,12 +120,40 @@ func (h *queueHistory) checkFencing(holders []*turn) history.Verdict {
 			revision = write.Revision
 		}
 	}
+	checkReplaced(&verdict, holders)
 	return verdict
 }
 
+// checkReplaced finds writes that took effect although they were refused or their turn was over.
+func checkReplaced(verdict *history.Verdict, holders []*turn) {
+	// The values that the resource may have, with the tokens of their writers.
+	possible := map[string]int64{}
+	for _, own := range holders {
+		for _, write := range own.Writes {
+			if write.Revision != 0 {
+				if write.Replaced != "" && possible[write.Replaced] == 0 {
+					rules.Violate(verdict, "%s found the value %s at %v, which cannot be the newest", own.Key, write.Replaced, write.End)
+				}
+				delete(possible, write.Replaced)
+				for value, token := range possible {
+					if token < own.Token {
+						delete(possible, value)
+					}
+				}
+			}
+			if write.Revision != 0 || write.Outcome == history.Unknown {
+				possible[write.Value] = own.Token
+			}
+		}
+	}
+}
+
 func (h *queueHistory) checkWaiters() history.Verdict {
-	verdict := history.Verdict{Property: "The oldest waiter becomes the " + h.Role, Checked: len(h.Turns)}
+	verdict := history.Verdict{Property: "A waiter becomes the " + h.Role + " exactly when its key is the oldest", Checked: len(h.Turns)}
 	for _, own := range h.Turns {
+		if own.DroppedOut && own.Acquire.Outcome == history.OK {
+			rules.Violate(&verdict, "%s won at %v, although its lease had ended while it waited", own.Key, own.Acquire.End)
+		}
 		if own.Ignored > ignoredMax {
 			rules.Violate(&verdict, "%s had no answer at %v, although its member had listed it as the oldest for %v",
 				own.Key, own.Acquire.End, own.Ignored)

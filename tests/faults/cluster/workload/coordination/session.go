@@ -74,12 +74,15 @@ func (s *session) renew(client *rpc.Client) bool {
 }
 
 func (s *session) renewIfDue(client *rpc.Client) {
-	if s.Denied == nil && client.Env.Timeline.Now() > s.Renewed.Start+s.TTL/3 {
+	if s.Denied == nil && s.Revoke == nil && client.Env.Timeline.Now() > s.Renewed.Start+s.TTL/3 {
 		s.renew(client)
 	}
 }
 
 func (s *session) revoke(ctx context.Context, client *rpc.Client) {
+	if s.Revoke != nil {
+		return
+	}
 	call := client.Insist(ctx, func(ctx context.Context) error {
 		_, err := pb.NewLeaseClient(client.Conn()).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: s.ID})
 		if status.Code(err) == codes.NotFound {
