@@ -16,6 +16,7 @@ import (
 	"rallypoint/faults/workload"
 	"rallypoint/faults/workload/coordination"
 	"rallypoint/faults/workload/keyspace"
+	"rallypoint/faults/workload/training"
 )
 
 const (
@@ -28,7 +29,7 @@ const (
 )
 
 // Workloads lists all workloads.
-var Workloads = concatenate(keyspace.Kinds, coordination.Kinds)
+var Workloads = concatenate(keyspace.Kinds, coordination.Kinds, training.Kinds)
 
 // Task runs one test in namespaces of its own.
 var Task = isolate.Task[Config, history.Result]{Name: "faults", Function: test}

@@ -147,8 +147,12 @@ func (w *attemptWorkload) operate(ctx context.Context, client *rpc.Client) {
 // write repeats a write that has an idempotency key. All tries together must take effect at most once.
 func write(client *rpc.Client, keyed bool, send func(context.Context) error) history.Call {
 	call := client.Write(send)
+	repeat := func(ctx context.Context) error {
+		age := (client.Env.Timeline.Now() - call.Start).Milliseconds() + 1
+		return send(metadata.AppendToOutgoingContext(ctx, "rallypoint-first-sent-ms-ago", fmt.Sprint(age)))
+	}
 	for tries := 1; keyed && call.Outcome == history.Unknown && tries < keyedTriesMax; tries++ {
-		if again := client.Write(send); again.Outcome == history.OK {
+		if again := client.Write(repeat); again.Outcome == history.OK {
 			call.End, call.Outcome = again.End, history.OK
 		}
 	}
