@@ -21,14 +21,16 @@ const (
 	// A member that has not stopped this long after SIGTERM is killed.
 	terminationTimeout = 3 * time.Second
 	// A paused process notices an error of its disk only when it continues.
-	exitDelayMax = 15 * time.Second
+	exitDelayMax      = 15 * time.Second
+	panicExitStatus   = 2
+	divergenceMessage = "it then sets its data aside"
 )
 
 // Exit describes a process that ended although the test did not stop it.
 type Exit struct {
 	Member string
 	Status string
-	// Crashed is true if a signal ended the process.
+	// Crashed is true if a signal or a Go panic ended the process.
 	Crashed bool
 	// Expected is true if the process had a reason to stop, such as a failing disk.
 	Expected bool
@@ -53,6 +55,7 @@ type Member struct {
 	process   *process // It is nil while none runs.
 	kills     int
 	pauses    int
+	diskDelay time.Duration
 	excuses   int
 	starts    int
 	exits     []Exit
@@ -77,6 +80,18 @@ func (m *Member) Kill() (restart func()) {
 func (m *Member) Pause() (resume func()) {
 	m.change(func() { m.pauses++ })
 	return func() { m.change(func() { m.pauses-- }) }
+}
+
+// SlowDisk adds a delay to each sync until the returned function is called.
+func (m *Member) SlowDisk(delay time.Duration) (undo func()) {
+	add := func(delay time.Duration) {
+		m.change(func() {
+			m.diskDelay += delay
+			m.Disk.SetDelay(m.diskDelay)
+		})
+	}
+	add(delay)
+	return func() { add(-delay) }
 }
 
 // CutPower stops the host without closing its connections, and loses what its disk has not synced.
@@ -117,7 +132,12 @@ func (m *Member) Upgrade() {
 		case <-old.ended:
 		case <-time.After(terminationTimeout):
 		}
-		m.change(m.stop)
+		m.change(func() {
+			if m.process == old {
+				log.Printf("%s has not stopped after SIGTERM and is killed", m)
+				m.stop()
+			}
+		})
 	}
 }
 
@@ -214,8 +234,11 @@ func (m *Member) recordExit(killed bool) {
 	if killed && status.Signal() == syscall.SIGKILL || ended.terminating && (state.Success() || status.Signal() == syscall.SIGTERM) {
 		return
 	}
-	expected := m.excuses > 0 || time.Since(ended.excusedAt) < exitDelayMax
-	exit := Exit{Member: m.Name, Status: state.String(), Crashed: status.Signaled(), Expected: expected, LogTail: m.lastLogLines()}
+	crashed := status.Signaled() || status.ExitStatus() == panicExitStatus
+	tail := m.lastLogLines()
+	// A member whose state differs repairs itself at its next start, so no other checker would notice.
+	expected := (m.excuses > 0 || time.Since(ended.excusedAt) < exitDelayMax) && !strings.Contains(tail, divergenceMessage)
+	exit := Exit{Member: m.Name, Status: state.String(), Crashed: crashed, Expected: expected, LogTail: tail}
 	log.Printf("%s has ended by itself: %s (expected: %t)", m, exit.Status, exit.Expected)
 	m.exits = append(m.exits, exit)
 }

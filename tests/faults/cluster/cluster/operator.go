@@ -119,6 +119,19 @@ func (c *Cluster) Remove(ctx context.Context, member *Member) error {
 	return nil
 }
 
+// RemoveSpare undoes a request to add the spare that timed out and took effect late.
+func (c *Cluster) RemoveSpare(ctx context.Context) error {
+	var ids map[*Member]uint64
+	err := c.Retry(ctx, func(ctx context.Context, connection *grpc.ClientConn) (err error) {
+		ids, err = c.memberIDs(ctx, connection)
+		return err
+	})
+	if ids[c.Spare] != 0 {
+		return c.Remove(ctx, c.Spare)
+	}
+	return err
+}
+
 // Add makes a host with an empty disk a member and waits until it is healthy. All other members must be in the cluster.
 func (c *Cluster) Add(ctx context.Context, member *Member) error {
 	for {

@@ -9,11 +9,8 @@ import (
 func slowDisk(f *fault) error {
 	members := f.pickSome()
 	delay := between(f.random, 10*time.Millisecond, 300*time.Millisecond)
-	f.describe("%v, %v for each write and sync", members, delay)
-	return f.holdEach(members, func(member *cluster.Member) func() {
-		member.Disk.SetDelay(delay)
-		return func() { member.Disk.SetDelay(0) }
-	})
+	f.describe("%v, %v for each sync", members, delay)
+	return f.holdEach(members, func(member *cluster.Member) func() { return member.SlowDisk(delay) })
 }
 
 func stallDisk(f *fault) error {
@@ -48,13 +45,18 @@ func failDisk(f *fault) error {
 func flipBits(f *fault) error {
 	member := f.pickOne()
 	defer member.ExpectExit()()
-	restart := member.Kill() // Servers read most of their files only when they start.
 	place, err := member.Disk.FlipBit()
-	restart()
 	if err != nil {
 		return err
 	}
+	if f.random.Intn(3) > 0 {
+		member.Kill()() // Servers read most of their files only when they start.
+	}
 	f.describe("%s, %s", member, place)
-	time.Sleep(time.Second + f.duration)
+	time.Sleep(f.duration)
+	// Other faults may prevent the comparison, and so may the member by stopping.
+	if hashes, err := f.cluster.ReadHashes(f.ctx); err == nil {
+		f.Hashes = append(f.Hashes, hashes)
+	}
 	return f.cluster.Wipe(f.ctx, member)
 }

@@ -9,6 +9,12 @@ import (
 	"rallypoint/faults/cluster"
 )
 
+// Requests counts the requests of one kind of fault.
+type Requests struct {
+	Kind                string
+	Attempts, Successes int
+}
+
 // repeat sends an operator's request to random members until the fault is over. Other faults may make it fail.
 func (f *fault) repeat(request func(*cluster.Member) error) error {
 	var attempts, successes int
@@ -19,6 +25,8 @@ func (f *fault) repeat(request func(*cluster.Member) error) error {
 			successes++
 		}
 	}
+	f.Requests[f.kind.Name].Attempts += attempts
+	f.Requests[f.kind.Name].Successes += successes
 	f.describe("%d of %d succeeded", successes, attempts)
 	if successes == 0 {
 		f.describe("%s: %v", f.detail, lastErr)

@@ -24,8 +24,10 @@ const repairTimeout = 90 * time.Second
 
 // Nemesis is used by one goroutine.
 type Nemesis struct {
-	// Accesses holds what the fault "users" has observed. It may be read between episodes.
+	// These fields hold what the faults have observed. They may be read between episodes.
 	Accesses []Access
+	Hashes   []cluster.Hashes
+	Requests map[string]*Requests
 
 	cluster *cluster.Cluster
 	env     *workload.Env
@@ -34,7 +36,11 @@ type Nemesis struct {
 
 // New returns a nemesis that uses the given kinds.
 func New(target *cluster.Cluster, env *workload.Env, kinds []Kind) *Nemesis {
-	return &Nemesis{cluster: target, env: env, planner: newPlanner(kinds, env.Random("nemesis"))}
+	requests := map[string]*Requests{}
+	for _, kind := range kinds {
+		requests[kind.Name] = &Requests{Kind: kind.Name}
+	}
+	return &Nemesis{Requests: requests, cluster: target, env: env, planner: newPlanner(kinds, env.Random("nemesis"))}
 }
 
 // RunEpisode requires a complete, healthy cluster. It calls healed as soon as all but the exclusive fault are over.

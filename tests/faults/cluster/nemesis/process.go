@@ -1,7 +1,10 @@
 package nemesis
 
 import (
+	"fmt"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"rallypoint/faults/cluster"
 	"rallypoint/faults/workload"
@@ -17,7 +20,15 @@ func killAll(f *fault) error {
 	return f.stopRepeatedly(f.pick(f.cluster.Nodes), (*cluster.Member).Kill)
 }
 
-func cutPower(f *fault) error { return f.stopRepeatedly(f.pickSome(), (*cluster.Member).CutPower) }
+// cutPower slows down the last syncs, so that the disks have unsynced data even under a light load.
+func cutPower(f *fault) error {
+	slowPeriod := between(f.random, 0, 200*time.Millisecond)
+	return f.stopRepeatedly(f.pickSome(), func(member *cluster.Member) func() {
+		defer member.SlowDisk(40 * time.Millisecond)()
+		time.Sleep(slowPeriod)
+		return member.CutPower()
+	})
+}
 
 func pause(f *fault) error { return f.holdEach(f.pickMinority(), (*cluster.Member).Pause) }
 
@@ -39,8 +50,15 @@ func (f *fault) stopRepeatedly(members []*cluster.Member, stop func(*cluster.Mem
 	}
 }
 
+// overload also writes large values, which servers store in other ways than the workloads' small ones.
 func overload(f *fault) error {
-	f.describe("ten times the load")
 	f.env.Overloaded.Store(true)
-	return f.hold(func() { f.env.Overloaded.Store(false) })
+	defer f.env.Overloaded.Store(false)
+	defer f.describe("ten times the load")
+	return f.repeat(func(member *cluster.Member) error {
+		request := &etcdserverpb.PutRequest{Key: []byte(fmt.Sprint("large/", f.random.Intn(8))), Value: make([]byte, f.random.Intn(64<<10))}
+		f.random.Read(request.Value)
+		_, err := etcdserverpb.NewKVClient(member.Conn).Put(f.ctx, request)
+		return err
+	})
 }

@@ -13,16 +13,19 @@ const (
 	progressDelayMax = 5 * time.Second
 	memoryBytesMax   = 512 << 20
 	diskBytesMax     = 1 << 30
+	// Fewer requests than this may all fail because of other faults.
+	conclusiveAttemptsMin = 60
 )
 
 // observations is the history of the cluster itself, apart from the workloads.
 type observations struct {
 	Recoveries []recovery
-	Hashes     []hashes
+	Hashes     []cluster.Hashes
 	Samples    []history.Sample
 	Starts     int
 	Exits      []cluster.Exit
 	Accesses   []nemesis.Access
+	Requests   []nemesis.Requests
 }
 
 // recovery describes the cluster after an episode.
@@ -32,12 +35,6 @@ type recovery struct {
 	FirstWrite time.Duration
 	// Failures has an entry for each member that needed a repair.
 	Failures []string
-}
-
-// hashes holds the answers of members that have compacted equally far, by member.
-type hashes struct {
-	Revision int64
-	Values   map[string]uint32
 }
 
 // judge makes a verdict from a function that describes a wrong item and returns "" for a correct one.
@@ -60,6 +57,7 @@ func (o *observations) check() []history.Verdict {
 		judge("All members have equal hashes", o.Hashes, unequalHashes),
 		judge("A member needs at most 512 MiB of memory and 1 GiB of disk", o.Samples, excessiveUse),
 		exits,
+		judge("Each kind of maintenance succeeds at times", o.Requests, neverSucceeded),
 	}
 	if len(o.Accesses) > 0 {
 		verdicts = append(verdicts, judge("Changed permissions apply on all members at once", o.Accesses, wrongAccess))
@@ -81,7 +79,7 @@ func failedRecovery(r recovery) string {
 	return fmt.Sprintf("After the faults that ended at %.1f s: %v", r.Time.Seconds(), r.Failures)
 }
 
-func unequalHashes(h hashes) string {
+func unequalHashes(h cluster.Hashes) string {
 	distinct := map[uint32]bool{}
 	for _, value := range h.Values {
 		distinct[value] = true
@@ -104,6 +102,13 @@ func wrongExit(e cluster.Exit) string {
 		return ""
 	}
 	return fmt.Sprintf("%s ended with %s. Its log ends with: %s", e.Member, e.Status, e.LogTail)
+}
+
+func neverSucceeded(r nemesis.Requests) string {
+	if r.Successes > 0 {
+		return ""
+	}
+	return fmt.Sprintf("All %d requests of the fault %s have failed.", r.Attempts, r.Kind)
 }
 
 func wrongAccess(a nemesis.Access) string {

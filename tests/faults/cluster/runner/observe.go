@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"rallypoint/faults/cluster"
 	"rallypoint/faults/history"
 	"rallypoint/faults/workload"
@@ -67,7 +65,7 @@ func (r *run) repairMembers() (failures []string, err error) {
 		}
 	})
 	if broken == nil {
-		return nil, nil
+		return nil, r.cluster.RemoveSpare(ctx)
 	}
 	if len(failures) > 1 {
 		return failures, fmt.Errorf("the cluster does not recover: %v", failures)
@@ -82,10 +80,10 @@ func (r *run) repairMembers() (failures []string, err error) {
 
 // compareHashes repeats its requests if a member is behind, or if a compaction arrives between them.
 func (r *run) compareHashes() error {
-	ctx, cancel := context.WithTimeout(context.Background(), recoveryTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), stageTimeout)
 	defer cancel()
 	for {
-		found, err := r.readHashes(ctx)
+		found, err := r.cluster.ReadHashes(ctx)
 		if err == nil {
 			r.observed.Hashes = append(r.observed.Hashes, found)
 			return nil
@@ -94,28 +92,4 @@ func (r *run) compareHashes() error {
 			return fmt.Errorf("cannot compare the members' hashes: %w", err)
 		}
 	}
-}
-
-func (r *run) readHashes(ctx context.Context) (hashes, error) {
-	found := hashes{Values: map[string]uint32{}}
-	compactions := map[int64]bool{}
-	for _, member := range r.cluster.Members {
-		// The write brings the member up to date, and its revision is above every compaction.
-		put, err := etcdserverpb.NewKVClient(member.Conn).Put(ctx, &etcdserverpb.PutRequest{Key: []byte("hash")})
-		if err != nil {
-			return found, fmt.Errorf("%s: %w", member, err)
-		}
-		if found.Revision == 0 {
-			found.Revision = put.Header.Revision
-		}
-		hash, err := etcdserverpb.NewMaintenanceClient(member.Conn).HashKV(ctx, &etcdserverpb.HashKVRequest{Revision: found.Revision})
-		if err != nil {
-			return found, fmt.Errorf("%s: %w", member, err)
-		}
-		found.Values[member.Name], compactions[hash.CompactRevision] = hash.Hash, true
-	}
-	if len(compactions) > 1 {
-		return found, fmt.Errorf("the members have compacted at different revisions: %v", compactions)
-	}
-	return found, nil
 }

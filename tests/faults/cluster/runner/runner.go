@@ -159,6 +159,12 @@ func (r *run) injectFaults() (err error) {
 		r.observed.Recoveries = append(r.observed.Recoveries, recovered)
 	}
 	r.observed.Accesses = injector.Accesses
+	r.observed.Hashes = append(r.observed.Hashes, injector.Hashes...)
+	for _, requests := range injector.Requests {
+		if requests.Successes > 0 || requests.Attempts >= conclusiveAttemptsMin {
+			r.observed.Requests = append(r.observed.Requests, *requests)
+		}
+	}
 	return err
 }
 

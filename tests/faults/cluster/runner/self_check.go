@@ -21,6 +21,7 @@ func SelfTest() error {
 		"unequal hashes":     func(o *observations) { o.Hashes[0].Values["m2"]++ },
 		"too much memory":    func(o *observations) { o.Samples[0].MemoryBytes = 600 << 20 },
 		"too much disk":      func(o *observations) { o.Samples[0].DiskBytes = 2 << 30 },
+		"failing snapshots":  func(o *observations) { o.Requests[0].Successes = 0 },
 		"a crash":            func(o *observations) { o.Exits[0].Crashed = true },
 		"an unexpected exit": func(o *observations) { o.Exits[0].Expected = false },
 		"a forbidden write":  func(o *observations) { o.Accesses[0].Permitted = false },
@@ -44,8 +45,9 @@ func accepts(o *observations) bool { return history.Result{Verdicts: o.check()}.
 func correctObservations() *observations {
 	return &observations{
 		Recoveries: []recovery{{FirstWrite: time.Second}},
-		Hashes:     []hashes{{Revision: 7, Values: map[string]uint32{"m1": 5, "m2": 5, "m3": 5}}},
+		Hashes:     []cluster.Hashes{{Revision: 7, Values: map[string]uint32{"m1": 5, "m2": 5, "m3": 5}}},
 		Samples:    []history.Sample{{MemoryBytes: 50 << 20, DiskBytes: 100 << 20}},
+		Requests:   []nemesis.Requests{{Kind: "snapshot", Attempts: 100, Successes: 1}},
 		Starts:     4,
 		Exits:      []cluster.Exit{{Member: "m1", Expected: true}},
 		Accesses:   []nemesis.Access{{Permitted: true, Accepted: true}},

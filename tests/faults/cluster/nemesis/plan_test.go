@@ -1,0 +1,57 @@
+package nemesis
+
+import (
+	"fmt"
+	"math/rand"
+	"testing"
+	"time"
+)
+
+func plan(seed int64, count int) (episodes []episode) {
+	planner := newPlanner(Kinds, rand.New(rand.NewSource(seed)))
+	for len(episodes) < count {
+		episodes = append(episodes, planner.next())
+	}
+	return episodes
+}
+
+func TestPlanDependsOnlyOnTheSeed(t *testing.T) {
+	if first := fmt.Sprint(plan(1, 20)); first != fmt.Sprint(plan(1, 20)) || first == fmt.Sprint(plan(2, 20)) {
+		t.Error("equal seeds must give equal plans, and different seeds different ones")
+	}
+}
+
+func TestTwoDifferentFaultsAreAlwaysActive(t *testing.T) {
+	for _, planned := range plan(1, 500) {
+		laneOf := map[string]int{}
+		for lane, steps := range planned.lanes {
+			var total time.Duration
+			for _, step := range steps {
+				if other, found := laneOf[step.kind.Name]; step.kind.Exclusive || found && other != lane {
+					t.Fatalf("%s must not be in lane %d", step.kind.Name, lane)
+				}
+				laneOf[step.kind.Name] = lane
+				total += step.duration
+			}
+			if total != episodeDuration {
+				t.Fatalf("lane %d lasts %v", lane, total)
+			}
+		}
+	}
+}
+
+func TestSixEpisodesUseEveryKind(t *testing.T) {
+	for seed := int64(1); seed <= 50; seed++ {
+		used := map[string]bool{}
+		for _, planned := range plan(seed, 6) {
+			for _, steps := range append(planned.lanes[:], planned.exclusive) {
+				for _, step := range steps {
+					used[step.kind.Name] = true
+				}
+			}
+		}
+		if len(used) != len(Kinds) {
+			t.Errorf("seed %d uses %d of %d kinds", seed, len(used), len(Kinds))
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"rallypoint/faults/history"
+)
+
+func TestListsSelectNames(t *testing.T) {
+	known := []string{"kill", "disk-full", "disk-slow"}
+	for list, expected := range map[string]string{
+		"all":               "kill disk-full disk-slow",
+		"none":              "",
+		" Kill, disk-slow,": "kill disk-slow",
+		"disk-*":            "disk-full disk-slow",
+		"all,-disk-full":    "kill disk-slow",
+		"-disk-*":           "kill",
+	} {
+		selected, err := selectNames("--faults", list, known)
+		var names []string
+		for _, name := range known {
+			if selected[name] {
+				names = append(names, name)
+			}
+		}
+		if err != nil || strings.Join(names, " ") != expected {
+			t.Errorf("%q selects %v with the error %v", list, names, err)
+		}
+	}
+}
+
+func TestErrorsNameTheWrongOption(t *testing.T) {
+	for line, expected := range map[string]string{
+		"--nodes 4":           "--nodes is 4",
+		"--minutes NaN":       "--minutes is NaN",
+		"--rate 0":            "--rate is 0",
+		"--faults kil":        `unknown name "kil"`,
+		"--faults kill pause": `unexpected argument "pause"`,
+		"--workload=":         "--workload is empty",
+	} {
+		if _, err := parseOptions(strings.Fields(line)); err == nil || !strings.Contains(err.Error(), expected) {
+			t.Errorf("%s gives the error %v", line, err)
+		}
+	}
+}
+
+func TestRepeatCommandIsQuotedAndUsesANewDirectory(t *testing.T) {
+	parsed, err := parseOptions([]string{"--binary", "/it's here", "--faults", "disk-*", "--seed", "7", "--output", "old"})
+	if expected := program + ` --binary='/it'\''s here' --faults='disk-*' --seed=7`; err != nil || parsed.command != expected {
+		t.Errorf("the command is %s, and the error is %v", parsed.command, err)
+	}
+}
+
+func TestOverlappingFaultsCountOnce(t *testing.T) {
+	faults := []history.Fault{{Start: 8, End: 9}, {Start: 2, End: 3}, {Start: 1, End: 4}, {Start: 3, End: 6}}
+	if total := timeWithFaults(faults); total != time.Duration(6) {
+		t.Errorf("the total is %v", total)
+	}
+}
