@@ -27,7 +27,7 @@ type lists struct {
 	noSetup
 	env *workload.Env
 	guard
-	transactions         []listappend.Transaction
+	history              listHistory
 	lastElement, commits int
 }
 
@@ -46,7 +46,10 @@ func (l *lists) step(c client) {
 	steps, request := l.plan(c, first, listKeys.byNumber(fetched))
 	call, response := c.txn(request)
 	if response != nil && !response.Succeeded {
-		call.Outcome = history.Failed
+		if comparesHold(request, response) {
+			l.locked(func() { l.history.NeedlessAborts = append(l.history.NeedlessAborts, call) })
+		}
+		call.Outcome, response = history.Failed, nil
 	}
 	transaction := listappend.Transaction{Call: call}
 	for index, ofOperation := range steps {
@@ -56,7 +59,7 @@ func (l *lists) step(c client) {
 		transaction.Steps = append(transaction.Steps, ofOperation...)
 	}
 	l.locked(func() {
-		l.transactions = append(l.transactions, transaction)
+		l.history.Transactions = append(l.history.Transactions, transaction)
 		if call.Write && call.Outcome == history.OK {
 			l.commits++
 		}
@@ -86,8 +89,19 @@ func (l *lists) plan(c client, first int, fetched map[int]mvccpb.KeyValue) (step
 		steps, written[key] = append(steps, appends), true
 		request.Compare = append(request.Compare, modifiedAt(listKeys.key(key), fetched[key].ModRevision))
 		request.Success = append(request.Success, putOp(listKeys.key(key), []byte(value)))
+		request.Failure = append(request.Failure, rangeOp(listKeys.one(key)))
 	}
 	return steps, request
+}
+
+// comparesHold evaluates the compares of an aborted transaction with the keys that it has returned.
+func comparesHold(request *pb.TxnRequest, response *pb.TxnResponse) bool {
+	for index, compare := range request.Compare {
+		if stateOf(rangeAt(response, index).GetKvs()...).Revision != compare.GetModRevision() {
+			return false
+		}
+	}
+	return true
 }
 
 func decodeList(value []byte) (list []int) {
@@ -104,7 +118,7 @@ func (l *lists) Check(ctx context.Context) []history.Verdict {
 		for key := 0; key < l.commits/commitsPerList+activeLists; key++ {
 			final.Steps = append(final.Steps, listappend.Step{Key: key, List: decodeList(found[key].Value)})
 		}
-		l.transactions = append(l.transactions, final)
+		l.history.Transactions = append(l.history.Transactions, final)
 	}
-	return conclude(l.env, "append", l.transactions, checkLists(l.transactions), err)
+	return conclude(l.env, "append", l.history, checkLists(&l.history), err)
 }

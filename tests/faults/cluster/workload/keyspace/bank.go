@@ -70,7 +70,7 @@ func (b *bank) transfer(c client) {
 	if fetched == nil {
 		return
 	}
-	balances := b.record("serializable read", revisionCall{call, c.member, fetched.Header.GetRevision()}, fetched).Balances
+	balances := b.record(serializableRead, revisionCall{call, c.member, fetched.Header.GetRevision()}, fetched).Balances
 	order, keys := c.random.Perm(accounts), accountKeys.byNumber(fetched)
 	from, to := order[0], order[1]
 	if balances[from] <= 0 {
@@ -110,7 +110,7 @@ func (b *bank) readPast(c client) {
 		request.Revision = b.statements[len(b.statements)-1-age].Revision
 	})
 	if call, response := c.get(request); response != nil {
-		b.record("read of the past", revisionCall{call, c.member, request.Revision}, response)
+		b.record(pastRead, revisionCall{call, c.member, request.Revision}, response)
 	}
 }
 

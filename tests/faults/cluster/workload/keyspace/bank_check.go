@@ -7,6 +7,12 @@ const (
 	openingBalance = 10
 )
 
+// Only statements from these sources may be out of date.
+const (
+	serializableRead = "serializable read"
+	pastRead         = "read of the past"
+)
+
 // statement has all balances at one revision.
 type statement struct {
 	revisionCall
@@ -18,7 +24,11 @@ type statement struct {
 func checkBank(statements []statement) []history.Verdict {
 	verdict := history.Verdict{Property: "Every read of the bank shows the same total"}
 	byRevision := map[int64]statement{}
+	var linearizable []revisionCall
 	for _, read := range statements {
+		if read.Source != serializableRead && read.Source != pastRead {
+			linearizable = append(linearizable, read.revisionCall)
+		}
 		if read.Revision < statements[0].Revision && read.Balances == [accounts]int{} {
 			continue // A new member may answer a serializable read before it has the accounts.
 		}
@@ -39,6 +49,7 @@ func checkBank(statements []statement) []history.Verdict {
 				read.Source, read, read.Balances, other.Source, other, other.Balances)
 		}
 	}
+	checkRevisionOrder(&verdict, linearizable)
 	return []history.Verdict{verdict}
 }
 
@@ -46,7 +57,7 @@ func correctBank() []statement {
 	return []statement{
 		{revisionCall: revisionCall{Revision: 5}, Balances: [accounts]int{10, 10, 10, 10, 10, 10}},
 		{revisionCall: revisionCall{Revision: 6}, Balances: [accounts]int{0, 20, 10, 10, 10, 10}},
-		{revisionCall: revisionCall{Revision: 1}},
+		{revisionCall: revisionCall{Call: readAt(1), Revision: 1}, Source: serializableRead},
 	}
 }
 
@@ -54,6 +65,7 @@ func selfTestBank() error {
 	return selfTest(correctBank, checkBank, []corruption[[]statement]{
 		{"total of 70", func(h []statement) { h[1].Balances[0] = 10 }},
 		{"total of 0", func(h []statement) { h[2].Revision = 7 }},
+		{"is stale", func(h []statement) { h[2].Source = "transaction" }},
 		{"negative", func(h []statement) { h[1].Balances[0], h[1].Balances[1] = -1, 21 }},
 		{"contradicts", func(h []statement) { h[1].Revision = 5 }},
 	})

@@ -3,10 +3,13 @@ package keyspace
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"rallypoint/faults/history"
 	"rallypoint/faults/workload"
@@ -73,6 +76,9 @@ func (n *counter) choose(c client) int {
 func (n *counter) send(ctx context.Context, endpoint workload.Endpoint, id int) error {
 	ctx = metadata.AppendToOutgoingContext(ctx, "rallypoint-idempotency-key", fmt.Sprint("counter-", id))
 	response, err := pb.NewKVClient(endpoint.Conn).Put(ctx, &pb.PutRequest{Key: counterKeys.key(0), Value: encode(id), PrevKv: true})
+	if status.Code(err) == codes.InvalidArgument && strings.Contains(err.Error(), "idempotency") {
+		n.locked(func() { n.history.Increments[id].Refusal = err.Error() })
+	}
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,8 @@ type counterHistory struct {
 type increment struct {
 	Start   time.Duration
 	Answers []counterAnswer
+	// Refusal is an error which says that the key belongs to another request.
+	Refusal string `json:",omitempty"`
 }
 
 type counterAnswer struct{ Count, Revision int64 }
@@ -23,6 +25,9 @@ func checkCounter(h *counterHistory) []history.Verdict {
 	verdict := history.Verdict{Property: "A write with an idempotency key is applied exactly once"}
 	byCount := map[int64]int{}
 	for id, increment := range h.Increments {
+		if increment.Refusal != "" {
+			violate(&verdict, "a repetition of increment %d was refused: %s", id, increment.Refusal)
+		}
 		if len(increment.Answers) == 0 {
 			continue
 		}
@@ -58,6 +63,7 @@ func selfTestCounter() error {
 		{"different answers", func(h *counterHistory) { h.Increments[0].Answers[1].Count = 2 }},
 		{"different answers", func(h *counterHistory) { h.Increments[0].Answers[1].Revision = 11 }},
 		{"both counted", func(h *counterHistory) { h.Increments[2].Answers[0].Count = 1 }},
+		{"was refused", func(h *counterHistory) { h.Increments[0].Refusal = "another request" }},
 		{"is lost", func(h *counterHistory) { h.Final = 2 }},
 		{"after only", func(h *counterHistory) { h.Final = 4 }},
 	})

@@ -52,7 +52,7 @@ func (o registerOperation) step(before registerState) (legal bool, after registe
 	case actionMismatch:
 		return found && o.Expected.Value != before.Value, before
 	default:
-		return found, before
+		return found, o.State
 	}
 }
 

@@ -90,7 +90,7 @@ func (t *tree) addEntry(c client) {
 		entry.Remove, answer = t.call(c, http.MethodDelete, "%s?recursive=true", path)
 	}
 	if answer.ErrorCode != v2Success {
-		entry.Remove.Outcome = history.Failed
+		entry.Remove.Outcome, entry.NotFound = history.Failed, true
 	}
 }
 
@@ -157,6 +157,7 @@ func (t *tree) Check(ctx context.Context) []history.Verdict {
 		t.registers.recordFinal(call, states)
 		err = t.awaitExpiry(ctx)
 	}
+	t.history.Faults = t.env.Timeline.Faults()
 	verdicts := append(checkTree(&t.history),
 		checkRegisters("v2 keys are linearizable", t.registers.operations, filepath.Join(t.env.Dir, "v2.html")))
 	return conclude(t.env, "v2", map[string]any{"Registers": t.registers.operations, "Tree": t.history}, verdicts, err)

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"rallypoint/faults/history"
-	"rallypoint/faults/workload"
+	"rallypoint/faults/workload/rules"
 )
 
 const (
@@ -19,12 +19,15 @@ type treeHistory struct {
 	Entries  []treeEntry
 	Listings []listing
 	Healed   time.Duration
+	Faults   rules.Faults
 }
 
 // treeEntry is created once. Remove is the call that sets its TTL, or that deletes it if TTL is 0.
 type treeEntry struct {
 	Create, Remove history.Call
 	TTL            time.Duration
+	// NotFound is true if Remove was told that the entry does not exist.
+	NotFound bool `json:",omitempty"`
 }
 
 type listing struct {
@@ -53,6 +56,9 @@ func checkTree(h *treeHistory) []history.Verdict {
 		if entry.TTL > 0 && entry.Remove.Outcome == history.OK {
 			expiry.Checked++
 		}
+		if entry.NotFound {
+			violate(&listings, "entry %d was created %s and not found %s", id, during(entry.Create), during(entry.Remove))
+		}
 		h.checkEntry(id, byGroup[id/groupSize], &listings, &expiry)
 	}
 	return []history.Verdict{listings, expiry}
@@ -70,7 +76,7 @@ func (h *treeHistory) checkEntry(id int, reads []listing, listings, expiry *hist
 	if entry.Remove.Outcome == history.OK && entry.TTL == 0 {
 		removed = entry.Remove.End
 	}
-	shortestLife := time.Duration(float64(entry.TTL) / (1 + workload.MaxClockDrift))
+	shortestLife := h.Faults.Shortest(entry.TTL, entry.Remove.Start, entry.Remove.Start+entry.TTL)
 	for _, read := range reads {
 		present, gone := read.has(id), !read.has(id) && read.Start > created
 		switch {
@@ -108,6 +114,7 @@ func correctTree() *treeHistory {
 			{Call: readAt(5), Present: 0b100}, {Call: readAt(60), Present: 0b100},
 		},
 		Healed: 10 * time.Second,
+		Faults: rules.Faults{{End: 10 * time.Second, Kind: "clock-drift"}},
 	}
 }
 
@@ -124,6 +131,8 @@ func selfTestTree() error {
 		{"lacks entry 1", func(h *treeHistory) { h.Listings[0].Present = 0b001 }},
 		{"lacks entry 2", func(h *treeHistory) { h.Listings[3].Present = 0 }},
 		{"already gone", func(h *treeHistory) { h.Listings[1].Present = 0b100 }},
+		{"already gone", func(h *treeHistory) { h.Faults = nil }},
+		{"not found", func(h *treeHistory) { h.Entries[1].NotFound = true }},
 		{"malformed", func(h *treeHistory) { h.Listings[0].Malformed = "an empty directory" }},
 	})
 }

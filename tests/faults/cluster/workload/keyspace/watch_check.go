@@ -45,6 +45,8 @@ type watchResponse struct {
 	At                  time.Duration
 	Events              []event `json:",omitempty"`
 	Progress, Compacted int64   `json:",omitempty"`
+	// StillReadable is true if the revision before Compacted could be read afterwards.
+	StillReadable bool `json:",omitempty"`
 }
 
 type keyVersion struct {
@@ -198,6 +200,7 @@ func (c *watchChecker) checkResponse(response watchResponse) {
 		}
 	}
 	if response.Compacted != 0 {
+		c.require(resumable, !response.StillReadable, "it is cancelled for a compaction at %d that has not happened", response.Compacted)
 		c.require(resumable, response.Compacted > c.Start && response.Compacted > c.last+1,
 			"it is cancelled although compaction at %d has left all that it needs", response.Compacted)
 	}
@@ -261,6 +264,7 @@ func selfTestWatches() error {
 		{"(Reliable): a watcher", func(h *watchHistory) { h.StalledAt = []int{0} }},
 		{"(Resumable)", responses(func(r []watchResponse) { r[0].Events = nil })},
 		{"before the start", func(h *watchHistory) { h.Watches[0].Start = 11 }},
+		{"has not happened", func(h *watchHistory) { h.Watches[2].Responses[0].StillReadable = true }},
 		{"cancelled although", func(h *watchHistory) { h.Watches[2].Start = 12 }},
 		{"(Bookmarkable)", responses(func(r []watchResponse) { r[1].Progress = 12 })},
 		{"(Bookmarkable)", responses(func(r []watchResponse) { r[1].Progress = 9 })},

@@ -153,18 +153,23 @@ func (c *watchClient) receive(watcher *watcher, response *pb.WatchResponse) {
 	for _, received := range response.Events {
 		event := eventOf(received)
 		if watcher.options.WithPrevious && received.PrevKv == nil && event.Version != 1 {
-			_, past := c.get(&pb.RangeRequest{Key: watchedKeys.key(event.Key), Revision: event.Revision - 1})
-			event.PreviousUnreadable = past == nil
+			event.PreviousUnreadable = !c.canRead(event.Revision - 1)
 		}
 		recorded.Events, watcher.next = append(recorded.Events, event), event.Revision+1
 		watcher.lastEvent.Store(event.Revision)
 	}
 	if recorded.Compacted != 0 {
-		watcher.next = recorded.Compacted
+		watcher.next, recorded.StillReadable = recorded.Compacted, c.canRead(recorded.Compacted-1)
 	} else if len(recorded.Events) == 0 && !response.Created {
 		recorded.Progress = response.Header.GetRevision()
 	}
 	watcher.current.Responses = append(watcher.current.Responses, recorded)
+}
+
+// canRead returns true only if the revision is certainly not compacted.
+func (c *watchClient) canRead(revision int64) bool {
+	_, response := c.get(&pb.RangeRequest{Key: watchedKeys.key(0), Revision: revision})
+	return response != nil
 }
 
 func eventOf(received *mvccpb.Event) event {
