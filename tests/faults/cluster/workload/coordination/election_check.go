@@ -81,7 +81,7 @@ func (h *electionHistory) knownPositions(all []sighting) (known rules.Maxima[tim
 			known.Add(write.End, position(own.Token, write.Revision))
 		}
 		for _, end := range []*history.Call{own.Release, own.Revoke} {
-			if end != nil && end.Outcome == history.OK {
+			if end != nil && end.Outcome == history.OK && end.End > own.Acquire.End {
 				known.Add(end.End, position(own.Token+1, 0))
 			}
 		}

@@ -50,10 +50,10 @@ type queueHistory struct {
 	Faults rules.Faults
 }
 
-// holders returns the successful turns in the order of their tokens.
+// holders returns the successful turns in the order of their tokens. It leaves out those that checkWaiters reports.
 func (h *queueHistory) holders() (holders []*turn) {
 	for _, own := range h.Turns {
-		if own.Acquire.Outcome == history.OK {
+		if own.Acquire.Outcome == history.OK && !own.DroppedOut {
 			holders = append(holders, own)
 		}
 	}

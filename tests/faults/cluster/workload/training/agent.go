@@ -11,15 +11,17 @@ import (
 )
 
 const (
-	rendezvousRun = "rendezvous"
-	nodesMin      = 2
-	nodesMax      = 3
+	nodesMin = 2
+	nodesMax = 3
 	// The timeouts of raft/base/liveness.h. They differ from each other, so a leader that uses the wrong one is noticed.
 	reconnectTime = 3 * time.Second
 	silenceLimit  = 14 * time.Second
 	graceTime     = silenceLimit - 9*time.Second
 
 	contactInterval = 700 * time.Millisecond
+	// Every so many contacts follow a write, which takes at most proofTimeout.
+	contactsPerProof = 8
+	proofTimeout     = 300 * time.Millisecond
 )
 
 var agentConfig = runConfig{MinNodes: nodesMin, MaxNodes: nodesMax, LastCallMs: 500, RestartBudget: restartsMax,
@@ -29,6 +31,7 @@ var agentConfig = runConfig{MinNodes: nodesMin, MaxNodes: nodesMax, LastCallMs: 
 // member, which proves that the leader could know of the open call.
 type agent struct {
 	*agentRecord
+	run    string
 	client *rpc.Client
 	// seatedIn is the round that the agent watches, or 0.
 	seatedIn atomic.Int64
@@ -59,7 +62,7 @@ func (a *agent) stop() {
 
 func (a *agent) join(ctx context.Context, after int64) (joinResponse, bool) {
 	a.Joins = append(a.Joins, joinStart{a.now(), after})
-	request := joinRequest{rendezvousRun, a.Node, agentConfig, after, true}
+	request := joinRequest{a.run, a.Node, agentConfig, after, true}
 	for ctx.Err() == nil {
 		var response joinResponse
 		call := a.hold(ctx, "Join", request, &response, func(run runResponse) bool {
@@ -77,7 +80,7 @@ func (a *agent) join(ctx context.Context, after int64) (joinResponse, bool) {
 // watch returns when the round is over or newcomers wait.
 func (a *agent) watch(ctx context.Context, joined joinResponse) {
 	number := joined.Round.Number
-	request := watchRequest{rendezvousRun, number, joined.Serial, a.Node.Name, a.Node.Incarnation, joined.LongGrace}
+	request := watchRequest{a.run, number, joined.Serial, a.Node.Name, a.Node.Incarnation, joined.LongGrace}
 	for ctx.Err() == nil {
 		var response watchResponse
 		call := a.hold(ctx, "Watch", request, &response, func(run runResponse) bool { return run.phase() > running(number) })
@@ -105,11 +108,21 @@ func (a *agent) hold(ctx context.Context, method string, request, response any, 
 	contacts := len(a.Contacts)
 	var ignored time.Duration
 	for pause := contactInterval / 10; workload.Sleep(held.Ended, pause); pause = contactInterval {
+		written := history.Call{Outcome: history.Failed}
+		if (len(a.Contacts)-contacts)%contactsPerProof == 1 {
+			// The agent stays at its member if only the write fails.
+			writer := *a.client
+			writer.Timeout = proofTimeout
+			written = probe(&writer).Call
+		}
 		run, read := a.describe()
 		if read.Outcome != history.OK || held.Ended.Err() != nil {
 			break
 		}
 		a.Contacts = append(a.Contacts, read)
+		if written.Outcome == history.OK && run.Run.State == runRunning {
+			a.Proofs = append(a.Proofs, proof{written.Start, run.Run.LastRound})
+		}
 		if isDue(run) {
 			ignored += pause
 		}
@@ -137,7 +150,7 @@ func (a *agent) hold(ctx context.Context, method string, request, response any, 
 
 func (a *agent) describe() (run runResponse, call history.Call) {
 	call = a.client.Read(func(ctx context.Context) error {
-		request := describeRequest{rendezvousRun, true, a.Node.Name}
+		request := describeRequest{a.run, true, a.Node.Name}
 		return rpc.Invoke(ctx, a.client.Conn(), rendezvousMethods+"Describe", request, &run)
 	})
 	if call.Outcome == history.OK {

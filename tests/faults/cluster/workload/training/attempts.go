@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
 	"rallypoint/faults/history"
@@ -111,6 +112,10 @@ func (w *attemptWorkload) sender(client *rpc.Client, in *attempt, request *opera
 			ctx = metadata.AppendToOutgoingContext(ctx, "rallypoint-idempotency-key", fmt.Sprint(w.name, "-", request.Value))
 		}
 		request.Result, err = w.subject.send(ctx, client.Conn(), in, *request)
+		if err != nil {
+			// No model has this result, because runs and jobs outlast the test.
+			request.Result, err = resultIf(err, codes.NotFound, "(not found)")
+		}
 		return err
 	}
 }

@@ -79,10 +79,11 @@ func (h *attemptHistory) Judge() []history.Verdict {
 		if i > 0 && in.Number <= h.Attempts[i-1].Number {
 			rules.Violate(&fencing, "attempt %d follows attempt %d", in.Number, h.Attempts[i-1].Number)
 		}
-		h.checkFence(&fencing, in)
+		over := h.checkFence(&fencing, in)
 		byObject := map[string][]operation{}
 		for _, done := range in.Operations {
-			if done.Result != fenced {
+			tooLate := done.Outcome == history.Unknown && done.Start > over && h.model.needsAttempt(done)
+			if done.Result != fenced && !tooLate {
 				byObject[done.Object] = append(byObject[done.Object], done)
 			}
 		}
@@ -95,7 +96,8 @@ func (h *attemptHistory) Judge() []history.Verdict {
 	return []history.Verdict{linearizable, fencing}
 }
 
-func (h *attemptHistory) checkFence(verdict *history.Verdict, in *attempt) {
+// checkFence returns when a client first knew that the attempt was over.
+func (h *attemptHistory) checkFence(verdict *history.Verdict, in *attempt) time.Duration {
 	over := never
 	if in.End != nil && in.End.Outcome == history.OK {
 		over = in.End.End
@@ -116,6 +118,7 @@ func (h *attemptHistory) checkFence(verdict *history.Verdict, in *attempt) {
 			rules.Violate(verdict, "attempt %d accepted %v at %v, although it was over at %v", in.Number, done, done.Start, over)
 		}
 	}
+	return over
 }
 
 func (h *attemptHistory) checkObject(verdict *history.Verdict, in *attempt, operations []operation) {

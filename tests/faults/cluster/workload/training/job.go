@@ -71,10 +71,8 @@ func (jobSubject) send(ctx context.Context, conn *grpc.ClientConn, in *attempt, 
 		return eventText(response.Job.State, response.Job.Cause), err
 	case "history":
 		var response historyResponse
-		if err := rpc.Invoke(ctx, conn, jobMethods+"History", jobRequest{in.Run}, &response); err != nil {
-			return resultIf(err, codes.NotFound, "(no job)")
-		}
-		return historyText(response.Events), nil
+		err := rpc.Invoke(ctx, conn, jobMethods+"History", jobRequest{in.Run}, &response)
+		return historyText(response.Events), err
 	case "restarting":
 		return "", rpc.Invoke(ctx, conn, rendezvousMethods+"Fail", failRequest{in.Run, onlyNode, in.Round, request.text()}, nil)
 	case "succeeded", "failed":

@@ -29,7 +29,7 @@ func (h *rendezvousHistory) Judge() []history.Verdict {
 func (h *rendezvousHistory) checkRounds() history.Verdict {
 	verdict := history.Verdict{Property: "All agents get the same rounds, and an ended round never returns"}
 	var seats []seating
-	var views []view
+	views := append([]view(nil), h.Breaks...)
 	for _, agent := range h.Agents {
 		seats, views = append(seats, agent.Seats...), append(views, agent.Views...)
 	}
@@ -62,9 +62,9 @@ func (h *rendezvousHistory) checkRounds() history.Verdict {
 
 func (h *rendezvousHistory) checkRanks() history.Verdict {
 	verdict := history.Verdict{Property: "The ranks of a round are unique and have no gaps"}
-	joined := map[node]bool{}
+	joined := map[node]*agentRecord{}
 	for _, agent := range h.Agents {
-		joined[agent.Node] = true
+		joined[agent.Node] = agent
 	}
 	for _, agent := range h.Agents {
 		for _, seated := range agent.Seats {
@@ -77,11 +77,14 @@ func (h *rendezvousHistory) checkRanks() history.Verdict {
 	return verdict
 }
 
-func flawOf(seated seating, own node, joined map[node]bool) string {
+func flawOf(seated seating, own node, joined map[node]*agentRecord) string {
 	seats, workers := map[node]seat{}, int64(0)
 	for index, each := range seated.Round.Seats {
-		if _, twice := seats[each.Node]; twice || !joined[each.Node] {
+		if _, twice := seats[each.Node]; twice || joined[each.Node] == nil {
 			return "a repeated or unknown node"
+		}
+		if !joined[each.Node].askedFor(seated) {
+			return "a node that has not asked for this round"
 		}
 		if each.GroupRank != int64(index) || each.FirstRank != workers {
 			return "a repeated or missing rank"
@@ -98,6 +101,12 @@ func flawOf(seated seating, own node, joined map[node]bool) string {
 		return "a seat that is not the agent's"
 	}
 	return ""
+}
+
+// askedFor returns true if a Join of the agent can have led to this round. Seats[i] is the answer to Joins[i].
+func (a *agentRecord) askedFor(seated seating) bool {
+	next := sort.Search(len(a.Seats), func(i int) bool { return a.Seats[i].Round.Number >= seated.Round.Number })
+	return a.Unanswered != nil || next < len(a.Joins) && a.Joins[next].At < seated.End
 }
 
 func (h *rendezvousHistory) checkDeaths() history.Verdict {
@@ -197,6 +206,11 @@ func (h *rendezvousHistory) checkLoss(verdict *history.Verdict, end seenEnd, cul
 	for _, join := range culprit.Joins {
 		if join.AfterRound < end.Round && join.At < end.At {
 			from = join.At - noticeSlack
+		}
+	}
+	for _, proven := range culprit.Proofs {
+		if proven.Round == end.Round && proven.At > from {
+			from = proven.At
 		}
 	}
 	gap := culprit.longestGap(from, end.At)

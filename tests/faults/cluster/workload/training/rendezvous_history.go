@@ -61,6 +61,12 @@ type delay struct {
 	Length time.Duration
 }
 
+// proof is a write after which the round still ran. A loss that the leader had decided would have preceded the write.
+type proof struct {
+	At    time.Duration
+	Round int64
+}
+
 type death struct {
 	At time.Duration
 	// Term is the Raft term just before the death.
@@ -81,6 +87,7 @@ type agentRecord struct {
 	Ends  []seenEnd
 	// Contacts are linearizable reads at a member that held a call of the agent all the while.
 	Contacts []history.Call
+	Proofs   []proof
 	// Unanswered has the ends of the calls that may still reach a member.
 	Unanswered []time.Duration
 	Delays     []delay
@@ -91,7 +98,24 @@ type agentRecord struct {
 type rendezvousHistory struct {
 	Agents   []*agentRecord
 	Requests []endRequest
+	// Breaks are the acknowledged calls of Fail and Leave.
+	Breaks []view
 	// Stuck is true if new agents got no common round on the healed cluster.
 	Stuck  bool
 	Faults rules.Faults
+}
+
+// runHistories adds up the verdicts of several runs.
+type runHistories []*rendezvousHistory
+
+func (all runHistories) Judge() []history.Verdict {
+	sums := all[0].Judge()
+	for _, run := range all[1:] {
+		for i, verdict := range run.Judge() {
+			sums[i].Checked += verdict.Checked
+			sums[i].Violations = append(sums[i].Violations, verdict.Violations...)
+			sums[i].Undecided += verdict.Undecided
+		}
+	}
+	return sums
 }

@@ -71,6 +71,11 @@ func selfTestJob() error {
 		wrongResult(2, historyText([]jobEvent{start, {2, jobCancelled, jobCheckpointing, "0;"}})),
 		wrongResult(3, "2 3;"), wrongResult(5, "3 5;"), wrongResult(6, "1 3;"), wrongResult(9, "7"),
 		wrongResult(11, ""), wrongResult(12, "checkpointing:0;"),
+		// A report without an answer has passed the fence.
+		rules.Rejects("no legal order", func(h record) {
+			late, read := &h.Attempts[0].Operations[13], &h.Attempts[0].Operations[9]
+			late.Outcome, late.Result, read.Call, read.Result = history.Unknown, "", rules.At(14), "13"
+		}),
 		// An older report has replaced a newer one.
 		rules.Rejects("no legal order", func(h record) { h.Attempts[0].Operations[7].Value = 20 }),
 		rules.Rejects("it was over", func(h record) { h.Attempts[0].Operations[13].Result = "" }),
@@ -141,6 +146,11 @@ func selfTestRendezvous() error {
 		rules.Rejects("without contact", func(h record) { h.Agents[0].Ends[1].Cause = "not heard" }),
 		rules.Rejects("without contact", func(h record) { h.Agents[0].Ends[1].Cause = "went silent" }),
 		rules.Rejects("without contact", lostAfterGap(2)), rules.Accepts(lostAfterGap(15)),
+		rules.Rejects("without contact", func(h record) { lostAfterGap(12)(h); h.Agents[1].Proofs = []proof{{16 * time.Second, 2}} }),
+		rules.Rejects("has not asked", func(h record) { h.Agents[1].Joins = h.Agents[1].Joins[:1] }),
+		rules.Rejects("outdated", func(h record) {
+			h.Breaks, h.Agents[0].Views = []view{{rules.At(8), over(1), unboundedPhase}}, []view{{rules.At(9), running(1), running(1)}}
+		}),
 		rules.Rejects("no answer", func(h record) { h.Agents[0].Delays = []delay{{0, "Watch", 4 * time.Second}} }),
 		rules.Rejects("no common round", func(h record) { h.Stuck = true }),
 	)
