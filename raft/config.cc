@@ -10,6 +10,9 @@ Status Config::validate() const {
     return Status::invalid_argument("election_ticks is " + std::to_string(election_ticks) +
                                     "; it must be above heartbeat_ticks (" + std::to_string(heartbeat_ticks) +
                                     ")");
+  if (silence_ticks() <= heartbeat_ticks || silence_ticks() > election_ticks)
+    return Status::invalid_argument("leader_silence_ticks is " + std::to_string(leader_silence_ticks) +
+                                    "; it must be 0, or above heartbeat_ticks and at most election_ticks");
   if (append_bytes_max == 0) return Status::invalid_argument("append_bytes_max is 0; it must be at least 1");
   if (append_entries_max == 0)
     return Status::invalid_argument("append_entries_max is 0; it must be at least 1");

@@ -14,7 +14,10 @@ struct Config {
   DirectoryId directory;                ///< random id of this data directory; not 0
   Ticks heartbeat_ticks = 1;            ///< a leader speaks at least this often; >= 1
   Ticks election_ticks = 10;            ///< base election time-out, randomised in [n, 2n); > heartbeat_ticks
-  Ticks disk_stall_ticks = 30;          ///< a leader whose oldest write is this old steps down; 0 = never
+  /// If not 0, a follower gives up on a silent leader after [n, 1.5n] ticks instead of an election time-out.
+  /// Above heartbeat_ticks, and at most election_ticks.
+  Ticks leader_silence_ticks = 0;
+  Ticks disk_stall_ticks = 30;          ///< a write of this age means a stalled disk (leader_disk.h); 0 = never
   size_t append_bytes_max = 1 << 20;    ///< payload bytes of one AppendEntries; one entry always fits
   size_t append_entries_max = 4096;     ///< entries of one AppendEntries
   size_t inflight_appends_max = 256;    ///< AppendEntries under way to one follower
@@ -28,6 +31,10 @@ struct Config {
   /// After this long without an answer something under way counts as lost: as long as a slow disk may take in
   /// good order, since what is sent twice for nothing is bulk.
   [[nodiscard]] Ticks resend_ticks() const { return election_ticks; }
+  /// A follower that has heard its leader within this time neither campaigns nor votes.
+  [[nodiscard]] Ticks silence_ticks() const {
+    return leader_silence_ticks != 0 ? leader_silence_ticks : election_ticks;
+  }
 };
 
 }  // namespace rallypoint::raft

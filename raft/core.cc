@@ -90,6 +90,7 @@ void on_persisted(CoreState& state, WriteNumber number) {
     if (done.durable.has_value()) state.log.durable_to(*done.durable);
     if (done.installed.has_value()) snapshotting::installed(state, std::move(*done.installed));
   }
+  state.persisted_at = state.now;
   state.writes.release(state.output.messages);
   election::on_persisted(state);
   if (state.role == Role::kLeader) replication::maybe_commit(state);
@@ -201,6 +202,9 @@ Output Core::take_output() {
 
 SoftState Core::soft_state() const {
   return {state_->role, state_->term, state_->leader};
+}
+uint64_t Core::disk_wait_ticks() const {
+  return std::min(state_->writes.oldest_age(state_->now), state_->now - state_->persisted_at);
 }
 Index Core::commit() const {
   return state_->log.commit();

@@ -56,6 +56,7 @@ void CoreState::set_vote(Term new_term, NodeId new_vote) {
   term = new_term;
   vote = new_vote;
   hard_state_dirty = true;
+  election.term_write = barrier();
 }
 
 void CoreState::set_leader(NodeId new_leader) {

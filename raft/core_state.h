@@ -33,6 +33,10 @@ struct ElectionState {
   /// After the leader's process was seen to end: so many more tries come in quick succession, since the first may
   /// meet a voter that has not seen it yet, or one whose log is newer. 0 once there is a leader.
   Ticks hasty_tries = 0;
+  /// The same after Config::leader_silence_ticks ran out, with longer pauses. 0 once there is a leader.
+  Ticks early_tries = 0;
+  WriteNumber term_write;      ///< the write that holds the current term and vote
+  Ticks slow_disk_ticks = 0;  ///< `elapsed` stands still for so long, because that write was slow
   trace::ElectionReason reason = trace::ElectionReason::kTimeout;
   bool blank = false;      ///< this is the first election of a blank cluster
   bool transfer = false;   ///< the leader asked for it
@@ -57,6 +61,13 @@ struct Leadership {
     DirectoryId directory;
     Ticks age = 0;  ///< since it was last heard
   };
+  /// How long a majority without the leader takes to store an entry. One entry is timed at a time.
+  struct FollowerPace {
+    Index index;  ///< the entry that is being timed; 0 = none
+    uint64_t waited_ticks = 0;
+    uint64_t previous_ticks = 0;  ///< the result for the entry that was timed before
+  };
+  FollowerPace pace;
   std::vector<Progress> followers;  ///< all members but this one, by id
   Index first_of_term;              ///< this leader's first entry
   size_t uncommitted_bytes = 0;     ///< payloads after commit
@@ -120,6 +131,7 @@ class CoreState {
   SnapshotState snapshots;
   ForwardedReads forwarded;
   WriteTracker writes;
+  uint64_t persisted_at = 0;  ///< the tick at which a write last became durable
   Output output;
   SoftState soft_told;  ///< the last soft state that went out
 

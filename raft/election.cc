@@ -43,6 +43,10 @@ bool is_asked_for(const CoreState& state) {
 }
 
 constexpr Ticks kHastyTries = 5;
+/// With the server's defaults these outlast a voter that trusts its leader for a whole election time-out.
+constexpr Ticks kEarlyTries = 5;
+/// A member expects that the other disks take up to this many times as long for a vote as its own.
+constexpr Ticks kSlowDiskFactor = 3;
 
 bool may_campaign(const CoreState& state) {
   // A log that is about to be replaced by a snapshot is no ground to stand on, nor is a disk that does not
@@ -110,6 +114,7 @@ void become_leader(CoreState& state) {
   }
   state.role = Role::kLeader;
   state.election.ballots.clear();
+  state.election.early_tries = 0;
   state.set_leader(state.config.id);
   state.trace(trace::BecameLeader{state.term, state.log.last_index()});
   replication::start_leading(state, std::move(binding));
@@ -138,8 +143,8 @@ void evaluate(CoreState& state) {
 }
 
 void start_pre_vote(CoreState& state, ElectionReason reason) {
-  reset_timer(state);
   state.set_leader(NodeId());
+  reset_timer(state);
   state.role = Role::kPreCandidate;
   state.election.blank = is_first_election(state);
   state.election.transfer = false;
@@ -155,7 +160,7 @@ void start_pre_vote(CoreState& state, ElectionReason reason) {
 bool leader_is_alive(const CoreState& state) {
   if (RALLY_PLANTED_BUG(kNoStickiness)) return false;
   if (state.role == Role::kLeader) return true;
-  return !state.leader.is_zero() && state.election.elapsed < state.config.election_ticks;
+  return !state.leader.is_zero() && state.election.elapsed < state.config.silence_ticks();
 }
 
 /// Why a candidate whose term is not old gets no vote; the term rules have been applied.
@@ -187,15 +192,41 @@ std::optional<RefusalReason> reason_to_refuse(const CoreState& state, const Mess
   return std::nullopt;
 }
 
+Ticks draw_timeout(CoreState& state) {
+  const auto draw = [&](Ticks least, Ticks spread) { return least + static_cast<Ticks>(state.random.below(spread)); };
+  const Ticks silence = state.config.leader_silence_ticks;
+  if (silence != 0 && !state.leader.is_zero()) return draw(silence, silence / 2 + 1);
+  if (state.election.early_tries == 0) return draw(state.config.election_ticks, state.config.election_ticks);
+  // A try fails if a voter heard the leader a little later, or if the votes split.
+  --state.election.early_tries;
+  return draw(silence / 3 + 1, silence / 3 + 1);
+}
+
+/// True if this tick does not count towards the time-out. An election needs a sync of the candidate and then one of
+/// the voters. If these take longer than the time-out, each try would end the one before it, for ever.
+bool waits_for_slow_disks(CoreState& state) {
+  ElectionState& election = state.election;
+  if (!state.leader.is_zero()) return false;
+  // Even the fastest write may be under way during one tick.
+  if (state.writes.persisted() < election.term_write && state.writes.oldest_age(state.now) > 1) {
+    election.slow_disk_ticks =
+        std::min(election.slow_disk_ticks + kSlowDiskFactor, kSlowDiskFactor * state.config.election_ticks);
+    return true;
+  }
+  if (election.slow_disk_ticks == 0) return false;
+  --election.slow_disk_ticks;
+  return true;
+}
+
 }  // namespace
 
 void reset_timer(CoreState& state) {
   ElectionState& election = state.election;
   election.elapsed = 0;
-  election.timeout =
-      state.config.election_ticks + static_cast<Ticks>(state.random.below(state.config.election_ticks));
+  election.slow_disk_ticks = 0;
+  election.timeout = draw_timeout(state);
   election.reason = ElectionReason::kTimeout;
-  if (!state.leader.is_zero()) election.hasty_tries = 0, election.log_is_needed = false;
+  if (!state.leader.is_zero()) election.hasty_tries = election.early_tries = 0, election.log_is_needed = false;
   if (election.hasty_tries > 0) {
     --election.hasty_tries;
     const Ticks soon = 3 + static_cast<Ticks>(state.random.below(6));
@@ -221,7 +252,8 @@ void start(CoreState& state) {
 
 void on_tick(CoreState& state) {
   ElectionState& election = state.election;
-  if (++election.elapsed < election.timeout) return;
+  if (waits_for_slow_disks(state) || ++election.elapsed < election.timeout) return;
+  if (!state.leader.is_zero() && state.config.leader_silence_ticks != 0) election.early_tries = kEarlyTries;
   if (may_campaign(state)) return start_pre_vote(state, election.reason);
   // Who may not campaign only notices that nobody leads.
   if (state.role != Role::kFollower || !state.leader.is_zero())

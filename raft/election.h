@@ -2,7 +2,7 @@
 //
 // Every campaign begins with a pre-vote (thesis 9.6): would a majority vote for me? Nothing is written and no
 // term moves until it would, so a node that comes back after a partition disturbs nobody. A voter that heard
-// from a live leader within the election time-out refuses (thesis 4.2.3), unless that leader itself handed
+// from a live leader within Config::silence_ticks() refuses (thesis 4.2.3), unless that leader itself handed
 // over.
 //
 // Votes belong to disks. A vote counts if it comes from the directory that the candidate's membership binds

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "raft/leader_disk.h"
 #include "raft/membership_change.h"
 #include "raft/quorum.h"
 #include "raft/snapshotting.h"
@@ -131,6 +132,7 @@ void append_own(CoreState& state, EntryKind kind, Bytes payload,
   state.leading->uncommitted_bytes += payload.size();
   state.append({state.term, state.log.last_index() + 1, kind, std::move(payload)}, std::move(membership));
   state.matched = state.log.last_index();
+  leader_disk::on_appended(state);
 }
 
 }  // namespace
@@ -178,12 +180,10 @@ void follow_members(CoreState& state) {
 }
 
 void on_tick(CoreState& state) {
+  leader_disk::on_tick(state);
+  if (state.role != Role::kLeader) return;
   Leadership& leading = *state.leading;
   const Config& config = state.config;
-  if (state.disk_stalled()) {
-    state.trace(trace::SteppedDown{state.term, trace::StepDownReason::kDiskStalled});
-    return state.become_follower(state.term, NodeId());
-  }
   if (++leading.quorum_elapsed >= config.election_ticks) {
     leading.quorum_elapsed = 0;
     if (!quorum_was_heard(state) && !RALLY_PLANTED_BUG(kNoCheckQuorum)) {

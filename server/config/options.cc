@@ -252,12 +252,17 @@ void complete(const OptionValues& values, Options& options, OptionError& mistake
   }
 }
 
+/// Without --election-timeout, followers wait for at least this many heartbeats.
+constexpr uint32_t kSilentHeartbeats = 6;
+
 void take_timing_and_limits(const OptionValues& values, Options& options, OptionError& mistake) {
   uint64_t heartbeat = options.heartbeat_interval_ms, election = options.election_timeout_ms;
   take_number(values, "heartbeat-interval", 1, 60'000, heartbeat, mistake);
   take_number(values, "election-timeout", 5, 50'000, election, mistake);
   options.heartbeat_interval_ms = static_cast<uint32_t>(heartbeat);
   options.election_timeout_ms = static_cast<uint32_t>(election);
+  const uint32_t silence_ms = std::max(options.leader_silence_ms, kSilentHeartbeats * options.heartbeat_interval_ms);
+  options.leader_silence_ms = values.contains("election-timeout") || silence_ms >= election ? 0 : silence_ms;
   // For several options etcd takes 0 as a request for the default.
   if (signed_value(values, "snapshot-count") != 0) take_number(values, "snapshot-count", 1, UINT64_MAX, options.snapshot_count, mistake);
   // A log entry that fits into no frame between members (TransportOptions::frame_bytes_max) would end all replication.

@@ -76,6 +76,7 @@ struct Options {
   std::string initial_cluster_token = "etcd-cluster";
   uint32_t heartbeat_interval_ms = 100;      ///< 1 .. 60000
   uint32_t election_timeout_ms = 1000;       ///< at least 5 heartbeats, at most 50000
+  uint32_t leader_silence_ms = 600;          ///< followers replace a leader after this time; 0 = election_timeout_ms
   uint64_t snapshot_count = 10000;           ///< applied entries between snapshots, >= 1
   uint64_t max_request_bytes = 3 << 19;      ///< body of one request: 1.5 MiB
   uint64_t quota_backend_bytes = 2ull << 30; ///< live bytes of the v3 keyspace; 0 = this default

@@ -111,7 +111,8 @@ constexpr OptionRow kSupportedOptions[] = {
      "The time between the leader's heartbeats. Choose about the round-trip time between members. [100]"},
     {"election-timeout", "MS", kLimitsGroup,
      "Members start an election after this time without a message from the leader. It must be at least 5 "
-     "heartbeats. [1000]"},
+     "heartbeats. If it is not set, followers replace a silent leader sooner: after 600 ms or 6 heartbeats, "
+     "whichever is longer, up to the default. [1000]"},
     {"snapshot-count", "N", kLimitsGroup,
      "The log is truncated after this many entries. A member that is further behind gets a snapshot. "
      "[10000]"},

@@ -96,7 +96,12 @@ void Applier::install(SnapshotInstalled& snapshot) {
 void Applier::update_leader_timers() {
   const bool leads = replica_.is_established_leader();
   AgentLiveness& agents = observers_.requests.agent_liveness();
-  if (leads && !agents.is_promoted()) agents.promote(replica_.machine->rally().runs(), replica_.now);
+  if (leads && !agents.is_promoted()) {
+    agents.promote(replica_.machine->rally().runs(), replica_.now);
+    // liveness::leaderless_limit() assumes that a cut-off leader has no successor for an election timeout.
+    const raft::Config& config = replica_.settings.raft;
+    agents.put_off(Duration::micros(replica_.settings.tick.us * (config.election_ticks - config.silence_ticks())));
+  }
   if (!leads && agents.is_promoted()) agents.demote();
 
   // From cluster version 2 on, leases expire by the cluster time in the log.

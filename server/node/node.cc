@@ -30,6 +30,7 @@ NodeSettings settings_from(const Options& options, const Identity& identity, App
   settings.raft.directory = identity.directory;
   settings.raft.heartbeat_ticks = std::max<Ticks>(1, options.heartbeat_interval_ms / 10);
   settings.raft.election_ticks = std::max<Ticks>(settings.raft.heartbeat_ticks + 1, options.election_timeout_ms / 10);
+  settings.raft.leader_silence_ticks = options.leader_silence_ms / 10;
   settings.raft.disk_stall_ticks = 3 * settings.raft.election_ticks;
   settings.seed = random_number();
   settings.nonce = random_number() | 1;

@@ -80,7 +80,7 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   const Instant last_active = std::exchange(active_at_, now);
   replica_.now = now;
   view_.set_active_at(now);
-  time_keeper_.begin_turn(now);
+  time_keeper_.begin_turn(replica_);
 
   // 1. Events come before the tick, so that nothing times out whose heartbeat or answer has arrived.
   handle_events(std::move(events));

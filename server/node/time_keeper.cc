@@ -13,6 +13,8 @@ constexpr Duration kMarkIntervalMax = Duration::seconds(60);
 constexpr size_t kMarkBytesMax = 32;
 /// A new leader looks for the newest stamp in this many entries at the end of its log.
 constexpr uint64_t kStampSearchEntries = 1000;
+/// A leader that waits longer for its disk confirms no renewal, so the clock treats the wait as an outage.
+constexpr uint64_t kDiskOutageTicks = 20;
 
 ClusterClock restore_clock(const NodeSettings& settings, const std::vector<raft::Entry>& log,
                            Instant state_time, const Clock& time) {
@@ -54,8 +56,8 @@ TimeKeeper::TimeKeeper(const NodeSettings& settings, const std::vector<raft::Ent
                        const Clock& time)
     : clock_(restore_clock(settings, log, state_time, time)) {}
 
-void TimeKeeper::begin_turn(Instant now) {
-  if (clock_.leads()) clock_.lead(now);
+void TimeKeeper::begin_turn(const Replica& replica) {
+  if (clock_.leads() && replica.core.disk_wait_ticks() < kDiskOutageTicks) clock_.lead(replica.now);
 }
 
 void TimeKeeper::on_applied(const Replica& replica, Instant at) {

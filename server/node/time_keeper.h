@@ -28,7 +28,7 @@ class TimeKeeper {
     return {clock_.now(replica.now), replica.time.wall_unix_ns()};
   }
 
-  void begin_turn(Instant now);
+  void begin_turn(const Replica& replica);
   /// Entries or a snapshot were applied at the monotonic time `at`.
   void on_applied(const Replica& replica, Instant at);
   void on_new_leader(const Replica& replica);

@@ -168,6 +168,21 @@ TEST(LeaseTime, OneThatIsRenewedThroughOthersOutlivesTheLeadersStalledDisk) {
   EXPECT_TRUE(leader.is_leader());
 }
 
+TEST(LeaseTime, AStallOfAllDisksCountsAsAnOutage) {
+  Cluster cluster({1, 2, 3});
+  for (auto& node : cluster.nodes) node->settings.raft.disk_stall_ticks = 300, node->restart();
+  ASSERT_TRUE(cluster.settle());
+  cluster.run(Duration::millis(100));
+  TestNode& leader = *cluster.leader();
+  cluster.grant(leader, 7, 4);
+  for (auto& node : cluster.nodes) node->disk_holds = true;
+  cluster.run(Duration::seconds(8));
+  EXPECT_TRUE(leader.is_leader());
+  for (auto& node : cluster.nodes) node->disk_holds = false;
+  cluster.run(Duration::millis(300));
+  EXPECT_EQ(cluster.renewed(leader, 7), 4);
+}
+
 TEST(LeaseTime, OneThatIsRenewedOutlivesLeadersThatFreeze) {
   Cluster cluster({1, 2, 3});
   ASSERT_TRUE(cluster.settle());

@@ -45,6 +45,16 @@ TEST(Options, AMemberThatOthersCanNotReachIsWarned) {
   EXPECT_THAT(parse({"--name=a", "--initial-cluster=a=http://localhost:2380,b=http://localhost:2381"}).warnings, IsEmpty());
 }
 
+TEST(Options, FollowersWaitLessThanAnElectionTimeoutUnlessItIsSet) {
+  EXPECT_EQ(good({}).leader_silence_ms, 600u);
+  EXPECT_EQ(good({}).election_timeout_ms, 1000u);
+  EXPECT_EQ(good({"--heartbeat-interval=10"}).leader_silence_ms, 600u);
+  EXPECT_EQ(good({"--heartbeat-interval=150"}).leader_silence_ms, 900u);
+  EXPECT_EQ(good({"--heartbeat-interval=200"}).leader_silence_ms, 0u);
+  EXPECT_EQ(good({"--election-timeout=1000"}).leader_silence_ms, 0u);
+  EXPECT_EQ(good({}, {"ETCD_ELECTION_TIMEOUT=5000"}).leader_silence_ms, 0u);
+}
+
 TEST(Options, AQuotaMayBeSwitchedOffAsInEtcd) {
   EXPECT_EQ(good({"--quota-backend-bytes=-1"}).quota_backend_bytes, uint64_t{INT64_MAX});
   EXPECT_EQ(good({"--quota-backend-bytes=0"}).quota_backend_bytes, uint64_t{2} << 30);

@@ -167,7 +167,7 @@ void Oracle::check_granted_vote(const Node& node, const raft::Message& message, 
               message.to);
   const bool hears = process.leader_heard_tick > 0 && process.leader_heard_term == now.term &&
                      !process.told_leader_gone &&
-                     node.ticks() + 1 - process.leader_heard_tick < world_.profile.core.election_ticks;
+                     node.ticks() + 1 - process.leader_heard_tick < world_.profile.core.silence_ticks();
   SIM_REQUIRE(!hears, property::kStickiness, "node", node.id(), "pre-votes for", message.to,
               "though it heard its leader", node.ticks() + 1 - process.leader_heard_tick, "ticks ago", "");
 }

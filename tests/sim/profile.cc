@@ -22,6 +22,8 @@ raft::Config draw_core(Random& random) {
   raft::Config config;
   config.heartbeat_ticks = static_cast<Ticks>(pick(random, {1, 1, 2, 3}));
   config.election_ticks = static_cast<Ticks>(pick(random, {8, 10, 10, 15}));
+  if (config.election_ticks >= 5 * config.heartbeat_ticks && random.chance(1, 2))
+    config.leader_silence_ticks = config.election_ticks * 6 / 10;
   config.disk_stall_ticks = static_cast<Ticks>(pick(random, {0, 15, 30, 30}));
   config.append_bytes_max = static_cast<size_t>(pick(random, {1, 40, 300, 1 << 20}));
   config.append_entries_max = static_cast<size_t>(pick(random, {1, 3, 16, 4096}));

@@ -10,8 +10,9 @@ Fleet::Fleet(const Options& options) : random(options.seed), wake_times_(options
   for (size_t i = 0; i < ports.size(); ++i) {
     server::TestNode& node = *(ports[i].node = nodes_.nodes[i].get());
     node.settings.seed = random.next();
-    node.settings.raft.heartbeat_ticks = 10;  // these three are the server's defaults
+    node.settings.raft.heartbeat_ticks = 10;  // these four are the server's defaults
     node.settings.raft.election_ticks = 100;
+    node.settings.raft.leader_silence_ticks = 60;
     node.settings.raft.disk_stall_ticks = 300;
     node.settings.compact_bytes = node.settings.compact_entries = uint64_t{1}
                                                                   << 40;  // TestNode sends no snapshots
