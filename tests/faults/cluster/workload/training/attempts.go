@@ -32,8 +32,8 @@ const (
 
 // subject is the worker store or the job service.
 type subject interface {
-	// runOf returns the run of the attempt with this index, and the round that precedes the attempt.
-	runOf(index int) (run string, afterRound int64)
+	// prepare completes the request that begins the attempt with this index.
+	prepare(request *joinRequest, index int)
 	// choose returns the object and the action of an operation.
 	choose(random *rand.Rand) operation
 	// ending returns an idempotent operation that ends an attempt.
@@ -68,7 +68,7 @@ func (w *attemptWorkload) Setup(ctx context.Context) error { return w.env.Retry(
 func (w *attemptWorkload) begin(ctx context.Context, endpoint workload.Endpoint) error {
 	request := joinRequest{Node: node{onlyNode, 1, 1},
 		Config: runConfig{HeartbeatMs: dayMs, ReconnectMs: dayMs, RejoinMs: dayMs, RestartBudget: restartsMax}}
-	request.Run, request.AfterRound = w.subject.runOf(len(w.record.Attempts))
+	w.subject.prepare(&request, len(w.record.Attempts))
 	var response joinResponse
 	if err := rpc.Invoke(ctx, endpoint.Conn, rendezvousMethods+"Join", request, &response); err != nil {
 		return err

@@ -39,7 +39,10 @@ func newJob(env *workload.Env) workload.Workload {
 	return &attemptWorkload{env: env, name: "job", subject: jobSubject{}, record: attemptHistory{model: jobModel}}
 }
 
-func (jobSubject) runOf(index int) (string, int64) { return fmt.Sprint("job-", index), 0 }
+// prepare asks for a long back-off, so that a delayed copy of the request cannot start a second round.
+func (jobSubject) prepare(request *joinRequest, index int) {
+	request.Run, request.Config.BackoffMs, request.Config.BackoffMaxMs = fmt.Sprint("job-", index), dayMs, dayMs
+}
 
 func (jobSubject) choose(random *rand.Rand) operation {
 	return jobChoices[random.Intn(len(jobChoices))]

@@ -40,6 +40,8 @@ type (
 		HeartbeatMs   int64 `field:"5"`
 		ReconnectMs   int64 `field:"6"`
 		RestartBudget int64 `field:"7"`
+		BackoffMs     int64 `field:"8"`
+		BackoffMaxMs  int64 `field:"9"`
 		RejoinMs      int64 `field:"13"`
 	}
 	node struct {

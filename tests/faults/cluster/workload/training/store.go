@@ -41,7 +41,9 @@ func newStore(env *workload.Env) workload.Workload {
 	return &attemptWorkload{env: env, name: "store", subject: storeSubject{}, record: attemptHistory{model: storeModel}}
 }
 
-func (storeSubject) runOf(index int) (string, int64) { return "store", int64(index) }
+func (storeSubject) prepare(request *joinRequest, index int) {
+	request.Run, request.AfterRound = "store", int64(index)
+}
 
 func (storeSubject) choose(random *rand.Rand) operation {
 	return storeChoices[random.Intn(len(storeChoices))]
@@ -58,7 +60,9 @@ func (storeSubject) send(ctx context.Context, conn *grpc.ClientConn, in *attempt
 		Key: request.Object, NoWait: true}
 	switch request.Action {
 	case "fail":
-		return "", rpc.Invoke(ctx, conn, rendezvousMethods+"Fail", failRequest{in.Run, onlyNode, in.Round, ""}, nil)
+		// A delayed Join may start the next round between two tries.
+		err := rpc.Invoke(ctx, conn, rendezvousMethods+"Fail", failRequest{in.Run, onlyNode, in.Round, ""}, nil)
+		return resultIf(err, codes.FailedPrecondition, "")
 	case "set", "append", "push":
 		message.Values = []string{request.text()}
 	case "swap":
