@@ -30,7 +30,10 @@
 // frame starts and D the highest `durable` of any valid frame head in the segment, found by looking at every
 // 8th byte behind the damage.
 //   damage <  D   durable bytes are damaged: corruption, the node must not use this log
-//   damage >= D   nothing behind `damage` was ever acknowledged: cut it off, write zeros over it
+//   damage >= D   a torn write, which was never acknowledged: cut it off, write zeros over it
+// The last frames may have been acknowledged before another one recorded that. So a frame behind D counts as
+// torn only if the file ends within it or its part of some 512-byte sector is all zeros; otherwise it is
+// corruption too. Damage to such a frame goes unnoticed if the frame holds a sector of zeros.
 // A segment is synced before the first byte of the next one is written, so damage in any but the last is
 // corruption.
 //

@@ -15,6 +15,8 @@ namespace {
 constexpr std::string_view kSuffix = ".log";
 constexpr size_t kDigits = 16;
 constexpr size_t kReadBytes = 1 << 20;
+/// The smallest unit that a disk writes whole or not at all.
+constexpr uint64_t kSectorBytes = 512;
 
 const std::string& zeros() {
   static const std::string zeros(256 << 10, '\0');
@@ -201,6 +203,34 @@ std::string judge_frame(std::string_view data, uint64_t file_bytes, uint64_t at,
   return "";
 }
 
+/// True if some sector has only zeros within [from, to).
+bool has_blank_sector(std::string_view data, uint64_t from, uint64_t to) {
+  while (from < to) {
+    const uint64_t next = std::min(to, (from / kSectorBytes + 1) * kSectorBytes);
+    if (all_zero(data.substr(from, next - from))) return true;
+    from = next;
+  }
+  return false;
+}
+
+/// True if the invalid frame at `at` cannot be a torn write, because each of its sectors has reached the disk.
+bool was_written_whole(std::string_view data, uint64_t at, uint32_t salt) {
+  const uint64_t body = at + kFrameHeadBytes;
+  if (body > data.size() || all_zero(data.substr(body))) return false;  // at most a mark is lost
+  if (const auto head = decode_frame_head(data.substr(at), salt, at))
+    return body + head->body_bytes <= data.size() && !has_blank_sector(data, at, body + head->body_bytes);
+  if (has_blank_sector(data, at, body)) return false;
+  // Unlike stray bytes, a damaged head has the right offset, or nothing else is wrong with it.
+  constexpr size_t kOffsetPosition = 16;
+  const std::string_view found = data.substr(at, kFrameHeadBytes);
+  char bytes[kFrameHeadBytes];
+  std::memcpy(bytes, found.data(), sizeof bytes);
+  const auto offset = static_cast<uint32_t>(at);
+  std::memcpy(bytes + kOffsetPosition, &offset, sizeof offset);
+  const std::string_view corrected(bytes, sizeof bytes);
+  return corrected == found || decode_frame_head(corrected, salt, at).has_value();
+}
+
 }  // namespace
 
 Result<ScannedSegment> scan_segment(const File& file, const std::string& path, DirectoryId id,
@@ -253,6 +283,10 @@ Result<ScannedSegment> scan_segment(const File& file, const std::string& path, D
                                std::to_string(scanned.end) + ": " + scanned.damage +
                                "; everything before offset " + std::to_string(scanned.durable) +
                                " was durable; " + kDamagedLogAdvice);
+    }
+    if (was_written_whole(data, scanned.end, salt_at(scanned.end))) {
+      return Status::data_loss("log segment " + path + " is damaged at offset " + std::to_string(scanned.end) + ": " +
+                               scanned.damage + "; this is no torn write, so it may have been acknowledged; " + kDamagedLogAdvice);
     }
   }
   data.shrink_to_fit();

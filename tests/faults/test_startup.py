@@ -219,7 +219,7 @@ def test_a_torn_last_record_is_repaired_and_nothing_acknowledged_is_lost(cluster
     victim = cluster.followers()[0]
     victim.kill()
     with open(log_segments(victim)[-1], "r+b") as segment:
-        end = last_data_byte(pathlib.Path(segment.name)) + 1
+        end = (last_data_byte(pathlib.Path(segment.name)) // 8 + 1) * 8  # frames are padded with zeros to 8 bytes
         segment.seek(end)
         segment.write(random.Random(5).randbytes(57))  # the beginning of a write that was never synced
     victim.start().wait_healthy()

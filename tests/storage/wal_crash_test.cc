@@ -207,7 +207,7 @@ struct DamagedLog {
   }
 };
 
-TEST(WalDamage, EveryFlippedBitIsDetectedOrCutAsATornTail) {
+TEST(WalDamage, EveryFlippedBitIsDetectedOrLosesNothing) {
   DamagedLog log;
   uint64_t detected = 0;
   uint64_t cut = 0;
@@ -225,9 +225,7 @@ TEST(WalDamage, EveryFlippedBitIsDetectedOrCutAsATornTail) {
         } else {
           ASSERT_TRUE(last) << "bit " << bit << " of " << path << " went unnoticed";
           ASSERT_TRUE(opened->torn_tail_repaired) << "bit " << bit;
-          const LogModel found = model_of(*opened);
-          ASSERT_NE(std::find(log.prefixes.begin(), log.prefixes.end(), found), log.prefixes.end())
-              << "bit " << bit;
+          ASSERT_TRUE(model_of(*opened) == log.prefixes.back()) << "bit " << bit;
           ++cut;
         }
       }

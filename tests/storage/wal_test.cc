@@ -331,7 +331,7 @@ TEST_F(WalTest, NoRoomForTheNextSegmentIsNoReasonToStop) {
 
 TEST_F(WalTest, MarkIsWrittenOnceAndTellsLaterDamageFromATornTail) {
   auto log = create();
-  put(*log.wal, {entries_write(1, 1, 3)});
+  put(*log.wal, {entries_write(1, 1, 3, std::string(150, 'p'))});
   const std::string path = "wal/" + segment_name(1);
   const std::string unmarked = files_.contents(path);
   ASSERT_TRUE(log.wal->mark().is_ok());
@@ -341,10 +341,10 @@ TEST_F(WalTest, MarkIsWrittenOnceAndTellsLaterDamageFromATornTail) {
   EXPECT_EQ(log.wal->unsynced_bytes(), 0u) << "a mark is not worth a sync";
   EXPECT_EQ(files_.contents(path), marked);
 
-  const size_t in_last_entry = unmarked.find("p3");
-  ASSERT_NE(in_last_entry, std::string::npos);
+  const size_t torn_bytes = marked.rfind("RWF1") - 512;  // the part of the entries in the second sector
+  ASSERT_LT(torn_bytes, 512u);
   std::string damaged = unmarked;
-  damaged[in_last_entry] ^= 1;
+  damaged.replace(512, torn_bytes, torn_bytes, '\0');
   files_.set_contents(path, damaged);
   auto opened = open();
   ASSERT_TRUE(opened.is_ok()) << "nothing says that this was ever durable";
@@ -352,7 +352,7 @@ TEST_F(WalTest, MarkIsWrittenOnceAndTellsLaterDamageFromATornTail) {
   EXPECT_FALSE(reopen().torn_tail_repaired) << "nothing of the torn tail is left behind the end";
 
   damaged = marked;
-  damaged[in_last_entry] ^= 1;
+  damaged.replace(512, torn_bytes, torn_bytes, '\0');
   files_.set_contents(path, damaged);
   EXPECT_EQ(open().status().code(), Code::kDataLoss);
   EXPECT_THAT(open().status().message(), HasSubstr(path + " is damaged at offset"));
