@@ -2,14 +2,21 @@
 
 #include <rocksdb/cache.h>
 #include <rocksdb/db.h>
+#include <rocksdb/env.h>
 #include <rocksdb/experimental.h>
 #include <rocksdb/filter_policy.h>
 #include <rocksdb/table.h>
 #include <rocksdb/write_batch.h>
 #include <sys/resource.h>
 
+#include <cerrno>
 #include <chrono>
+#include <cstdio>
+#include <ctime>
+#include <filesystem>
 #include <future>
+#include <mutex>
+#include <system_error>
 
 #include "raft/base/damaged_data.h"
 #include "raft/base/descriptor_shares.h"
@@ -42,11 +49,43 @@ Status from_rocks(const rocksdb::Status& status, const std::string& directory) {
   if (status.IsCorruption()) {
     return Status::data_loss(message + "; " + kDamagedDataAdvice);
   }
-  if (status.IsIOError()) return Status::internal(message);
+  // RocksDB keeps only the text of errno.
+  if (status.IsIOError() && message.find(std::generic_category().message(EIO)) != std::string::npos) {
+    return Status::data_loss(message + "; the disk fails, look into the kernel log and replace it");
+  }
   return Status::internal(message);
 }
 
-rocksdb::Options make_options(const RocksOptions& options) {
+/// Appends RocksDB's warnings to the file LOG, and drops those that the disk does not take. RocksDB's own logger fails an
+/// assertion when it writes again after an error, and Debian's static library has assertions.
+class WarningFile final : public rocksdb::Logger {
+ public:
+  explicit WarningFile(const std::string& directory) : Logger(rocksdb::WARN_LEVEL), path_(directory + "/LOG") {}
+
+  using Logger::Logv;
+  void LogHeader(const char*, va_list) override {}  // The file OPTIONS has the same content.
+  [[gnu::format(printf, 2, 0)]] void Logv(const char* format, va_list arguments) override {
+    const std::lock_guard lock(mutex_);
+    std::error_code error;
+    if (std::filesystem::file_size(path_, error) >= kBytesMax && !error) std::filesystem::rename(path_, path_ + ".old.1", error);
+    std::FILE* file = std::fopen(path_.c_str(), "ae");
+    if (file == nullptr) return;
+    const std::time_t now = std::time(nullptr);
+    std::tm parts{};
+    char time[32];
+    std::fwrite(time, 1, std::strftime(time, sizeof time, "%FT%TZ ", gmtime_r(&now, &parts)), file);
+    std::vfprintf(file, format, arguments);
+    std::fputc('\n', file);
+    std::fclose(file);
+  }
+
+ private:
+  static constexpr uintmax_t kBytesMax = 1 << 20;  ///< A file of this size replaces the previous one.
+  std::string path_;
+  std::mutex mutex_;
+};
+
+rocksdb::Options make_options(const std::string& directory, const RocksOptions& options) {
   rocksdb::Options rocks;
   rocks.create_if_missing = true;
   rocks.write_buffer_size = options.memtable_bytes;
@@ -66,11 +105,13 @@ rocksdb::Options make_options(const RocksOptions& options) {
   // A table that can't be opened or written would stop the member.
   if (rlimit files{}; getrlimit(RLIMIT_NOFILE, &files) == 0) rocks.max_open_files = static_cast<int>(share_descriptors(files.rlim_cur).engine);
   rocks.keep_log_file_num = 2;
-  rocks.max_log_file_size = 1 << 20;
+  rocks.info_log = std::make_shared<WarningFile>(directory);
   rocks.info_log_level = rocksdb::WARN_LEVEL;
   rocks.stats_dump_period_sec = 0;
   rocks.stats_persist_period_sec = 0;
-  rocks.max_manifest_file_size = 4 << 20;
+  // RocksDB refuses a manifest whose last record a power loss has torn. With this limit it never appends to the manifest in
+  // use: each flush or compaction writes a new one and switches to it by a rename, which costs two more syncs.
+  rocks.max_manifest_file_size = 1;
   rocks.avoid_flush_during_shutdown = true;  // the log has it; closing is quick
   rocks.skip_stats_update_on_db_open = true;
   rocks.skip_checking_sst_file_sizes_on_db_open = true;
@@ -148,7 +189,7 @@ RocksEngine::~RocksEngine() = default;
 Result<std::unique_ptr<RocksEngine>> RocksEngine::open(const std::string& directory,
                                                        const RocksOptions& options) {
   rocksdb::DB* db = nullptr;
-  const rocksdb::Status status = rocksdb::DB::Open(make_options(options), directory, &db);
+  const rocksdb::Status status = rocksdb::DB::Open(make_options(directory, options), directory, &db);
   if (!status.ok()) return from_rocks(status, directory);
   return std::unique_ptr<RocksEngine>(new RocksEngine(directory, std::unique_ptr<rocksdb::DB>(db)));
 }

@@ -1,7 +1,9 @@
 // One specification for both engines; then what only one of them can show.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
+#include <sys/resource.h>
 
+#include <csignal>
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
@@ -265,6 +267,63 @@ TEST_P(Damage, IsDataLossAndNotWrongData) {
 }
 
 INSTANTIATE_TEST_SUITE_P(RocksEngine, Damage, ::testing::Values(100, 20'000));
+
+Status write_and_flush(Engine& engine) {
+  WriteBatch batch;
+  batch.put("key", "value");
+  RALLY_RETURN_IF_ERROR(engine.write(batch));
+  return engine.flush();
+}
+
+std::string text_of(const std::string& path) {
+  std::ifstream file(path);
+  return {std::istreambuf_iterator<char>(file), {}};
+}
+
+TEST(RocksEngine, ADiskThatTakesNoByteIsAnErrorAndNoCrash) {
+  const std::string directory = make_directory();
+  auto engine = std::move(RocksEngine::open(directory)).value();
+  rlimit former{};
+  ASSERT_EQ(getrlimit(RLIMIT_FSIZE, &former), 0);
+  const rlimit nothing{0, former.rlim_max};
+  const auto handler = std::signal(SIGXFSZ, SIG_IGN);
+  setrlimit(RLIMIT_FSIZE, &nothing);
+  const Status flushed = write_and_flush(*engine);
+  engine.reset();
+  const Status opened = RocksEngine::open(directory).status();
+  setrlimit(RLIMIT_FSIZE, &former);
+  std::signal(SIGXFSZ, handler);
+  EXPECT_FALSE(flushed.is_ok());
+  EXPECT_FALSE(opened.is_ok());
+  EXPECT_TRUE(RocksEngine::open(directory).is_ok());
+  std::filesystem::remove_all(directory);
+}
+
+TEST(RocksEngine, TheManifestInUseIsNeverWrittenSoItCannotBeTorn) {
+  const std::string directory = make_directory();
+  auto engine = std::move(RocksEngine::open(directory)).value();
+  for (int flush = 0; flush < 3; ++flush) {
+    std::string name;
+    std::ifstream(directory + "/CURRENT") >> name;
+    const std::string kept = directory + "/kept" + std::to_string(flush);
+    std::filesystem::create_hard_link(directory + "/" + name, kept);
+    const std::string before = text_of(kept);
+    ASSERT_TRUE(write_and_flush(*engine).is_ok());
+    EXPECT_TRUE(text_of(kept) == before);
+  }
+  engine.reset();
+  std::filesystem::remove_all(directory);
+}
+
+TEST(RocksEngine, AnUnreadableFileIsDataLossAndIsLogged) {
+  const std::string directory = make_directory();
+  std::filesystem::create_symlink("/proc/self/mem", directory + "/CURRENT");  // Reading address 0 fails with EIO.
+  std::ofstream(directory + "/LOG") << std::string(1 << 20, 'x');
+  EXPECT_EQ(RocksEngine::open(directory).status().code(), Code::kDataLoss);
+  ASSERT_LT(std::filesystem::file_size(directory + "/LOG"), 1u << 20) << "a full log is replaced";
+  EXPECT_THAT(text_of(directory + "/LOG"), ::testing::HasSubstr("Input/output error"));
+  std::filesystem::remove_all(directory);
+}
 
 TEST(RocksEngine, ASecondOwnerIsRefused) {
   const std::string directory = make_directory();
