@@ -157,6 +157,34 @@ Status reconcile(Bootstrapped& node, storage::Wal::Recovered& recovered) {
   return Status::ok();
 }
 
+/// Opens the state in use, or loads the snapshot at which the log starts if the last process ended before it had done so.
+Result<std::unique_ptr<StateMachine>> open_or_replace_state(storage::FileSystem& fs, storage::StateDirectory& directory,
+                                                            const raft::SnapshotMeta& start, const storage::EngineOpener& open_engine,
+                                                            const StateSettings& settings) {
+  const auto open = [&](Result<std::shared_ptr<storage::Engine>> engine) -> Result<std::unique_ptr<StateMachine>> {
+    if (!engine.is_ok()) return engine.status();
+    return StateMachine::open(std::move(*engine), start.membership, settings);
+  };
+  const std::string old = directory.current().path;
+  const std::string snapshot = storage::snapshot_path(directory.snapshots(), start.index, start.term);
+  const auto received = fs.exists(snapshot);
+  if (!received.is_ok()) return received.status();
+  {
+    auto machine = open(open_engine(old));
+    if (!*received || directory.current().point.index >= start.index) return machine;
+    if (machine.is_ok() && (*machine)->applied().index >= start.index) return machine;
+    // An earlier start may have removed a part of the old state. A sound snapshot and the log hold all that it held.
+    if (!machine.is_ok()) RALLY_RETURN_IF_ERROR(storage::verify_snapshot(fs, snapshot).status());
+  }
+  // The log can't continue the old state, and the disk may have no room for both.
+  auto files = fs.list(old);
+  if (!files.is_ok()) return files.status();
+  for (const std::string& name : *files) RALLY_RETURN_IF_ERROR(fs.remove_all(old + "/" + name));
+  auto machine = open(directory.install(point_of(start), open_engine));
+  if (machine.is_ok()) RALLY_RETURN_IF_ERROR(directory.remove_others());
+  return machine;
+}
+
 void tell_put_aside(const PutAside& done) {
   if (done.now_in.empty())
     return log_warning("the state here was found to differ from the cluster's; it was removed, as the disk has no room for a copy beside the "
@@ -177,26 +205,8 @@ Status open_state(storage::FileSystem& fs, const std::string& dir, storage::Wal:
   if (!state_directory.is_ok()) return state_directory.status();
   node.state_directory = std::make_unique<storage::StateDirectory>(std::move(*state_directory));
   RALLY_RETURN_IF_ERROR(storage::remove_unfinished_snapshots(fs, node.state_directory->snapshots()));
-  auto engine = open_engine(node.state_directory->current().path);
-  if (!engine.is_ok()) return engine.status();
-  auto machine = StateMachine::open(std::move(*engine), log.start.membership, settings);
+  auto machine = open_or_replace_state(fs, *node.state_directory, log.start, open_engine, settings);
   if (!machine.is_ok()) return machine.status();
-  const storage::SnapshotPoint start = point_of(log.start);
-  auto received = fs.exists(storage::snapshot_path(node.state_directory->snapshots(), start.index, start.term));
-  if (!received.is_ok()) return received.status();
-  if ((*machine)->applied().index < start.index && *received) {  // the process ended before the snapshot was loaded
-    machine->reset();
-    // The log can't continue the old state, and the disk may have no room for both.
-    const std::string& old = node.state_directory->current().path;
-    auto files = fs.list(old);
-    if (!files.is_ok()) return files.status();
-    for (const std::string& name : *files) RALLY_RETURN_IF_ERROR(fs.remove_all(old + "/" + name));
-    engine = node.state_directory->install(start, open_engine);
-    if (!engine.is_ok()) return engine.status();
-    RALLY_RETURN_IF_ERROR(node.state_directory->remove_others());
-    machine = StateMachine::open(std::move(*engine), log.start.membership, settings);
-    if (!machine.is_ok()) return machine.status();
-  }
   node.machine = std::move(*machine);
   RALLY_RETURN_IF_ERROR(reconcile(node, log));
   RALLY_RETURN_IF_ERROR(storage::remove_snapshots(fs, node.state_directory->snapshots(), node.machine->applied().index));

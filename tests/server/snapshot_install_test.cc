@@ -140,6 +140,31 @@ TEST(SnapshotInstall, TheStateThatWasReplacedIsRemovedOnceItIsClosed) {
   EXPECT_TRUE(*disk.files().exists("data/state/state-50-1"));
 }
 
+TEST(SnapshotInstall, AnOldStateThatIsHalfRemovedDoesNotPreventTheStart) {
+  const LeadersState leader;
+  node_sim::Disk disk(1);
+  const auto start = [&](Bootstrapped& booted) {
+    auto log = storage::Wal::open(disk.files(), "data/wal", storage::kTestDirectory, storage::small_segments());
+    const auto open_engine = [&](const std::string& path) -> Result<std::shared_ptr<storage::Engine>> {
+      if (path.ends_with("state-0-0")) return Status::data_loss("a table is missing");
+      return disk.open_engine(path);
+    };
+    return open_state(disk.files(), "data", std::move(*log), open_engine, booted);
+  };
+  { const TestMember founder(disk, false); }
+  Bootstrapped refused, booted;
+  EXPECT_EQ(start(refused).code(), Code::kDataLoss) << "no snapshot replaces it yet";
+  {
+    TestMember member(disk);
+    member.submit(leader.pieces(1 << 20));
+    ASSERT_TRUE(member.loop->run_ready());
+  }
+  disk.crash(true);
+  const Status status = start(booted);
+  ASSERT_TRUE(status.is_ok()) << status;
+  EXPECT_EQ(booted.machine->applied(), leader.meta);
+}
+
 TEST(SnapshotInstall, PowerCutAtAnyStepLeavesTheOldOrTheNewStateWithALogThatFits) {
   const LeadersState leader;
   size_t old_states = 0, new_states = 0, loaded_at_start = 0;
