@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"rallypoint/faults/cluster"
+	"rallypoint/faults/failover"
 	"rallypoint/faults/history"
 	"rallypoint/faults/report"
 	"rallypoint/faults/runner"
@@ -20,7 +21,12 @@ var errFailed = errors.New("the server under test has failed")
 
 func main() {
 	runner.Task.Serve()
-	err := testServers(os.Args[1:])
+	failover.Task.Serve()
+	command, arguments := testServers, os.Args[1:]
+	if len(arguments) > 0 && arguments[0] == "failover" {
+		command, arguments = measureFailover, arguments[1:]
+	}
+	err := command(arguments)
 	if err == errFailed {
 		os.Exit(1)
 	}
