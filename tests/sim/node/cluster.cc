@@ -3,7 +3,9 @@
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/clients/clients.h"
 #include "tests/sim/node/clients/lease_client.h"
+#include "tests/sim/node/disk_faults.h"
 #include "tests/sim/node/history.h"
+#include "tests/sim/node/member_changes.h"
 #include "tests/sim/node/nemesis.h"
 #include "tests/sim/node/network.h"
 #include "tests/sim/node/node.h"
@@ -11,10 +13,15 @@
 namespace rallypoint::node_sim {
 namespace {
 
+Profile draw_profile(Mode mode, Random& random) {
+  if (mode == Mode::kSteady) return Profile::draw_steady(random);
+  return mode == Mode::kPowerLosses ? Profile::draw_power_losses(random) : Profile::draw(random);
+}
+
 class Cluster {
  public:
   Cluster(uint64_t seed, const RunOptions& options)
-      : random_(seed), profile_(Profile::draw(random_)), trace_(scheduler_, options.story, false) {
+      : random_(seed), profile_(draw_profile(options.mode, random_)), trace_(scheduler_, options.story, false) {
     for (size_t i = 0; i < profile_.nodes; ++i) nodes_.push_back(std::make_unique<SimNode>(world_, i));
   }
 
@@ -42,11 +49,11 @@ class Cluster {
     if (profile_.upgraded_at.us == 0)
       world_.until("cluster version 2", Duration::seconds(10), [&] { return leader() != nullptr && leader()->machine().cluster_version() >= ClusterVersion::k2; });
     clients_.start();
-    nemesis_.start();
-    run_for(profile_.trouble);
+    nemesis_.run();
     trace_.say(NodeId(), "heals");
     nemesis_.heal();
     run_for(Duration::seconds(3));
+    world_.until("all members vote", Duration::seconds(60), [&] { return members_.is_complete(); });
     clients_.finish();
     compare_members();
     clients_.check_end();
@@ -96,11 +103,13 @@ class Cluster {
   ClientPort port_{world_};
   History history_{world_};
   LeaseBookkeeping bookkeeping_{world_};
+  DiskFaults disk_faults_{world_};
+  MemberChanges members_{world_};
   Nemesis nemesis_{world_};
   Clients clients_{world_};
   std::vector<std::unique_ptr<SimNode>> nodes_;
   const bool wired_ = (world_.network = &network_, world_.port = &port_, world_.history = &history_, world_.leases = &bookkeeping_,
-                       world_.nodes = &nodes_, true);
+                       world_.disk_faults = &disk_faults_, world_.members = &members_, world_.nodes = &nodes_, true);
 };
 
 }  // namespace

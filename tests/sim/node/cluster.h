@@ -7,10 +7,12 @@
 #include <string>
 
 #include "tests/sim/node/counters.h"
+#include "tests/sim/node/profile.h"
 
 namespace rallypoint::node_sim {
 
 struct RunOptions {
+  Mode mode = Mode::kMixed;
   bool story = false;  ///< tell what happens
 };
 

@@ -1,9 +1,10 @@
 // Disk: what of a node outlives its process: a lossy file system with the log and the snapshots, and the rows that the
-// engines of its state directories had flushed.
+// engines of its state directories had flushed. It also holds the faults that wait for the member's next operations.
 #pragma once
 
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 
 #include "raft/base/random.h"
@@ -12,33 +13,86 @@
 
 namespace rallypoint::node_sim {
 
+/// What a member uses its disk for.
+enum class DiskWork : uint8_t { kWrite, kReceiveSnapshot, kMakeOrLoadSnapshot, kRecovery };
+
+struct DiskFault {
+  enum class Kind : uint8_t { kPowerLoss, kKill, kFailedOperation, kFailedSync, kFailedEngine };
+  Kind kind = Kind::kPowerLoss;
+  DiskWork during = DiskWork::kWrite;
+  uint64_t operation = 1;  ///< counted from the beginning of that work; syncs and engines fail at once
+};
+
 class Disk {
  public:
   explicit Disk(uint64_t seed) : random_(seed) {}
 
   storage::MemoryFileSystem& files() { return files_; }
   Result<std::shared_ptr<storage::Engine>> open_engine(const std::string& path) {
-    const std::string mark = path + "/ENGINE";  // a directory without it was just made: the rows of one that was removed are gone
-    const auto is_marked = files_.exists(mark);
+    const auto is_marked = files_.exists(mark_of(path));
     if (!is_marked.is_ok()) return is_marked.status();
-    if (!*is_marked) rows_.erase(path), files_.set_contents(mark, "");
-    auto engine = std::make_shared<storage::MemoryEngine>(random_.next() | 1, rows_[path]);
-    open_[path] = engine;
+    if (!*is_marked) engines_.erase(path), files_.set_contents(mark_of(path), "");
+    auto& engine = engines_[path];
+    if (engine == nullptr) engine = std::make_shared<storage::MemoryEngine>(random_.next() | 1);
     return std::shared_ptr<storage::Engine>(engine);
   }
   /// The process is gone; `power` too: then so is what was not synced.
   void crash(bool power) {
-    for (auto& [path, engine] : open_) rows_[path] = engine->persisted();
-    open_.clear();
     if (power) files_.crash(random_.next());
     else files_.kill_process();
+    std::erase_if(engines_, [this](const auto& entry) { return !*files_.exists(mark_of(entry.first)); });
+    for (auto& [path, engine] : engines_) engine->crash();
+    fail_engines(Status::ok());
   }
 
+  /// Replaces the fault that waits. It also waits across restarts.
+  void plan(DiskFault fault) { planned_ = fault; }
+  /// Starts the planned fault if it waits for this work.
+  void begin(DiskWork work) {
+    if (!planned_ || planned_->during != work) return;
+    const DiskFault fault = *std::exchange(planned_, std::nullopt);
+    switch (fault.kind) {
+      case DiskFault::Kind::kPowerLoss:
+      case DiskFault::Kind::kKill: return halt(fault.operation, fault.kind == DiskFault::Kind::kPowerLoss);
+      case DiskFault::Kind::kFailedOperation: return files_.fail_operation(fault.operation, Status::data_loss(kOperationError));
+      case DiskFault::Kind::kFailedSync: return files_.fail_syncs(Status::data_loss(kSyncError));
+      case DiskFault::Kind::kFailedEngine: return fail_engines(Status::data_loss(kEngineError));
+    }
+  }
+  /// The process ends in that operation from now on, by a loss of `power` or by a kill.
+  void halt(uint64_t operation, bool power) {
+    files_.halt_at(operation);
+    halt_is_power_loss_ = power;
+  }
+  [[nodiscard]] bool has_lost_power() const { return files_.halted() && halt_is_power_loss_; }
+  /// Ends all faults, and forgets those that have not happened yet.
+  void repair() {
+    planned_.reset();
+    files_.halt_at(0);
+    files_.fail_operation(0, Status::ok());
+    files_.fail_syncs(Status::ok());
+    files_.set_capacity(std::nullopt);
+    fail_engines(Status::ok());
+  }
+
+  /// A member that stops must give one of these texts as its reason.
+  static constexpr const char* kOperationError = "simulated I/O error";
+  static constexpr const char* kSyncError = "simulated error of a sync";
+  static constexpr const char* kEngineError = "simulated error of the engine";
+  static constexpr const char* kFullError = "the disk is full";
+
  private:
+  /// A directory without this file was just made: the rows of one that was removed are gone.
+  static std::string mark_of(const std::string& path) { return path + "/ENGINE"; }
+  void fail_engines(const Status& status) {
+    for (auto& [path, engine] : engines_) engine->fail_writes(status);
+  }
+
   Random random_;
   storage::MemoryFileSystem files_;
-  std::map<std::string, std::shared_ptr<storage::MemoryEngine>> open_;
-  std::map<std::string, storage::MemoryEngine::Rows> rows_;
+  std::map<std::string, std::shared_ptr<storage::MemoryEngine>> engines_;
+  std::optional<DiskFault> planned_;
+  bool halt_is_power_loss_ = true;
 };
 
 }  // namespace rallypoint::node_sim

@@ -1,6 +1,9 @@
 #include "tests/sim/node/nemesis.h"
 
 #include "tests/sim/node/client_port.h"
+#include "tests/sim/node/disk_faults.h"
+#include "tests/sim/node/history.h"
+#include "tests/sim/node/member_changes.h"
 #include "tests/sim/node/network.h"
 #include "tests/sim/node/node.h"
 
@@ -18,9 +21,75 @@ SimNode& Nemesis::anybody() const {
   return leading != nullptr ? *leading : world_.node(world_.random.below(world_.size()));
 }
 
+void Nemesis::run() {
+  if (world_.profile.member_changes) world_.members->start();
+  switch (world_.profile.mode) {
+    case Mode::kMixed:
+      later();
+      return run_for(world_.profile.trouble);
+    case Mode::kSteady:
+      for (const Instant end = world_.now() + world_.profile.trouble; world_.now() < end;) run_steady_minute();
+      return;
+    case Mode::kPowerLosses:
+      for (int i = 0; i < Profile::kOutages; ++i) run_outage();
+      return;
+  }
+}
+
+void Nemesis::run_for(Duration time) {
+  const Instant end = world_.now() + time;
+  while (world_.scheduler.run_one(end)) {
+  }
+}
+
+/// One fault of up to 15 s. In the last 10 s of the minute, all members must vote and apply new writes again.
+void Nemesis::run_steady_minute() {
+  const Duration time = world_.between(Duration::millis(100), Duration::seconds(15));
+  world_.counters.add("faults");
+  begin_steady_fault(anybody(), time);
+  run_for(time);
+  world_.network->mend();
+  run_for(Duration::micros(Duration::seconds(50).us - time.us));
+  const int64_t revision = world_.history->last();
+  run_for(Duration::seconds(10));
+  NODE_REQUIRE(world_.members->is_complete(), property::kProgress, "a member does not vote a minute after a fault");
+  for (const auto& node : *world_.nodes)
+    NODE_REQUIRE(node->is_up() && node->machine().v3().keyspace().revision() > revision, property::kProgress, "node", node->id(),
+                 "applies no writes a minute after a fault");
+}
+
+void Nemesis::begin_steady_fault(SimNode& node, Duration time) {
+  switch (world_.random.below(15)) {
+    case 0: return crash(node);
+    case 1: return restart(node);
+    case 2: return node.post(server::Shutdown{});
+    case 3: return freeze(node, time);
+    case 4: case 5: return cut();
+    case 6: return slow();
+    case 7: return move_leader((node.index() + 1) % world_.size());
+    case 8: return stall_disk(node, time);
+    case 9: return world_.disk_faults->fail(node);
+    case 10: return world_.disk_faults->fill(node, time);
+    case 11: return world_.disk_faults->plan_outage(node);
+    case 12: return set_wall_clock(node);
+    case 13: return world_.members->remove(node);
+    default: return wipe(node);
+  }
+}
+
+/// Clients must have seen new writes since the last outage, so each one has something to lose.
+void Nemesis::run_outage() {
+  const int64_t revision = world_.history->last();
+  world_.until("a write after a power outage", Duration::seconds(30), [&] { return world_.history->floor() > revision; });
+  world_.counters.add("faults");
+  world_.disk_faults->plan_outage(anybody());
+  world_.until("a power outage", Duration::seconds(30), [&] { return !world_.disk_faults->is_outage_pending(); });
+}
+
 void Nemesis::later() {
   world_.scheduler.after(world_.between(world_.profile.pause_min, world_.profile.pause_max), [this] {
     if (world_.calm) return;
+    world_.counters.add("faults");
     act();
     later();
   });
@@ -31,6 +100,7 @@ void Nemesis::act() {
   if (world_.profile.old_leases) return trouble_leases();
   SimNode& node = anybody();
   const Profile& profile = world_.profile;
+  if (world_.random.chance(1, 2)) act_on_machine(anybody());
   switch (world_.random.below(12)) {
     case 0: case 1: case 2:
       if (profile.crashes) crash(node);
@@ -49,27 +119,67 @@ void Nemesis::act() {
       break;
     case 10: slow(); break;
     default:
-      node.stall_disk(world_.between(Duration::millis(10), Duration::millis(1500)));
+      stall_disk(node, world_.between(Duration::millis(10), Duration::millis(1500)));
       break;
   }
 }
 
+void Nemesis::act_on_machine(SimNode& node) {
+  const Profile& profile = world_.profile;
+  switch (world_.random.below(10)) {
+    case 0: case 1:
+      if (profile.disk_errors) world_.disk_faults->fail(node);
+      break;
+    case 2:
+      if (profile.disk_errors) world_.disk_faults->fill(node, world_.between(Duration::millis(100), Duration::seconds(4)));
+      break;
+    case 3:
+      if (profile.outages) world_.disk_faults->plan_outage(node);
+      break;
+    case 4:
+      if (profile.crashes && node.is_up()) node.post(server::Shutdown{});
+      break;
+    case 5: case 6:
+      if (profile.wall_jumps) set_wall_clock(node);
+      break;
+    default:
+      if (profile.member_changes) world_.members->remove(node);
+      break;
+  }
+}
+
+void Nemesis::stall_disk(SimNode& node, Duration time) {
+  world_.counters.add("disks stalled");
+  world_.trace.say(node.id(), "has a disk that stalls for ", time);
+  node.stall_disk(time);
+}
+
+/// By a second to 34 years, forward or back.
+void Nemesis::set_wall_clock(SimNode& node) {
+  const int64_t seconds = int64_t{1} << world_.random.below(31);
+  const Duration error = Duration::seconds(world_.random.chance(1, 2) ? seconds : -seconds);
+  world_.counters.add("wall clock jumps");
+  world_.trace.say(node.id(), "has a wall clock that is wrong by ", error);
+  node.set_wall_clock_error(error);
+}
+
+void Nemesis::wipe(SimNode& node) {
+  wipe_ = false;
+  world_.counters.add("disks wiped");
+  world_.trace.say(node.id(), "is wiped");
+  node.wipe();
+  node.start_after(world_.between(Duration::millis(20), Duration::millis(3000)));
+}
+
 void Nemesis::crash(SimNode& node) {
   if (!node.is_up()) return;
-  if (world_.random.chance(1, 3)) return node.halt_soon(world_.random.between(1, 20));
+  if (world_.random.chance(1, 3)) return world_.disk_faults->interrupt(node);
   world_.counters.add("crashes");
   bool all_up = true;
   for (size_t i = 0; i < world_.size(); ++i) all_up &= world_.node(i).is_up() && !world_.node(i).was_wiped();
-  const bool wipe = wipe_ && all_up && world_.history != nullptr && world_.now().us > 3'000'000 && world_.random.chance(1, 2);
-  if (wipe) {
-    wipe_ = false;
-    world_.counters.add("disks wiped");
-    world_.trace.say(node.id(), "is wiped");
-    node.wipe();
-  } else {
-    node.kill(world_.random.chance(1, 2));
-  }
-  world_.scheduler.after(world_.between(Duration::millis(20), Duration::millis(3000)), [&node] { node.start(); });
+  if (wipe_ && all_up && world_.now().us > 3'000'000 && world_.random.chance(1, 2)) return wipe(node);
+  node.kill(world_.random.chance(1, 2));
+  node.start_after(world_.between(Duration::millis(20), Duration::millis(3000)));
 }
 
 void Nemesis::freeze(SimNode& node, Duration at_most) {
@@ -98,11 +208,11 @@ void Nemesis::cut() {
       world_.network->cut(one, other);
     }
   }
-  world_.trace.say(NodeId(one + 1), "is cut off, kind ", kind);
+  world_.trace.say(world_.node(one).id(), "is cut off, kind ", kind);
 }
 
 void Nemesis::slow() {
-  const size_t from = world_.random.below(world_.size()), to = world_.random.below(world_.size());
+  const size_t from = world_.random.below(world_.size()), to = (from + world_.random.between(1, world_.size() - 1)) % world_.size();
   world_.network->slow_down(from, to, world_.random.chance(1, 2), world_.between({}, Duration::millis(300)));
 }
 
@@ -111,7 +221,7 @@ void Nemesis::move_leader(size_t to) {
   if (from == nullptr) return;
   world_.counters.add("leaders moved");
   world_.port->call(
-      from->index(), [&](server::Call call) { return server::V3MoveLeader{call, to + 1, Duration::seconds(2)}; }, [](const server::Reply*) {});
+      from->index(), [&](server::Call call) { return server::V3MoveLeader{call, world_.node(to).id().value(), Duration::seconds(2)}; }, [](const server::Reply*) {});
 }
 
 /// What made leases end early, or seem to live, in release 0.1.0. Either the leader hands over to a member that stands still, so that it
@@ -155,6 +265,7 @@ void Nemesis::heal() {
   world_.network->mend();
   for (size_t i = 0; i < world_.size(); ++i) {
     SimNode& node = world_.node(i);
+    node.disk().repair();
     if (node.is_up()) node.thaw();
     else world_.scheduler.after(Duration::millis(100), [&node] { node.start(); });
   }

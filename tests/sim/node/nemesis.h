@@ -1,5 +1,5 @@
-// Nemesis: the troubles of a run: members killed, without power, frozen, cut off, slow, wiped; leadership moved. At the end
-// everything heals.
+// Nemesis: the troubles of a run: members killed, without power, frozen, cut off, slow, wiped; leadership moved; wall clocks
+// set. It also chooses when DiskFaults and MemberChanges act. At the end everything heals.
 #pragma once
 
 #include "tests/sim/node/world.h"
@@ -9,12 +9,21 @@ namespace rallypoint::node_sim {
 class Nemesis {
  public:
   explicit Nemesis(World& world) : world_(world), wipe_(world.profile.wipe) {}
-  void start() { later(); }
+  /// Runs the scheduler for the time of the troubles, as the mode of the profile says.
+  void run();
   void heal();
 
  private:
   void later();
   void act();
+  void act_on_machine(SimNode& node);
+  void run_for(Duration time);
+  void run_steady_minute();
+  void begin_steady_fault(SimNode& node, Duration time);
+  void run_outage();
+  void wipe(SimNode& node);
+  void stall_disk(SimNode& node, Duration time);
+  void set_wall_clock(SimNode& node);
   void crash(SimNode& node);
   void freeze(SimNode& node, Duration at_most = Duration::seconds(4));
   void cut();

@@ -4,9 +4,7 @@
 #pragma once
 
 #include <cstdint>
-#include <functional>
-#include <map>
-#include <tuple>
+#include <vector>
 
 #include "tests/sim/node/world.h"
 
@@ -14,13 +12,14 @@ namespace rallypoint::node_sim {
 
 class Network {
  public:
-  explicit Network(World& world) : world_(world) {}
+  explicit Network(World& world) : world_(world), lanes_(2 * world.profile.nodes * world.profile.nodes) {}
 
   /// `arrive` runs when and if the message does.
-  void send(size_t from, size_t to, bool urgent, std::function<void()> arrive) {
-    Lane& lane = lanes_[{from, to, urgent}];
+  template <class Callable>
+  void send(size_t from, size_t to, bool urgent, Callable arrive) {
+    Lane& lane = lane_of(from, to, urgent);
     if (lane.cut) return;
-    if (!world_.calm && world_.random.below(100'000) < world_.profile.break_in_100k) {
+    if (!world_.calm && world_.profile.break_in_100k > 0 && world_.random.below(100'000) < world_.profile.break_in_100k) {
       ++lane.connection;
       world_.counters.add("connections broken");
       return;
@@ -29,25 +28,25 @@ class Network {
     if (!world_.calm) hop = hop + lane.extra;
     const Instant at = std::max(world_.now() + hop, lane.last_arrival);
     lane.last_arrival = at;
-    world_.scheduler.after(at - world_.now(), [this, &lane, connection = lane.connection, arrive = std::move(arrive)] {
+    world_.scheduler.after(at - world_.now(), [&lane, connection = lane.connection, arrive = std::move(arrive)]() mutable {
       if (lane.connection == connection) arrive();
     });
   }
   void cut(size_t from, size_t to) {
     for (bool urgent : {false, true}) {
-      Lane& lane = lanes_[{from, to, urgent}];
+      Lane& lane = lane_of(from, to, urgent);
       lane.cut = true;
       if (world_.random.chance(1, 2)) ++lane.connection;
     }
   }
-  void slow_down(size_t from, size_t to, bool urgent, Duration extra) { lanes_[{from, to, urgent}].extra = extra; }
+  void slow_down(size_t from, size_t to, bool urgent, Duration extra) { lane_of(from, to, urgent).extra = extra; }
   /// Its process is gone: what it sent may still arrive, and what the next one sends need not wait for that.
   void reconnect(size_t from) {
-    for (auto& [key, lane] : lanes_)
-      if (std::get<0>(key) == from) lane.last_arrival = {};
+    for (size_t to = 0; to < world_.size(); ++to)
+      for (bool urgent : {false, true}) lane_of(from, to, urgent).last_arrival = {};
   }
   void mend() {
-    for (auto& [key, lane] : lanes_) lane.cut = false, lane.extra = {};
+    for (Lane& lane : lanes_) lane.cut = false, lane.extra = {};
   }
 
  private:
@@ -57,8 +56,10 @@ class Network {
     Duration extra{};
     Instant last_arrival;
   };
+  Lane& lane_of(size_t from, size_t to, bool urgent) { return lanes_[2 * (from * world_.profile.nodes + to) + (urgent ? 1 : 0)]; }
+
   World& world_;
-  std::map<std::tuple<size_t, size_t, bool>, Lane> lanes_;
+  std::vector<Lane> lanes_;
 };
 
 }  // namespace rallypoint::node_sim

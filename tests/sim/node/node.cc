@@ -2,8 +2,10 @@
 
 #include "server/coordination/cluster_info.h"
 #include "tests/sim/node/client_port.h"
-#include "tests/sim/node/history.h"
 #include "tests/sim/node/clients/lease_client.h"
+#include "tests/sim/node/disk_faults.h"
+#include "tests/sim/node/history.h"
+#include "tests/sim/node/member_changes.h"
 #include "tests/sim/node/network.h"
 
 namespace rallypoint::node_sim {
@@ -11,21 +13,14 @@ namespace {
 
 const std::string kDirectory = "data";
 
-}  // namespace
+/// Unwinds the member's code where the product would end its process.
+struct ProcessEnds {
+  Status why;
+};
 
-raft::Membership founders(size_t nodes) {
-  raft::Membership membership;
-  pb::ClusterInfo info;
-  for (uint64_t id = 1; id <= nodes; ++id) {
-    raft::put_in(membership.voters, {NodeId(id), {}});
-    auto* member = info.add_members();
-    member->set_id(id);
-    member->set_name("n" + std::to_string(id));
-    member->add_peer_urls("http://n" + std::to_string(id) + ":2380");
-  }
-  membership.context = server::encode(info);
-  return membership;
-}
+[[noreturn]] void end_process(const Status& why) { throw ProcessEnds{why}; }
+
+}  // namespace
 
 struct SimNode::Process {
   class Sink final : public server::ReplySink {
@@ -45,9 +40,17 @@ struct SimNode::Process {
   std::unique_ptr<server::LogLoop> log;
   std::unique_ptr<server::Snapshotter> snapshotter;
   std::unique_ptr<server::NodeLoop> loop;
+  pb::ClusterInfo cluster;  ///< as applied
+  bool has_chunk = false;   ///< a part of a snapshot waits for the log loop
 };
 
-SimNode::SimNode(World& world, size_t index) : world_(world), index_(index), disk_(std::make_unique<Disk>(world.random.next())) {
+SimNode::SimNode(World& world, size_t index)
+    : world_(world),
+      index_(index),
+      id_(index + 1),
+      is_member_(index < world.profile.nodes - world.profile.spares),
+      first_membership_(founders(world.profile.nodes - world.profile.spares)),
+      disk_(std::make_unique<Disk>(world.random.next())) {
   directory_ = DirectoryId(world.random.next() | 1);
   const int64_t ppm = world.profile.drift_ppm;
   drift_ppm_ = static_cast<int64_t>(world.random.below(static_cast<uint64_t>(2 * ppm + 1))) - ppm;
@@ -58,127 +61,133 @@ SimNode::~SimNode() = default;
 
 Instant SimNode::LocalClock::monotonic() const {
   const int64_t us = node_.world_.now().us;
-  return {node_.clock_offset_.us + us + us / 1'000'000 * node_.drift_ppm_ + us % 1'000'000 * node_.drift_ppm_ / 1'000'000};
+  return {node_.clock_offset_.us + us + us * node_.drift_ppm_ / 1'000'000};
 }
 
 int64_t SimNode::LocalClock::wall_unix_ns() const {
-  return 1'700'000'000'000'000'000 + monotonic().us * 1000;
+  return 1'700'000'000'000'000'000 + (node_.world_.now() + node_.wall_clock_error_).us * 1000;
 }
 
 server::ReplySink& SimNode::sink() const { return process_->sink; }
 const server::StateMachine& SimNode::machine() const { return process_->loop->machine(); }
 server::ClusterView SimNode::view() const { return process_->loop->view(); }
 
-server::KeptAnswers::Settings SimNode::answers() const {
-  server::KeptAnswers::Settings settings;
-  settings.answers_max = world_.profile.answers_max;
-  settings.first_sent_margin = Duration::seconds(10);  // no call waits for longer
-  return settings;
+template <class Callable>
+void SimNode::later(Duration delay, Callable action) {
+  world_.scheduler.after(delay, [this, life = life_, action = std::move(action)] {
+    if (life == life_ && is_up()) action();
+  });
+}
+
+template <class Callable>
+bool SimNode::survives(DiskWork work, const Callable& code) {
+  disk_->begin(work);
+  try {
+    code();
+  } catch (const ProcessEnds& end) {
+    return stop(work, end.why), false;
+  }
+  if (disk_->files().halted()) stop(work, Status::ok());  // in an operation whose failure the member tolerates
+  return is_up();
 }
 
 Result<server::Bootstrapped> SimNode::boot() {
   storage::MemoryFileSystem& files = disk_->files();
   const std::string wal = kDirectory + "/wal";
+  if (!founded_) RALLY_RETURN_IF_ERROR(files.remove_all(kDirectory));  // as bootstrap() does without an identity file
   RALLY_RETURN_IF_ERROR(files.create_directories(wal));
   server::Bootstrapped booted;
-  booted.identity = {kClusterId, id(), directory_, "n" + std::to_string(id().value())};
+  booted.identity = {kClusterId, id(), directory_, "n" + std::to_string(index_ + 1)};
   booted.fresh = !founded_;
-  storage::WalOptions options;
-  options.segment_bytes = options.hasty_segment_bytes = 16 << 10;
-  options.prepare_step_bytes = 4 << 10;
-  raft::Membership membership = founders(world_.profile.nodes);
-  if (wiped_) membership.voters.clear();  // as one that joins: nobody votes, as far as it knows
-  auto log = founded_ ? storage::Wal::open(files, wal, directory_, options)
-                      : storage::Wal::create(files, wal, directory_, options, std::move(membership));
+  const storage::WalOptions options = log_settings(world_.profile);
+  auto log = founded_ ? storage::Wal::open(files, wal, directory_, options) : storage::Wal::create(files, wal, directory_, options, first_membership_);
   if (!log.is_ok()) return log.status();
-  server::StateSettings state;
-  state.v3.answers = answers();
-  RALLY_RETURN_IF_ERROR(server::open_state(files, kDirectory, std::move(*log),
-                                           [this](const std::string& path) { return disk_->open_engine(path); }, booted, state));
+  if (log->torn_tail_repaired) world_.counters.add("torn logs repaired");
+  RALLY_RETURN_IF_ERROR(server::open_state(files, kDirectory, std::move(*log), [this](const std::string& path) { return disk_->open_engine(path); },
+                                           booted, state_settings(world_.profile)));
   founded_ = true;
   return booted;
 }
 
 void SimNode::start() {
-  if (is_up()) return;
+  if (is_up() || !is_member_) return;
   ++life_;
-  frozen_ = dying_ = turn_due_ = log_due_ = snapshotter_due_ = false;
+  frozen_ = turn_due_ = log_due_ = snapshotter_due_ = false;
   timer_at_ = {};
+  disk_->begin(DiskWork::kRecovery);
   auto booted = boot();
-  if (!booted.is_ok()) {
-    NODE_REQUIRE(disk_->files().halted(), property::kStops, "node", id(), "start", booted.status());
-    disk_->crash(true);
-    world_.scheduler.after(Duration::millis(50), [this] { start(); });
-    return;
-  }
+  if (!booted.is_ok()) return stop(DiskWork::kRecovery, booted.status());
   if (!std::exchange(had_power_, true)) world_.leases->time_is_lost();
   world_.trace.say(id(), "starts at applied ", booted->machine->applied().index, ", log to ", booted->wal->last_index());
   process_ = std::make_unique<Process>(*this, world_);
   storage::MemoryFileSystem& files = disk_->files();
-  const auto post_event = [this, life = life_](auto&& event) { receive_if(life, std::forward<decltype(event)>(event)); };
-  server::LogLoop::Callbacks log;
-  log.persisted = [post_event](raft::WriteNumber number) { post_event(raft::Persisted{number}); };
-  log.received = [this](const raft::SnapshotMeta& meta) {
-    world_.trace.say(id(), "received a snapshot at ", meta.index);
-    process_->snapshotter->load(meta), wake_snapshotter();
-  };
-  log.fatal = [this](const Status& status) { died(status); };
-  process_->log = std::make_unique<server::LogLoop>(files, std::move(booted->wal), booted->state_directory->snapshots(), std::move(log), clock_);
-  server::Snapshotter::Callbacks snapshotter;
-  snapshotter.ready = [post_event](raft::SnapshotReady ready) { post_event(std::move(ready)); };
-  snapshotter.bytes = [post_event](raft::SnapshotBytes bytes) { post_event(std::move(bytes)); };
-  snapshotter.part = [post_event](server::SnapshotPart part) { post_event(std::move(part)); };
-  snapshotter.failed = snapshotter.fatal = [this](const Status& status) { died(status); };
-  snapshotter.installed = [this, post_event](std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
-    world_.counters.add("snapshots installed");
-    world_.trace.say(id(), "installed a snapshot at ", meta.index);
-    auto machine = server::StateMachine::open(std::move(engine), meta.membership, process_->loop->state_settings());
-    if (machine.is_ok()) post_event(server::SnapshotInstalled{std::move(*machine), meta});
-    return machine.status();
-  };
-  snapshotter.open_engine = [this](const std::string& path) { return disk_->open_engine(path); };
-  process_->snapshotter = std::make_unique<server::Snapshotter>(files, std::move(*booted->state_directory), std::move(snapshotter));
-  const Profile& profile = world_.profile;
-  server::NodeSettings settings;
-  if (world_.now() < profile.upgraded_at) settings.state.newest = ClusterVersion::k1;
-  settings.state.v3.answers = answers();
+  process_->log = std::make_unique<server::LogLoop>(files, std::move(booted->wal), booted->state_directory->snapshots(), log_callbacks(), clock_);
+  process_->snapshotter = std::make_unique<server::Snapshotter>(files, std::move(*booted->state_directory), snapshotter_callbacks());
+  server::NodeSettings settings = loop_settings(world_);
   settings.raft.id = id();
   settings.raft.directory = directory_;
-  settings.raft.heartbeat_ticks = profile.heartbeat_ticks;
-  settings.raft.election_ticks = profile.election_ticks;
-  settings.raft.disk_stall_ticks = 3 * profile.election_ticks;
-  settings.raft.snapshot_chunk_bytes = profile.snapshot_chunk_bytes;
-  settings.raft.uncommitted_bytes_max = profile.uncommitted_bytes_max;
-  settings.seed = world_.random.next();
-  settings.yield_interval = {};  // each row read or deleted is long work
-  settings.yield_steps = 1;
-  settings.slices_per_turn_max = 1;  // so that writes come between slices
-  settings.requests.v3.reads.at_once_keys_max = 2;
-  settings.nonce = world_.random.next() | 1;
-  settings.cluster_id = settings.state.cluster_id = settings.requests.v3.cluster_id = kClusterId;
-  settings.compact_entries = profile.compact_entries;
-  settings.keep_entries = profile.keep_entries;
-  settings.digest_period = profile.digest_period;
   settings.name = booted->identity.name;
   settings.client_urls = {"http://" + settings.name + ":2379"};
-  settings.requests.session = settings.nonce;
-  settings.requests.v3.watch.fragment_bytes = profile.watch_fragment_bytes;
-  settings.requests.v3.watch.progress_every = profile.progress_every;
-  settings.requests.v3.watch.catch_up_bytes = profile.watch_fragment_bytes * 2;
   process_->loop = std::make_unique<server::NodeLoop>(std::move(settings), std::move(booted->restored), std::move(booted->machine), callbacks(), clock_);
+  on_members_changed(machine());
   seen_index_ = {};
   world_.history->started(index_);
   wake({});
 }
 
+void SimNode::start_after(Duration delay) {
+  world_.scheduler.after(delay, [this, life = life_] {
+    if (life == life_) start();
+  });
+}
+
+server::LogLoop::Callbacks SimNode::log_callbacks() {
+  server::LogLoop::Callbacks log;
+  log.persisted = [this](raft::WriteNumber number) { post(raft::Persisted{number}); };
+  log.received = [this](const raft::SnapshotMeta& meta) {
+    world_.trace.say(id(), "received a snapshot at ", meta.index);
+    process_->snapshotter->load(meta), wake_snapshotter();
+  };
+  log.fatal = end_process;
+  return log;
+}
+
+server::Snapshotter::Callbacks SimNode::snapshotter_callbacks() {
+  server::Snapshotter::Callbacks snapshotter;
+  snapshotter.ready = [this](raft::SnapshotReady ready) { post(std::move(ready)); };
+  snapshotter.bytes = [this](raft::SnapshotBytes bytes) { post(std::move(bytes)); };
+  snapshotter.part = [this](server::SnapshotPart part) { post(std::move(part)); };
+  snapshotter.failed = [this](const Status& status) {
+    if (!disk_->files().halted()) world_.counters.add("snapshots failed");
+    post(server::SnapshotFailed{status});
+  };
+  snapshotter.fatal = end_process;
+  snapshotter.installed = [this](std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
+    world_.counters.add("snapshots installed");
+    world_.trace.say(id(), "installed a snapshot at ", meta.index);
+    auto machine = server::StateMachine::open(std::move(engine), meta.membership, process_->loop->state_settings());
+    if (machine.is_ok()) post(server::SnapshotInstalled{std::move(*machine), meta});
+    return machine.status();
+  };
+  snapshotter.open_engine = [this](const std::string& path) { return disk_->open_engine(path); };
+  return snapshotter;
+}
+
+bool SimNode::write(std::vector<raft::Write>&& writes, bool may_wait) {
+  if (may_wait && disk_stalled_until_ <= world_.now() && world_.random.chance(1, 2) && process_->log->write_now(writes)) return true;
+  for (const raft::Write& write : writes) process_->has_chunk |= write.chunk.has_value();
+  process_->log->submit(std::move(writes)), wake_log();
+  return false;
+}
+
+void SimNode::on_members_changed(const server::StateMachine& machine) {
+  process_->cluster = server::cluster_info_of(machine.applied().membership);
+  world_.members->applied(machine);
+}
+
 server::NodeLoop::Callbacks SimNode::callbacks() {
   return {
-      .write =
-          [this](std::vector<raft::Write>&& writes, bool may_wait) {
-            if (may_wait && world_.random.chance(1, 2) && process_->log->write_now(writes)) return true;
-            process_->log->submit(std::move(writes)), wake_log();
-            return false;
-          },
+      .write = [this](std::vector<raft::Write>&& writes, bool may_wait) { return write(std::move(writes), may_wait); },
       .send = [this](std::vector<raft::Message>&& messages) {
         for (raft::Message& message : messages) send(std::move(message));
       },
@@ -191,10 +200,14 @@ server::NodeLoop::Callbacks SimNode::callbacks() {
         process_->snapshotter->serve(job, std::move(engine), meta), wake_snapshotter();
       },
       .retire_state = [this](std::unique_ptr<server::StateMachine> machine) { process_->snapshotter->retire(std::move(machine)), wake_snapshotter(); },
-      .members_changed = [](const server::StateMachine&) {},
-      .removed = [this](const std::string& why) { NODE_REQUIRE(false, property::kStops, "node", id(), "removed", why); },
+      .members_changed = [this](const server::StateMachine& machine) { on_members_changed(machine); },
+      .removed = [this](const std::string&) {
+        world_.members->check_removed(id());
+        is_member_ = false;
+        post(server::Shutdown{});
+      },
       .diverged = [this](const Status& status) { NODE_REQUIRE(false, property::kDigest, "node", id(), "says", status); },
-      .fatal = [this](const Status& status) { NODE_REQUIRE(false, property::kStops, "node", id(), "says", status); },
+      .fatal = end_process,
       .serve = [this] {
         if (!socket_.empty()) world_.counters.add("messages taken in the middle of work");
         read_socket();
@@ -203,21 +216,35 @@ server::NodeLoop::Callbacks SimNode::callbacks() {
   };
 }
 
-void SimNode::send(raft::Message message) {
-  const size_t to = message.to.value() - 1;
-  if (to >= world_.size()) return;
-  SimNode& peer = world_.node(to);
+SimNode* SimNode::find_peer(NodeId id) const {
+  for (const auto& node : *world_.nodes)
+    if (node->id() == id) return node.get();
+  return nullptr;
+}
+
+bool SimNode::accepts(uint64_t life, SimNode& sender, NodeId sender_id) {
+  if (!is_up() || life != life_) return false;
+  if (!server::was_removed(process_->cluster, sender_id)) return true;
+  world_.network->send(index_, sender.index_, true, [this, &sender, sender_id] {
+    if (!sender.is_up() || sender.id() != sender_id) return;
+    world_.counters.add("members told of their removal");
+    sender.post(server::PeerRemovedUs{id()});
+  });
+  return false;
+}
+
+void SimNode::send(raft::Message&& message) {
+  SimNode* const peer = find_peer(message.to);
+  if (peer == nullptr) return;
   const bool urgent = raft::is_urgent(message);
-  auto shared = std::make_shared<raft::Message>(std::move(message));
-  world_.network->send(index_, to, urgent, [&peer, life = peer.life(), shared] {
-    std::vector<raft::Message> messages;
-    messages.push_back(std::move(*shared));
-    peer.receive_messages(life, std::move(messages));
+  world_.network->send(index_, peer->index_, urgent, [this, peer, life = peer->life(), message = std::move(message)]() mutable {
+    if (peer->accepts(life, *this, message.from)) peer->receive(std::move(message));
   });
 }
 
-void SimNode::receive_messages(uint64_t life, std::vector<raft::Message> messages) {
-  if (!is_up() || life != life_) return;
+void SimNode::receive(raft::Message&& message) {
+  std::vector<raft::Message> messages;
+  messages.push_back(std::move(message));
   if (socket_.empty() && !world_.random.chance(1, 4)) return post(std::move(messages));
   socket_.push_back(std::move(messages));
   if (socket_.size() == 1) later(world_.between(Duration::micros(10), Duration::millis(1)), [this] { read_socket(), wake({}); });
@@ -228,21 +255,35 @@ void SimNode::read_socket() {
 }
 
 void SimNode::send_app(NodeId to, uint8_t type, Bytes payload) {
-  if (to.value() - 1 >= world_.size()) return;
-  SimNode& peer = world_.node(to.value() - 1);
-  world_.network->send(index_, to.value() - 1, false, [&peer, life = peer.life(), from = id(), type, payload] {
-    peer.receive_if(life, server::PeerApp{from, type, payload});
+  SimNode* const peer = find_peer(to);
+  if (peer == nullptr) return;
+  world_.network->send(index_, peer->index_, false, [this, peer, life = peer->life(), app = server::PeerApp{id(), type, std::move(payload)}]() mutable {
+    if (peer->accepts(life, *this, app.from)) peer->post(std::move(app));
   });
 }
 
-void SimNode::died(const Status& why) {
-  NODE_REQUIRE(disk_->files().halted(), property::kStops, "node", id(), "says", why);
-  if (std::exchange(dying_, true)) return;
-  later({}, [this] {
-    world_.counters.add("power lost in the middle of a write");
-    kill(true);
-    world_.scheduler.after(world_.between(Duration::millis(20), Duration::millis(1500)), [this] { start(); });
-  });
+void SimNode::stop(DiskWork work, const Status& why) {
+  const bool halted = disk_->files().halted(), power = disk_->has_lost_power();
+  world_.trace.say(id(), "stops: ", why);
+  if (is_up()) kill(power);
+  else crash_disk(power);
+  world_.disk_faults->on_stopped(*this, work, why, halted, power);
+}
+
+void SimNode::crash_disk(bool power) {
+  disk_->crash(power);
+  if (!power) return;
+  world_.counters.add("power losses of members");
+  ++boots_;
+  had_power_ = false;
+}
+
+void SimNode::lose_power() {
+  if (!is_up()) return;
+  disk_->halt(world_.random.between(1, 3), true);
+  if (process_->log->has_work()) run_log();
+  if (is_up()) run_snapshotter();
+  kill(true);
 }
 
 void SimNode::kill(bool power) {
@@ -250,9 +291,8 @@ void SimNode::kill(bool power) {
   world_.trace.say(id(), power ? "loses power" : "is killed");
   process_.reset();
   socket_.clear();
-  disk_->crash(power);
+  crash_disk(power);
   ++life_;
-  if (power) ++boots_, had_power_ = false;
   world_.port->node_gone(index_);
   world_.network->reconnect(index_);
   if (power) return;
@@ -272,6 +312,16 @@ void SimNode::wipe() {
   directory_ = DirectoryId(world_.random.next() | 1);
   founded_ = false;
   wiped_ = true;
+  first_membership_.voters.clear();  // as one that joins: nobody votes, as far as it knows
+}
+
+void SimNode::join_as(NodeId id, Bytes context) {
+  wipe();
+  world_.trace.say(id_, "is replaced by ", id);
+  id_ = id;
+  is_member_ = true;
+  first_membership_.context = std::move(context);
+  start();
 }
 
 void SimNode::thaw() {
@@ -282,15 +332,9 @@ void SimNode::thaw() {
   wake_snapshotter();
 }
 
-void SimNode::post(server::NodeEvent event) {
+void SimNode::post(server::NodeEvent&& event) {
   process_->loop->mailbox().post(std::move(event));
   wake(world_.between({}, world_.profile.turn_max));
-}
-
-void SimNode::later(Duration delay, std::function<void()> action) {
-  world_.scheduler.after(delay, [this, life = life_, action = std::move(action)] {
-    if (life == life_ && is_up()) action();
-  });
 }
 
 void SimNode::wake(Duration delay) {
@@ -299,17 +343,23 @@ void SimNode::wake(Duration delay) {
 }
 
 void SimNode::turn() {
-  if (frozen_ || dying_) return;
+  if (frozen_) return;
   server::NodeLoop& loop = *process_->loop;
-  loop.turn();
+  if (!survives(DiskWork::kWrite, [&] { loop.turn(); })) return;
   after_turn();
+  if (loop.is_done()) {
+    world_.counters.add("members shut down");
+    kill(false);
+    return start_after(world_.between(Duration::millis(5), world_.profile.restart_max));
+  }
   if (loop.wants_turn()) return wake(Duration::micros(20));
   if (loop.next_tick() == timer_at_) return;
   timer_at_ = loop.next_tick();
-  later(Duration::micros(std::max<int64_t>(1, (timer_at_ - clock_.monotonic()).us)), [this, at = timer_at_] {
+  const int64_t local_us = (timer_at_ - clock_.monotonic()).us;
+  later(Duration::micros(local_us * 1'000'000 / (1'000'000 + drift_ppm_) + 2), [this, at = timer_at_] {
     if (at != timer_at_) return;
     timer_at_ = {};
-    wake({});
+    if (!turn_due_) turn();
   });
 }
 
@@ -330,11 +380,13 @@ void SimNode::wake_log() {
 }
 
 void SimNode::run_log() {
-  if (frozen_ || dying_) return;
-  if (!process_->log->run_ready()) return;
-  if (world_.random.chance(1, 4))
-    if (auto more = process_->log->tidy_up(); !more.is_ok()) return died(more.status());
-  wake_log();
+  if (frozen_) return;
+  const DiskWork work = std::exchange(process_->has_chunk, false) ? DiskWork::kReceiveSnapshot : DiskWork::kWrite;
+  survives(work, [this] {
+    process_->log->run_ready();
+    if (!world_.random.chance(1, 4)) return;
+    if (auto more = process_->log->tidy_up(); !more.is_ok()) end_process(more.status());
+  });
 }
 
 void SimNode::wake_snapshotter() {
@@ -343,9 +395,8 @@ void SimNode::wake_snapshotter() {
 }
 
 void SimNode::run_snapshotter() {
-  if (frozen_ || dying_) return;
-  process_->snapshotter->run_ready();
-  wake_snapshotter();
+  if (frozen_ || !process_->snapshotter->has_work()) return;
+  if (survives(DiskWork::kMakeOrLoadSnapshot, [this] { process_->snapshotter->run_ready(); })) wake_snapshotter();
 }
 
 }  // namespace rallypoint::node_sim

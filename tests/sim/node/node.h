@@ -11,37 +11,41 @@
 #include "server/threads/log_loop.h"
 #include "server/threads/snapshotter.h"
 #include "tests/sim/node/disk.h"
+#include "tests/sim/node/member_settings.h"
 #include "tests/sim/node/world.h"
 
 namespace rallypoint::node_sim {
-
-inline constexpr uint64_t kClusterId = 77;
 
 class SimNode {
  public:
   SimNode(World& world, size_t index);
   ~SimNode();
 
+  /// Does nothing if it runs, or if the machine has no member.
   void start();
+  void start_after(Duration delay);
   void kill(bool power);
-  /// Power fails at one of its disk's next steps.
-  void halt_soon(uint64_t steps) { disk_->files().halt_at(steps); }
+  /// At once, and in the middle of the work that waits for the disk.
+  void lose_power();
   void freeze() { frozen_ = true; }
   void thaw();
   /// Its directory is lost; at its next start it comes back as itself, with nothing.
   void wipe();
+  /// The machine starts as a new member with an empty disk. `context`: what the others tell it about the cluster.
+  void join_as(NodeId id, Bytes context);
+  void set_wall_clock_error(Duration error) { wall_clock_error_ = error; }
+  [[nodiscard]] Disk& disk() { return *disk_; }
   void stall_disk(Duration time) { disk_stalled_until_ = world_.now() + time; }
 
   /// From the network, the clients and its own loops.
-  void post(server::NodeEvent event);
-  void receive_if(uint64_t life, server::NodeEvent event) {
+  void post(server::NodeEvent&& event);
+  void receive_if(uint64_t life, server::NodeEvent&& event) {
     if (is_up() && life == life_) post(std::move(event));
   }
-  /// From another member. Some lie in the socket for a moment, and a node in the middle of long work finds them there.
-  void receive_messages(uint64_t life, std::vector<raft::Message> messages);
 
   [[nodiscard]] size_t index() const { return index_; }
-  [[nodiscard]] NodeId id() const { return NodeId(index_ + 1); }
+  [[nodiscard]] NodeId id() const { return id_; }
+  [[nodiscard]] DirectoryId directory() const { return directory_; }
   [[nodiscard]] bool is_up() const { return process_ != nullptr; }
   [[nodiscard]] bool is_frozen() const { return frozen_; }
   [[nodiscard]] Instant thawed_at() const { return thawed_at_; }
@@ -64,13 +68,24 @@ class SimNode {
     const SimNode& node_;
   };
 
-  [[nodiscard]] server::KeptAnswers::Settings answers() const;  ///< how many are kept
   Result<server::Bootstrapped> boot();
   [[nodiscard]] server::NodeLoop::Callbacks callbacks();
-  void send(raft::Message message);
+  [[nodiscard]] server::LogLoop::Callbacks log_callbacks();
+  [[nodiscard]] server::Snapshotter::Callbacks snapshotter_callbacks();
+  bool write(std::vector<raft::Write>&& writes, bool may_wait);
+  void on_members_changed(const server::StateMachine& machine);
+  [[nodiscard]] SimNode* find_peer(NodeId id) const;
+  /// False if this process is not the addressee, or knows that the sender was removed. Then it tells the sender so.
+  bool accepts(uint64_t life, SimNode& sender, NodeId sender_id);
+  /// Some messages lie in the socket for a moment, and a node in the middle of long work finds them there.
+  void receive(raft::Message&& message);
+  void send(raft::Message&& message);
   void send_app(NodeId to, uint8_t type, Bytes payload);
-  /// A loop of this life stops the node.
-  void died(const Status& why);
+  /// Runs code of the member. Returns false if the process has ended in it.
+  template <class Callable>
+  bool survives(DiskWork work, const Callable& code);
+  void stop(DiskWork work, const Status& why);
+  void crash_disk(bool power);
   void wake(Duration delay);
   void turn();
   void after_turn();
@@ -78,11 +93,16 @@ class SimNode {
   void run_snapshotter();
   void wake_log();
   void wake_snapshotter();
-  void later(Duration delay, std::function<void()> action);  ///< in this life only
+  template <class Callable>
+  void later(Duration delay, Callable action);  ///< in this life only
   void read_socket();
 
   World& world_;
   const size_t index_;
+  NodeId id_;
+  bool is_member_;  ///< false for a spare, and once the member knows that it was removed
+  raft::Membership first_membership_;  ///< of an empty log
+  Duration wall_clock_error_;
   LocalClock clock_{*this};
   int64_t drift_ppm_ = 0;
   Duration clock_offset_;
@@ -92,7 +112,6 @@ class SimNode {
   bool wiped_ = false;
   bool frozen_ = false;
   Instant thawed_at_{-1'000'000'000};
-  bool dying_ = false;
   uint64_t life_ = 0;
   uint64_t boots_ = 1;  ///< of its machine
   bool had_power_ = true;  ///< since its last start
@@ -103,8 +122,5 @@ class SimNode {
   Instant disk_stalled_until_;
   Index seen_index_;
 };
-
-/// What the founders begin with.
-raft::Membership founders(size_t nodes);
 
 }  // namespace rallypoint::node_sim

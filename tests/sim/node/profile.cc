@@ -1,6 +1,19 @@
 #include "tests/sim/node/profile.h"
 
 namespace rallypoint::node_sim {
+namespace {
+
+void draw_faults(Profile& profile, Random& random) {
+  profile.segment_bytes = random.chance(1, 2) ? 4 << 10 : 16 << 10;
+  profile.disk_errors = random.chance(1, 2);
+  profile.outages = random.chance(1, 4);
+  profile.wall_jumps = random.chance(1, 2);
+  // A cluster that has shrunk to two members cannot survive a wiped disk.
+  profile.member_changes = !profile.wipe && random.chance(1, 3);
+  if (profile.member_changes) profile.spares = random.below(3);
+}
+
+}  // namespace
 
 Profile Profile::draw(Random& random) {
   Profile p;
@@ -31,6 +44,7 @@ Profile Profile::draw(Random& random) {
   p.cuts = random.chance(2, 3);
   p.transfers = random.chance(2, 3);
   p.wipe = random.chance(1, 4);
+  draw_faults(p, random);
   p.kv_clients = random.between(2, 6);
   p.watch_clients = random.between(2, 5);
   p.lease_clients = random.between(1, 3);

@@ -10,8 +10,18 @@
 
 namespace rallypoint::node_sim {
 
+enum class Mode : uint8_t {
+  kMixed,        ///< about 20 s with small limits, all clients and overlapping faults
+  kSteady,       ///< an hour with the product's settings, 10 calls a second and a fault a minute
+  kPowerLosses,  ///< Profile::kOutages power outages under writes
+};
+
 struct Profile {
+  static constexpr int kOutages = 100;
+
+  Mode mode = Mode::kMixed;
   size_t nodes = 3;
+  size_t spares = 0;               ///< so many of the nodes are no founders
   Duration trouble;                ///< so long the nemesis works; then everything heals
   // network
   Duration hop_min, hop_max;       ///< of a message between members
@@ -23,6 +33,7 @@ struct Profile {
   Duration turn_max;               ///< a loop is woken so late
   Ticks heartbeat_ticks = 2, election_ticks = 20;
   uint64_t compact_entries = 100, keep_entries = 20;
+  uint64_t segment_bytes = 16 << 10;
   size_t snapshot_chunk_bytes = 4096;
   size_t uncommitted_bytes_max = 64 << 20;  ///< a leader refuses commands beyond it, and they come again a second later
   Duration digest_period;
@@ -33,6 +44,8 @@ struct Profile {
   // nemesis
   Duration pause_min, pause_max;   ///< between two of its deeds
   bool crashes = true, freezes = true, cuts = true, transfers = true, wipe = false;
+  bool disk_errors = false, outages = false, wall_jumps = false, member_changes = false;
+  Duration restart_max = Duration::millis(500);  ///< after a member has stopped by itself
   bool only_leaders = false;       ///< every 0.5 to 2 s another one, and no other trouble
   bool old_leases = false;         ///< many leases by the rules of cluster version 1, and members that restart at once
   // clients
@@ -42,6 +55,8 @@ struct Profile {
   Duration think_max;
 
   static Profile draw(Random& random);
+  static Profile draw_steady(Random& random);
+  static Profile draw_power_losses(Random& random);
 };
 
 }  // namespace rallypoint::node_sim

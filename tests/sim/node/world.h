@@ -16,6 +16,8 @@ namespace rallypoint::node_sim {
 using sim::operator+;
 
 class Network;
+class DiskFaults;
+class MemberChanges;
 class SimNode;
 class ClientPort;
 class History;
@@ -28,10 +30,12 @@ struct World {
   sim::Trace& trace;
   Counters& counters;
   Network* network = nullptr;
+  DiskFaults* disk_faults = nullptr;
+  MemberChanges* members = nullptr;
   ClientPort* port = nullptr;
   History* history = nullptr;
   LeaseBookkeeping* leases = nullptr;
-  std::vector<std::unique_ptr<SimNode>>* nodes = nullptr;  ///< node id - 1 -> node
+  std::vector<std::unique_ptr<SimNode>>* nodes = nullptr;  ///< the machines
   bool calm = false;      ///< no more trouble
   bool stopping = false;  ///< clients begin nothing new
 
@@ -55,6 +59,7 @@ template <class... Words>
 /// What this simulation adds to sim::property.
 namespace property {
 inline constexpr const char* kOneHistory = "one history on all members";
+inline constexpr const char* kMembers = "members change as was asked and answered";
 inline constexpr const char* kAcked = "acknowledged writes stay, as they were answered";
 inline constexpr const char* kOnce = "a write is made at most once";
 inline constexpr const char* kRefused = "what was refused was not done";
