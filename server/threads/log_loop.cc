@@ -126,8 +126,10 @@ Status LogLoop::handle(std::vector<raft::Write>& writes) {
 
 Status LogLoop::append(const std::vector<raft::Write>& run) {
   const Instant began = time_.monotonic();
-  RALLY_RETURN_IF_ERROR(wal_->append(run));
-  if (!RALLY_SERVER_BUG(kLogNotSynced)) RALLY_RETURN_IF_ERROR(wal_->sync());
+  if (Status status = wal_->append(run); !status.is_ok())
+    return RALLY_SERVER_BUG(kFullDiskIgnored) && status.code() == Code::kResourceExhausted ? Status::ok() : status;
+  if (RALLY_SERVER_BUG(kSyncErrorIgnored)) (void)wal_->sync();
+  else if (!RALLY_SERVER_BUG(kLogNotSynced)) RALLY_RETURN_IF_ERROR(wal_->sync());
   uint64_t bytes = 0;
   Index release;
   for (const raft::Write& write : run) {

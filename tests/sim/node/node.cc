@@ -158,7 +158,10 @@ server::Snapshotter::Callbacks SimNode::snapshotter_callbacks() {
   snapshotter.bytes = [this](raft::SnapshotBytes bytes) { post(std::move(bytes)); };
   snapshotter.part = [this](server::SnapshotPart part) { post(std::move(part)); };
   snapshotter.failed = [this](const Status& status) {
-    if (!disk_->files().halted()) world_.counters.add("snapshots failed");
+    // Only a full disk and an I/O error are expected. DiskFaults judges any other reason.
+    const bool is_io_error = status.message().find("simulated") != std::string::npos;
+    if (status.code() != Code::kResourceExhausted && !is_io_error) end_process(status);
+    world_.counters.add("snapshots failed");
     post(server::SnapshotFailed{status});
   };
   snapshotter.fatal = end_process;
