@@ -57,6 +57,8 @@ TimeKeeper::TimeKeeper(const NodeSettings& settings, const std::vector<raft::Ent
     : clock_(restore_clock(settings, log, state_time, time)) {}
 
 void TimeKeeper::begin_turn(const Replica& replica) {
+  if (RALLY_SERVER_BUG(kWallClockCounts))
+    clock_.stamped({{replica.time.wall_unix_ns() / 1000}, replica.now}, false);
   if (clock_.leads() && replica.core.disk_wait_ticks() < kDiskOutageTicks) clock_.lead(replica.now);
 }
 

@@ -29,9 +29,17 @@ class Disk {
 
   storage::MemoryFileSystem& files() { return files_; }
   Result<std::shared_ptr<storage::Engine>> open_engine(const std::string& path) {
-    const auto is_marked = files_.exists(mark_of(path));
-    if (!is_marked.is_ok()) return is_marked.status();
-    if (!*is_marked) engines_.erase(path), files_.set_contents(mark_of(path), "");
+    size_t found = 0;
+    for (const char* name : kEngineFiles) {
+      const auto exists = files_.exists(path + name);
+      if (!exists.is_ok()) return exists.status();
+      if (*exists) ++found;
+    }
+    if (found == 1) return Status::data_loss("a file of the engine in " + path + " is missing");
+    if (found == 0) {
+      engines_.erase(path);
+      for (const char* name : kEngineFiles) files_.set_contents(path + name, "");
+    }
     auto& engine = engines_[path];
     if (engine == nullptr) engine = std::make_shared<storage::MemoryEngine>(random_.next() | 1);
     return std::shared_ptr<storage::Engine>(engine);
@@ -40,7 +48,7 @@ class Disk {
   void crash(bool power) {
     if (power) files_.crash(random_.next());
     else files_.kill_process();
-    std::erase_if(engines_, [this](const auto& entry) { return !*files_.exists(mark_of(entry.first)); });
+    std::erase_if(engines_, [this](const auto& entry) { return !*files_.exists(entry.first); });
     for (auto& [path, engine] : engines_) engine->crash();
     fail_engines(Status::ok());
   }
@@ -82,8 +90,8 @@ class Disk {
   static constexpr const char* kFullError = "the disk is full";
 
  private:
-  /// A directory without this file was just made: the rows of one that was removed are gone.
-  static std::string mark_of(const std::string& path) { return path + "/ENGINE"; }
+  /// These stand for RocksDB's files. A directory with neither is new, and one with only one was removed in part.
+  static constexpr const char* kEngineFiles[] = {"/ENGINE", "/TABLE"};
   void fail_engines(const Status& status) {
     for (auto& [path, engine] : engines_) engine->fail_writes(status);
   }

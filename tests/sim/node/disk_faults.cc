@@ -4,11 +4,21 @@
 
 namespace rallypoint::node_sim {
 
+namespace {
+
+DiskWork draw_disk_work(const World& world) {
+  // The wait for a snapshot takes most of the time of an outage. With the product's limits it would not end.
+  const Mode mode = world.profile.mode;
+  if (mode != Mode::kSteady && world.random.chance(1, mode == Mode::kMixed ? 2 : 6))
+    return world.random.chance(1, 3) ? DiskWork::kReceiveSnapshot : DiskWork::kMakeOrLoadSnapshot;
+  return world.random.chance(1, 3) ? DiskWork::kRecovery : DiskWork::kWrite;
+}
+
+}  // namespace
+
 void DiskFaults::plan(SimNode& node, DiskFault::Kind kind) {
-  // With the product's limits, a fault that waits for a snapshot would hardly ever happen.
-  auto work = static_cast<DiskWork>(world_.random.below(4));
-  if (world_.profile.mode == Mode::kSteady && work != DiskWork::kRecovery) work = DiskWork::kWrite;
-  const uint64_t operations_max = work == DiskWork::kWrite ? 20 : work == DiskWork::kRecovery ? 5 : 8;
+  const DiskWork work = draw_disk_work(world_);
+  const uint64_t operations_max = work == DiskWork::kRecovery ? 4 : 8;
   const DiskFault fault{kind, work, world_.random.between(1, operations_max)};
   world_.trace.say(node.id(), "will have disk fault ", static_cast<int>(kind), " in operation ",
                    fault.operation, " of work ", static_cast<int>(work));
@@ -21,7 +31,7 @@ void DiskFaults::plan(SimNode& node, DiskFault::Kind kind) {
   else
     node.kill(false);
   if (work == DiskWork::kRecovery) return restart(node);
-  node.start_after(world_.between(Duration::millis(500), Duration::millis(2500)));
+  node.start_after(world_.between(Duration::millis(1500), Duration::millis(2500)));
 }
 
 void DiskFaults::interrupt(SimNode& node) {
@@ -81,6 +91,9 @@ void DiskFaults::on_stopped(SimNode& node, DiskWork work, const Status& why, boo
   else
     count_error(node, why);
   restart(node);
+  // The next start has to load the snapshot, which is the longest kind of recovery.
+  if (power && work == DiskWork::kMakeOrLoadSnapshot && world_.random.chance(1, 2))
+    node.disk().halt(world_.random.between(1, 16), true);
   if (!power && world_.random.chance(1, 2)) lose_power_later(node);
   if (power && is_outage_pending() && victims_.front() == &node) begin_outage();
 }

@@ -29,6 +29,7 @@ Profile Profile::draw_steady(Random& random) {
   const server::Options defaults;
   profile.heartbeat_ticks = static_cast<Ticks>(defaults.heartbeat_interval_ms / 10);
   profile.election_ticks = static_cast<Ticks>(defaults.election_timeout_ms / 10);
+  profile.leader_silence_ticks = static_cast<Ticks>(defaults.leader_silence_ms / 10);
   profile.trouble = Duration::seconds(3600);
   profile.segment_bytes = 64 << 10;
   profile.restart_max = Duration::seconds(5);
@@ -42,16 +43,16 @@ Profile Profile::draw_steady(Random& random) {
 Profile Profile::draw_power_losses(Random& random) {
   Profile profile = long_run_profile(Mode::kPowerLosses, random);
   profile.nodes = random.chance(1, 5) ? 5 : 3;
-  profile.heartbeat_ticks = 3;
-  profile.election_ticks = 10;
+  profile.heartbeat_ticks = 5;
+  profile.election_ticks = 12;
   profile.segment_bytes = 4 << 10;
-  profile.compact_entries = random.between(5, 40);
-  profile.keep_entries = random.between(1, 10);
+  profile.compact_entries = random.between(3, 15);
+  profile.keep_entries = random.between(1, 5);
   profile.snapshot_chunk_bytes = random.between(1000, 10'000);
   profile.digest_period = profile.progress_every = Duration::seconds(2);
   profile.restart_max = Duration::millis(100);
   profile.kv_clients = 3;
-  profile.think_max = Duration::millis(150);
+  profile.think_max = Duration::millis(250);
   return profile;
 }
 

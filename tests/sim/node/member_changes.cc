@@ -73,6 +73,7 @@ void MemberChanges::ask(const server::ChangeMember& change) {
   const auto make = [&](server::Call call) {
     server::ChangeMember request = change;
     request.call = call;
+    request.call.caller = auth::Caller::kMember;  // has the rights of root
     return request;
   };
   world_.port->call(through.index(), make,

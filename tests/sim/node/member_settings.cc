@@ -27,6 +27,7 @@ server::NodeSettings loop_settings(const World& world) {
   settings.cluster_id = settings.requests.v3.cluster_id = kClusterId;
   settings.raft.heartbeat_ticks = profile.heartbeat_ticks;
   settings.raft.election_ticks = profile.election_ticks;
+  settings.raft.leader_silence_ticks = profile.leader_silence_ticks;
   settings.raft.disk_stall_ticks = 3 * profile.election_ticks;
   if (profile.mode == Mode::kSteady) return settings;
 

@@ -221,7 +221,12 @@ void Nemesis::move_leader(size_t to) {
   if (from == nullptr) return;
   world_.counters.add("leaders moved");
   world_.port->call(
-      from->index(), [&](server::Call call) { return server::V3MoveLeader{call, world_.node(to).id().value(), Duration::seconds(2)}; }, [](const server::Reply*) {});
+      from->index(),
+      [&](server::Call call) {
+        call.caller = auth::Caller::kMember;  // has the rights of root
+        return server::V3MoveLeader{call, world_.node(to).id().value(), Duration::seconds(2)};
+      },
+      [](const server::Reply*) {});
 }
 
 /// What made leases end early, or seem to live, in release 0.1.0. Either the leader hands over to a member that stands still, so that it

@@ -5,6 +5,7 @@ namespace {
 
 void draw_faults(Profile& profile, Random& random) {
   profile.segment_bytes = random.chance(1, 2) ? 4 << 10 : 16 << 10;
+  if (random.chance(1, 2)) profile.leader_silence_ticks = profile.election_ticks * 6 / 10;
   profile.disk_errors = random.chance(1, 2);
   profile.outages = random.chance(1, 4);
   profile.wall_jumps = random.chance(1, 2);
@@ -63,6 +64,7 @@ Profile Profile::draw(Random& random) {
     p.trouble = millis(20'000, 35'000);
     p.lease_clients = random.between(20, 40);
     p.election_ticks = 40;
+    p.leader_silence_ticks = 0;
     p.pause_min = Duration::millis(2000);
     p.pause_max = Duration::millis(6000);
   }

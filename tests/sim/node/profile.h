@@ -32,6 +32,7 @@ struct Profile {
   Duration disk_min, disk_max;     ///< one write and sync
   Duration turn_max;               ///< a loop is woken so late
   Ticks heartbeat_ticks = 2, election_ticks = 20;
+  Ticks leader_silence_ticks = 0;  ///< 0 = election_ticks
   uint64_t compact_entries = 100, keep_entries = 20;
   uint64_t segment_bytes = 16 << 10;
   size_t snapshot_chunk_bytes = 4096;
