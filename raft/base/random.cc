@@ -30,10 +30,10 @@ uint64_t Random::next() {
 uint64_t Random::below(uint64_t bound) {
   RALLY_CHECK(bound > 0);
   // Rejects the short tail so that every value is equally likely.
-  const uint64_t limit = UINT64_MAX - UINT64_MAX % bound;
+  // The first comparison nearly always saves a division.
   uint64_t x;
   do x = next();
-  while (x >= limit);
+  while (x > UINT64_MAX - bound && x >= UINT64_MAX - UINT64_MAX % bound);
   return x % bound;
 }
 

@@ -33,7 +33,9 @@ if(NOT RALLY_SANITIZE)
   target_sources(rallypoint_node_sim PRIVATE ${sources_with_bugs})
   # It has a private name in common with another one of them.
   set_source_files_properties(${CMAKE_SOURCE_DIR}/server/coordination/lease_coordinator.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+  # Linked like the product, for speed.
   target_link_libraries(rallypoint_node_sim PRIVATE rally_jemalloc)
+  target_link_options(rallypoint_node_sim PRIVATE -static)
   target_compile_definitions(rallypoint_node_sim PRIVATE RALLY_SERVER_BUGS=1)
   add_test(NAME node_sim_planted_bugs COMMAND rallypoint_node_sim --bugs all --seeds-max 1000 --jobs 2)
   set_tests_properties(node_sim_planted_bugs PROPERTIES LABELS fast TIMEOUT 1200 PROCESSORS 2)

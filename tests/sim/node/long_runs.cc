@@ -31,7 +31,6 @@ Profile Profile::draw_steady(Random& random) {
   profile.election_ticks = static_cast<Ticks>(defaults.election_timeout_ms / 10);
   profile.leader_silence_ticks = static_cast<Ticks>(defaults.leader_silence_ms / 10);
   profile.trouble = Duration::seconds(3600);
-  profile.segment_bytes = 64 << 10;
   profile.restart_max = Duration::seconds(5);
   profile.member_changes = true;
   // Together with the calls for leases and watches, these are a little more than 10 calls a second.
