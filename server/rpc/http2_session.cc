@@ -123,17 +123,19 @@ void Http2Session::answer_ping(std::string_view ping) {
 }
 
 std::string_view Http2Session::parse(std::string_view bytes) {
-  const bool is_paced = pacer_.is_flooding() && loop_.limits().clock_ticks;
+  const bool is_paced = pacer_.may_be_flooding() && loop_.limits().clock_ticks;
   const InputPacer::Turn turn = is_paced ? pacer_.next_turn(loop_.submitted() - submitted_, now()) : InputPacer::kFullTurn;
-  const uint64_t first_frame = core_.frames();
-  while (!bytes.empty() && core_.frames() - first_frame < turn.frames && !core_.pause_if_too_fast()) {
+  const uint64_t first_frame = core_.frames(), first_request = submitted_;
+  // One frame can hold thousands of messages of a stream.
+  const auto parsed = [&] { return std::max(core_.frames() - first_frame, submitted_ - first_request); };
+  while (!bytes.empty() && parsed() < turn.frames && !core_.pause_if_too_fast()) {
     const std::string_view step = bytes.substr(0, turn.step_bytes);
     bytes.remove_prefix(step.size());
     if (core_.receive(step)) continue;
     loop_.counters().bad_requests.fetch_add(1, std::memory_order_relaxed);
     bytes = {};
   }
-  pacer_.on_parsed(core_.frames() - first_frame);
+  pacer_.on_parsed(parsed());
   if (!bytes.empty() && turn.pause.us != 0) core_.pause_input(turn.pause);
   return bytes;
 }

@@ -18,7 +18,7 @@ namespace rallypoint::server {
 class InputPacer {
  public:
   struct Turn {
-    size_t frames;      ///< A call has two.
+    size_t frames;      ///< A call has two. Each message of a stream counts as at least one.
     size_t step_bytes;  ///< The frames are counted after each step of this size.
     Duration pause;     ///< before the next turn, if input is left
   };
@@ -26,24 +26,34 @@ class InputPacer {
   static constexpr Turn kShortTurn{24, 256, Duration::micros(250)};
   /// A connection floods the loop when it has sent this many frames faster than they were parsed.
   static constexpr uint64_t kFloodFrames = 768;
+  /// It counts as flooding for this long afterwards, or each of its bursts would begin with full turns.
+  static constexpr Duration kFloodMemory = Duration::seconds(1);
   /// Other connections count as active for this long after a request of theirs.
   static constexpr Duration kActiveFor = Duration::millis(20);
 
-  void on_parsed(uint64_t frames) { backlog_frames_ += frames; }
+  void on_parsed(uint64_t frames) {
+    backlog_frames_ += frames;
+    has_flooded_ |= backlog_frames_ >= kFloodFrames;
+  }
   /// The connection has no more input for now.
   void on_drained() { backlog_frames_ = 0; }
-  [[nodiscard]] bool is_flooding() const { return backlog_frames_ >= kFloodFrames; }
+  /// If false, the next turn is a full one, and the caller need not read the clock for next_turn().
+  [[nodiscard]] bool may_be_flooding() const { return has_flooded_ || floods_until_.us != 0; }
   /// `others_requests` counts the requests of all other connections of the loop.
   bool are_others_active(uint64_t others_requests, Instant now) {
     if (std::exchange(others_requests_, others_requests) != others_requests) active_until_ = now + kActiveFor;
     return now < active_until_;
   }
   [[nodiscard]] Turn next_turn(uint64_t others_requests, Instant now) {
-    return are_others_active(others_requests, now) && is_flooding() ? kShortTurn : kFullTurn;
+    if (std::exchange(has_flooded_, false)) floods_until_ = now + kFloodMemory;
+    if (floods_until_ <= now) floods_until_ = Instant();
+    return are_others_active(others_requests, now) && may_be_flooding() ? kShortTurn : kFullTurn;
   }
 
  private:
   uint64_t backlog_frames_ = 0;
+  bool has_flooded_ = false;  ///< since the last next_turn()
+  Instant floods_until_;
   uint64_t others_requests_ = 0;
   Instant active_until_;
 };

@@ -170,8 +170,20 @@ TEST(InputPacer, SlowsAFloodOnlyWhileOthersAreActive) {
   pacer.on_parsed(InputPacer::kFloodFrames);
   EXPECT_GT(pacer.next_turn(2, now).pause.us, 0);
   EXPECT_EQ(pacer.next_turn(2, later).pause.us, 0);
-  pacer.on_drained();
-  EXPECT_EQ(pacer.next_turn(3, later).pause.us, 0);
+}
+
+TEST(InputPacer, RemembersAFloodBetweenBurstsButDoesNotAddUpSmallOnes) {
+  InputPacer pacer;
+  auto is_paced_after = [&, others = uint64_t{0}](uint64_t frames, Instant now) mutable {
+    pacer.on_parsed(frames);
+    pacer.on_drained();
+    return pacer.may_be_flooding() && pacer.next_turn(++others, now).pause.us != 0;
+  };
+  const Instant start{1};
+  for (int i = 0; i < 3; ++i) EXPECT_FALSE(is_paced_after(InputPacer::kFloodFrames - 1, start));
+  EXPECT_TRUE(is_paced_after(InputPacer::kFloodFrames, start));
+  EXPECT_TRUE(is_paced_after(2, start + Duration::millis(500)));
+  EXPECT_FALSE(is_paced_after(2, start + InputPacer::kFloodMemory));
 }
 
 TEST_F(GrpcCoreAlone, ALostClientLeavesNothingBehind) {

@@ -200,6 +200,18 @@ TEST_F(Http2Abuse, AClientMayCancelAllItsCallsAtOnceAgainAndAgain) {
   expect_healthy();
 }
 
+TEST_F(Http2Abuse, ManyMessagesInOneFrameTakeSeveralTurns) {
+  start();
+  RawH2Client client(server->port());
+  client.greet();
+  constexpr int kRenewals = 2000;
+  std::string messages;
+  for (int i = 0; i < kRenewals; ++i) messages += h2::message("\x08\x07");
+  client.write_bytes(client.open(kKeepAlivePath), messages, false);
+  for (int i = 0; i < kRenewals; ++i) ASSERT_TRUE(backend.next<V3KeepAlive>());
+  EXPECT_GE(backend.submit_count(), 4U);
+}
+
 TEST_F(Http2Abuse, FloodsOfPingsAndSettingsEndTheConnection) {
   start();
   for (const std::string& frame : {h2::frame(h2::kPing, 0, 0, "12345678"), h2::frame(h2::kSettings, 0, 0)}) {
