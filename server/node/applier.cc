@@ -33,6 +33,7 @@ void Applier::apply() {
   StateMachine& machine = *replica_.machine;
   const ClusterVersion version_before = machine.cluster_version();
   const std::vector<raft::Entry> entries = std::exchange(queue_, {});
+  const Instant began = replica_.time.monotonic();
   Effects effects = execute(entries);
   lagging_since_.reset();
   // An older release cannot read a state from before the version was lowered.
@@ -44,6 +45,7 @@ void Applier::apply() {
   update_leader_timers();
 
   observers_.requests.applied(effects, machine, replica_.now, replica_.position());
+  observers_.requests.wide_writes().on_applied(began, replica_.time.monotonic());
   for (const Effects::DigestMark& mark : effects.digest_marks)
     if (const Status same = observers_.digests.applied(mark); !same.is_ok())
       return replica_.callbacks.diverged(same);

@@ -197,14 +197,16 @@ void NodeLoop::run_slices() {
     const Status status =
         requests_.v3().run_slice(*replica_.machine, replica_.now, ttl_clock(), replica_.position());
     if (!status.is_ok()) return replica_.callbacks.fatal(status);
-    now = replica_.time.monotonic();
+    const Instant slice_began = std::exchange(now, replica_.time.monotonic());
+    requests_.long_reads().on_slice_ended(slice_began, now);
   }
   pacer_.ran(began, now);
   requests_.flush();
 }
 
 void NodeLoop::plan_next_turn() {
-  busy_ = requests_.has_ready_reads() || !events_.empty() || !deferred_output_.empty();
+  busy_ = requests_.has_ready_reads() || !events_.empty() || !deferred_output_.empty() ||
+          (replica_.has_leader() && requests_.wide_writes().is_due(replica_.now));
   const bool idle = replica_.has_leader() && !busy_ && !shutdown_deadline_ && maintenance_.is_idle() &&
                     requests_.is_calm(ticks_.next_if_idle());
   ticks_.plan(idle);

@@ -153,15 +153,24 @@ class UnslicedRead final : public LongRead {
   explicit UnslicedRead(std::function<Result<std::string>(const ReadContext&)> answer)
       : answer_(std::move(answer)) {}
   Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override {
-    auto answer = answer_(context);
-    if (!answer.is_ok()) return answer.status();
-    out.add(std::move(*answer));
+    if (!built_) {
+      auto answer = answer_(context);
+      if (!answer.is_ok()) return answer.status();
+      built_ = std::move(*answer);
+    }
+    // A single piece would also be joined in one step.
+    out.add(built_->substr(out.size(), Keyspace::kSliceBytes));
+    if (out.size() < built_->size()) return Progress::kIncomplete;
+    std::string().swap(*built_);
     return Progress::kDone;
   }
+  [[nodiscard]] size_t bytes_held() const override { return built_ ? built_->size() : 0; }
   [[nodiscard]] bool ends_with_policy_change() const override { return false; }
+  [[nodiscard]] bool builds_in_one_step() const override { return !built_; }
 
  private:
   std::function<Result<std::string>(const ReadContext&)> answer_;
+  std::optional<std::string> built_;
 };
 
 }  // namespace

@@ -44,6 +44,8 @@ class LongRead {
   /// True if permissions were checked before the read had its state. Then it must end when its caller may
   /// have lost one.
   [[nodiscard]] virtual bool ends_with_policy_change() const { return true; }
+  /// True if the next slice builds the whole answer, however long that takes.
+  [[nodiscard]] virtual bool builds_in_one_step() const { return false; }
 };
 
 /// A LongRead whose slices come from the keyspace. A subclass may set the reader in its first slice.

@@ -4,6 +4,8 @@
 #include <iterator>
 #include <utility>
 
+#include "server/requests/step_pause.h"
+
 namespace rallypoint::server {
 namespace {
 
@@ -100,8 +102,9 @@ void LongReads::run_slice(const ReadContext& context, Instant now) {
   if (!queue.empty()) {
     const auto running_end =
         std::next(queue.begin(), static_cast<ptrdiff_t>(std::min(queue.size(), kRunningMax)));
-    const auto job =
-        std::find_if(queue.begin(), running_end, [&](const Job* next) { return claim_memory(*next); });
+    const auto job = std::find_if(queue.begin(), running_end, [&](const Job* next) {
+      return !is_in_step_pause(*next, now) && claim_memory(*next);
+    });
     if (job == running_end) return pause(connection, now, context.at);
     queue.splice(running_end, queue, job);
     advance(**job, context);
@@ -110,6 +113,17 @@ void LongReads::run_slice(const ReadContext& context, Instant now) {
   if (!queue.empty()) return ready_.push_back(connection);
   client.is_scheduled = false;
   if (client.request_bytes == 0) clients_.erase(connection);
+}
+
+void LongReads::on_slice_ended(Instant from, Instant to) {
+  if (const auto connection = std::exchange(long_step_of_, std::nullopt))
+    step_pauses_[*connection] = to + pause_after_step(to - from);
+}
+
+bool LongReads::is_in_step_pause(const Job& job, Instant now) const {
+  if (!job.read->builds_in_one_step()) return false;
+  const auto it = step_pauses_.find(connection_of(job.call));
+  return it != step_pauses_.end() && now < it->second;
 }
 
 void LongReads::pause(const ConnectionKey& connection, Instant now, const RaftPosition& at) {
@@ -140,6 +154,7 @@ bool LongReads::claim_memory(const Job& job) {
 void LongReads::advance(Job& job, const ReadContext& context) {
   if (!job.begun) job.begun = begun_.insert(begun_.end(), &job);
   if (job.progress == LongRead::Progress::kIncomplete) {
+    const bool is_one_step = job.read->builds_in_one_step();
     const auto progress = job.read->next(context, job.pieces);
     if (!progress.is_ok()) return fail(job, progress.status(), context.at);
     if (job.pieces.size() > kLongReadBytesMax)
@@ -151,6 +166,7 @@ void LongReads::advance(Job& job, const ReadContext& context) {
     building_bytes_ -= job.bytes;
     job.bytes = job.pieces.size() + job.read->bytes_held();
     building_bytes_ += job.bytes;
+    if (is_one_step && job.bytes > kAtOnceBytesPerTurn) long_step_of_ = connection_of(job.call);
   }
   if (job.progress != LongRead::Progress::kIncomplete && job.pieces.join(kJoinBytesPerSlice))
     send(job, context.at);
@@ -203,6 +219,7 @@ void LongReads::retry_paused() {
 }
 
 void LongReads::expire(int64_t compacted, Instant now, const RaftPosition& at) {
+  std::erase_if(step_pauses_, [&](const auto& entry) { return entry.second <= now; });
   for (auto it = begun_.begin(); it != begun_.end();) {
     Job& job = **it++;
     if (!job.queued && !job.parked_since) job.parked_since = now;

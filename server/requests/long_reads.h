@@ -71,6 +71,9 @@ class LongReads {
   [[nodiscard]] bool has_work() const { return !ready_.empty(); }
   /// Runs at most one slice. Requires has_work().
   void run_slice(const ReadContext& context, Instant now);
+  /// Reports the time of the last slice. If it built a large answer in one step, the next such read of its
+  /// connection waits (server/requests/step_pause.h).
+  void on_slice_ended(Instant from, Instant to);
   [[nodiscard]] bool waits_for_memory() const { return !paused_.empty(); }
   /// Lets the reads that wait for memory try again.
   void retry_paused();
@@ -106,6 +109,7 @@ class LongReads {
   /// Returns null if too many requests wait.
   Job* add_job(const Call& call, std::unique_ptr<LongRead> read, size_t request_bytes);
   void enqueue(Job& job);
+  [[nodiscard]] bool is_in_step_pause(const Job& job, Instant now) const;
   /// May make the job the one that exceeds the limit.
   bool claim_memory(const Job& job);
   void pause(const ConnectionKey& connection, Instant now, const RaftPosition& at);
@@ -123,6 +127,9 @@ class LongReads {
   std::list<Job*> begun_;
   std::map<ConnectionKey, Client> clients_;
   std::deque<ConnectionKey> ready_, paused_;
+  /// The connection for which the last slice built a large answer in one step.
+  std::optional<ConnectionKey> long_step_of_;
+  std::map<ConnectionKey, Instant> step_pauses_;  ///< their ends; expire() removes those that have passed
   const Job* over_limit_ = nullptr;  ///< the one job that does not pause
   size_t building_bytes_ = 0;
   size_t request_bytes_ = 0;

@@ -76,6 +76,15 @@ bool is_uncertain_pop(const RallyCall& call, bool is_answer_lost) {
          !RALLY_SERVER_BUG(kRepeatedPopOnlyReads);
 }
 
+/// The wake key of calls that wait for room in their connection. No entry touches it.
+constexpr const char* kRoomWakeKey = "room for answers";
+
+bool may_have_large_answer(const RallyCall& call) {
+  v1::StoreRequest request;
+  return request.ParseFromArray(call.message.data(), static_cast<int>(call.message.size())) &&
+         (request.operation() == v1::STORE_GET || request.operation() == v1::STORE_LIST);
+}
+
 }  // namespace
 
 void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
@@ -122,6 +131,9 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
     request.message = Bytes(watch.SerializeAsString());
   }
   if (is_listing(request.kind)) return move_to_long_reads(open, context);
+  if (request.kind == rendezvous::Kind::kStoreCall && !store_replies_.has_room(request.call) &&
+      may_have_large_answer(request))
+    return park(open, Answer::wait({kRoomWakeKey}, "this client to read its earlier answers"));
   Answer answer = ask_as_caller(request, machine);
   if (is_lookup(request.kind) && answer.response.size() >= OutputBudget::kCountedBytesMin &&
       !queues_.long_reads.unsent().has_room(request.call))
@@ -209,6 +221,15 @@ void RallyRequests::entries_applied(const Effects& effects, const RequestContext
   for (const uint64_t id : woken) {
     yield_point();
     execute_read(id, context);
+  }
+}
+
+void RallyRequests::retry_paused(const RequestContext& context) {
+  const auto it = parked_by_key_.find(kRoomWakeKey);
+  if (it == parked_by_key_.end()) return;
+  for (const uint64_t id : std::vector<uint64_t>(it->second.begin(), it->second.end())) {
+    yield_point();
+    if (store_replies_.has_room(calls_.at(id).request.call)) execute_read(id, context);
   }
 }
 

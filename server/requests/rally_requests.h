@@ -34,7 +34,10 @@ class RallyRequests {
     Duration timeout = Duration::seconds(7);  ///< of the states kConfirming and kProposed
   };
   RallyRequests(const Settings& settings, RequestQueues& queues, AgentLiveness& agents)
-      : settings_(settings), queues_(queues), agents_(agents), store_replies_(queues.replies) {}
+      : settings_(settings),
+        queues_(queues),
+        agents_(agents),
+        store_replies_(queues.replies, queues.long_reads.limits().unsent.connection_bytes_max) {}
 
   void admit(RallyCall&& request, const RequestContext& context);
   /// Evaluates the call on the present state, and then answers, proposes or parks it. Ignores a call that has
@@ -43,6 +46,9 @@ class RallyRequests {
   void write_applied(Call call, rendezvous::Answer answer, const RequestContext& context);
   /// Evaluates the parked calls whose keys were touched, in order of arrival.
   void entries_applied(const Effects& effects, const RequestContext& context);
+  /// Evaluates the gets of the worker store that were parked until their client has read earlier answers.
+  /// Call this periodically.
+  void retry_paused(const RequestContext& context);
   /// Evaluates all parked calls.
   void state_replaced(const RequestContext& context);
   /// Ends the calls that have lost a permission.

@@ -13,6 +13,7 @@
 #include "server/calls/replies.h"
 #include "server/requests/long_reads.h"
 #include "server/requests/read_index_batches.h"
+#include "server/requests/wide_writes.h"
 #include "server/state/state_machine.h"
 
 namespace rallypoint::server {
@@ -51,6 +52,7 @@ struct RequestQueues {
       : proposals(self), long_reads(limits, replies) {}
 
   Proposals proposals;
+  WideWrites wide_writes{proposals};
   ReadIndexBatches<WaitingRead> reads;
   Replies replies;
   LongReads long_reads;

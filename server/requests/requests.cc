@@ -230,6 +230,8 @@ void Requests::expire(Instant now, const RaftPosition& at) {
   queues_.proposals.expire(now, [&](const Proposals::Waiter& waiter, bool was_proposed) {
     return write_timed_out(waiter, was_proposed && !RALLY_SERVER_BUG(kUnknownIsUnavailable), now, at);
   });
+  for (const Call& call : queues_.wide_writes.take_expired(now))
+    write_timed_out({call, Proposals::Kind::kV3}, /*was_proposed=*/false, now, at);
   for (const WaitingRead& read : queues_.reads.take_expired(now)) read_timed_out(read, now, at);
   lease_coordinator_.expire(now, at);
   rally_.expire(now, at);
@@ -279,6 +281,7 @@ void Requests::tick(const StateMachine& machine, Instant now, const RaftPosition
   expire(now, at);
   queues_.reads.retry_overdue(now, limits_.retry_after);
   v3_.tick({machine, now, at});
+  rally_.retry_paused({machine, now, at});
 }
 
 void Requests::flush() {

@@ -64,7 +64,10 @@ class Requests {
             const RaftPosition& at);
 
   /// Returns the commands to send to the leader now. They stay in the queue until they are applied.
-  std::vector<Bytes> take_proposals(Instant now) { return queues_.proposals.take(now); }
+  std::vector<Bytes> take_proposals(Instant now) {
+    queues_.wide_writes.propose_if_due(now);
+    return queues_.proposals.take(now);
+  }
   /// Sends all waiting writes, lease questions and agent reports again, because the leader has changed.
   void leader_changed();
 
@@ -103,10 +106,14 @@ class Requests {
   AgentLiveness& agent_liveness() { return agents_; }
   Replies& replies() { return queues_.replies; }
   Proposals& proposals() { return queues_.proposals; }
+  WideWrites& wide_writes() { return queues_.wide_writes; }
+  LongReads& long_reads() { return queues_.long_reads; }
 
   /// True if no call needs a tick before `until`.
   [[nodiscard]] bool is_calm(Instant until) const;
-  [[nodiscard]] size_t writes_waiting() const { return queues_.proposals.waiting(); }
+  [[nodiscard]] size_t writes_waiting() const {
+    return queues_.proposals.waiting() + queues_.wide_writes.waiting();
+  }
   [[nodiscard]] size_t watchers() const { return v2_.watchers(); }
 
   // Counts since the start.

@@ -26,10 +26,11 @@ void StoreReplies::add(const RallyCall& call, rendezvous::Answer answer, Instant
     warned_at_ = now;
     log_warning("the worker store refused a request", {{"why", tcpstore::explain_refusal(answer.status)}});
   }
+  Result<Bytes> response = share_and_count(call.call, std::move(answer));
   if (Delay* delay = find_delay(call))
-    delay->replies.emplace_back(call.call, std::move(answer));
+    delay->replies.emplace_back(call.call, std::move(response));
   else
-    send(call.call, std::move(answer), at);
+    send(call.call, std::move(response), at);
 }
 
 StoreReplies::Delay* StoreReplies::find_delay(const RallyCall& call) {
@@ -53,10 +54,15 @@ void StoreReplies::expire(Instant now, const RaftPosition& at) {
   }
 }
 
-void StoreReplies::send(Call call, rendezvous::Answer answer, const RaftPosition& at) {
-  if (!answer.status.is_ok()) return replies_.fail(call, std::move(answer.status), at);
+Result<Bytes> StoreReplies::share_and_count(const Call& call, rendezvous::Answer answer) {
+  RALLY_RETURN_IF_ERROR(answer.status);
   if (last_response_.view() != answer.response) last_response_ = Bytes(std::move(answer.response));
-  replies_.add(call, Bytes(last_response_));
+  return unsent_.count(call, last_response_);
+}
+
+void StoreReplies::send(Call call, Result<Bytes> response, const RaftPosition& at) {
+  if (!response.is_ok()) return replies_.fail(call, response.status(), at);
+  replies_.add(call, std::move(*response));
 }
 
 }  // namespace rallypoint::server

@@ -17,12 +17,21 @@
 #include "rendezvous/worker_store.h"
 #include "server/api/api.h"
 #include "server/calls/replies.h"
+#include "server/requests/output_budget.h"
 
 namespace rallypoint::server {
 
 class StoreReplies {
  public:
-  explicit StoreReplies(Replies& replies) : replies_(replies) {}
+  /// The limit is only per connection, so that no client can stop the workers of others.
+  StoreReplies(Replies& replies, size_t connection_bytes_max)
+      : replies_(replies),
+        unsent_(
+            {.connection_bytes_max = connection_bytes_max, .total_bytes_max = SIZE_MAX, .reserve_bytes = 0}) {
+  }
+
+  /// False while the connection has too many bytes in replies that are delayed or unread.
+  [[nodiscard]] bool has_room(const Call& call) const { return unsent_.has_room(call); }
 
   /// Begins a delay for each run with a new revocation. Must be called between a change of the store and
   /// add().
@@ -41,13 +50,15 @@ class StoreReplies {
     Instant noticed;
     /// Set at the first later reading of the clock, because `noticed` may have been read before the commit.
     std::optional<Instant> until;
-    std::vector<std::pair<Call, rendezvous::Answer>> replies;
+    std::vector<std::pair<Call, Result<Bytes>>> replies;
   };
 
   Delay* find_delay(const RallyCall& call);
-  void send(Call call, rendezvous::Answer answer, const RaftPosition& at);
+  Result<Bytes> share_and_count(const Call& call, rendezvous::Answer answer);
+  void send(Call call, Result<Bytes> response, const RaftPosition& at);
 
   Replies& replies_;
+  OutputBudget unsent_;
   uint64_t revocations_seen_ = 0;
   std::deque<Delay> delays_;  ///< oldest first
   Bytes last_response_;       ///< until the next expire(); ranks that read one large value share its memory

@@ -34,10 +34,15 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
   body->set_request(write.message.data(), write.message.size());
   if (!write.secret.empty()) body->set_secret(write.secret);
   WriteKey{write.idempotency_key, write.session.answered_below, write.session.first_sent}.put_into(*body);
+  const bool is_wide =
+      write.temporary_key.empty() && WideWrites::is_wide(write, context.machine.v3().keyspace());
   if (is_physical_compaction(write)) physical_compactions_.insert(call_key(write.call));
   if (!write.temporary_key.empty()) temporary_keys_[call_key(write.call)] = std::move(write.temporary_key);
   if (write.session.answered_below != 0) deadline = std::min(deadline, context.now + kSessionWriteTimeoutMax);
-  queues_.proposals.add(write.call, Proposals::Kind::kV3, command.SerializeAsString(), deadline);
+  if (!is_wide)
+    queues_.proposals.add(write.call, Proposals::Kind::kV3, command.SerializeAsString(), deadline);
+  else if (!queues_.wide_writes.add(write.call, command.SerializeAsString(), deadline, context.now))
+    fail_write(write.call, Status::resource_exhausted("etcdserver: too many requests"), context.at);
 }
 
 void V3Writes::write_applied(Call call, mvcc::Outcome outcome, const RequestContext& context) {
@@ -85,6 +90,7 @@ void V3Writes::fail_write(Call call, Status status, const RaftPosition& at) {
 }
 
 void V3Writes::cancel(Call call) {
+  queues_.wide_writes.cancel(call);
   if (queues_.proposals.has(call, Proposals::Kind::kV3)) abandoned_.insert(call_key(call));
   physical_compactions_.erase(call_key(call));
   compaction_answers_.erase(call_key(call));

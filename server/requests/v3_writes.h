@@ -1,6 +1,6 @@
 // V3Writes: the v3 writes of this member from their proposal until their answer, and the storage quota.
 //
-// A large answer is built in slices by LongReads.
+// A large answer is built in slices by LongReads. A write that visits many keys first waits in WideWrites.
 // Most writes need no state here. There are two exceptions:
 //   - A write with a temporary key, such as a place in a lock's queue. If its client leaves before it is
 //   applied, the

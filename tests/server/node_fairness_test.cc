@@ -6,7 +6,9 @@
 #include <string>
 #include <vector>
 
+#include "rendezvous/store.pb.h"
 #include "server/api/v2_json.h"
+#include "server/requests/step_pause.h"
 #include "tests/server/node_loop_support.h"
 
 namespace rallypoint::server {
@@ -64,6 +66,9 @@ class NodeFairness : public testing::Test {
   template <class Message>
   uint64_t read(const Message& message, V3Read::Kind kind = V3Read::Kind::kRange) {
     return node.ask(V3Read{{}, kind, std::make_unique<Message>(message), true, {}});
+  }
+  uint64_t call(rendezvous::Kind kind, const google::protobuf::Message& message, bool is_write = false) {
+    return node.ask(RallyCall{{}, kind, Bytes(message.SerializeAsString()), is_write, {}});
   }
   void use_same_connection() { node.tokens += (1 << 20) - 1; }
   template <class T>
@@ -233,6 +238,136 @@ TEST_F(NodeFairness, ASlowRangeStreamDelaysCompactionByAMinuteAtMost) {
   ASSERT_FALSE(read_part_after(Duration::seconds(40)));
   EXPECT_EQ(std::get<Status>(last_reply(stream).body).code(), Code::kOutOfRange);
   EXPECT_FALSE(keyspace.has_rows_to_delete());
+}
+
+TEST_F(NodeFairness, GetsOfTheWorkerStoreWaitUntilTheirOwnClientHasRead) {
+  v1::StoreRequest request;
+  request.set_run("job");
+  request.set_operation(v1::STORE_SET);
+  request.add_keys("k");
+  request.add_values(std::string(kValueBytes, 'v'));
+  wait_for(call(rendezvous::Kind::kStoreCall, request, true));
+  request.set_operation(v1::STORE_GET);
+  request.clear_values();
+  for (int i = 0; i < 50; ++i) use_same_connection(), call(rendezvous::Kind::kStoreCall, request);
+  wait_for(call(rendezvous::Kind::kStoreCall, request));
+  EXPECT_EQ(read_all_expecting_at_most(kTotalBytes / 3 + 2 * kValueBytes), 51U);
+}
+
+TEST_F(NodeFairness, ALargeListingDelaysOnlyTheNextOneOfItsConnection) {
+  v1::SubmitRequest job;
+  job.set_job("job");
+  wait_for(call(rendezvous::Kind::kSubmit, job, true));
+  v1::SetParamRequest param;
+  param.set_job("job");
+  param.set_name("large");
+  for (int i = 0; i < 60'000; ++i) *param.mutable_value() += std::to_string(i);
+  wait_for(call(rendezvous::Kind::kSetParam, param, true));
+  v1::ListParamsRequest request;
+  request.set_job("job");
+  cluster.clock.look = Duration::millis(50);
+  const uint64_t first = call(rendezvous::Kind::kListParams, request);
+  cluster.step();
+  cluster.clock.look = {};
+  wait_for(first);
+  v1::ListParamsResponse listed;
+  ASSERT_TRUE(listed.ParseFromString(std::get<Bytes>(last_reply(first).body).to_string()));
+  EXPECT_TRUE(listed.params(0).value() == param.value());
+  node.answers.by_token.clear();
+  use_same_connection();
+  const uint64_t second = call(rendezvous::Kind::kListParams, request);
+  wait_for(call(rendezvous::Kind::kListParams, request));
+  EXPECT_FALSE(node.answered(second));
+  wait_for(second);
+}
+
+class WideWritesOfANode : public NodeFairness {
+ protected:
+  WideWritesOfANode() { fill(WideWrites::kNarrowKeysMax + 1, 1); }
+  /// The tombstones keep each further delete wide.
+  uint64_t erase(Duration timeout = Duration::seconds(60), const std::string& end = "l") {
+    etcdserverpb::DeleteRangeRequest request;
+    request.set_key("k");
+    request.set_range_end(end);
+    V3Write write{{}, V3WriteKind::kDeleteRange, Bytes(request.SerializeAsString()), {}, {}};
+    write.timeout = timeout;
+    return node.ask(std::move(write));
+  }
+  void begin_longest_pause() {
+    cluster.clock.look = Duration::millis(30);
+    wait_for(erase());
+    cluster.clock.look = {};
+  }
+  Code code_of(uint64_t token) {
+    wait_for(token);
+    const auto* status = std::get_if<Status>(&last_reply(token).body);
+    return status != nullptr ? status->code() : Code::kOk;
+  }
+};
+
+TEST_F(WideWritesOfANode, ThePauseHoldsForAllConnectionsAndNotForNarrowWrites) {
+  begin_longest_pause();
+  etcdserverpb::TxnRequest txn;
+  auto& compare = *txn.add_failure()->mutable_request_txn()->add_compare();
+  compare.set_key("k");
+  compare.set_range_end("l");
+  const uint64_t nested = node.ask(V3Write{{}, V3WriteKind::kTxn, Bytes(txn.SerializeAsString()), {}, {}});
+  const uint64_t wide = erase();
+  wait_for(erase(Duration::seconds(60), "k2"));
+  cluster.run(Duration::millis(100));
+  EXPECT_FALSE(node.answered(nested) || node.answered(wide));
+  cluster.run(kStepPauseMax);
+  EXPECT_TRUE(node.answered(nested) && node.answered(wide));
+}
+
+TEST_F(WideWritesOfANode, AWriteWithLittleTimeSkipsThePauseAndLaterOnesDoNot) {
+  begin_longest_pause();
+  EXPECT_EQ(code_of(erase(Duration::millis(200))), Code::kOk);
+  begin_longest_pause();
+  const uint64_t later = erase();
+  cluster.run(Duration::millis(100));
+  EXPECT_FALSE(node.answered(later));
+}
+
+TEST_F(WideWritesOfANode, ConnectionsTakeTurns) {
+  const uint64_t first = erase();
+  for (int i = 0; i < 10; ++i) use_same_connection(), erase();
+  const uint64_t last = node.tokens;
+  wait_for(erase());
+  EXPECT_TRUE(node.answered(first));
+  EXPECT_FALSE(node.answered(last));
+  EXPECT_EQ(code_of(last), Code::kOk);
+}
+
+TEST_F(WideWritesOfANode, WritesThatEndWhileTheyWaitAreNotExecuted) {
+  node.disk_holds = true;
+  erase(Duration::millis(100));
+  cluster.step();
+  tell<CancelCall>(erase());
+  EXPECT_EQ(code_of(erase(Duration::millis(30))), Code::kUnavailable);
+  cluster.run(Duration::millis(100));  // The first one times out too, which must not block later ones.
+  node.disk_holds = false;
+  EXPECT_EQ(code_of(erase()), Code::kOk);
+  EXPECT_EQ(node.loop->machine().v3().keyspace().counts().deletes, 2U);
+}
+
+TEST(WideWrites, AConnectionThatHasFilledItsQueueDoesNotKeepOthersOut) {
+  Proposals proposals{NodeId(1)};
+  WideWrites writes(proposals);
+  const Call first{nullptr, 1}, same_connection{nullptr, 1 + (1 << 20)}, other{nullptr, 2};
+  EXPECT_TRUE(writes.add(first, std::string(WideWrites::kConnectionBytesMax, 'w'), {}, {}));
+  EXPECT_FALSE(writes.add(same_connection, "w", {}, {}));
+  EXPECT_TRUE(writes.add(other, "w", {}, {}));
+  writes.cancel(first);
+  EXPECT_TRUE(writes.add(same_connection, "w", {}, {}));
+}
+
+TEST(Proposals, WritesThatHaveEndedAreNotKeptBehindAnOpenOne) {
+  Proposals proposals{NodeId(1)};
+  proposals.add({}, Proposals::Kind::kV3, "open", Instant{100});
+  for (int i = 0; i < 1000; ++i) proposals.add({}, Proposals::Kind::kV3, "late", Instant{1});
+  proposals.expire(Instant{1}, [](const Proposals::Waiter&, bool) { return false; });
+  EXPECT_EQ(proposals.waiting(), 1U);
 }
 
 class RepeatedProposals : public testing::Test {

@@ -1,0 +1,120 @@
+#include "server/requests/wide_writes.h"
+
+#include <utility>
+
+#include "server/requests/step_pause.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// What a waiting write takes in memory besides its command.
+constexpr size_t kWideWriteOverhead = 512;
+
+/// Adds up what the compares and deletes of a write visit, and stops as soon as the write is wide.
+struct WriteWidth {
+  const mvcc::Keyspace& keyspace;
+  mvcc::Keyspace::Cost total = {};
+
+  [[nodiscard]] bool is_wide() const {
+    return total.keys > WideWrites::kNarrowKeysMax || total.bytes > WideWrites::kNarrowBytesMax;
+  }
+  void add(const std::string& key, const std::string& range_end, bool reads_values) {
+    if (is_wide() || (range_end.empty() && !reads_values)) return;
+    etcdserverpb::RangeRequest range;
+    range.set_key(key);
+    range.set_range_end(range_end);
+    range.set_count_only(!reads_values);
+    const auto cost = keyspace.cost_of(range, WideWrites::kNarrowKeysMax - total.keys);
+    total.keys += cost.keys;
+    total.bytes += cost.bytes;
+  }
+  void add(const etcdserverpb::DeleteRangeRequest& request) {
+    add(request.key(), request.range_end(), false);
+  }
+  void add(const etcdserverpb::TxnRequest& txn) {
+    for (const etcdserverpb::Compare& compare : txn.compare())
+      add(compare.key(), compare.range_end(), compare.target() == etcdserverpb::Compare::VALUE);
+    for (const auto* branch : {&txn.success(), &txn.failure()}) {
+      for (const etcdserverpb::RequestOp& operation : *branch) {
+        if (operation.has_request_delete_range()) add(operation.request_delete_range());
+        if (operation.has_request_txn()) add(operation.request_txn());
+      }
+    }
+  }
+  template <class Message>
+  void add_encoded(const Bytes& bytes) {
+    if (Message message; message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) add(message);
+  }
+};
+
+}  // namespace
+
+bool WideWrites::is_wide(const V3Write& write, const mvcc::Keyspace& keyspace) {
+  WriteWidth width{keyspace};
+  if (write.kind == V3WriteKind::kTxn) width.add_encoded<etcdserverpb::TxnRequest>(write.message);
+  if (write.kind == V3WriteKind::kDeleteRange)
+    width.add_encoded<etcdserverpb::DeleteRangeRequest>(write.message);
+  return width.is_wide();
+}
+
+bool WideWrites::add(const Call& call, std::string command, Instant deadline, Instant now) {
+  if (bytes_ >= kBytesMax) return false;
+  Client& client = clients_[connection_of(call)];
+  if (client.bytes >= kConnectionBytesMax) return false;
+  client.bytes += command.size() + kWideWriteOverhead;
+  bytes_ += command.size() + kWideWriteOverhead;
+  const Instant urgent_at = now + Duration::micros((deadline - now).us / 2);
+  client.numbers.insert(writes_.add({call, std::move(command), urgent_at, deadline}));
+  return true;
+}
+
+WideWrites::Write WideWrites::remove(WaitingCalls<Write>::Iterator it) {
+  const auto client = clients_.find(connection_of(it->second.call));
+  const size_t bytes = it->second.command.size() + kWideWriteOverhead;
+  bytes_ -= bytes;
+  client->second.bytes -= bytes;
+  client->second.numbers.erase(it->first);
+  if (client->second.numbers.empty()) clients_.erase(client);
+  if (it->second.is_urgent) --urgent_writes_;
+  return writes_.take(it);
+}
+
+void WideWrites::cancel(const Call& call) {
+  if (const auto it = writes_.find_call(call); it != writes_.end()) remove(it);
+}
+
+std::vector<Call> WideWrites::take_expired(Instant now) {
+  std::vector<Call> expired;
+  for (auto it = writes_.find_expired(now); it != writes_.end(); it = writes_.find_expired(now)) {
+    if (std::exchange(it->second.is_urgent, true)) {
+      expired.push_back(remove(it).call);
+    } else {
+      ++urgent_writes_;
+      writes_.set_deadline(it, it->second.fails_at);
+    }
+  }
+  return expired;
+}
+
+bool WideWrites::is_due(Instant now) {
+  if (writes_.empty() || (now < paused_until_ && urgent_writes_ == 0)) return false;
+  return !proposed_ || !proposals_.has(*proposed_, Proposals::Kind::kV3);
+}
+
+void WideWrites::propose_if_due(Instant now) {
+  if (!is_due(now)) return;
+  auto client = clients_.upper_bound(last_served_);
+  if (client == clients_.end()) client = clients_.begin();
+  last_served_ = client->first;
+  Write write = remove(writes_.find(*client->second.numbers.begin()));
+  proposed_ = write.call;
+  proposals_.add(write.call, Proposals::Kind::kV3, std::move(write.command), write.fails_at);
+}
+
+void WideWrites::on_applied(Instant from, Instant to) {
+  if (!proposed_ || proposals_.has(*proposed_, Proposals::Kind::kV3)) return;
+  proposed_.reset();
+  paused_until_ = to + pause_after_step(to - from);
+}
+
+}  // namespace rallypoint::server

@@ -1,0 +1,75 @@
+// WideWrites: the v3 writes whose compares or deletes visit many keys, until they are proposed.
+//
+// Every member applies such a write in one step, and all its clients wait meanwhile. So a member proposes one
+// at a time and pauses after each (server/requests/step_pause.h). Connections take turns, and share the
+// pause, so a client gains nothing by reconnecting. The pause does not depend on other activity, because the
+// clients of other members are not visible here. There are no pauses while a write has used half of its time.
+//
+// Owned by the node loop, single-threaded.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <set>
+#include <string>
+#include <vector>
+
+#include "server/calls/proposals.h"
+#include "server/requests/output_budget.h"
+#include "storage/mvcc/keyspace.h"
+
+namespace rallypoint::server {
+
+class WideWrites {
+ public:
+  /// A write is wide if it visits more keys, or compares more bytes of stored values.
+  static constexpr size_t kNarrowKeysMax = 1024;
+  static constexpr size_t kNarrowBytesMax = size_t{4} << 20;
+  /// Of the writes that wait here. Beyond: add() refuses.
+  static constexpr size_t kConnectionBytesMax = size_t{16} << 20;
+  static constexpr size_t kBytesMax = size_t{128} << 20;
+
+  /// An estimate by the present state. It counts both branches of a transaction.
+  [[nodiscard]] static bool is_wide(const V3Write& write, const mvcc::Keyspace& keyspace);
+
+  explicit WideWrites(Proposals& proposals) : proposals_(proposals) {}
+
+  /// Returns false if too many writes wait.
+  [[nodiscard]] bool add(const Call& call, std::string command, Instant deadline, Instant now);
+  /// Drops the write unless it has been proposed. Unknown calls are ignored.
+  void cancel(const Call& call);
+  /// Removes the writes whose deadline has passed. They have not been proposed.
+  std::vector<Call> take_expired(Instant now);
+  /// Proposes the next write if its time has come. Call this in every turn.
+  void propose_if_due(Instant now);
+  [[nodiscard]] bool is_due(Instant now);
+  /// Entries were applied during this time, and their writes have left Proposals.
+  void on_applied(Instant from, Instant to);
+  [[nodiscard]] size_t waiting() const { return writes_.size(); }
+
+ private:
+  struct Write {
+    Call call;
+    std::string command;
+    Instant deadline;  ///< when it becomes urgent, and after that `fails_at`
+    Instant fails_at;
+    bool is_urgent = false;
+  };
+  struct Client {
+    std::set<uint64_t> numbers;  ///< in writes_; never empty
+    size_t bytes = 0;
+  };
+  Write remove(WaitingCalls<Write>::Iterator it);
+
+  Proposals& proposals_;
+  WaitingCalls<Write> writes_;
+  std::map<ConnectionKey, Client> clients_;
+  ConnectionKey last_served_;
+  std::optional<Call> proposed_;  ///< until it has been applied
+  Instant paused_until_;
+  size_t bytes_ = 0;
+  size_t urgent_writes_ = 0;
+};
+
+}  // namespace rallypoint::server
