@@ -16,6 +16,7 @@ from grpc_client import WINDOW_MAX, field
 DATA, HEADERS, RESET, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
 END_STREAM, END_HEADERS = 1, 4
 PUT, RANGE, WATCH = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range", "/etcdserverpb.Watch/Watch"
+TXN, RENEW, STORE = "/etcdserverpb.KV/Txn", "/etcdserverpb.Lease/LeaseKeepAlive", "/rallypoint.v1.Store/Call"
 
 
 @dataclass(frozen=True)
@@ -51,11 +52,11 @@ class Frames:
     def send(self, frames: bytes) -> None:
         self.socket.sendall(frames)
 
-    def call(self, path: str, message: bytes, timeout: str = "1H") -> bytes:
+    def call(self, path: str, message: bytes, timeout: str = "1H", copies: int = 1) -> bytes:
         self.stream += 2
         fields = {":method": "POST", ":path": path, "content-type": "application/grpc", "grpc-timeout": timeout}
         head = "".join(f"\0{len(name):c}{name}{len(value):c}{value}" for name, value in fields.items())
-        body = struct.pack(">BI", 0, len(message)) + message
+        body = (struct.pack(">BI", 0, len(message)) + message) * copies
         return frame(HEADERS, END_HEADERS, self.stream, head.encode()) + frame(DATA, END_STREAM, self.stream, body)
 
     def cancel(self) -> bytes:
@@ -186,11 +187,34 @@ def waiting_writes(target: Target) -> Iterator[None]:
     return never_read(target, 1000, PUT, field(1, "waiting") + field(2, bytes(10_000)))
 
 
+def large_deletes(target: Target) -> Iterator[None]:
+    """Four deletes at a time. The first finds 20,000 keys, and the others visit their tombstones."""
+    return repeat(target, 4, "/etcdserverpb.KV/DeleteRange", prefix("deleted"))
+
+
+def packed_renewals(target: Target) -> Iterator[None]:
+    client = Frames(target.port)
+    while True:
+        client.send(client.call(RENEW, field(1, 8), copies=len(target.times(2000))))
+        client.wait_for_end()
+        yield
+
+
+def unread_store_gets(target: Target) -> Iterator[None]:
+    client = Frames(target.port, window=65535)
+    gets = (field(1, "job") + field(3, 2) + field(4, str(i % 2)) for i in target.times(1000))
+    client.send(b"".join(client.call(STORE, get) for get in gets))
+    yield
+    while True:
+        client.next()
+
+
+ALL_EXIST = field(1, field(1, 1) + field(3, "small/") + field(64, "small0"))
 ONE_PUT = field(2, field(2, field(1, "small/0") + field(2, "v")))
 COUNT_ALL = field(2, field(1, prefix("small") + field(9, 1)))
 KINDS: dict[str, Callable[[Target], Iterator[None]]] = {
-    "counting-txns": lambda target: repeat(target, 4, "/etcdserverpb.KV/Txn", COUNT_ALL * 128),
-    "writing-txns": lambda target: repeat(target, 4, "/etcdserverpb.KV/Txn", ONE_PUT + COUNT_ALL * 127),
+    "counting-txns": lambda target: repeat(target, 4, TXN, COUNT_ALL * 128),
+    "writing-txns": lambda target: repeat(target, 4, TXN, ONE_PUT + COUNT_ALL * 127),
     "half-sent-requests": half_sent_requests,
     "rejected-json": rejected_json,
     "v2-directories": lambda target: repeat_http(target, 30, "GET /v2/keys/directory", 200),
@@ -207,6 +231,11 @@ KINDS: dict[str, Callable[[Target], Iterator[None]]] = {
     "unread-gets": lambda target: never_read(target, 1000, RANGE, field(1, "megabyte")),
     "unread-range-streams": lambda target: never_read(target, 300, RANGE + "Stream", prefix("large")),
     "pinging-reader": pinging_reader,
+    "packed-renewals": packed_renewals,
+    "unread-store-gets": unread_store_gets,
+    "wide-compares": lambda target: repeat(target, 4, TXN, ALL_EXIST + ONE_PUT),
+    "large-deletes": large_deletes,
+    "large-listings": lambda target: repeat(target, 4, "/rallypoint.v1.Jobs/ListParams", field(1, "job")),
 }
 # These run while the followers are stopped.
 WITHOUT_QUORUM = {"no-quorum-reads": cancelled_reads, "no-quorum-writes": waiting_writes}

@@ -5,12 +5,16 @@
     tests/bench/fairness.py --scale 0.1 large-ranges # a tenth of the data and of the abusive calls
 
 The ordinary clients put, watch, get, list 50 keys and renew a lease, 200 times a second; four agents rest in a round.
-A stall counts for every call that was due during it. Their p99 beside an abusive client is compared with their p99
-in all pauses between the abusive clients. The abusive client has the lowest priority, as if it had its own machine.
+A stall counts for every call that was due during it. Periods without and with the abusive client alternate. Each pair
+gives a ratio of their p99, and the median counts. The pairs of a kind are spread over the run, so that a slow phase of
+the machine meets only one. The abusive client has the lowest priority, as if it had its own machine.
 The store holds 200,000 small keys, 120 MB of history of 3,000 large keys, and a v2 directory of 100,000 keys.
 For the kinds "no-quorum-*" the followers are stopped, so the ordinary clients only make serializable reads.
-The exit status is 1 if a row has a remark in capitals or an agent was stopped. "work" counts what the abusive client
-has finished.
+The exit status is 1 if a row has a remark in capitals or an agent was stopped.
+
+Columns: "alone" is the p99 in ms, "late" the share of calls that took more than twice as long, and "max" the slowest
+call. "disk" is the slowest fdatasync of a separate process: if it is near "max", the disk was the cause. To measure
+without the disk, set TMPDIR=/dev/shm. "work" counts what the abusive client has finished.
 """
 
 import argparse
@@ -22,27 +26,42 @@ import os
 import pathlib
 import re
 import socket
+import statistics
 import sys
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
-from abusive_clients import DATA, KINDS, PUT, RANGE, WATCH, WITHOUT_QUORUM, Frames, Target, prefix
+from abusive_clients import DATA, KINDS, PUT, RANGE, RENEW, STORE, TXN, WATCH, WITHOUT_QUORUM, Frames, Target, prefix
 from cluster import Cluster, Node, find_release
 from grpc_client import GrpcConnection, field
 from own_agents import OwnAgent
 from v3 import V3
 
 INTERVAL_S = 0.005
+SETTLE_S = 0.25
 GROWTH_MIB_MAX = 256
-Times = dict[str, list[float]]
+
+
+def put_small_keys(client: GrpcConnection, directory: str, count: int) -> None:
+    for first in range(0, count, 125):
+        puts = (field(2, field(2, field(1, f"{directory}/{first + i}") + field(2, "v"))) for i in range(125))
+        client.unary(TXN, b"".join(puts))
+
+
+def fill_job(client: GrpcConnection, scale: float) -> None:
+    job = field(1, "job")
+    client.unary("/rallypoint.v1.Jobs/Submit", job)
+    for i in range(int(300 * scale)):
+        client.unary("/rallypoint.v1.Jobs/SetParam", job + field(2, str(i)) + field(3, bytes(100_000)))
+    for key in "01":
+        client.unary(STORE, job + field(3, 1) + field(4, key) + field(5, os.urandom(1_000_000)))
 
 
 def fill(leader: Node, scale: float) -> Target:
     client = GrpcConnection(leader.client_port)
-    for first in range(0, int(200_000 * scale), 125):
-        puts = (field(2, field(2, field(1, f"small/{first + i}") + field(2, "v"))) for i in range(125))
-        client.unary("/etcdserverpb.KV/Txn", b"".join(puts))
+    put_small_keys(client, "small", int(200_000 * scale))
     client.unary(PUT, field(1, "megabyte") + field(2, bytes(1_000_000)))
     for i in range(50):
         client.unary(PUT, field(1, f"listed/{i}") + field(2, bytes(500)))
@@ -51,12 +70,14 @@ def fill(leader: Node, scale: float) -> Target:
     for first in range(0, 4 * keys, 20):
         values = (field(1, f"large/{(first + i) % keys}") + field(2, os.urandom(10_000)) for i in range(20))
         assert all(client.finish(call).status == 0 for call in [client.start(PUT, value) for value in values])
+    revisions = range(begin, V3(leader).revision() + 1)
+    fill_job(client, scale)
     writers = [socket.create_connection(("127.0.0.1", leader.client_port)) for _ in range(100)]
     for first in range(0, int(100_000 * scale), len(writers)):
         for i, writer in enumerate(writers):
             writer.sendall(b"PUT /v2/keys/directory/%d?value=v HTTP/1.1\r\nHost: a\r\n\r\n" % (first + i))
         assert all(writer.recv(4096).startswith(b"HTTP/1.1 201") for writer in writers)
-    return Target(leader.client_port, scale, range(begin, V3(leader).revision() + 1))
+    return Target(leader.client_port, scale, revisions)
 
 
 class OrdinaryClients:
@@ -77,25 +98,26 @@ class OrdinaryClients:
         self.caller.wait_for_end()
         assert self.caller.received != before, f"{path} failed"
 
-    def measure(self, seconds: float) -> Times:
-        times: Times = collections.defaultdict(list)
+    def measure(self, seconds: float) -> list[float]:
+        """Returns the times of all calls in ms, in ascending order."""
+        times: list[float] = []
 
-        def record(name: str, began: float, step: Callable[[], None]) -> None:
+        def record(began: float, step: Callable[[], None]) -> None:
             step()
             took = time.monotonic() - began
-            times[name] += [took - missed * INTERVAL_S for missed in range(max(1, int(took / INTERVAL_S)))]
+            times.extend(1000 * (took - missed * INTERVAL_S) for missed in range(max(1, int(took / INTERVAL_S))))
 
         consistency = b"" if self.has_quorum else field(7, 1)
         end = time.monotonic() + seconds
         while (began := time.monotonic()) < end:
             if self.has_quorum:
-                record("put", began, lambda: self.call(PUT, field(1, "ordinary") + field(2, bytes(256))))
-                record("watch", began, self.wait_for_event)
-                record("lease", time.monotonic(), lambda: self.call("/etcdserverpb.Lease/LeaseKeepAlive", field(1, 7)))
-            record("get", time.monotonic(), lambda: self.call(RANGE, field(1, "ordinary") + consistency))
-            record("list", time.monotonic(), lambda: self.call(RANGE, prefix("listed") + consistency))
+                record(began, lambda: self.call(PUT, field(1, "ordinary") + field(2, bytes(256))))
+                record(began, self.wait_for_event)
+                record(time.monotonic(), lambda: self.call(RENEW, field(1, 7)))
+            record(time.monotonic(), lambda: self.call(RANGE, field(1, "ordinary") + consistency))
+            record(time.monotonic(), lambda: self.call(RANGE, prefix("listed") + consistency))
             time.sleep(max(0, began + INTERVAL_S - time.monotonic()))
-        return times
+        return sorted(times)
 
 
 def abuse(kind: str, target: Target, done: ctypes.c_long) -> None:
@@ -112,49 +134,103 @@ def take_peak_mib(node: Node) -> int:
     return peak
 
 
-def p99_ms(times: Times) -> dict[str, float]:
-    pooled = {"all": [took for each in times.values() for took in each], **times}
-    return {name: 1000 * sorted(each)[len(each) * 99 // 100] for name, each in pooled.items()}
+def p99(ascending: list[float]) -> float:
+    return ascending[len(ascending) * 99 // 100]
 
 
-def run(clients: OrdinaryClients, leader: Node, target: Target, kinds: list[str], seconds: float) -> bool:
-    if not kinds:
-        return True
-    rows = []
-    alone: Times = collections.defaultdict(list)
-    for kind in kinds:
-        clients.measure(seconds / 4)  # The member finishes what the last client has left.
-        for name, times in clients.measure(seconds / 2).items():
-            alone[name] += times
+class DiskProbe:
+    """A process that syncs a file of its own 50 times a second."""
+
+    def __init__(self, folder: pathlib.Path) -> None:
+        self.slowest_s = multiprocessing.RawValue(ctypes.c_double)
+        multiprocessing.Process(target=self.run, args=(folder / "probe",), daemon=True).start()
+
+    def run(self, path: pathlib.Path) -> None:
+        file = os.open(path, os.O_CREAT | os.O_WRONLY)
+        while True:
+            began = time.monotonic()
+            os.pwrite(file, bytes(4096), 0)
+            os.fdatasync(file)
+            self.slowest_s.value = max(self.slowest_s.value, time.monotonic() - began)
+            time.sleep(0.02)
+
+
+@dataclass(frozen=True)
+class Pair:
+    """A period without the abusive client, and one with it."""
+
+    alone_p99_ms: float
+    beside_ms: list[float]
+    disk_ms: float
+    growth_mib: int
+    cpu: float
+    work: int
+    remarks: set[str]
+
+
+def report(kind: str, pairs: list[Pair]) -> bool:
+    ratios = [p99(pair.beside_ms) / pair.alone_p99_ms for pair in pairs]
+    ratio = statistics.median(ratios)
+    late = statistics.fmean(ms > 2 * pair.alone_p99_ms for pair in pairs for ms in pair.beside_ms)
+    slowest = max(pairs, key=lambda pair: pair.beside_ms[-1])
+    remarks = {remark for pair in pairs for remark in pair.remarks} | ({"TOO SLOW"} if ratio > 2 else set())
+    print(
+        f"{kind:22}{ratio:6.1f}x{statistics.median(pair.alone_p99_ms for pair in pairs):7.2f}{late:7.1%}"
+        f"{slowest.beside_ms[-1]:7.0f}{slowest.disk_ms:7.0f}{max(pair.growth_mib for pair in pairs):+7}"
+        f"{statistics.fmean(pair.cpu for pair in pairs):7.0%}{sum(pair.work for pair in pairs):7} ",
+        *(f"{each:.1f}" for each in ratios),
+        *sorted(remarks),
+        flush=True,
+    )
+    return not remarks
+
+
+@dataclass(frozen=True)
+class Bench:
+    clients: OrdinaryClients
+    leader: Node
+    target: Target
+    disk: DiskProbe
+    seconds: float
+
+    def measure_pair(self, kind: str) -> Pair:
+        leader = self.leader
+        if kind == "large-deletes":
+            put_small_keys(GrpcConnection(leader.client_port), "deleted", int(20_000 * self.target.scale))
+        self.clients.measure(SETTLE_S)  # The member finishes what the last client has left.
+        alone = p99(self.clients.measure(self.seconds / 2))
         done = multiprocessing.RawValue(ctypes.c_long)
-        abuser = multiprocessing.Process(target=abuse, args=(kind, target, done), daemon=True)
+        abuser = multiprocessing.Process(target=abuse, args=(kind, self.target, done), daemon=True)
         take_peak_mib(leader)
         memory, cpu, term = take_peak_mib(leader), leader.cpu_seconds(), V3(leader).term()
+        self.disk.slowest_s.value = 0
         abuser.start()
-        beside = p99_ms(clients.measure(seconds))
-        peak = take_peak_mib(leader)
-        notes = f"{peak:9}{peak - memory:+7}{(leader.cpu_seconds() - cpu) / seconds:6.0%}{done.value:8}"
-        notes += "" if abuser.is_alive() else "  CUT OFF"
-        notes += "" if peak - memory <= GROWTH_MIB_MAX else "  TOO MUCH MEMORY"
+        beside = self.clients.measure(self.seconds)
+        growth, cpu = take_peak_mib(leader) - memory, (leader.cpu_seconds() - cpu) / self.seconds
+        faults = {"CUT OFF": not abuser.is_alive(), "TOO MUCH MEMORY": growth > GROWTH_MIB_MAX}
         abuser.kill()
         abuser.join()
-        rows.append((kind, beside, notes + ("" if V3(leader).term() == term else "  NEW LEADER")))
-    usual = p99_ms(alone)
-    print(f"{'p99':22}" + "".join(f"{name:>8}" for name in usual) + " peak MiB growth   CPU    work")
-    print(f"{'alone, in ms':22}" + "".join(f"{ms:8.2f}" for ms in usual.values()))
-    passed = True
-    for kind, beside, notes in rows:
-        notes += "" if beside["all"] <= 2 * usual["all"] else "  TOO SLOW"
-        passed &= not notes.isupper()
-        print(f"{kind:22}" + "".join(f"{beside[name] / ms:7.1f}x" for name, ms in usual.items()) + notes)
-    return passed
+        faults["NEW LEADER"] = V3(leader).term() != term
+        remarks = {remark for remark, happened in faults.items() if happened}
+        return Pair(alone, beside, 1000 * self.disk.slowest_s.value, growth, cpu, done.value, remarks)
+
+    def run(self, kinds: list[str], pairs: int) -> bool:
+        results = collections.defaultdict(list)
+        for kind in kinds * pairs:
+            results[kind].append(self.measure_pair(kind))
+        if kinds:
+            columns = ("p99", "alone", "late", "max", "disk", "MiB", "CPU", "work")
+            print(" " * 22 + "".join(f"{name:>7}" for name in columns) + "  p99 of each pair")
+        passed = [report(kind, measured) for kind, measured in results.items()]
+        return all(passed)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("kinds", nargs="*", default=list(KINDS), help=", ".join(KINDS))
     parser.add_argument("--scale", type=float, default=1, help="of the data and the abusive calls; at most 1")
-    parser.add_argument("--seconds", type=float, default=8, help="for each kind")
+    parser.add_argument("--seconds", type=float, default=1.5, help="of a period with an abusive client")
+    parser.add_argument("--pairs", type=int, default=3, help="of periods, for each kind")
     options = parser.parse_args()
     if unknown := set(options.kinds) - set(KINDS):
         parser.error(f"unknown kinds: {', '.join(unknown)}")
@@ -162,13 +238,15 @@ def main() -> None:
     with Cluster(3, binary=find_release()) as cluster:
         leader = cluster.leader()
         target = fill(leader, options.scale)
+        os.sync()  # Otherwise the kernel writes the data back during the measurement.
         agents = [OwnAgent([leader], "rest", f"node-{i}", 4, 4) for i in range(4)]
         try:
             for agent in agents:
                 agent.wait("joined")
             clients = OrdinaryClients(leader)
             kinds = [kind for kind in options.kinds if kind not in WITHOUT_QUORUM]
-            passed = run(clients, leader, target, kinds, options.seconds)
+            bench = Bench(clients, leader, target, DiskProbe(cluster.base), options.seconds)
+            passed = bench.run(kinds, options.pairs)
             stopped = sum(bool(agent.told("lost") or agent.told("broken")) for agent in agents)
             print("agents that were stopped:", stopped)
         finally:
@@ -178,7 +256,7 @@ def main() -> None:
             follower.pause()
         clients.has_quorum = False
         kinds = [kind for kind in options.kinds if kind in WITHOUT_QUORUM]
-        passed &= run(clients, leader, target, kinds, options.seconds)
+        passed &= bench.run(kinds, options.pairs)
     sys.exit(0 if passed and not stopped else 1)
 
 
