@@ -91,6 +91,7 @@ void DiskFaults::on_stopped(SimNode& node, DiskWork work, const Status& why, boo
   else
     count_error(node, why);
   restart(node);
+  if (!halted && world_.random.chance(1, 4)) node.disk().crash(true);  // The disk is mounted anew.
   // The next start has to load the snapshot, which is the longest kind of recovery.
   if (power && work == DiskWork::kMakeOrLoadSnapshot && world_.random.chance(1, 2))
     node.disk().halt(world_.random.between(1, 16), true);

@@ -117,6 +117,7 @@ void SimNode::start() {
   disk_->begin(DiskWork::kRecovery);
   auto booted = boot();
   if (!booted.is_ok()) return stop(DiskWork::kRecovery, booted.status());
+  durable_log_.recovered(id(), booted->wal->last_index());
   if (!std::exchange(had_power_, true)) world_.leases->time_is_lost();
   world_.trace.say(id(), "starts at applied ", booted->machine->applied().index, ", log to ", booted->wal->last_index());
   process_ = std::make_unique<Process>(*this, world_);
@@ -143,7 +144,10 @@ void SimNode::start_after(Duration delay) {
 
 server::LogLoop::Callbacks SimNode::log_callbacks() {
   server::LogLoop::Callbacks log;
-  log.persisted = [this](raft::WriteNumber number) { post(raft::Persisted{number}); };
+  log.persisted = [this](raft::WriteNumber number) {
+    durable_log_.persisted(number);
+    post(raft::Persisted{number});
+  };
   log.received = [this](const raft::SnapshotMeta& meta) {
     world_.trace.say(id(), "received a snapshot at ", meta.index);
     process_->snapshotter->load(meta), wake_snapshotter();
@@ -177,7 +181,11 @@ server::Snapshotter::Callbacks SimNode::snapshotter_callbacks() {
 }
 
 bool SimNode::write(std::vector<raft::Write>&& writes, bool may_wait) {
-  if (may_wait && disk_stalled_until_ <= world_.now() && world_.random.chance(1, 2) && process_->log->write_now(writes)) return true;
+  for (const raft::Write& write : writes) durable_log_.submitted(write);
+  if (may_wait && disk_stalled_until_ <= world_.now() && world_.random.chance(1, 2) && process_->log->write_now(writes)) {
+    durable_log_.persisted(writes.back().number);
+    return true;
+  }
   for (const raft::Write& write : writes) process_->has_chunk |= write.chunk.has_value();
   process_->log->submit(std::move(writes)), wake_log();
   return false;
@@ -313,6 +321,7 @@ void SimNode::wipe() {
   kill(true);
   disk_ = std::make_unique<Disk>(world_.random.next());
   directory_ = DirectoryId(world_.random.next() | 1);
+  durable_log_ = {};
   founded_ = false;
   wiped_ = true;
   first_membership_.voters.clear();  // as one that joins: nobody votes, as far as it knows

@@ -11,6 +11,7 @@
 #include "server/threads/log_loop.h"
 #include "server/threads/snapshotter.h"
 #include "tests/sim/node/disk.h"
+#include "tests/sim/node/durable_log.h"
 #include "tests/sim/node/member_settings.h"
 #include "tests/sim/node/world.h"
 
@@ -107,6 +108,7 @@ class SimNode {
   int64_t drift_ppm_ = 0;
   Duration clock_offset_;
   std::unique_ptr<Disk> disk_;
+  DurableLog durable_log_;
   DirectoryId directory_;
   bool founded_ = false;
   bool wiped_ = false;
