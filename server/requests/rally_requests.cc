@@ -69,7 +69,9 @@ bool is_lookup(rendezvous::Kind kind) {
 /// answer is lost, or may still reach the log and take one after this call has ended. The log reports the
 /// first case and prevents the second.
 bool is_uncertain_pop(const RallyCall& call, bool is_answer_lost) {
-  if (call.kind != rendezvous::Kind::kStoreCall || call.session.first_sent.us == 0) return false;
+  // Only the client of a session says whether it has sent the call before.
+  const bool is_first_try = call.session.answered_below != 0 && call.session.first_sent.us == 0;
+  if (call.kind != rendezvous::Kind::kStoreCall || is_first_try) return false;
   v1::StoreRequest request;
   return request.ParseFromArray(call.message.data(), static_cast<int>(call.message.size())) &&
          request.operation() == v1::STORE_QUEUE_POP && (request.no_wait() || is_answer_lost) &&

@@ -165,8 +165,10 @@ TEST_F(RallyCalls, ALateFirstTryTakesNothingAfterItsRetryFoundTheQueueEmpty) {
   auto pop = request_of(v1::STORE_QUEUE_POP, {"q"});
   pop.set_no_wait(true);
   EXPECT_EQ(wait_for(node, call_once(node, pop, "s/1", {1, Duration::seconds(1)})), "-");
+  EXPECT_EQ(wait_for(node, call_once(node, pop, "plain")), "-");
   wait_for(node, call(node, request_of(v1::STORE_QUEUE_PUSH, {"q"}, {"a"})));
   EXPECT_EQ(wait_for(node, call_once(node, pop, "s/1", {1, {}})), "-");
+  EXPECT_EQ(wait_for(node, call_once(node, pop, "plain")), "-");
   EXPECT_EQ(wait_for(node, call(node, pop)), "a");
 }
 
