@@ -17,6 +17,11 @@ Duration patience_of(const server::Request& request) {
       request);
 }
 
+template <class... Kinds>
+bool is_one_of(const server::Request& request) {
+  return (std::holds_alternative<Kinds>(request) || ...);
+}
+
 }  // namespace
 
 Result3 judge(const server::Reply* reply) {
@@ -76,12 +81,14 @@ uint64_t ClientPort::call(size_t index, const Make& make, Handler handler) {
   const uint64_t token = next_++;
   world_.counters.add("calls");
   SimNode& node = world_.node(index);
-  if (!node.is_up()) {
+  if (!node.is_up() || is_closed_) {
     world_.scheduler.after(Duration::millis(1), [handler = std::move(handler)] { handler(nullptr); });
     return token;
   }
-  const Open& open = calls_[token] = {index, node.life(), std::move(handler), false};
+  Open& open = calls_[token] = {index, node.life(), std::move(handler), false};
   server::Request request = make({&node.sink(), token, caller_});
+  open.is_v2 = is_one_of<server::V2Write, server::V2Read, server::V2Watch>(request);
+  if (!world_.calm && world_.random.chance(world_.profile.vanish_in_100, 100)) vanish_later(token);
   const Duration patience = patience_of(request);
   const Duration hop = send(open, std::move(request));
   if (patience.us > 0) check_answered(token, world_.now() + hop, Duration::micros(patience.us + patience.us * world_.profile.drift_ppm / 1'000'000));
@@ -96,8 +103,30 @@ void ClientPort::more(uint64_t token, const Make& make) {
 }
 
 void ClientPort::hang_up(uint64_t token) {
-  more(token, [](server::Call call) { return server::CancelCall{call}; });
+  more(token, [&](server::Call call) { return calls_.at(token).is_v2 ? server::Request(server::CancelWatch{call}) : server::CancelCall{call}; });
   calls_.erase(token);
+}
+
+void ClientPort::vanish_later(uint64_t token) {
+  world_.scheduler.after(world_.between({}, Duration::millis(world_.random.chance(2, 3) ? 15 : 500)), [this, token] {
+    const auto it = calls_.find(token);
+    if (it == calls_.end()) return;
+    world_.counters.add("clients vanished in a call");
+    const Handler handler = std::move(it->second.handler);
+    hang_up(token);
+    handler(nullptr);
+  });
+}
+
+void ClientPort::close() {
+  is_closed_ = true;
+  while (!calls_.empty()) hang_up(calls_.begin()->first);
+}
+
+size_t ClientPort::pick_reachable() const {
+  size_t index = world_.random.below(world_.size());
+  for (size_t tries = 0; tries < world_.size() && !world_.node(index).is_up(); ++tries) index = (index + 1) % world_.size();
+  return index;
 }
 
 void ClientPort::reply(size_t index, uint64_t life, server::Reply&& reply) {

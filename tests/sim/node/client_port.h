@@ -1,6 +1,6 @@
 // ClientPort: what stands between simulated clients and the members' node loops in place of sockets: requests and replies
 // take their time, in order per member; a member that is gone breaks all calls that it held. Checks that each call has one answer,
-// and in time.
+// and in time. If the profile says so, some clients vanish in the middle of a call; their handlers see a broken connection.
 #pragma once
 
 #include <functional>
@@ -45,6 +45,10 @@ class ClientPort {
   void more(uint64_t token, const Make& make);
   /// The client goes away: the handler is not called any more.
   void hang_up(uint64_t token);
+  /// All clients go away, and new calls fail.
+  void close();
+  /// Any member that accepts connections, if there is one. A call to another one would count as an unknown outcome.
+  [[nodiscard]] size_t pick_reachable() const;
 
   void reply(size_t node, uint64_t life, server::Reply&& reply);
   void node_gone(size_t node);
@@ -55,7 +59,9 @@ class ClientPort {
     uint64_t life = 0;
     Handler handler;
     bool ended = false;  ///< the last reply is on its way to the client
+    bool is_v2 = false;
   };
+  void vanish_later(uint64_t token);
   Duration send(const Open& open, server::Request request);
   void check_answered(uint64_t token, Instant asked, Duration waits);
   Duration in_order(std::vector<Instant>& last, size_t node);
@@ -64,6 +70,7 @@ class ClientPort {
   std::map<uint64_t, Open> calls_;
   std::vector<Instant> last_in_, last_out_;
   uint64_t next_ = 1;
+  bool is_closed_ = false;
   auth::Caller caller_ = auth::Caller::kAnonymous;
 };
 

@@ -24,7 +24,8 @@ void History::applied(size_t node, const server::StateMachine& machine) {
     Change change;
     change.is_delete = event.is_delete;
     change.key = event.key.to_string();
-    NODE_REQUIRE(change.kv.ParseFromString(event.kv.to_string()), property::kOneHistory, "malformed pair at", event.revision.main);
+    change.encoded = event.kv.to_string();
+    NODE_REQUIRE(event.revision.main <= last() || change.kv.ParseFromString(change.encoded), property::kOneHistory, "malformed pair at", event.revision.main);
     NODE_REQUIRE(event.revision.main >= from && event.revision.main <= revision, property::kOneHistory, "revision", event.revision.main);
     found[static_cast<size_t>(event.revision.main - from)].push_back(std::move(change));
   });
@@ -43,8 +44,10 @@ void History::applied(size_t node, const server::StateMachine& machine) {
 }
 
 void History::check_equal(const Change& ours, const Change& theirs, size_t node) const {
-  NODE_REQUIRE(ours.key == theirs.key && ours.is_delete == theirs.is_delete && ours.kv.SerializeAsString() == theirs.kv.SerializeAsString(),
-              property::kOneHistory, "node", node + 1, "has", theirs.kv.ShortDebugString(), "others have", ours.kv.ShortDebugString());
+  if (ours.key == theirs.key && ours.is_delete == theirs.is_delete && ours.encoded == theirs.encoded) return;
+  mvccpb::KeyValue pair;
+  pair.ParseFromString(theirs.encoded);
+  broken(property::kOneHistory, "node", node + 1, "has", pair.ShortDebugString(), "others have", ours.kv.ShortDebugString());
 }
 
 void History::append(std::vector<Change> changes) {
@@ -106,6 +109,19 @@ void History::check_range(const etcdserverpb::RangeRequest& request, const etcds
   for (int i = 0; i < response.kvs_size(); ++i)
     NODE_REQUIRE(response.kvs(i).SerializeAsString() == wanted[static_cast<size_t>(i)]->SerializeAsString(), property::kReads, "at", revision,
                 "wanted", wanted[static_cast<size_t>(i)]->ShortDebugString(), "got", response.kvs(i).ShortDebugString());
+}
+
+void History::check_copy(const server::StateMachine& machine) const {
+  const auto digest = digests_.find(machine.applied().index.value());
+  NODE_REQUIRE(digest == digests_.end() || digest->second.first == machine.running_digest(), property::kSavedSnapshot, "another digest at",
+               machine.applied().index);
+  etcdserverpb::RangeRequest request;
+  request.set_key(std::string(1, '\0'));
+  request.set_range_end("\x7f");
+  etcdserverpb::RangeResponse response;
+  const auto outcome = machine.v3().keyspace().range(request, {});
+  NODE_REQUIRE(outcome.is_ok() && response.ParseFromString(outcome->response), property::kSavedSnapshot, "its keys can't be read");
+  check_range(request, response);
 }
 
 void History::check_put(const std::string& key, const std::string& value, int64_t revision) const {

@@ -20,6 +20,7 @@ namespace rallypoint::node_sim {
 struct Change {
   std::string key;
   mvccpb::KeyValue kv;  ///< of a delete: key and mod_revision
+  std::string encoded;  ///< kv, as the member has it
   bool is_delete = false;
 };
 
@@ -48,6 +49,8 @@ class History {
   void learned(int64_t revision);
   void check_at_least(int64_t revision, int64_t floor, const char* what) const;
   void check_range(const etcdserverpb::RangeRequest& request, const etcdserverpb::RangeResponse& response) const;
+  /// A state that was loaded from a saved snapshot must have the keys and the digest that the members had.
+  void check_copy(const server::StateMachine& machine) const;
   /// A write that the client was told is not done.
   void refused(const std::string& value) { refused_.insert(value); check_refused(value); }
   /// It was told that this stands in that revision.

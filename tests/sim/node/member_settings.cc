@@ -14,6 +14,7 @@ server::StateSettings state_settings(const Profile& profile) {
   settings.cluster_id = kClusterId;
   settings.v3.answers.answers_max = profile.answers_max;
   settings.v3.answers.first_sent_margin = Duration::seconds(10);  // no call waits for longer
+  if (profile.deferred_answers) settings.v3.keyspace.answer_keys_max = 2;
   return settings;
 }
 
@@ -38,6 +39,7 @@ server::NodeSettings loop_settings(const World& world) {
   settings.yield_steps = 1;
   settings.slices_per_turn_max = 1;  // so that writes come between slices
   settings.requests.v3.reads.at_once_keys_max = 2;
+  if (profile.quota_bytes != 0) settings.requests.v3.quota_bytes = profile.quota_bytes;
   settings.compact_entries = profile.compact_entries;
   settings.keep_entries = profile.keep_entries;
   settings.digest_period = profile.digest_period;

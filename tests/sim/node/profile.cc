@@ -68,9 +68,33 @@ Profile Profile::draw(Random& random) {
     p.pause_min = Duration::millis(2000);
     p.pause_max = Duration::millis(6000);
   }
-  if (p.upgraded_at.us == 0) p.answers_max = random.between(1, 8);
+  if (p.upgraded_at.us == 0) p.answers_max = random.between(1, random.chance(1, 2) ? 8 : 100);
   p.authentication = p.upgraded_at.us == 0 && random.chance(1, 2);
+  if (!p.old_leases) p.draw_workloads(random);
   return p;
+}
+
+/// A seed has two further workloads on average. Each replaces another client, so that the seed takes no longer.
+void Profile::draw_workloads(Random& random) {
+  const auto one_in = [&](uint64_t seeds) {
+    if (!random.chance(1, seeds)) return false;
+    if (kv_clients > 1) --kv_clients;
+    return true;
+  };
+  transactions = one_in(4);
+  v2 = one_in(4);
+  stores = one_in(3);
+  jobs = one_in(4);
+  runs = is_newest_version() && one_in(3);
+  snapshots = one_in(6);
+  alarms = one_in(8);
+  if (one_in(8)) quota_bytes = 16 << 10;
+  if (stores) adders = 0;
+  if (runs || (stores && jobs)) agents = 0;
+  deferred_answers = random.chance(1, 2);
+  long_ttls = random.chance(1, 10);
+  strict_run = random.chance(1, 3);
+  if (random.chance(1, 2)) vanish_in_100 = random.between(1, 10);
 }
 
 }  // namespace rallypoint::node_sim

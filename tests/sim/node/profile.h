@@ -54,6 +54,16 @@ struct Profile {
   size_t keys = 5;
   bool authentication = false;
   Duration think_max;
+  bool transactions = false, v2 = false, stores = false, jobs = false, runs = false, snapshots = false, alarms = false;  ///< clients/workload.h
+  int64_t quota_bytes = 0;         ///< and a client that fills it; 0 = the product's quota
+  bool deferred_answers = false;   ///< the answer of a write that visits a few keys counts as large
+  bool long_ttls = false;
+  bool strict_run = false;         ///< the agents' run has a spare, a small restart budget and cool-downs
+  uint64_t vanish_in_100 = 0;      ///< a client goes away in the middle of a call
+
+  void draw_workloads(Random& random);
+  [[nodiscard]] bool is_newest_version() const { return upgraded_at.us == 0; }
+  [[nodiscard]] int64_t lease_ttl_max_s() const { return long_ttls ? 40 : 6; }
 
   static Profile draw(Random& random);
   static Profile draw_steady(Random& random);

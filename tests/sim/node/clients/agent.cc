@@ -84,6 +84,8 @@ void Agent::live() {
       v1::ReopenRequest request;
       request.set_run(kRun);
       tell_run(Kind::kReopen, request);
+    } else if (what < 8 && world_.profile.strict_run) {
+      what == 6 ? promise() : report_bad_health();
     }
     live();
   });
@@ -115,6 +117,14 @@ void Agent::join() {
   config.set_restart_budget(100'000);
   config.set_flap_failures(1000);
   config.set_rejoin_ms(4000);
+  if (world_.profile.strict_run && !settled_) {
+    config.set_max_nodes(config.min_nodes());
+    config.set_restart_budget(2);
+    config.set_flap_failures(1);
+    config.set_cool_down_ms(2000);
+    config.set_backoff_ms(200);
+    config.set_backoff_max_ms(1000);
+  }
   request.set_after_round(round_);
   call_ = call(Kind::kJoin, request, true, {}, [this](const Reply* reply) { joined(reply); });
 }
@@ -226,19 +236,40 @@ void Agent::fail() {
   tell_run(Kind::kFail, request);
 }
 
+void Agent::promise() {
+  v1::PromiseRequest request;
+  request.set_run(kRun);
+  request.set_node(name_);
+  request.set_incarnation(incarnation_);
+  request.set_for_ms(static_cast<int64_t>(world_.random.below(5000)));
+  tell_run(Kind::kPromise, request);
+}
+
+void Agent::report_bad_health() {
+  v1::HealthRequest request;
+  request.set_run(kRun);
+  request.set_node(name_);
+  request.set_valid_ms(static_cast<int64_t>(world_.random.between(1, 5000)));
+  tell_run(Kind::kHealth, request);
+}
+
 void Agent::settle() {
   settled_ = true;
+  if (at_ == At::kOff) ++epoch_, join();
   if (name_ == "a0") {
     v1::ConfigureRequest configure;
     configure.set_run(kRun);
     configure.mutable_config()->set_min_nodes(static_cast<uint32_t>(world_.profile.agents));
     configure.mutable_config()->set_join_timeout_ms(600'000);
-    call(Kind::kConfigure, configure, true, Duration::seconds(10), [](const Reply*) {});
-    v1::ReopenRequest reopen;
-    reopen.set_run(kRun);
-    call(Kind::kReopen, reopen, true, Duration::seconds(10), [](const Reply*) {});
+    configure.mutable_config()->set_max_nodes(configure.config().min_nodes());
+    configure.mutable_config()->set_restart_budget(100'000);
+    // In this order, because the old budget could close the run again.
+    call(Kind::kConfigure, configure, true, Duration::seconds(10), [this](const Reply*) {
+      v1::ReopenRequest reopen;
+      reopen.set_run(kRun);
+      call(Kind::kReopen, reopen, true, Duration::seconds(10), [](const Reply*) {});
+    });
   }
-  if (at_ == At::kOff) ++epoch_, join();
 }
 
 void Agent::give_way(const server::StateMachine& machine) {

@@ -57,6 +57,8 @@ class Agent {
   void die();
   void leave(bool finished);
   void fail();
+  void promise();
+  void report_bad_health();
   void tell_run(rendezvous::Kind kind, const google::protobuf::Message& message);
   uint64_t call(rendezvous::Kind kind, const google::protobuf::Message& message, bool logged, Duration timeout, ClientPort::Handler handler);
 

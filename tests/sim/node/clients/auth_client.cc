@@ -34,7 +34,9 @@ void AuthClient::start() {
       .grant("probe", auth::Access::kReadWrite, kGuardedKey);
   send_change(changes, {kFirstProbeLogin});
   // Only root may compact, but root skips most checks.
-  world_.port->set_caller(world_.random.chance(1, 2) ? kRootLogin : kServiceLogin);
+  const bool needs_root =
+      world_.profile.snapshots || world_.profile.alarms || world_.profile.quota_bytes != 0;
+  world_.port->set_caller(needs_root || world_.random.chance(1, 2) ? kRootLogin : kServiceLogin);
 }
 
 void AuthClient::change_account() {

@@ -49,6 +49,20 @@ void Clients::start() {
   for (auto& agent : all_->agents) agent->start();
   for (auto& adder : all_->adders) adder->start();
   if (world_.profile.agents > 0) all_->launcher.start();
+  start_workloads();
+}
+
+/// They finish in this order. The quota's check needs the other alarms to be cleared.
+void Clients::start_workloads() {
+  const Profile& profile = world_.profile;
+  if (profile.transactions) all_->workloads.push_back(make_txn_workload(world_));
+  if (profile.v2) all_->workloads.push_back(make_v2_workload(world_));
+  if (profile.stores) all_->workloads.push_back(make_store_workload(world_));
+  if (profile.jobs) all_->workloads.push_back(make_job_workload(world_));
+  if (profile.runs) all_->workloads.push_back(make_run_workload(world_));
+  if (profile.snapshots) all_->workloads.push_back(make_snapshot_workload(world_));
+  if (profile.alarms) all_->workloads.push_back(make_alarm_workload(world_));
+  if (profile.quota_bytes != 0) all_->workloads.push_back(make_quota_workload(world_));
   for (auto& workload : all_->workloads) workload->start();
 }
 
@@ -64,7 +78,7 @@ void Clients::finish() {
   gather_agents();
   for (auto& adder : all_->adders)
     world_.until("worker store answers", Duration::seconds(20), [&] { return adder->is_idle(); });
-  const Instant end = world_.scheduler.now() + Duration::seconds(40);
+  const Instant end = world_.scheduler.now() + Duration::seconds(34 + world_.profile.lease_ttl_max_s());
   while (!world_.leases->alive().empty())
     NODE_REQUIRE(world_.scheduler.run_one(end), property::kLeaseEnds, "lease", world_.leases->alive().front(),
                  "still lives");
@@ -111,6 +125,22 @@ void Clients::check_end() {
     while (!watch->is_up_to(world_.history->last()))
       NODE_REQUIRE(world_.scheduler.run_one(end), property::kWatchLive, "at", world_.history->last(),
                    "watchers stand at", watch->explain());
+  check_released();
+}
+
+/// When all clients have gone, no member may keep a watcher or a write for them.
+void Clients::check_released() {
+  world_.port->close();
+  const Instant end = world_.now() + Duration::seconds(10);
+  for (size_t i = 0; i < world_.size(); ++i) {
+    const auto kept = [&member = world_.node(i)] {
+      const server::ClusterView view = member.view();
+      return view.store.watchers + view.store.watch_streams + view.v2_watchers + view.proposals_pending;
+    };
+    while (kept() != 0)
+      NODE_REQUIRE(world_.scheduler.run_one(end), property::kReleased, "node", world_.node(i).id(), "keeps",
+                   kept(), "watchers, streams and writes");
+  }
 }
 
 }  // namespace rallypoint::node_sim

@@ -22,6 +22,8 @@ class Clients {
 
  private:
   struct All;
+  void start_workloads();
+  void check_released();
   void prove_members();
   void gather_agents();
 

@@ -8,9 +8,14 @@ using server::V3WriteKind;
 namespace {
 /// A leader stamps an entry every second while there are leases.
 constexpr Duration kWorks = Duration::millis(1300);
+/// A grant that has not been applied after so long is taken to be lost, so that long runs stay fast.
+constexpr Duration kGrantDelayMax = Duration::seconds(120);
 }  // namespace
 
-void LeaseBookkeeping::asked_for(int64_t id) { leases_[id]; }
+void LeaseBookkeeping::asked_for(int64_t id) {
+  leases_[id].asked_at = world_.now();
+  observed_.insert(id);
+}
 
 void LeaseBookkeeping::check_early(int64_t id, const Lease& lease) const {
   if (lease.ended_at.us == 0 || lease.revoking) return;
@@ -20,6 +25,7 @@ void LeaseBookkeeping::check_early(int64_t id, const Lease& lease) const {
 
 void LeaseBookkeeping::promised(int64_t id, Instant sent, int64_t ttl_s) {
   Lease& lease = leases_[id];
+  lease.ttl_s = ttl_s;
   // By the leader's clock, which may run faster, by so much.
   const int64_t us = ttl_s * 1'000'000 / 1'000'000 * (1'000'000 - 2 * world_.profile.drift_ppm);
   lease.promised_until = std::max(lease.promised_until, sent + Duration::micros(us));
@@ -44,7 +50,10 @@ void LeaseBookkeeping::applied(size_t node, const server::StateMachine& machine)
     if (!std::exchange(time_is_lost_, false) && passed < kWorks) worked_.us += passed.us;
     newest_ = applied;
   }
-  for (auto& [id, lease] : leases_) {
+  for (auto next = observed_.begin(); next != observed_.end();) {
+    const int64_t id = *next++;
+    Lease& lease = leases_.at(id);
+    if (lease.there_at.is_zero() && world_.now() - lease.asked_at > kGrantDelayMax) observed_.erase(id);
     const bool exists = machine.v3().lessor().exists(id);
     NODE_REQUIRE(!exists || !lease.refused, property::kRefused, "lease", id, "is on node", node + 1);
     if (exists && lease.there_at.is_zero()) lease.there_at = applied;
@@ -57,7 +66,8 @@ void LeaseBookkeeping::applied(size_t node, const server::StateMachine& machine)
       NODE_REQUIRE(kv == nullptr || kv->lease() != id, property::kLeaseKeys, "lease", id, "ended, but at revision", revision, "there is", key,
                   "on node", node + 1);
     }
-    if (lease.ended_at.us != 0) continue;
+    observed_.erase(id);  // History compares the other members with this one.
+    if (!lease.revoking && lease.ttl_s > 6) world_.counters.add("leases of more than 6 s expired");
     lease.ended_at = world_.now();
     world_.trace.say(NodeId(node + 1), "ends lease ", id, " at ", applied);
     world_.counters.add(lease.revoking ? "leases revoked" : "leases expired");
@@ -67,8 +77,8 @@ void LeaseBookkeeping::applied(size_t node, const server::StateMachine& machine)
 
 std::vector<int64_t> LeaseBookkeeping::alive() const {
   std::vector<int64_t> ids;
-  for (const auto& [id, lease] : leases_)
-    if (!lease.there_at.is_zero() && lease.ended_at.us == 0) ids.push_back(id);
+  for (const int64_t id : observed_)
+    if (!leases_.at(id).there_at.is_zero()) ids.push_back(id);
   return ids;
 }
 
@@ -78,11 +88,11 @@ void LeaseClient::later(Duration at_most, std::function<void()> action) {
 
 void LeaseClient::grant() {
   if (world_.stopping) return;
-  lease_ = static_cast<int64_t>(number_ * 1000 + ++count_);
+  lease_ = static_cast<int64_t>(number_ * 1'000'000 + ++count_);
   renewals_ = static_cast<int>(world_.random.below(12));
   etcdserverpb::LeaseGrantRequest request;
   request.set_id(lease_);
-  request.set_ttl(static_cast<int64_t>(world_.random.between(1, 6)));
+  request.set_ttl(static_cast<int64_t>(world_.random.between(1, world_.profile.lease_ttl_max_s())));
   world_.leases->asked_for(lease_);
   const Bytes bytes(request.SerializeAsString());
   world_.port->call(
@@ -119,7 +129,8 @@ void LeaseClient::attach() {
 
 void LeaseClient::renew() {
   if (world_.stopping || renewals_-- <= 0) return end();
-  world_.scheduler.after(world_.between(Duration::millis(ttl_s_ * 100), Duration::millis(ttl_s_ * 900)), [this] {
+  const int64_t period_s = std::min<int64_t>(ttl_s_, 6);  // long leases too are renewed while the faults last
+  world_.scheduler.after(world_.between(Duration::millis(period_s * 100), Duration::millis(period_s * 900)), [this] {
     world_.port->call(
         world_.random.below(world_.size()), [&](server::Call call) { return server::V3KeepAlive{call, lease_}; },
         [this, sent = world_.now()](const Reply* reply) {

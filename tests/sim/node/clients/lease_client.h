@@ -4,6 +4,7 @@
 #pragma once
 
 #include <map>
+#include <set>
 #include <string>
 
 #include "server/state/state_machine.h"
@@ -35,6 +36,8 @@ class LeaseBookkeeping {
     Index there_at;        ///< applied by then
     Instant promised_until;
     Instant ended_at;      ///< 0 = it has not
+    Instant asked_at;
+    int64_t ttl_s = 0;
     bool revoking = false;
     bool refused = false;
     Instant ends;          ///< in cluster time, as it was last seen
@@ -44,6 +47,7 @@ class LeaseBookkeeping {
   void check_late(int64_t id, Lease& lease, const server::StateMachine& machine) const;
   World& world_;
   std::map<int64_t, Lease> leases_;
+  std::set<int64_t> observed_;  ///< those that live, and those that may still come
   /// How long the cluster has worked: the time between entries that came soon one after the other.
   Duration worked_;
   Instant worked_at_;

@@ -38,7 +38,7 @@ void WatchClient::make(int64_t, Watcher& watcher) {
   // Known = go on from there. Else from now on, from the past, or from the future.
   if (watcher.next != 0) watcher.request.set_start_revision(watcher.next);
   else if (world_.random.chance(1, 2)) watcher.request.set_start_revision(static_cast<int64_t>(world_.random.between(1, last + 10)));
-  watcher.created = false;
+  watcher.created = watcher.is_canceling = watcher.is_paused = false;
   watcher.part.clear();
   WatchRequest request;
   *request.mutable_create_request() = watcher.request;
@@ -76,6 +76,7 @@ void WatchClient::open() {
 void WatchClient::act() {
   world_.scheduler.after(world_.between(Duration::millis(50), Duration::millis(1500)), [this, stream = stream_] {
     if (stream != stream_) return;
+    cancel_or_resume();
     if (held_back_ || (!world_.calm && world_.random.chance(1, 4))) {
       held_back_ = !held_back_;
       world_.port->more(token_, [this](server::Call call) { return server::V3WatchFlow{call, !held_back_}; });
@@ -88,6 +89,17 @@ void WatchClient::act() {
     }
     act();
   });
+}
+
+void WatchClient::cancel_or_resume() {
+  for (auto& [id, watcher] : watchers_) {
+    if (watcher.is_paused) make(id, watcher);
+    if (world_.calm || watcher.is_canceling || !world_.random.chance(1, 12)) continue;
+    watcher.is_canceling = true;
+    WatchRequest request;
+    request.mutable_cancel_request()->set_watch_id(id);
+    send(request);
+  }
 }
 
 void WatchClient::ask_for_progress() {
@@ -127,7 +139,7 @@ void WatchClient::received(const WatchResponse& response, int64_t id) {
     else if (watcher.next == 0) watcher.next = response.header().revision() + 1;
     return;
   }
-  NODE_REQUIRE(watcher.created, property::kWatch, "watcher", id, "hears before it is made");
+  NODE_REQUIRE(watcher.created, property::kWatch, "watcher", id, watcher.is_paused ? "hears after it was canceled" : "hears before it is made");
   if (response.events_size() != 0) events(watcher, response);
   else progress(watcher, response.header().revision());
 }
@@ -180,6 +192,13 @@ void WatchClient::progress(Watcher& watcher, int64_t revision) {
 }
 
 void WatchClient::canceled(Watcher& watcher, const WatchResponse& response) {
+  if (watcher.is_canceling && watcher.created && response.compact_revision() == 0) {
+    world_.counters.add("watchers canceled by their client");
+    NODE_REQUIRE(watcher.part.empty(), property::kWatch, "watcher", watcher.request.watch_id(), "is canceled amid its fragments");
+    watcher.created = false;
+    watcher.is_paused = true;
+    return;
+  }
   world_.counters.add("watchers canceled by compaction");
   NODE_REQUIRE(response.compact_revision() != 0, property::kCompacted, "canceled because", response.cancel_reason());
   const int64_t wanted = std::max<int64_t>(watcher.next, watcher.request.start_revision());
@@ -192,10 +211,7 @@ void WatchClient::canceled(Watcher& watcher, const WatchResponse& response) {
 
 bool WatchClient::is_up_to(int64_t revision) const {
   for (const auto& [id, watcher] : watchers_)
-    if (watcher.next == 0 || watcher.next <= revision) {
-      if (watcher.next > revision) continue;
-      return false;
-    }
+    if (watcher.is_canceling || watcher.next <= revision) return false;
   return true;
 }
 

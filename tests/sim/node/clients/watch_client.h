@@ -1,6 +1,6 @@
 // WatchClient: one watch stream after the other with a few watchers, resumed through any member from where it stood. Holds
 // each watcher to the guarantees: ordered, unique, atomic, reliable, resumable, bookmarkable, filtered, prev_kv and is-create
-// right; nothing before a future start; canceled only when history is gone.
+// right; nothing before a future start; canceled only when history is gone or the client asks for it, and silent after that.
 #pragma once
 
 #include <map>
@@ -29,11 +29,14 @@ class WatchClient {
     etcdserverpb::WatchCreateRequest request;
     int64_t next = 0;                ///< the first revision not known to be told; 0 = not known yet
     bool created = false;            ///< on this stream
+    bool is_canceling = false;       ///< the client has asked for it
+    bool is_paused = false;          ///< canceled; it is made again later
     std::vector<mvccpb::Event> part; ///< of a response that goes on
   };
   void later();
   void open();
   void act();
+  void cancel_or_resume();
   void received(const etcdserverpb::WatchResponse& response, int64_t id);
   void events(Watcher& watcher, const etcdserverpb::WatchResponse& response);
   void progress(Watcher& watcher, int64_t revision);
