@@ -94,7 +94,7 @@ void Profile::draw_workloads(Random& random) {
   deferred_answers = random.chance(1, 2);
   long_ttls = random.chance(1, 10);
   strict_run = random.chance(1, 3);
-  if (random.chance(1, 2)) vanish_in_100 = random.between(1, 10);
+  if (random.chance(1, 2)) vanish_in_100 = random.between(1, stores ? 30 : 10);
 }
 
 }  // namespace rallypoint::node_sim

@@ -48,8 +48,8 @@ class ModelWorkload : public Workload {
     Instant began;
     State initial;
     std::vector<Operation> operations;
-    std::set<size_t> open;  ///< the operations without a reply
-    size_t unknown_writes = 0;
+    std::set<size_t> open;                  ///< the operations without a reply
+    std::set<size_t> uncertain_writes;      ///< slow, or with an unknown outcome
     std::map<std::string, uint64_t> known;  ///< what the clients have learned, for their next requests
   };
   struct Call : Operation {
@@ -118,10 +118,12 @@ class ModelWorkload : public Workload {
  private:
   static constexpr size_t kClients = 3;
   /// An episode ends at each of these.
-  static constexpr size_t kOperationsMax = 70, kUnknownWritesMax = 4;
+  static constexpr size_t kOperationsMax = 70, kUncertainWritesMax = 5;
   static constexpr Duration kEpisodeTimeMax = Duration::seconds(10);
   /// The clients stop after so many.
-  static constexpr size_t kEpisodesMax = 12;
+  static constexpr size_t kCallsMax = 700;
+  /// Then a client makes its next call. Otherwise all would soon wait for a member that is cut off.
+  static constexpr Duration kPatience = Duration::millis(500);
   /// In this time a healthy cluster applies a due timer or a late write, and answers the calls that it wakes.
   static constexpr Duration kSettleTime = Duration::seconds(3);
   struct Session {
@@ -131,24 +133,31 @@ class ModelWorkload : public Workload {
 
   void call_later() {
     world_.scheduler.after(world_.between({}, Duration::millis(200)), [this] {
-      Episode* episode = world_.stopping ? nullptr : current_episode();
-      if (episode == nullptr) return;
+      if (world_.stopping || ++calls_drawn_ > kCallsMax) return;
+      Episode* episode = current_episode();
       const Call call = draw(*episode);
       if (call.is_held) return send(*episode, call, [](bool) {}), call_later();
       ++busy_;
-      send(*episode, call, [this](bool) { --busy_, call_later(); });
+      const auto go_on = [this, has_gone_on = std::make_shared<bool>()] {
+        if (!std::exchange(*has_gone_on, true)) call_later();
+      };
+      send(*episode, call, [this, go_on](bool) { --busy_, go_on(); });
+      world_.scheduler.after(kPatience, [episode, index = episode->operations.size() - 1, go_on] {
+        if (episode->open.contains(index) && !episode->operations[index].reads_only)
+          episode->uncertain_writes.insert(index);
+        go_on();
+      });
     });
   }
 
   Episode* current_episode() {
     if (!episodes_.empty()) {
       Episode& last = episodes_.back();
-      if (last.operations.size() < kOperationsMax && last.unknown_writes < kUnknownWritesMax &&
+      if (last.operations.size() < kOperationsMax && last.uncertain_writes.size() < kUncertainWritesMax &&
           world_.now() - last.began < kEpisodeTimeMax)
         return &last;
       leave(last);
     }
-    if (episodes_.size() == kEpisodesMax) return nullptr;
     episodes_.push_back({episodes_.size(), world_.now()});
     begin(episodes_.back());
     return &episodes_.back();
@@ -165,7 +174,7 @@ class ModelWorkload : public Workload {
       episode.operations[index].result = result;
       if (is_known) episode.operations[index].ended = world_.now() + call.answers_early;
       if (is_known) world_.counters.add(counter_);
-      if (result == kResultUnknown && !call.reads_only) ++episode.unknown_writes;
+      if (result == kResultUnknown && !call.reads_only) episode.uncertain_writes.insert(index);
       done(is_known);
     };
     if (call.is_repeated) return send_with_key(call.make, record);
@@ -218,6 +227,7 @@ class ModelWorkload : public Workload {
   const char* counter_;
   std::deque<Episode> episodes_;
   size_t busy_ = 0;  ///< open calls that are not held
+  size_t calls_drawn_ = 0;
   Duration longest_timer_;
   std::vector<Session> idle_sessions_;
   size_t sessions_ = 0;

@@ -45,6 +45,7 @@ class StoreWorkload final : public ModelWorkload<StoreModel> {
     if (random.chance(1, 40)) return ask_attempt(episode);
     if (world_.profile.is_newest_version() && random.chance(1, 5))
       return has_rounds(episode) ? use_cache(episode) : use_port(episode);
+    if (random.chance(1, 4)) return exchange_key(episode);
     v1::StoreRequest request = draw_request(episode);
     const v1::StoreOperation operation = request.operation();
     const bool can_wait =
@@ -60,7 +61,8 @@ class StoreWorkload final : public ModelWorkload<StoreModel> {
     const std::string key = "k" + std::to_string(random.below(3));
     const std::string other = random.chance(1, 2) ? "n" : "q";
     const std::string value = "v" + std::to_string(++values_);
-    switch (random.below(20)) {
+    const bool is_about_queue = episode.number % 4 == 1;
+    switch (random.between(is_about_queue ? 13 : 0, 19)) {
       case 0:
       case 1:
         episode.known[key] = values_;
@@ -124,6 +126,17 @@ class StoreWorkload final : public ModelWorkload<StoreModel> {
       return text_of(response);
     };
     return call;
+  }
+
+  /// These keys are set only once, so a call that misses the change waits for ever.
+  Call exchange_key(Episode& episode) {
+    uint64_t& last = episode.known["keys exchanged"];
+    if (world_.random.chance(1, 2))
+      return call_of(episode, request_of(v1::STORE_SET, {"w" + std::to_string(++last)}, {"set"}));
+    v1::StoreRequest request =
+        request_of(v1::STORE_WAIT, {"w" + std::to_string(last + world_.random.between(1, 4))});
+    request.set_no_wait(false);
+    return call_of(episode, request);
   }
 
   Call use_port(Episode& episode) {
