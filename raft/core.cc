@@ -96,6 +96,17 @@ void on_persisted(CoreState& state, WriteNumber number) {
   if (state.role == Role::kLeader) replication::maybe_commit(state);
 }
 
+/// Raft does not need a stored commit index. But a member that restarts without a quorum can apply its log only up to
+/// that index, and its state may be all that is left of the cluster.
+bool has_unstored_commit(const CoreState& state) {
+  return state.stored_commit < state.log.deliverable() && !RALLY_PLANTED_BUG(kCommitNotStored);
+}
+
+/// A write for the commit index alone could delay the next entry, so it waits until none seems to follow.
+bool is_disk_idle(const CoreState& state) {
+  return state.writes.persisted() == state.writes.last() && state.now - state.persisted_at >= state.config.silence_ticks();
+}
+
 /// One write for everything that changed since the last hand-over.
 void take_write(CoreState& state) {
   SnapshotState& snapshots = state.snapshots;
@@ -103,7 +114,10 @@ void take_write(CoreState& state) {
       !snapshots.compact_dirty)
     return;
   Write write;
-  if (state.hard_state_dirty) write.hard_state = HardState{state.term, state.vote, state.log.deliverable()};
+  if (state.hard_state_dirty || has_unstored_commit(state)) {
+    state.stored_commit = state.log.deliverable();
+    write.hard_state = HardState{state.term, state.vote, state.stored_commit};
+  }
   write.entries = state.log.take_unwritten();
   if (snapshots.compact_dirty) {
     const EntryId base = state.log.base();
@@ -166,6 +180,7 @@ Core::Core(Config config, uint64_t seed, RestoredState restored, Observer* obser
               state.log.last_index());
   state.applied = state.delivered = std::max(restored.applied, start.index);
   state.log.commit_to(std::max(state.applied, std::min(restored.hard_state.commit, state.log.last_index())));
+  state.stored_commit = state.log.commit();
   state.soft_told = soft_state();
   election::start(state);
 }
@@ -178,6 +193,7 @@ void Core::step(Event event) {
 
 void Core::tick() {
   ++state_->now;
+  if (has_unstored_commit(*state_) && is_disk_idle(*state_)) state_->hard_state_dirty = true;
   if (state_->role == Role::kLeader)
     replication::on_tick(*state_);
   else

@@ -126,6 +126,7 @@ class CoreState {
   Index delivered;  ///< handed out for applying
   Index matched;    ///< the log equals that of this term's leader up to here, as far as known
   bool hard_state_dirty = false;
+  Index stored_commit;  ///< the commit index that a restart finds once all writes are durable
   ElectionState election;
   std::optional<Leadership> leading;  ///< exactly while role is kLeader
   SnapshotState snapshots;

@@ -80,6 +80,8 @@ constexpr PlantedBugInfo kPlantedBugs[] = {
     {kOldTermAccepted, "old-term-accepted", "appends of a deposed leader are taken", "log matching"},
     {kCompactBeyondApplied, "compact-beyond-applied", "the log is cut beyond what is applied",
      "the log holds all that is not applied"},
+    {kCommitNotStored, "commit-not-stored", "the commit index is stored only with a new term or vote",
+     "a restart without a quorum keeps what was applied"},
 };
 }  // namespace
 

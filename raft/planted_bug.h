@@ -50,6 +50,7 @@ enum class PlantedBug : int {
   kTransferKeepsProposing,
   kOldTermAccepted,
   kCompactBeyondApplied,
+  kCommitNotStored,
   kCount,
 };
 

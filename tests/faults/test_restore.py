@@ -59,6 +59,22 @@ def rename(node, name):
     return node
 
 
+def test_a_survivor_that_restarts_without_a_quorum_still_has_the_data(cluster, tmp_path):
+    survivor = cluster.followers()[0]
+    V3(survivor).put("kept", "yes")
+    V3(survivor).put("last", "This entry stores that the first one is committed.")
+    for node in [survivor, *cluster.others(survivor)]:
+        node.kill()
+    survivor.start()
+    wait_for("the survivor's key", lambda: "yes" in etcdctl("get", "kept", "--consistency=s", node=survivor).stdout, 10)
+    assert etcdctl("snapshot", "save", str(tmp_path / "saved"), node=survivor).returncode == 0
+    first = alone(cluster, "r1")
+    assert restore(cluster, tmp_path / "saved", first).returncode == 0
+    survivor.kill()
+    cluster.nodes[:] = [first]
+    assert V3(first.start().wait_healthy()).get("kept") == "yes"
+
+
 def test_a_snapshot_comes_back_with_history_leases_and_v2_and_the_cluster_grows_again(cluster, saved, figure):
     path, revision, digest, lease = saved
     for node in cluster.nodes:

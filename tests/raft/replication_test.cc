@@ -26,6 +26,26 @@ TEST_F(Replication, CommandReachesAllStateMachines) {
   for (uint64_t id : {1, 2, 3}) EXPECT_EQ(cluster.commands(id), "a b");
 }
 
+TEST_F(Replication, MemberWithoutAQuorumAppliesItsLogAgainAfterARestart) {
+  const auto restart_alone = [&](uint64_t id) {
+    cluster.isolate(id);
+    cluster.crash(id);
+    cluster.node(id).disk.commands.clear();  // The state machine had flushed nothing.
+    cluster.node(id).disk.applied = Index();
+    cluster.start(id);
+    cluster.settle();
+    return cluster.commands(id);
+  };
+  for (const char* command : {"a", "b"}) {
+    cluster.propose(1, command);
+    cluster.settle();
+  }
+  EXPECT_EQ(restart_alone(3), "a");
+  cluster.tick_all(Config().election_ticks + 1);
+  EXPECT_EQ(restart_alone(2), "a b");
+  EXPECT_EQ(restart_alone(1), "a b");
+}
+
 TEST_F(Replication, CommandSurvivesARestartOfAll) {
   cluster.propose(1, "a");
   cluster.settle();

@@ -96,6 +96,7 @@ class Oracle {
   /// What one process has shown so far; begins anew with each start.
   struct Process {
     raft::SoftState before;
+    Index applied_at_start;
     Index commit_before;
     Index commit_drained;  ///< when its output was last taken
     Term acked_term;       ///< entries up to acked_match were acked to the leader of this term

@@ -28,6 +28,7 @@ void Oracle::process_started(const Node& node) {
   processes_[node.id()].commit_before = processes_[node.id()].commit_drained = node.core().commit();
   SIM_REQUIRE(node.core().commit() <= committed(), property::kCommitMonotonic, "node", node.id(), "starts at",
               node.core().commit(), "committed", committed());
+  processes_[node.id()].applied_at_start = node.core().state().applied;
 }
 
 void Oracle::before_call(const Node& node) {

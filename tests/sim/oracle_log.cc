@@ -2,6 +2,7 @@
 #include <algorithm>
 #include <iterator>
 
+#include "raft/core_state.h"
 #include "tests/sim/engine.h"
 #include "tests/sim/node.h"
 #include "tests/sim/oracle.h"
@@ -39,6 +40,9 @@ void Oracle::check_write(const Node& node, const raft::Write& write) {
   const LogModel& log = node.disk().issued();
   Process& process = processes_[node.id()];
   const raft::SoftState now = node.core().soft_state();
+  const Index stored = std::max({write.hard_state.value_or(log.hard_state).commit, log.start().index, process.applied_at_start});
+  SIM_REQUIRE(stored >= node.core().state().applied, property::kStoredCommit, "node", node.id(), "stores commit", stored,
+              "but has applied", node.core().state().applied);
   process.wrote_entries |= !write.entries.empty();
   if (!write.entries.empty() && write.entries.front().index <= log.last_index()) {
     const Index cut = write.entries.front().index;

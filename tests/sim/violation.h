@@ -38,6 +38,7 @@ inline constexpr const char* kReads = "linearizable reads";
 inline constexpr const char* kProposals = "proposals are applied once or refused";
 inline constexpr const char* kConfig = "config safety";
 inline constexpr const char* kSnapshot = "snapshots equal the log";
+inline constexpr const char* kStoredCommit = "a restart without a quorum keeps what was applied";
 inline constexpr const char* kDiskContract = "writes make a valid log";
 inline constexpr const char* kCompaction = "the log holds all that is not applied";
 inline constexpr const char* kStickiness = "followers of a live leader grant no votes";
