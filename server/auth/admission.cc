@@ -94,9 +94,10 @@ std::optional<Status> Admission::on_reply(const Reply& reply) {
   const auth::Policy& policy = current_policy(backend_);
   Status status = status_of(reply);
   if (checked_login_) {
-    if (status.is_ok()) return decide(policy, *checked_login_);
-    return policy.enabled ? status : Status::ok();
+    if (status.is_ok()) return confirm(decide(policy, *checked_login_));
+    return policy.enabled ? confirm(std::move(status)) : Status::ok();
   }
+  barrier_ = std::move(status);
   if (password_) {
     const auth::User* user = policy.find_user(password_->user);
     checked_login_ = user != nullptr ? user->login : auth::Caller::kAnonymous;
@@ -104,9 +105,13 @@ std::optional<Status> Admission::on_reply(const Reply& reply) {
     return std::nullopt;
   }
   const auth::Caller caller = identify(policy);
-  // Without the barrier a token may be too new for this member. Its client should try another one.
-  if (caller == auth::Caller::kBadToken && !status.is_ok()) return Status::unavailable(status.message());
-  return decide(policy, caller);
+  // A client without credentials must learn that it has to log in, which works without a quorum.
+  return caller == auth::Caller::kAnonymous ? decide(policy, caller) : confirm(decide(policy, caller));
+}
+
+Status Admission::confirm(Status decision) const {
+  if (decision.is_ok() || barrier_.is_ok()) return decision;
+  return Status::unavailable(barrier_.message());
 }
 
 }  // namespace rallypoint::server

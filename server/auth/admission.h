@@ -43,6 +43,8 @@ class Admission {
   /// By the token or the certificate.
   [[nodiscard]] auth::Caller identify(const auth::Policy& policy) const;
   Status decide(const auth::Policy& policy, auth::Caller caller);
+  /// Turns a refusal into Unavailable if the barrier has failed, so that the client tries another member.
+  [[nodiscard]] Status confirm(Status decision) const;
 
   Authenticator& authenticator_;
   const Backend& backend_;
@@ -51,6 +53,7 @@ class Admission {
   std::string_view token_;
   std::optional<Password> password_;
   Call call_;
+  Status barrier_;
   std::optional<auth::Caller> checked_login_;  ///< Set once the password is with the worker.
 };
 

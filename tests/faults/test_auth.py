@@ -14,6 +14,7 @@ from tcpstore import Closed, TcpStoreClient
 from v3 import V3Error, encode
 
 KEY = {"key": encode("/a/key")}
+UNAVAILABLE = 14
 ON_A = ("READWRITE", "/a/", "/a0")
 
 
@@ -119,6 +120,37 @@ def test_a_follower_that_is_behind_accepts_new_users_and_tokens(make_cluster: An
         node.kill()
     # An operator can still log in and look at a member that has no quorum.
     assert Grpc(behind.client_port, Http(behind.client_port).log_in("root")).call("Maintenance/Status")["version"]
+
+
+def test_a_member_without_a_leader_does_not_refuse_changes_that_it_has_missed(make_cluster: Any) -> None:
+    cluster = make_cluster(3, "--bcrypt-cost=4")
+    leader, behind = cluster.leader(), cluster.followers()[0]
+    root = Http(leader.client_port).enable_auth()
+    root.add_user("promoted", ON_A)
+    token = root.log_in("promoted")
+    Grpc(behind.client_port, token).call("KV/Put", KEY)
+    behind.terminate()
+    root.add_user("new", ON_A)
+    root.call("Auth/UserGrantRole", {"user": "promoted", "role": "root"})
+    for node in cluster.others(behind):
+        node.kill()
+    behind.start()
+
+    def asks_for_a_login() -> bool:
+        try:
+            return error_of(Grpc(behind.client_port), "Maintenance/Status") == NO_USER
+        except ConnectionError:
+            return False
+
+    wait_for("the member's own users", asks_for_a_login, 20)
+    for credentials, method in (
+        (basic("new", "new-password"), "Maintenance/Status"),
+        (basic("promoted", "promoted-password"), "Maintenance/Defragment"),
+        (token, "Maintenance/Defragment"),
+    ):
+        with pytest.raises(V3Error) as error:
+            Grpc(behind.client_port, credentials).call(method)
+        assert error.value.code == UNAVAILABLE, error.value
 
 
 def test_failed_logins_delay_their_user_and_address(make_cluster: Any) -> None:
