@@ -212,7 +212,8 @@ void Node::members_changed(const StateMachine& machine) {
 
 /// Ends like one that was asked to: what was acknowledged is with the others.
 void Node::removed(const std::string& why) {
-  log_error("this member was removed from the cluster, so it stops; its data directory can be deleted", {{"why", why}});
+  log_error("this member was removed from the cluster, so it stops; its data directory can be deleted. If it is the new replacement"
+            " of that member, start it again", {{"why", why}});
   ::kill(::getpid(), SIGTERM);
 }
 

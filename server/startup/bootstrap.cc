@@ -322,6 +322,14 @@ Result<Bootstrapped> bootstrap(const Options& options, storage::FileSystem& fs, 
   }
   if (!recovered.is_ok()) return recovered.status();
   if (recovered->torn_tail_repaired) log_warning("cut a torn write off the end of the log; it held no acknowledged write");
+  // The directory has no entries that could belong to its old id. It keeps its term and vote.
+  if (!node.fresh && recovered->start.membership.voters.empty() && recovered->entries.empty()) {
+    if (const auto id = find_successor_id(options, node.identity.cluster_id, node.identity.member, join_tools)) {
+      log_warning("this member had joined with the id of a removed member, and now uses the new id", {{"member", id->value()}});
+      node.identity.member = *id;
+      RALLY_RETURN_IF_ERROR(write_identity(fs, dir, node.identity));
+    }
+  }
   RALLY_RETURN_IF_ERROR(open_state(fs, dir, std::move(*recovered), storage::open_rocks_engine, node));
   RALLY_RETURN_IF_ERROR(check_cluster(options, node.identity, node.machine->applied().membership, node.restored));
   const bool is_renamed = node.identity.name != options.name;

@@ -16,6 +16,8 @@ constexpr Duration kAskTimeout = Duration::millis(1000);
 constexpr Duration kAskTimeoutNew = Duration::millis(300);
 constexpr Duration kPause = Duration::millis(200);
 constexpr int kRounds = 25;
+/// After so many rounds, a doubtful id is accepted. find_successor_id() can still correct it.
+constexpr int kDoubtfulRounds = 5;
 
 using Urls = std::set<std::string>;
 
@@ -58,6 +60,7 @@ const pb::ClusterInfo::Member* find_by_urls(const pb::ClusterInfo& info, const U
 
 struct Asked {
   std::optional<pb::ClusterAnswer> newest;
+  size_t answers = 0;
   std::string errors;
   std::map<uint64_t, std::string> clusters;  ///< by id: who is in it. Founded ones only
 
@@ -88,12 +91,19 @@ Asked ask_all(const Options& options, const JoinTools& tools, Duration timeout) 
           std::string& members = asked.clusters[answer.cluster_id()];
           members += (members.empty() ? "" : " and ") + member.name;
         }
+        ++asked.answers;
         if (!asked.newest || asked.newest->applied() < answer.applied()) asked.newest = std::move(answer);
         break;
       }
     }
   }
   return asked;
+}
+
+/// A member has a name once it has run. Then this node has lost its data, or the answers are from before a replacement.
+bool may_be_of_predecessor(const Options& options, const Asked& asked) {
+  const auto* self = find_by_urls(asked.newest->info(), urls_of(*own_entry(options)));
+  return !self->name().empty() && asked.answers + 1 < options.initial_cluster.size();
 }
 
 }  // namespace
@@ -137,8 +147,8 @@ Result<JoinedCluster> join_cluster(const Options& options, const JoinTools& tool
       last = Status::unavailable("the members of --initial-cluster have not founded their cluster yet; start them with --initial-cluster-state new");
     } else {
       auto joined = match_cluster(options, *asked.newest);
-      if (joined.is_ok()) return joined;
-      last = joined.status();
+      if (joined.is_ok() && (round >= kDoubtfulRounds || !may_be_of_predecessor(options, asked))) return joined;
+      last = joined.is_ok() ? Status::unavailable("a member that does not answer may know a newer id: " + asked.errors) : joined.status();
     }
     if (round == 0) log_info("waiting for the cluster to know this node", {{"why", last.message()}});
   }
@@ -156,6 +166,17 @@ Result<std::optional<JoinedCluster>> find_founded(const Options& options, const 
   return Status::failed_precondition("the others of --initial-cluster are in a cluster that does not count this node in: it was removed, or "
                                      "never added. The cluster has members " + list_of(asked.newest->info()) +
                                      "; add this one (member add) and start it with --initial-cluster-state existing");
+}
+
+std::optional<NodeId> find_successor_id(const Options& options, uint64_t cluster_id, NodeId member, const JoinTools& tools) {
+  const InitialMember* own = own_entry(options);
+  if (own == nullptr) return std::nullopt;
+  const Asked asked = ask_all(options, tools, kAskTimeout);
+  if (!asked.newest || asked.newest->cluster_id() != cluster_id) return std::nullopt;
+  const pb::ClusterInfo& info = asked.newest->info();
+  const auto* successor = find_by_urls(info, urls_of(*own));
+  if (successor == nullptr || std::ranges::count(info.removed(), member.value()) == 0) return std::nullopt;
+  return NodeId(successor->id());
 }
 
 }  // namespace rallypoint::server

@@ -38,5 +38,8 @@ struct JoinTools {
 Result<JoinedCluster> join_cluster(const Options& options, const JoinTools& tools);
 /// For `new`, asking each once. Nothing = there is no cluster yet, as far as anybody who answers knows.
 Result<std::optional<JoinedCluster>> find_founded(const Options& options, const JoinTools& tools);
+/// For a node that has joined but received no entry yet. Members that lagged may have given it the id of a removed member with
+/// the same peer URLs. Returns the right id if that has happened. It asks each member once.
+std::optional<NodeId> find_successor_id(const Options& options, uint64_t cluster_id, NodeId member, const JoinTools& tools);
 
 }  // namespace rallypoint::server

@@ -260,6 +260,31 @@ def grow_from_one(cluster):
     return cluster.nodes
 
 
+def test_a_replacement_that_got_its_id_from_a_lagging_member_joins_at_its_next_start(make_cluster, only_own):
+    cluster = make_cluster(5)
+    through = cluster.leader()
+    replaced, lagging = cluster.followers()[:2]
+    informed = [node for node in cluster.nodes if node not in (replaced, lagging)]
+    for key in ("/kept", "/last"):
+        lagging.put(key, "x")
+    lagging.kill()
+    remove(replaced, through)
+    assert change(through, "POST", body={"peerURLs": [replaced.peer_url]}).status == 201
+    for node in [replaced, *informed]:
+        node.kill()
+    shutil.rmtree(replaced.data_dir)
+    replaced.removed, replaced.cluster_state = False, "existing"
+    lagging.start()
+    replaced.start()
+    wait_for("the replacement's identity", (replaced.data_dir / "identity").exists, 20)
+    replaced.kill()
+    for node in informed:
+        node.start()
+    write_until_done(through, "/again")
+    replaced.start().wait_healthy(30)
+    assert replaced.read("/kept", timeout=15).value == "x"
+
+
 def test_a_wiped_founder_does_not_found_a_grown_cluster_again(make_cluster, only_own):
     """n1 founded alone; with an empty directory its command line says that it is a cluster of one."""
     cluster = make_cluster(1)

@@ -67,6 +67,21 @@ TEST_F(Join, WhoKnowsMostIsBelieved) {
   EXPECT_TRUE(join_cluster(options, tools()).is_ok());
 }
 
+TEST_F(Join, AReplacementDoesNotKeepTheIdOfItsPredecessor) {
+  pb::ClusterAnswer replaced = cluster(9, {1, 2, 3});
+  replaced.mutable_info()->mutable_members(2)->set_id(33);
+  replaced.mutable_info()->add_removed(3);
+  says["h1:1"] = cluster(4, {1, 2, 3});
+  says["h1:1"].mutable_info()->mutable_members(2)->set_name("n3");
+  EXPECT_EQ(join_cluster(options, tools())->member, NodeId(3));
+  EXPECT_FALSE(find_successor_id(options, 77, NodeId(33), tools()));
+
+  on_pause = [&] { says["h2:1"] = replaced; };
+  EXPECT_EQ(join_cluster(options, tools())->member, NodeId(33));
+  EXPECT_EQ(find_successor_id(options, 77, NodeId(3), tools()).value_or(NodeId()), NodeId(33));
+  EXPECT_FALSE(find_successor_id(options, 78, NodeId(3), tools()));
+}
+
 TEST_F(Join, MembersThatLagBehindAreAskedAgain) {
   says["h1:1"] = cluster(4, {1, 2});
   on_pause = [&] { says["h1:1"] = cluster(5, {1, 2, 3}); };
