@@ -86,7 +86,7 @@ func (r *run) selectFaults() {
 		switch {
 		case !r.Faults[kind.Name]:
 		case kind.NeedsClock && !clock.Supported():
-			r.result.Skipped = append(r.result.Skipped, kind.Name+": it needs an x86-64 processor")
+			r.result.Skipped = append(r.result.Skipped, kind.Name+": it needs x86-64, Linux 5.19 and ptrace")
 		default:
 			r.faults = append(r.faults, kind)
 			r.Cluster.Secure = r.Cluster.Secure || kind.NeedsSecurity
