@@ -13,8 +13,8 @@ For the kinds "no-quorum-*" the followers are stopped, so the ordinary clients o
 The exit status is 1 if a row has a remark in capitals or an agent was stopped.
 
 Columns: "alone" is the p99 in ms, "late" the share of calls that took more than twice as long, and "max" the slowest
-call. "disk" is the slowest fdatasync of a separate process: if it is near "max", the disk was the cause. To measure
-without the disk, set TMPDIR=/dev/shm. "work" counts what the abusive client has finished.
+call. "probe" is the longest delay of a separate process that syncs and sleeps: if it is near "max", the machine was
+the cause. To measure without the disk, set TMPDIR=/dev/shm. "work" counts what the abusive client has finished.
 """
 
 import argparse
@@ -41,6 +41,7 @@ from v3 import V3
 
 INTERVAL_S = 0.005
 SETTLE_S = 0.25
+PROBE_SLEEP_S = 0.02
 GROWTH_MIB_MAX = 256
 
 
@@ -138,8 +139,8 @@ def p99(ascending: list[float]) -> float:
     return ascending[len(ascending) * 99 // 100]
 
 
-class DiskProbe:
-    """A process that syncs a file of its own 50 times a second."""
+class StallProbe:
+    """A process that syncs a file of its own 50 times a second. Late wake-ups count: the whole machine may stall."""
 
     def __init__(self, folder: pathlib.Path) -> None:
         self.slowest_s = multiprocessing.RawValue(ctypes.c_double)
@@ -151,8 +152,8 @@ class DiskProbe:
             began = time.monotonic()
             os.pwrite(file, bytes(4096), 0)
             os.fdatasync(file)
-            self.slowest_s.value = max(self.slowest_s.value, time.monotonic() - began)
-            time.sleep(0.02)
+            time.sleep(PROBE_SLEEP_S)
+            self.slowest_s.value = max(self.slowest_s.value, time.monotonic() - began - PROBE_SLEEP_S)
 
 
 @dataclass(frozen=True)
@@ -161,7 +162,7 @@ class Pair:
 
     alone_p99_ms: float
     beside_ms: list[float]
-    disk_ms: float
+    probe_ms: float
     growth_mib: int
     cpu: float
     work: int
@@ -176,7 +177,7 @@ def report(kind: str, pairs: list[Pair]) -> bool:
     remarks = {remark for pair in pairs for remark in pair.remarks} | ({"TOO SLOW"} if ratio > 2 else set())
     print(
         f"{kind:22}{ratio:6.1f}x{statistics.median(pair.alone_p99_ms for pair in pairs):7.2f}{late:7.1%}"
-        f"{slowest.beside_ms[-1]:7.0f}{slowest.disk_ms:7.0f}{max(pair.growth_mib for pair in pairs):+7}"
+        f"{slowest.beside_ms[-1]:7.0f}{slowest.probe_ms:7.0f}{max(pair.growth_mib for pair in pairs):+7}"
         f"{statistics.fmean(pair.cpu for pair in pairs):7.0%}{sum(pair.work for pair in pairs):7} ",
         *(f"{each:.1f}" for each in ratios),
         *sorted(remarks),
@@ -190,7 +191,7 @@ class Bench:
     clients: OrdinaryClients
     leader: Node
     target: Target
-    disk: DiskProbe
+    probe: StallProbe
     seconds: float
 
     def measure_pair(self, kind: str) -> Pair:
@@ -203,7 +204,7 @@ class Bench:
         abuser = multiprocessing.Process(target=abuse, args=(kind, self.target, done), daemon=True)
         take_peak_mib(leader)
         memory, cpu, term = take_peak_mib(leader), leader.cpu_seconds(), V3(leader).term()
-        self.disk.slowest_s.value = 0
+        self.probe.slowest_s.value = 0
         abuser.start()
         beside = self.clients.measure(self.seconds)
         growth, cpu = take_peak_mib(leader) - memory, (leader.cpu_seconds() - cpu) / self.seconds
@@ -212,14 +213,14 @@ class Bench:
         abuser.join()
         faults["NEW LEADER"] = V3(leader).term() != term
         remarks = {remark for remark, happened in faults.items() if happened}
-        return Pair(alone, beside, 1000 * self.disk.slowest_s.value, growth, cpu, done.value, remarks)
+        return Pair(alone, beside, 1000 * self.probe.slowest_s.value, growth, cpu, done.value, remarks)
 
     def run(self, kinds: list[str], pairs: int) -> bool:
         results = collections.defaultdict(list)
         for kind in kinds * pairs:
             results[kind].append(self.measure_pair(kind))
         if kinds:
-            columns = ("p99", "alone", "late", "max", "disk", "MiB", "CPU", "work")
+            columns = ("p99", "alone", "late", "max", "probe", "MiB", "CPU", "work")
             print(" " * 22 + "".join(f"{name:>7}" for name in columns) + "  p99 of each pair")
         passed = [report(kind, measured) for kind, measured in results.items()]
         return all(passed)
@@ -245,7 +246,7 @@ def main() -> None:
                 agent.wait("joined")
             clients = OrdinaryClients(leader)
             kinds = [kind for kind in options.kinds if kind not in WITHOUT_QUORUM]
-            bench = Bench(clients, leader, target, DiskProbe(cluster.base), options.seconds)
+            bench = Bench(clients, leader, target, StallProbe(cluster.base), options.seconds)
             passed = bench.run(kinds, options.pairs)
             stopped = sum(bool(agent.told("lost") or agent.told("broken")) for agent in agents)
             print("agents that were stopped:", stopped)
