@@ -104,6 +104,16 @@ void ask_for_votes(CoreState& state, bool pre_vote) {
   });
 }
 
+/// A voter that refused this pre-candidate and now campaigns itself has stopped trusting the old leader. If it is
+/// refused here too, both would wait for their next try. Its refusal is forgotten, so it is asked once per refusal.
+void ask_rival_again(CoreState& state, NodeId rival) {
+  if (state.role != Role::kPreCandidate || state.election.blank) return;
+  const Member* member = find_member(state.membership(), rival);
+  const auto is_its_refusal = [&](const ElectionState::Ballot& ballot) { return ballot.voter == rival && !ballot.granted; };
+  if (member == nullptr || std::erase_if(state.election.ballots, is_its_refusal) == 0) return;
+  state.send_in(state.term + 1, rival, VoteRequest{state.log.last_id(), true, false, state.is_blank(), member->directory});
+}
+
 void become_leader(CoreState& state) {
   std::optional<Membership> binding;
   if (state.election.blank) {
@@ -289,7 +299,10 @@ void on_vote_request(CoreState& state, const Message& message, const VoteRequest
     state.become_follower(message.term, NodeId());
   if (const auto reason = reason_to_refuse(state, message, request)) {
     if (reason == RefusalReason::kLogBehind) state.election.log_is_needed = true;
-    return refuse(*reason);
+    refuse(*reason);
+    // Of two members only one can have these reasons, so they do not ask each other for ever.
+    if (reason == RefusalReason::kLogBehind || reason == RefusalReason::kVotedAlready) ask_rival_again(state, message.from);
+    return;
   }
 
   state.trace(trace::VoteGranted{message.from, message.term, request.pre_vote});

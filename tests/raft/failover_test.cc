@@ -83,6 +83,17 @@ TEST(Failover, CandidateAsksAgainUntilAVoterWithTheLongTimeoutAgrees) {
   for (int trial = 0; trial < 20; ++trial) EXPECT_LE(cluster.replace_leader(3), 141);
 }
 
+TEST(Failover, CandidateThatAskedTooEarlyWinsAsSoonAsItsRivalAsks) {
+  TimedCluster cluster({1, 2, 3});
+  cluster.crash(1);
+  for (uint64_t id : {2, 3}) {
+    cluster.step(id, LeaderGone{NodeId(1), Term(1)});
+    while (cluster.node(id).state().role == Role::kFollower) cluster.tick(id);
+    cluster.settle();
+  }
+  EXPECT_TRUE(cluster.node(2).leads());
+}
+
 TEST(Failover, LeaderWithTheOnlyStalledDiskTransfersLeadership) {
   TimedCluster cluster({1, 2, 3});
   cluster.node(1).disk_stalls = true;
