@@ -5,6 +5,7 @@
 #include <boost/asio/post.hpp>
 #include <chrono>
 #include <iterator>
+#include <utility>
 
 #include "client/net/unix_socket.h"
 #include "raft/base/option_text.h"
@@ -207,14 +208,14 @@ std::vector<HostPort> Link::own_endpoints() const {
 }
 
 void Link::dial_failed(const std::string& why, bool refused) {
-  const bool just_broke = immediate_dials_left_ > 0;
   immediate_dials_left_ = 0;
   if (why != last_logged_) {
     last_logged_ = why;
     log_warning(name() + " can not be reached, will go on trying: " + why);
   }
   retry_after(next_backoff());
-  if (just_broke && refused) events_.on_link_refused(peer_, lane_);
+  // The first dial after a break may fail otherwise: a port that closes resets the connections in its queue.
+  if (refused && std::exchange(was_up_, false)) events_.on_link_refused(peer_, lane_);
 }
 
 Duration Link::next_backoff() {
@@ -245,7 +246,7 @@ Status Link::on_frame(Frame frame) {
   if (!welcome.is_ok()) return welcome.status();
 
   connection_->established(context_.stats.of(peer_));
-  up_ = true;
+  up_ = was_up_ = true;
   immediate_dials_left_ = 0;
   failures_ = 0;
   last_logged_.clear();

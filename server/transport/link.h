@@ -4,7 +4,7 @@
 //      ^___________|____________|____________|________|     (up: at once; else after a back-off)
 //
 // Nothing is queued while it is not up: what Raft had to say then is stale when the link is back, and Raft repeats
-// what still matters. After a break the first dial is immediate; if the port refuses it, the process behind it is
+// what still matters. After a break the first dial is immediate; if the port refuses a dial, the process behind it is
 // gone (a kernel that answers for a dead process sends a reset), which followers use to elect without waiting.
 #pragma once
 
@@ -29,7 +29,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
    public:
     virtual void on_link_up(NodeId peer, Lane lane) = 0;
     virtual void on_link_down(NodeId peer, Lane lane) = 0;
-    /// It was up, broke, and the port refused a new connection at once.
+    /// It was up, broke, and the port has now refused a new connection for the first time.
     virtual void on_link_refused(NodeId peer, Lane lane) = 0;
     /// The peer says that this member was removed.
     virtual void on_link_removed(NodeId peer) = 0;
@@ -105,6 +105,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   std::string dial_errors_;
   bool any_refused_ = false;             ///< of this dial
   bool any_other_error_ = false;
+  bool was_up_ = false;                  ///< since the last call of on_link_refused()
   int immediate_dials_left_ = 0;         ///< > 0: the link has just broken and we ask whether the process is gone
   size_t failures_ = 0;                  ///< since it was last up
   std::string last_logged_;              ///< a peer that stays away is one line, not one per dial

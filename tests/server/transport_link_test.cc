@@ -218,7 +218,7 @@ TEST(Transport, AnotherMemberAtThatAddressIsRefused) {
   EXPECT_EQ(a.transport.stats().links_up, 0u);
 }
 
-TEST(Transport, ASilentPeerIsHungUpOn) {
+TEST(Transport, ASilentPeerIsHungUpOnAndToldLostWhenItsPortClosesLater) {
   // The listener accepts nothing and answers nothing, as a frozen process does.
   boost::asio::io_context io;
   boost::asio::ip::tcp::acceptor acceptor(io, {boost::asio::ip::address_v4::loopback(), 0});
@@ -244,6 +244,10 @@ TEST(Transport, ASilentPeerIsHungUpOn) {
   EXPECT_TRUE(a.wait_up(NodeId(2)));
   EXPECT_TRUE(eventually([&] { return a.transport.stats().links_broken == 2; }));
   EXPECT_TRUE(a.recorder.look([&] { return a.recorder.lost.empty(); }));  // its port still answers
+  // These are more dials than both lanes make without a pause.
+  for (int dial = 0; dial < 10; ++dial) acceptor.accept().close();
+  acceptor.close();
+  EXPECT_TRUE(a.wait_lost(NodeId(2)));
 }
 
 TEST(Transport, AnIdleLinkStaysUpBecauseBothSidesSayThatTheyLive) {
