@@ -113,6 +113,8 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   OpenCall& open = it->second;
   RallyCall& request = open.request;
   const StateMachine& machine = context.machine;
+  // A get that has waited for its key must not wait for room as well, because the key may be gone by then.
+  const bool is_woken = open.state == State::kParked && open.wake_keys.front() != kRoomWakeKey;
   set_state(open, State::kExecuting);
   if (Status status = check_rally_access(request, machine); !status.is_ok())
     return fail_read(id, std::move(status), context.now, context.at);
@@ -133,7 +135,7 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
     request.message = Bytes(watch.SerializeAsString());
   }
   if (is_listing(request.kind)) return move_to_long_reads(open, context);
-  if (request.kind == rendezvous::Kind::kStoreCall && !store_replies_.has_room(request.call) &&
+  if (request.kind == rendezvous::Kind::kStoreCall && !is_woken && !store_replies_.has_room(request.call) &&
       may_have_large_answer(request))
     return park(open, Answer::wait({kRoomWakeKey}, "this client to read its earlier answers"));
   Answer answer = ask_as_caller(request, machine);

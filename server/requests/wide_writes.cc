@@ -1,5 +1,6 @@
 #include "server/requests/wide_writes.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "server/requests/step_pause.h"
@@ -9,6 +10,9 @@ namespace {
 
 /// What a waiting write takes in memory besides its command.
 constexpr size_t kWideWriteOverhead = 512;
+/// A quiet loop notices the end of a pause only at its next tick. So this much of the time since the last
+/// pause counts towards the next ones; otherwise even the cheapest wide write would take a whole tick.
+constexpr Duration kPauseCreditMax = Duration::millis(10);
 
 /// Adds up what the compares and deletes of a write visit, and stops as soon as the write is wide.
 struct WriteWidth {
@@ -114,7 +118,8 @@ void WideWrites::propose_if_due(Instant now) {
 void WideWrites::on_applied(Instant from, Instant to) {
   if (!proposed_ || proposals_.has(*proposed_, Proposals::Kind::kV3)) return;
   proposed_.reset();
-  paused_until_ = to + pause_after_step(to - from);
+  const Instant pause_begins = std::clamp(paused_until_, Instant{to.us - kPauseCreditMax.us}, to);
+  paused_until_ = pause_begins + pause_after_step(to - from);
 }
 
 }  // namespace rallypoint::server

@@ -254,6 +254,21 @@ TEST_F(NodeFairness, GetsOfTheWorkerStoreWaitUntilTheirOwnClientHasRead) {
   EXPECT_EQ(read_all_expecting_at_most(kTotalBytes / 3 + 2 * kValueBytes), 51U);
 }
 
+TEST_F(NodeFairness, WaitingGetsOfTheWorkerStoreAreAnsweredWhenTheirKeyIsSet) {
+  v1::StoreRequest request;
+  request.set_run("job");
+  request.set_operation(v1::STORE_GET);
+  request.add_keys("k");
+  for (int i = 0; i < 50; ++i) use_same_connection(), call(rendezvous::Kind::kStoreCall, request);
+  const uint64_t last = node.tokens;
+  cluster.run(Duration::millis(50));
+  ASSERT_FALSE(node.answered(last));
+  request.set_operation(v1::STORE_SET);
+  request.add_values(std::string(kValueBytes, 'v'));
+  wait_for(call(rendezvous::Kind::kStoreCall, request, true));
+  EXPECT_TRUE(node.answered(last));
+}
+
 TEST_F(NodeFairness, ALargeListingDelaysOnlyTheNextOneOfItsConnection) {
   v1::SubmitRequest job;
   job.set_job("job");
@@ -360,6 +375,21 @@ TEST(WideWrites, AConnectionThatHasFilledItsQueueDoesNotKeepOthersOut) {
   EXPECT_TRUE(writes.add(other, "w", {}, {}));
   writes.cancel(first);
   EXPECT_TRUE(writes.add(same_connection, "w", {}, {}));
+}
+
+TEST(WideWrites, CheapWritesPauseOnlyAfterTheyHaveUsedTheirShareOfATick) {
+  Proposals proposals{NodeId(1)};
+  WideWrites writes(proposals);
+  const Instant deadline{9'000'000};
+  Instant now{1'000'000};
+  for (uint64_t call = 1; call <= 50; ++call) ASSERT_TRUE(writes.add({nullptr, call}, "w", deadline, now));
+  while (writes.is_due(now)) {
+    writes.propose_if_due(now);
+    proposals.expire(deadline, [](const Proposals::Waiter&, bool) { return false; });
+    const Instant began = std::exchange(now, now + Duration::micros(100));
+    writes.on_applied(began, now);
+  }
+  EXPECT_EQ(writes.waiting(), 50U - 13);
 }
 
 TEST(Proposals, WritesThatHaveEndedAreNotKeptBehindAnOpenOne) {
