@@ -76,8 +76,14 @@ class PosixFile final : public File {
     for (const std::string_view piece : pieces) {
       if (!piece.empty()) vectors_.push_back({const_cast<char*>(piece.data()), piece.size()});
     }
+    // A kill between two calls could leave half a sector, which the log would take for corruption.
+    if (vectors_.size() > IOV_MAX) {
+      std::string joined;
+      for (const std::string_view piece : pieces) joined += piece;
+      return write_at(offset, std::string_view(joined));
+    }
     for (size_t next = 0; next < vectors_.size();) {
-      const auto count = static_cast<int>(std::min<size_t>(vectors_.size() - next, IOV_MAX));
+      const auto count = static_cast<int>(vectors_.size() - next);
       const ssize_t result = retrying(
           [&] { return ::pwritev(descriptor_, &vectors_[next], count, static_cast<off_t>(offset)); });
       if (result < 0) return error_status(errno, "write", path_);
