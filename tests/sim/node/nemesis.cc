@@ -8,6 +8,10 @@
 #include "tests/sim/node/node.h"
 
 namespace rallypoint::node_sim {
+namespace {
+/// If the disks of all followers stall for so long, a member change commits only after its call has timed out.
+constexpr Duration kLongStall = Duration::seconds(11);
+}  // namespace
 
 SimNode* Nemesis::leader() const {
   for (size_t i = 0; i < world_.size(); ++i)
@@ -143,7 +147,11 @@ void Nemesis::act_on_machine(SimNode& node) {
       if (profile.wall_jumps) set_wall_clock(node);
       break;
     default:
-      if (profile.member_changes) world_.members->remove(node);
+      if (!profile.member_changes) break;
+      world_.members->remove(node);
+      if ((world_.now() + kLongStall).us > profile.trouble.us || !world_.random.chance(1, 2)) break;
+      for (const auto& other : *world_.nodes)
+        if (other.get() != leader()) stall_disk(*other, kLongStall);
       break;
   }
 }
