@@ -124,7 +124,7 @@ void become_leader(CoreState& state) {
   }
   state.role = Role::kLeader;
   state.election.ballots.clear();
-  state.election.early_tries = 0;
+  state.election.early_tries = state.election.slow_disk_ticks = 0;
   state.set_leader(state.config.id);
   state.trace(trace::BecameLeader{state.term, state.log.last_index()});
   replication::start_leading(state, std::move(binding));
@@ -233,7 +233,8 @@ bool waits_for_slow_disks(CoreState& state) {
 void reset_timer(CoreState& state) {
   ElectionState& election = state.election;
   election.elapsed = 0;
-  election.slow_disk_ticks = 0;
+  // A candidate that has lost keeps waiting, because the votes for the winner may not be durable yet.
+  if (!state.leader.is_zero()) election.slow_disk_ticks = 0;
   election.timeout = draw_timeout(state);
   election.reason = ElectionReason::kTimeout;
   if (!state.leader.is_zero()) election.hasty_tries = election.early_tries = 0, election.log_is_needed = false;
