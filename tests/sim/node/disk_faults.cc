@@ -95,7 +95,7 @@ void DiskFaults::on_stopped(SimNode& node, DiskWork work, const Status& why, boo
   // The next start has to load the snapshot, which is the longest kind of recovery.
   if (power && work == DiskWork::kMakeOrLoadSnapshot && world_.random.chance(1, 2))
     node.disk().halt(world_.random.between(1, 16), true);
-  if (!power && world_.random.chance(1, 2)) lose_power_later(node);
+  if (!power && (work == DiskWork::kMakeOrLoadSnapshot || world_.random.chance(1, 2))) lose_power_later(node);
   if (power && is_outage_pending() && victims_.front() == &node) begin_outage();
 }
 

@@ -150,9 +150,9 @@ server::LogLoop::Callbacks SimNode::log_callbacks() {
   };
   log.received = [this](const raft::SnapshotMeta& meta) {
     world_.trace.say(id(), "received a snapshot at ", meta.index);
-    // The few operations that switch to the new state are too rare a target for the nemesis.
-    if (world_.profile.disk_errors && !world_.calm && world_.random.chance(1, 2))
-      disk_->plan({DiskFault::Kind::kKill, DiskWork::kMakeOrLoadSnapshot, world_.random.between(5, 8)});
+    // The rename and the sync that switch to the new state are too rare a target for the nemesis.
+    if (world_.profile.mode == Mode::kMixed && !world_.calm && world_.random.chance(1, 3))
+      disk_->plan({DiskFault::Kind::kKill, DiskWork::kMakeOrLoadSnapshot, world_.random.between(6, 7)});
     process_->snapshotter->load(meta), wake_snapshotter();
   };
   log.fatal = end_process;
