@@ -95,6 +95,8 @@ void Profile::draw_workloads(Random& random) {
   long_ttls = random.chance(1, 10);
   strict_run = random.chance(1, 3);
   if (random.chance(1, 2)) vanish_in_100 = random.between(1, stores ? 30 : 10);
+  // A held call that has missed its answer is noticed only if its member lives to the end.
+  if (stores && vanish_in_100 == 0 && cuts) crashes = disk_errors = outages = false;
 }
 
 }  // namespace rallypoint::node_sim

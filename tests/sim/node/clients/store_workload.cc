@@ -48,6 +48,9 @@ class StoreWorkload final : public ModelWorkload<StoreModel> {
     if (random.chance(1, 4)) return exchange_key(episode);
     v1::StoreRequest request = draw_request(episode);
     const v1::StoreOperation operation = request.operation();
+    // Members keep only so many answers for keys without a session.
+    if (operation == v1::STORE_QUEUE_POP && plain_keys_ < world_.profile.answers_max && random.chance(1, 3))
+      return pop_with_late_copy(episode);
     const bool can_wait =
         operation == v1::STORE_GET || operation == v1::STORE_WAIT || operation == v1::STORE_QUEUE_POP;
     request.set_no_wait(operation != v1::STORE_BARRIER && !(can_wait && random.chance(1, 3)));
@@ -139,6 +142,24 @@ class StoreWorkload final : public ModelWorkload<StoreModel> {
     return call_of(episode, request);
   }
 
+  /// The retry of a pop has overtaken the first try, which must then take nothing.
+  Call pop_with_late_copy(Episode& episode) {
+    Call call = call_of(episode, request_of(v1::STORE_QUEUE_POP, {"q"}));
+    call.is_repeated = false;
+    call.make = [make = call.make, key = "pop" + std::to_string(++plain_keys_)](server::Call caller) {
+      auto request = std::get<server::RallyCall>(make(caller));
+      request.idempotency_key = key;
+      return request;
+    };
+    call.show = [this, make = call.make, show = call.show](const server::Reply& reply) {
+      world_.scheduler.after(world_.between({}, Duration::seconds(1)), [this, make] {
+        world_.port->call(world_.port->pick_reachable(), make, [](const server::Reply*) {});
+      });
+      return show(reply);
+    };
+    return call;
+  }
+
   Call use_port(Episode& episode) {
     const std::string port = "port" + std::to_string(world_.random.below(2));
     const auto operation =
@@ -218,6 +239,7 @@ class StoreWorkload final : public ModelWorkload<StoreModel> {
   }
 
   uint64_t values_ = 0;
+  size_t plain_keys_ = 0;
 };
 
 }  // namespace
