@@ -15,6 +15,10 @@ using rendezvous::Answer;
 
 namespace {
 
+/// KeySession::first_sent of a retry whose earlier tries have not written. It does not grow while the call
+/// waits, so that a long wait does not make the outcome unknown. Clients send whole milliseconds.
+constexpr Duration kSentJustBefore = Duration::micros(1);
+
 /// True if every member that can become the leader waits liveness::grace() for a silent agent.
 bool has_long_grace(const StateMachine& machine) {
   return machine.cluster_version() >= ClusterVersion::k3;
@@ -125,8 +129,8 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
     const bool is_lost = kept.is_lost(write_key(open, context.now), machine.cluster_time());
     if (!kept.has(request.idempotency_key) && is_uncertain_pop(request, is_lost))
       return propose(open, context.now);
-    // If it certainly has not, this call counts as the first try, however long it waits.
-    if (!is_lost) request.session.first_sent = {};
+    // If it has not yet, it may still get into the log just before this call.
+    if (!is_lost && request.session.first_sent.us != 0) request.session.first_sent = kSentJustBefore;
   }
   if (open.long_grace && !has_long_grace(machine)) {
     // After a downgrade the agent must shorten its fence. A watch without `seen` is answered at once.
@@ -344,7 +348,7 @@ Instant RallyRequests::step_deadline(const OpenCall& open, Instant now) const {
 
 WriteKey RallyRequests::write_key(const OpenCall& open, Instant now) {
   KeySession session = open.request.session;
-  if (session.first_sent.us != 0) session.first_sent.us += (now - open.admitted).us;
+  if (session.first_sent > kSentJustBefore) session.first_sent.us += (now - open.admitted).us;
   return {open.request.idempotency_key, session.answered_below, session.first_sent};
 }
 

@@ -185,6 +185,23 @@ TEST_F(RallyCalls, ARepeatedPopWhoseAnswerIsLostSaysSoThoughTheQueueIsEmpty) {
   }
 }
 
+TEST_F(RallyCalls, ARepeatedPopTakesNoSecondItemIfTheFirstAnswerIsDroppedJustBeforeIt) {
+  StateSettings settings;
+  settings.v3.answers.answers_max = 1;
+  TestNodes forgetful({1, 2, 3}, [&](uint64_t) { return settings; });
+  ASSERT_TRUE(forgetful.settle());
+  TestNode& node = *forgetful.leader();
+  const uint64_t push = call(node, request_of(v1::STORE_QUEUE_PUSH, {"q"}, {"a", "b", "c"}));
+  ASSERT_TRUE(forgetful.run_until([&] { return node.answered(push) && node.loop->machine().cluster_version() >= ClusterVersion::k2; }));
+  const auto pop = request_of(v1::STORE_QUEUE_POP, {"q"});
+  const uint64_t first = call_once(node, pop, "s/1", {1, {}});
+  call_once(node, pop, "other/1", {1, {}});
+  const uint64_t retry = call_once(node, pop, "s/1", {1, Duration::seconds(1)});
+  ASSERT_TRUE(forgetful.run_until([&] { return node.answered(retry); }));
+  EXPECT_EQ(answer(node, first), "a");
+  EXPECT_THAT(answer(node, retry), HasSubstr("the outcome of this write is unknown"));
+}
+
 /// Both members hold it, proposed before there was anything to take: what was kept then is that it waits.
 TEST_F(RallyCalls, ATakeThatCameTooLateIsOnceAllTheSame) {
   auto pop = request_of(v1::STORE_QUEUE_POP, {"q"});
