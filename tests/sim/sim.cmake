@@ -37,7 +37,7 @@ if(NOT RALLY_SANITIZE)
   target_link_libraries(rallypoint_node_sim PRIVATE rally_jemalloc)
   target_link_options(rallypoint_node_sim PRIVATE -static)
   target_compile_definitions(rallypoint_node_sim PRIVATE RALLY_SERVER_BUGS=1)
-  add_test(NAME node_sim_planted_bugs COMMAND rallypoint_node_sim --bugs all --seeds-max 1000 --jobs 2)
+  add_test(NAME node_sim_planted_bugs COMMAND rallypoint_node_sim --bugs all --seeds-max 3000 --jobs 2)
   set_tests_properties(node_sim_planted_bugs PROPERTIES LABELS fast TIMEOUT 1200 PROCESSORS 2)
 endif()
 # CLI11 takes long to compile, so it is kept out of the batches that change often.

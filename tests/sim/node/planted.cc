@@ -24,12 +24,32 @@ sim::PlantedBugs bugs_of_server() {
   return bugs;
 }
 
+/// The search for a rare bug skips the seeds that lack its clients or faults.
+bool may_show_active_bug(uint64_t seed) {
+  Random random(seed);
+  const Profile profile = Profile::draw(random);
+  switch (active_server_bug) {
+    case ServerBug::kCheckpointsComeLate:
+    case ServerBug::kQuestionIdsRepeat:
+      return profile.old_leases;
+    case ServerBug::kExpiryOfAnyTerm:
+      return !profile.is_newest_version();
+    case ServerBug::kHeldCallsSkipSnapshot:
+    case ServerBug::kRepeatedPopOnlyReads:
+    case ServerBug::kCacheLeaseIgnored:
+      return profile.stores;
+    default:
+      return true;
+  }
+}
+
 }  // namespace
 
 bool plant(const std::string& name) { return sim::plant(bugs_of_server(), name); }
 
 int find_planted_bugs(const std::string& names, uint64_t seeds_max, unsigned jobs) {
   return sim::find_planted_bugs(bugs_of_server(), names, seeds_max, jobs, [](uint64_t seed) -> std::optional<std::string> {
+    if (!may_show_active_bug(seed)) return std::nullopt;
     const RunResult result = run_seed(seed, {});
     return result.passed ? std::nullopt : std::optional(result.property);
   });
