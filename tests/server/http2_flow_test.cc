@@ -114,6 +114,7 @@ TEST_F(Http2Flow, StalledStreamsAreResetOnlyWhileTheirConnectionHasTooMuchUnsent
   for (int second = 0; second < 7; ++second) {
     client.allow(slow, 20 << 10);
     client.allow(stalled, 1);
+    ASSERT_TRUE(client.alive());  // The byte leaves before the tick, which spares a stream with an open window.
     server->pass(std::chrono::seconds(1));
     ASSERT_TRUE(client.alive());
   }
