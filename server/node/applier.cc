@@ -102,7 +102,8 @@ void Applier::update_leader_timers() {
     agents.promote(replica_.machine->rally().runs(), replica_.now);
     // liveness::leaderless_limit() assumes that a cut-off leader has no successor for an election timeout.
     const raft::Config& config = replica_.settings.raft;
-    agents.put_off(Duration::micros(replica_.settings.tick.us * (config.election_ticks - config.silence_ticks())));
+    agents.put_off(
+        Duration::micros(replica_.settings.tick.us * (config.election_ticks - config.silence_ticks())));
   }
   if (!leads && agents.is_promoted()) agents.demote();
 

@@ -130,7 +130,7 @@ class LongReads {
   /// The connection for which the last slice built a large answer in one step.
   std::optional<ConnectionKey> long_step_of_;
   std::map<ConnectionKey, Instant> step_pauses_;  ///< their ends; expire() removes those that have passed
-  const Job* over_limit_ = nullptr;  ///< the one job that does not pause
+  const Job* over_limit_ = nullptr;               ///< the one job that does not pause
   size_t building_bytes_ = 0;
   size_t request_bytes_ = 0;
   size_t turn_bytes_ = 0;

@@ -144,7 +144,8 @@ TEST(SnapshotInstall, AnOldStateThatIsHalfRemovedDoesNotPreventTheStart) {
   const LeadersState leader;
   node_sim::Disk disk(1);
   const auto start = [&](Bootstrapped& booted) {
-    auto log = storage::Wal::open(disk.files(), "data/wal", storage::kTestDirectory, storage::small_segments());
+    auto log =
+        storage::Wal::open(disk.files(), "data/wal", storage::kTestDirectory, storage::small_segments());
     const auto open_engine = [&](const std::string& path) -> Result<std::shared_ptr<storage::Engine>> {
       if (path.ends_with("state-0-0")) return Status::data_loss("a table is missing");
       return disk.open_engine(path);
