@@ -35,6 +35,7 @@ struct ElectionState {
   Ticks hasty_tries = 0;
   /// The same after Config::leader_silence_ticks ran out, with longer pauses. 0 once there is a leader.
   Ticks early_tries = 0;
+  Ticks unanswered_tries = 0;  ///< elections of full length that ran out while votes were missing. 0 once there is a leader.
   WriteNumber term_write;      ///< the write that holds the current term and vote
   Ticks slow_disk_ticks = 0;  ///< `elapsed` stands still for so long, because that write was slow
   trace::ElectionReason reason = trace::ElectionReason::kTimeout;

@@ -47,6 +47,8 @@ constexpr Ticks kHastyTries = 5;
 constexpr Ticks kEarlyTries = 5;
 /// A member expects that the other disks take up to this many times as long for a vote as its own.
 constexpr Ticks kSlowDiskFactor = 3;
+/// Each unanswered election makes the next one an election time-out longer, up to this many.
+constexpr Ticks kUnansweredTriesMax = 5;
 
 bool may_campaign(const CoreState& state) {
   // A log that is about to be replaced by a snapshot is no ground to stand on, nor is a disk that does not
@@ -124,7 +126,7 @@ void become_leader(CoreState& state) {
   }
   state.role = Role::kLeader;
   state.election.ballots.clear();
-  state.election.early_tries = state.election.slow_disk_ticks = 0;
+  state.election.early_tries = state.election.slow_disk_ticks = state.election.unanswered_tries = 0;
   state.set_leader(state.config.id);
   state.trace(trace::BecameLeader{state.term, state.log.last_index()});
   replication::start_leading(state, std::move(binding));
@@ -136,6 +138,8 @@ void start_election(CoreState& state) {
   state.role = Role::kCandidate;
   state.election.ballots.clear();
   state.election.vote_after = state.barrier();
+  // The voters have just answered the pre-vote. If their votes came too late before, their disks are slower than this one.
+  state.election.timeout += state.election.unanswered_tries * state.config.election_ticks;
   state.trace(trace::ElectionStarted{state.term, state.election.reason});
 }
 
@@ -234,7 +238,7 @@ void reset_timer(CoreState& state) {
   ElectionState& election = state.election;
   election.elapsed = 0;
   // A candidate that has lost keeps waiting, because the votes for the winner may not be durable yet.
-  if (!state.leader.is_zero()) election.slow_disk_ticks = 0;
+  if (!state.leader.is_zero()) election.slow_disk_ticks = election.unanswered_tries = 0;
   election.timeout = draw_timeout(state);
   election.reason = ElectionReason::kTimeout;
   if (!state.leader.is_zero()) election.hasty_tries = election.early_tries = 0, election.log_is_needed = false;
@@ -265,6 +269,8 @@ void on_tick(CoreState& state) {
   ElectionState& election = state.election;
   if (waits_for_slow_disks(state) || ++election.elapsed < election.timeout) return;
   if (!state.leader.is_zero() && state.config.leader_silence_ticks != 0) election.early_tries = kEarlyTries;
+  if (state.role == Role::kCandidate && election.elapsed >= state.config.election_ticks)
+    election.unanswered_tries = std::min(election.unanswered_tries + 1, kUnansweredTriesMax);
   if (may_campaign(state)) return start_pre_vote(state, election.reason);
   // Who may not campaign only notices that nobody leads.
   if (state.role != Role::kFollower || !state.leader.is_zero())

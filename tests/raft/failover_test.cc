@@ -32,14 +32,17 @@ class TimedCluster : public test::Cluster {
     return ticks;
   }
 
-  /// Runs under load while each sync takes 100 to 300 ticks.
-  void run_with_slow_disks(int ticks) {
+  /// Runs under load while each sync takes sync_ticks_min to 300 ticks, but for those of member `fast`.
+  void run_with_slow_disks(int ticks, uint64_t fast = 0) {
     for (int tick = 0; tick < ticks; ++tick) {
-      for (auto& [id, member] : nodes) advance_sync(*member, syncs_[id]);
+      for (auto& [id, member] : nodes)
+        if (id != fast) advance_sync(*member, syncs_[id]);
       if (tick % 70 == 0 && leader() != nullptr) propose(leader()->id.value(), "a");
       tick_all();
     }
   }
+
+  uint64_t sync_ticks_min = 100;
 
  private:
   struct Sync {
@@ -49,7 +52,8 @@ class TimedCluster : public test::Cluster {
 
   void advance_sync(test::Node& member, Sync& running) {
     member.disk_stalls = true;
-    if (running.writes == 0) running = {member.unsynced.size(), 100 + random_.below(201)};
+    if (running.writes == 0)
+      running = {member.unsynced.size(), sync_ticks_min + random_.below(301 - sync_ticks_min)};
     if (!member.up() || running.writes == 0 || --running.ticks_left > 0) return;
     const std::deque<Write> later(member.unsynced.begin() + static_cast<ptrdiff_t>(running.writes),
                                   member.unsynced.end());
@@ -141,6 +145,17 @@ TEST(Failover, LeaderIsElectedIfAllDisksAreSlow) {
     EXPECT_LE(cluster.leader()->state().term, Term(3));
     EXPECT_FALSE(cluster.leader()->disk.commands.empty());
   }
+}
+
+TEST(Failover, ACandidateWithAFastDiskWaitsForTheVotesOfSlowOnes) {
+  TimedCluster cluster({1, 2, 3});
+  cluster.cut(1, 3);  // Only member 2 can win, because member 3 lacks an entry.
+  cluster.propose(1, "a");
+  cluster.settle();
+  cluster.isolate(1);
+  cluster.sync_ticks_min = 250;
+  cluster.run_with_slow_disks(3000, 2);
+  EXPECT_TRUE(cluster.node(2).leads());
 }
 
 }  // namespace
