@@ -14,9 +14,11 @@ bool is_temporary_refusal(const Status& status) {
 
 }  // namespace
 
-void MembershipCoordinator::on_answer(const Bytes& frame, Instant now) {
+void MembershipCoordinator::on_answer(const Bytes& frame, bool is_from_leader, Instant now) {
   pb::MemberChangeAnswer answer;
-  if (answer.ParseFromArray(frame.data(), static_cast<int>(frame.size()))) requests_.answered(answer, now);
+  if (!answer.ParseFromArray(frame.data(), static_cast<int>(frame.size()))) return;
+  // The late refusal of a former leader says nothing about the copy that the present one has.
+  if (is_from_leader || answer.code() == 0) requests_.answered(answer, now);
 }
 
 std::optional<pb::MemberChange> MembershipCoordinator::decode(NodeId from, const Bytes& frame) {

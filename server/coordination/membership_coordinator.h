@@ -24,7 +24,7 @@ class MembershipCoordinator {
   /// Returns the requests to send to the leader now. The leader passes its own to ask().
   std::vector<pb::MemberChange> take_due(Instant now) { return requests_.take_due(now); }
   /// Handles an answer of the leader.
-  void on_answer(const Bytes& frame, Instant now);
+  void on_answer(const Bytes& frame, bool is_from_leader, Instant now);
 
   // At the leader.
   /// Returns nothing if the request is malformed or names another sender.

@@ -325,6 +325,27 @@ TEST(NodeLoop, AChangeIsMadeOnceThoughTheLeaderDiesBeforeItsAnswer) {
   }
 }
 
+TEST(NodeLoop, OnlyThePresentLeaderCanRefuseAChange) {
+  TestNodes cluster({1, 2, 3});
+  ASSERT_TRUE(cluster.settle());
+  cluster.run(Duration::millis(100));
+  TestNode& follower = cluster.follower();
+  const NodeId leader = cluster.leader()->id, former(6 - leader.value() - follower.id.value());
+  std::optional<TestNode::Sent> refusal;
+  cluster.lose = [&](const TestNode::Sent& sent) {
+    const bool is_answer = !sent.message && sent.type == kMemberChangeAnswer;
+    if (is_answer) refusal = sent;
+    return is_answer;
+  };
+  const uint64_t removal = follower.change_member(Kind::kRemove, 99);
+  ASSERT_TRUE(cluster.run_until([&] { return refusal.has_value(); }));
+  for (const NodeId sender : {former, leader}) {
+    follower.post(PeerApp{sender, refusal->type, refusal->payload});
+    cluster.step();
+    EXPECT_EQ(follower.answered(removal), sender == leader);
+  }
+}
+
 // The next leader has made the change under its predecessor; who asked for it does not know yet and asks again.
 TEST(NodeLoop, AChangeThatTookEffectIsKnownByTheNextLeader) {
   TestNodes cluster({1, 2, 3, 4, 5});
