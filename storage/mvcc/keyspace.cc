@@ -200,23 +200,21 @@ Result<std::optional<Bytes>> Keyspace::pair_at(std::string_view key, const Revis
   return std::optional<Bytes>(std::move(*row));
 }
 
-Result<int64_t> Keyspace::history(int64_t from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max) const {
+Result<Revision> Keyspace::history(Revision from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max) const {
   const State& state = *state_;
-  RALLY_CHECK(from >= state.compacted, "from", from, "compacted", state.compacted);
+  RALLY_CHECK(from.main >= state.compacted, "from", from.main, "compacted", state.compacted);
   RALLY_CHECK(state.rows.empty(), "revision", state.revision);  // read between batches only: all rows are in the engine
   Status damage;
-  int64_t next = to + 1;
-  int64_t current = 0;
+  Revision next{to + 1, 0};
   size_t bytes = 0, events = 0;
-  const Status scanned = state.engine->scan(rows_from(from), rows_from(to + 1), [&](std::string_view key, std::string_view value) {
+  const Status scanned = state.engine->scan(rows_from(from.main, from.sub), rows_from(to + 1), [&](std::string_view key, std::string_view value) {
     const auto name = parse_row_key(key);
     if (!name) return damage = Status::data_loss("a row of the keyspace is malformed"), false;
-    if (current != 0 && name->revision.main != current && (bytes >= bytes_max || events >= events_max)) {
-      next = name->revision.main;
+    if (events != 0 && (bytes >= bytes_max || events >= events_max)) {
+      next = name->revision;
       return false;
     }
     yield_point();
-    current = name->revision.main;
     ++events;
     bytes += value.size() + kRowKeyBytes;
     Bytes row = Bytes::copy_of(value);

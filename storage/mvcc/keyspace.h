@@ -133,9 +133,9 @@ class Keyspace {
   [[nodiscard]] Cost cost_of(const etcdserverpb::RangeRequest& request, size_t keys_max) const;
   [[nodiscard]] Cost cost_of(const etcdserverpb::TxnRequest& request, size_t keys_max) const;
 
-  /// Events of revisions [from, to] in order; stops behind the first revision that passes `bytes_max` or `events_max` (a revision is never
-  /// cut). Returns the first revision not visited. `from` must be at least compacted().
-  Result<int64_t> history(int64_t from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max = SIZE_MAX) const;
+  /// Visits the events from `from` to the end of revision `to` in order, and stops when it has reached `bytes_max` or `events_max`.
+  /// Returns where to continue; `sub` is 0 unless that is inside a revision. `from.main` must be at least compacted().
+  Result<Revision> history(Revision from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max = SIZE_MAX) const;
   /// The encoded pair written to `key` at `revision`; nullopt if it is compacted away.
   Result<std::optional<Bytes>> pair_at(std::string_view key, const Revision& revision) const;
 

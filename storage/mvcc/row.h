@@ -40,10 +40,11 @@ inline std::string row_key(const Revision& revision, bool is_delete) {
   key.push_back(is_delete ? 'd' : 'p');
   return key;
 }
-/// The first row of a revision, for scans.
-inline std::string rows_from(int64_t main) {
+/// Where a scan begins that starts with this change.
+inline std::string rows_from(int64_t main, int64_t sub = 0) {
   std::string key(1, kRowPrefix);
   append_big_endian(key, static_cast<uint64_t>(main));
+  append_big_endian(key, static_cast<uint32_t>(sub));
   return key;
 }
 

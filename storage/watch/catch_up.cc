@@ -21,8 +21,7 @@ using mvcc::Keyspace;
 /// Where a slice starts. The three take turns.
 enum class SliceStart : uint8_t {
   /// The sweep goes from the oldest watcher to the present and takes along all that it passes. So any number
-  /// of
-  /// cohorts costs one pass over the history. The other two at most triple that.
+  /// of cohorts costs one pass over the history. The other two at most triple that.
   kSweep,
   /// The cohort nearest to the present, which needs only a few slices.
   kNewest,
@@ -85,18 +84,20 @@ class WatchHub::State::Slice {
   /// Moves the cohort at `next` past the slice. If the slice is used up before, some of its watchers stay.
   Status serve_cohort(int64_t next) {
     Cohorts& behind = state_.behind;
-    if (upto_ == state_.published) {
-      for (Watcher* watcher; !is_used_up() && (watcher = behind.first_at(next)) != nullptr;)
-        RALLY_RETURN_IF_ERROR(serve(*watcher, next));
-      return Status::ok();
-    }
     for (const Share& share : shares_) {
-      while (Watcher* watcher = behind.first_at(next, share.group)) {
-        if (is_used_up()) return Status::ok();
+      // The first watcher pays for the encoding. The others share it, however large it is.
+      for (bool is_first = true; Watcher* watcher = behind.first_at(next, share.group); is_first = false) {
+        if (is_first ? is_used_up() : served_ >= kWatchersPerSlice) return Status::ok();
         RALLY_RETURN_IF_ERROR(serve(*watcher, next));
       }
     }
-    behind.move(next, upto_ + 1);  // the slice has nothing for the rest
+    // The slice has nothing for the rest.
+    if (upto_ != state_.published) {
+      behind.move(next, upto_ + 1);
+      return Status::ok();
+    }
+    for (Watcher* watcher; served_ < kWatchersPerSlice && (watcher = behind.first_at(next)) != nullptr;)
+      RALLY_RETURN_IF_ERROR(serve(*watcher, next));
     return Status::ok();
   }
 
@@ -189,24 +190,35 @@ bool WatchHub::State::cancel_compacted(const Keyspace& keyspace, const HeaderInf
   return true;
 }
 
-Status WatchHub::State::serve_slice(const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
+ReadHistory WatchHub::State::choose_slice() {
   const auto start = static_cast<SliceStart>(slices++ % kSliceStarts);
   const bool sweeps = start == SliceStart::kSweep;
   int64_t from = behind.newest();
   if (sweeps) from = behind.at_or_after(sweep_at).value_or(behind.oldest());
   if (start == SliceStart::kRotation) from = rotation_at = behind.before(rotation_at).value_or(from);
-  std::vector<Event> events;
+  return {from, {from, 0}, sweeps, {}};
+}
+
+Status WatchHub::State::serve_slice(const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
+  const bool continues = unfinished && unfinished->from >= keyspace.compacted();
+  ReadHistory read = continues ? std::move(*unfinished) : choose_slice();
+  unfinished.reset();
   const auto stopped = keyspace.history(
-      from, published, settings.catch_up_bytes, [&](Event&& event) { events.push_back(std::move(event)); },
-      kEventsPerSlice);
+      read.end, continues ? read.end.main : published, settings.catch_up_bytes,
+      [&](Event&& event) { read.events.push_back(std::move(event)); }, kEventsPerSlice);
   if (!stopped.is_ok()) return stopped.status();
-  Slice slice(*this, std::move(events), *stopped - 1, keyspace, header, now);
-  for (auto next = behind.at_or_after(from); next && *next < *stopped && !slice.is_used_up();
+  read.end = *stopped;
+  if (read.end.sub != 0) {
+    unfinished = std::move(read);
+    return Status::ok();
+  }
+  const int64_t from = read.from, end = read.end.main;
+  Slice slice(*this, std::move(read.events), end - 1, keyspace, header, now);
+  for (auto next = behind.at_or_after(from); next && *next < end && !slice.is_used_up();
        next = behind.at_or_after(from))
     RALLY_RETURN_IF_ERROR(slice.serve_cohort(*next));
   // At the present the sweep begins again. Watchers that fall behind all the time must not keep it there.
-  if (sweeps)
-    sweep_at = *stopped > published ? 0 : std::min(*stopped, behind.at_or_after(from).value_or(*stopped));
+  if (read.sweeps) sweep_at = end > published ? 0 : std::min(end, behind.at_or_after(from).value_or(end));
   if (behind.empty()) {
     sweep_at = 0;
     slices = 0;

@@ -128,6 +128,15 @@ struct Stream {
   }
 };
 
+/// The history that has been read for the next slice. A slice consists of whole revisions, so a large
+/// revision is read in several steps before it is served.
+struct ReadHistory {
+  int64_t from = 0;
+  mvcc::Revision end;  ///< the first change that is not in `events`
+  bool sweeps = false;
+  std::vector<mvcc::Event> events;
+};
+
 struct WatchHub::State {
   State(const Settings& s, OutputMeter* m) : settings(s), meter(m) {}
   Settings settings;
@@ -138,6 +147,7 @@ struct WatchHub::State {
   int64_t sweep_at = 0;                      ///< see catch_up.cc
   int64_t rotation_at = 0;
   uint64_t slices = 0;                       ///< since nobody was behind
+  std::optional<ReadHistory> unfinished;     ///< it ends inside a revision
   std::map<int64_t, WatcherQueue> future;    ///< by their first revision
   // These four may name streams that were closed since.
   std::vector<StreamId> with_output;
@@ -201,6 +211,7 @@ struct WatchHub::State {
   void resume_stalled();
   /// Cancels watchers whose next revision is compacted. Returns true if none is left.
   bool cancel_compacted(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
+  ReadHistory choose_slice();
   Status serve_slice(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
 };
 

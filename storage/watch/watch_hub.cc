@@ -157,6 +157,8 @@ void WatchHub::State::create(Stream& stream, const WatchCreateRequest& request, 
     return refuse(stream, "mvcc: duplicate watch ID provided on the WatchStream", 0, keyspace, header);
   if (stream.watchers.size() >= settings.watchers_per_stream_max)
     return refuse(stream, "rallypoint: too many watchers on one stream; open another stream", 0, keyspace, header);
+  if (interest.key.size() + interest.range_end.size() > WatcherSet::kShortRangeBytes && set.long_range_bytes() >= settings.long_range_bytes_max)
+    return refuse(stream, "rallypoint: this member has too many watchers of keys above 1 KiB; use another member", 0, keyspace, header);
   if (watch_id == 0) {
     while (stream.find(stream.next_id) != nullptr) ++stream.next_id;
     watch_id = stream.next_id++;
@@ -311,6 +313,7 @@ void WatchHub::State::note_progress(Instant since, const Keyspace& keyspace, con
 
 void WatchHub::tick(Instant now, const Keyspace& keyspace, const HeaderInfo& header) {
   State& state = *state_;
+  if (state.behind.empty()) state.unfinished.reset();
   if (now < state.looked_for_progress + Duration::micros(state.settings.progress_every.us / 10)) return;
   state.looked_for_progress = now;
   state.note_progress(now - state.settings.progress_every, keyspace, header, now);

@@ -60,6 +60,7 @@ class WatchHub {
     size_t stream_bytes_max = 16 << 20;           ///< a stream gets no more events between two take_output() once above it
     size_t output_bytes_max = 32 << 20;           ///< the same for all streams together, but each may get OutputMeter::kLargeBytes
     size_t watchers_per_stream_max = 100'000;     ///< more: canceled with a reason
+    size_t long_range_bytes_max = 64 << 20;       ///< of all keys above 1 KiB that are watched; beyond, such watchers are canceled
   };
   /// `meter` must outlive the hub; null = there is always room.
   explicit WatchHub(Settings settings, OutputMeter* meter = nullptr);

@@ -74,6 +74,11 @@ WatcherSet::~WatcherSet() {
   });
 }
 
+static size_t bytes_if_long(const Group& group) {
+  const size_t bytes = group.key().size() + group.range_end().size();
+  return bytes > WatcherSet::kShortRangeBytes ? bytes : 0;
+}
+
 Group& WatcherSet::join(const Interest& interest) {
   const uint32_t hash = hash_of(interest.key, interest.range_end);
   if (Group* group = groups_.find(hash, [&](const Group& candidate) { return candidate.is(interest); })) {
@@ -91,6 +96,7 @@ Group& WatcherSet::join(const Interest& interest) {
     group = range;
   }
   groups_.insert(*group);
+  long_range_bytes_ += bytes_if_long(*group);
   ++group->watchers;
   return *group;
 }
@@ -100,6 +106,7 @@ void WatcherSet::leave(Group& group) {
   if (--group.watchers > 0) return;
   RALLY_CHECK(group.synced.empty());
   groups_.erase(group);
+  long_range_bytes_ -= bytes_if_long(group);
   if (!group.is_range()) {
     delete &group;
     return;

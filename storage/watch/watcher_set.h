@@ -107,6 +107,10 @@ class WatcherSet {
   /// Appends every group whose range covers the key.
   void match(std::string_view key, std::vector<Group*>& out) const;
   [[nodiscard]] size_t groups() const { return groups_.size(); }
+  /// Up to this size, the key and end of a range take little more memory than its watcher.
+  static constexpr size_t kShortRangeBytes = 1 << 10;
+  /// The size of the keys and ends of all longer ranges.
+  [[nodiscard]] size_t long_range_bytes() const { return long_range_bytes_; }
 
  private:
   struct RangeGroup;
@@ -117,6 +121,7 @@ class WatcherSet {
   HashChains<Group, &Group::next_of_hash> groups_;
   RangeGroup* ranges_ = nullptr;  ///< the tree's root
   uint64_t priority_ = 1;
+  size_t long_range_bytes_ = 0;
 };
 
 }  // namespace rallypoint::watch

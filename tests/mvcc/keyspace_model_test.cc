@@ -277,10 +277,10 @@ class KeyspaceModel : public KeyspaceTest, public testing::WithParamInterface<ui
       if (event.is_delete) EXPECT_TRUE(pairs.erase(kv.key()) == 1 || event.revision.main == twin.compacted);
       else pairs[kv.key()] = kv;
     };
-    while (next <= twin.revision) {
-      const int64_t stopped = keyspace->history(next, twin.revision, random.below(200), visit).value();
-      ASSERT_GT(stopped, next);
-      next = stopped;
+    for (Revision at{next, 0}; at.main <= twin.revision;) {
+      const Revision stopped = keyspace->history(at, twin.revision, random.below(200), visit).value();
+      ASSERT_GT(stopped, at);
+      at = stopped;
     }
     ASSERT_EQ(pairs.size(), twin.at(twin.revision).size());
     for (const auto& [k, kv] : twin.at(twin.revision)) EXPECT_EQ(pairs[k].SerializeAsString(), kv.SerializeAsString());

@@ -226,7 +226,7 @@ TEST_F(KeyspaceTest, CompactionKeepsTheTombstoneOfItsOwnRevision) {
   ASSERT_TRUE(compact(3).is_ok());
   compact_all();
   std::vector<Event> events;
-  ASSERT_TRUE(keyspace->history(3, 4, 1 << 20, [&](Event&& event) { events.push_back(std::move(event)); }).is_ok());
+  ASSERT_TRUE(keyspace->history({3, 0}, 4, 1 << 20, [&](Event&& event) { events.push_back(std::move(event)); }).is_ok());
   ASSERT_EQ(events.size(), 2u) << "etcd#18089";
   EXPECT_TRUE(events[0].is_delete);
   ASSERT_TRUE(compact(4).is_ok());

@@ -24,6 +24,40 @@ TEST(WatchCatchUp, APastStartIsToldFromHistoryWithTheCurrentRevision) {
   EXPECT_THAT(store.told(), ElementsAre("1/0 @6 a=3!"));
 }
 
+TEST(WatchCatchUp, ALargeRevisionIsReadInSeveralStepsAndToldInOneResponse) {
+  for (const bool compacts : {false, true}) {
+    Store store;
+    for (int i = 0; i < 1000; ++i) store.put("k" + std::to_string(i), "v");
+    store.erase("k", "l");
+    const int64_t erased = store.keyspace->revision();
+    store.watch(1, {.key = "k", .range_end = "l", .start = erased});
+    store.output();
+    for (int step = 0; step < 5; ++step) ASSERT_THAT(store.turn(), IsEmpty());
+    // A watcher that comes now must not miss the events that were read before.
+    store.watch(2, {.key = "k0", .start = erased});
+    store.output();
+    store.put("z", "v");
+    if (compacts) {
+      store.compact(erased + 1);
+      EXPECT_THAT(store.told(), UnorderedElementsAre("1/0 canceled @0 compacted 1003", "2/0 canceled @0 compacted 1003"));
+      continue;
+    }
+    std::map<StreamId, std::vector<int>> events;
+    for (bool more = true; more;)
+      for (const auto& [stream, response] : store.turn(&more)) events[stream].push_back(response.events_size());
+    EXPECT_THAT(events[1], ElementsAre(1000));
+    EXPECT_THAT(events[2], ElementsAre(1));
+  }
+}
+
+TEST(WatchCatchUp, WatchersOfOneRangeShareALargeResponse) {
+  Store store;
+  store.put("k", std::string(1 << 20, 'v'));
+  for (StreamId stream = 1; stream <= 20; ++stream) store.watch(stream, {.key = "k", .start = 2});
+  store.output();
+  EXPECT_EQ(store.turn().size(), 20U);
+}
+
 TEST(WatchCatchUp, BeforeAFutureStartThereIsSilence) {
   // etcd#20221: old events or a progress note came.
   Store store;

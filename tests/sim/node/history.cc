@@ -20,7 +20,7 @@ void History::applied(size_t node, const server::StateMachine& machine) {
   compacted_ = std::max(compacted_, keyspace.compacted());
   if (from > revision) return;
   std::vector<std::vector<Change>> found(static_cast<size_t>(revision - from + 1));
-  auto end = keyspace.history(from, revision, SIZE_MAX, [&](mvcc::Event&& event) {
+  auto end = keyspace.history({from, 0}, revision, SIZE_MAX, [&](mvcc::Event&& event) {
     Change change;
     change.is_delete = event.is_delete;
     change.key = event.key.to_string();
