@@ -219,9 +219,6 @@ Output Core::take_output() {
 SoftState Core::soft_state() const {
   return {state_->role, state_->term, state_->leader};
 }
-uint64_t Core::disk_wait_ticks() const {
-  return std::min(state_->writes.oldest_age(state_->now), state_->now - state_->persisted_at);
-}
 Index Core::commit() const {
   return state_->log.commit();
 }

@@ -196,8 +196,6 @@ class Core {
 
   // What can be asked at any time (for status pages, tests and invariants).
   [[nodiscard]] SoftState soft_state() const;
-  /// For how long writes have been under way without any of them becoming durable.
-  [[nodiscard]] uint64_t disk_wait_ticks() const;
   [[nodiscard]] Index commit() const;
   [[nodiscard]] Index last_index() const;
   [[nodiscard]] Index first_index() const;

@@ -190,19 +190,19 @@ Status Job::move(const v1::MoveRequest& request, const Moment& moment) {
 
 Result<v1::Param> Job::set_param(const v1::SetParamRequest& request) {
   const auto it = params_.find(request.name());
-  const bool there = it != params_.end() && !it->second.erased();
-  const uint64_t version = it == params_.end() ? 0 : it->second.version();
+  const bool there = it != params_.end() && !it->second->erased();
+  const uint64_t version = it == params_.end() ? 0 : it->second->version();
   if (request.has_expected_version() && request.expected_version() != (there ? version : 0))
     return Status(Code::kAborted, "parameter '" + request.name() + "' of job '" + row_.id() + "' " +
                                       (there ? "has version " + std::to_string(version) : "is not there") + ", not " +
                                       (request.expected_version() == 0 ? "missing" : "version " + std::to_string(request.expected_version())));
   if (request.erase() && !there) return Status::not_found("job '" + row_.id() + "' has no parameter '" + request.name() + "'");
-  const size_t old_bytes = it == params_.end() ? 0 : it->second.value().size();
+  const size_t old_bytes = it == params_.end() ? 0 : it->second->value().size();
   if (it == params_.end() && params_.size() >= JobLimits::kParamsMax)
     return Status::resource_exhausted("job '" + row_.id() + "' has " + std::to_string(params_.size()) + " parameters, which is the most");
   if (params_bytes_ - old_bytes + request.value().size() > JobLimits::kParamsBytesMax)
     return Status::resource_exhausted("the parameters of job '" + row_.id() + "' would be more than " + std::to_string(JobLimits::kParamsBytesMax) + " bytes");
-  v1::Param& param = params_[request.name()];
+  v1::Param& param = edit_row(params_[request.name()]);
   param.set_job(row_.id());
   param.set_name(request.name());
   param.set_value(request.erase() ? std::string() : request.value());
@@ -228,13 +228,13 @@ Status Job::report(const v1::ReportRequest& request, const Moment& moment) {
   RALLY_RETURN_IF_ERROR(check_attempt(request.attempt()));
   const uint32_t rank = request.worker().rank();
   const bool knows_numbers = moment.version >= ClusterVersion::k2;
-  if (const auto known = workers_.find(rank); knows_numbers && request.number() != 0 && known != workers_.end() && known->second.attempt() == request.attempt() &&
-                                              known->second.reporter() == request.reporter() && known->second.number() >= request.number())
+  if (const auto known = workers_.find(rank); knows_numbers && request.number() != 0 && known != workers_.end() && known->second->attempt() == request.attempt() &&
+                                              known->second->reporter() == request.reporter() && known->second->number() >= request.number())
     return Status::ok();
   const Progress::Worker* before = progress_.find(rank);
   const bool moved = before == nullptr || before->step != request.worker().step();
   const int64_t median = progress_.median();
-  v1::Worker& worker = workers_[rank];
+  v1::Worker& worker = edit_row(workers_[rank]);
   worker = request.worker();
   if (knows_numbers) {
     worker.set_reporter(request.reporter());
@@ -255,20 +255,20 @@ Status Job::report(const v1::ReportRequest& request, const Moment& moment) {
 void Job::write(const v1::Worker& worker) { world_.rows.put(worker_key(row_.id(), worker.rank()), worker.SerializeAsString()); }
 
 /// A worker whose node has finished makes no more steps. Returns true if this call has marked it.
-bool Job::mark_if_finished(v1::Worker& worker) {
-  if (world_.version < ClusterVersion::k3 || world_.runs == nullptr || worker.finished() || worker.attempt() != row_.attempt()) return false;
+bool Job::mark_if_finished(std::shared_ptr<v1::Worker>& worker) {
+  if (world_.version < ClusterVersion::k3 || world_.runs == nullptr || worker->finished() || worker->attempt() != row_.attempt()) return false;
   const Run* run = world_.runs->find(row_.id());
-  if (run == nullptr || !run->has_finished(worker.node())) return false;
-  worker.set_finished(true);
-  count(worker);
-  write(worker);
+  if (run == nullptr || !run->has_finished(worker->node())) return false;
+  edit_row(worker).set_finished(true);
+  count(*worker);
+  write(*worker);
   return true;
 }
 
 void Job::note_stragglers(const Moment& moment) {
   for (const uint32_t rank : progress_.stragglers(row_.straggler_steps())) {
-    v1::Worker& worker = workers_.at(rank);
-    if (mark_if_finished(worker)) continue;
+    if (mark_if_finished(workers_.at(rank))) continue;
+    v1::Worker& worker = edit_row(workers_.at(rank));
     worker.set_behind(true);
     progress_.report(rank, {worker.step(), worker.progressed_us(), true});
     write(worker);
@@ -308,7 +308,7 @@ std::optional<Job::Hang> Job::expire(const Moment& moment) {
   row_.set_hang_from_us(moment.now.us);
   write();
   const uint32_t rank = progress_.culprit(moment.now.us - row_.hang_ms() * 1000).value_or(progress_.longest_stalled()->rank);
-  const v1::Worker& worker = workers_.at(rank);
+  const v1::Worker& worker = *workers_.at(rank);
   const std::string reason = "rank " + std::to_string(rank) + " hangs: no step for " + seconds_text(moment.now.us - worker.progressed_us()) + "; it is at step " +
                              std::to_string(worker.step()) + ", the median at " + std::to_string(progress_.median());
   return Hang{row_.id(), worker.node(), reason, row_.round()};
@@ -327,7 +327,7 @@ void Job::end_attempt() { barriers_.clear(*world_.touched); }
 /// Those of the present attempt, as after a restart: workers that reported while none was under way count again when none is.
 void Job::count_workers() {
   progress_.clear();
-  for (const auto& [rank, worker] : workers_) count(worker);
+  for (const auto& [rank, worker] : workers_) count(*worker);
 }
 void Job::count(const v1::Worker& worker) {
   const bool finished = worker.finished() && world_.version >= ClusterVersion::k3;
@@ -365,21 +365,22 @@ v1::HistoryResponse Job::history(const v1::HistoryRequest& request) const {
 
 const v1::Param* Job::find_param(const std::string& name) const {
   const auto it = params_.find(name);
-  return it == params_.end() ? nullptr : &it->second;
+  return it == params_.end() ? nullptr : it->second.get();
 }
 
-v1::ListParamsResponse Job::params() const {
-  v1::ListParamsResponse response;
+Listing Job::params() const {
+  Listing listing;
   for (const auto& [name, param] : params_)
-    if (!param.erased()) *response.add_params() = param;
-  return response;
+    if (!param->erased()) listing.add(param, name.size() + param->value().size());
+  return listing;
 }
 
-v1::WorkersResponse Job::workers() const {
-  v1::WorkersResponse response;
-  for (const auto& [rank, worker] : workers_) *response.add_workers() = worker;
-  response.set_median_step(progress_.median());
-  return response;
+Listing Job::workers() const {
+  v1::WorkersResponse rest;
+  rest.set_median_step(progress_.median());
+  Listing listing(rest.SerializeAsString());
+  for (const auto& [rank, worker] : workers_) listing.add(worker, worker->node().size() + worker->data().size());
+  return listing;
 }
 
 Answer Job::ask_barrier(const v1::BarrierRequest& request) const {
@@ -394,11 +395,13 @@ Answer Job::ask_barrier(const v1::BarrierRequest& request) const {
 void Job::load(v1::JobEvent event) { events_.push_back(std::move(event)); }
 void Job::load(v1::Param param) {
   params_bytes_ += param.value().size();
-  params_.emplace(param.name(), std::move(param));
+  v1::Param& row = edit_row(params_[param.name()]);
+  row = std::move(param);
 }
 void Job::load(v1::Worker worker) {
   count(worker);
-  workers_.emplace(worker.rank(), std::move(worker));
+  v1::Worker& row = edit_row(workers_[worker.rank()]);
+  row = std::move(worker);
 }
 bool Job::load_party(const std::string& barrier, const std::string& party) { return barriers_.load_party(barrier, party); }
 bool Job::load(v1::BarrierState row) { return barriers_.load(std::move(row)); }

@@ -14,12 +14,14 @@
 #include <cstdint>
 #include <deque>
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
 #include <vector>
 
 #include "rendezvous/job.pb.h"
 #include "rendezvous/job_barriers.h"
+#include "rendezvous/listing.h"
 #include "rendezvous/part.h"
 #include "rendezvous/progress.h"
 #include "rendezvous/rendezvous.pb.h"
@@ -91,8 +93,8 @@ class Job {
   [[nodiscard]] v1::HistoryResponse history(const v1::HistoryRequest& request) const;
   /// nullptr = never set.
   [[nodiscard]] const v1::Param* find_param(const std::string& name) const;
-  [[nodiscard]] v1::ListParamsResponse params() const;
-  [[nodiscard]] v1::WorkersResponse workers() const;
+  [[nodiscard]] Listing params() const;   ///< a v1.ListParamsResponse
+  [[nodiscard]] Listing workers() const;  ///< a v1.WorkersResponse
   [[nodiscard]] Answer ask_barrier(const v1::BarrierRequest& request) const;
   /// FailedPrecondition unless workers of that attempt may still speak.
   [[nodiscard]] Status check_attempt(uint64_t attempt) const;
@@ -114,7 +116,7 @@ class Job {
   void write();
   void end_attempt();
   void follow_cause(const v1::Run& run, const Moment& moment);
-  bool mark_if_finished(v1::Worker& worker);
+  bool mark_if_finished(std::shared_ptr<v1::Worker>& worker);
   void count_workers();
   void count(const v1::Worker& worker);
   void note_stragglers(const Moment& moment);
@@ -126,9 +128,9 @@ class Job {
   v1::Job row_;
   World& world_;
   std::deque<v1::JobEvent> events_;
-  std::map<std::string, v1::Param> params_;
+  std::map<std::string, std::shared_ptr<v1::Param>> params_;  ///< shared with listings, like workers_
   size_t params_bytes_ = 0;
-  std::map<uint32_t, v1::Worker> workers_;
+  std::map<uint32_t, std::shared_ptr<v1::Worker>> workers_;
   Progress progress_;  ///< of the attempt's
   JobBarriers barriers_;
 };

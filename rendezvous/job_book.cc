@@ -173,13 +173,25 @@ Answer JobBook::ask(Kind kind, std::string_view bytes) const {
     case Kind::kJobHistory:
       return with<v1::HistoryRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [&](const Job& job) { return answer_of(job.history(request)); }); });
     case Kind::kListParams:
-      return with<v1::ListParamsRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [](const Job& job) { return answer_of(job.params()); }); });
-    case Kind::kWorkers:
-      return with<v1::WorkersRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [](const Job& job) { return answer_of(job.workers()); }); });
+    case Kind::kWorkers: {
+      auto listing = list_rows(kind, bytes);
+      return listing.is_ok() ? Answer::done(listing->take()) : Answer::failed(listing.status());
+    }
     case Kind::kBarrier:
       return with<v1::BarrierRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [&](const Job& job) { return job.ask_barrier(request); }); });
     default: return malformed();
   }
+}
+
+Result<Listing> JobBook::list_rows(Kind kind, std::string_view bytes) const {
+  const auto list = [&](auto request, Listing (Job::*rows)() const) -> Result<Listing> {
+    if (!parse(request, bytes)) return malformed().status;
+    RALLY_RETURN_IF_ERROR(validate(request));
+    const Job* job = find(request.job());
+    if (job == nullptr) return none(request.job()).status;
+    return (job->*rows)();
+  };
+  return kind == Kind::kListParams ? list(v1::ListParamsRequest(), &Job::params) : list(v1::WorkersRequest(), &Job::workers);
 }
 
 v1::Job JobBook::view_of(const Job& job) const {

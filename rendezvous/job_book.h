@@ -61,6 +61,8 @@ class JobBook final : public Part {
   void excuse(std::string_view job, int64_t until_us, Touched& touched);
   /// Answers a v1.ListJobsRequest with the jobs whose ids pass the filter.
   [[nodiscard]] Answer list(const v1::ListJobsRequest& request, const std::function<bool(std::string_view)>& is_visible) const;
+  /// Answers kListParams or kWorkers like ask(), but does not encode the response yet.
+  [[nodiscard]] Result<Listing> list_rows(Kind kind, std::string_view request) const;
   [[nodiscard]] const Job* find(std::string_view job) const;
   [[nodiscard]] size_t size() const { return jobs_.size(); }
 

@@ -83,7 +83,9 @@ struct V3Write {
   Bytes message;
   Duration timeout;
   std::string idempotency_key;  ///< empty = none; the same key and message again gets the first one's answer
-  std::string temporary_key = {};  ///< a transaction that makes this key for its caller: deleted again if that is gone by then
+  /// A transaction that makes this key for its caller: it is deleted again if the caller is gone by then. A range at the end of a
+  /// branch is left out if it would visit many keys.
+  std::string temporary_key = {};
   KeySession session = {};
   std::string secret = {};  ///< of kAuth and kRunToken: auth::kSecretBytes random bytes
 };

@@ -28,6 +28,7 @@ void Proposals::add_once(std::string body) {
 Proposals::Waiter Proposals::end(WaitingCalls<Write>::Iterator it) {
   const Write write = writes_.take(it);
   bytes_ -= write.bytes;
+  if (write.proposed && write.is_bulk()) proposed_bulk_bytes_ -= write.bytes;
   return {write.call, write.kind};
 }
 
@@ -37,6 +38,7 @@ std::vector<Bytes> Proposals::take(Instant now) {
   const auto propose = [&](WaitingCalls<Write>::Iterator it) {
     Write& write = it->second;
     if (!std::exchange(write.proposed, true)) {
+      if (write.is_bulk()) proposed_bulk_bytes_ += write.bytes;
       // Protobuf messages concatenate: the origin is put before the body.
       pb::Command origin;
       origin.set_node(self_.value());
@@ -60,14 +62,30 @@ std::vector<Bytes> Proposals::take(Instant now) {
   };
   for (const uint64_t sequence : std::exchange(lost_, {}))
     if (const auto it = writes_.find(sequence); it != writes_.end()) propose(it);
-  for (auto it = writes_.lower_bound(propose_from_); it != writes_.end();) propose(it++);
+  for (auto next = writes_.lower_bound(propose_from_); next != writes_.end();) {
+    const auto it = next++;
+    if (it->second.is_bulk() && !it->second.proposed)
+      held_.emplace_back(now + Duration::micros((it->second.deadline - now).us / 2), it->first);
+    else
+      propose(it);
+  }
   propose_from_ = writes_.next_number();
+  for (; can_release_bulk() || (!held_.empty() && held_.front().first <= now); held_.pop_front())
+    if (const auto it = writes_.find(held_.front().second); it != writes_.end()) propose(it);
   return commands;
+}
+
+bool Proposals::withdraw_bulk(const Call& call) {
+  const auto it = writes_.find_call(call);
+  if (it == writes_.end() || it->second.proposed || !it->second.is_bulk()) return false;
+  end(it);
+  return true;
 }
 
 void Proposals::again() {
   propose_from_ = 1;
   lost_.clear();
+  held_.clear();
   to_check_.clear();
   for (auto& [sequence, write] : writes_) write.times_missing = 0;
 }

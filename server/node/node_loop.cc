@@ -133,6 +133,10 @@ void NodeLoop::tick(Instant last_active) {
   peers_.exchange_digests();
   maintenance_.propose_auto_compaction();
   if (replica_.is_established_leader()) {
+    // Only at cluster version 1 does the lessor count time by itself.
+    if (elapsed.every(kTenthOfSecondTicks) && time_keeper_.stall(now) > replica_.settings.election_timeout())
+      machine.v3().lessor().put_off(
+          Duration::micros(replica_.settings.tick.us * int64_t{kTenthOfSecondTicks}));
     requests_.lease_coordinator().tick(machine, now, replica_.soft.term);
     requests_.agent_liveness().tick(machine.rally().runs(), requests_.proposals(), now,
                                     time_keeper_.cluster_time(now), replica_.soft.term);
@@ -206,7 +210,8 @@ void NodeLoop::run_slices() {
 
 void NodeLoop::plan_next_turn() {
   busy_ = requests_.has_ready_reads() || !events_.empty() || !deferred_output_.empty() ||
-          (replica_.has_leader() && requests_.wide_writes().is_due(replica_.now));
+          (replica_.has_leader() &&
+           (requests_.wide_writes().is_due(replica_.now) || requests_.proposals().can_release_bulk()));
   const bool idle = replica_.has_leader() && !busy_ && !shutdown_deadline_ && maintenance_.is_idle() &&
                     requests_.is_calm(ticks_.next_if_idle());
   ticks_.plan(idle);

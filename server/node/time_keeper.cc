@@ -13,8 +13,8 @@ constexpr Duration kMarkIntervalMax = Duration::seconds(60);
 constexpr size_t kMarkBytesMax = 32;
 /// A new leader looks for the newest stamp in this many entries at the end of its log.
 constexpr uint64_t kStampSearchEntries = 1000;
-/// A leader that waits longer for its disk confirms no renewal, so the clock treats the wait as an outage.
-constexpr uint64_t kDiskOutageTicks = 20;
+/// A longer stall counts as an outage, whichever disk or link is the cause.
+constexpr Duration kOutageStall = Duration::millis(200);
 
 ClusterClock restore_clock(const NodeSettings& settings, const std::vector<raft::Entry>& log,
                            Instant state_time, const Clock& time) {
@@ -59,7 +59,11 @@ TimeKeeper::TimeKeeper(const NodeSettings& settings, const std::vector<raft::Ent
 void TimeKeeper::begin_turn(const Replica& replica) {
   if (RALLY_SERVER_BUG(kWallClockCounts))
     clock_.stamped({{replica.time.wall_unix_ns() / 1000}, replica.now}, false);
-  if (clock_.leads() && replica.core.disk_wait_ticks() < kDiskOutageTicks) clock_.lead(replica.now);
+  const Index applied = replica.applied();
+  if (std::exchange(last_applied_, applied) != applied || applied == replica.core.last_index() ||
+      !clock_.leads())
+    progress_at_ = replica.now;
+  if (clock_.leads() && stall(replica.now) < kOutageStall) clock_.lead(replica.now);
 }
 
 void TimeKeeper::on_applied(const Replica& replica, Instant at) {
@@ -74,6 +78,7 @@ void TimeKeeper::on_new_leader(const Replica& replica) {
 
 void TimeKeeper::propose_if_due(Replica& replica) {
   if (!replica.is_established_leader() || replica.applied() < last_proposed_) return;
+  if (stall(replica.now) >= kOutageStall) return;  // The clock learns of the outage only when it is over.
   StateMachine& machine = *replica.machine;
   const ClusterVersion current = machine.cluster_version();
   const ClusterVersion common = current < replica.settings.state.newest

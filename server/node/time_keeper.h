@@ -29,6 +29,8 @@ class TimeKeeper {
   }
 
   void begin_turn(const Replica& replica);
+  /// For how long this leader has had entries and applied none. It confirms no lease renewal meanwhile.
+  [[nodiscard]] Duration stall(Instant now) const { return now - progress_at_; }
   /// Entries or a snapshot were applied at the monotonic time `at`.
   void on_applied(const Replica& replica, Instant at);
   void on_new_leader(const Replica& replica);
@@ -42,6 +44,8 @@ class TimeKeeper {
 
   ClusterClock clock_;
   Index last_proposed_;
+  Index last_applied_;
+  Instant progress_at_;
   std::optional<Instant> last_mark_;  ///< in cluster time
 };
 

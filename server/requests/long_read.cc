@@ -148,29 +148,25 @@ class LongListing final : public LongRead, private v2::Listing::Visitor {
   ListingEncoder json_;
 };
 
-class UnslicedRead final : public LongRead {
+class LongRallyRead final : public LongRead {
  public:
-  explicit UnslicedRead(std::function<Result<std::string>(const ReadContext&)> answer)
-      : answer_(std::move(answer)) {}
+  explicit LongRallyRead(OpenListing open) : open_(std::move(open)) {}
   Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override {
-    if (!built_) {
-      auto answer = answer_(context);
-      if (!answer.is_ok()) return answer.status();
-      built_ = std::move(*answer);
+    if (!listing_) {
+      auto listing = open_(context);
+      if (!listing.is_ok()) return listing.status();
+      listing_ = std::move(*listing);
     }
-    // A single piece would also be joined in one step.
-    out.add(built_->substr(out.size(), Keyspace::kSliceBytes));
-    if (out.size() < built_->size()) return Progress::kIncomplete;
-    std::string().swap(*built_);
-    return Progress::kDone;
+    out.add(listing_->take(Keyspace::kSliceBytes));
+    return listing_->is_empty() ? Progress::kDone : Progress::kIncomplete;
   }
-  [[nodiscard]] size_t bytes_held() const override { return built_ ? built_->size() : 0; }
+  [[nodiscard]] size_t bytes_held() const override { return listing_ ? listing_->bytes_held() : 0; }
   [[nodiscard]] bool ends_with_policy_change() const override { return false; }
-  [[nodiscard]] bool builds_in_one_step() const override { return !built_; }
+  [[nodiscard]] bool builds_in_one_step() const override { return !listing_; }
 
  private:
-  std::function<Result<std::string>(const ReadContext&)> answer_;
-  std::optional<std::string> built_;
+  OpenListing open_;
+  std::optional<rendezvous::Listing> listing_;
 };
 
 }  // namespace
@@ -192,8 +188,8 @@ std::unique_ptr<LongRead> make_long_read(v2::ReadRequest request) {
   return std::make_unique<LongListing>(std::move(request));
 }
 
-std::unique_ptr<LongRead> make_unsliced_read(std::function<Result<std::string>(const ReadContext&)> answer) {
-  return std::make_unique<UnslicedRead>(std::move(answer));
+std::unique_ptr<LongRead> make_long_read(OpenListing open) {
+  return std::make_unique<LongRallyRead>(std::move(open));
 }
 
 }  // namespace rallypoint::server

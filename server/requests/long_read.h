@@ -10,6 +10,7 @@
 #include <memory>
 #include <utility>
 
+#include "rendezvous/listing.h"
 #include "server/calls/replies.h"
 #include "server/state/state_machine.h"
 #include "storage/mvcc/pieces.h"
@@ -44,7 +45,7 @@ class LongRead {
   /// True if permissions were checked before the read had its state. Then it must end when its caller may
   /// have lost one.
   [[nodiscard]] virtual bool ends_with_policy_change() const { return true; }
-  /// True if the next slice builds the whole answer, however long that takes.
+  /// True if the next slice may take time in proportion to the whole answer.
   [[nodiscard]] virtual bool builds_in_one_step() const { return false; }
 };
 
@@ -66,8 +67,8 @@ class LongReader : public LongRead {
 /// `part_bytes`.
 std::unique_ptr<LongRead> make_long_read(V3Read request, size_t part_bytes);
 std::unique_ptr<LongRead> make_long_read(v2::ReadRequest request);
-/// For an answer that can't be sliced. It still waits for its turn and for memory. `answer` checks the
-/// permissions.
-std::unique_ptr<LongRead> make_unsliced_read(std::function<Result<std::string>(const ReadContext&)> answer);
+/// For an answer of rallypoint.v1. `open` runs in the first slice, and checks the permissions.
+using OpenListing = std::function<Result<rendezvous::Listing>(const ReadContext&)>;
+std::unique_ptr<LongRead> make_long_read(OpenListing open);
 
 }  // namespace rallypoint::server

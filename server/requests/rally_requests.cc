@@ -82,9 +82,6 @@ bool is_uncertain_pop(const RallyCall& call, bool is_answer_lost) {
          !RALLY_SERVER_BUG(kRepeatedPopOnlyReads);
 }
 
-/// The wake key of calls that wait for room in their connection. No entry touches it.
-constexpr const char* kRoomWakeKey = "room for answers";
-
 bool may_have_large_answer(const RallyCall& call) {
   v1::StoreRequest request;
   return request.ParseFromArray(call.message.data(), static_cast<int>(call.message.size())) &&
@@ -118,7 +115,7 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   RallyCall& request = open.request;
   const StateMachine& machine = context.machine;
   // A get that has waited for its key must not wait for room as well, because the key may be gone by then.
-  const bool is_woken = open.state == State::kParked && open.wake_keys.front() != kRoomWakeKey;
+  const bool is_woken = open.state == State::kParked && !open.wake_keys.empty();
   set_state(open, State::kExecuting);
   if (Status status = check_rally_access(request, machine); !status.is_ok())
     return fail_read(id, std::move(status), context.now, context.at);
@@ -141,7 +138,7 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   if (is_listing(request.kind)) return move_to_long_reads(open, context);
   if (request.kind == rendezvous::Kind::kStoreCall && !is_woken && !store_replies_.has_room(request.call) &&
       may_have_large_answer(request))
-    return park(open, Answer::wait({kRoomWakeKey}, "this client to read its earlier answers"));
+    return pause(open);
   Answer answer = ask_as_caller(request, machine);
   if (is_lookup(request.kind) && answer.response.size() >= OutputBudget::kCountedBytesMin &&
       !queues_.long_reads.unsent().has_room(request.call))
@@ -157,15 +154,17 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
 }
 
 void RallyRequests::move_to_long_reads(OpenCall& open, const RequestContext& context) {
-  const auto evaluate = [request = open.request](const ReadContext& then) -> Result<std::string> {
+  OpenListing evaluate = [request = open.request](const ReadContext& then) -> Result<rendezvous::Listing> {
     RALLY_RETURN_IF_ERROR(check_rally_access(request, then.machine));
+    if (request.kind == rendezvous::Kind::kListParams || request.kind == rendezvous::Kind::kWorkers)
+      return then.machine.rally().jobs().list_rows(request.kind, request.message.view());
     Answer answer = ask_as_caller(request, then.machine);
     if (answer.what != Answer::What::kDone)
       return Status::unavailable("the state changed while the call waited for memory; try again");
     RALLY_RETURN_IF_ERROR(answer.status);
-    return std::move(answer.response);
+    return rendezvous::Listing(std::move(answer.response));
   };
-  queues_.long_reads.add(open.request.call, make_unsliced_read(evaluate), open.request.message.size(),
+  queues_.long_reads.add(open.request.call, make_long_read(std::move(evaluate)), open.request.message.size(),
                          context.at);
   close(open, context.now, AgentLiveness::End::kAnswered);
 }
@@ -200,8 +199,15 @@ void RallyRequests::park(OpenCall& open, Answer answer) {
   set_state(open, State::kParked);
 }
 
+void RallyRequests::pause(OpenCall& open) {
+  open.wake_keys.clear();
+  open.waits_for = "this client to read its earlier answers";
+  set_state(open, State::kParked);
+}
+
 void RallyRequests::set_state(OpenCall& open, State state) {
   if (std::exchange(open.state, state) == State::kParked) {
+    if (open.wake_keys.empty()) paused_.erase({connection_of(open.request.call), open.id});
     for (const std::string& key : open.wake_keys) {
       const auto it = parked_by_key_.find(key);
       if (it == parked_by_key_.end()) continue;  // the key is listed twice
@@ -211,6 +217,7 @@ void RallyRequests::set_state(OpenCall& open, State state) {
     if (open.deadline != kNever) parked_by_deadline_.erase({open.deadline, open.id});
   }
   if (state == State::kParked) {
+    if (open.wake_keys.empty()) paused_.emplace(connection_of(open.request.call), open.id);
     for (const std::string& key : open.wake_keys) parked_by_key_[key].insert(open.id);
     if (open.deadline != kNever) parked_by_deadline_.emplace(open.deadline, open.id);
   }
@@ -233,12 +240,19 @@ void RallyRequests::entries_applied(const Effects& effects, const RequestContext
 }
 
 void RallyRequests::retry_paused(const RequestContext& context) {
-  const auto it = parked_by_key_.find(kRoomWakeKey);
-  if (it == parked_by_key_.end()) return;
-  for (const uint64_t id : std::vector<uint64_t>(it->second.begin(), it->second.end())) {
+  is_retry_due_ = false;
+  for (auto it = paused_.begin(); it != paused_.end();) {
     yield_point();
-    if (store_replies_.has_room(calls_.at(id).request.call)) execute_read(id, context);
+    const auto [connection, id] = *it;
+    const bool has_room = store_replies_.has_room(calls_.at(id).request.call);
+    if (has_room) execute_read(id, context);
+    it = paused_.upper_bound({connection, has_room ? id : UINT64_MAX});
   }
+}
+
+void RallyRequests::end_turn() {
+  const bool has_used_up_turn = store_replies_.end_turn();
+  is_retry_due_ |= has_used_up_turn && !paused_.empty();
 }
 
 void RallyRequests::state_replaced(const RequestContext& context) {

@@ -47,8 +47,11 @@ class RallyRequests {
   /// Evaluates the parked calls whose keys were touched, in order of arrival.
   void entries_applied(const Effects& effects, const RequestContext& context);
   /// Evaluates the gets of the worker store that were parked until their client has read earlier answers.
-  /// Call this periodically.
+  /// Call this periodically, and when is_retry_due().
   void retry_paused(const RequestContext& context);
+  /// True if some of these gets only wait for the next turn.
+  [[nodiscard]] bool is_retry_due() const { return is_retry_due_; }
+  void end_turn();
   /// Evaluates all parked calls.
   void state_replaced(const RequestContext& context);
   /// Ends the calls that have lost a permission.
@@ -79,16 +82,18 @@ class RallyRequests {
     State state = State::kExecuting;  ///< kExecuting only within a step
     Instant admitted;
     Instant deadline = kNever;
-    std::vector<std::string> wake_keys;  ///< in kParked
+    std::vector<std::string> wake_keys;  ///< in kParked; none if the call is in paused_
     std::string waits_for;               ///< in kParked: the text for the timeout error
     std::string agent;                   ///< the agent that this call keeps alive, or empty
     bool long_grace = false;             ///< WatchRequest.long_grace
   };
 
-  /// Changes the state, and keeps parked_by_key_ and parked_by_deadline_ up to date.
+  /// Changes the state, and keeps parked_by_key_, paused_ and parked_by_deadline_ up to date.
   void set_state(OpenCall& open, State state);
   void propose(OpenCall& open, Instant now);
   void park(OpenCall& open, rendezvous::Answer answer);
+  /// Parks the call until its connection has room for an answer.
+  void pause(OpenCall& open);
   // These four destroy `open`.
   /// Lets the read wait for its connection's turn and for memory. It is evaluated then.
   void move_to_long_reads(OpenCall& open, const RequestContext& context);
@@ -110,6 +115,8 @@ class RallyRequests {
   std::unordered_map<uint64_t, OpenCall> calls_;
   std::map<CallKey, uint64_t> id_of_call_;
   std::unordered_map<std::string, std::set<uint64_t>> parked_by_key_;
+  std::set<std::pair<ConnectionKey, uint64_t>> paused_;
+  bool is_retry_due_ = false;
   std::set<std::pair<Instant, uint64_t>> parked_by_deadline_;  ///< without those at kNever
 };
 

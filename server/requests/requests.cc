@@ -44,7 +44,7 @@ void Requests::take(std::vector<Request>&& batch, StateMachine& machine, Instant
 
 void Requests::admit(Request&& request, const RequestContext& context, const v2::Clock& clock) {
   if (interceptor_ && interceptor_(request)) return;
-  if (queues_.proposals.is_full() && refuse_write(request, context.at)) return;
+  if (queues_.proposals.is_full(SIZE_MAX) && refuse_write(request, context.at)) return;
   const ByRequestKind handlers{
       [&](V2Write& write) {
         if (RALLY_SERVER_BUG(kV2CompareUnconfirmed))
@@ -82,16 +82,20 @@ void Requests::admit(Request&& request, const RequestContext& context, const v2:
 }
 
 bool Requests::refuse_write(const Request& request, const RaftPosition& at) {
-  const auto refuse = [&](Call call, Status status) {
+  const auto refuse = [&](Call call, size_t bytes, Status status) {
+    if (!queues_.proposals.is_full(bytes)) return false;
     queues_.replies.fail(call, std::move(status), at);
     return true;
   };
   const Status too_many = Status::resource_exhausted("etcdserver: too many requests");
-  if (const auto* write = std::get_if<V2Write>(&request)) return refuse(write->call, too_many);
-  if (const auto* write = std::get_if<V3Write>(&request)) return refuse(write->call, too_many);
+  if (const auto* write = std::get_if<V2Write>(&request))
+    return refuse(write->call, write->request.path.size() + write->request.value.size(), too_many);
+  if (const auto* write = std::get_if<V3Write>(&request))
+    return refuse(write->call, write->message.size(), too_many);
   // Agents and workers retry after Unavailable, and exit after any other code.
   if (const auto* call = std::get_if<RallyCall>(&request); call != nullptr && call->logged)
-    return refuse(call->call, Status::unavailable("too many writes wait for a majority"));
+    return refuse(call->call, call->message.size(),
+                  Status::unavailable("too many writes wait for a majority"));
   return false;
 }
 
@@ -117,6 +121,7 @@ void Requests::confirm_lease_questions(Instant now) {
 void Requests::serve_reads(StateMachine& machine, Instant now, const v2::Clock& clock,
                            const RaftPosition& at) {
   const RequestContext context{machine, now, at};
+  if (rally_.is_retry_due()) rally_.retry_paused(context);
   const Index applied = RALLY_SERVER_BUG(kServeBeforeApplied) ? Index(UINT64_MAX) : at.applied;
   for (WaitingRead& ready : queues_.reads.take_ready(applied)) {
     if (Status status = check_access(ready, machine);
@@ -286,6 +291,7 @@ void Requests::tick(const StateMachine& machine, Instant now, const RaftPosition
 
 void Requests::flush() {
   queues_.long_reads.end_turn();
+  rally_.end_turn();
   v3_.flush_watches();
   queues_.replies.flush();
 }

@@ -79,7 +79,7 @@ class Requests {
   /// Executes reads whose read index has been applied.
   void serve_reads(StateMachine& machine, Instant now, const v2::Clock& clock, const RaftPosition& at);
   /// True if serve_reads() has left reads for its next call.
-  [[nodiscard]] bool has_ready_reads() { return queues_.reads.has_ready(); }
+  [[nodiscard]] bool has_ready_reads() { return queues_.reads.has_ready() || rally_.is_retry_due(); }
 
   /// At a follower: returns the lease questions to send to the leader. Empty if there are none.
   Bytes take_lease_questions(Instant now) {

@@ -1,5 +1,7 @@
 #include "server/requests/store_replies.h"
 
+#include <algorithm>
+
 #include "rendezvous/tcpstore_cache_rules.h"
 #include "rendezvous/tcpstore_translate.h"
 #include "server/obs/logging.h"
@@ -11,6 +13,16 @@ namespace {
 constexpr Duration kFullStoreWarningInterval = Duration::seconds(10);
 
 }  // namespace
+
+bool StoreReplies::has_room(const Call& call) const {
+  const auto used = turn_bytes_.find(connection_of(call));
+  return (used == turn_bytes_.end() || used->second < kConnectionBytesPerTurn) && unsent_.has_room(call);
+}
+
+bool StoreReplies::end_turn() {
+  return std::ranges::any_of(std::exchange(turn_bytes_, {}),
+                             [](const auto& used) { return used.second >= kConnectionBytesPerTurn; });
+}
 
 void StoreReplies::notice_revocations(const rendezvous::WorkerStore& store, Instant now) {
   if (store.revocations() == revocations_seen_) return;
@@ -56,6 +68,8 @@ void StoreReplies::expire(Instant now, const RaftPosition& at) {
 
 Result<Bytes> StoreReplies::share_and_count(const Call& call, rendezvous::Answer answer) {
   RALLY_RETURN_IF_ERROR(answer.status);
+  if (answer.response.size() >= OutputBudget::kCountedBytesMin)
+    turn_bytes_[connection_of(call)] += answer.response.size();
   if (last_response_.view() != answer.response) last_response_ = Bytes(std::move(answer.response));
   return unsent_.count(call, last_response_);
 }

@@ -9,6 +9,7 @@
 
 #include <cstdint>
 #include <deque>
+#include <map>
 #include <optional>
 #include <string>
 #include <utility>
@@ -30,8 +31,13 @@ class StoreReplies {
             {.connection_bytes_max = connection_bytes_max, .total_bytes_max = SIZE_MAX, .reserve_bytes = 0}) {
   }
 
-  /// False while the connection has too many bytes in replies that are delayed or unread.
-  [[nodiscard]] bool has_room(const Call& call) const { return unsent_.has_room(call); }
+  /// Copying this much takes about 0.3 ms. Beyond it, a connection has no room until the next turn.
+  static constexpr size_t kConnectionBytesPerTurn = size_t{512} << 10;
+
+  /// False while the connection has too many bytes in replies that are delayed, unread or of this turn.
+  [[nodiscard]] bool has_room(const Call& call) const;
+  /// Returns true if a connection has reached kConnectionBytesPerTurn in this turn.
+  bool end_turn();
 
   /// Begins a delay for each run with a new revocation. Must be called between a change of the store and
   /// add().
@@ -59,6 +65,7 @@ class StoreReplies {
 
   Replies& replies_;
   OutputBudget unsent_;
+  std::map<ConnectionKey, size_t> turn_bytes_;  ///< without small replies
   uint64_t revocations_seen_ = 0;
   std::deque<Delay> delays_;  ///< oldest first
   Bytes last_response_;       ///< until the next expire(); ranks that read one large value share its memory

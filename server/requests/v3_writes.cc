@@ -25,9 +25,23 @@ bool is_physical_compaction(const V3Write& write) {
   return parse_v3_message(write.message.view(), compaction) && compaction.physical();
 }
 
+/// Each use of a lock leaves a tombstone in its queue until the next compaction, so the queue can be very
+/// long.
+void drop_wide_final_ranges(V3Write& write, const mvcc::Keyspace& keyspace) {
+  etcdserverpb::TxnRequest txn;
+  if (!parse_v3_message(write.message.view(), txn)) return;
+  for (auto* branch : {txn.mutable_success(), txn.mutable_failure()}) {
+    if (branch->empty() || !branch->rbegin()->has_request_range()) continue;
+    const auto cost = keyspace.cost_of(branch->rbegin()->request_range(), WideWrites::kNarrowKeysMax);
+    if (cost.keys > WideWrites::kNarrowKeysMax) branch->RemoveLast();
+  }
+  write.message = Bytes(txn.SerializeAsString());
+}
+
 }  // namespace
 
 void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& context) {
+  if (!write.temporary_key.empty()) drop_wide_final_ranges(write, context.machine.v3().keyspace());
   pb::Command command;
   auto* body = command.mutable_v3_write();
   body->set_kind(static_cast<uint32_t>(write.kind));
@@ -49,8 +63,7 @@ void V3Writes::write_applied(Call call, mvcc::Outcome outcome, const RequestCont
   if (!outcome.status.is_ok()) return fail_write(call, std::move(outcome.status), context.at);
   const bool is_abandoned = abandoned_.erase(call_key(call)) != 0;
   if (const auto temporary = temporary_keys_.extract(call_key(call))) {
-    // No slices: if the client left between them, the key would stay. Such a write reads only its lock's
-    // queue.
+    // No slices: if the client left between them, the key would stay. propose() has dropped long ranges.
     if (const auto reader = std::exchange(outcome.reader, nullptr)) {
       auto response = reader->read_all();
       if (!response.is_ok()) return fail_write(call, response.status(), context.at);
@@ -91,6 +104,7 @@ void V3Writes::fail_write(Call call, Status status, const RaftPosition& at) {
 
 void V3Writes::cancel(Call call) {
   queues_.wide_writes.cancel(call);
+  if (queues_.proposals.withdraw_bulk(call)) temporary_keys_.erase(call_key(call));
   if (queues_.proposals.has(call, Proposals::Kind::kV3)) abandoned_.insert(call_key(call));
   physical_compactions_.erase(call_key(call));
   compaction_answers_.erase(call_key(call));

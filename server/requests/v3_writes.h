@@ -3,8 +3,7 @@
 // A large answer is built in slices by LongReads. A write that visits many keys first waits in WideWrites.
 // Most writes need no state here. There are two exceptions:
 //   - A write with a temporary key, such as a place in a lock's queue. If its client leaves before it is
-//   applied, the
-//     key is deleted again, because it would block the others until its lease ends.
+//     applied, the key is deleted again, because it would block the others until its lease ends.
 //   - A physical compaction. Its answer waits until the rows are deleted.
 //
 // Owned by V3Requests, single-threaded.

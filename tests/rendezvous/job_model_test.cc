@@ -217,11 +217,12 @@ struct Twin {
 std::string describe(const JobFixture& f) {
   const Job* job = f.book->find("job");
   if (job == nullptr) return "none";
+  v1::ListParamsResponse params;
+  v1::WorkersResponse workers;
+  EXPECT_TRUE(params.ParseFromString(job->params().take()) && workers.ParseFromString(job->workers().take()));
   std::string text = name_of(job->row().state()) + "(" + job->row().cause() + ") round " + std::to_string(job->row().round()) + " attempt " +
-                     std::to_string(job->row().attempt()) + " median " + std::to_string(job->workers().median_step());
-  const auto params = job->params();
+                     std::to_string(job->row().attempt()) + " median " + std::to_string(workers.median_step());
   for (const v1::Param& param : params.params()) text += " " + param.name() + "=" + param.value() + "@" + std::to_string(param.version());
-  const auto workers = job->workers();
   for (const v1::Worker& worker : workers.workers())
     text += " #" + std::to_string(worker.rank()) + ":" + std::to_string(worker.step()) + (worker.behind() ? "behind" : "") + "@" + std::to_string(worker.progressed_us());
   text += " ";

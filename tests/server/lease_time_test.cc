@@ -168,19 +168,28 @@ TEST(LeaseTime, OneThatIsRenewedThroughOthersOutlivesTheLeadersStalledDisk) {
   EXPECT_TRUE(leader.is_leader());
 }
 
-TEST(LeaseTime, AStallOfAllDisksCountsAsAnOutage) {
-  Cluster cluster({1, 2, 3});
-  for (auto& node : cluster.nodes) node->settings.raft.disk_stall_ticks = 300, node->restart();
-  ASSERT_TRUE(cluster.settle());
-  cluster.run(Duration::millis(100));
-  TestNode& leader = *cluster.leader();
-  cluster.grant(leader, 7, 4);
-  for (auto& node : cluster.nodes) node->disk_holds = true;
-  cluster.run(Duration::seconds(8));
-  EXPECT_TRUE(leader.is_leader());
-  for (auto& node : cluster.nodes) node->disk_holds = false;
-  cluster.run(Duration::millis(300));
-  EXPECT_EQ(cluster.renewed(leader, 7), 4);
+TEST(LeaseTime, AStallOfAMajorityOfDisksCountsAsAnOutage) {
+  for (const ClusterVersion version : {ClusterVersion::k1, kNewestClusterVersion}) {
+    for (const bool leader_stalls : {true, false}) {
+      Cluster cluster({1, 2, 3}, [&](uint64_t) {
+        StateSettings settings;
+        settings.newest = version;
+        return settings;
+      });
+      for (auto& node : cluster.nodes) node->settings.raft.disk_stall_ticks = 300, node->restart();
+      ASSERT_TRUE(cluster.settle());
+      cluster.run(Duration::millis(100));
+      TestNode& leader = *cluster.leader();
+      cluster.grant(leader, 7, 4);
+      for (auto& node : cluster.nodes) node->disk_holds = leader_stalls || node.get() != &leader;
+      leader.put("/waits", "x");
+      cluster.run(Duration::seconds(8));
+      EXPECT_TRUE(leader.is_leader());
+      for (auto& node : cluster.nodes) node->disk_holds = false;
+      cluster.run(Duration::millis(300));
+      EXPECT_EQ(cluster.renewed(leader, 7), 4) << static_cast<int>(version) << " " << leader_stalls;
+    }
+  }
 }
 
 TEST(LeaseTime, OneThatIsRenewedOutlivesLeadersThatFreeze) {

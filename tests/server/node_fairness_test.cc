@@ -254,6 +254,25 @@ TEST_F(NodeFairness, GetsOfTheWorkerStoreWaitUntilTheirOwnClientHasRead) {
   EXPECT_EQ(read_all_expecting_at_most(kTotalBytes / 3 + 2 * kValueBytes), 51U);
 }
 
+TEST_F(NodeFairness, LargeGetsOfTheWorkerStoreAreSpreadOverTurnsWithoutAWait) {
+  node.settings.requests.v3.reads.unsent = {};
+  restart();
+  v1::StoreRequest request;
+  request.set_run("job");
+  request.set_operation(v1::STORE_SET);
+  request.add_keys("k");
+  request.add_values(std::string(StoreReplies::kConnectionBytesPerTurn, 'v'));
+  wait_for(call(rendezvous::Kind::kStoreCall, request, true));
+  request.set_operation(v1::STORE_GET);
+  request.clear_values();
+  for (int i = 0; i < 20; ++i) use_same_connection(), call(rendezvous::Kind::kStoreCall, request);
+  const uint64_t last = node.tokens;
+  wait_for(call(rendezvous::Kind::kStoreCall, request));
+  EXPECT_FALSE(node.answered(last));
+  while (node.loop->wants_turn()) node.loop->turn();
+  EXPECT_TRUE(node.answered(last));
+}
+
 TEST_F(NodeFairness, WaitingGetsOfTheWorkerStoreAreAnsweredWhenTheirKeyIsSet) {
   v1::StoreRequest request;
   request.set_run("job");
@@ -398,6 +417,44 @@ TEST(Proposals, WritesThatHaveEndedAreNotKeptBehindAnOpenOne) {
   for (int i = 0; i < 1000; ++i) proposals.add({}, Proposals::Kind::kV3, "late", Instant{1});
   proposals.expire(Instant{1}, [](const Proposals::Waiter&, bool) { return false; });
   EXPECT_EQ(proposals.waiting(), 1U);
+}
+
+TEST(Proposals, SmallWritesOvertakeBulkWritesAndHaveRoomWhenThoseHaveNone) {
+  Proposals proposals{NodeId(1)};
+  proposals.set_incarnation(1);
+  const std::string bulk(1 << 20, 'b');
+  while (!proposals.is_full(bulk.size())) proposals.add({}, Proposals::Kind::kV3, bulk, Instant{100});
+  EXPECT_FALSE(proposals.is_full(100));
+  EXPECT_EQ(proposals.take({}).size(), 8U);
+  proposals.add({}, Proposals::Kind::kV3, "small", Instant{100});
+  EXPECT_EQ(proposals.take({}).size(), 1U);
+  proposals.again();
+  EXPECT_EQ(proposals.take({}).size(), 9U);
+  EXPECT_FALSE(proposals.can_release_bulk());
+  proposals.finish(1);
+  EXPECT_TRUE(proposals.can_release_bulk());
+  EXPECT_EQ(proposals.take({}).size(), 1U);
+  size_t with_unknown_outcome = 0;
+  proposals.expire(Instant{100}, [&](const Proposals::Waiter&, bool proposed) {
+    with_unknown_outcome += proposed ? 1 : 0;
+    return false;
+  });
+  EXPECT_EQ(with_unknown_outcome, 9U);
+  proposals.add({}, Proposals::Kind::kV3, bulk, Instant{200});
+  EXPECT_EQ(proposals.take({}).size(), 1U);
+}
+
+TEST(Proposals, AHeldBulkWriteGoesAfterHalfOfItsTimeUnlessItsClientHasLeft) {
+  Proposals proposals{NodeId(1)};
+  proposals.set_incarnation(1);
+  for (uint64_t call = 1; call <= 3; ++call)
+    proposals.add({nullptr, call}, Proposals::Kind::kV3, std::string(Proposals::kProposedBulkBytesMax, 'b'),
+                  Instant{100});
+  EXPECT_EQ(proposals.take({}).size(), 1U);
+  EXPECT_FALSE(proposals.withdraw_bulk({nullptr, 1}));
+  EXPECT_TRUE(proposals.withdraw_bulk({nullptr, 2}));
+  EXPECT_EQ(proposals.take(Instant{49}).size(), 0U);
+  EXPECT_EQ(proposals.take(Instant{50}).size(), 1U);
 }
 
 class RepeatedProposals : public testing::Test {

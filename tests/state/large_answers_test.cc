@@ -160,6 +160,19 @@ TEST_F(LargeAnswers, TheKeyOfAClientThatHasLeftALongQueueIsDeleted) {
   }
 }
 
+TEST_F(LargeAnswers, AJoinDoesNotReadTheTombstonesOfItsQueue) {
+  start();
+  delete_all();
+  Txn join = range_put_range();
+  join.mutable_success()->DeleteSubrange(0, 1);
+  V3Write request = v3_write(sink, V3WriteKind::kTxn, join);
+  request.temporary_key = "k-new";
+  take(std::move(request));
+  commit(requests.take_proposals(now));
+  EXPECT_EQ(machine->v3().keyspace().keys(), 1u);
+  EXPECT_EQ(machine->v3().keyspace().counts().ranges, 0u);
+}
+
 TEST_F(LargeAnswers, ComparesAndDeletesHaveALimitThatIgnoresCompactedKeys) {
   start();
   Txn txn;

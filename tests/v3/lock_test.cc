@@ -232,6 +232,18 @@ TEST_F(V3Lock, TheKeyOfAJoinGoesWithItsCaller) {
   EXPECT_EQ(join.idempotency_key, "") << "a call of many writes";
 }
 
+TEST_F(V3Lock, AJoinWhoseAnswerLacksTheQueueIsFollowedByALook) {
+  lock();
+  TxnResponse response;
+  response.mutable_header()->set_revision(9);
+  response.set_succeeded(true);
+  response.add_responses()->mutable_response_put();
+  reply(take_join("l/1f", "", 0x1f), response);
+  EXPECT_FALSE(rpc.finished);
+  seen(take_look("l/1f", 9), 9, {}, {{"l/1f", 9}});
+  expect_ended(Status::ok());
+}
+
 TEST_F(V3Lock, UnlockNeedsAKey) {
   open("/v3lockpb.Lock/Unlock", v3lockpb::UnlockRequest());
   expect_ended(Status::invalid_argument("etcdserver: key is not provided"));

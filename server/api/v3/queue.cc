@@ -47,7 +47,7 @@ void QueueHandler::join() {
     *branch->Add()->mutable_request_range() = in_queue(name_, pb::RangeRequest::ASCEND, 0);
   write(V3WriteKind::kTxn, txn, [this](std::string_view bytes) {
     pb::TxnResponse response;
-    if (!response.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())) || response.responses_size() != (response.succeeded() ? 2 : 3))
+    if (!response.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())) || response.responses().empty())
       return give_up(Status::internal("the node gave an answer of another kind"));
     joined(response);
   }, key_);
@@ -63,6 +63,7 @@ void QueueHandler::joined(const pb::TxnResponse& response) {
     other_value = own.kvs(0).value() != value_;
   }
   if (other_value) return on_other_value();
+  if (response.responses_size() != (response.succeeded() ? 2 : 3)) return look();  // The queue is too long for a write.
   const pb::RangeResponse& oldest = response.responses().rbegin()->response_range();
   if (oldest.kvs_size() == 0 || oldest.kvs(0).create_revision() == revision_) return on_first(response.header());
   look();
