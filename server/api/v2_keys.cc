@@ -62,7 +62,7 @@ void V2KeysHandler::on_reply(Reply&& reply, Responder& responder) const {
     if (reply.encoded.empty()) {
       responder.stream_part(encode_event(**event));
     } else {
-      responder.stream_part(reply.encoded.view());
+      responder.stream_shared(reply.encoded);
     }
   } else if (!std::holds_alternative<std::monostate>(reply.body)) {
     const auto* given_up = std::get_if<Status>(&reply.body);
@@ -70,7 +70,7 @@ void V2KeysHandler::on_reply(Reply&& reply, Responder& responder) const {
     if (!responder.is_streaming()) return respond_error(error, responder);
     responder.stream_part(encode_error(error));
   }
-  if (reply.final) responder.end_stream();
+  if (reply.final && responder.is_streaming()) responder.end_stream();
 }
 
 void V2KeysHandler::add_indexes(ResponseHead& head, const Reply& reply) const {

@@ -97,7 +97,7 @@ class Exchange {
 };
 
 /// Where the answer to one request goes. Exactly one of: respond(); or begin_stream(), any number of stream_part(),
-/// end_stream(). Views are copied before the calls return. After the last call the request is over.
+/// end_stream() if is_streaming(). Views are copied before the calls return. After the last call the request is over.
 class Responder : public Requester {
  public:
   virtual void respond(const ResponseHead& head, std::string_view body) = 0;
@@ -106,7 +106,10 @@ class Responder : public Requester {
 
   /// Sends the head at once; the body follows in parts whose number nobody knows yet.
   virtual void begin_stream(const ResponseHead& head) = 0;
+  /// May end the stream instead, if the client has too much to read.
   virtual void stream_part(std::string_view part) = 0;
+  /// Likewise, without copying a large part.
+  virtual void stream_shared(const Bytes& part) { stream_part(part.view()); }
   virtual void end_stream() = 0;
   [[nodiscard]] virtual bool is_streaming() const = 0;
 
@@ -127,7 +130,8 @@ class Responder : public Requester {
   /// Exchange::on_wake() once, at least so much later; a later call replaces an earlier one.
   virtual void wake_after(Duration delay) = 0;
   /// Long work that touches nothing of this thread's, on another one. What comes of it comes back as a reply to a new_call().
-  virtual void run_aside(std::function<void()> work) = 0;
+  /// Very long work has a thread of its own, so that it does not delay the other.
+  virtual void run_aside(std::function<void()> work, bool is_very_long) = 0;
 
   /// An empty string that keeps its capacity from use to use; valid until the handler returns.
   virtual std::string& scratch() = 0;

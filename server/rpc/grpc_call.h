@@ -46,6 +46,7 @@ class GrpcCall final : public Rpc {
   std::string path_;
   std::vector<std::pair<std::string, std::string>> metadata_;
   size_t header_bytes_ = 0;  ///< that came
+  size_t request_bytes_ = 0;  ///< of a unary call, once its message is complete
   size_t kept_bytes_ = 0;    ///< of them, that are here
   bool is_post_ = false;
   bool is_grpc_ = false;

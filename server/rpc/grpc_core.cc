@@ -260,7 +260,7 @@ int GrpcCore::data(int32_t stream, std::string_view bytes) {
   call->in_.append(bytes);
   // A stream waits only for its own reader, so that unread watches delay no other call.
   const bool is_stream = call->method_->server_streams;
-  if (call->held_ || (is_stream ? call->backed_up_ && unsent_bytes() >= limits_.pause_early_bytes : is_full())) {
+  if (call->held_ || (is_stream ? call->backed_up_ && unsent_bytes() >= limits_.pause_early_bytes : must_wait(*call))) {
     // The client hears nothing of a larger window either, so what is held has a bound.
     call->unconsumed_ += bytes.size();
     if (!std::exchange(call->held_, true) && !is_stream) held_.push_back(stream);
@@ -268,16 +268,26 @@ int GrpcCore::data(int32_t stream, std::string_view bytes) {
   }
   nghttp2_session_consume(session_, stream, bytes.size());
   take_messages(*call);
-  if (receiving_bytes_ > limits_.receiving_bytes_max) {
-    give_up(NGHTTP2_ENHANCE_YOUR_CALM, "too many half sent messages");
-    return NGHTTP2_ERR_CALLBACK_FAILURE;
-  }
+  if (receiving_bytes_ > limits_.receiving_bytes_max && call->in_.size() > limits_.small_message_bytes) refuse(*call);
   return 0;
 }
 
+/// Clients send concurrent messages in turns, so an honest one can get here. Its other calls must go on.
+void GrpcCore::refuse(GrpcCall& call) {
+  // gRPC clients repeat a refused unary call by themselves, and resume their watches and renewals.
+  nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, call.stream_, NGHTTP2_REFUSED_STREAM);
+  call.finished_ = true;
+  call.status_ = Status::unavailable("too many half sent messages");
+  call.counted_.end(call.status_.code());
+  cancel(call);
+  retire(call);
+  take_messages(call);  // This frees its input.
+}
+
 void GrpcCore::release_held() {
-  while (!held_.empty() && !is_full()) {
+  while (!held_.empty()) {
     GrpcCall* call = find(held_.front());
+    if (call != nullptr && must_wait(*call)) break;
     held_.pop_front();
     if (call != nullptr) release(*call);
   }
@@ -314,6 +324,7 @@ void GrpcCore::take_messages(GrpcCall& call) {
     }
     call.message_seen_ = true;
     if (call.method_->client_streams) call.method_->counts->received.fetch_add(1, std::memory_order_relaxed);
+    if (!call.method_->client_streams && !call.method_->server_streams) request_bytes_ += call.request_bytes_ = size;
     const std::string_view message(call.in_.data() + at + 5, size);
     at += 5 + size;
     call.handler_->on_message(message);
@@ -351,6 +362,7 @@ void GrpcCore::stream_closed(int32_t stream) {
   }
   if (call.unconsumed_ != 0) nghttp2_session_consume_connection(session_, call.unconsumed_);
   kept_bytes_ -= call.kept_bytes_;
+  request_bytes_ -= call.request_bytes_;
   receiving_bytes_ -= std::min(receiving_bytes_, call.in_.size());
   if (call.queued_bytes() != 0) unsent_of(call) -= call.queued_bytes();
   retained_bytes_ -= call.out_.retained();

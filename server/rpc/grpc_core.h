@@ -105,9 +105,13 @@ class GrpcCore {
   bool keep(GrpcCall& call, size_t bytes);
   void take_messages(GrpcCall& call);
   void request_ended(GrpcCall& call);
-  /// The client reads too slowly what it has asked for: what it asks next is held. Its frames are still read, as the
+  /// Ends a call whose half-received message takes too much memory.
+  void refuse(GrpcCall& call);
+  /// The client has asked for too much, or reads the answers too slowly: what it asks next is held. Its frames are still read, as the
   /// window updates that let the answers go are among them.
-  [[nodiscard]] bool is_full() const { return waiting_bytes_ >= limits_.waiting_bytes_max; }
+  [[nodiscard]] bool must_wait(const GrpcCall& call) const {
+    return waiting_bytes_ >= limits_.waiting_bytes_max || (request_bytes_ >= limits_.request_bytes_max && call.in_.size() > limits_.small_message_bytes);
+  }
   void release_held();
   void release(GrpcCall& call);
   /// The sum that counts this call's unsent bytes.
@@ -142,6 +146,7 @@ class GrpcCore {
   std::vector<int32_t> drained_;    ///< streams that were backed up and may go on
   std::deque<int32_t> held_;        ///< streams whose messages wait until the client has read
   size_t receiving_bytes_ = 0;
+  size_t request_bytes_ = 0;        ///< of open unary calls
   size_t kept_bytes_ = 0;           ///< of open calls' headers
   size_t waiting_bytes_ = 0;        ///< unsent answers of unary calls
   size_t stream_bytes_ = 0;         ///< unsent output of watches and other streams

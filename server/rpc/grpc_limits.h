@@ -17,8 +17,12 @@ struct GrpcLimits {
   size_t header_bytes_max = 64 << 10;
   /// The same of all open RPCs together, as far as they are kept. Beyond: the next stream is reset.
   size_t kept_headers_bytes_max = 16 << 20;
-  /// Half received messages of all streams together. Beyond: the connection is closed.
+  /// Half received messages of all streams together. Beyond: a stream that adds to them is reset.
   size_t receiving_bytes_max = 64 << 20;
+  /// Requests of all open unary calls together. Beyond: the client's next unary call waits.
+  size_t request_bytes_max = 64 << 20;
+  /// Messages up to this size are exempt from those two limits.
+  size_t small_message_bytes = 4 << 10;
   /// Unread answers of all unary calls together. Beyond: the client's next unary call waits.
   size_t waiting_bytes_max = 32 << 20;
   /// All unread output. Beyond: a stream pauses at kRpcStreamEarlyHighWater, and its client's messages wait with it.

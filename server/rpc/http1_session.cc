@@ -81,7 +81,7 @@ void Http1Session::on_read(error_code error, size_t bytes) {
       return loop_.become_http2(*this, std::move(stream_), std::string(static_cast<const char*>(received.data()), received.size()));
     }
   }
-  // A large body gets one read per turn of the loop.
+  // A large body gets at most one read per turn of the loop.
   if (partial_.is_counted()) resume_later();
   else resume();
 }
@@ -117,10 +117,11 @@ void Http1Session::resume() {
 
 void Http1Session::resume_later() {
   if (std::exchange(resume_posted_, true)) return;
-  loop_.post(while_open([this] {
+  auto step = while_open([this] {
     resume_posted_ = false;
     resume();
-  }));
+  });
+  partial_.is_counted() ? loop_.post_large_read(std::move(step)) : loop_.post(std::move(step));
 }
 
 void Http1Session::parse() {
@@ -240,7 +241,7 @@ Call Http1Session::new_call() {
 
 void Http1Session::wake_after(Duration delay) { wake_tick_ = loop_.tick_after(std::chrono::milliseconds((delay.us + 999) / 1000)); }
 
-void Http1Session::run_aside(std::function<void()> work) { loop_.run_aside(std::move(work)); }
+void Http1Session::run_aside(std::function<void()> work, bool is_very_long) { loop_.run_aside(std::move(work), is_very_long); }
 
 void Http1Session::submit(Request&& request) { loop_.submit(std::move(request)); }
 
@@ -275,21 +276,33 @@ void Http1Session::begin_stream(const ResponseHead& head) {
   streaming_ = true;
 }
 
-void Http1Session::stream_part(std::string_view part) {
+bool Http1Session::begin_part(size_t bytes) {
   RALLY_CHECK(streaming_);
-  if (part.empty() || is_closed()) return;  // an empty chunk would end the body
-  if (queued_bytes() > (exchange_ ? loop_.limits().exchange_bytes_max : loop_.limits().stream_bytes_max)) return close();
-  full_ |= exchange_ && queued_bytes() + part.size() >= high_water();
-  if (http10_) {
-    output_.tail() += part;
-    return;
+  if (bytes == 0 || is_closed()) return false;  // an empty chunk would end the body
+  if (exchange_ && queued_bytes() > loop_.limits().exchange_bytes_max) return close(), false;
+  if (!exchange_ && queued_bytes() > loop_.limits().stream_bytes_max) {
+    // The client gets what is queued, so that it can resume further on even if its history alone is too large.
+    keep_alive_ = false;
+    return end_stream(), false;
   }
+  full_ |= exchange_ && queued_bytes() + bytes >= high_water();
+  if (http10_) return true;
   char size[20];
-  const auto end = std::to_chars(size, size + sizeof size, part.size(), 16).ptr;
-  output_.tail().append(size, end);
+  output_.tail().append(size, std::to_chars(size, size + sizeof size, bytes, 16).ptr);
   output_.tail() += "\r\n";
+  return true;
+}
+
+void Http1Session::stream_part(std::string_view part) {
+  if (!begin_part(part.size())) return;
   output_.tail() += part;
-  output_.tail() += "\r\n";
+  if (!http10_) output_.tail() += "\r\n";
+}
+
+void Http1Session::stream_shared(const Bytes& part) {
+  if (!begin_part(part.size())) return;
+  output_.append(part);
+  if (!http10_) output_.tail() += "\r\n";
 }
 
 void Http1Session::end_stream() {

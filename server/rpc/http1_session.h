@@ -42,6 +42,7 @@ class Http1Session final : public Connection, public Responder {
   void respond_shared(const ResponseHead& head, const Bytes& body) override;
   void begin_stream(const ResponseHead& head) override;
   void stream_part(std::string_view part) override;
+  void stream_shared(const Bytes& part) override;
   void end_stream() override;
   [[nodiscard]] bool is_streaming() const override { return streaming_; }
   Call await(const Handler& handler, bool is_watch) override;
@@ -54,7 +55,7 @@ class Http1Session final : public Connection, public Responder {
   [[nodiscard]] size_t queued_bytes() const override { return output_.size(); }
   [[nodiscard]] bool is_backed_up() const override { return full_; }
   void wake_after(Duration delay) override;
-  void run_aside(std::function<void()> work) override;
+  void run_aside(std::function<void()> work, bool is_very_long) override;
   std::string& scratch() override;
 
  private:
@@ -84,6 +85,8 @@ class Http1Session final : public Connection, public Responder {
   void resume_later();
   /// The unsent bytes at which a stream pauses and the next request waits.
   [[nodiscard]] size_t high_water() const;
+  /// Writes what precedes a part of a stream. Returns false if the part must be dropped.
+  bool begin_part(size_t bytes);
   void finish_request();
   void linger();
 

@@ -67,17 +67,18 @@ void Http2Session::on_ready(ReadySockets::Ready ready) {
     flush();
   }
   if (!ready.input || is_closed()) return;
-  if (flush_posted_) read_later();
+  if (flush_posted_ || partial_.is_counted()) read_later();
   else read();
 }
 
 /// Others have their turn first, and so has what is to be flushed: it allows the client to send more.
 void Http2Session::read_later() {
   if (std::exchange(read_posted_, true)) return;
-  loop_.post(while_open([this] {
+  auto step = while_open([this] {
     read_posted_ = false;
     read();
-  }));
+  });
+  partial_.is_counted() ? loop_.post_large_read(std::move(step)) : loop_.post(std::move(step));
 }
 
 void Http2Session::read() {
@@ -128,7 +129,11 @@ std::string_view Http2Session::parse(std::string_view bytes) {
   const uint64_t first_frame = core_.frames(), first_request = submitted_;
   // One frame can hold thousands of messages of a stream.
   const auto parsed = [&] { return std::max(core_.frames() - first_frame, submitted_ - first_request); };
-  while (!bytes.empty() && parsed() < turn.frames && !core_.pause_if_too_fast()) {
+  const size_t received = bytes.size();
+  const bool shares_turn = received > InputPacer::kSharedTurnBytes && loop_.limits().clock_ticks &&
+                           pacer_.are_others_active(loop_.submitted() - submitted_, now());
+  const auto has_copied_enough = [&] { return shares_turn && InputPacer::is_enough(received - bytes.size(), parsed()); };
+  while (!bytes.empty() && parsed() < turn.frames && !has_copied_enough() && !core_.pause_if_too_fast()) {
     const std::string_view step = bytes.substr(0, turn.step_bytes);
     bytes.remove_prefix(step.size());
     if (core_.receive(step)) continue;
@@ -136,7 +141,7 @@ std::string_view Http2Session::parse(std::string_view bytes) {
     bytes = {};
   }
   pacer_.on_parsed(parsed());
-  if (!bytes.empty() && turn.pause.us != 0) core_.pause_input(turn.pause);
+  if (!bytes.empty() && turn.pause.us != 0 && !has_copied_enough()) core_.pause_input(turn.pause);
   return bytes;
 }
 

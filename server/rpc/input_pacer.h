@@ -31,6 +31,14 @@ class InputPacer {
   /// Other connections count as active for this long after a request of theirs.
   static constexpr Duration kActiveFor = Duration::millis(20);
 
+  /// Each byte of a write is copied several times in its turn. While other connections are active, large
+  /// messages end the turn after this much, without a pause.
+  static constexpr size_t kSharedTurnBytes = 16 << 10;
+  static constexpr size_t kSmallFrameBytes = 512;
+  [[nodiscard]] static bool is_enough(size_t bytes, uint64_t frames) {
+    return bytes >= kSharedTurnBytes + frames * kSmallFrameBytes;
+  }
+
   void on_parsed(uint64_t frames) {
     backlog_frames_ += frames;
     has_flooded_ |= backlog_frames_ >= kFloodFrames;

@@ -28,7 +28,7 @@ struct HttpLimits {
   size_t partial_request_bytes_max = 512 << 20;
   /// Bytes that a client may send ahead of the answer (pipelining). Beyond: not read until it is answered.
   size_t ahead_bytes_max = 64 << 10;
-  /// Bytes of a streaming watch that wait for a slow client. Beyond: the connection is closed; the client comes back
+  /// Bytes of a streaming watch that wait for a slow client. Beyond: the stream ends after them; the client comes back
   /// with the index it has seen last.
   size_t stream_bytes_max = 8 << 20;
   /// The same for a stream that goes at the client's pace: what may come between the word to stop and its taking effect.

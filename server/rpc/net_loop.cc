@@ -86,15 +86,30 @@ void NetLoop::drain() {
   to_resume_.clear();
 }
 
-void NetLoop::run_aside(std::function<void()> work) {
-  aside_.post(std::move(work));
-  if (aside_thread_.joinable()) return;
-  aside_thread_ = std::thread([this] {
+void NetLoop::post_large_read(std::function<void()> read) {
+  if (large_reads_.empty()) post([this] { run_large_reads(); });
+  large_reads_.push_back(std::move(read));
+}
+
+void NetLoop::run_large_reads() {
+  constexpr size_t kLargeReadsPerTurn = 2;
+  const size_t count = std::min(kLargeReadsPerTurn, large_reads_.size());
+  // They stay in the queue while they run, so that one which adds its next read posts no second run.
+  for (size_t i = 0; i < count; ++i) large_reads_[i]();
+  large_reads_.erase(large_reads_.begin(), large_reads_.begin() + static_cast<ptrdiff_t>(count));
+  if (!large_reads_.empty()) post([this] { run_large_reads(); });
+}
+
+void NetLoop::run_aside(std::function<void()> work, bool is_very_long) {
+  SideThread& side = aside_[is_very_long ? 1 : 0];
+  side.work.post(std::move(work));
+  if (side.thread.joinable()) return;
+  side.thread = std::thread([this, &side] {
     // The event loops go first when they share a core with this thread.
     const auto thread = static_cast<id_t>(::gettid());
     ::setpriority(PRIO_PROCESS, thread, ::getpriority(PRIO_PROCESS, thread) + 10);
     for (;;)
-      for (const auto& next : aside_.take()) {
+      for (const auto& next : side.work.take()) {
         if (!next) return;
         BackgroundPacer pacer(counters_.requests);
         next();
@@ -103,9 +118,11 @@ void NetLoop::run_aside(std::function<void()> work) {
 }
 
 void NetLoop::end_aside() {
-  if (!aside_thread_.joinable()) return;
-  aside_.post({});
-  aside_thread_.join();
+  for (SideThread& side : aside_) {
+    if (!side.thread.joinable()) continue;
+    side.work.post({});
+    side.thread.join();
+  }
 }
 
 void NetLoop::submit(Request&& request) {

@@ -11,6 +11,8 @@
 #include <boost/asio/ip/tcp.hpp>
 #include <boost/asio/steady_timer.hpp>
 #include <cstdint>
+#include <deque>
+#include <functional>
 #include <memory>
 #include <mutex>
 #include <span>
@@ -66,8 +68,10 @@ class NetLoop final : public ReplySink {
   void submit(Request&& request);
   /// How often submit() was called.
   [[nodiscard]] uint64_t submitted() const { return submitted_; }
-  /// On a thread beside the loop's, one piece after the other; the results come back by deliver().
-  void run_aside(std::function<void()> work);
+  /// Like post(), for the next read of a large request. Only a few of these run in one turn, however many connections send one.
+  void post_large_read(std::function<void()> read);
+  /// On one of two threads beside the loop's, one piece after the other; the results come back by deliver().
+  void run_aside(std::function<void()> work, bool is_very_long);
   /// A token that leads a reply back to `connection`.
   uint64_t make_token(const Connection& connection);
   /// Spares the connection its on_tick() before that one. Ten thousand silent ones are not even looked at.
@@ -104,6 +108,7 @@ class NetLoop final : public ReplySink {
   void drop_closed();
   void stop_all();
   void end_aside();
+  void run_large_reads();
 
   Backend& backend_;
   const Router& router_;
@@ -127,9 +132,13 @@ class NetLoop final : public ReplySink {
   std::string scratch_;
   std::array<char, 64 << 10> read_buffer_;
   bool stopping_ = false;
-  Mailbox<std::function<void()>> aside_;  ///< an empty function ends it
-  std::thread aside_thread_;              ///< once there is work
+  struct SideThread {
+    Mailbox<std::function<void()>> work;  ///< an empty function ends the thread
+    std::thread thread;                   ///< once there is work
+  };
+  std::array<SideThread, 2> aside_;  ///< the second is for very long work
 
+  std::deque<std::function<void()>> large_reads_;  // at most one for each connection
   std::vector<Request> requests_;  // of this round
   std::vector<Connection*> to_resume_;              // none of them is destroyed before the end of drain()
   std::vector<std::shared_ptr<Connection>> closed_;  // until drop_closed()

@@ -438,6 +438,29 @@ TEST_F(Http1Session, ClosesAStreamThatIsNotRead) {
   EXPECT_TRUE(backend.next<CancelWatch>());
 }
 
+TEST_F(Http1Session, EndsAStreamAfterTheEventsThatFitIfTooManyComeAtOnce) {
+  limits.stream_bytes_max = 1 << 20;
+  start();
+  RawClient client = connect();
+  ASSERT_TRUE(client.send(get("/v2/keys/w?wait=true&stream=true")));
+  auto watch = backend.next<V2Watch>();
+  ASSERT_TRUE(watch);
+  FakeBackend::answer_registered(watch->call, 1);
+  const Bytes event(std::string(600'000, '#'));
+  std::vector<Reply> history(5);
+  for (Reply& reply : history) {
+    reply.token = watch->call.token;
+    reply.body = FakeBackend::event(v2::Action::kSet, "/w", "x", 2);
+    reply.encoded = event;
+    reply.final = false;
+  }
+  watch->call.sink->deliver(std::move(history));
+  const std::string received = client.read_to_end();
+  EXPECT_EQ(std::count(received.begin(), received.end(), '#'), 1'200'000);
+  EXPECT_TRUE(received.ends_with("\r\n0\r\n\r\n"));
+  EXPECT_TRUE(backend.next<CancelWatch>());
+}
+
 TEST_F(Http1Session, ReportsAWatchThatFailsAfterItsHead) {
   start();
   RawClient client = connect();

@@ -275,10 +275,8 @@ TEST_F(Http2Abuse, HalfSentMessagesOfManyStreamsAreBounded) {
     const int32_t stream = client.open(kPutPath);
     client.write_bytes(stream, half, false);
   }
-  EXPECT_TRUE(client.wait_closed());
-  ASSERT_TRUE(client.goaway);
-  EXPECT_EQ(*client.goaway, uint32_t{NGHTTP2_ENHANCE_YOUR_CALM});
-  EXPECT_THAT(client.goaway_text, HasSubstr("half sent messages"));
+  ASSERT_TRUE(client.alive());
+  EXPECT_EQ(client.wait(799).reset, uint32_t{NGHTTP2_REFUSED_STREAM}) << "the last one";
   if (kMemoryIsOurs) {
     EXPECT_LT(resident_bytes() - before, 160 << 20);
   }

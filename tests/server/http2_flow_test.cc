@@ -143,6 +143,45 @@ TEST_F(Http2Flow, HalfReadAnswersCountWholeAndOneIsGivenUpWhenTheMemberHasTooMan
   EXPECT_LT(server->counters().unsent_bytes, UnsentBytes::kEvictBytes);
 }
 
+TEST_F(Http2Flow, OfTooManyLargePutsThatAreSentInTurnsSomeAreRefusedAndTheOthersSucceed) {
+  start();
+  RawH2Client client(server->port());
+  client.greet();
+  PutRequest large = put();
+  large.set_value(std::string(1'000'000, 'v'));
+  const std::string message = h2::message(large.SerializeAsString());
+  std::vector<int32_t> streams(80);
+  for (int32_t& stream : streams) stream = client.open(kPutPath);
+  for (const int32_t stream : streams) client.write_bytes(stream, std::string_view(message).substr(0, 900'000), false);
+  ASSERT_TRUE(client.alive());
+  EXPECT_EQ(client.wait(streams.back()).reset, uint32_t{NGHTTP2_REFUSED_STREAM});
+  client.write_bytes(streams.front(), std::string_view(message).substr(900'000), true);
+  auto write = backend.next<V3Write>();
+  ASSERT_TRUE(write);
+  answer(write->call, Bytes());
+  EXPECT_EQ(client.wait(streams.front()).status(), 0);
+}
+
+TEST_F(Http2Flow, ACallWaitsWhileTheOpenRequestsOfItsConnectionAreTooLarge) {
+  start();
+  RawH2Client client(server->port());
+  client.greet();
+  const RangeRequest large = range(std::string(1 << 20, 'k'));
+  Call oldest;
+  for (int i = 0; i < 64; ++i) {
+    client.call(kRangePath, large);
+    auto read = backend.next<V3Read>();
+    ASSERT_TRUE(read);
+    if (i == 0) oldest = read->call;
+  }
+  client.call(kRangePath, range(std::string(10'000, 'k')));
+  client.call(kPutPath, put());
+  EXPECT_TRUE(backend.next<V3Write>()) << "a small call does not wait";
+  EXPECT_TRUE(backend.idle());
+  answer(oldest, Bytes());
+  EXPECT_TRUE(backend.next<V3Read>());
+}
+
 TEST_F(Http2Flow, AStreamOfPartsWaitsForItsReader) {
   start();
   RawH2Client client(server->port());

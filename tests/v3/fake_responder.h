@@ -43,7 +43,10 @@ class FakeResponder final : public Responder, private ReplySink {
   bool is_backed_up() const override { return queued_bytes() > kRpcStreamHighWater; }
   size_t queued_bytes() const override { return queued; }
   void wake_after(Duration) override {}
-  void run_aside(std::function<void()> work) override { aside.push_back(std::move(work)); }
+  void run_aside(std::function<void()> work, bool is_very_long) override {
+    aside.push_back(std::move(work));
+    very_long_jobs += is_very_long ? 1 : 0;
+  }
   /// Does what the other thread would do, and passes its replies on.
   void finish_aside() {
     for (; !aside.empty(); aside.pop_front()) aside.front()();
@@ -57,6 +60,7 @@ class FakeResponder final : public Responder, private ReplySink {
   std::unique_ptr<Exchange> exchange;
   std::deque<Request> requests;
   std::deque<std::function<void()>> aside;
+  int very_long_jobs = 0;
   size_t queued = 0;
   uint64_t token = 0;
 

@@ -259,6 +259,20 @@ TEST_F(V3Gateway, ManyMessagesOfAStreamComeAFewAtATimeAndInOrder) {
   for (int i = 0; i < 300; ++i) ASSERT_EQ(take<V3KeepAlive>().lease, i);
 }
 
+TEST_F(V3Gateway, AVeryLargeEventHasAThreadOfItsOwnAndKeepsItsPlace) {
+  ask("/v3/watch", R"({"create_request":{"key":"YQ=="}})");
+  WatchResponse very_large, large;
+  very_large.add_events()->mutable_kv()->set_value(std::string(1'100'000, 'v'));
+  large.set_cancel_reason(std::string(100'000, 'r'));
+  reply(WatchParts{{{0, encoded(very_large)}, {0, encoded(large)}}}, false);
+  ASSERT_EQ(http.aside.size(), 2u);
+  EXPECT_EQ(http.very_long_jobs, 1);
+  std::swap(http.aside[0], http.aside[1]);
+  http.finish_aside();
+  ASSERT_NE(http.body.find("cancel_reason"), std::string::npos);
+  EXPECT_LT(http.body.find("events"), http.body.find("cancel_reason"));
+}
+
 TEST_F(V3Gateway, ALargeEventIsConvertedOnAnotherThreadAndNothingOvertakesIt) {
   ask("/v3/watch", R"({"create_request":{"key":"YQ=="}})");
   WatchResponse large, small;

@@ -86,10 +86,10 @@ TEST_F(V3Watch, AMessageThatIsNoneEndsTheStreamAndFreesItsWatchers) {
   take<CancelCall>();
 }
 
-TEST_F(V3Watch, TheNodeCanEndTheStream) {
+TEST_F(V3Watch, TheNodeCanEndTheStreamAndIsToldToFreeItsWatchers) {
   reply(create(), Status::unavailable("etcdserver: server stopped"));
   expect_ended(Status::unavailable("etcdserver: server stopped"));
-  EXPECT_TRUE(idle());
+  take<CancelCall>();
 }
 
 TEST_F(V3Watch, AClientThatWantsALeaderIsRefusedWithoutOne) {

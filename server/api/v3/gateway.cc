@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <array>
 #include <chrono>
 #include <list>
 #include <memory>
@@ -46,9 +47,10 @@ void respond_error(Responder& responder, int http_status, Code code, std::string
   responder.respond(ResponseHead(http_status, kJson), body);
 }
 
-/// The queue of the calling net loop. It lives as long as that loop has jobs.
-std::shared_ptr<JobQueue> job_queue() {
-  thread_local std::weak_ptr<JobQueue> current;
+/// The calling net loop's queue for jobs of this size. It lives as long as it has jobs.
+std::shared_ptr<JobQueue> job_queue(size_t bytes) {
+  thread_local std::array<std::weak_ptr<JobQueue>, 2> queues;
+  std::weak_ptr<JobQueue>& current = queues[JobQueue::is_very_long(bytes) ? 1 : 0];
   auto queue = current.lock();
   if (queue == nullptr) current = queue = std::make_shared<JobQueue>();
   return queue;
@@ -77,7 +79,7 @@ class GatewayCall final : public Exchange, public Rpc {
       }
     }
     const bool is_long = ParseJob::is_long(request_.body);
-    if (is_long && job_queue()->is_full()) return fail(kTooManyRequests);
+    if (is_long && job_queue(request_.body.size())->is_full()) return fail(kTooManyRequests);
     parsing_ = std::make_shared<ParseJob>();
     parsing_->type = method_.request;
     parsing_->is_stream = method_.client_streams;
@@ -169,14 +171,14 @@ class GatewayCall final : public Exchange, public Rpc {
   template <class Job>
   void run_aside(const std::shared_ptr<Job>& job, size_t bytes) {
     if (token_for_jobs_ == nullptr) token_for_jobs_ = std::make_shared<std::atomic<uint64_t>>(call().token);
-    const auto queue = job_queue();
+    const auto queue = job_queue(bytes);
     queue->add(bytes, [sink = call_.sink, token = token_for_jobs_, weak = std::weak_ptr(job)] {
       if (const auto wanted = weak.lock()) wanted->run();
       std::vector<Reply> batch(1);
       batch[0].token = *token;
       sink->deliver(std::move(batch));
     });
-    responder_.run_aside([queue] { queue->run_next(); });
+    responder_.run_aside([queue] { queue->run_next(); }, JobQueue::is_very_long(bytes));
   }
   void give_parsed() {
     const auto job = std::exchange(parsing_, nullptr);

@@ -49,12 +49,14 @@ struct PrintJob {
   std::atomic<bool> is_done{false};
 };
 
-/// The jobs of one net loop that wait for its second thread. A small job overtakes larger ones, but cannot
-/// starve them. Thread safe.
+/// The jobs of one net loop that wait for one of its side threads. A small job overtakes larger ones, but
+/// cannot starve them. Thread safe.
 class JobQueue {
  public:
   /// While this much waits, large requests are refused with ResourceExhausted.
-  static constexpr size_t kBytesMax = size_t{256} << 20;
+  static constexpr size_t kBytesMax = size_t{128} << 20;
+  /// Such jobs have their own queue and thread, because nothing overtakes a job that already runs.
+  static bool is_very_long(size_t bytes) { return bytes > size_t{1} << 20; }
 
   void add(size_t bytes, std::function<void()> work);
   /// Must be called once for each add().

@@ -37,7 +37,8 @@ class WatchHandler final : public StreamHandler {
       return;
     }
     const auto* status = std::get_if<Status>(&reply.body);
-    finish(status != nullptr ? *status : Status::internal("the node gave an answer of another kind"));
+    // The node has refused one message, and still has the watchers of the earlier ones.
+    fail(status != nullptr ? *status : Status::internal("the node gave an answer of another kind"));
   }
 
   void on_writable() override {
