@@ -23,6 +23,9 @@ constexpr std::array<int64_t, 7> kBackoffMillis = {20, 50, 100, 200, 400, 800, 1
 /// A dying process may close its connections before its listening port; a dial in between is accepted by the
 /// kernel and then reset. So a link that breaks while it greets is dialled again at once, a few times.
 constexpr int kImmediateDials = 3;
+/// After a partition, TCP may take seconds to repeat the lost packets of a handshake. A new dial is faster, so a handshake
+/// gets only TransportOptions::silence_max. But one in this many gets the whole time, in case the peer needs it, as for slow DNS.
+constexpr uint64_t kPatientHandshakeEvery = 3;
 
 /// The host has no such kind of address: says nothing about the peer.
 bool is_local_trouble(const error_code& error) {
@@ -62,7 +65,7 @@ void Link::dial_now() {
 void Link::close() {
   closed_ = true;
   ++dial_;
-  up_ = resolving_ = false;
+  up_ = resolving_ = handshaking_ = false;
   if (connection_) connection_->close();
   connection_.reset();
   resolver_.cancel();
@@ -72,6 +75,8 @@ void Link::close() {
 }
 
 void Link::tick() {
+  const bool is_impatient = handshaking_ && handshakes_ % kPatientHandshakeEvery != 0;
+  if (is_impatient && context_.now - connect_began_ > context_.rounds(context_.options.silence_max)) return abandon_handshake();
   if (connection_) return connection_->tick();
   if (context_.now - connect_began_ <= context_.rounds(context_.options.connect_timeout)) return;
   if (resolving_) {
@@ -181,18 +186,32 @@ void Link::on_connected() {
 }
 
 void Link::secure() {
+  handshaking_ = true;
+  ++handshakes_;
+  connect_began_ = context_.now;
   if (!tls_.context) return greet(net::Stream(std::move(socket_)));
   context_.dial_handshaker.run(std::move(socket_), tls_, [weak = weak_from_this(), dial = dial_](Result<net::Stream> stream) {
     const auto self = weak.lock();
     if (!self || dial != self->dial_) return;
     if (stream.is_ok()) return self->greet(std::move(*stream));
-    const std::string why = "TLS with " + self->tls_.host + ": " + stream.status().message();
-    if (self->next_endpoint_ < self->endpoints_.size()) return self->skip_endpoint(why);
-    self->on_closed(Status::unavailable(why));
+    self->fail_handshake("TLS with " + self->tls_.host + ": " + stream.status().message());
   });
 }
 
+void Link::abandon_handshake() {
+  ++dial_;  // The result of a TLS handshake that still runs is ignored.
+  if (connection_) std::exchange(connection_, nullptr)->close();
+  fail_handshake("no handshake in time");
+}
+
+void Link::fail_handshake(const std::string& why) {
+  handshaking_ = false;
+  if (next_endpoint_ < endpoints_.size()) return skip_endpoint(why);
+  on_closed(Status::unavailable(why));
+}
+
 void Link::greet(net::Stream stream) {
+  connect_began_ = context_.now;
   connection_ = std::make_shared<PeerConnection>(context_, std::move(stream), *this);
   const TransportOptions& options = context_.options;
   connection_->enqueue(FrameType::kHello, encode_hello({kPeerProtocolVersion, lane_, options.cluster_id, options.self,
@@ -247,6 +266,8 @@ Status Link::on_frame(Frame frame) {
 
   connection_->established(context_.stats.of(peer_));
   up_ = was_up_ = true;
+  handshaking_ = false;
+  handshakes_ = 0;
   immediate_dials_left_ = 0;
   failures_ = 0;
   last_logged_.clear();
@@ -258,6 +279,7 @@ Status Link::on_frame(Frame frame) {
 }
 
 void Link::on_closed(const Status& why) {
+  handshaking_ = false;
   connection_.reset();
   if (up_) {
     up_ = false;

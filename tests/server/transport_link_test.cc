@@ -250,6 +250,24 @@ TEST(Transport, ASilentPeerIsHungUpOnAndToldLostWhenItsPortClosesLater) {
   EXPECT_TRUE(a.wait_lost(NodeId(2)));
 }
 
+TEST(Transport, AHandshakeThatGetsNoAnswerIsGivenUpLikeASilentLink) {
+  boost::asio::io_context io;
+  boost::asio::ip::tcp::acceptor acceptor(io, {boost::asio::ip::address_v4::loopback(), 0});
+  acceptor.non_blocking(true);
+  TransportOptions options = test_options(1);
+  options.silence_max = Duration::millis(200);
+  options.keepalive_interval = Duration::millis(20);
+  options.handshake_timeout = Duration::seconds(3600);
+  TestNode a(options);
+  a.know({{NodeId(2), {to_text(acceptor.local_endpoint())}}});
+  std::vector<boost::asio::ip::tcp::socket> unanswered;
+  EXPECT_TRUE(eventually([&] {
+    boost::system::error_code error;
+    if (auto socket = acceptor.accept(error); !error) unanswered.push_back(std::move(socket));
+    return unanswered.size() == 3 * kLanes;
+  }));
+}
+
 TEST(Transport, AnIdleLinkStaysUpBecauseBothSidesSayThatTheyLive) {
   TransportOptions one = test_options(1), two = test_options(2);
   for (TransportOptions* options : {&one, &two}) {
