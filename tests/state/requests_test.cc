@@ -93,13 +93,16 @@ TEST_F(RequestsTest, NoMoreWritesWaitThanMemoryHasRoomFor) {
     take(std::move(request));
     requests.flush();
   }
-  EXPECT_EQ(taken, 17u) << "256 MiB, and the one that was refused";
+  EXPECT_EQ(taken, 15u) << "224 MiB, and the one that was refused";
   ASSERT_EQ(sink.replies.size(), 1u);
   EXPECT_EQ(std::get<Status>(sink.replies[0].body),
             Status::resource_exhausted("etcdserver: too many requests"));
-  write(put_request("/k", "v"));
-  requests.flush();
-  EXPECT_EQ(sink.replies.size(), 2u);
+  const std::string below_bulk(60 << 10, 'v');
+  for (taken = 0; sink.replies.size() == 1 && taken < 1000; ++taken) {
+    write(put_request("/k", below_bulk));
+    requests.flush();
+  }
+  EXPECT_NEAR(static_cast<double>(taken * below_bulk.size()), 32 << 20, 1 << 20) << "the reserve for small writes";
   requests.expire(now + Duration::seconds(3600), at());
   write(put_request("/k", "v"));
   EXPECT_EQ(requests.writes_waiting(), 1u);
