@@ -43,6 +43,7 @@ struct ElectionState {
   bool transfer = false;   ///< the leader asked for it
   bool log_is_needed = false;  ///< a voter was refused here, for its log is older, since a leader was last known
   WriteNumber vote_after;  ///< candidate: the own vote counts and goes out once this is durable; 0 = done
+  uint64_t asked_at = 0;   ///< the tick in which it last asked for votes
   std::vector<Ballot> ballots;
 };
 

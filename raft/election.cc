@@ -97,13 +97,22 @@ void for_each_other_voter(const CoreState& state, const Visit& visit) {
     if (member.id != state.config.id && find_in(membership.voters, member.id) == nullptr) visit(member);
 }
 
+/// Asks the voters that have not answered.
 void ask_for_votes(CoreState& state, bool pre_vote) {
   const Term asked = pre_vote ? state.term + 1 : state.term;
+  state.election.asked_at = state.now;
   for_each_other_voter(state, [&](const Member& member) {
+    if (std::ranges::count(state.election.ballots, member.id, &ElectionState::Ballot::voter) != 0) return;
     state.send_in(asked, member.id,
                   VoteRequest{state.log.last_id(), pre_vote, state.election.transfer, state.is_blank(),
                               state.election.blank ? DirectoryId() : member.directory});
   });
+}
+
+/// A candidate may wait for several election time-outs. A request or a vote that is lost must not cost so long.
+void repeat_vote_requests(CoreState& state) {
+  if (state.role != Role::kCandidate || !state.election.vote_after.is_zero()) return;
+  if (state.now - state.election.asked_at > state.config.election_ticks / 3) ask_for_votes(state, false);
 }
 
 /// A voter that refused this pre-candidate and now campaigns itself has stopped trusting the old leader. If it is
@@ -139,7 +148,8 @@ void start_election(CoreState& state) {
   state.election.ballots.clear();
   state.election.vote_after = state.barrier();
   // The voters have just answered the pre-vote. If their votes came too late before, their disks are slower than this one.
-  state.election.timeout += state.election.unanswered_tries * state.config.election_ticks;
+  if (!RALLY_PLANTED_BUG(kLateVotesNotAwaited))
+    state.election.timeout += state.election.unanswered_tries * state.config.election_ticks;
   state.trace(trace::ElectionStarted{state.term, state.election.reason});
 }
 
@@ -267,7 +277,7 @@ void start(CoreState& state) {
 
 void on_tick(CoreState& state) {
   ElectionState& election = state.election;
-  if (waits_for_slow_disks(state) || ++election.elapsed < election.timeout) return;
+  if (waits_for_slow_disks(state) || ++election.elapsed < election.timeout) return repeat_vote_requests(state);
   if (!state.leader.is_zero() && state.config.leader_silence_ticks != 0) election.early_tries = kEarlyTries;
   if (state.role == Role::kCandidate && election.elapsed >= state.config.election_ticks)
     election.unanswered_tries = std::min(election.unanswered_tries + 1, kUnansweredTriesMax);
@@ -318,8 +328,11 @@ void on_vote_request(CoreState& state, const Message& message, const VoteRequest
     if (state.role == Role::kPreCandidate) state.become_follower(state.term, NodeId());
     return state.send_in(message.term, message.from, grant);
   }
-  if (state.vote != message.from) state.set_vote(state.term, message.from);
-  state.election.elapsed = 0;
+  // A repeated request does not restart the timer, or a candidate that hears nothing would delay all others.
+  if (state.vote != message.from) {
+    state.set_vote(state.term, message.from);
+    state.election.elapsed = 0;
+  }
   if (RALLY_PLANTED_BUG(kVoteBeforePersisted)) return state.send(message.from, grant);
   state.send_when_durable(message.from, grant);
 }

@@ -51,6 +51,7 @@ enum class PlantedBug : int {
   kOldTermAccepted,
   kCompactBeyondApplied,
   kCommitNotStored,
+  kLateVotesNotAwaited,
   kCount,
 };
 

@@ -32,6 +32,14 @@ class TimedCluster : public test::Cluster {
     return ticks;
   }
 
+  /// Cuts the leader off after a write that member 3 has missed.
+  void leave_only_member_2_able_to_win() {
+    cut(1, 3);
+    propose(1, "a");
+    settle();
+    isolate(1);
+  }
+
   /// Runs under load while each sync takes sync_ticks_min to 300 ticks, but for those of member `fast`.
   void run_with_slow_disks(int ticks, uint64_t fast = 0) {
     for (int tick = 0; tick < ticks; ++tick) {
@@ -147,12 +155,41 @@ TEST(Failover, LeaderIsElectedIfAllDisksAreSlow) {
   }
 }
 
+TEST(Failover, ACandidateWithALongTimeoutRepeatsItsLostRequests) {
+  TimedCluster cluster({1, 2, 3});
+  cluster.leave_only_member_2_able_to_win();
+  cluster.lose = [](const Message& message) {
+    const auto* request = std::get_if<VoteRequest>(&message.body);
+    return request != nullptr && !request->pre_vote;
+  };
+  for (int tick = 0; tick < 5000 && cluster.node(2).state().election.timeout < 600; ++tick)
+    cluster.tick_all();
+  ASSERT_GE(cluster.node(2).state().election.timeout, 600u);
+  cluster.lose = nullptr;
+  cluster.tick_all(35);
+  EXPECT_TRUE(cluster.node(2).leads());
+}
+
+TEST(Failover, RepeatedRequestsDoNotRestartTheTimerOfAVoter) {
+  TimedCluster cluster({1, 2, 3});
+  cluster.leave_only_member_2_able_to_win();
+  int votes = 0;
+  cluster.lose = [&](const Message& message) {
+    const auto* reply = std::get_if<VoteReply>(&message.body);
+    return reply != nullptr && !reply->pre_vote && ++votes > 0;
+  };
+  // The first tries after a silent leader are short.
+  for (int tick = 0; tick < 5000 && cluster.node(2).state().election.timeout < 200; ++tick)
+    cluster.tick_all();
+  votes = 0;
+  cluster.tick_all(90);
+  EXPECT_EQ(votes, 2);
+  EXPECT_EQ(cluster.node(3).state().election.elapsed, 90u);
+}
+
 TEST(Failover, ACandidateWithAFastDiskWaitsForTheVotesOfSlowOnes) {
   TimedCluster cluster({1, 2, 3});
-  cluster.cut(1, 3);  // Only member 2 can win, because member 3 lacks an entry.
-  cluster.propose(1, "a");
-  cluster.settle();
-  cluster.isolate(1);
+  cluster.leave_only_member_2_able_to_win();
   cluster.sync_ticks_min = 250;
   cluster.run_with_slow_disks(3000, 2);
   EXPECT_TRUE(cluster.node(2).leads());

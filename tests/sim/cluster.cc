@@ -72,6 +72,7 @@ void Cluster::play() {
   profile_.apply_latency = std::min(profile_.apply_latency, Duration::micros(200));
   demand_progress();
   clients_.check_acknowledged();
+  if (oracle_.membership().voters.size() >= 3) demand_election_on_slow_disks();
 }
 
 Node* Cluster::one_leader() {
@@ -142,6 +143,27 @@ void Cluster::demand_progress() {
     if (oracle_.index_of(last_write).is_zero()) last_write = clients_.propose_at(*leader);
   }
   SIM_REQUIRE(false, property::kLiveness, "settled", settled, "state", standing());
+}
+
+/// The leader dies, and each sync takes one to three election time-outs. Half of the time one disk stays fast.
+void Cluster::demand_election_on_slow_disks() {
+  const raft::Config& core = profile_.core;
+  // A disk that counts as stalled keeps its member from campaigning.
+  const Ticks sync_ticks_max = std::min(3 * core.election_ticks, core.disk_stall_ticks == 0 ? UINT32_MAX : core.disk_stall_ticks) - 1;
+  if (sync_ticks_max < core.election_ticks) return;
+  const auto time_of = [&](uint64_t ticks) { return Duration::micros(profile_.tick.us * static_cast<int64_t>(ticks)); };
+  Node& old = *one_leader();
+  bool spares_one = random_.chance(1, 2);
+  for (const raft::Member& voter : oracle_.membership().voters) {
+    if (voter.id == old.id() || std::exchange(spares_one, false)) continue;
+    world_.node(voter.id)->slow_down_disk(time_of(random_.between(core.election_ticks, sync_ticks_max)));
+  }
+  trace_.say(NodeId(), "the disks become slow");
+  old.crash();
+  const Instant deadline = scheduler_.now() + time_of(kPatienceElections * core.election_ticks);
+  while (one_leader() == nullptr)
+    SIM_REQUIRE(scheduler_.run_one(deadline), property::kLiveness, "no leader on slow disks:", standing());
+  coverage_.add(Counter::kElectionsOnSlowDisks);
 }
 
 RunResult Cluster::run() {

@@ -51,6 +51,7 @@ class Cluster {
   /// Where the member is that has applied the least.
   [[nodiscard]] Index slowest() const;
   void demand_progress();
+  void demand_election_on_slow_disks();
   [[nodiscard]] bool all_equal() const;
   Node* one_leader();
   Node* add_node();

@@ -58,7 +58,8 @@ constexpr const char* kNames[] = {"elections",
                                   "wrong-directories",
                                   "real-log-runs",
                                   "real-log-recoveries",
-                                  "batched-steps"};
+                                  "batched-steps",
+                                  "elections-on-slow-disks"};
 static_assert(std::size(kNames) == static_cast<size_t>(Counter::kCount));
 }  // namespace
 

@@ -64,6 +64,7 @@ enum class Counter : int {
   kRealLogRuns,
   kRealLogRecoveries,
   kBatchedSteps,
+  kElectionsOnSlowDisks,
   kCount,
 };
 

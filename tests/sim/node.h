@@ -30,6 +30,8 @@ class Node final : private raft::Observer {
   void pause() { paused_ = true; }
   void resume();
   void stall_disk(Duration how_long);
+  /// Every later sync takes this long.
+  void slow_down_disk(Duration sync_time) { slow_sync_ = sync_time; }
   void set_drift(int32_t percent) { drift_percent_ = percent; }
   /// The node is out of the cluster for good.
   void retire() { retired_ = true; }
@@ -112,6 +114,7 @@ class Node final : private raft::Observer {
   bool install_untold_ = false;
   std::deque<Action> backlog_;
   Instant stalled_until_{};
+  Duration slow_sync_{};
   int32_t drift_percent_ = 0;
   uint64_t ticks_ = 0;
   std::deque<raft::Entry> to_apply_;

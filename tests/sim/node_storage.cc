@@ -14,7 +14,7 @@ namespace rallypoint::sim {
 void Node::start_sync() {
   disk_->begin_sync();
   Duration latency = around(world_.random, world_.profile.sync_latency);
-  latency = std::max(latency, stalled_until_ - world_.scheduler.now());
+  latency = std::max({latency, slow_sync_, stalled_until_ - world_.scheduler.now()});
   // Not post(): the kernel goes on while the process is stopped.
   world_.scheduler.after(latency, [this, life = life_] {
     if (life == life_) sync_done();
