@@ -24,7 +24,7 @@ constexpr std::array<int64_t, 7> kBackoffMillis = {20, 50, 100, 200, 400, 800, 1
 /// kernel and then reset. So a link that breaks while it greets is dialled again at once, a few times.
 constexpr int kImmediateDials = 3;
 /// After a partition, TCP may take seconds to repeat the lost packets of a handshake. A new dial is faster, so a handshake
-/// gets only TransportOptions::silence_max. But one in this many gets the whole time, in case the peer needs it, as for slow DNS.
+/// gets only TransportOptions::silence_max. But one in this many slow ones gets the whole time, in case the peer needs it, as for slow DNS.
 constexpr uint64_t kPatientHandshakeEvery = 3;
 
 /// The host has no such kind of address: says nothing about the peer.
@@ -75,14 +75,14 @@ void Link::close() {
 }
 
 void Link::tick() {
-  const bool is_impatient = handshaking_ && handshakes_ % kPatientHandshakeEvery != 0;
-  if (is_impatient && context_.now - connect_began_ > context_.rounds(context_.options.silence_max)) return abandon_handshake();
+  if (is_handshake_slow() && (slow_handshakes_ + 1) % kPatientHandshakeEvery != 0) return abandon_handshake();
   if (connection_) return connection_->tick();
   if (context_.now - connect_began_ <= context_.rounds(context_.options.connect_timeout)) return;
   if (resolving_) {
     // The peer may have other endpoints. The lookup goes on, and a later dial gets its result.
     skip_endpoint(endpoints_[next_endpoint_ - 1] + ": DNS did not answer in time");
   } else if (connecting_) {
+    failures_ = 0;  // The time-out was pause enough, and a longer one would delay the end of a partition.
     error_code ignored;
     socket_.close(ignored);  // its handler comes with operation_aborted and goes on
   }
@@ -187,7 +187,6 @@ void Link::on_connected() {
 
 void Link::secure() {
   handshaking_ = true;
-  ++handshakes_;
   connect_began_ = context_.now;
   if (!tls_.context) return greet(net::Stream(std::move(socket_)));
   context_.dial_handshaker.run(std::move(socket_), tls_, [weak = weak_from_this(), dial = dial_](Result<net::Stream> stream) {
@@ -198,14 +197,27 @@ void Link::secure() {
   });
 }
 
+bool Link::is_handshake_slow() const {
+  return handshaking_ && context_.now - connect_began_ > context_.rounds(context_.options.silence_max);
+}
+
 void Link::abandon_handshake() {
   ++dial_;  // The result of a TLS handshake that still runs is ignored.
-  if (connection_) std::exchange(connection_, nullptr)->close();
+  // If its hello arrived late, the peer would close the next connection in favour of this one.
+  if (connection_) std::exchange(connection_, nullptr)->abort();
   fail_handshake("no handshake in time");
 }
 
-void Link::fail_handshake(const std::string& why) {
+void Link::end_failed_handshake() {
+  if (is_handshake_slow()) {
+    ++slow_handshakes_;
+    failures_ = 0;  // as after a connect that timed out
+  }
   handshaking_ = false;
+}
+
+void Link::fail_handshake(const std::string& why) {
+  end_failed_handshake();
   if (next_endpoint_ < endpoints_.size()) return skip_endpoint(why);
   on_closed(Status::unavailable(why));
 }
@@ -267,7 +279,7 @@ Status Link::on_frame(Frame frame) {
   connection_->established(context_.stats.of(peer_));
   up_ = was_up_ = true;
   handshaking_ = false;
-  handshakes_ = 0;
+  slow_handshakes_ = 0;
   immediate_dials_left_ = 0;
   failures_ = 0;
   last_logged_.clear();
@@ -279,7 +291,7 @@ Status Link::on_frame(Frame frame) {
 }
 
 void Link::on_closed(const Status& why) {
-  handshaking_ = false;
+  end_failed_handshake();
   connection_.reset();
   if (up_) {
     up_ = false;

@@ -73,7 +73,9 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   /// Runs the TLS handshake if the endpoint asks for one, and then greets.
   void secure();
   void greet(net::Stream stream);
+  [[nodiscard]] bool is_handshake_slow() const;
   void abandon_handshake();
+  void end_failed_handshake();
   void fail_handshake(const std::string& why);
   void note_connect_error(const boost::system::error_code& error, const std::string& address);
   /// Where others find this member, as far as it knows: told in every hello.
@@ -101,7 +103,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   bool resolving_ = false;
   bool connecting_ = false;
   bool handshaking_ = false;             ///< from secure() until the link is up or has failed
-  uint64_t handshakes_ = 0;              ///< since it was last up
+  uint64_t slow_handshakes_ = 0;         ///< that failed since it was last up
   uint64_t connect_began_ = 0;           ///< round of LoopContext::now; also of the TLS handshake and of the hello
   size_t next_endpoint_ = 0;             ///< index into endpoints_
   std::vector<Endpoint> candidates_;     ///< the addresses of the endpoint before that

@@ -171,6 +171,12 @@ void PeerConnection::close() {
   stream_.close();
 }
 
+void PeerConnection::abort() {
+  boost::system::error_code ignored;
+  stream_.socket().set_option(boost::asio::socket_base::linger(true, 0), ignored);
+  close();
+}
+
 void PeerConnection::fail(const Status& why) {
   if (!is_open()) return;
   Owner* owner = owner_;

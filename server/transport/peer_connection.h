@@ -55,6 +55,8 @@ class PeerConnection : public std::enable_shared_from_this<PeerConnection> {
   void tick();
   /// Ends it without a word to the owner.
   void close();
+  /// The same, and the kernel drops what it has not delivered yet.
+  void abort();
 
   [[nodiscard]] bool is_open() const { return owner_ != nullptr; }
   [[nodiscard]] const FrameQueue& queue() const { return queue_; }

@@ -261,11 +261,15 @@ TEST(Transport, AHandshakeThatGetsNoAnswerIsGivenUpLikeASilentLink) {
   TestNode a(options);
   a.know({{NodeId(2), {to_text(acceptor.local_endpoint())}}});
   std::vector<boost::asio::ip::tcp::socket> unanswered;
-  EXPECT_TRUE(eventually([&] {
-    boost::system::error_code error;
-    if (auto socket = acceptor.accept(error); !error) unanswered.push_back(std::move(socket));
+  size_t accepted = 0;
+  boost::system::error_code error;
+  ASSERT_TRUE(eventually([&] {
+    // The first ones are closed at once. They do not count towards the handshake that gets the whole time.
+    if (auto socket = acceptor.accept(error); !error && ++accepted > 2 * kLanes) unanswered.push_back(std::move(socket));
     return unanswered.size() == 3 * kLanes;
   }));
+  for (char byte = 0; !error;) unanswered.front().read_some(boost::asio::buffer(&byte, 1), error);
+  EXPECT_EQ(error, boost::asio::error::connection_reset) << "a close would let the kernel repeat the hello";
 }
 
 TEST(Transport, AnIdleLinkStaysUpBecauseBothSidesSayThatTheyLive) {
