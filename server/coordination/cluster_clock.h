@@ -61,8 +61,12 @@ class ClusterClock {
       office_->monotonic = office_->monotonic + Duration::micros((monotonic - office_->monotonic).us / 2);
     office_ = {std::max(after(*office_, monotonic), known), monotonic};
     const Duration outage = office_->time - known;
+    if (outage <= kPause) {
+      if (waits_until_ + kPause <= monotonic) wait_ = {};  // Leases have had time to end.
+      return;
+    }
     // Whoever is held up all the time must not wait all the time.
-    if (outage <= kPause || monotonic < waits_until_ + Duration::micros(3 * wait_.us)) return;
+    if (monotonic < waits_until_ + Duration::micros(3 * wait_.us)) return;
     wait_ = Duration::micros(outage.us / 2);
     waits_until_ = monotonic + wait_;
   }

@@ -135,8 +135,7 @@ void NodeLoop::tick(Instant last_active) {
   if (replica_.is_established_leader()) {
     // Only at cluster version 1 does the lessor count time by itself.
     if (elapsed.every(kTenthOfSecondTicks) && time_keeper_.stall(now) > replica_.settings.election_timeout())
-      machine.v3().lessor().put_off(
-          Duration::micros(replica_.settings.tick.us * int64_t{kTenthOfSecondTicks}));
+      machine.v3().lessor().put_off(time_keeper_.take_stall(now));
     requests_.lease_coordinator().tick(machine, now, replica_.soft.term);
     requests_.agent_liveness().tick(machine.rally().runs(), requests_.proposals(), now,
                                     time_keeper_.cluster_time(now), replica_.soft.term);

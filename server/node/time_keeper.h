@@ -7,7 +7,9 @@
 // Owned by the node loop, single-threaded.
 #pragma once
 
+#include <algorithm>
 #include <optional>
+#include <utility>
 #include <vector>
 
 #include "server/coordination/cluster_clock.h"
@@ -31,6 +33,10 @@ class TimeKeeper {
   void begin_turn(const Replica& replica);
   /// For how long this leader has had entries and applied none. It confirms no lease renewal meanwhile.
   [[nodiscard]] Duration stall(Instant now) const { return now - progress_at_; }
+  /// Returns the part of the stall that no earlier call has returned.
+  Duration take_stall(Instant now) {
+    return now - std::max(progress_at_, std::exchange(stall_taken_at_, now));
+  }
   /// Entries or a snapshot were applied at the monotonic time `at`.
   void on_applied(const Replica& replica, Instant at);
   void on_new_leader(const Replica& replica);
@@ -46,6 +52,7 @@ class TimeKeeper {
   Index last_proposed_;
   Index last_applied_;
   Instant progress_at_;
+  Instant stall_taken_at_;
   std::optional<Instant> last_mark_;  ///< in cluster time
 };
 
