@@ -14,11 +14,13 @@ bool is_temporary_refusal(const Status& status) {
 
 }  // namespace
 
-void MembershipCoordinator::on_answer(const Bytes& frame, bool is_from_leader, Instant now) {
+void MembershipCoordinator::on_answer(NodeId from, const Bytes& frame, const raft::SoftState& known,
+                                      Instant now) {
   pb::MemberChangeAnswer answer;
   if (!answer.ParseFromArray(frame.data(), static_cast<int>(frame.size()))) return;
-  // The late refusal of a former leader says nothing about the copy that the present one has.
-  if (is_from_leader || answer.code() == 0) requests_.answered(answer, now);
+  // A late refusal from an earlier term says nothing about the copies that were sent since.
+  const bool is_current = from == known.leader && (answer.term() == 0 || answer.term() == known.term.value());
+  if (is_current || answer.code() == 0) requests_.answered(answer, now);
 }
 
 std::optional<pb::MemberChange> MembershipCoordinator::decode(NodeId from, const Bytes& frame) {
@@ -32,6 +34,7 @@ std::optional<pb::MemberChange> MembershipCoordinator::decode(NodeId from, const
 std::optional<raft::Event> MembershipCoordinator::ask(const pb::MemberChange& change, const raft::Core& core,
                                                       const StateMachine& machine,
                                                       bool has_applied_own_term) {
+  asked_in_ = core.soft_state().term;
   const raft::Membership& current = machine.applied().membership;
   if (has_taken_effect(cluster_info_of(current), change.by())) {
     answer(change.by(), Status::ok(), false);
@@ -77,6 +80,7 @@ void MembershipCoordinator::answer(const pb::ChangeId& to, const Status& status,
   out.set_code(static_cast<uint32_t>(status.code()));
   out.set_text(status.message());
   out.set_again(should_retry);
+  out.set_term(asked_in_.value());
   answers_.push_back(std::move(out));
 }
 

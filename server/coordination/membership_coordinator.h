@@ -23,8 +23,8 @@ class MembershipCoordinator {
   MemberRequests& requests() { return requests_; }
   /// Returns the requests to send to the leader now. The leader passes its own to ask().
   std::vector<pb::MemberChange> take_due(Instant now) { return requests_.take_due(now); }
-  /// Handles an answer of the leader.
-  void on_answer(const Bytes& frame, bool is_from_leader, Instant now);
+  /// Handles an answer of the leader. `known` is the present leader and term.
+  void on_answer(NodeId from, const Bytes& frame, const raft::SoftState& known, Instant now);
 
   // At the leader.
   /// Returns nothing if the request is malformed or names another sender.
@@ -42,6 +42,7 @@ class MembershipCoordinator {
 
   NodeId self_;
   MemberRequests requests_;
+  Term asked_in_;  ///< the term of the last ask()
   uint64_t next_tag_ = 1;
   std::map<uint64_t, pb::ChangeId> in_progress_;  ///< by Raft's tag
   /// The sequence of the last request to remove this leader, for which it has tried to transfer leadership.

@@ -12,7 +12,7 @@ void PeerMessages::receive(const PeerApp& message) {
     case kAgentReportAll:
       return requests_.agent_liveness().report_all();
     case kMemberChangeAnswer:
-      return membership_.on_answer(message.payload, message.from == replica_.soft.leader, replica_.now);
+      return membership_.on_answer(message.from, message.payload, replica_.soft, replica_.now);
     default:
       if (replica_.is_leader()) receive_as_leader(message);
   }

@@ -339,6 +339,11 @@ TEST(NodeLoop, OnlyThePresentLeaderCanRefuseAChange) {
   };
   const uint64_t removal = follower.change_member(Kind::kRemove, 99);
   ASSERT_TRUE(cluster.run_until([&] { return refusal.has_value(); }));
+  pb::MemberChangeAnswer of_other_term;
+  ASSERT_TRUE(of_other_term.ParseFromString(refusal->payload.to_string()));
+  EXPECT_EQ(of_other_term.term(), follower.loop->view().raft_term);
+  of_other_term.set_term(of_other_term.term() + 1);
+  follower.post(PeerApp{leader, refusal->type, Bytes(of_other_term.SerializeAsString())});
   for (const NodeId sender : {former, leader}) {
     follower.post(PeerApp{sender, refusal->type, refusal->payload});
     cluster.step();
