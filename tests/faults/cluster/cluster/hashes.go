@@ -15,13 +15,13 @@ type Hashes struct {
 	Values   map[string]uint32
 }
 
-// ReadHashes fails unless all members answer and have compacted equally far.
-func (c *Cluster) ReadHashes(ctx context.Context) (Hashes, error) {
+// ReadHashes fails unless all the members answer and have compacted equally far.
+func ReadHashes(ctx context.Context, members []*Member) (Hashes, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*workload.CallTimeout)
 	defer cancel()
 	found := Hashes{Values: map[string]uint32{}}
 	compactions := map[int64]bool{}
-	for _, member := range c.Members {
+	for _, member := range members {
 		// The write brings the member up to date, and its revision is above every compaction.
 		put, err := etcdserverpb.NewKVClient(member.Conn).Put(ctx, &etcdserverpb.PutRequest{Key: []byte("hash")})
 		if err != nil {

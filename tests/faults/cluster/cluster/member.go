@@ -236,8 +236,9 @@ func (m *Member) recordExit(killed bool) {
 	}
 	crashed := status.Signaled() || status.ExitStatus() == panicExitStatus
 	tail := m.lastLogLines()
+	excused := m.excuses > 0 || time.Since(ended.excusedAt) < exitDelayMax || endsWithKeyMismatch(tail)
 	// A member whose state differs repairs itself at its next start, so no other checker would notice.
-	expected := (m.excuses > 0 || time.Since(ended.excusedAt) < exitDelayMax) && !strings.Contains(tail, divergenceMessage)
+	expected := excused && !strings.Contains(tail, divergenceMessage)
 	exit := Exit{Member: m.Name, Status: state.String(), Crashed: crashed, Expected: expected, LogTail: tail}
 	log.Printf("%s has ended by itself: %s (expected: %t)", m, exit.Status, exit.Expected)
 	m.exits = append(m.exits, exit)

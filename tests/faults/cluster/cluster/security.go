@@ -13,6 +13,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -82,11 +83,16 @@ func (m *Member) RenewCertificate() error {
 	if err != nil {
 		return err
 	}
-	defer m.ExpectExit()() // A process that is starting may read a pair that does not match.
 	if err := replacePEM(m.path("member.key"), "PRIVATE KEY", key); err != nil {
 		return err
 	}
 	return replacePEM(m.path("member.crt"), "CERTIFICATE", certificate.Leaf.Raw)
+}
+
+// endsWithKeyMismatch is true for the log of a process that started between the two steps of RenewCertificate.
+func endsWithKeyMismatch(log string) bool {
+	lastLine := log[strings.LastIndex(log, "\n")+1:]
+	return strings.Contains(lastLine, "does not match the certificate") || strings.Contains(lastLine, "private key does not match")
 }
 
 func replacePEM(path, kind string, content []byte) error {

@@ -46,9 +46,10 @@ type Trial struct {
 	// Gap is the longest time without an acknowledged put through the followers, and GapAtLeader through the old leader.
 	Gap, GapAtLeader time.Duration
 	// Moved is the time until a put was acknowledged in a new term. It is 0 if none was during the fault.
-	Moved  time.Duration
-	Puts   Losses
-	Leases Losses
+	Moved time.Duration
+	// Puts went through the followers, and PutsAtLeader through the leader that had the fault.
+	Puts, PutsAtLeader Losses
+	Leases             Losses
 }
 
 // Losses counts the keys that clients tried to write or to keep.
@@ -192,8 +193,9 @@ func (r roles) longTrial(ctx context.Context, fault Fault, prefix string) (Trial
 		return Trial{}, err
 	}
 	leases := holder.losses(present, time.Now())
-	puts := client.finish()
+	puts, leadersPuts := client.finish(), leadersClient.finish()
 	present, err = readKeys(ctx, r.followers[0], prefix)
 	return Trial{Fault: fault, Gap: longestGap(puts, began, ended), Moved: firstInNewTerm(puts, r.term, began, ended),
-		GapAtLeader: longestGap(leadersClient.finish(), began, ended), Puts: lostPuts(puts, present), Leases: leases}, err
+		GapAtLeader: longestGap(leadersPuts, began, ended), Puts: lostPuts(puts, present),
+		PutsAtLeader: lostPuts(leadersPuts, present), Leases: leases}, err
 }

@@ -30,7 +30,7 @@ func TestLossesTellBrokenPromisesFromFailedCalls(t *testing.T) {
 	if puts != (Losses{5, 2, 1}) || leases != (Losses{3, 2, 1}) {
 		t.Errorf("puts %+v, leases %+v", puts, leases)
 	}
-	for trial, want := range map[Trial]bool{{Puts: puts}: true, {Leases: leases}: true, {Puts: Losses{5, 2, 0}}: false} {
+	for trial, want := range map[Trial]bool{{Puts: puts}: true, {PutsAtLeader: puts}: true, {Leases: leases}: true, {Puts: Losses{5, 2, 0}}: false} {
 		if (Column{Trials: []Trial{trial}}).HasLostData() != want {
 			t.Errorf("HasLostData of %+v is not %t", trial, want)
 		}

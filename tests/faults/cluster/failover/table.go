@@ -31,7 +31,7 @@ var rows = []struct {
 	{"disk stall of 10 s: keys of renewed leases lost", DiskStall, leaseCell},
 	{"freeze of 10 s: keys of renewed leases lost", LongFreeze, leaseCell},
 	{"freeze of 10 s: writes through followers lost", LongFreeze, putCell},
-	{"all faults: acknowledged writes lost", "", func(trials []Trial) string { return fmt.Sprint(sum(trials).Puts.Promised) }},
+	{"all faults: acknowledged writes lost", "", func(trials []Trial) string { return fmt.Sprint(sum(trials).lostPromises()) }},
 }
 
 // Table returns the results as Markdown. All columns must have the same faults.
@@ -58,8 +58,10 @@ func Table(columns []Column) string {
 // HasLostData is true if an acknowledged write or the key of a renewed lease was missing.
 func (c Column) HasLostData() bool {
 	total := sum(c.Trials)
-	return total.Puts.Promised > 0 || total.Leases.Missing > 0
+	return total.lostPromises() > 0 || total.Leases.Missing > 0
 }
+
+func (t Trial) lostPromises() int { return t.Puts.Promised + t.PutsAtLeader.Promised }
 
 func (c Column) trialsOf(fault Fault) (trials []Trial) {
 	for _, trial := range c.Trials {
@@ -112,6 +114,7 @@ func putCell(trials []Trial) string { return sum(trials).Puts.text("of them ackn
 func sum(trials []Trial) (total Trial) {
 	for _, trial := range trials {
 		total.Puts.add(trial.Puts)
+		total.PutsAtLeader.add(trial.PutsAtLeader)
 		total.Leases.add(trial.Leases)
 	}
 	return total

@@ -6,6 +6,8 @@ type Verdict struct {
 	Property string
 	// Checked counts the operations or cases that the checker judged. A verdict with 0 proves nothing.
 	Checked int
+	// Rare is true if even a run of several minutes may have no case for the checker.
+	Rare bool
 	// Violations describes each error that was found.
 	Violations []string
 	// Undecided says why the checker could not finish. It is empty otherwise.

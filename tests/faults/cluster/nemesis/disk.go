@@ -1,9 +1,11 @@
 package nemesis
 
 import (
+	"context"
 	"time"
 
 	"rallypoint/faults/cluster"
+	"rallypoint/faults/workload"
 )
 
 func slowDisk(f *fault) error {
@@ -54,9 +56,29 @@ func flipBits(f *fault) error {
 	}
 	f.describe("%s, %s", member, place)
 	time.Sleep(f.duration)
-	// Other faults may prevent the comparison, and so may the member by stopping.
-	if hashes, err := f.cluster.ReadHashes(f.ctx); err == nil {
-		f.Hashes = append(f.Hashes, hashes)
-	}
+	f.compareWithAnother(member)
 	return f.cluster.Wipe(f.ctx, member)
+}
+
+// compareWithAnother makes the member read all its keys. Other faults may prevent that for a while, so it tries
+// until the member has stopped by itself or the other faults are over.
+func (f *fault) compareWithAnother(member *cluster.Member) {
+	ctx, cancel := context.WithTimeout(f.ctx, episodeDuration)
+	defer cancel()
+	_, exitsBefore := member.Exits()
+	for active := true; active; active = workload.Sleep(ctx, 200*time.Millisecond) {
+		other := f.anyMember()
+		if other == member {
+			continue
+		}
+		if hashes, err := cluster.ReadHashes(ctx, []*cluster.Member{member, other}); err == nil {
+			f.Hashes = append(f.Hashes, hashes)
+			f.describe("%s; hashes compared", f.detail)
+			return
+		}
+		if _, exits := member.Exits(); len(exits) > len(exitsBefore) {
+			f.describe("%s; it stops", f.detail)
+			return
+		}
+	}
 }

@@ -31,6 +31,7 @@ type Nemesis struct {
 
 	cluster *cluster.Cluster
 	env     *workload.Env
+	kinds   []Kind
 	planner *planner
 }
 
@@ -40,7 +41,7 @@ func New(target *cluster.Cluster, env *workload.Env, kinds []Kind) *Nemesis {
 	for _, kind := range kinds {
 		requests[kind.Name] = &Requests{Kind: kind.Name}
 	}
-	return &Nemesis{Requests: requests, cluster: target, env: env, planner: newPlanner(kinds, env.Random("nemesis"))}
+	return &Nemesis{Requests: requests, cluster: target, env: env, kinds: kinds, planner: newPlanner(kinds, env.Random("nemesis"))}
 }
 
 // RunEpisode requires a complete, healthy cluster. It calls healed as soon as all but the exclusive fault are over.
@@ -61,6 +62,17 @@ func (n *Nemesis) RunEpisode(healed func()) (err error) {
 		return exclusiveErr
 	}
 	return err
+}
+
+// RepeatFailedRequests gives each kind of request that has always failed a turn without other faults.
+func (n *Nemesis) RepeatFailedRequests() error {
+	var steps []step
+	for _, kind := range n.kinds {
+		if requests := n.Requests[kind.Name]; requests.Attempts > 0 && requests.Successes == 0 {
+			steps = append(steps, step{kind: kind, duration: faultDurationMax, seed: n.env.Seed})
+		}
+	}
+	return n.runSteps(steps)
 }
 
 func (n *Nemesis) runSteps(steps []step) error {

@@ -13,8 +13,8 @@ const (
 	progressDelayMax = 5 * time.Second
 	memoryBytesMax   = 512 << 20
 	diskBytesMax     = 1 << 30
-	// Fewer requests than this may all fail because of other faults.
-	conclusiveAttemptsMin = 60
+	// In a run of this length, each rule of a workload must have had a case.
+	conclusiveDurationMin = time.Minute
 )
 
 // observations is the history of the cluster itself, apart from the workloads.
@@ -63,6 +63,14 @@ func (o *observations) check() []history.Verdict {
 		verdicts = append(verdicts, judge("Changed permissions apply on all members at once", o.Accesses, wrongAccess))
 	}
 	return verdicts
+}
+
+// requireCases keeps a server from passing by answering all calls of a kind with errors.
+func requireCases(verdict history.Verdict, duration time.Duration) history.Verdict {
+	if verdict.Checked == 0 && !verdict.Rare && verdict.Undecided == "" && duration >= conclusiveDurationMin {
+		verdict.Undecided = "no call that this rule judges has succeeded"
+	}
+	return verdict
 }
 
 func slowRecovery(r recovery) string {

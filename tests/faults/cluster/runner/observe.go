@@ -83,7 +83,7 @@ func (r *run) compareHashes() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stageTimeout)
 	defer cancel()
 	for {
-		found, err := r.cluster.ReadHashes(ctx)
+		found, err := cluster.ReadHashes(ctx, r.cluster.Members)
 		if err == nil {
 			r.observed.Hashes = append(r.observed.Hashes, found)
 			return nil

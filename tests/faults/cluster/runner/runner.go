@@ -158,10 +158,13 @@ func (r *run) injectFaults() (err error) {
 		}
 		r.observed.Recoveries = append(r.observed.Recoveries, recovered)
 	}
+	if err == nil {
+		err = injector.RepeatFailedRequests()
+	}
 	r.observed.Accesses = injector.Accesses
 	r.observed.Hashes = append(r.observed.Hashes, injector.Hashes...)
 	for _, requests := range injector.Requests {
-		if requests.Successes > 0 || requests.Attempts >= conclusiveAttemptsMin {
+		if requests.Attempts > 0 {
 			r.observed.Requests = append(r.observed.Requests, *requests)
 		}
 	}
@@ -183,7 +186,9 @@ func (r *run) check() {
 	}
 	for _, each := range r.workloads {
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
-		r.result.Verdicts = append(r.result.Verdicts, each.Check(ctx)...)
+		for _, verdict := range each.Check(ctx) {
+			r.result.Verdicts = append(r.result.Verdicts, requireCases(verdict, r.result.Duration))
+		}
 		cancel()
 	}
 	for _, member := range r.cluster.Hosts() {

@@ -32,6 +32,9 @@ func SelfTest() error {
 			return fmt.Errorf("the cluster's checkers accept %s", name)
 		}
 	}
+	if requireCases(history.Verdict{}, conclusiveDurationMin).Undecided == "" {
+		return errors.New("a rule without cases passes")
+	}
 	for _, kind := range Workloads {
 		if err := kind.SelfTest(); err != nil {
 			return fmt.Errorf("the checker of the workload %s is wrong: %w", kind.Name, err)

@@ -19,6 +19,8 @@ import (
 // It drifts only during faults of the kind "clock-drift".
 const MaxClockDrift = 0.2
 
+const pauseStep = 200 * time.Millisecond
+
 // Workload is a group of clients with the checkers of their history.
 type Workload interface {
 	// Setup runs on the healthy cluster before the first fault.
@@ -80,11 +82,21 @@ func (e *Env) Random(name string) *rand.Rand {
 // Pause waits between two calls, so that the given number of clients reach Rate together.
 // It returns false if ctx has ended.
 func (e *Env) Pause(ctx context.Context, random *rand.Rand, clients int) bool {
-	seconds := random.ExpFloat64() * float64(clients) / e.Rate
-	if e.Overloaded.Load() {
-		seconds /= 10
+	left := time.Duration(random.ExpFloat64() * float64(clients) / e.Rate * float64(time.Second))
+	// It waits in steps, because an overload can begin and end within one pause.
+	for {
+		speed := time.Duration(1)
+		if e.Overloaded.Load() {
+			speed = 10
+		}
+		if left <= speed*pauseStep {
+			return Sleep(ctx, left/speed)
+		}
+		if !Sleep(ctx, pauseStep) {
+			return false
+		}
+		left -= speed * pauseStep
 	}
-	return Sleep(ctx, time.Duration(seconds*float64(time.Second)))
 }
 
 // Sleep waits for the duration. It returns false as soon as ctx has ended.

@@ -47,6 +47,9 @@ type watchResponse struct {
 	Progress, Compacted int64   `json:",omitempty"`
 	// StillReadable is true if the revision before Compacted could be read afterwards.
 	StillReadable bool `json:",omitempty"`
+	// Cancelled is true if the server ended the watch without naming a compaction.
+	Cancelled bool   `json:",omitempty"`
+	Reason    string `json:",omitempty"`
 }
 
 type keyVersion struct {
@@ -176,6 +179,10 @@ func (c *watchChecker) require(guarantee int, holds bool, format string, argumen
 
 func (c *watchChecker) checkResponse(response watchResponse) {
 	c.now = response.At
+	if response.Cancelled {
+		c.require(resumable, false, "it is cancelled without a compaction: %q", response.Reason)
+		return
+	}
 	gap, revisions := reliable, map[int64]bool{}
 	if c.last == 0 {
 		gap = resumable
@@ -265,6 +272,7 @@ func selfTestWatches() error {
 		{"(Resumable)", responses(func(r []watchResponse) { r[0].Events = nil })},
 		{"before the start", func(h *watchHistory) { h.Watches[0].Start = 11 }},
 		{"has not happened", func(h *watchHistory) { h.Watches[2].Responses[0].StillReadable = true }},
+		{"without a compaction", func(h *watchHistory) { h.Watches[2].Responses[0] = watchResponse{Cancelled: true} }},
 		{"cancelled although", func(h *watchHistory) { h.Watches[2].Start = 12 }},
 		{"(Bookmarkable)", responses(func(r []watchResponse) { r[1].Progress = 12 })},
 		{"(Bookmarkable)", responses(func(r []watchResponse) { r[1].Progress = 9 })},

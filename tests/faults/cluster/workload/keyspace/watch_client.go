@@ -137,6 +137,8 @@ func (c *watchClient) follow(ctx context.Context) {
 
 func (c *watchClient) receive(watcher *watcher, response *pb.WatchResponse) {
 	if response.Canceled && response.CompactRevision == 0 {
+		cancelled := watchResponse{At: c.env.Timeline.Now(), Cancelled: true, Reason: response.CancelReason}
+		c.watches = append(c.watches, &watch{watchOptions: watcher.options, Member: c.member, Start: watcher.next, Responses: []watchResponse{cancelled}})
 		return
 	}
 	if response.Created {

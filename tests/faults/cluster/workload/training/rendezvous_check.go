@@ -110,7 +110,7 @@ func (a *agentRecord) askedFor(seated seating) bool {
 }
 
 func (h *rendezvousHistory) checkDeaths() history.Verdict {
-	verdict := history.Verdict{Property: "Every death of an agent is noticed in time"}
+	verdict := history.Verdict{Property: "Every death of an agent is noticed in time", Rare: true}
 	for _, agent := range h.Agents {
 		death := agent.Death
 		if death == nil {
