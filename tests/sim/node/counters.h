@@ -6,6 +6,7 @@
 #include <map>
 #include <string>
 #include <string_view>
+#include <unordered_map>
 
 #include "raft/base/check.h"
 
@@ -24,17 +25,17 @@ class Counters {
   void merge(const Counters& other) {
     for (const auto& [what, n] : other.counts_) add(what, n);
   }
-  [[nodiscard]] const std::map<std::string, uint64_t, std::less<>>& all() const { return counts_; }
+  [[nodiscard]] std::map<std::string, uint64_t> all() const { return {counts_.begin(), counts_.end()}; }
   /// The names of those that are 0, with commas; empty = none.
   [[nodiscard]] std::string never_reached() const {
     std::string names;
-    for (const auto& [what, n] : counts_)
+    for (const auto& [what, n] : all())
       if (n == 0) names += (names.empty() ? "" : ", ") + what;
     return names;
   }
 
  private:
-  std::map<std::string, uint64_t, std::less<>> counts_{
+  std::unordered_map<std::string_view, uint64_t> counts_{
       // what the nemesis does
       {"connections broken", 0},
       {"crashes", 0},

@@ -1,15 +1,16 @@
 #include "tests/sim/node/history.h"
 
+#include <algorithm>
+
 namespace rallypoint::node_sim {
 
 History::History(World& world) : world_(world), by_revision_(2), seen_(world.profile.nodes) {}
 
 void History::started(size_t node) { seen_[node] = 0; }
 
-void History::applied(size_t node, const server::StateMachine& machine) {
-  const auto [digest, is_new] = digests_.try_emplace(machine.applied().index.value(), machine.running_digest(), node);
-  NODE_REQUIRE(digest->second.first == machine.running_digest(), property::kDigest, "index", machine.applied().index, "nodes", node + 1,
-              "and", digest->second.second + 1);
+void History::applied(size_t node, const server::StateMachine& machine, uint64_t digest) {
+  const auto& [first_digest, first_node] = digests_.try_emplace(machine.applied().index.value(), digest, node).first->second;
+  NODE_REQUIRE(first_digest == digest, property::kDigest, "index", machine.applied().index, "nodes", node + 1, "and", first_node + 1);
   const mvcc::Keyspace& keyspace = machine.v3().keyspace();
   const int64_t revision = keyspace.revision();
   if (revision < seen_[node]) seen_[node] = 0;
@@ -54,7 +55,8 @@ void History::append(std::vector<Change> changes) {
   const int64_t revision = last() + 1;
   for (const Change& change : changes) {
     NODE_REQUIRE(change.kv.mod_revision() == revision, property::kOneHistory, "revision", revision, "holds", change.kv.ShortDebugString());
-    const mvccpb::KeyValue* before = find(change.key, revision);
+    Versions& versions = versions_[change.key];
+    const mvccpb::KeyValue* before = find_in(versions, revision);
     if (change.is_delete) {
       NODE_REQUIRE(before != nullptr, property::kOneHistory, "a delete of nothing at", revision);
     } else {
@@ -66,27 +68,28 @@ void History::append(std::vector<Change> changes) {
       NODE_REQUIRE(value->second == revision, property::kOnce, "value", change.kv.value(), "written at", value->second, "and", revision);
       NODE_REQUIRE(!refused_.contains(change.kv.value()), property::kRefused, "value", change.kv.value(), "at", revision);
     }
-    if (change.is_delete) versions_[change.key][revision] = std::nullopt;
-    else versions_[change.key][revision] = change.kv;
+    versions.push_back({revision, change.is_delete ? nullptr : &change.kv});
   }
-  by_revision_.push_back(std::move(changes));
+  by_revision_.push_back(std::move(changes));  // A move leaves the elements where they are.
   world_.counters.add("revisions");
 }
 
+const mvccpb::KeyValue* History::find_in(const Versions& versions, int64_t revision) {
+  if (!versions.empty() && versions.back().revision <= revision) return versions.back().kv;
+  const auto later = std::ranges::upper_bound(versions, revision, {}, &Version::revision);
+  return later == versions.begin() ? nullptr : std::prev(later)->kv;
+}
+
 const mvccpb::KeyValue* History::find(const std::string& key, int64_t revision) const {
-  auto it = versions_.find(key);
-  if (it == versions_.end()) return nullptr;
-  auto version = it->second.upper_bound(revision);
-  if (version == it->second.begin()) return nullptr;
-  --version;
-  return version->second ? &*version->second : nullptr;
+  const auto it = versions_.find(key);
+  return it == versions_.end() ? nullptr : find_in(it->second, revision);
 }
 
 std::vector<const mvccpb::KeyValue*> History::range(const std::string& key, const std::string& end, int64_t revision) const {
   std::vector<const mvccpb::KeyValue*> found;
   for (auto it = versions_.lower_bound(key); it != versions_.end(); ++it) {
     if (end.empty() ? it->first != key : it->first >= end) break;
-    if (const mvccpb::KeyValue* kv = find(it->first, revision)) found.push_back(kv);
+    if (const mvccpb::KeyValue* kv = find_in(it->second, revision)) found.push_back(kv);
   }
   return found;
 }

@@ -6,9 +6,9 @@
 
 #include <cstdint>
 #include <map>
-#include <optional>
-#include <set>
 #include <string>
+#include <unordered_map>
+#include <unordered_set>
 #include <vector>
 
 #include "server/state/state_machine.h"
@@ -27,11 +27,13 @@ struct Change {
 class History {
  public:
   explicit History(World& world);
+  History(const History&) = delete;  // It points into itself.
+  History& operator=(const History&) = delete;
 
   // ---- from the members ----
   void started(size_t node);
-  /// After a turn in which the node applied something.
-  void applied(size_t node, const server::StateMachine& machine);
+  /// After a turn in which the node applied something. `digest` is its running digest.
+  void applied(size_t node, const server::StateMachine& machine, uint64_t digest);
 
   // ---- for the clients ----
   [[nodiscard]] int64_t last() const { return static_cast<int64_t>(by_revision_.size()) - 1; }
@@ -57,17 +59,25 @@ class History {
   void check_put(const std::string& key, const std::string& value, int64_t revision) const;
 
  private:
+  /// What a key holds from a revision on.
+  struct Version {
+    int64_t revision;
+    const mvccpb::KeyValue* kv;  ///< in by_revision_; null = deleted
+  };
+  using Versions = std::vector<Version>;
+
+  static const mvccpb::KeyValue* find_in(const Versions& versions, int64_t revision);
   void check_equal(const Change& ours, const Change& theirs, size_t node) const;
   void check_refused(const std::string& value) const;
   void append(std::vector<Change> changes);
 
   World& world_;
   std::vector<std::vector<Change>> by_revision_;
-  std::map<std::string, std::map<int64_t, std::optional<mvccpb::KeyValue>>> versions_;
-  std::map<std::string, int64_t> values_;  ///< values are unique: where each one was written
-  std::set<std::string> refused_;
-  std::vector<int64_t> seen_;              ///< by node
-  std::map<uint64_t, std::pair<uint64_t, size_t>> digests_;  ///< by applied index: whose was first
+  std::map<std::string, Versions> versions_;
+  std::unordered_map<std::string, int64_t> values_;  ///< values are unique: where each one was written
+  std::unordered_set<std::string> refused_;
+  std::vector<int64_t> seen_;                                          ///< by node
+  std::unordered_map<uint64_t, std::pair<uint64_t, size_t>> digests_;  ///< by applied index: whose was first
   int64_t compacted_ = 0;
   int64_t floor_ = 1;
 };

@@ -382,9 +382,10 @@ void SimNode::after_turn() {
   const Index applied = machine().applied().index;
   if (applied == seen_index_) return;
   seen_index_ = applied;
-  world_.history->applied(index_, machine());
+  const uint64_t digest = machine().running_digest();
+  world_.history->applied(index_, machine(), digest);
   world_.leases->applied(index_, machine());
-  world_.trace.mix(index_, applied.value(), machine().running_digest(), world_.now().us);
+  world_.trace.mix(index_, applied.value(), digest, world_.now().us);
 }
 
 void SimNode::wake_log() {
