@@ -134,8 +134,9 @@ void NodeLoop::tick(Instant last_active) {
   maintenance_.propose_auto_compaction();
   if (replica_.is_established_leader()) {
     // Only at cluster version 1 does the lessor count time by itself.
-    if (elapsed.every(kTenthOfSecondTicks) && time_keeper_.stall(now) > replica_.settings.election_timeout())
-      machine.v3().lessor().put_off(time_keeper_.take_stall(now));
+    const Duration ordinary = replica_.settings.election_timeout();
+    if (elapsed.every(kTenthOfSecondTicks) && time_keeper_.stall(now) > ordinary)
+      machine.v3().lessor().put_off(time_keeper_.take_stall(now, ordinary));
     requests_.lease_coordinator().tick(machine, now, replica_.soft.term);
     requests_.agent_liveness().tick(machine.rally().runs(), requests_.proposals(), now,
                                     time_keeper_.cluster_time(now), replica_.soft.term);

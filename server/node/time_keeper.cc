@@ -50,6 +50,11 @@ Instant newest_stamp_in_log(const Replica& replica) {
   return newest;
 }
 
+Index propose(Replica& replica, Bytes entry) {
+  replica.core.step(raft::Propose{{{0, std::move(entry)}}});
+  return replica.core.last_index();
+}
+
 }  // namespace
 
 TimeKeeper::TimeKeeper(const NodeSettings& settings, const std::vector<raft::Entry>& log, Instant state_time,
@@ -72,12 +77,12 @@ void TimeKeeper::on_applied(const Replica& replica, Instant at) {
 
 void TimeKeeper::on_new_leader(const Replica& replica) {
   if (replica.is_leader()) clock_.take_office(replica.now, newest_stamp_in_log(replica));
-  last_proposed_ = Index();
+  last_empty_entry_ = last_mark_entry_ = Index();
   last_mark_.reset();
 }
 
 void TimeKeeper::propose_if_due(Replica& replica) {
-  if (!replica.is_established_leader() || replica.applied() < last_proposed_) return;
+  if (!replica.is_established_leader() || replica.applied() < last_empty_entry_) return;
   if (stall(replica.now) >= kOutageStall) return;  // The clock learns of the outage only when it is over.
   StateMachine& machine = *replica.machine;
   const ClusterVersion current = machine.cluster_version();
@@ -90,8 +95,9 @@ void TimeKeeper::propose_if_due(Replica& replica) {
   const auto deadline = machine.next_deadline();
   const bool overdue = deadline && *deadline <= clock_.now(replica.now) && clock_.may_end_leases(replica.now);
   if (raises || lowers || overdue)
-    propose(replica, encode_entry(stamp(replica), {}, raises ? common : ClusterVersion::k1));
-  else if (deadline)
+    last_empty_entry_ =
+        propose(replica, encode_entry(stamp(replica), {}, raises ? common : ClusterVersion::k1));
+  else if (deadline && last_mark_entry_ <= replica.applied())
     propose_mark_if_due(replica, *deadline);
 }
 
@@ -107,12 +113,7 @@ void TimeKeeper::propose_mark_if_due(Replica& replica, Instant deadline) {
   pb::Command command;
   command.mutable_time_mark()->set_machine(replica.time.machine());
   command.mutable_time_mark()->set_monotonic_us(replica.now.us);
-  propose(replica, encode_entry(stamp(replica), {Bytes(command.SerializeAsString())}));
-}
-
-void TimeKeeper::propose(Replica& replica, Bytes entry) {
-  replica.core.step(raft::Propose{{{0, std::move(entry)}}});
-  last_proposed_ = replica.core.last_index();
+  last_mark_entry_ = propose(replica, encode_entry(stamp(replica), {Bytes(command.SerializeAsString())}));
 }
 
 }  // namespace rallypoint::server

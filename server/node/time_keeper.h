@@ -33,23 +33,23 @@ class TimeKeeper {
   void begin_turn(const Replica& replica);
   /// For how long this leader has had entries and applied none. It confirms no lease renewal meanwhile.
   [[nodiscard]] Duration stall(Instant now) const { return now - progress_at_; }
-  /// Returns the part of the stall that no earlier call has returned.
-  Duration take_stall(Instant now) {
-    return now - std::max(progress_at_, std::exchange(stall_taken_at_, now));
+  /// Returns the part of the stall beyond `ordinary` that no earlier call has returned.
+  Duration take_stall(Instant now, Duration ordinary) {
+    return now - std::max(progress_at_ + ordinary, std::exchange(stall_taken_at_, now));
   }
   /// Entries or a snapshot were applied at the monotonic time `at`.
   void on_applied(const Replica& replica, Instant at);
   void on_new_leader(const Replica& replica);
   void stop_leading() { clock_.leave_office(); }
-  /// Proposes an empty entry or a time mark if one is due. At most one of them is in flight.
+  /// Proposes an empty entry or a time mark if one is due. At most one of each is in flight.
   void propose_if_due(Replica& replica);
 
  private:
   void propose_mark_if_due(Replica& replica, Instant deadline);
-  void propose(Replica& replica, Bytes entry);
 
   ClusterClock clock_;
-  Index last_proposed_;
+  Index last_empty_entry_;
+  Index last_mark_entry_;
   Index last_applied_;
   Instant progress_at_;
   Instant stall_taken_at_;

@@ -196,6 +196,38 @@ TEST(LeaseTime, AStallOfAMajorityOfDisksCountsAsAnOutage) {
   }
 }
 
+TEST(LeaseTime, EndsThoughAllSyncsAreSlow) {
+  using Times = std::pair<int64_t, int64_t>;
+  for (const ClusterVersion version : {ClusterVersion::k1, kNewestClusterVersion}) {
+    for (Times sync_ms : {Times{1200, 600}, Times{1000, 1000}, Times{1500, 1500}}) {
+      SCOPED_TRACE(testing::Message()
+                   << "version " << static_cast<int>(version) << ", " << sync_ms.first << " ms");
+      Cluster cluster({1}, [&](uint64_t) {
+        StateSettings settings;
+        settings.newest = version;
+        return settings;
+      });
+      TestNode& node = *cluster.nodes.front();
+      node.settings.raft.disk_stall_ticks = 0;  // It must not step down.
+      node.restart();
+      ASSERT_TRUE(cluster.settle());
+      cluster.run(Duration::millis(100));
+      cluster.grant(node, 7, 3);
+      node.disk_holds = true;
+      for (int sync = 0; sync < 25 && cluster.has_lease(7); ++sync) {
+        const raft::WriteNumber covered = node.written;
+        node.put("/load", "x");
+        cluster.run(Duration::millis(sync_ms.first));
+        if (node.persisted < covered) node.post(raft::Persisted{node.persisted = covered});
+        node.put("/load", "x");
+        cluster.step();
+        std::swap(sync_ms.first, sync_ms.second);
+      }
+      EXPECT_FALSE(cluster.has_lease(7));
+    }
+  }
+}
+
 TEST(LeaseTime, OneThatIsRenewedOutlivesLeadersThatFreeze) {
   Cluster cluster({1, 2, 3});
   ASSERT_TRUE(cluster.settle());

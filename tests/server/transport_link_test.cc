@@ -255,7 +255,7 @@ TEST(Transport, AHandshakeThatGetsNoAnswerIsGivenUpLikeASilentLink) {
   boost::asio::ip::tcp::acceptor acceptor(io, {boost::asio::ip::address_v4::loopback(), 0});
   acceptor.non_blocking(true);
   TransportOptions options = test_options(1);
-  options.silence_max = Duration::millis(200);
+  options.silence_max = Duration::seconds(1);
   options.keepalive_interval = Duration::millis(20);
   options.handshake_timeout = Duration::seconds(3600);
   TestNode a(options);
