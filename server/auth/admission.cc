@@ -59,6 +59,12 @@ LoginAttempt Admission::attempt_of(const auth::User* user) const {
           user != nullptr ? user->password_hash : std::string_view()};
 }
 
+bool Admission::may_lack_our_user(const auth::Policy& policy) const {
+  // An operator can still ask for the status of a member that cannot join.
+  if (policy.enabled || permission_ == Permission::kAuthenticated || !backend_.is_joining()) return false;
+  return password_ || !token_.empty() || !requester_.peer().common_name.empty();
+}
+
 auth::Caller Admission::identify(const auth::Policy& policy) const {
   if (!token_.empty() && policy.enabled)
     return authenticator_.tokens.verify(policy, token_, coarse_wall_time());
@@ -75,6 +81,7 @@ bool Admission::try_at_once() {
   requester_.set_caller(auth::Caller::kAnonymous);
   if (permission_ == Permission::kOpen) return true;
   const auth::Policy& policy = current_policy(backend_);
+  if (may_lack_our_user(policy)) return false;
   if (password_) {
     const auth::User* user = policy.find_user(password_->user);
     if (user == nullptr) return !policy.enabled;
@@ -98,6 +105,7 @@ std::optional<Status> Admission::on_reply(const Reply& reply) {
     return policy.enabled ? confirm(std::move(status)) : Status::ok();
   }
   barrier_ = std::move(status);
+  if (!barrier_.is_ok() && may_lack_our_user(policy)) return Status::unavailable(barrier_.message());
   if (password_) {
     const auth::User* user = policy.find_user(password_->user);
     checked_login_ = user != nullptr ? user->login : auth::Caller::kAnonymous;

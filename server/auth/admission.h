@@ -5,7 +5,8 @@
 //   begin() -> policy barrier -> bcrypt, for HTTP Basic -> admitted or refused
 //
 // The barrier comes before every refusal, because another member may just have added the user, issued the
-// token or switched authentication off. The net loop's thread only.
+// token or switched authentication off. It also comes before a joining member ignores credentials, because
+// that member does not know yet whether authentication is on. The net loop's thread only.
 #pragma once
 
 #include <optional>
@@ -40,6 +41,7 @@ class Admission {
     std::string text;
   };
   [[nodiscard]] LoginAttempt attempt_of(const auth::User* user) const;
+  [[nodiscard]] bool may_lack_our_user(const auth::Policy& policy) const;
   /// By the token or the certificate.
   [[nodiscard]] auth::Caller identify(const auth::Policy& policy) const;
   Status decide(const auth::Policy& policy, auth::Caller caller);

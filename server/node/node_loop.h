@@ -9,7 +9,8 @@
 //                              log loop, transport, snapshotter
 //
 // The core and the state machine share a thread, because on few cores a hand-over for each batch costs more
-// than it gains. Any thread may call mailbox(), view(), published_policy(), id() and state_settings().
+// than it gains. Any thread may call mailbox(), view(), is_joining(), published_policy(), id() and
+// state_settings().
 #pragma once
 
 #include <deque>
@@ -63,6 +64,7 @@ class NodeLoop {
   [[nodiscard]] Mailbox<NodeEvent>& mailbox() { return mailbox_; }
   /// The state of this member at the end of a recent turn.
   [[nodiscard]] ClusterView view() const { return view_.view(); }
+  [[nodiscard]] bool is_joining() const { return view_.is_joining(); }
   [[nodiscard]] const PublishedPolicy& published_policy() const { return requests_.published_policy(); }
   [[nodiscard]] NodeId id() const { return replica_.id(); }
   [[nodiscard]] const StateSettings& state_settings() const { return replica_.settings.state; }

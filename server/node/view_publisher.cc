@@ -47,6 +47,9 @@ ClusterView ViewPublisher::view() const {
 }
 
 void ViewPublisher::publish() {
+  const raft::Membership& membership = replica_.machine->applied().membership;
+  const bool is_founder = replica_.machine->founding() == 0 && !membership.voters.empty();
+  is_joining_ = !is_founder && !names_our_directory(membership, replica_.settings.raft);
   add_members(counted_);
   publish_with_same_members();
 }

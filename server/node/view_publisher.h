@@ -1,7 +1,8 @@
 // ViewPublisher: keeps the node loop's statistics, and publishes a ClusterView for other threads. Status
 // pages, health checks and metrics read that copy, so they work even while the loop is blocked.
 //
-// Owned by the node loop. Any thread may call view(); only the loop's thread may call the other methods.
+// Owned by the node loop. Any thread may call view() and is_joining(); only the loop's thread may call the
+// other methods.
 #pragma once
 
 #include <atomic>
@@ -20,6 +21,8 @@ class ViewPublisher {
                 const LogCompactor& log_compactor);
 
   [[nodiscard]] ClusterView view() const;
+  /// True until a new or wiped member has applied the entry that made it a member.
+  [[nodiscard]] bool is_joining() const { return is_joining_; }
   /// Must be called when the membership or a registration has changed.
   void publish();
   void publish_if_due() {
@@ -54,6 +57,7 @@ class ViewPublisher {
   Instant published_at_;
 
   std::atomic<int64_t> active_at_us_{0};
+  std::atomic<bool> is_joining_{false};
   mutable std::mutex mutex_;
   ClusterView published_;  ///< guarded by mutex_
 };

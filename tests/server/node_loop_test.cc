@@ -290,6 +290,7 @@ TEST(NodeLoop, ASnapshotThatFailedIsMadeAgainWhileAFollowerNeedsIt) {
 
 TEST(NodeLoop, AMemberIsAddedThroughAFollowerAndVotesOnceItHasTheData) {
   TestNodes cluster({1, 2, 3});
+  EXPECT_FALSE(cluster.nodes.front()->loop->is_joining()) << "founders lack nothing";
   ASSERT_TRUE(cluster.settle());
   cluster.leader()->put("/a", "x");
   TestNode& follower = cluster.follower();
@@ -298,7 +299,9 @@ TEST(NodeLoop, AMemberIsAddedThroughAFollowerAndVotesOnceItHasTheData) {
   ASSERT_THAT(follower.answer(add), StartsWith("member "));
   ASSERT_EQ(follower.loop->view().members.size(), 4u) << "what it answered it shows";
   TestNode& added = cluster.join(std::stoull(follower.answer(add).substr(7)));
+  EXPECT_TRUE(added.loop->is_joining());
   ASSERT_TRUE(cluster.settle());
+  EXPECT_FALSE(added.loop->is_joining());
   const uint64_t get = added.get("/a", false);
   cluster.step();
   EXPECT_EQ(added.answer(get), "x");
