@@ -268,4 +268,8 @@ class TestNodes {
   std::function<bool(const TestNode::Sent&)> lose;
 };
 
+inline bool is_write_to(const TestNode::Sent& sent, NodeId to) {
+  return sent.to == to && sent.message && std::holds_alternative<raft::AppendRequest>(sent.message->body);
+}
+
 }  // namespace rallypoint::server
