@@ -109,7 +109,7 @@ void ask_for_votes(CoreState& state, bool pre_vote) {
   });
 }
 
-/// A candidate may wait for several election time-outs. A request or a vote that is lost must not cost so long.
+/// A candidate may wait for several election time-outs, so it repeats requests in case a message was lost.
 void repeat_vote_requests(CoreState& state) {
   if (state.role != Role::kCandidate || !state.election.vote_after.is_zero()) return;
   if (state.now - state.election.asked_at > state.config.election_ticks / 3) ask_for_votes(state, false);
@@ -328,7 +328,7 @@ void on_vote_request(CoreState& state, const Message& message, const VoteRequest
     if (state.role == Role::kPreCandidate) state.become_follower(state.term, NodeId());
     return state.send_in(message.term, message.from, grant);
   }
-  // A repeated request does not restart the timer, or a candidate that hears nothing would delay all others.
+  // A repeated request does not restart the timer. Otherwise a candidate that gets no replies would delay the next election.
   if (state.vote != message.from) {
     state.set_vote(state.term, message.from);
     state.election.elapsed = 0;

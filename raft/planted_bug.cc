@@ -82,7 +82,7 @@ constexpr PlantedBugInfo kPlantedBugs[] = {
      "the log holds all that is not applied"},
     {kCommitNotStored, "commit-not-stored", "the commit index is stored only with a new term or vote",
      "a restart without a quorum keeps what was applied"},
-    {kLateVotesNotAwaited, "late-votes-not-awaited", "a candidate waits no longer when its votes came too late",
+    {kLateVotesNotAwaited, "late-votes-not-awaited", "a candidate keeps its timeout after late votes",
      "progress after healing"},
 };
 }  // namespace

@@ -33,7 +33,7 @@ class TimeKeeper {
   void begin_turn(const Replica& replica);
   /// For how long this leader has had entries and applied none. It confirms no lease renewal meanwhile.
   [[nodiscard]] Duration stall(Instant now) const { return now - progress_at_; }
-  /// Returns the part of the stall beyond `ordinary` that no earlier call has returned.
+  /// Returns the time of the stall since the last call. The first `ordinary` of a stall does not count.
   Duration take_stall(Instant now, Duration ordinary) {
     return now - std::max(progress_at_ + ordinary, std::exchange(stall_taken_at_, now));
   }

@@ -82,7 +82,7 @@ void Link::tick() {
     // The peer may have other endpoints. The lookup goes on, and a later dial gets its result.
     skip_endpoint(endpoints_[next_endpoint_ - 1] + ": DNS did not answer in time");
   } else if (connecting_) {
-    failures_ = 0;  // The time-out was pause enough, and a longer one would delay the end of a partition.
+    failures_ = 0;  // A backoff after the time-out would delay reconnecting when a partition ends.
     error_code ignored;
     socket_.close(ignored);  // its handler comes with operation_aborted and goes on
   }
@@ -211,7 +211,7 @@ void Link::abandon_handshake() {
 void Link::end_failed_handshake() {
   if (is_handshake_slow()) {
     ++slow_handshakes_;
-    failures_ = 0;  // as after a connect that timed out
+    failures_ = 0;  // The handshake has taken longer than the longest backoff.
   }
   handshaking_ = false;
 }

@@ -103,7 +103,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   bool resolving_ = false;
   bool connecting_ = false;
   bool handshaking_ = false;             ///< from secure() until the link is up or has failed
-  uint64_t slow_handshakes_ = 0;         ///< that failed since it was last up
+  uint64_t slow_handshakes_ = 0;         ///< failures after silence_max, since the link was last up
   uint64_t connect_began_ = 0;           ///< round of LoopContext::now; also of the TLS handshake and of the hello
   size_t next_endpoint_ = 0;             ///< index into endpoints_
   std::vector<Endpoint> candidates_;     ///< the addresses of the endpoint before that

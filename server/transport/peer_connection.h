@@ -55,7 +55,7 @@ class PeerConnection : public std::enable_shared_from_this<PeerConnection> {
   void tick();
   /// Ends it without a word to the owner.
   void close();
-  /// The same, and the kernel drops what it has not delivered yet.
+  /// Closes the connection with a TCP reset, so that the kernel drops unsent data.
   void abort();
 
   [[nodiscard]] bool is_open() const { return owner_ != nullptr; }

@@ -64,7 +64,7 @@ func (n *Nemesis) RunEpisode(healed func()) (err error) {
 	return err
 }
 
-// RepeatFailedRequests gives each kind of request that has always failed a turn without other faults.
+// RepeatFailedRequests repeats, on the healed cluster, each kind of request that has never succeeded.
 func (n *Nemesis) RepeatFailedRequests() error {
 	var steps []step
 	for _, kind := range n.kinds {
