@@ -41,7 +41,8 @@ class Admission {
     std::string text;
   };
   [[nodiscard]] LoginAttempt attempt_of(const auth::User* user) const;
-  [[nodiscard]] bool may_lack_our_user(const auth::Policy& policy) const;
+  /// `is_joining` must be read before `policy`, because the node publishes them in the opposite order.
+  [[nodiscard]] bool may_lack_our_user(bool is_joining, const auth::Policy& policy) const;
   /// By the token or the certificate.
   [[nodiscard]] auth::Caller identify(const auth::Policy& policy) const;
   Status decide(const auth::Policy& policy, auth::Caller caller);

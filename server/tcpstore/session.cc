@@ -240,6 +240,7 @@ void TcpStoreSession::answered(const Bytes& bytes) {
   v1::StoreResponse response;
   RALLY_CHECK(response.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())), "bytes", bytes.size());
   if (!attempt_known_) {
+    if (!admit()) return;  // A new or wiped member has the cluster's users only now.
     attempt_known_ = true;
     attempt_ = static_cast<uint64_t>(response.number());
     waiting_ = op_ == Op::kWait || op_ == Op::kBarrier;

@@ -23,6 +23,7 @@ class FakeBackend final : public Backend {
   void submit(std::vector<Request>&& requests) override;
   ClusterView cluster_view() const override;
   uint64_t cluster_id() const override { return view.cluster_id; }
+  bool is_joining() const override { return joining; }
   void stand_still();
 
   /// The next request, if it comes in time.
@@ -44,6 +45,7 @@ class FakeBackend final : public Backend {
 
   ClusterView view;             // set before the server starts
   bool answer_at_once = false;  // likewise
+  bool joining = false;         // likewise
 
  private:
   bool answer_simply(Request& request);

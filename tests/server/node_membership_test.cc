@@ -12,8 +12,10 @@ using testing::StartsWith;
 
 TEST(NodeLoop, AMemberIsAddedThroughAFollowerAndVotesOnceItHasTheData) {
   TestNodes cluster({1, 2, 3});
-  EXPECT_FALSE(cluster.nodes.front()->loop->is_joining()) << "founders lack nothing";
+  EXPECT_TRUE(cluster.node(1).loop->is_joining()) << "it may be a founder that was wiped";
+  EXPECT_FALSE(TestNodes({1}).node(1).loop->is_joining());
   ASSERT_TRUE(cluster.settle());
+  for (const auto& founder : cluster.nodes) EXPECT_FALSE(founder->loop->is_joining());
   cluster.leader()->put("/a", "x");
   TestNode& follower = cluster.follower();
   const uint64_t add = follower.change_member(Kind::kAdd, 0, {"http://n4:2380"});

@@ -63,6 +63,13 @@ TEST_F(V3Services, AuthIsOff) {
   EXPECT_FALSE(sent<AuthStatusResponse>().enabled());
 }
 
+TEST_F(V3Services, AMemberThatCannotCatchUpDoesNotSayThatAuthIsOff) {
+  rpc.node.joining = true;
+  open("/etcdserverpb.Auth/Authenticate", AuthenticateRequest());
+  reply(take<V3Read>(), Status::unavailable("no leader"));
+  expect_ended(Status::unavailable("no leader"));
+}
+
 class V3Health : public V3Test {
  protected:
   HealthCheckResponse::ServingStatus check(const std::string& service) {
