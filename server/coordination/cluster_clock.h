@@ -1,8 +1,11 @@
 // ClusterClock: the time that drives every deadline in the state, in microseconds. The leader counts on its
 // monotonic clock and stamps each entry, once a second at least while something can run out. Whoever leads
-// next goes on from the newest stamp that it has: its own monotonic clock tells how long ago that was, over a
-// restart of the process too. So the time goes on over any sequence of leaders and restarts, and never faster
-// than real time. Wall clocks have no part in it.
+// next goes on from the last stamp in its log: its own monotonic clock tells how long it has had that entry.
+// So the time goes on over any sequence of leaders, and never faster than real time. Wall clocks have no part
+// in it.
+//
+// An earlier stamp is no safe start. Each leader may lose some time, and a successor that made up for the
+// loss would end early what was renewed in between.
 //
 // Of the time without a stamp, two elections' at most count: in a longer outage nobody could renew anything.
 // After an outage nothing runs out for a while, so that clients who could not renew have their turn first.
@@ -27,21 +30,19 @@ class ClusterClock {
     Instant monotonic;  ///< when this member had it, or when it was made, if that was on this machine
   };
 
-  /// At its start a member has entries up to `newest.time`, and knows since when one of them was there.
-  ClusterClock(Duration election_timeout, Stamp known, Stamp newest)
-      : outage_max_{kStampEvery.us + 2 * election_timeout.us}, stamp_(known), newest_(newest.time) {
-    if (after(stamp_, newest.monotonic) < newest.time) stamp_ = newest;
-  }
+  ClusterClock(Duration election_timeout, Stamp last)
+      : outage_max_{kStampEvery.us + 2 * election_timeout.us}, stamp_(last) {}
 
-  /// The state has that time now. `is_all`: no entry is left that could say more.
-  void stamped(Stamp stamp, bool is_all) {
-    if (office_ && after(*office_, stamp.monotonic) < stamp.time) office_ = stamp;
-    if (newest_ < stamp.time || (is_all && stamp.time < newest_)) stamp_ = stamp, newest_ = stamp.time;
+  /// The log has a new last stamp.
+  void logged(Stamp last) { stamp_ = last; }
+  /// The state has that time. It is ahead of this clock after a snapshot, for example.
+  void reached(Stamp state) {
+    if (office_ && after(*office_, state.monotonic) < state.time) office_ = state;
+    if (after(stamp_, state.monotonic) < state.time) stamp_ = state;
   }
-  /// This member leads from now on. `newest`: the newest stamp in its log. What it counted in an earlier
-  /// office, and stamps that others have cut from its log, were never the cluster's time.
+  /// This member leads from now on. `newest`: the highest stamp in its log. What it counted in an earlier
+  /// office without stamping it was never the cluster's time.
   void take_office(Instant monotonic, Instant newest) {
-    if (newest < newest_) stamp_ = {newest, monotonic}, newest_ = newest;
     office_ = stamp_;
     go_on(monotonic, std::max(newest, stamp_.time));
   }
@@ -76,7 +77,6 @@ class ClusterClock {
 
   Duration outage_max_;
   Stamp stamp_;                  ///< what this member knows as any other does
-  Instant newest_;               ///< entries up to that time say nothing new
   std::optional<Stamp> office_;  ///< a leader counts by itself
   Instant waits_until_;          ///< monotonic
   Duration wait_;

@@ -10,10 +10,14 @@ namespace {
 constexpr Duration kTidy = Duration::seconds(1);
 }
 
-bool LeaseRenewals::needs_entry(int64_t lease, const lease::Lessor& lessor, Instant now) const {
-  const auto info = lessor.find(lease);
+bool LeaseRenewals::needs_entry(int64_t lease, const StateMachine& machine, Instant now) const {
+  const auto info = machine.v3().lessor().find(lease);
+  if (!info) return false;
+  const Duration spare = lease::Lessor::spare(info->granted_s);
   const auto renewed = renewed_.find(lease);
-  return info && (renewed == renewed_.end() || now > renewed->second + lease::Lessor::spare(info->granted_s));
+  if (renewed == renewed_.end() || now > renewed->second + spare) return true;
+  // The monotonic clock stands still while this machine is suspended, but the cluster time goes on.
+  return info->ends + spare < machine.cluster_time() + Duration::seconds(info->granted_s);
 }
 
 void LeaseRenewals::answer(Call call, int64_t lease, const StateMachine& machine, const RaftPosition& at) {

@@ -33,7 +33,7 @@ class LeaseRenewals {
 
   /// False: no such lease is known here, or it was renewed a moment ago. Then this member's state is to be
   /// confirmed, and if it is still so, answer() has the answer.
-  [[nodiscard]] bool needs_entry(int64_t lease, const lease::Lessor& lessor, Instant now) const;
+  [[nodiscard]] bool needs_entry(int64_t lease, const StateMachine& machine, Instant now) const;
   void answer(Call call, int64_t lease, const StateMachine& machine, const RaftPosition& at);
   /// The renewal goes through the log.
   void ask(Call call, int64_t lease, Instant deadline);

@@ -14,8 +14,6 @@ namespace {
 /// Periods in ticks of 10 ms.
 constexpr uint64_t kTenthOfSecondTicks = 10;
 constexpr uint64_t kSecondTicks = 100;
-/// The pause after a snapshot for a follower could not be made, for example on a full disk.
-constexpr Duration kSnapshotRetry = Duration::seconds(5);
 /// How long a leader that shuts down waits for a successor. The whole exit should take at most 100 ms.
 constexpr Duration kShutdownTransferTimeout = Duration::millis(60);
 /// A turn of this length extends the deadlines of leases and agents.
@@ -98,6 +96,7 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   // 6. Long reads and watchers that catch up come last, so that they delay no reply of this turn.
   run_slices();
 
+  time_keeper_.observe_log(replica_);
   view_.publish_if_due();
   plan_next_turn();
   const bool has_yielded = active_at_ != now;
@@ -105,6 +104,7 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
 }
 
 void NodeLoop::handle_events(std::vector<NodeEvent> events) {
+  events_.swap(next_events_);
   std::move(events.begin(), events.end(), std::back_inserter(events_));
   while (!events_.empty()) {  // A handler may yield, which changes events_.
     NodeEvent event = std::move(events_.front());
@@ -149,11 +149,9 @@ void NodeLoop::tick(Instant last_active) {
 }
 
 void NodeLoop::tick_snapshots(const TickPlanner::Elapsed& elapsed) {
-  if (snapshot_retry_at_ && *snapshot_retry_at_ <= replica_.now) {
-    snapshot_retry_at_.reset();
-    // After an empty result, the core asks again if a follower still needs a snapshot.
+  // After an empty result, the core asks again if a follower still needs a snapshot.
+  if (!replica_.is_loading() && snapshot_retry_.take_due(replica_.now))
     replica_.core.step(raft::SnapshotReady{});
-  }
   // A leader that is loading a snapshot serves neither leases nor its own clients. Once an entry of its term
   // is committed, some follower is up to date and can take over.
   if (elapsed.every(kSecondTicks) && replica_.is_leader() && replica_.is_loading() &&
@@ -209,7 +207,7 @@ void NodeLoop::run_slices() {
 }
 
 void NodeLoop::plan_next_turn() {
-  busy_ = requests_.has_ready_reads() || !events_.empty() || !deferred_output_.empty() ||
+  busy_ = requests_.has_ready_reads() || !next_events_.empty() || !deferred_output_.empty() ||
           (replica_.has_leader() &&
            (requests_.wide_writes().is_due(replica_.now) || requests_.proposals().can_release_bulk()));
   const bool idle = replica_.has_leader() && !busy_ && !shutdown_deadline_ && maintenance_.is_idle() &&
@@ -231,7 +229,9 @@ void NodeLoop::on_yield() {
   if (guard != nullptr) guard->pause();
   if (callbacks.serve) callbacks.serve();
 
-  handle_raft_events_only();
+  for (NodeEvent& event : mailbox_.try_take()) next_events_.push_back(std::move(event));
+  handle_raft_events_only(events_);
+  handle_raft_events_only(next_events_);
   for (Ticks left = ticks_.take_in_yield(now); left > 0; --left) replica_.core.tick();
   raft::Output output = replica_.core.take_output();
   if (!output.writes.empty()) callbacks.write(std::exchange(output.writes, {}), /*may_wait=*/false);
@@ -242,10 +242,9 @@ void NodeLoop::on_yield() {
   if (guard != nullptr) guard->go_on();
 }
 
-/// All other events stay in events_, in their order.
-void NodeLoop::handle_raft_events_only() {
-  for (NodeEvent& event : mailbox_.try_take()) events_.push_back(std::move(event));
-  for (NodeEvent& event : std::exchange(events_, {})) {
+/// All other events stay, in their order.
+void NodeLoop::handle_raft_events_only(std::deque<NodeEvent>& events) {
+  for (NodeEvent& event : std::exchange(events, {})) {
     if (auto* lost = std::get_if<PeerLost>(&event); lost != nullptr && lost->heard_in.is_zero())
       lost->heard_in = replica_.core.soft_state().term;
     if (auto* messages = std::get_if<std::vector<raft::Message>>(&event))
@@ -253,7 +252,7 @@ void NodeLoop::handle_raft_events_only() {
     else if (auto* persisted = std::get_if<raft::Persisted>(&event))
       handle(*persisted);
     else
-      events_.push_back(std::move(event));
+      events.push_back(std::move(event));
   }
 }
 
@@ -328,7 +327,7 @@ void NodeLoop::handle(SnapshotFailed& failure) {
     return replica_.callbacks.fatal(failure.status);
   log_error("no snapshot could be made for a follower, will try again; free disk space if it is full",
             {{"error", failure.status}});
-  snapshot_retry_at_ = replica_.now + kSnapshotRetry;
+  snapshot_retry_.failed(failure.status, replica_.now, replica_.settings.election_timeout());
 }
 
 void NodeLoop::handle(Shutdown&) {
@@ -418,10 +417,9 @@ void NodeLoop::on_soft_state(const raft::SoftState& state) {
 
 void NodeLoop::make_snapshot() {
   if (applier_.can_apply()) applier_.apply();
-  if (replica_.is_loading())
-    snapshot_retry_at_ = replica_.now + kSnapshotRetry;
-  else
-    replica_.callbacks.make_snapshot(replica_.machine->engine(), replica_.machine->applied());
+  if (replica_.is_loading()) return snapshot_retry_.postponed(replica_.now);
+  snapshot_retry_.began(replica_.now);
+  replica_.callbacks.make_snapshot(replica_.machine->engine(), replica_.machine->applied());
 }
 
 }  // namespace rallypoint::server

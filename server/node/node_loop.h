@@ -26,6 +26,7 @@
 #include "server/node/peer_messages.h"
 #include "server/node/proposer.h"
 #include "server/node/replica.h"
+#include "server/node/snapshot_retry.h"
 #include "server/node/tick_planner.h"
 #include "server/node/time_keeper.h"
 #include "server/node/view_publisher.h"
@@ -85,7 +86,7 @@ class NodeLoop {
 
   // Long turns (raft/base/yield.h).
   void on_yield();
-  void handle_raft_events_only();
+  void handle_raft_events_only(std::deque<NodeEvent>& events);
   void extend_deadlines(Duration blocked);
 
   // One handler for each kind of NodeEvent.
@@ -131,16 +132,18 @@ class NodeLoop {
   TickPlanner ticks_;
   SlicePacer pacer_;
   LoadMeter load_;
+  SnapshotRetry snapshot_retry_;
 
   Mailbox<NodeEvent> mailbox_;
-  std::deque<NodeEvent> events_;               ///< taken from the mailbox, not yet handled
+  std::deque<NodeEvent> events_;  ///< taken from the mailbox, not yet handled
+  /// Taken in a yield. They wait for the next turn, because a lease must not count from before its request.
+  std::deque<NodeEvent> next_events_;
   raft::Output deferred_output_;               ///< what on_yield() took from the core and could not handle
   std::vector<raft::Message> commit_notices_;  ///< heartbeats that only announce a new commit index
   const std::function<void()> yield_handler_ = [this] { on_yield(); };
   bool busy_ = false;  ///< the last turn has left work for the next
   Instant active_at_;  ///< the start of the last turn or yield
   Instant leader_seen_at_;
-  std::optional<Instant> snapshot_retry_at_;
   std::optional<Instant> shutdown_deadline_;
 };
 

@@ -52,6 +52,8 @@ void Proposer::on_forwarded(NodeId from, const Bytes& payload) {
 
 void Proposer::propose() {
   if (!replica_.has_leader()) return;
+  // A yield has let the term change. The clock of the old term must stamp nothing in the new one.
+  if (replica_.core.soft_state().term != replica_.soft.term) return;
   register_if_due();
   std::vector<Bytes> commands = requests_.take_proposals(replica_.now);
   if (replica_.is_leader()) return append(std::move(commands));

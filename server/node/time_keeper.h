@@ -20,7 +20,8 @@ namespace rallypoint::server {
 
 class TimeKeeper {
  public:
-  /// Continues from the newest time mark in `log`, if this machine made it and has not rebooted since.
+  /// The time of a restart counts if the last leader in `log` wrote a time mark on this machine, and the
+  /// machine has not rebooted since.
   TimeKeeper(const NodeSettings& settings, const std::vector<raft::Entry>& log, Instant state_time,
              const Clock& time);
 
@@ -31,6 +32,8 @@ class TimeKeeper {
   }
 
   void begin_turn(const Replica& replica);
+  /// Notes when the last stamp has entered the log. A late call loses time, but nothing ends early.
+  void observe_log(const Replica& replica);
   /// For how long this leader has had entries and applied none. It confirms no lease renewal meanwhile.
   [[nodiscard]] Duration stall(Instant now) const { return now - progress_at_; }
   /// Returns the time of the stall since the last call. The first `ordinary` of a stall does not count.
@@ -48,6 +51,8 @@ class TimeKeeper {
   void propose_mark_if_due(Replica& replica, Instant deadline);
 
   ClusterClock clock_;
+  raft::EntryId log_end_;       ///< as observe_log() saw it
+  raft::EntryId last_stamped_;  ///< its last command entry; without one, its first index
   Index last_empty_entry_;
   Index last_mark_entry_;
   Index last_applied_;

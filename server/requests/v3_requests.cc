@@ -135,14 +135,14 @@ void V3Requests::renew(const V3KeepAlive& renewal, Instant deadline, const Reque
   // Renewals share a command, so their permissions are checked at a read index first. Without authentication
   // that step is skipped, and the command is refused if `auth enable` precedes it in the log.
   if (!context.machine.auth().policy().enabled && renewal.call.caller == auth::Caller::kAnonymous &&
-      renewals_.needs_entry(renewal.lease, context.machine.v3().lessor(), context.now))
+      renewals_.needs_entry(renewal.lease, context.machine, context.now))
     return renewals_.ask(renewal.call, renewal.lease, deadline);
   queues_.reads.add({renewal.call, renewal, deadline});
 }
 
 void V3Requests::execute_read(const V3KeepAlive& renewal, Instant deadline, const RequestContext& context) {
   const Call checked{renewal.call.sink, renewal.call.token, auth::Caller::kMember};
-  if (renewals_.needs_entry(renewal.lease, context.machine.v3().lessor(), context.now))
+  if (renewals_.needs_entry(renewal.lease, context.machine, context.now))
     return renewals_.ask(checked, renewal.lease, deadline);
   renewals_.answer(renewal.call, renewal.lease, context.machine, context.at);
 }

@@ -76,6 +76,10 @@ Result<DecodedEntry> decode_entry(const Bytes& payload, ClusterVersion newest) {
   return entry;
 }
 
+Instant stamp_of(const Bytes& payload) {
+  return {payload.size() < kHeadBytes ? 0 : number_at<int64_t>(payload.view(), 1)};
+}
+
 Bytes encode_commands(const std::vector<Bytes>& commands) {
   std::string out;
   out.reserve(total_bytes(commands));

@@ -39,6 +39,9 @@ struct DecodedEntry {
 /// DataLoss if the payload is malformed or of a version above `newest`: then the node must stop.
 Result<DecodedEntry> decode_entry(const Bytes& payload, ClusterVersion newest = kNewestClusterVersion);
 
+/// Reads only the cluster time of an entry. Returns 0 if the payload is too short; decode_entry() reports that.
+Instant stamp_of(const Bytes& payload);
+
 /// The same list of commands without a time, as one node forwards it to the leader.
 Bytes encode_commands(const std::vector<Bytes>& commands);
 /// InvalidArgument if malformed: it came from a peer. The parts share the payload's memory.

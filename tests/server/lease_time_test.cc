@@ -5,92 +5,15 @@
 
 #include <set>
 
-#include "tests/server/node_loop_support.h"
+#include "tests/server/lease_cluster.h"
 
 namespace rallypoint::server {
 namespace {
 
-class Cluster : public TestNodes {
- public:
-  using TestNodes::TestNodes;
-
-  /// Of the newest answer to the call; -1 = none.
-  template <class Response>
-  static int64_t ttl_of(TestNode& node, uint64_t token) {
-    const auto it = node.answers.by_token.find(token);
-    if (it == node.answers.by_token.end()) return -1;
-    Response response;
-    const Bytes* bytes = std::get_if<Bytes>(&it->second.back().body);
-    EXPECT_TRUE(bytes != nullptr && response.ParseFromString(bytes->to_string()));
-    return response.ttl();
-  }
-  void grant(TestNode& node, int64_t lease, int64_t ttl_s) {
-    etcdserverpb::LeaseGrantRequest request;
-    request.set_id(lease);
-    request.set_ttl(ttl_s);
-    const uint64_t token =
-        node.ask(V3Write{{}, V3WriteKind::kLeaseGrant, Bytes(request.SerializeAsString()), {}, {}});
-    ASSERT_TRUE(run_until([&] { return node.answered(token); }));
-    EXPECT_EQ(ttl_of<etcdserverpb::LeaseGrantResponse>(node, token), ttl_s);
-  }
-  static uint64_t renew(TestNode& node, int64_t lease) { return node.ask(V3KeepAlive{{}, lease}); }
-  /// The lease's full time, 0 = it is gone, -1 = no answer in time.
-  int64_t renewed(TestNode& node, int64_t lease, Duration time = Duration::millis(500)) {
-    const uint64_t token = renew(node, lease);
-    for (const Instant until = clock.now + time; !node.answered(token) && clock.now < until;) step();
-    return ttl_of<etcdserverpb::LeaseKeepAliveResponse>(node, token);
-  }
-  bool has_lease(int64_t lease) {
-    return has([&](const StateMachine& machine) { return machine.v3().lessor().exists(lease); });
-  }
-  bool has_key(const std::string& path) {
-    return has([&](const StateMachine& machine) {
-      return std::holds_alternative<v2::EventPtr>(machine.tree().read({path, false, false}, {}));
-    });
-  }
-  /// As the newest state says that there was; a member that has just started is behind it.
-  bool has(const std::function<bool(const StateMachine&)>& there) {
-    for (const auto& node : nodes) {
-      if (node->stopped || node->loop->machine().applied().index < newest_) continue;
-      newest_ = node->loop->machine().applied().index;
-      if (!there(node->loop->machine())) return false;
-    }
-    return true;
-  }
-  /// Both end within their time, two election timeouts and two seconds, whatever `trouble` does every
-  /// `period`.
-  void expect_end(int64_t ttl_s, Duration period, const std::function<void()>& trouble) {
-    ASSERT_TRUE(settle());
-    run(Duration::millis(100));
-    const uint64_t put = leader()->put("/key", "x", ttl_s);
-    TestNode& asked = *leader();
-    grant(asked, 7, ttl_s);
-    ASSERT_TRUE(run_until([&] { return asked.answered(put); }));
-    const Instant begin = clock.now;
-    Instant next = begin + period, key_gone, lease_gone;
-    while (key_gone.us == 0 || lease_gone.us == 0) {
-      ASSERT_LT(clock.now, begin + Duration::seconds(2 * ttl_s + 10)) << "it does not end";
-      if (next <= clock.now) trouble(), next = next + period;
-      step();
-      if (key_gone.us == 0 && !has_key("/key")) key_gone = clock.now;
-      if (lease_gone.us == 0 && !has_lease(7)) lease_gone = clock.now;
-    }
-    const double slack_s = 2 * 0.2 + 2;
-    for (const auto& [what, gone] : {std::pair("key", key_gone), std::pair("lease", lease_gone)}) {
-      const double lived_s = static_cast<double>((gone - begin).us) / 1e6;
-      EXPECT_GE(lived_s, ttl_s - 0.02) << what;
-      EXPECT_LE(lived_s, ttl_s + slack_s) << what;
-    }
-  }
-
- private:
-  Index newest_;
-};
-
 TEST(LeaseTime, EndsThoughTheNodeRestartsAllTheTime) {
   for (const auto& [ttl_s, period_ms] : {std::pair(6, 2000), std::pair(60, 2000), std::pair(30, 700)}) {
     SCOPED_TRACE(ttl_s);
-    Cluster cluster({1});
+    LeaseCluster cluster({1});
     cluster.expect_end(ttl_s, Duration::millis(period_ms), [&] {
       cluster.node(1).stopped = true;
       cluster.run(Duration::millis(200));
@@ -101,7 +24,7 @@ TEST(LeaseTime, EndsThoughTheNodeRestartsAllTheTime) {
 }
 
 TEST(LeaseTime, EndsThoughAllMembersRestartAllTheTime) {
-  Cluster cluster({1, 2, 3});
+  LeaseCluster cluster({1, 2, 3});
   cluster.expect_end(20, Duration::seconds(3), [&] {
     for (auto& node : cluster.nodes) node->stopped = true;
     cluster.run(Duration::millis(200));
@@ -113,7 +36,7 @@ TEST(LeaseTime, EndsThoughTheLeaderChangesAllTheTime) {
   for (const auto& [ttl_s, period_ms] :
        {std::pair(20, 5000), std::pair(60, 40'000), std::pair(60, 1500), std::pair(10, 700)}) {
     SCOPED_TRACE(period_ms);
-    Cluster cluster({1, 2, 3});
+    LeaseCluster cluster({1, 2, 3});
     TestNode* away = nullptr;
     cluster.expect_end(ttl_s, Duration::millis(period_ms), [&] {
       if (away != nullptr) away->cut_off = false;
@@ -124,7 +47,7 @@ TEST(LeaseTime, EndsThoughTheLeaderChangesAllTheTime) {
 }
 
 TEST(LeaseTime, EndsInTimeAfterItsLastRenewalThoughTheLeaderChanges) {
-  Cluster cluster({1, 2, 3});
+  LeaseCluster cluster({1, 2, 3});
   ASSERT_TRUE(cluster.settle());
   cluster.run(Duration::millis(100));
   cluster.grant(*cluster.leader(), 7, 20);
@@ -147,7 +70,7 @@ TEST(LeaseTime, EndsInTimeAfterItsLastRenewalThoughTheLeaderChanges) {
 }
 
 TEST(LeaseTime, OneThatIsRenewedThroughOthersOutlivesTheLeadersStalledDisk) {
-  Cluster cluster({1, 2, 3});
+  LeaseCluster cluster({1, 2, 3});
   for (auto& node : cluster.nodes)
     node->settings.raft.disk_stall_ticks = 0, node->restart();  // it keeps its office
   ASSERT_TRUE(cluster.settle());
@@ -170,7 +93,7 @@ TEST(LeaseTime, OneThatIsRenewedThroughOthersOutlivesTheLeadersStalledDisk) {
 TEST(LeaseTime, AStallOfAMajorityOfDisksCountsAsAnOutage) {
   for (const ClusterVersion version : {ClusterVersion::k1, kNewestClusterVersion}) {
     for (const bool leader_stalls : {true, false}) {
-      Cluster cluster({1, 2, 3}, [&](uint64_t) {
+      LeaseCluster cluster({1, 2, 3}, [&](uint64_t) {
         StateSettings settings;
         settings.newest = version;
         return settings;
@@ -202,7 +125,7 @@ TEST(LeaseTime, EndsThoughAllSyncsAreSlow) {
     for (Times sync_ms : {Times{1200, 600}, Times{1000, 1000}, Times{1500, 1500}}) {
       SCOPED_TRACE(testing::Message()
                    << "version " << static_cast<int>(version) << ", " << sync_ms.first << " ms");
-      Cluster cluster({1}, [&](uint64_t) {
+      LeaseCluster cluster({1}, [&](uint64_t) {
         StateSettings settings;
         settings.newest = version;
         return settings;
@@ -229,7 +152,7 @@ TEST(LeaseTime, EndsThoughAllSyncsAreSlow) {
 }
 
 TEST(LeaseTime, OneThatIsRenewedOutlivesLeadersThatFreeze) {
-  Cluster cluster({1, 2, 3});
+  LeaseCluster cluster({1, 2, 3});
   ASSERT_TRUE(cluster.settle());
   cluster.run(Duration::millis(100));
   cluster.grant(*cluster.leader(), 7, 2);
@@ -247,7 +170,7 @@ TEST(LeaseTime, OneThatIsRenewedOutlivesLeadersThatFreeze) {
 }
 
 TEST(LeaseTime, OneThatIsRenewedOutlivesWrongClocks) {
-  Cluster cluster({1});
+  LeaseCluster cluster({1});
   ASSERT_TRUE(cluster.settle());
   cluster.run(Duration::millis(100));
   TestNode& node = cluster.node(1);
@@ -266,7 +189,7 @@ TEST(LeaseTime, OneThatIsRenewedOutlivesWrongClocks) {
 
 /// Whoever led for long without having to say what time it is must not end what others have granted since.
 TEST(LeaseTime, OneThatIsRenewedOutlivesTheReturnOfALeaderThatWasIdle) {
-  Cluster cluster({1, 2, 3});
+  LeaseCluster cluster({1, 2, 3});
   ASSERT_TRUE(cluster.settle());
   cluster.run(Duration::seconds(120));
   TestNode& idle = *cluster.leader();
@@ -282,7 +205,7 @@ TEST(LeaseTime, OneThatIsRenewedOutlivesTheReturnOfALeaderThatWasIdle) {
 
 /// Each member takes its own time for long work, and the end of a lease must not depend on it.
 TEST(LeaseTime, EndsWithTheSameEntryWhereWorkTakesLong) {
-  Cluster cluster({1, 2, 3});
+  LeaseCluster cluster({1, 2, 3});
   ASSERT_TRUE(cluster.settle());
   cluster.run(Duration::millis(100));
   TestNode& leader = *cluster.leader();
@@ -310,7 +233,7 @@ TEST(LeaseTime, EndsWithTheSameEntryWhereWorkTakesLong) {
 
 TEST(LeaseTime, ANewVersionEndsNoLease) {
   // The third member knows only the old version, so that the others can't agree before it is removed.
-  Cluster cluster({1, 2, 3}, [](uint64_t id) {
+  LeaseCluster cluster({1, 2, 3}, [](uint64_t id) {
     StateSettings settings;
     if (id == 3) settings.newest = ClusterVersion::k1;
     return settings;
@@ -342,7 +265,7 @@ StateSettings old_rules(uint64_t /*id*/) {
 }
 
 TEST(LeaseTimeUntilVersion2, ALateNoteOfWhatWasLeftDoesNotShortenARenewedLease) {
-  Cluster cluster({1, 2, 3}, old_rules);
+  LeaseCluster cluster({1, 2, 3}, old_rules);
   ASSERT_TRUE(cluster.settle());
   cluster.run(Duration::millis(100));
   TestNode& leader = *cluster.leader();
@@ -367,7 +290,7 @@ TEST(LeaseTimeUntilVersion2, ALateNoteOfWhatWasLeftDoesNotShortenARenewedLease) 
 }
 
 TEST(LeaseTimeUntilVersion2, ALeaderThatStepsDownConfirmsNoRenewalThatIsNotCommitted) {
-  Cluster cluster({1, 2, 3}, old_rules);
+  LeaseCluster cluster({1, 2, 3}, old_rules);
   ASSERT_TRUE(cluster.settle());
   cluster.run(Duration::millis(100));
   TestNode& leader = *cluster.leader();
@@ -383,7 +306,7 @@ TEST(LeaseTimeUntilVersion2, ALeaderThatStepsDownConfirmsNoRenewalThatIsNotCommi
   TestNode& first = cluster.follower();
   const raft::WriteNumber with_grant = first.written;
   const raft::WriteNumber own_with_grant = leader.written;
-  const uint64_t renewal = Cluster::renew(leader, 7);
+  const uint64_t renewal = LeaseCluster::renew(leader, 7);
   cluster.run(Duration::millis(30));
   ASSERT_GT(leader.written, own_with_grant) << "the removal is proposed";
   ASSERT_GT(first.written, with_grant);
@@ -400,7 +323,7 @@ TEST(LeaseTimeUntilVersion2, ALeaderThatStepsDownConfirmsNoRenewalThatIsNotCommi
 }
 
 TEST(LeaseTimeUntilVersion2, AMemberThatRestartedTakesNoAnswerToItsOldQuestions) {
-  Cluster cluster({1, 2, 3}, old_rules);
+  LeaseCluster cluster({1, 2, 3}, old_rules);
   ASSERT_TRUE(cluster.settle());
   cluster.run(Duration::millis(100));
   TestNode& follower = cluster.follower();
@@ -412,23 +335,23 @@ TEST(LeaseTimeUntilVersion2, AMemberThatRestartedTakesNoAnswerToItsOldQuestions)
     if (is_answer) late.push_back(sent);
     return is_answer;
   };
-  Cluster::renew(follower, 7);
+  LeaseCluster::renew(follower, 7);
   cluster.run(Duration::millis(100));
   ASSERT_FALSE(late.empty());
   cluster.lose = nullptr;
   follower.restart();
   ASSERT_TRUE(cluster.settle());
-  const uint64_t gone = Cluster::renew(follower, 8);
+  const uint64_t gone = LeaseCluster::renew(follower, 8);
   follower.loop->turn();
   for (const TestNode::Sent& sent : late)
     follower.post(PeerApp{cluster.leader()->id, sent.type, sent.payload});
   ASSERT_TRUE(cluster.run_until([&] { return follower.answered(gone); }));
-  EXPECT_EQ(Cluster::ttl_of<etcdserverpb::LeaseKeepAliveResponse>(follower, gone), 0)
+  EXPECT_EQ(LeaseCluster::ttl_of<etcdserverpb::LeaseKeepAliveResponse>(follower, gone), 0)
       << "there is no such lease";
 }
 
 TEST(LeaseTime, RenewalsShareLogEntries) {
-  Cluster cluster({1, 2, 3});
+  LeaseCluster cluster({1, 2, 3});
   ASSERT_TRUE(cluster.settle());
   cluster.run(Duration::millis(100));
   TestNode& follower = cluster.follower();
@@ -437,12 +360,12 @@ TEST(LeaseTime, RenewalsShareLogEntries) {
   const Index before = follower.loop->machine().applied().index;
   std::vector<uint64_t> tokens;
   for (int i = 0; i < 3 * kLeases; ++i) {  // one after the other, without waiting for the answers
-    tokens.push_back(Cluster::renew(follower, 1 + i % kLeases));
+    tokens.push_back(LeaseCluster::renew(follower, 1 + i % kLeases));
     cluster.run(Duration::millis(1));
   }
   ASSERT_TRUE(cluster.run_until([&] { return follower.answered(tokens.back()); }));
   for (const uint64_t token : tokens)
-    EXPECT_EQ(Cluster::ttl_of<etcdserverpb::LeaseKeepAliveResponse>(follower, token), 9);
+    EXPECT_EQ(LeaseCluster::ttl_of<etcdserverpb::LeaseKeepAliveResponse>(follower, token), 9);
   EXPECT_LE(follower.loop->machine().applied().index - before, 320U) << "in three seconds";
   cluster.run(Duration::seconds(9));
   const Index ended = follower.loop->machine().applied().index;
@@ -452,7 +375,7 @@ TEST(LeaseTime, RenewalsShareLogEntries) {
 }
 
 TEST(LeaseTime, ALeaseThatIsRenewedAgainAtOnceNeedsNoEntry) {
-  Cluster cluster({1, 2, 3});
+  LeaseCluster cluster({1, 2, 3});
   ASSERT_TRUE(cluster.settle());
   cluster.run(Duration::millis(100));
   TestNode& follower = cluster.follower();

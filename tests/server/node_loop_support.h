@@ -91,6 +91,9 @@ class TestNode {
     callbacks.removed = [this](const std::string&) { removed = true; };
     callbacks.diverged = [this](const Status& status) { diverged = status; };
     callbacks.fatal = [](const Status& status) { ADD_FAILURE() << "the node stops: " << status; };
+    callbacks.serve = [this] {
+      if (in_yield) in_yield();
+    };
     loop = std::make_unique<NodeLoop>(settings, log, std::move(*machine), std::move(callbacks), clock_);
   }
   /// The process is killed and started again: what was durable is there.
@@ -169,6 +172,8 @@ class TestNode {
   bool quick_disk = false;        ///< writes are durable at once where the loop may wait for them
   bool stopped = false;           ///< neither runs nor hears
   bool cut_off = false;           ///< runs, but nothing goes in or out
+  bool is_in_turn = false;        ///< step() does not begin another one
+  std::function<void()> in_yield;  ///< what happens while it is in the middle of long work
   bool removed = false;
   Status diverged;                ///< what it said of its state
   pb::ClusterInfo members;
@@ -237,8 +242,11 @@ class TestNodes {
       if (!from->disk_holds && from->persisted < from->written) from->post(raft::Persisted{from->persisted = from->written});
       from->keep_durable();
     }
-    for (auto& node : nodes)
-      if (!node->stopped) node->loop->turn();
+    for (auto& node : nodes) {
+      if (node->stopped || std::exchange(node->is_in_turn, true)) continue;
+      node->loop->turn();
+      node->is_in_turn = false;
+    }
   }
   void run(Duration time) {
     const Instant until = clock.now + time;

@@ -278,9 +278,17 @@ TEST(NodeLoop, ASnapshotThatFailedIsMadeAgainWhileAFollowerNeedsIt) {
   follower.stopped = false;
   ASSERT_TRUE(cluster.run_until([&] { return leader.snapshots_wanted == 1; }));
   leader.post(SnapshotFailed{Status::resource_exhausted("the disk is full")});
-  cluster.run(Duration::seconds(1));
+  cluster.run(Duration::millis(150));
   EXPECT_EQ(leader.snapshots_wanted, 1u) << "not at once: the disk is full";
-  ASSERT_TRUE(cluster.run_until([&] { return leader.snapshots_wanted == 2; }));
+  cluster.run(Duration::millis(150));
+  EXPECT_EQ(leader.snapshots_wanted, 2u) << "after an election timeout";
+
+  cluster.run(Duration::seconds(2));
+  leader.post(SnapshotFailed{Status::resource_exhausted("the disk is full")});
+  cluster.run(Duration::millis(1900));
+  EXPECT_EQ(leader.snapshots_wanted, 2u) << "a long attempt is followed by a long pause";
+  cluster.run(Duration::millis(300));
+  EXPECT_EQ(leader.snapshots_wanted, 3u);
 }
 
 /// An election because of it would only give the same work to another one.

@@ -3,6 +3,7 @@
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/clients/clients.h"
 #include "tests/sim/node/clients/lease_client.h"
+#include "tests/sim/node/cluster_time.h"
 #include "tests/sim/node/disk_faults.h"
 #include "tests/sim/node/history.h"
 #include "tests/sim/node/member_changes.h"
@@ -52,11 +53,24 @@ class Cluster {
     nemesis_.run();
     trace_.say(NodeId(), "heals");
     nemesis_.heal();
+    const Instant healed = scheduler_.now();
     run_for(Duration::seconds(3));
+    check_catching_up(healed);
     world_.until("all members vote", Duration::seconds(60), [&] { return members_.is_complete(); });
     clients_.finish();
     compare_members();
     clients_.check_end();
+  }
+
+  void check_catching_up(Instant healed) {
+    const SimNode* const leading = leader();
+    if (leading == nullptr) return;
+    const raft::SnapshotMeta& newest = leading->machine().applied();
+    for (const auto& node : nodes_) {
+      if (!node->is_up() || raft::find_in(newest.membership.voters, node->id()) == nullptr) continue;
+      NODE_REQUIRE(healed <= node->received_at() || newest.index <= node->machine().applied().index, property::kCatchUp, "node", node->id(),
+                   "has got nothing since", node->received_at());
+    }
   }
 
   void compare_members() {
@@ -103,13 +117,14 @@ class Cluster {
   ClientPort port_{world_};
   History history_{world_};
   LeaseBookkeeping bookkeeping_{world_};
+  ClusterTime cluster_time_{world_};
   DiskFaults disk_faults_{world_};
   MemberChanges members_{world_};
   Nemesis nemesis_{world_};
   Clients clients_{world_};
   std::vector<std::unique_ptr<SimNode>> nodes_;
   const bool wired_ = (world_.network = &network_, world_.port = &port_, world_.history = &history_, world_.leases = &bookkeeping_,
-                       world_.disk_faults = &disk_faults_, world_.members = &members_, world_.nodes = &nodes_, true);
+                       world_.cluster_time = &cluster_time_, world_.disk_faults = &disk_faults_, world_.members = &members_, world_.nodes = &nodes_, true);
 };
 
 }  // namespace

@@ -17,7 +17,7 @@ namespace rallypoint::node_sim {
 enum class DiskWork : uint8_t { kWrite, kReceiveSnapshot, kMakeOrLoadSnapshot, kRecovery };
 
 struct DiskFault {
-  enum class Kind : uint8_t { kPowerLoss, kKill, kFailedOperation, kFailedSync, kFailedEngine };
+  enum class Kind : uint8_t { kPowerLoss, kKill, kFailedOperation, kFailedSync, kFailedEngine, kNoSpace };
   Kind kind = Kind::kPowerLoss;
   DiskWork during = DiskWork::kWrite;
   uint64_t operation = 1;  ///< counted from the beginning of that work; syncs and engines fail at once
@@ -63,6 +63,7 @@ class Disk {
       case DiskFault::Kind::kPowerLoss:
       case DiskFault::Kind::kKill: return halt(fault.operation, fault.kind == DiskFault::Kind::kPowerLoss);
       case DiskFault::Kind::kFailedOperation: return files_.fail_operation(fault.operation, Status::data_loss(kOperationError));
+      case DiskFault::Kind::kNoSpace: return files_.fail_operation(fault.operation, Status::resource_exhausted(kFullError));
       case DiskFault::Kind::kFailedSync: return files_.fail_syncs(Status::data_loss(kSyncError));
       case DiskFault::Kind::kFailedEngine: return fail_engines(Status::data_loss(kEngineError));
     }

@@ -1,6 +1,7 @@
 #include "tests/sim/node/nemesis.h"
 
 #include "tests/sim/node/client_port.h"
+#include "tests/sim/node/clients/lease_client.h"
 #include "tests/sim/node/disk_faults.h"
 #include "tests/sim/node/history.h"
 #include "tests/sim/node/member_changes.h"
@@ -100,6 +101,7 @@ void Nemesis::later() {
 }
 
 void Nemesis::act() {
+  if (world_.profile.lagging_leaders) return let_lagging_member_lead();
   if (world_.profile.only_leaders) return replace_leader();
   if (world_.profile.old_leases) return trouble_leases();
   SimNode& node = anybody();
@@ -271,6 +273,35 @@ void Nemesis::restart(SimNode& node) {
 void Nemesis::replace_leader() {
   if (world_.random.chance(1, 2)) return move_leader(world_.random.below(world_.size()));
   if (SimNode* const leading = leader()) restart(*leading);
+}
+
+/// Members restart or fall behind, and lead as soon as they are back. Each of them loses some cluster time.
+void Nemesis::let_lagging_member_lead() {
+  SimNode* const leading = leader();
+  if (leading == nullptr) return;
+  if (world_.random.chance(1, 4)) {
+    world_.leases->time_is_lost();
+    for (const auto& node : *world_.nodes) restart(*node);
+    return;
+  }
+  SimNode& next = world_.node((leading->index() + world_.random.between(1, world_.size() - 1)) % world_.size());
+  if (!next.is_up()) return;
+  const Duration away = world_.between(Duration::millis(100), Duration::millis(1200));
+  if (world_.random.chance(1, 2)) {
+    world_.counters.add("crashes");
+    next.kill(false);
+    next.start_after(away);
+  } else {
+    for (size_t other = 0; other < world_.size(); ++other) world_.network->cut(other, next.index());
+    move_leader(world_.random.below(world_.size()));
+  }
+  const bool lacks_space = world_.random.chance(1, 3);
+  world_.scheduler.after(away, [this, &next, lacks_space] {
+    if (world_.calm) return;
+    world_.network->mend();
+    if (!lacks_space) return move_leader(next.index());
+    if (SimNode* const sender = leader()) sender->disk().plan({DiskFault::Kind::kNoSpace, DiskWork::kMakeOrLoadSnapshot});
+  });
 }
 
 void Nemesis::heal() {

@@ -30,6 +30,7 @@ class Nemesis {
   void slow();
   void move_leader(size_t to);
   void replace_leader();
+  void let_lagging_member_lead();
   void restart(SimNode& node);
   void trouble_leases();
   [[nodiscard]] SimNode* leader() const;  ///< null = none

@@ -3,6 +3,7 @@
 #include "server/coordination/cluster_info.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/clients/lease_client.h"
+#include "tests/sim/node/cluster_time.h"
 #include "tests/sim/node/disk_faults.h"
 #include "tests/sim/node/history.h"
 #include "tests/sim/node/member_changes.h"
@@ -184,7 +185,11 @@ server::Snapshotter::Callbacks SimNode::snapshotter_callbacks() {
 }
 
 bool SimNode::write(std::vector<raft::Write>&& writes, bool may_wait) {
-  for (const raft::Write& write : writes) durable_log_.submitted(write);
+  for (const raft::Write& write : writes) {
+    durable_log_.submitted(write);
+    world_.cluster_time->written(write);
+    if (!write.entries.empty() || write.chunk) received_at_ = world_.now();
+  }
   if (may_wait && disk_stalled_until_ <= world_.now() && world_.random.chance(1, 2) && process_->log->write_now(writes)) {
     durable_log_.persisted(writes.back().number);
     return true;
@@ -385,6 +390,7 @@ void SimNode::after_turn() {
   const uint64_t digest = machine().running_digest();
   world_.history->applied(index_, machine(), digest);
   world_.leases->applied(index_, machine());
+  world_.cluster_time->applied(machine());
   world_.trace.mix(index_, applied.value(), digest, world_.now().us);
 }
 

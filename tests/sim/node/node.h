@@ -50,6 +50,8 @@ class SimNode {
   [[nodiscard]] bool is_up() const { return process_ != nullptr; }
   [[nodiscard]] bool is_frozen() const { return frozen_; }
   [[nodiscard]] Instant thawed_at() const { return thawed_at_; }
+  /// When it last got entries or a part of a snapshot.
+  [[nodiscard]] Instant received_at() const { return received_at_; }
   [[nodiscard]] uint64_t life() const { return life_; }
   [[nodiscard]] server::ReplySink& sink() const;
   [[nodiscard]] const server::StateMachine& machine() const;
@@ -122,6 +124,7 @@ class SimNode {
   bool turn_due_ = false, log_due_ = false, snapshotter_due_ = false;
   Instant timer_at_;  ///< local
   Instant disk_stalled_until_;
+  Instant received_at_;
   Index seen_index_;
 };
 

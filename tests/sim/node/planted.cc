@@ -32,6 +32,10 @@ bool may_show_active_bug(uint64_t seed) {
     case ServerBug::kCheckpointsComeLate:
     case ServerBug::kQuestionIdsRepeat:
       return profile.old_leases;
+    case ServerBug::kSnapshotKeepsClock:
+    case ServerBug::kOldMarkCounts:
+    case ServerBug::kSnapshotRetriedLate:
+      return profile.lagging_leaders;
     case ServerBug::kExpiryOfAnyTerm:
       return !profile.is_newest_version();
     case ServerBug::kHeldCallsSkipSnapshot:

@@ -58,6 +58,14 @@ Profile Profile::draw(Random& random) {
     p.only_leaders = true;
     p.pause_min = Duration::millis(500);
     p.pause_max = Duration::millis(2000);
+    p.lagging_leaders = random.chance(1, 2);
+    if (p.lagging_leaders) {
+      p.pause_min = Duration::millis(200);
+      p.pause_max = Duration::millis(1000);
+      p.election_ticks = 40;
+      p.compact_entries = 10;
+      p.keep_entries = 2;
+    }
   } else if (random.chance(1, 8)) {
     p.old_leases = true;
     p.upgraded_at = {INT64_MAX};

@@ -22,6 +22,7 @@ class SimNode;
 class ClientPort;
 class History;
 class LeaseBookkeeping;
+class ClusterTime;
 
 struct World {
   const Profile& profile;
@@ -35,6 +36,7 @@ struct World {
   ClientPort* port = nullptr;
   History* history = nullptr;
   LeaseBookkeeping* leases = nullptr;
+  ClusterTime* cluster_time = nullptr;
   std::vector<std::unique_ptr<SimNode>>* nodes = nullptr;  ///< the machines
   bool calm = false;      ///< no more trouble
   bool stopping = false;  ///< clients begin nothing new
@@ -72,6 +74,7 @@ inline constexpr const char* kBookmark = "watch: a progress note vouches for all
 inline constexpr const char* kCompacted = "watch: canceled only when its history is gone";
 inline constexpr const char* kWatchLive = "watch: everything arrives in the end";
 inline constexpr const char* kLeaseEarly = "a lease lives as long as was promised";
+inline constexpr const char* kClusterTime = "the cluster time runs no faster than real time";
 inline constexpr const char* kLeaseEnds = "a lease that nobody renews ends";
 inline constexpr const char* kLeaseKeys = "keys go with their lease";
 inline constexpr const char* kDigest = "replicas are equal at equal index";
@@ -92,6 +95,7 @@ inline constexpr const char* kReleased = "members release what a client leaves b
 inline constexpr const char* kPermissions = "calls follow the permissions of their time";
 inline constexpr const char* kAnswers = "every call has one answer";
 inline constexpr const char* kStops = "a node stops only for a fault of its disk";
+inline constexpr const char* kCatchUp = "members begin to catch up soon after healing";
 inline constexpr const char* kProgress = "progress after healing";
 }  // namespace property
 
