@@ -2,6 +2,7 @@
 
 import json
 import pathlib
+import shutil
 import subprocess
 import time
 from typing import Any
@@ -10,7 +11,7 @@ import jwt
 import pytest
 from auth_clients import BAD_PASSWORD, BAD_TOKEN, DENIED, NO_USER, Grpc, Http, basic, error_of
 from cluster import Node, free_ports, wait_for
-from tcpstore import Closed, TcpStoreClient
+from tcpstore import ADD, Closed, TcpStoreClient, number, text
 from v3 import V3Error, encode
 
 KEY = {"key": encode("/a/key")}
@@ -332,3 +333,28 @@ def test_the_audit_log_counts_lines_that_it_could_not_write(make_cluster: Any, t
     folder.mkdir()
     node.terminate()
     assert json.loads((folder / "audit").read_text().split()[0])["lost"] >= 1
+
+
+def test_a_wiped_member_treats_no_user_as_anonymous(make_cluster: Any) -> None:
+    cluster = make_cluster(3, "--bcrypt-cost=4", tls=True, start=False)
+    cluster.certificates.add_client("root")
+    tls = cluster.certificates.context("root")
+    wiped, *others = cluster.nodes
+    store_port = free_ports(1)[0]
+    wiped.more_arguments = [f"--listen-tcpstore-urls=job=tls://127.0.0.1:{store_port}"]
+    Http(cluster.start().leader().client_port, tls=tls).enable_auth()
+    wiped.kill()
+    shutil.rmtree(wiped.data_dir)
+    for node in others:
+        node.pause()
+    wiped.log_path.unlink()
+    wiped.start().wait_logged("ready to serve client requests")
+
+    store = TcpStoreClient(store_port, tls=tls)
+    store.send(ADD, text("counter"), number(1))
+    with pytest.raises(V3Error) as error:
+        Grpc(wiped.client_port, tls=tls).call("Auth/Authenticate", {"name": "root", "password": "root-password"})
+    assert error.value.code == UNAVAILABLE, error.value
+    for node in others:
+        node.resume()
+    assert store.read_number() == 1
