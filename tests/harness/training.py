@@ -109,7 +109,8 @@ class Training:
         return [world for _, world, _ in self.starts()]
 
     def weights(self):
-        found = sorted((int(attempt), text) for attempt, text in re.findall(r"attempt (\d+): weights (.*)$", self.output(), re.M))
+        # torchrun may put its prefix "[default0]:" before a newline that it reads separately.
+        found = sorted((int(attempt), text) for attempt, text in re.findall(r"attempt (\d+): weights ([^[\n]*)", self.output()))
         return [[float(weight) for weight in text.split()] for _, text in found]
 
     def output(self):
