@@ -136,7 +136,7 @@ class NodeLoop {
 
   Mailbox<NodeEvent> mailbox_;
   std::deque<NodeEvent> events_;  ///< taken from the mailbox, not yet handled
-  /// Taken in a yield. They wait for the next turn, because a lease must not count from before its request.
+  /// Events that arrive in a yield wait for the next turn, so that no TTL starts before its request.
   std::deque<NodeEvent> next_events_;
   raft::Output deferred_output_;               ///< what on_yield() took from the core and could not handle
   std::vector<raft::Message> commit_notices_;  ///< heartbeats that only announce a new commit index

@@ -52,7 +52,7 @@ void Proposer::on_forwarded(NodeId from, const Bytes& payload) {
 
 void Proposer::propose() {
   if (!replica_.has_leader()) return;
-  // A yield has let the term change. The clock of the old term must stamp nothing in the new one.
+  // The term may have changed in a yield. The clock of the old term must not stamp new entries.
   if (replica_.core.soft_state().term != replica_.soft.term) return;
   register_if_due();
   std::vector<Bytes> commands = requests_.take_proposals(replica_.now);

@@ -1,7 +1,7 @@
-// SnapshotRetry: when a leader tries again to make a snapshot that a follower needs. If the followers of a
-// majority need it, no write commits in the meantime.
+// SnapshotRetry: when a leader tries again to make a snapshot that a follower needs. No write commits
+// while a majority of the members waits for it.
 //
-// Pure: the owner hands the monotonic time in.
+// The caller passes the monotonic time.
 #pragma once
 
 #include <optional>

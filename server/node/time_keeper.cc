@@ -109,7 +109,7 @@ void TimeKeeper::observe_log(const Replica& replica) {
   if (RALLY_SERVER_BUG(kUnappliedStampsIgnored) && entry != nullptr && replica.applied() < entry->index)
     return;
   if (RALLY_SERVER_BUG(kSnapshotKeepsClock) && entry == nullptr) return;
-  // Without a command, the last stamp is in a snapshot. A state that has not loaded it yet is only older.
+  // Without a command, the last stamp is in a snapshot. The state's time is never later than that stamp.
   const Instant stamp = entry != nullptr ? stamp_of(entry->payload) : Instant();
   clock_.logged({std::max(stamp, replica.machine->cluster_time()), replica.time.monotonic()});
 }

@@ -15,7 +15,7 @@ class LeaseCluster : public TestNodes {
  public:
   using TestNodes::TestNodes;
 
-  /// Of the newest answer to the call; -1 = none.
+  /// Returns the TTL in the newest answer to the call, or -1 if there is none.
   template <class Response>
   static int64_t ttl_of(TestNode& node, uint64_t token) {
     const auto it = node.answers.by_token.find(token);
@@ -35,7 +35,7 @@ class LeaseCluster : public TestNodes {
     EXPECT_EQ(ttl_of<etcdserverpb::LeaseGrantResponse>(node, token), ttl_s);
   }
   static uint64_t renew(TestNode& node, int64_t lease) { return node.ask(V3KeepAlive{{}, lease}); }
-  /// The lease's full time, 0 = it is gone, -1 = no answer in time.
+  /// Renews the lease. Returns its TTL, 0 if it is gone, or -1 if no answer came in time.
   int64_t renewed(TestNode& node, int64_t lease, Duration time = Duration::millis(500)) {
     const uint64_t token = renew(node, lease);
     for (const Instant until = clock.now + time; !node.answered(token) && clock.now < until;) step();
@@ -49,7 +49,7 @@ class LeaseCluster : public TestNodes {
       return std::holds_alternative<v2::EventPtr>(machine.tree().read({path, false, false}, {}));
     });
   }
-  /// As the newest state says that there was; a member that has just started is behind it.
+  /// Asks only members with the newest state, because one that has just started is behind.
   bool has(const std::function<bool(const StateMachine&)>& there) {
     for (const auto& node : nodes) {
       if (node->stopped || node->loop->machine().applied().index < newest_) continue;
@@ -58,8 +58,8 @@ class LeaseCluster : public TestNodes {
     }
     return true;
   }
-  /// Both end within their time, two election timeouts and two seconds, whatever `trouble` does every
-  /// `period`.
+  /// Expects a lease and a v2 key to end within their TTL, two election timeouts and two seconds. It calls
+  /// `trouble` once in each `period`.
   void expect_end(int64_t ttl_s, Duration period, const std::function<void()>& trouble) {
     ASSERT_TRUE(settle());
     run(Duration::millis(100));

@@ -1,5 +1,5 @@
 // ClusterTime: checks that the cluster time never runs faster than the fastest clock of a member. Clients
-// notice a jump only if a lease is close to its end at that moment. This notices every jump.
+// notice a jump only if a lease is close to its end at that moment. This check needs no lease.
 #pragma once
 
 #include <algorithm>
@@ -17,7 +17,7 @@ class ClusterTime {
  public:
   explicit ClusterTime(const World& world) : world_(world) {}
 
-  /// The leader is the first to write an entry, at the time that it has stamped it.
+  /// The leader is the first to write an entry, and does so in the turn that stamps it.
   void written(const raft::Write& write) {
     for (const raft::Entry& entry : write.entries)
       if (entry.kind == raft::EntryKind::kCommand && checked_ < entry.index)

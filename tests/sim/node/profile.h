@@ -48,7 +48,7 @@ struct Profile {
   bool disk_errors = false, outages = false, wall_jumps = false, member_changes = false;
   Duration restart_max = Duration::millis(500);  ///< after a member has stopped by itself
   bool only_leaders = false;       ///< every 0.5 to 2 s another one, and no other trouble
-  bool lagging_leaders = false;    ///< with only_leaders: more often, and the next one has just come back
+  bool lagging_leaders = false;    ///< Leaders change more often than with only_leaders, and the next one was away just before.
   bool old_leases = false;         ///< many leases by the rules of cluster version 1, and members that restart at once
   // clients
   size_t kv_clients = 4, watch_clients = 4, lease_clients = 2, agents = 4, adders = 1;
