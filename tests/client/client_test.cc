@@ -161,12 +161,19 @@ TEST_F(Clients, WithoutAMemberACallEndsAtItsDeadline) {
   member.shut(1);
   TestTime time;
   Client timeless(member.channel_options(), time);
-  auto answer = timeless.async_call(kPut, put_request("k", "v"), boost::asio::use_future);
+  const Duration timeout = ChannelOptions().call_timeout;
+  const Instant deadline = time.now() + timeout;
+  std::promise<Instant> end;
+  timeless.async_call(kPut, put_request("k", "v"), [&](const Result<pb::PutResponse>& answer) {
+    EXPECT_THAT(answer.status().code(), testing::AnyOf(Code::kDeadlineExceeded, Code::kUnavailable));
+    end.set_value(time.now());
+  });
   timeless.run([] {});  // by now it has begun
-  time.pass(Duration::micros(ChannelOptions().call_timeout.us - 1));
-  EXPECT_EQ(answer.wait_for(std::chrono::seconds(0)), std::future_status::timeout);
-  time.pass(Duration::micros(1));
-  EXPECT_THAT(answer.get().status().code(), testing::AnyOf(Code::kDeadlineExceeded, Code::kUnavailable));
+  // The pauses between dials move the time too, so the test cannot stop it just before the deadline.
+  time.pass(timeout);
+  const Duration late = end.get_future().get() - deadline;
+  EXPECT_GE(late.us, 0);
+  EXPECT_LT(late.us, Duration::seconds(1).us);
 }
 
 class MethodCalls : public LoopTest {};
