@@ -59,7 +59,7 @@ rally_tests(v2_test SOURCES v2/*_test.cc ${CMAKE_SOURCE_DIR}/server/api/v2_json.
   LINKS rally_v2)
 rally_tests(mvcc_test SOURCES mvcc/*_test.cc LINKS rally_mvcc rally_engine)
 rally_tests(lease_test SOURCES lease/*_test.cc LINKS rally_lease rally_engine)
-rally_tests(rendezvous_test SOURCES rendezvous/*_test.cc LINKS rally_rendezvous rally_engine)
+rally_tests(rendezvous_test SOURCES rendezvous/*_test.cc sim/seeds.cc LINKS rally_rendezvous rally_engine)
 rally_tests(tcpstore_test SOURCES tcpstore/*_test.cc LINKS rally_rendezvous)
 rally_tests(watch_test SOURCES watch/*_test.cc LINKS rally_watch rally_engine)
 rally_tests(state_test SOURCES state/*_test.cc LINKS rally_server)
@@ -76,6 +76,8 @@ endif()
 rally_tests(transport_test SOURCES server/transport_*_test.cc LINKS rally_server)
 
 rally_tests(client_test SOURCES client/*_test.cc client/support/*.cc LINKS rally_client test_server)
+# The longest programs start first, so that no core waits for one of them at the end.
+set_tests_properties(client_test server_test rendezvous_test PROPERTIES COST 100)
 rally_tests(cli_test SOURCES client/cli/*_test.cc LINKS rally_cli)
 # An agent of its own, for the process tests.
 add_executable(test_agent client/agent.cc)

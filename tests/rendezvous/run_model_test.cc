@@ -9,6 +9,7 @@
 #include "raft/base/random.h"
 #include "rendezvous/run_book.h"
 #include "tests/rendezvous/run_replicas.h"
+#include "tests/sim/seeds.h"
 
 namespace rallypoint::rendezvous {
 namespace {
@@ -477,7 +478,7 @@ class World {
 TEST(RunModel, WhateverAgentsDoReplicasAgreeAndEveryWaitEndsOrIsExplained) {
   const char* one = std::getenv("RALLY_SEED");
   const uint64_t first = one != nullptr ? std::strtoull(one, nullptr, 10) : 1;
-  const uint64_t last = one != nullptr ? first : 400;
+  const uint64_t last = one != nullptr ? first : sim::parse_seeds("1:400").value().count;
   Coverage coverage;
   for (uint64_t seed = first; seed <= last && !::testing::Test::HasFailure(); ++seed) {
     SCOPED_TRACE("RALLY_SEED=" + std::to_string(seed));

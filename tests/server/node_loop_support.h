@@ -111,7 +111,7 @@ class TestNode {
     for (; !writes_under_way.empty() && writes_under_way.front().number <= persisted; writes_under_way.pop_front()) {
       const raft::Write& write = writes_under_way.front();
       if (write.hard_state) log.hard_state = *write.hard_state;
-      if (!write.entries.empty()) std::erase_if(log.entries, [&](const raft::Entry& entry) { return entry.index >= write.entries.front().index; });
+      while (!write.entries.empty() && !log.entries.empty() && log.entries.back().index >= write.entries.front().index) log.entries.pop_back();
       log.entries.insert(log.entries.end(), write.entries.begin(), write.entries.end());
       if (!write.compact_to) continue;
       log.snapshot = *write.compact_to;

@@ -1,4 +1,4 @@
-// Which seeds a simulation runs, for both of them.
+// Which seeds a simulation or a long model test runs.
 #pragma once
 
 #include <cstdint>
