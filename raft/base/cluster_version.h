@@ -22,9 +22,10 @@ enum class ClusterVersion : uint32_t {
   k2 = 2,  ///< lease renewals in the log, answers kept per client, digests without texts
   k3 = 3,  ///< rules for runs, jobs and worker stores that keep healthy jobs running
   k4 = 4,  ///< users, roles and permissions
+  k5 = 5,  ///< limits on what is kept of finished runs, jobs and worker stores
 };
 
-inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k4;
+inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k5;
 /// Of any release: members name sets of versions by bits.
 inline constexpr uint32_t kClusterVersionsMax = 31;
 

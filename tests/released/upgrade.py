@@ -170,8 +170,8 @@ def main() -> None:
 
         stage("three members of the old release")
         upgrade.replace(new, upgrade.compare_states)
-        upgrade.wait_for_version(4)
-        stage("all members are of the new release, cluster version 4")
+        upgrade.wait_for_version(5)
+        stage("all members are of the new release, cluster version 5")
         upgrade.compare_states()
         upgrade.refuse_old_member()
         stage("a member of the old release was refused")
