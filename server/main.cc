@@ -111,15 +111,18 @@ int main(int argc, char** argv) {
   storage::PosixFileSystem file_system;
   auto bootstrapped = bootstrap(options, file_system, real_join_tools(*tls));
   if (!bootstrapped.is_ok()) return fail(bootstrapped.status());
+  const unsigned threads = planned_threads(options);
+  std::optional<SharedLoop> shared;
+  if (SharedLoop::pays_off(threads)) shared.emplace();
   log_info("starting", {{"member", bootstrapped->identity.member.value()},
                         {"cluster", bootstrapped->identity.cluster_id},
                         {"data_dir", options.data_dir},
                         {"fresh", bootstrapped->fresh},
                         {"applied", bootstrapped->restored.applied.value()},
                         {"version", kRallypointVersion},
+                        {"threads", threads},
+                        {"loops", shared ? "shared" : "separate"},
                         {"cores", usable_cores()}});
-  std::optional<SharedLoop> shared;
-  if (options.net_threads == 0 && SharedLoop::pays_off()) shared.emplace();
   Node node(options, file_system, std::move(*bootstrapped), shared ? &*shared : nullptr, *tls);
   if (Status status = node.listen(); !status.is_ok()) return fail(status);
   HttpServer http(options, node, shared ? &shared->executor() : nullptr);

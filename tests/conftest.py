@@ -1,9 +1,13 @@
 """Fixtures of all tests that drive real processes, and how a process that crashed fails its test. RALLYPOINT_BINARY chooses the
 binary; Debian's etcd works too, as a check of the tests."""
+import subprocess
+
 import processes
 import pytest
-from cluster import Cluster, find_binary, is_etcd
-from load import DataError
+import thread_modes
+from cluster import Cluster, WaitTimeout, find_binary, is_etcd
+
+DEADLINE_EXCEEDED = 4
 
 
 @pytest.fixture(scope="session")
@@ -47,8 +51,18 @@ def cluster(make_cluster):
     return make_cluster(3)
 
 
-def pytest_configure():
+def pytest_configure(config):
     processes.watch_all()
+    config.pluginmanager.register(thread_modes)
+
+
+def is_timeout(error):
+    """Only the error itself counts, not its cause: a test may conclude from a timeout that a server runs which should have refused to."""
+    if hasattr(error, "code") and (error.code == DEADLINE_EXCEEDED or "request timed out" in str(error)):
+        return True  # a server's answer
+    if isinstance(error, pytest.fail.Exception):
+        return str(error).startswith("Timeout >")  # of pytest-timeout
+    return isinstance(error, (WaitTimeout, TimeoutError, subprocess.TimeoutExpired))
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -57,7 +71,7 @@ def pytest_runtest_makereport(item, call):
     report = (yield).get_result()
     if call.when == "call":
         item.call_report = report
-    report.final = call.excinfo is not None and call.excinfo.errisinstance(DataError)
+    report.final = call.excinfo is None or not is_timeout(call.excinfo.value)
     if ends := processes.take_unexpected_ends():
         text = "\n\n".join(ends)
         report.final = True

@@ -12,6 +12,7 @@
 #include "server/config/config_file.h"
 #include "server/config/options_table.h"
 #include "server/config/security_options.h"
+#include "server/system/cores.h"
 
 namespace rallypoint::server {
 namespace {
@@ -274,6 +275,7 @@ void take_timing_and_limits(const OptionValues& values, Options& options, Option
   take_millis(values, "experimental-watch-progress-notify-interval", 100, options.watch_progress_notify_ms, mistake);
   take_millis(values, "watch-progress-notify-interval", 100, options.watch_progress_notify_ms, mistake);
   if (options.watch_progress_notify_ms == 0) options.watch_progress_notify_ms = Options().watch_progress_notify_ms;
+  take_number(values, "threads", 1, 8192, options.threads, mistake);
   take_number(values, "max-client-connections", 1, 1'000'000, options.max_client_connections, mistake);
   if (signed_value(values, "max-concurrent-streams") != 0) take_number(values, "max-concurrent-streams", 1, UINT32_MAX, options.max_concurrent_streams, mistake);
   take_millis(values, "grpc-keepalive-interval", 1, options.grpc_keepalive_interval_ms, mistake);
@@ -431,6 +433,10 @@ std::vector<std::string> process_environment() {
 
 ParsedOptions parse_options(int argc, char** argv) {
   return parse_options(std::vector<std::string>(argv + std::min(argc, 1), argv + argc), process_environment());
+}
+
+unsigned planned_threads(const Options& options) {
+  return options.threads != 0 ? static_cast<unsigned>(options.threads) : usable_cores();
 }
 
 Status end_with_parent() {

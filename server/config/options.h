@@ -91,7 +91,8 @@ struct Options {
   uint64_t grpc_keepalive_timeout_ms = 20'000;      ///< for its answer
   AutoCompaction auto_compaction;
   uint64_t max_client_connections = 20000;   ///< per node; more are refused with a clear answer
-  uint32_t net_threads = 0;                  ///< 0 = derive from the cores
+  uint64_t threads = 0;                      ///< 0 = the usable cores; read it with planned_threads()
+  uint32_t net_threads = 0;                  ///< set only by tests; 0 = derive from planned_threads()
   std::string log_level = "info";            ///< debug, info, warn, error
   std::vector<std::string> log_outputs = {"stderr"};  ///< stderr, stdout or file paths
   bool exit_with_parent = false;             ///< RALLYPOINT_EXIT_WITH_PARENT=1: end when the parent process ends
@@ -128,6 +129,9 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
 std::vector<std::string> process_environment();
 /// Parses main's arguments and ::environ.
 ParsedOptions parse_options(int argc, char** argv);
+
+/// Returns --threads, or the usable cores if it is not set.
+unsigned planned_threads(const Options& options);
 
 /// Asks the kernel to send SIGTERM when the parent ends, and fails if it has ended already. Call first in main.
 Status end_with_parent();

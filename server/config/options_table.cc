@@ -124,6 +124,10 @@ constexpr OptionRow kSupportedOptions[] = {
     {"max-txn-ops", "N", kLimitsGroup, "The most operations in each list of a transaction. [128]"},
     {"watch-progress-notify-interval", "TIME", kLimitsGroup,
      "The time between progress notifications of an idle watch, such as 5s. [10m]"},
+    {"threads", "N", kLimitsGroup,
+     "The number of threads that may be busy at once. With 1 or 2, one thread serves clients, peers and "
+     "Raft. With more, peers and Raft each get a thread, and clients get N - 1, at most 8. Disk writes and "
+     "other slow work always have further threads. [the cores that the CPU affinity and quota allow]"},
     {"max-client-connections", "N", kLimitsGroup,
      "The most open client connections. Further ones are refused. [20000]"},
     {"max-concurrent-streams", "N", kLimitsGroup,

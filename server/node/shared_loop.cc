@@ -6,7 +6,6 @@
 #include <chrono>
 
 #include "server/node/node_loop.h"
-#include "server/system/cores.h"
 
 namespace rallypoint::server {
 namespace {
@@ -36,8 +35,8 @@ SharedLoop::~SharedLoop() {
   join();
 }
 
-bool SharedLoop::pays_off() {
-  return usable_cores() <= kFewCores;
+bool SharedLoop::pays_off(unsigned threads) {
+  return threads <= kFewCores;
 }
 
 void SharedLoop::start(NodeLoop& node) {

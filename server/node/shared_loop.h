@@ -24,8 +24,8 @@ class SharedLoop {
   SharedLoop(const SharedLoop&) = delete;
   ~SharedLoop();
 
-  /// True if this process has so few cores that one thread is faster than three.
-  static bool pays_off();
+  /// True if so few threads may be busy at once (--threads) that one thread is faster than three.
+  static bool pays_off(unsigned threads);
 
   /// For the transport and the net loop. They close their sockets after join().
   LoopExecutor& executor() { return executor_; }

@@ -18,7 +18,6 @@
 #include "server/rpc/http1_session.h"
 #include "server/rpc/listener.h"
 #include "server/rpc/net_loop.h"
-#include "server/system/cores.h"
 #include "server/tls/handshaker.h"
 
 namespace rallypoint::server {
@@ -62,7 +61,7 @@ struct HttpServer::Parts {
   Status setup;                // of fill_tables(); listen() reports it
   std::list<Service> services;
   MemberTls tls;
-  Handshaker handshaker{{.threads = std::min(usable_cores(), 8U)}};  // of loops[0]'s thread
+  Handshaker handshaker{{.threads = std::min(planned_threads(options), 8U)}};  // of loops[0]'s thread
   std::vector<std::thread> threads;
   size_t next_loop = 0;  // of loops[0]'s thread, like the next
   LogInterval refusal_log;
@@ -180,8 +179,7 @@ HttpServer::HttpServer(const Options& options, Backend& backend, LoopExecutor* s
 HttpServer::HttpServer(const Options& options, Backend& backend, const HttpLimits& limits, LoopExecutor* shared)
     : parts_(new Parts{options, backend, limits, shared}) {
   parts_->setup = parts_->fill_tables();
-  const unsigned cores = usable_cores();
-  const unsigned threads = shared != nullptr ? 1 : options.net_threads != 0 ? options.net_threads : std::clamp(cores - 1, 1u, 8u);
+  const unsigned threads = shared != nullptr ? 1 : options.net_threads != 0 ? options.net_threads : std::clamp(planned_threads(options) - 1, 1u, 8u);
   for (unsigned i = 0; i < threads; ++i)
     parts_->loops.push_back(std::make_unique<NetLoop>(backend, parts_->router, parts_->rpcs, limits, parts_->counters, shared));
 }

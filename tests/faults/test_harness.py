@@ -1,4 +1,4 @@
-"""run_tests.py notices what happens to processes, and excuses by a second run only what time explains."""
+"""run_tests.py notices what happens to processes, and excuses by a second run only a timeout."""
 
 import os
 import re
@@ -14,7 +14,10 @@ FAILED = {  # test -> what its line says
     "test_a_sanitizer_reports_in_a_grandchild": "a sanitizer's report: ==1==ERROR: AddressSanitizer: planted",
     "test_its_own_process_crashes": "crashed",
     "test_data_is_lost": "a planted loss",
-    "test_it_fails_always": "planted: fails always",
+    "test_an_assertion_fails": "planted: a wrong answer",
+    "test_a_connection_is_refused": "planted: refused",
+    "test_a_timeout_shows_a_fault": "it runs instead of refusing",
+    "test_it_times_out_always": "planted: always",
 }
 
 
@@ -26,7 +29,7 @@ def output(tmp_path_factory):
     ended = subprocess.run(
         command,
         cwd=REPOSITORY,
-        env={**os.environ, "RALLYPOINT_PLANTED": str(folder)},
+        env={**os.environ, "RALLYPOINT_PLANTED": str(folder), "RALLYPOINT_THREADS": ""},
         capture_output=True,
         text=True,
         check=False,
@@ -41,17 +44,22 @@ def listed(output, word):
     return dict(re.findall(rf"^{word} +tests/harness/planted\.py::(\w+): (.*)$", output, re.MULTILINE))
 
 
-def test_crashes_and_lost_data_fail_a_run_though_a_second_one_would_pass(output):
+def test_other_failures_than_timeouts_fail_a_run_though_a_second_one_would_pass(output):
     failed = listed(output, "failed")
     assert set(failed) == set(FAILED)
     for name, words in FAILED.items():
         assert words in failed[name], failed[name]
 
 
-def test_what_time_explains_may_pass_the_second_time(output):
-    assert listed(output, "flaky") == {"test_time_was_short": "AssertionError: planted: not in time"}
+def test_a_failure_names_its_thread_mode_and_both_modes_occur(output):
+    modes = re.findall(r"\(RALLYPOINT_THREADS=(\d)\)", "".join(listed(output, "failed").values()))
+    assert set(modes) == {"1", "4"}
+
+
+def test_a_timeout_may_pass_the_second_time(output):
+    assert set(listed(output, "flaky")) == {"test_time_was_short", "test_a_program_was_slow"}
     assert listed(output, "skipped") == {"test_it_is_skipped": "planted: not here"}
-    assert output.splitlines()[-1] == f"3 passed, {len(FAILED)} failed, 1 skipped, 1 flaky"
+    assert output.splitlines()[-1] == f"4 passed, {len(FAILED)} failed, 1 skipped, 2 flaky"
 
 
 def test_the_end_of_a_crashed_process_log_is_shown(output):

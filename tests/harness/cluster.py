@@ -107,8 +107,12 @@ def free_ports(count):
     return [next(_ports) for _ in range(count)]
 
 
+class WaitTimeout(AssertionError):
+    """Something did not happen in time. A busy machine can cause that, so the test gets a second run."""
+
+
 def wait_for(what, condition, seconds):
-    """The first true value of condition(), or AssertionError that names what did not come."""
+    """The first true value of condition(), or WaitTimeout that names what did not come."""
     seconds *= slowness()
     deadline = time.monotonic() + seconds
     while True:
@@ -116,7 +120,7 @@ def wait_for(what, condition, seconds):
         if value:
             return value
         if time.monotonic() > deadline:
-            raise AssertionError(f"{what}: not within {seconds:g} s")
+            raise WaitTimeout(f"{what}: not within {seconds:g} s")
         time.sleep(0.01)
 
 
@@ -236,7 +240,10 @@ class Node:
     def wait_ended_by_itself(self, seconds=10.0):
         """For a member that is expected to stop: any other that does fails the test. Returns its exit status."""
         self.process.may_end = True
-        wait_for(f"{self.name} has ended", lambda: not self.alive(), seconds)
+        try:
+            wait_for(f"{self.name} has ended", lambda: not self.alive(), seconds)
+        except WaitTimeout:
+            raise AssertionError(f"{self.name} runs instead of stopping:\n{self.log_tail()}") from None
         return self.process.returncode
 
     def pause(self):

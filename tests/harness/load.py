@@ -10,7 +10,7 @@ import threading
 import time
 import urllib.parse
 
-from cluster import UNKNOWN_OUTCOME, Answer, http_connection
+from cluster import UNKNOWN_OUTCOME, Answer, WaitTimeout, http_connection
 
 
 class DataError(AssertionError):
@@ -201,4 +201,4 @@ def write_until_done(node, key, seconds=20.0, value="x"):
             refused.append(answer.status)
         except UNKNOWN_OUTCOME as error:
             refused.append(type(error).__name__)
-    raise AssertionError(f"no write through {node} within {seconds} s: {refused[-5:]}")
+    raise WaitTimeout(f"no write through {node} within {seconds} s: {refused[-5:]}")

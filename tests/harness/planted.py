@@ -7,7 +7,8 @@ import subprocess
 import sys
 
 import pytest
-from load import DataError
+from cluster import wait_for
+from load import about_data
 
 
 def first_time(name):
@@ -59,15 +60,39 @@ def test_its_own_process_crashes():
 
 def test_data_is_lost():
     if first_time("data"):
-        raise DataError("a planted loss")
+        with about_data():
+            wait_for("a planted loss", lambda: False, 0)
+
+
+def test_an_assertion_fails():
+    assert not first_time("assertion"), "planted: a wrong answer"
+
+
+def test_a_connection_is_refused():
+    if first_time("refused"):
+        raise ConnectionRefusedError("planted: refused")
+
+
+def test_a_timeout_shows_a_fault():
+    if first_time("runs"):
+        try:
+            subprocess.run(["sleep", "60"], timeout=0, check=False)
+        except subprocess.TimeoutExpired as error:
+            raise AssertionError("planted: it runs instead of refusing") from error
 
 
 def test_time_was_short():
-    assert not first_time("time"), "planted: not in time"
+    if first_time("time"):
+        wait_for("planted", lambda: False, 0)
 
 
-def test_it_fails_always():
-    assert os.environ["RALLYPOINT_PLANTED"] == "nowhere", "planted: fails always"
+def test_a_program_was_slow():
+    if first_time("slow"):
+        subprocess.run(["sleep", "60"], timeout=0, check=False)
+
+
+def test_it_times_out_always():
+    wait_for("planted: always", lambda: False, 0)
 
 
 def test_it_is_skipped():

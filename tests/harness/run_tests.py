@@ -1,18 +1,18 @@
 #!/usr/bin/python3
-"""Runs tests of real processes: several at a time, and each that failed once more, alone.
+"""Runs tests of real processes: several at a time, and each that timed out once more, alone.
 
     tests/harness/run_tests.py tests/faults tests/client/python     all but the tests that are marked `long`
     tests/harness/run_tests.py tests/faults/test_v3.py -k watch     what is not known here goes to pytest
     --long       the `long` ones too
     --jobs N     how many at a time; the default is for machines where most tests wait most of their time
 
-A test that passes the second time counts as passed, and is listed as flaky with its first error. There is no second run for a
-failure that time can't explain (lost data, a process that crashed, a sanitizer's report), nor if many tests fail. The output ends
+A test that passes the second time counts as passed, and is listed as flaky with its first error. Only a timeout earns a second
+run (`is_timeout` in tests/conftest.py), and only if no process crashed and few tests failed. The output ends
 with a line for each test that was skipped, was flaky or failed, and one with the numbers, in which `flaky` are some of `passed`:
 
     skipped tests/faults/test_x.py::test_name: the reason
-    flaky   tests/faults/test_x.py::test_name: the first line of its error
-    failed  tests/faults/test_x.py::test_name: the first line of its error
+    flaky   tests/faults/test_x.py::test_name: the first line of its error (RALLYPOINT_THREADS=1)
+    failed  tests/faults/test_x.py::test_name: the first line of its error (RALLYPOINT_THREADS=4)
     207 passed, 1 failed, 1 skipped, 1 flaky
 """
 
@@ -53,6 +53,8 @@ class Recorder:
             result.skipped = report.longrepr[2].removeprefix("Skipped: ")
         elif report.failed and not result.final:
             result.error = first_line(report)
+            if mode := getattr(report, "thread_mode", None):
+                result.error += f" ({mode})"
             result.final = getattr(
                 report, "final", True
             )  # a report without it tells that the test's own process crashed

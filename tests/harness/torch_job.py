@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 
-from cluster import REPOSITORY, find_c_library, wait_for
+from cluster import REPOSITORY, WaitTimeout, find_c_library, wait_for
 from processes import Process
 
 PYTHON = "/usr/bin/python3"  # Debian's, which has torch and etcd
@@ -87,7 +87,7 @@ class Job:
             try:
                 status = agent.wait(max(0.1, deadline - time.monotonic()))
             except subprocess.TimeoutExpired:
-                raise AssertionError(f"an agent did not end within {seconds:g} s\n{self.log_tail()}") from None
+                raise WaitTimeout(f"an agent did not end within {seconds:g} s\n{self.log_tail()}") from None
             if status != 0:
                 raise AssertionError(f"an agent exited with {status}\n{self.log_tail()}")
         wrong = self.events("wrong_sum") + self.events("wrong_weights")

@@ -12,7 +12,7 @@ import signal
 import subprocess
 import time
 
-from cluster import wait_for
+from cluster import WaitTimeout, wait_for
 from processes import Process
 from torch_job import PACKAGE, package_environment
 
@@ -124,7 +124,7 @@ class Training:
             try:
                 status = agent.wait(max(0.1, deadline - time.monotonic()))
             except subprocess.TimeoutExpired:
-                raise AssertionError(f"agent {name} did not end within {seconds:g} s\n{self.log_tail()}") from None
+                raise WaitTimeout(f"agent {name} did not end within {seconds:g} s\n{self.log_tail()}") from None
             assert status == 0, f"agent {name} exited with {status}\n{self.log_tail()}"
         weights = self.weights()
         assert weights, f"nobody printed weights\n{self.log_tail()}"

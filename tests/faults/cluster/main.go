@@ -48,8 +48,8 @@ func testServers(arguments []string) error {
 	if err := runner.SelfTest(); err != nil {
 		return err
 	}
-	fmt.Printf("All checkers have detected the errors in corrupted histories.\nSeed %d runs for %v. The logs are in %s.\n",
-		options.Cluster.Seed, options.Duration, options.output)
+	fmt.Printf("All checkers have detected the errors in corrupted histories.\nSeed %d runs for %v with --threads %d. The logs are in %s.\n",
+		options.Cluster.Seed, options.Duration, options.Cluster.Threads, options.output)
 	results := make([]history.Result, len(configs))
 	var group sync.WaitGroup
 	for index := range configs {

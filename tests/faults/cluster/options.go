@@ -7,6 +7,7 @@ import (
 	"os"
 	"path"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,6 +19,9 @@ const (
 	program    = "tests/faults/cluster/run"
 	minutesMax = 24 * 60
 )
+
+// threadsBySeed makes the loops of a member share one thread for even seeds, and separates them for odd ones.
+var threadsBySeed = [2]int{1, 4}
 
 type options struct {
 	runner.Config
@@ -35,6 +39,7 @@ func parseOptions(arguments []string) (parsed options, err error) {
 	workloads := flags.String("workload", "all", "a `list` of the same form")
 	flags.IntVar(&parsed.Cluster.Nodes, "nodes", 3, "the number of members: 3 or 5")
 	flags.Int64Var(&parsed.Cluster.Seed, "seed", 0, "chooses the faults and calls (default: a new one)")
+	threads := flags.String("threads", os.Getenv("RALLYPOINT_THREADS"), "the members' --threads `N` (default: 1 for even seeds, 4 for odd ones)")
 	flags.Float64Var(&parsed.Rate, "rate", 20, "calls per second of each workload")
 	flags.StringVar(&parsed.binary, "binary", os.Getenv("RALLYPOINT_BINARY"), "the `path` of the server under test")
 	flags.StringVar(&parsed.peer, "peer", "etcd", "the `path` of the server to compare with, or 'none'")
@@ -68,9 +73,15 @@ func parseOptions(arguments []string) (parsed options, err error) {
 	if !given["seed"] {
 		parsed.Cluster.Seed = time.Now().UnixMicro() % 1_000_000
 	}
+	if *threads == "" {
+		*threads = strconv.Itoa(threadsBySeed[parsed.Cluster.Seed&1])
+	}
+	if parsed.Cluster.Threads, err = strconv.Atoi(*threads); err != nil || parsed.Cluster.Threads < 1 {
+		return parsed, fmt.Errorf("--threads or RALLYPOINT_THREADS is %q; it must be a number above 0", *threads)
+	}
 	parsed.command = program
 	flags.VisitAll(func(option *flag.Flag) {
-		if option.Name == "seed" || option.Name == "binary" || given[option.Name] && option.Name != "output" {
+		if option.Name == "seed" || option.Name == "binary" || option.Name == "threads" || given[option.Name] && option.Name != "output" {
 			parsed.command += " --" + option.Name + "=" + quoteForShell(option.Value.String())
 		}
 	})

@@ -36,6 +36,7 @@ func TestErrorsNameTheWrongOption(t *testing.T) {
 		"--nodes 4":           "--nodes is 4",
 		"--minutes NaN":       "--minutes is NaN",
 		"--rate 0":            "--rate is 0",
+		"--threads 0":         "--threads or RALLYPOINT_THREADS is",
 		"--faults kil":        `unknown name "kil"`,
 		"--faults kill pause": `unexpected argument "pause"`,
 		"--workload=":         "--workload is empty",
@@ -46,9 +47,22 @@ func TestErrorsNameTheWrongOption(t *testing.T) {
 	}
 }
 
+func TestTheSeedChoosesTheThreadsUnlessTheyAreGiven(t *testing.T) {
+	for _, row := range []struct {
+		variable, line string
+		expected       int
+	}{{"", "--seed 2", 1}, {"", "--seed -3", 4}, {"8", "--seed 2", 8}, {"8", "--threads 2", 2}} {
+		t.Setenv("RALLYPOINT_THREADS", row.variable)
+		if parsed, err := parseOptions(strings.Fields(row.line)); err != nil || parsed.Cluster.Threads != row.expected {
+			t.Errorf("%v gives %d threads and the error %v", row, parsed.Cluster.Threads, err)
+		}
+	}
+}
+
 func TestRepeatCommandIsQuotedAndUsesANewDirectory(t *testing.T) {
+	t.Setenv("RALLYPOINT_THREADS", "")
 	parsed, err := parseOptions([]string{"--binary", "/it's here", "--faults", "disk-*", "--seed", "7", "--output", "old"})
-	if expected := program + ` --binary='/it'\''s here' --faults='disk-*' --seed=7`; err != nil || parsed.command != expected {
+	if expected := program + ` --binary='/it'\''s here' --faults='disk-*' --seed=7 --threads=4`; err != nil || parsed.command != expected {
 		t.Errorf("the command is %s, and the error is %v", parsed.command, err)
 	}
 }

@@ -36,6 +36,8 @@ type Config struct {
 	Secure bool
 	// ClockFaults lets Member.Clock affect the processes, which makes their timed waits slower.
 	ClockFaults bool
+	// Threads is Rallypoint's --threads. With 0, the server chooses.
+	Threads int
 	// Arguments are added to each member's command line.
 	Arguments []string
 	// Dir receives the logs, certificates and mount points.

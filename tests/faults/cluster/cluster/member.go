@@ -196,6 +196,10 @@ func (m *Member) start() {
 	started := &process{command: exec.Command(m.binary, m.arguments...), ended: make(chan struct{})}
 	started.command.Stdout, started.command.Stderr = output, output
 	started.command.Env = []string{} // Variables such as ETCD_NAME would change the server's options.
+	if m.cluster.Threads != 0 {
+		// etcd and older releases ignore the variable, but they would refuse the flag.
+		started.command.Env = []string{fmt.Sprint("RALLYPOINT_THREADS=", m.cluster.Threads)}
+	}
 	must(m.cluster.Network.On(m.Host, func() error {
 		if m.cluster.ClockFaults {
 			return m.Clock.Start(started.command)
