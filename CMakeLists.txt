@@ -91,12 +91,33 @@ target_compile_definitions(rally_spdlog INTERFACE SPDLOG_FMT_EXTERNAL FMT_HEADER
 # All headers that are generated from protos: what tests/lint needs of a build.
 add_custom_target(generated_headers)
 
+# Replaces those of `sources` that hold planted bugs (RALLY_SERVER_BUG_SOURCES) with one batch of their own.
+function(rally_batch_bug_sources name)
+  set(includes "")
+  foreach(source IN LISTS sources)
+    get_source_file_property(alone ${source} SKIP_UNITY_BUILD_INCLUSION)
+    if(source IN_LIST RALLY_SERVER_BUG_SOURCES AND NOT alone)
+      string(APPEND includes "#include \"${source}\"\n")
+      list(REMOVE_ITEM sources ${source})
+    endif()
+  endforeach()
+  if(includes)
+    set(batch ${CMAKE_BINARY_DIR}/generated/${name}_bug_sources.cc)
+    file(CONFIGURE OUTPUT ${batch} CONTENT "${includes}")
+    set_source_files_properties(${batch} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+    set(sources ${sources} ${batch} PARENT_SCOPE)
+  endif()
+endfunction()
+
 # rally_library(name SOURCES globs... WITHOUT files... PROTOS files... LINKS targets...): a static library of all .cc files that match.
 function(rally_library name)
   cmake_parse_arguments(ARG "" "" "SOURCES;WITHOUT;PROTOS;LINKS;DEFINES" ${ARGN})
   file(GLOB sources CONFIGURE_DEPENDS RELATIVE ${CMAKE_SOURCE_DIR} ${ARG_SOURCES})
   list(FILTER sources EXCLUDE REGEX "(^|/)main\\.cc$")
   list(REMOVE_ITEM sources ${ARG_WITHOUT})
+  if(RALLY_UNITY AND NOT RALLY_SANITIZE)
+    rally_batch_bug_sources(${name})
+  endif()
   foreach(proto IN LISTS ARG_PROTOS)
     get_filename_component(dir ${proto} DIRECTORY)
     string(REGEX REPLACE "\\.proto$" "" stem ${proto})
@@ -135,9 +156,6 @@ set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop
   storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run_answers.cc rendezvous/run_events.cc rendezvous/run_rounds.cc
   server/requests/rally_requests.cc storage/mvcc/keyspace_range.cc storage/wal/wal_recovery.cc storage/snapshot/state_directory.cc
   server/coordination/member_requests.cc server/node/snapshot_retry.cc)
-if(NOT RALLY_SANITIZE)
-  set_source_files_properties(${RALLY_SERVER_BUG_SOURCES} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
-endif()
 
 rally_library(rally_base SOURCES raft/base/*.cc)
 rally_library(rally_raft SOURCES raft/*.cc PROTOS raft/raft.proto LINKS rally_base rally_protobuf)

@@ -8,10 +8,13 @@ if(RALLY_SANITIZE MATCHES "undefined")
   target_compile_options(rally_test_flags INTERFACE -fno-sanitize=alignment,null,pointer-overflow,vptr,object-size)
 endif()
 
-# rally_tests(name SOURCES globs LINKS targets [LABEL fast|slow]): one executable, one ctest entry.
+# rally_tests(name SOURCES globs [WITHOUT regex] LINKS targets [LABEL fast|slow]): one executable, one ctest entry.
 function(rally_tests name)
-  cmake_parse_arguments(ARG "" "LABEL" "SOURCES;LINKS;ARGS" ${ARGN})
+  cmake_parse_arguments(ARG "" "LABEL;WITHOUT" "SOURCES;LINKS;ARGS" ${ARGN})
   file(GLOB sources CONFIGURE_DEPENDS ${ARG_SOURCES})
+  if(ARG_WITHOUT)
+    list(FILTER sources EXCLUDE REGEX ${ARG_WITHOUT})
+  endif()
   if(NOT sources)
     return()
   endif()
@@ -68,12 +71,12 @@ rally_tests(v3_test SOURCES v3/*_test.cc server/fake_backend.cc LINKS rally_v3)
 # Fixtures of the server's tests, which those of the client use as well.
 add_library(test_server STATIC server/fake_backend.cc server/http_server_fixture.cc server/http2_fixture.cc server/raw_client.cc server/raw_h2_client.cc)
 target_link_libraries(test_server PUBLIC rally_server GTest::gtest)
-rally_tests(server_test SOURCES server/[!t]*_test.cc LINKS test_server)
+rally_tests(server_test SOURCES server/*_test.cc WITHOUT "/transport_[^/]*$" LINKS test_server)
 # These measure memory, which they can't under sanitizers.
 if(NOT RALLY_SANITIZE)
   rally_tests(memory_test SOURCES server/http2_abuse_test.cc LINKS test_server)
 endif()
-rally_tests(transport_test SOURCES server/transport_*_test.cc LINKS rally_server)
+rally_tests(transport_test SOURCES server/transport_*test.cc LINKS rally_server)
 
 rally_tests(client_test SOURCES client/*_test.cc client/support/*.cc LINKS rally_client test_server)
 # The longest programs start first, so that no core waits for one of them at the end.
@@ -91,3 +94,6 @@ target_compile_options(test_client_driver PRIVATE -O0)
 
 include(${CMAKE_CURRENT_SOURCE_DIR}/sim/sim.cmake OPTIONAL)
 include(${CMAKE_CURRENT_SOURCE_DIR}/bench/bench.cmake OPTIONAL)
+
+include(check_sources.cmake)
+rally_check_sources(bench fuzz harness)
