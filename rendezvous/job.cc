@@ -2,12 +2,16 @@
 
 #include <algorithm>
 
+#include "raft/base/yield.h"
+#include "rendezvous/counted_bytes.h"
 #include "rendezvous/run_book.h"
 
 namespace rallypoint::rendezvous {
 namespace {
 
 constexpr int64_t kKeepDefaultMs = int64_t{7} * 24 * 3600 * 1000;
+/// The end of a job's time in the queue is rounded up to this, so that few uses rewrite its row.
+constexpr int64_t kQueueStepUs = int64_t{3600} * 1'000'000;
 
 void append_number(std::string& key, uint64_t number, int bytes) {
   for (int shift = (bytes - 1) * 8; shift >= 0; shift -= 8) key.push_back(static_cast<char>(number >> shift));
@@ -86,12 +90,33 @@ void Job::become(v1::JobState state, const std::string& cause, const std::string
   row_.set_changed_wall_us(moment.wall_us);
   row_.set_ended_us(is_final(state) ? moment.now.us : 0);
   row_.set_forgotten_us(is_final(state) ? moment.now.us + row_.keep_ms() * 1000 : 0);
+  if (state != v1::JOB_QUEUED) row_.clear_queued_until_us();
+  if (is_final(state)) measure_workers();
   write();
 }
 
 void Job::queued(const Moment& moment) {
   row_.set_created_wall_us(moment.wall_us);
   become(v1::JOB_QUEUED, {}, {}, moment);
+}
+
+void Job::extend_queue_time(const Moment& moment) {
+  if (queue_deadline() == 0) return;
+  const int64_t until_us = ((moment.now + JobLimits::kQueuedFor).us / kQueueStepUs + 1) * kQueueStepUs;
+  if (until_us == row_.queued_until_us()) return;
+  row_.set_queued_until_us(until_us);
+  write();
+}
+
+int64_t Job::queue_deadline() const {
+  if (world_.version < ClusterVersion::k5 || row_.state() != v1::JOB_QUEUED) return 0;
+  return std::max<int64_t>(row_.queued_until_us(), 1);
+}
+
+void Job::expire_queued(const Moment& moment) {
+  if (row_.queued_until_us() == 0) return extend_queue_time(moment);
+  become(v1::JOB_FAILED, "expired in the queue: no agent joined it, and no client wrote to it for 30 days", {}, moment);
+  end_attempt();
 }
 
 /// Records the root cause of the job's round. The event that reveals it may also start the next round or close the run.
@@ -334,6 +359,18 @@ void Job::count(const v1::Worker& worker) {
   if (worker.attempt() == row_.attempt()) progress_.report(worker.rank(), {worker.step(), worker.progressed_us(), worker.behind(), finished});
 }
 
+void Job::measure_workers() {
+  workers_bytes_ = 0;
+  for (const auto& [rank, worker] : workers_) workers_bytes_ += kSmallRowBytes + row_.id().size() + worker->ByteSizeLong();
+}
+
+uint64_t Job::ended_bytes() const {
+  if (!is_final(row_.state())) return 0;
+  uint64_t bytes = counted_bytes(row_) + workers_bytes_ + params_bytes_ + barriers_.bytes();
+  for (const auto& [name, param] : params_) bytes += name.size();
+  return bytes + (events_.size() + params_.size()) * (kSmallRowBytes + row_.id().size());
+}
+
 void Job::forget() {
   end_attempt();
   for (const v1::JobEvent& event : events_) world_.rows.erase(event_key(row_.id(), event.number()));
@@ -341,7 +378,10 @@ void Job::forget() {
     world_.rows.erase(param_key(row_.id(), name));
     world_.touched->push_back(param_key(row_.id(), name));
   }
-  for (const auto& [rank, worker] : workers_) world_.rows.erase(worker_key(row_.id(), rank));
+  for (const auto& [rank, worker] : workers_) {
+    yield_point();
+    world_.rows.erase(worker_key(row_.id(), rank));
+  }
   world_.rows.erase(row_key(row_.id()));
   world_.touched->push_back(row_key(row_.id()));
 }
@@ -407,7 +447,13 @@ bool Job::load_party(const std::string& barrier, const std::string& party) { ret
 bool Job::load(v1::BarrierState row) { return barriers_.load(std::move(row)); }
 bool Job::loaded() {
   if (!barriers_.finish_load(world_.version)) return false;
+  if (is_final(row_.state())) measure_workers();
   return events_.size() <= row_.events() && !events_.empty() && events_.back().number() == row_.events();
+}
+void Job::drop_newer_fields() {
+  if (world_.version >= ClusterVersion::k5 || row_.queued_until_us() == 0) return;
+  row_.clear_queued_until_us();
+  world_.rows.put(row_key(row_.id()), row_.SerializeAsString());
 }
 
 }  // namespace rallypoint::rendezvous

@@ -3,6 +3,7 @@
 //
 //   QUEUED -> FORMING -> RUNNING | DEGRADED -> RESTARTING -> RUNNING ...     follows the run (follow)
 //                          \ CHECKPOINTING /                                 asked for by a worker (move)
+//   QUEUED -> FAILED                                                         unused for kQueuedFor (expire_queued)
 //   any of these -> SUCCEEDED | FAILED (the run is closed) | CANCELLED (move); from there -> FORMING if the run is reopened
 //
 // Every change of the state is an event with a number, kept as long as the job. The first cause of an end is the root cause; later
@@ -48,6 +49,8 @@ struct JobLimits {
   static constexpr uint32_t kRanksMax = 1 << 20;
   static constexpr size_t kBarriersMax = JobBarriers::kOpenMax;
   static constexpr uint32_t kPartiesMax = 1 << 20;
+  /// A queued job fails after this time without use. Jobs of a batch system may wait for weeks.
+  static constexpr Duration kQueuedFor = Duration::seconds(int64_t{30} * 24 * 3600);
 };
 
 class Job {
@@ -85,6 +88,12 @@ class Job {
   void excuse(int64_t until_us);
   /// Of a barrier, of a worker that makes no step, or of the job itself once it has ended; 0 = none.
   [[nodiscard]] int64_t next_deadline() const;
+  /// A client has written to the job. If it is queued, it stays so for another kQueuedFor.
+  void extend_queue_time(const Moment& moment);
+  /// When expire_queued() is due; 0 = never.
+  [[nodiscard]] int64_t queue_deadline() const;
+  /// Fails the job. A job that was queued before cluster version 5 first gets the whole kQueuedFor.
+  void expire_queued(const Moment& moment);
   /// Deletes its rows and wakes the calls that wait for them.
   void forget();
 
@@ -96,6 +105,8 @@ class Job {
   [[nodiscard]] Listing params() const;   ///< a v1.ListParamsResponse
   [[nodiscard]] Listing workers() const;  ///< a v1.WorkersResponse
   [[nodiscard]] Answer ask_barrier(const v1::BarrierRequest& request) const;
+  /// Of all its rows (rendezvous/counted_bytes.h); 0 unless it has ended. O(parameters + barriers).
+  [[nodiscard]] uint64_t ended_bytes() const;
   /// FailedPrecondition unless workers of that attempt may still speak.
   [[nodiscard]] Status check_attempt(uint64_t attempt) const;
 
@@ -110,6 +121,8 @@ class Job {
   bool load(v1::BarrierState barrier);
   /// After all rows are loaded: whether they fit together.
   [[nodiscard]] bool loaded();
+  /// Clears the fields that the cluster version in force does not have.
+  void drop_newer_fields();
 
  private:
   void become(v1::JobState state, const std::string& cause, const std::string& culprit, const Moment& moment);
@@ -118,6 +131,7 @@ class Job {
   void follow_cause(const v1::Run& run, const Moment& moment);
   bool mark_if_finished(std::shared_ptr<v1::Worker>& worker);
   void count_workers();
+  void measure_workers();
   void count(const v1::Worker& worker);
   void note_stragglers(const Moment& moment);
   void write(const v1::Worker& worker);
@@ -131,6 +145,7 @@ class Job {
   std::map<std::string, std::shared_ptr<v1::Param>> params_;  ///< shared with listings, like workers_
   size_t params_bytes_ = 0;
   std::map<uint32_t, std::shared_ptr<v1::Worker>> workers_;
+  uint64_t workers_bytes_ = 0;  ///< valid once the job has ended, because its workers do not change then
   Progress progress_;  ///< of the attempt's
   JobBarriers barriers_;
 };

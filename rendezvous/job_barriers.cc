@@ -1,5 +1,7 @@
 #include "rendezvous/job_barriers.h"
 
+#include "rendezvous/counted_bytes.h"
+
 namespace rallypoint::rendezvous {
 
 std::string JobBarriers::row_key(std::string_view job, std::string_view name) {
@@ -114,6 +116,16 @@ void JobBarriers::clear(Touched& touched) {
   barriers_.clear();
   deadlines_.clear();
   ended_.clear();
+}
+
+uint64_t JobBarriers::bytes() const {
+  uint64_t bytes = 0;
+  for (const auto& [name, barrier] : barriers_) {
+    const uint64_t row_bytes = kSmallRowBytes + job_.size() + name.size();
+    bytes += row_bytes;
+    for (const std::string& party : barrier.parties) bytes += row_bytes + party.size();
+  }
+  return bytes;
 }
 
 Answer JobBarriers::ask(const v1::BarrierRequest& request) const {

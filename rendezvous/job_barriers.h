@@ -42,6 +42,8 @@ class JobBarriers {
   [[nodiscard]] int64_t next_deadline() const { return deadlines_.empty() ? 0 : deadlines_.begin()->first; }
   /// Deletes all barriers and wakes their parties.
   void clear(Touched& touched);
+  /// See rendezvous/counted_bytes.h. O(n).
+  [[nodiscard]] uint64_t bytes() const;
 
   static std::string row_key(std::string_view job, std::string_view name);
   /// Parties are loaded first, then barriers. These three return false if the rows contradict each other.

@@ -1,10 +1,23 @@
 #include "rendezvous/job_book.h"
 
+#include "raft/base/yield.h"
 #include "rendezvous/job_request.h"
 #include "rendezvous/run_book.h"
 
 namespace rallypoint::rendezvous {
 namespace {
+
+/// What one entry forgets and expires at most, apart from one larger job. Each takes a few milliseconds. These are replicated rules.
+constexpr uint64_t kSliceBytes = 1 << 20;
+constexpr size_t kSliceQueuedJobs = 256;
+
+/// Moves the id from the time `from` to the time `to`; 0 = it is not in the index.
+void move_in(std::set<std::pair<int64_t, std::string_view>>& index, std::string_view id, int64_t& from, int64_t to) {
+  if (from == to) return;
+  if (from != 0) index.erase({from, id});
+  if (to != 0) index.emplace(to, id);
+  from = to;
+}
 
 template <class Request>
 bool parse(Request& request, std::string_view bytes) {
@@ -51,30 +64,36 @@ Answer JobBook::none(std::string_view job) {
   return Answer::failed(Status::not_found("there is no job '" + std::string(job) + "': nobody has submitted it or joined its run, or it was forgotten after its end"));
 }
 
-Result<JobBook::Jobs::iterator> JobBook::find_or_add(const std::string& id, const Moment& moment, bool queued) {
+Result<JobBook::Jobs::iterator> JobBook::find_or_add(const std::string& id, const Moment& moment, NewJob kind) {
   if (const auto it = jobs_.find(id); it != jobs_.end()) return it;
-  if (jobs_.size() - ended_.size() >= limits_.jobs_max)
+  // A closed run is forgotten with its job, so it must get one.
+  const bool needs_room = kind != NewJob::kOfClosedRun || world_.version < ClusterVersion::k5;
+  if (needs_room && jobs_.size() - ended_.size() >= limits_.jobs_max)
     return Status::resource_exhausted("there are " + std::to_string(jobs_.size() - ended_.size()) + " jobs that have not ended; cancel those that are not needed any more");
   v1::Job row;
   row.set_id(id);
   const auto it = jobs_.emplace(id, Entry{std::make_unique<Job>(std::move(row), world_)}).first;
-  if (queued) it->second.job->queued(moment);
+  not_ended_.insert(it->first);
+  runs_without_job_.erase(id);
+  if (kind == NewJob::kQueued) it->second.job->queued(moment);
   return it;
 }
 
 void JobBook::changed(Jobs::iterator it) {
   Entry& entry = it->second;
   const std::string_view id = it->first;
-  if (const int64_t next = entry.job->next_deadline(); next != entry.deadline) {
-    if (entry.deadline != 0) deadlines_.erase({entry.deadline, id});
-    if (next != 0) deadlines_.emplace(next, id);
-    entry.deadline = next;
-  }
-  if (const int64_t ended = entry.job->row().ended_us(); ended != entry.ended) {
-    if (entry.ended != 0) ended_.erase({entry.ended, id});
-    if (ended != 0) ended_.emplace(ended, id);
-    entry.ended = ended;
-  }
+  move_in(deadlines_, id, entry.deadline, entry.job->next_deadline());
+  move_in(ended_, id, entry.ended, entry.job->row().ended_us());
+  move_in(queued_, id, entry.queued, entry.job->queue_deadline());
+  const uint64_t bytes = entry.job->ended_bytes();
+  if (bytes != 0 && entry.bytes == 0) not_ended_.erase(id);
+  if (bytes == 0 && entry.bytes != 0) not_ended_.insert(id);
+  ended_bytes_ += bytes - std::exchange(entry.bytes, bytes);
+}
+
+void JobBook::used(Jobs::iterator it, const Moment& moment) {
+  it->second.job->extend_queue_time(moment);
+  changed(it);
 }
 
 void JobBook::forget(Jobs::iterator it) {
@@ -82,6 +101,9 @@ void JobBook::forget(Jobs::iterator it) {
   forgotten_.push_back(it->first);
   deadlines_.erase({it->second.deadline, it->first});
   ended_.erase({it->second.ended, it->first});
+  queued_.erase({it->second.queued, it->first});
+  not_ended_.erase(it->first);
+  ended_bytes_ -= it->second.bytes;
   jobs_.erase(it);
 }
 
@@ -89,9 +111,37 @@ void JobBook::forget_surplus() {
   while (ended_.size() > limits_.ended_max) forget(jobs_.find(ended_.begin()->second));
 }
 
+uint64_t JobBook::ended_bytes() const { return ended_bytes_ + (world_.runs == nullptr ? 0 : world_.runs->closed_bytes()); }
+
+bool JobBook::has_too_many_bytes(uint64_t freed) const {
+  return world_.version >= ClusterVersion::k5 && ended_.size() > 1 && ended_bytes() - freed > limits_.ended_bytes_max;
+}
+
+void JobBook::forget_slice() {
+  // The owner forgets the runs only after this call, so their bytes are still in ended_bytes().
+  const auto run_bytes = [&](std::string_view id) { return world_.runs == nullptr ? 0 : world_.runs->closed_bytes(id); };
+  uint64_t freed = 0;
+  for (const std::string& id : forgotten_) freed += run_bytes(id);
+  for (uint64_t work = 0; work < kSliceBytes;) {
+    if (!runs_without_job_.empty()) {
+      forgotten_.push_back(std::move(runs_without_job_.extract(runs_without_job_.begin()).value()));
+    } else if (has_too_many_bytes(freed)) {
+      const auto oldest = jobs_.find(ended_.begin()->second);
+      work += oldest->second.bytes;
+      forget(oldest);
+    } else {
+      return;
+    }
+    const uint64_t bytes = run_bytes(forgotten_.back());
+    freed += bytes;
+    work += bytes;
+  }
+}
+
 void JobBook::follow(const v1::Run& run, uint32_t seats, const Moment& moment, Touched& touched) {
   world_.touched = &touched;
-  auto found = find_or_add(run.id(), moment, false);
+  runs_without_job_.erase(run.id());  // It gets a job, or it is open again.
+  auto found = find_or_add(run.id(), moment, run.state() == v1::CLOSED ? NewJob::kOfClosedRun : NewJob::kOfOpenRun);
   if (!found.is_ok()) return;  // more runs than jobs may be: the run goes on without
   (*found)->second.job->follow(run, seats, moment);
   changed(*found);
@@ -100,10 +150,11 @@ void JobBook::follow(const v1::Run& run, uint32_t seats, const Moment& moment, T
 
 Answer JobBook::submit(std::string_view bytes, const Moment& moment) {
   return with<v1::SubmitRequest>(bytes, [&](const v1::SubmitRequest& request) {
-    auto found = find_or_add(request.job(), moment, true);
+    auto found = find_or_add(request.job(), moment, NewJob::kQueued);
     if (!found.is_ok()) return Answer::failed(found.status());
     Job& job = *(*found)->second.job;
     if (Status status = job.submit(request, moment); !status.is_ok()) return Answer::failed(std::move(status));
+    used(*found, moment);
     return answer_of(job);
   });
 }
@@ -113,7 +164,7 @@ Answer JobBook::barrier(std::string_view bytes, const Moment& moment) {
     const auto it = jobs_.find(request.job());
     if (it == jobs_.end()) return none(request.job());
     if (Status status = it->second.job->arrive(request, moment); !status.is_ok()) return Answer::failed(std::move(status));
-    changed(it);
+    used(it, moment);
     return it->second.job->ask_barrier(request);
   });
 }
@@ -139,6 +190,7 @@ Answer JobBook::apply(Kind kind, std::string_view bytes, const Moment& moment, T
         if (it == jobs_.end()) return none(request.job());
         auto param = it->second.job->set_param(request);
         if (!param.is_ok()) return Answer::failed(param.status());
+        used(it, moment);
         v1::ParamResponse response;
         *response.mutable_param() = std::move(*param);
         return answer_of(response);
@@ -148,7 +200,7 @@ Answer JobBook::apply(Kind kind, std::string_view bytes, const Moment& moment, T
         const auto it = jobs_.find(request.job());
         if (it == jobs_.end()) return none(request.job());
         if (Status status = it->second.job->report(request, moment); !status.is_ok()) return Answer::failed(std::move(status));
-        changed(it);
+        used(it, moment);
         return answer_of(v1::ReportResponse());
       });
     default: {
@@ -211,14 +263,15 @@ Answer JobBook::list(const v1::ListJobsRequest& request, const std::function<boo
   constexpr uint32_t kMost = 1000;
   const auto limit = static_cast<int>(request.limit() == 0 ? kMost : std::min(request.limit(), kMost));
   v1::ListJobsResponse response;
-  for (auto it = jobs_.upper_bound(request.after()); it != jobs_.end(); ++it) {
-    if (request.running() && is_final(it->second.job->row().state())) continue;
-    if (!is_visible(it->first)) continue;
-    if (response.jobs_size() == limit) {
-      response.set_more(true);
-      break;
-    }
-    *response.add_jobs() = view_of(*it->second.job);
+  const auto add = [&](const Job& job) {
+    if (!is_visible(job.row().id())) return;
+    if (response.jobs_size() == limit) response.set_more(true);
+    else *response.add_jobs() = view_of(job);
+  };
+  if (request.running()) {
+    for (auto it = not_ended_.upper_bound(request.after()); it != not_ended_.end() && !response.more(); ++it) add(*find(*it));
+  } else {
+    for (auto it = jobs_.upper_bound(request.after()); it != jobs_.end() && !response.more(); ++it) add(*it->second.job);
   }
   return answer_of(response);
 }
@@ -260,6 +313,13 @@ void JobBook::advance(const Moment& moment, Touched& touched) {
     changed(it);
     RALLY_CHECK(it->second.deadline == 0 || it->second.deadline > moment.now.us, "deadline", it->second.deadline, "now", moment.now.us);
   }
+  for (size_t i = 0; i < kSliceQueuedJobs && !queued_.empty() && queued_.begin()->first <= moment.now.us; ++i) {
+    const auto it = jobs_.find(queued_.begin()->second);
+    it->second.job->expire_queued(moment);
+    changed(it);
+    forget_surplus();
+  }
+  forget_slice();
 }
 
 void JobBook::drop_due(const Moment& moment, Touched& touched) {
@@ -276,17 +336,35 @@ void JobBook::excuse(std::string_view job, int64_t until_us, Touched& touched) {
 }
 
 std::optional<Instant> JobBook::next_deadline() const {
-  if (deadlines_.empty()) return std::nullopt;
-  return Instant{deadlines_.begin()->first};
+  if (!runs_without_job_.empty() || has_too_many_bytes()) return Instant{1};  // at once
+  const int64_t next = earliest_set({deadlines_.empty() ? 0 : deadlines_.begin()->first, queued_.empty() ? 0 : queued_.begin()->first});
+  if (next == 0) return std::nullopt;
+  return Instant{next};
 }
 
 Status JobBook::load(const storage::EngineView& view) {
+  if (!can_change_in_place(std::exchange(world_.version, version_), version_)) RALLY_RETURN_IF_ERROR(read_rows(view));
+  for (auto it = jobs_.begin(); it != jobs_.end(); ++it) {
+    yield_point();
+    it->second.job->drop_newer_fields();
+    changed(it);
+  }
+  runs_without_job_.clear();
+  if (version_ < ClusterVersion::k5 || world_.runs == nullptr) return Status::ok();
+  for (const auto& [id, run] : world_.runs->runs())
+    if (!run.is_open && !jobs_.contains(id)) runs_without_job_.insert(id);
+  return Status::ok();
+}
+
+Status JobBook::read_rows(const storage::EngineView& view) {
   jobs_.clear();
   rows_.clear();
   rows_.set_version(version_);
-  world_.version = version_;
   deadlines_.clear();
   ended_.clear();
+  queued_.clear();
+  not_ended_.clear();
+  ended_bytes_ = 0;
   // Of each table in turn, jobs first; a barrier's parties lie before it.
   std::string id, rest, damage;
   const auto scan = [&](const char* table, const auto& take) {
@@ -294,6 +372,7 @@ Status JobBook::load(const storage::EngineView& view) {
     std::string to = from;
     ++to.back();
     return view.scan(from, to, [&](std::string_view key, std::string_view value) {
+      yield_point();
       const auto job = from != "jj" && split(key, id, rest) ? jobs_.find(id) : jobs_.end();
       if ((from != "jj" && job == jobs_.end()) || !take(job, key, value)) return damage = "a row of table " + from + " of the jobs is malformed", false;
       rows_.loaded(key, value);
@@ -325,7 +404,7 @@ Status JobBook::load(const storage::EngineView& view) {
   if (!damage.empty()) return Status::data_loss(damage);
   for (auto it = jobs_.begin(); it != jobs_.end(); ++it) {
     if (!it->second.job->loaded()) return Status::data_loss("the rows of job '" + it->first + "' do not fit together");
-    changed(it);
+    not_ended_.insert(it->first);  // until changed() has seen it
   }
   return Status::ok();
 }

@@ -10,7 +10,9 @@
 //   "jb" job 0 barrier         v1.BarrierState
 // Calls wait for the rows of jobs, parameters and barriers.
 //
-// An ended job is forgotten after keep_ms, or earlier, oldest first, when there are more than Limits::ended_max.
+// An ended job is forgotten after keep_ms, or earlier, oldest first, when there are more than Limits::ended_max. From cluster
+// version 5 on the oldest also go while ended jobs and closed runs exceed Limits::ended_bytes_max, and queued jobs expire. An older
+// version can leave gigabytes of this work, so each entry does one slice of it, and next_deadline() is due until all is done.
 //
 // Pure; owned by the state machine.
 #pragma once
@@ -34,11 +36,14 @@ class JobBook final : public Part {
   struct Limits {
     size_t jobs_max = 100'000;   ///< that have not ended
     size_t ended_max = 20'000;   ///< beyond, the one that ended first is forgotten
+    /// Likewise (rendezvous/counted_bytes.h). The job that ended last stays, however large, so that its agents learn of the end.
+    uint64_t ended_bytes_max = 256 << 20;
   };
   JobBook() = default;
   explicit JobBook(const Limits& limits) : limits_(limits) {}
   /// Jobs look up in `runs` which nodes have finished or are gone. It must outlive the book.
   explicit JobBook(const RunBook& runs) { world_.runs = &runs; }
+  JobBook(const RunBook& runs, const Limits& limits) : limits_(limits) { world_.runs = &runs; }
 
   /// The run has changed; `seats` = nodes in its round. Makes its job if there is none.
   void follow(const v1::Run& run, uint32_t seats, const Moment& moment, Touched& touched);
@@ -65,22 +70,37 @@ class JobBook final : public Part {
   [[nodiscard]] Result<Listing> list_rows(Kind kind, std::string_view request) const;
   [[nodiscard]] const Job* find(std::string_view job) const;
   [[nodiscard]] size_t size() const { return jobs_.size(); }
+  /// What counts against Limits::ended_bytes_max.
+  [[nodiscard]] uint64_t ended_bytes() const;
 
  private:
   struct Entry {
     std::unique_ptr<Job> job;
     int64_t deadline = 0;  ///< its entry in deadlines_; 0 = none
     int64_t ended = 0;     ///< its entry in ended_; 0 = none
+    int64_t queued = 0;    ///< its entry in queued_; 0 = none
+    uint64_t bytes = 0;    ///< its part of ended_bytes_
   };
   using Jobs = std::map<std::string, Entry, std::less<>>;
 
-  Result<Jobs::iterator> find_or_add(const std::string& job, const Moment& moment, bool queued);
+  /// The views point to keys of jobs_.
+  using ByTime = std::set<std::pair<int64_t, std::string_view>>;
+  enum class NewJob : uint8_t { kQueued, kOfOpenRun, kOfClosedRun };
+
+  Status read_rows(const storage::EngineView& view);
+  Result<Jobs::iterator> find_or_add(const std::string& job, const Moment& moment, NewJob kind);
   Answer submit(std::string_view bytes, const Moment& moment);
   Answer barrier(std::string_view bytes, const Moment& moment);
   void changed(Jobs::iterator it);
+  /// A client has changed it.
+  void used(Jobs::iterator it, const Moment& moment);
   void forget(Jobs::iterator it);
   /// The oldest ended ones, while there are too many.
   void forget_surplus();
+  /// Forgets one slice of the runs without a job and of the jobs beyond Limits::ended_bytes_max.
+  void forget_slice();
+  /// `freed`: the bytes of runs that are about to be forgotten.
+  [[nodiscard]] bool has_too_many_bytes(uint64_t freed = 0) const;
   /// The row of the job, and what only its run knows.
   [[nodiscard]] v1::Job view_of(const Job& job) const;
   [[nodiscard]] Answer show(const Job& job) const;
@@ -94,8 +114,13 @@ class JobBook final : public Part {
   Jobs jobs_;
   std::vector<Job::Hang> hangs_;
   std::vector<std::string> forgotten_;
-  std::set<std::pair<int64_t, std::string_view>> deadlines_;  ///< views of their ids
-  std::set<std::pair<int64_t, std::string_view>> ended_;
+  ByTime deadlines_;
+  ByTime ended_;
+  ByTime queued_;                        ///< by Job::queue_deadline()
+  std::set<std::string_view> not_ended_;
+  uint64_t ended_bytes_ = 0;             ///< of jobs, without their runs
+  /// Closed runs that found no room for a job before cluster version 5. Empty in those versions.
+  std::set<std::string> runs_without_job_;
 };
 
 }  // namespace rallypoint::rendezvous

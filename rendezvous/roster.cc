@@ -1,6 +1,7 @@
 #include "rendezvous/roster.h"
 
 #include "raft/base/check.h"
+#include "rendezvous/counted_bytes.h"
 #include "rendezvous/row_hash.h"
 
 namespace rallypoint::rendezvous {
@@ -25,6 +26,7 @@ NodeRecord& Roster::add(const std::string& name) {
   NodeRecord& record = nodes_[name];
   record.row.set_run(run_.id());
   record.row.mutable_node()->set_name(name);
+  tally(record, 1, counts_);
   return record;
 }
 
@@ -36,6 +38,7 @@ void Roster::erase_if(const std::function<bool(const NodeRecord&)>& predicate) {
       continue;
     }
     if (record.deadline != 0) deadlines_.erase({record.deadline, name});
+    tally(record, -1, counts_);
     if (record.changed) std::erase(changed_, &record);
     erased_.emplace_back(row_key(run_.id(), name), record.row_hash);
     it = nodes_.erase(it);
@@ -44,6 +47,7 @@ void Roster::erase_if(const std::function<bool(const NodeRecord&)>& predicate) {
 
 void Roster::tally(const NodeRecord& record, int sign, Counts& counts) {
   const auto add = [sign](uint32_t& number) { number += static_cast<uint32_t>(sign); };
+  counts.bytes += static_cast<uint64_t>(sign) * counted_bytes(record.row);
   switch (record.row.state()) {
     case v1::WAITING:
       add(record.is_parked() ? counts.parked : counts.ready);

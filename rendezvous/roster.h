@@ -66,6 +66,7 @@ class Roster {
     uint32_t requesting_config = 0;  ///< its new agent asked for another config than the run's
     uint32_t survivors = 0;          ///< ready, and its agent was in the broken round
     uint32_t unannounced = 0;        ///< ready, but too new to stop the running round for it
+    uint64_t bytes = 0;              ///< of all nodes, also absent ones (rendezvous/counted_bytes.h)
 
     bool operator==(const Counts&) const = default;
   };

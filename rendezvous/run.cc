@@ -4,6 +4,8 @@
 #include <cstdio>
 
 #include "raft/base/check.h"
+#include "raft/base/yield.h"
+#include "rendezvous/counted_bytes.h"
 #include "rendezvous/row_hash.h"
 
 namespace rallypoint::rendezvous {
@@ -82,6 +84,10 @@ int64_t Run::next_deadline() const {
 
 // ---- Rows
 
+uint64_t Run::bytes() const {
+  return counted_bytes(row_) + round_bytes_ + counts().bytes;
+}
+
 std::string Run::row_key(std::string_view id) {
   return "rr" + std::string(id);
 }
@@ -140,6 +146,7 @@ bool Run::drop_newer_fields() {
 
 void Run::erase_rows(storage::WriteBatch& batch, uint64_t& digest) const {
   const auto erase = [&](std::string key, uint64_t hash) {
+    yield_point();
     digest -= hash;
     batch.erase(std::move(key));
   };

@@ -96,6 +96,8 @@ class Run {
   /// What the run waits for, as text for people; empty = nothing. Remaining times count from `now` or from
   /// the last event, whichever is later.
   [[nodiscard]] std::string waiting_for(Instant now = {}) const;
+  /// Of all its rows; see rendezvous/counted_bytes.h. O(1).
+  [[nodiscard]] uint64_t bytes() const;
   /// Aborts if an invariant does not hold. O(n).
   void check_invariants() const;
 
@@ -220,6 +222,7 @@ class Run {
   bool in_event_ = false;
   Roster roster_;
   std::shared_ptr<const v1::Round> round_;
+  uint64_t round_bytes_ = 0;        ///< counted_bytes() of round_
   std::string round_head_;          ///< a JoinResponse with the round alone, without seats and decisions
   mutable std::string round_full_;  ///< with them; encoded on demand
   /// Every waiting agent asks for this text, which costs O(n). It is cached for a second or until an event.

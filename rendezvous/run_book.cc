@@ -1,6 +1,7 @@
 #include "rendezvous/run_book.h"
 
 #include "raft/base/check.h"
+#include "raft/base/yield.h"
 #include "rendezvous/row_hash.h"
 #include "rendezvous/run_config.h"
 #include "rendezvous/run_request.h"
@@ -138,6 +139,18 @@ void RunBook::changed(Runs::value_type& named) {
   if (!entry.changed) changed_.push_back(&entry);
   entry.changed = true;
   if (std::exchange(world_.attempts_changed, false)) counters_changed_ = true;
+  index(named);
+}
+
+void RunBook::index(Runs::value_type& named) {
+  Entry& entry = named.second;
+  const bool is_open = entry.run->row().state() != v1::CLOSED;
+  if (is_open && !entry.is_open) open_.insert(named.first);
+  if (!is_open && entry.is_open) open_.erase(named.first);
+  entry.is_open = is_open;
+  closed_bytes_ -= entry.closed_bytes;
+  entry.closed_bytes = is_open ? 0 : entry.run->bytes();
+  closed_bytes_ += entry.closed_bytes;
   const int64_t deadline = entry.run->next_deadline();
   if (deadline == entry.deadline) return;
   if (entry.deadline != 0) deadlines_.erase({entry.deadline, named.first});
@@ -152,7 +165,13 @@ void RunBook::forget(std::string_view run, Touched& touched) {
   it->second.run->erase_rows(rows_, digest_);
   touched.push_back(Run::row_key(run));
   if (it->second.deadline != 0) deadlines_.erase({it->second.deadline, it->first});
+  closed_bytes_ -= it->second.closed_bytes;
   runs_.erase(it);
+}
+
+uint64_t RunBook::closed_bytes(std::string_view run) const {
+  const auto it = runs_.find(run);
+  return it == runs_.end() ? 0 : it->second.closed_bytes;
 }
 
 Answer RunBook::ask(Kind kind, std::string_view bytes) const {
@@ -255,7 +274,13 @@ uint64_t RunBook::digest() const {
 }
 
 Status RunBook::load(const storage::EngineView& view) {
+  if (can_change_in_place(world_.version, version_)) {
+    world_.version = version_;
+    return Status::ok();
+  }
   runs_.clear();
+  open_.clear();
+  closed_bytes_ = 0;
   deadlines_.clear();
   changed_.clear();
   rows_.clear();
@@ -268,6 +293,7 @@ Status RunBook::load(const storage::EngineView& view) {
     std::string end(prefix);
     ++end.back();
     RALLY_RETURN_IF_ERROR(view.scan(prefix, end, [&](std::string_view key, std::string_view value) {
+      yield_point();
       message.Clear();
       if (!parse(message, value))
         damage = Status::data_loss("a row \"" + std::string(prefix) + "\" of the state is malformed");
@@ -301,8 +327,8 @@ Status RunBook::load(const storage::EngineView& view) {
   }));
   for (auto& named : runs_) {
     RALLY_RETURN_IF_ERROR(named.second.run->loaded());
-    if ((named.second.deadline = named.second.run->next_deadline()) != 0)
-      deadlines_.emplace(named.second.deadline, named.first);
+    yield_point();
+    index(named);
     if (named.second.run->drop_newer_fields()) changed(named);
   }
   return Status::ok();
@@ -310,16 +336,21 @@ Status RunBook::load(const storage::EngineView& view) {
 
 void RunBook::check_invariants() const {
   size_t scheduled = 0;
+  uint64_t closed_bytes = 0;
   std::set<uint64_t> attempts;
   for (const auto& [id, entry] : runs_) {
     entry.run->check_invariants();
     RALLY_CHECK(entry.deadline == entry.run->next_deadline(), "run", id);
     scheduled += entry.deadline != 0;
+    const bool is_closed = entry.run->row().state() == v1::CLOSED;
+    RALLY_CHECK(open_.contains(id) != is_closed, "run", id);
+    if (is_closed) closed_bytes += entry.run->bytes();
     if (const uint64_t attempt = entry.run->row().attempt(); attempt != 0)
       RALLY_CHECK(attempt <= world_.attempts && attempts.insert(attempt).second, "run", id, "attempt",
                   attempt);
   }
   RALLY_CHECK(scheduled == deadlines_.size(), "scheduled", scheduled);
+  RALLY_CHECK(closed_bytes == closed_bytes_, "counted", closed_bytes_, "found", closed_bytes);
 }
 
 }  // namespace rallypoint::rendezvous

@@ -13,6 +13,7 @@
 // Pure; owned by the state machine.
 #pragma once
 
+#include <algorithm>
 #include <map>
 #include <memory>
 #include <set>
@@ -26,6 +27,12 @@
 
 namespace rallypoint::rendezvous {
 
+/// True if a change between these versions need not read the rows of runs and jobs again, which would take seconds for a
+/// large state. Versions 3 to 5 have the same digests and keep the same things in memory.
+inline bool can_change_in_place(ClusterVersion from, ClusterVersion to) {
+  return from != to && std::min(from, to) >= ClusterVersion::k3 && std::max(from, to) <= ClusterVersion::k5;
+}
+
 class RunBook final : public Part {
  public:
   static constexpr size_t kRunsMax =
@@ -35,6 +42,8 @@ class RunBook final : public Part {
     std::unique_ptr<Run> run;
     int64_t deadline = 0;  ///< its entry in deadlines_; 0 = none
     bool changed = false;
+    bool is_open = false;       ///< it is in open_
+    uint64_t closed_bytes = 0;  ///< its part of closed_bytes_
   };
   using Runs = std::map<std::string, Entry, std::less<>>;
 
@@ -66,6 +75,12 @@ class RunBook final : public Part {
   /// Agents that came since the last call, for the leader, which watches whether they are alive.
   std::vector<AgentId> take_entered() { return std::exchange(world_.entered, {}); }
   [[nodiscard]] const auto& runs() const { return runs_; }
+  /// The ids of the runs that are not closed. Only these have agents.
+  [[nodiscard]] const std::set<std::string_view>& open_runs() const { return open_; }
+  /// Run::bytes() of all closed runs.
+  [[nodiscard]] uint64_t closed_bytes() const { return closed_bytes_; }
+  /// 0 if the run is open or unknown.
+  [[nodiscard]] uint64_t closed_bytes(std::string_view run) const;
   [[nodiscard]] size_t size() const { return runs_.size(); }
   /// Aborts if the state contradicts itself. O(all).
   void check_invariants() const;
@@ -76,12 +91,16 @@ class RunBook final : public Part {
   Answer change(std::string_view bytes, const Moment& moment,
                 Status (Run::*event)(const Request&, const Moment&));
   void changed(Runs::value_type& named);
+  /// Brings deadlines_, open_ and closed_bytes_ up to date with the run.
+  void index(Runs::value_type& named);
   void settle_rows() const;
 
   Runs runs_;
   RunWorld world_;
   Instant now_;
   std::set<std::pair<int64_t, std::string_view>> deadlines_;  ///< of runs; views of their ids
+  std::set<std::string_view> open_;
+  uint64_t closed_bytes_ = 0;
   // The digest is of rows, which are made when somebody asks for it or for them.
   mutable std::vector<Entry*> changed_;
   mutable storage::WriteBatch rows_;

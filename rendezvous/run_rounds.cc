@@ -3,6 +3,7 @@
 
 #include "raft/base/check.h"
 #include "raft/base/server_bug.h"
+#include "rendezvous/counted_bytes.h"
 #include "rendezvous/rank_assigner.h"
 #include "rendezvous/run.h"
 #include "rendezvous/run_config.h"
@@ -281,6 +282,7 @@ void Run::encode_round() {
   round_full_.clear();
   round_head_.clear();
   if (round_ == nullptr) return;
+  round_bytes_ = counted_bytes(*round_);
   v1::JoinResponse head;
   *head.mutable_round() = brief_round();
   round_head_ = head.SerializeAsString();

@@ -195,13 +195,17 @@ void AgentLiveness::promote(const RunBook& runs, Instant now) {
   demote();
   promoted_ = true;
   report_all_ = true;
-  for (const auto& [id, entry] : runs.runs())
-    for (const auto& [name, member] : entry.run->nodes()) {
+  for (const std::string_view open_run : runs.open_runs()) {
+    const Run& run = *runs.find(open_run);
+    const std::string& id = run.row().id();
+    for (const auto& [name, member] : run.nodes()) {
+      if (!member.is_present() && !member.row.has_challenger()) continue;
       std::vector<AgentId> agents{{id, name, member.row.node().incarnation()}};
       if (member.row.has_challenger()) agents.push_back({id, name, member.row.challenger().incarnation()});
       for (const AgentId& agent : agents)
         start_countdown(agent.key(), tracked_agents_[agent.key()], End::kAnswered, runs, now);
     }
+  }
 }
 
 void AgentLiveness::demote() {

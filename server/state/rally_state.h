@@ -21,6 +21,7 @@ namespace rallypoint::server {
 class RallyState {
  public:
   RallyState() = default;
+  explicit RallyState(const rendezvous::JobBook::Limits& job_limits) : jobs_(runs_, job_limits) {}
   RallyState(const RallyState&) = delete;  // its list points into it
   RallyState& operator=(const RallyState&) = delete;
   /// Before load().

@@ -72,6 +72,7 @@ struct StateSettings {
   /// The newest version that this member knows, as far as the others and its log are concerned. Tests make members of older
   /// releases with it.
   ClusterVersion newest = kNewestClusterVersion;
+  rendezvous::JobBook::Limits jobs = {};  ///< rules of the replicated state; tests make them small
 };
 
 class StateMachine {
@@ -168,7 +169,7 @@ class StateMachine {
   ApplyGuard* guard_ = nullptr;
   v2::Tree tree_;
   Sessions sessions_;
-  RallyState rally_;
+  RallyState rally_{settings_.jobs};
   auth::AuthStore auth_;
   std::map<NodeId, MemberAttributes> attributes_;
   std::vector<NodeId> changed_attributes_;

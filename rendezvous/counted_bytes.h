@@ -1,0 +1,43 @@
+// What the rows of ended jobs and closed runs count against JobBook::Limits::ended_bytes_max.
+//
+// The counts decide which jobs are forgotten, so they are replicated rules of cluster version 5. They follow
+// from the rows alone. Texts for people, such as causes, are part of the fixed amounts, because builds may
+// word them differently (rendezvous/row_hash.h). The fixed amounts are about what a member needs in memory.
+#pragma once
+
+#include <cstdint>
+
+#include "rendezvous/job.pb.h"
+#include "rendezvous/rendezvous.pb.h"
+
+namespace rallypoint::rendezvous {
+
+/// Of an event, a parameter, a worker, a barrier or a party.
+inline constexpr uint64_t kSmallRowBytes = 512;
+inline constexpr uint64_t kNodeRowBytes = 1024;
+inline constexpr uint64_t kSeatBytes = 640;
+/// Of a run or a job.
+inline constexpr uint64_t kMainRowBytes = 2048;
+
+inline uint64_t counted_bytes(const v1::Run& run) {
+  return kMainRowBytes + run.id().size() + run.job_key().size() + run.dialect().size() +
+         run.config().ByteSizeLong();
+}
+
+inline uint64_t counted_bytes(const v1::Member& node) {
+  return kNodeRowBytes + node.run().size() + node.node().ByteSizeLong() + node.health_reason().size() +
+         sizeof(int64_t) * static_cast<uint64_t>(node.failures_us_size());
+}
+
+/// Takes O(seats).
+inline uint64_t counted_bytes(const v1::Round& round) {
+  uint64_t bytes = round.rank_zero().ByteSizeLong();
+  for (const v1::Seat& seat : round.seats()) bytes += kSeatBytes + seat.ByteSizeLong();
+  return bytes;
+}
+
+inline uint64_t counted_bytes(const v1::Job& job) {
+  return kMainRowBytes + job.id().size() + job.data().size();
+}
+
+}  // namespace rallypoint::rendezvous
