@@ -155,7 +155,7 @@ set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop
   server/requests/access_gate.cc server/state/access_rules.cc server/state/kept_answers.cc server/state/sessions.cc server/state/v3_state.cc
   storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run_answers.cc rendezvous/run_events.cc rendezvous/run_rounds.cc
   server/requests/rally_requests.cc storage/mvcc/keyspace_range.cc storage/wal/wal_recovery.cc storage/snapshot/state_directory.cc
-  server/coordination/member_requests.cc server/node/snapshot_retry.cc)
+  server/coordination/member_requests.cc server/node/snapshot_retry.cc server/requests/readiness.cc)
 
 rally_library(rally_base SOURCES raft/base/*.cc)
 rally_library(rally_raft SOURCES raft/*.cc PROTOS raft/raft.proto LINKS rally_base rally_protobuf)

@@ -200,6 +200,10 @@ void Core::tick() {
     following::on_tick(*state_);
 }
 
+void Core::store_commit() {
+  if (has_unstored_commit(*state_)) state_->hard_state_dirty = true;
+}
+
 Output Core::take_output() {
   CoreState& state = *state_;
   if (state.role == Role::kLeader) replication::flush(state);

@@ -191,6 +191,8 @@ class Core {
   void step(Event event);
   /// One tick of logical time; the driver calls it at a steady pace.
   void tick();
+  /// Has the commit index written with the next output, instead of when the disk is idle.
+  void store_commit();
   /// Everything that happened since the last call. Cheap if nothing did.
   [[nodiscard]] Output take_output();
 

@@ -93,6 +93,19 @@ struct Context : Process {
   Session& session();
   /// Creates a session that uses only this endpoint.
   std::unique_ptr<Session> session_to(const std::string& endpoint);
+  /// For the status and the members. A member that is catching up cannot check a login without a leader, but it
+  /// answers these calls without one. `session` uses `endpoints`.
+  template <class M>
+  Result<typename M::Response> ask_status(Session& session, const Words& endpoints, const M& method) {
+    auto answer = session.call(method, typename M::Request());
+    const auto anonymous = session_after_failed_login(answer.status(), endpoints);
+    if (anonymous == nullptr) return answer;
+    auto second = anonymous->call(method, typename M::Request());
+    return second.is_ok() ? second : answer;
+  }
+  /// Returns a session without the user's login, or null if that cannot help against the error.
+  [[nodiscard]] std::unique_ptr<Session> session_after_failed_login(const Status& error,
+                                                                    const Words& endpoints) const;
   /// Returns the endpoints, or with `all` the client URLs of all members.
   Result<Words> members(bool all);
   /// Describes a failed call with its cause and a remedy. `before` says what was attempted.

@@ -127,9 +127,17 @@ std::unique_ptr<Session> Context::session_to(const std::string& endpoint) {
   return std::make_unique<Session>(channel_options(global, {endpoint}));
 }
 
+std::unique_ptr<Session> Context::session_after_failed_login(const Status& error, const Words& endpoints) const {
+  if (global.user.empty() || error.message().find("etcdserver: request timed out") == std::string::npos)
+    return nullptr;
+  ChannelOptions options = channel_options(global, endpoints);
+  options.credentials = {};
+  return std::make_unique<Session>(std::move(options));
+}
+
 Result<std::vector<std::string>> Context::members(bool all) {
   if (!all) return global.endpoints;
-  auto list = session().call(kMemberList, etcdserverpb::MemberListRequest());
+  auto list = ask_status(session(), global.endpoints, kMemberList);
   if (!list.is_ok()) return list.status();
   std::vector<std::string> urls;
   for (const etcdserverpb::Member& member : list->members())

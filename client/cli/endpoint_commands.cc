@@ -23,7 +23,11 @@ std::vector<Result<typename M::Response>> ask_each(Context& c, const std::vector
   std::vector<Result<typename M::Response>> answers(endpoints.size(), Status::unavailable("not asked"));
   std::vector<std::thread> threads;
   for (size_t i = 0; i < endpoints.size(); ++i)
-    threads.emplace_back([&, i] { answers[i] = c.session_to(endpoints[i])->call(method, request); });
+    threads.emplace_back([&, i] {
+      const auto session = c.session_to(endpoints[i]);
+      if constexpr (std::is_same_v<typename M::Response, StatusResponse>) answers[i] = c.ask_status(*session, {endpoints[i]}, method);
+      else answers[i] = session->call(method, request);
+    });
   for (std::thread& thread : threads) thread.join();
   return answers;
 }
@@ -194,7 +198,7 @@ Outcome overview(Context& c, const etcdserverpb::MemberListResponse& list) {
 
 Run declare_cluster_status(CLI::App&) {
   return [](Context& c) -> Outcome {
-    auto list = c.session().call(kMemberList, etcdserverpb::MemberListRequest());
+    auto list = c.ask_status(c.session(), c.global.endpoints, kMemberList);
     if (!list.is_ok()) return c.failed(list.status());
     if (c.printer.is_simple()) return overview(c, *list);
     CLI::App none;

@@ -64,6 +64,8 @@ constexpr ServerBugInfo kServerBugs[] = {
     {ServerBug::kFlappingNodeSeated, "flapping-node-seated", "a node gets a seat during its cool-down"},
     {ServerBug::kPromiseIgnored, "promise-ignored", "a resize does not wait for an announced checkpoint"},
     {ServerBug::kHealthEndsEarly, "health-ends-early", "a health report holds for a tenth of its time"},
+    {ServerBug::kServesBeforeReplay, "serves-before-replay", "a restarted member answers before it has applied its own log"},
+    {ServerBug::kServesWithoutData, "serves-without-data", "a wiped or joining member answers from its empty state"},
 };
 }  // namespace
 

@@ -67,6 +67,8 @@ enum class ServerBug : int {
   kFlappingNodeSeated,
   kPromiseIgnored,
   kHealthEndsEarly,
+  kServesBeforeReplay,
+  kServesWithoutData,
   kCount,
 };
 

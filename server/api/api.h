@@ -254,8 +254,8 @@ class Backend {
   [[nodiscard]] virtual std::shared_ptr<const auth::Policy> auth_policy() const { return nullptr; }
   /// Cheap enough for every request.
   [[nodiscard]] virtual uint64_t auth_serial() const { return 0; }
-  /// True while a new or wiped member lacks the cluster's data, and so may lack its users. It takes no lock.
-  [[nodiscard]] virtual bool is_joining() const { return false; }
+  /// True until a new, wiped or restarted member is ready. It may lack users meanwhile. It takes no lock.
+  [[nodiscard]] virtual bool is_catching_up() const { return false; }
 };
 
 // ---- answers: node -> net loop ------------------------------------------------------------------------------

@@ -59,9 +59,9 @@ LoginAttempt Admission::attempt_of(const auth::User* user) const {
           user != nullptr ? user->password_hash : std::string_view()};
 }
 
-bool Admission::may_lack_our_user(bool is_joining, const auth::Policy& policy) const {
+bool Admission::may_lack_our_user(bool is_catching_up, const auth::Policy& policy) const {
   // An operator can still ask for the status of a member that cannot join.
-  if (policy.enabled || permission_ == Permission::kAuthenticated || !is_joining) return false;
+  if (policy.enabled || permission_ == Permission::kAuthenticated || !is_catching_up) return false;
   return password_ || !token_.empty() || !requester_.peer().common_name.empty();
 }
 
@@ -80,9 +80,9 @@ Status Admission::decide(const auth::Policy& policy, auth::Caller caller) {
 bool Admission::try_at_once() {
   requester_.set_caller(auth::Caller::kAnonymous);
   if (permission_ == Permission::kOpen) return true;
-  const bool is_joining = backend_.is_joining();
+  const bool is_catching_up = backend_.is_catching_up();
   const auth::Policy& policy = current_policy(backend_);
-  if (may_lack_our_user(is_joining, policy)) return false;
+  if (may_lack_our_user(is_catching_up, policy)) return false;
   if (password_) {
     const auth::User* user = policy.find_user(password_->user);
     if (user == nullptr) return !policy.enabled;
@@ -99,7 +99,7 @@ void Admission::begin(Call call) {
 }
 
 std::optional<Status> Admission::on_reply(const Reply& reply) {
-  const bool is_joining = backend_.is_joining();
+  const bool is_catching_up = backend_.is_catching_up();
   const auth::Policy& policy = current_policy(backend_);
   Status status = status_of(reply);
   if (checked_login_) {
@@ -107,7 +107,7 @@ std::optional<Status> Admission::on_reply(const Reply& reply) {
     return policy.enabled ? confirm(std::move(status)) : Status::ok();
   }
   barrier_ = std::move(status);
-  if (!barrier_.is_ok() && may_lack_our_user(is_joining, policy))
+  if (!barrier_.is_ok() && may_lack_our_user(is_catching_up, policy))
     return Status::unavailable(barrier_.message());
   if (password_) {
     const auth::User* user = policy.find_user(password_->user);

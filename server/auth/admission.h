@@ -5,8 +5,8 @@
 //   begin() -> policy barrier -> bcrypt, for HTTP Basic -> admitted or refused
 //
 // The barrier comes before every refusal, because another member may just have added the user, issued the
-// token or switched authentication off. It also comes before a joining member ignores credentials, because
-// that member does not know yet whether authentication is on. The net loop's thread only.
+// token or switched authentication off. It also comes before a member that is catching up ignores
+// credentials, because it does not know yet whether authentication is on. The net loop's thread only.
 #pragma once
 
 #include <optional>
@@ -41,8 +41,8 @@ class Admission {
     std::string text;
   };
   [[nodiscard]] LoginAttempt attempt_of(const auth::User* user) const;
-  /// `is_joining` must be read before `policy`, because the node publishes them in the opposite order.
-  [[nodiscard]] bool may_lack_our_user(bool is_joining, const auth::Policy& policy) const;
+  /// `is_catching_up` must be read before `policy`, because the node publishes them in the opposite order.
+  [[nodiscard]] bool may_lack_our_user(bool is_catching_up, const auth::Policy& policy) const;
   /// By the token or the certificate.
   [[nodiscard]] auth::Caller identify(const auth::Policy& policy) const;
   Status decide(const auth::Policy& policy, auth::Caller caller);

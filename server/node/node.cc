@@ -33,7 +33,7 @@ NodeSettings settings_from(const Options& options, const Identity& identity, App
   settings.raft.leader_silence_ticks = options.leader_silence_ms / 10;
   settings.raft.disk_stall_ticks = 3 * settings.raft.election_ticks;
   settings.seed = random_number();
-  settings.nonce = random_number() | 1;
+  settings.nonce = registration_nonce(identity.directory, random_number());
   settings.cluster_id = identity.cluster_id;
   settings.tick = kTick;
   settings.compact_entries = options.snapshot_count;
@@ -42,7 +42,7 @@ NodeSettings settings_from(const Options& options, const Identity& identity, App
   settings.name = identity.name;
   settings.state.cluster_id = identity.cluster_id;
   settings.requests.v3.cluster_id = identity.cluster_id;
-  settings.requests.session = settings.nonce;
+  settings.requests.session = random_number() | 1;
   settings.requests.v3.timeout = Duration::millis(5000 + 2 * int64_t{options.election_timeout_ms});
   settings.requests.v3.quota_bytes = static_cast<int64_t>(options.quota_backend_bytes);
   settings.requests.v3.watch.fragment_bytes = options.max_request_bytes;

@@ -36,7 +36,7 @@ class Node final : public Backend, public TransportHandler {
   [[nodiscard]] uint64_t cluster_id() const override { return cluster_id_; }
   [[nodiscard]] std::shared_ptr<const auth::Policy> auth_policy() const override { return loop_->published_policy().get(); }
   [[nodiscard]] uint64_t auth_serial() const override { return loop_->published_policy().serial(); }
-  [[nodiscard]] bool is_joining() const override { return loop_->is_joining(); }
+  [[nodiscard]] bool is_catching_up() const override { return loop_->is_catching_up(); }
 
  private:
   void on_messages(std::vector<raft::Message>&& messages) override;

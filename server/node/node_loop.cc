@@ -49,7 +49,7 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
       leader_seen_at_(replica_.now) {
   replica_.machine->set_guard(settings.guard);
   requests_.set_interceptor([this](const Request& request) { return try_handle(request); });
-  requests_.follow_policy({*replica_.machine, replica_.now, replica_.position()});
+  requests_.start(settings.raft, replica_.core, {*replica_.machine, replica_.now, replica_.position()});
   view_.publish();
 }
 
@@ -80,6 +80,7 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   view_.set_active_at(now);
   time_keeper_.begin_turn(replica_);
 
+  if (requests_.readiness().state() == Readiness::State::kReplaying) replay(std::exchange(events, {}));
   // 1. Events come before the tick, so that nothing times out whose heartbeat or answer has arrived.
   handle_events(std::move(events));
   if (ticks_.next() <= now) tick(last_active);
@@ -97,10 +98,24 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   run_slices();
 
   time_keeper_.observe_log(replica_);
+  if (is_done()) store_commit();
   view_.publish_if_due();
   plan_next_turn();
   const bool has_yielded = active_at_ != now;
   if (has_yielded) extend_deadlines(replica_.time.monotonic() - now);
+}
+
+/// Applies the log up to the stored commit index before the first request. Probes are answered in the yields.
+void NodeLoop::replay(std::vector<NodeEvent> early_events) {
+  std::move(early_events.begin(), early_events.end(), std::back_inserter(next_events_));
+  process_output();
+  view_.publish();
+}
+
+/// After a shutdown, the next process applies all that this one has served, also without a leader.
+void NodeLoop::store_commit() {
+  replica_.core.store_commit();
+  process_output();
 }
 
 void NodeLoop::handle_events(std::vector<NodeEvent> events) {

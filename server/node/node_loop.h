@@ -9,7 +9,7 @@
 //                              log loop, transport, snapshotter
 //
 // The core and the state machine share a thread, because on few cores a hand-over for each batch costs more
-// than it gains. Any thread may call mailbox(), view(), is_joining(), published_policy(), id() and
+// than it gains. Any thread may call mailbox(), view(), is_catching_up(), published_policy(), id() and
 // state_settings().
 #pragma once
 
@@ -65,7 +65,7 @@ class NodeLoop {
   [[nodiscard]] Mailbox<NodeEvent>& mailbox() { return mailbox_; }
   /// The state of this member at the end of a recent turn.
   [[nodiscard]] ClusterView view() const { return view_.view(); }
-  [[nodiscard]] bool is_joining() const { return view_.is_joining(); }
+  [[nodiscard]] bool is_catching_up() const { return view_.is_catching_up(); }
   [[nodiscard]] const PublishedPolicy& published_policy() const { return requests_.published_policy(); }
   [[nodiscard]] NodeId id() const { return replica_.id(); }
   [[nodiscard]] const StateSettings& state_settings() const { return replica_.settings.state; }
@@ -75,6 +75,7 @@ class NodeLoop {
  private:
   // The steps of a turn.
   void turn(std::vector<NodeEvent> events);
+  void replay(std::vector<NodeEvent> early_events);
   void handle_events(std::vector<NodeEvent> events);
   void tick(Instant last_active);
   void tick_snapshots(const TickPlanner::Elapsed& elapsed);
@@ -82,6 +83,7 @@ class NodeLoop {
   void serve_reads();
   void send_replies();
   void run_slices();
+  void store_commit();
   void plan_next_turn();
 
   // Long turns (raft/base/yield.h).

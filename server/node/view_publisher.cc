@@ -47,10 +47,7 @@ ClusterView ViewPublisher::view() const {
 }
 
 void ViewPublisher::publish() {
-  const raft::Membership& membership = replica_.machine->applied().membership;
-  // One of several founders may have been wiped, and cannot tell until it hears from the others.
-  const bool is_only_founder = replica_.machine->founding() == 0 && membership.voters.size() == 1;
-  is_joining_ = !is_only_founder && !names_our_directory(membership, replica_.settings.raft);
+  is_catching_up_ = !requests_.readiness().is_ready();
   add_members(counted_);
   publish_with_same_members();
 }

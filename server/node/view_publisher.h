@@ -1,8 +1,8 @@
 // ViewPublisher: keeps the node loop's statistics, and publishes a ClusterView for other threads. Status
 // pages, health checks and metrics read that copy, so they work even while the loop is blocked.
 //
-// Owned by the node loop. Any thread may call view() and is_joining(); only the loop's thread may call the
-// other methods.
+// Owned by the node loop. Any thread may call view() and is_catching_up(); only the loop's thread may call
+// the other methods.
 #pragma once
 
 #include <atomic>
@@ -21,8 +21,8 @@ class ViewPublisher {
                 const LogCompactor& log_compactor);
 
   [[nodiscard]] ClusterView view() const;
-  /// True until a new or wiped member has applied the entry that made it a member.
-  [[nodiscard]] bool is_joining() const { return is_joining_; }
+  /// True until this member is ready (server/requests/readiness.h).
+  [[nodiscard]] bool is_catching_up() const { return is_catching_up_; }
   /// Must be called when the membership or a registration has changed.
   void publish();
   void publish_if_due() {
@@ -57,7 +57,7 @@ class ViewPublisher {
   Instant published_at_;
 
   std::atomic<int64_t> active_at_us_{0};
-  std::atomic<bool> is_joining_{false};
+  std::atomic<bool> is_catching_up_{false};
   mutable std::mutex mutex_;
   ClusterView published_;  ///< guarded by mutex_
 };

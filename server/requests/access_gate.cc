@@ -30,6 +30,15 @@ bool is_checked_at_read_index(const Request& request) {
   return std::holds_alternative<V3KeepAlive>(request);
 }
 
+/// Status is not among these, because operators need it most when a member cannot serve.
+bool is_answered_from_own_state(const Request& request) {
+  if (const auto* read = std::get_if<V3Read>(&request))
+    return !read->linearizable && read->kind != V3Read::Kind::kStatus;
+  if (const auto* read = std::get_if<V2Read>(&request)) return !read->linearizable;
+  return std::holds_alternative<V2Watch>(request) || std::holds_alternative<V3WatchMessage>(request) ||
+         std::holds_alternative<V3Snapshot>(request);
+}
+
 template <class AnyRequest>
 size_t estimated_bytes(const AnyRequest& request) {
   size_t bytes = 1024;  // the queue entries and small fields
@@ -69,12 +78,16 @@ bool AccessGate::admit(Request& request, const RequestContext& context) {
 
 bool AccessGate::must_wait(const Request& request, const StateMachine& machine) {
   if (is_checked_at_read_index(request)) return false;
-  if (std::holds_alternative<ChangeMember>(request)) return true;
+  if (std::holds_alternative<ChangeMember>(request) || waits_for_readiness(request)) return true;
   if (lacks_cluster_version(request, machine) || is_needless_run_token(request, machine)) return true;
   // Clients match the responses of a watch stream to its requests by their order.
   const auto* message = std::get_if<V3WatchMessage>(&request);
   if (message != nullptr && waiting_.find_call(message->call) != waiting_.end()) return true;
   return machine.auth().policy().enabled && !check_access(request, machine).is_ok();
+}
+
+bool AccessGate::waits_for_readiness(const Request& request) const {
+  return !readiness_.is_ready() && is_answered_from_own_state(request);
 }
 
 void AccessGate::wait(Request&& request, const RequestContext& context) {
@@ -90,7 +103,9 @@ void AccessGate::wait(Request&& request, const RequestContext& context) {
     }
   }
   const Duration timeout = std::visit([](const auto& any) { return client_timeout_of(any); }, request);
-  const Instant deadline = std::min(v3_.deadline(timeout, context.now), v3_.deadline({}, context.now));
+  Instant deadline = std::min(v3_.deadline(timeout, context.now), v3_.deadline({}, context.now));
+  if (waits_for_readiness(request) && readiness_.state() == Readiness::State::kWithoutData)
+    deadline = std::min(deadline, context.now + kDataWaitMax);
   const size_t bytes = std::visit([](const auto& any) { return estimated_bytes(any); }, request);
   bytes_ += bytes;
   const uint64_t id = waiting_.add({call, deadline, context.now, bytes, std::move(request)});
@@ -132,10 +147,19 @@ bool AccessGate::answer_here(const Waiting& waiting, const RequestContext& conte
   return true;
 }
 
-bool AccessGate::cancel(const Call& call) {
-  const size_t before = waiting_.size();
+void AccessGate::cancel(const Call& call) {
   for (auto it = waiting_.find_call(call); it != waiting_.end(); it = waiting_.find_call(call)) remove(it);
-  return waiting_.size() != before;
+}
+
+void AccessGate::time_out(uint64_t id, const RaftPosition& at) {
+  const auto it = waiting_.find(id);
+  if (it == waiting_.end()) return;  // An earlier message of the stream has timed out.
+  const Call call = it->second.call;
+  Status status = waits_for_readiness(it->second.request)
+                      ? readiness_.refusal()
+                      : Status::unavailable("etcdserver: request timed out");
+  cancel(call);
+  queues_.replies.fail(call, std::move(status), at);
 }
 
 AccessGate::Waiting AccessGate::remove(WaitingCalls<Waiting>::Iterator it) {

@@ -11,6 +11,8 @@
 //   serializable read           none: its data are as old as the permissions
 //
 // Auth commands also wait here for cluster version 4, which a new cluster reaches just after its election.
+// Requests that this member answers from its own state wait for a read index while it is not ready
+// (server/requests/readiness.h).
 //
 // Owned by Requests, single-threaded.
 #pragma once
@@ -19,6 +21,7 @@
 #include <optional>
 
 #include "server/calls/waiting_calls.h"
+#include "server/requests/readiness.h"
 #include "server/requests/request_queues.h"
 #include "server/requests/v3_requests.h"
 
@@ -30,15 +33,20 @@ class AccessGate {
   static constexpr size_t kBytesMax = 64 << 20;
   /// Then an auth command fails, because some member runs an older release or is down.
   static constexpr Duration kVersionWaitMax = Duration::seconds(3);
+  /// A member without data may need minutes to get it, so its clients soon ask another one.
+  static constexpr Duration kDataWaitMax = Duration::seconds(1);
 
-  AccessGate(RequestQueues& queues, V3Requests& v3) : queues_(queues), v3_(v3) {}
+  AccessGate(RequestQueues& queues, V3Requests& v3, const Readiness& readiness)
+      : queues_(queues), v3_(v3), readiness_(readiness) {}
 
   /// Returns true if the request may go on now. Otherwise the gate has taken it.
   bool admit(Request& request, const RequestContext& context);
   /// Decides a waiting request at its read index. Returns it if it may go on.
   std::optional<Request> execute_read(uint64_t id, const RequestContext& context);
-  /// Drops the call's requests without a reply. Returns false if it has none here.
-  bool cancel(const Call& call);
+  /// Drops the call's requests without a reply.
+  void cancel(const Call& call);
+  /// Fails the call of a request whose read index has not come in time.
+  void time_out(uint64_t id, const RaftPosition& at);
 
  private:
   struct Waiting {
@@ -50,6 +58,7 @@ class AccessGate {
   };
 
   [[nodiscard]] bool must_wait(const Request& request, const StateMachine& machine);
+  [[nodiscard]] bool waits_for_readiness(const Request& request) const;
   void wait(Request&& request, const RequestContext& context);
   Waiting remove(WaitingCalls<Waiting>::Iterator it);
   /// Answers the request and returns true if it must not go on.
@@ -57,6 +66,7 @@ class AccessGate {
 
   RequestQueues& queues_;
   V3Requests& v3_;
+  const Readiness& readiness_;
   WaitingCalls<Waiting> waiting_;
   size_t bytes_ = 0;
 };

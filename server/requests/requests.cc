@@ -32,6 +32,12 @@ Requests::Requests(NodeId self, const Limits& limits)
       v3_(self, limits.v3, queues_, lease_coordinator_, renewals_),
       rally_({limits.v3.timeout}, queues_, agents_) {}
 
+void Requests::start(const raft::Config& config, const raft::Core& core, const RequestContext& context) {
+  follow_policy(context);
+  readiness_.start(config, core);
+  readiness_.update(context.machine, /*is_registered=*/false);
+}
+
 void Requests::take(std::vector<Request>&& batch, StateMachine& machine, Instant now, const v2::Clock& clock,
                     const RaftPosition& at) {
   const RequestContext context{machine, now, at};
@@ -156,6 +162,7 @@ void Requests::serve_reads(StateMachine& machine, Instant now, const v2::Clock& 
 void Requests::applied(Effects& effects, StateMachine& machine, Instant now, const RaftPosition& at) {
   const RequestContext context{machine, now, at};
   follow_policy(context);
+  readiness_.update(machine, incarnation() != 0);
   for (Effects::Answer& answer : effects.answers) {
     if (answer.node != self_ || answer.incarnation != incarnation()) continue;
     if (const auto waiter = queues_.proposals.finish(answer.sequence))
@@ -200,6 +207,7 @@ void Requests::write_applied(const Proposals::Waiter& waiter, Effects::Answer& a
 void Requests::state_replaced(const StateMachine& machine, Instant now, const RaftPosition& at) {
   const RequestContext context{machine, now, at};
   follow_policy(context);
+  readiness_.update(machine, incarnation() != 0);
   if (!RALLY_SERVER_BUG(kV2WatchSkipsSnapshot)) v2_.state_replaced(context);
   v3_.state_replaced(context);
   rally_.state_replaced(context);
@@ -271,10 +279,10 @@ void Requests::read_timed_out(const WaitingRead& read, Instant now, const RaftPo
   ++reads_timed_out_;
   // LeaseCoordinator::expire() ends its own questions.
   if (std::holds_alternative<WaitingRead::LeaseQuestionId>(read.request)) return;
-  const bool is_gated = std::holds_alternative<WaitingRead::GatedRequestId>(read.request);
-  if (is_gated && !gate_.cancel(read.call)) return;  // an earlier message of the stream has timed out
-  const bool is_v3 = is_gated || std::holds_alternative<V3Read>(read.request) ||
-                     std::holds_alternative<V3KeepAlive>(read.request);
+  if (const auto* gated = std::get_if<WaitingRead::GatedRequestId>(&read.request))
+    return gate_.time_out(gated->id, at);
+  const bool is_v3 =
+      std::holds_alternative<V3Read>(read.request) || std::holds_alternative<V3KeepAlive>(read.request);
   const Status status = Status::unavailable(is_v3 ? "etcdserver: request timed out"
                                                   : "no leader answered in time; nothing was changed");
   if (const auto* call = std::get_if<WaitingRead::RallyCallId>(&read.request))

@@ -7,7 +7,7 @@
 //             +--> [reads: wait for a read index] --> execute_read() --> [long_reads] --+
 //             +-- serializable -----------------------^                  (if large)
 //
-// Before admit(), the AccessGate checks the permissions.
+// Before admit(), the AccessGate checks the permissions and whether this member is ready.
 // The queues in brackets are in RequestQueues. A call leaves them early by cancel() or at its deadline.
 // Writes and reads are retried after an election, so a client sees a pause and not an error. A write is
 // applied once however often it is proposed (server/state/sessions.h).
@@ -53,8 +53,12 @@ class Requests {
   using Interceptor = std::function<bool(const Request&)>;
   void set_interceptor(Interceptor interceptor) { interceptor_ = std::move(interceptor); }
 
-  /// If users or roles have changed, publishes them and ends the calls that have lost a permission. Must be
-  /// called once before clients connect; applied() and state_replaced() call it themselves.
+  /// Must be called once before clients connect, and before `core` takes a step.
+  void start(const raft::Config& config, const raft::Core& core, const RequestContext& context);
+  [[nodiscard]] const Readiness& readiness() const { return readiness_; }
+
+  /// If users or roles have changed, publishes them and ends the calls that have lost a permission. start(),
+  /// applied() and state_replaced() call it.
   void follow_policy(const RequestContext& context);
   /// Thread safe.
   [[nodiscard]] const PublishedPolicy& published_policy() const { return policy_; }
@@ -144,7 +148,8 @@ class Requests {
   V2Requests v2_;
   V3Requests v3_;
   RallyRequests rally_;
-  AccessGate gate_{queues_, v3_};
+  Readiness readiness_;
+  AccessGate gate_{queues_, v3_, readiness_};
   PublishedPolicy policy_;
   Interceptor interceptor_;
   uint64_t keyless_reads_ = 0;

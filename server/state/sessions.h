@@ -32,6 +32,12 @@ class Sessions {
   /// The node's current incarnation; 0 = none. `nonce` must match.
   [[nodiscard]] uint64_t incarnation_of(NodeId node, uint64_t nonce) const;
 
+  /// The nonce of the node's last registration; 0 = none.
+  [[nodiscard]] uint64_t nonce_of(NodeId node) const {
+    const auto it = sessions_.find(node);
+    return it == sessions_.end() ? 0 : it->second.nonce;
+  }
+
   /// Rows of the nodes that changed since the last call.
   void collect_changes(storage::WriteBatch& batch);
   Status load(const storage::EngineView& view);

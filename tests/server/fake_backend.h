@@ -23,7 +23,7 @@ class FakeBackend final : public Backend {
   void submit(std::vector<Request>&& requests) override;
   ClusterView cluster_view() const override;
   uint64_t cluster_id() const override { return view.cluster_id; }
-  bool is_joining() const override { return joining; }
+  bool is_catching_up() const override { return joining; }
   void stand_still();
 
   /// The next request, if it comes in time.

@@ -54,7 +54,6 @@ class TestNode {
     settings.seed = id.value();
     settings.compact_bytes = 1 << 20;
     settings.cluster_id = 77;
-    settings.nonce = id.value() * 7;
     settings.name = "n" + std::to_string(id.value());
     settings.client_urls = {"http://" + settings.name + ":2379"};
     settings.state = state;
@@ -66,6 +65,7 @@ class TestNode {
     auto machine = StateMachine::open(engine, log.snapshot.membership, settings.state);
     EXPECT_TRUE(machine.is_ok()) << machine.status();
     log.applied = (*machine)->applied().index;
+    settings.nonce = registration_nonce(settings.raft.directory, ++starts_ << 32);
     settings.requests.session = settings.nonce;
     NodeLoop::Callbacks callbacks;
     callbacks.write = [this](std::vector<raft::Write>&& writes, bool may_wait) {
@@ -103,7 +103,6 @@ class TestNode {
     writes_under_way.clear();
     out.clear();
     written = persisted = {};
-    settings.nonce += 1000;
     engine->crash();
     start();
   }
@@ -181,6 +180,7 @@ class TestNode {
 
  private:
   const Clock& clock_;
+  uint64_t starts_ = 0;
 };
 
 class TestNodes {

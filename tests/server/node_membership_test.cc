@@ -12,10 +12,9 @@ using testing::StartsWith;
 
 TEST(NodeLoop, AMemberIsAddedThroughAFollowerAndVotesOnceItHasTheData) {
   TestNodes cluster({1, 2, 3});
-  EXPECT_TRUE(cluster.node(1).loop->is_joining()) << "it may be a founder that was wiped";
-  EXPECT_FALSE(TestNodes({1}).node(1).loop->is_joining());
+  EXPECT_TRUE(cluster.node(1).loop->is_catching_up()) << "it may be a founder that was wiped";
   ASSERT_TRUE(cluster.settle());
-  for (const auto& founder : cluster.nodes) EXPECT_FALSE(founder->loop->is_joining());
+  for (const auto& founder : cluster.nodes) EXPECT_FALSE(founder->loop->is_catching_up());
   cluster.leader()->put("/a", "x");
   TestNode& follower = cluster.follower();
   const uint64_t add = follower.change_member(Kind::kAdd, 0, {"http://n4:2380"});
@@ -23,9 +22,9 @@ TEST(NodeLoop, AMemberIsAddedThroughAFollowerAndVotesOnceItHasTheData) {
   ASSERT_THAT(follower.answer(add), StartsWith("member "));
   ASSERT_EQ(follower.loop->view().members.size(), 4u) << "what it answered it shows";
   TestNode& added = cluster.join(std::stoull(follower.answer(add).substr(7)));
-  EXPECT_TRUE(added.loop->is_joining());
+  EXPECT_TRUE(added.loop->is_catching_up());
   ASSERT_TRUE(cluster.settle());
-  EXPECT_FALSE(added.loop->is_joining());
+  EXPECT_FALSE(added.loop->is_catching_up());
   const uint64_t get = added.get("/a", false);
   cluster.step();
   EXPECT_EQ(added.answer(get), "x");

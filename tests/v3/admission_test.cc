@@ -13,7 +13,7 @@ class JoiningBackend final : public Backend {
   [[nodiscard]] uint64_t cluster_id() const override { return 1; }
   [[nodiscard]] std::shared_ptr<const auth::Policy> auth_policy() const override { return policy; }
   [[nodiscard]] uint64_t auth_serial() const override { return policy ? policy->serial : 0; }
-  [[nodiscard]] bool is_joining() const override { return joining; }
+  [[nodiscard]] bool is_catching_up() const override { return joining; }
 
   std::shared_ptr<auth::Policy> policy;
   bool joining = true;

@@ -170,10 +170,10 @@ class AuthenticateHandler final : public UnaryHandler {
   using UnaryHandler::UnaryHandler;
 
   void on_reply(Reply&& reply) override {
-    const bool is_joining = rpc_.backend().is_joining();  // First, because the policy is published before it.
+    const bool is_catching_up = rpc_.backend().is_catching_up();  // First, because the policy is published before it.
     const auth::Policy& policy = current_policy(rpc_.backend());
     // Clients go on without a token after kAuthNotEnabled, so a member that may be behind must not say it.
-    if (!policy.enabled && (is_joining || !policy.users.empty()) && !barrier_ && !status_of(reply).is_ok())
+    if (!policy.enabled && (is_catching_up || !policy.users.empty()) && !barrier_ && !status_of(reply).is_ok())
       return finish(Status::unavailable(status_of(reply).message()));
     if (!policy.enabled || settings_.authenticator == nullptr) return finish(kAuthNotEnabled);
     const auth::User* user = policy.find_user(name_);

@@ -88,6 +88,7 @@ uint64_t ClientPort::call(size_t index, const Make& make, Handler handler) {
   Open& open = calls_[token] = {index, node.life(), std::move(handler), false};
   server::Request request = make({&node.sink(), token, caller_});
   open.is_v2 = is_one_of<server::V2Write, server::V2Read, server::V2Watch>(request);
+  open.is_watch_stream = is_one_of<server::V3WatchMessage>(request);
   if (!world_.calm && world_.random.chance(world_.profile.vanish_in_100, 100)) vanish_later(token);
   const Duration patience = patience_of(request);
   const Duration hop = send(open, std::move(request));
@@ -133,6 +134,9 @@ void ClientPort::reply(size_t index, uint64_t life, server::Reply&& reply) {
   auto it = calls_.find(reply.token);
   if (it == calls_.end()) return;  // its client is gone
   NODE_REQUIRE(it->second.node == index && it->second.life == life, property::kAnswers, "token", reply.token, "is not of node", index + 1);
+  // As the handler does, the port cancels a watch stream that has failed, because further messages of it may be on their way.
+  if (it->second.is_watch_stream && it->second.ended) return;
+  if (it->second.is_watch_stream && reply.final) more(reply.token, [](server::Call call) { return server::CancelCall{call}; });
   NODE_REQUIRE(!it->second.ended, property::kAnswers, "token", reply.token, "answered again by node", index + 1);
   it->second.ended = reply.final;
   auto shared = std::make_shared<server::Reply>(std::move(reply));

@@ -60,6 +60,7 @@ class ClientPort {
     Handler handler;
     bool ended = false;  ///< the last reply is on its way to the client
     bool is_v2 = false;
+    bool is_watch_stream = false;
   };
   void vanish_later(uint64_t token);
   Duration send(const Open& open, server::Request request);

@@ -13,6 +13,7 @@ void History::applied(size_t node, const server::StateMachine& machine, uint64_t
   NODE_REQUIRE(first_digest == digest, property::kDigest, "index", machine.applied().index, "nodes", node + 1, "and", first_node + 1);
   const mvcc::Keyspace& keyspace = machine.v3().keyspace();
   const int64_t revision = keyspace.revision();
+  if (revision > revisions_.rbegin()->second) revisions_[machine.applied().index] = revision;
   if (revision < seen_[node]) seen_[node] = 0;
   // What is at or below the compaction may lack its replaced versions; the first member to apply a revision has it all, as
   // clients never ask to compact what nobody has applied.

@@ -45,6 +45,8 @@ class History {
   /// Of all keys in [key, end) (end empty: the one key), in order.
   [[nodiscard]] std::vector<const mvccpb::KeyValue*> range(const std::string& key, const std::string& end, int64_t revision) const;
 
+  /// A revision that the keyspace had reached at this log index.
+  [[nodiscard]] int64_t revision_at(Index index) const { return std::prev(revisions_.upper_bound(index))->second; }
   /// What every operation that begins now must at least see.
   [[nodiscard]] int64_t floor() const { return floor_; }
   /// A client has learned of this revision.
@@ -78,6 +80,7 @@ class History {
   std::unordered_set<std::string> refused_;
   std::vector<int64_t> seen_;                                          ///< by node
   std::unordered_map<uint64_t, std::pair<uint64_t, size_t>> digests_;  ///< by applied index: whose was first
+  std::map<Index, int64_t> revisions_ = {{Index(), 1}};                ///< the first index at which each was seen
   int64_t compacted_ = 0;
   int64_t floor_ = 1;
 };

@@ -121,6 +121,7 @@ void SimNode::start() {
   durable_log_.recovered(id(), booted->wal->last_index());
   if (!std::exchange(had_power_, true)) world_.leases->time_is_lost();
   world_.trace.say(id(), "starts at applied ", booted->machine->applied().index, ", log to ", booted->wal->last_index());
+  oldest_served_ = std::max(revision_at_wipe_, world_.history->revision_at(booted->restored.hard_state.commit));
   process_ = std::make_unique<Process>(*this, world_);
   storage::MemoryFileSystem& files = disk_->files();
   process_->log = std::make_unique<server::LogLoop>(files, std::move(booted->wal), booted->state_directory->snapshots(), log_callbacks(), clock_);
@@ -128,13 +129,15 @@ void SimNode::start() {
   server::NodeSettings settings = loop_settings(world_);
   settings.raft.id = id();
   settings.raft.directory = directory_;
+  settings.nonce = server::registration_nonce(directory_, settings.nonce);
   settings.name = booted->identity.name;
   settings.client_urls = {"http://" + settings.name + ":2379"};
   process_->loop = std::make_unique<server::NodeLoop>(std::move(settings), std::move(booted->restored), std::move(booted->machine), callbacks(), clock_);
   on_members_changed(machine());
   seen_index_ = {};
   world_.history->started(index_);
-  wake({});
+  // The ports open before the first turn.
+  wake(world_.between({}, Duration::millis(20)));
 }
 
 void SimNode::start_after(Duration delay) {
@@ -332,6 +335,7 @@ void SimNode::wipe() {
   durable_log_ = {};
   founded_ = false;
   wiped_ = true;
+  revision_at_wipe_ = world_.history->floor();
   first_membership_.voters.clear();  // as one that joins: nobody votes, as far as it knows
 }
 
@@ -369,6 +373,8 @@ void SimNode::turn() {
   after_turn();
   if (loop.is_done()) {
     world_.counters.add("members shut down");
+    run_log();
+    if (!is_up()) return;
     kill(false);
     return start_after(world_.between(Duration::millis(5), world_.profile.restart_max));
   }

@@ -56,6 +56,9 @@ class SimNode {
   [[nodiscard]] server::ReplySink& sink() const;
   [[nodiscard]] const server::StateMachine& machine() const;
   [[nodiscard]] server::ClusterView view() const;
+  /// This process must answer from no older revision: that of its stored commit index, or the one that clients knew when its
+  /// directory was made.
+  [[nodiscard]] int64_t oldest_served() const { return oldest_served_; }
   [[nodiscard]] bool was_wiped() const { return wiped_; }
 
  private:
@@ -114,6 +117,8 @@ class SimNode {
   DirectoryId directory_;
   bool founded_ = false;
   bool wiped_ = false;
+  int64_t revision_at_wipe_ = 0;
+  int64_t oldest_served_ = 0;
   bool frozen_ = false;
   Instant thawed_at_{-1'000'000'000};
   uint64_t life_ = 0;

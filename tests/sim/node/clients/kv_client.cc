@@ -1,5 +1,7 @@
 #include "tests/sim/node/clients/kv_client.h"
 
+#include "tests/sim/node/node.h"
+
 namespace rallypoint::node_sim {
 
 using server::Reply;
@@ -78,7 +80,7 @@ void KvClient::read(size_t node) {
   const bool linearizable = proof_ != 0 || world_.random.chance(4, 5);
   if (proof_ == 0 && world_.random.chance(1, 6))
     request->set_revision(static_cast<int64_t>(world_.random.between(1, static_cast<uint64_t>(world_.history->last()))));
-  const int64_t floor = linearizable ? world_.history->floor() : 0;
+  const int64_t floor = linearizable ? world_.history->floor() : world_.node(node).oldest_served();
   world_.port->call(
       node,
       [&](server::Call call) {
@@ -89,14 +91,14 @@ void KvClient::read(size_t node) {
         read.timeout = patience();
         return read;
       },
-      [this, request, floor](const Reply* reply) {
+      [this, request, floor, linearizable](const Reply* reply) {
         if (judge(reply) == Result3::kAnswer) {
           const auto response = parse<etcdserverpb::RangeResponse>(*reply);
           world_.history->check_at_least(response.header().revision(), floor, "a read at");
           world_.history->learned(response.header().revision());
           world_.history->check_range(*request, response);
           if (response.kvs_size() > 0) seen_ = response.kvs(0).mod_revision();
-          world_.counters.add(floor != 0 ? "linearizable reads" : "serializable reads");
+          world_.counters.add(linearizable ? "linearizable reads" : "serializable reads");
           if (proof_ == 1) proof_ = 2;
         }
         ended();

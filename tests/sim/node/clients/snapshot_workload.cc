@@ -30,6 +30,7 @@ class SnapshotWorkload final : public Workload {
   struct Reader {
     uint64_t token = 0;
     Index applied;  ///< by the member, before the call
+    int64_t oldest_served = 0;
     std::string file;
     bool is_done = false;  ///< it has saved a snapshot after healing
   };
@@ -37,7 +38,8 @@ class SnapshotWorkload final : public Workload {
   void save_later(Reader& reader) {
     world_.scheduler.after(world_.between({}, Duration::seconds(3)), [this, &reader] {
       const SimNode& member = world_.node(world_.port->pick_reachable());
-      reader = {.applied = member.is_up() ? member.machine().applied().index : Index()};
+      reader = {.applied = member.is_up() ? member.machine().applied().index : Index(),
+                .oldest_served = member.oldest_served()};
       reader.token = world_.port->call(
           member.index(), [](server::Call call) { return server::V3Snapshot{call}; },
           [this, &reader](const server::Reply* reply) { receive(reader, reply); });
@@ -78,6 +80,8 @@ class SnapshotWorkload final : public Workload {
     NODE_REQUIRE(index == loaded->point.index && index >= reader.applied, property::kSavedSnapshot,
                  "its state has index", index, "its head", loaded->point.index, "and the member had",
                  reader.applied);
+    world_.history->check_at_least((*machine)->v3().keyspace().revision(), reader.oldest_served,
+                                   "a snapshot at");
     world_.history->check_copy(**machine);
     world_.counters.add("snapshot streams saved");
   }

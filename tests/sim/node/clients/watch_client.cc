@@ -49,6 +49,7 @@ void WatchClient::open() {
   const size_t node = world_.random.below(world_.size());
   ++stream_;
   held_back_ = false;
+  oldest_served_ = world_.node(node).oldest_served();
   WatchRequest progress;
   progress.mutable_progress_request();
   token_ = world_.port->call(
@@ -134,6 +135,7 @@ void WatchClient::received(const WatchResponse& response, int64_t id) {
   if (response.created()) {
     NODE_REQUIRE(!watcher.created, property::kWatch, "watcher", id, "is made twice");
     watcher.created = true;
+    world_.history->check_at_least(response.header().revision(), oldest_served_, "a watcher was made at");
     world_.history->learned(response.header().revision());
     if (watcher.request.start_revision() != 0) watcher.next = watcher.request.start_revision();
     else if (watcher.next == 0) watcher.next = response.header().revision() + 1;

@@ -49,6 +49,7 @@ class WatchClient {
   uint64_t token_ = 0;
   uint64_t stream_ = 0;  ///< counts streams
   bool held_back_ = false;
+  int64_t oldest_served_ = 0;  ///< by the member of the stream
   std::map<int64_t, Watcher> watchers_;
 };
 
