@@ -21,6 +21,7 @@
 #include "server/rpc/early_listen.h"
 #include "server/rpc/http_server.h"
 #include "server/startup/bootstrap.h"
+#include "server/startup/leave_out_command.h"
 #include "server/startup/restore_command.h"
 #include "server/startup/root_password_reset.h"
 #include "server/system/cores.h"
@@ -80,6 +81,7 @@ int main(int argc, char** argv) {
   net::ignore_system_openssl_config();
   const std::vector<std::string> arguments(argv + std::min(argc, 1), argv + argc);
   if (const auto exit_code = run_certs_command(arguments)) return *exit_code;
+  if (const auto exit_code = run_leave_out_command(arguments)) return *exit_code;
   if (const auto exit_code = run_restore_command(client::cli::without_global_options(arguments))) return *exit_code;
   if (client::cli::is_command(arguments) || begins_with_command_option(arguments)) {
     close_early_listeners();

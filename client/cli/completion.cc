@@ -113,7 +113,7 @@ Candidates find_candidates(const Words& typed, const std::string& current, const
     return alternatives(option->get_type_name());
   if (current.starts_with('-')) {
     Candidates found = option_candidates(app, current);
-    if (line.name.empty() || line.name == "snapshot restore")
+    if (line.name.empty() || line.name == "snapshot restore" || line.name == "leave-out")
       for (const std::string& name : program.server_options) found.emplace("--" + name, "");
     return found;
   }

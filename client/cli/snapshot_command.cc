@@ -129,6 +129,7 @@ struct Download {
     const auto stream =
         c.session().channel().open("/etcdserverpb.Maintenance/Snapshot", {}, {},
                                    {on_message, [&](Status status) { ended = std::move(status); }});
+    stream->send({});  // open() sends no empty message.
     stream->close_sending();
     c.session().run_until([&] { return ended.has_value() || !file.status().is_ok(); });
     return ended.value_or(Status(Code::kCancelled, "interrupted; nothing was saved"));
@@ -223,7 +224,10 @@ std::vector<Command> snapshot_commands() {
            declare_status, "Cluster", Reach::kLocal},
           {"snapshot restore", "<file>", "Creates a data directory from a backup.",
            "It takes the server's options for the name, data directory and peers of the new member.",
-           "rallypoint snapshot restore backup.db --data-dir restored", nullptr, "Cluster", Reach::kLocal}};
+           "rallypoint snapshot restore backup.db --data-dir restored", nullptr, "Cluster", Reach::kLocal},
+          {"leave-out", "<entry.step>", "Leaves out a step of the log that crashes all members.",
+           "It takes the options of the stopped member.", "rallypoint leave-out 1234.1 --data-dir data", nullptr,
+           "Cluster", Reach::kLocal}};
 }
 
 }  // namespace rallypoint::client::cli

@@ -37,7 +37,10 @@ void Applier::apply() {
   Effects effects = execute(entries);
   lagging_since_.reset();
   // An older release cannot read a state from before the version was lowered.
-  if (machine.cluster_version() < version_before) observers_.log_compactor.require(replica_.applied());
+  if (machine.cluster_version() < version_before)
+    observers_.log_compactor.discard_for_downgrade(replica_.applied());
+  // A new member gets the state instead of an entry that would crash it.
+  if (effects.has_left_out) observers_.log_compactor.discard_soon(replica_.applied());
   replica_.core.step(raft::Applied{replica_.applied()});
   if (observers_.requests.incarnation() == 0) adopt_registration();
   if (replica_.is_leader() && machine.applied().term == replica_.soft.term)

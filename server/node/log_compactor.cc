@@ -16,7 +16,7 @@ void LogCompactor::step() {
   const StateMachine& machine = *replica_.machine;
   // An older release cannot read the entry that raised the cluster version.
   if (const auto& downgrade = machine.downgrade(); downgrade && replica_.applied() > downgrade->at)
-    require(downgrade->at + 1);
+    discard_for_downgrade(downgrade->at + 1);
   if (!is_due()) return;
   if (!flush_started_) {
     flush_started_ = true;
@@ -34,7 +34,7 @@ void LogCompactor::step() {
 
 bool LogCompactor::delays_downgrade() const {
   const auto& downgrade = replica_.machine->downgrade();
-  return compacted_ < required_ || (downgrade && compacted_ <= downgrade->at);
+  return compacted_ < unreadable_ || (downgrade && compacted_ <= downgrade->at);
 }
 
 bool LogCompactor::is_due() const {

@@ -25,7 +25,12 @@ class LogCompactor {
   }
   void on_snapshot_installed(Index index);
   /// Has the log compacted at least up to `index`, however short it is.
-  void require(Index index) { required_ = std::max(required_, index); }
+  void discard_soon(Index index) { required_ = std::max(required_, index); }
+  /// The same for entries that an older release cannot read.
+  void discard_for_downgrade(Index index) {
+    unreadable_ = std::max(unreadable_, index);
+    discard_soon(index);
+  }
   /// Called once a second.
   void step();
 
@@ -47,6 +52,7 @@ class LogCompactor {
   Replica& replica_;
   Index compacted_;  ///< the last entry that was discarded
   Index required_;
+  Index unreadable_;             ///< at most required_
   std::deque<EntrySize> sizes_;  ///< of the applied entries after compacted_
   uint64_t bytes_ = 0;           ///< the sum of sizes_
   bool flush_started_ = false;

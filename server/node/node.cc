@@ -95,8 +95,9 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   if (rlimit files{}; getrlimit(RLIMIT_NOFILE, &files) == 0) transport.inbound_connections_max = share_descriptors(files.rlim_cur).inbound_peers;
   transport_ = std::make_unique<Transport>(std::move(transport), *this, shared_ ? &shared_->executor() : nullptr);
 
-  if (auto guard = CrashGuard::open(options.data_dir); guard.is_ok()) crash_guard_ = std::move(*guard);
-  else log_warning("can't record crashes, so a request that crashes this member would do so at each start", {{"error", guard.status()}});
+  auto guard = CrashGuard::open(file_system, options.data_dir);
+  if (!guard.is_ok()) fatal(guard.status());
+  crash_guard_ = std::move(*guard);
 
   log_ = std::make_unique<LogLoop>(
       file_system, std::move(bootstrapped.wal), bootstrapped.state_directory->snapshots(),
@@ -201,6 +202,16 @@ void Node::on_founded_twice(NodeId peer) {
       "with an --initial-cluster-token of its own and an empty --data-dir"));
 }
 void Node::on_peer_up(NodeId peer) { log_info("linked to a peer", {{"peer", peer.value()}}); }
+
+std::string Node::current_answer_fields() const {
+  const ClusterView view = loop_->view();
+  pb::ClusterAnswer answer;
+  pb::ClusterAnswer::Progress& progress = *answer.mutable_progress();
+  progress.set_applied(view.applied_index);
+  progress.set_committed(view.commit_index);
+  for (const auto& [step, command] : crash_guard_->left_out()) progress.add_left_out(step.text());
+  return answer.SerializeAsString();
+}
 
 void Node::members_changed(const StateMachine& machine) {
   ClusterFacts facts = facts_of(machine, cluster_id_);

@@ -45,6 +45,7 @@ class Node final : public Backend, public TransportHandler {
   void on_peer_up(NodeId peer) override;
   void on_removed(NodeId peer) override;
   void on_founded_twice(NodeId peer) override;
+  [[nodiscard]] std::string current_answer_fields() const override;
   void members_changed(const StateMachine& machine);
   static void removed(const std::string& why);
   [[noreturn]] static void fatal(const Status& status);
@@ -52,7 +53,7 @@ class Node final : public Backend, public TransportHandler {
   const Options options_;
   const SystemClock clock_;
   std::unique_ptr<DirectoryLock> lock_;
-  std::unique_ptr<CrashGuard> crash_guard_;  ///< null if the data directory has no room for its notes
+  std::unique_ptr<CrashGuard> crash_guard_;
   uint64_t cluster_id_;
   std::unique_ptr<LogLoop> log_;
   std::unique_ptr<Snapshotter> snapshotter_;

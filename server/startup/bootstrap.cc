@@ -215,6 +215,17 @@ Status open_state(storage::FileSystem& fs, const std::string& dir, storage::Wal:
   return Status::ok();
 }
 
+Result<StoppedMember> open_stopped_member(storage::FileSystem& fs, const std::string& dir) {
+  const auto known = fs.exists(dir + "/" + kIdentityFile);
+  if (!known.is_ok()) return known.status();
+  if (!*known) return Status::failed_precondition(dir + " is not the data directory of a member: it has no file '" + kIdentityFile + "'");
+  auto identity = read_identity(fs, dir);
+  if (!identity.is_ok()) return identity.status();
+  auto lock = DirectoryLock::acquire(dir, "stop that member first");
+  if (!lock.is_ok()) return lock.status();
+  return StoppedMember{std::move(*lock), std::move(*identity)};
+}
+
 uint64_t random_id() {
   std::random_device device;
   uint64_t value = 0;
@@ -232,7 +243,7 @@ Status write_identity(storage::FileSystem& fs, const std::string& data_dir, cons
   return write_checked_file(fs, data_dir, kIdentityFile, row.SerializeAsString());
 }
 
-Result<std::unique_ptr<DirectoryLock>> DirectoryLock::acquire(const std::string& directory) {
+Result<std::unique_ptr<DirectoryLock>> DirectoryLock::acquire(const std::string& directory, const std::string& advice) {
   const std::string path = directory + "/LOCK";
   const int fd = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600);
   if (fd < 0) return Status::failed_precondition("can't open " + path + ": " + std::strerror(errno) + "; check the rights of --data-dir");
@@ -242,8 +253,7 @@ Result<std::unique_ptr<DirectoryLock>> DirectoryLock::acquire(const std::string&
     if (error != EWOULDBLOCK)
       return Status::failed_precondition("can't lock " + path + ": " + std::strerror(error) +
                                          "; put --data-dir on a file system that supports flock, such as a local disk");
-    return Status::failed_precondition("data directory " + directory +
-                                       " is in use by another process; stop that one, or give this one another --data-dir");
+    return Status::failed_precondition("data directory " + directory + " is in use by another process; " + advice);
   }
   return std::unique_ptr<DirectoryLock>(new DirectoryLock(fd));
 }
@@ -315,9 +325,7 @@ Result<Bootstrapped> bootstrap(const Options& options, storage::FileSystem& fs, 
     auto beginning = begin(options, *back, join_tools);
     if (!beginning.is_ok()) return beginning.status();
     node.identity = beginning->identity;
-    RALLY_RETURN_IF_ERROR(fs.remove_all(dir + "/wal"));
-    RALLY_RETURN_IF_ERROR(fs.remove_all(dir + "/state"));
-    RALLY_RETURN_IF_ERROR(fs.create_directories(dir + "/wal"));
+    RALLY_RETURN_IF_ERROR(clear_for_new_member(fs, dir));
     recovered = storage::Wal::create(fs, dir + "/wal", node.identity.directory, {}, beginning->membership);
   }
   if (!recovered.is_ok()) return recovered.status();

@@ -4,6 +4,7 @@
 //   <data-dir>/LOCK        held while a process runs on the directory
 //   <data-dir>/identity    who this directory belongs to; written once, last, so that it proves a finished first start
 //   <data-dir>/wal/        the log
+//   <data-dir>/crashes, last-crash      see server/startup/crash_notes.h
 //   <data-dir>/DIVERGED, diverged-<n>/  see server/startup/quarantine.h
 //   <data-dir>/state/      the state machine and snapshots (storage/snapshot/state_directory.h)
 #pragma once
@@ -31,14 +32,23 @@ struct Identity {
 /// Keeps the directory's lock; released by the kernel when the process ends, however it ends.
 class DirectoryLock {
  public:
-  /// FailedPrecondition if another process holds it.
-  static Result<std::unique_ptr<DirectoryLock>> acquire(const std::string& directory);
+  /// FailedPrecondition if another process holds it; `advice` ends that message.
+  static Result<std::unique_ptr<DirectoryLock>> acquire(const std::string& directory,
+                                                        const std::string& advice = "stop that one, or give this one another --data-dir");
   ~DirectoryLock();
 
  private:
   explicit DirectoryLock(int fd) : fd_(fd) {}
   int fd_;
 };
+
+/// The directory of a member that does not run, for commands that work on its files.
+struct StoppedMember {
+  std::unique_ptr<DirectoryLock> lock;
+  Identity identity;
+};
+/// FailedPrecondition if the directory is no member's, or if the member runs.
+Result<StoppedMember> open_stopped_member(storage::FileSystem& file_system, const std::string& data_dir);
 
 struct Bootstrapped {
   std::unique_ptr<DirectoryLock> lock;

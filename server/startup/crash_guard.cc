@@ -8,7 +8,10 @@
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
+#include <exception>
 #include <iterator>
+#include <new>
+#include <system_error>
 
 #include "server/obs/logging.h"
 #include "server/state/command.pb.h"
@@ -18,93 +21,143 @@ namespace {
 
 constexpr int kSignals[] = {SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGABRT};
 struct sigaction former_actions[std::size(kSignals)];
-int notes_file = -1;
+std::terminate_handler former_terminate = nullptr;
+int last_crash_file = -1;
 
-/// As it lies in the file.
-struct Note {
-  uint64_t entry = 0;  ///< 0 = nothing is being applied
-  uint32_t step = 0;
-  uint32_t size = 0;
-};
-static_assert(sizeof(Note) == 16);
-thread_local Note current;
+thread_local CrashNoteHead current;  ///< entry 0 = nothing is being applied
 thread_local const char* current_command = nullptr;
 thread_local bool is_paused = false;
 
-/// Only what a handler may do: a write, and back to the former action.
-void note_crash(int signal, siginfo_t* info, void*) {
-  if (current.entry != 0 && !is_paused) {
-    const iovec parts[] = {{&current, sizeof current}, {const_cast<char*>(current_command), current.size}};
-    (void)!::writev(notes_file, parts, 2);
-    current.entry = 0;
+bool is_lack_of_resources(int error) {
+  return error == ENOMEM || error == ENOSPC || error == EDQUOT || error == EMFILE || error == ENFILE;
+}
+
+bool is_lack_of_resources(const std::exception_ptr& exception) {
+  if (!exception) return false;
+  try {
+    std::rethrow_exception(exception);
+  } catch (const std::bad_alloc&) {
+    return true;
+  } catch (const std::system_error& error) {
+    // EAGAIN comes from a thread that cannot be started.
+    return error.code().value() == EAGAIN || is_lack_of_resources(error.code().value());
+  } catch (...) {
+    return false;
   }
+}
+
+/// The logger is not used, because it needs memory.
+[[noreturn]] void on_terminate() {
+  if (!is_lack_of_resources(std::current_exception())) {
+    former_terminate();
+    std::abort();
+  }
+  constexpr std::string_view kMessage =
+      "rallypoint: this member stops because it is out of memory, threads or file descriptors; raise its "
+      "limits and start it again. No acknowledged write is lost\n";
+  (void)!::write(STDERR_FILENO, kMessage.data(), kMessage.size());
+  ::_exit(1);
+}
+
+/// It does only what a handler may do: it writes, and returns to the former action.
+void note_crash(int signal, siginfo_t* info, void*) {
+  const bool was_sent = info->si_code <= 0;
+  // A library may crash on the result of a call that has failed. begin() has cleared errno.
+  const bool has_other_cause = is_lack_of_resources(errno) || (was_sent && info->si_pid != ::getpid());
+  if (current.entry != 0 && !is_paused && !has_other_cause) {
+    const iovec parts[] = {{&current, sizeof current}, {const_cast<char*>(current_command), current.size}};
+    (void)!::pwritev(last_crash_file, parts, 2, 0);
+  }
+  current.entry = 0;
   for (size_t i = 0; i < std::size(kSignals); ++i)
     if (kSignals[i] == signal) ::sigaction(signal, &former_actions[i], nullptr);
   // A bad access happens again when the handler returns; a signal that was sent does not.
-  if (info->si_code <= 0) ::raise(signal);
+  if (was_sent) ::raise(signal);
 }
 
-}  // namespace
-
-Result<std::unique_ptr<CrashGuard>> CrashGuard::open(const std::string& data_dir) {
-  const std::string path = data_dir + "/crashes";
-  const int file = ::open(path.c_str(), O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-  if (file < 0) return Status::unavailable("can't open " + path + ": " + std::strerror(errno));
-  std::string notes;
-  char part[4096];
-  for (ssize_t size; (size = ::read(file, part, sizeof part)) > 0;)
-    notes.append(part, static_cast<size_t>(size));
-  std::unique_ptr<CrashGuard> guard(new CrashGuard());
-  guard->read(notes);
-  const bool is_first = notes_file < 0;
-  if (!is_first) ::close(notes_file);
-  notes_file = file;
-  if (!is_first) return guard;
+void install_crash_handlers() {
+  former_terminate = std::set_terminate(on_terminate);
   struct sigaction action = {};
   action.sa_sigaction = note_crash;
   action.sa_flags = SA_SIGINFO | SA_ONSTACK;
   for (size_t i = 0; i < std::size(kSignals); ++i) ::sigaction(kSignals[i], &action, &former_actions[i]);
-  return guard;
 }
 
-void CrashGuard::read(std::string_view notes) {
-  Note note;
-  while (notes.size() >= sizeof note) {
-    std::memcpy(&note, notes.data(), sizeof note);
-    notes.remove_prefix(sizeof note);
-    const std::string_view command = notes.substr(0, note.size);  // the last one may be cut
-    notes.remove_prefix(command.size());
-    if (++crashes_[{note.entry, note.step}] != kCrashesMax) continue;
+}  // namespace
+
+Result<std::unique_ptr<CrashGuard>> CrashGuard::open(storage::FileSystem& fs, const std::string& data_dir) {
+  auto notes = read_crash_notes(fs, data_dir);
+  if (!notes.is_ok()) return notes.status();
+  if (notes->last_crash && !notes->left_out.contains(notes->last_crash->at)) {
+    const std::string step = notes->last_crash->at.text();
+    log_error(
+        "this member crashed while it applied a step of the log, and tries it again; report the file "
+        "'last-crash' of the data directory. If all members crash there, stop them and run the command on "
+        "each",
+        {{"step", step}, {"command", "rallypoint leave-out " + step + " OPTIONS-OF-THE-MEMBER"}});
+  }
+  // The member makes both files, so that they belong to its user.
+  ::close(::open((data_dir + "/" + kLeftOutFile).c_str(), O_RDONLY | O_CREAT | O_CLOEXEC, 0600));
+  const std::string path = data_dir + "/" + kLastCrashFile;
+  const int file = ::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+  if (file < 0) {
+    const std::string error = "can't open " + path + ": " + std::strerror(errno);
+    if (notes->last_crash) return Status::unavailable(error);
+    log_warning("can't record crashes, so a step that crashes this member can't be left out",
+                {{"error", error}});
+  }
+  if (last_crash_file >= 0) ::close(last_crash_file);
+  last_crash_file = file;
+  if (former_terminate == nullptr) install_crash_handlers();
+  return std::unique_ptr<CrashGuard>(new CrashGuard(std::move(*notes)));
+}
+
+CrashGuard::CrashGuard(CrashNotes notes) : left_out_(std::move(notes.left_out)) {
+  if (notes.last_crash) last_crash_ = notes.last_crash->at;
+  for (const auto& [step, command] : left_out_) {
     pb::Command parsed;
-    if (parsed.ParseFromArray(command.data(), static_cast<int>(command.size())) && parsed.has_rally_write())
+    if (parsed.ParseFromString(command) && parsed.has_rally_write())
       refused_.emplace(parsed.rally_write().kind(), parsed.rally_write().request());
   }
 }
 
 bool CrashGuard::begin(Index entry, uint32_t step, std::string_view command) {
-  if (!crashes_.empty()) {
-    const auto crash = crashes_.find({entry.value(), step});
-    if (crash != crashes_.end() && crash->second >= kCrashesMax) {
-      log_error(
-          "left out a step of the log because applying it crashed this member repeatedly; report the file "
-          "'crashes' of the data directory",
-          {{"entry", entry.value()}, {"step", step}, {"crashes", crash->second}});
-      return false;
-    }
+  const LogStep next{entry.value(), step};
+  forget_crash_before(next);
+  if (left_out_.contains(next)) {
+    log_error(
+        "left out a step of the log because applying it crashed this member repeatedly; report the file "
+        "'crashes' of the data directory",
+        {{"entry", entry.value()}, {"step", step}});
+    current = {entry.value(), step, 0};
+    return false;
   }
   current_command = command.data();
-  current = {entry.value(), step, std::min(static_cast<uint32_t>(command.size()), kCommandBytesMax)};
+  current = {entry.value(), step,
+             std::min(static_cast<uint32_t>(command.size()), CrashNoteHead::kCommandBytesMax)};
+  errno = 0;
   return true;
 }
 
 void CrashGuard::end() {
-  current.entry = 0;
+  forget_crash_before({std::exchange(current.entry, 0) + 1, 0});
 }
+
+void CrashGuard::forget_crash_before(LogStep next) {
+  if (!last_crash_ || next <= *last_crash_) return;
+  last_crash_.reset();
+  if (::ftruncate(last_crash_file, 0) != 0 || ::fdatasync(last_crash_file) != 0)
+    log_warning("can't empty the file 'last-crash'; delete it, because its step has been applied",
+                {{"error", std::strerror(errno)}});
+}
+
 void CrashGuard::pause() {
   is_paused = true;
 }
+
 void CrashGuard::go_on() {
   is_paused = false;
+  errno = 0;
 }
 
 bool CrashGuard::refuses(uint32_t kind, std::string_view request) const {

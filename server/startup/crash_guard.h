@@ -1,41 +1,35 @@
-// CrashGuard: the way out when applying an entry of the log crashes the process. Every start applies the
-// entry again, and the other members apply it as well, so without a way out the cluster is down for good.
+// CrashGuard prepares the way out when applying a step of the log crashes the process. Every start applies
+// the step again, and so do the other members, so without a way out the cluster would be down for good.
 //
-// A crash notes the step that was being applied, in the signal's handler:
-//
-//   <data-dir>/crashes     for each crash: entry:u64 step:u32 size:u32, and so many bytes of the command
-//
-// A step with kCrashesMax notes is left out from then on, as if the command had been refused. The members
-// have the same log and the same state, so all of them crash there and leave the same step out. If only some
-// do, their states differ; the members notice that, and a minority gets the state of the others
-// (server/coordination/digest_checker.h). An out-of-memory kill or a loss of power notes nothing.
+// A crash notes its step in the signal's handler (server/startup/crash_notes.h). The member never leaves a
+// step out by itself, because the cause may lie in its machine, and another member may have acknowledged the
+// write. An operator does that, with `rallypoint leave-out`, which needs the note. Nothing is noted if the
+// process lacked memory, disk space or file descriptors, or if another process sent the signal.
 //
 // Clients send a request again when the connection breaks. So a request of rallypoint.v1 that was left out is
 // refused before it gets into the log again.
 //
-// One per process; begin() and end() belong to the thread that applies entries.
+// One per process. begin() and end() belong to the thread that applies entries; any thread may call
+// left_out().
 #pragma once
 
 #include <map>
 #include <memory>
+#include <optional>
 #include <set>
 #include <string>
 #include <utility>
 
 #include "raft/base/status.h"
+#include "server/startup/crash_notes.h"
 #include "server/state/apply_guard.h"
 
 namespace rallypoint::server {
 
 class CrashGuard final : public ApplyGuard {
  public:
-  /// One crash may have its cause in the machine; systemd gives up after five starts.
-  static constexpr int kCrashesMax = 2;
-  /// Of a command in a note. A longer one is left out all the same, but equal requests are not recognized.
-  static constexpr uint32_t kCommandBytesMax = 64 << 10;
-
-  /// Reads the notes and handles the signals of crashes from now on.
-  static Result<std::unique_ptr<CrashGuard>> open(const std::string& data_dir);
+  /// Reads the notes and handles crashes from now on. Fails if the notes cannot be read.
+  static Result<std::unique_ptr<CrashGuard>> open(storage::FileSystem& fs, const std::string& data_dir);
 
   bool begin(Index entry, uint32_t step, std::string_view command) override;
   void end() override;
@@ -43,12 +37,15 @@ class CrashGuard final : public ApplyGuard {
   void go_on() override;
   [[nodiscard]] bool refuses(uint32_t kind, std::string_view request) const override;
 
- private:
-  using Step = std::pair<uint64_t, uint32_t>;
-  CrashGuard() = default;
-  void read(std::string_view notes);
+  [[nodiscard]] const std::map<LogStep, std::string>& left_out() const { return left_out_; }
 
-  std::map<Step, int> crashes_;
+ private:
+  explicit CrashGuard(CrashNotes notes);
+  /// A step that was applied once may have been acknowledged, so it must not be left out any more.
+  void forget_crash_before(LogStep next);
+
+  const std::map<LogStep, std::string> left_out_;
+  std::optional<LogStep> last_crash_;
   std::set<std::pair<uint32_t, std::string>> refused_;  ///< kind and request of rallypoint.v1
 };
 

@@ -4,7 +4,9 @@
 #include <vector>
 
 #include "raft/base/damaged_data.h"
-#include "storage/wal/segment.h"
+#include "server/startup/crash_notes.h"
+#include "storage/snapshot/state_directory.h"
+#include "storage/wal/wal.h"
 
 namespace rallypoint::server {
 namespace {
@@ -41,10 +43,21 @@ Status etcd_found(storage::FileSystem& fs, const std::string& member) {
                                      ". To begin without the keys of etcd, give an empty --data-dir");
 }
 
-/// Whether a member ran on this log. One that was only made has a single segment; the next is made as soon as
-/// there is time.
-bool was_written_to(const std::vector<std::string>& segments) {
-  return segments.size() > 1 || (segments.size() == 1 && segments[0] != storage::segment_name(1));
+/// True if the state in use has a table file. That of a first start has none before the identity is written.
+Result<bool> has_rows(storage::FileSystem& fs, const std::string& state,
+                      const std::vector<std::string>& names) {
+  const auto current = storage::StateDirectory::find_current(fs, state);
+  if (!current.is_ok()) return current.status();
+  for (const std::string& name : names) {
+    const std::string path = (state + "/").append(name);
+    // A restore that was cut short was loading rows beside the state in use.
+    if (!name.starts_with("state-") || (*current && path != (*current)->path)) continue;
+    const auto files = fs.list(path);
+    if (!files.is_ok()) return files.status();
+    if (std::ranges::any_of(*files, [](const std::string& file) { return file.ends_with(".sst"); }))
+      return true;
+  }
+  return false;
 }
 
 bool is_ours_in_state(const std::string& name) {
@@ -73,12 +86,22 @@ Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& dir) {
                                        dir + found +
                                        ", which a new member would delete; give another --data-dir");
   }
-  if (was_written_to(*log))
-    return Status::failed_precondition("data directory " + dir + " holds the log of a member, but " + dir +
-                                       "/identity is missing, without which it can't be "
-                                       "read. Put that file back from a copy of the directory; or, " +
-                                       kDamagedDataAdvice);
-  return Status::ok();
+  const auto has_log = storage::Wal::was_written_to(fs, dir + "/wal");
+  if (!has_log.is_ok()) return has_log.status();
+  const auto has_state = *has_log ? false : has_rows(fs, dir + "/state", *state);
+  if (!has_state.is_ok()) return has_state.status();
+  if (!*has_log && !*has_state) return Status::ok();
+  return Status::failed_precondition("data directory " + dir + " holds the " + (*has_log ? "log" : "state") +
+                                     " of a member, but " + dir +
+                                     "/identity is missing, without which it can't be "
+                                     "read. Put that file back from a copy of the directory; or, " +
+                                     kDamagedDataAdvice);
+}
+
+Status clear_for_new_member(storage::FileSystem& fs, const std::string& dir) {
+  for (const char* name : {"wal", "state", kLeftOutFile, kLastCrashFile})
+    RALLY_RETURN_IF_ERROR(fs.remove_all(dir + "/" + name));
+  return fs.create_directories(dir + "/wal");
 }
 
 Status check_etcds_default(storage::FileSystem& fs, const std::string& name) {

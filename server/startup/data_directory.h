@@ -12,9 +12,13 @@ namespace rallypoint::server {
 
 /// For a directory without the file `identity`. FailedPrecondition says what is there, and what to do:
 ///   - data of etcd, either below it or as its own content
-///   - a log that a member has written to: the identity was lost, not the member
+///   - a log that a member has written to, or a state with rows: the identity was lost, not the member
 ///   - files in wal/ or state/ that are not ours and would be deleted
 Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& data_dir);
+
+/// Removes what a first start or a restore has left that was cut short, and the notes about steps of a former
+/// log. Requires check_nothing_to_lose().
+Status clear_for_new_member(storage::FileSystem& fs, const std::string& data_dir);
 
 /// For a start without --data-dir: etcd's default directory of the same name must not hold data. Who puts
 /// this program in the place of etcd expects to find it.

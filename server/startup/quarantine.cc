@@ -6,6 +6,7 @@
 #include <string_view>
 #include <vector>
 
+#include "server/startup/crash_notes.h"
 #include "server/system/checked_file.h"
 
 namespace rallypoint::server {
@@ -92,7 +93,7 @@ Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, c
       done.reason = text->substr(0, text->find('\n'));
 
   // The identity first: without it nothing here counts. The note last: until then this begins again.
-  constexpr std::array kContent = {"identity", "wal", "state", "crashes", "DIVERGED"};
+  constexpr std::array kContent = {"identity", "wal", "state", kLeftOutFile, kLastCrashFile, "DIVERGED"};
   if (done.free_bytes < room_needed(done.bytes, *space)) {
     RALLY_RETURN_IF_ERROR(fs.remove_all(aside));
     for (const char* name : kContent) RALLY_RETURN_IF_ERROR(fs.remove_all(data_dir + "/" + name));

@@ -1,5 +1,6 @@
 #include "server/startup/restore.h"
 
+#include <filesystem>
 #include <functional>
 #include <memory>
 
@@ -7,6 +8,7 @@
 #include "server/startup/bootstrap.h"
 #include "server/startup/data_directory.h"
 #include "server/startup/etcd_import.h"
+#include "server/startup/member_dump.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
 #include "storage/engine/rocks_engine.h"
@@ -43,7 +45,17 @@ struct Source {
   std::function<Result<uint64_t>(storage::Engine&)> load;  ///< returns how many rows
 };
 
-Result<Source> open_source(storage::FileSystem& fs, const std::string& path) {
+Result<Source> open_member(storage::FileSystem& fs, const std::string& path, const std::string& work_dir) {
+  const auto dump = dump_stopped_member(fs, path, work_dir);
+  if (!dump.is_ok()) return dump.status();
+  return Source{dump->point.term, dump->point.index, [&fs, file = dump->path](storage::Engine& engine) -> Result<uint64_t> {
+    auto loaded = storage::load_snapshot(fs, file, engine);
+    return loaded.is_ok() ? Result<uint64_t>(loaded->rows) : loaded.status();
+  }};
+}
+
+Result<Source> open_source(storage::FileSystem& fs, const std::string& path, const std::string& work_dir) {
+  if (std::error_code error; std::filesystem::exists(path + "/identity", error)) return open_member(fs, path, work_dir);
   const auto is_etcds = storage::EtcdDatabase::is_one(fs, path);
   if (!is_etcds.is_ok()) return is_etcds.status();
   if (*is_etcds) return Source{kImportTerm, kImportIndex, [&fs, path](storage::Engine& engine) { return import_etcd(fs, path, engine); }};
@@ -72,12 +84,12 @@ Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& f
   if (!taken.is_ok()) return taken.status();
   if (*taken) return Status::failed_precondition("data directory " + dir + " belongs to a member already; give an empty --data-dir");
   RALLY_RETURN_IF_ERROR(check_nothing_to_lose(fs, dir));
-  for (const char* part : {"/wal", "/state"}) {  // of a try that was cut short
-    RALLY_RETURN_IF_ERROR(fs.remove_all(dir + part));
-    RALLY_RETURN_IF_ERROR(fs.create_directories(dir + part));
-  }
+  RALLY_RETURN_IF_ERROR(clear_for_new_member(fs, dir));
 
-  const auto source = open_source(fs, snapshot);
+  const std::string work_dir = dir + "/restore.part";
+  const auto remove_work_dir = [&fs](const std::string* path) { (void)fs.remove_all(*path); };
+  const std::unique_ptr<const std::string, decltype(remove_work_dir)> work_dir_remover(&work_dir, remove_work_dir);
+  const auto source = open_source(fs, snapshot, work_dir);
   if (!source.is_ok()) return source.status();
   const Identity identity{random_id(), member_id_of(options.initial_cluster.front(), options.initial_cluster_token),
                           DirectoryId(random_id()), options.name};

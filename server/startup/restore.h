@@ -1,5 +1,6 @@
 // Restore: a data directory from a saved snapshot (Maintenance.Snapshot, `etcdctl snapshot save`), for the day when a
 // majority of the disks is gone for good, or from etcd's own database (server/startup/etcd_import.h), for who comes from there.
+// The data directory of a stopped member may stand for the snapshot (server/startup/member_dump.h).
 //
 // What comes out is a cluster of one, with a new identity: the keyspace with its revisions, history and leases, the v2
 // tree, and the answers kept for idempotency keys are those of the snapshot; members, their sessions and alarms are not.

@@ -17,7 +17,8 @@ constexpr const char* kRestoreUsage =
     "usage: rallypoint snapshot restore FILE [--data-dir PATH] [--name NAME] [--initial-advertise-peer-urls "
     "URLS] ...\n"
     "Makes the data directory of a cluster of one from a file that `etcdctl snapshot save` wrote, here or at "
-    "etcd, or from etcd's member/snap/db.\n";
+    "etcd, or from etcd's member/snap/db.\n"
+    "FILE may also be the data directory of a stopped member.\n";
 
 struct RestoreArguments {
   std::vector<std::string> words;           ///< The arguments that are neither options nor their values.

@@ -121,7 +121,11 @@ Status StateMachine::apply_commands(const raft::Entry& entry, Effects& effects) 
   if (version_ < ClusterVersion::k2 || decoded->commands.empty()) RALLY_RETURN_IF_ERROR(end_overdue(now, effects));
   v3_->expire(now.cluster_time);
   auth_.expire(now.cluster_time);
-  const auto begin = [&](uint32_t step, std::string_view command) { return guard_ == nullptr || guard_->begin(entry.index, step, command); };
+  const auto begin = [&](uint32_t step, std::string_view command) {
+    if (guard_ == nullptr || guard_->begin(entry.index, step, command)) return true;
+    effects.has_left_out = true;
+    return false;
+  };
   uint32_t step = ApplyGuard::kDeadlines;
   if (begin(step, {})) rally_.advance(moment(entry), effects.touched);
   else rally_.drop_due(moment(entry), effects.touched);

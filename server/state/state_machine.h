@@ -61,6 +61,7 @@ struct Effects {
   };
   std::vector<DigestMark> digest_marks;
   int64_t compacted = 0;                ///< the keyspace was compacted up to here, after those events; 0 = it was not
+  bool has_left_out = false;            ///< the guard had a step left out
   bool leases_changed = false;          ///< granted, revoked, checkpointed
   bool members_changed = false;         ///< membership or a member's attributes
   std::vector<NodeId> outdated;         ///< registered, but their build does not know the cluster version: they will stop

@@ -35,7 +35,7 @@ class Question {
     io_.run_for(timeout_);
     if (answer_) return std::move(*answer_);
     if (why_.empty()) why_ = "no answer in time";
-    return Status::unavailable(endpoint_ + ": " + why_);
+    return {Status(is_connected_ ? Code::kFailedPrecondition : Code::kUnavailable, endpoint_ + ": " + why_)};
   }
 
  private:
@@ -55,6 +55,7 @@ class Question {
 
   void on_connected(const error_code& error) {
     if (error) return fail(error.message());
+    is_connected_ = true;
     if (!tls_.context) return write();
     stream_.async_handshake(*tls_.context, tls_.host, tls_.port, [this](const error_code& failed) {
       if (failed) return fail("the TLS handshake failed: " + stream_.describe(failed));
@@ -97,13 +98,14 @@ class Question {
   std::string question_;
   std::optional<Bytes> answer_;
   std::string why_;
+  bool is_connected_ = false;
 };
 
 }  // namespace
 
 Result<Bytes> ask_cluster(const HostPort& endpoint, Duration timeout, const MemberTls& tls) {
   const Result<HandshakeRules> rules = rules_for_dialing(endpoint, tls);
-  if (!rules.is_ok()) return Status::unavailable(endpoint + ": " + rules.status().message());
+  if (!rules.is_ok()) return Status::failed_precondition(endpoint + ": " + rules.status().message());
   return Question(endpoint, std::chrono::microseconds(timeout.us), *rules).ask();
 }
 

@@ -33,7 +33,7 @@ std::optional<Reject> Inbound::judge() const {
 
 Status Inbound::on_query(const Frame& frame) {
   RALLY_RETURN_IF_ERROR(decode_query(frame.body.view()));
-  connection_->enqueue(FrameType::kCluster, context_.facts.answer.view());
+  connection_->enqueue(FrameType::kCluster, context_.facts.answer.to_string() + context_.handler.current_answer_fields());
   connection_->flush();
   return Status(Code::kCancelled, "asked for the cluster and was answered");
 }

@@ -83,6 +83,8 @@ class TransportHandler {
   /// `peer` knows this very member from another founding of the cluster: one of the two has no right to exist. Told to
   /// the side that was called.
   virtual void on_founded_twice(NodeId peer) { (void)peer; }
+  /// Encoded fields that change too often for ClusterFacts::answer. They are appended to it.
+  [[nodiscard]] virtual std::string current_answer_fields() const { return {}; }
 };
 
 /// What a member knows of its cluster and tells others, or checks them by.

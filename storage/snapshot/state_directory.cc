@@ -20,13 +20,29 @@ std::string StateDirectory::path_of(const SnapshotPoint& point) const {
          std::to_string(point.term.value());
 }
 
+Result<std::optional<StateDirectory::Current>> StateDirectory::find_current(FileSystem& file_system, const std::string& root) {
+  const std::string pointer = root + kPointerName;
+  auto present = file_system.exists(pointer);
+  if (!present.is_ok()) return present.status();
+  if (!*present) return std::optional<Current>();
+  auto file = file_system.open(pointer, FileSystem::Mode::kRead);
+  if (!file.is_ok()) return file.status();
+  const auto size = (*file)->size();
+  if (!size.is_ok()) return size.status();
+  auto bytes = (*file)->read_at(0, *size);
+  if (!bytes.is_ok()) return bytes.status();
+  auto point = snapshot_format::decode_head(*bytes);
+  if (!point.is_ok()) return Status(point.status().code(), pointer + ": " + point.status().message());
+  return std::optional(Current{StateDirectory(file_system, root).path_of(*point), *point});
+}
+
 Result<StateDirectory> StateDirectory::open(FileSystem& file_system, std::string root) {
   RALLY_RETURN_IF_ERROR(file_system.create_directories(root));
   StateDirectory directory(file_system, std::move(root));
   const std::string pointer = directory.root_ + kPointerName;
-  auto present = file_system.exists(pointer);
-  if (!present.is_ok()) return present.status();
-  if (!*present) {
+  auto current = find_current(file_system, directory.root_);
+  if (!current.is_ok()) return current.status();
+  if (!*current) {
     // Never begun, or a crash before the first pointer was durable: then nothing in state-0-0 counts yet
     // either.
     const SnapshotPoint first;
@@ -34,15 +50,7 @@ Result<StateDirectory> StateDirectory::open(FileSystem& file_system, std::string
     if (!path.is_ok()) return path.status();
     RALLY_RETURN_IF_ERROR(directory.switch_to(first));
   } else {
-    auto file = file_system.open(pointer, FileSystem::Mode::kRead);
-    if (!file.is_ok()) return file.status();
-    const auto size = (*file)->size();
-    if (!size.is_ok()) return size.status();
-    auto bytes = (*file)->read_at(0, *size);
-    if (!bytes.is_ok()) return bytes.status();
-    auto point = snapshot_format::decode_head(*bytes);
-    if (!point.is_ok()) return Status(point.status().code(), pointer + ": " + point.status().message());
-    directory.current_ = {directory.path_of(*point), *point};
+    directory.current_ = std::move(**current);
     auto there = file_system.exists(directory.current_.path);
     if (!there.is_ok()) return there.status();
     if (!*there) {

@@ -18,6 +18,7 @@
 // of its log: at every start the log is restarted at current().point if that is above its start.
 #pragma once
 
+#include <optional>
 #include <string>
 
 #include "raft/base/status.h"
@@ -37,6 +38,9 @@ class StateDirectory {
   /// Finds the valid state below `root`, or starts with an empty one; then removes left-overs of unfinished
   /// installs. DataLoss: CURRENT_STATE is damaged or names a directory that is not there.
   static Result<StateDirectory> open(FileSystem& file_system, std::string root);
+
+  /// Reads CURRENT_STATE and changes nothing. Empty if there is no such file.
+  static Result<std::optional<Current>> find_current(FileSystem& file_system, const std::string& root);
 
   [[nodiscard]] const Current& current() const { return current_; }
   [[nodiscard]] std::string snapshots() const { return root_ + "/snapshot"; }

@@ -67,6 +67,9 @@ class Wal {
   /// create().
   static Result<bool> exists(FileSystem& file_system, const std::string& directory);
 
+  /// False only if the directory holds no more than create() writes. It needs no directory id, and damage counts as written.
+  static Result<bool> was_written_to(FileSystem& file_system, const std::string& directory);
+
   /// Starts an empty log that belongs to `id` and begins with `bootstrap` as the membership at (0, 0).
   /// AlreadyExists if there is one. Left-overs of a create() that a crash cut short are replaced, so a node
   /// may try again. Durable when it returns.

@@ -207,6 +207,25 @@ Result<bool> Wal::exists(FileSystem& file_system, const std::string& directory) 
   return false;
 }
 
+Result<bool> Wal::was_written_to(FileSystem& file_system, const std::string& directory) {
+  auto present = file_system.exists(directory);
+  if (!present.is_ok() || !*present) return present;
+  const auto numbers = segment_numbers(file_system, directory);
+  if (!numbers.is_ok()) return numbers.status();
+  if (numbers->empty()) return false;
+  if (numbers->back() != 1) return true;
+  const auto file = file_system.open(segment_path(directory, 1), FileSystem::Mode::kRead);
+  if (!file.is_ok()) return file.status();
+  const auto size = (*file)->size();
+  if (!size.is_ok()) return size.status();
+  const auto bytes = (*file)->read_at(0, *size);
+  if (!bytes.is_ok()) return bytes.status();
+  // create() writes one frame. If a crash has torn its head, its length is unknown, but no other frame follows.
+  if (const auto head = decode_frame_head(*bytes, /*salt=*/0, /*offset=*/0))
+    return bytes->find_first_not_of('\0', kFrameHeadBytes + head->body_bytes) != std::string::npos;
+  return bytes->find(kFrameMagic, 1, sizeof kFrameMagic) != std::string::npos;
+}
+
 Result<Wal::Recovered> Wal::create(FileSystem& file_system, std::string directory, DirectoryId id,
                                    WalOptions options, raft::Membership bootstrap) {
   RALLY_RETURN_IF_ERROR(options.validate());

@@ -12,6 +12,7 @@ import fcntl
 import gzip
 import pathlib
 import random
+import shutil
 import subprocess
 import tarfile
 
@@ -72,16 +73,33 @@ def test_files_of_other_programs_are_not_deleted(binary, tmp_path, name):
     assert file.read_text() == "precious"
 
 
-def test_a_directory_whose_identity_was_lost_is_not_begun_anew(make_cluster):
+def test_a_directory_whose_identity_was_lost_is_not_begun_anew(make_cluster, tmp_path):
     node = make_cluster(1).nodes[0]
     node.put("/kept", "x")
     node.terminate()
     identity = (node.data_dir / "identity").read_bytes()
     (node.data_dir / "identity").unlink()
+    for prepared in sorted((node.data_dir / "wal").iterdir())[1:]:  # as if there had been no time to make it
+        prepared.unlink()
+    before = content(node.data_dir)
     check_refused(node.arguments(), str(node.data_dir / "identity"))
+    (tmp_path / "etcd.db").write_bytes(gzip.decompress(DATABASE.read_bytes()))
+    assert "identity is missing" in restore(node, tmp_path / "etcd.db").stderr
+    assert content(node.data_dir) == before
     (node.data_dir / "identity").write_bytes(identity)
     node.start().wait_healthy()
     assert node.read("/kept").value == "x"
+
+
+def test_a_state_without_identity_and_log_is_not_deleted(make_cluster, tmp_path):
+    node = make_cluster(1, start=False).nodes[0]
+    (tmp_path / "etcd.db").write_bytes(gzip.decompress(DATABASE.read_bytes()))
+    assert restore(node, tmp_path / "etcd.db").returncode == 0
+    (node.data_dir / "identity").unlink()
+    shutil.rmtree(node.data_dir / "wal")
+    before = content(node.data_dir)
+    check_refused(node.arguments(), "holds the state of a member")
+    assert content(node.data_dir) == before
 
 
 def restore(node, file):

@@ -6,10 +6,12 @@
 #include <unistd.h>
 
 #include <filesystem>
+#include <fstream>
 #include <functional>
 
 #include "raft/base/check.h"
 #include "rendezvous/kinds.h"
+#include "storage/fs/posix_file_system.h"
 #include "tests/state/support.h"
 
 namespace rallypoint::server {
@@ -50,7 +52,7 @@ class CrashGuardTest : public testing::Test {
   void TearDown() override { std::filesystem::remove_all(dir_); }
 
   void open_guard() {
-    auto guard = CrashGuard::open(dir_);
+    auto guard = CrashGuard::open(files_, dir_);
     ASSERT_TRUE(guard.is_ok()) << guard.status();
     guard_ = std::move(*guard);
   }
@@ -69,20 +71,90 @@ class CrashGuardTest : public testing::Test {
     return machine;
   }
 
+  [[nodiscard]] std::optional<CrashNote> last_crash() { return read_crash_notes(files_, dir_)->last_crash; }
+  void leave_out_last_crash() {
+    const std::optional<CrashNote> note = last_crash();
+    ASSERT_TRUE(note);
+    ASSERT_EQ(note->at.text(), "2.2");
+    ASSERT_TRUE(add_left_out_step(files_, dir_, *note).is_ok());
+  }
+
+  const Bytes put_ = write_command(kNode, 1, 2, put_request("/deadly", "2"));
+  storage::PosixFileSystem files_;
   std::string dir_;
   std::unique_ptr<CrashGuard> guard_;
 };
 
-TEST_F(CrashGuardTest, ACommandThatCrashesEachStartIsLeftOutOfTheThird) {
-  const Bytes deadly = write_command(kNode, 1, 2, put_request("/deadly", "2"));
-  const auto bad_access = [] { ::raise(SIGSEGV); };
+void bad_access() {
+  ::raise(SIGSEGV);
+}
+
+TEST_F(CrashGuardTest, AMemberLeavesOutNoStepByItself) {
+  for (int i = 0; i < 3; ++i) EXPECT_EXIT(start(bad_access, put_), crashed, "");
+  EXPECT_EQ(value_of(*start([] {}, put_), "/deadly"), "2");
+}
+
+TEST_F(CrashGuardTest, TheStepOfACrashCanBeLeftOut) {
   const auto failed_check = [] { RALLY_CHECK(false, "command", 2); };
-  EXPECT_EXIT(start(bad_access, deadly), crashed, "");
-  EXPECT_EXIT(start(failed_check, deadly), crashed, "command=2");
-  const auto machine = start([] { FAIL() << "it is applied again"; }, deadly);
+  EXPECT_EXIT(start(failed_check, put_), crashed, "command=2");
+  leave_out_last_crash();
+  const auto machine = start([] { FAIL() << "it is applied again"; }, put_);
   EXPECT_EQ(value_of(*machine, "/before"), "1");
   EXPECT_EQ(value_of(*machine, "/deadly"), "e100");
   EXPECT_EQ(value_of(*machine, "/behind"), "3");
+}
+
+TEST_F(CrashGuardTest, ACrashIsForgottenOnceItsStepIsApplied) {
+  EXPECT_EXIT(start(bad_access, put_), crashed, "");
+  start([this] { EXPECT_TRUE(last_crash()) << "earlier steps prove nothing"; }, put_);
+  EXPECT_FALSE(last_crash());
+}
+
+TEST_F(CrashGuardTest, ALackOfResourcesIsNoCrashOfTheStep) {
+  // The test framework would catch the exception. A member has no handler.
+  const auto uncaught = [](auto exception) {
+    return [exception] {
+      try {
+        throw exception;
+      } catch (...) {
+        std::terminate();
+      }
+    };
+  };
+  const std::system_error no_descriptor(EMFILE, std::generic_category());
+  EXPECT_EXIT(start(uncaught(std::bad_alloc()), put_), testing::ExitedWithCode(1), "out of memory");
+  EXPECT_EXIT(start(uncaught(no_descriptor), put_), testing::ExitedWithCode(1), "file descriptors");
+  for (const int error : {ENOMEM, ENOSPC, EMFILE})
+    EXPECT_EXIT(start([error] { errno = error, std::abort(); }, put_), crashed, "");
+  EXPECT_FALSE(last_crash());
+  EXPECT_EXIT(start(uncaught(std::out_of_range("a bug")), put_), crashed, "");
+  EXPECT_TRUE(last_crash());
+}
+
+TEST_F(CrashGuardTest, ASignalOfAnotherProcessIsNoCrashOfTheStep) {
+  const auto killed_by_watchdog = [] {
+    const pid_t member = ::getpid();
+    if (::fork() == 0) ::kill(member, SIGABRT), ::_exit(0);
+    for (;;) ::pause();
+  };
+  EXPECT_EXIT(start(killed_by_watchdog, put_), crashed, "");
+  EXPECT_FALSE(last_crash());
+}
+
+TEST_F(CrashGuardTest, AStepThatAnEarlierReleaseLeftOutStaysOut) {
+  const auto add_note = [this](uint32_t size, std::string_view command) {
+    const CrashNoteHead head{2, 2, size};
+    std::ofstream(dir_ + "/crashes", std::ios::app)
+        << std::string_view(reinterpret_cast<const char*>(&head), sizeof head) << command;
+  };
+  add_note(3, "abc");
+  EXPECT_EQ(value_of(*start([] {}, put_), "/deadly"), "2") << "one crash was not enough";
+  add_note(100, "cut");
+  EXPECT_EQ(value_of(*start([] {}, put_), "/deadly"), "e100");
+  ASSERT_TRUE(add_left_out_step(files_, dir_, {{2, 3}, ""}).is_ok());
+  const auto machine = start([] {}, put_);
+  EXPECT_EQ(value_of(*machine, "/deadly"), "e100");
+  EXPECT_EQ(value_of(*machine, "/behind"), "e100");
 }
 
 TEST_F(CrashGuardTest, AnEqualRequestIsRefusedOnceItsCommandIsLeftOut) {
@@ -93,8 +165,8 @@ TEST_F(CrashGuardTest, AnEqualRequestIsRefusedOnceItsCommandIsLeftOut) {
   command.mutable_rally_write()->set_kind(static_cast<uint32_t>(rendezvous::Kind::kJoin));
   command.mutable_rally_write()->set_request("a join");
   const Bytes deadly(command.SerializeAsString());
-  for (int i = 0; i < CrashGuard::kCrashesMax; ++i)
-    EXPECT_EXIT(start([] { ::raise(SIGSEGV); }, deadly), crashed, "");
+  EXPECT_EXIT(start(bad_access, deadly), crashed, "");
+  leave_out_last_crash();
   start([] { FAIL() << "it is applied again"; }, deadly);
   EXPECT_TRUE(guard_->refuses(static_cast<uint32_t>(rendezvous::Kind::kJoin), "a join"));
   EXPECT_FALSE(guard_->refuses(static_cast<uint32_t>(rendezvous::Kind::kJoin), "another join"));
@@ -108,7 +180,7 @@ TEST_F(CrashGuardTest, ACrashOutsideOfTheLogNotesNothing) {
     ::raise(SIGSEGV);
   };
   EXPECT_EXIT(crash(), crashed, "");
-  EXPECT_EQ(std::filesystem::file_size(dir_ + "/crashes"), 0u);
+  EXPECT_FALSE(last_crash());
 }
 
 }  // namespace

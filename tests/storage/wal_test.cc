@@ -46,6 +46,18 @@ TEST_F(WalTest, NewLogIsEmptyAndStaysSo) {
   EXPECT_EQ(model_of(reopen()), LogModel());
 }
 
+TEST_F(WalTest, OneEntryInTheFirstSegmentCountsAsWrittenEvenBehindDamage) {
+  EXPECT_FALSE(*Wal::was_written_to(files_, "wal"));
+  auto log = create();
+  EXPECT_FALSE(*Wal::was_written_to(files_, "wal"));
+  put(*log.wal, {entries_write(1, 1, 1)});
+  ASSERT_EQ(segments().size(), 1u);
+  EXPECT_TRUE(*Wal::was_written_to(files_, "wal"));
+  const auto file = files_.open("wal/" + segments().front(), FileSystem::Mode::kReadWrite);
+  ASSERT_TRUE((*file)->write_at(0, "damage").is_ok());
+  EXPECT_TRUE(*Wal::was_written_to(files_, "wal"));
+}
+
 TEST_F(WalTest, KeepsTheBootstrapMembership) {
   const auto membership = start_meta(0, 0).membership;
   auto created = Wal::create(files_, "wal", kTestDirectory, small_segments(), membership);

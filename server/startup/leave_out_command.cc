@@ -1,0 +1,162 @@
+#include "server/startup/leave_out_command.h"
+
+#include <algorithm>
+#include <cstdio>
+
+#include "server/config/options.h"
+#include "server/coordination/cluster_info.h"
+#include "server/rpc/early_listen.h"
+#include "server/startup/bootstrap.h"
+#include "server/startup/crash_notes.h"
+#include "server/tls/member_tls.h"
+#include "storage/fs/posix_file_system.h"
+
+namespace rallypoint::server {
+namespace {
+
+constexpr const char* kLeaveOutUsage =
+    "usage: rallypoint leave-out ENTRY.STEP [--data-dir PATH] [the member's other options]\n"
+    "Makes a stopped member leave out a step of the log in which it has crashed. The write of that step is\n"
+    "lost. Use it only if all members crash there, and run it on each. The member's log names the step.\n";
+
+/// A member that crashes at each start runs for a moment, so one that gives no clear answer is asked again.
+constexpr int kQuestionsMax = 3;
+constexpr Duration kAnswerTimeout = Duration::seconds(2);
+constexpr Duration kQuestionPause = Duration::millis(500);
+
+/// OK if the member has not applied the step, AlreadyExists if it has, and FailedPrecondition if that is
+/// unclear.
+Status judge_answer(const Bytes& bytes, uint64_t cluster_id, LogStep step) {
+  pb::ClusterAnswer answer;
+  if (!answer.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
+    return Status::failed_precondition("sent a malformed answer; stop it, and try again");
+  if (answer.cluster_id() != cluster_id) return Status::unavailable("its address belongs to another cluster");
+  if (!answer.has_progress())
+    return Status::failed_precondition(
+        "runs an older release, which does not say whether it has applied the step; upgrade it first");
+  const pb::ClusterAnswer::Progress& progress = answer.progress();
+  if (std::ranges::count(progress.left_out(), step.text()) != 0) return Status::ok();
+  if (progress.applied() >= step.entry)
+    return Status::already_exists(
+        "has applied the step, so its write may have been acknowledged, and the fault lies with this member. "
+        "Check this machine, and start this member again. If it still crashes, replace it");
+  if (progress.committed() >= step.entry)
+    return Status::failed_precondition("is about to apply the step; see whether it crashes, and try again");
+  return Status::ok();
+}
+
+/// Unavailable if the member cannot be reached. Otherwise like judge_answer().
+Status ask_member(const pb::ClusterInfo::Member& member, uint64_t cluster_id, LogStep step,
+                  const JoinTools& tools) {
+  Status result = Status::unavailable("it has no peer URL");
+  for (const std::string& text : member.peer_urls()) {
+    const Result<Url> url = Url::parse(text);
+    if (!url.is_ok()) continue;
+    const Result<Bytes> answer = tools.ask(url->host_port(), kAnswerTimeout);
+    if (answer.is_ok()) return judge_answer(*answer, cluster_id, step);
+    if (answer.status().code() != Code::kUnavailable)
+      return Status::failed_precondition("may be running, but gave no answer (" + answer.status().message() +
+                                         "); give this command all options of this member");
+    result = answer.status();
+  }
+  return result;
+}
+
+Status ask_other_members(const Options& options, const Identity& identity, const pb::ClusterInfo& cluster,
+                         LogStep step) {
+  const Result<MemberTls> tls = load_member_tls(options);
+  if (!tls.is_ok()) return tls.status();
+  const JoinTools tools = real_join_tools(*tls);
+  for (const pb::ClusterInfo::Member& member : cluster.members()) {
+    if (member.id() == identity.member.value()) continue;
+    Status status = ask_member(member, identity.cluster_id, step, tools);
+    for (int i = 1; i < kQuestionsMax && status.code() == Code::kFailedPrecondition; ++i) {
+      tools.pause(kQuestionPause);
+      status = ask_member(member, identity.cluster_id, step, tools);
+    }
+    const std::string name = "the member at " + (member.peer_urls().empty() ? "" : member.peer_urls(0));
+    if (!status.is_ok() && status.code() != Code::kUnavailable)
+      return Status::failed_precondition(name + " " + status.message());
+    if (status.is_ok())
+      std::printf("%s has not applied the step\n", name.c_str());
+    else
+      std::printf("%s was not reached (%s); if it has applied the step, it will lose that write\n",
+                  name.c_str(), status.message().c_str());
+  }
+  return Status::ok();
+}
+
+/// The members as of the end of the log. The state is not opened, because that would create files.
+Result<pb::ClusterInfo> members_in_log(storage::FileSystem& fs, const std::string& data_dir,
+                                       DirectoryId directory) {
+  const auto log = storage::Wal::open(fs, data_dir + "/wal", directory);
+  if (!log.is_ok()) return log.status();
+  for (auto entry = log->entries.rbegin(); entry != log->entries.rend(); ++entry) {
+    if (entry->kind != raft::EntryKind::kMembership) continue;
+    const auto membership = raft::decode_membership(entry->payload);
+    if (!membership.is_ok()) return membership.status();
+    return cluster_info_of(*membership);
+  }
+  return cluster_info_of(log->start.membership);
+}
+
+Status leave_out(const Options& options, LogStep step) {
+  storage::PosixFileSystem fs;
+  const std::string& dir = options.data_dir;
+  const auto member = open_stopped_member(fs, dir);
+  if (!member.is_ok()) return member.status();
+  const auto notes = read_crash_notes(fs, dir);
+  if (!notes.is_ok()) return notes.status();
+  if (notes->left_out.contains(step)) return Status::ok();
+  if (!notes->last_crash)
+    return Status::failed_precondition(
+        "the member of " + dir +
+        " has not crashed in a step of the log, or has applied it since. A lack of memory, disk space or "
+        "file "
+        "descriptors does not count: raise the limit, and start the member again");
+  if (notes->last_crash->at != step)
+    return Status::failed_precondition("the member of " + dir + " has crashed in step " +
+                                       notes->last_crash->at.text() + ", not in this one");
+  const auto cluster = members_in_log(fs, dir, member->identity.directory);
+  if (!cluster.is_ok()) return cluster.status();
+  RALLY_RETURN_IF_ERROR(ask_other_members(options, member->identity, *cluster, step));
+  return add_left_out_step(fs, dir, *notes->last_crash);
+}
+
+}  // namespace
+
+std::optional<int> run_leave_out_command(const std::vector<std::string>& arguments) {
+  if (arguments.empty() || arguments[0] != "leave-out") return std::nullopt;
+  close_early_listeners();
+  std::vector<std::string> member_options(arguments.begin() + 1, arguments.end());
+  if (std::ranges::any_of(member_options,
+                          [](const auto& word) { return word == "--help" || word == "-h"; })) {
+    std::fputs(kLeaveOutUsage, stdout);
+    return 0;
+  }
+  // The step stands before or after the options.
+  std::optional<LogStep> step;
+  if (!member_options.empty() && (step = LogStep::parse(member_options.front())))
+    member_options.erase(member_options.begin());
+  else if (!member_options.empty() && (step = LogStep::parse(member_options.back())))
+    member_options.pop_back();
+  if (!step) {
+    std::fputs(kLeaveOutUsage, stderr);
+    return 2;
+  }
+  const ParsedOptions parsed = parse_options(member_options, process_environment());
+  std::fputs(parsed.out.c_str(), stdout);
+  std::fputs(parsed.error.c_str(), stderr);
+  if (!parsed.options) return parsed.exit_code;
+  if (const Status status = leave_out(*parsed.options, *step); !status.is_ok()) {
+    std::fflush(stdout);
+    std::fprintf(stderr, "can't leave out step %s: %s\n", step->text().c_str(), status.message().c_str());
+    return 1;
+  }
+  std::printf(
+      "This member now leaves out step %s. Do the same on each member that crashes there, and start them.\n",
+      step->text().c_str());
+  return 0;
+}
+
+}  // namespace rallypoint::server

@@ -1,0 +1,69 @@
+#include "server/startup/member_dump.h"
+
+#include <filesystem>
+
+#include "server/requests/readiness.h"
+#include "server/startup/bootstrap.h"
+#include "server/startup/crash_guard.h"
+#include "server/threads/snapshot_point.h"
+#include "storage/engine/rocks_engine.h"
+
+namespace rallypoint::server {
+namespace {
+
+Status copy_member_files(const std::filesystem::path& from, const std::filesystem::path& to) {
+  for (const char* name : {"wal", "state", kLeftOutFile}) {
+    std::error_code error;
+    if (std::filesystem::exists(from / name, error))
+      std::filesystem::copy(from / name, to / name, std::filesystem::copy_options::recursive, error);
+    if (error)
+      return Status::failed_precondition("can't copy " + (from / name).string() + " to " + to.string() +
+                                         ": " + error.message());
+  }
+  return Status::ok();
+}
+
+Status apply_whole_log(StateMachine& machine, const std::vector<raft::Entry>& entries) {
+  for (const raft::Entry& entry : entries) {
+    if (entry.index <= machine.applied().index) continue;
+    Effects unused;
+    RALLY_RETURN_IF_ERROR(machine.apply(entry, unused));
+    RALLY_RETURN_IF_ERROR(machine.write_batch());
+  }
+  return Status::ok();
+}
+
+}  // namespace
+
+Result<storage::SnapshotInfo> dump_stopped_member(storage::FileSystem& fs, const std::string& data_dir,
+                                                  const std::string& work_dir) {
+  const auto member = open_stopped_member(fs, data_dir);
+  if (!member.is_ok()) return member.status();
+  const auto has_diverged = fs.exists(data_dir + "/DIVERGED");
+  if (!has_diverged.is_ok()) return has_diverged.status();
+  if (*has_diverged)
+    return Status::failed_precondition(
+        "the state in " + data_dir +
+        " was found to differ from the cluster's; restore another member or a backup");
+  RALLY_RETURN_IF_ERROR(fs.remove_all(work_dir));
+  RALLY_RETURN_IF_ERROR(fs.create_directories(work_dir));
+  RALLY_RETURN_IF_ERROR(copy_member_files(data_dir, work_dir));
+
+  const auto guard = CrashGuard::open(fs, work_dir);
+  if (!guard.is_ok()) return guard.status();
+  Bootstrapped copy;
+  copy.identity = member->identity;
+  auto log = storage::Wal::open(fs, work_dir + "/wal", copy.identity.directory);
+  if (!log.is_ok()) return log.status();
+  RALLY_RETURN_IF_ERROR(open_state(fs, work_dir, std::move(*log), storage::open_rocks_engine, copy));
+  StateMachine& machine = *copy.machine;
+  machine.set_guard(guard->get());
+  RALLY_RETURN_IF_ERROR(apply_whole_log(machine, copy.restored.entries));
+  if (!has_cluster_data(machine, copy.identity.member, copy.identity.directory))
+    return Status::failed_precondition(
+        "the member of " + data_dir +
+        " had not received the cluster's data; restore another member or a backup");
+  return storage::write_snapshot(fs, work_dir, point_of(machine.applied()), *machine.engine());
+}
+
+}  // namespace rallypoint::server
