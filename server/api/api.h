@@ -134,7 +134,7 @@ struct V3More { Call call; };
 struct V3Snapshot { Call call; };
 /// Answered with the encoded response message.
 struct V3MoveLeader { Call call; uint64_t target = 0; Duration timeout; };
-struct V3Defragment { Call call; };
+struct V3Defragment { Call call; Duration timeout = {}; };
 
 /// The client of this call is gone: frees its watches, its waiting reads, its streams. A write already proposed goes on.
 /// Not answered. Unknown calls are ignored.
@@ -218,6 +218,8 @@ struct ClusterView {
   uint64_t failed_reads = 0;         ///< linearizable reads that were not confirmed in time
   StoreView store;
   std::vector<PeerView> peers;
+  uint64_t state_checks = 0;         ///< of all stored data, that found it intact
+  int64_t state_checked_unix_ns = 0; ///< wall time of the last one, or of the start, which reads all data too
   uint64_t db_bytes = 0;
   uint64_t db_bytes_in_use = 0;      ///< live bytes of the v3 keyspace: what the quota counts
   int64_t quota_bytes = 0;           ///< 0 = none

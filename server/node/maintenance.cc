@@ -1,5 +1,6 @@
 #include "server/node/maintenance.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "server/obs/logging.h"
@@ -54,8 +55,78 @@ void Maintenance::answer_leader_moves() {
 }
 
 void Maintenance::defragment(const V3Defragment& request) {
-  replica_.stop_on_error(replica_.machine->engine()->start_compaction());
-  succeed<etcdserverpb::DefragmentResponse>(request.call);
+  defragment_calls_.push_back({request.call, std::nullopt});
+  if (request.timeout.us > 0)
+    defragment_calls_.back().deadline = deadline_before(request.timeout, replica_.now);
+  wants_defragmentation_ = true;
+}
+
+void Maintenance::advance_defragmentation() {
+  std::erase_if(defragment_calls_, [this](const DefragmentCall& waiting) {
+    if (!waiting.deadline || replica_.now < *waiting.deadline) return false;
+    fail(waiting.call,
+         Status(Code::kDeadlineExceeded,
+                "rallypoint: the defragmentation has not ended yet and goes on; allow more time "
+                "to wait for it (etcdctl: --command-timeout)"));
+    return true;
+  });
+  if (!wants_defragmentation_ || is_defragmenting_ || replica_.is_loading()) return;
+  if (replica_.machine->v3().keyspace().has_rows_to_delete()) return;
+  wants_defragmentation_ = false;
+  is_defragmenting_ = true;
+  for (DefragmentCall& waiting : defragment_calls_) waiting.is_started = true;
+  if (!replica_.callbacks.defragment) return on_defragmented(Status::ok());
+  replica_.callbacks.defragment(replica_.machine->engine());
+}
+
+void Maintenance::on_defragmented(const Status& status) {
+  is_defragmenting_ = false;
+  if (status.code() == Code::kDataLoss) return replica_.callbacks.fatal(status);
+  if (status.code() == Code::kCancelled) {
+    wants_defragmentation_ = true;
+    return;
+  }
+  view_.publish();  // A status request after the answer must show the new size.
+  std::erase_if(defragment_calls_, [&](const DefragmentCall& waiting) {
+    if (!waiting.is_started) return false;
+    if (status.is_ok())
+      succeed<etcdserverpb::DefragmentResponse>(waiting.call);
+    else
+      fail(waiting.call, status);
+    return true;
+  });
+  if (!status.is_ok()) return log_warning("the defragmentation failed", {{"error", status}});
+  log_info("defragmented", {{"bytes", replica_.machine->engine()->bytes_used()}});
+  request_state_check();  // All data was written anew.
+}
+
+void Maintenance::cancel(Call call) {
+  std::erase_if(defragment_calls_,
+                [&](const DefragmentCall& waiting) { return call_key(waiting.call) == call_key(call); });
+}
+
+void Maintenance::shut_down() {
+  for (const DefragmentCall& waiting : std::exchange(defragment_calls_, {}))
+    fail(waiting.call, Status::unavailable("etcdserver: server stopped"));
+}
+
+void Maintenance::check_state_if_due() {
+  // A read that meets damage fails only its own call. The check tells whether the damage lasts.
+  if (replica_.machine->engine()->take_damage_seen()) request_state_check();
+  if (replica_.now < state_check_due_ || !replica_.callbacks.check_state) return;
+  if (is_checking_state_ || is_defragmenting_) return;
+  is_checking_state_ = true;
+  state_check_due_ = replica_.now + kStateCheckPeriod;
+  replica_.callbacks.check_state(replica_.machine->engine());
+}
+
+void Maintenance::on_state_checked(const Status& status) {
+  is_checking_state_ = false;
+  if (status.is_ok()) return view_.count_state_check();
+  if (status.code() == Code::kDataLoss) return replica_.callbacks.fatal(status);
+  if (status.code() != Code::kCancelled)
+    log_warning("the stored data could not be checked, will try again", {{"error", status}});
+  state_check_due_ = std::min(state_check_due_, replica_.now + kStateCheckRetry);
 }
 
 void Maintenance::propose_auto_compaction() {

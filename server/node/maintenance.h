@@ -1,32 +1,54 @@
 // Maintenance: the administrative work of a member. It serves MoveLeader and Defragment, which do not go
-// through the log, proposes automatic compactions of the keyspace, and deletes the rows of compacted
-// revisions.
+// through the log, proposes automatic compactions of the keyspace, deletes the rows of compacted
+// revisions, and decides when all stored data is checked.
 //
 // Owned by the node loop, single-threaded.
 #pragma once
 
+#include <optional>
 #include <vector>
 
 #include "server/node/replica.h"
+#include "server/node/view_publisher.h"
 
 namespace rallypoint::server {
 
 class Maintenance {
  public:
-  Maintenance(Replica& replica, Requests& requests)
-      : replica_(replica), requests_(requests), auto_compactor_(replica.settings.auto_compaction) {}
+  static constexpr Duration kStateCheckPeriod = Duration::seconds(24 * 3600);
+  /// After a check that could not finish, for example for lack of file descriptors.
+  static constexpr Duration kStateCheckRetry = Duration::seconds(600);
+
+  Maintenance(Replica& replica, Requests& requests, ViewPublisher& view)
+      : replica_(replica),
+        requests_(requests),
+        view_(view),
+        auto_compactor_(replica.settings.auto_compaction),
+        state_check_due_(replica.now + kStateCheckPeriod) {}
 
   /// Starts a leadership transfer. The call is answered when another member leads, or when the transfer
   /// fails.
   void move_leader(const V3MoveLeader& request);
   void on_transfer_result(const Status& status);
-  /// Starts a compaction of the engine in the background, and answers at once.
+  /// Answers when the space of all that was deleted and compacted before the call is free. Only the client's
+  /// own deadline applies, and the work goes on after it. Calls that wait together share one defragmentation.
   void defragment(const V3Defragment& request);
+  void on_defragmented(const Status& status);
+  void cancel(Call call);
+  /// Fails the calls that wait for a defragmentation.
+  void shut_down();
+
+  /// Checks the stored data now, and not when the day is over.
+  void request_state_check() { state_check_due_ = replica_.now; }
+  /// Stops the member if the data is damaged.
+  void on_state_checked(const Status& status);
 
   // The loop calls these at every tick.
   void propose_auto_compaction();
   void delete_compacted_rows();
   void answer_leader_moves();
+  void advance_defragmentation();
+  void check_state_if_due();
 
   [[nodiscard]] bool is_idle() const { return !has_rows_to_delete_ && moves_.empty(); }
 
@@ -36,6 +58,12 @@ class Maintenance {
     Instant deadline;
   };
 
+  struct DefragmentCall {
+    Call call;
+    std::optional<Instant> deadline;
+    bool is_started = false;  ///< the defragmentation that runs began after this call
+  };
+
   /// Answers with a response that has only a header.
   template <class Response>
   void succeed(Call call);
@@ -43,9 +71,15 @@ class Maintenance {
 
   Replica& replica_;
   Requests& requests_;
+  ViewPublisher& view_;
   AutoCompactor auto_compactor_;
   bool has_rows_to_delete_ = false;
   std::vector<LeaderMove> moves_;
+  std::vector<DefragmentCall> defragment_calls_;
+  bool wants_defragmentation_ = false;  ///< a call has come since the last one began
+  bool is_defragmenting_ = false;
+  bool is_checking_state_ = false;
+  Instant state_check_due_;
 };
 
 }  // namespace rallypoint::server

@@ -11,6 +11,7 @@
 #include "server/coordination/cluster_info.h"
 #include "server/startup/quarantine.h"
 #include "server/startup/restore.h"
+#include "server/state/state_check.h"
 
 namespace rallypoint::server {
 namespace {
@@ -115,7 +116,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
                                if (machine.is_ok()) loop_->mailbox().post(SnapshotInstalled{std::move(*machine), meta});
                                return machine.status();
                              },
-                             fatal});
+                             fatal, storage::open_rocks_engine, checked_view});
   loop_ = std::make_unique<NodeLoop>(
       settings_from(options, identity, crash_guard_.get()), std::move(bootstrapped.restored), std::move(bootstrapped.machine),
       NodeLoop::Callbacks{
@@ -130,7 +131,11 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
           .make_snapshot = [this](auto engine, const raft::SnapshotMeta& meta) { snapshotter_->make(std::move(engine), meta); },
           .read_snapshot = [this](const raft::SnapshotRead& read) { snapshotter_->read(read); },
           .save_snapshot = [this](const SnapshotJob& job, auto engine, const raft::SnapshotMeta& meta) { snapshotter_->serve(job, std::move(engine), meta); },
-          .retire_state = [this](std::unique_ptr<StateMachine> machine) { snapshotter_->retire(std::move(machine)); },
+          .retire_state = [this](std::unique_ptr<StateMachine> machine) {
+            // The snapshotter must hold the last reference, because it removes the directory after closing the state.
+            auto retired = std::make_shared<std::shared_ptr<StateMachine>>(std::move(machine));
+            engine_worker_->release_engine([this, retired] { snapshotter_->retire(std::move(*retired)); });
+          },
           .members_changed = [this](const StateMachine& machine) { members_changed(machine); },
           .removed = removed,
           .diverged = [this, &file_system](const Status& status) {
@@ -141,6 +146,8 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
           },
           .fatal = fatal,
           .serve = shared == nullptr ? std::function<void()>() : [shared] { shared->serve_sockets(); },
+          .check_state = [this](auto engine) { engine_worker_->check(std::move(engine)); },
+          .defragment = [this](auto engine) { engine_worker_->defragment(std::move(engine)); },
           .log_stats = &log_->stats(),
           .peer_stats = &transport_->stats()},
       clock_);
@@ -160,6 +167,7 @@ Status Node::listen() {
 void Node::start() {
   log_->start();
   snapshotter_->start();
+  engine_worker_ = std::make_unique<EngineWorker>([this](NodeEvent event) { loop_->mailbox().post(std::move(event)); });
   transport_->set_cluster(first_facts_);
   transport_->start();
   if (shared_) shared_->start(*loop_);
@@ -174,6 +182,7 @@ void Node::stop() {
   else thread_.join();
   transport_->stop();
   log_->stop();
+  engine_worker_.reset();
   snapshotter_->stop();
 }
 

@@ -1,13 +1,14 @@
 // Node: a whole member of the cluster in one process. Owns the loops and their threads, wires them together, and is
 // the Backend of the client port. Which loop runs on which thread is decided here and nowhere else:
-//   node loop 1 · log loop 1 · snapshotter 1 · peer loop 1 (transport) · net loops N (HttpServer)
-// or, on few cores, node, peer and net loop together 1 (SharedLoop) · log loop 1 · snapshotter 1
+//   node loop 1 · log loop 1 · snapshotter 1 · engine worker 1 · peer loop 1 (transport) · net loops N (HttpServer)
+// or, on few cores, node, peer and net loop together 1 (SharedLoop) · log loop 1 · snapshotter 1 · engine worker 1
 #pragma once
 
 #include <memory>
 #include <thread>
 
 #include "server/api/api.h"
+#include "server/node/engine_worker.h"
 #include "server/node/node_loop.h"
 #include "server/node/shared_loop.h"
 #include "server/obs/logging.h"
@@ -59,6 +60,7 @@ class Node final : public Backend, public TransportHandler {
   std::unique_ptr<Snapshotter> snapshotter_;
   std::unique_ptr<Transport> transport_;
   std::unique_ptr<NodeLoop> loop_;
+  std::unique_ptr<EngineWorker> engine_worker_;  ///< from start() to stop()
   SharedLoop* const shared_;
   std::thread thread_;
   ClusterFacts first_facts_;

@@ -54,12 +54,21 @@ struct SnapshotInstalled {
 struct SnapshotFailed {
   Status status;
 };
+/// A check of all stored data has ended. DataLoss: the data is damaged.
+struct StateChecked {
+  Status status;
+};
+/// A defragmentation has ended. Cancelled: a snapshot has replaced the state.
+struct Defragmented {
+  Status status;
+};
 /// Ends the loop. A leader first tries to transfer leadership.
 struct Shutdown {};
 
-using NodeEvent = std::variant<std::vector<Request>, std::vector<raft::Message>, PeerApp, PeerLost,
-                               PeerRemovedUs, raft::Persisted, SnapshotInstalled, raft::SnapshotReady,
-                               raft::SnapshotBytes, SnapshotPart, SnapshotFailed, Shutdown>;
+using NodeEvent =
+    std::variant<std::vector<Request>, std::vector<raft::Message>, PeerApp, PeerLost, PeerRemovedUs,
+                 raft::Persisted, SnapshotInstalled, raft::SnapshotReady, raft::SnapshotBytes, SnapshotPart,
+                 SnapshotFailed, StateChecked, Defragmented, Shutdown>;
 
 /// All are called on the loop's thread. Unless a comment says otherwise, they must be set and must not block.
 struct NodeCallbacks {
@@ -86,6 +95,10 @@ struct NodeCallbacks {
   std::function<void(const Status&)> fatal;
   /// Reads and writes the sockets in the middle of a turn. Null if other threads own the sockets.
   std::function<void()> serve = nullptr;
+  /// These two start background work, which ends with StateChecked and Defragmented. Starting one, or
+  /// retiring the state, cancels the work that runs. Both are null if the engine has no files.
+  std::function<void(std::shared_ptr<storage::Engine>)> check_state = nullptr;
+  std::function<void(std::shared_ptr<storage::Engine>)> defragment = nullptr;
   const LogStats* log_stats = nullptr;         ///< for the view; may be null
   const TransportStats* peer_stats = nullptr;  ///< for the view; may be null
 };

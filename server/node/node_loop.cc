@@ -44,7 +44,7 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
       proposer_(replica_, requests_, time_keeper_),
       applier_(replica_, {requests_, membership_.requests(), digests_, time_keeper_, log_compactor_, view_}),
       peers_(replica_, requests_, proposer_, membership_, digests_, [this] { process_output(); }),
-      maintenance_(replica_, requests_),
+      maintenance_(replica_, requests_, view_),
       ticks_(settings.tick, settings.raft.heartbeat_ticks, replica_.now),
       leader_seen_at_(replica_.now) {
   replica_.machine->set_guard(settings.guard);
@@ -160,6 +160,8 @@ void NodeLoop::tick(Instant last_active) {
   tick_snapshots(elapsed);
   maintenance_.delete_compacted_rows();
   maintenance_.answer_leader_moves();
+  maintenance_.advance_defragmentation();
+  maintenance_.check_state_if_due();
   if (elapsed.every(kSecondTicks)) log_compactor_.step();
 }
 
@@ -295,6 +297,7 @@ bool NodeLoop::try_handle(const Request& request) {
   } else if (const auto* call = std::get_if<RallyCall>(&request); call && is_known_to_crash(*call)) {
     requests_.replies().fail(call->call, crashing_request_error(), replica_.position());
   } else {
+    if (const auto* cancellation = std::get_if<CancelCall>(&request)) maintenance_.cancel(cancellation->call);
     return false;
   }
   return true;
@@ -333,19 +336,22 @@ void NodeLoop::handle(SnapshotInstalled& snapshot) {
 }
 
 void NodeLoop::handle(SnapshotPart& part) {
+  if (part.status.code() == Code::kDataLoss) maintenance_.request_state_check();
   requests_.v3().snapshot_part(std::move(part), *replica_.machine, replica_.now, replica_.position());
 }
 
 void NodeLoop::handle(SnapshotFailed& failure) {
-  // A member with damaged data stops, unless no other voter has a copy.
+  // The damage may be in the dump alone. A member that has the only copy stops only if a check confirms it.
   if (failure.status.code() == Code::kDataLoss && !replica_.has_single_voter())
     return replica_.callbacks.fatal(failure.status);
+  if (failure.status.code() == Code::kDataLoss) maintenance_.request_state_check();
   log_error("no snapshot could be made for a follower, will try again; free disk space if it is full",
             {{"error", failure.status}});
   snapshot_retry_.failed(failure.status, replica_.now, replica_.settings.election_timeout());
 }
 
 void NodeLoop::handle(Shutdown&) {
+  maintenance_.shut_down();
   const bool transfers = replica_.is_leader() && !replica_.has_single_voter();
   shutdown_deadline_ =
       transfers ? replica_.now + kShutdownTransferTimeout : replica_.now - Duration::micros(1);

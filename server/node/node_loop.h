@@ -103,6 +103,8 @@ class NodeLoop {
   void handle(SnapshotInstalled& snapshot);
   void handle(SnapshotPart& part);
   void handle(SnapshotFailed& failure);
+  void handle(StateChecked& checked) { maintenance_.on_state_checked(checked.status); }
+  void handle(Defragmented& defragmented) { maintenance_.on_defragmented(defragmented.status); }
   void handle(Shutdown&);
   /// Requests offers each permitted request here first. Returns false if Requests must serve it.
   bool try_handle(const Request& request);

@@ -37,6 +37,7 @@ ViewPublisher::ViewPublisher(const Replica& replica, const Requests& requests, c
   counted_.cluster_id = replica.settings.cluster_id;
   counted_.member_id = replica.id().value();
   counted_.start_unix_ns = replica.time.wall_unix_ns();
+  counted_.state_checked_unix_ns = counted_.start_unix_ns;
 }
 
 ClusterView ViewPublisher::view() const {
@@ -74,6 +75,11 @@ void ViewPublisher::count_sent(const raft::Message& message) {
 void ViewPublisher::count_apply(Duration total, Duration engine_write) {
   counted_.commits.add(engine_write);
   if (total > kSlowApply) ++counted_.slow_applies;
+}
+
+void ViewPublisher::count_state_check() {
+  ++counted_.state_checks;
+  counted_.state_checked_unix_ns = replica_.time.wall_unix_ns();
 }
 
 void ViewPublisher::count_new_leader() {

@@ -37,6 +37,7 @@ class ViewPublisher {
   void count_apply(Duration total, Duration engine_write);
   void count_late_heartbeat() { ++counted_.late_heartbeats; }
   void count_new_leader();
+  void count_state_check();
 
  private:
   static constexpr Duration kInterval = Duration::millis(50);

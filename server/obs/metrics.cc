@@ -148,6 +148,8 @@ void append_store(Page& page, const ClusterView& view) {
   page.gauge("etcd_mvcc_db_total_size_in_bytes", double(view.db_bytes_in_use), "Bytes of keys and values of all versions: what the quota counts.");
   page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", double(view.db_bytes_in_use), "The same.");
   page.gauge("rallypoint_db_bytes", double(view.db_bytes), "Bytes of the database, on disk and in memory.");
+  page.counter("rallypoint_state_checks_total", double(view.state_checks), "Background checks that read all stored data and found it intact.");
+  page.gauge("rallypoint_state_checked_timestamp_seconds", double(view.state_checked_unix_ns) / 1e9, "When all stored data was last found intact, by a check or at the start.");
   page.gauge("etcd_server_quota_backend_bytes", double(view.quota_bytes), "Quota in bytes.");
   page.counter("etcd_mvcc_put_total", double(store.puts), "Puts seen by this member.");
   page.counter("etcd_mvcc_delete_total", double(store.deletes), "Deletes seen by this member.");

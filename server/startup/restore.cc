@@ -11,6 +11,7 @@
 #include "server/startup/member_dump.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
+#include "server/state/state_check.h"
 #include "storage/engine/rocks_engine.h"
 #include "storage/snapshot/etcd_database.h"
 #include "storage/snapshot/saved_snapshot.h"
@@ -63,6 +64,8 @@ Result<Source> open_source(storage::FileSystem& fs, const std::string& path, con
   if (!dump_bytes.is_ok()) return dump_bytes.status();
   auto reader = storage::SnapshotReader::open(fs, path);
   if (!reader.is_ok()) return Status(reader.status().code(), path + ": " + reader.status().message());
+  if ((*reader)->point().index.value() == 0)
+    return Status::failed_precondition(path + " is not a backup: it was saved from a member that had no data; use an earlier backup");
   return Source{(*reader)->point().term, (*reader)->point().index, [&fs, path, bytes = *dump_bytes](storage::Engine& engine) -> Result<uint64_t> {
     auto loaded = storage::load_snapshot(fs, path, engine, storage::kLoadBatchBytes, bytes);
     return loaded.is_ok() ? Result<uint64_t>(loaded->rows) : loaded.status();
@@ -104,12 +107,14 @@ Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& f
   if (!path.is_ok()) return path.status();
   uint64_t rows = 0;
   {
-    auto engine = storage::RocksEngine::open(*path);
+    auto engine = storage::open_rocks_engine(*path);
     if (!engine.is_ok()) return engine.status();
     auto loaded = source->load(**engine);
     if (!loaded.is_ok()) return loaded.status();
     rows = *loaded;
     RALLY_RETURN_IF_ERROR(hand_over(**engine, point.membership, identity.directory));
+    if (Status read = checked_view(**engine)->scan("", "", [](auto, auto) { return true; }); !read.is_ok())
+      return Status(read.code(), "the data of " + snapshot + " did not pass the check after loading; restore another snapshot, or use another disk: " + read.message());
   }
   RALLY_RETURN_IF_ERROR(state->switch_to(point));
   RALLY_RETURN_IF_ERROR(state->remove_others());

@@ -3,9 +3,11 @@
 #include <algorithm>
 
 #include "raft/base/crc32c.h"
+#include "raft/base/damaged_data.h"
 #include "rendezvous/job.pb.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
+#include "server/state/state_check.h"
 #include "server/state/v3_kinds.h"
 #include "server/state/v2_command.h"
 
@@ -39,8 +41,10 @@ std::optional<Instant> earlier(std::optional<Instant> a, std::optional<Instant> 
 Result<std::unique_ptr<StateMachine>> StateMachine::open(std::shared_ptr<storage::Engine> engine,
                                                          const raft::Membership& bootstrap, const Settings& settings) {
   std::unique_ptr<StateMachine> machine(new StateMachine(std::move(engine), settings));
-  RALLY_RETURN_IF_ERROR(machine->load(bootstrap));
-  return machine;
+  const Status loaded = machine->load(bootstrap);
+  if (loaded.is_ok()) return machine;
+  const bool lacks_advice = loaded.code() == Code::kDataLoss && !loaded.message().ends_with(kDamagedDataAdvice);
+  return lacks_advice ? Status::data_loss(loaded.message() + "; " + kDamagedDataAdvice) : loaded;
 }
 
 Status StateMachine::load(const raft::Membership& bootstrap) {
@@ -54,9 +58,11 @@ Status StateMachine::load(const raft::Membership& bootstrap) {
       return Status::failed_precondition("the state has format " + std::to_string(meta.version()) + "; this build knows 1 to " +
                                          std::to_string(static_cast<uint32_t>(settings_.newest)) + ": use the release that wrote it");
   }
+  if (!meta.has_keyspace()) RALLY_RETURN_IF_ERROR(engine_->verify_files([](uint64_t) { return true; }));
   auto v3 = V3State::open(engine_, settings_.v3, version_);
   if (!v3.is_ok()) return v3.status();
   v3_ = std::move(*v3);
+  RALLY_RETURN_IF_ERROR(compare_tally(meta, v3_->keyspace().tally()));
   rally_.set_version(version_);
   if (!row->has_value()) {
     applied_ = {Term(), Index(), bootstrap};
@@ -324,6 +330,9 @@ Status StateMachine::write_batch() {
   meta.set_membership(raft::encode_membership(applied_.membership).to_string());
   meta.set_cluster_time_us(time_.cluster_time.us);
   meta.set_founding(founding_);
+  const mvcc::RowTally tally = v3_->keyspace().tally();
+  meta.mutable_keyspace()->set_rows(tally.rows);
+  meta.mutable_keyspace()->set_hash(tally.hash);
   if (downgrade_) {
     meta.set_downgrade_to(static_cast<uint32_t>(downgrade_->to));
     meta.set_downgrade_at(downgrade_->at.value());

@@ -46,7 +46,7 @@ void Snapshotter::run() {
 
 void Snapshotter::make(std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
   // The view is taken here, on the node loop, so that it is exactly the state at `meta`.
-  std::shared_ptr<storage::EngineView> view = engine->snapshot();
+  std::shared_ptr<storage::EngineView> view = callbacks_.open_view(*engine);
   jobs_.post([this, engine = std::move(engine), view = std::move(view), meta]() mutable {
     auto written = storage::write_snapshot(file_system_, directory_, point_of(meta), *view, [this] { return is_stop_requested_.load(); });
     view.reset();  // before its engine
@@ -98,7 +98,7 @@ void Snapshotter::do_read(const raft::SnapshotRead& request) {
 void Snapshotter::serve(const SnapshotJob& job, std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
   if (job.what == SnapshotJob::What::kNext) return jobs_.post([this, id = job.id] { give_part(id); });
   if (job.what == SnapshotJob::What::kEnd) return jobs_.post([this, id = job.id] { end_saving(id); });
-  std::shared_ptr<storage::EngineView> view = engine->snapshot();
+  std::shared_ptr<storage::EngineView> view = callbacks_.open_view(*engine);
   jobs_.post([this, job, engine = std::move(engine), view = std::move(view), meta]() mutable {
     SharedDump& dump = *job.dump;
     if (dump.clients_++ == 0) {

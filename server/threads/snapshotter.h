@@ -68,6 +68,9 @@ class Snapshotter {
         fatal;  ///< a snapshot can't be loaded; does not return control to normal work
     storage::EngineOpener open_engine =
         storage::open_rocks_engine;  ///< for an installed snapshot, in an empty directory
+    /// Gives the view that a dump reads. A dump fails if the view's scan does.
+    std::function<std::unique_ptr<storage::EngineView>(const storage::Engine&)> open_view =
+        &storage::Engine::snapshot;
   };
   Snapshotter(storage::FileSystem& file_system, storage::StateDirectory state, Callbacks callbacks);
   ~Snapshotter();

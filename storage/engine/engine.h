@@ -54,7 +54,8 @@ class EngineView {
   virtual ~EngineView() = default;
   /// nullopt value = no such key; DataLoss = a checksum failed.
   virtual Result<std::optional<std::string>> get(std::string_view key) const = 0;
-  /// Visits keys in [from, to) in order until the visitor returns false. Empty `to` = to the end.
+  /// Visits keys in [from, to) in order until the visitor returns false. Empty `to` = to the end. No row is left out
+  /// without an error.
   using Visitor = std::function<bool(std::string_view key, std::string_view value)>;
   virtual Status scan(std::string_view from, std::string_view to, const Visitor& visit) const = 0;
 };
@@ -67,12 +68,21 @@ class Engine : public EngineView {
   virtual std::unique_ptr<EngineView> snapshot() const = 0;
   /// Starts making everything written so far durable; does not wait.
   virtual Status start_flush() = 0;
-  /// Starts giving the space of deleted and replaced rows back; does not wait, and nobody waits for it.
-  virtual Status start_compaction() = 0;
   /// Makes everything written so far durable; waits.
   virtual Status flush() = 0;
   /// Reads what a crash right now would leave: only flushed data counts.
   virtual Result<std::optional<std::string>> get_persisted(std::string_view key) const = 0;
+
+  // These two take long. Another thread may run one of them while the writer goes on.
+  /// Gives the space of all deleted and replaced rows back. Waits for older views, which may still read these rows.
+  /// Cancelled: `is_cancelled`, which is asked often, has returned true. ResourceExhausted: the disk has no room for the work.
+  virtual Status defragment(const std::function<bool()>& /*is_cancelled*/) { return Status::ok(); }
+  /// Verifies the checksums of what a scan does not read from the disk: indexes, replaced rows, cached blocks. `goes_on` gets
+  /// the size of each verified file, and ends the work by returning false.
+  virtual Status verify_files(const std::function<bool(uint64_t bytes)>& /*goes_on*/) const { return Status::ok(); }
+
+  /// True if a read has failed with DataLoss since the last call.
+  virtual bool take_damage_seen() { return false; }
   /// Space that it takes, for display: files, and what waits in memory to become files.
   [[nodiscard]] virtual uint64_t bytes_used() const { return 0; }
 };

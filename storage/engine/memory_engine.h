@@ -26,9 +26,9 @@ class MemoryEngine final : public Engine {
   Status write(const WriteBatch& batch) override;
   std::unique_ptr<EngineView> snapshot() const override;
   Status start_flush() override;
-  Status start_compaction() override { return Status::ok(); }
   Status flush() override;
   Result<std::optional<std::string>> get_persisted(std::string_view key) const override;
+  Status verify_files(const std::function<bool(uint64_t)>&) const override { return file_damage_; }
 
   /// Falls back to the last flush, as a killed process does.
   void crash();
@@ -37,6 +37,8 @@ class MemoryEngine final : public Engine {
   [[nodiscard]] const Rows& rows() const { return *rows_; }
   /// Every later write returns `status` (a full disk, a damaged table); OK = no longer.
   void fail_writes(Status status) { write_failure_ = std::move(status); }
+  /// verify_files() returns `status` from now on.
+  void damage_files(Status status) { file_damage_ = std::move(status); }
 
  private:
   using Shared = std::shared_ptr<const Rows>;
@@ -48,6 +50,7 @@ class MemoryEngine final : public Engine {
   Random random_;
   bool random_flushes_;
   Status write_failure_;
+  Status file_damage_;
 };
 
 }  // namespace rallypoint::storage

@@ -1,14 +1,15 @@
 #include "storage/engine/rocks_engine.h"
 
 #include <rocksdb/cache.h>
+#include <rocksdb/convenience.h>
 #include <rocksdb/db.h>
 #include <rocksdb/env.h>
-#include <rocksdb/experimental.h>
 #include <rocksdb/filter_policy.h>
 #include <rocksdb/table.h>
 #include <rocksdb/write_batch.h>
 #include <sys/resource.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <chrono>
 #include <cstdio>
@@ -17,10 +18,13 @@
 #include <future>
 #include <mutex>
 #include <system_error>
+#include <thread>
 
+#include "raft/base/check.h"
 #include "raft/base/damaged_data.h"
 #include "raft/base/descriptor_shares.h"
 #include "raft/base/yield.h"
+#include "storage/engine/rocks_scan.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -32,13 +36,14 @@ constexpr size_t kLongBatch = 50'000;
 constexpr uint64_t kLargeValueBytes = 16 << 10;
 /// Flush and compaction have one piece of this size on its way to the disk: a sync of the log waits for that, and not for a table.
 constexpr uint64_t kSyncedPieceBytes = 256 << 10;
+/// A defragmentation looks this often whether it must end.
+constexpr std::chrono::milliseconds kDefragmentPoll{5};
+/// It ends when less than this is free, or less than half of what was free before it: the log must never find the disk full.
+constexpr uint64_t kDefragmentKeptBytes = 256 << 20;
+/// It copies the large values only if more than one part in so many of their files is unused.
+constexpr uint64_t kUnusedBlobShare = 50;
 
-rocksdb::Slice slice(std::string_view view) {
-  return {view.data(), view.size()};
-}
-std::string_view view_of(const rocksdb::Slice& slice) {
-  return {slice.data(), slice.size()};
-}
+Status defragment_cancelled() { return {Code::kCancelled, "the defragmentation was cancelled"}; }
 
 Status from_rocks(const rocksdb::Status& status, const std::string& directory) {
   if (status.ok()) return Status::ok();
@@ -90,7 +95,8 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   rocks.create_if_missing = true;
   rocks.write_buffer_size = options.memtable_bytes;
   rocks.max_write_buffer_number = 3;
-  rocks.max_background_jobs = 2;
+  // One flush and one compaction. RocksDB starts a second compaction only when new tables pile up, as behind a defragmentation.
+  rocks.max_background_jobs = 3;
   // Small memtables make small files; merging twice as many at once halves what compaction writes.
   rocks.level0_file_num_compaction_trigger = 8;
   rocks.bytes_per_sync = kSyncedPieceBytes;
@@ -139,50 +145,38 @@ rocksdb::ReadOptions read_options(const rocksdb::Snapshot* snapshot = nullptr) {
   return options;
 }
 
-Result<std::optional<std::string>> get_from(rocksdb::DB& db, const rocksdb::ReadOptions& options,
-                                            std::string_view key, const std::string& directory) {
-  std::string value;
-  const rocksdb::Status status = db.Get(options, slice(key), &value);
-  if (status.IsNotFound()) return std::optional<std::string>();
-  if (!status.ok()) return from_rocks(status, directory);
-  return std::optional<std::string>(std::move(value));
-}
+}  // namespace
 
-Status scan_from(rocksdb::DB& db, rocksdb::ReadOptions options, std::string_view from, std::string_view to,
-                 const EngineView::Visitor& visit, const std::string& directory) {
-  const rocksdb::Slice upper = slice(to);
-  if (!to.empty()) options.iterate_upper_bound = &upper;
-  const std::unique_ptr<rocksdb::Iterator> at(db.NewIterator(options));
-  for (at->Seek(slice(from)); at->Valid(); at->Next()) {
-    if (!visit(view_of(at->key()), view_of(at->value()))) return Status::ok();
-  }
-  return from_rocks(at->status(), directory);
-}
-
-class RocksView final : public EngineView {
+class RocksEngine::View final : public EngineView {
  public:
-  RocksView(rocksdb::DB& db, std::string directory)
-      : db_(db), snapshot_(db.GetSnapshot()), directory_(std::move(directory)) {}
-  ~RocksView() override { db_.ReleaseSnapshot(snapshot_); }
+  explicit View(const RocksEngine& engine) : engine_(engine) {
+    const std::lock_guard lock(engine_.views_mutex_);
+    number_ = engine_.next_view_++;
+    engine_.open_views_.insert(number_);
+    snapshot_ = engine_.db_->GetSnapshot();
+  }
+  ~View() override {
+    engine_.db_->ReleaseSnapshot(snapshot_);
+    const std::lock_guard lock(engine_.views_mutex_);
+    engine_.open_views_.erase(number_);
+  }
   Result<std::optional<std::string>> get(std::string_view key) const override {
-    return get_from(db_, read_options(snapshot_), key, directory_);
+    return engine_.get_with(read_options(snapshot_), key);
   }
   Status scan(std::string_view from, std::string_view to, const Visitor& visit) const override {
     rocksdb::ReadOptions options = read_options(snapshot_);
     options.fill_cache = false;  // a dump must not push out what clients read
-    return scan_from(db_, options, from, to, visit, directory_);
+    return engine_.scan_with(options, from, to, visit);
   }
 
  private:
-  rocksdb::DB& db_;
-  const rocksdb::Snapshot* snapshot_;
-  std::string directory_;
+  const RocksEngine& engine_;
+  uint64_t number_ = 0;
+  const rocksdb::Snapshot* snapshot_ = nullptr;
 };
 
-}  // namespace
-
-RocksEngine::RocksEngine(std::string directory, std::unique_ptr<rocksdb::DB> db)
-    : directory_(std::move(directory)), db_(std::move(db)) {}
+RocksEngine::RocksEngine(std::string directory, RocksOptions options, std::unique_ptr<rocksdb::DB> db)
+    : directory_(std::move(directory)), options_(std::move(options)), db_(std::move(db)) {}
 
 RocksEngine::~RocksEngine() = default;
 
@@ -191,15 +185,32 @@ Result<std::unique_ptr<RocksEngine>> RocksEngine::open(const std::string& direct
   rocksdb::DB* db = nullptr;
   const rocksdb::Status status = rocksdb::DB::Open(make_options(directory, options), directory, &db);
   if (!status.ok()) return from_rocks(status, directory);
-  return std::unique_ptr<RocksEngine>(new RocksEngine(directory, std::unique_ptr<rocksdb::DB>(db)));
+  return std::unique_ptr<RocksEngine>(new RocksEngine(directory, options, std::unique_ptr<rocksdb::DB>(db)));
+}
+
+Status RocksEngine::note_damage(Status status) const {
+  if (status.code() == Code::kDataLoss) is_damage_seen_ = true;
+  return status;
+}
+
+Result<std::optional<std::string>> RocksEngine::get_with(const rocksdb::ReadOptions& options, std::string_view key) const {
+  std::string value;
+  const rocksdb::Status status = db_->Get(options, key, &value);
+  if (status.IsNotFound()) return std::optional<std::string>();
+  if (!status.ok()) return note_damage(from_rocks(status, directory_));
+  return std::optional<std::string>(std::move(value));
+}
+
+Status RocksEngine::scan_with(const rocksdb::ReadOptions& options, std::string_view from, std::string_view to, const Visitor& visit) const {
+  return note_damage(from_rocks(scan_rocks(*db_, options, options_.history_prefix, from, to, visit), directory_));
 }
 
 Result<std::optional<std::string>> RocksEngine::get(std::string_view key) const {
-  return get_from(*db_, read_options(), key, directory_);
+  return get_with(read_options(), key);
 }
 
 Status RocksEngine::scan(std::string_view from, std::string_view to, const Visitor& visit) const {
-  return scan_from(*db_, read_options(), from, to, visit, directory_);
+  return scan_with(read_options(), from, to, visit);
 }
 
 Status RocksEngine::write(const WriteBatch& batch) {
@@ -215,7 +226,12 @@ Status RocksEngine::write(const WriteBatch& batch) {
         break;
       case WriteBatch::Operation::Kind::kEraseRange:
         // RocksDB takes an inverted range as an error at flush time; here it is simply empty.
-        if (operation.key < operation.value) rocks.DeleteRange(operation.key, operation.value);
+        if (operation.key >= operation.value) break;
+        if (const auto prefix = options_.history_prefix) {
+          const std::string first(1, *prefix);
+          RALLY_CHECK(operation.value <= first || operation.key.substr(0, 1) > first, "from", operation.key);
+        }
+        rocks.DeleteRange(operation.key, operation.value);
         break;
     }
   }
@@ -235,7 +251,7 @@ Status RocksEngine::write(const WriteBatch& batch) {
 }
 
 std::unique_ptr<EngineView> RocksEngine::snapshot() const {
-  return std::make_unique<RocksView>(*db_, directory_);
+  return std::make_unique<View>(*this);
 }
 
 Status RocksEngine::start_flush() {
@@ -245,11 +261,6 @@ Status RocksEngine::start_flush() {
   return from_rocks(db_->Flush(options), directory_);
 }
 
-Status RocksEngine::start_compaction() {
-  // By a request to the engine's own threads: the range is the one that it would compact sooner or later.
-  return from_rocks(rocksdb::experimental::SuggestCompactRange(db_.get(), nullptr, nullptr), directory_);
-}
-
 Status RocksEngine::flush() {
   return from_rocks(db_->Flush(rocksdb::FlushOptions()), directory_);
 }
@@ -257,7 +268,83 @@ Status RocksEngine::flush() {
 Result<std::optional<std::string>> RocksEngine::get_persisted(std::string_view key) const {
   rocksdb::ReadOptions options = read_options();
   options.read_tier = rocksdb::kPersistedTier;
-  return get_from(*db_, options, key, directory_);
+  return get_with(options, key);
+}
+
+Status RocksEngine::defragment(const std::function<bool()>& is_cancelled) {
+  RALLY_RETURN_IF_ERROR(wait_for_views(is_cancelled));
+  // Only this pass shows which large values are unused. It removes the files that hold no others.
+  RALLY_RETURN_IF_ERROR(compact_all(/*moves_large_values=*/false, is_cancelled));
+  uint64_t all = 0, unused = 0;
+  db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileSize, &all);
+  db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileGarbageSize, &unused);
+  if (unused > all / kUnusedBlobShare) RALLY_RETURN_IF_ERROR(compact_all(/*moves_large_values=*/true, is_cancelled));
+  RALLY_RETURN_IF_ERROR(wait_for_views(is_cancelled));  // A scan keeps the files with which it began.
+  // A compaction deletes its inputs after it has reported its end. No other call waits for that.
+  rocksdb::VectorLogPtr none;
+  return from_rocks(db_->GetSortedWalFiles(none), directory_);
+}
+
+Status RocksEngine::wait_for_views(const std::function<bool()>& is_cancelled) {
+  std::unique_lock lock(views_mutex_);
+  for (const uint64_t first_new = next_view_; !open_views_.empty() && *open_views_.begin() < first_new; lock.lock()) {
+    lock.unlock();
+    if (is_cancelled()) return defragment_cancelled();
+    std::this_thread::sleep_for(kDefragmentPoll);
+  }
+  return Status::ok();
+}
+
+Status RocksEngine::compact_all(bool moves_large_values, const std::function<bool()>& is_cancelled) {
+  rocksdb::CompactRangeOptions options;
+  options.exclusive_manual_compaction = false;
+  options.bottommost_level_compaction = rocksdb::BottommostLevelCompaction::kForceOptimized;
+  options.blob_garbage_collection_policy =
+      moves_large_values ? rocksdb::BlobGarbageCollectionPolicy::kForce : rocksdb::BlobGarbageCollectionPolicy::kDisable;
+  options.blob_garbage_collection_age_cutoff = 1;
+  const uint64_t free_before = free_bytes();
+  const auto reason_to_end = [&] {
+    if (is_cancelled()) return defragment_cancelled();
+    if (free_bytes() >= std::min(kDefragmentKeptBytes, free_before / 2)) return Status::ok();
+    return Status::resource_exhausted("rallypoint: defragmentation copies the data that is in use, and the " + std::to_string(free_before >> 20) +
+                                      " MiB that are free in " + directory_ + " are not enough; free space on this disk, or delete and compact more keys");
+  };
+  RALLY_RETURN_IF_ERROR(reason_to_end());
+  std::future<rocksdb::Status> compacted = std::async(std::launch::async, [&] { return db_->CompactRange(options, nullptr, nullptr); });
+  do {
+    const Status reason = reason_to_end();
+    if (reason.is_ok()) continue;
+    db_->DisableManualCompaction();
+    compacted.wait();
+    db_->EnableManualCompaction();
+    return reason;
+  } while (compacted.wait_for(kDefragmentPoll) != std::future_status::ready);
+  return from_rocks(compacted.get(), directory_);
+}
+
+uint64_t RocksEngine::free_bytes() const {
+  if (options_.free_bytes) return options_.free_bytes();
+  std::error_code unknown;  // Then the result is the largest number.
+  return std::filesystem::space(directory_, unknown).available;
+}
+
+Status RocksEngine::verify_files(const std::function<bool(uint64_t bytes)>& goes_on) const {
+  // Blob files need no pass of their own: they have no index, and their values are never cached.
+  std::vector<rocksdb::LiveFileMetaData> tables;
+  db_->GetLiveFilesMetaData(&tables);
+  const rocksdb::Options options = db_->GetOptions();
+  for (const rocksdb::LiveFileMetaData& table : tables) {
+    const rocksdb::Status status = rocksdb::VerifySstFileChecksum(options, {}, directory_ + "/" + table.relative_filename);
+    if (!status.ok()) {
+      std::vector<rocksdb::LiveFileMetaData> now;
+      db_->GetLiveFilesMetaData(&now);
+      const auto is_same = [&](const rocksdb::LiveFileMetaData& other) { return other.file_number == table.file_number; };
+      if (std::none_of(now.begin(), now.end(), is_same)) continue;  // A compaction has replaced it.
+      return from_rocks(status.IsPathNotFound() ? rocksdb::Status::Corruption(status.ToString()) : status, directory_);
+    }
+    if (!goes_on(table.size)) break;
+  }
+  return Status::ok();
 }
 
 uint64_t RocksEngine::bytes_used() const {
@@ -269,7 +356,7 @@ uint64_t RocksEngine::bytes_used() const {
 }
 
 Result<std::shared_ptr<Engine>> open_rocks_engine(const std::string& directory) {
-  auto engine = RocksEngine::open(directory);
+  auto engine = RocksEngine::open(directory, {.history_prefix = 'k'});  // storage/mvcc/row.h
   if (!engine.is_ok()) return engine.status();
   return std::shared_ptr<Engine>(std::move(*engine));
 }

@@ -4,16 +4,22 @@
 //
 // write(), start_flush() and flush() belong to the node loop; snapshots and get_persisted() may be used from
 // any thread. A background error (full disk, damaged table) comes back from every later write(); the node
-// must stop then, or, for a full disk, may be started again once there is room.
+// must stop then, or, for a full disk, may be started again once there is room. One other thread
+// may run defragment() or verify_files().
 #pragma once
 
+#include <atomic>
 #include <memory>
+#include <mutex>
+#include <optional>
+#include <set>
 #include <string>
 
 #include "storage/engine/engine.h"
 
 namespace rocksdb {
 class DB;
+struct ReadOptions;
 }
 
 namespace rallypoint::storage {
@@ -25,6 +31,10 @@ struct RocksOptions {
   size_t memtable_bytes = 8 << 20;
   /// Cache of table blocks. Bytes; default 32 MiB.
   size_t block_cache_bytes = 32 << 20;
+  /// The first byte of keys that no erase_range() has ever covered. A scan reads these rows once, and others twice (rocks_scan.h).
+  std::optional<char> history_prefix = std::nullopt;
+  /// Tests replace the question how many bytes of the disk are free.
+  std::function<uint64_t()> free_bytes = nullptr;
 };
 
 class RocksEngine final : public Engine {
@@ -40,15 +50,32 @@ class RocksEngine final : public Engine {
   Status write(const WriteBatch& batch) override;
   std::unique_ptr<EngineView> snapshot() const override;
   Status start_flush() override;
-  Status start_compaction() override;
   Status flush() override;
   Result<std::optional<std::string>> get_persisted(std::string_view key) const override;
+  Status defragment(const std::function<bool()>& is_cancelled) override;
+  Status verify_files(const std::function<bool(uint64_t bytes)>& goes_on) const override;
+  bool take_damage_seen() override { return is_damage_seen_.exchange(false); }
   [[nodiscard]] uint64_t bytes_used() const override;
 
  private:
-  RocksEngine(std::string directory, std::unique_ptr<rocksdb::DB> db);
+  class View;
+  RocksEngine(std::string directory, RocksOptions options, std::unique_ptr<rocksdb::DB> db);
+  /// Passes the result of a read on, and remembers damage.
+  Status note_damage(Status status) const;
+  Result<std::optional<std::string>> get_with(const rocksdb::ReadOptions& options, std::string_view key) const;
+  Status scan_with(const rocksdb::ReadOptions& options, std::string_view from, std::string_view to, const Visitor& visit) const;
+  /// Waits until the views that exist now are gone.
+  Status wait_for_views(const std::function<bool()>& is_cancelled);
+  Status compact_all(bool moves_large_values, const std::function<bool()>& is_cancelled);
+  [[nodiscard]] uint64_t free_bytes() const;
+
   std::string directory_;
+  RocksOptions options_;
   std::unique_ptr<rocksdb::DB> db_;
+  mutable std::atomic<bool> is_damage_seen_{false};
+  mutable std::mutex views_mutex_;
+  mutable uint64_t next_view_ = 0;
+  mutable std::set<uint64_t> open_views_;
 };
 
 /// As an EngineOpener.

@@ -35,6 +35,7 @@ Result<bool> Keyspace::compact_slice(size_t rows_max) {
     if (!dead) return i > 0;
     state.rows.erase(row_key(dead->revision, dead->is_tombstone));
     state.live_bytes -= dead->row_bytes;
+    state.tally.remove(dead->revision, dead->is_tombstone, dead->row_crc);
   }
   return true;
 }

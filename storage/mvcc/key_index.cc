@@ -107,7 +107,7 @@ KeyIndex::Dead KeyIndex::take_superseded() {
   const Superseded dead = superseded_.front();
   superseded_.pop_front();
   drop_older(dead.entry->second, dead.version.revision());
-  return {dead.version.revision(), false, dead.version.row_bytes};
+  return {dead.version.revision(), false, dead.version.row_bytes, dead.version.row_crc};
 }
 
 KeyIndex::Dead KeyIndex::take_tombstone() {
@@ -121,7 +121,7 @@ KeyIndex::Dead KeyIndex::take_tombstone() {
   } else {
     drop_older(entry, dead.version.revision());
   }
-  return {dead.version.revision(), true, dead.version.row_bytes};
+  return {dead.version.revision(), true, dead.version.row_bytes, dead.version.row_crc};
 }
 
 size_t KeyIndex::retained_tombstones(int64_t compacted) const {

@@ -121,6 +121,7 @@ class KeyIndex {
     Revision revision;
     bool is_tombstone = false;
     uint32_t row_bytes = 0;
+    uint32_t row_crc = 0;
   };
   std::optional<Dead> take_dead(int64_t compacted);
   [[nodiscard]] bool has_dead(int64_t compacted) const;

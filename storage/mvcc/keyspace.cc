@@ -60,6 +60,7 @@ void Keyspace::State::store(std::string_view key, std::string_view value, int64_
   const uint32_t row_bytes = static_cast<uint32_t>(bytes.size() + kRowKeyBytes);
   index.put(key, {at.main, static_cast<uint32_t>(at.sub), row_bytes, crc, false, cache.add(at, bytes)}, create, version, lease);
   live_bytes += row_bytes;
+  tally.add(at, false, crc);
   digest = digest * 0x100000001b3u ^ crc;
   rows.put(row_key(at, false), bytes.to_string());
   // The key's bytes are the first field of the row, right behind a tag and its length.
@@ -77,6 +78,7 @@ void Keyspace::State::erase(const std::string& key, const Revision& at) {
   const uint32_t row_bytes = static_cast<uint32_t>(bytes.size() + kRowKeyBytes);
   index.remove(key, {at.main, static_cast<uint32_t>(at.sub), row_bytes, crc, true});
   live_bytes += row_bytes;
+  tally.add(at, true, crc);
   digest = digest * 0x100000001b3u ^ ~crc;
   rows.put(row_key(at, true), bytes.to_string());
   const size_t offset = static_cast<size_t>(parse_pair(bytes.view())->key.data() - bytes.data());
@@ -109,6 +111,7 @@ Result<std::unique_ptr<Keyspace>> Keyspace::open(std::shared_ptr<storage::Engine
     if (name->is_delete) state->index.remove(pair->key, version);
     else state->index.put(pair->key, version, pair->create_revision, pair->version, pair->lease);
     state->live_bytes += version.row_bytes;
+    state->tally.add(name->revision, name->is_delete, version.row_crc);
     return true;
   };
   RALLY_RETURN_IF_ERROR(engine->scan(std::string(1, kRowPrefix), std::string(1, kRowPrefix + 1), load));
@@ -188,6 +191,7 @@ int64_t Keyspace::revision() const { return state_->revision; }
 const Keyspace::Counts& Keyspace::counts() const { return state_->counts; }
 int64_t Keyspace::compacted() const { return state_->compacted; }
 int64_t Keyspace::live_bytes() const { return state_->live_bytes; }
+RowTally Keyspace::tally() const { return state_->tally; }
 size_t Keyspace::keys() const { return state_->index.live(); }
 uint64_t Keyspace::digest() const { return state_->digest * 31 + static_cast<uint64_t>(state_->revision) * 7 + static_cast<uint64_t>(state_->compacted); }
 

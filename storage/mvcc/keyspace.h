@@ -25,6 +25,7 @@
 #include "storage/mvcc/event.h"
 #include "storage/mvcc/lease_book.h"
 #include "storage/mvcc/reader.h"
+#include "storage/mvcc/row_tally.h"
 
 namespace rallypoint::mvcc {
 
@@ -143,6 +144,8 @@ class Keyspace {
   [[nodiscard]] int64_t compacted() const;  ///< 0 or -1 = never; reads below fail
   /// Bytes of keys and values of all versions that are not compacted; what the quota counts.
   [[nodiscard]] int64_t live_bytes() const;
+  /// Of the rows that the engine holds once all changes are written.
+  [[nodiscard]] RowTally tally() const;
   [[nodiscard]] size_t keys() const;        ///< that exist now
   /// CRC-32C over the history above compacted() up to `revision` (0 = now): equal on all members that are equal.
   struct Hash { uint32_t hash = 0; int64_t revision = 0; int64_t compacted = 0; };

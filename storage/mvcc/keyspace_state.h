@@ -24,6 +24,7 @@ struct Keyspace::State {
   int64_t revision = 1;
   int64_t compacted = 0;
   int64_t live_bytes = 0;
+  RowTally tally;
   uint64_t digest = 0;
 
   storage::WriteBatch rows;     ///< changes since the last collect

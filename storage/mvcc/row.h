@@ -4,7 +4,7 @@
 //   "Kmeta"                             -> revision:be64 compacted:be64 digest:be64
 //
 // Rows lie in order of revision, so history is one scan. Worked example: the second change of revision 7, a put, lies at
-// 6b 0000000000000007 00000001 70.
+// 6b 0000000000000007 00000001 70. They are erased one by one, never by range: the engine relies on that (rocks_engine.h).
 #pragma once
 
 #include <cstdint>

@@ -94,6 +94,7 @@ class TestNode {
     callbacks.serve = [this] {
       if (in_yield) in_yield();
     };
+    if (adjust_callbacks) adjust_callbacks(callbacks);
     loop = std::make_unique<NodeLoop>(settings, log, std::move(*machine), std::move(callbacks), clock_);
   }
   /// The process is killed and started again: what was durable is there.
@@ -173,6 +174,7 @@ class TestNode {
   bool cut_off = false;           ///< runs, but nothing goes in or out
   bool is_in_turn = false;        ///< step() does not begin another one
   std::function<void()> in_yield;  ///< what happens while it is in the middle of long work
+  std::function<void(NodeLoop::Callbacks&)> adjust_callbacks;  ///< at the next start
   bool removed = false;
   Status diverged;                ///< what it said of its state
   pb::ClusterInfo members;

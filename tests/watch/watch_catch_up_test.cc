@@ -354,7 +354,6 @@ TEST(WatchCatchUp, AnEngineErrorIsReturnedAndNothingIsLost) {
     Status write(const storage::WriteBatch& batch) override { return inner.write(batch); }
     std::unique_ptr<storage::EngineView> snapshot() const override { return inner.snapshot(); }
     Status start_flush() override { return Status::ok(); }
-    Status start_compaction() override { return Status::ok(); }
     Status flush() override { return Status::ok(); }
     Result<std::optional<std::string>> get_persisted(std::string_view key) const override { return inner.get_persisted(key); }
     storage::MemoryEngine inner;

@@ -1,7 +1,8 @@
 // etcdserverpb.Maintenance: alarms, status, hashes, snapshots, moving the leader.
 //
 // Status never waits for anybody: it is what an operator asks when there is no quorum. Defragment acts on this member
-// alone and blocks nobody. Downgrade speaks of cluster versions (raft/base/cluster_version.h), not of etcd's releases.
+// alone, returns when the space is free, and blocks nobody.
+// Downgrade speaks of cluster versions (raft/base/cluster_version.h), not of etcd's releases.
 
 #include <string>
 
@@ -95,7 +96,7 @@ class DefragmentHandler final : public UnaryHandler {
  private:
   void handle(std::string_view message) override {
     pb::DefragmentRequest request;
-    if (parse(message, request)) submit(V3Defragment{rpc_.call()});
+    if (parse(message, request)) submit(V3Defragment{rpc_.call(), rpc_.time_left()});
   }
 };
 

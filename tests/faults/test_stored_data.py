@@ -1,0 +1,138 @@
+"""A member's stored data: `defrag` frees its space, and damage never becomes a gap in a backup."""
+
+import hashlib
+import pathlib
+import struct
+import subprocess
+from collections.abc import Callable
+
+import pytest
+from cluster import Cluster, Node, wait_for
+from test_metrics import value
+from test_restore import alone, restore
+from v3 import V3, V3Error
+
+ADVICE = "move the data directory away"
+IN_TABLES, IN_BLOB_FILES = 12_000, 60_000  # sizes of values
+
+
+@pytest.fixture
+def node(make_cluster: Callable[..., Cluster], own: bool) -> Node:
+    if not own:
+        pytest.skip("etcd has other files")
+    member: Node = make_cluster(1).nodes[0]
+    return member
+
+
+def command(node: Node, *words: str) -> subprocess.CompletedProcess[str]:
+    arguments = [node.cluster.binary, "--endpoints", node.client_url, *words]
+    return subprocess.run(arguments, check=False, capture_output=True, text=True, timeout=120)
+
+
+def data_files(node: Node, *suffixes: str) -> list[pathlib.Path]:
+    return [
+        path
+        for path in node.data_dir.glob("state/state-*/*")
+        if path.suffix in suffixes
+    ]
+
+
+def test_defrag_returns_when_the_space_is_free(node: Node) -> None:
+    client = V3(node)
+    for number in range(40):
+        for size in (IN_TABLES, IN_BLOB_FILES):
+            client.put(f"{'gone' if number else 'kept'}/{size}/{number}", "x" * size)
+    assert command(node, "defrag").returncode == 0
+    before = int(client.status()["dbSize"])
+    assert before > 40 * (IN_TABLES + IN_BLOB_FILES)
+    client.delete("gone/", "gone0")
+    client.compact(client.revision())
+    assert command(node, "defrag").returncode == 0
+    assert int(client.status()["dbSize"]) < before / 20
+    assert (
+        sum(path.stat().st_size for path in data_files(node, ".sst", ".blob"))
+        < before / 20
+    )
+    assert client.get(f"kept/{IN_BLOB_FILES}/0") == "x" * IN_BLOB_FILES
+    wait_for(
+        "the new files are checked",
+        lambda: value(node, "rallypoint_state_checks_total") > 0,
+        60,
+    )
+
+
+@pytest.mark.parametrize(
+    ("size", "suffix", "finder"),
+    [(IN_TABLES, ".sst", "backup"), (IN_BLOB_FILES, ".blob", "read")],
+)
+def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
+    node: Node, tmp_path: pathlib.Path, size: int, suffix: str, finder: str
+) -> None:
+    client = V3(node)
+    for number in range(10):
+        client.put(f"key{number}", "x" * size)
+    assert command(node, "defrag").returncode == 0  # This puts all rows into files.
+    if finder == "read":  # The values must not be in memory.
+        node.terminate()
+        node.start().wait_healthy()
+    node.process.may_end = True
+    (path,) = data_files(node, suffix)
+    with path.open("r+b") as file:
+        offset = file.read().index(b"x" * size) + size // 2
+        file.seek(offset)
+        file.write(b"y")
+    if finder == "read":
+        with pytest.raises((V3Error, OSError)):
+            client.range("key", "kez")
+    else:
+        assert (
+            command(node, "snapshot", "save", str(tmp_path / "saved")).returncode != 0
+        )
+        assert not (tmp_path / "saved").exists()
+    assert node.wait_ended_by_itself(60) != 0
+    assert ADVICE in node.log_tail(1)
+    node.log_path.unlink()
+    assert node.start().wait_ended_by_itself(60) != 0
+    assert ADVICE in node.log_tail()
+
+
+def crc32c(data: bytes) -> bytes:
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
+    return struct.pack("<I", crc ^ 0xFFFFFFFF)
+
+
+def without_row(saved: bytes, text: bytes) -> bytes:
+    """A well-formed copy of a backup of one block (storage/snapshot/snapshot_file.h) that lacks one row."""
+    head = saved[: 36 + struct.unpack_from("<I", saved, 12)[0]]
+    rows, at = [], len(head) + 12
+    for _ in range(struct.unpack_from("<I", saved, len(head) + 4)[0]):
+        end = at + 8 + sum(struct.unpack_from("<II", saved, at))
+        if text not in saved[at:end]:
+            rows.append(saved[at:end])
+        at = end
+    body = b"".join(rows)
+    counts = struct.pack("<II", len(body), len(rows))
+    dump = head + counts + crc32c(counts + body) + body
+    foot = struct.pack("<IQQ", 0, len(rows), len(dump)) + crc32c(crc32c(counts + body))
+    dump += foot + crc32c(foot) + b"RALLYEND"
+    dump += bytes(-len(dump) % 512)
+    return dump + hashlib.sha256(dump).digest()
+
+
+def test_a_backup_that_lacks_a_key_is_not_restored(
+    node: Node, tmp_path: pathlib.Path
+) -> None:
+    for key in ("first", "second", "third"):
+        V3(node).put(key, "value")
+    path = tmp_path / "saved"
+    assert command(node, "snapshot", "save", str(path)).returncode == 0
+    path.write_bytes(without_row(path.read_bytes(), b"second"))
+    restored = alone(node.cluster, "restored")
+    refused = restore(node.cluster, path, restored)
+    assert refused.returncode != 0
+    assert "should have 3 versions of keys, but 2 were found" in refused.stderr
+    assert not (restored.data_dir / "identity").exists()
