@@ -1,6 +1,13 @@
 # Tests mirror the product: tests/raft/quorum_test.cc specifies raft/quorum.h. One executable per folder. Labels:
-# fast (under a minute in all), slow. `ctest -L fast`.
+# fast (under a minute in all) or slow; unit for all but the simulations; threads for those that ThreadSanitizer runs.
 find_package(GTest REQUIRED)
+
+# A whole build runs each test once, so optimizing the test code costs more time than it saves.
+if(RALLY_UNITY)
+  set(test_optimization -O0)
+else()
+  set(test_optimization ${quick})
+endif()
 
 # In unoptimized test code, UBSan's checks of every pointer cost much time, and AddressSanitizer finds the same faults.
 add_library(rally_test_flags INTERFACE)
@@ -8,9 +15,12 @@ if(RALLY_SANITIZE MATCHES "undefined")
   target_compile_options(rally_test_flags INTERFACE -fno-sanitize=alignment,null,pointer-overflow,vptr,object-size)
 endif()
 
-# rally_tests(name SOURCES globs [WITHOUT regex] LINKS targets [LABEL fast|slow]): one executable, one ctest entry.
+# rally_tests(name SOURCES globs [WITHOUT regex] LINKS targets [LABEL fast|slow] [ONE_THREAD]): one executable, one ctest entry.
+# ONE_THREAD says that neither the tests nor the code that they call start a thread.
+add_custom_target(unit_tests)
+add_custom_target(threaded_tests)
 function(rally_tests name)
-  cmake_parse_arguments(ARG "" "LABEL;WITHOUT" "SOURCES;LINKS;ARGS" ${ARGN})
+  cmake_parse_arguments(ARG "ONE_THREAD" "LABEL;WITHOUT" "SOURCES;LINKS;ARGS" ${ARGN})
   file(GLOB sources CONFIGURE_DEPENDS ${ARG_SOURCES})
   if(ARG_WITHOUT)
     list(FILTER sources EXCLUDE REGEX ${ARG_WITHOUT})
@@ -23,7 +33,7 @@ function(rally_tests name)
   endif()
   add_executable(${name} ${sources})
   target_link_libraries(${name} PRIVATE rally_flags rally_test_flags ${ARG_LINKS} GTest::gmock GTest::gtest_main)
-  target_compile_options(${name} PRIVATE ${quick})
+  target_compile_options(${name} PRIVATE ${test_optimization})
   if(RALLY_UNITY)
     set_target_properties(${name} PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 14)
     target_compile_options(${name} PRIVATE "SHELL:-include gmock/gmock.h")
@@ -33,7 +43,12 @@ function(rally_tests name)
     target_precompile_headers(${name} REUSE_FROM base_test)
   endif()
   add_test(NAME ${name} COMMAND ${name} ${ARG_ARGS} WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
-  set_tests_properties(${name} PROPERTIES LABELS ${ARG_LABEL})
+  set_property(TEST ${name} PROPERTY LABELS ${ARG_LABEL} unit)
+  add_dependencies(unit_tests ${name})
+  if(NOT ARG_ONE_THREAD)
+    set_property(TEST ${name} APPEND PROPERTY LABELS threads)
+    add_dependencies(threaded_tests ${name})
+  endif()
 endfunction()
 
 # These have a private name in common with a neighbour, so they are compiled alone in any case.
@@ -53,29 +68,29 @@ if(RALLY_FUZZ)
   endforeach()
 endif()
 
-rally_tests(base_test SOURCES base/*_test.cc LINKS rally_base)
-rally_tests(tidy_test SOURCES tidy_test.cc)
-rally_tests(raft_test SOURCES raft/*_test.cc raft/support/*.cc LINKS rally_raft)
+rally_tests(base_test ONE_THREAD SOURCES base/*_test.cc LINKS rally_base)
+rally_tests(tidy_test ONE_THREAD SOURCES tidy_test.cc)
+rally_tests(raft_test ONE_THREAD SOURCES raft/*_test.cc raft/support/*.cc LINKS rally_raft)
 rally_tests(storage_test SOURCES storage/*_test.cc LINKS rally_wal rally_engine rally_snapshot)
 # The v2 parser and encoder are pure, so they are tested with the tree and not with the whole server.
-rally_tests(v2_test SOURCES v2/*_test.cc ${CMAKE_SOURCE_DIR}/server/api/v2_json.cc ${CMAKE_SOURCE_DIR}/server/api/v2_parse.cc
+rally_tests(v2_test ONE_THREAD SOURCES v2/*_test.cc ${CMAKE_SOURCE_DIR}/server/api/v2_json.cc ${CMAKE_SOURCE_DIR}/server/api/v2_parse.cc
   LINKS rally_v2)
-rally_tests(mvcc_test SOURCES mvcc/*_test.cc LINKS rally_mvcc rally_engine)
-rally_tests(lease_test SOURCES lease/*_test.cc LINKS rally_lease rally_engine)
-rally_tests(rendezvous_test SOURCES rendezvous/*_test.cc sim/seeds.cc LINKS rally_rendezvous rally_engine)
-rally_tests(tcpstore_test SOURCES tcpstore/*_test.cc LINKS rally_rendezvous)
-rally_tests(watch_test SOURCES watch/*_test.cc LINKS rally_watch rally_engine)
-rally_tests(state_test SOURCES state/*_test.cc LINKS rally_server)
+rally_tests(mvcc_test ONE_THREAD SOURCES mvcc/*_test.cc LINKS rally_mvcc rally_engine)
+rally_tests(lease_test ONE_THREAD SOURCES lease/*_test.cc LINKS rally_lease rally_engine)
+rally_tests(rendezvous_test ONE_THREAD SOURCES rendezvous/*_test.cc sim/seeds.cc LINKS rally_rendezvous rally_engine)
+rally_tests(tcpstore_test ONE_THREAD SOURCES tcpstore/*_test.cc LINKS rally_rendezvous)
+rally_tests(watch_test ONE_THREAD SOURCES watch/*_test.cc LINKS rally_watch rally_engine)
+rally_tests(state_test ONE_THREAD SOURCES state/*_test.cc LINKS rally_server)
 # The v3 services against a scripted node and transport.
 rally_tests(v3_test SOURCES v3/*_test.cc server/fake_backend.cc LINKS rally_v3)
 # Fixtures of the server's tests, which those of the client use as well.
 add_library(test_server STATIC server/fake_backend.cc server/http_server_fixture.cc server/http2_fixture.cc server/raw_client.cc server/raw_h2_client.cc)
 target_link_libraries(test_server PUBLIC rally_server GTest::gtest)
-rally_tests(server_test SOURCES server/*_test.cc WITHOUT "/transport_[^/]*$" LINKS test_server)
-# These measure memory, which they can't under sanitizers.
-if(NOT RALLY_SANITIZE)
-  rally_tests(memory_test SOURCES server/http2_abuse_test.cc LINKS test_server)
-endif()
+set_target_properties(test_server PROPERTIES UNITY_BUILD ${RALLY_UNITY})
+rally_tests(server_test SOURCES server/*_test.cc WITHOUT "/transport_[^/]*$" LINKS test_server ARGS --gtest_filter=-Http2Abuse.*)
+# These measure memory, so they get a process of their own.
+add_test(NAME memory_test COMMAND server_test --gtest_filter=Http2Abuse.* WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
+set_property(TEST memory_test PROPERTY LABELS fast unit threads)
 rally_tests(transport_test SOURCES server/transport_*test.cc LINKS rally_server)
 
 rally_tests(client_test SOURCES client/*_test.cc client/support/*.cc LINKS rally_client test_server)
@@ -93,6 +108,8 @@ target_link_libraries(test_client_driver PRIVATE rally_flags rally_light)
 target_compile_options(test_client_driver PRIVATE -O0)
 
 include(${CMAKE_CURRENT_SOURCE_DIR}/sim/sim.cmake OPTIONAL)
+add_custom_target(simulations)
+add_dependencies(simulations rallypoint_sim rallypoint_node_sim rallypoint_liveness_sim)
 include(${CMAKE_CURRENT_SOURCE_DIR}/bench/bench.cmake OPTIONAL)
 
 include(check_sources.cmake)
