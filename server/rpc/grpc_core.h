@@ -78,6 +78,8 @@ class GrpcCore {
   [[nodiscard]] size_t unsent_bytes() const { return waiting_bytes_ + stream_bytes_; }
   /// The same with the sent parts of messages that are still in memory.
   [[nodiscard]] size_t output_memory() const { return unsent_bytes() + retained_bytes_; }
+  /// See GrpcLimits::queued_frames_max.
+  [[nodiscard]] bool has_too_many_queued_frames() const { return nghttp2_session_get_outbound_queue_size(session_) > limits_.queued_frames_max; }
   /// Whether a call is open that waits for what others do (RpcMethod::held).
   [[nodiscard]] bool holds() const { return held_calls_ != 0; }
   [[nodiscard]] size_t calls() const { return calls_.size(); }

@@ -31,6 +31,8 @@ struct GrpcLimits {
   size_t stream_bytes_max = 24 << 20;
   /// Bytes handed to the socket at a time: what a new small answer may have to wait behind.
   size_t output_bytes_max = 256 << 10;
+  /// Headers and resets that wait for a full socket. No window limits them (CVE-2019-9514). Beyond: the client's input is not read.
+  size_t queued_frames_max = 20'000;
   /// Streams that the client resets, at once and in the long run (CVE-2023-44487). Beyond: its input is read more slowly.
   uint32_t resets_burst_max = 20'000;
   uint32_t resets_per_second_max = 10'000;

@@ -54,6 +54,26 @@ class Http1Parser final : public boost::beast::http::basic_parser<true> {
     body_limit(limits.body_bytes_max);
   }
 
+  /// Like put(), with a limit on all that is not body. Beast's own limit counts only the header bytes that it has not consumed
+  /// yet, and nothing of chunk size lines, chunk extensions and trailers.
+  size_t take(boost::asio::const_buffer input, boost::beast::error_code& error) {
+    // Beast fails an assertion if it is called again with a part of the shortest chunked body.
+    constexpr std::string_view kEmptyChunkedBody = "0\r\n\r\n";
+    if (is_header_done() && chunked() && chunks_ == 0 && input.size() < kEmptyChunkedBody.size()) {
+      error = boost::beast::http::error::need_more;
+      return 0;
+    }
+    const size_t used = put(input, error);
+    consumed_bytes_ += used;
+    const bool needs_more = error == boost::beast::http::error::need_more;
+    if (error && !needs_more) return used;
+    const size_t unparsed = needs_more ? input.size() - used : 0;
+    const uint64_t framing = consumed_bytes_ - request_.body.size() + unparsed;
+    if (unparsed > limits_.header_bytes_max || framing > limits_.header_bytes_max + chunks_ * limits_.chunk_line_bytes)
+      error = boost::beast::http::error::header_limit;
+    return used;
+  }
+
  private:
   using string_view = boost::beast::string_view;
   using error_code = boost::beast::error_code;
@@ -105,7 +125,7 @@ class Http1Parser final : public boost::beast::http::basic_parser<true> {
     }
     return part.size();
   }
-  void on_chunk_header_impl(uint64_t, string_view, error_code&) override {}
+  void on_chunk_header_impl(uint64_t, string_view, error_code&) override { ++chunks_; }
   size_t on_chunk_body_impl(uint64_t, string_view part, error_code& error) override { return on_body_impl(part, error); }
   void on_finish_impl(error_code&) override {}
   void on_response_impl(int, string_view, int, error_code&) override {}
@@ -114,6 +134,8 @@ class Http1Parser final : public boost::beast::http::basic_parser<true> {
   const HttpLimits& limits_;
   bool is_form_ = false;
   size_t escapes_ = 0;
+  uint64_t consumed_bytes_ = 0;
+  uint64_t chunks_ = 0;
 };
 
 }  // namespace rallypoint::server

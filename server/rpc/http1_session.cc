@@ -135,7 +135,7 @@ void Http1Session::parse() {
       set_deadline(loop_.limits().header_timeout);
     }
     error_code error;
-    const size_t used = parser_->put(input_.data(), error);
+    const size_t used = parser_->take(input_.data(), error);
     input_.consume(used);
     if (error && error != http::error::need_more) return on_parse_error(error);
     if (!partial_.set(parser_->is_done() ? 0 : request_.body.size())) return refuse_partial_request();
@@ -158,7 +158,7 @@ void Http1Session::on_parse_error(error_code error) {
   const HttpLimits& limits = loop_.limits();
   if (error == http::error::header_limit)
     return refuse(431, "431 Request Header Fields Too Large: the limit is " + std::to_string(limits.header_bytes_max) +
-                           " bytes\n");
+                           (parser_->is_header_done() && parser_->chunked() ? " bytes, with chunk size lines and trailers\n" : " bytes\n"));
   if (error == http::error::body_limit) {
     const uint64_t most = is_gateway(request_.target) ? limits.gateway_body_bytes_max : limits.body_bytes_max;
     return refuse(413, "413 Request Entity Too Large: the limit is " + std::to_string(most) + " bytes (option max-request-bytes)\n");

@@ -65,6 +65,7 @@ void Http2Session::on_ready(ReadySockets::Ready ready) {
   if (ready.output && std::exchange(write_waiting_, false)) {
     deadline_tick_ = 0;
     flush();
+    if (std::exchange(read_waiting_, false)) read_later();
   }
   if (!ready.input || is_closed()) return;
   if (flush_posted_ || partial_.is_counted()) read_later();
@@ -82,6 +83,8 @@ void Http2Session::read_later() {
 }
 
 void Http2Session::read() {
+  read_waiting_ = write_waiting_ && core_.has_too_many_queued_frames();
+  if (read_waiting_) return;  // until the socket has room, or the deadline of the write ends the connection
   if (!lingering_ && !received_.empty()) {
     if (core_.pause_if_too_fast()) return;  // until the timer
     quiet_since_tick_ = loop_.tick();

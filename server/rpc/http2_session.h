@@ -74,6 +74,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   bool lingering_ = false;         ///< all is said; what still comes is thrown away
   bool flush_posted_ = false;      ///< one flush per round, behind all that the round brings
   bool write_waiting_ = false;
+  bool read_waiting_ = false;      ///< the client must read before more of its input is taken
   uint64_t quiet_since_tick_ = 0;  ///< when the client was last heard
   size_t written_ = 0;
   std::string output_;

@@ -18,8 +18,10 @@ inline bool is_gateway(std::string_view target) { return target.starts_with("/v3
 struct HttpLimits {
   using Millis = std::chrono::milliseconds;
 
-  /// Request line and headers together. Torch's are below 1 KiB; more than this is an attack. Beyond: 431.
+  /// Request line, headers, chunk size lines and trailers together. Torch's are below 1 KiB; more than this is an attack. Beyond: 431.
   uint32_t header_bytes_max = 64 << 10;
+  /// Each chunk of a body raises that limit by this much, so that a body may come in chunks of any size.
+  uint32_t chunk_line_bytes = 32;
   /// One request's body, as etcd's max-request-bytes. Beyond: 413.
   uint64_t body_bytes_max = 3 << 19;
   /// The same of the JSON gateway: a request of that size in JSON, whose base64 takes a third more. Beyond: 413.
