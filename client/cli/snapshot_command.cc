@@ -1,23 +1,21 @@
 // snapshot save and status. (snapshot restore is the server's: server/startup/restore.h.)
-#include <fcntl.h>
 #include <fmt/format.h>
 #include <openssl/evp.h>
 #include <unistd.h>
 
-#include <cerrno>
 #include <chrono>
-#include <cstdio>
-#include <cstring>
 
 #include "client/cli/command.h"
 #include "client/cli/options.h"
 #include "client/cli/text.h"
 #include "raft/base/crc32c.h"
 #include "storage/fs/posix_file_system.h"
+#include "storage/fs/replaced_file.h"
 #include "storage/mvcc/row.h"
 #include "storage/snapshot/etcd_database.h"
 #include "storage/snapshot/saved_snapshot.h"
 #include "storage/snapshot/snapshot_file.h"
+#include "storage/snapshot/snapshot_transfer.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -46,46 +44,6 @@ class TrailingDigest {
   std::string tail_;
 };
 
-/// A file that gets its name only when it is whole and on the disk.
-class NewFile {
- public:
-  explicit NewFile(std::string path)
-      : path_(std::move(path)),
-        part_(path_ + ".part"),
-        fd_(::open(part_.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600)) {
-    if (fd_ < 0) fail("open");
-  }
-  ~NewFile() {
-    if (fd_ >= 0) ::close(fd_), ::unlink(part_.c_str());
-  }
-  NewFile(const NewFile&) = delete;
-  NewFile& operator=(const NewFile&) = delete;
-
-  void write(std::string_view bytes) {
-    while (status_.is_ok() && !bytes.empty()) {
-      const ssize_t written = ::write(fd_, bytes.data(), bytes.size());
-      if (written < 0 && errno == EINTR) continue;
-      if (written < 0) return fail("write");
-      bytes.remove_prefix(static_cast<size_t>(written));
-    }
-  }
-  Status finish() {
-    if (status_.is_ok() && ::fsync(fd_) != 0) fail("sync");
-    if (status_.is_ok() && ::rename(part_.c_str(), path_.c_str()) != 0) fail("rename");
-    if (status_.is_ok()) ::close(std::exchange(fd_, -1));
-    return status_;
-  }
-  [[nodiscard]] const Status& status() const { return status_; }
-
- private:
-  void fail(const char* what) {
-    status_ = Status::internal(fmt::format("can't {} {}: {}", what, part_, std::strerror(errno)));
-  }
-  std::string path_, part_;
-  int fd_;
-  Status status_;
-};
-
 /// On a terminal: a line that is written over; else a line every few seconds.
 class Progress {
  public:
@@ -112,7 +70,7 @@ class Progress {
 
 /// One attempt to receive a snapshot. An incomplete file is removed with it.
 struct Download {
-  explicit Download(const std::string& path) : file(path) {}
+  explicit Download(const std::string& path) : file(path, 0600) {}
 
   /// Returns the status of the stream, or Cancelled after a signal or an error of the file.
   Status receive(Context& c) {
@@ -121,6 +79,7 @@ struct Download {
     const auto on_message = [&](std::string_view message) {
       etcdserverpb::SnapshotResponse part;
       if (!part.ParseFromArray(message.data(), static_cast<int>(message.size()))) return;
+      if (bytes == 0) member = c.session().channel().endpoint();
       file.write(part.blob());
       digest.add(part.blob());
       bytes += part.blob().size();
@@ -135,19 +94,39 @@ struct Download {
     return ended.value_or(Status(Code::kCancelled, "interrupted; nothing was saved"));
   }
 
-  NewFile file;
+  storage::ReplacedFile file;
   TrailingDigest digest;
   uint64_t bytes = 0;
+  std::string member;  ///< The endpoint that sent them.
 };
 
 Outcome file_failed(const Status& status) {
-  return {kExitIo, status.message(), "Choose a file in a writable directory with enough free space."};
+  return {kExitIo, status.message(), "Choose a regular file or a new name, in a writable directory with enough free space."};
+}
+
+/// Each cluster has applied at least the entry of its first leader, even if it has no keys. Members of cluster
+/// versions up to 4 also send a snapshot before they have joined or caught up with anything.
+bool is_of_member_without_data(const storage::SnapshotPoint& point) {
+  return point.index.value() == 0;
+}
+
+/// Unavailable: the member has no data. DataLoss: the file is no backup.
+Status check_download(Download& download) {
+  if (!download.digest.matches())
+    return Status::data_loss("the received snapshot is damaged: its SHA-256 does not match");
+  storage::PosixFileSystem files;
+  const std::string& path = download.file.temporary_path();
+  if (const auto is_etcds = storage::EtcdDatabase::is_one(files, path); is_etcds.is_ok() && *is_etcds)
+    return Status::ok();
+  const auto reader = storage::SnapshotReader::open(files, path);
+  if (reader.is_ok() && is_of_member_without_data((*reader)->point()))
+    return Status::unavailable("the member has no data yet");
+  // The format of a later release can't be read here, but it can be saved.
+  if (reader.is_ok() || reader.status().code() == Code::kFailedPrecondition) return Status::ok();
+  return Status::data_loss(fmt::format("the {} received bytes are not a snapshot", download.bytes));
 }
 
 Outcome keep_download(Context& c, Download& download, const std::string& path) {
-  if (!download.digest.matches())
-    return {kExitIo, "the received snapshot is damaged: its SHA-256 does not match; nothing was saved",
-            "Run the command again."};
   if (Status status = download.file.finish(); !status.is_ok()) return file_failed(status);
   if (c.printer.is_json())
     c.out << fmt::format("{{\"path\":{},\"bytes\":{}}}\n", go_quoted(path), download.bytes);
@@ -166,11 +145,22 @@ Outcome save_snapshot(Context& c) {
   Session& session = c.session();
   session.catch_signals();
   Instant deadline = session.channel().now() + c.global.command_timeout;
+  Words endpoints = c.global.endpoints;
   for (int restarts = 0;; session.pause(kReopenPause)) {
     Download download(c.arguments[0]);
+    if (!download.file.status().is_ok()) return file_failed(download.file.status());
     const Status status = download.receive(c);
     if (!download.file.status().is_ok()) return file_failed(download.file.status());
-    if (status.is_ok()) return keep_download(c, download, c.arguments[0]);
+    if (status.is_ok()) {
+      const Status checked = check_download(download);
+      if (checked.is_ok()) return keep_download(c, download, c.arguments[0]);
+      const std::string error = checked.message() + "; nothing was saved";
+      if (checked.code() != Code::kUnavailable) return {kExitIo, error, "Run the command again."};
+      if (std::erase(endpoints, download.member) == 0 || endpoints.empty())
+        return {kExitError, error, "Wait until it has caught up, or name another member in --endpoints."};
+      session.channel().set_endpoints(endpoints);
+      continue;
+    }
     if (download.bytes > 0) {
       ++restarts;
       deadline = session.channel().now() + c.global.command_timeout;
@@ -206,6 +196,9 @@ Run declare_status(CLI::App&) {
         },
         *dump_bytes);
     if (!info.is_ok()) return {kExitError, info.status().message(), {}};
+    if (is_of_member_without_data(info->point))
+      return {kExitError, c.arguments[0] + " is not a backup: it was saved from a member that had no data",
+              "Use an earlier backup, or save a new one from a member that has caught up."};
     found.keys = static_cast<int64_t>(info->rows);
     found.bytes = static_cast<int64_t>(info->bytes);
     return printed(c.printer.snapshot_status(found));
@@ -217,7 +210,8 @@ Run declare_status(CLI::App&) {
 std::vector<Command> snapshot_commands() {
   return {{"snapshot save", "<file>", "Saves a backup of the cluster to a file.",
            "The file appears only when it is complete and its SHA-256 is correct. If the member fails, the "
-           "transfer starts again.",
+           "transfer starts again. A symbolic link to a file is followed. Devices, pipes and directories are "
+           "refused.",
            "rallypoint snapshot save backup.db", without_options<save_snapshot>, "Cluster"},
           {"snapshot status", "<file>", "Verifies a backup and describes it.",
            "Columns: hash, revision, number of rows, size.", "rallypoint snapshot status backup.db -w table",

@@ -7,6 +7,7 @@
 #include <random>
 
 #include "storage/fs/posix_file_system.h"
+#include "storage/fs/replaced_file.h"
 
 namespace rallypoint::server {
 
@@ -37,6 +38,8 @@ Status CertificateDirectory::open(bool may_create, int authority_days) {
 }
 
 Status CertificateDirectory::create_authority(int days) {
+  // A key without its certificate would block the next try.
+  RALLY_RETURN_IF_ERROR(storage::file_to_replace(path("ca.crt")).status());
   // While a CA is replaced, two are trusted. The number lets people and programs tell them apart.
   const std::string name = "Rallypoint CA " + std::to_string(std::random_device()());
   const Result<net::KeyPair> made = issue_certificate({CertificateKind::kAuthority, name, {}, days}, nullptr);
@@ -68,6 +71,7 @@ Result<CertificateRequest> CertificateDirectory::describe(const std::string& nam
 }
 
 Status CertificateDirectory::issue(const std::string& name, CertificateRequest request) {
+  RALLY_RETURN_IF_ERROR(storage::file_to_replace(path(name + ".crt")).status());
   if (has(name + ".crt")) {
     const Result<CertificateRequest> existing = describe(name);
     if (!existing.is_ok()) return existing.status();

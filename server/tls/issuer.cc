@@ -1,20 +1,14 @@
 #include "server/tls/issuer.h"
 
 #include <arpa/inet.h>
-#include <fcntl.h>
 #include <openssl/pem.h>
 #include <openssl/rand.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <cctype>
-#include <cerrno>
-#include <cstdio>
-#include <filesystem>
 #include <set>
-#include <system_error>
 
-#include "storage/fs/posix_file_system.h"
+#include "storage/fs/replaced_file.h"
 
 namespace rallypoint::server {
 namespace {
@@ -60,14 +54,14 @@ bool add_extensions(X509* certificate, X509* issuer, const CertificateRequest& r
 
 template <class WritePem>
 Status replace_pem_file(const std::string& path, mode_t mode, WritePem write_pem) {
-  const std::string part = path + ".part";
-  ::unlink(part.c_str());
-  const int file = ::open(part.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode);
-  const net::OpenSslPtr<BIO> writer(file < 0 ? nullptr : BIO_new_fd(file, BIO_CLOSE));
-  if (!writer || !write_pem(writer.get()) || ::fsync(file) != 0 ||
-      std::rename(part.c_str(), path.c_str()) != 0)
-    return Status::unavailable("can't write " + path + ": " + std::generic_category().message(errno));
-  return storage::PosixFileSystem().sync_directory(std::filesystem::path(path).parent_path());
+  const net::OpenSslPtr<BIO> text(BIO_new(BIO_s_secmem()));
+  if (!text || !write_pem(text.get()))
+    return Status::internal("can't write " + path + ": " + net::take_openssl_error());
+  char* bytes = nullptr;
+  const auto size = static_cast<size_t>(BIO_get_mem_data(text.get(), &bytes));
+  storage::ReplacedFile file(path, mode);
+  file.write({bytes, size});
+  return file.finish();
 }
 
 }  // namespace

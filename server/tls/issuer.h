@@ -31,7 +31,7 @@ bool is_certificate_host(const std::string& host);
 /// Without an authority, the certificate is self-signed.
 Result<net::KeyPair> issue_certificate(const CertificateRequest& request, const net::KeyPair* authority);
 
-/// These replace the file atomically and durably. Only its owner can read a new key file.
+/// These replace the file by the rules of storage/fs/replaced_file.h. Only its owner can read a new key file.
 Status write_key(const std::string& path, const EVP_PKEY& key);
 Status write_certificates(const std::string& path, const net::Certificates& certificates);
 Status write_revocation_list(const std::string& path, const net::KeyPair& authority,
