@@ -37,27 +37,9 @@ Outcome unknown_option(const std::string& given, const CLI::App& app, const Comm
   return {kExitError, "unknown flag: " + name, hint + help_hint(command)};
 }
 
-/// Splits --name= and -w=json into two words. CLI11 would take the next word as the value of the first, and
-/// "=json" of the second.
-Words separate_values(const Words& words, const CLI::App& app) {
-  Words separated;
-  for (const std::string& word : words) {
-    const size_t equals = word.find('=');
-    const bool is_misread = word.starts_with('-') && (equals == 2 || equals == word.size() - 1);
-    const CLI::Option* option = is_misread ? app.get_option_no_throw(word.substr(0, equals)) : nullptr;
-    if (option != nullptr && option->get_items_expected_min() > 0)
-      separated.insert(separated.end(), {word.substr(0, equals), word.substr(equals + 1)});
-    else
-      separated.push_back(word);
-  }
-  return separated;
-}
-
 Outcome parse_options(const Command& command, const Words& words, CLI::App& app) {
   try {
-    Words reversed = separate_values(words, app);
-    std::reverse(reversed.begin(), reversed.end());  // CLI11 expects this order.
-    app.parse(reversed);
+    parse_words(app, words);
   } catch (const CLI::ParseError& error) {
     if (error.get_name() == "ArgumentMismatch")
       return {kExitError, "flag needs an argument: " + words.back(), help_hint(command)};

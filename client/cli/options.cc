@@ -115,7 +115,29 @@ CLI::Option* add_global_option(CLI::App& app, const GlobalRow& row, GlobalOption
   return row.name == "endpoints" ? option->join(',') : option;
 }
 
+/// Splits --name= and -w=json into two words. CLI11 would take the next word as the value of the first, and
+/// "=json" of the second.
+Words separate_values(const Words& words, const CLI::App& app) {
+  Words separated;
+  for (const std::string& word : words) {
+    const size_t equals = word.find('=');
+    const bool is_misread = word.starts_with('-') && (equals == 2 || equals == word.size() - 1);
+    const CLI::Option* option = is_misread ? app.get_option_no_throw(word.substr(0, equals)) : nullptr;
+    if (option != nullptr && option->get_items_expected_min() > 0)
+      separated.insert(separated.end(), {word.substr(0, equals), word.substr(equals + 1)});
+    else
+      separated.push_back(word);
+  }
+  return separated;
+}
+
 }  // namespace
+
+void parse_words(CLI::App& app, const Words& words) {
+  Words reversed = separate_values(words, app);
+  std::reverse(reversed.begin(), reversed.end());  // CLI11 expects this order.
+  app.parse(reversed);
+}
 
 void add_number(CLI::App& app, const std::string& name, int64_t& value, const std::string& help,
                 int64_t least) {

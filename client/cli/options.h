@@ -10,6 +10,9 @@
 
 namespace rallypoint::client::cli {
 
+/// Sets the options of `app` from the words. Throws CLI::ParseError.
+void parse_words(CLI::App& app, const Words& words);
+
 /// --name=N, a whole number of at least `least`.
 void add_number(CLI::App& app, const std::string& name, int64_t& value, const std::string& help, int64_t least = INT64_MIN);
 /// --name=5s

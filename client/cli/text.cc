@@ -58,7 +58,6 @@ std::optional<char> simple_escape(char c) {
     case 'v': return '\v';
     case '\\': return '\\';
     case '"': return '"';
-    case '\'': return '\'';
     default: return std::nullopt;
   }
 }
@@ -95,7 +94,7 @@ bool take_escape(std::string_view& rest, std::string& out) {
   const size_t from = octal ? 0 : 1;
   if (digits == 0 || rest.size() < from + digits) return false;
   const auto number = to_number<uint32_t>(rest.substr(from, digits), octal ? 8 : 16);
-  if (!number || *number > (digits <= 3 ? 0xFFu : 0x10FFFFu)) return false;
+  if (!number || *number > (digits <= 3 ? 0xFFu : 0x10FFFFu) || (*number >= 0xD800 && *number <= 0xDFFF)) return false;
   if (kind == 'u' || kind == 'U') append_utf8(out, *number);
   else out += static_cast<char>(*number);
   rest.remove_prefix(from + digits);
@@ -136,6 +135,12 @@ std::string rough_time(int64_t us) {
   if (seconds < 100 * 60) return fmt::format("{:.0f} min", seconds / 60);
   if (seconds < 72 * 3600) return fmt::format("{:.0f} h", seconds / 3600);
   return fmt::format("{:.0f} d", seconds / 86400);
+}
+
+bool is_utf8(std::string_view bytes) {
+  for (size_t length = 0; !bytes.empty(); bytes.remove_prefix(length))
+    if ((length = utf8_length(bytes)) == 0) return false;
+  return true;
 }
 
 std::string go_quoted(std::string_view bytes) {

@@ -29,6 +29,7 @@ std::string duration_text(int64_t nanoseconds);
 /// For people: "3.2 s", "5 min", "2 h", "4 d".
 std::string rough_time(int64_t microseconds);
 
+bool is_utf8(std::string_view bytes);
 /// In double quotes, with Go's escapes; what is not UTF-8 as \xNN.
 std::string go_quoted(std::string_view bytes);
 /// \x61\x62 of every byte.
@@ -39,7 +40,7 @@ std::string shown(std::string_view bytes, size_t width);
 std::string size_text(uint64_t bytes);
 
 /// A word as typed in, taken apart like a shell does: blanks separate, "…" with Go's escapes and '…' keep together.
-/// nullopt: a quote is not closed, or an escape is none.
+/// nullopt: a quote is not closed, or an escape is none. The lines of `txn` and `watch -i` have other rules: request_line.h.
 std::optional<std::vector<std::string>> split_words(std::string_view line);
 /// What a Go string literal means (the quotes included in `literal`); nullopt = it is none.
 std::optional<std::string> unquoted(std::string_view literal);

@@ -2,6 +2,7 @@
 #include <string>
 
 #include "client/cli/command.h"
+#include "client/cli/request_line.h"
 #include "client/cli/txn_text.h"
 
 namespace rallypoint::client::cli {
@@ -9,9 +10,8 @@ namespace {
 
 /// Lines up to an empty one, each given to `take`. OutOfRange: the input ended before.
 Status read_part(Context& c, const std::function<Status(const std::string&)>& take) {
-  for (std::string line; std::getline(c.in, line);) {
-    if (line.ends_with('\r')) line.pop_back();
-    if (line.empty()) return Status::ok();
+  for (std::string line; std::getline(c.in, line) && !c.in.eof();) {
+    if (trimmed_line(line).empty()) return Status::ok();
     RALLY_RETURN_IF_ERROR(take(line));
   }
   return Status(Code::kOutOfRange, "EOF");
@@ -58,6 +58,8 @@ std::vector<Command> txn_commands() {
            "     Targets: version, create, mod, value, lease. Operators: = != < >\n"
            "  2. The get, put and del requests to run if all comparisons are true.\n"
            "  3. The requests to run otherwise.\n"
+           "A word that begins with a double quote is a Go string, and one in single quotes has no escapes. "
+           "Other words are taken as they are.\n"
            "The requests are applied atomically. Prints SUCCESS or FAILURE and each response.",
            "# Create the key unless it exists.\n"
            "printf 'create(\"lock\") = \"0\"\\n\\nput lock me\\n\\nget lock\\n\\n' | rallypoint txn\n"

@@ -1,6 +1,7 @@
 #include "client/cli/txn_text.h"
 
 #include "client/cli/kv_requests.h"
+#include "client/cli/request_line.h"
 #include "client/cli/text.h"
 
 namespace rallypoint::client::cli {
@@ -8,68 +9,56 @@ namespace {
 
 using etcdserverpb::Compare;
 
-std::string_view trimmed(std::string_view text) {
-  while (!text.empty() && (text.front() == ' ' || text.front() == '\t')) text.remove_prefix(1);
-  while (!text.empty() && (text.back() == ' ' || text.back() == '\t' || text.back() == '\r' || text.back() == '\n')) text.remove_suffix(1);
-  return text;
-}
-
 Status malformed(std::string_view line, std::string_view why) {
   return Status::invalid_argument("malformed comparison: " + std::string(line) + ": " + std::string(why) + "; write e.g. mod(\"key\") > \"0\"");
 }
 
-/// The length of the string literal at the front, quotes included; 0 = there is none.
-size_t literal_length(std::string_view text) {
-  if (text.empty() || (text[0] != '"' && text[0] != '`')) return 0;
-  for (size_t i = 1; i < text.size(); ++i) {
-    if (text[i] == text[0]) return i + 1;
-    if (text[i] == '\\' && text[0] == '"') ++i;
+bool begins_literal(std::string_view text) { return text.starts_with('"') || text.starts_with('`'); }
+
+/// The end of a comparison. A single word may go without quotes, unless it looks as if it had some.
+Result<std::string> compared_value(std::string_view rest) {
+  if (begins_literal(rest)) {
+    auto value = take_literal(rest);
+    if (!value.is_ok()) return Status::invalid_argument("the value is not a valid string: " + value.status().message());
+    if (!rest.empty()) return Status::invalid_argument("text follows the value; each comparison needs a line of its own");
+    return value;
   }
-  return 0;
+  if (rest.empty() || rest.starts_with('\'') || rest.find_first_of(" \t\"`") != std::string_view::npos)
+    return Status::invalid_argument("the value is not in double quotes");
+  return std::string(rest);
 }
 
 /// Options and the rest of one request's words.
 template <class Options, class Make>
 auto with_options(const Words& words, Make make) -> decltype(make(Options{}, words)) {
   CLI::App app;
-  app.set_help_flag();
-  app.allow_extras();
   Options options;
   declare_options(app, options);
-  auto dashes = std::find(words.begin() + 1, words.end(), "--");
-  Words reversed(words.begin() + 1, dashes);
-  std::reverse(reversed.begin(), reversed.end());
-  try {
-    app.parse(reversed);
-  } catch (const CLI::ParseError& error) {
-    return Status::invalid_argument(error.what());
-  }
-  Words arguments = app.remaining();
-  for (const std::string& argument : arguments)
-    if (argument.size() > 1 && argument[0] == '-') return Status::invalid_argument("unknown flag: " + argument);
-  if (dashes != words.end()) arguments.insert(arguments.end(), dashes + 1, words.end());
+  auto parsed = parse_request_options(app, words);
+  if (!parsed.is_ok()) return parsed.status();
+  Words arguments = std::move(parsed->before_dashes);
+  arguments.insert(arguments.end(), parsed->after_dashes.begin(), parsed->after_dashes.end());
   return make(options, arguments);
 }
 
 }  // namespace
 
 Result<Compare> parse_compare(std::string_view line) {
-  line = trimmed(line);
+  line = trimmed_line(line);
   const size_t open = line.find('(');
   if (open == std::string_view::npos || open == 0) return malformed(line, "it does not begin with target(\"key\")");
-  const std::string_view target = trimmed(line.substr(0, open));
-  std::string_view rest = trimmed(line.substr(open + 1));
-  const size_t key_length = literal_length(rest);
-  const auto key = unquoted(rest.substr(0, key_length));
-  if (!key) return malformed(line, "the key is not in double quotes");
-  rest = trimmed(rest.substr(key_length));
+  const std::string_view target = trimmed_line(line.substr(0, open));
+  std::string_view rest = trimmed_line(line.substr(open + 1));
+  if (!begins_literal(rest)) return malformed(line, "the key is not in double quotes");
+  const auto key = take_literal(rest);
+  if (!key.is_ok()) return malformed(line, key.status().message());
+  rest = trimmed_line(rest);
   if (!rest.starts_with(')')) return malformed(line, "the parenthesis is not closed");
-  rest = trimmed(rest.substr(1));
+  rest = trimmed_line(rest.substr(1));
   const std::string_view op = rest.substr(0, rest.find_first_not_of("=!<>"));
-  rest = trimmed(rest.substr(op.size()));
-  const bool literal = literal_length(rest) == rest.size();
-  const auto value = literal ? unquoted(rest) : rest.find_first_of(" \"`") == std::string_view::npos ? std::optional(std::string(rest)) : std::nullopt;
-  if (!value || rest.empty()) return malformed(line, "the value is not in double quotes");
+  rest = trimmed_line(rest.substr(op.size()));
+  const auto value = compared_value(rest);
+  if (!value.is_ok()) return malformed(line, value.status().message());
 
   Compare compare;
   compare.set_key(*key);
@@ -84,7 +73,8 @@ Result<Compare> parse_compare(std::string_view line) {
     compare.set_value(*value);
     return compare;
   }
-  const auto number = target == "lease" ? to_lease_id(*value) : to_int64(*value);
+  const std::string_view digits = std::string_view(*value).substr(value->starts_with('+') && !value->starts_with("+-") ? 1 : 0);
+  const auto number = target == "lease" ? to_lease_id(digits) : to_int64(digits);
   if (target == "ver" || target == "version") compare.set_target(Compare::VERSION), compare.set_version(number.value_or(0));
   else if (target == "c" || target == "create") compare.set_target(Compare::CREATE), compare.set_create_revision(number.value_or(0));
   else if (target == "m" || target == "mod") compare.set_target(Compare::MOD), compare.set_mod_revision(number.value_or(0));
@@ -95,9 +85,11 @@ Result<Compare> parse_compare(std::string_view line) {
 }
 
 Result<etcdserverpb::RequestOp> parse_request(std::string_view line) {
-  const auto words = split_words(line);
-  const auto wrong = [&](const std::string& why) { return Status::invalid_argument("invalid txn request: " + std::string(trimmed(line)) + ": " + why); };
-  if (!words || words->empty()) return wrong("a quote is not closed");
+  line = trimmed_line(line);
+  const auto words = request_words(line);
+  const auto wrong = [&](const std::string& why) { return Status::invalid_argument("invalid txn request: " + std::string(line) + ": " + why); };
+  if (!words.is_ok()) return wrong(words.status().message());
+  if (words->empty()) return wrong("the line is empty");
   etcdserverpb::RequestOp op;
   const std::string& kind = words->front();
   if (kind == "put") {

@@ -9,6 +9,7 @@
 #include "client/cli/command.h"
 #include "client/cli/kv_requests.h"
 #include "client/cli/options.h"
+#include "client/cli/request_line.h"
 #include "client/cli/text.h"
 #include "client/cli/watching.h"
 
@@ -105,27 +106,19 @@ class Watch {
     });
   }
   void take_line(const std::string& line) {
-    auto words = split_words(line);
-    if (words && !words->empty() && words->front() == "progress") return ask_progress();
     const auto refuse = [&](const std::string& why) { c_.err << "Invalid command " << line << " (" << why << ")\n"; };
-    if (!words || words->empty() || words->front() != "watch") return refuse("only watch and progress are allowed here");
+    const auto words = request_words(line);
+    if (!words.is_ok()) return refuse(words.status().message());
+    if (!words->empty() && words->front() == "progress") return ask_progress();
+    if (words->empty() || words->front() != "watch") return refuse("only watch and progress are allowed here");
     CLI::App app;
-    app.set_help_flag();
-    app.allow_extras();
     WatchOptions options;
     declare_options(app, options);
-    const auto dashes = std::find(words->begin(), words->end(), "--");
-    Words command(dashes == words->end() ? dashes : dashes + 1, words->end());
-    Words reversed(words->begin() + 1, dashes);
-    std::reverse(reversed.begin(), reversed.end());
-    try {
-      app.parse(reversed);
-    } catch (const CLI::ParseError& error) {
-      return refuse(error.what());
-    }
-    auto request = create_request(options, app.remaining());
+    auto arguments = parse_request_options(app, *words);
+    if (!arguments.is_ok()) return refuse(arguments.status().message());
+    auto request = create_request(options, arguments->before_dashes);
     if (!request.is_ok()) return refuse(request.status().message());
-    add(std::move(*request), std::move(command));
+    add(std::move(*request), std::move(arguments->after_dashes));
   }
 
   Context& c_;

@@ -63,6 +63,14 @@ TEST(CliTxnText, RequestsHaveTheOptionsOfTheirCommands) {
   EXPECT_TRUE(parse_request("del a m --prev-kv")->request_delete_range().prev_kv());
 }
 
+TEST(CliTxnText, AQuotedWordEndsAtItsClosingQuote) {
+  const auto put = parse_request(R"(put "a b"c"d")")->request_put();
+  EXPECT_EQ(put.key(), "a b");
+  EXPECT_EQ(put.value(), "c\"d\"");
+}
+
+TEST(CliTxnText, AnEmptyOptionDoesNotTakeTheNextWord) { EXPECT_EQ(parse_request("get a --order= b")->request_range().range_end(), "b"); }
+
 TEST(CliTxnText, WhatIsWrongWithARequestIsSaid) {
   EXPECT_THAT(parse_request("copy a b").status().message(), HasSubstr("\"copy\" is not one of get, put and del"));
   EXPECT_THAT(parse_request("put k \"v").status().message(), HasSubstr("quote"));
