@@ -2,6 +2,10 @@
 # fast (under a minute in all) or slow; unit for all but the simulations; threads for those that ThreadSanitizer runs.
 find_package(GTest REQUIRED)
 
+if(RALLY_SANITIZE STREQUAL "thread" AND CMAKE_CXX_COMPILER_ID STREQUAL "Clang")
+  add_compile_definitions(__SANITIZE_THREAD__=1)  # g++ defines this name itself, clang 16 does not.
+endif()
+
 # A whole build runs each test once, so optimizing the test code costs more time than it saves.
 if(RALLY_UNITY)
   set(test_optimization -O0)
