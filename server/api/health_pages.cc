@@ -89,7 +89,9 @@ void ProbeHandler::handle(const HttpRequest& request, Responder& responder) cons
     if (kind_ == Kind::kLive && !check.is_of_life) continue;
     if (wanted.empty() ? std::find(excluded.begin(), excluded.end(), check.name) != excluded.end() : check.name != wanted) continue;
     any = true;
-    const std::string problem = check.problem(view);
+    std::string problem = check.problem(view);
+    // Such a member lives, but it refuses serializable reads.
+    if (problem.empty() && check.is_of_life && kind_ != Kind::kLive && backend_.is_catching_up()) problem = "this member is catching up";
     all_ok = all_ok && problem.empty();
     lines += (problem.empty() ? "[+]" : "[-]") + std::string(check.name) + (problem.empty() ? " ok\n" : " failed: " + problem + "\n");
   }

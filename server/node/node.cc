@@ -99,6 +99,9 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   auto guard = CrashGuard::open(file_system, options.data_dir);
   if (!guard.is_ok()) fatal(guard.status());
   crash_guard_ = std::move(*guard);
+  progress_at_start_.set_logged_at_start(bootstrapped.wal->last_index().value());
+  if (const auto& step = crash_guard_->last_crash()) progress_at_start_.set_last_crash(step->text());
+  for (const auto& [step, command] : crash_guard_->left_out()) progress_at_start_.add_left_out(step.text());
 
   log_ = std::make_unique<LogLoop>(
       file_system, std::move(bootstrapped.wal), bootstrapped.state_directory->snapshots(),
@@ -215,10 +218,9 @@ void Node::on_peer_up(NodeId peer) { log_info("linked to a peer", {{"peer", peer
 std::string Node::current_answer_fields() const {
   const ClusterView view = loop_->view();
   pb::ClusterAnswer answer;
-  pb::ClusterAnswer::Progress& progress = *answer.mutable_progress();
+  pb::ClusterAnswer::Progress& progress = *answer.mutable_progress() = progress_at_start_;
   progress.set_applied(view.applied_index);
   progress.set_committed(view.commit_index);
-  for (const auto& [step, command] : crash_guard_->left_out()) progress.add_left_out(step.text());
   return answer.SerializeAsString();
 }
 

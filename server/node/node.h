@@ -64,6 +64,7 @@ class Node final : public Backend, public TransportHandler {
   SharedLoop* const shared_;
   std::thread thread_;
   ClusterFacts first_facts_;
+  pb::ClusterAnswer::Progress progress_at_start_;
   const bool is_restored_;  ///< the cluster began with a snapshot that was restored into this directory
   LogInterval founded_twice_log_;  ///< of the peer loop
   std::shared_ptr<const std::vector<NodeId>> known_ = std::make_shared<std::vector<NodeId>>();  ///< members, this one too

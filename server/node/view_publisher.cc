@@ -48,13 +48,13 @@ ClusterView ViewPublisher::view() const {
 }
 
 void ViewPublisher::publish() {
-  is_catching_up_ = !requests_.readiness().is_ready();
   add_members(counted_);
   publish_with_same_members();
 }
 
 void ViewPublisher::publish_with_same_members() {
   published_at_ = replica_.now;
+  is_catching_up_ = !requests_.readiness().is_ready();
   add_raft_state(counted_);
   add_traffic(counted_);
   add_store(counted_);

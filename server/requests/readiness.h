@@ -1,6 +1,7 @@
 // Readiness says whether this member may answer from its own state without asking the leader, as it does for
-// serializable reads, watches and backups. Such an answer may be old. But it must not come from a state that
-// a restart has set back, or from a directory that has not received the cluster's data.
+// serializable reads, watches and backups. Such an answer may be old. But it must not lack entries that
+// the member knew to be committed before a restart, or come from a directory that has not received the
+// cluster's data.
 //
 //                  the log is applied up to
 //   kReplaying --- the stored commit index ---+--> kWithoutData ---+

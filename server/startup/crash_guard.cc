@@ -75,6 +75,17 @@ void note_crash(int signal, siginfo_t* info, void*) {
   if (was_sent) ::raise(signal);
 }
 
+/// Without a stack of its own, the handler could not note a stack overflow. Sanitizers bring theirs.
+void give_thread_a_signal_stack() {
+  thread_local bool has_stack = false;
+  if (std::exchange(has_stack, true)) return;
+  static char memory[64 << 10];  // Only one thread applies entries.
+  stack_t stack = {};
+  if (::sigaltstack(nullptr, &stack) != 0 || (stack.ss_flags & SS_DISABLE) == 0) return;
+  stack = {.ss_sp = memory, .ss_flags = 0, .ss_size = sizeof memory};
+  ::sigaltstack(&stack, nullptr);
+}
+
 void install_crash_handlers() {
   former_terminate = std::set_terminate(on_terminate);
   struct sigaction action = {};
@@ -123,6 +134,7 @@ CrashGuard::CrashGuard(CrashNotes notes) : left_out_(std::move(notes.left_out)) 
 
 bool CrashGuard::begin(Index entry, uint32_t step, std::string_view command) {
   const LogStep next{entry.value(), step};
+  give_thread_a_signal_stack();
   forget_crash_before(next);
   if (left_out_.contains(next)) {
     log_error(

@@ -9,8 +9,7 @@
 // Clients send a request again when the connection breaks. So a request of rallypoint.v1 that was left out is
 // refused before it gets into the log again.
 //
-// One per process. begin() and end() belong to the thread that applies entries; any thread may call
-// left_out().
+// One per process. After open() it belongs to the thread that applies entries.
 #pragma once
 
 #include <map>
@@ -38,6 +37,7 @@ class CrashGuard final : public ApplyGuard {
   [[nodiscard]] bool refuses(uint32_t kind, std::string_view request) const override;
 
   [[nodiscard]] const std::map<LogStep, std::string>& left_out() const { return left_out_; }
+  [[nodiscard]] const std::optional<LogStep>& last_crash() const { return last_crash_; }
 
  private:
   explicit CrashGuard(CrashNotes notes);

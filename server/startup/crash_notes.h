@@ -5,8 +5,8 @@
 //
 //   note = entry:u64 step:u32 size:u32, and so many bytes of the command
 //
-// Releases up to cluster version 4 add a note to `crashes` at each crash. This one changes the file only for
-// `rallypoint leave-out`. So all releases leave out the same steps.
+// Releases with cluster versions 2 to 4 add a note to `crashes` at each crash. This one changes the file only
+// for `rallypoint leave-out`. So an upgrade or a downgrade does not change which steps are left out.
 #pragma once
 
 #include <compare>

@@ -42,6 +42,11 @@ Status judge_answer(const Bytes& bytes, uint64_t cluster_id, LogStep step) {
         "Check this machine, and start this member again. If it still crashes, replace it");
   if (progress.committed() >= step.entry)
     return Status::failed_precondition("is about to apply the step; see whether it crashes, and try again");
+  if (progress.logged_at_start() >= step.entry && progress.last_crash() != step.text())
+    return Status::failed_precondition(
+        "may have applied the step before it was restarted. Stop it, and give its data directory to "
+        "'rallypoint "
+        "snapshot restore'. That keeps the write. If it crashes too, try this command again");
   return Status::ok();
 }
 
@@ -80,7 +85,7 @@ Status ask_other_members(const Options& options, const Identity& identity, const
     if (status.is_ok())
       std::printf("%s has not applied the step\n", name.c_str());
     else
-      std::printf("%s was not reached (%s); if it has applied the step, it will lose that write\n",
+      std::printf("%s was not reached (%s); if it has applied the step, the cluster loses that write\n",
                   name.c_str(), status.message().c_str());
   }
   return Status::ok();

@@ -2,6 +2,7 @@
 
 #include <filesystem>
 
+#include "server/coordination/cluster_info.h"
 #include "server/requests/readiness.h"
 #include "server/startup/bootstrap.h"
 #include "server/startup/crash_guard.h"
@@ -59,7 +60,9 @@ Result<storage::SnapshotInfo> dump_stopped_member(storage::FileSystem& fs, const
   StateMachine& machine = *copy.machine;
   machine.set_guard(guard->get());
   RALLY_RETURN_IF_ERROR(apply_whole_log(machine, copy.restored.entries));
-  if (!has_cluster_data(machine, copy.identity.member, copy.identity.directory))
+  // A learner that last ran an earlier release has no proof of its data but its place in the membership.
+  const bool is_learner = is_learner_by_choice(machine.applied().membership, copy.identity.member);
+  if (!is_learner && !has_cluster_data(machine, copy.identity.member, copy.identity.directory))
     return Status::failed_precondition(
         "the member of " + data_dir +
         " had not received the cluster's data; restore another member or a backup");

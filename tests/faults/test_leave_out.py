@@ -81,6 +81,19 @@ def test_a_step_is_not_left_out_if_a_reachable_member_has_applied_it(cluster):
     assert "has applied it since" in leave_out(node, step)[1]
 
 
+def test_a_step_is_not_left_out_if_a_restarted_member_may_have_applied_it(cluster):
+    leader, followers = cluster.leader(), cluster.followers()
+    V3(leader).put("k", "acknowledged")
+    for node in (leader, *followers):
+        node.kill()
+    step = find_step(leader, b"acknowledged")
+    leader.log_path.write_text("")
+    leader.start().wait_logged("ready to serve")
+    note_crash(followers[0], step)
+    status, said = leave_out(followers[0], step)
+    assert status == 1 and re.search(f"{leader.peer_url} (may have|has) applied the step", said)
+
+
 def test_a_step_that_crashes_all_members_is_left_out_by_the_operator(cluster):
     put_everywhere(cluster, "k", "before")
     step = put_everywhere(cluster, "k", "deadly")

@@ -97,6 +97,7 @@ def test_a_wiped_member_sends_its_clients_to_other_members(cluster, tmp_path):
         assert status != 0 and "has not received the cluster's data" in error
         assert backup.read_bytes() == good
     cli_of(node).ok("endpoint", "status")
+    assert (node.get("/livez").status, node.get("/readyz/serializable_read").status) == (200, 503)
     node.kill()
     stranger = cluster.prepare_node()
     assert "had not received the cluster's data" in restore(stranger, node.data_dir).stderr

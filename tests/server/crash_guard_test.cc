@@ -104,6 +104,16 @@ TEST_F(CrashGuardTest, TheStepOfACrashCanBeLeftOut) {
   EXPECT_EQ(value_of(*machine, "/behind"), "3");
 }
 
+TEST_F(CrashGuardTest, AStackOverflowIsNoted) {
+  const std::function<void()> recurse = [&recurse] {
+    volatile char frame[1024] = {};
+    recurse();
+    frame[0] = frame[1];
+  };
+  EXPECT_EXIT(start(recurse, put_), crashed, "");
+  EXPECT_TRUE(last_crash());
+}
+
 TEST_F(CrashGuardTest, ACrashIsForgottenOnceItsStepIsApplied) {
   EXPECT_EXIT(start(bad_access, put_), crashed, "");
   start([this] { EXPECT_TRUE(last_crash()) << "earlier steps prove nothing"; }, put_);

@@ -1,6 +1,7 @@
 #include "tests/sim/node/node.h"
 
 #include "server/coordination/cluster_info.h"
+#include "server/state/state_check.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/clients/lease_client.h"
 #include "tests/sim/node/cluster_time.h"
@@ -184,6 +185,7 @@ server::Snapshotter::Callbacks SimNode::snapshotter_callbacks() {
     return machine.status();
   };
   snapshotter.open_engine = [this](const std::string& path) { return disk_->open_engine(path); };
+  snapshotter.open_view = server::checked_view;
   return snapshotter;
 }
 
