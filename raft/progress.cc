@@ -14,8 +14,10 @@ void Progress::clear_under_way() {
 void Progress::become_probe() {
   clear_under_way();
   transfer.reset();
+  // A lost probe is repeated at its place. A new leader knows no match yet, and would otherwise go back to the
+  // start of the log and send a snapshot to a follower that lacks only a few entries.
+  if (mode != Mode::kProbe) next = match + 1;
   mode = Mode::kProbe;
-  next = match + 1;
 }
 
 void Progress::become_replicate() {
