@@ -68,11 +68,28 @@ Inbox::Item Inbox::take(double timeout_s) {
     item.end = end_;
     return item;
   }
-  bytes_ -= sizeof(std::string) + messages_.front().size();
-  item.message = std::move(messages_.front());
-  messages_.pop_front();
-  item.has_room_again = bytes_ <= kBytesMax / 2 && std::exchange(is_full_, false);
+  item.message = pop(item);
   return item;
+}
+
+Inbox::Item Inbox::read(uint64_t index) {
+  const std::lock_guard lock(mutex_);
+  Item item;
+  while (first_index_ < index && !messages_.empty()) pop(item);
+  if (messages_.empty())
+    item.end = end_;
+  else
+    item.message = messages_.front();
+  return item;
+}
+
+std::string Inbox::pop(Item& item) {
+  std::string message = std::move(messages_.front());
+  messages_.pop_front();
+  ++first_index_;
+  bytes_ -= sizeof(std::string) + message.size();
+  if (bytes_ <= kBytesMax / 2 && std::exchange(is_full_, false)) item.has_room_again = true;
+  return message;
 }
 
 void Inbox::arm(const std::shared_ptr<Poller>& poller, uint64_t tag) {

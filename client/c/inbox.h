@@ -56,17 +56,22 @@ class Inbox {
   /// Returns true if take() would not wait. A negative timeout means no limit.
   bool wait(double timeout_s);
   Item take(double timeout_s);
+  /// Drops the messages before the one with this index, and returns a copy of that one. It does not wait.
+  Item read(uint64_t index);
   /// Reports the tag once, as soon as take() would not wait.
   void arm(const std::shared_ptr<Poller>& poller, uint64_t tag);
 
  private:
   bool wait(std::unique_lock<std::mutex>& lock, double timeout_s);
   void wake(std::unique_lock<std::mutex> lock);
+  /// Removes the first message and returns it. The mutex must be locked.
+  std::string pop(Item& item);
   [[nodiscard]] bool is_ready() const { return !messages_.empty() || end_; }
 
   std::mutex mutex_;
   std::condition_variable arrived_;
   std::deque<std::string> messages_;
+  uint64_t first_index_ = 0;  ///< That of messages_.front().
   size_t bytes_ = 0;
   bool is_full_ = false;
   std::optional<Status> end_;

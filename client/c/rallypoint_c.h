@@ -55,6 +55,9 @@ int rp_stream_send(rp_stream* stream, const char* message, char** out);
 // The next message. Negative timeout: for ever. RP_END: the stream is over, *out is {"code", "message"}. It ends with UNAVAILABLE, behind
 // the messages that have come, when its member is cut off from the others, and when 16 MiB of them wait: whoever can resume opens another.
 int rp_stream_next(rp_stream* stream, double timeout_s, char** out);
+// Like rp_stream_next() without a wait, for a caller that can be interrupted before it has stored the result. Returns the message
+// with this index, counted from 0, and drops the earlier ones. The same call returns the same message again.
+int rp_stream_read(rp_stream* stream, uint64_t index, char** out);
 // Whoever waits in rp_stream_next() gets RP_END at once.
 void rp_stream_cancel(rp_stream* stream);
 // The same, because an answer that was due has not come: what begins next goes to another member.

@@ -91,6 +91,21 @@ void begin_stream(rp_client* client, const OperationPointer& operation, const st
   operation->stream = client->channel->open(method, first, std::move(options), std::move(handlers));
 }
 
+int return_item(rp_stream* stream, const Inbox::Item& item, char** out) {
+  if (item.has_room_again)
+    stream->client->loop.post([operation = stream->operation] {
+      if (operation->resume) operation->resume();
+    });
+  if (item.message) return return_text(decode(*stream->operation->types.response, *item.message), out);
+  if (!item.end) {
+    *out = copy_out("");
+    return RP_TIMEOUT;
+  }
+  *out = copy_out("{\"code\":" + std::to_string(static_cast<int>(item.end->code())) +
+                  ",\"message\":" + json_quoted(item.end->message()) + "}");
+  return RP_END;
+}
+
 }  // namespace
 
 rp_stream* rp_stream_open(rp_client* client, const char* method, const char* first, char** out) {
@@ -156,19 +171,11 @@ int rp_stream_wait(rp_stream* stream, double timeout_s) {
 }
 
 int rp_stream_next(rp_stream* stream, double timeout_s, char** out) {
-  const Inbox::Item item = stream->operation->inbox.take(timeout_s);
-  if (item.has_room_again)
-    stream->client->loop.post([operation = stream->operation] {
-      if (operation->resume) operation->resume();
-    });
-  if (item.message) return return_text(decode(*stream->operation->types.response, *item.message), out);
-  if (!item.end) {
-    *out = copy_out("");
-    return RP_TIMEOUT;
-  }
-  *out = copy_out("{\"code\":" + std::to_string(static_cast<int>(item.end->code())) +
-                  ",\"message\":" + json_quoted(item.end->message()) + "}");
-  return RP_END;
+  return return_item(stream, stream->operation->inbox.take(timeout_s), out);
+}
+
+int rp_stream_read(rp_stream* stream, uint64_t index, char** out) {
+  return return_item(stream, stream->operation->inbox.read(index), out);
 }
 
 void rp_stream_cancel(rp_stream* stream) {

@@ -32,6 +32,7 @@ _SIGNATURES: dict[str, tuple[Any, ...]] = {
     "rp_stream_open": (c_void_p, c_void_p, c_char_p, c_char_p, _OUT),
     "rp_stream_wait": (c_int, c_void_p, c_double),
     "rp_stream_next": (c_int, c_void_p, c_double, _OUT),
+    "rp_stream_read": (c_int, c_void_p, c_uint64, _OUT),
     "rp_stream_cancel": (None, c_void_p),
     "rp_stream_close": (None, c_void_p),
     "rp_poller_open": (c_void_p, _OUT),

@@ -201,8 +201,15 @@ class Stream:
 
     def take(self) -> Message | None:
         """Returns a message, or None if none has arrived. Raises the error that ended the stream."""
+        return self._fetch(lib().rp_stream_next, 0.0)
+
+    def read(self, index: int) -> Message | None:
+        """Like take(), for a reader that goes on after an interrupt: a message stays until a later one is read."""
+        return self._fetch(lib().rp_stream_read, index)
+
+    def _fetch(self, function: Any, argument: float) -> Message | None:
         with self.handle as pointer:
-            code, text = invoke(lib().rp_stream_next, pointer, 0.0)
+            code, text = invoke(function, pointer, argument)
         if code == TIMEOUT:
             return None
         if code not in (0, END):

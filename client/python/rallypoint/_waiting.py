@@ -151,7 +151,17 @@ class _LoopPoller(_Poller):
         super().__init__()
         self.loop = loop
         self.call_slots = asyncio.Semaphore(_CALLS_AT_ONCE_MAX)
+        self.waiters: set[Callable[[], None]] = set()
         loop.add_reader(self.descriptor, self.dispatch)
+
+    def dispatch(self) -> None:
+        try:
+            super().dispatch()
+        except BaseException:
+            # The library does not report a stream again, and the loop may be run again after Ctrl-C.
+            for wake in self.waiters:
+                wake()
+            raise
 
 
 class _ThreadPoller(_Poller):
@@ -204,8 +214,10 @@ async def readable(stream: Handle, seconds: float) -> None:
     poller.add(stream, wake)
     timer = None if seconds == math.inf else poller.loop.call_later(seconds, wake)
     try:
+        poller.waiters.add(wake)
         await woken
     finally:
+        poller.waiters.discard(wake)
         poller.remove(stream, wake)
         if timer is not None:
             timer.cancel()

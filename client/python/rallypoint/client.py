@@ -94,7 +94,12 @@ class Watch:
 
         Raises DeadlineExceeded after `timeout` seconds, and OutOfRange if the next revision has been compacted.
         """
-        return run(self._aio.next(timeout))
+        taken: list[Event] = []
+        try:
+            return run(self._aio._next(timeout, taken))
+        except BaseException:
+            self._aio._put_back(taken)
+            raise
 
     def subscribe(self, callback: OnEvent, on_error: OnError = None) -> Self:
         """Calls `callback` for each event, in a new thread, until the watch is closed.
@@ -112,7 +117,9 @@ class Watch:
         run(self._aio.close())
 
     def __iter__(self) -> Iterator[Event]:
-        yield from iter(self.next, None)
+        # iter(self.next, None) would call Event.__eq__, where an interrupt loses the event.
+        while (event := self.next()) is not None:
+            yield event
 
     def __enter__(self) -> Self:
         return self

@@ -60,6 +60,7 @@ class Watch:
         self._stream = self._native.watch(request)
         self._lock = threading.RLock()  # It keeps the events in order if several threads read.
         self._events: collections.deque[Event] = collections.deque()  # the rest of one message
+        self._messages = 0  # The number of messages that have been decoded.
         self._received = max(start_revision, 0) - 1  # All events up to this revision have been received.
         self._has_started = self._is_closed = False
         self._delay_reason = "no member has answered"
@@ -76,20 +77,11 @@ class Watch:
 
         Raises DeadlineExceeded after `timeout` seconds, and OutOfRange if the next revision has been compacted.
         """
-        deadline = Deadline(timeout)
+        taken: list[Event] = []
         try:
-            if not self._has_started and deadline.left > self._native.timeout:
-                await self._started()
-            while (event := self._pop()) is None:
-                await readable(self._stream.handle, deadline.left)
-                while self._receive():
-                    pass
-                if not self._events and not deadline.left:
-                    raise DeadlineExceeded("no event in time")
-            return event
-        except Cancelled:
-            if self._is_closed:
-                return None
+            return await self._next(timeout, taken)
+        except BaseException:
+            self._put_back(taken)
             raise
 
     def subscribe(self, callback: OnEvent, on_error: OnError = None) -> Self:
@@ -120,18 +112,47 @@ class Watch:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    def _pop(self) -> Event | None:
+    async def _next(self, timeout: float | None, taken: list[Event]) -> Event | None:
+        """Also stores the event in `taken`. The outermost function must put it back if it is interrupted."""
+        deadline = Deadline(timeout)
+        try:
+            if not self._has_started and deadline.left > self._native.timeout:
+                await self._started()
+            while not self._pop(taken):
+                if self._receive():
+                    continue
+                if not deadline.left:
+                    raise DeadlineExceeded("no event in time")
+                await readable(self._stream.handle, deadline.left)
+            return taken[0]
+        except Cancelled:
+            if self._is_closed:
+                return None
+            raise
+
+    def _pop(self, taken: list[Event]) -> bool:
         with self._stream.handle, self._lock:
-            return self._events.popleft() if self._events else None
+            if self._events:
+                # There is no call between these statements, because Python runs signal handlers at calls.
+                taken[:] = [self._events[0]]
+                del self._events[0]
+            return bool(taken)
+
+    def _put_back(self, taken: list[Event]) -> None:
+        with self._lock:
+            self._events.extendleft(taken)
 
     def _receive(self) -> bool:
-        """Takes one message unless events are waiting. Returns whether it took one."""
+        """Takes one message unless events are waiting. Returns False if the caller must wait for one."""
         with self._lock:
-            response = None if self._events else self._stream.take()
-            if response is None:
+            if self._events:
+                return True
+            if (response := self._stream.read(self._messages)) is None:
                 return False
-            self._events.extend([Event._of(fields) for fields in response["events"]])
-            self._received = int(response["header"]["revision"])
+            events = collections.deque(map(Event._of, response["events"]))
+            received = int(response["header"]["revision"])
+            # An interrupt has changed nothing up to here, and no call follows.
+            self._events, self._received, self._messages = events, received, self._messages + 1
             self._has_started |= response["created"]
             self._delay_reason = response["cancel_reason"]
             return True
