@@ -37,6 +37,7 @@ inline bool changes(const Method<v1::ReportRequest, v1::ReportResponse>&, const 
 inline constexpr Method<v1::WorkersRequest, v1::WorkersResponse> kWorkers{"/rallypoint.v1.Jobs/Workers"};
 inline constexpr Method<v1::BarrierRequest, v1::BarrierResponse> kBarrier{"/rallypoint.v1.Jobs/Barrier"};  ///< by its party's name it is the same call
 
+inline constexpr Method<v1::ListStoresRequest, v1::ListStoresResponse> kListStores{"/rallypoint.v1.Store/List"};
 /// Whether it changes something depends on the operation: see changes().
 inline constexpr Method<v1::StoreRequest, v1::StoreResponse> kStoreCall{"/rallypoint.v1.Store/Call"};
 /// Of the store: whether a second time would not be the same as once.

@@ -40,7 +40,7 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
     Done done;
   };
 
-  Parts(Channel& channel, std::string run, uint64_t attempt) : link(channel, std::move(run), attempt), sweep_timer(channel.make_timer()) {}
+  Parts(Channel& channel, std::string run, uint64_t attempt, bool keep) : link(channel, std::move(run), attempt, keep), sweep_timer(channel.make_timer()) {}
 
   void finish(CallId id, Result<v1::StoreResponse> answer) {
     open.at(id).call->withdraw = nullptr;
@@ -155,7 +155,7 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
   const std::unique_ptr<Timer> sweep_timer;
 };
 
-StoreCaller::StoreCaller(Channel& channel, std::string run, uint64_t attempt) : parts_(std::make_shared<Parts>(channel, std::move(run), attempt)) {}
+StoreCaller::StoreCaller(Channel& channel, std::string run, uint64_t attempt, bool keep) : parts_(std::make_shared<Parts>(channel, std::move(run), attempt, keep)) {}
 
 StoreCaller::~StoreCaller() {
   // The newest goes first, so that cancelling a write sends nothing that waits behind it.

@@ -24,7 +24,8 @@ class StoreCaller {
  public:
   using Done = std::function<void(Result<v1::StoreResponse> answer)>;
 
-  StoreCaller(Channel& channel, std::string run, uint64_t attempt);
+  /// `keep`: see client/store_link.h.
+  StoreCaller(Channel& channel, std::string run, uint64_t attempt, bool keep = false);
   /// Cancels the open calls.
   ~StoreCaller();
   StoreCaller(const StoreCaller&) = delete;

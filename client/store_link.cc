@@ -19,6 +19,7 @@ size_t StoreLink::absent() const {
 CallId StoreLink::call(v1::StoreRequest request, StoreDone done) {
   request.set_run(run_);
   request.set_attempt(attempt_);
+  if (keep_) request.set_keep(true);
   if (request.operation() == v1::STORE_CHECK)
     return request.keys_size() == 1 ? check(request, std::move(done)) : send(request, std::move(done));
   const bool held = request.operation() == v1::STORE_BARRIER ||
@@ -52,6 +53,11 @@ CallId StoreLink::call(v1::StoreRequest request, StoreDone done) {
 CallId StoreLink::send(const v1::StoreRequest& request, StoreDone done) {
   CallOptions options;
   options.timeout = Duration::micros(-1);
+  if (keep_)
+    done = [done = std::move(done)](Result<v1::StoreResponse> answer) {
+      if (!answer.is_ok() || answer->kept()) return done(std::move(answer));
+      done(Status::failed_precondition("keep needs cluster version 5.0; upgrade all members"));
+    };
   return client::call(channel_, kStoreCall, request, std::move(options), std::move(done));
 }
 

@@ -23,8 +23,9 @@ namespace rallypoint::client {
 
 class StoreLink {
  public:
-  StoreLink(Channel& channel, std::string run, uint64_t attempt)
-      : channel_(channel), run_(std::move(run)), attempt_(attempt) {}
+  /// With `keep`, all requests have StoreRequest.keep, and fail if the cluster ignores that.
+  StoreLink(Channel& channel, std::string run, uint64_t attempt, bool keep = false)
+      : channel_(channel), run_(std::move(run)), attempt_(attempt), keep_(keep) {}
   ~StoreLink();
   StoreLink(const StoreLink&) = delete;
   StoreLink& operator=(const StoreLink&) = delete;
@@ -63,6 +64,7 @@ class StoreLink {
   Channel& channel_;
   const std::string run_;
   const uint64_t attempt_;
+  const bool keep_;
   std::unordered_map<std::string, Absent> absent_;
   std::unordered_set<CallId> held_;  ///< open waits and barriers of workers
   std::shared_ptr<bool> alive_ = std::make_shared<bool>(true);

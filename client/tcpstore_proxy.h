@@ -40,6 +40,8 @@ class TcpStoreProxy {
     /// Where it listens: empty = loopback, "*" = all addresses of this machine, or one IP address.
     std::string host = {};
     Tls tls = {};
+    /// What the clients write stays until it is cleared (StoreRequest.keep). Only for attempt 0.
+    bool keep = false;
   };
 
   /// Listens on IPv4, and on IPv6 if the machine has it; accepts after begin(). Unavailable: the port is taken.

@@ -22,6 +22,7 @@ enum class Kind : uint32_t {
   kDescribe = 109,   ///< v1.DescribeRequest; never in the log
   kLost = 110,       ///< v1.Lost; only from a leader
   kStoreCall = 200,  ///< v1.StoreRequest
+  kListStores = 201,  ///< v1.ListStoresRequest; never in the log
   kSubmit = 300,      ///< v1.SubmitRequest
   kListJobs = 301,    ///< v1.ListJobsRequest; this and what is so marked is never in the log
   kShowJob = 302,     ///< v1.ShowRequest; never

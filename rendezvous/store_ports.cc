@@ -16,14 +16,24 @@ const StoreTable::Port* find_own_port(const StoreTable& table, const v1::StoreRe
   return it != table.ports().end() && it->second.process == request.values(0) ? &it->second : nullptr;
 }
 
-void clear_unless_used_by_others(StoreTable& table, const std::string& name, Instant now,
-                                 storage::WriteBatch& rows) {
-  const bool used = std::any_of(table.ports().begin(), table.ports().end(), [&](const auto& port) {
+bool is_used_by_others(const StoreTable& table, const std::string& name, Instant now) {
+  return std::any_of(table.ports().begin(), table.ports().end(), [&](const auto& port) {
     return port.first != name && port.first != kWrittenMark && now - port.second.renewed < kPortTimeout;
   });
-  if (used) return;
-  if (table.ports().contains(kWrittenMark)) return table.erase_all(rows);
+}
+
+void erase_ports(StoreTable& table, storage::WriteBatch& rows) {
   while (!table.ports().empty()) table.erase_port(std::string(table.ports().begin()->first), rows);
+}
+
+void clear_unless_used_by_others(StoreTable& table, const std::string& name, Instant now,
+                                 storage::WriteBatch& rows) {
+  if (is_used_by_others(table, name, now)) return;
+  if (is_written_by_port(table)) {
+    if (table.kept() == 0) return table.erase_all(rows);
+    table.erase_unkept(rows);
+  }
+  erase_ports(table, rows);
 }
 
 }  // namespace
@@ -32,7 +42,19 @@ void mark_written_by_port(StoreTable& table, storage::WriteBatch& rows) {
   // A port whose clients came before cluster version 3 is not attached until its next renewal. With the
   // mark, that renewal would remove their keys.
   if (table.ports().empty()) return;
-  if (!table.ports().contains(kWrittenMark)) table.set_port(kWrittenMark, {}, rows);
+  if (!is_written_by_port(table)) table.set_port(kWrittenMark, {}, rows);
+}
+
+bool is_written_by_port(const StoreTable& table) {
+  return table.ports().contains(kWrittenMark);
+}
+
+void unmark_written_by_port(StoreTable& table, storage::WriteBatch& rows) {
+  table.erase_port(kWrittenMark, rows);
+}
+
+void detach_silent_ports(StoreTable& table, Instant now, storage::WriteBatch& rows) {
+  if (!is_used_by_others(table, kWrittenMark, now)) erase_ports(table, rows);
 }
 
 bool is_attached(const StoreTable& table, const v1::StoreRequest& request) {

@@ -1,6 +1,7 @@
 #include "rendezvous/store_table.h"
 
 #include "raft/base/check.h"
+#include "raft/base/yield.h"
 #include "rendezvous/row_hash.h"
 #include "rendezvous/tcpstore_cache_rules.h"
 
@@ -17,9 +18,9 @@ std::optional<uint64_t> cut_number(std::string_view& in, size_t bytes) {
   in.remove_prefix(bytes);
   return number;
 }
-std::string encode_cache_id(int64_t id) {
+std::string encode_int64(int64_t number) {
   std::string value;
-  append_number(value, static_cast<uint64_t>(id), 8);
+  append_number(value, static_cast<uint64_t>(number), 8);
   return value;
 }
 std::string encode_port(const StoreTable::Port& port) {
@@ -64,7 +65,7 @@ std::string StoreTable::item_row(std::string_view name, uint64_t place) const {
 
 const std::string* StoreTable::find(std::string_view key) const {
   const auto it = keys_.find(key);
-  return it == keys_.end() ? nullptr : &it->second;
+  return it == keys_.end() ? nullptr : &it->second.bytes;
 }
 
 size_t StoreTable::queue_length(std::string_view name) const {
@@ -89,12 +90,12 @@ void StoreTable::set(std::string_view key, std::string_view value, storage::Writ
   std::string row = key_row(key);
   const auto it = keys_.find(key);
   if (it != keys_.end()) {
-    if (it->second != value) revoke_pattern_of(key, rows);
-    digest_ -= row_hash(row, it->second);
-    bytes_ -= it->second.size();
-    it->second = value;
+    if (it->second.bytes != value) revoke_pattern_of(key, rows);
+    digest_ -= row_hash(row, it->second.bytes);
+    bytes_ -= it->second.bytes.size();
+    it->second.bytes = value;
   } else {
-    keys_.emplace(key, value);
+    keys_.emplace(key, Value{std::string(value)});
     bytes_ += key.size();
   }
   bytes_ += value.size();
@@ -107,8 +108,9 @@ bool StoreTable::erase(std::string_view key, storage::WriteBatch& rows) {
   if (it == keys_.end()) return false;
   revoke_pattern_of(key, rows);
   std::string row = key_row(key);
-  digest_ -= row_hash(row, it->second);
-  bytes_ -= it->first.size() + it->second.size();
+  set_kept(it->second.is_kept, false, 'k', key, rows);
+  digest_ -= row_hash(row, it->second.bytes);
+  bytes_ -= it->first.size() + it->second.bytes.size();
   keys_.erase(it);
   rows.erase(std::move(row));
   return true;
@@ -138,8 +140,68 @@ std::string StoreTable::pop(std::string_view name, storage::WriteBatch& rows) {
   digest_ -= row_hash(row, item);
   rows.erase(std::move(row));
   // An empty queue is forgotten, its places are used again: nobody can tell.
-  if (queue.items.empty()) queues_.erase(it);
+  if (queue.items.empty()) {
+    set_kept(queue.is_kept, false, 'q', name, rows);
+    queues_.erase(it);
+  }
   return item;
+}
+
+void StoreTable::set_kept(bool& flag, bool is_kept, char kind, std::string_view name, storage::WriteBatch& rows) {
+  if (std::exchange(flag, is_kept) == is_kept) return;
+  std::string row = prefix_ + 'x' + kind + std::string(name);
+  if (is_kept) {
+    ++kept_;
+    digest_ += row_hash(row, {});
+    rows.put(std::move(row), std::string());
+  } else {
+    --kept_;
+    digest_ -= row_hash(row, {});
+    rows.erase(std::move(row));
+  }
+}
+
+void StoreTable::keep_key(std::string_view key, storage::WriteBatch& rows) {
+  if (const auto it = keys_.find(key); it != keys_.end()) set_kept(it->second.is_kept, true, 'k', key, rows);
+}
+
+void StoreTable::keep_queue(std::string_view name, storage::WriteBatch& rows) {
+  if (const auto it = queues_.find(name); it != queues_.end()) set_kept(it->second.is_kept, true, 'q', name, rows);
+}
+
+void StoreTable::keep_all(storage::WriteBatch& rows) {
+  for (auto& [key, value] : keys_) set_kept(value.is_kept, true, 'k', key, rows);
+  for (auto& [name, queue] : queues_) set_kept(queue.is_kept, true, 'q', name, rows);
+}
+
+void StoreTable::erase_unkept(storage::WriteBatch& rows) {
+  if (kept_ == keys_.size() + queues_.size()) return;
+  if (kept_ == 0) return clear(rows);
+  for (auto it = keys_.begin(); it != keys_.end();) {
+    yield_point();
+    if (const auto& [key, value] = *it++; !value.is_kept) erase(std::string(key), rows);
+  }
+  for (auto it = queues_.begin(); it != queues_.end();) {
+    const auto& entry = *it++;
+    if (entry.second.is_kept) continue;
+    const std::string name = entry.first;
+    for (size_t left = entry.second.items.size(); left != 0; --left) {
+      yield_point();
+      pop(name, rows);
+    }
+  }
+}
+
+void StoreTable::set_created(std::optional<int64_t> wall_us, storage::WriteBatch& rows) {
+  std::string row = prefix_ + 't';
+  if (created_wall_us_) {
+    digest_ -= row_hash(row, encode_int64(*created_wall_us_));
+    rows.erase(row);
+  }
+  created_wall_us_ = wall_us;
+  if (!wall_us) return;
+  digest_ += row_hash(row, encode_int64(*wall_us));
+  rows.put(std::move(row), encode_int64(*wall_us));
 }
 
 int64_t StoreTable::cache_id(const std::string& pattern) const {
@@ -150,11 +212,11 @@ int64_t StoreTable::cache_id(const std::string& pattern) const {
 void StoreTable::set_cache_id(const std::string& pattern, int64_t id, storage::WriteBatch& rows) {
   std::string row = prefix_ + 'c' + pattern;
   const auto [it, is_new] = patterns_.try_emplace(pattern);
-  if (!is_new) digest_ -= row_hash(row, encode_cache_id(it->second));
+  if (!is_new) digest_ -= row_hash(row, encode_int64(it->second));
   it->second = id;
   if (id == 0) ++revoked_patterns_;
-  digest_ += row_hash(row, encode_cache_id(id));
-  rows.put(std::move(row), encode_cache_id(id));
+  digest_ += row_hash(row, encode_int64(id));
+  rows.put(std::move(row), encode_int64(id));
 }
 
 void StoreTable::revoke_pattern_of(std::string_view key, storage::WriteBatch& rows) {
@@ -197,8 +259,20 @@ void StoreTable::erase_all(storage::WriteBatch& rows) {
   queues_.clear();
   patterns_.clear();
   ports_.clear();
-  items_ = revoked_patterns_ = 0;
+  created_wall_us_.reset();
+  items_ = kept_ = revoked_patterns_ = 0;
   bytes_ = digest_ = 0;
+}
+
+bool StoreTable::load_kept(std::string_view name) {
+  const auto mark = [&](auto& entries) {
+    const auto it = entries.find(name.substr(1));
+    if (it == entries.end()) return false;
+    it->second.is_kept = true;
+    ++kept_;
+    return true;
+  };
+  return name.starts_with('k') ? mark(keys_) : name.starts_with('q') && mark(queues_);
 }
 
 bool StoreTable::load(std::string_view row, std::string_view value) {
@@ -207,7 +281,7 @@ bool StoreTable::load(std::string_view row, std::string_view value) {
   const char kind = rest[0];
   rest.remove_prefix(1);
   if (kind == 'k') {
-    if (!keys_.emplace(rest, value).second) return false;
+    if (!keys_.emplace(rest, Value{std::string(value)}).second) return false;
     bytes_ += rest.size() + value.size();
   } else if (kind == 'q') {
     const auto length = cut_number(rest, 4);
@@ -234,7 +308,10 @@ bool StoreTable::load(std::string_view row, std::string_view value) {
     port.period = static_cast<int64_t>(*cut_number(fields, 8));
     port.renewed.us = static_cast<int64_t>(*cut_number(fields, 8));
     port.process = fields;
-  } else {
+  } else if (kind == 't' && rest.empty() && value.size() == 8) {
+    std::string_view fields = value;
+    created_wall_us_ = static_cast<int64_t>(*cut_number(fields, 8));
+  } else if (kind != 'x' || !value.empty() || !load_kept(rest)) {
     return false;
   }
   digest_ += row_hash(row, value);

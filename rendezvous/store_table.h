@@ -6,6 +6,10 @@
 // From cluster version 3 on:
 //   "w" run_length:u16 run attempt:u64 'c' pattern                        -> cache_id:u64, 0 = revoked
 //   "w" run_length:u16 run attempt:u64 'p' port                           -> period:u64 renewed_us:u64 process
+// From cluster version 5 on:
+//   "w" run_length:u16 run attempt:u64 't'                                -> created_wall_us:u64
+//   "w" run_length:u16 run attempt:u64 'x' 'k' key                        -> -, the key is kept
+//   "w" run_length:u16 run attempt:u64 'x' 'q' name                       -> -, the queue is kept
 //
 // Pure; owned by the worker store. Every change goes to the rows at once, in order: a batch may hold a row
 // twice.
@@ -59,6 +63,7 @@ class StoreTable {
     return find(key) != nullptr || queue_length(key) != 0;
   }
   [[nodiscard]] size_t keys() const { return keys_.size(); }
+  [[nodiscard]] size_t queue_items() const { return items_; }
   [[nodiscard]] bool is_empty() const { return keys_.empty() && items_ == 0 && ports_.empty(); }
   [[nodiscard]] const auto& all() const { return keys_; }
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
@@ -75,6 +80,20 @@ class StoreTable {
   void clear(storage::WriteBatch& rows);
   /// Everything goes, rows included.
   void erase_all(storage::WriteBatch& rows);
+
+  // A kept key or queue survives erase_unkept(). It stays kept when it is written again, until it is gone.
+  /// These two do nothing if there is no such key or queue.
+  void keep_key(std::string_view key, storage::WriteBatch& rows);
+  void keep_queue(std::string_view name, storage::WriteBatch& rows);
+  void keep_all(storage::WriteBatch& rows);
+  /// The number of kept keys and queues.
+  [[nodiscard]] size_t kept() const { return kept_; }
+  /// Like clear(), except for what is kept.
+  void erase_unkept(storage::WriteBatch& rows);
+
+  /// nullopt = the table has no such row. clear() and erase_all() remove it.
+  [[nodiscard]] std::optional<int64_t> created_wall_us() const { return created_wall_us_; }
+  void set_created(std::optional<int64_t> wall_us, storage::WriteBatch& rows);
 
   // Patterns of keys that agents cache (rendezvous/tcpstore_cache_rules.h). set() and erase() revoke them.
   [[nodiscard]] const std::map<std::string, int64_t>& patterns() const { return patterns_; }
@@ -95,23 +114,34 @@ class StoreTable {
   static std::optional<std::pair<std::string, uint64_t>> cut_prefix(std::string_view& row);
 
  private:
+  struct Value {
+    std::string bytes;
+    bool is_kept = false;
+  };
   struct Queue {
     std::deque<std::string> items;
     uint64_t first = 1;  ///< place of the oldest
+    bool is_kept = false;
   };
   [[nodiscard]] std::string key_row(std::string_view key) const { return wait_key(key); }
   [[nodiscard]] std::string item_row(std::string_view name, uint64_t place) const;
   void revoke_pattern_of(std::string_view key, storage::WriteBatch& rows);
+  /// Changes `flag`, which belongs to the key ('k') or queue ('q') of this name, and its row.
+  void set_kept(bool& flag, bool is_kept, char kind, std::string_view name, storage::WriteBatch& rows);
+  /// Takes what follows the 'x' of a row. False = it names no key or queue.
+  bool load_kept(std::string_view name);
 
   std::string run_;
   uint64_t attempt_;
   std::string prefix_;
-  std::unordered_map<std::string, std::string, StringHash, std::equal_to<>> keys_;
+  std::unordered_map<std::string, Value, StringHash, std::equal_to<>> keys_;
   std::unordered_map<std::string, Queue, StringHash, std::equal_to<>> queues_;
   std::map<std::string, int64_t> patterns_;  ///< with their cache ids
   size_t revoked_patterns_ = 0;
   std::map<std::string, Port> ports_;
+  std::optional<int64_t> created_wall_us_;
   size_t items_ = 0;
+  size_t kept_ = 0;
   uint64_t bytes_ = 0;
   uint64_t digest_ = 0;
 };

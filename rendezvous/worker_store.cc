@@ -13,6 +13,10 @@ namespace {
 
 constexpr uint64_t kVersion2TableBytesMax = 512 << 20;
 constexpr uint64_t kVersion2StoreBytesMax = uint64_t{2} << 30;
+constexpr uint32_t kListedRunsMax = 1000;
+/// Ends the refusals at a limit. They are replicated, so the text of earlier versions must not change.
+constexpr const char* kHowToFreeStores =
+    "; 'rallypoint store list' shows the stores, and 'rallypoint store clear RUN' removes one";
 
 std::string attempt_row(std::string_view run) {
   return WorkerStore::kAttemptRowPrefix + std::string(run);
@@ -23,6 +27,44 @@ std::string attempt_value(uint64_t attempt) {
   return value;
 }
 
+bool honours_keep(const v1::StoreRequest& request, ClusterVersion version) {
+  return request.keep() && request.attempt() == 0 && version >= ClusterVersion::k5;
+}
+
+void keep_written(StoreTable& table, const v1::StoreRequest& request, storage::WriteBatch& rows) {
+  switch (request.operation()) {
+    case v1::STORE_SET:
+    case v1::STORE_ADD:
+    case v1::STORE_BARRIER:
+    case v1::STORE_COMPARE_SET:
+    case v1::STORE_APPEND:
+      for (const std::string& key : request.keys()) table.keep_key(key, rows);
+      return;
+    case v1::STORE_QUEUE_PUSH:
+      return table.keep_queue(request.keys(0), rows);
+    default:
+      return;
+  }
+}
+
+/// Sets StoreResponse.kept. A field that is appended to an encoded message becomes part of it.
+Answer confirm_keep(Answer answer) {
+  v1::StoreResponse field;
+  field.set_kept(true);
+  if (answer.what == Answer::What::kDone && answer.status.is_ok()) field.AppendToString(&answer.response);
+  return answer;
+}
+
+void describe_table(const std::string& run, const StoreTable& table, v1::StoreInfo& info) {
+  info.set_run(run);
+  info.set_attempt(table.attempt());
+  info.set_keys(table.keys());
+  info.set_queue_items(table.queue_items());
+  info.set_bytes(table.bytes());
+  info.set_kept(table.kept());
+  info.set_created_wall_us(table.created_wall_us().value_or(0));
+}
+
 }  // namespace
 
 uint64_t WorkerStore::attempt_of(std::string_view run) const {
@@ -30,12 +72,14 @@ uint64_t WorkerStore::attempt_of(std::string_view run) const {
   return it == runs_.end() ? 0 : it->second.attempt;
 }
 
-void WorkerStore::begin_attempt(const std::string& name, uint64_t attempt, Touched& touched) {
+void WorkerStore::begin_attempt(const std::string& name, uint64_t attempt, Touched& touched, int64_t wall_us) {
   if (attempt <= attempt_of(name)) return;
   Run& run = runs_[name];
   drop(run, touched);
   run.attempt = attempt;
   run.table = std::make_unique<StoreTable>(name, attempt);
+  if (version_ >= ClusterVersion::k5) run.table->set_created(wall_us, rows_);
+  tables_digest_ += run.table->digest();
   const std::string row = attempt_row(name), value = attempt_value(attempt);
   attempts_digest_ += row_hash(row, value);
   rows_.put(row, value);
@@ -47,6 +91,34 @@ void WorkerStore::end_attempt(const std::string& name, uint64_t attempt, Touched
   drop(it->second, touched);
   rows_.erase(attempt_row(name));
   if (!it->second.loose) runs_.erase(it);
+}
+
+void WorkerStore::end_job(std::string_view name, Instant now) {
+  const auto run = runs_.find(name);
+  if (version_ < ClusterVersion::k5 || run == runs_.end() || !run->second.loose) return;
+  StoreTable& table = *run->second.loose;
+  const uint64_t bytes_before = table.bytes(), digest_before = table.digest();
+  const auto created = table.created_wall_us();
+  table.erase_unkept(rows_);
+  detach_silent_ports(table, now, rows_);
+  if (!table.created_wall_us()) table.set_created(created, rows_);
+  bytes_ += table.bytes() - bytes_before;
+  tables_digest_ += table.digest() - digest_before;
+  settle_loose(run);
+}
+
+void WorkerStore::settle_loose(Runs::iterator it) {
+  Run& run = it->second;
+  if (run.loose->is_empty()) {
+    // An empty table has no rows, so a member that restarts would not have it either.
+    tables_digest_ -= run.loose->digest();
+    run.loose->set_created(std::nullopt, rows_);
+    run.loose.reset();
+  }
+  inherited_ -= run.is_inherited ? 1 : 0;
+  run.is_inherited = run.loose && run.loose->created_wall_us() == 0;
+  inherited_ += run.is_inherited ? 1 : 0;
+  if (!run.loose && run.attempt == 0) runs_.erase(it);
 }
 
 /// Deletes the run's attempt and its table, and wakes the calls that wait for its keys.
@@ -85,10 +157,11 @@ Result<StoreTable*> WorkerStore::table_for(const v1::StoreRequest& request) {
   auto found = find(request);
   if (!found.is_ok()) return found.status();
   if (*found != nullptr) return const_cast<StoreTable*>(*found);
-  if (runs_.size() >= limits_.runs_max)
+  if (runs_.size() - inherited_ >= limits_.runs_max)
     return Status::resource_exhausted(
         "there are " + std::to_string(runs_.size()) +
-        " runs with a worker store already; clear one that is not needed any more");
+        " runs with a worker store already" +
+        (version_ >= ClusterVersion::k5 ? kHowToFreeStores : "; clear one that is not needed any more"));
   Run& run = runs_[request.run()];
   run.loose = std::make_unique<StoreTable>(request.run(), 0);
   return run.loose.get();
@@ -110,18 +183,20 @@ Answer WorkerStore::apply(Kind kind, std::string_view bytes, const Moment& momen
   if (version_ >= ClusterVersion::k3 && request.from_port() && request.attempt() == 0 &&
       (*table)->digest() != digest_before)
     mark_written_by_port(**table, rows_);
+  if (honours_keep(request, version_) && answer.status.is_ok()) {
+    keep_written(**table, request, rows_);
+    answer = confirm_keep(std::move(answer));
+  }
+  if (version_ >= ClusterVersion::k5 && !(*table)->created_wall_us() &&
+      (request.attempt() != 0 || !(*table)->is_empty()))
+    (*table)->set_created(std::max<int64_t>(moment.wall_us, 1), rows_);
   if ((*table)->revoked_patterns() != revoked_before) {
     runs_.at(request.run()).last_revocation = ++revocations_;
     touched.push_back((*table)->revocation_wait_key());
   }
   bytes_ += (*table)->bytes() - bytes_before;
   tables_digest_ += (*table)->digest() - digest_before;
-  if (request.attempt() == 0 && (*table)->is_empty()) {
-    // An empty table has no rows, so a member that restarts would not have it either.
-    const auto it = runs_.find(request.run());
-    it->second.loose.reset();
-    if (it->second.attempt == 0) runs_.erase(it);
-  }
+  if (request.attempt() == 0) settle_loose(runs_.find(request.run()));
   return answer;
 }
 
@@ -132,7 +207,25 @@ Answer WorkerStore::ask(Kind kind, std::string_view bytes) const {
   if (Status status = validate(request); !status.is_ok()) return Answer::failed(std::move(status));
   auto table = find(request);
   if (!table.is_ok()) return Answer::failed(table.status());
-  return *table != nullptr ? read(**table, request) : read(StoreTable(request.run(), 0), request);
+  Answer answer = *table != nullptr ? read(**table, request) : read(StoreTable(request.run(), 0), request);
+  if (honours_keep(request, version_)) return confirm_keep(std::move(answer));
+  return answer;
+}
+
+v1::ListStoresResponse WorkerStore::list(const v1::ListStoresRequest& request,
+                                         const std::function<bool(std::string_view)>& is_visible) const {
+  uint32_t left = request.limit() == 0 ? kListedRunsMax : std::min(request.limit(), kListedRunsMax);
+  v1::ListStoresResponse response;
+  for (auto it = runs_.upper_bound(request.after()); it != runs_.end(); ++it) {
+    if (!is_visible(it->first)) continue;
+    if (left-- == 0) {
+      response.set_more(true);
+      break;
+    }
+    for (const StoreTable* table : {it->second.loose.get(), it->second.table.get()})
+      if (table != nullptr) describe_table(it->first, *table, *response.add_stores());
+  }
+  return response;
 }
 
 Status WorkerStore::room_for(const StoreTable& table, const v1::StoreRequest& request) const {
@@ -149,7 +242,7 @@ Status WorkerStore::room_for(const StoreTable& table, const v1::StoreRequest& re
   if (bytes_ + bytes > limits.bytes_max)
     return Status::resource_exhausted(
         "the worker stores of this cluster are full: " + std::to_string(bytes_) + " bytes of at most " +
-        std::to_string(limits.bytes_max));
+        std::to_string(limits.bytes_max) + (version_ >= ClusterVersion::k5 ? kHowToFreeStores : ""));
   return table.room_for(static_cast<size_t>(std::max(request.keys_size(), request.values_size())), bytes,
                         limits.table);
 }
@@ -348,8 +441,12 @@ bool WorkerStore::load_table_row(std::string_view key, std::string_view value) {
   if (attempt != 0 && attempt != attempt_of(name)) return false;
   // The rows do not say when a pattern was revoked, so leases may still be running.
   if (rest.starts_with('c')) runs_[name].last_revocation = ++revocations_;
-  if (version_ < ClusterVersion::k3 && (rest.starts_with('c') || rest.starts_with('p'))) {
+  if ((version_ < ClusterVersion::k3 && (rest.starts_with('c') || rest.starts_with('p'))) ||
+      (version_ < ClusterVersion::k5 && (rest.starts_with('t') || rest.starts_with('x')))) {
     rows_.erase(std::string(key));  // older releases can't read these rows
+    // Versions 3 and 4 can't spare single keys. So all stay, until a client of a port writes again.
+    if (const auto run = runs_.find(name); rest.starts_with('x') && run != runs_.end() && run->second.loose)
+      unmark_written_by_port(*run->second.loose, rows_);
     return true;
   }
   Run& run = runs_[name];
@@ -357,10 +454,17 @@ bool WorkerStore::load_table_row(std::string_view key, std::string_view value) {
   return (attempt == 0 ? run.loose : run.table)->load(key, value);
 }
 
+void WorkerStore::migrate(StoreTable& table) {
+  if (version_ < ClusterVersion::k5 || table.created_wall_us()) return;
+  if (table.attempt() == 0 && !is_written_by_port(table)) table.keep_all(rows_);
+  table.set_created(0, rows_);
+}
+
 Status WorkerStore::load(const storage::EngineView& view) {
   runs_.clear();
   rows_.clear();
   bytes_ = attempts_digest_ = tables_digest_ = 0;
+  inherited_ = 0;
   const std::string attempts(1, kAttemptRowPrefix), tables(1, StoreTable::kRowPrefix);
   Status damage;
   RALLY_RETURN_IF_ERROR(view.scan(
@@ -383,9 +487,16 @@ Status WorkerStore::load(const storage::EngineView& view) {
         return true;
       }));
   RALLY_RETURN_IF_ERROR(damage);
-  for (const auto& [name, run] : runs_)
-    for (const StoreTable* table : {run.table.get(), run.loose.get()})
-      if (table != nullptr) bytes_ += table->bytes(), tables_digest_ += table->digest();
+  for (auto it = runs_.begin(); it != runs_.end();) {
+    const auto run = it++;
+    for (StoreTable* table : {run->second.table.get(), run->second.loose.get()}) {
+      if (table == nullptr) continue;
+      migrate(*table);
+      bytes_ += table->bytes();
+      tables_digest_ += table->digest();
+    }
+    if (run->second.loose) settle_loose(run);
+  }
   return Status::ok();
 }
 

@@ -6,13 +6,18 @@
 // attempt is refused, so that a worker of an old round can't disturb the next one. Attempt 0 is for runs
 // without rounds and always exists.
 //
+// From cluster version 5 on, the keys of attempt 0 end with the job of their run (end_job), unless they are
+// kept. Keys are kept if their writer asks for it, or if they are from an earlier version: version 1 promised
+// to store them until they are cleared, and the rows of versions 2 to 4 do not say which version wrote a key.
+// The exception is a table that those versions were about to remove with the last client of a port.
+//
 // Pure; see rendezvous/part.h.
 #pragma once
 
+#include <functional>
 #include <map>
 #include <memory>
 #include <string>
-#include <unordered_map>
 #include <vector>
 
 #include "rendezvous/part.h"
@@ -26,7 +31,7 @@ class WorkerStore final : public Part {
   /// Before cluster version 3, a table has at most 512 MiB and all tables have at most 2 GiB.
   struct Limits {
     StoreTable::Limits table;
-    size_t runs_max = 20'000;                ///< that have a table
+    size_t runs_max = 20'000;                ///< that have a table, apart from inherited ones
     uint64_t bytes_max = uint64_t{8} << 30;  ///< of all tables; they are in memory
   };
   static constexpr char kAttemptRowPrefix = 'a';  ///< + run: its attempt, u64 big-endian
@@ -36,11 +41,18 @@ class WorkerStore final : public Part {
 
   // ---- attempts, as the runs begin and end them ----
   /// The attempt begins, with an empty table; an older one of the run ends. Ignored unless it is newer.
-  void begin_attempt(const std::string& run, uint64_t attempt, Touched& touched);
+  void begin_attempt(const std::string& run, uint64_t attempt, Touched& touched, int64_t wall_us = 0);
   /// Ignored if it is not the run's current one.
   void end_attempt(const std::string& run, uint64_t attempt, Touched& touched);
   /// 0 = none.
   [[nodiscard]] uint64_t attempt_of(std::string_view run) const;
+  /// The job of the run has ended or is forgotten. Removes what is not kept from the table of attempt 0.
+  /// Does nothing before cluster version 5.
+  void end_job(std::string_view run, Instant now);
+
+  /// Lists the tables of the runs whose names pass the filter. The state of their jobs is left empty.
+  [[nodiscard]] v1::ListStoresResponse list(const v1::ListStoresRequest& request,
+                                            const std::function<bool(std::string_view)>& is_visible) const;
 
   // ---- Part ----
   Status load(const storage::EngineView& view) override;
@@ -63,7 +75,9 @@ class WorkerStore final : public Part {
     std::unique_ptr<StoreTable> table;  ///< of the attempt
     std::unique_ptr<StoreTable> loose;  ///< attempt 0; made by the first write
     uint64_t last_revocation = 0;       ///< a value of revocations()
+    bool is_inherited = false;          ///< `loose` is from before cluster version 5; see inherited_
   };
+  using Runs = std::map<std::string, Run, std::less<>>;
   /// nullptr = attempt 0, and nothing has been written yet. FailedPrecondition = it is not the run's current
   /// attempt.
   [[nodiscard]] Result<const StoreTable*> find(const v1::StoreRequest& request) const;
@@ -87,9 +101,16 @@ class WorkerStore final : public Part {
   /// Answers without changing the table, or says that the request must wait or go through the log.
   [[nodiscard]] Answer read(const StoreTable& table, const v1::StoreRequest& request) const;
   void drop(Run& run, Touched& touched);
+  /// Call this after each change of `loose`. It deletes an empty table, and with it a run without an attempt.
+  void settle_loose(Runs::iterator run);
+  /// Brings a table that was just loaded into the form of the present version.
+  void migrate(StoreTable& table);
 
   Limits limits_;
-  std::unordered_map<std::string, Run, StringHash, std::equal_to<>> runs_;
+  Runs runs_;
+  /// The runs with is_inherited. They do not count for runs_max, because earlier versions have left tables
+  /// behind until they reached it.
+  size_t inherited_ = 0;
   uint64_t bytes_ = 0;
   uint64_t revocations_ = 0;
   uint64_t attempts_digest_ = 0;

@@ -175,6 +175,7 @@ rp_store* rp_store_open(rp_client* client, const char* settings, char** out) {
                                        {{"run", &parsed.run},
                                         {"host", &parsed.host},
                                         {"port", &port},
+                                        {"keep", &parsed.keep},
                                         {"cert_file", &parsed.tls.cert_file},
                                         {"key_file", &parsed.tls.key_file},
                                         {"ca_file", &parsed.tls.ca_file},

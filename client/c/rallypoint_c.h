@@ -110,6 +110,7 @@ rp_store* rp_store_listen(rp_client* client, const char* run, int port, char** o
 // The same on `host`: "" = loopback, "*" = all addresses of this machine, or one IP address.
 rp_store* rp_store_listen_on(rp_client* client, const char* run, const char* host, int port, char** out);
 // The same with settings: {"run", "host", "port"}, and for TLS either {"cert_file", "key_file", "ca_file"}, {"psk"} or {"psk_file"}.
+// With "keep": true, what the clients write to attempt 0 stays until it is cleared.
 rp_store* rp_store_open(rp_client* client, const char* settings, char** out);
 // Why the port has ended connections of workers since the last call, one reason a line; "" = it has not. The protocol has no
 // errors, so the caller should log them. It does not wait. At most 16 different reasons are kept.

@@ -46,21 +46,36 @@ Status check_rally_access(const RallyCall& call, const StateMachine& machine) {
   return AccessRules(machine, call.call.caller).check_rally(call.kind, call.message.view());
 }
 
-/// Evaluates the call. A list has only the jobs that the caller may read.
+/// Evaluates the call. A list has only the jobs or stores that the caller may read.
 Answer ask_as_caller(const RallyCall& call, const StateMachine& machine) {
+  const auto may_read = [&](std::string_view run) {
+    return machine.auth().policy().check_run(call.call.caller, auth::Access::kRead, run).is_ok();
+  };
+  if (call.kind == rendezvous::Kind::kListStores)
+    return machine.rally().list_stores(call.message.view(), may_read);
   if (call.kind != rendezvous::Kind::kListJobs) return machine.rally().ask(call.kind, call.message.view());
   v1::ListJobsRequest request;
   if (!request.ParseFromString(call.message.to_string()))
     return Answer::failed(Status::invalid_argument("malformed request"));
-  return machine.rally().jobs().list(request, [&](std::string_view job) {
-    return machine.auth().policy().check_run(call.call.caller, auth::Access::kRead, job).is_ok();
-  });
+  return machine.rally().jobs().list(request, may_read);
+}
+
+/// Refuses StoreRequest.keep while the cluster would ignore it.
+Status check_keep(const RallyCall& call, const StateMachine& machine) {
+  if (call.kind != rendezvous::Kind::kStoreCall || machine.cluster_version() >= ClusterVersion::k5)
+    return Status::ok();
+  v1::StoreRequest request;
+  if (!request.ParseFromArray(call.message.data(), static_cast<int>(call.message.size())) || !request.keep())
+    return Status::ok();
+  return Status::failed_precondition("keep needs cluster version 5.0, and this cluster has " +
+                                     text_of(machine.cluster_version()) + "; upgrade all members");
 }
 
 /// Reads that never park, and whose answers can have many megabytes.
 bool is_listing(rendezvous::Kind kind) {
   using enum rendezvous::Kind;
-  return kind == kListJobs || kind == kJobHistory || kind == kListParams || kind == kWorkers;
+  return kind == kListJobs || kind == kJobHistory || kind == kListParams || kind == kWorkers ||
+         kind == kListStores;
 }
 
 /// Reads of one job, parameter or run. Unlike the calls that keep a run going, they may wait for memory.
@@ -103,7 +118,8 @@ void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
     open.long_grace = watch_request_of(open.request).long_grace();
     agents_.held(open.agent, now);
   }
-  if (open.request.logged) return propose(open, now);
+  // This member may not have applied the raise of the version yet, so a refusal waits for a read index.
+  if (open.request.logged && check_keep(open.request, context.machine).is_ok()) return propose(open, now);
   set_state(open, State::kConfirming);
   queues_.reads.add({{}, WaitingRead::RallyCallId{open.id}, step_deadline(open, now)}, open.request.patient);
 }
@@ -116,9 +132,12 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   const StateMachine& machine = context.machine;
   // A get that has waited for its key must not wait for room as well, because the key may be gone by then.
   const bool is_woken = open.state == State::kParked && !open.wake_keys.empty();
+  const bool is_new = open.state == State::kConfirming;
   set_state(open, State::kExecuting);
-  if (Status status = check_rally_access(request, machine); !status.is_ok())
-    return fail_read(id, std::move(status), context.now, context.at);
+  Status allowed = check_rally_access(request, machine);
+  if (allowed.is_ok() && is_new) allowed = check_keep(request, machine);
+  if (!allowed.is_ok()) return fail_read(id, std::move(allowed), context.now, context.at);
+  if (is_new && request.logged) return propose(open, context.now);
   if (!request.logged && !request.idempotency_key.empty()) {
     // An earlier try may have written. If so, the log returns its kept answer.
     const KeptAnswers& kept = machine.v3().kept_answers();

@@ -11,7 +11,7 @@
 namespace rallypoint::server {
 namespace {
 
-/// Every request of rallypoint.v1 but ListJobsRequest names its run or job in field 1. The other fields may
+/// Every request of rallypoint.v1 but the two lists names its run or job in field 1. The other fields may
 /// be large, so they are skipped. As in protobuf's parser, the last occurrence counts.
 std::string run_named_by(std::string_view request) {
   using google::protobuf::internal::WireFormatLite;
@@ -195,7 +195,8 @@ Status AccessRules::check_path(auth::Access access, const std::string& path, boo
 
 Status AccessRules::check_rally(rendezvous::Kind kind, std::string_view request) const {
   if (policy_.allows_everything(caller_)) return Status::ok();
-  if (kind == rendezvous::Kind::kListJobs) return policy_.check_authenticated(caller_);
+  if (kind == rendezvous::Kind::kListJobs || kind == rendezvous::Kind::kListStores)
+    return policy_.check_authenticated(caller_);
   Status as_write = check_rally_write(kind, request);
   if (as_write.is_ok() || !only_reads_run(kind, request)) return as_write;
   return policy_.check_run(caller_, auth::Access::kRead, run_named_by(request));

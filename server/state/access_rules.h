@@ -35,7 +35,7 @@ class AccessRules {
   [[nodiscard]] Status check(const v2::ReadRequest& request) const;
   [[nodiscard]] Status check(const v2::WatchRequest& request) const;
 
-  /// For a call of rallypoint.v1. A list of jobs passes, and must be filtered.
+  /// For a call of rallypoint.v1. A list of jobs or stores passes, and must be filtered.
   [[nodiscard]] Status check_rally(rendezvous::Kind kind, std::string_view request) const;
 
  private:

@@ -40,11 +40,24 @@ Answer RallyState::apply(const pb::RallyWrite& write, const rendezvous::Moment& 
 }
 
 Answer RallyState::ask(Kind kind, std::string_view request) const {
+  if (kind == Kind::kListStores) return list_stores(request, [](std::string_view) { return true; });
   const Part* part = part_of(kind);
   if (part == nullptr)
     return Answer::failed(Status::unimplemented(
         "a request of kind " + std::to_string(static_cast<uint32_t>(kind)) + " is of a later release"));
   return part->ask(kind, request);
+}
+
+Answer RallyState::list_stores(std::string_view bytes,
+                               const std::function<bool(std::string_view)>& is_visible) const {
+  v1::ListStoresRequest request;
+  if (!request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
+    return Answer::failed(Status::invalid_argument("malformed ListStoresRequest"));
+  v1::ListStoresResponse response = store_.list(request, is_visible);
+  for (v1::StoreInfo& store : *response.mutable_stores())
+    if (const rendezvous::Job* job = jobs_.find(store.run()))
+      store.set_job_state(rendezvous::name_of(job->row().state()));
+  return Answer::done(response.SerializeAsString());
 }
 
 void RallyState::advance(const rendezvous::Moment& moment, rendezvous::Touched& touched) {
@@ -69,7 +82,7 @@ void RallyState::drop_due(const rendezvous::Moment& moment, rendezvous::Touched&
 void RallyState::follow_runs(const rendezvous::Moment& moment, rendezvous::Touched& touched, size_t first) {
   for (const auto& change : runs_.take_attempt_changes()) {
     if (change.began)
-      store_.begin_attempt(change.run, change.attempt, touched);
+      store_.begin_attempt(change.run, change.attempt, touched, moment.wall_us);
     else
       store_.end_attempt(change.run, change.attempt, touched);
   }
@@ -88,7 +101,21 @@ void RallyState::follow_runs(const rendezvous::Moment& moment, rendezvous::Touch
     const auto seats = run->round() != nullptr ? static_cast<uint32_t>(run->round()->seats_size()) : 0;
     jobs_.follow(run->row(), seats, moment, touched);
   }
-  for (const std::string& job : jobs_.take_forgotten()) runs_.forget(job, touched);
+  follow_jobs(moment, touched, first);
+  for (const std::string& job : jobs_.take_forgotten()) {
+    runs_.forget(job, touched);
+    store_.end_job(job, moment.now);  // for what was written after the end
+  }
+}
+
+void RallyState::follow_jobs(const rendezvous::Moment& moment, const rendezvous::Touched& touched, size_t first) {
+  const std::string prefix = rendezvous::Job::row_key("");
+  for (size_t i = first; i < touched.size(); ++i) {
+    if (!touched[i].starts_with(prefix)) continue;
+    const rendezvous::Job* job = jobs_.find(std::string_view(touched[i]).substr(prefix.size()));
+    if (job != nullptr && rendezvous::is_final(job->row().state()) && job->row().ended_us() == moment.now.us)
+      store_.end_job(job->row().id(), moment.now);
+  }
 }
 
 void RallyState::fail_hanging(const rendezvous::Moment& moment, rendezvous::Touched& touched) {

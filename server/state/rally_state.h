@@ -5,6 +5,7 @@
 #pragma once
 
 #include <array>
+#include <functional>
 #include <optional>
 #include <string>
 #include <utility>
@@ -32,6 +33,9 @@ class RallyState {
   rendezvous::Answer apply(const pb::RallyWrite& write, const rendezvous::Moment& moment,
                            rendezvous::Touched& touched);
   [[nodiscard]] rendezvous::Answer ask(rendezvous::Kind kind, std::string_view request) const;
+  /// Answers a v1.ListStoresRequest with the stores of the runs whose names pass the filter.
+  [[nodiscard]] rendezvous::Answer list_stores(std::string_view request,
+                                               const std::function<bool(std::string_view)>& is_visible) const;
   /// At each entry, before its commands.
   void advance(const rendezvous::Moment& moment, rendezvous::Touched& touched);
   /// In place of advance(), if that crashes the process: closes or forgets the runs and jobs that it would look at.
@@ -55,6 +59,8 @@ class RallyState {
   /// The worker store's tables come and go with the runs' attempts; jobs are what their runs have become. Runs that changed
   /// are those whose keys were touched, from the `first` on.
   void follow_runs(const rendezvous::Moment& moment, rendezvous::Touched& touched, size_t first);
+  /// Ends the worker stores of the jobs that have just ended. Their keys were touched, from the `first` on.
+  void follow_jobs(const rendezvous::Moment& moment, const rendezvous::Touched& touched, size_t first);
   /// A worker that hangs is a failure of its node, unless a node of the run has promised to be silent.
   void fail_hanging(const rendezvous::Moment& moment, rendezvous::Touched& touched);
   /// A job that was cancelled takes its run with it.

@@ -174,7 +174,7 @@ def run_requests(run: str) -> Iterator[Request]:
 def cluster_requests() -> Iterator[Request]:
     for rule, names in [
         (everybody, "Health/Check Health/Watch ServerReflection/ServerReflectionInfo Auth/AuthStatus"),
-        (authenticated, "Cluster/MemberList Maintenance/Status Maintenance/Alarm Jobs/List"),
+        (authenticated, "Cluster/MemberList Maintenance/Status Maintenance/Alarm Jobs/List Store/List"),
         (ANY_USER, "Lease/LeaseLeases"),
         (ROOT, "KV/Compact Cluster/MemberAdd Cluster/MemberRemove Cluster/MemberUpdate Cluster/MemberPromote"),
         (ROOT, "Maintenance/Defragment Maintenance/Hash Maintenance/HashKV Maintenance/Snapshot"),

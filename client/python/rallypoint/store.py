@@ -6,6 +6,7 @@ import atexit
 import datetime
 import functools
 import os
+import time
 from typing import Any, Iterable, List, Optional, Tuple, Union
 
 import torch.distributed as dist
@@ -14,12 +15,15 @@ from . import _native, _torch_versions
 from ._store_port import LoggingPort
 from ._waiting import run as _run
 from .client import Client
-from .errors import DeadlineExceeded, InvalidArgument
+from .errors import DeadlineExceeded, FailedPrecondition, InvalidArgument
 from .keys import Text, Value, decode, encode_key, encode_value
 from .security import Security
 
 Timeout = Union[float, datetime.timedelta, None]
 _TorchStoreError = getattr(dist, "DistStoreError", RuntimeError)
+_NEW_CLUSTER_SECONDS = 2.0  # A cluster that was just founded answers a moment before it has raised its version.
+# Torch can't call a Python object that was freed, and does not say when it has stopped using one.
+_subclass_instances: List["_SubclassBase"] = []
 
 
 class StoreTimeout(DeadlineExceeded, _TorchStoreError):
@@ -39,9 +43,9 @@ def agent_store(timeout: float = 300.0) -> dist.TCPStore:
 
 
 @functools.lru_cache(maxsize=None)
-def _port(pid: int, endpoints: Tuple[str, ...], security: Security, run: str, attempt: int) -> LoggingPort:
+def _port(pid: int, endpoints: Tuple[str, ...], security: Security, run: str, attempt: int, keep: bool) -> LoggingPort:
     """The port lasts as long as the process `pid`, because torch uses and clones a store after its Python object is gone."""
-    port = LoggingPort(_native.Native(list(endpoints), security=security), run)
+    port = LoggingPort(_native.Native(list(endpoints), security=security), run, keep=keep)
     port.use_bare_keys()
     port.begin(attempt)
     atexit.register(port.log_errors)
@@ -59,29 +63,56 @@ def _seconds(timeout: Timeout) -> Optional[float]:
     return timeout.total_seconds() if isinstance(timeout, datetime.timedelta) else float(timeout)
 
 
-class Store(dist.TCPStore):
-    """The keys of one attempt of a run (0: those of the run itself, which last until they are cleared).
-
-    For torch's C++ code it is a real TCPStore, connected to a loopback port of this process. The Python methods call the cluster
-    directly: so they all exist in each version of PyTorch, work in forked children, and raise errors that name their cause.
+class _Operations:
+    """The Python methods of a Store. They call the cluster directly: so they all exist in each version of PyTorch, work in forked
+    children, and raise errors that name their cause.
     """
 
-    def __init__(self, client: Client, run: str, attempt: int = 0, timeout: Timeout = 300.0):
-        port = _port(os.getpid(), tuple(client.endpoints), client._native.security, run, attempt or 0).port
-        super().__init__("127.0.0.1", port, None, False, wait_for_workers=False)
-        self._client, self.run, self.attempt = client, run, attempt
-        self.set_timeout(timeout)
+    def __init__(self, client: Client, run: str, attempt: int = 0, timeout: Timeout = 300.0, *, keep: bool = False):
+        if keep and attempt:
+            raise InvalidArgument(f"keep: the keys of attempt {attempt} end with it; only those of attempt 0 can be kept")
+        self._client, self.run, self.attempt, self._keep = client, run, attempt, bool(keep)
+        if keep:
+            self._check_keep()
+        if isinstance(self, dist.TCPStore):
+            dist.TCPStore.__init__(self, "127.0.0.1", self._loopback_port(), None, False, wait_for_workers=False)
+        else:
+            dist.Store.__init__(self)
+            _subclass_instances.append(self)
+        dist.Store.set_timeout(self, _torch_timeout(timeout))
+
+    def _loopback_port(self) -> int:
+        client = self._client
+        return _port(os.getpid(), tuple(client.endpoints), client._native.security, self.run, self.attempt or 0, self._keep).port
+
+    def _check_keep(self) -> None:
+        """Raises FailedPrecondition if the cluster can't keep keys."""
+        deadline = time.monotonic() + _NEW_CLUSTER_SECONDS
+        while True:
+            try:
+                self._ask("COUNT")
+                return
+            except FailedPrecondition:
+                if time.monotonic() >= deadline:
+                    raise
+            time.sleep(0.1)
+
+    def _request(self, operation: str, keys: Iterable[Text]) -> _native.Message:
+        return {"run": self.run, "attempt": self.attempt, "operation": "STORE_" + operation, "keys": [encode_key(key) for key in keys], "keep": self._keep}
+
+    def _checked(self, answer: _native.Message) -> _native.Message:
+        if self._keep and not answer["kept"]:
+            raise FailedPrecondition("keep needs cluster version 5.0, and this cluster has ignored it; upgrade all members")
+        return answer
 
     def _ask(self, operation: str, keys: Iterable[Text] = (), values: Iterable[Value] = (), timeout: Optional[float] = None, **more: Any) -> Any:
-        request = {"run": self.run, "attempt": self.attempt, "operation": "STORE_" + operation, "keys": [encode_key(key) for key in keys],
-                   "values": [encode_value(value) for value in values], **more}
-        return self._client._call("/rallypoint.v1.Store/Call", request, timeout=timeout, key=True)
+        request = {**self._request(operation, keys), "values": [encode_value(value) for value in values], **more}
+        return self._checked(self._client._call("/rallypoint.v1.Store/Call", request, timeout=timeout, key=True))
 
     def _wait(self, operation: str, keys: Iterable[Text], timeout: Timeout, **how: Any) -> Any:
         keys, seconds = list(keys), self._seconds if timeout is None else _seconds(timeout)
-        request = {"run": self.run, "attempt": self.attempt, "operation": "STORE_" + operation, "keys": [encode_key(key) for key in keys]}
         try:
-            return _run(self._client._native.hold("/rallypoint.v1.Store/Call", request, seconds, **how))
+            return _run(self._client._native.hold("/rallypoint.v1.Store/Call", self._request(operation, keys), seconds, **how))
         except DeadlineExceeded as late:
             raise StoreTimeout(f"after {seconds or 0:g} s not all are there: {', '.join(map(str, keys[:8]))}; {late}") from None
 
@@ -91,7 +122,7 @@ class Store(dist.TCPStore):
 
     def set_timeout(self, timeout: Timeout) -> None:
         """Sets how long get(), wait() and queue_pop() wait. None means no limit."""
-        super().set_timeout(_torch_timeout(timeout))
+        dist.Store.set_timeout(self, _torch_timeout(timeout))
 
     def set(self, key: Text, value: Value) -> None:
         """Writes the key."""
@@ -169,4 +200,52 @@ class Store(dist.TCPStore):
 
     def clone(self) -> "Store":
         """Returns another store with the same keys."""
-        return Store(self._client, self.run, self.attempt, self._seconds)
+        if isinstance(self, dist.TCPStore):
+            return Store(self._client, self.run, self.attempt, self._seconds, keep=self._keep)
+        # The constructor of a subclass is unknown. Torch calls the clone in place of the original, so they share their attributes.
+        clone = dist.Store.__new__(type(self))
+        dist.Store.__init__(clone)
+        dist.Store.set_timeout(clone, self.timeout)
+        clone.__dict__ = self.__dict__
+        _subclass_instances.append(clone)
+        return clone
+
+
+class _StoreType(type(dist.Store)):
+    """Torch's C++ code calls Python methods only if the nearest C++ class is dist.Store. So a subclass of Store gets _SubclassBase
+    in place of Store, and still counts as a Store.
+    """
+
+    def __new__(kind, name: str, bases: Tuple[type, ...], namespace: dict, **options: Any) -> type:
+        bases = tuple(_SubclassBase if isinstance(base, _StoreType) and base is Store else base for base in bases)
+        return super().__new__(kind, name, bases, namespace, **options)
+
+    def __subclasscheck__(cls, other: type) -> bool:
+        return type.__subclasscheck__(cls, other) or (cls is Store and issubclass(other, _SubclassBase))
+
+    def __instancecheck__(cls, instance: object) -> bool:
+        return type.__instancecheck__(cls, instance) or (cls is Store and isinstance(instance, _SubclassBase))
+
+
+class _SubclassBase(_Operations, dist.Store):
+    host = "127.0.0.1"
+    port = functools.cached_property(_Operations._loopback_port)
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        """Torch looks two methods up by their C++ names."""
+        super().__init_subclass__(**options)
+        for name, cpp_name in (("delete_key", "deleteKey"), ("num_keys", "getNumKeys")):
+            nearest = next(vars(base) for base in cls.__mro__ if name in vars(base) or cpp_name in vars(base))
+            if cpp_name not in nearest:
+                setattr(cls, cpp_name, nearest[name])
+
+
+class Store(_Operations, dist.TCPStore, metaclass=_StoreType):
+    """The keys of one attempt of a run. Attempt 0 has those of the run itself.
+
+    They end with the job of that name, or with the last client of a member's TCPStore port. With `keep`, what this store writes
+    stays until it is deleted or cleared; a cluster that can't promise that raises FailedPrecondition.
+
+    For torch's C++ code it is a real TCPStore, connected to a loopback port of this process. A subclass is a plain dist.Store
+    instead, so that torch calls its Python methods.
+    """

@@ -109,8 +109,14 @@ class Table {
 
 Result<bool> plan_store(rallypoint::v1::StoreRequest& request) {
   RALLY_RETURN_IF_ERROR(rendezvous::validate(request));
+  // This is not part of validate(), because older releases apply such a request from the log.
+  if (request.keep() && request.attempt() != 0)
+    return Status::invalid_argument("keep: the keys of attempt " + std::to_string(request.attempt()) +
+                                    " end with it; only those of attempt 0 can be kept");
   return rendezvous::must_log(request);
 }
+
+Result<bool> plan_store_list(rallypoint::v1::ListStoresRequest&) { return false; }
 
 /// Requests to runs and jobs: which of them only ask, the table says.
 template <class Request, bool logged>
@@ -126,6 +132,8 @@ void register_rally_services(RpcTable& table, const RallySettings& settings) {
   Table t(table, settings);
   t.add<v1::StoreRequest, v1::StoreResponse>("/rallypoint.v1.Store/Call", Kind::kStoreCall, kRun,
                                              {"/store/call"}, plan_store);
+  t.add<v1::ListStoresRequest, v1::ListStoresResponse>("/rallypoint.v1.Store/List", Kind::kListStores, kRun,
+                                                       {"/store/list"}, plan_store_list);
   t.add<v1::SubmitRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Submit", Kind::kSubmit, kRun, {"/jobs/submit"}, plan<v1::SubmitRequest, true>);
   t.add<v1::ListJobsRequest, v1::ListJobsResponse>("/rallypoint.v1.Jobs/List", Kind::kListJobs, kRun, {"/jobs/list"}, plan<v1::ListJobsRequest, false>);
   t.add<v1::ShowRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Show", Kind::kShowJob, kRun, {"/jobs/show"}, plan<v1::ShowRequest, false>);
