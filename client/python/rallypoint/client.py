@@ -117,8 +117,10 @@ class Watch:
         run(self._aio.close())
 
     def __iter__(self) -> Iterator[Event]:
-        # iter(self.next, None) would call Event.__eq__, where an interrupt loses the event.
-        while (event := self.next()) is not None:
+        # Signal handlers run at calls and backward jumps, so neither may come between next() and the yield.
+        while True:
+            if (event := self.next()) is None:
+                return
             yield event
 
     def __enter__(self) -> Self:

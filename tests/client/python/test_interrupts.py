@@ -2,9 +2,11 @@
 
 import asyncio
 import contextlib
+import dis
+import functools
 import itertools
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from types import FrameType
 from typing import Any
 
@@ -22,7 +24,8 @@ BATCH = ["a", "b", "c"]
 class Interrupter:
     """Raises KeyboardInterrupt once, at the point with this number.
 
-    The points are those at which Python runs signal handlers: when a function begins, and when a C function returns.
+    The points are those at which Python runs signal handlers: when a function begins, when a C function returns, and at
+    a backward jump.
     """
 
     def __init__(self, point: int) -> None:
@@ -30,19 +33,29 @@ class Interrupter:
 
     def __call__(self, frame: FrameType, what: str, _: object) -> None:
         is_ours = any(one and one.f_code.co_filename.startswith(str(PACKAGE)) for one in (frame, frame.f_back))
-        if what in ("call", "c_return") and is_ours and frame.f_code.co_name != "__del__":
+        if what in ("call", "c_return", "jump") and is_ours and frame.f_code.co_name != "__del__":
             self.left -= 1
             if self.left == -1:
                 raise KeyboardInterrupt
 
+    def trace(self, frame: FrameType, what: str, _: object) -> Any:
+        frame.f_trace_opcodes = True
+        if what == "opcode":
+            name = dis.opname[frame.f_code.co_code[frame.f_lasti]]
+            if "JUMP_BACKWARD" in name and "NO_INTERRUPT" not in name:
+                self(frame, "jump", None)
+        return self.trace
+
     @contextlib.contextmanager
     def active(self) -> Iterator[None]:
         sys.setprofile(self)
+        sys.settrace(self.trace)
         try:
             yield
         except KeyboardInterrupt:
             pass
         finally:
+            sys.settrace(None)
             sys.setprofile(None)
 
 
@@ -52,23 +65,25 @@ def write_batch(client: Client, prefix: str) -> None:
     client.put(prefix + "end", "end")
 
 
-def read_async(watch: rallypoint.Watch) -> Event | None:
-    """Drives the coroutine of rallypoint.aio by hand, so that all points are in the package."""
+def finish(read: Awaitable[Any]) -> Event:
+    """Drives a coroutine of rallypoint.aio by hand, so that all points are in the package."""
     before, _waiting._mode.is_blocking = _waiting._mode.is_blocking, True
     try:
-        watch._aio.next(30).send(None)
+        read.__await__().send(None)
     except StopIteration as stop:
-        event: Event | None = stop.value
+        event: Event = stop.value
         return event
     finally:
         _waiting._mode.is_blocking = before
     raise AssertionError("the coroutine was suspended")
 
 
-READERS: dict[str, Callable[[rallypoint.Watch, Iterator[Event]], Event | None]] = {
-    "next": lambda watch, _: watch.next(30),
-    "iterator": lambda _, events: next(events),
-    "coroutine": lambda watch, _: read_async(watch),
+# Each makes a function that reads the next event.
+READERS: dict[str, Callable[[rallypoint.Watch], Callable[[], Event | None]]] = {
+    "next": lambda watch: watch.next,
+    "iterator": lambda watch: iter(watch).__next__,
+    "coroutine": lambda watch: lambda: finish(watch._aio.next()),
+    "async iterator": lambda watch: functools.partial(lambda events: finish(anext(events)), aiter(watch._aio)),
 }
 
 
@@ -76,12 +91,13 @@ READERS: dict[str, Callable[[rallypoint.Watch, Iterator[Event]], Event | None]] 
 def test_an_interrupted_read_loses_no_event(shared: Client, prefix: str, reader: str) -> None:
     with shared.watch(prefix, prefix=True) as watch:
         for point in itertools.count():
+            interrupter, read = Interrupter(point), READERS[reader](watch)
+            shared.put(prefix, "first")  # An iterator takes another path to its first event.
+            read()
             write_batch(shared, prefix)
-            interrupter, events, before = Interrupter(point), iter(watch), watch.revision
             seen: list[Any] = []
             with interrupter.active():
-                seen.append(READERS[reader](watch, events))
-            assert watch.revision == before, f"point {point}"
+                seen.append(read())
             while not seen or seen[-1].value != b"end":
                 seen.append(watch.next(30))
             assert [event.value.decode() for event in seen] == [*BATCH, "end"], f"point {point}"

@@ -100,7 +100,10 @@ class Watch:
         self._stream.close()
 
     async def __aiter__(self) -> AsyncGenerator[Event, None]:
-        while (event := await self.next()) is not None:
+        # Signal handlers run at calls and backward jumps, so neither may come between next() and the yield.
+        while True:
+            if (event := await self.next()) is None:
+                return
             yield event
 
     def __await__(self) -> Generator[Any, None, Self]:
