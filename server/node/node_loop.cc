@@ -341,7 +341,8 @@ void NodeLoop::handle(SnapshotPart& part) {
 }
 
 void NodeLoop::handle(SnapshotFailed& failure) {
-  // The damage may be in the dump alone. A member that has the only copy stops only if a check confirms it.
+  // A member with damaged data stops at once if another voter has a copy. The only voter first checks its
+  // state, because the damage may be in the dump alone.
   if (failure.status.code() == Code::kDataLoss && !replica_.has_single_voter())
     return replica_.callbacks.fatal(failure.status);
   if (failure.status.code() == Code::kDataLoss) maintenance_.request_state_check();

@@ -58,7 +58,8 @@ Status StateMachine::load(const raft::Membership& bootstrap) {
       return Status::failed_precondition("the state has format " + std::to_string(meta.version()) + "; this build knows 1 to " +
                                          std::to_string(static_cast<uint32_t>(settings_.newest)) + ": use the release that wrote it");
   }
-  if (!meta.has_keyspace()) RALLY_RETURN_IF_ERROR(engine_->verify_files([](uint64_t) { return true; }));
+  // Older data has no tally, and loading reads no filter block.
+  RALLY_RETURN_IF_ERROR(engine_->verify_files([](uint64_t) { return true; }));
   auto v3 = V3State::open(engine_, settings_.v3, version_);
   if (!v3.is_ok()) return v3.status();
   v3_ = std::move(*v3);

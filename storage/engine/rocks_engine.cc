@@ -134,6 +134,7 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   table.format_version = 5;
   // A hash index within each data block: a get finds its row without a binary search.
   table.data_block_index_type = rocksdb::BlockBasedTableOptions::kDataBlockBinaryAndHash;
+  rocks.allow_fallocate = false;  // It would reserve 70 MiB for each new table, and so fill a disk that has room for the data.
   rocks.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));
   return rocks;
 }

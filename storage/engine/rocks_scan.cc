@@ -2,6 +2,8 @@
 
 #include <memory>
 
+#include "raft/base/yield.h"
+
 namespace rallypoint::storage {
 namespace {
 
@@ -46,6 +48,7 @@ rocksdb::Status scan_rocks(rocksdb::DB& db, rocksdb::ReadOptions options, std::o
     const std::string_view key = row->key().ToStringView();
     if (!history_prefix || !key.starts_with(*history_prefix)) {
       rocksdb::Status status = deletions.look_up(key);
+      yield_point();  // The visitor does not see deleted rows, and there may be millions.
       if (status.IsNotFound()) continue;
       if (!status.ok()) return status;
     }

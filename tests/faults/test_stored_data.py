@@ -72,6 +72,11 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
     for number in range(10):
         client.put(f"key{number}", "x" * size)
     assert command(node, "defrag").returncode == 0  # This puts all rows into files.
+    wait_for(
+        "the check after it",
+        lambda: value(node, "rallypoint_state_checks_total") > 0,
+        60,
+    )
     if finder == "read":  # The values must not be in memory.
         node.terminate()
         node.start().wait_healthy()
