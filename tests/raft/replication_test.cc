@@ -257,5 +257,22 @@ TEST_F(ReadIndex, NewLeaderAnswersOnlyAfterItsFirstCommit) {
   EXPECT_TRUE(leader->reads[0].status.is_ok());
 }
 
+TEST(Progress, ALostProbeOfANewLeaderIsRepeatedAtTheEndOfTheLog) {
+  Progress follower({NodeId(2), DirectoryId(2)}, Index(5000));
+  follower.sent(Index(5000), 0);
+  follower.become_probe();
+  EXPECT_EQ(follower.next, Index(5000)) << "the start of a compacted log would need a snapshot";
+  EXPECT_FALSE(follower.probe_sent);
+}
+
+TEST(Progress, LostAppendsAreRepeatedFromTheMatch) {
+  Progress follower({NodeId(2), DirectoryId(2)}, Index(5000));
+  follower.acked(Index(4999));
+  follower.become_replicate();
+  follower.sent(Index(5010), 0);
+  follower.become_probe();
+  EXPECT_EQ(follower.next, Index(5000));
+}
+
 }  // namespace
 }  // namespace rallypoint::raft
