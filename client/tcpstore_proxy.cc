@@ -151,7 +151,7 @@ uint16_t TcpStoreProxy::port() const {
 void TcpStoreProxy::begin(uint64_t attempt) {
   if (parts_->store && parts_->store->attempt() == attempt) return;
   parts_->end();
-  parts_->store = std::make_shared<StoreCaller>(parts_->channel, parts_->settings.run, attempt, parts_->settings.keep);
+  parts_->store = std::make_shared<StoreCaller>(parts_->channel, parts_->settings.run, attempt, parts_->settings.keep && attempt == 0);
   parts_->accept(parts_->first);
   parts_->accept(parts_->second);
 }

@@ -83,6 +83,7 @@ void JobBook::changed(Jobs::iterator it) {
   Entry& entry = it->second;
   const std::string_view id = it->first;
   move_in(deadlines_, id, entry.deadline, entry.job->next_deadline());
+  if (entry.ended == 0 && entry.job->row().ended_us() != 0) just_ended_.emplace_back(id);
   move_in(ended_, id, entry.ended, entry.job->row().ended_us());
   move_in(queued_, id, entry.queued, entry.job->queue_deadline());
   const uint64_t bytes = entry.job->ended_bytes();
@@ -94,6 +95,11 @@ void JobBook::changed(Jobs::iterator it) {
 void JobBook::used(Jobs::iterator it, const Moment& moment) {
   it->second.job->extend_queue_time(moment);
   changed(it);
+}
+
+void JobBook::store_used(std::string_view job, const Moment& moment, Touched& touched) {
+  world_.touched = &touched;
+  if (const auto it = jobs_.find(job); it != jobs_.end() && it->second.queued != 0) used(it, moment);
 }
 
 void JobBook::forget(Jobs::iterator it) {
@@ -349,6 +355,7 @@ Status JobBook::load(const storage::EngineView& view) {
     it->second.job->drop_newer_fields();
     changed(it);
   }
+  just_ended_.clear();  // They had ended before.
   runs_without_job_.clear();
   if (version_ < ClusterVersion::k5 || world_.runs == nullptr) return Status::ok();
   for (const auto& [id, run] : world_.runs->runs())

@@ -62,6 +62,10 @@ class JobBook final : public Part {
   std::vector<Job::Hang> take_hangs() { return std::exchange(hangs_, {}); }
   /// Jobs that were forgotten since the last call: their runs go with them.
   std::vector<std::string> take_forgotten() { return std::exchange(forgotten_, {}); }
+  /// Jobs that ended since the last call. They may be forgotten already.
+  std::vector<std::string> take_ended() { return std::exchange(just_ended_, {}); }
+  /// A client has written to the worker store of the job, if there is such a job. See Job::extend_queue_time().
+  void store_used(std::string_view job, const Moment& moment, Touched& touched);
   /// See Job::excuse().
   void excuse(std::string_view job, int64_t until_us, Touched& touched);
   /// Answers a v1.ListJobsRequest with the jobs whose ids pass the filter.
@@ -114,6 +118,7 @@ class JobBook final : public Part {
   Jobs jobs_;
   std::vector<Job::Hang> hangs_;
   std::vector<std::string> forgotten_;
+  std::vector<std::string> just_ended_;
   ByTime deadlines_;
   ByTime ended_;
   ByTime queued_;                        ///< by Job::queue_deadline()

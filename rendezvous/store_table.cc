@@ -149,6 +149,7 @@ std::string StoreTable::pop(std::string_view name, storage::WriteBatch& rows) {
 
 void StoreTable::set_kept(bool& flag, bool is_kept, char kind, std::string_view name, storage::WriteBatch& rows) {
   if (std::exchange(flag, is_kept) == is_kept) return;
+  yield_point();
   std::string row = prefix_ + 'x' + kind + std::string(name);
   if (is_kept) {
     ++kept_;

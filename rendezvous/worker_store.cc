@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "raft/base/yield.h"
 #include "rendezvous/row_hash.h"
 #include "rendezvous/store_caching.h"
 #include "rendezvous/store_ports.h"
@@ -31,12 +32,12 @@ bool honours_keep(const v1::StoreRequest& request, ClusterVersion version) {
   return request.keep() && request.attempt() == 0 && version >= ClusterVersion::k5;
 }
 
+/// A STORE_COMPARE_SET may write nothing, so compare_set() keeps its key itself.
 void keep_written(StoreTable& table, const v1::StoreRequest& request, storage::WriteBatch& rows) {
   switch (request.operation()) {
     case v1::STORE_SET:
     case v1::STORE_ADD:
     case v1::STORE_BARRIER:
-    case v1::STORE_COMPARE_SET:
     case v1::STORE_APPEND:
       for (const std::string& key : request.keys()) table.keep_key(key, rows);
       return;
@@ -196,6 +197,7 @@ Answer WorkerStore::apply(Kind kind, std::string_view bytes, const Moment& momen
   }
   bytes_ += (*table)->bytes() - bytes_before;
   tables_digest_ += (*table)->digest() - digest_before;
+  if (request.attempt() == 0 && answer.status.is_ok()) used_run_ = request.run();
   if (request.attempt() == 0) settle_loose(runs_.find(request.run()));
   return answer;
 }
@@ -301,6 +303,7 @@ Answer WorkerStore::compare_set(StoreTable& table, const v1::StoreRequest& reque
   }
   if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
   set_and_wake(table, request.keys(0), request.values(1), touched);
+  if (honours_keep(request, version_)) table.keep_key(request.keys(0), rows_);
   response.add_values(request.values(1));
   response.set_found(true);
   return answer_of(response);
@@ -488,6 +491,7 @@ Status WorkerStore::load(const storage::EngineView& view) {
       }));
   RALLY_RETURN_IF_ERROR(damage);
   for (auto it = runs_.begin(); it != runs_.end();) {
+    yield_point();
     const auto run = it++;
     for (StoreTable* table : {run->second.table.get(), run->second.loose.get()}) {
       if (table == nullptr) continue;

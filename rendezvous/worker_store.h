@@ -18,6 +18,7 @@
 #include <map>
 #include <memory>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "rendezvous/part.h"
@@ -46,9 +47,11 @@ class WorkerStore final : public Part {
   void end_attempt(const std::string& run, uint64_t attempt, Touched& touched);
   /// 0 = none.
   [[nodiscard]] uint64_t attempt_of(std::string_view run) const;
-  /// The job of the run has ended or is forgotten. Removes what is not kept from the table of attempt 0.
+  /// The job of the run has ended. Removes what is not kept from the table of attempt 0.
   /// Does nothing before cluster version 5.
   void end_job(std::string_view run, Instant now);
+  /// The run whose table of attempt 0 has accepted a request from the log since the last call; empty = none.
+  std::string take_used_run() { return std::exchange(used_run_, {}); }
 
   /// Lists the tables of the runs whose names pass the filter. The state of their jobs is left empty.
   [[nodiscard]] v1::ListStoresResponse list(const v1::ListStoresRequest& request,
@@ -111,6 +114,7 @@ class WorkerStore final : public Part {
   /// The runs with is_inherited. They do not count for runs_max, because earlier versions have left tables
   /// behind until they reached it.
   size_t inherited_ = 0;
+  std::string used_run_;
   uint64_t bytes_ = 0;
   uint64_t revocations_ = 0;
   uint64_t attempts_digest_ = 0;

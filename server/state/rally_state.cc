@@ -34,6 +34,7 @@ Answer RallyState::apply(const pb::RallyWrite& write, const rendezvous::Moment& 
   const size_t first = touched.size();
   Answer answer = part->apply(kind, write.request(), moment, touched);
   if (kind == Kind::kMoveJob && answer.status.is_ok()) close_cancelled(write, moment, touched);
+  if (const std::string run = store_.take_used_run(); !run.empty()) jobs_.store_used(run, moment, touched);
   follow_runs(moment, touched, first);
   RALLY_CHECK(answer.what != Answer::What::kLog, "in the log already, kind", write.kind());
   return answer;
@@ -101,21 +102,9 @@ void RallyState::follow_runs(const rendezvous::Moment& moment, rendezvous::Touch
     const auto seats = run->round() != nullptr ? static_cast<uint32_t>(run->round()->seats_size()) : 0;
     jobs_.follow(run->row(), seats, moment, touched);
   }
-  follow_jobs(moment, touched, first);
-  for (const std::string& job : jobs_.take_forgotten()) {
-    runs_.forget(job, touched);
-    store_.end_job(job, moment.now);  // for what was written after the end
-  }
-}
-
-void RallyState::follow_jobs(const rendezvous::Moment& moment, const rendezvous::Touched& touched, size_t first) {
-  const std::string prefix = rendezvous::Job::row_key("");
-  for (size_t i = first; i < touched.size(); ++i) {
-    if (!touched[i].starts_with(prefix)) continue;
-    const rendezvous::Job* job = jobs_.find(std::string_view(touched[i]).substr(prefix.size()));
-    if (job != nullptr && rendezvous::is_final(job->row().state()) && job->row().ended_us() == moment.now.us)
-      store_.end_job(job->row().id(), moment.now);
-  }
+  // Forgetting a job does not end its store: what was written since its end belongs to another program.
+  for (const std::string& job : jobs_.take_ended()) store_.end_job(job, moment.now);
+  for (const std::string& job : jobs_.take_forgotten()) runs_.forget(job, touched);
 }
 
 void RallyState::fail_hanging(const rendezvous::Moment& moment, rendezvous::Touched& touched) {

@@ -59,8 +59,6 @@ class RallyState {
   /// The worker store's tables come and go with the runs' attempts; jobs are what their runs have become. Runs that changed
   /// are those whose keys were touched, from the `first` on.
   void follow_runs(const rendezvous::Moment& moment, rendezvous::Touched& touched, size_t first);
-  /// Ends the worker stores of the jobs that have just ended. Their keys were touched, from the `first` on.
-  void follow_jobs(const rendezvous::Moment& moment, const rendezvous::Touched& touched, size_t first);
   /// A worker that hangs is a failure of its node, unless a node of the run has promised to be silent.
   void fail_hanging(const rendezvous::Moment& moment, rendezvous::Touched& touched);
   /// A job that was cancelled takes its run with it.

@@ -122,15 +122,38 @@ TEST_F(StoreLifetime, BeforeVersion5AStoreOutlivesItsJobAndKeepIsIgnored) {
   EXPECT_EQ(rows.size(), 1U);
 }
 
-TEST_F(StoreLifetime, WhatIsWrittenAfterTheEndGoesWhenTheJobIsForgotten) {
+TEST_F(StoreLifetime, WhatIsWrittenAfterTheEndOutlivesTheJob) {
   submit();
   cancel();
   advance(Duration::seconds(1));
   write("late");
   cancel();
-  EXPECT_EQ(keys(), "late");
+  restart();
   advance(kMoreThanAWeek);
+  EXPECT_EQ(state->jobs().find("job"), nullptr);
+  EXPECT_EQ(keys(), "late");
+}
+
+TEST_F(StoreLifetime, AQueuedJobExpiresWithItsStoreOnlyWhenNobodyWritesToIt) {
+  submit();
+  for (int i = 0; i < 10; ++i) {
+    write("k");
+    advance(kMoreThanAWeek);
+    restart();
+    EXPECT_EQ(state->jobs().find("job")->row().state(), v1::JOB_QUEUED);
+  }
+  for (int i = 0; i < 3; ++i) advance(kMoreThanAWeek);
+  EXPECT_EQ(state->jobs().find("job")->row().state(), v1::JOB_FAILED);
   EXPECT_TRUE(store_rows().empty());
+}
+
+TEST_F(StoreLifetime, ACompareSetKeepsOnlyWhatItWrites) {
+  submit();
+  for (const char* key : {"lost", "won"}) write(key);
+  send(store_request(v1::STORE_COMPARE_SET, {"lost"}, {"other", "v"}), "job", true);
+  send(store_request(v1::STORE_COMPARE_SET, {"won"}, {"v", "w"}), "job", true);
+  cancel();
+  EXPECT_EQ(keys(), "won");
 }
 
 TEST_F(StoreLifetime, ADeadPortDoesNotKeepTheStoreOfAnEndedJob) {
@@ -206,7 +229,7 @@ TEST_F(StoreLifetime, KeysOfAPortThatIsInUseDuringTheUpgradeEndWithItsLastClient
   EXPECT_TRUE(store_rows().empty());
 }
 
-TEST_F(StoreLifetime, ADowngradeLeavesTheRowsOfVersion4AndLosesNoKeptKey) {
+TEST_F(StoreLifetime, ADowngradeLeavesTheRowsOfVersion4AndKeptKeysUntilAPortWrites) {
   change_version(k4);
   join("job");
   write("k");
@@ -221,6 +244,9 @@ TEST_F(StoreLifetime, ADowngradeLeavesTheRowsOfVersion4AndLosesNoKeptKey) {
   restart();
   detach();
   EXPECT_EQ(keys(), "k,new");
+  attach_and_write("newer");
+  detach();
+  EXPECT_EQ(keys(), "-") << "members of the older release apply this rule";
 }
 
 TEST_F(StoreLifetime, StoresThatVersion4HasLeftBehindDoNotCountForTheLimit) {

@@ -80,7 +80,10 @@ def lib() -> ctypes.CDLL:
     """Loading twice is harmless, so there is no lock that a forked child could inherit."""
     loaded = _load()
     for name, (result, *arguments) in _SIGNATURES.items():
-        function = getattr(loaded, name)
+        if (function := getattr(loaded, name, None)) is None:
+            raise OSError(
+                f"{loaded._name} is older than this package: it lacks {name}; use the library of the same release"
+            )
         function.restype, function.argtypes = result, arguments
     return loaded
 

@@ -4,9 +4,10 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from ctypes import c_double, c_uint64, c_void_p
 
+import pytest
 from cluster import wait_for
 from rallypoint import Cancelled, Client
-from rallypoint._library import END, checked, invoke, lib
+from rallypoint._library import _SIGNATURES, END, checked, invoke, lib
 from rallypoint._waiting import run
 
 
@@ -34,3 +35,9 @@ def test_a_stream_sends_and_is_given_up(shared: Client) -> None:
         assert run(stream.receive(10))["TTL"] == "60"
         lib().rp_stream_give_up(c_void_p(pointer))
         assert invoke(lib().rp_stream_next, pointer, -1)[0] == END
+
+
+def test_an_older_library_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(_SIGNATURES, "rp_later", (None,))
+    with pytest.raises(OSError, match=r"librallypoint_c\.so is older than this package: it lacks rp_later"):
+        lib.__wrapped__()

@@ -135,7 +135,10 @@ def test_a_task_gets_its_event_if_the_loop_is_interrupted_while_it_wakes_the_tas
         raise KeyboardInterrupt
 
     async def start() -> "asyncio.Task[Event | None]":
-        read = asyncio.ensure_future((await aio.Watch(shared, prefix)).next())
+        watch = await aio.Watch(shared, prefix)
+        with pytest.raises(rallypoint.DeadlineExceeded):  # After this, only an event wakes the reader.
+            await watch.next(0)
+        read = asyncio.ensure_future(watch.next())
         await asyncio.sleep(0)
         return read
 

@@ -67,3 +67,17 @@ def test_a_callback_may_fail_and_may_use_the_client(shared: Client, prefix: str)
     shared.compact(shared.revision())
     shared.watch(prefix, start_revision=1).subscribe(callback, seen.put)
     assert isinstance(seen.get(timeout=10), rallypoint.OutOfRange)
+
+
+def test_a_reader_with_a_backlog_lets_other_tasks_run(shared: Client, prefix: str) -> None:
+    async def main() -> None:
+        async with aio.Watch(shared, prefix) as watch:
+            for number in range(5):
+                shared.put(prefix, number)
+            turns: list[int] = []
+            for number in range(5):
+                asyncio.get_running_loop().call_soon(turns.append, number)
+                await watch.next(30)
+            assert turns
+
+    asyncio.run(main())

@@ -122,11 +122,11 @@ class Watch:
             if not self._has_started and deadline.left > self._native.timeout:
                 await self._started()
             while not self._pop(taken):
-                if self._receive():
-                    continue
-                if not deadline.left:
+                await readable(self._stream.handle, deadline.left)  # This also lets other tasks run.
+                while self._receive():
+                    pass
+                if not self._events and not deadline.left:
                     raise DeadlineExceeded("no event in time")
-                await readable(self._stream.handle, deadline.left)
             return taken[0]
         except Cancelled:
             if self._is_closed:
@@ -146,11 +146,10 @@ class Watch:
             self._events.extendleft(taken)
 
     def _receive(self) -> bool:
-        """Takes one message unless events are waiting. Returns False if the caller must wait for one."""
+        """Takes one message unless events are waiting. Returns whether it took one."""
         with self._lock:
-            if self._events:
-                return True
-            if (response := self._stream.read(self._messages)) is None:
+            response = None if self._events else self._stream.read(self._messages)
+            if response is None:
                 return False
             events = collections.deque(map(Event._of, response["events"]))
             received = int(response["header"]["revision"])
