@@ -43,6 +43,7 @@ class JobInfo(dict[str, Any]):
     checkpoint_until_us: int
     succeeded_round: int
     no_agents: bool
+    queued_until_us: int
 
     if not TYPE_CHECKING:  # Type checkers should find misspelled names.
 
