@@ -177,8 +177,11 @@ void Job::follow(const v1::Run& run, uint32_t seats, const Moment& moment) {
 }
 
 Status Job::submit(const v1::SubmitRequest& request, const Moment& moment) {
-  if (is_final(row_.state()))
-    return Status::already_exists("job '" + row_.id() + "' has ended (" + name_of(row_.state()) + "); reopen its run, or choose another id");
+  if (is_final(row_.state())) {
+    const bool has_no_run = world_.version >= ClusterVersion::k5 && world_.runs != nullptr && world_.runs->find(row_.id()) == nullptr;
+    return Status::already_exists("job '" + row_.id() + "' has ended (" + name_of(row_.state()) + "); " +
+                                  (has_no_run ? "start its agents" : "reopen its run") + ", or choose another id");
+  }
   if (!row_.data().empty() && row_.data() != request.data())
     return Status::already_exists("job '" + row_.id() + "' exists with other data; choose another id");
   row_.set_data(request.data());

@@ -248,6 +248,10 @@ TEST(KeptJobs, AQueuedJobFailsThirtyDaysAfterItsLastUse) {
   EXPECT_EQ(replica.catch_up(), 1) << "a deadline makes the leader write an entry";
   EXPECT_EQ(replica.job("unused").state(), v1::JOB_FAILED);
   EXPECT_THAT(replica.job("unused").cause(), testing::HasSubstr("no agent joined it"));
+  v1::SubmitRequest again;
+  again.set_job("unused");
+  EXPECT_THAT(replica.apply_bytes(rendezvous::Kind::kSubmit, again.SerializeAsString()).status.message(),
+              testing::HasSubstr("start its agents, or choose another id"));
   replica.pass(kept_days(29));
   EXPECT_FALSE(replica.knows("unused"));
   EXPECT_EQ(replica.job("written").state(), v1::JOB_QUEUED);
