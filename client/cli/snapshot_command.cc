@@ -101,11 +101,12 @@ struct Download {
 };
 
 Outcome file_failed(const Status& status) {
-  return {kExitIo, status.message(), "Choose a regular file or a new name, in a writable directory with enough free space."};
+  return {kExitIo, status.message(),
+          "Choose a regular file or a new name, in a writable directory with enough free space."};
 }
 
-/// Each cluster has applied at least the entry of its first leader, even if it has no keys. Members of cluster
-/// versions up to 4 also send a snapshot before they have joined or caught up with anything.
+/// Each cluster has applied at least the entry of its first leader, even if it has no keys. Members of
+/// earlier releases also send a snapshot before they have applied anything.
 bool is_of_member_without_data(const storage::SnapshotPoint& point) {
   return point.index.value() == 0;
 }

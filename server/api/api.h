@@ -247,6 +247,11 @@ class Backend {
   virtual ~Backend() = default;
   /// Takes the requests over, in order per caller. Never blocks.
   virtual void submit(std::vector<Request>&& requests) = 0;
+  /// How many calls of submit() there were, and how many of them no longer wait. It takes no lock.
+  struct Batches {
+    uint64_t submitted = 0, taken = 0;
+  };
+  [[nodiscard]] virtual Batches batches() const { return {}; }
   /// Cheap enough for one call per status request, not per key request.
   [[nodiscard]] virtual ClusterView cluster_view() const = 0;
   /// Constant from the moment the server listens: it is in every answer of the keys API.

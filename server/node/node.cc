@@ -189,7 +189,10 @@ void Node::stop() {
   snapshotter_->stop();
 }
 
-void Node::submit(std::vector<Request>&& requests) { loop_->mailbox().post(std::move(requests)); }
+void Node::submit(std::vector<Request>&& requests) {
+  ++batches_submitted_;
+  loop_->mailbox().post(std::move(requests));
+}
 ClusterView Node::cluster_view() const { return loop_->view(); }
 
 void Node::on_messages(std::vector<raft::Message>&& messages) { loop_->mailbox().post(std::move(messages)); }

@@ -4,6 +4,7 @@
 // or, on few cores, node, peer and net loop together 1 (SharedLoop) · log loop 1 · snapshotter 1 · engine worker 1
 #pragma once
 
+#include <atomic>
 #include <memory>
 #include <thread>
 
@@ -33,6 +34,7 @@ class Node final : public Backend, public TransportHandler {
   void stop();
 
   void submit(std::vector<Request>&& requests) override;
+  [[nodiscard]] Batches batches() const override { return {batches_submitted_, loop_->batches_taken()}; }
   [[nodiscard]] ClusterView cluster_view() const override;
   [[nodiscard]] uint64_t cluster_id() const override { return cluster_id_; }
   [[nodiscard]] std::shared_ptr<const auth::Policy> auth_policy() const override { return loop_->published_policy().get(); }
@@ -61,6 +63,7 @@ class Node final : public Backend, public TransportHandler {
   std::unique_ptr<Transport> transport_;
   std::unique_ptr<NodeLoop> loop_;
   std::unique_ptr<EngineWorker> engine_worker_;  ///< from start() to stop()
+  std::atomic<uint64_t> batches_submitted_ = 0;
   SharedLoop* const shared_;
   std::thread thread_;
   ClusterFacts first_facts_;

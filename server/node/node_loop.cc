@@ -285,6 +285,7 @@ void NodeLoop::extend_deadlines(Duration blocked) {
 void NodeLoop::handle(std::vector<Request>& batch) {
   for (const Request& request : batch) load_.count(request, replica_.now);
   requests_.take(std::move(batch), *replica_.machine, replica_.now, ttl_clock(), replica_.position());
+  ++batches_taken_;
 }
 
 bool NodeLoop::try_handle(const Request& request) {

@@ -13,6 +13,7 @@
 // state_settings().
 #pragma once
 
+#include <atomic>
 #include <deque>
 #include <functional>
 #include <memory>
@@ -63,6 +64,8 @@ class NodeLoop {
   [[nodiscard]] Duration idle_time_left(Duration quiet) const;
 
   [[nodiscard]] Mailbox<NodeEvent>& mailbox() { return mailbox_; }
+  /// How many batches of requests it has handled. Any thread may ask.
+  [[nodiscard]] uint64_t batches_taken() const { return batches_taken_; }
   /// The state of this member at the end of a recent turn.
   [[nodiscard]] ClusterView view() const { return view_.view(); }
   [[nodiscard]] bool is_catching_up() const { return view_.is_catching_up(); }
@@ -139,6 +142,7 @@ class NodeLoop {
   SnapshotRetry snapshot_retry_;
 
   Mailbox<NodeEvent> mailbox_;
+  std::atomic<uint64_t> batches_taken_ = 0;
   std::deque<NodeEvent> events_;  ///< taken from the mailbox, not yet handled
   /// Events that arrive in a yield wait for the next turn, so that no TTL starts before its request.
   std::deque<NodeEvent> next_events_;

@@ -136,9 +136,14 @@ std::string_view Http2Session::parse(std::string_view bytes) {
   const bool shares_turn = received > InputPacer::kSharedTurnBytes && loop_.limits().clock_ticks &&
                            pacer_.are_others_active(loop_.submitted() - submitted_, now());
   const auto has_copied_enough = [&] { return shares_turn && InputPacer::is_enough(received - bytes.size(), parsed()); };
-  while (!bytes.empty() && parsed() < turn.frames && !has_copied_enough() && !core_.pause_if_too_fast()) {
+  const auto must_pause = [&] {
+    if (loop_.limits().clock_ticks && window_.is_full(loop_)) core_.pause_input(SubmitWindow::kPause);
+    return core_.pause_if_too_fast();
+  };
+  while (!bytes.empty() && parsed() < turn.frames && !has_copied_enough() && !must_pause()) {
     const std::string_view step = bytes.substr(0, turn.step_bytes);
     bytes.remove_prefix(step.size());
+    window_.count_input(step.size());
     if (core_.receive(step)) continue;
     loop_.counters().bad_requests.fetch_add(1, std::memory_order_relaxed);
     bytes = {};
@@ -316,6 +321,7 @@ uint64_t Http2Session::make_token() { return loop_.make_token(*this); }
 void Http2Session::submit(Request&& request) {
   if (auto* gone = std::get_if<CancelCall>(&request)) gone->given_up = gives_up_;
   ++submitted_;
+  window_.count_request();
   loop_.submit(std::move(request));
 }
 

@@ -14,6 +14,7 @@
 #include "server/rpc/input_pacer.h"
 #include "server/rpc/limits.h"
 #include "server/rpc/partial_requests.h"
+#include "server/rpc/submit_window.h"
 
 namespace rallypoint::server {
 
@@ -85,6 +86,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   uint64_t submitted_ = 0;  ///< its part of NetLoop::submitted()
   Instant write_resumes_at_;  ///< the end of the newest pause of write_later()
   InputPacer pacer_;
+  SubmitWindow window_;
   PartialRequests partial_;
   UnsentBytes unsent_;
   StallDetector stall_;

@@ -66,6 +66,8 @@ class NetLoop final : public ReplySink {
   [[nodiscard]] const RpcTable& rpcs() const { return rpcs_; }
   Backend& backend() { return backend_; }
   void submit(Request&& request);
+  /// Gives the backend the submitted requests now instead of at the end of the round.
+  void flush_requests();
   /// How often submit() was called.
   [[nodiscard]] uint64_t submitted() const { return submitted_; }
   /// Like post(), for the next read of a large request. Only a few of these run in one turn, however many connections send one.
@@ -98,7 +100,6 @@ class NetLoop final : public ReplySink {
   static constexpr uint64_t kSlotMask = (1u << kSlotBits) - 1;
 
   void drain();
-  void flush_requests();
   void arm_tick();
   void watch_node();
   void update_date();

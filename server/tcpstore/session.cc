@@ -36,7 +36,7 @@ Instant now() {
 }  // namespace
 
 TcpStoreSession::TcpStoreSession(NetLoop& loop, net::Stream&& stream, std::shared_ptr<tcpstore::Port> port)
-    : Connection(loop), stream_(std::move(stream)), port_(std::move(port)), decoder_(port_->dialect, port_->limits), undecided_(loop.context()) {}
+    : Connection(loop), stream_(std::move(stream)), port_(std::move(port)), decoder_(port_->dialect, port_->limits), timer_(loop.context()) {}
 
 void TcpStoreSession::start() {
   if (!admit()) return;
@@ -77,7 +77,7 @@ void TcpStoreSession::audit(const auth::Policy& policy, Code result) const {
 
 void TcpStoreSession::read() {
   if (reading_ || input_ended_) return;
-  if (!lingering_ && (ending_ || (busy() && decoder_.buffered() >= kAheadBytesMax) || output_.size() - written_ >= kAheadBytesMax)) return;
+  if (!lingering_ && (ending_ || ((busy() || paused_) && decoder_.buffered() >= kAheadBytesMax) || output_.size() - written_ >= kAheadBytesMax)) return;
   reading_ = true;
   // Ready first, and then read into the loop's own buffer: ten thousand silent connections hold none.
   stream_.async_wait_readable(while_open([this](error_code error) {
@@ -101,6 +101,7 @@ void TcpStoreSession::on_read(error_code error, size_t bytes) {
     lingered_bytes_ += bytes;
     return lingered_bytes_ > loop_.limits().linger_bytes_max ? close() : read();
   }
+  window_.count_input(bytes);
   decoder_.put(std::string_view(loop_.read_buffer().data(), bytes));
   resume();
 }
@@ -112,7 +113,7 @@ void TcpStoreSession::resume() {
 }
 
 void TcpStoreSession::serve() {
-  while (!busy() && !ending_ && !is_closed() && has_room()) {
+  while (!busy() && !ending_ && !is_closed() && has_room() && !pause_for_node()) {
     Message message;
     switch (decoder_.next(message)) {
       case Decoder::Got::kMessage:
@@ -129,8 +130,8 @@ void TcpStoreSession::serve() {
           break;
         }
         undecided_waiting_ = true;
-        undecided_.expires_after(kUndecided);
-        undecided_.async_wait(while_open([this](error_code stopped) {
+        timer_.expires_after(kUndecided);
+        timer_.async_wait(while_open([this](error_code stopped) {
           if (stopped || !undecided_waiting_) return;
           decoder_.settle();
           resume();
@@ -144,9 +145,22 @@ void TcpStoreSession::serve() {
   }
 }
 
+bool TcpStoreSession::pause_for_node() {
+  // A wait that the next message has ended stays in the node's queue of reads until its turn, so their rate is limited too.
+  paused_ = loop_.limits().clock_ticks && (std::exchange(ended_wait_, false) || window_.is_full(loop_));
+  if (!paused_) return false;
+  undecided_waiting_ = false;
+  timer_.expires_after(std::chrono::microseconds(SubmitWindow::kPause.us));
+  timer_.async_wait(while_open([this](error_code stopped) {
+    if (!stopped) resume();
+  }));
+  return true;
+}
+
 void TcpStoreSession::take(Message&& message) {
   loop_.counters().requests.fetch_add(1, std::memory_order_relaxed);
   if (!admit()) return;
+  ended_wait_ = waiting_;
   cancel_call();  // only a wait can be under way
   if (!attempt_known_) renew_port();
   op_ = message.op;
@@ -319,7 +333,7 @@ void TcpStoreSession::linger() {
 void TcpStoreSession::on_close() {
   cancel_call();
   if (period_ != 0 && port_->clients.remove()) report_port(v1::STORE_DETACH);
-  undecided_.cancel();
+  timer_.cancel();
   stream_.close();
 }
 

@@ -19,6 +19,7 @@
 #include "rendezvous/store.pb.h"
 #include "rendezvous/tcpstore_translate.h"
 #include "server/rpc/connection.h"
+#include "server/rpc/submit_window.h"
 #include "server/tcpstore/port.h"
 
 namespace rallypoint::server {
@@ -43,6 +44,8 @@ class TcpStoreSession final : public Connection {
   void on_read(boost::system::error_code error, size_t bytes);
   /// Serves what has been received, up to something that must be waited for.
   void serve();
+  /// Returns true, and resumes later, if requests come faster than the node may get them.
+  bool pause_for_node();
   void take(tcpstore::Message&& message);
   /// Gives the node `request_`; before the first one it is asked for the attempt.
   void call();
@@ -66,7 +69,8 @@ class TcpStoreSession final : public Connection {
   net::Stream stream_;
   const std::shared_ptr<tcpstore::Port> port_;
   tcpstore::Decoder decoder_;
-  boost::asio::steady_timer undecided_;  ///< for the one message whose end only silence tells
+  boost::asio::steady_timer timer_;  ///< for the one message whose end only silence tells, and for pause_for_node()
+  SubmitWindow window_;
 
   auth::Caller caller_ = auth::Caller::kAnonymous;
   std::optional<uint64_t> admitted_serial_;  ///< of the policy that admitted it last
@@ -88,6 +92,8 @@ class TcpStoreSession final : public Connection {
   uint64_t linger_tick_ = 0;
   size_t lingered_bytes_ = 0;
   bool undecided_waiting_ = false;
+  bool ended_wait_ = false;          ///< the last message has ended a wait
+  bool paused_ = false;              ///< by pause_for_node()
   bool reading_ = false;
   bool write_waiting_ = false;
   bool input_ended_ = false;

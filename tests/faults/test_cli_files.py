@@ -170,12 +170,16 @@ def test_save_asks_the_next_member_if_one_has_no_data(cli: Cli, tmp_path: Path) 
 
 def test_status_refuses_the_file_of_a_member_without_data(binary: str, tmp_path: Path) -> None:
     (tmp_path / "backup").write_bytes(saved(dump_without_data()))
-    done = subprocess.run([binary, "snapshot", "status", tmp_path / "backup"], capture_output=True, text=True)
+    done = subprocess.run(
+        [binary, "snapshot", "status", tmp_path / "backup"], check=False, capture_output=True, text=True
+    )
     assert done.returncode == 1 and "had no data" in done.stderr, done
 
 
 def certs(binary: str, folder: Path, *arguments: str) -> "subprocess.CompletedProcess[str]":
-    return subprocess.run([binary, "certs", *arguments, "--dir", folder], capture_output=True, text=True, timeout=60)
+    return subprocess.run(
+        [binary, "certs", *arguments, "--dir", folder], check=False, capture_output=True, text=True, timeout=60
+    )
 
 
 @pytest.mark.parametrize(

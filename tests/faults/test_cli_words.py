@@ -35,7 +35,9 @@ class Member:
     def txn(self, program: str, text: bytes) -> Result:
         """Returns the output, or None after a failure, and all keys. They are deleted."""
         command = [program, "txn", f"--endpoints={self.url}", "--command-timeout=60s"]
-        done = subprocess.run(command, input=text, capture_output=True, env={"ETCDCTL_API": "3"}, timeout=90)
+        done = subprocess.run(
+            command, input=text, check=False, capture_output=True, env={"ETCDCTL_API": "3"}, timeout=90
+        )
         self.errors = done.stderr
         everything = {"key": encode("\0"), "range_end": encode("\0"), "prev_kv": True}
         pairs = self.api.post("/kv/deleterange", everything).get("prev_kvs", [])

@@ -7,7 +7,7 @@ import re
 import socket
 import struct
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Any
 
 import frames
@@ -15,7 +15,7 @@ import pytest
 import tcpstore
 from cluster import Cluster, free_ports, slowness, wait_for
 from frames import END_HEADERS, END_STREAM, grpc_headers, grpc_message, http2_frame, peer_frame
-from grpc_client import field
+from grpc_client import GrpcConnection, field
 from own_agents import OwnAgent, in_one_round
 from v3 import V3
 
@@ -203,6 +203,22 @@ def test_calls_of_a_client_that_reads_nothing_are_not_kept(member: Any) -> None:
                 pass
 
 
+def test_messages_of_streams_do_not_pile_up(make_cluster: Any) -> None:
+    """A net loop on its own thread parses them faster than the node handles them."""
+    node = make_cluster(1, "--threads=8").nodes[0]
+    messages = grpc_message(field(3, b"")) * 2000  # requests for the progress of a watch
+    before = resident_bytes(node.process.pid)
+    with closing(GrpcConnection(node.client_port, timeout=120)) as client:
+        watch = client.start(WATCH, field(3, b""), end=False)
+        for _ in range(120):
+            while client.http2.local_flow_control_window(watch.stream) < len(messages):
+                client.pump()
+            client.http2.send_data(watch.stream, messages)
+            client.flush()
+        client.unary(RANGE, field(1, "k"))
+    assert slowness() > 1 or resident_bytes(node.process.pid) - before < 24 * MIB
+
+
 # ---- TLS ----
 
 
@@ -238,7 +254,6 @@ STORE = {
 STORE_MESSAGES = {
     "sets": bytes([tcpstore.SET]) + tcpstore.text("k") + tcpstore.text("v"),
     "gets": bytes([tcpstore.GET]) + tcpstore.text("large"),
-    "waits": bytes([tcpstore.WAIT]) + tcpstore.keys(["n" * 4000]),
 }
 
 
@@ -272,6 +287,17 @@ def test_endless_store_messages_are_not_kept(store: tuple[int, int], name: str) 
         client.set("large", bytes(100_000))
         assert client.check("large")
         check_bounded(store[0], client.socket, repeated(b"", STORE_MESSAGES[name]))
+
+
+def test_waits_that_replace_each_other_do_not_pile_up(store: tuple[int, int]) -> None:
+    """No wait is answered, so no answer holds the next one back."""
+    wait = bytes([tcpstore.WAIT]) + tcpstore.keys(["never"])
+    with connect(store[1]) as connection:
+        connection.sendall(tcpstore.VALIDATE + bytes([tcpstore.NUM_KEYS]))
+        connection.recv(8, socket.MSG_WAITALL)
+        connection.sendall(wait * 100 + bytes([tcpstore.CANCEL_WAIT]))
+        assert connection.recv(1) == b"\1"
+        check_bounded(store[0], connection, repeated(b"", wait), 6 * MIB)
 
 
 # ---- the peer port ----
