@@ -132,8 +132,9 @@ void AgingWorkload::join(uint32_t nodes) {
     join.mutable_node()->set_incarnation(1);
     join.mutable_node()->set_local_world_size(8);
     join.mutable_config()->set_min_nodes(nodes);
-    // Agents must survive the jump of the clock. They are lost soon after their calls break.
-    join.mutable_config()->set_heartbeat_ms(int64_t{24} * 3600 * 1000);
+    // Agents must survive the jump of the clock. Each new leader starts this time again, so it must be
+    // shorter than the time between leader changes.
+    join.mutable_config()->set_heartbeat_ms(3 * cluster_.tick.us / 1000);
     write(Kind::kJoin, join);
   }
 }
