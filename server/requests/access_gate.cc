@@ -39,6 +39,14 @@ bool is_answered_from_own_state(const Request& request) {
          std::holds_alternative<V3Snapshot>(request);
 }
 
+/// A watch may start before a new cluster has its first leader. It misses nothing, because no event exists
+/// yet. A member that knows that it joins a running cluster has no voters in its first membership.
+bool is_watch_before_founding(const Request& request, const StateMachine& machine) {
+  const raft::SnapshotMeta& applied = machine.applied();
+  return applied.index.is_zero() && !applied.membership.voters.empty() &&
+         (std::holds_alternative<V2Watch>(request) || std::holds_alternative<V3WatchMessage>(request));
+}
+
 template <class AnyRequest>
 size_t estimated_bytes(const AnyRequest& request) {
   size_t bytes = 1024;  // the queue entries and small fields
@@ -78,7 +86,8 @@ bool AccessGate::admit(Request& request, const RequestContext& context) {
 
 bool AccessGate::must_wait(const Request& request, const StateMachine& machine) {
   if (is_checked_at_read_index(request)) return false;
-  if (std::holds_alternative<ChangeMember>(request) || waits_for_readiness(request)) return true;
+  if (std::holds_alternative<ChangeMember>(request)) return true;
+  if (waits_for_readiness(request) && !is_watch_before_founding(request, machine)) return true;
   if (lacks_cluster_version(request, machine) || is_needless_run_token(request, machine)) return true;
   // Clients match the responses of a watch stream to its requests by their order.
   const auto* message = std::get_if<V3WatchMessage>(&request);

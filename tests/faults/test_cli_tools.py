@@ -241,7 +241,7 @@ def test_the_tab_key_completes(binary: str, tmp_path: Path, shell: str, setup: s
         terminal.type(f"cd; {setup}; rallypoint ready\n")
         terminal.expect(r"ran\(ready\)")
         for line in (
-            "lea[se ]ti[metolive ]1 --keys",
+            "leas[e ]ti[metolive ]1 --keys",
             "--endpoints=a:1 -w js[on ]get k --count[-only]",
             "get k --sort-by=MO[DIFY]",
             "role gr[ant-permission ]r w[rite]",

@@ -83,7 +83,8 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
     node.process.may_end = True
     (path,) = data_files(node, suffix)
     with path.open("r+b") as file:
-        offset = file.read().index(b"x" * size) + size // 2
+        # The first block may be in the cache, because it holds the meta row.
+        offset = file.read().index(b"x" * size, 5 * size) + size // 2
         file.seek(offset)
         file.write(b"y")
     if finder == "read":

@@ -32,6 +32,9 @@ def test_answers_are_those_of_the_release(archive: pathlib.Path) -> None:
     for question, answer in answers.items():
         if question.startswith("/rendezvous/watch"):
             answer.pop("long_grace", None)  # This newer field describes the members, not the data.
+        if question.startswith("/jobs/"):
+            for job in [answer.get("job", {}), *answer.get("jobs", [])]:
+                job.pop("queued_until_us", None)  # The upgrade gives each queued job this newer field.
     differences = {
         question: (recorded.get(question), answers.get(question))
         for question in recorded.keys() | answers.keys()
