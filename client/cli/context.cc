@@ -38,6 +38,7 @@ ChannelOptions channel_options(const GlobalOptions& global, std::vector<std::str
 
 /// The first row whose text occurs in an error gives its remedy. {0} is "--" or "--dest-".
 constexpr std::pair<std::string_view, std::string_view> kRemedies[] = {
+    {"has not received the cluster's data", "Name a member that has it in {0}endpoints, or wait."},
     {"user name is empty",
      "Authentication is enabled. Log in with {0}user=NAME, or use a client certificate."},
     {"authentication failed",

@@ -4,6 +4,7 @@
 #include <cstdio>
 
 #include "server/config/options.h"
+#include "server/config/options_table.h"
 #include "server/coordination/cluster_info.h"
 #include "server/rpc/early_listen.h"
 #include "server/startup/bootstrap.h"
@@ -128,6 +129,21 @@ Status leave_out(const Options& options, LogStep step) {
   return add_left_out_step(fs, dir, *notes->last_crash);
 }
 
+/// Removes the first word that is a step and not the value of an option.
+std::optional<LogStep> take_step_argument(std::vector<std::string>& words) {
+  bool is_value = false;
+  for (auto word = words.begin(); word != words.end(); ++word) {
+    if (const auto step = is_value ? std::nullopt : LogStep::parse(*word)) {
+      words.erase(word);
+      return step;
+    }
+    const size_t dashes = std::min(word->find_first_not_of('-'), word->size());
+    const OptionRow* option = dashes == 0 ? nullptr : find_option(word->substr(dashes));
+    is_value = option != nullptr && !option->is_flag;
+  }
+  return std::nullopt;
+}
+
 }  // namespace
 
 std::optional<int> run_leave_out_command(const std::vector<std::string>& arguments) {
@@ -139,12 +155,7 @@ std::optional<int> run_leave_out_command(const std::vector<std::string>& argumen
     std::fputs(kLeaveOutUsage, stdout);
     return 0;
   }
-  // The step stands before or after the options.
-  std::optional<LogStep> step;
-  if (!member_options.empty() && (step = LogStep::parse(member_options.front())))
-    member_options.erase(member_options.begin());
-  else if (!member_options.empty() && (step = LogStep::parse(member_options.back())))
-    member_options.pop_back();
+  const std::optional<LogStep> step = take_step_argument(member_options);
   if (!step) {
     std::fputs(kLeaveOutUsage, stderr);
     return 2;

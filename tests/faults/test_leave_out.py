@@ -45,7 +45,7 @@ def note_crash(node: Node, step: tuple[int, int], file: str = "last-crash", time
 
 def leave_out(node: Node, step: tuple[int, int]) -> tuple[int, str]:
     binary, *options = node.arguments()
-    return run_to_end([binary, "leave-out", f"{step[0]}.{step[1]}", *options], seconds=60)
+    return run_to_end([binary, "leave-out", *options[:4], f"{step[0]}.{step[1]}", *options[4:]], seconds=60)
 
 
 def put_everywhere(cluster, key: str, value: str) -> tuple[int, int]:

@@ -113,6 +113,8 @@ def test_a_stopped_member_is_restored_with_the_unconfirmed_end_of_its_log(make_c
     for member in old.nodes:
         member.kill()
     before = content(survivor.data_dir)
+    assert "it has no file 'identity'" in restore(new, survivor.data_dir / "wal").stderr
+    assert "lies within the source" in restore(new, f"{new.data_dir.parent}/").stderr
     done = restore(new, survivor.data_dir)
     assert done.returncode == 0, done.stderr
     assert content(survivor.data_dir) == before
