@@ -120,7 +120,8 @@ TEST_F(ReadinessTest, AWipedMemberRefusesAllThatItWouldAnswerFromItsOwnState) {
       node.ask(V3WatchMessage{{}, std::move(watch)}),
       node.ask(V3Snapshot{}),
   };
-  cluster_.run(AccessGate::kDataWaitMax + Duration::millis(200));
+  cluster_.run(AccessGate::kDataWaitMax);
+  cluster_.run(Duration::millis(200));
   for (const uint64_t call : calls)
     EXPECT_THAT(node.answer(call), AllOf(HasSubstr("Unavailable"), HasSubstr("has not received"))) << call;
 
