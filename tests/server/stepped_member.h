@@ -22,7 +22,8 @@ namespace rallypoint::server {
 
 class SteppedMember final : public Backend {
  public:
-  explicit SteppedMember(const HttpLimits& limits) {
+  explicit SteppedMember(HttpLimits limits) {
+    limits.clock_ticks = false;  // settle() would not wait for a connection that pauses
     node().quick_disk = true;
     EXPECT_TRUE(nodes_.settle());
     Options options;

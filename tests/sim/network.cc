@@ -35,7 +35,10 @@ void Network::send(raft::Message message) {
   }
   if (!calm_ && random_.chance(profile_.duplicate_permille, 1000)) {
     coverage_.add(Counter::kDuplicates);
-    carry(message);
+    // The leader could have sent a shorter append too. It may end before the follower's first conflict.
+    raft::Message copy = message;
+    if (auto* append = std::get_if<raft::AppendRequest>(&copy.body)) append->entries.resize(append->entries.size() / 2);
+    carry(std::move(copy));
   }
   carry(std::move(message));
 }

@@ -225,8 +225,8 @@ TEST_F(Permissions, EveryRequestOfRallypointV1NamesItsRunInField1) {
     for (int i = 0; i < file->service(0)->method_count(); ++i) {
       const auto* request = file->service(0)->method(i)->input_type();
       const std::string field = request->FindFieldByNumber(1)->name();
-      EXPECT_TRUE(field == "run" || field == "job" || request->name() == "ListJobsRequest")
-          << request->name();
+      const bool is_filtered = request->name() == "ListJobsRequest" || request->name() == "ListStoresRequest";
+      EXPECT_TRUE(field == "run" || field == "job" || is_filtered) << request->name();
     }
   }
 }

@@ -279,6 +279,7 @@ void Nemesis::replace_leader() {
 void Nemesis::let_lagging_member_lead() {
   SimNode* const leading = leader();
   if (leading == nullptr) return;
+  if (world_.now() < cut_until_) return move_leader(world_.random.below(world_.size()));
   if (world_.random.chance(1, 4)) {
     world_.leases->time_is_lost();
     for (const auto& node : *world_.nodes) restart(*node);
@@ -286,7 +287,7 @@ void Nemesis::let_lagging_member_lead() {
   }
   SimNode& next = world_.node((leading->index() + world_.random.between(1, world_.size() - 1)) % world_.size());
   if (!next.is_up()) return;
-  const Duration away = world_.between(Duration::millis(100), Duration::millis(1200));
+  Duration away = world_.between(Duration::millis(100), Duration::millis(1200));
   if (world_.random.chance(1, 2)) {
     world_.counters.add("crashes");
     next.kill(false);
@@ -294,10 +295,14 @@ void Nemesis::let_lagging_member_lead() {
   } else {
     for (size_t other = 0; other < world_.size(); ++other) world_.network->cut(other, next.index());
     move_leader(world_.random.below(world_.size()));
+    if (world_.random.chance(1, 2)) {  // The others compact their logs meanwhile, so it needs a snapshot.
+      away = world_.between(Duration::millis(2000), Duration::millis(3500));
+      cut_until_ = world_.now() + away;
+    }
   }
   const bool lacks_space = world_.random.chance(1, 3);
   world_.scheduler.after(away, [this, &next, lacks_space] {
-    if (world_.calm) return;
+    if (world_.calm || world_.now() < cut_until_) return;
     world_.network->mend();
     if (!lacks_space) return move_leader(next.index());
     if (SimNode* const sender = leader()) sender->disk().plan({DiskFault::Kind::kNoSpace, DiskWork::kMakeOrLoadSnapshot});

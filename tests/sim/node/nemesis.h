@@ -36,6 +36,7 @@ class Nemesis {
   [[nodiscard]] SimNode* leader() const;  ///< null = none
   [[nodiscard]] SimNode& anybody() const;
   World& world_;
+  Instant cut_until_;  ///< of the member that let_lagging_member_lead() has cut off for long
   bool wipe_;
 };
 
