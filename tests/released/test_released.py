@@ -29,7 +29,7 @@ def test_answers_are_those_of_the_release(archive: pathlib.Path) -> None:
         for answer in [*recorded.values(), *answers.values()]:
             if isinstance(answer, dict):
                 answer.get("header", {}).pop("cluster_id", None)
-    for question, answer in answers.items():
+    for question, answer in [*recorded.items(), *answers.items()]:
         if question.startswith("/rendezvous/watch"):
             answer.pop("long_grace", None)  # This newer field describes the members, not the data.
         if question.startswith("/jobs/"):

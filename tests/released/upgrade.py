@@ -136,10 +136,10 @@ class Upgrade:
         self.start_as(node, self.new)
         node.wait_healthy()
 
-    def downgrade(self) -> None:
+    def downgrade(self, version: int) -> None:
         endpoints = ",".join(node.client_url for node in self.cluster.nodes)
-        subprocess.run([self.new, "downgrade", "enable", "1.0", "--endpoints", endpoints], check=True, timeout=60)
-        self.wait_for_version(1)
+        subprocess.run([self.new, "downgrade", "enable", f"{version}.0", "--endpoints", endpoints], check=True, timeout=60)
+        self.wait_for_version(version)
 
 
 def main() -> None:
@@ -168,7 +168,9 @@ def main() -> None:
                 flush=True,
             )
 
-        stage("three members of the old release")
+        upgrade.compare_states()
+        old_version = cluster_version(cluster.leader())
+        stage(f"three members of the old release, cluster version {old_version}")
         upgrade.replace(new, upgrade.compare_states)
         upgrade.wait_for_version(5)
         stage("all members are of the new release, cluster version 5")
@@ -177,8 +179,8 @@ def main() -> None:
         stage("a member of the old release was refused")
         upgrade.compare_states()
         if not options.one_way:
-            upgrade.downgrade()
-            stage("cluster version 1 again")
+            upgrade.downgrade(old_version)
+            stage(f"cluster version {old_version} again")
             upgrade.compare_states()
             upgrade.replace(options.old, upgrade.compare_states)
             stage("all members are of the old release again")
