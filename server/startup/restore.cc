@@ -27,16 +27,14 @@ namespace {
 Status hand_over(storage::Engine& engine, const std::string& membership, DirectoryId directory) {
   auto row = engine.get(rows::kMeta);
   if (!row.is_ok()) return row.status();
-  if (!row->has_value())
-    return Status::data_loss("the snapshot holds no meta row: it is of another kind of state");
+  if (!row->has_value()) return Status::data_loss("the snapshot holds no meta row: it is of another kind of state");
   pb::StateMeta meta;
   if (!meta.ParseFromString(**row)) return Status::data_loss("the snapshot's meta row is malformed");
   meta.set_membership(membership);
   meta.set_founding(founding_of_restored(directory));
   storage::WriteBatch batch;
   batch.put(std::string(rows::kMeta), meta.SerializeAsString());
-  for (std::string_view table : {rows::kMember, rows::kSession, rows::kAlarm})
-    batch.erase_range(std::string(table), rows::end_of(table));
+  for (std::string_view table : {rows::kMember, rows::kSession, rows::kAlarm}) batch.erase_range(std::string(table), rows::end_of(table));
   RALLY_RETURN_IF_ERROR(engine.write(batch));
   return engine.flush();
 }
@@ -72,9 +70,7 @@ Result<Source> open_source(storage::FileSystem& fs, const std::string& path, con
     return open_member(fs, path, work_dir);
   const auto is_etcds = storage::EtcdDatabase::is_one(fs, path);
   if (!is_etcds.is_ok()) return is_etcds.status();
-  if (*is_etcds)
-    return Source{kImportTerm, kImportIndex,
-                  [&fs, path](storage::Engine& engine) { return import_etcd(fs, path, engine); }};
+  if (*is_etcds) return Source{kImportTerm, kImportIndex, [&fs, path](storage::Engine& engine) { return import_etcd(fs, path, engine); }};
   const auto dump_bytes = storage::check_saved_snapshot(fs, path);
   if (!dump_bytes.is_ok()) return dump_bytes.status();
   auto reader = storage::SnapshotReader::open(fs, path);
@@ -91,13 +87,10 @@ Result<Source> open_source(storage::FileSystem& fs, const std::string& path, con
 
 }  // namespace
 
-Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& fs,
-                                  const std::string& snapshot) {
+Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& fs, const std::string& snapshot) {
   if (options.initial_cluster.size() != 1 || !options.initial_cluster_is_new)
-    return Status::invalid_argument(
-        "a snapshot is restored into a cluster of one: leave --initial-cluster out or name this member "
-        "alone, "
-        "start it, and add the others with member add");
+    return Status::invalid_argument("a snapshot is restored into a cluster of one: leave --initial-cluster out or name this member alone, "
+                                    "start it, and add the others with member add");
   const std::string& dir = options.data_dir;
   if (lies_within(dir, snapshot))
     return Status::invalid_argument("--data-dir " + dir + " lies within the source " + snapshot +
@@ -108,9 +101,7 @@ Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& f
   if (!lock.is_ok()) return lock.status();
   auto taken = fs.exists(dir + "/identity");
   if (!taken.is_ok()) return taken.status();
-  if (*taken)
-    return Status::failed_precondition("data directory " + dir +
-                                       " belongs to a member already; give an empty --data-dir");
+  if (*taken) return Status::failed_precondition("data directory " + dir + " belongs to a member already; give an empty --data-dir");
   RALLY_RETURN_IF_ERROR(check_nothing_to_lose(fs, dir));
   RALLY_RETURN_IF_ERROR(clear_for_new_member(fs, dir));
 
@@ -120,14 +111,12 @@ Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& f
                                                                                        remove_work_dir);
   const auto source = open_source(fs, snapshot, work_dir);
   if (!source.is_ok()) return source.status();
-  const Identity identity{random_id(),
-                          member_id_of(options.initial_cluster.front(), options.initial_cluster_token),
+  const Identity identity{random_id(), member_id_of(options.initial_cluster.front(), options.initial_cluster_token),
                           DirectoryId(random_id()), options.name};
   // The only voter, bound to this directory: it needs nobody's vote, and is no founder of a blank cluster.
   raft::SnapshotMeta meta{source->term, source->index, bootstrap_membership(options)};
   meta.membership.voters.front().directory = identity.directory;
-  const storage::SnapshotPoint point{meta.term, meta.index,
-                                     raft::encode_membership(meta.membership).to_string()};
+  const storage::SnapshotPoint point{meta.term, meta.index, raft::encode_membership(meta.membership).to_string()};
 
   auto state = storage::StateDirectory::open(fs, dir + "/state");
   if (!state.is_ok()) return state.status();

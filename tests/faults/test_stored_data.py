@@ -30,11 +30,7 @@ def command(node: Node, *words: str) -> subprocess.CompletedProcess[str]:
 
 
 def data_files(node: Node, *suffixes: str) -> list[pathlib.Path]:
-    return [
-        path
-        for path in node.data_dir.glob("state/state-*/*")
-        if path.suffix in suffixes
-    ]
+    return [path for path in node.data_dir.glob("state/state-*/*") if path.suffix in suffixes]
 
 
 def test_defrag_returns_when_the_space_is_free(node: Node) -> None:
@@ -49,10 +45,7 @@ def test_defrag_returns_when_the_space_is_free(node: Node) -> None:
     client.compact(client.revision())
     assert command(node, "defrag").returncode == 0
     assert int(client.status()["dbSize"]) < before / 20
-    assert (
-        sum(path.stat().st_size for path in data_files(node, ".sst", ".blob"))
-        < before / 20
-    )
+    assert sum(path.stat().st_size for path in data_files(node, ".sst", ".blob")) < before / 20
     assert client.get(f"kept/{IN_BLOB_FILES}/0") == "x" * IN_BLOB_FILES
     wait_for(
         "the new files are checked",
@@ -91,9 +84,7 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
         with pytest.raises((V3Error, OSError)):
             client.range("key", "kez")
     else:
-        assert (
-            command(node, "snapshot", "save", str(tmp_path / "saved")).returncode != 0
-        )
+        assert command(node, "snapshot", "save", str(tmp_path / "saved")).returncode != 0
         assert not (tmp_path / "saved").exists()
     assert node.wait_ended_by_itself(60) != 0
     assert ADVICE in node.log_tail(1)
@@ -129,9 +120,7 @@ def without_row(saved: bytes, text: bytes) -> bytes:
     return dump + hashlib.sha256(dump).digest()
 
 
-def test_a_backup_that_lacks_a_key_is_not_restored(
-    node: Node, tmp_path: pathlib.Path
-) -> None:
+def test_a_backup_that_lacks_a_key_is_not_restored(node: Node, tmp_path: pathlib.Path) -> None:
     for key in ("first", "second", "third"):
         V3(node).put(key, "value")
     path = tmp_path / "saved"

@@ -138,7 +138,9 @@ class Upgrade:
 
     def downgrade(self, version: int) -> None:
         endpoints = ",".join(node.client_url for node in self.cluster.nodes)
-        subprocess.run([self.new, "downgrade", "enable", f"{version}.0", "--endpoints", endpoints], check=True, timeout=60)
+        subprocess.run(
+            [self.new, "downgrade", "enable", f"{version}.0", "--endpoints", endpoints], check=True, timeout=60
+        )
         self.wait_for_version(version)
 
 
