@@ -19,7 +19,8 @@ void Session::catch_signals() {
 void Session::await_signal() {
   interrupted_ = false;
   signals_->async_wait([this](boost::system::error_code error, int) {
-    if (!error) interrupted_ = true;
+    // A signal that came just before forget_signal() must not interrupt what follows it.
+    if (!error && signals_) interrupted_ = true;
   });
 }
 
