@@ -129,8 +129,8 @@ std::unique_ptr<Session> Context::session_to(const std::string& endpoint) {
 }
 
 std::unique_ptr<Session> Context::session_after_failed_login(const Status& error, const Words& endpoints) const {
-  if (global.user.empty() || error.message().find("etcdserver: request timed out") == std::string::npos)
-    return nullptr;
+  const bool is_temporary = error.code() == Code::kUnavailable || error.code() == Code::kDeadlineExceeded;
+  if (!is_temporary || error.message().find("the login") == std::string::npos) return nullptr;
   ChannelOptions options = channel_options(global, endpoints);
   options.credentials = {};
   return std::make_unique<Session>(std::move(options));

@@ -135,6 +135,7 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   // A hash index within each data block: a get finds its row without a binary search.
   table.data_block_index_type = rocksdb::BlockBasedTableOptions::kDataBlockBinaryAndHash;
   rocks.allow_fallocate = false;  // It would reserve 70 MiB for each new table, and so fill a disk that has room for the data.
+  rocks.max_file_opening_threads = 1;  // It opens only a few tables at the start, and ThreadSanitizer misreads its 16 threads.
   rocks.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));
   return rocks;
 }

@@ -104,7 +104,8 @@ def test_idle_clients_do_not_take_the_descriptors_that_the_data_needs(make_clust
 
 
 def test_a_member_starts_with_few_descriptors(make_cluster):
-    cluster = make_cluster(3, start=False)
+    # Each loop with a thread of its own needs descriptors too. 128 are too few for 8 threads and these idle peers.
+    cluster = make_cluster(3, start=False, environment={"RALLYPOINT_THREADS": "4"})
     for node in cluster.nodes:
         node.start(preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (128, 128)))
     for node in cluster.nodes:

@@ -5,10 +5,11 @@ import re
 import subprocess
 
 import pytest
-from cluster import REPOSITORY
+from cluster import REPOSITORY, slowness
 
 FAILED = {  # test -> what its line says
-    "test_a_member_crashes": ", which no test sent",
+    # A sanitizer turns the signal into an exit status.
+    "test_a_member_crashes": ", which no test sent" if slowness() == 1 else "rallypoint[",
     "test_a_member_gives_up": "ended by itself with exit status 0",
     "test_a_program_crashes": "SIGABRT, which no test sent",
     "test_a_sanitizer_reports_in_a_grandchild": "a sanitizer's report: ==1==ERROR: AddressSanitizer: planted",

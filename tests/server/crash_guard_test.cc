@@ -134,8 +134,10 @@ TEST_F(CrashGuardTest, ALackOfResourcesIsNoCrashOfTheStep) {
   const std::system_error no_descriptor(EMFILE, std::generic_category());
   EXPECT_EXIT(start(uncaught(std::bad_alloc()), put_), testing::ExitedWithCode(1), "out of memory");
   EXPECT_EXIT(start(uncaught(no_descriptor), put_), testing::ExitedWithCode(1), "file descriptors");
+#ifndef __SANITIZE_THREAD__  // It overwrites errno before it calls a handler.
   for (const int error : {ENOMEM, ENOSPC, EMFILE})
     EXPECT_EXIT(start([error] { errno = error, std::abort(); }, put_), crashed, "");
+#endif
   EXPECT_FALSE(last_crash());
   EXPECT_EXIT(start(uncaught(std::out_of_range("a bug")), put_), crashed, "");
   EXPECT_TRUE(last_crash());
