@@ -14,7 +14,6 @@ namespace {
 
 constexpr uint64_t kVersion2TableBytesMax = 512 << 20;
 constexpr uint64_t kVersion2StoreBytesMax = uint64_t{2} << 30;
-constexpr uint32_t kListedRunsMax = 1000;
 /// Ends the refusals at a limit. They are replicated, so the text of earlier versions must not change.
 constexpr const char* kHowToFreeStores =
     "; 'rallypoint store list' shows the stores, and 'rallypoint store clear RUN' removes one";
@@ -54,16 +53,6 @@ Answer confirm_keep(Answer answer) {
   field.set_kept(true);
   if (answer.what == Answer::What::kDone && answer.status.is_ok()) field.AppendToString(&answer.response);
   return answer;
-}
-
-void describe_table(const std::string& run, const StoreTable& table, v1::StoreInfo& info) {
-  info.set_run(run);
-  info.set_attempt(table.attempt());
-  info.set_keys(table.keys());
-  info.set_queue_items(table.queue_items());
-  info.set_bytes(table.bytes());
-  info.set_kept(table.kept());
-  info.set_created_wall_us(table.created_wall_us().value_or(0));
 }
 
 }  // namespace
@@ -212,22 +201,6 @@ Answer WorkerStore::ask(Kind kind, std::string_view bytes) const {
   Answer answer = *table != nullptr ? read(**table, request) : read(StoreTable(request.run(), 0), request);
   if (honours_keep(request, version_)) return confirm_keep(std::move(answer));
   return answer;
-}
-
-v1::ListStoresResponse WorkerStore::list(const v1::ListStoresRequest& request,
-                                         const std::function<bool(std::string_view)>& is_visible) const {
-  uint32_t left = request.limit() == 0 ? kListedRunsMax : std::min(request.limit(), kListedRunsMax);
-  v1::ListStoresResponse response;
-  for (auto it = runs_.upper_bound(request.after()); it != runs_.end(); ++it) {
-    if (!is_visible(it->first)) continue;
-    if (left-- == 0) {
-      response.set_more(true);
-      break;
-    }
-    for (const StoreTable* table : {it->second.loose.get(), it->second.table.get()})
-      if (table != nullptr) describe_table(it->first, *table, *response.add_stores());
-  }
-  return response;
 }
 
 Status WorkerStore::room_for(const StoreTable& table, const v1::StoreRequest& request) const {

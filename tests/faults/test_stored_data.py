@@ -6,6 +6,7 @@ import struct
 import subprocess
 from collections.abc import Callable
 
+import frames
 import pytest
 from cluster import Cluster, Node, wait_for
 from test_metrics import value
@@ -94,12 +95,7 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
 
 
 def crc32c(data: bytes) -> bytes:
-    crc = 0xFFFFFFFF
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
-    return struct.pack("<I", crc ^ 0xFFFFFFFF)
+    return struct.pack("<I", frames.crc32c(data))
 
 
 def without_row(saved: bytes, text: bytes) -> bytes:
