@@ -1,0 +1,84 @@
+// How the states of jobs, rounds and nodes are called and drawn on all pages.
+import type { JobSummary, LostTime, RoundEnd } from "../api/jobs";
+import type { Condition } from "../api/nodes";
+import { duration, kNone } from "../text/format";
+import { Status, type Tone } from "./status";
+
+const kStateTones: Record<string, Tone> = {
+  JOB_FORMING: "busy",
+  JOB_RUNNING: "good",
+  JOB_DEGRADED: "good",
+  JOB_CHECKPOINTING: "busy",
+  JOB_RESTARTING: "warning",
+  JOB_SUCCEEDED: "done",
+  JOB_FAILED: "bad",
+};
+
+export function stateTone(state: string): Tone {
+  return kStateTones[state] ?? "neutral";
+}
+
+export function jobTone({ trouble, state }: JobSummary): Tone {
+  if (trouble === "STALLED" || trouble === "NO_AGENTS") return "bad";
+  return trouble === "NONE" ? stateTone(state) : "warning";
+}
+
+const kEnds: Record<RoundEnd, [Tone, string]> = {
+  NOT_ENDED: ["good", "running"],
+  NODE_LOST: ["bad", "node lost"],
+  NODE_LEFT: ["warning", "node left"],
+  WORKER_FAILED: ["bad", "worker failed"],
+  ASKED: ["neutral", "restart asked"],
+  RESIZED: ["note", "resized"],
+  FINISHED: ["done", "finished"],
+  CLOSED: ["neutral", "closed"],
+};
+
+export function endWord(end: RoundEnd): string {
+  return kEnds[end][1];
+}
+
+export function EndStatus({ end }: { end: RoundEnd }) {
+  return <Status tone={kEnds[end][0]}>{endWord(end)}</Status>;
+}
+
+/** The worst comes first. `letter` stands for the condition in the server's map. */
+export const kConditions: Record<Condition, { letter: string; tone: Tone; word: string }> = {
+  FAILED: { letter: "f", tone: "bad", word: "failed" },
+  EXCLUDED: { letter: "x", tone: "bad", word: "excluded" },
+  STALLED: { letter: "h", tone: "bad", word: "stalled" },
+  STRAGGLER: { letter: "l", tone: "warning", word: "straggler" },
+  GONE: { letter: "g", tone: "neutral", word: "gone" },
+  AWAITED: { letter: "a", tone: "warning", word: "awaited" },
+  BUSY: { letter: "b", tone: "busy", word: "busy" },
+  WAITING: { letter: "w", tone: "busy", word: "waiting" },
+  SPARE: { letter: "s", tone: "note", word: "spare" },
+  RUNNING: { letter: "r", tone: "good", word: "running" },
+  DONE: { letter: "d", tone: "done", word: "done" },
+  ENDED: { letter: "e", tone: "neutral", word: "ended" },
+  CONDITION_UNSPECIFIED: { letter: "?", tone: "neutral", word: "unknown" },
+};
+
+/** The four parts of lost time, in the order in which they pass. `phase` is also their class of colours. */
+export const kLostParts = [
+  {
+    phase: "detection",
+    field: "detection_us",
+    title: "Detection",
+    meaning: "from the last progress to the end of the round",
+  },
+  { phase: "rendezvous", field: "rendezvous_us", title: "Rendezvous", meaning: "until the next round begins" },
+  { phase: "startup", field: "startup_us", title: "Start-up", meaning: "until its first report" },
+  { phase: "repeated", field: "repeated_us", title: "Repeated steps", meaning: "until the old step is reached again" },
+] as const;
+
+/** Without reports only the gaps between rounds are known, so the true cost is at least that. */
+export function lostText(lost: LostTime | undefined): string {
+  if (!lost || lost.total_us === 0) return kNone;
+  return `${lost.gaps_only ? "≥\u00a0" : ""}${duration(lost.total_us / 1000)}`;
+}
+
+/** The cause, with the verdict's line of code if the cause does not have it. */
+export function causeText({ cause, verdict }: { cause: string; verdict?: { location: string } }): string {
+  return !verdict || cause.includes(verdict.location) ? cause : `${cause}, at ${verdict.location}`;
+}

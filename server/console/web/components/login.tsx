@@ -1,0 +1,55 @@
+// The login form. It covers the page and leaves the route alone, so the same page returns after a login.
+import { type FormEvent, useState } from "react";
+import { asApiError, logIn, loginReason } from "../api/client";
+import { sentence } from "../text/format";
+import { isUnencrypted } from "./notices";
+import { Status } from "./status";
+
+export function Login({ reason }: { reason: "required" | "expired" | "chosen" }) {
+  const [problem, setProblem] = useState<string>();
+
+  async function onSubmit(event: FormEvent<HTMLFormElement>) {
+    event.preventDefault();
+    const form = new FormData(event.currentTarget);
+    try {
+      await logIn(String(form.get("user")), String(form.get("password")));
+    } catch (thrown) {
+      const { message } = asApiError(thrown);
+      if (message === "authentication is not enabled") loginReason.set(undefined);
+      else if (message.startsWith("authentication failed")) setProblem("The user name or the password is wrong.");
+      else setProblem(`The login failed: ${sentence(message)}`);
+    }
+  }
+
+  return (
+    <main className="login">
+      <form onSubmit={onSubmit}>
+        <img src="icon.svg" alt="" width="40" height="40" />
+        <h1>Log in to Rallypoint</h1>
+        <p className="muted">
+          {reason === "expired"
+            ? "Your login has expired. Log in again to continue."
+            : "Use the name and password of a user of this cluster."}
+        </p>
+        <label>
+          User
+          {/* biome-ignore lint/a11y/noAutofocus: The form is all that the page has. */}
+          <input name="user" autoComplete="username" autoCapitalize="off" spellCheck={false} required autoFocus />
+        </label>
+        <label>
+          Password
+          <input name="password" type="password" autoComplete="current-password" />
+        </label>
+        {problem && (
+          <p className="problem" role="alert">
+            {problem}
+          </p>
+        )}
+        <button type="submit" className="primary">
+          Log in
+        </button>
+        {isUnencrypted && <Status tone="warning">This page uses plain HTTP. Your password is sent unencrypted.</Status>}
+      </form>
+    </main>
+  );
+}

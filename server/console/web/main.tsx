@@ -1,0 +1,16 @@
+// The entry point, from which esbuild makes console.js and console.css.
+import { createRoot } from "react-dom/client";
+import { startPolling } from "./api/poll";
+import { App } from "./app";
+import { followTheme } from "./state/preferences";
+import "./styles/theme.css";
+import "./styles/shell.css";
+import "./styles/controls.css";
+import "./styles/panels.css";
+import "./styles/tables.css";
+import "./styles/charts.css";
+
+followTheme();
+startPolling();
+const root = document.getElementById("console");
+if (root) createRoot(root).render(<App />);

@@ -1,0 +1,136 @@
+// Which nodes broke rounds, across all jobs. With the parameter `node`, the incidents of one of them.
+import { type Incident, type Incidents, readBlamedNodes, readIncidents } from "../api/nodes";
+import { usePoll } from "../api/poll";
+import { BlameTable } from "../components/blame_table";
+import { Choices, Filter, Pager } from "../components/controls";
+import { causeText, EndStatus, lostText } from "../components/job_words";
+import { JobLink, NodeLink } from "../components/links";
+import { Figure, Figures, Loaded, MissingPage, Panel } from "../components/panel";
+import { type Column, Table } from "../components/table";
+import { Time } from "../components/time";
+import { Verdict } from "../components/verdict";
+import { choose, link, useRoute } from "../state/route";
+import { visible } from "../text/escape";
+import { count, duration, kNone, plural } from "../text/format";
+
+const kWindowsMs = { "24h": 86_400_000, "7d": 7 * 86_400_000, all: 0 };
+const kRows = 50;
+const kNewestIncidents = 10;
+const kNoIncidents = "No round broke because of a node in this time.";
+
+function useWindow() {
+  const chosen = choose(useRoute().parameters.window, ["24h", "7d", "all"]);
+  const choices = [
+    { value: "24h", title: "24 h" },
+    { value: "7d", title: "7 d" },
+    { value: "all", title: "All" },
+  ];
+  return {
+    window_ms: kWindowsMs[chosen],
+    control: <Choices label="Time" parameter="window" chosen={chosen} choices={choices} />,
+  };
+}
+
+function IncidentTable({ data, view }: { data: Incidents; view?: string }) {
+  const columns: Column<Incident>[] = [
+    { title: "When", cell: (incident) => <Time us={incident.wall_us} nowUs={data.time.wall_us} /> },
+    { title: "Node", kind: "name", cell: (incident) => <NodeLink name={incident.node} /> },
+    { title: "Job", kind: "name", cell: (incident) => <JobLink id={incident.job} /> },
+    {
+      title: "Round",
+      cell: ({ job, round }) => <a href={link("job", { id: job, round: String(round) })}>Round {round}</a>,
+    },
+    { title: "End", cell: (incident) => <EndStatus end={incident.end} /> },
+
+    { title: "Cost", kind: "number", cell: (incident) => lostText(incident.cost) },
+    { title: "Cause", kind: "prose", cell: causeText },
+  ];
+  const shown = columns.filter((column) => column.title !== "Node" || !data.node);
+  return (
+    <Table
+      label="Incidents"
+      columns={shown}
+      rows={data.incidents}
+      rowKey={({ job, round }) => `${round} ${job}`}
+      view={view}
+      empty={kNoIncidents}
+    />
+  );
+}
+
+function OneNode({ name }: { name: string }) {
+  const { window_ms, control } = useWindow();
+  const polled = usePoll(readIncidents, { node: name, window_ms, limit: kRows, page: useRoute().parameters.from });
+  if (!polled.data) return <MissingPage title={visible(name)} from={polled} />;
+  const { node, verdict, next_page } = polled.data;
+  return (
+    <>
+      <Verdict
+        title={visible(name)}
+        tone={node?.blamed ? "warning" : "good"}
+        text={verdict}
+        detail={<a href={link("nodes")}>All nodes</a>}
+        actions={control}
+      />
+      {node && (
+        <Figures>
+          <Figure title="Rounds broken" value={count(node.blamed)}>
+            of {plural(node.rounds, "round")} that it was in
+          </Figure>
+          <Figure title="Jobs" value={count(node.jobs)}>
+            in which it was blamed
+          </Figure>
+          <Figure title="Cost" value={duration(node.cost_us / 1000)}>
+            that these jobs lost
+          </Figure>
+          <Figure title="Now in" value={node.now_in ? <JobLink id={node.now_in} /> : kNone}>
+            {node.topology.join(" / ")}
+          </Figure>
+        </Figures>
+      )}
+      <Panel title="Incidents">
+        <IncidentTable data={polled.data} view={polled.view} />
+        <Pager next={next_page} />
+      </Panel>
+    </>
+  );
+}
+
+function AllNodes() {
+  const { parameters } = useRoute();
+  const { window_ms, control } = useWindow();
+  const search = parameters.q?.trim();
+  const polled = usePoll(readBlamedNodes, { window_ms, search, limit: kRows, page: parameters.from });
+  const incidents = usePoll(readIncidents, { window_ms, limit: kNewestIncidents });
+  const blamed = polled.data;
+  if (!blamed) return <MissingPage title="Nodes" from={polled} />;
+  return (
+    <>
+      <Verdict
+        title="Nodes"
+        tone={blamed.nodes.some((node) => node.blamed > 0) ? "warning" : "good"}
+        text={blamed.verdict}
+        detail="A node is blamed when it was lost, or when its worker was the first to fail."
+        actions={control}
+      />
+      <Panel title="Nodes that broke rounds" tools={<Filter label="Name or rack" parameter="q" />}>
+        <BlameTable
+          blamed={blamed}
+          view={polled.view}
+          empty={search ? `No node that matches "${visible(search)}" broke a round in this time.` : kNoIncidents}
+        />
+        <Pager next={blamed.next_page}>
+          {blamed.matches > blamed.nodes.length && `${count(blamed.nodes.length)} of ${plural(blamed.matches, "node")}`}
+        </Pager>
+      </Panel>
+      <Panel title="Newest incidents">
+        <Loaded from={incidents}>{(data) => <IncidentTable data={data} view={incidents.view} />}</Loaded>
+      </Panel>
+    </>
+  );
+}
+
+export function NodesPage() {
+  const { node } = useRoute().parameters;
+  return node ? <OneNode name={node} /> : <AllNodes />;
+}

@@ -1,0 +1,189 @@
+// The first page: which jobs need attention, and whether the cluster is well.
+import { type Cluster, endpoint, quotaShare, useCluster } from "../api/cluster";
+import { readSummaries, type Summaries } from "../api/jobs";
+import { readTorchRuns } from "../api/listings";
+import { usePoll } from "../api/poll";
+import { Choices, Filter, Pager } from "../components/controls";
+import { Command } from "../components/copy";
+import { JobTable } from "../components/job_table";
+import { jobTone } from "../components/job_words";
+import { MissingPage, Panel } from "../components/panel";
+import { Shape, type Tone } from "../components/status";
+import { Table } from "../components/table";
+import { Verdict } from "../components/verdict";
+import { choose, link, useRoute } from "../state/route";
+import { quote, showKey, visible } from "../text/escape";
+import { count, duration, kNone, percent, plural } from "../text/format";
+
+const kRows = 40;
+const kTorchRunsEveryMs = 10_000;
+
+const kNoJobs = {
+  all: "There are no jobs.",
+  attention: "No job needs attention.",
+  healthy: "No job runs without trouble.",
+  ended: "No job has ended.",
+};
+
+function FirstJob({ cluster }: { cluster?: Cluster }) {
+  const [scheme, address = ""] = endpoint(cluster).split("://");
+  const settings = scheme === "https" ? " --rdzv_conf=protocol=https" : "";
+  return (
+    <>
+      <p>
+        {cluster?.is_root === false ? "There is no job that you may read." : "No job has run here yet."} Install the
+        Python package <code>rallypoint</code>, and start this on each node:
+      </p>
+      <Command
+        text={`torchrun --nnodes=2 --rdzv_backend=rallypoint --rdzv_endpoint=${quote(address)}${settings} --rdzv_id=my-job train.py`}
+      />
+    </>
+  );
+}
+
+function TorchRuns() {
+  const { data } = usePoll(readTorchRuns, { limit: 20 }, kTorchRunsEveryMs);
+  if (!data?.runs.length) return null;
+  return (
+    <Panel
+      title="Runs of unmodified torchrun"
+      note={
+        <>
+          They are keys, not jobs. With <code>--rdzv_backend=rallypoint</code>, the console shows their nodes, restarts
+          and goodput.
+        </>
+      }
+    >
+      <Table
+        label="Runs of unmodified torchrun"
+        rows={data.runs}
+        rowKey={(run) => run.key}
+        empty=""
+        columns={[
+          { title: "Run", kind: "name", cell: (run) => showKey(run.name) },
+          { title: "Backend", cell: (run) => run.backend },
+
+          { title: "Expires in", kind: "number", cell: (run) => (run.ttl_s > 0 ? duration(run.ttl_s * 1000) : kNone) },
+          {
+            title: "Key",
+            kind: "prose",
+            cell: (run) => (
+              <a className="key" href={link("keys", { api: "v2", prefix: showKey(run.key) })}>
+                {showKey(run.key)}
+              </a>
+            ),
+          },
+        ]}
+      />
+      {data.next !== "" && (
+        <p className="panel-foot">These are the first runs. The page Keys has all of them, under v2.</p>
+      )}
+    </Panel>
+  );
+}
+
+function clusterSentences(cluster: Cluster): string {
+  const up = cluster.members.filter((member) => member.state === "UP").length;
+  const share = quotaShare(cluster);
+  const members = `${count(up)} of ${plural(cluster.members.length, "member answers", "members answer")}.`;
+  return share === undefined ? members : `${members} Quota ${percent(share)}.`;
+}
+
+function JobCounts({ summaries }: { summaries: Summaries }) {
+  const jobs = (...states: string[]) =>
+    summaries.states.reduce(
+      (sum, entry) => sum + (states.includes(entry.state.replace("JOB_", "")) ? entry.jobs : 0),
+      0,
+    );
+  const counts: [string, number, Tone][] = [
+    ["Running", jobs("RUNNING", "DEGRADED", "CHECKPOINTING"), "good"],
+    ["Waiting", jobs("FORMING", "RESTARTING"), "busy"],
+    ["Queued", jobs("QUEUED"), "neutral"],
+    ["Succeeded", jobs("SUCCEEDED"), "done"],
+    ["Failed", jobs("FAILED"), "bad"],
+  ];
+  return (
+    <dl className="tally">
+      {counts.map(([title, number, tone]) => (
+        <div key={title}>
+          <dt>
+            <Shape tone={tone} />
+            {title}
+          </dt>
+          <dd className={number === 0 ? "muted" : undefined}>{count(number)}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+function overallTone(summaries: Summaries, cluster?: Cluster): Tone {
+  const hasBadJob = summaries.jobs.some((job) => job.trouble !== "NONE" && jobTone(job) === "bad");
+  if (cluster?.severity === "ERROR" || hasBadJob) return "bad";
+  return summaries.attention > 0 || cluster?.severity === "WARNING" ? "warning" : "good";
+}
+
+export function OverviewPage() {
+  const { parameters } = useRoute();
+  const cluster = useCluster().data;
+  const group = choose(parameters.group, ["all", "attention", "healthy", "ended"]);
+  const sort = choose(parameters.sort, ["worst", "id", "newest", "lost", "restarts", "goodput", "nodes"]);
+  const search = parameters.q?.trim();
+  const request = {
+    group: group.toUpperCase(),
+    order: sort.toUpperCase(),
+    search,
+    limit: kRows,
+    page: parameters.from,
+  };
+  const polled = usePoll(readSummaries, request);
+  const summaries = polled.data;
+  if (!summaries) return <MissingPage title="Overview" from={polled} />;
+
+  const { attention, healthy, ended } = summaries;
+  const total = attention + healthy + ended;
+  const tone = overallTone(summaries, cluster);
+  const isClusterWell = !cluster || cluster.severity === "OK" || cluster.severity === "NOTE";
+  const noJobs = total === 0 ? <FirstJob cluster={cluster} /> : kNoJobs[group];
+  const groups = [
+    { value: "all", title: "All", count: total },
+    { value: "attention", title: "Attention", count: attention },
+    { value: "healthy", title: "Healthy", count: healthy },
+    { value: "ended", title: "Ended", count: ended },
+  ];
+  return (
+    <>
+      <Verdict
+        title="Overview"
+        tone={tone}
+        state={`${tone} ${attention}`}
+        text={summaries.verdict}
+        actions={total > 0 && <JobCounts summaries={summaries} />}
+        detail={
+          cluster && (
+            <>
+              {clusterSentences(cluster)} {!isClusterWell && <a href={link("cluster")}>{cluster.verdict}</a>}
+            </>
+          )
+        }
+      />
+      <Panel
+        title="Jobs"
+        tabs={<Choices label="Groups of jobs" look="tabs" parameter="group" chosen={group} choices={groups} />}
+        tools={<Filter label="Filter by name" parameter="q" />}
+      >
+        <JobTable
+          summaries={summaries}
+          view={polled.view}
+          sortedBy={sort}
+          empty={search ? `No job here has "${visible(search)}" in its name.` : noJobs}
+        />
+        <Pager next={summaries.next_page}>
+          {summaries.matches > summaries.jobs.length &&
+            `${count(summaries.jobs.length)} of ${plural(summaries.matches, "job")}`}
+        </Pager>
+      </Panel>
+      <TorchRuns />
+    </>
+  );
+}
