@@ -1,0 +1,194 @@
+{{- include "rallypoint.check" . -}}
+{{- $name := include "rallypoint.name" . -}}
+{{- $tls := include "rallypoint.tlsSecret" . -}}
+{{- $backupClaim := .Values.backup.existingClaim | default (printf "backups-%s-0" $name) -}}
+{{- $sharesBackups := and .Values.backup.enabled (eq .Values.restore.existingClaim $backupClaim) -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "rallypoint.labels" . | nindent 4 }}
+spec:
+  replicas: {{ add .Values.replicas .Values.extraPods }}
+  serviceName: {{ include "rallypoint.peerService" . }}
+  podManagementPolicy: Parallel  # No member is ready before a majority runs.
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
+  selector:
+    matchLabels: {{- include "rallypoint.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "rallypoint.selector" . | nindent 8 }}
+        {{- include "rallypoint.texts" .Values.podLabels | indent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- include "rallypoint.texts" . | indent 8 }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ add .Values.preStopSeconds 30 }}
+      securityContext:
+        {{- range $key, $value := .Values.podSecurityContext }}
+        {{ $key }}: {{ toJson $value }}
+        {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- include "rallypoint.texts" . | indent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
+      {{- else }}
+      # This is no spread constraint, because the scheduler ignores all of those on nodes without a zone.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "rallypoint.selector" $ | nindent 20 }}
+      {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{- toYaml . | nindent 8 }}
+      {{- else }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "rallypoint.selector" $ | nindent 14 }}
+      {{- end }}
+      containers:
+        - name: rallypoint
+          {{- with .Values.image }}
+          {{- $tag := include "rallypoint.text" .tag | default $.Chart.AppVersion }}
+          image: {{ printf "%s%s" .repository (ternary (print "@" .digest) (print ":" $tag) (not (empty .digest))) | quote }}
+          imagePullPolicy: {{ .pullPolicy }}
+          {{- end }}
+          command: [/rallypoint]  # This drops the image's arguments, which would override the variables.
+          {{- with .Values.options }}
+          # A misspelled argument stops the member, whereas a variable would be ignored.
+          args:
+            {{- range $key, $value := . }}
+            - {{ printf "--%s=%s" (trimPrefix "--" $key) (include "rallypoint.text" $value) | quote }}
+            {{- end }}
+          {{- end }}
+          env: {{- include "rallypoint.env" . | nindent 12 }}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
+          # The ports are closed while a member reads its data or restores a backup. It gets an hour for that.
+          startupProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 1800
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 3
+          lifecycle:
+            preStop:
+              sleep: {seconds: {{ int .Values.preStopSeconds }}}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          # None has a subPath, because Kubernetes does not update such files.
+          volumeMounts:
+            - {name: {{ .Values.storage.claimPrefix }}, mountPath: /var/lib/rallypoint}
+            - {name: cluster, mountPath: /etc/rallypoint/cluster, readOnly: true}
+            {{- if $tls }}
+            - {name: tls, mountPath: /etc/rallypoint/tls, readOnly: true}
+            {{- end }}
+            {{- if .Values.auth.existingSecret }}
+            - {name: auth, mountPath: /etc/rallypoint/auth, readOnly: true}
+            {{- end }}
+            {{- if .Values.joinSecret.existingSecret }}
+            - {name: join, mountPath: /etc/rallypoint/join, readOnly: true}
+            {{- end }}
+            {{- if .Values.backup.enabled }}
+            - {name: backups, mountPath: /backups}
+            {{- end }}
+            {{- if .Values.restore.existingClaim }}
+            {{- /* A pod that has one claim as two volumes does not start. */}}
+            - {name: {{ if $sharesBackups }}backups{{ else }}restore{{ end }}, mountPath: /restore, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: cluster
+          configMap: {name: {{ include "rallypoint.configMap" . }}}
+        {{- if $tls }}
+        - name: tls
+          secret: {secretName: {{ quote $tls }}}
+        {{- end }}
+        {{- if .Values.auth.existingSecret }}
+        - name: auth
+          secret:
+            secretName: {{ quote .Values.auth.existingSecret }}
+            items:
+              - {key: {{ quote .Values.auth.rootPasswordKey }}, path: root}
+              {{- with .Values.auth.metricsPasswordKey }}
+              - {key: {{ quote . }}, path: metrics}
+              {{- end }}
+        {{- end }}
+        {{- if .Values.joinSecret.existingSecret }}
+        - name: join
+          secret:
+            secretName: {{ quote .Values.joinSecret.existingSecret }}
+            items: [{key: {{ quote .Values.joinSecret.key }}, path: secret}]
+        {{- end }}
+        {{- with .Values.backup.existingClaim }}
+        - name: backups
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- if and .Values.restore.existingClaim (not $sharesBackups) }}
+        - name: restore
+          persistentVolumeClaim: {claimName: {{ quote .Values.restore.existingClaim }}}
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: {{ .Values.storage.claimPrefix }}
+        annotations:
+          # The data holds the members' URLs. This part cannot change, so Kubernetes refuses an upgrade that would cut the members off.
+          rallypoint/peer-urls: {{ include "rallypoint.scheme" . }}://*.{{ include "rallypoint.peerDomain" . }}:2380
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: {{ .Values.storage.size }}}}
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+    {{- if and .Values.backup.enabled (not .Values.backup.existingClaim) }}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: backups
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources: {requests: {storage: {{ .Values.backup.size }}}}
+        {{- with .Values.backup.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+    {{- end }}
