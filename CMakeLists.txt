@@ -1,7 +1,7 @@
 # Rallypoint. One library target per folder; a target links only what its arrow (ARCHITECTURE.md) allows, so a
 # forbidden include fails to link or to find its header. Presets: dev, release, asan, tsan (CMakePresets.json).
 cmake_minimum_required(VERSION 3.25)
-project(rallypoint VERSION 0.1.0 LANGUAGES CXX)
+project(rallypoint VERSION 0.2.0 LANGUAGES CXX)
 
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
@@ -60,6 +60,9 @@ set(Boost_USE_STATIC_LIBS ON)
 find_package(Threads REQUIRED)
 find_package(Protobuf REQUIRED)
 find_package(OpenSSL REQUIRED)
+if(POLICY CMP0167)
+  cmake_policy(SET CMP0167 NEW)  # Boost brings its own package file; CMake 3.30 warns without this.
+endif()
 find_package(Boost 1.81 REQUIRED COMPONENTS json url)
 # Without this check, a missing header-only library would fail the build only after minutes.
 foreach(header IN ITEMS spdlog/spdlog.h fmt/format.h CLI/CLI.hpp)
@@ -145,7 +148,7 @@ function(rally_library name)
 endfunction()
 
 # These have a private name in common with a neighbour, so they are compiled alone in any case.
-set_source_files_properties(rendezvous/job_book.cc
+set_source_files_properties(rendezvous/job_book.cc server/startup/enrollment.cc
   rendezvous/store_table.cc server/api/health_pages.cc server/api/v2_members.cc
   server/api/v2_stats.cc server/api/v3/health.cc server/coordination/digest_checker.cc server/coordination/lease_coordinator.cc server/rpc/early_listen.cc server/tcpstore/session.cc
   PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
@@ -155,9 +158,10 @@ set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop
   server/requests/access_gate.cc server/state/access_rules.cc server/state/kept_answers.cc server/state/sessions.cc server/state/v3_state.cc
   storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run_answers.cc rendezvous/run_events.cc rendezvous/run_rounds.cc
   server/requests/rally_requests.cc storage/mvcc/keyspace_range.cc storage/wal/wal_recovery.cc storage/snapshot/state_directory.cc
-  server/coordination/member_requests.cc server/node/snapshot_retry.cc server/requests/readiness.cc)
+  server/coordination/member_requests.cc server/node/snapshot_retry.cc server/requests/readiness.cc
+  raft/following.cc raft/receipts.cc server/coordination/size_keeper.cc server/startup/enrollment.cc server/startup/lifecycle.cc server/startup/self_check.cc)
 
-rally_library(rally_base SOURCES raft/base/*.cc)
+rally_library(rally_base SOURCES raft/base/*.cc LINKS Boost::headers OpenSSL::SSL)
 rally_library(rally_raft SOURCES raft/*.cc PROTOS raft/raft.proto LINKS rally_base rally_protobuf)
 # The same core with the planted bugs compiled in: for tests/sim only, never in the product.
 if(NOT RALLY_SANITIZE)
@@ -172,14 +176,15 @@ rally_library(rally_etcd_api SOURCES storage/etcd_api/*.cc PROTOS storage/etcd_a
 rally_library(rally_mvcc SOURCES storage/mvcc/*.cc LINKS rally_etcd_api rally_base)
 rally_library(rally_auth SOURCES storage/auth/*.cc PROTOS storage/auth/auth_command.proto storage/auth/auth_rows.proto LINKS rally_etcd_api rally_base)
 rally_library(rally_lease SOURCES storage/lease/*.cc LINKS rally_base)
-rally_library(rally_rendezvous SOURCES rendezvous/*.cc PROTOS rendezvous/rendezvous.proto rendezvous/job.proto rendezvous/store.proto
-  LINKS rally_base rally_protobuf)
+rally_library(rally_rendezvous SOURCES rendezvous/*.cc PROTOS rendezvous/rendezvous.proto rendezvous/job.proto rendezvous/job_status.proto rendezvous/store.proto rendezvous/doctor.proto rendezvous/inspect.proto
+  rendezvous/diagnosis.proto rendezvous/quota.proto rendezvous/lighthouse.proto rendezvous/series.proto rendezvous/tokens.proto LINKS rally_base rally_protobuf)
 rally_library(rally_watch SOURCES storage/watch/*.cc LINKS rally_mvcc)
 rally_library(rally_snapshot SOURCES storage/snapshot/*.cc LINKS rally_fs rally_engine OpenSSL::SSL)
+rally_library(rally_backup SOURCES storage/backup/*.cc PROTOS storage/backup/backup.proto LINKS rally_snapshot rally_auth)
 rally_library(rally_state SOURCES server/state/*.cc PROTOS server/state/command.proto
   LINKS rally_raft rally_v2 rally_mvcc rally_lease rally_auth rally_rendezvous rally_engine rally_protobuf)
 # The v3 services know the seams server/api/api.h and server/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
-set(seams server/rpc/rpc.cc server/config/url.cc server/api/v2_json.cc)
+set(seams server/rpc/rpc.cc server/rpc/client_table.cc server/config/url.cc server/api/v2_json.cc)
 rally_library(rally_v3 SOURCES server/api/v3/*.cc server/auth/*.cc ${seams} LINKS rally_auth rally_crypt rally_etcd_api rally_v2 rally_base Boost::headers Boost::json OpenSSL::SSL)
 # Our own services: likewise.
 rally_library(rally_api SOURCES server/api/rally/*.cc LINKS rally_v3 rally_rendezvous)
@@ -188,16 +193,17 @@ rally_library(rally_client SOURCES client/*.cc LINKS rally_net rally_etcd_api ra
 # Only tests link this one. Users get the light API from client/package.
 rally_library(rally_light SOURCES client/light/*.cc LINKS rally_client)
 target_compile_options(rally_light PRIVATE -O0)
-rally_library(rally_cli SOURCES client/cli/*.cc LINKS rally_client rally_snapshot rally_spdlog OpenSSL::SSL)
+rally_library(rally_cli SOURCES client/cli/*.cc LINKS rally_client rally_backup rally_spdlog OpenSSL::SSL)
 # Each compilation that sees CLI11 generates code for all of it, which takes 10 s and more, and commands need no speed.
 set_target_properties(rally_cli PROPERTIES UNITY_BUILD_BATCH_SIZE 0)
 target_compile_options(rally_cli PRIVATE ${quick})
-rally_library(rally_server SOURCES server/api/*.cc server/calls/*.cc server/config/*.cc server/coordination/*.cc server/node/*.cc
+include(server/console/bundle.cmake)
+rally_library(rally_server SOURCES server/api/*.cc server/calls/*.cc server/config/*.cc server/coordination/*.cc server/doctor/*.cc server/node/*.cc
   server/obs/*.cc server/requests/*.cc server/rpc/*.cc server/startup/*.cc server/system/*.cc server/tcpstore/*.cc server/threads/*.cc
-  server/tls/*.cc server/transport/*.cc
+  server/backups/*.cc server/console/*.cc server/tls/*.cc server/transport/*.cc
   WITHOUT ${seams}
-  PROTOS server/coordination/cluster_info.proto
-  LINKS rally_net rally_yaml rally_v3 rally_api rally_state rally_watch rally_wal rally_snapshot rally_nghttp2 Boost::headers Boost::json Boost::url OpenSSL::SSL rally_spdlog Threads::Threads)
+  PROTOS server/coordination/cluster_info.proto server/doctor/messages.proto
+  LINKS rally_console_files rally_net rally_yaml rally_v3 rally_api rally_state rally_watch rally_wal rally_backup rally_nghttp2 Boost::headers Boost::json Boost::url OpenSSL::SSL rally_spdlog Threads::Threads)
 # The client library behind a C interface, for bindings (client/c/rallypoint_c.h). It is not part of `all`. protobuf and nghttp2
 # are shared libraries here, which a wheel carries beside it. deploy/wheel builds the portable form.
 include(client/c/sources.cmake)
@@ -226,7 +232,10 @@ if(NOT RALLY_SANITIZE)
 endif()
 set_target_properties(rallypoint_c PROPERTIES POSITION_INDEPENDENT_CODE ON BUILD_RPATH "$ORIGIN" LINK_DEPENDS ${CMAKE_SOURCE_DIR}/client/c/rallypoint_c.map)
 if(TARGET rally_server AND EXISTS ${CMAKE_SOURCE_DIR}/server/main.cc)
-  add_executable(rallypoint server/main.cc)
+  set(build_info ${CMAKE_BINARY_DIR}/generated/build_info.cc)
+  add_custom_target(build_info BYPRODUCTS ${build_info} COMMENT "Reading the commit" VERBATIM
+    COMMAND ${CMAKE_COMMAND} -DSOURCE=${CMAKE_SOURCE_DIR} -DOUTPUT=${build_info} -P ${CMAKE_SOURCE_DIR}/server/system/build_info.cmake)
+  add_executable(rallypoint server/main.cc ${build_info})
   target_link_libraries(rallypoint PRIVATE rally_server rally_cli)
   if(NOT RALLY_SANITIZE)  # glibc's name lookup by files and DNS works statically too; the linker's warning about getaddrinfo is known
     target_link_options(rallypoint PRIVATE -static)

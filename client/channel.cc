@@ -44,7 +44,7 @@ class StreamHandle final : public Stream {
 }  // namespace
 
 Status check_options(const ChannelOptions& options) {
-  RALLY_RETURN_IF_ERROR(make_routes(options.endpoints, options.tls).status());
+  RALLY_RETURN_IF_ERROR(make_routes(options.endpoints, options.tls, options.address).status());
   return check_credentials(options.credentials);
 }
 

@@ -34,7 +34,8 @@ namespace rallypoint::client {
 
 struct ChannelOptions {
   /// At least one of host:port, http://host:port, https://host:port and unix://path, with IPv6 addresses in
-  /// brackets. They are tried in a random order, which spreads the clients over the members.
+  /// brackets. They are tried in a random order, which spreads the clients over the members. So are the
+  /// addresses of a name, which may belong to different members.
   std::vector<std::string> endpoints = {"127.0.0.1:2379"};
   /// For each member, including the name lookup and the handshakes. Dials overlap (client/dial_plan.h).
   Duration dial_timeout = liveness::kDialTimeout;
@@ -49,6 +50,9 @@ struct ChannelOptions {
   TlsOptions tls = {};
   Credentials credentials = {};
   Hooks hooks = {};
+  /// If it is set, the channel connects to this IP address instead of looking up the endpoint's host. The
+  /// host still names the member in TLS and HTTP/2. It selects one of the members that share a name.
+  std::string address = {};
 };
 
 /// Returns the error that every call of a channel with these options would end with. It uses no network.

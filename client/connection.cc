@@ -2,7 +2,6 @@
 
 #include <nghttp2/nghttp2.h>
 
-#include <boost/asio/connect.hpp>
 #include <boost/asio/post.hpp>
 #include <boost/asio/write.hpp>
 #include <cstring>
@@ -80,8 +79,8 @@ struct Connection::Callbacks {
     StreamSink::End end;
     if (stream->too_long) {
       end = {Status::resource_exhausted("the answer is longer than " + std::to_string(connection.options_.message_bytes_max) + " bytes"), true, true};
-    } else if (auto status = stream->status.result()) {
-      end = {std::move(*status), true, true};
+    } else if (auto told = connection.told_end(*stream)) {
+      end = std::move(*told);
     } else if (code == NGHTTP2_REFUSED_STREAM) {
       end = {Status::unavailable("member " + connection.where() + " took no more calls"), false, false};
     } else {
@@ -111,9 +110,9 @@ struct Connection::Callbacks {
   }
 };
 
-std::shared_ptr<Connection> Connection::dial(asio::io_context& loop, Timers& timers, const Route& route, const ChannelOptions& options, Ready ready, Lost lost) {
+std::shared_ptr<Connection> Connection::dial(asio::io_context& loop, Timers& timers, const Route& route, const ChannelOptions& options, Found found, Ready ready, Lost lost) {
   std::shared_ptr<Connection> connection(new Connection(loop, timers, route, options, std::move(ready), std::move(lost)));
-  connection->resolve();
+  connection->start(route, std::move(found));
   return connection;
 }
 
@@ -133,27 +132,29 @@ Connection::~Connection() {
   if (session_ != nullptr) nghttp2_session_del(session_);
 }
 
-void Connection::resolve() {
+void Connection::start(const Route& route, Found found) {
   timer_->set(timers_.now() + options_.dial_timeout, [self = shared_from_this()] {
     if (!self->ready_) self->close(Status::unavailable("member " + self->where() + " did not answer within " + std::to_string(self->options_.dial_timeout.us / 1000) + " ms"));
   });
-  const auto on_connected = [self = shared_from_this()](error_code error) {
-    if (self->closed_) return;
-    if (error) return self->close(Status::unavailable("member " + self->where() + " can't be reached: " + error.message()));
-    if (self->tls_) return self->start_tls();
-    self->connected();
-  };
   if (!endpoint_.unix_path.empty())
-    return asio::post(loop_, [on_connected, error = net::connect_unix(socket_.socket(), endpoint_.unix_path)] { on_connected(error); });
-  const auto connect = [this, on_connected](const Result<net::Addresses>& found) {
-    if (!found.is_ok()) return close(Status::unavailable("member " + where() + ": there is no host of that name: " + found.status().message()));
-    asio::async_connect(socket_.socket(), *found, [on_connected](error_code error, const asio::ip::tcp::endpoint&) { on_connected(error); });
-  };
+    return asio::post(loop_, [self = shared_from_this(), error = net::connect_unix(socket_.socket(), endpoint_.unix_path)] { self->on_socket_connected(error); });
+  if (route.address) return connect(*route.address);
+  resolver_.resolve(endpoint_.host, 0, [self = shared_from_this(), found = std::move(found)](const Result<net::Addresses>& addresses) {
+    if (!addresses.is_ok()) return self->close(Status::unavailable("member " + self->where() + ": there is no host of that name: " + addresses.status().message()));
+    found(addresses.value());
+  });
+}
+
+void Connection::connect(const asio::ip::address& address) {
   const auto port = static_cast<uint16_t>(std::stoi(endpoint_.port));
-  error_code error;
-  const auto address = asio::ip::make_address(endpoint_.host, error);
-  if (!error) return connect(net::Addresses{{address, port}});
-  resolver_.resolve(endpoint_.host, port, connect);
+  socket_.socket().async_connect({address, port}, [self = shared_from_this()](error_code error) { self->on_socket_connected(error); });
+}
+
+void Connection::on_socket_connected(const error_code& error) {
+  if (closed_) return;
+  if (error) return close(Status::unavailable("member " + where() + " can't be reached: " + error.message()));
+  if (tls_) return start_tls();
+  connected();
 }
 
 void Connection::start_tls() {
@@ -287,9 +288,7 @@ void Connection::close(const Status& why) {
   auto streams = std::exchange(streams_, {});
   for (auto& [id, stream] : streams) {
     if (stream->sink == nullptr) continue;
-    auto answered = stream->status.result();
-    StreamSink::End end{answered ? std::move(*answered) : why, answered.has_value(), stream->left};
-    std::exchange(stream->sink, nullptr)->on_end(std::move(end));
+    std::exchange(stream->sink, nullptr)->on_end(told_end(*stream).value_or(StreamSink::End{why, false, stream->left}));
   }
   Ready ready = std::exchange(on_ready_, nullptr);
   Lost lost = std::exchange(on_lost_, nullptr);
@@ -297,8 +296,16 @@ void Connection::close(const Status& why) {
   else if (lost) lost(why);
 }
 
+std::optional<StreamSink::End> Connection::told_end(const OpenStream& stream) const {
+  const int page = stream.status.page_status();
+  std::optional<Status> status = page == 0 ? stream.status.result() : stream.status.result("endpoint " + where());
+  if (!status) return std::nullopt;
+  // A proxy also answers with 5xx if it has lost the member after passing the call on.
+  return StreamSink::End{std::move(*status), page == 0, page < 300 || page >= 500, page};
+}
+
 void Connection::take_data(OpenStream& stream, std::string_view bytes) {
-  if (stream.sink == nullptr || stream.too_long) return;
+  if (stream.sink == nullptr || stream.too_long || !stream.status.has_messages()) return;
   // Whole messages are handed on where they lie.
   const bool is_begun = !stream.in.empty();
   if (is_begun) {
@@ -334,6 +341,9 @@ void Connection::read() {
   socket_.async_read_some(asio::buffer(read_buffer_.get(), kReadBytes), [self = shared_from_this()](error_code error, size_t size) {
     if (self->closed_) return;
     if (error) return self->on_socket_error(error);
+    if (const int status = self->has_settings_ ? 0 : http1_status_of({self->read_buffer_.get(), size}); status != 0)
+      return self->close(Status::unavailable("member " + self->where() + " does not speak HTTP/2: it answered with HTTP status " + std::to_string(status) +
+                                             " over HTTP/1; it may be overloaded, or be a proxy that does not pass gRPC on"));
     const ssize_t taken = nghttp2_session_mem_recv(self->session_, reinterpret_cast<const uint8_t*>(self->read_buffer_.get()), size);
     if (self->closed_) return;
     if (taken < 0) return self->close(Status::unavailable("member " + self->where() + " does not speak HTTP/2: " + nghttp2_strerror(static_cast<int>(taken))));

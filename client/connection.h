@@ -10,6 +10,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -33,6 +34,7 @@ class StreamSink {
     Status status;
     bool answered = false;
     bool executed = true;
+    int page_status = 0;  ///< the HTTP status, if a proxy or a web server has answered in the member's place
   };
   virtual void on_end(End end) = 0;
   /// Not null if the stream is a heartbeat, which outlasts silence.
@@ -46,11 +48,16 @@ class Connection : public std::enable_shared_from_this<Connection> {
  public:
   using Ready = std::function<void(Status)>;
   using Lost = std::function<void(Status)>;
+  /// Receives the addresses of the endpoint's name, if the route needs a lookup. It must call connect() or abandon().
+  using Found = std::function<void(const net::Addresses&)>;
 
   /// Dials. `ready` is called once: when the server has answered as one that speaks HTTP/2, with Unauthenticated if TLS has
   /// failed, or with Unavailable. `lost` is called once, after `ready` with OK, when the connection is gone; its streams have been told before.
-  static std::shared_ptr<Connection> dial(boost::asio::io_context& loop, Timers& timers, const Route& route, const ChannelOptions& options, Ready ready, Lost lost);
+  static std::shared_ptr<Connection> dial(boost::asio::io_context& loop, Timers& timers, const Route& route, const ChannelOptions& options, Found found, Ready ready, Lost lost);
   ~Connection();
+  void connect(const boost::asio::ip::address& address);
+  /// Messages name this address beside the endpoint, because several members share its name.
+  void show_address(const boost::asio::ip::address& address) { shown_address_ = " at " + address.to_string(); }
 
   /// Begins a stream; `first` is sent if it is not empty or `ends`, which says that nothing else follows. `timeout` 0 = none.
   /// The id, or 0: the connection can take no more streams. The sink must live until on_end() or reset().
@@ -67,6 +74,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void abandon();
 
   [[nodiscard]] const Endpoint& endpoint() const { return endpoint_; }
+  /// How messages name the member.
+  [[nodiscard]] std::string where() const { return endpoint_.text + shown_address_; }
   [[nodiscard]] bool is_open() const { return ready_ && !closed_ && !retired_; }
   /// For the log: empty, " with TLS" or " with TLS (resumed)".
   [[nodiscard]] std::string describe_security() const;
@@ -76,7 +85,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   struct Callbacks;
   struct OpenStream;
   Connection(boost::asio::io_context& loop, Timers& timers, const Route& route, const ChannelOptions& options, Ready ready, Lost lost);
-  void resolve();
+  void start(const Route& route, Found found);
+  void on_socket_connected(const boost::system::error_code& error);
   void start_tls();
   void connected();
   void on_socket_error(const boost::system::error_code& error);
@@ -89,12 +99,14 @@ class Connection : public std::enable_shared_from_this<Connection> {
   void on_silence(const Status& why);
   void on_ping_answered();
   void take_data(OpenStream& stream, std::string_view bytes);
+  /// The end that the stream's header fields tell, if any.
+  [[nodiscard]] std::optional<StreamSink::End> told_end(const OpenStream& stream) const;
   void end_stream(int32_t id, StreamSink::End end);
-  [[nodiscard]] std::string where() const { return endpoint_.text; }
 
   boost::asio::io_context& loop_;
   Timers& timers_;
   Endpoint endpoint_;
+  std::string shown_address_;
   const std::shared_ptr<net::TlsContext> tls_;  ///< null for a plain connection
   const ChannelOptions options_;
   Ready on_ready_;

@@ -54,4 +54,13 @@ void DialPlan::avoid_last() {
   if (next_ != 0) avoided_ = next_ - 1;
 }
 
+void DialPlan::remove(size_t endpoint) {
+  const bool was_pending = endpoints_[endpoint].is_pending;
+  endpoints_.erase(endpoints_.begin() + static_cast<std::ptrdiff_t>(endpoint));
+  if (was_pending) not_before_ = {};
+  if (avoided_ == endpoint || endpoints_.size() == 1) avoided_.reset();
+  if (avoided_ && *avoided_ > endpoint) --*avoided_;
+  if (next_ > endpoint) --next_;
+}
+
 }  // namespace rallypoint::client

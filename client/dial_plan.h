@@ -1,7 +1,7 @@
 // DialPlan: decides which endpoint a channel dials next, and when. Endpoints take turns. The next dial starts
 // when one fails, or in parallel after liveness::kDialDelay, so a dead address costs only that delay. Failed
 // endpoints are dialled again after a growing pause, so a member that restarts is found while the dials of
-// dead addresses are still pending.
+// dead addresses are still pending. Each address of a name counts as an endpoint here.
 //
 // Pure; owned by a channel.
 #pragma once
@@ -33,6 +33,10 @@ class DialPlan {
   /// The endpoint that succeeded last accepts connections but answers no call, so it must not win against
   /// slower ones. It is not dialled until another dial has failed. Requires another endpoint.
   void avoid_last();
+  /// Adds an endpoint with the highest index.
+  void add() { endpoints_.emplace_back(); }
+  /// The higher indexes move down. A pending dial of this endpoint ends, and the next one may start at once.
+  void remove(size_t endpoint);
 
  private:
   struct Attempts {

@@ -10,6 +10,24 @@ namespace {
 /// A member's sockets can work while its node hangs. A shorter silence may be due to a caller's short
 /// timeout.
 constexpr Duration kMemberSilenceMax = Duration::seconds(1);
+/// Further addresses of a name are not used until the next lookup.
+constexpr size_t kAddressesOfNameMax = 32;
+
+/// Shuffles the addresses, which spreads the clients over the members. IPv6 and IPv4 take turns, beginning
+/// with the family that the system prefers (RFC 8305, section 4).
+std::vector<boost::asio::ip::address> order_for_dialling(net::Addresses found, Random& random) {
+  const bool prefers_v6 = found.front().address().is_v6();
+  std::shuffle(found.begin(), found.end(), std::minstd_rand(random.next()));
+  const auto others = std::partition(found.begin(), found.end(),
+                                     [&](const auto& one) { return one.address().is_v6() == prefers_v6; });
+  std::vector<boost::asio::ip::address> ordered;
+  for (auto first = found.begin(), second = others; first != others || second != found.end();) {
+    if (first != others) ordered.push_back((first++)->address());
+    if (second != found.end()) ordered.push_back((second++)->address());
+  }
+  if (ordered.size() > kAddressesOfNameMax) ordered.resize(kAddressesOfNameMax);
+  return ordered;
+}
 
 }  // namespace
 
@@ -26,13 +44,38 @@ Dialer::Dialer(Owner& owner, boost::asio::io_context& loop, Timers& timers, Chan
 }
 
 void Dialer::load_targets() {
-  auto routes = make_routes(options_.endpoints, options_.tls);
+  auto routes = make_routes(options_.endpoints, options_.tls, options_.address);
   options_error_ = routes.status();
+  routes_ = routes.is_ok() ? std::move(*routes) : std::vector<Route>();
+  std::shuffle(routes_.begin(), routes_.end(), std::minstd_rand(random_.next()));
   targets_.clear();
-  if (routes.is_ok())
-    for (Route& route : *routes) targets_.push_back({std::move(route)});
-  std::shuffle(targets_.begin(), targets_.end(), std::minstd_rand(random_.next()));
+  for (size_t route = 0; route < routes_.size(); ++route) targets_.push_back({route});
   plan_ = DialPlan(targets_.size());
+}
+
+size_t Dialer::index_of(const Target& target) const {
+  const auto found =
+      std::find_if(targets_.begin(), targets_.end(), [&](const Target& other) { return &other == &target; });
+  return static_cast<size_t>(std::distance(targets_.begin(), found));
+}
+
+void Dialer::remove_target(const Target& target) {
+  if (target.pending) target.pending->abandon();
+  const size_t index = index_of(target);
+  plan_.remove(index);
+  targets_.erase(std::next(targets_.begin(), static_cast<std::ptrdiff_t>(index)));
+}
+
+/// One IPv6 and one IPv4 address, as `localhost` has, are taken for one member.
+bool Dialer::has_several_members(size_t route) const {
+  size_t v4 = 0, v6 = 0;
+  for (const Target& target : targets_)
+    if (target.route == route && target.address) ++(target.address->is_v6() ? v6 : v4);
+  return std::max(v4, v6) > 1;
+}
+
+bool Dialer::has_other_endpoints() const {
+  return routes_.size() > 1 || has_several_members(0);
 }
 
 void Dialer::set_endpoints(std::vector<std::string> endpoints) {
@@ -54,7 +97,8 @@ void Dialer::set_state(ConnectionState state) {
 
 void Dialer::dial() {
   if (!owner_.needs_connection()) return;
-  if (const auto index = plan_.take(timers_.now())) start_dial(*index);
+  if (const auto index = plan_.take(timers_.now()))
+    start_dial(*std::next(targets_.begin(), static_cast<std::ptrdiff_t>(*index)));
   const auto due = plan_.next_time();
   if (std::exchange(timer_due_, due) == due) return;
   if (!due) return timer_->cancel();
@@ -64,21 +108,57 @@ void Dialer::dial() {
   });
 }
 
-void Dialer::start_dial(size_t index) {
+void Dialer::start_dial(Target& target) {
   if (!have_all_failed_since(failures_at_connect_)) set_state(ConnectionState::kConnecting);
   const std::weak_ptr<bool> is_alive = is_alive_;
-  auto on_ready = [this, is_alive, index](Status status) {
+  // A dial is abandoned before its target is removed, and then calls neither of these two.
+  auto on_found = [this, &target](const net::Addresses& found) { on_addresses_found(target, found); };
+  auto on_ready = [this, is_alive, &target](Status status) {
     if (is_alive.expired()) return;
-    if (status.is_ok()) return on_dial_succeeded(index);
-    on_dial_failed(index, std::move(status));
+    if (status.is_ok()) return on_dial_succeeded(target);
+    on_dial_failed(target, std::move(status));
   };
   auto on_lost = [this, is_alive](Status status) {
     if (is_alive.expired() || !current_ || current_->is_open()) return;
     drop_connection(std::move(status));
     dial();
   };
-  targets_[index].pending =
-      Connection::dial(loop_, timers_, targets_[index].route, options_, on_ready, on_lost);
+  Route route = routes_[target.route];
+  const bool is_fresh = target.address && timers_.now() < std::exchange(target.fresh_until, {});
+  if (is_fresh) route.address = target.address;
+  target.pending = Connection::dial(loop_, timers_, route, options_, on_found, on_ready, on_lost);
+  if (is_fresh && has_several_members(target.route)) target.pending->show_address(*target.address);
+}
+
+/// A target keeps its address while the name has it, so that the plan knows which one to try last.
+void Dialer::on_addresses_found(Target& target, const net::Addresses& found) {
+  const size_t route = target.route;
+  const Instant fresh_until = timers_.now() + options_.dial_timeout;
+  std::vector<Address> unused = order_for_dialling(found, random_);
+  std::vector<Target*> outdated;
+  for (Target& other : targets_) {
+    if (other.route != route) continue;
+    if (other.address && std::erase(unused, *other.address) != 0) {
+      if (!other.pending) other.fresh_until = fresh_until;
+    } else if (&other == &target) {
+      outdated.insert(outdated.begin(), &other);
+    } else if (!other.pending) {
+      outdated.push_back(&other);
+    }
+  }
+  const bool is_gone = unused.empty() && !outdated.empty() && outdated.front() == &target;
+  for (size_t i = 0; i < unused.size(); ++i) {
+    if (i >= outdated.size()) plan_.add();
+    Target& taker = i < outdated.size() ? *outdated[i] : targets_.emplace_back(Target{route});
+    taker.address = unused[i];
+    if (!taker.pending) taker.fresh_until = fresh_until;
+  }
+  for (size_t i = unused.size(); i < outdated.size(); ++i) remove_target(*outdated[i]);
+  if (!is_gone && target.address) {
+    if (has_several_members(route)) target.pending->show_address(*target.address);
+    target.pending->connect(*target.address);
+  }
+  dial();
 }
 
 void Dialer::abandon_dials() {
@@ -88,35 +168,39 @@ void Dialer::abandon_dials() {
     if (target.pending) std::exchange(target.pending, nullptr)->abandon();
 }
 
-void Dialer::on_dial_succeeded(size_t index) {
-  current_ = std::exchange(targets_[index].pending, nullptr);
+void Dialer::on_dial_succeeded(Target& target) {
+  current_ = std::exchange(target.pending, nullptr);
+  is_current_named_ = routes_[target.route].needs_lookup();
   abandon_dials();
-  plan_.succeeded(index);
+  plan_.succeeded(index_of(target));
   last_failure_ = Status::ok();
   failures_at_connect_ = failures_;
   has_ever_connected_ = true;
   unanswered_since_.reset();
-  hooks_.log(LogLevel::kInfo,
-             "connected to member " + current_->endpoint().text + current_->describe_security());
+  hooks_.log(LogLevel::kInfo, "connected to member " + current_->where() + current_->describe_security());
   set_state(ConnectionState::kConnected);
   owner_.on_connected();
 }
 
-void Dialer::on_dial_failed(size_t index, Status status) {
-  Target& target = targets_[index];
+void Dialer::on_dial_failed(Target& target, Status status) {
   const bool is_repeated = target.failure_number > failures_at_connect_ && target.failure == status;
-  hooks_.log(is_repeated ? LogLevel::kDebug : LogLevel::kWarning, status.message());
   target.pending = nullptr;
   target.failure = std::move(status);
   target.failure_number = ++failures_;
-  last_failure_ = Status::unavailable(target.failure.message());
-  // A member that is down must not hide a certificate error, which the user has to correct.
-  for (const Target& other : targets_)
-    if (other.failure_number > failures_at_connect_ && other.failure.code() == Code::kUnauthenticated)
-      last_failure_ = Status::unavailable(other.failure.message());
-  plan_.failed(index, timers_.now(), random_);
-  if (have_all_failed_since(failures_at_connect_)) set_state(ConnectionState::kDisconnected);
-  owner_.on_dial_failed();
+  plan_.failed(index_of(target), timers_.now(), random_);
+  // It is normal that a member listens on only one of its two addresses.
+  const bool is_significant = has_route_failed(target.route) || has_several_members(target.route);
+  hooks_.log(is_significant && !is_repeated ? LogLevel::kWarning : LogLevel::kDebug,
+             target.failure.message());
+  if (is_significant) {
+    last_failure_ = Status::unavailable(describe_failure(target.route));
+    // A member that is down must not hide a certificate error, which the user has to correct.
+    for (const Target& other : targets_)
+      if (other.failure_number > failures_at_connect_ && other.failure.code() == Code::kUnauthenticated)
+        last_failure_ = Status::unavailable(other.failure.message());
+    if (have_all_failed_since(failures_at_connect_)) set_state(ConnectionState::kDisconnected);
+    owner_.on_dial_failed();
+  }
   dial();
 }
 
@@ -128,10 +212,12 @@ void Dialer::drop_connection(Status reason) {
 }
 
 bool Dialer::leave(const Connection* connection, Fault fault) {
-  if (connection == nullptr || connection != current_.get() || !has_other_endpoints()) return false;
+  if (connection == nullptr || connection != current_.get()) return false;
+  // A name may have gained addresses since its lookup.
+  if (!has_other_endpoints() && !(fault == Fault::kSilent && is_current_named_)) return false;
   const char* reason = fault == Fault::kSilent ? " does not answer calls" : " cannot serve calls now";
-  drop_connection(Status::unavailable("member " + connection->endpoint().text + reason));
-  if (fault == Fault::kSilent) plan_.avoid_last();
+  drop_connection(Status::unavailable("member " + connection->where() + reason));
+  if (fault == Fault::kSilent && targets_.size() > 1) plan_.avoid_last();
   return true;
 }
 
@@ -158,16 +244,34 @@ bool Dialer::have_all_failed_since(uint64_t failures) const {
                      [&](const Target& target) { return target.failure_number > failures; });
 }
 
+bool Dialer::has_route_failed(size_t route) const {
+  return std::all_of(targets_.begin(), targets_.end(), [&](const Target& target) {
+    return target.route != route || target.failure_number > failures_at_connect_;
+  });
+}
+
 bool Dialer::is_misconfigured() const {
-  const auto has_tls_error = [](const Target& target) {
-    return target.failure.code() == Code::kUnauthenticated;
-  };
-  return !has_ever_connected_ && std::all_of(targets_.begin(), targets_.end(), has_tls_error);
+  if (has_ever_connected_) return false;
+  std::vector<bool> has_tls_error(routes_.size());
+  for (const Target& target : targets_)
+    if (target.failure.code() == Code::kUnauthenticated) has_tls_error[target.route] = true;
+  return std::find(has_tls_error.begin(), has_tls_error.end(), false) == has_tls_error.end();
+}
+
+std::string Dialer::describe_failure(size_t route) const {
+  std::string text;
+  for (const Target& target : targets_) {
+    if (target.route != route || target.failure_number <= failures_at_connect_) continue;
+    const std::string& message = target.failure.message();
+    if (text.find(message) == std::string::npos) text += (text.empty() ? "" : "; ") + message;
+  }
+  return text;
 }
 
 std::string Dialer::describe_failures() const {
   std::string text;
-  for (const Target& target : targets_) text += (text.empty() ? "" : "; ") + target.failure.message();
+  for (size_t route = 0; route < routes_.size(); ++route)
+    text += (text.empty() ? "" : "; ") + describe_failure(route);
   return text;
 }
 

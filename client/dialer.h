@@ -1,6 +1,9 @@
 // Dialer: provides a channel with a connection to one member. It dials while calls wait, in the order of
 // client/dial_plan.h, and remembers why each endpoint has failed.
 //
+// Each address of a name is a target of its own, because one name may stand for all members. A name starts
+// as one target, and every lookup adjusts its targets to the addresses that it has then.
+//
 //   kIdle --> kConnecting --> kConnected
 //               ^     |         |   ^
 //               |     v         v   | a later dial succeeds
@@ -9,6 +12,7 @@
 // The Dispatcher owns it, and only the loop's thread uses it.
 #pragma once
 
+#include <list>
 #include <memory>
 #include <optional>
 #include <string>
@@ -46,14 +50,15 @@ class Dialer {
   [[nodiscard]] const ChannelOptions& options() const { return options_; }
   /// Not OK if an endpoint or a TLS file is invalid.
   [[nodiscard]] const Status& options_error() const { return options_error_; }
-  [[nodiscard]] bool has_other_endpoints() const { return targets_.size() > 1; }
+  /// True if there are several endpoints, or a name with the addresses of several members.
+  [[nodiscard]] bool has_other_endpoints() const;
 
   /// The connection for new calls, or null.
   [[nodiscard]] const std::shared_ptr<Connection>& connection() const { return current_; }
   /// Dials until the owner needs no connection any more.
   void dial();
-  /// Stops using the connection for new calls. Returns false if it is not the current one, or if there is no
-  /// other endpoint.
+  /// Stops using the connection for new calls. Returns false if it is not the current one, or if the next
+  /// dial could only reach the same member.
   bool leave(const Connection* connection, Fault fault);
   /// The owner is not called afterwards.
   void close(const Status& reason);
@@ -77,18 +82,28 @@ class Dialer {
   [[nodiscard]] std::string describe_failures() const;
 
  private:
+  using Address = boost::asio::ip::address;
+
   struct Target {
-    Route route;
+    size_t route = 0;                               ///< The index in routes_.
+    std::optional<Address> address = {};            ///< From the last lookup, if the route needs one.
+    Instant fresh_until = {};                       ///< A dial before this time needs no new lookup.
     std::shared_ptr<Connection> pending = nullptr;  ///< Set while a dial is running.
     Status failure = {};                            ///< The result of the last failed dial.
     uint64_t failure_number = 0;                    ///< The value of failures_ after that dial.
   };
 
   void load_targets();
-  void start_dial(size_t index);
+  [[nodiscard]] size_t index_of(const Target& target) const;
+  void remove_target(const Target& target);
+  [[nodiscard]] bool has_several_members(size_t route) const;
+  [[nodiscard]] bool has_route_failed(size_t route) const;
+  [[nodiscard]] std::string describe_failure(size_t route) const;
+  void start_dial(Target& target);
   void abandon_dials();
-  void on_dial_succeeded(size_t index);
-  void on_dial_failed(size_t index, Status status);
+  void on_addresses_found(Target& target, const net::Addresses& found);
+  void on_dial_succeeded(Target& target);
+  void on_dial_failed(Target& target, Status status);
   void drop_connection(Status reason);
   void set_state(ConnectionState state);
 
@@ -103,11 +118,14 @@ class Dialer {
   /// Reset by close(). The callbacks of connections check it, because they can outlive the dialer.
   std::shared_ptr<bool> is_alive_ = std::make_shared<bool>();
 
-  std::vector<Target> targets_;
+  std::vector<Route> routes_;
+  /// In the order of plan_. Each route has at least one. A pending dial refers to its target.
+  std::list<Target> targets_;
   Status options_error_;
   DialPlan plan_;
   ConnectionState state_ = ConnectionState::kIdle;
   std::shared_ptr<Connection> current_;
+  bool is_current_named_ = false;  ///< The address of current_ came from a lookup.
   std::optional<Instant> unanswered_since_;
   bool has_ever_connected_ = false;
   uint64_t failures_ = 0;

@@ -203,8 +203,10 @@ bool Dispatcher::renew_token(const ChannelCall& call, const Status& error) {
 void Dispatcher::on_try_ended(ChannelCall& call, StreamSink::End end) {
   const std::shared_ptr<Connection> connection = std::exchange(call.connection, nullptr);
   const Instant now = timers_.now();
+  if (end.page_status != 0) on_page(connection.get(), end);
   const bool is_unavailable = end.status.code() == Code::kUnavailable;
   if (end.answered) {
+    page_sources_.clear();
     // A member's network threads answer at the deadline even if its node hangs.
     if (call.deadline && now >= *call.deadline) {
       on_answer_overdue(connection.get());
@@ -227,6 +229,18 @@ void Dispatcher::on_try_ended(ChannelCall& call, StreamSink::End end) {
                              (!end.answered && !call.may_be_executed);
   if (is_unavailable && is_retry_safe) return retry_later(call, std::move(end.status));
   finish(call, std::move(end.status));
+}
+
+/// A proxy has answered in the member's place. Its refusal, such as 404, is final only if no endpoint is left
+/// to try.
+void Dispatcher::on_page(const Connection* connection, StreamSink::End& end) {
+  page_sources_.insert(connection->endpoint().text);
+  last_page_ = end.status.message();
+  dialer_.note_answer(connection);
+  const auto is_untried = [&](const std::string& endpoint) { return !page_sources_.contains(endpoint); };
+  if (std::ranges::any_of(dialer_.options().endpoints, is_untried))
+    end.status = Status::unavailable(last_page_);
+  leave_member(connection, Dialer::Fault::kUnavailable);
 }
 
 /// A member executes no call whose token it rejects, so every call may be sent again.
@@ -284,8 +298,9 @@ void Dispatcher::on_timer() {
 void Dispatcher::on_deadline(ChannelCall& call) {
   const std::shared_ptr<Connection> connection = call.connection;
   if (call.state == State::kSent) {
+    const std::string before = page_sources_.empty() ? "" : "; before that, " + last_page_;
     finish(call,
-           Status(Code::kDeadlineExceeded, "no answer in time from member " + connection->endpoint().text));
+           Status(Code::kDeadlineExceeded, "no answer in time from member " + connection->where() + before));
     on_answer_overdue(connection.get());
   } else if (call.state == State::kAwaitingLogin) {
     finish(call, Status(Code::kDeadlineExceeded, "no answer in time to the login"));

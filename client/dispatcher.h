@@ -60,6 +60,7 @@ class Dispatcher final : public std::enable_shared_from_this<Dispatcher>,
   void set_state(ChannelCall& call, State state);
   void dispatch(ChannelCall& call);
   bool send(ChannelCall& call);
+  void on_page(const Connection* connection, StreamSink::End& end);
   void retry_later(ChannelCall& call, Status reason);
   void retry_with_new_token(ChannelCall& call, Status rejection);
   void finish(ChannelCall& call, Status status);
@@ -81,6 +82,9 @@ class Dispatcher final : public std::enable_shared_from_this<Dispatcher>,
   Login login_;
   Dialer dialer_;
   bool is_closed_ = false;
+  std::set<std::string>
+      page_sources_;       ///< The endpoints that sent an HTTP page since a member last answered.
+  std::string last_page_;  ///< Describes the newest of these pages.
 
   CallId last_id_ = 0;
   std::map<CallId, std::unique_ptr<ChannelCall>> calls_;  ///< All calls that have not ended.

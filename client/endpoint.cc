@@ -29,6 +29,7 @@ Result<Endpoint> parse_endpoint(std::string_view text) {
     rest.remove_prefix(rest.find("//") + 2);
   }
   if (rest.ends_with('/')) rest.remove_suffix(1);
+  const bool is_only_port = rest.starts_with(':');
   if (rest.starts_with('[')) {
     const size_t end = rest.find(']');
     if (end == std::string_view::npos) return wrong("the bracket of the IPv6 address is not closed");
@@ -42,6 +43,7 @@ Result<Endpoint> parse_endpoint(std::string_view text) {
   if (rest.starts_with(':')) rest.remove_prefix(1);
   else if (!rest.empty()) return wrong("something follows the address");
   else rest = "2379";
+  if (is_only_port) endpoint.host = "localhost";  // As in Go, ":PORT" means this machine.
   if (endpoint.host.empty()) return wrong("there is no host");
   if (endpoint.host.find_first_of("/?# ") != std::string::npos) return wrong("the host has characters that no host has");
   if (rest.empty() || rest.size() > 5 || !std::all_of(rest.begin(), rest.end(), [](unsigned char c) { return std::isdigit(c) != 0; }) || std::stoi(std::string(rest)) > 65535 ||

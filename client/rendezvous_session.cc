@@ -83,6 +83,7 @@ void RendezvousSession::join(Instant now, Duration timeout) {
   if (!settings_.config.has_heartbeat_ms()) request.mutable_config()->set_heartbeat_ms(liveness::kDefaultHeartbeat.us / 1000);
   request.set_job_key(settings_.job_key);
   request.set_dialect(settings_.dialect);
+  if (settings_.facts.ByteSizeLong() != 0) *request.mutable_facts() = settings_.facts;
   request.set_after_round(round_.round().number());
   request.set_take_over(settings_.take_over);
   request.set_members(settings_.members);

@@ -60,6 +60,7 @@ class RendezvousSession {
     bool members = false;     ///< JoinResponse lists all seats
     bool fenced = true;       ///< false: only the server's word makes it stop (on_lost=continue)
     bool resumable = false;   ///< the caller can freeze its workers, so the fence gives kSuspended instead of kLost
+    v1::NodeFacts facts = {};  ///< not sent if it is empty
   };
 
   enum class State : uint8_t {

@@ -49,7 +49,8 @@ Result<std::shared_ptr<net::TlsContext>> find_tls_context(const TlsOptions& opti
 
 }  // namespace
 
-Result<std::vector<Route>> make_routes(const std::vector<std::string>& endpoints, const TlsOptions& tls) {
+Result<std::vector<Route>> make_routes(const std::vector<std::string>& endpoints, const TlsOptions& tls,
+                                       const std::string& address) {
   if (endpoints.empty())
     return Status::invalid_argument("no endpoint was given; name at least one member as host:port");
   std::vector<Route> routes;
@@ -57,6 +58,13 @@ Result<std::vector<Route>> make_routes(const std::vector<std::string>& endpoints
     auto endpoint = parse_endpoint(text);
     RALLY_RETURN_IF_ERROR(endpoint.status());
     routes.push_back({std::move(*endpoint), nullptr});
+    boost::system::error_code error;
+    const auto known =
+        boost::asio::ip::make_address(address.empty() ? routes.back().endpoint.host : address, error);
+    if (error && !address.empty())
+      return Status::invalid_argument("the option address is \"" + address +
+                                      "\"; it must be an IP address or empty");
+    if (!error) routes.back().address = known;
     if (!routes.back().endpoint.uses_tls.value_or(tls != TlsOptions())) continue;
     auto context = find_tls_context(tls);
     RALLY_RETURN_IF_ERROR(context.status());

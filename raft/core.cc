@@ -6,6 +6,7 @@
 #include "raft/election.h"
 #include "raft/following.h"
 #include "raft/membership_change.h"
+#include "raft/receipts.h"
 #include "raft/replication.h"
 #include "raft/snapshotting.h"
 #include "raft/transfer.h"
@@ -54,6 +55,8 @@ bool apply_term_rules(CoreState& state, const Message& message) {
 
 void on_message(CoreState& state, Message message) {
   if (message.to != state.config.id || message.from == state.config.id || message.from.is_zero()) return;
+  if (!message.receipts.empty()) receipts::take(state, message.receipts);
+  if (state.is_older_copy) return;
   if (const auto* request = std::get_if<VoteRequest>(&message.body))
     return election::on_vote_request(state, message, *request);
   if (!apply_term_rules(state, message)) return;
@@ -182,6 +185,7 @@ Core::Core(Config config, uint64_t seed, RestoredState restored, Observer* obser
   state.log.commit_to(std::max(state.applied, std::min(restored.hard_state.commit, state.log.last_index())));
   state.stored_commit = state.log.commit();
   state.soft_told = soft_state();
+  receipts::take(state, restored.receipts);
   election::start(state);
 }
 
@@ -211,7 +215,7 @@ Output Core::take_output() {
   Output& output = state.output;
   const Index deliverable = state.log.deliverable();
   // Not while a snapshot is being put in place: the driver may hold the newer state already.
-  if (state.delivered < deliverable && !state.snapshots.installing) {
+  if (state.delivered < deliverable && !state.snapshots.installing && !state.is_older_copy) {
     output.committed = state.log.copy(state.delivered + 1, deliverable);
     state.delivered = deliverable;
   }
@@ -234,6 +238,12 @@ Index Core::first_index() const {
 }
 const Entry& Core::entry(Index index) const {
   return state_->log.at(index);
+}
+EntryId Core::last_id() const {
+  return state_->log.last_id();
+}
+const std::vector<Receipt>& Core::receipts() const {
+  return state_->receipts;
 }
 const Membership& Core::membership() const {
   return state_->membership();

@@ -38,6 +38,7 @@ struct RestoredState {
   SnapshotMeta snapshot;       ///< where the log starts; {0, 0, bootstrap membership} if it was never cut
   std::vector<Entry> entries;  ///< from snapshot.index + 1 on, contiguous
   Index applied;               ///< what the state machine holds durably; >= snapshot.index
+  std::vector<Receipt> receipts = {};  ///< any that were kept, or that peers have named
 };
 
 // ---- events
@@ -172,6 +173,7 @@ struct Output {
   std::vector<TransferResult> transfer_results;
   std::vector<SnapshotRead> snapshot_reads;
   bool snapshot_wanted = false;         ///< make a snapshot of the state as applied now; answer SnapshotReady
+  bool is_older_copy = false;           ///< the directory was rolled back; the core does nothing any more
   std::optional<SoftState> soft_state;  ///< set when changed
   [[nodiscard]] bool empty() const;
   /// What came later.
@@ -204,6 +206,8 @@ class Core {
   /// Requires first_index() <= index <= last_index().
   [[nodiscard]] const Entry& entry(Index index) const;
   [[nodiscard]] const Membership& membership() const;
+  [[nodiscard]] EntryId last_id() const;
+  [[nodiscard]] const std::vector<Receipt>& receipts() const;
   /// The whole state, for raft/invariants.h.
   [[nodiscard]] const CoreState& state() const { return *state_; }
 

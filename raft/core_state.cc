@@ -32,7 +32,9 @@ Progress* CoreState::find_follower(NodeId id) {
 }
 
 void CoreState::send_in(Term message_term, NodeId to, Message::Body body) {
+  const bool is_of_election = std::holds_alternative<VoteRequest>(body) || std::holds_alternative<VoteReply>(body);
   output.messages.push_back({config.id, to, message_term, config.directory, std::move(body)});
+  if (is_of_election) output.messages.back().receipts = receipts;
 }
 
 WriteNumber CoreState::barrier() const {

@@ -129,6 +129,8 @@ class CoreState {
   Index matched;    ///< the log equals that of this term's leader up to here, as far as known
   bool hard_state_dirty = false;
   Index stored_commit;  ///< the commit index that a restart finds once all writes are durable
+  std::vector<Receipt> receipts;  ///< at most one for each member
+  bool is_older_copy = false;     ///< a receipt has proved it; never reset
   ElectionState election;
   std::optional<Leadership> leading;  ///< exactly while role is kLeader
   SnapshotState snapshots;

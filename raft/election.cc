@@ -4,6 +4,7 @@
 
 #include "raft/membership_change.h"
 #include "raft/quorum.h"
+#include "raft/receipts.h"
 #include "raft/replication.h"
 
 namespace rallypoint::raft::election {
@@ -53,7 +54,7 @@ constexpr Ticks kUnansweredTriesMax = 5;
 bool may_campaign(const CoreState& state) {
   // A log that is about to be replaced by a snapshot is no ground to stand on, nor is a disk that does not
   // write.
-  if (state.snapshots.installing || state.disk_stalled()) return false;
+  if (state.snapshots.installing || state.disk_stalled() || state.is_older_copy) return false;
   return state.is_bound_voter() || is_needed_once_more(state) || is_asked_for(state) || is_first_election(state);
 }
 
@@ -202,6 +203,9 @@ std::optional<RefusalReason> reason_to_refuse(const CoreState& state, const Mess
   if (request.blank && !is_first_election(state)) return RefusalReason::kNotBlank;
   if (request.last < state.log.last_id() && !RALLY_PLANTED_BUG(kVoteWithoutLogCheck))
     return RefusalReason::kLogBehind;
+  if (receipts::prove_rollback(state, {message.from, message.from_directory}, request.last) &&
+      !RALLY_PLANTED_BUG(kVoteWithoutLogCheck))
+    return RefusalReason::kWrongDirectory;
   if (request.pre_vote) {
     // Two that ask at once would split the votes that follow: of two equal logs the lower id goes on. Not one that
     // asked a while ago, though: it was refused, perhaps by this very rival, who still believed in the leader then.

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "raft/base/server_bug.h"
 #include "raft/election.h"
 
 namespace rallypoint::raft::following {
@@ -103,10 +104,10 @@ void on_append(CoreState& state, const Message& message, AppendRequest request) 
 
 void on_heartbeat(CoreState& state, const Message& message, const Heartbeat& heartbeat) {
   if (!accept_leader(state, message)) return;
-  // The leader's word on how far our log equals its own is about the disk that acked. A directory that no
-  // membership binds may have taken its member's place since, so it trusts only what it compared itself.
-  const Index compared =
-      state.is_bound() || RALLY_PLANTED_BUG(kHeartbeatCommitUnbounded) ? heartbeat.commit : state.matched;
+  // The leader's match index describes the disk that acknowledged the entries, which may have been replaced or
+  // rolled back since. So only what was compared here counts. An entry of the leader's term needs no comparison.
+  const bool is_leaders = state.log.term_at(heartbeat.commit) == message.term || RALLY_SERVER_BUG(kRollbackIgnored);
+  const Index compared = is_leaders || RALLY_PLANTED_BUG(kHeartbeatCommitUnbounded) ? heartbeat.commit : state.matched;
   if (!state.snapshots.installing) commit_to(state, std::min(heartbeat.commit, compared));
   if (heartbeat.round != 0)
     state.send(message.from, HeartbeatReply{heartbeat.round, state.log.durable(), !state.is_bound()});

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "raft/base/cluster_id.h"
 #include "raft/replication.h"
 #include "raft/transfer.h"
 
@@ -14,7 +15,7 @@ using Kind = ChangeMembership::Kind;
 constexpr uint64_t kInSyncEntries = 256;
 
 std::string name(NodeId id) {
-  return "member " + std::to_string(id.value());
+  return "member " + id_text(id);
 }
 
 Status may_change(const CoreState& state) {

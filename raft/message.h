@@ -112,6 +112,7 @@ struct Message {
   Term term;
   DirectoryId from_directory;
   Body body;
+  std::vector<Receipt> receipts = {};  ///< on heartbeats to all, vote requests and votes; older releases send none
   friend bool operator==(const Message&, const Message&) = default;
 };
 

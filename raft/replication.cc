@@ -5,6 +5,7 @@
 #include "raft/leader_disk.h"
 #include "raft/membership_change.h"
 #include "raft/quorum.h"
+#include "raft/receipts.h"
 #include "raft/snapshotting.h"
 #include "raft/transfer.h"
 
@@ -46,7 +47,11 @@ void broadcast_heartbeat(CoreState& state) {
   Leadership& leading = *state.leading;
   if (leading.reads.wants_round()) leading.reads.begin_round();
   leading.heartbeat_elapsed = 0;
-  for (Progress& follower : leading.followers) send_heartbeat(state, follower, leading.reads.round());
+  receipts::issue(state);
+  for (Progress& follower : leading.followers) {
+    send_heartbeat(state, follower, leading.reads.round());
+    state.output.messages.back().receipts = state.receipts;
+  }
 }
 
 /// A round that confirms reads. Under load it asks only as many as a majority needs, those that answered first last time:
@@ -304,7 +309,10 @@ void on_heartbeat_reply(CoreState& state, const Message& message, const Heartbea
     answer_reads(state);
   }
   // It lives, but what was sent long ago is not answered: lost. (A dead follower gets heartbeats only.)
-  if (follower->has_under_way() && follower->waited >= state.config.resend_ticks()) {
+  // A new member has usually missed the first probe, because it was not running yet. Its clients already wait.
+  const bool is_new = follower->probe_sent && reply.last.is_zero();
+  const Ticks patience = std::min(state.config.resend_ticks(), is_new ? 2 * state.config.heartbeat_ticks : UINT32_MAX);
+  if (follower->has_under_way() && follower->waited >= patience) {
     set_mode(state, *follower, Progress::Mode::kProbe);
   } else if (follower->mode == Progress::Mode::kSnapshot) {
     snapshotting::resend_if_lost(state, *follower);

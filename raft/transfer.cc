@@ -1,5 +1,7 @@
 #include "raft/transfer.h"
 
+#include "raft/base/cluster_id.h"
+
 namespace rallypoint::raft::transfer {
 namespace {
 void answer(CoreState& state, Status status) {
@@ -24,7 +26,7 @@ void start(CoreState& state, NodeId to) {
   if (to.is_zero()) return answer(state, Status::unavailable("no other voter is up"));
   if (to == state.config.id) return answer(state, Status::ok());
   if (find_in(state.membership().voters, to) == nullptr)
-    return answer(state, Status::invalid_argument("node " + std::to_string(to.value()) + " is not a voter"));
+    return answer(state, Status::invalid_argument("node " + id_text(to) + " is not a voter"));
   if (leading.transfer.has_value())
     return answer(state, Status::failed_precondition("leadership is already being handed over"));
   leading.transfer = Leadership::Transfer{to};
@@ -47,7 +49,7 @@ void on_tick(CoreState& state) {
   const NodeId to = transfer->to;
   transfer.reset();
   state.trace(trace::TransferEnded{to, false});
-  answer(state, Status::unavailable("node " + std::to_string(to.value()) + " did not take over in time"));
+  answer(state, Status::unavailable("node " + id_text(to) + " did not take over in time"));
 }
 
 }  // namespace rallypoint::raft::transfer

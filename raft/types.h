@@ -50,6 +50,13 @@ struct Member {
   auto operator<=>(const Member&) const = default;
 };
 
+/// This directory has stored this committed entry, so it holds it for ever (receipts.h).
+struct Receipt {
+  Member member;
+  EntryId entry;
+  friend bool operator==(const Receipt&, const Receipt&) = default;
+};
+
 /// Who decides. Sorted by id, no id twice within a list. `outgoing` is non-empty only in joint consensus
 /// (thesis 4.3): then a decision needs a majority of `voters` and a majority of `outgoing`.
 struct Membership {

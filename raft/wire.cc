@@ -7,6 +7,7 @@
 #include <optional>
 #include <utility>
 
+#include "raft/base/byte_order.h"
 #include "raft/base/check.h"
 #include "raft/raft.pb.h"
 
@@ -304,6 +305,12 @@ void encode(const Message& message, std::string& head, std::vector<Bytes>& paylo
   out.set_to(message.to.value());
   out.set_term(message.term.value());
   out.set_from_directory(message.from_directory.value());
+  for (const Receipt& receipt : message.receipts) {
+    pb::Receipt* one = out.add_receipts();
+    one->mutable_member()->set_id(receipt.member.id.value());
+    one->mutable_member()->set_directory(receipt.member.directory.value());
+    put(receipt.entry, one->mutable_entry());
+  }
   std::visit(Encoder{out, payloads}, message.body);
 
   const size_t size = out.ByteSizeLong();
@@ -311,7 +318,7 @@ void encode(const Message& message, std::string& head, std::vector<Bytes>& paylo
   const size_t at = head.size();
   head.resize(at + kSizeBytes + size);
   auto* to = reinterpret_cast<uint8_t*>(head.data() + at);
-  for (size_t i = 0; i < kSizeBytes; ++i) to[i] = static_cast<uint8_t>(size >> (8 * i));
+  store_little_endian(head.data() + at, static_cast<uint32_t>(size));
   out.SerializeWithCachedSizesToArray(to + kSizeBytes);
 }
 
@@ -320,8 +327,7 @@ Result<Message> decode(const Bytes& body) {
     return malformed("message", std::to_string(body.size()) + " bytes have no room for the size of a head");
   }
   const auto* at = reinterpret_cast<const uint8_t*>(body.data());
-  uint32_t head_size = 0;
-  for (size_t i = 0; i < kSizeBytes; ++i) head_size |= static_cast<uint32_t>(at[i]) << (8 * i);
+  const auto head_size = little_endian_at<uint32_t>(body.view());
   if (head_size > kWireHeadBytesMax || head_size > body.size() - kSizeBytes) {
     return malformed("message", "a head of " + std::to_string(head_size) + " bytes in " +
                                     std::to_string(body.size()) + " bytes");
@@ -342,8 +348,12 @@ Result<Message> decode(const Bytes& body) {
   std::optional<Message::Body> decoded = get_body(head, payload, error);
   if (!error.is_ok()) return error;
   if (!decoded) return malformed("message", "of a kind that this version does not know");
-  return Message{NodeId(head.from()), NodeId(head.to()), Term(head.term()), DirectoryId(head.from_directory()),
-                 std::move(*decoded)};
+  if (static_cast<size_t>(head.receipts_size()) > kWireMembersMax) return malformed("message", "too many receipts");
+  Message message{NodeId(head.from()), NodeId(head.to()), Term(head.term()), DirectoryId(head.from_directory()),
+                  std::move(*decoded)};
+  for (const pb::Receipt& in : head.receipts())
+    message.receipts.push_back({{NodeId(in.member().id()), DirectoryId(in.member().directory())}, get(in.entry())});
+  return message;
 }
 
 }  // namespace rallypoint::raft

@@ -8,6 +8,7 @@
 #include <cstdint>
 
 #include "rendezvous/job.pb.h"
+#include "rendezvous/job_status.pb.h"
 #include "rendezvous/rendezvous.pb.h"
 
 namespace rallypoint::rendezvous {
@@ -16,6 +17,10 @@ namespace rallypoint::rendezvous {
 inline constexpr uint64_t kSmallRowBytes = 512;
 inline constexpr uint64_t kNodeRowBytes = 1024;
 inline constexpr uint64_t kSeatBytes = 640;
+/// Of the record of a round.
+inline constexpr uint64_t kRoundRowBytes = 1024;
+/// Of a name in a list.
+inline constexpr uint64_t kListedNameBytes = 48;
 /// Of a run or a job.
 inline constexpr uint64_t kMainRowBytes = 2048;
 
@@ -26,6 +31,7 @@ inline uint64_t counted_bytes(const v1::Run& run) {
 
 inline uint64_t counted_bytes(const v1::Member& node) {
   return kNodeRowBytes + node.run().size() + node.node().ByteSizeLong() + node.health_reason().size() +
+         node.facts().ByteSizeLong() + node.predecessor().size() +
          sizeof(int64_t) * static_cast<uint64_t>(node.failures_us_size());
 }
 
@@ -34,6 +40,10 @@ inline uint64_t counted_bytes(const v1::Round& round) {
   uint64_t bytes = round.rank_zero().ByteSizeLong();
   for (const v1::Seat& seat : round.seats()) bytes += kSeatBytes + seat.ByteSizeLong();
   return bytes;
+}
+
+inline uint64_t counted_bytes(const v1::RoundNodes& changes) {
+  return changes.ByteSizeLong() + kListedNameBytes * (uint64_t{changes.in_count()} + changes.out_count());
 }
 
 inline uint64_t counted_bytes(const v1::Job& job) {

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "raft/base/byte_order.h"
 #include "raft/base/yield.h"
 #include "rendezvous/counted_bytes.h"
 #include "rendezvous/run_book.h"
@@ -13,9 +14,6 @@ constexpr int64_t kKeepDefaultMs = int64_t{7} * 24 * 3600 * 1000;
 /// The end of a job's time in the queue is rounded up to this, so that few uses rewrite its row.
 constexpr int64_t kQueueStepUs = int64_t{3600} * 1'000'000;
 
-void append_number(std::string& key, uint64_t number, int bytes) {
-  for (int shift = (bytes - 1) * 8; shift >= 0; shift -= 8) key.push_back(static_cast<char>(number >> shift));
-}
 /// Row of a job's own things: names have no zero in them.
 std::string part_key(char table, std::string_view job) {
   std::string key{'j', table};
@@ -25,12 +23,12 @@ std::string part_key(char table, std::string_view job) {
 }
 std::string event_key(std::string_view job, uint64_t number) {
   std::string key = part_key('e', job);
-  append_number(key, number, 8);
+  append_big_endian<uint64_t>(key, number);
   return key;
 }
 std::string worker_key(std::string_view job, uint32_t rank) {
   std::string key = part_key('w', job);
-  append_number(key, rank, 4);
+  append_big_endian<uint32_t>(key, rank);
   return key;
 }
 
@@ -55,13 +53,20 @@ std::string Job::row_key(std::string_view job) { return "jj" + std::string(job);
 std::string Job::param_key(std::string_view job, std::string_view name) { return part_key('p', job) + std::string(name); }
 std::string Job::barrier_key(std::string_view job, std::string_view name) { return JobBarriers::row_key(job, name); }
 
-Job::Job(v1::Job row, World& world) : row_(std::move(row)), world_(world), barriers_(row_.id(), world.rows) {
+Job::Job(v1::Job row, World& world) : row_(std::move(row)), world_(world), barriers_(row_.id(), world.rows), rounds_(row_, world.rows),
+      diagnosis_(row_, world.rows, world.touched) {
   if (row_.keep_ms() == 0) row_.set_keep_ms(kKeepDefaultMs);
 }
 
 void Job::write() {
   world_.rows.put(row_key(row_.id()), row_.SerializeAsString());
   world_.touched->push_back(row_key(row_.id()));
+}
+
+void Job::keep(v1::JobEvent event) {
+  if (events_.empty() || event.from() != event.to() || event.round() != events_.back().round()) state_since_wall_us_ = event.wall_us();
+  if (event.from() == v1::JOB_CHECKPOINTING) excused_until_us_ = event.at_us();
+  events_.push_back(std::move(event));
 }
 
 void Job::become(v1::JobState state, const std::string& cause, const std::string& culprit, const Moment& moment) {
@@ -80,7 +85,11 @@ void Job::become(v1::JobState state, const std::string& cause, const std::string
     world_.rows.erase(event_key(row_.id(), events_[1].number()));
     events_.erase(events_.begin() + 1);
   }
-  events_.push_back(std::move(event));
+  RecentJobEvents& recent = world_.recent;
+  if (recent.events.size() == RecentJobEvents::kKeptMax) recent.events.pop_front();
+  recent.events.emplace_back(row_.id(), event);
+  ++recent.count;
+  keep(std::move(event));
 
   if (row_.state() == v1::JOB_CHECKPOINTING) row_.set_hang_from_us(moment.now.us);
   row_.set_state(state);
@@ -91,7 +100,10 @@ void Job::become(v1::JobState state, const std::string& cause, const std::string
   row_.set_ended_us(is_final(state) ? moment.now.us : 0);
   row_.set_forgotten_us(is_final(state) ? moment.now.us + row_.keep_ms() * 1000 : 0);
   if (state != v1::JOB_QUEUED) row_.clear_queued_until_us();
-  if (is_final(state)) measure_workers();
+  if (is_final(state)) {
+    measure_workers();
+    rounds_.end_job(moment);
+  }
   write();
 }
 
@@ -129,14 +141,24 @@ void Job::follow_cause(const v1::Run& run, const Moment& moment) {
       earlier.clear_culprit();
       world_.rows.put(event_key(row_.id(), earlier.number()), earlier.SerializeAsString());
     }
-  } else if (row_.attempt() == 0 || run.state() != v1::RUNNING || run.ended_culprit().empty()) {
+  } else if (row_.attempt() == 0 || run.state() != v1::RUNNING || (run.ended_culprit().empty() && world_.version < ClusterVersion::k5)) {
     return;
   }
   row_.set_attempt(0);
   become(v1::JOB_RESTARTING, run.ended_cause(), run.ended_culprit(), moment);
 }
 
+const Run* Job::recorded_run(const Moment& moment) {
+  const Run* recorded = world_.version >= ClusterVersion::k5 ? run() : nullptr;
+  if (recorded != nullptr && rounds_.adopt_running_round(*recorded, moment)) {
+    const Progress::Steps steps = progress_.steps();
+    rounds_.note_step(steps.median, steps.median_since_us);
+  }
+  return recorded;
+}
+
 void Job::follow(const v1::Run& run, uint32_t seats, const Moment& moment) {
+  if (const Run* recorded = recorded_run(moment)) rounds_.follow(*recorded, moment);
   if (row_.created_wall_us() == 0) row_.set_created_wall_us(moment.wall_us);
   const bool degraded = run.state() == v1::RUNNING && seats < run.config().max_nodes();
   v1::JobState state = state_of(run, degraded);
@@ -200,6 +222,7 @@ Status Job::move(const v1::MoveRequest& request, const Moment& moment) {
     case v1::JOB_CANCELLED:
       if (now == v1::JOB_CANCELLED) return Status::ok();  // asked for again
       if (is_final(now)) return refused("it has ended");
+      recorded_run(moment);
       become(v1::JOB_CANCELLED, request.cause().empty() ? "cancelled" : request.cause(), request.culprit(), moment);
       end_attempt();
       return Status::ok();
@@ -262,7 +285,10 @@ Status Job::report(const v1::ReportRequest& request, const Moment& moment) {
   const Progress::Worker* before = progress_.find(rank);
   const bool moved = before == nullptr || before->step != request.worker().step();
   const int64_t median = progress_.median();
+  if (rounds_.newest() == nullptr) recorded_run(moment);
   v1::Worker& worker = edit_row(workers_[rank]);
+  const bool was_behind = before != nullptr && before->behind;
+  count_straggler(worker, -1);
   worker = request.worker();
   if (knows_numbers) {
     worker.set_reporter(request.reporter());
@@ -273,9 +299,12 @@ Status Job::report(const v1::ReportRequest& request, const Moment& moment) {
   worker.set_attempt(request.attempt());
   worker.set_progressed_us(moved ? moment.now.us : before->since_us);
   // Caught up: half the distance, or one at the edge would be told of again and again.
-  worker.set_behind(before != nullptr && before->behind && worker.step() + row_.straggler_steps() / 2 < median);
+  worker.set_behind(was_behind && worker.step() + row_.straggler_steps() / 2 < median);
   progress_.report(rank, {worker.step(), worker.progressed_us(), worker.behind()});
   write(worker);
+  rounds_.note_step(progress_.median(), moment.now.us);
+  if (moved) dismiss_suspicion(moment);
+  if (count_straggler(worker, 1) == 0 && was_behind) note_recovery(worker, moment);
   if (row_.straggler_steps() != 0) note_stragglers(moment);
   return Status::ok();
 }
@@ -291,18 +320,6 @@ bool Job::mark_if_finished(std::shared_ptr<v1::Worker>& worker) {
   count(*worker);
   write(*worker);
   return true;
-}
-
-void Job::note_stragglers(const Moment& moment) {
-  for (const uint32_t rank : progress_.stragglers(row_.straggler_steps())) {
-    if (mark_if_finished(workers_.at(rank))) continue;
-    v1::Worker& worker = edit_row(workers_.at(rank));
-    worker.set_behind(true);
-    progress_.report(rank, {worker.step(), worker.progressed_us(), true});
-    write(worker);
-    become(row_.state(), "rank " + std::to_string(rank) + " is " + std::to_string(progress_.median() - worker.step()) + " steps behind the median, " + std::to_string(progress_.median()),
-           worker.node(), moment);
-  }
 }
 
 int64_t Job::hang_deadline() const {
@@ -327,6 +344,7 @@ std::optional<Job::Hang> Job::expire(const Moment& moment) {
   barriers_.expire(moment, *world_.touched);
   if (const int64_t ends = checkpoint_deadline(); ends != 0 && ends <= moment.now.us)
     become(row_.degraded() ? v1::JOB_DEGRADED : v1::JOB_RUNNING, "the checkpoint took longer than was said", {}, moment);
+  if (const Run* run = diagnosed_run()) return follow_inquiry(*run, moment);
   const auto is_hang_due = [&] { return hang_deadline() != 0 && hang_deadline() <= moment.now.us; };
   if (!is_hang_due()) return std::nullopt;
   // One pass here covers all nodes that have finished; a pass for each of them would take quadratic time.
@@ -344,18 +362,28 @@ std::optional<Job::Hang> Job::expire(const Moment& moment) {
 
 int64_t Job::next_deadline() const {
   int64_t next = row_.forgotten_us();
-  for (const int64_t at : {hang_deadline(), checkpoint_deadline(), barriers_.next_deadline()})
+  const Run* run = diagnosed_run();
+  for (const int64_t at : {run != nullptr ? inquiry_deadline(*run) : hang_deadline(), checkpoint_deadline(), barriers_.next_deadline()})
     if (at != 0 && (next == 0 || at < next)) next = at;
   return next;
 }
 
 /// Barriers are the attempt's. What its workers said last is kept: it is what people look for afterwards.
-void Job::end_attempt() { barriers_.clear(*world_.touched); }
+void Job::end_attempt() {
+  barriers_.clear(*world_.touched);
+  const Run* ended = run();
+  diagnosis_.end_attempt(/*keep=*/ended != nullptr && (ended->row().ended_hung() || !ended->row().ended_reporter().empty()));
+}
 
 /// Those of the present attempt, as after a restart: workers that reported while none was under way count again when none is.
 void Job::count_workers() {
   progress_.clear();
-  for (const auto& [rank, worker] : workers_) count(*worker);
+  stragglers_.clear();
+  for (const auto& [rank, worker] : workers_) {
+    count(*worker);
+    count_straggler(*worker, 1);
+  }
+  remember_steps();
 }
 void Job::count(const v1::Worker& worker) {
   const bool finished = worker.finished() && world_.version >= ClusterVersion::k3;
@@ -369,13 +397,15 @@ void Job::measure_workers() {
 
 uint64_t Job::ended_bytes() const {
   if (!is_final(row_.state())) return 0;
-  uint64_t bytes = counted_bytes(row_) + workers_bytes_ + params_bytes_ + barriers_.bytes();
+  uint64_t bytes = counted_bytes(row_) + workers_bytes_ + params_bytes_ + barriers_.bytes() + rounds_.bytes() + diagnosis_.bytes();
   for (const auto& [name, param] : params_) bytes += name.size();
   return bytes + (events_.size() + params_.size()) * (kSmallRowBytes + row_.id().size());
 }
 
 void Job::forget() {
   end_attempt();
+  rounds_.clear();
+  diagnosis_.clear();
   for (const v1::JobEvent& event : events_) world_.rows.erase(event_key(row_.id(), event.number()));
   for (const auto& [name, param] : params_) {
     world_.rows.erase(param_key(row_.id(), name));
@@ -390,21 +420,6 @@ void Job::forget() {
 }
 
 // ---- answers ------------------------------------------------------------------------------------------------
-
-v1::HistoryResponse Job::history(const v1::HistoryRequest& request) const {
-  constexpr size_t kMost = 1000;
-  const size_t limit = request.limit() == 0 ? kMost : std::min<size_t>(request.limit(), kMost);
-  v1::HistoryResponse response;
-  auto it = std::upper_bound(events_.begin(), events_.end(), request.after(), [](uint64_t after, const v1::JobEvent& event) { return after < event.number(); });
-  for (; it != events_.end(); ++it) {
-    if (static_cast<size_t>(response.events_size()) == limit) {
-      response.set_more(true);
-      break;
-    }
-    *response.add_events() = *it;
-  }
-  return response;
-}
 
 const v1::Param* Job::find_param(const std::string& name) const {
   const auto it = params_.find(name);
@@ -435,7 +450,7 @@ Answer Job::ask_barrier(const v1::BarrierRequest& request) const {
 
 // ---- rows ---------------------------------------------------------------------------------------------------
 
-void Job::load(v1::JobEvent event) { events_.push_back(std::move(event)); }
+void Job::load(v1::JobEvent event) { keep(std::move(event)); }
 void Job::load(v1::Param param) {
   params_bytes_ += param.value().size();
   v1::Param& row = edit_row(params_[param.name()]);
@@ -443,18 +458,24 @@ void Job::load(v1::Param param) {
 }
 void Job::load(v1::Worker worker) {
   count(worker);
+  count_straggler(worker, 1);
   v1::Worker& row = edit_row(workers_[worker.rank()]);
   row = std::move(worker);
 }
 bool Job::load_party(const std::string& barrier, const std::string& party) { return barriers_.load_party(barrier, party); }
 bool Job::load(v1::BarrierState row) { return barriers_.load(std::move(row)); }
 bool Job::loaded() {
-  if (!barriers_.finish_load(world_.version)) return false;
+  if (!barriers_.finish_load(world_.version) || !diagnosis_.finish_load(run())) return false;
   if (is_final(row_.state())) measure_workers();
+  remember_steps();
+  rounds_.finish_load(run());
   return events_.size() <= row_.events() && !events_.empty() && events_.back().number() == row_.events();
 }
 void Job::drop_newer_fields() {
-  if (world_.version >= ClusterVersion::k5 || row_.queued_until_us() == 0) return;
+  if (world_.version >= ClusterVersion::k5) return;
+  rounds_.clear();
+  diagnosis_.clear();
+  if (row_.queued_until_us() == 0) return;
   row_.clear_queued_until_us();
   world_.rows.put(row_key(row_.id()), row_.SerializeAsString());
 }

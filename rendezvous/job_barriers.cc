@@ -32,6 +32,7 @@ Status JobBarriers::arrive(const v1::BarrierRequest& request, const Moment& mome
     row.set_attempt(request.attempt());
     row.set_name(request.name());
     row.set_size(request.size());
+    open_.emplace(barriers_.find(request.name())->first, &barrier);
   }
   if (row.size() != request.size())
     return Status::invalid_argument("size: " + std::to_string(request.size()) + "; the others at barrier '" +
@@ -68,6 +69,7 @@ void JobBarriers::expire(const Moment& moment, Touched& touched) {
 /// Parties are woken only here. Waking them at each arrival would take quadratic time.
 void JobBarriers::end(Barrier& barrier, const Moment& moment, Touched& touched) {
   deadlines_.erase({barrier.row.deadline_us(), barrier.row.name()});
+  open_.erase(barrier.row.name());
   touched.push_back(row_key(job_, barrier.row.name()));
   if (moment.version >= ClusterVersion::k3) {
     barrier.row.set_end_order(ended_.empty() ? 1 : ended_.rbegin()->first + 1);
@@ -113,6 +115,7 @@ void JobBarriers::clear(Touched& touched) {
     rows_.erase(touched.back());
     erase_parties(barrier);
   }
+  open_.clear();
   barriers_.clear();
   deadlines_.clear();
   ended_.clear();
@@ -161,6 +164,7 @@ bool JobBarriers::finish_load(ClusterVersion version) {
     Barrier& barrier = it->second;
     if (barrier.row.name() != it->first) return false;
     if (!barrier.row.broken() && !barrier.is_complete()) {
+      open_.emplace(it->first, &barrier);
       if (barrier.row.deadline_us() != 0) deadlines_.emplace(barrier.row.deadline_us(), it->first);
     } else if (version >= ClusterVersion::k3) {
       index_ended(barrier);

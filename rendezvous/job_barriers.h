@@ -51,7 +51,6 @@ class JobBarriers {
   bool load(v1::BarrierState row);
   bool finish_load(ClusterVersion version);
 
- private:
   struct Barrier {
     v1::BarrierState row;
     std::set<std::string> parties;  ///< empty if row.arrived is set
@@ -61,6 +60,10 @@ class JobBarriers {
       return row.arrived() != 0 || parties.contains(party);
     }
   };
+  /// The barriers that are neither complete nor broken, by name.
+  [[nodiscard]] const std::map<std::string_view, const Barrier*>& open() const { return open_; }
+
+ private:
   using ByEndOrder = std::set<std::pair<uint64_t, std::string>>;
 
   void write(const Barrier& barrier);
@@ -73,6 +76,7 @@ class JobBarriers {
   std::string job_;
   Rows& rows_;
   std::map<std::string, Barrier> barriers_;
+  std::map<std::string_view, const Barrier*> open_;      ///< points into barriers_
   std::set<std::pair<int64_t, std::string>> deadlines_;  ///< of open barriers
   ByEndOrder ended_;                                     ///< empty before cluster version 3
   ByEndOrder ended_with_parties_;                        ///< a subset of ended_

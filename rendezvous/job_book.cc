@@ -1,6 +1,8 @@
 #include "rendezvous/job_book.h"
 
+#include "raft/base/byte_order.h"
 #include "raft/base/yield.h"
+#include "rendezvous/evidence.h"
 #include "rendezvous/job_request.h"
 #include "rendezvous/run_book.h"
 
@@ -60,6 +62,12 @@ const Job* JobBook::find(std::string_view job) const {
   return it == jobs_.end() ? nullptr : it->second.job.get();
 }
 
+const v1::Verdict* JobBook::suspected_verdict(std::string_view job) const {
+  const Job* found = find(job);
+  const v1::Diagnosis* suspicion = found == nullptr ? nullptr : found->suspicion();
+  return suspicion == nullptr ? nullptr : &suspicion->verdict();
+}
+
 Answer JobBook::none(std::string_view job) {
   return Answer::failed(Status::not_found("there is no job '" + std::string(job) + "': nobody has submitted it or joined its run, or it was forgotten after its end"));
 }
@@ -79,8 +87,18 @@ Result<JobBook::Jobs::iterator> JobBook::find_or_add(const std::string& id, cons
   return it;
 }
 
+void JobBook::count_as(Entry& entry, v1::JobState state) {
+  const v1::JobState before = std::exchange(entry.state, state);
+  if (before == state) return;
+  if (before != v1::JOB_STATE_UNSPECIFIED) --counts_.at(static_cast<size_t>(before));
+  if (state != v1::JOB_STATE_UNSPECIFIED) ++counts_.at(static_cast<size_t>(state));
+  ++state_changes_;
+  if (is_final(before) || is_final(state)) ++ended_changes_;
+}
+
 void JobBook::changed(Jobs::iterator it) {
   Entry& entry = it->second;
+  count_as(entry, entry.job->row().state());
   const std::string_view id = it->first;
   move_in(deadlines_, id, entry.deadline, entry.job->next_deadline());
   if (entry.ended == 0 && entry.job->row().ended_us() != 0) just_ended_.emplace_back(id);
@@ -90,6 +108,10 @@ void JobBook::changed(Jobs::iterator it) {
   if (bytes != 0 && entry.bytes == 0) not_ended_.erase(id);
   if (bytes == 0 && entry.bytes != 0) not_ended_.insert(id);
   ended_bytes_ += bytes - std::exchange(entry.bytes, bytes);
+  const SpaceUse before = entry.use();
+  open_bytes_ -= std::exchange(entry.open_bytes, bytes == 0 ? row_bytes(id) : 0);
+  open_bytes_ += entry.open_bytes;
+  report_use(id, entry.use() - before);
 }
 
 void JobBook::used(Jobs::iterator it, const Moment& moment) {
@@ -104,12 +126,15 @@ void JobBook::store_used(std::string_view job, const Moment& moment, Touched& to
 
 void JobBook::forget(Jobs::iterator it) {
   it->second.job->forget();
+  count_as(it->second, v1::JOB_STATE_UNSPECIFIED);
   forgotten_.push_back(it->first);
   deadlines_.erase({it->second.deadline, it->first});
   ended_.erase({it->second.ended, it->first});
   queued_.erase({it->second.queued, it->first});
   not_ended_.erase(it->first);
   ended_bytes_ -= it->second.bytes;
+  open_bytes_ -= it->second.open_bytes;
+  report_use(it->first, SpaceUse() - it->second.use());
   jobs_.erase(it);
 }
 
@@ -209,6 +234,15 @@ Answer JobBook::apply(Kind kind, std::string_view bytes, const Moment& moment, T
         used(it, moment);
         return answer_of(v1::ReportResponse());
       });
+    case Kind::kEvidence:
+      if (world_.version < ClusterVersion::k5) return malformed();  // as older releases answer
+      return with<v1::EvidenceRequest>(bytes, [&](const v1::EvidenceRequest& request) {
+        const auto it = jobs_.find(request.job());
+        if (it == jobs_.end()) return none(request.job());
+        Answer answer = it->second.job->take_evidence(request, moment);
+        changed(it);
+        return answer;
+      });
     default: {
       // A question that went through the log is answered all the same; there is nothing in it to be logged.
       Answer answer = ask(kind, bytes);
@@ -237,6 +271,10 @@ Answer JobBook::ask(Kind kind, std::string_view bytes) const {
     }
     case Kind::kBarrier:
       return with<v1::BarrierRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [&](const Job& job) { return job.ask_barrier(request); }); });
+    case Kind::kInquiry:
+      return with<v1::InquiryRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [&](const Job& job) { return job.ask_inquiry(request); }); });
+    case Kind::kEvidence:
+      return with<v1::EvidenceRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [&](const Job& job) { return job.ask_evidence(request); }); });
     default: return malformed();
   }
 }
@@ -253,8 +291,8 @@ Result<Listing> JobBook::list_rows(Kind kind, std::string_view bytes) const {
 }
 
 v1::Job JobBook::view_of(const Job& job) const {
-  v1::Job view = job.row();
-  const Run* run = world_.runs == nullptr ? nullptr : world_.runs->find(view.id());
+  v1::Job view = job.view();
+  const Run* run = job.run();
   view.set_no_agents(run != nullptr && run->is_empty());
   return view;
 }
@@ -287,7 +325,11 @@ Answer JobBook::wait(const v1::WaitJobRequest& request) const {
   const std::string key = Job::row_key(request.job());
   // Who waits for a job may well be there before it.
   if (job == nullptr) return request.seen() != 0 ? none(request.job()) : Answer::wait({key}, "job '" + request.job() + "', which does not exist yet");
-  if (request.ended() ? is_final(job->row().state()) : job->row().events() > request.seen()) return answer_of(*job);
+  if (request.ended() ? is_final(job->row().state()) : job->row().events() > request.seen()) {
+    v1::JobResponse response;
+    *response.mutable_job() = job->view();
+    return answer_of(response);
+  }
   return Answer::wait({key}, "job '" + request.job() + "', which is " + name_of(job->row().state()));
 }
 
@@ -356,6 +398,7 @@ Status JobBook::load(const storage::EngineView& view) {
     changed(it);
   }
   just_ended_.clear();  // They had ended before.
+  ++ended_changes_;     // A downgrade removes their records.
   runs_without_job_.clear();
   if (version_ < ClusterVersion::k5 || world_.runs == nullptr) return Status::ok();
   for (const auto& [id, run] : world_.runs->runs())
@@ -371,7 +414,8 @@ Status JobBook::read_rows(const storage::EngineView& view) {
   ended_.clear();
   queued_.clear();
   not_ended_.clear();
-  ended_bytes_ = 0;
+  ended_bytes_ = open_bytes_ = 0;
+  counts_ = {};
   // Of each table in turn, jobs first; a barrier's parties lie before it.
   std::string id, rest, damage;
   const auto scan = [&](const char* table, const auto& take) {
@@ -393,7 +437,7 @@ Status JobBook::read_rows(const storage::EngineView& view) {
   };
   RALLY_RETURN_IF_ERROR(scan("jj", [&](auto, std::string_view key, std::string_view value) {
     v1::Job row;
-    if (!parse(row, value) || row.id() != key.substr(2)) return false;
+    if (!parse(row, value) || row.id() != key.substr(2) || !v1::JobState_IsValid(row.state())) return false;
     jobs_.emplace(row.id(), Entry{std::make_unique<Job>(row, world_)});
     return true;
   }));
@@ -407,6 +451,22 @@ Status JobBook::read_rows(const storage::EngineView& view) {
   RALLY_RETURN_IF_ERROR(scan("jb", [&](auto it, auto, std::string_view value) {
     v1::BarrierState row;
     return parse(row, value) && it->second.job->load(std::move(row));
+  }));
+  RALLY_RETURN_IF_ERROR(scan("jr", [&](auto it, auto, std::string_view value) {
+    v1::RoundRecord row;
+    return parse(row, value) && it->second.job->load(std::move(row));
+  }));
+  RALLY_RETURN_IF_ERROR(scan("jn", [&](auto it, auto, std::string_view value) {
+    v1::RoundNodes row;
+    return rest.size() == 8 && parse(row, value) && it->second.job->load(big_endian_at<uint64_t>(rest), std::move(row));
+  }));
+  RALLY_RETURN_IF_ERROR(scan("ji", [&](auto it, auto, std::string_view value) { return of(v1::InquiryState(), *it->second.job, value); }));
+  RALLY_RETURN_IF_ERROR(scan("jd", [&](auto it, auto, std::string_view value) { return of(v1::Diagnosis(), *it->second.job, value); }));
+  RALLY_RETURN_IF_ERROR(scan("jv", [&](auto it, auto, std::string_view value) {
+    v1::NodeEvidence row;
+    if (rest.size() != 8 || !parse(row, value)) return false;
+    it->second.job->load(static_cast<uint32_t>(big_endian_at<uint64_t>(rest)), std::move(row));
+    return true;
   }));
   if (!damage.empty()) return Status::data_loss(damage);
   for (auto it = jobs_.begin(); it != jobs_.end(); ++it) {

@@ -8,7 +8,12 @@
 //   "jw" job 0 rank:u32        v1.Worker
 //   "ja" job 0 barrier 0 party -
 //   "jb" job 0 barrier         v1.BarrierState
-// Calls wait for the rows of jobs, parameters and barriers.
+//   "jr" job 0 round:u64       v1.RoundRecord; since cluster version 5, like the next
+//   "jn" job 0 round:u64       v1.RoundNodes, unless it is empty
+//   "ji" job 0                 v1.InquiryState of the running attempt; since cluster version 5, like the next two
+//   "jv" job 0 group rank:u64  v1.NodeEvidence for the open inquiry
+//   "jd" job 0 round:u64       v1.Diagnosis
+// Calls wait for the rows of jobs, parameters, barriers and inquiries.
 //
 // An ended job is forgotten after keep_ms, or earlier, oldest first, when there are more than Limits::ended_max. From cluster
 // version 5 on the oldest also go while ended jobs and closed runs exceed Limits::ended_bytes_max, and queued jobs expire. An older
@@ -17,6 +22,7 @@
 // Pure; owned by the state machine.
 #pragma once
 
+#include <array>
 #include <functional>
 #include <map>
 #include <memory>
@@ -73,20 +79,41 @@ class JobBook final : public Part {
   /// Answers kListParams or kWorkers like ask(), but does not encode the response yet.
   [[nodiscard]] Result<Listing> list_rows(Kind kind, std::string_view request) const;
   [[nodiscard]] const Job* find(std::string_view job) const;
+  /// The verdict on the hang that is suspected in the job; null = none is.
+  [[nodiscard]] const v1::Verdict* suspected_verdict(std::string_view job) const;
+  /// The answer for a job that find() does not know.
+  static Answer none(std::string_view job);
   [[nodiscard]] size_t size() const { return jobs_.size(); }
   /// What counts against Limits::ended_bytes_max.
   [[nodiscard]] uint64_t ended_bytes() const;
+  /// Of all rows of one job, as quotas count them.
+  [[nodiscard]] uint64_t row_bytes(std::string_view job) const { return rows_.bytes_of(job); }
+  [[nodiscard]] const Limits& limits() const { return limits_; }
+  /// row_bytes() of the jobs that have not ended, without their runs.
+  [[nodiscard]] uint64_t open_bytes() const { return open_bytes_; }
+  /// The number of jobs in that state. O(1).
+  [[nodiscard]] size_t count(v1::JobState state) const { return counts_.at(static_cast<size_t>(state)); }
+  /// The ids of the jobs that have not ended.
+  [[nodiscard]] const std::set<std::string_view>& unfinished() const { return not_ended_; }
+  /// Grows when a job comes, goes or changes its state. The second counts this only for jobs that have or had ended.
+  [[nodiscard]] uint64_t state_changes() const { return state_changes_; }
+  [[nodiscard]] uint64_t ended_changes() const { return ended_changes_; }
+  [[nodiscard]] const RecentJobEvents& recent_events() const { return world_.recent; }
 
- private:
   struct Entry {
     std::unique_ptr<Job> job;
     int64_t deadline = 0;  ///< its entry in deadlines_; 0 = none
     int64_t ended = 0;     ///< its entry in ended_; 0 = none
     int64_t queued = 0;    ///< its entry in queued_; 0 = none
     uint64_t bytes = 0;    ///< its part of ended_bytes_
+    uint64_t open_bytes = 0;  ///< its part of open_bytes_
+    v1::JobState state = v1::JOB_STATE_UNSPECIFIED;  ///< its part of counts_
+    [[nodiscard]] SpaceUse use() const { return {.bytes = static_cast<int64_t>(open_bytes), .jobs = open_bytes != 0 ? 1 : 0}; }
   };
   using Jobs = std::map<std::string, Entry, std::less<>>;
+  [[nodiscard]] const Jobs& all() const { return jobs_; }
 
+ private:
   /// The views point to keys of jobs_.
   using ByTime = std::set<std::pair<int64_t, std::string_view>>;
   enum class NewJob : uint8_t { kQueued, kOfOpenRun, kOfClosedRun };
@@ -96,6 +123,7 @@ class JobBook final : public Part {
   Answer submit(std::string_view bytes, const Moment& moment);
   Answer barrier(std::string_view bytes, const Moment& moment);
   void changed(Jobs::iterator it);
+  void count_as(Entry& entry, v1::JobState state);
   /// A client has changed it.
   void used(Jobs::iterator it, const Moment& moment);
   void forget(Jobs::iterator it);
@@ -110,7 +138,6 @@ class JobBook final : public Part {
   [[nodiscard]] Answer show(const Job& job) const;
   [[nodiscard]] Answer wait(const v1::WaitJobRequest& request) const;
   [[nodiscard]] Answer get_param(const v1::GetParamRequest& request) const;
-  static Answer none(std::string_view job);
 
   Limits limits_;
   Rows rows_;
@@ -124,6 +151,10 @@ class JobBook final : public Part {
   ByTime queued_;                        ///< by Job::queue_deadline()
   std::set<std::string_view> not_ended_;
   uint64_t ended_bytes_ = 0;             ///< of jobs, without their runs
+  uint64_t open_bytes_ = 0;
+  std::array<size_t, v1::JobState_ARRAYSIZE> counts_{};
+  uint64_t state_changes_ = 0;
+  uint64_t ended_changes_ = 0;
   /// Closed runs that found no room for a job before cluster version 5. Empty in those versions.
   std::set<std::string> runs_without_job_;
 };

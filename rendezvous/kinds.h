@@ -35,6 +35,34 @@ enum class Kind : uint32_t {
   kReport = 309,      ///< v1.ReportRequest
   kWorkers = 310,     ///< v1.WorkersRequest; never
   kBarrier = 311,     ///< v1.BarrierRequest
+  kInquiry = 312,     ///< v1.InquiryRequest; never
+  kEvidence = 313,    ///< v1.EvidenceRequest; only since cluster version 5
+  // The service JobStatus. None of these is ever in the log.
+  kJobSummaries = 350,
+  kJobDetail = 351,
+  kJobRounds = 352,
+  kJobNodes = 353,
+  kJobMap = 354,
+  kJobRanks = 355,
+  kJobBarriers = 356,
+  kJobParams = 357,
+  kBlamedNodes = 358,
+  kIncidents = 359,
+  // The service Quotas. It is no part, because quotas cover keys too (server/state/quotas.h).
+  kSetQuota = 900,    ///< v1.SetQuotaRequest; since cluster version 5
+  kListQuotas = 901,  ///< v1.ListQuotasRequest; never in the log
+  // The service Lighthouse. The leader answers its calls, which are never in the log.
+  kQuorumRecord = 400,      ///< v1.QuorumRecord; only from a leader
+  kQuorum = 401,            ///< v1.QuorumRequest
+  kReplicaHeartbeat = 402,  ///< v1.HeartbeatRequest
+  kShowLighthouse = 403,    ///< v1.ShowLighthouseRequest
 };
+
+constexpr bool is_lighthouse_call(Kind kind) { return kind >= Kind::kQuorum && kind <= Kind::kShowLighthouse; }
+constexpr bool is_job_status(Kind kind) { return kind >= Kind::kJobSummaries && kind <= Kind::kIncidents; }
+/// True if the request names no run, and its answer covers those that the caller may read.
+constexpr bool spans_runs(Kind kind) {
+  return kind == Kind::kListQuotas || kind == Kind::kListJobs || kind == Kind::kListStores || kind == Kind::kJobSummaries || kind == Kind::kBlamedNodes || kind == Kind::kIncidents;
+}
 
 }  // namespace rallypoint::rendezvous

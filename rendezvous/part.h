@@ -21,6 +21,7 @@
 #include <vector>
 
 #include "raft/base/cluster_version.h"
+#include "raft/base/space_use.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "rendezvous/kinds.h"
@@ -65,6 +66,8 @@ class Part {
   virtual ~Part() = default;
   /// The rules in force. When they change, every row has been written, and load() follows.
   void set_version(ClusterVersion version) { version_ = version; }
+  /// `meter` gets each change of what a run counts against quotas. What load() reports means nothing.
+  void set_meter(SpaceMeter meter) { meter_ = std::move(meter); }
   /// Replaces the state by the rows of `view`, whichever version wrote them; those that have another form in the present
   /// version are changed rows then. DataLoss if they are malformed.
   virtual Status load(const storage::EngineView& view) = 0;
@@ -83,7 +86,14 @@ class Part {
   [[nodiscard]] virtual uint64_t digest() const = 0;
 
  protected:
+  void report_use(std::string_view run, const SpaceUse& change) const {
+    if (meter_ && change != SpaceUse()) meter_(run, change);
+  }
+
   ClusterVersion version_ = ClusterVersion::k1;
+
+ private:
+  SpaceMeter meter_;
 };
 
 }  // namespace rallypoint::rendezvous

@@ -54,6 +54,29 @@ void Progress::center() {
   while (below_ + median_->second <= middle && std::next(median_) != steps_.end()) below_ += (median_++)->second;
 }
 
+Progress::Steps Progress::steps() const {
+  Steps steps;
+  if (workers_.empty()) return steps;
+  steps.workers = static_cast<uint32_t>(workers_.size());
+  steps.lowest = by_step_.begin()->first;
+  steps.median = median();
+  steps.highest = by_step_.rbegin()->first;
+  steps.lowest_since_us = workers_.at(by_step_.begin()->second).since_us;
+  steps.median_since_us = workers_.at(by_step_.lower_bound({steps.median, 0})->second).since_us;
+  steps.highest_since_us = workers_.at(by_step_.rbegin()->second).since_us;
+  if (!by_time_.empty()) steps.last_step_us = by_time_.rbegin()->first;
+  return steps;
+}
+
+std::optional<uint32_t> Progress::slowest(const std::function<bool(uint32_t)>& accept) const {
+  size_t tries = 64;
+  for (const auto& [step, rank] : by_step_) {
+    if (step >= median() || tries-- == 0) break;
+    if (accept(rank)) return rank;
+  }
+  return std::nullopt;
+}
+
 std::vector<uint32_t> Progress::stragglers(int64_t steps) const {
   std::vector<uint32_t> found;
   for (const auto& [step, rank] : by_step_) {

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <optional>
 #include <set>
@@ -29,6 +30,15 @@ class Progress {
   [[nodiscard]] size_t size() const { return workers_.size(); }
   /// The upper one of two; 0 if nobody has reported.
   [[nodiscard]] int64_t median() const { return steps_.empty() ? 0 : median_->first; }
+  struct Steps {
+    uint32_t workers = 0;  ///< 0 = nobody has reported, and the rest is 0
+    int64_t lowest = 0, median = 0, highest = 0;
+    int64_t lowest_since_us = 0, median_since_us = 0, highest_since_us = 0;  ///< of one worker at that step
+    int64_t last_step_us = 0;  ///< the newest since_us; 0 = nobody counts steps
+  };
+  [[nodiscard]] Steps steps() const;
+  /// The rank with the fewest steps among those that are behind the median and accepted. It asks about the 64 slowest only.
+  [[nodiscard]] std::optional<uint32_t> slowest(const std::function<bool(uint32_t)>& accept) const;
   /// Ranks that are `steps` or more behind the median and not called stragglers yet.
   [[nodiscard]] std::vector<uint32_t> stragglers(int64_t steps) const;
   /// Whose newest step is the oldest. Who has made none is not among them: perhaps it does not count steps.

@@ -57,6 +57,10 @@ Rest::iterator nearest(const Rest& rest, const v1::Node& neighbour) {
 
 }  // namespace
 
+std::string last_resort_text(uint32_t blames) {
+  return "spare of last resort: it was blamed for " + std::to_string(blames) + " failures, so it gets a seat only if no other node can take it";
+}
+
 Seating assign_seats(std::vector<Candidate> candidates, size_t seats_max, const std::string& rank_zero) {
   Seating seating;
   const auto decide = [&](const std::string& node, std::string text) {
@@ -64,13 +68,17 @@ Seating assign_seats(std::vector<Candidate> candidates, size_t seats_max, const 
     decision.set_node(node);
     decision.set_text(std::move(text));
   };
-  std::sort(candidates.begin(), candidates.end(), [](const Candidate& a, const Candidate& b) {
-    return std::tuple(!a.was_seated, a.was_seated ? a.last_rank : 0, a.join_order) < std::tuple(!b.was_seated, b.was_seated ? b.last_rank : 0, b.join_order);
-  });
-  for (; candidates.size() > seats_max; candidates.pop_back()) seating.spares.push_back(candidates.back().node->name());
-  std::reverse(seating.spares.begin(), seating.spares.end());
-  for (const std::string& spare : seating.spares)
-    decide(spare, "stands by: all " + std::to_string(seats_max) + " seats went to members of the last round and to nodes that came earlier");
+  const auto order = [](const Candidate& one) {
+    return std::tuple(one.blames != 0, !one.was_seated, one.is_culprit, one.was_seated ? one.last_rank : 0, one.join_order);
+  };
+  std::sort(candidates.begin(), candidates.end(), [&](const Candidate& a, const Candidate& b) { return order(a) < order(b); });
+  for (size_t i = seats_max; i < candidates.size(); ++i) {
+    const Candidate& spare = candidates[i];
+    seating.spares.push_back(spare.node->name());
+    decide(spare.node->name(), spare.blames != 0 ? last_resort_text(spare.blames)
+        : "stands by: all " + std::to_string(seats_max) + " seats went to members of the last round and to nodes that came earlier");
+  }
+  candidates.resize(std::min(candidates.size(), seats_max));
 
   const size_t count = candidates.size();
   std::vector<const Candidate*> places(count, nullptr);

@@ -1,5 +1,5 @@
 // Assigns the ranks of a round. If there are more nodes than seats, members of the last round come first, by their rank, and then
-// the nodes that joined first. Then, in this order:
+// the nodes that joined first. Suspects (run_replacement.cc) come after all others. Then, in this order:
 //
 // 1. The node that had rank 0 keeps it.
 // 2. A node keeps its rank if the round has that rank.
@@ -23,6 +23,8 @@ struct Candidate {
   bool was_seated = false;  ///< in the last round
   uint32_t last_rank = 0;   ///< if it was
   uint64_t join_order = 0;
+  uint32_t blames = 0;      ///< 0 unless it is a suspect
+  bool is_culprit = false;  ///< a suspect that has ended the last round
 };
 
 struct Seating {
@@ -30,6 +32,9 @@ struct Seating {
   std::vector<std::string> spares;       ///< in the order in which they would be taken
   std::vector<v1::Decision> decisions;   ///< one for each seat that moved or is new, and each spare
 };
+
+/// Why a suspect has no seat.
+std::string last_resort_text(uint32_t blames);
 
 /// At most `seats_max` of the candidates; `rank_zero` = who had rank 0, empty = nobody.
 Seating assign_seats(std::vector<Candidate> candidates, size_t seats_max, const std::string& rank_zero);

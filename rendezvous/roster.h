@@ -35,10 +35,24 @@ inline void clear_promise(v1::Member& row) {
 
 inline void clear_challenge(v1::Member& row) {
   row.clear_challenger();
+  row.clear_challenger_facts();
   row.clear_challenge_until_us();
 }
 
+/// The fields of run_replacement.cc.
+inline bool has_blame(const v1::Member& row) {
+  return row.blames() != 0 || !row.predecessor().empty() || row.replaced_in_round() != 0;
+}
+
+inline void clear_blame(v1::Member& row) {
+  row.clear_blames();
+  row.clear_predecessor();
+  row.clear_replaced_in_round();
+}
+
 struct NodeRecord {
+  static constexpr uint32_t kSuspectBlames = 2;
+
   v1::Member row;
   int64_t deadline = 0;   ///< the earliest deadline in the row; 0 = none
   uint64_t row_hash = 0;  ///< of the row as it was last written; 0 = never
@@ -48,6 +62,8 @@ struct NodeRecord {
   [[nodiscard]] bool is_present() const { return row.state() != v1::MEMBER_STATE_UNSPECIFIED; }
   /// True if the node gets no seat because it is unhealthy or in a cool-down.
   [[nodiscard]] bool is_parked() const { return row.unhealthy() || row.excluded_until_us() != 0; }
+  /// True if the node gets a seat only when no other node can take it.
+  [[nodiscard]] bool is_suspect() const { return row.blames() >= kSuspectBlames; }
   [[nodiscard]] bool wants_seat() const { return row.state() == v1::WAITING || row.state() == v1::SPARE; }
 };
 

@@ -6,6 +6,7 @@
 #include <initializer_list>
 
 #include "rendezvous/job.pb.h"
+#include "rendezvous/job_status.pb.h"
 #include "rendezvous/rendezvous.pb.h"
 
 namespace rallypoint::rendezvous {
@@ -22,12 +23,17 @@ constexpr uint64_t set_of(std::initializer_list<int> fields) {
 /// By the table: the first two bytes of the key (rendezvous/run_book.h, rendezvous/job_book.h).
 uint64_t text_fields(std::string_view table) {
   if (table == "rr")
-    return set_of(
-        {v1::Run::kCauseFieldNumber, v1::Run::kClosedByFieldNumber, v1::Run::kEndedCauseFieldNumber});
+    return set_of({v1::Run::kCauseFieldNumber, v1::Run::kClosedByFieldNumber, v1::Run::kEndedCauseFieldNumber,
+                   v1::Run::kEndedVerdictFieldNumber});
   if (table == "rm") return set_of({v1::Member::kGoneReasonFieldNumber, v1::Member::kDecisionFieldNumber});
   if (table == "ro") return set_of({v1::Round::kDecisionsFieldNumber});
   if (table == "jj") return set_of({v1::Job::kCauseFieldNumber});
   if (table == "je") return set_of({v1::JobEvent::kCauseFieldNumber});
+  if (table == "jr")
+    return set_of({v1::RoundRecord::kCauseFieldNumber, v1::RoundRecord::kErrorFieldNumber,
+                   v1::RoundRecord::kVerdictFieldNumber});
+  if (table == "ji") return set_of({v1::InquiryState::kSuspicionFieldNumber});
+  if (table == "jd") return set_of({v1::Diagnosis::kVerdictFieldNumber, v1::Diagnosis::kStacksFieldNumber});
   return 0;
 }
 

@@ -120,8 +120,29 @@ Status Run::loaded() {
   return Status::ok();
 }
 
+bool Run::drop_version_5_fields() {
+  if (world_.version >= ClusterVersion::k5) return false;
+  const size_t bytes = row_.ByteSizeLong();
+  clear_verdict();
+  bool has_changed = row_.ByteSizeLong() != bytes;
+  if (has_changed) row_changed_ = true;
+  for (auto& [name, record] : roster_) {
+    const v1::Member& node = record.row;
+    if (!node.has_facts() && !node.has_challenger_facts() && !has_blame(node)) continue;
+    has_changed = true;
+    roster_.edit(record, [](v1::Member& row) {
+      row.clear_facts();
+      row.clear_challenger_facts();
+      clear_blame(row);
+    });
+  }
+  compared_facts_.reset();
+  return has_changed;
+}
+
 bool Run::drop_newer_fields() {
-  if (has_version_3()) return false;
+  const bool had_version_5_fields = drop_version_5_fields();
+  if (has_version_3()) return had_version_5_fields;
   const size_t bytes = row_.ByteSizeLong();
   clear_end();
   row_.clear_cause_final_us();
@@ -129,7 +150,7 @@ bool Run::drop_newer_fields() {
   row_.clear_short_call_us();
   row_.clear_resize_until_us();
   row_.clear_refill_us();
-  row_changed_ = row_.ByteSizeLong() != bytes;
+  row_changed_ = row_changed_ || row_.ByteSizeLong() != bytes;
   for (auto& [name, record] : roster_) {
     const int64_t announce_us = record.row.announce_us();
     if (announce_us == 0 && !record.row.survivor()) continue;
@@ -141,7 +162,7 @@ bool Run::drop_newer_fields() {
       row.clear_survivor();
     });
   }
-  return row_changed_;
+  return row_changed_ || had_version_5_fields;
 }
 
 void Run::erase_rows(storage::WriteBatch& batch, uint64_t& digest) const {

@@ -27,6 +27,7 @@
 
 #include "raft/base/liveness.h"
 #include "raft/base/status.h"
+#include "rendezvous/node_facts.h"
 #include "rendezvous/part.h"
 #include "rendezvous/rank_assigner.h"
 #include "rendezvous/rendezvous.pb.h"
@@ -63,7 +64,10 @@ class Run {
   Status close(const v1::CloseRequest& request, const Moment& moment);
   Status reopen(const v1::ReopenRequest& request, const Moment& moment);
   Status configure(const v1::ConfigureRequest& request, const Moment& moment);
-  Status fail(const v1::FailRequest& request, const Moment& moment);
+  /// `suspicion` is the verdict on a hang that is suspected in the running round; it may be null.
+  Status fail(const v1::FailRequest& request, const Moment& moment, const v1::Verdict* suspicion);
+  /// Breaks the round if it is still running. `reason` says which limit has passed.
+  void hang(uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment);
   Status promise(const v1::PromiseRequest& request, const Moment& moment);
   Status health(const v1::HealthRequest& request, const Moment& moment);
   void lost(const v1::Lost& lost, const Moment& moment);
@@ -85,6 +89,19 @@ class Run {
   [[nodiscard]] const Roster::Nodes& nodes() const { return roster_.nodes(); }
   /// The newest round; null = there was none yet.
   [[nodiscard]] const v1::Round* round() const { return round_.get(); }
+  [[nodiscard]] const std::shared_ptr<const v1::Round>& shared_round() const { return round_; }
+  [[nodiscard]] const Roster::Counts& counts() const { return roster_.counts(); }
+  /// When an announced pause was last in force, as far as this process has seen. It serves answers only.
+  [[nodiscard]] Instant last_promised() const { return last_promised_; }
+  /// When the node's wait for a round times out; 0 = it has no timeout now.
+  [[nodiscard]] int64_t join_deadline(const NodeRecord& record) const {
+    return roster_.join_deadline(record);
+  }
+  /// When a forming run stops waiting for more nodes; 0 = it has too few.
+  [[nodiscard]] int64_t last_call_end_us() const {
+    return row_.short_call_us() == 0 ? row_.last_call_us()
+                                     : std::min(row_.last_call_us(), row_.short_call_us());
+  }
   /// How long an agent may be silent, and how long it may take to reconnect. A seated agent relies on the
   /// times of its round, so shorter times apply only from the next round on.
   struct Timeouts {
@@ -96,6 +113,8 @@ class Run {
   /// What the run waits for, as text for people; empty = nothing. Remaining times count from `now` or from
   /// the last event, whichever is later.
   [[nodiscard]] std::string waiting_for(Instant now = {}) const;
+  /// Compares the present nodes; if there are none, those of the newest round. O(n) after one came or went.
+  [[nodiscard]] const FactComparison& compare_facts() const;
   /// Of all its rows; see rendezvous/counted_bytes.h. O(1).
   [[nodiscard]] uint64_t bytes() const;
   /// Aborts if an invariant does not hold. O(n).
@@ -109,6 +128,8 @@ class Run {
   /// After loaded(): clears the fields that the cluster version in force does not have. True if a row
   /// changed.
   bool drop_newer_fields();
+  /// The part of that which a downgrade to version 3 or 4 needs. It may be called between any two events.
+  bool drop_version_5_fields();
   /// Adds what has changed since the last call to the batch, and to the digest.
   void collect(storage::WriteBatch& batch, uint64_t& digest);
   /// Deletes all rows of the run. Call collect() first.
@@ -119,7 +140,6 @@ class Run {
 
  private:
   [[nodiscard]] bool has_version_3() const { return world_.version >= ClusterVersion::k3; }
-  [[nodiscard]] const Roster::Counts& counts() const { return roster_.counts(); }
   [[nodiscard]] int64_t now_us() const { return event_time_.us; }
 
   // run.cc
@@ -145,6 +165,7 @@ class Run {
   Result<Next> admit(const v1::JoinRequest& request, const std::optional<v1::RunConfig>& wanted);
   void set_requested_config(NodeRecord& record, const std::optional<v1::RunConfig>& wanted);
   void enqueue_agent(NodeRecord& record, const v1::Node& node);
+  void set_facts(NodeRecord& record, const v1::JoinRequest& request);
   void challenge(NodeRecord& record, const v1::Node& node);
   void dismiss_challenger(v1::Member& row) const;
   bool withdraw_challenge(std::string_view node, uint64_t incarnation);
@@ -160,10 +181,6 @@ class Run {
   [[nodiscard]] bool is_round_due() const;
   void update_last_call();
   void shorten_last_call();
-  [[nodiscard]] int64_t last_call_end_us() const {
-    return row_.short_call_us() == 0 ? row_.last_call_us()
-                                     : std::min(row_.last_call_us(), row_.short_call_us());
-  }
   /// True if nodes may be stopping their workers because they heard of newcomers.
   [[nodiscard]] bool is_resizing() const { return row_.resize_until_us() > now_us(); }
   [[nodiscard]] std::string resize_cause() const;
@@ -197,6 +214,7 @@ class Run {
   /// v1::Run.cause_doubt: a cause with a smaller number replaces one with a larger number.
   enum Doubt : uint32_t { kLost = 0, kWorkerFailed = 1, kAsked = 2 };
   bool set_root_cause(const NodeRecord& record, const std::string& reason, Doubt doubt);
+  void replace_cause(const std::string& culprit, const std::string& reason, Doubt doubt);
   void record_end(v1::RoundEnd::Kind kind);
   void clear_end();
   [[nodiscard]] v1::RoundEnd round_end() const;
@@ -207,6 +225,23 @@ class Run {
   void settle_cause();
   void close_over_budget();
   void refill_budget();
+
+  // run_replacement.cc
+  [[nodiscard]] const NodeRecord* find_blamed() const;
+  [[nodiscard]] bool was_round_healthy(Instant now) const;
+  [[nodiscard]] bool does_fault_follow_rank(const NodeRecord& blamed, Instant now) const;
+  void count_blame();
+  void record_replacements(const Seating& seating);
+  [[nodiscard]] bool was_culprit_replaced() const;
+  [[nodiscard]] bool will_culprit_be_replaced(Instant now) const;
+
+  // run_verdicts.cc
+  void clear_verdict();
+  /// The node whose agent waits for the final cause, because the failure may count against its restarts.
+  [[nodiscard]] const std::string& charged_node() const;
+  [[nodiscard]] bool is_better_cause(const v1::FailRequest& request, int64_t raised_us) const;
+  void weigh_failure(NodeRecord& record, const v1::FailRequest& request, const v1::Verdict* suspicion);
+  void end_hang(const v1::Verdict& verdict, const std::string& reason);
 
   // run_answers.cc
   [[nodiscard]] std::string waiting_text(const NodeRecord* record, Instant now) const;
@@ -219,6 +254,7 @@ class Run {
   v1::Run row_;
   RunWorld& world_;
   Instant event_time_;  ///< of the current or last event; 0 after loading
+  Instant last_promised_;
   bool in_event_ = false;
   Roster roster_;
   std::shared_ptr<const v1::Round> round_;
@@ -228,6 +264,7 @@ class Run {
   /// Every waiting agent asks for this text, which costs O(n). It is cached for a second or until an event.
   mutable std::optional<std::string> waiting_for_;
   mutable Instant waiting_for_at_;
+  mutable std::optional<FactComparison> compared_facts_;  ///< computed on demand
   bool row_changed_ = true;
   bool round_changed_ = false;
   uint64_t row_hash_ = 0;

@@ -130,6 +130,7 @@ Answer Run::seat_answer(const v1::Member& row, const v1::JoinRequest& request) c
   v1::JoinResponse own;
   *own.mutable_seat() = round_->seats(static_cast<int>(row.last_rank()));
   own.set_reason(row.decision());
+  own.set_differences(compare_facts().text());
   if (request.after_round() != 0 && row_.ended_round() + 1 == round_->number())
     *own.mutable_previous() = round_end();
   // Later entries may have brought newcomers or ended the round. This answer does not say so. Serial 0 then
@@ -190,6 +191,18 @@ Run::Timeouts Run::timeouts(const v1::Member& record) const {
           std::max(timeouts.reconnect_ms, round_->reconnect_ms())};
 }
 
+const FactComparison& Run::compare_facts() const {
+  if (compared_facts_) return *compared_facts_;
+  FactComparison& comparison = compared_facts_.emplace();
+  for (const auto& [name, record] : roster_) {
+    const bool had_seat = record.row.last_round() != 0 && record.row.last_round() == row_.last_round();
+    if (record.row.has_facts() && (nodes_present() == 0 ? had_seat : record.is_present()))
+      comparison.add(name, record.row.facts());
+  }
+  comparison.finish();
+  return comparison;
+}
+
 bool Run::has_finished(std::string_view node) const {
   const NodeRecord* record = roster_.find(node);
   // Any other way to give up a seat breaks the round. The node is not DONE any more if its agent was started
@@ -205,7 +218,8 @@ std::string Run::waiting_text(const NodeRecord* record, Instant now) const {
            "; this one takes its place only if that one is lost";
   if (record != nullptr && record->row.state() == v1::SPARE && !record->is_parked())
     return "already running on " + std::to_string(round_->nodes()) + " of " +
-           nodes_text(row_.config().max_nodes()) + "; this node is a spare";
+           nodes_text(row_.config().max_nodes()) + "; this node is a " +
+           (record->is_suspect() ? last_resort_text(record->row.blames()) : "spare");
   if (!waiting_for_ || now - waiting_for_at_ >= kWaitingTextAgeMax) {
     waiting_for_ = waiting_for(now);
     waiting_for_at_ = now;
@@ -216,7 +230,7 @@ std::string Run::waiting_text(const NodeRecord* record, Instant now) const {
 Answer Run::describe(const v1::DescribeRequest& request, Instant now) const {
   const NodeRecord* own = roster_.find(request.node());
   if (own != nullptr && row_.cause_final_us() != 0 && request.cause_of_round() == row_.ended_round() &&
-      request.node() == row_.culprit())
+      request.node() == charged_node())
     return Answer::wait(
         {row_key(row_.id())},
         "the other nodes of round " + std::to_string(row_.ended_round()) + " to rejoin or to be found lost");
@@ -230,6 +244,9 @@ Answer Run::describe(const v1::DescribeRequest& request, Instant now) const {
   response.set_waiting_for(waiting_text(own, now));
   if (round_ != nullptr) *response.mutable_newest() = request.brief() ? brief_round() : *round_;
   if (row_.ended_round() != 0) *response.mutable_ended() = round_end();
+  if (own != nullptr && (request.node() == row_.ended_culprit() || request.node() == row_.ended_reporter()) &&
+      will_culprit_be_replaced(std::max(now, event_time_)))
+    response.mutable_ended()->set_replaced(true);
   if (request.brief()) response.set_nodes_present(nodes_present());
   return Answer::done(response.SerializeAsString());
 }

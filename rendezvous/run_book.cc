@@ -75,11 +75,13 @@ Answer RunBook::apply(Kind kind, std::string_view request, const Moment& moment,
     case Kind::kConfigure:
       return change<v1::ConfigureRequest>(request, moment, &Run::configure);
     case Kind::kFail:
-      return change<v1::FailRequest>(request, moment, &Run::fail);
+      return change<v1::FailRequest>(request, moment, [&](Run& run, const auto& failure, const Moment& at) {
+        return run.fail(failure, at, find_suspicion_ ? find_suspicion_(failure.run()) : nullptr);
+      });
     case Kind::kPromise:
       return change<v1::PromiseRequest>(request, moment, &Run::promise);
     case Kind::kHealth:
-      return change<v1::HealthRequest>(request, moment, &Run::health);
+      return health(request, moment);
     case Kind::kLost: {
       v1::Lost lost;
       if (!parse(lost, request)) return Answer::failed(malformed());
@@ -94,39 +96,68 @@ Answer RunBook::apply(Kind kind, std::string_view request, const Moment& moment,
   }
 }
 
+Status RunBook::too_many_runs() const {
+  return Status::resource_exhausted("there are " + std::to_string(runs_.size()) + " runs: no more are taken");
+}
+
+RunBook::Runs::iterator RunBook::create(const std::string& id, const std::string& job_key,
+                                        const v1::RunConfig& config, const Moment& moment) {
+  v1::Run row;
+  row.set_id(id);
+  row.set_job_key(job_key);
+  *row.mutable_config() = merged_config({}, config).value();
+  row.set_state(v1::FORMING);
+  row.set_created_wall_us(moment.wall_us);
+  return runs_.emplace(id, Entry{std::make_unique<Run>(std::move(row), world_)}).first;
+}
+
+/// A node that fails its check reports that before it joins, and it may be the first of its run.
+Answer RunBook::health(std::string_view bytes, const Moment& moment) {
+  v1::HealthRequest request;
+  if (!parse(request, bytes)) return Answer::failed(malformed());
+  if (world_.version >= ClusterVersion::k5 && request.has_create_for_job_key() && !runs_.contains(request.run())) {
+    if (Status wrong = validate_text("create_for_job_key", request.create_for_job_key()); !wrong.is_ok())
+      return Answer::failed(std::move(wrong));
+    if (runs_.size() >= kRunsMax) return Answer::failed(too_many_runs());
+    // The run settles even if the report is refused, so that it is abandoned in time.
+    create(request.run(), request.create_for_job_key(), {}, moment)->second.run->expire(moment);
+    world_.touched->push_back(Run::row_key(request.run()));
+  }
+  return change<v1::HealthRequest>(bytes, moment, &Run::health);
+}
+
 Answer RunBook::join(std::string_view bytes, const Moment& moment) {
   v1::JoinRequest request;
   if (!parse(request, bytes)) return Answer::failed(malformed());
   auto it = runs_.find(request.run());
   if (it == runs_.end()) {
-    if (runs_.size() >= kRunsMax)
-      return Answer::failed(Status::resource_exhausted("there are " + std::to_string(runs_.size()) +
-                                                       " runs: no more are taken"));
+    if (runs_.size() >= kRunsMax) return Answer::failed(too_many_runs());
     if (request.after_round() != 0)
       return Answer::failed(Status::invalid_argument("after_round is " +
                                                      std::to_string(request.after_round()) + "; run \"" +
                                                      request.run() + "\" is new"));
-    v1::Run row;
-    row.set_id(request.run());
-    row.set_job_key(request.job_key());
-    *row.mutable_config() = merged_config({}, request.config()).value();
-    row.set_state(v1::FORMING);
-    row.set_created_wall_us(moment.wall_us);
-    it = runs_.emplace(request.run(), Entry{std::make_unique<Run>(std::move(row), world_)}).first;
+    it = create(request.run(), request.job_key(), request.config(), moment);
   }
   Status joined = it->second.run->join(request, moment);
   changed(*it);
   return joined.is_ok() ? it->second.run->ask_join(request) : Answer::failed(std::move(joined));
 }
 
-template <class Request>
-Answer RunBook::change(std::string_view bytes, const Moment& moment,
-                       Status (Run::*event)(const Request&, const Moment&)) {
+void RunBook::hang(std::string_view run, uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment, Touched& touched) {
+  world_.touched = &touched;
+  const auto it = runs_.find(run);
+  if (it == runs_.end()) return;
+  it->second.run->hang(round, verdict, reason, moment);
+  changed(*it);
+}
+
+template <class Request, class Event>
+Answer RunBook::change(std::string_view bytes, const Moment& moment, Event event) {
   Request request;
   if (!parse(request, bytes)) return Answer::failed(malformed());
   const auto it = runs_.find(request.run());
   if (it == runs_.end()) return Answer::failed(no_run(request.run()));
-  Status status = (*it->second.run.*event)(request, moment);
+  Status status = std::invoke(event, *it->second.run, request, moment);
   changed(*it);
   if (!status.is_ok()) return Answer::failed(std::move(status));
   v1::RunResponse response;
@@ -151,6 +182,10 @@ void RunBook::index(Runs::value_type& named) {
   closed_bytes_ -= entry.closed_bytes;
   entry.closed_bytes = is_open ? 0 : entry.run->bytes();
   closed_bytes_ += entry.closed_bytes;
+  const SpaceUse before = entry.use();
+  open_bytes_ -= std::exchange(entry.open_bytes, is_open ? entry.run->bytes() : 0);
+  open_bytes_ += entry.open_bytes;
+  report_use(named.first, entry.use() - before);
   const int64_t deadline = entry.run->next_deadline();
   if (deadline == entry.deadline) return;
   if (entry.deadline != 0) deadlines_.erase({entry.deadline, named.first});
@@ -166,6 +201,7 @@ void RunBook::forget(std::string_view run, Touched& touched) {
   touched.push_back(Run::row_key(run));
   if (it->second.deadline != 0) deadlines_.erase({it->second.deadline, it->first});
   closed_bytes_ -= it->second.closed_bytes;
+  open_bytes_ -= it->second.open_bytes;
   runs_.erase(it);
 }
 
@@ -276,11 +312,15 @@ uint64_t RunBook::digest() const {
 Status RunBook::load(const storage::EngineView& view) {
   if (can_change_in_place(world_.version, version_)) {
     world_.version = version_;
+    for (auto& named : runs_) {
+      yield_point();
+      if (named.second.run->drop_version_5_fields()) changed(named);
+    }
     return Status::ok();
   }
   runs_.clear();
   open_.clear();
-  closed_bytes_ = 0;
+  closed_bytes_ = open_bytes_ = 0;
   deadlines_.clear();
   changed_.clear();
   rows_.clear();

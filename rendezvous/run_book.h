@@ -14,6 +14,7 @@
 #pragma once
 
 #include <algorithm>
+#include <functional>
 #include <map>
 #include <memory>
 #include <set>
@@ -44,6 +45,8 @@ class RunBook final : public Part {
     bool changed = false;
     bool is_open = false;       ///< it is in open_
     uint64_t closed_bytes = 0;  ///< its part of closed_bytes_
+    uint64_t open_bytes = 0;    ///< its part of open_bytes_
+    [[nodiscard]] SpaceUse use() const { return {.bytes = static_cast<int64_t>(open_bytes)}; }
   };
   using Runs = std::map<std::string, Entry, std::less<>>;
 
@@ -57,6 +60,10 @@ class RunBook final : public Part {
 
   /// Sets the time of the newest applied entry, from which Describe counts remaining times.
   void set_time(Instant now) { now_ = now; }
+  /// Fail asks `find` for the verdict on a hang that is suspected in a run. It returns null if none is.
+  void set_suspicions(std::function<const v1::Verdict*(std::string_view run)> find) { find_suspicion_ = std::move(find); }
+  /// See Run::hang().
+  void hang(std::string_view run, uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment, Touched& touched);
   /// Deletes a closed run with all its rows, because its job was forgotten. Does nothing if the run is open.
   void forget(std::string_view run, Touched& touched);
   /// In place of advance(), which can't process them: closes the runs that have a due deadline, and forgets closed ones.
@@ -77,6 +84,8 @@ class RunBook final : public Part {
   [[nodiscard]] const auto& runs() const { return runs_; }
   /// The ids of the runs that are not closed. Only these have agents.
   [[nodiscard]] const std::set<std::string_view>& open_runs() const { return open_; }
+  /// Run::bytes() of all open runs.
+  [[nodiscard]] uint64_t open_bytes() const { return open_bytes_; }
   /// Run::bytes() of all closed runs.
   [[nodiscard]] uint64_t closed_bytes() const { return closed_bytes_; }
   /// 0 if the run is open or unknown.
@@ -86,21 +95,27 @@ class RunBook final : public Part {
   void check_invariants() const;
 
  private:
+  [[nodiscard]] Status too_many_runs() const;
+  Runs::iterator create(const std::string& id, const std::string& job_key, const v1::RunConfig& config,
+                        const Moment& moment);
   Answer join(std::string_view bytes, const Moment& moment);
-  template <class Request>
-  Answer change(std::string_view bytes, const Moment& moment,
-                Status (Run::*event)(const Request&, const Moment&));
+  Answer health(std::string_view bytes, const Moment& moment);
+  /// `event` is called like a method of Run with the request and the moment.
+  template <class Request, class Event>
+  Answer change(std::string_view bytes, const Moment& moment, Event event);
   void changed(Runs::value_type& named);
-  /// Brings deadlines_, open_ and closed_bytes_ up to date with the run.
+  /// Brings deadlines_, open_ and the sums of bytes up to date with the run.
   void index(Runs::value_type& named);
   void settle_rows() const;
 
   Runs runs_;
   RunWorld world_;
   Instant now_;
+  std::function<const v1::Verdict*(std::string_view)> find_suspicion_;
   std::set<std::pair<int64_t, std::string_view>> deadlines_;  ///< of runs; views of their ids
   std::set<std::string_view> open_;
   uint64_t closed_bytes_ = 0;
+  uint64_t open_bytes_ = 0;
   // The digest is of rows, which are made when somebody asks for it or for them.
   mutable std::vector<Entry*> changed_;
   mutable storage::WriteBatch rows_;

@@ -55,12 +55,16 @@ void Run::revoke_failure(NodeRecord& record) {
 /// Makes this node the culprit of the broken round if its cause is more certain. Returns whether it did.
 bool Run::set_root_cause(const NodeRecord& record, const std::string& reason, Doubt doubt) {
   if (row_.state() != v1::FORMING || !row_.broken() || row_.cause_doubt() <= doubt) return false;
+  replace_cause(record.row.node().name(), reason, doubt);
+  return true;
+}
+
+void Run::replace_cause(const std::string& culprit, const std::string& reason, Doubt doubt) {
   row_.set_cause_doubt(doubt);
   if (NodeRecord* before = roster_.find(row_.culprit())) revoke_failure(*before);
   row_.set_cause(reason);
-  row_.set_culprit(record.row.node().name());
+  row_.set_culprit(culprit);
   world_.touched->push_back(row_key(row_.id()));  // The job copies the cause.
-  return true;
 }
 
 /// Copies the cause to fields that outlast the start of the next round.
@@ -70,6 +74,7 @@ void Run::record_end(v1::RoundEnd::Kind kind) {
   row_.set_ended_kind(kind);
   row_.set_ended_cause(row_.cause());
   row_.set_ended_culprit(row_.culprit());
+  clear_verdict();
 }
 
 void Run::clear_end() {
@@ -77,6 +82,7 @@ void Run::clear_end() {
   row_.clear_ended_kind();
   row_.clear_ended_cause();
   row_.clear_ended_culprit();
+  clear_verdict();
 }
 
 v1::RoundEnd Run::round_end() const {
@@ -85,7 +91,11 @@ v1::RoundEnd Run::round_end() const {
   end.set_kind(row_.ended_kind());
   end.set_cause(row_.ended_cause());
   end.set_culprit(row_.ended_culprit());
+  end.set_replaced(was_culprit_replaced());
   end.set_is_final(row_.cause_final_us() == 0);
+  end.set_hung(row_.ended_hung());
+  end.set_reporter(row_.ended_reporter());
+  if (row_.has_ended_verdict()) *end.mutable_verdict() = row_.ended_verdict();
   return end;
 }
 
@@ -98,7 +108,7 @@ void Run::mark_cause_provisional(Doubt doubt, const NodeRecord& reporter) {
 }
 
 bool Run::is_culprit_seated() const {
-  const NodeRecord* culprit = roster_.find(row_.culprit());
+  const NodeRecord* culprit = roster_.find(charged_node());
   return culprit != nullptr && culprit->row.state() == v1::SEATED;
 }
 

@@ -32,6 +32,7 @@ template <class Change>
 Status Run::take_event(const Moment& moment, Change&& change) {
   RALLY_CHECK(!std::exchange(in_event_, true), "an event inside another one, run", row_.id());
   event_time_ = moment.now;
+  if (counts().promised != 0) last_promised_ = moment.now;
   waiting_for_.reset();
   row_.set_changed_wall_us(moment.wall_us);
   row_changed_ = true;
@@ -54,6 +55,7 @@ Status Run::join(const v1::JoinRequest& request, const Moment& moment) {
     if (record.is_present() && record.row.node().incarnation() != node.incarnation()) {
       if (!request.take_over() && record.row.state() != v1::DONE) {
         challenge(record, node);
+        set_facts(record, request);
         set_requested_config(record, wanted);
         return Next::kSettle;
       }
@@ -129,6 +131,7 @@ Result<Run::Next> Run::admit(const v1::JoinRequest& request, const std::optional
   NodeRecord& record = **found;
   const bool is_new_agent = !record.is_present() || record.row.node().incarnation() != node.incarnation();
   enqueue_agent(record, node);
+  set_facts(record, request);
   if (is_new_agent) set_requested_config(record, wanted);
   if (has_version_3() && row_.state() == v1::FORMING && request.after_round() != 0 &&
       request.after_round() == row_.last_round())
@@ -172,6 +175,17 @@ void Run::enqueue_agent(NodeRecord& record, const v1::Node& node) {
   row_.set_joins(row_.joins() + 1);
   world_.entered.push_back({row_.id(), node.name(), node.incarnation()});
   wake(record);
+}
+
+/// Keeps what the node's agent or its challenger has reported.
+void Run::set_facts(NodeRecord& record, const v1::JoinRequest& request) {
+  if (world_.version < ClusterVersion::k5) return;
+  const bool is_challenger = record.row.node().incarnation() != request.node().incarnation();
+  roster_.edit(record, [&](v1::Member& row) {
+    if (!request.has_facts()) return is_challenger ? row.clear_challenger_facts() : row.clear_facts();
+    *(is_challenger ? row.mutable_challenger_facts() : row.mutable_facts()) = bounded_facts(request.facts());
+  });
+  compared_facts_.reset();
 }
 
 /// A second agent claims the name of a node. It gets the name if the first is lost within the silence limit.
@@ -240,7 +254,7 @@ void Run::lost(const v1::Lost& lost, const Moment& moment) {
   });
 }
 
-Status Run::fail(const v1::FailRequest& request, const Moment& moment) {
+Status Run::fail(const v1::FailRequest& request, const Moment& moment, const v1::Verdict* suspicion) {
   return take_event(moment, [&]() -> Result<Next> {
     if (request.round() > row_.last_round())
       return Status::invalid_argument("round " + std::to_string(request.round()) + " of run \"" + row_.id() +
@@ -258,16 +272,32 @@ Status Run::fail(const v1::FailRequest& request, const Moment& moment) {
                                          std::to_string(request.round()));
     const std::string reason = "a worker on node " + request.node() + " failed" +
                                (request.reason().empty() ? "" : ": " + request.reason());
-    // The first report is the root cause; later ones are its consequences.
+    const bool has_verdicts = world_.version >= ClusterVersion::k5;
+    // Without `failure`, the first report is the root cause, and later ones are its consequences.
     if (is_resizing()) {  // the first node that stops its workers makes those of the others fail
       break_round(resize_cause() + "; meanwhile " + reason, "", v1::RoundEnd::RESIZED);
+    } else if (has_verdicts && request.has_failure()) {
+      weigh_failure(record, request, suspicion);
     } else if (row_.state() == v1::RUNNING) {
       break_round(reason, request.node(), v1::RoundEnd::WORKER_FAILED);
       mark_cause_provisional(kWorkerFailed, record);
+      if (has_verdicts) row_.set_ended_raised_us(now_us());
     } else if (set_root_cause(record, reason, kWorkerFailed)) {
       note_failure(record);
       record_end(v1::RoundEnd::WORKER_FAILED);
     }
+    return Next::kSettle;
+  });
+}
+
+void Run::hang(uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment) {
+  (void)take_event(moment, [&]() -> Result<Next> {
+    if (row_.state() != v1::RUNNING || round != row_.last_round()) return Next::kNothing;
+    // The first node that stops its workers for newcomers makes those of the others wait.
+    if (is_resizing())
+      break_round(resize_cause() + "; meanwhile " + reason, "", v1::RoundEnd::RESIZED);
+    else
+      end_hang(verdict, reason);
     return Next::kSettle;
   });
 }
@@ -280,6 +310,11 @@ Status Run::promise(const v1::PromiseRequest& request, const Moment& moment) {
     auto found = find_agent(request.node(), request.incarnation());
     if (!found.is_ok()) return found.status();
     if ((*found)->row.state() == v1::DONE) return Next::kNothing;
+    if (world_.version >= ClusterVersion::k5 && request.stopped_round() != 0) {
+      if ((*found)->row.state() != v1::SEATED || request.stopped_round() != row_.last_round())
+        return Next::kNothing;
+      if (row_.state() == v1::RUNNING) break_round_on_request(**found);
+    }
     roster_.edit(**found, [&](v1::Member& row) {
       row.set_promise_until_us(request.for_ms() == 0 ? 0 : moment.now.us + request.for_ms() * 1000);
       row.set_promise_reason(request.for_ms() == 0 ? "" : request.reason());
@@ -340,8 +375,9 @@ Status Run::reopen(const v1::ReopenRequest& request, const Moment& moment) {
     clear_end();
     // The failures of its nodes belong to the time before it was closed.
     for (auto& [name, record] : roster_)
-      if (record.row.failures_us_size() != 0 || record.row.excluded_until_us() != 0)
+      if (record.row.failures_us_size() != 0 || record.row.excluded_until_us() != 0 || has_blame(record.row))
         roster_.edit(record, [](v1::Member& row) {
+          clear_blame(row);
           row.clear_failures_us();
           row.clear_excluded_until_us();
         });

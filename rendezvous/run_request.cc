@@ -1,5 +1,6 @@
 #include "rendezvous/run_request.h"
 
+#include "raft/base/byte_order.h"
 #include "rendezvous/run_config.h"
 
 namespace rallypoint::rendezvous {
@@ -14,14 +15,15 @@ Status validate_id(const std::string& run) {
                                     " bytes; allowed are 1 to 256, none of them zero");
   return Status::ok();
 }
+
+}  // namespace
+
 Status validate_text(const char* name, const std::string& text) {
   if (text.size() > 4096)
     return Status::invalid_argument(std::string(name) + " has " + std::to_string(text.size()) +
                                     " bytes; allowed are 0 to 4096");
   return Status::ok();
 }
-
-}  // namespace
 
 Status validate(const v1::JoinRequest& request) {
   RALLY_RETURN_IF_ERROR(validate_id(request.run()));
@@ -80,15 +82,14 @@ std::string AgentId::key() const {
   key.push_back('\0');
   key += node;
   key.push_back('\0');
-  for (int shift = 56; shift >= 0; shift -= 8) key.push_back(static_cast<char>(incarnation >> shift));
+  append_big_endian<uint64_t>(key, incarnation);
   return key;
 }
 
 std::optional<AgentId> AgentId::of_key(std::string_view key) {
   if (key.size() < 10) return std::nullopt;
   AgentId agent;
-  for (const char byte : key.substr(key.size() - 8))
-    agent.incarnation = agent.incarnation << 8 | static_cast<uint8_t>(byte);
+  agent.incarnation = big_endian_at<uint64_t>(key, key.size() - 8);
   key.remove_suffix(9);
   const size_t end = key.find('\0');
   if (end == std::string_view::npos) return std::nullopt;

@@ -25,6 +25,7 @@ Status validate(const v1::FailRequest& request);
 Status validate(const v1::PromiseRequest& request);
 Status validate(const v1::HealthRequest& request);
 Status validate(const v1::DescribeRequest& request);
+Status validate_text(const char* name, const std::string& text);
 
 /// One agent: a node of a run, as long as its process lives.
 struct AgentId {

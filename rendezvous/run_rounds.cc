@@ -4,6 +4,7 @@
 #include "raft/base/check.h"
 #include "raft/base/server_bug.h"
 #include "rendezvous/counted_bytes.h"
+#include "rendezvous/job_words.h"
 #include "rendezvous/rank_assigner.h"
 #include "rendezvous/run.h"
 #include "rendezvous/run_config.h"
@@ -140,8 +141,14 @@ void Run::announce_newcomers() {
 }
 
 std::string Run::resize_cause() const {
-  return counts().ready == 0 ? "resized: the newcomers are gone again"
-                             : "resized: " + std::to_string(counts().ready) + " newcomers wait";
+  if (counts().ready == 0) return "resized: the newcomers are gone again";
+  if (world_.version < ClusterVersion::k5)
+    return "resized: " + std::to_string(counts().ready) + " newcomers wait";
+  NameList newcomers;
+  for (const auto& [name, record] : roster_)
+    if (record.row.state() == v1::WAITING && !record.is_parked()) newcomers.add(name);
+  return "resized: " + count_text(newcomers.size(), "newcomer") +
+         (newcomers.size() == 1 ? " waits (" : " wait (") + newcomers.text() + ")";
 }
 
 /// When all survivors are back and no other node has come, nothing suggests that one will, and the whole job
@@ -150,8 +157,12 @@ void Run::shorten_last_call() {
   const bool applies =
       counts().seated == 0 && counts().survivors == candidates() && candidates() >= row_.config().min_nodes();
   if (!applies) return row_.clear_short_call_us();
-  if (row_.short_call_us() == 0)
-    row_.set_short_call_us(now_us() + std::max(row_.config().last_call_ms() / 10, kShortCallMsMin) * 1000);
+  if (row_.short_call_us() != 0) return;
+  int64_t call_ms = std::max(row_.config().last_call_ms() / 10, kShortCallMsMin);
+  // The job has waited for a lost node already, and a replacement could have come in that time.
+  if (world_.version >= ClusterVersion::k5 && row_.ended_kind() == v1::RoundEnd::NODE_LOST)
+    call_ms -= std::min(call_ms, row_.config().reconnect_ms());
+  row_.set_short_call_us(now_us() + call_ms * 1000);
 }
 
 /// The last call runs while a forming run has at least min_nodes.
@@ -184,9 +195,11 @@ bool Run::is_round_due() const {
 void Run::start_round() {
   RALLY_CHECK(row_.state() == v1::FORMING && candidates() >= row_.config().min_nodes(), "run", row_.id(),
               "candidates", candidates());
+  count_blame();
   Seating seating = assign_seats(list_candidates(), row_.config().max_nodes(), row_.rank_zero());
   RALLY_CHECK(!seating.seats.empty(), "run", row_.id());
 
+  record_replacements(seating);
   std::shared_ptr<v1::Round> round = new_round(seating);
   leave_out_nodes(round->number(), seating);
   seat_nodes(std::move(seating), *round);
@@ -210,12 +223,14 @@ void Run::start_round() {
 std::vector<Candidate> Run::list_candidates() const {
   std::vector<Candidate> chosen;
   chosen.reserve(candidates());
+  const NodeRecord* blamed = find_blamed();
   for (const auto& [name, record] : roster_) {
     const v1::Member& row = record.row;
     const bool is_parked = RALLY_SERVER_BUG(kFlappingNodeSeated) ? row.unhealthy() : record.is_parked();
     if (record.wants_seat() && !is_parked)
       chosen.push_back({&row.node(), row.last_round() != 0 && row.last_round() == row_.last_round(),
-                        row.last_rank(), row.join_order()});
+                        row.last_rank(), row.join_order(), record.is_suspect() ? row.blames() : 0,
+                        record.is_suspect() && &record == blamed});
   }
   return chosen;
 }
@@ -246,6 +261,9 @@ void Run::leave_out_nodes(uint64_t round, Seating& seating) {
       mark_absent(record, Code::kAborted,
                   "did not come back for round " + std::to_string(round) + " in time");
     } else if (record.is_present() && record.is_parked()) {
+      // As a newcomer it would stop even a full round when its parking ends.
+      if (world_.version >= ClusterVersion::k5)
+        roster_.edit(record, [](v1::Member& row) { row.set_state(v1::SPARE); });
       v1::Decision& decision = seating.decisions.emplace_back();
       decision.set_node(name);
       decision.set_text(
@@ -346,6 +364,7 @@ void Run::break_round(const std::string& cause, const std::string& culprit, v1::
 
 /// The only function that makes a node absent. Its row stays, with its last rank and its failures.
 void Run::mark_absent(NodeRecord& record, Code code, const std::string& reason) {
+  compared_facts_.reset();
   roster_.edit(record, [&](v1::Member& row) {
     row.set_state(v1::MEMBER_STATE_UNSPECIFIED);
     row.clear_survivor();
@@ -379,7 +398,10 @@ void Run::remove_agent(NodeRecord& record, Code code, const std::string& reason,
   }
   if (!record.row.has_challenger()) return;
   const v1::Node challenger = record.row.challenger();
-  roster_.edit(record, clear_challenge);
+  roster_.edit(record, [](v1::Member& row) {
+    row.set_allocated_facts(row.release_challenger_facts());
+    clear_challenge(row);
+  });
   if (row_.state() != v1::CLOSED) enqueue_agent(record, challenger);
 }
 

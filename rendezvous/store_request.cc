@@ -33,7 +33,7 @@ bool fits(int wanted, int count, int keys) {
   if (wanted == kSome) return count >= 1;
   return count == (wanted == kAsKeys ? keys : wanted);
 }
-std::string count_text(int wanted) {
+std::string wanted_count_text(int wanted) {
   if (wanted == kSome) return "at least one";
   if (wanted == kAsKeys) return "as many as keys";
   return std::to_string(wanted);
@@ -70,10 +70,10 @@ Status validate(const v1::StoreRequest& request) {
   const std::string name = v1::StoreOperation_Name(request.operation());
   if (!fits(shape->keys, request.keys_size(), 0))
     return Status::invalid_argument("keys: " + std::to_string(request.keys_size()) + " given; " + name +
-                                    " takes " + count_text(shape->keys));
+                                    " takes " + wanted_count_text(shape->keys));
   if (!fits(shape->values, request.values_size(), request.keys_size()))
     return Status::invalid_argument("values: " + std::to_string(request.values_size()) + " given; " + name +
-                                    " takes " + count_text(shape->values));
+                                    " takes " + wanted_count_text(shape->values));
   for (const int count : {request.keys_size(), request.values_size()})
     if (count > Limits::kKeysMax)
       return Status::invalid_argument(name + ": " + std::to_string(count) + " keys or values; at most " +

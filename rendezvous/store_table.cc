@@ -1,5 +1,6 @@
 #include "rendezvous/store_table.h"
 
+#include "raft/base/byte_order.h"
 #include "raft/base/check.h"
 #include "raft/base/yield.h"
 #include "rendezvous/row_hash.h"
@@ -8,25 +9,22 @@
 namespace rallypoint::rendezvous {
 namespace {
 
-void append_number(std::string& out, uint64_t number, int bytes) {
-  for (int shift = (bytes - 1) * 8; shift >= 0; shift -= 8) out.push_back(static_cast<char>(number >> shift));
-}
-std::optional<uint64_t> cut_number(std::string_view& in, size_t bytes) {
-  if (in.size() < bytes) return std::nullopt;
-  uint64_t number = 0;
-  for (char c : in.substr(0, bytes)) number = number << 8 | static_cast<uint8_t>(c);
-  in.remove_prefix(bytes);
+template <class Number>
+std::optional<uint64_t> cut_number(std::string_view& in) {
+  if (in.size() < sizeof(Number)) return std::nullopt;
+  const auto number = big_endian_at<Number>(in);
+  in.remove_prefix(sizeof(Number));
   return number;
 }
 std::string encode_int64(int64_t number) {
   std::string value;
-  append_number(value, static_cast<uint64_t>(number), 8);
+  append_big_endian<int64_t>(value, number);
   return value;
 }
 std::string encode_port(const StoreTable::Port& port) {
   std::string value;
-  append_number(value, static_cast<uint64_t>(port.period), 8);
-  append_number(value, static_cast<uint64_t>(port.renewed.us), 8);
+  append_big_endian<int64_t>(value, port.period);
+  append_big_endian<int64_t>(value, port.renewed.us);
   return value + port.process;
 }
 
@@ -37,29 +35,29 @@ StoreTable::StoreTable(std::string run, uint64_t attempt)
 
 std::string StoreTable::prefix_of(std::string_view run, uint64_t attempt) {
   std::string prefix(1, kRowPrefix);
-  append_number(prefix, run.size(), 2);
+  append_big_endian(prefix, static_cast<uint16_t>(run.size()));
   prefix += run;
-  append_number(prefix, attempt, 8);
+  append_big_endian<uint64_t>(prefix, attempt);
   return prefix;
 }
 
 std::optional<std::pair<std::string, uint64_t>> StoreTable::cut_prefix(std::string_view& row) {
   if (row.empty() || row[0] != kRowPrefix) return std::nullopt;
   row.remove_prefix(1);
-  const auto length = cut_number(row, 2);
+  const auto length = cut_number<uint16_t>(row);
   if (!length || row.size() < *length) return std::nullopt;
   std::string run(row.substr(0, *length));
   row.remove_prefix(*length);
-  const auto attempt = cut_number(row, 8);
+  const auto attempt = cut_number<uint64_t>(row);
   if (!attempt) return std::nullopt;
   return std::pair(std::move(run), *attempt);
 }
 
 std::string StoreTable::item_row(std::string_view name, uint64_t place) const {
   std::string row = prefix_ + 'q';
-  append_number(row, name.size(), 4);
+  append_big_endian(row, static_cast<uint32_t>(name.size()));
   row += name;
-  append_number(row, place, 8);
+  append_big_endian<uint64_t>(row, place);
   return row;
 }
 
@@ -285,12 +283,12 @@ bool StoreTable::load(std::string_view row, std::string_view value) {
     if (!keys_.emplace(rest, Value{std::string(value)}).second) return false;
     bytes_ += rest.size() + value.size();
   } else if (kind == 'q') {
-    const auto length = cut_number(rest, 4);
+    const auto length = cut_number<uint32_t>(rest);
     if (!length || rest.size() != *length + 8) return false;
     std::string name(rest.substr(0, *length));
     rest.remove_prefix(*length);
     Queue& queue = queues_[name];
-    const uint64_t place = *cut_number(rest, 8);
+    const uint64_t place = *cut_number<uint64_t>(rest);
     if (queue.items.empty())
       queue.first = place;
     else if (place != queue.first + queue.items.size())
@@ -300,18 +298,18 @@ bool StoreTable::load(std::string_view row, std::string_view value) {
     bytes_ += name.size() + value.size();
   } else if (kind == 'c' && value.size() == 8) {
     std::string_view fields = value;
-    const auto id = static_cast<int64_t>(*cut_number(fields, 8));
+    const auto id = static_cast<int64_t>(*cut_number<uint64_t>(fields));
     patterns_.emplace(rest, id);
     if (id == 0) ++revoked_patterns_;
   } else if (kind == 'p' && value.size() >= 16) {
     std::string_view fields = value;
     Port& port = ports_[std::string(rest)];
-    port.period = static_cast<int64_t>(*cut_number(fields, 8));
-    port.renewed.us = static_cast<int64_t>(*cut_number(fields, 8));
+    port.period = static_cast<int64_t>(*cut_number<uint64_t>(fields));
+    port.renewed.us = static_cast<int64_t>(*cut_number<uint64_t>(fields));
     port.process = fields;
   } else if (kind == 't' && rest.empty() && value.size() == 8) {
     std::string_view fields = value;
-    created_wall_us_ = static_cast<int64_t>(*cut_number(fields, 8));
+    created_wall_us_ = static_cast<int64_t>(*cut_number<uint64_t>(fields));
   } else if (kind != 'x' || !value.empty() || !load_kept(rest)) {
     return false;
   }

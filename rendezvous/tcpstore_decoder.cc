@@ -1,11 +1,11 @@
 #include "rendezvous/tcpstore_decoder.h"
 
-#include <endian.h>
-
 #include <array>
 #include <cstring>
 #include <optional>
 #include <utility>
+
+#include "raft/base/byte_order.h"
 
 namespace rallypoint::tcpstore {
 namespace {
@@ -85,8 +85,9 @@ Decoder::Got Decoder::broken(std::string why) {
 bool Decoder::number(uint64_t& out, size_t bytes) {
   const std::string_view in = rest();
   if (in.size() < bytes) return false;
-  out = 0;
-  for (size_t i = bytes; i-- > 0;) out = out << 8 | static_cast<uint8_t>(in[i]);
+  std::array<char, sizeof(uint64_t)> padded{};
+  in.copy(padded.data(), bytes);
+  out = little_endian_at<uint64_t>({padded.data(), padded.size()});
   used_ += bytes;
   return true;
 }
@@ -196,8 +197,7 @@ bool Decoder::peek_list_read(ReadView& out) const {
   in.remove_prefix(1);
   const auto cut = [&in](uint64_t& value) {
     if (in.size() < sizeof value) return false;
-    std::memcpy(&value, in.data(), sizeof value);
-    value = le64toh(value);
+    value = little_endian_at<uint64_t>(in);
     in.remove_prefix(sizeof value);
     return true;
   };

@@ -4,6 +4,7 @@
 #include <string_view>
 #include <utility>
 
+#include "raft/base/byte_order.h"
 #include "raft/base/check.h"
 
 namespace rallypoint::tcpstore {
@@ -38,7 +39,7 @@ v1::StoreOperation operation_of(Op op) {
 
 void append_number(std::string& out, uint64_t number, size_t bytes) {
   char encoded[sizeof number];
-  for (size_t i = 0; i < sizeof number; ++i) encoded[i] = static_cast<char>(number >> (8 * i));
+  store_little_endian(encoded, number);
   out.append(encoded, std::min(bytes, sizeof number));
 }
 

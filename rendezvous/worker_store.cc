@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "raft/base/byte_order.h"
 #include "raft/base/yield.h"
 #include "rendezvous/row_hash.h"
 #include "rendezvous/store_caching.h"
@@ -23,7 +24,7 @@ std::string attempt_row(std::string_view run) {
 }
 std::string attempt_value(uint64_t attempt) {
   std::string value;
-  for (int shift = 56; shift >= 0; shift -= 8) value.push_back(static_cast<char>(attempt >> shift));
+  append_big_endian<uint64_t>(value, attempt);
   return value;
 }
 
@@ -64,7 +65,8 @@ uint64_t WorkerStore::attempt_of(std::string_view run) const {
 
 void WorkerStore::begin_attempt(const std::string& name, uint64_t attempt, Touched& touched, int64_t wall_us) {
   if (attempt <= attempt_of(name)) return;
-  Run& run = runs_[name];
+  auto& named = *runs_.try_emplace(name).first;
+  Run& run = named.second;
   drop(run, touched);
   run.attempt = attempt;
   run.table = std::make_unique<StoreTable>(name, attempt);
@@ -73,6 +75,7 @@ void WorkerStore::begin_attempt(const std::string& name, uint64_t attempt, Touch
   const std::string row = attempt_row(name), value = attempt_value(attempt);
   attempts_digest_ += row_hash(row, value);
   rows_.put(row, value);
+  measure(named);
 }
 
 void WorkerStore::end_attempt(const std::string& name, uint64_t attempt, Touched& touched) {
@@ -80,6 +83,7 @@ void WorkerStore::end_attempt(const std::string& name, uint64_t attempt, Touched
   if (it == runs_.end() || attempt == 0 || it->second.attempt != attempt) return;
   drop(it->second, touched);
   rows_.erase(attempt_row(name));
+  measure(*it);
   if (!it->second.loose) runs_.erase(it);
 }
 
@@ -108,6 +112,7 @@ void WorkerStore::settle_loose(Runs::iterator it) {
   inherited_ -= run.is_inherited ? 1 : 0;
   run.is_inherited = run.loose && run.loose->created_wall_us() == 0;
   inherited_ += run.is_inherited ? 1 : 0;
+  measure(*it);
   if (!run.loose && run.attempt == 0) runs_.erase(it);
 }
 
@@ -147,7 +152,7 @@ Result<StoreTable*> WorkerStore::table_for(const v1::StoreRequest& request) {
   auto found = find(request);
   if (!found.is_ok()) return found.status();
   if (*found != nullptr) return const_cast<StoreTable*>(*found);
-  if (runs_.size() - inherited_ >= limits_.runs_max)
+  if (counted_stores() >= stores_max())
     return Status::resource_exhausted(
         "there are " + std::to_string(runs_.size()) +
         " runs with a worker store already" +
@@ -169,9 +174,13 @@ Answer WorkerStore::apply(Kind kind, std::string_view bytes, const Moment& momen
   if (!table.is_ok()) return Answer::failed(table.status());
   const uint64_t bytes_before = (*table)->bytes(), digest_before = (*table)->digest();
   const size_t revoked_before = (*table)->revoked_patterns();
+  const bool had_items = (*table)->keys() + (*table)->queue_items() != 0;
   Answer answer = write(**table, request, moment.now, touched);
+  // A clear also drops the time of creation. That changes the digest, but nothing that a client has written.
+  const bool cleared_nothing = version_ >= ClusterVersion::k5 && request.operation() == v1::STORE_CLEAR &&
+                               !had_items && (*table)->revoked_patterns() == revoked_before;
   if (version_ >= ClusterVersion::k3 && request.from_port() && request.attempt() == 0 &&
-      (*table)->digest() != digest_before)
+      (*table)->digest() != digest_before && !cleared_nothing)
     mark_written_by_port(**table, rows_);
   if (honours_keep(request, version_) && answer.status.is_ok()) {
     keep_written(**table, request, rows_);
@@ -187,7 +196,11 @@ Answer WorkerStore::apply(Kind kind, std::string_view bytes, const Moment& momen
   bytes_ += (*table)->bytes() - bytes_before;
   tables_digest_ += (*table)->digest() - digest_before;
   if (request.attempt() == 0 && answer.status.is_ok()) used_run_ = request.run();
-  if (request.attempt() == 0) settle_loose(runs_.find(request.run()));
+  const auto run = runs_.find(request.run());
+  if (request.attempt() == 0)
+    settle_loose(run);
+  else
+    measure(*run);
   return answer;
 }
 
@@ -441,13 +454,13 @@ Status WorkerStore::load(const storage::EngineView& view) {
   rows_.clear();
   bytes_ = attempts_digest_ = tables_digest_ = 0;
   inherited_ = 0;
+  use_ = {};
   const std::string attempts(1, kAttemptRowPrefix), tables(1, StoreTable::kRowPrefix);
   Status damage;
   RALLY_RETURN_IF_ERROR(view.scan(
       attempts, std::string(1, kAttemptRowPrefix + 1), [&](std::string_view key, std::string_view value) {
-        uint64_t attempt = 0;
-        for (const char c : value) attempt = attempt << 8 | static_cast<uint8_t>(c);
-        if (value.size() != 8 || attempt == 0)
+        const uint64_t attempt = value.size() == 8 ? big_endian_at<uint64_t>(value) : 0;
+        if (attempt == 0)
           return damage = Status::data_loss("an attempt's row of the worker store is malformed"), false;
         const std::string name(key.substr(1));
         runs_[name].attempt = attempt;
@@ -472,6 +485,7 @@ Status WorkerStore::load(const storage::EngineView& view) {
       bytes_ += table->bytes();
       tables_digest_ += table->digest();
     }
+    measure(*run);
     if (run->second.loose) settle_loose(run);
   }
   return Status::ok();

@@ -28,11 +28,14 @@
 namespace rallypoint::rendezvous {
 
 class WorkerStore final : public Part {
+  struct Run;
+  using Runs = std::map<std::string, Run, std::less<>>;
+
  public:
   /// Before cluster version 3, a table has at most 512 MiB and all tables have at most 2 GiB.
   struct Limits {
     StoreTable::Limits table;
-    size_t runs_max = 20'000;                ///< that have a table, apart from inherited ones
+    size_t runs_max = 20'000;                ///< see counted_stores()
     uint64_t bytes_max = uint64_t{8} << 30;  ///< of all tables; they are in memory
   };
   static constexpr char kAttemptRowPrefix = 'a';  ///< + run: its attempt, u64 big-endian
@@ -67,6 +70,21 @@ class WorkerStore final : public Part {
   [[nodiscard]] size_t runs() const { return runs_.size(); }
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
 
+  // ---- for quotas (store_use.cc) ----
+  /// An upper bound of what a valid request would add to use(), apart from patterns.
+  [[nodiscard]] SpaceUse growth_of(const v1::StoreRequest& request) const;
+  [[nodiscard]] const SpaceUse& use() const { return use_; }
+  /// By the name of the run. Each entry has a use().
+  [[nodiscard]] const Runs& all() const { return runs_; }
+  /// What counts against Limits::runs_max: the runs with a table, apart from inherited ones. From cluster
+  /// version 5 on only tables of attempt 0 count, because the limit of runs bounds the others.
+  [[nodiscard]] int64_t counted_stores() const {
+    return (version_ >= ClusterVersion::k5 ? use_.stores : static_cast<int64_t>(runs_.size())) -
+           static_cast<int64_t>(inherited_);
+  }
+  [[nodiscard]] int64_t stores_max() const { return static_cast<int64_t>(limits_.runs_max); }
+  [[nodiscard]] int64_t bytes_max() const { return static_cast<int64_t>(limits_.bytes_max); }
+
   /// Grows whenever a cached key may have changed (rendezvous/tcpstore_cache_rules.h). It is not replicated.
   [[nodiscard]] uint64_t revocations() const { return revocations_; }
   /// The runs in which that has happened since revocations() returned `count`.
@@ -79,8 +97,9 @@ class WorkerStore final : public Part {
     std::unique_ptr<StoreTable> loose;  ///< attempt 0; made by the first write
     uint64_t last_revocation = 0;       ///< a value of revocations()
     bool is_inherited = false;          ///< `loose` is from before cluster version 5; see inherited_
+    SpaceUse measured;                  ///< its part of use_
+    [[nodiscard]] const SpaceUse& use() const { return measured; }
   };
-  using Runs = std::map<std::string, Run, std::less<>>;
   /// nullptr = attempt 0, and nothing has been written yet. FailedPrecondition = it is not the run's current
   /// attempt.
   [[nodiscard]] Result<const StoreTable*> find(const v1::StoreRequest& request) const;
@@ -106,6 +125,8 @@ class WorkerStore final : public Part {
   void drop(Run& run, Touched& touched);
   /// Call this after each change of `loose`. It deletes an empty table, and with it a run without an attempt.
   void settle_loose(Runs::iterator run);
+  /// Call this after each change of a run's tables, and before the run is erased.
+  void measure(Runs::value_type& named);
   /// Brings a table that was just loaded into the form of the present version.
   void migrate(StoreTable& table);
 
@@ -116,6 +137,7 @@ class WorkerStore final : public Part {
   size_t inherited_ = 0;
   std::string used_run_;
   uint64_t bytes_ = 0;
+  SpaceUse use_;
   uint64_t revocations_ = 0;
   uint64_t attempts_digest_ = 0;
   uint64_t tables_digest_ = 0;

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cstdio>
 #include <cstdlib>
+#include <iostream>
 #include <optional>
 #include <string>
 #include <vector>
@@ -13,23 +14,30 @@
 #include "client/cli/cli.h"
 #include "client/net/resolver.h"
 #include "raft/base/check.h"
+#include "server/config/cluster_options.h"
 #include "server/config/options.h"
 #include "server/config/options_table.h"
 #include "server/node/node.h"
 #include "server/node/shared_loop.h"
+#include "server/node/supervisor.h"
 #include "server/obs/logging.h"
 #include "server/rpc/early_listen.h"
 #include "server/rpc/http_server.h"
-#include "server/startup/bootstrap.h"
+#include "server/startup/config_check.h"
 #include "server/startup/leave_out_command.h"
+#include "server/startup/password_files.h"
+#include "server/startup/recover_command.h"
 #include "server/startup/restore_command.h"
 #include "server/startup/root_password_reset.h"
+#include "server/system/build_info.h"
 #include "server/system/cores.h"
 #include "server/system/descriptors.h"
 #include "server/system/systemd.h"
 #include "server/tcpstore/listen.h"
+#include "server/tls/certificate_checks.h"
 #include "server/tls/certs_command.h"
 #include "server/tls/member_tls.h"
+#include "server/tls/revocation_watcher.h"
 #include "storage/fs/posix_file_system.h"
 
 namespace {
@@ -55,12 +63,12 @@ bool begins_with_command_option(const std::vector<std::string>& arguments) {
   if (rest.empty()) return false;
   std::string name = rest[0].substr(0, rest[0].find('='));
   name.erase(0, name.find_first_not_of('-'));
-  const bool is_for_server = find_option(name) != nullptr || name.starts_with("experimental-") || name == "version" || name == "help" || name == "h";
+  const bool is_for_server = find_option(name) != nullptr || name.starts_with("experimental-") || name == "check-config" || name == "version" || name == "help" || name == "h";
   return !is_for_server && client::cli::contains_command(arguments);
 }
 
 client::cli::ProgramInfo program_info() {
-  client::cli::ProgramInfo info{kRallypointVersion, kEtcdVersion, {}};
+  client::cli::ProgramInfo info{kRallypointVersion, kEtcdVersion, {}, build_commit(), linked_openssl_version(), linked_rocksdb_version()};
   for (const OptionRow& row : option_table())
     if (row.kind == OptionRow::Kind::kTaken) info.server_options.emplace_back(row.name);
   return info;
@@ -73,6 +81,67 @@ client::cli::ProgramInfo program_info() {
   std::abort();
 }
 
+/// All threads are done and everything acknowledged is on disk; tearing the engine down would only take time.
+[[noreturn]] void exit_at_once(int exit_code) {
+  shutdown_logging();
+  ::_exit(exit_code);
+}
+
+/// Runs one node with its ports. It returns nothing if the data directory has changed its identity, so that another node follows.
+std::optional<int> run_node(const Options& options, storage::FileSystem& file_system, const MemberTls& tls, const std::vector<UserFromFile>& users,
+                            Supervisor& supervisor) {
+  auto bootstrapped = supervisor.prepare_node();
+  if (supervisor.signal_number() != 0) exit_at_once(0);
+  if (!bootstrapped.is_ok()) return fail(bootstrapped.status());
+  const unsigned threads = planned_threads(options);
+  std::optional<SharedLoop> shared;
+  if (SharedLoop::pays_off(threads)) shared.emplace();
+  log_info("starting", {{"member", id_text(bootstrapped->identity.member)},
+                        {"cluster", id_text(bootstrapped->identity.cluster_id)},
+                        {"data_dir", options.data_dir},
+                        {"fresh", bootstrapped->fresh},
+                        {"applied", bootstrapped->restored.applied.value()},
+                        {"version", kRallypointVersion},
+                        {"threads", threads},
+                        {"loops", shared ? "shared" : "separate"},
+                        {"cores", usable_cores()}});
+  Node node(options, file_system, std::move(*bootstrapped), shared ? &*shared : nullptr, supervisor.surroundings());
+  if (Status status = node.listen(); !status.is_ok()) return fail(status);
+  HttpServer http(options, node, shared ? &shared->executor() : nullptr);
+  if (Status status = http.listen(tls); !status.is_ok()) return fail(status);
+  if (Status status = tcpstore::listen(http, options); !status.is_ok()) return fail(status);
+  RootPasswordReset root_password;
+  if (Status status = node.cluster_id() == 0 ? Status::ok() : root_password.submit_if_requested(options, node, http.audit_log()); !status.is_ok()) return fail(status);
+  close_early_listeners();
+  node.doctor().set_client_port(http.counters(), http.rpcs());
+  http.start();
+  node.start();
+  PasswordFiles password_files(users, static_cast<int>(options.bcrypt_cost), node, http.audit_log());
+  password_files.start();
+  log_info("ready to serve client requests", {{"urls", joined(options.listen_client_urls)}, {"peer_urls", joined(options.listen_peer_urls)}});
+  // This does not wait for a leader: members that are started one after the other would wait for each other.
+  notify_systemd("READY=1");
+
+  using Kind = Lifecycle::Verdict::Kind;
+  const Lifecycle::Verdict verdict = supervisor.watch(node);
+  if (verdict.kind == Kind::kFail) {
+    log_error("this member stops", {{"error", verdict.error}});
+    exit_at_once(1);
+  }
+  if (verdict.kind == Kind::kLeave) {
+    log_info("stopping", {{"signal", supervisor.signal_number()}});
+    notify_systemd("STOPPING=1");
+    http.finish_requests();
+  }
+  password_files.stop();
+  node.stop();
+  http.stop();
+  if (supervisor.signal_number() != 0 && verdict.kind == Kind::kLeave) supervisor.take_last_news(node);
+  if (verdict.kind == Kind::kLeave) exit_at_once(0);
+  if (shared) shared->executor().discard_work();
+  return std::nullopt;
+}
+
 }  // namespace
 
 int main(int argc, char** argv) {
@@ -82,6 +151,7 @@ int main(int argc, char** argv) {
   const std::vector<std::string> arguments(argv + std::min(argc, 1), argv + argc);
   if (const auto exit_code = run_certs_command(arguments)) return *exit_code;
   if (const auto exit_code = run_leave_out_command(arguments)) return *exit_code;
+  if (const auto exit_code = run_recover_command(arguments)) return *exit_code;
   if (const auto exit_code = run_restore_command(client::cli::without_global_options(arguments))) return *exit_code;
   if (client::cli::is_command(arguments) || begins_with_command_option(arguments)) {
     close_early_listeners();
@@ -92,6 +162,7 @@ int main(int argc, char** argv) {
   std::fputs(parsed.error.c_str(), stderr);
   if (!parsed.options) return parsed.exit_code;
   const Options& options = *parsed.options;
+  if (parsed.only_checks) return run_config_check(options, parsed.warnings, std::cout);
   raise_descriptor_limit();
 
   // Signals are waited for below; every thread started from here on inherits the mask. A peer or client that hangs up
@@ -110,42 +181,18 @@ int main(int argc, char** argv) {
 
   const Result<MemberTls> tls = load_member_tls(options);
   if (!tls.is_ok()) return fail(tls.status());
+  if (const auto warning = open_peer_port_warning(*tls)) log_warning(*warning);
+  const RevocationWatcher revocations(*tls);
+  const Result<std::string> join_secret = read_join_secret(options);
+  if (!join_secret.is_ok()) return fail(join_secret.status());
+  const Result<unsigned> wanted_size = read_wanted_size(options);
+  if (!wanted_size.is_ok()) return fail(wanted_size.status());
+  const auto users = read_users_from_files(options);
+  if (!users.is_ok()) return fail(users.status());
   storage::PosixFileSystem file_system;
-  auto bootstrapped = bootstrap(options, file_system, real_join_tools(*tls));
-  if (!bootstrapped.is_ok()) return fail(bootstrapped.status());
-  const unsigned threads = planned_threads(options);
-  std::optional<SharedLoop> shared;
-  if (SharedLoop::pays_off(threads)) shared.emplace();
-  log_info("starting", {{"member", bootstrapped->identity.member.value()},
-                        {"cluster", bootstrapped->identity.cluster_id},
-                        {"data_dir", options.data_dir},
-                        {"fresh", bootstrapped->fresh},
-                        {"applied", bootstrapped->restored.applied.value()},
-                        {"version", kRallypointVersion},
-                        {"threads", threads},
-                        {"loops", shared ? "shared" : "separate"},
-                        {"cores", usable_cores()}});
-  Node node(options, file_system, std::move(*bootstrapped), shared ? &*shared : nullptr, *tls);
-  if (Status status = node.listen(); !status.is_ok()) return fail(status);
-  HttpServer http(options, node, shared ? &shared->executor() : nullptr);
-  if (Status status = http.listen(*tls); !status.is_ok()) return fail(status);
-  if (Status status = tcpstore::listen(http, options); !status.is_ok()) return fail(status);
-  RootPasswordReset root_password;
-  if (Status status = root_password.submit_if_requested(options, node); !status.is_ok()) return fail(status);
-  close_early_listeners();
-  http.start();
-  node.start();
-  log_info("ready to serve client requests", {{"urls", joined(options.listen_client_urls)}, {"peer_urls", joined(options.listen_peer_urls)}});
-  // This does not wait for a leader: members that are started one after the other would wait for each other.
-  notify_systemd("READY=1");
-
-  int signal_number = 0;
-  sigwait(&stop_signals, &signal_number);
-  log_info("stopping", {{"signal", signal_number}});
-  notify_systemd("STOPPING=1");
-  node.stop();
-  http.stop();
-  shutdown_logging();
-  // All threads are done and everything acknowledged is on disk; tearing the engine down would only take time.
-  ::_exit(0);
+  const auto lock = DirectoryLock::create(file_system, options.data_dir);
+  if (!lock.is_ok()) return fail(lock.status());
+  Supervisor supervisor(options, file_system, *tls, stop_signals, *join_secret, *wanted_size);
+  for (;;)
+    if (const auto exit_code = run_node(options, file_system, *tls, *users, supervisor)) return *exit_code;
 }

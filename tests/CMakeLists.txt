@@ -95,6 +95,9 @@ rally_tests(server_test SOURCES server/*_test.cc WITHOUT "/transport_[^/]*$" LIN
 # These measure memory, so they get a process of their own.
 add_test(NAME memory_test COMMAND server_test --gtest_filter=Http2Abuse.* WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
 set_property(TEST memory_test PROPERTY LABELS fast unit threads)
+rally_tests(obs_test ONE_THREAD SOURCES obs/*_test.cc LINKS rally_server)
+rally_tests(doctor_test SOURCES doctor/*_test.cc LINKS rally_server)
+rally_tests(inspect_test SOURCES inspect/*_test.cc LINKS rally_server)
 rally_tests(transport_test SOURCES server/transport_*test.cc LINKS rally_server)
 
 rally_tests(client_test SOURCES client/*_test.cc client/support/*.cc LINKS rally_client test_server)

@@ -48,18 +48,20 @@ const std::vector<Arrow>& arrows() {
       {"storage/lease/", {"storage/engine/engine.h", "storage/mvcc/lease_book.h", "raft/base/"}},
       {"storage/watch/", {"storage/mvcc/", "storage/etcd_api/", "raft/base/"}},
       {"storage/auth/", {"storage/engine/engine.h", "storage/etcd_api/", "raft/base/"}},
+      {"storage/backup/", {"storage/snapshot/", "storage/fs/", "storage/engine/engine.h", "storage/mvcc/", "storage/lease/", "storage/auth/",
+        "storage/etcd_api/", "raft/base/"}},
       {"rendezvous/", {"storage/engine/engine.h", "raft/base/"}},
       {"client/net/", {"raft/base/"}},
       {"client/", {"client/net/", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "rendezvous/store.pb.h", "rendezvous/tcpstore_",
-        "raft/base/"}},
-      {"client/cli/", {"client/", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "raft/base/",
-                        "storage/snapshot/", "storage/fs/", "storage/mvcc/row.h"}},
+        "rendezvous/lighthouse.pb.h", "raft/base/"}},
+      {"client/cli/", {"client/", "rendezvous/doctor.pb.h", "rendezvous/inspect.pb.h", "rendezvous/job_status.pb.h", "rendezvous/quota.pb.h", "rendezvous/tokens.pb.h", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "raft/base/",
+                        "storage/backup/backup.h", "storage/backup/backup_input.h", "storage/fs/"}},
       {"server/state/",
        {"raft/", "storage/engine/engine.h", "storage/v2/", "storage/mvcc/", "storage/lease/", "storage/watch/", "storage/auth/",
         "storage/etcd_api/", "rendezvous/"}},
       {"server/obs/", {"raft/base/"}},
       {"server/system/", {"server/obs/logging.h", "storage/fs/", "raft/base/"}},
-      {"server/config/", {"server/system/cores.h", "client/net/tls_settings.h", "raft/base/"}},
+      {"server/config/", {"server/system/cores.h", "client/net/resolver.h", "client/net/tls_settings.h", "raft/base/"}},
       // The types and formats that the protocols share with the node loop.
       {"server/api/api.h", {"server/obs/histogram.h", "server/state/v3_kinds.h", "storage/auth/",
         "storage/v2/v2_types.h", "storage/v2/v2_stats.h", "rendezvous/kinds.h", "raft/base/"}},
@@ -67,14 +69,16 @@ const std::vector<Arrow>& arrows() {
       {"server/api/text.", {"server/api/v2_json.h", "raft/base/"}},
       {"server/api/v3/errors.h", {"raft/base/"}},
       {"server/obs/audit_log.", {"server/obs/", "server/api/text.h", "server/api/v2_json.h", "raft/base/"}},
+      {"server/obs/series_store.", {"server/obs/", "rendezvous/series.", "raft/base/"}},
+      {"server/obs/job_metrics.", {"server/obs/", "rendezvous/", "storage/auth/policy.h"}},
       {"server/obs/metrics.h", {"server/api/api.h", "raft/base/"}},
       // Threads and connections.
       {"server/threads/", {"server/obs/", "server/system/", "storage/engine/", "storage/fs/", "storage/snapshot/",
-        "storage/wal/", "raft/"}},
+        "storage/backup/backup.h", "storage/wal/", "raft/"}},
       {"server/tls/", {"server/config/options.h", "server/obs/logging.h", "storage/fs/", "client/net/", "raft/base/"}},
       {"server/transport/", {"server/tls/", "server/threads/loop_executor.h", "server/obs/logging.h", "client/net/",
         "raft/"}},
-      {"server/rpc/", {"server/api/api.h", "server/tls/", "server/obs/", "server/config/options.h",
+      {"server/rpc/", {"server/api/api.h", "storage/auth/caller.h", "server/tls/", "server/obs/", "server/config/options.h",
         "server/threads/background_pacer.h", "server/threads/mailbox.h", "server/threads/loop_executor.h", "client/net/", "raft/base/"}},
       // The protocols of clients. They know neither Raft nor the state.
       {"server/auth/", {"server/api/api.h", "server/api/v3/errors.h", "server/rpc/requester.h", "storage/auth/",
@@ -84,13 +88,16 @@ const std::vector<Arrow>& arrows() {
         "storage/etcd_api/", "rendezvous/kinds.h", "raft/base/"}},
       {"server/api/rally/services.h", {"server/api/", "server/rpc/", "raft/base/"}},
       {"server/api/services.cc", {"server/api/", "server/rpc/", "server/auth/", "server/obs/", "server/config/options.h"}},
-      {"server/api/rally/", {"server/api/", "server/auth/", "server/rpc/", "rendezvous/", "raft/base/"}},
-      {"server/obs/metrics.cc", {"server/obs/", "server/api/", "server/rpc/", "server/config/options.h", "raft/base/"}},
-      {"server/rpc/http_server.cc", {"server/rpc/", "server/api/", "server/auth/", "server/tls/", "server/obs/",
+      {"server/api/rally/", {"server/api/", "server/auth/", "server/rpc/", "rendezvous/", "storage/auth/", "raft/base/"}},
+      {"server/obs/metrics.cc", {"server/obs/", "server/system/descriptors.h", "server/api/", "server/rpc/", "server/config/options.h", "raft/base/"}},
+      {"server/console/", {"server/rpc/router.h"}},
+      {"server/rpc/http_server.cc", {"server/rpc/", "server/console/pages.h", "server/api/", "server/auth/", "server/tls/", "server/obs/",
         "server/config/options.h", "server/threads/loop_executor.h", "server/system/cores.h", "client/net/",
         "raft/base/"}},
       {"server/tcpstore/", {"server/api/", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
         "rendezvous/", "client/net/", "raft/base/"}},
+      {"server/doctor/", {"server/api/", "server/rpc/http_counters.h", "server/config/", "server/obs/", "server/system/",
+        "server/threads/mailbox.h", "server/tls/", "storage/auth/", "rendezvous/doctor.", "raft/base/"}},
       // The node loop and its parts.
       {"server/calls/", {"server/api/api.h", "server/state/", "raft/base/"}},
       {"server/coordination/", {"server/calls/", "server/api/api.h", "server/state/", "server/config/auto_compaction.h",
@@ -99,12 +106,15 @@ const std::vector<Arrow>& arrows() {
       {"server/requests/", {"server/requests/readiness.h", "server/coordination/", "server/calls/", "server/api/api.h", "server/api/v2_json.h",
         "server/state/", "server/obs/logging.h", "server/threads/snapshotter.h", "storage/auth/", "storage/etcd_api/",
         "storage/mvcc/", "storage/v2/", "storage/watch/", "rendezvous/", "raft/base/"}},
-      {"server/startup/", {"server/api/api.h", "server/auth/", "server/config/", "server/coordination/cluster_info.", "server/state/", "server/transport/",
-        "server/system/", "server/obs/logging.h", "server/rpc/early_listen.h", "server/threads/snapshot_point.h",
-        "server/requests/readiness.h", "server/tls/member_tls.h", "storage/", "raft/"}},
-      {"server/node/", {"server/startup/", "server/requests/", "server/coordination/", "server/calls/", "server/auth/",
+      {"server/backups/", {"server/api/api.h", "server/config/options.h", "server/obs/logging.h", "server/system/",
+        "server/threads/background_pacer.h", "storage/backup/backup.h", "storage/etcd_api/", "storage/fs/", "storage/snapshot/dump_file.h", "raft/base/"}},
+      {"server/startup/", {"server/api/api.h", "server/backups/backup_directory.h", "server/auth/", "server/config/", "server/coordination/cluster_info.", "server/state/", "server/transport/",
+        "server/coordination/size_keeper.h",
+        "server/system/", "server/obs/logging.h", "server/obs/audit_log.h", "server/rpc/early_listen.h", "server/threads/snapshot_point.h",
+        "server/requests/readiness.h", "server/tls/member_tls.h", "server/tls/certificate_checks.h", "storage/", "raft/"}},
+      {"server/node/", {"server/backups/", "server/doctor/doctor.h", "storage/etcd_api/", "server/startup/", "server/requests/", "server/coordination/", "server/calls/", "server/auth/",
         "server/api/api.h", "server/transport/", "server/threads/", "server/config/", "server/system/", "server/obs/",
-        "server/state/", "storage/auth/", "raft/"}},
+        "server/state/", "storage/auth/", "storage/engine/rocks_engine.h", "rendezvous/", "raft/"}},
       {"server/main.cc", {"server/", "storage/", "client/cli/cli.h", "client/net/", "raft/"}},
   };
   return all;
@@ -114,11 +124,15 @@ const std::vector<Arrow>& arrows() {
 const std::vector<std::string_view> kPure = {
     "raft/",           "storage/v2/",   "storage/mvcc/",         "storage/lease/",         "storage/watch/",
     "storage/auth/",   "rendezvous/",   "server/state/",         "server/calls/",          "server/coordination/",
+    "server/doctor/examinations.", "server/doctor/findings.", "server/doctor/cluster_checks.", "server/doctor/member_checks.",
+    "server/obs/series_store.", "server/obs/time_track.", "server/obs/job_metrics.",
+    "server/startup/enrollment.", "server/startup/self_check.", "server/startup/survey.",
     "server/requests/", "client/rendezvous_session.", "client/watch_session.", "client/lease_session.", "client/kv.", "client/txn.", "storage/engine/memory_engine.", "storage/fs/memory_file_system.",
 };
 /// The exceptions within those folders.
 const std::vector<std::string_view> kNotPure = {
     "raft/base/check.cc",                  // prints a message before it aborts
+    "server/requests/job_log.cc",          // logs the events of jobs
     "server/requests/output_budget.cc",    // shares counters with the net loops
     "server/requests/published_policy.h",  // shares the policy with the net loops
     "server/requests/store_replies.cc",    // logs refused requests
@@ -134,7 +148,8 @@ const std::vector<std::string_view> kImpure = {
 const std::vector<std::string_view> kNotes = {"TODO", "FIXME", "HACK"};
 
 /// Hosts with a dot in their name that text may speak of. Others are somebody's machine.
-const std::vector<std::string_view> kHosts = {"www.apache.org", "etcd.io", "github.com", "pytorch.org", "www.debian.org", "grpc.io"};
+const std::vector<std::string_view> kHosts = {"www.apache.org", "etcd.io", "github.com", "pytorch.org", "www.debian.org", "grpc.io",
+                                              "json-schema.org", "www.w3.org"};
 
 // ---- how they are looked up --------------------------------------------------------------------------------------
 
@@ -181,7 +196,9 @@ std::vector<std::string> hosts_in(const std::string& line) {
 
 bool is_known_host(const std::string& host) {
   static const std::regex local(R"(127\.|0\.0\.0\.0|10\.|192\.168\.|172\.(1[6-9]|2[0-9]|3[01])\.)");
-  return host.find('.') == std::string::npos || host.ends_with(".") || std::regex_search(host, local, std::regex_constants::match_continuous) ||
+  // The names of RFC 2606, and those of services and pods in the Kubernetes of the tests.
+  static const std::regex reserved(R"((^|\.)example(\.com|\.org)?$|\.svc$|^store-\d\.store$)", std::regex::icase);
+  return std::regex_search(host, reserved) || host.find('.') == std::string::npos || host.ends_with(".") || std::regex_search(host, local, std::regex_constants::match_continuous) ||
          std::find(kHosts.begin(), kHosts.end(), host) != kHosts.end();
 }
 
@@ -262,7 +279,7 @@ const std::map<std::string, std::vector<std::string>>& files() {
       if (!fs::exists(top)) continue;
       for (const auto& item : fs::recursive_directory_iterator(top)) {
         const std::string path = item.path().string();
-        if (!item.is_regular_file() || path.find("/build") != std::string::npos || path.find("__pycache__") != std::string::npos ||
+        if (!item.is_regular_file() || path.find("/build/") != std::string::npos || path.find("__pycache__") != std::string::npos ||
             path.find("_cache/") != std::string::npos || path.find("/corpus/") != std::string::npos)
           continue;
         found.emplace(path, lines_of(item.path()));

@@ -5,6 +5,7 @@
 #include "client/c/handles.h"
 #include "client/rendezvous_client.h"
 #include "client/tcpstore_proxy.h"
+#include "raft/base/json_string.h"
 
 using namespace rallypoint;
 using namespace rallypoint::client;
@@ -106,6 +107,7 @@ rp_agent* rp_agent_open(rp_client* client, const char* settings, char** out) {
                                         {"config", &parsed.config},
                                         {"job_key", &parsed.job_key},
                                         {"dialect", &parsed.dialect},
+                                        {"facts", &parsed.facts},
                                         {"take_over", &parsed.take_over},
                                         {"members", &parsed.members},
                                         {"fenced", &parsed.fenced},

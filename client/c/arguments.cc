@@ -7,6 +7,7 @@
 #include <memory>
 
 #include "client/c/fork_safety.h"
+#include "raft/base/json_string.h"
 
 namespace rallypoint::client::binding {
 namespace {

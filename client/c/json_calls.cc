@@ -44,16 +44,4 @@ std::string to_json(const google::protobuf::Message& message) {
   return status.ok() ? text : "{}";  // a message with text that is no UTF-8, which protobuf does not accept
 }
 
-std::string json_quoted(std::string_view text) {
-  std::string out = "\"";
-  for (const char c : text) {
-    if (c == '"' || c == '\\') out += '\\', out += c;
-    else if (static_cast<unsigned char>(c) < 0x20) {
-      static constexpr char kHex[] = "0123456789abcdef";
-      out += "\\u00", out += kHex[c >> 4], out += kHex[c & 15];
-    } else out += c;
-  }
-  return out + '"';
-}
-
 }  // namespace rallypoint::client

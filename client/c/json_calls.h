@@ -21,7 +21,5 @@ Result<MethodTypes> find_method(std::string_view path);
 /// InvalidArgument says what is wrong with the text.
 Status from_json(std::string_view text, google::protobuf::Message& message);
 std::string to_json(const google::protobuf::Message& message);
-/// JSON's string literal.
-std::string json_quoted(std::string_view text);
 
 }  // namespace rallypoint::client

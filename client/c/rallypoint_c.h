@@ -25,6 +25,7 @@ typedef struct rp_client rp_client;
 typedef struct rp_stream rp_stream;
 typedef struct rp_agent rp_agent;
 typedef struct rp_store rp_store;
+typedef struct rp_lighthouse rp_lighthouse;
 typedef struct rp_poller rp_poller;
 
 void rp_free(char* text);
@@ -91,7 +92,7 @@ int rp_poller_take(rp_poller* poller, uint64_t* tags, int capacity);
 void rp_poller_close(rp_poller* poller);
 
 // An agent of a run (client/rendezvous_client.h). settings: {"run", "node": {...}, "config": {...}, "job_key", "dialect",
-// "take_over", "members", "fenced", "resumable"}; node and config as in rendezvous.proto; an incarnation of 0 is replaced by a random one.
+// "take_over", "members", "fenced", "resumable", "facts"}; node, config and facts as in rendezvous.proto; an incarnation of 0 is replaced by a random one.
 rp_agent* rp_agent_open(rp_client* client, const char* settings, char** out);
 void rp_agent_join(rp_agent* agent, double timeout_s);
 // The next piece of news: {"what": "joined"|"refused"|"newcomers"|"broken"|"closed"|"lost", "text", "culprit", "count", "deferred",
@@ -121,6 +122,12 @@ void rp_store_begin(rp_store* store, uint64_t attempt);
 void rp_store_use_bare_keys(rp_store* store);
 void rp_store_end(rp_store* store);
 void rp_store_close(rp_store* store);
+
+// torchft's Lighthouse on a port of 127.0.0.1 (client/lighthouse_port.h). settings: {"job", "settings": LighthouseSettings, "port"}.
+// Port 0 = a free one. Close it before its client.
+rp_lighthouse* rp_lighthouse_open(rp_client* client, const char* settings, char** out);
+int rp_lighthouse_port(rp_lighthouse* lighthouse);
+void rp_lighthouse_close(rp_lighthouse* lighthouse);
 
 #ifdef __cplusplus
 }

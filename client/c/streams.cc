@@ -9,6 +9,7 @@
 #include "client/c/handles.h"
 #include "client/lease.h"
 #include "client/watch.h"
+#include "raft/base/json_string.h"
 
 using namespace rallypoint;
 using namespace rallypoint::client;

@@ -6,7 +6,9 @@
 #include "client/cli/kv_requests.h"
 #include "client/cli/options.h"
 #include "client/cli/terminal.h"
+#include "client/cli/token_commands.h"
 #include "client/kv.h"
+#include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -23,13 +25,21 @@ Outcome change_auth(Context& c, const M& method, const typename M::Request& requ
 }
 
 std::string one_per_line(const google::protobuf::RepeatedPtrField<std::string>& names) {
-  return names.empty() ? "" : fmt::format("{}\n", fmt::join(names, "\n"));
+  std::string text;
+  for (const std::string& name : names) text += visible(name) + '\n';
+  return text;
 }
 
 // ---- roles ----
 
+/// etcdctl prints the lowest key as a zero byte, which a terminal ignores.
+std::string visible_key(const std::string& key) {
+  return key == kOpenEnd ? key : visible(key);
+}
+
 std::string range_text(const std::string& key, const std::string& end) {
-  return end == kOpenEnd ? fmt::format("[{}, <open ended>", key) : fmt::format("[{}, {})", key, end);
+  return end == kOpenEnd ? fmt::format("[{}, <open ended>", visible_key(key))
+                         : fmt::format("[{}, {})", visible_key(key), visible(end));
 }
 
 std::string permission_lines(const pb::AuthRoleGetResponse& role, authpb::Permission::Type type) {
@@ -39,8 +49,8 @@ std::string permission_lines(const pb::AuthRoleGetResponse& role, authpb::Permis
     const std::string& key = permission.key();
     const std::string& end = permission.range_end();
     const bool is_prefix = !key.empty() && end == prefix_end(key);
-    text += fmt::format("\t{}{}\n", end.empty() ? key : range_text(key, end),
-                        is_prefix ? " (prefix " + key + ")" : "");
+    text += fmt::format("\t{}{}\n", end.empty() ? visible_key(key) : range_text(key, end),
+                        is_prefix ? " (prefix " + visible_key(key) + ")" : "");
   }
   return text;
 }
@@ -54,7 +64,7 @@ Outcome print_role(Context& c, const std::string& name) {
     return name == kRootName && role->perm().empty() ? "\t[, <open ended>\n" : permission_lines(*role, type);
   };
   return printed(
-      c.printer.auth(*role, fmt::format("Role {}\nKV Read:\n{}KV Write:\n{}", name,
+      c.printer.auth(*role, fmt::format("Role {}\nKV Read:\n{}KV Write:\n{}", visible(name),
                                         lines(authpb::Permission::READ), lines(authpb::Permission::WRITE))));
 }
 
@@ -190,7 +200,7 @@ Run declare_user_get(CLI::App& app) {
     if (!*detail)
       return printed(
           c.printer.auth(*user, fmt::format("{}Roles:{}{}\n", title, user->roles().empty() ? "" : " ",
-                                            fmt::join(user->roles(), " "))));
+                                            visible(fmt::format("{}", fmt::join(user->roles(), " "))))));
     c.out << title;
     for (const std::string& role : user->roles()) {
       c.out << '\n';
@@ -314,6 +324,7 @@ std::vector<Command> auth_commands() {
        "Name the range exactly as it was granted.",
        "rallypoint role revoke-permission vision vision/ --prefix", with_key_range<revoke_permission, 1>},
   };
+  for (const Command& row : token_commands()) rows.push_back(row);
   for (Command& row : rows) row.group = "Security";
   return rows;
 }

@@ -12,6 +12,7 @@
 #include "client/cli/go_json.h"
 #include "client/cli/options.h"
 #include "client/kv.h"
+#include "raft/base/json_string.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -105,7 +106,7 @@ bool print_perf_result(Context& c, const PerfLoad& load, const PerfResult& resul
     std::string errors;
     for (const auto& [message, count] : result.errors) {
       if (!errors.empty()) errors += ',';
-      append_go_json_string(errors, message);
+      append_json_string(errors, message);
       errors += fmt::format(":{}", count);
     }
     c.out << fmt::format(R"({{"passed":{},"writes":{:.0f},"writes_per_second":{:.0f},)"

@@ -11,6 +11,7 @@
 #include "client/cli/help.h"
 #include "client/cli/options.h"
 #include "client/cli/terminal.h"
+#include "client/cli/visible_stream.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -69,7 +70,7 @@ Outcome run_command(const Command& command, const Words& words, const Process& p
   const Words after(dashes == words.end() ? dashes : dashes + 1, words.end());
   arguments.insert(arguments.end(), after.begin(), after.end());
 
-  auto printer = make_printer(global.write_out, global.hex, process.out);
+  auto printer = make_printer(global.write_out, global.hex, global.write_out == "protobuf" ? raw(process.out) : process.out);
   if (!printer.is_ok()) return {kExitBadFeature, printer.status().message(), {}};
   (*printer)->width = terminal_size(process.out).width;
   Context context(process, std::move(global), std::move(arguments), after, **printer);
@@ -129,13 +130,15 @@ bool is_command(const Words& arguments) {
 
 int run(const Words& arguments, const Words& environment, std::istream& in, std::ostream& out,
         std::ostream& err, const ProgramInfo& program) {
+  VisibleStream visible_out(out);
+  VisibleStream visible_err(err);
   Outcome outcome;
   if (arguments.size() == 2 && arguments[0] == "__complete")
     print_completions(arguments[1], program, out);
   else
-    outcome = dispatch(arguments, {program, environment, in, out, err});
+    outcome = dispatch(arguments, {program, environment, in, visible_out, visible_err});
   out.flush();
-  return report(outcome, err);
+  return report(outcome, visible_err);
 }
 
 int run(int argc, char** argv, const ProgramInfo& program) {

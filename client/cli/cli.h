@@ -15,6 +15,9 @@ struct ProgramInfo {
   std::string version;
   std::string etcd_version;
   std::vector<std::string> server_options;  ///< Names without dashes.
+  std::string commit;
+  std::string openssl_version;
+  std::string rocksdb_version;
 };
 
 /// True if the first argument after the global options is a word, not an option of the server.

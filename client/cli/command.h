@@ -27,6 +27,8 @@ enum ExitCode : int {
   kExitBadFeature = 4,
   kExitInterrupted = 5,
   kExitIo = 6,
+  kExitFoundWarnings = 7,  ///< These two are only of `doctor`.
+  kExitFoundErrors = 8,
   kExitBadArguments = 128,
 };
 
@@ -91,8 +93,8 @@ struct Context : Process {
   [[nodiscard]] std::string variable(std::string_view name) const;
   /// Returns the session that uses any of the endpoints. It is created on first use.
   Session& session();
-  /// Creates a session that uses only this endpoint.
-  std::unique_ptr<Session> session_to(const std::string& endpoint);
+  /// Creates a session that uses only this endpoint, and only this IP address of it if one is given.
+  std::unique_ptr<Session> session_to(const std::string& endpoint, const std::string& address = {});
   /// For the status and the members. A member that is catching up cannot check a login without a leader, but it
   /// answers these calls without one. `session` uses `endpoints`.
   template <class M>
@@ -105,7 +107,7 @@ struct Context : Process {
   }
   /// Returns a session without the user's login, or null if that cannot help against the error.
   [[nodiscard]] std::unique_ptr<Session> session_after_failed_login(const Status& error,
-                                                                    const Words& endpoints) const;
+                                                                    const Words& endpoints, const std::string& address = {}) const;
   /// Returns the endpoints, or with `all` the client URLs of all members.
   Result<Words> members(bool all);
   /// Describes a failed call with its cause and a remedy. `before` says what was attempted.
@@ -148,11 +150,16 @@ std::vector<Command> watch_commands();
 std::vector<Command> lease_commands();
 std::vector<Command> lock_commands();
 std::vector<Command> member_commands();
+std::vector<Command> status_commands();
 std::vector<Command> endpoint_commands();
+std::vector<Command> doctor_commands();
 std::vector<Command> downgrade_commands();
 std::vector<Command> snapshot_commands();
 std::vector<Command> job_commands();
 std::vector<Command> store_commands();
+std::vector<Command> quota_commands();
+std::vector<Command> lighthouse_commands();
+std::vector<Command> inspect_commands();
 std::vector<Command> top_commands();
 std::vector<Command> auth_commands();
 std::vector<Command> check_commands();

@@ -113,8 +113,10 @@ Candidates find_candidates(const Words& typed, const std::string& current, const
     return alternatives(option->get_type_name());
   if (current.starts_with('-')) {
     Candidates found = option_candidates(app, current);
-    if (line.name.empty() || line.name == "snapshot restore" || line.name == "leave-out")
+    if (line.name.empty() || line.name == "snapshot restore" || line.name == "leave-out" ||
+        line.name == "recover")
       for (const std::string& name : program.server_options) found.emplace("--" + name, "");
+    if (line.name == "recover") found.emplace("--yes", "Do not ask.");
     return found;
   }
   if (command != nullptr) return argument_candidates(*command, app, line.rest);

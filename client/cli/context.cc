@@ -8,12 +8,14 @@
 
 #include "client/cli/command.h"
 #include "client/cli/terminal.h"
+#include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
 namespace {
 
-ChannelOptions channel_options(const GlobalOptions& global, std::vector<std::string> endpoints) {
+ChannelOptions channel_options(const GlobalOptions& global, std::vector<std::string> endpoints, std::string address = {}) {
   ChannelOptions options;
+  options.address = std::move(address);
   options.endpoints = std::move(endpoints);
   const bool has_tls_options = !(global.cacert + global.cert + global.key + global.server_name).empty();
   for (std::string& endpoint : options.endpoints) {
@@ -42,7 +44,8 @@ constexpr std::pair<std::string_view, std::string_view> kRemedies[] = {
     {"user name is empty",
      "Authentication is enabled. Log in with {0}user=NAME, or use a client certificate."},
     {"authentication failed",
-     "Check {0}user and the password. root can set a new one with `rallypoint user passwd`."},
+     "Check {0}user and the password. root can set a new one with `rallypoint user passwd`. If root "
+     "cannot log in, write a password into DATA_DIR/new-root-password and restart that member."},
     {"invalid auth token", "The token has expired or belongs to another cluster. Log in with {0}user=NAME."},
     {"etcdserver: permission denied",
      "No role of this user allows it. See `rallypoint user get NAME --detail`."},
@@ -64,7 +67,7 @@ constexpr std::pair<std::string_view, std::string_view> kRemedies[] = {
     {"has been compacted", "The history of that revision was discarded. Use a newer revision."},
     {"is a future revision", "`rallypoint get anything -w json` shows the current revision."},
     {"lease not found", "The lease has expired or was revoked. `rallypoint lease list` shows the leases."},
-    {"member not found", "`rallypoint member list` shows the ids."},
+    {"member not found", "`rallypoint member list` shows the names and ids."},
     {"request is too large", "Send less data, or start the members with a larger --max-request-bytes."},
     {"too many operations", "Split the transaction, or start the members with a larger --max-txn-ops."},
 };
@@ -124,14 +127,14 @@ Session& Context::session() {
   return *session_;
 }
 
-std::unique_ptr<Session> Context::session_to(const std::string& endpoint) {
-  return std::make_unique<Session>(channel_options(global, {endpoint}));
+std::unique_ptr<Session> Context::session_to(const std::string& endpoint, const std::string& address) {
+  return std::make_unique<Session>(channel_options(global, {endpoint}, address));
 }
 
-std::unique_ptr<Session> Context::session_after_failed_login(const Status& error, const Words& endpoints) const {
+std::unique_ptr<Session> Context::session_after_failed_login(const Status& error, const Words& endpoints, const std::string& address) const {
   const bool is_temporary = error.code() == Code::kUnavailable || error.code() == Code::kDeadlineExceeded;
   if (!is_temporary || error.message().find("the login") == std::string::npos) return nullptr;
-  ChannelOptions options = channel_options(global, endpoints);
+  ChannelOptions options = channel_options(global, endpoints, address);
   options.credentials = {};
   return std::make_unique<Session>(std::move(options));
 }
@@ -139,6 +142,12 @@ std::unique_ptr<Session> Context::session_after_failed_login(const Status& error
 Result<std::vector<std::string>> Context::members(bool all) {
   if (!all) return global.endpoints;
   auto list = ask_status(session(), global.endpoints, kMemberList);
+  if (list.is_ok() && list->header().cluster_id() == 0) {
+    // This server has no identity and knows no client URLs. A linearizable call moves on to another one.
+    etcdserverpb::MemberListRequest request;
+    request.set_linearizable(true);
+    list = session().call(kMemberList, request);
+  }
   if (!list.is_ok()) return list.status();
   std::vector<std::string> urls;
   for (const etcdserverpb::Member& member : list->members())
@@ -147,7 +156,7 @@ Result<std::vector<std::string>> Context::members(bool all) {
 }
 
 Outcome Context::failed(const Status& status, std::string_view before) const {
-  Outcome outcome{kExitError, status.message(), {}};
+  Outcome outcome{kExitError, visible(status.message()), {}};
   const bool from_server =
       status.message().starts_with("etcdserver:") || status.message().starts_with("rallypoint:");
   const std::string where = fmt::format("{}", fmt::join(global.endpoints, ", "));
@@ -158,7 +167,7 @@ Outcome Context::failed(const Status& status, std::string_view before) const {
         outcome.hint = "The cluster has no leader, or is too busy. See: rallypoint endpoint status --cluster";
         break;
       }
-      outcome.error = fmt::format("no answer from {}: {}", where, status.message());
+      outcome.error = fmt::format("no answer from {}: {}", where, outcome.error);
       outcome.hint = "Check that a member runs there, and whether it uses http:// or https://.";
       if (option_prefix == "--") outcome.hint += " --endpoints=host:port,... selects other members.";
       break;

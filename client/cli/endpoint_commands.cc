@@ -1,4 +1,4 @@
-// endpoint status, health, hashkv; status; defrag, alarm, move-leader: what is asked of members one by one.
+// endpoint status, health, hashkv; defrag, alarm, move-leader: what is asked of members one by one.
 #include <fmt/format.h>
 #include <fmt/ostream.h>
 
@@ -6,8 +6,8 @@
 #include <thread>
 
 #include "client/cli/command.h"
+#include "client/cli/member_choice.h"
 #include "client/cli/options.h"
-#include "client/cli/table.h"
 #include "client/cli/text.h"
 
 namespace rallypoint::client::cli {
@@ -71,16 +71,26 @@ Run declare_health(CLI::App& app) {
         etcdserverpb::RangeRequest request;
         request.set_key("health");
         const auto begin = std::chrono::steady_clock::now();
-        const Status status = c.session_to((*endpoints)[i])->call(kRange, request).status();
+        const auto session = c.session_to((*endpoints)[i]);
+        const Status status = session->call(kRange, request).status();
         all[i] = {(*endpoints)[i], status.is_ok() || status.code() == Code::kPermissionDenied, (std::chrono::steady_clock::now() - begin).count(), {}};
-        if (!all[i].healthy) all[i].error = status.message();
+        if (!all[i].healthy) return void(all[i].error = status.message());
+        // A member with an alarm serves reads but refuses writes. The texts are those of etcdctl.
+        const auto alarms = session->call(kAlarm, etcdserverpb::AlarmRequest());
+        if (!alarms.is_ok()) {
+          if (alarms.status().code() != Code::kPermissionDenied) all[i].error = "Unable to fetch the alarm list";
+        } else if (alarms->alarms_size() > 0) {
+          all[i].error = "Active Alarm(s): ";
+          for (const etcdserverpb::AlarmMember& alarm : alarms->alarms()) all[i].error += etcdserverpb::AlarmType_Name(alarm.alarm()) + ' ';
+        }
+        all[i].healthy = all[i].error.empty();
       });
     }
     for (std::thread& thread : threads) thread.join();
     const Outcome outcome = printed(c.printer.health(all));
     const bool sick = std::any_of(all.begin(), all.end(), [](const EndpointHealth& one) { return !one.healthy; });
     if (outcome.code != kExitOk || !sick) return outcome;
-    return {kExitError, "unhealthy cluster", "An unhealthy member is down, refuses this client or cannot reach a majority. See `rallypoint status`."};
+    return {kExitError, "unhealthy cluster", "An unhealthy member is down, refuses this client, has an alarm or cannot reach a majority. See `rallypoint doctor`."};
   };
 }
 
@@ -146,66 +156,20 @@ Run declare_alarm_disarm(CLI::App&) {
 
 Run declare_move_leader(CLI::App&) {
   return [](Context& c) -> Outcome {
-    if (c.arguments.size() != 1) return Outcome::bad_arguments("move-leader command needs 1 argument", "Give the id of the new leader. `rallypoint member list` shows the ids.");
-    const auto target = to_uint64(c.arguments[0], 16);
-    if (!target) return Outcome::bad_arguments("\"" + c.arguments[0] + "\" is not a hexadecimal member id", "`rallypoint member list` shows the ids.");
+    if (c.arguments.size() != 1) return Outcome::bad_arguments("move-leader command needs 1 argument", "Give the name or id of the new leader. `rallypoint member list` shows them.");
+    const MemberChoice target = choose_member(c, c.arguments[0]);
+    if (target.outcome.code != kExitOk) return target.outcome;
     auto endpoints = c.members(true);  // only the leader can hand it over
     if (!endpoints.is_ok()) return c.failed(endpoints.status());
     const auto answers = ask_each(c, *endpoints, kStatus, etcdserverpb::StatusRequest());
     for (size_t i = 0; i < answers.size(); ++i) {
       if (!answers[i].is_ok() || answers[i].value().leader() != answers[i].value().header().member_id()) continue;
       etcdserverpb::MoveLeaderRequest request;
-      request.set_targetid(*target);
+      request.set_targetid(target.id);
       auto response = c.session_to((*endpoints)[i])->call(kMoveLeader, request);
-      return response.is_ok() ? printed(c.printer.move_leader(answers[i].value().leader(), *target, *response)) : c.failed(response.status());
+      return response.is_ok() ? printed(c.printer.move_leader(answers[i].value().leader(), target.id, *response)) : target.failed(c, response.status());
     }
     return {kExitError, "no leader answers", "`rallypoint status` shows which members are down."};
-  };
-}
-
-/// The cluster at a glance, for people.
-Outcome overview(Context& c, const etcdserverpb::MemberListResponse& list) {
-  std::vector<std::string> endpoints;
-  for (const etcdserverpb::Member& member : list.members()) endpoints.push_back(member.clienturls_size() > 0 ? member.clienturls(0) : std::string());
-  const auto answers = ask_each(c, endpoints, kStatus, etcdserverpb::StatusRequest());
-  Table table{{"NAME", "ID", "URL", "ROLE", "TERM", "APPLIED", "BEHIND", "ON DISK", "LIVE"}, {}};
-  uint64_t newest = 0;
-  for (const auto& answer : answers)
-    if (answer.is_ok()) newest = std::max(newest, answer.value().raftindex());
-  int voters = 0, answering = 0;
-  std::string leader, errors;
-  for (int i = 0; i < list.members_size(); ++i) {
-    const etcdserverpb::Member& member = list.members(i);
-    const std::string name = member.name().empty() ? "(not started)" : member.name();
-    voters += !member.islearner();
-    if (!answers[static_cast<size_t>(i)].is_ok()) {
-      table.rows.push_back({name, member_id(member.id()), endpoints[static_cast<size_t>(i)], "no answer", "", "", "", "", ""});
-      continue;
-    }
-    const StatusResponse& s = answers[static_cast<size_t>(i)].value();
-    answering += !member.islearner();
-    const bool leads = s.leader() == member.id();
-    if (leads) leader = name;
-    for (const std::string& error : s.errors()) errors += name + ": " + error + '\n';
-    table.rows.push_back({name, member_id(member.id()), endpoints[static_cast<size_t>(i)], leads ? "leader" : member.islearner() ? "learner" : "follower",
-                          std::to_string(s.raftterm()), std::to_string(s.raftappliedindex()), std::to_string(newest - std::min(newest, s.raftappliedindex())),
-                          size_text(static_cast<uint64_t>(s.dbsize())), size_text(static_cast<uint64_t>(s.dbsizeinuse()))});
-  }
-  c.out << columns(table, c.printer.width) << errors;
-  fmt::print(c.out, "{} of {} voting members answer; {}\n", answering, voters, leader.empty() ? "nobody leads" : leader + " leads");
-  return answering * 2 > voters && !leader.empty() ? Outcome{} : Outcome{kExitError, "no majority: nothing can be written or read consistently", "Start the members that do not answer."};
-}
-
-Run declare_cluster_status(CLI::App&) {
-  return [](Context& c) -> Outcome {
-    auto list = c.ask_status(c.session(), c.global.endpoints, kMemberList);
-    if (!list.is_ok()) return c.failed(list.status());
-    if (c.printer.is_simple()) return overview(c, *list);
-    CLI::App none;
-    const Run each = declare_status_of_each(none);
-    c.global.endpoints.clear();
-    for (const etcdserverpb::Member& member : list->members()) c.global.endpoints.insert(c.global.endpoints.end(), member.clienturls().begin(), member.clienturls().end());
-    return each(c);
   };
 }
 
@@ -229,8 +193,6 @@ Outcome defragment(Context& c, const Words& endpoints) {
 
 std::vector<Command> endpoint_commands() {
   return {
-      {"status", "", "Shows the role and progress of every member.", "The exit code is 1 without a majority. With -w, it prints the same as `endpoint status --cluster`.",
-       "rallypoint status", declare_cluster_status, "Cluster"},
       {"endpoint status", "", "Shows the status of each endpoint.", "Columns: endpoint, id, version, size, leader, learner, term, index, applied index, errors.",
        "rallypoint endpoint status --cluster -w table", declare_status_of_each, "Cluster"},
       {"endpoint health", "", "Checks that each endpoint serves reads.", "The exit code is 1 if an endpoint is unhealthy.",
@@ -240,7 +202,7 @@ std::vector<Command> endpoint_commands() {
       {"defrag", "", "Frees the disk space of deleted data.", "Members are processed one at a time and keep serving requests.", "rallypoint defrag --cluster", declare_defrag, "Cluster"},
       {"alarm list", "", "Shows the alarms.", "NOSPACE: the quota is used up. CORRUPT: a member's data differs.", "rallypoint alarm list", declare_alarm_list, "Cluster"},
       {"alarm disarm", "", "Clears all alarms.", "", "rallypoint alarm disarm", declare_alarm_disarm, "Cluster"},
-      {"move-leader", "<id>", "Transfers the leadership to another member.", "", "rallypoint move-leader 8e9e05c52164694d", declare_move_leader, "Cluster"},
+      {"move-leader", "<member>", "Transfers the leadership to another member.", "The member is given by its name or id.", "rallypoint move-leader n2\nrallypoint move-leader 8e9e05c52164694d", declare_move_leader, "Cluster"},
   };
 }
 

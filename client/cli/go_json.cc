@@ -2,9 +2,11 @@
 
 #include <fmt/format.h>
 #include <google/protobuf/descriptor.h>
-#include <openssl/evp.h>
 
 #include <algorithm>
+
+#include "raft/base/base64.h"
+#include "raft/base/json_string.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -25,10 +27,15 @@ std::string go_name(const std::string& name) {
 }
 
 /// `index` < 0: the field itself, otherwise that one of its values.
-void append_value(std::string& out, const Message& message, const FieldDescriptor& field, int index) {
+void append_value(std::string& out, const Message& message, const FieldDescriptor& field, int index, bool hex_ids) {
   const Reflection& r = *message.GetReflection();
   const FieldDescriptor* f = &field;
   const bool one = index < 0;
+  const bool is_id = field.name() == "cluster_id" || field.name() == "member_id" || field.name() == "ID";
+  if (hex_ids && is_id && field.cpp_type() == FieldDescriptor::CPPTYPE_UINT64) {
+    out += fmt::format("\"{:x}\"", r.GetUInt64(message, f));
+    return;
+  }
   switch (field.cpp_type()) {
     case FieldDescriptor::CPPTYPE_INT32: out += std::to_string(one ? r.GetInt32(message, f) : r.GetRepeatedInt32(message, f, index)); return;
     case FieldDescriptor::CPPTYPE_INT64: out += std::to_string(one ? r.GetInt64(message, f) : r.GetRepeatedInt64(message, f, index)); return;
@@ -39,13 +46,13 @@ void append_value(std::string& out, const Message& message, const FieldDescripto
     case FieldDescriptor::CPPTYPE_STRING: {
       std::string scratch;
       const std::string& text = one ? r.GetStringReference(message, f, &scratch) : r.GetRepeatedStringReference(message, f, index, &scratch);
-      if (field.type() == FieldDescriptor::TYPE_STRING) return append_go_json_string(out, text);
+      if (field.type() == FieldDescriptor::TYPE_STRING) return append_json_string(out, text);
       out += '"';
       append_base64(out, text);
       out += '"';
       return;
     }
-    case FieldDescriptor::CPPTYPE_MESSAGE: return append_go_json(out, one ? r.GetMessage(message, f) : r.GetRepeatedMessage(message, f, index));
+    case FieldDescriptor::CPPTYPE_MESSAGE: return append_go_json(out, one ? r.GetMessage(message, f) : r.GetRepeatedMessage(message, f, index), hex_ids);
     case FieldDescriptor::CPPTYPE_FLOAT:
     case FieldDescriptor::CPPTYPE_DOUBLE: out += "null"; return;  // no message of the API has any
   }
@@ -53,32 +60,7 @@ void append_value(std::string& out, const Message& message, const FieldDescripto
 
 }  // namespace
 
-void append_base64(std::string& out, std::string_view bytes) {
-  const size_t before = out.size();
-  out.resize(before + (bytes.size() + 2) / 3 * 4 + 1);  // it ends its output with a zero
-  const int length = EVP_EncodeBlock(reinterpret_cast<unsigned char*>(out.data() + before), reinterpret_cast<const unsigned char*>(bytes.data()),
-                                     static_cast<int>(bytes.size()));
-  out.resize(before + static_cast<size_t>(length));
-}
-
-void append_go_json_string(std::string& out, std::string_view text) {
-  out += '"';
-  for (const char c : text) {
-    switch (c) {
-      case '"': out += "\\\""; break;
-      case '\\': out += "\\\\"; break;
-      case '\n': out += "\\n"; break;
-      case '\r': out += "\\r"; break;
-      case '\t': out += "\\t"; break;
-      default:
-        if (static_cast<unsigned char>(c) < 0x20 || c == '<' || c == '>' || c == '&') out += fmt::format("\\u{:04x}", static_cast<unsigned char>(c));
-        else out += c;
-    }
-  }
-  out += '"';
-}
-
-void append_go_json_fields(std::string& out, const Message& message) {
+void append_go_json_fields(std::string& out, const Message& message, bool hex_ids) {
   std::vector<const FieldDescriptor*> set;
   message.GetReflection()->ListFields(message, &set);
   // Go writes fields as they are declared, not as they are numbered.
@@ -93,19 +75,19 @@ void append_go_json_fields(std::string& out, const Message& message) {
       out += '[';
       for (int i = 0; i < message.GetReflection()->FieldSize(message, field); ++i) {
         if (i > 0) out += ',';
-        append_value(out, message, *field, i);
+        append_value(out, message, *field, i, hex_ids);
       }
       out += ']';
     } else {
-      append_value(out, message, *field, -1);
+      append_value(out, message, *field, -1, hex_ids);
     }
     if (oneof != nullptr) out += '}';
   }
 }
 
-void append_go_json(std::string& out, const Message& message) {
+void append_go_json(std::string& out, const Message& message, bool hex_ids) {
   out += '{';
-  append_go_json_fields(out, message);
+  append_go_json_fields(out, message, hex_ids);
   out += '}';
 }
 

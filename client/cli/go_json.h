@@ -10,11 +10,9 @@
 
 namespace rallypoint::client::cli {
 
-void append_go_json(std::string& out, const google::protobuf::Message& message);
+/// With `hex_ids`, the ids of clusters and members are hexadecimal strings, which jq does not round.
+void append_go_json(std::string& out, const google::protobuf::Message& message, bool hex_ids = false);
 /// The same without the braces, for Go structs in which it is embedded; empty = nothing is set.
-void append_go_json_fields(std::string& out, const google::protobuf::Message& message);
-/// In quotes, with Go's escapes (< > & included).
-void append_go_json_string(std::string& out, std::string_view text);
-void append_base64(std::string& out, std::string_view bytes);
+void append_go_json_fields(std::string& out, const google::protobuf::Message& message, bool hex_ids = false);
 
 }  // namespace rallypoint::client::cli

@@ -76,9 +76,21 @@ Outcome print_version(Context& c) {
   if (!c.arguments.empty()) return Outcome::bad_arguments("version takes no arguments");
   const std::string api = c.program.etcd_version.substr(0, c.program.etcd_version.rfind('.'));
   if (c.printer.is_json())
-    fmt::print(c.out, "{{\"version\":\"{}\",\"api_version\":\"{}\"}}\n", c.program.version, api);
+    fmt::print(
+        c.out,
+        R"({{"version":"{}","api_version":"{}","commit":"{}","openssl_version":"{}","rocksdb_version":"{}"}})"
+        "\n",
+        c.program.version, api, c.program.commit, c.program.openssl_version, c.program.rocksdb_version);
   else
-    fmt::print(c.out, "rallypoint version: {}\nAPI version: {}\n", c.program.version, api);
+    fmt::print(c.out, "rallypoint version: {}\nAPI version: {}\nCommit: {}\nOpenSSL: {}\nRocksDB: {}\n",
+               c.program.version, api, c.program.commit, c.program.openssl_version,
+               c.program.rocksdb_version);
+  return {};
+}
+
+Outcome print_global_options(Context& c) {
+  if (!c.arguments.empty()) return Outcome::bad_arguments("options takes no arguments");
+  print_options(c.out, *find_command("options"));
   return {};
 }
 
@@ -94,9 +106,11 @@ void print_help(std::ostream& out, const std::string& name) {
 }
 
 std::vector<Command> help_commands() {
-  return {{"version", "", "Prints the version of this program.",
+  return {{"version", "", "Prints the versions of this program and its libraries.",
            "The API version is the version of etcd's API that it implements.", "rallypoint version",
-           without_options<print_version>, "Other", Reach::kLocal}};
+           without_options<print_version>, "Other", Reach::kLocal},
+          {"options", "", "Lists the options of all commands.", "", "rallypoint options",
+           without_options<print_global_options>, "Other", Reach::kLocal}};
 }
 
 }  // namespace rallypoint::client::cli

@@ -36,6 +36,11 @@ Result<JobView> look_at_job(Session& session, const std::string& id) {
   auto workers = session.call(kWorkers, ask);
   if (!workers.is_ok()) return workers.status();
   view.workers = std::move(*workers);
+  v1::JobDetailRequest ask_detail;
+  ask_detail.set_job(id);
+  auto detail = session.call(kJobDetail, ask_detail);
+  if (!detail.is_ok() && detail.status().code() != Code::kUnimplemented) return detail.status();
+  if (detail.is_ok() && detail->has_diagnosis()) view.diagnosis = std::move(*detail->mutable_diagnosis());
   return view;
 }
 
@@ -48,7 +53,8 @@ std::string rally_json(const google::protobuf::Message& message) {
 }
 
 std::string rally_json(const JobView& view) {
-  return "{\"job\":" + rally_json(view.job) + ",\"run\":" + (view.run ? rally_json(*view.run) : "null") + ",\"workers\":" + rally_json(view.workers) + '}';
+  return "{\"job\":" + rally_json(view.job) + ",\"run\":" + (view.run ? rally_json(*view.run) : "null") + ",\"workers\":" + rally_json(view.workers) +
+         (view.diagnosis ? ",\"diagnosis\":" + rally_json(*view.diagnosis) : "") + '}';
 }
 
 std::string rally_json(const std::vector<v1::Job>& jobs) {

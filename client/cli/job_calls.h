@@ -3,6 +3,7 @@
 
 #include <google/protobuf/message.h>
 
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -10,6 +11,16 @@
 #include "client/cli/session.h"
 
 namespace rallypoint::client::cli {
+
+inline constexpr Method<v1::JobDetailRequest, v1::JobDetailResponse> kJobDetail{"/rallypoint.v1.JobStatus/Detail"};
+
+/// The rows of one job, for JSON output. No run: nobody has joined yet.
+struct JobView {
+  v1::Job job;
+  std::optional<v1::RunResponse> run;
+  v1::WorkersResponse workers;
+  std::optional<v1::Diagnosis> diagnosis;  ///< of the suspected or the last hang
+};
 
 /// All jobs, by pages.
 Result<std::vector<v1::Job>> list_jobs(Session& session, bool running);

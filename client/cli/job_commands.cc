@@ -1,11 +1,14 @@
-// job list, show, watch, history, cancel, params.
+// job list, show, watch, history, rounds, incidents, cancel, params.
 #include <fmt/format.h>
 
 #include "client/cli/command.h"
 #include "client/cli/job_calls.h"
+#include "client/cli/job_status_calls.h"
 #include "client/cli/options.h"
 #include "client/cli/table.h"
 #include "client/cli/text.h"
+#include "client/cli/visible_stream.h"
+#include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -31,11 +34,19 @@ Outcome outcome_of(const v1::Job& job) { return {!is_final(job.state()) || job.s
 Run declare_job_list(CLI::App& app) {
   const auto running = std::make_shared<bool>(false);
   app.add_flag("--running", *running, "List only the jobs that have not ended.");
-  return [running](Context& c) -> Outcome {
+  const auto wide = std::make_shared<bool>(false);
+  app.add_flag("--wide", *wide, "Also show the nodes, step, restarts and goodput of each job.");
+  return [running, wide](Context& c) -> Outcome {
     if (!c.arguments.empty()) return Outcome::bad_arguments("job list takes no argument", "rallypoint job show <id> shows one.");
-    auto jobs = list_jobs(c.session(), *running);
+    if (c.printer.is_json()) {
+      auto rows = list_jobs(c.session(), *running);
+      if (!rows.is_ok()) return c.failed(rows.status());
+      c.out << rally_json(*rows) << '\n';
+      return {};
+    }
+    auto jobs = summarize_jobs(c.session(), *running ? v1::JobSummariesRequest::UNFINISHED : v1::JobSummariesRequest::ALL, v1::JobSummariesRequest::ID, 0);
     if (!jobs.is_ok()) return c.failed(jobs.status());
-    c.out << (c.printer.is_json() ? rally_json(*jobs) + '\n' : job_list(*jobs, wall_now_us(), c.printer.width));
+    c.out << job_list(*jobs, c.printer.width, *wide ? JobColumns::kWide : JobColumns::kPlain);
     return {};
   };
 }
@@ -45,18 +56,52 @@ Run declare_show(CLI::App&) {
     Outcome wrong;
     const auto id = one_job(c, "show", wrong);
     if (!id) return wrong;
-    auto view = look_at_job(c.session(), *id);
-    if (!view.is_ok()) return no_job(c, view.status());
     if (c.printer.is_json()) {
+      auto view = look_at_job(c.session(), *id);
+      if (!view.is_ok()) return no_job(c, view.status());
       c.out << rally_json(*view) << '\n';
-    } else {
-      c.out << job_page(*view, wall_now_us(), 0, c.printer.width);
-      if (std::string data = view->job.data(); !data.empty()) {
-        for (char& ch : data) ch = static_cast<unsigned char>(ch) < ' ' || ch == 0x7F ? ' ' : ch;  // it is somebody else's, and this a terminal
-        c.out << "data: " << data << '\n';
-      }
+      return {};
     }
+    auto page = fetch_job_page(c.session(), *id, 0);
+    if (!page.is_ok()) return no_job(c, page.status());
+    c.out << job_page(*page, 0, c.printer.width);
+    if (page->detail.data().empty()) return {};
+    v1::ShowRequest show;  // The page has only the start of long data.
+    show.set_job(*id);
+    auto whole = c.session().call(kShowJob, show);
+    if (!whole.is_ok()) return no_job(c, whole.status());
+    std::string data = whole->job().data();
+    for (char& ch : data) ch = static_cast<unsigned char>(ch) < ' ' || ch == 0x7F ? ' ' : ch;  // it is somebody else's, and this a terminal
+    c.out << "data: " << data << '\n';
     return {};
+  };
+}
+
+template <class Response>
+Outcome print_status(Context& c, const Result<Response>& response, std::string (*text)(const Response&, size_t)) {
+  if (!response.is_ok()) {
+    Outcome outcome = no_job(c, response.status());
+    if (response.status().code() == Code::kUnimplemented) outcome.hint = "This member runs an older release. Upgrade the cluster.";
+    return outcome;
+  }
+  c.out << (c.printer.is_json() ? rally_json(*response) + '\n' : text(*response, c.printer.width));
+  return {};
+}
+
+Outcome print_rounds(Context& c) {
+  Outcome wrong;
+  const auto id = one_job(c, "rounds", wrong);
+  return id ? print_status(c, fetch_rounds(c.session(), *id), rounds_text) : wrong;
+}
+
+Run declare_incidents(CLI::App& app) {
+  const auto window = std::make_shared<Duration>();
+  add_duration(app, "--since", *window, "Count only the rounds of this time, such as 24h. [all that are kept]");
+  return [window](Context& c) -> Outcome {
+    if (c.arguments.size() > 1 || (c.arguments.size() == 1 && c.arguments[0].empty()))
+      return Outcome::bad_arguments("job incidents takes at most one argument, the name of a node", "`rallypoint job incidents` shows the nodes.");
+    if (c.arguments.empty()) return print_status(c, fetch_blamed_nodes(c.session(), *window), blamed_nodes_text);
+    return print_status(c, fetch_incidents(c.session(), c.arguments[0], *window), incidents_text);
   };
 }
 
@@ -125,7 +170,7 @@ Run declare_cancel(CLI::App& app) {
     auto response = c.session().call(kMoveJob, request);
     if (!response.is_ok()) return no_job(c, response.status());
     if (c.printer.is_json()) c.out << rally_json(*response) << '\n';
-    else c.out << "job " << *id << " " << state_name(response->job().state()) << '\n';
+    else c.out << "job " << visible(*id) << " " << state_name(response->job().state()) << '\n';
     return {};
   };
 }
@@ -150,8 +195,8 @@ struct ParamOptions {
 
 Outcome show_param(Context& c, const v1::Param& param) {
   if (c.printer.is_json()) c.out << rally_json(param) << '\n';
-  else if (param.erased()) c.out << param.name() << " erased, version " << param.version() << '\n';
-  else c.out << param.value() << '\n';
+  else if (param.erased()) c.out << visible(param.name()) << " erased, version " << param.version() << '\n';
+  else (c.printer.width == 0 ? raw(c.out) : c.out) << param.value() << '\n';  // a script needs the bytes
   return {};
 }
 
@@ -198,7 +243,7 @@ Outcome set_param(Context& c, const ParamOptions& options) {
   auto response = c.session().call(kSetParam, request);
   if (!response.is_ok()) return no_job(c, response.status());
   if (c.printer.is_json()) return show_param(c, response->param());
-  c.out << response->param().name() << (options.erase ? " erased" : " set") << ", version " << response->param().version() << '\n';
+  c.out << visible(response->param().name()) << (options.erase ? " erased" : " set") << ", version " << response->param().version() << '\n';
   return {};
 }
 
@@ -221,11 +266,16 @@ Run declare_params(CLI::App& app) {
 
 std::vector<Command> job_commands() {
   return {
-      {"job list", "", "Lists the jobs.", "", "rallypoint job list --running\nrallypoint job list -w json", declare_job_list, "Jobs"},
-      {"job show", "<job>", "Shows the state, nodes, ranks and steps of a job.", "", "rallypoint job show train-7", declare_show, "Jobs"},
+      {"job list", "", "Lists the jobs.", "", "rallypoint job list --running --wide\nrallypoint job list -w json", declare_job_list, "Jobs"},
+      {"job show", "<job>", "Shows the state, goodput, nodes, ranks and steps of a job.", "", "rallypoint job show train-7", declare_show, "Jobs"},
       {"job watch", "<job>", "Prints the events of a job until it ends.", "The exit code is 0 if the job succeeded and 1 otherwise. With -w json, each line is one event.", "rallypoint job watch train-7",
        declare_job_watch, "Jobs"},
       {"job history", "<job>", "Prints the past events of a job.", "", "rallypoint job history train-7", declare_history, "Jobs"},
+      {"job rounds", "<job>", "Lists the rounds of a job, why they ended, and what that cost.", "With -w json, each cost is split into its four parts.", "rallypoint job rounds train-7",
+       without_options<print_rounds>, "Jobs"},
+      {"job incidents", "[node]", "Lists the nodes that broke rounds, across all jobs.",
+       "BLAMED counts the rounds that ended because the node was lost or its worker failed, beside the rounds that it was in. STOPPED counts those that ended because its agent was stopped. With a node's name, it lists each incident.",
+       "rallypoint job incidents --since=24h\nrallypoint job incidents gpu-07", declare_incidents, "Jobs"},
       {"job cancel", "<job>", "Cancels a job and notifies its agents.", "", "rallypoint job cancel train-7 --reason='wrong learning rate'", declare_cancel, "Jobs"},
       {"job token", "<job>", "Prints a token that is valid only for one job.", "The token gives no access to keys, and it expires with the job.",
        "export RALLYPOINT_TOKEN=$(rallypoint job token train-7 --user=trainer)", without_options<print_job_token>, "Jobs"},

@@ -4,15 +4,17 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <map>
+#include <cmath>
 
+#include "client/cli/diagnosis_text.h"
 #include "client/cli/table.h"
 #include "client/cli/text.h"
 
 namespace rallypoint::client::cli {
 namespace {
 
-constexpr size_t kCauseWidth = 60;
+constexpr size_t kCauseWidth = 100;
+constexpr size_t kSentenceWidth = 2000;
 
 std::string ago(int64_t then_us, int64_t now_us) {
   return then_us == 0 ? "" : rough_time(std::max<int64_t>(now_us - then_us, 0)) + " ago";
@@ -23,122 +25,55 @@ std::string with_culprit(const std::string& cause, const std::string& culprit) {
 }
 
 /// A job without agents does not restart until somebody launches it again.
-std::string shown_state(const v1::Job& job) {
-  return job.no_agents() && job.state() == v1::JOB_RESTARTING ? "stopped" : state_name(job.state());
+std::string shown_state(const v1::JobSummary& job) {
+  const bool is_stopped = job.trouble() == v1::JobSummary::NO_AGENTS && job.state() == v1::JOB_RESTARTING;
+  return is_stopped ? "stopped" : state_name(job.state());
 }
 
-/// One line of the table of nodes.
-struct NodeRow {
-  int trouble = 0;     ///< the larger, the further up
-  uint64_t order = 0;  ///< among equals
-  std::vector<std::string> cells;
-};
+/// The state of such a job is still "running".
+bool runs_badly(const v1::JobSummary& job) { return job.status() == "slow" || job.status() == "stalled"; }
 
-/// What the workers of one node have said.
-struct Reports {
-  int64_t step_least = INT64_MAX, last_report_us = 0, standing_since_us = INT64_MAX;
-  size_t count = 0;
-  bool behind = false;
-  std::string behind_ranks;
-};
-
-/// Of the attempt's workers: ranks that its world does not have any more keep their last report of an earlier
-/// one.
-std::map<std::string, Reports> by_node(const v1::WorkersResponse& workers, uint64_t attempt) {
-  std::map<std::string, Reports> all;
-  for (const v1::Worker& worker : workers.workers()) {
-    if (worker.attempt() != attempt) continue;
-    Reports& reports = all[worker.node()];
-    ++reports.count;
-    reports.step_least = std::min(reports.step_least, worker.step());
-    reports.last_report_us = std::max(reports.last_report_us, worker.reported_us());
-    reports.standing_since_us = std::min(reports.standing_since_us, worker.progressed_us());
-    if (worker.behind())
-      reports.behind_ranks +=
-          (std::exchange(reports.behind, true) ? "," : "") + std::to_string(worker.rank());
-  }
-  return all;
+std::string why_text(const v1::JobSummary& job) {
+  return runs_badly(job) ? job.status() + ": " + job.why() : with_culprit(job.why(), job.culprit());
 }
 
-NodeRow node_row(const v1::Member& member, const v1::Round& round,
-                 const std::map<std::string, Reports>& reports, const v1::WorkersResponse& workers,
-                 int64_t last_report_us) {
-  NodeRow row;
-  const std::string& name = member.node().name();
-  const bool seated = member.state() == v1::SEATED || member.state() == v1::DONE;
-  std::string rank, ranks, step, lag, said, notes;
-  const auto note = [&](const std::string& text, int trouble) {
-    if (text.empty()) return;
-    notes += (notes.empty() ? "" : "; ") + text;
-    row.trouble = std::max(row.trouble, trouble);
-  };
-  if (seated && member.last_rank() < static_cast<uint32_t>(round.seats_size())) {
-    const v1::Seat& seat = round.seats(static_cast<int>(member.last_rank()));
-    rank = std::to_string(seat.group_rank());
-    const uint32_t count = std::max<uint32_t>(seat.node().local_world_size(), 1);
-    ranks = count == 1 ? std::to_string(seat.first_rank())
-                       : fmt::format("{}-{}", seat.first_rank(), seat.first_rank() + count - 1);
-    row.order = seat.group_rank();
-  } else {
-    row.order = (uint64_t{1} << 32) + member.join_order();
-  }
-  if (const auto it = reports.find(name); it != reports.end() && seated) {
-    const Reports& r = it->second;
-    const int64_t behind = workers.median_step() - r.step_least;
-    step = std::to_string(r.step_least);
-    lag = behind > 0 ? std::to_string(behind) : "0";
-    said = rough_time(last_report_us - r.last_report_us);
-    if (r.behind) note("rank " + r.behind_ranks + " is a straggler", 4);
-    if (member.state() != v1::DONE && r.standing_since_us != 0 &&
-        last_report_us - r.standing_since_us > 30'000'000)
-      note("no step for " + rough_time(last_report_us - r.standing_since_us), 3);
-  }
-  std::string state;
-  switch (member.state()) {
-    case v1::WAITING:
-      state = "waiting";
-      row.trouble = 1;
-      break;
-    case v1::SEATED:
-      state = "seated";
-      break;
-    case v1::SPARE:
-      state = "spare";
-      break;
-    case v1::DONE:
-      state = "done";
-      break;
-    default:
-      state = "gone";
-      note(member.gone_reason().empty() ? "not there" : member.gone_reason(), 5);
-  }
-  if (member.promise_until_us() != 0) note("busy: " + member.promise_reason(), 2);
-  if (member.unhealthy())
-    note("not healthy" + (member.health_reason().empty() ? "" : ": " + member.health_reason()), 6);
-  if (member.excluded_until_us() != 0)
-    note(fmt::format("left out after {} failures", member.failures_us_size()), 6);
-  else if (member.failures_us_size() != 0)
-    note(fmt::format("{} failure{}", member.failures_us_size(), member.failures_us_size() == 1 ? "" : "s"),
-         0);
-  if (member.state() != v1::SEATED) note(member.decision(), 0);
-  row.cells = {name, state, rank, ranks, step, lag, said, shown(notes, 200)};
-  return row;
+/// Rounding must not hide that something was lost.
+std::string goodput_text(const v1::JobSummary& job) {
+  if (!job.has_goodput()) return "";
+  const long percent = job.lost().total_us() == 0 ? 100 : std::min(std::lround(job.goodput() * 100), 99L);
+  return std::to_string(percent) + " %";
 }
 
-/// Returns a row for each agent. Those with problems come first.
-std::vector<NodeRow> node_rows(const JobView& view) {
-  std::vector<NodeRow> rows;
-  if (!view.run) return rows;
-  const v1::Round& round = view.run->newest();
-  const auto reports = by_node(view.workers, round.attempt());
-  int64_t last_report_us = 0;
-  for (const auto& [node, report] : reports) last_report_us = std::max(last_report_us, report.last_report_us);
-  for (const v1::Member& member : view.run->members())
-    rows.push_back(node_row(member, round, reports, view.workers, last_report_us));
-  std::stable_sort(rows.begin(), rows.end(), [](const NodeRow& a, const NodeRow& b) {
-    return a.trouble != b.trouble ? a.trouble > b.trouble : a.order < b.order;
-  });
-  return rows;
+std::string lost_text(const v1::LostTime& lost) {
+  if (lost.gaps_only()) return rough_time(lost.total_us()) + " between rounds; job.report(step=...) in the workers shows the rest";
+  return fmt::format("{} (detection {}, rendezvous {}, start-up {}, repeated steps {})", rough_time(lost.total_us()), rough_time(lost.detection_us()),
+                     rough_time(lost.rendezvous_us()), rough_time(lost.startup_us()), rough_time(lost.repeated_us()));
+}
+
+std::string node_state(const v1::JobNode& node) {
+  switch (node.state()) {
+    case v1::WAITING: return "waiting";
+    case v1::SEATED: return "seated";
+    case v1::SPARE: return "spare";
+    case v1::DONE: return "done";
+    default: break;
+  }
+  if (node.condition() == v1::JobNode::DONE) return "done";
+  return node.condition() == v1::JobNode::ENDED ? "ended" : node.condition() == v1::JobNode::FAILED ? "failed" : "gone";
+}
+
+Words node_cells(const v1::JobNode& node, bool has_ended) {
+  std::string rank, ranks, step, lag, silent;
+  if (node.workers() != 0) {
+    rank = std::to_string(node.group_rank());
+    ranks = node.workers() == 1 ? std::to_string(node.first_rank()) : fmt::format("{}-{}", node.first_rank(), node.first_rank() + node.workers() - 1);
+  }
+  if (node.reporting() != 0) {
+    step = std::to_string(node.step());
+    lag = std::to_string(node.lag());
+  }
+  if (node.step_age_us() != 0 && !has_ended && node.condition() != v1::JobNode::DONE) silent = rough_time(node.step_age_us());
+  return {shown(node.name(), 256), node_state(node), rank, ranks, step, lag, silent, shown(node.note(), 200)};
 }
 
 void erase_column(Table& table, std::string_view heading) {
@@ -148,61 +83,86 @@ void erase_column(Table& table, std::string_view heading) {
   for (Words& row : table.rows) row.erase(row.begin() + index);
 }
 
-/// Leaves out empty columns. With a width, it also leaves out minor columns until the notes are visible.
-Table node_table(const std::vector<NodeRow>& rows, size_t width) {
-  constexpr size_t kNoteRoom = 20;
-  Table table{{"NODE", "STATE", "RANK", "WORKERS", "STEP", "LAG", "SILENT", "NOTE"}, {}};
-  for (const NodeRow& row : rows) table.rows.push_back(row.cells);
+/// The first two columns always stay.
+void erase_empty_columns(Table& table) {
   for (size_t column = table.head.size(); column-- > 2;)
     if (std::all_of(table.rows.begin(), table.rows.end(),
                     [&](const Words& row) { return row[column].empty(); }))
       erase_column(table, table.head[column]);
-  if (width == 0) return table;
+}
+
+/// Leaves out the `minor` columns, in this order, until the start of the last column is visible.
+void fit_to_width(Table& table, size_t width, std::initializer_list<const char*> minor) {
+  const size_t text_room = table.head.back() == "NOTE" ? 20 : table.head.back() == "CAUSE" ? 36 : 0;
   for (Words& row : table.rows) row[0] = shown(row[0], std::max<size_t>(width / 2, 2));
-  for (const char* heading : {"WORKERS", "SILENT", "RANK", "LAG"})
-    if (columns(table).find('\n') + (table.head.back() == "NOTE" ? kNoteRoom : 0) > width)
-      erase_column(table, heading);
+  for (const char* heading : minor)
+    if (columns(table).find('\n') + text_room > width) erase_column(table, heading);
+}
+
+Table node_table(const JobPage& job, size_t rows, size_t width) {
+  Table table{{"NODE", "STATE", "RANK", "WORKERS", "STEP", "LAG", "SILENT", "NOTE"}, {}};
+  for (size_t i = 0; i < rows; ++i) table.rows.push_back(node_cells(job.nodes[i], is_final(job.detail.summary().state())));
+  erase_empty_columns(table);
+  if (width != 0) fit_to_width(table, width, {"WORKERS", "SILENT", "RANK", "LAG"});
   return table;
 }
 
-Words summary_lines(const JobView& view, int64_t now_us) {
-  const v1::Job& job = view.job;
-  std::vector<std::string> page;
-  page.push_back(fmt::format("{}  {}  for {}", shown(job.id(), 60), shown_state(job),
-                             rough_time(std::max<int64_t>(now_us - job.changed_wall_us(), 0))));
+std::string nodes_line(const v1::JobDetailResponse& detail) {
+  const v1::JobSummary& job = detail.summary();
+  const std::string wanted = job.min_nodes() == job.max_nodes() ? std::to_string(job.max_nodes()) : fmt::format("{} to {}", job.min_nodes(), job.max_nodes());
+  std::string line = is_final(job.state()) ? fmt::format("nodes: {} in the last round", job.nodes()) : fmt::format("nodes: {} there, {} wanted", job.nodes(), wanted);
+  if (job.attempt() != 0) line += fmt::format("; {} ranks", job.world_size());
+  if (detail.failures() != 0) line += fmt::format("; {} of {} failures used up", detail.failures(), detail.config().restart_budget());
+  return line;
+}
+
+std::string steps_line(const v1::JobSummary& job) {
+  const v1::JobSteps& steps = job.steps();
+  std::string line = fmt::format("steps: median {} of {} workers that {}", steps.median(), steps.workers(), job.attempt() == 0 ? "reported" : "report");
+  if (steps.per_second() != 0) line += fmt::format("; {:.{}f} per second", steps.per_second(), steps.per_second() < 1 ? 3 : 1);
+  if (steps.age_us() != 0 && !is_final(job.state())) line += "; the last one " + rough_time(steps.age_us()) + " ago";
+  return line;
+}
+
+/// The last line says what is wrong, if anything is.
+Words summary_lines(const v1::JobDetailResponse& detail) {
+  const v1::JobSummary& job = detail.summary();
+  Words page{fmt::format("{}  {}  for {}", shown(job.id(), 60), shown_state(job),
+                         rough_time(std::max<int64_t>(detail.time().wall_us() - job.since_wall_us(), 0)))};
   if (job.round() != 0) page.back() += fmt::format("  round {}", job.round());
   if (job.attempt() != 0)
     page.back() += fmt::format("  attempt {}", job.attempt());  // none once it has ended
-  if (!job.cause().empty()) page.push_back("cause: " + shown(with_culprit(job.cause(), job.culprit()), 400));
-  if (view.run) {
-    const v1::Run& run = view.run->run();
-    const v1::Round& round = view.run->newest();
-    int there = 0;
-    for (const v1::Member& member : view.run->members())
-      there += member.state() != v1::MEMBER_STATE_UNSPECIFIED;
-    std::string line = fmt::format("nodes: {} there, {} to {} wanted", there, run.config().min_nodes(),
-                                   run.config().max_nodes());
-    if (round.number() != 0 && !run.broken())
-      line += fmt::format("; {} ranks on {} nodes", round.world_size(), round.nodes());
-    if (run.failures() != 0)
-      line += fmt::format("; {} of {} failures used up", run.failures(), run.config().restart_budget());
-    page.push_back(line);
-    const auto reports = by_node(view.workers, round.attempt());
-    size_t reporting = 0;
-    for (const auto& [node, report] : reports) reporting += report.count;
-    if (reporting != 0)
-      page.push_back(
-          fmt::format("steps: median {} of {} workers that report", view.workers.median_step(), reporting));
-    if (job.no_agents()) {
-      page.emplace_back("no agent is left: launch the job again, or end it with `rallypoint job cancel`");
-      if (run.config().abandon_ms() != 0)
-        page.back() += "; it fails after " + rough_time(run.config().abandon_ms() * 1000) + " without agents";
-    }
-    if (!view.run->waiting_for().empty()) page.push_back("waits: " + shown(view.run->waiting_for(), 2000));
-  } else if (!is_final(job.state())) {
-    page.push_back("waits: nobody has joined yet");
+  if (detail.has_config()) page.push_back(nodes_line(detail));
+  if (job.has_steps()) page.push_back(steps_line(job));
+  if (job.lost().total_us() != 0)
+    page.push_back(fmt::format("goodput: {}{} of {}; lost {}", job.lost().gaps_only() ? "at most " : "", goodput_text(job), rough_time(job.elapsed_us()), lost_text(job.lost())));
+  if (job.restarts() != 0) {
+    page.push_back(fmt::format("restarts: {}", job.restarts()));
+    if (const v1::RoundRecord& last = detail.last_restart(); !last.cause().empty() && last.round() != job.round())
+      page.back() += fmt::format("; round {} ended: {}", last.round(), shown(with_culprit(last.cause(), last.culprit()), 400));
   }
+  if (!detail.differences().empty()) page.push_back("differences: " + shown(detail.differences(), kSentenceWidth));
+  if (job.why().empty()) return page;
+  const bool waits = job.attempt() == 0 && !is_final(job.state());
+  const char* label = runs_badly(job) ? "" : waits ? "waits: " : is_final(job.state()) ? "cause: " : "note: ";
+  page.push_back(label + shown(why_text(job), kSentenceWidth));
   return page;
+}
+
+std::string sentence(const std::string& text, size_t width) {
+  return fmt::format("{}\n", fmt::join(wrap_lines(shown(text, kSentenceWidth), width), "\n"));
+}
+
+std::string changes_text(const v1::RoundNodes& changes) {
+  std::string text;
+  const auto add = [&](char sign, const auto& names, uint32_t count) {
+    const int shown_names = std::min(names.size(), 3);
+    for (int i = 0; i < shown_names; ++i) text += fmt::format(" {}{}", sign, shown(names[i], 60));
+    if (count > 3) text += fmt::format(" {}{} more", sign, count - 3);
+  };
+  add('-', changes.nodes_out(), changes.out_count());
+  add('+', changes.nodes_in(), changes.in_count());
+  return text.empty() ? text : text.substr(1);
 }
 
 }  // namespace
@@ -222,15 +182,57 @@ bool is_final(v1::JobState state) {
   return state == v1::JOB_SUCCEEDED || state == v1::JOB_FAILED || state == v1::JOB_CANCELLED;
 }
 
-std::string job_list(const std::vector<v1::Job>& jobs, int64_t now_us, size_t width) {
-  if (jobs.empty()) return "no jobs\n";
-  Table table{{"JOB", "STATE", "ROUND", "ATTEMPT", "CHANGED", "CAUSE"}, {}};
-  for (const v1::Job& job : jobs)
+std::string job_list(const v1::JobSummariesResponse& jobs, size_t width, JobColumns which) {
+  if (jobs.jobs().empty()) return "no jobs\n";
+  Table table{{"JOB", "STATE", "ROUND", "ATTEMPT", "CHANGED", "NODES", "STEP", "RESTARTS", "GOODPUT", "CAUSE"}, {}};
+  for (const v1::JobSummary& job : jobs.jobs()) {
+    // A forming job wants its minimum, and a running one could use its maximum.
+    const uint32_t wanted = job.attempt() == 0 && job.nodes() < job.min_nodes() ? job.min_nodes() : job.max_nodes();
     table.rows.push_back({shown(job.id(), 60), shown_state(job), std::to_string(job.round()),
                           job.attempt() == 0 ? "-" : std::to_string(job.attempt()),
-                          ago(job.changed_wall_us(), now_us),
-                          shown(with_culprit(job.cause(), job.culprit()), kCauseWidth)});
-  return columns(table, width);
+                          ago(job.since_wall_us(), jobs.time().wall_us()),
+                          wanted == 0 ? "-" : fmt::format("{}/{}", job.nodes(), wanted),
+                          job.has_steps() ? std::to_string(job.steps().median()) : "-", std::to_string(job.restarts()),
+                          job.has_goodput() ? goodput_text(job) : "-", shown(why_text(job), kCauseWidth)});
+  }
+  if (which == JobColumns::kPlain)
+    for (const char* heading : {"NODES", "STEP", "RESTARTS", "GOODPUT"}) erase_column(table, heading);
+  if (which != JobColumns::kScreen) return columns(table, width);
+  fit_to_width(table, width, {"ATTEMPT", "ROUND", "CHANGED", "RESTARTS", "STEP", "GOODPUT"});
+  return columns(table);
+}
+
+std::string rounds_text(const v1::JobRoundsResponse& rounds, size_t width) {
+  Table table{{"ROUND", "BEGAN", "RAN", "NODES", "CHANGES", "STEPS", "COST", "END"}, {}};
+  for (auto round = rounds.rounds().rbegin(); round != rounds.rounds().rend(); ++round) {
+    const int64_t ended_us = round->ended_us() != 0 ? round->ended_us() : rounds.time().cluster_us();
+    table.rows.push_back({std::to_string(round->round()), wall_time(round->began_wall_us()), rough_time(ended_us - round->began_us()),
+                          std::to_string(round->nodes()), changes_text(round->changes()),
+                          round->first_report_us() == 0 ? "" : fmt::format("{}-{}", round->first_step(), round->last_step()),
+                          round->cost().total_us() == 0 ? "" : rough_time(round->cost().total_us()),
+                          shown(with_location(with_culprit(round->cause(), round->culprit()), round->verdict()), 400) + (round->ended_us() == 0 || round->is_final() ? "" : " (provisional)")});
+  }
+  erase_empty_columns(table);
+  const std::string note = rounds.note().empty() ? "" : sentence(rounds.note(), width);
+  return !table.rows.empty() ? note + columns(table, width) : note.empty() ? "no round has begun\n" : note;
+}
+
+std::string blamed_nodes_text(const v1::BlamedNodesResponse& nodes, size_t width) {
+  Table table{{"NODE", "BLAMED", "STOPPED", "JOBS", "COST", "TOPOLOGY", "NOW IN", "LAST CAUSE"}, {}};
+  for (const v1::BlamedNode& node : nodes.nodes())
+    table.rows.push_back({shown(node.name(), 60), fmt::format("{} of {}", node.blamed(), node.rounds()), std::to_string(node.departures()),
+                          std::to_string(node.jobs()), rough_time(node.cost_us()), shown(fmt::format("{}", fmt::join(node.topology(), "/")), 60),
+                          shown(node.now_in(), 60), shown(node.last().cause(), kCauseWidth)});
+  erase_empty_columns(table);
+  return sentence(nodes.verdict(), width) + (table.rows.empty() ? "" : columns(table, width));
+}
+
+std::string incidents_text(const v1::IncidentsResponse& incidents, size_t width) {
+  Table table{{"TIME", "JOB", "ROUND", "COST", "CAUSE"}, {}};
+  for (const v1::Incident& incident : incidents.incidents())
+    table.rows.push_back({wall_time(incident.wall_us()), shown(incident.job(), 60), std::to_string(incident.round()),
+                          rough_time(incident.cost().total_us()), shown(with_location(incident.cause(), incident.verdict()), 400)});
+  return sentence(incidents.verdict(), width) + (table.rows.empty() ? "" : columns(table, width));
 }
 
 std::string event_line(const v1::JobEvent& event) {
@@ -241,9 +243,9 @@ std::string event_line(const v1::JobEvent& event) {
   return text;
 }
 
-std::string job_page(const JobView& view, int64_t now_us, size_t lines, size_t width) {
-  std::vector<NodeRow> rows = node_rows(view);
-  const Words summary = summary_lines(view, now_us);
+std::string job_page(const JobPage& job, size_t lines, size_t width) {
+  size_t rows = job.nodes.size();
+  const Words summary = summary_lines(job.detail);
   Words page;
   for (const std::string& text : summary) {
     Words wrapped = wrap_lines(text, width);
@@ -251,24 +253,24 @@ std::string job_page(const JobView& view, int64_t now_us, size_t lines, size_t w
     page.insert(page.end(), wrapped.begin(), wrapped.end());
   }
   // A low terminal shows the state, the last line of the summary and as many nodes as possible.
-  if (lines != 0 && page.size() + (rows.empty() ? 0 : 4) > lines && summary.size() > 1)
+  if (lines != 0 && page.size() + (rows == 0 ? 0 : 4) > lines && summary.size() > 1)
     page = {summary.front(), summary.back()};
-  else if (!rows.empty())
+  else if (rows != 0)
     page.emplace_back();
 
-  const size_t total = rows.size();
+  const size_t total = job.node_count;
   if (lines != 0 && page.size() + 1 + total > lines)
-    rows.resize(std::min(total, std::max(lines, page.size() + 3) - page.size() - 2));
-  if (!rows.empty()) {
+    rows = std::min(rows, std::max(lines, page.size() + 3) - page.size() - 2);
+  if (rows != 0) {
     const Words table =
-        wrap_lines(lines == 0 ? columns(node_table(rows, 0), width) : columns(node_table(rows, width)), 0);
+        wrap_lines(lines == 0 ? columns(node_table(job, rows, 0), width) : columns(node_table(job, rows, width)), 0);
     page.insert(page.end(), table.begin(), table.end());
   }
-  if (rows.size() < total) page.push_back(fmt::format("and {} more nodes", total - rows.size()));
+  if (rows < total) page.push_back(fmt::format("and {} more nodes", total - rows));
   if (lines != 0 && page.size() > lines) page.resize(lines);
   std::string out;
   for (const std::string& line : page) out += fmt::format("{}\n", truncated(line, width));
-  return out;
+  return lines == 0 ? out + diagnosis_text(job.detail, width) : out;
 }
 
 }  // namespace rallypoint::client::cli

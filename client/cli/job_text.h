@@ -1,33 +1,38 @@
-// Jobs as people read them: a list, one job with its members and ranks, a line of its history, the page of `top`. Pure: the
-// wall clock comes in, and only for "how long ago".
+// Jobs as people read them: a list, one job with its nodes and ranks, its rounds, a line of its history, and the incidents of
+// nodes. The server decides what is wrong and words it (rendezvous/job_status.proto), so the console says the same. Pure.
 #pragma once
 
 #include <cstdint>
-#include <optional>
 #include <string>
 #include <vector>
 
 #include "rendezvous/job.pb.h"
-#include "rendezvous/rendezvous.pb.h"
+#include "rendezvous/job_status.pb.h"
 
 namespace rallypoint::client::cli {
 
-/// What is known of one job. No run: nobody has joined yet.
-struct JobView {
-  v1::Job job;
-  std::optional<v1::RunResponse> run;
-  v1::WorkersResponse workers;
+struct JobPage {
+  v1::JobDetailResponse detail;
+  std::vector<v1::JobNode> nodes;  ///< the worst first
+  size_t node_count = 0;           ///< with those that were not fetched
 };
 
 /// "running": without its prefix, in small letters.
 std::string state_name(v1::JobState state);
 [[nodiscard]] bool is_final(v1::JobState state);
 
-std::string job_list(const std::vector<v1::Job>& jobs, int64_t now_us, size_t width = 0);
+enum class JobColumns : uint8_t {
+  kPlain,   ///< Scripts read these by position.
+  kWide,    ///< also nodes, step, restarts and goodput
+  kScreen,  ///< as many of those as fit, with one line for each job
+};
+std::string job_list(const v1::JobSummariesResponse& jobs, size_t width = 0, JobColumns which = JobColumns::kPlain);
 std::string event_line(const v1::JobEvent& event);
-/// A page of at most `lines` lines of at most `width` columns (0 = as many as it takes). Nodes that something is wrong with come
-/// first, so that they are on it even if there are thousands.
-std::string job_page(const JobView& view, int64_t now_us, size_t lines, size_t width);
+/// A page of at most `lines` lines of at most `width` columns (0 = as many as it takes).
+std::string job_page(const JobPage& job, size_t lines, size_t width);
+std::string rounds_text(const v1::JobRoundsResponse& rounds, size_t width);
+std::string blamed_nodes_text(const v1::BlamedNodesResponse& nodes, size_t width);
+std::string incidents_text(const v1::IncidentsResponse& incidents, size_t width);
 
 /// 2026-01-31 12:00:00Z
 std::string wall_time(int64_t us);

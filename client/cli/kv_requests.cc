@@ -16,6 +16,15 @@ void add_range_flags(CLI::App& app, bool& prefix, bool& from_key) {
   app.add_flag("--from-key", from_key, "Select <key> and all keys that sort after it.");
 }
 
+void add_consistency(CLI::App& app, std::string& consistency) {
+  add_text(app, "--consistency", consistency, "l is linearizable. s is serializable: it needs no leader, but may return old data. [l]", "l|s");
+}
+
+Result<bool> is_serializable(const std::string& consistency) {
+  if (consistency != "l" && consistency != "s") return Status::unimplemented("unknown consistency flag \"" + consistency + "\"; use l or s");
+  return consistency == "s";
+}
+
 void declare_options(CLI::App& app, GetOptions& o) {
   add_range_flags(app, o.prefix, o.from_key);
   add_number(app, "--rev", o.rev, "Read the keys as they were at this revision.");
@@ -25,7 +34,8 @@ void declare_options(CLI::App& app, GetOptions& o) {
   app.add_flag("--keys-only", o.keys_only, "Print only the keys.");
   app.add_flag("--count-only", o.count_only, "Print only the number of keys.");
   app.add_flag("--print-value-only", o.value_only, "Print only the values. Requires -w simple.");
-  add_text(app, "--consistency", o.consistency, "l is linearizable. s is serializable: it needs no leader, but may return old data. [l]", "l|s");
+  add_consistency(app, o.consistency);
+  app.add_flag("--stream")->description("Has no effect: the output is the same.");
   add_number(app, "--min-mod-rev", o.min_mod, "Skip keys last changed before this revision.");
   add_number(app, "--max-mod-rev", o.max_mod, "Skip keys last changed after this revision.");
   add_number(app, "--min-create-rev", o.min_create, "Skip keys created before this revision.");
@@ -72,8 +82,9 @@ Result<RangeRequest> get_request(const GetOptions& o, const Words& arguments) {
   request.set_max_mod_revision(o.max_mod);
   request.set_min_create_revision(o.min_create);
   request.set_max_create_revision(o.max_create);
-  if (o.consistency == "s") request.set_serializable(true);
-  else if (o.consistency != "l") return Status::unimplemented("unknown consistency flag \"" + o.consistency + "\"; use l or s");
+  const Result<bool> serializable = is_serializable(o.consistency);
+  if (!serializable.is_ok()) return serializable.status();
+  request.set_serializable(serializable.value());
 
   const std::string order = upper(o.order), by = upper(o.sort_by);
   if (order == "ASCEND") request.set_sort_order(RangeRequest::ASCEND);

@@ -24,6 +24,9 @@ struct DelOptions {
 };
 
 void add_range_flags(CLI::App& app, bool& prefix, bool& from_key);
+void add_consistency(CLI::App& app, std::string& consistency);
+/// Whether the option --consistency allows old data. Unimplemented if it is neither l nor s.
+Result<bool> is_serializable(const std::string& consistency);
 void declare_options(CLI::App& app, GetOptions& options);
 void declare_options(CLI::App& app, PutOptions& options);
 void declare_options(CLI::App& app, DelOptions& options);

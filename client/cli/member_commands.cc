@@ -1,24 +1,19 @@
-// member list, add, remove, update, promote.
+// member list, add, remove, update, promote, and the row of recover.
 #include <fmt/format.h>
 
 #include "client/cli/command.h"
+#include "client/cli/kv_requests.h"
+#include "client/cli/member_choice.h"
 #include "client/cli/options.h"
 #include "client/cli/text.h"
 
 namespace rallypoint::client::cli {
 namespace {
 
-constexpr const char* kShowIds = "`rallypoint member list` shows the ids.";
+constexpr const char* kNameOrId = "The member is given by its name or id.";
 
-std::optional<uint64_t> one_member(const Context& c, const char* command, Outcome& wrong) {
-  if (c.arguments.size() != 1) {
-    wrong = Outcome::bad_arguments(fmt::format("member {} command needs member ID as argument", command), kShowIds);
-    return std::nullopt;
-  }
-  std::string text = c.arguments[0].starts_with("0x") ? c.arguments[0].substr(2) : c.arguments[0];
-  const auto id = to_uint64(text, 16);
-  if (!id) wrong = Outcome::bad_arguments("bad member ID arg (\"" + c.arguments[0] + "\"), expecting ID in Hex", kShowIds);
-  return id;
+Outcome needs_one_member(const char* command) {
+  return Outcome::bad_arguments(fmt::format("member {} command needs member ID as argument", command), "Give one name or id. `rallypoint member list` shows them.");
 }
 
 void add_urls(google::protobuf::RepeatedPtrField<std::string>& urls, const std::string& text) {
@@ -29,11 +24,15 @@ void add_urls(google::protobuf::RepeatedPtrField<std::string>& urls, const std::
   }
 }
 
-Run declare_member_list(CLI::App&) {
-  return [](Context& c) -> Outcome {
+Run declare_member_list(CLI::App& app) {
+  const auto consistency = std::make_shared<std::string>("l");
+  add_consistency(app, *consistency);
+  return [consistency](Context& c) -> Outcome {
     if (!c.arguments.empty()) return Outcome::bad_arguments("member list command takes no argument");
+    const Result<bool> serializable = is_serializable(*consistency);
+    if (!serializable.is_ok()) return {kExitBadFeature, serializable.status().message(), {}};
     etcdserverpb::MemberListRequest request;
-    request.set_linearizable(true);
+    request.set_linearizable(!serializable.value());
     auto response = c.session().call(kMemberList, request);
     return response.is_ok() ? printed(c.printer.member_list(*response)) : c.failed(response.status());
   };
@@ -65,17 +64,17 @@ Run declare_add(CLI::App& app) {
   };
 }
 
-/// remove and promote: one id and nothing else.
+/// remove and promote: one member and nothing else.
 template <class M>
 Run with_id(const char* name, const M& method, Status (Printer::*print)(uint64_t, const typename M::Response&)) {
   return [=](Context& c) -> Outcome {
-    Outcome wrong;
-    const auto id = one_member(c, name, wrong);
-    if (!id) return wrong;
+    if (c.arguments.size() != 1) return needs_one_member(name);
+    const MemberChoice member = choose_member(c, c.arguments[0]);
+    if (member.outcome.code != kExitOk) return member.outcome;
     typename M::Request request;
-    request.set_id(*id);
+    request.set_id(member.id);
     auto response = c.session().call(method, request);
-    return response.is_ok() ? printed((c.printer.*print)(*id, *response)) : c.failed(response.status());
+    return response.is_ok() ? printed((c.printer.*print)(member.id, *response)) : member.failed(c, response.status());
   };
 }
 Run declare_remove(CLI::App&) {
@@ -89,15 +88,15 @@ Run declare_update(CLI::App& app) {
   const auto urls = std::make_shared<std::string>();
   add_text(app, "--peer-urls", *urls, "The new URLs at which the other members reach it.", "URL,...");
   return [urls](Context& c) -> Outcome {
-    Outcome wrong;
-    const auto id = one_member(c, "update", wrong);
-    if (!id) return wrong;
+    if (c.arguments.size() != 1) return needs_one_member("update");
     if (urls->empty()) return Outcome::bad_arguments("member peer urls not provided", "e.g.: --peer-urls=http://10.0.0.4:2380");
+    const MemberChoice member = choose_member(c, c.arguments[0]);
+    if (member.outcome.code != kExitOk) return member.outcome;
     etcdserverpb::MemberUpdateRequest request;
-    request.set_id(*id);
+    request.set_id(member.id);
     add_urls(*request.mutable_peerurls(), *urls);
     auto response = c.session().call(kMemberUpdate, request);
-    return response.is_ok() ? printed(c.printer.member_update(*id, *response)) : c.failed(response.status());
+    return response.is_ok() ? printed(c.printer.member_update(member.id, *response)) : member.failed(c, response.status());
   };
 }
 
@@ -106,13 +105,17 @@ Run declare_update(CLI::App& app) {
 std::vector<Command> member_commands() {
   return {
       {"member list", "", "Lists the members.", "Columns: id, started or unstarted, name, peer URLs, client URLs, whether it is a learner.",
-       "rallypoint member list\nrallypoint member list -w table", declare_member_list, "Cluster"},
+       "rallypoint member list\nrallypoint member list -w table\nrallypoint member list -w json --hex", declare_member_list, "Cluster"},
       {"member add", "<name>", "Adds a member to the cluster.", "Prints the environment variables with which to start the new member.",
        "rallypoint member add n4 --peer-urls=http://10.0.0.4:2380", declare_add, "Cluster"},
-      {"member remove", "<id>", "Removes a member.", "", "rallypoint member remove 8e9e05c52164694d", declare_remove, "Cluster"},
-      {"member promote", "<id>", "Makes a learner a voter.", "", "rallypoint member promote 8e9e05c52164694d", declare_promote, "Cluster"},
-      {"member update", "<id>", "Changes a member's peer URLs.", "", "rallypoint member update 8e9e05c52164694d --peer-urls=http://10.0.0.5:2380", declare_update,
+      {"member remove", "<member>", "Removes a member.", kNameOrId, "rallypoint member remove n3\nrallypoint member remove 8e9e05c52164694d", declare_remove, "Cluster"},
+      {"member promote", "<member>", "Makes a learner a voter.", kNameOrId, "rallypoint member promote n4", declare_promote, "Cluster"},
+      {"member update", "<member>", "Changes a member's peer URLs.", kNameOrId, "rallypoint member update n3 --peer-urls=http://10.0.0.5:2380", declare_update,
        "Cluster"},
+      {"recover", "", "Makes this surviving member the start of a new cluster after the quorum is lost for good.",
+       "--data-dir PATH is the survivor's data directory. The command names the members that it reached, the best survivor and what may be lost, and "
+       "asks before it changes anything. With --yes, it does not ask.",
+       "rallypoint recover --data-dir /var/lib/rallypoint", nullptr, "Cluster", Reach::kLocal},
   };
 }
 

@@ -40,7 +40,7 @@ constexpr std::array<GlobalRow, 16> kGlobals = {{
      "Time limit for a request with all retries. [5s]"},
     {"write-out", &GlobalOptions::write_out, "simple|json|fields|table|protobuf",
      "The output format. [simple]"},
-    {"hex", &GlobalOptions::hex, "", "Print keys and values in hexadecimal."},
+    {"hex", &GlobalOptions::hex, "", "Print keys and values in hexadecimal. With -w fields, and in the JSON of members, print ids that way."},
     {"cacert", &GlobalOptions::cacert, "FILE", "Verify the members with these CA certificates."},
     {"cert", &GlobalOptions::cert, "FILE", "Present this client certificate."},
     {"key", &GlobalOptions::key, "FILE", "The private key of --cert."},

@@ -82,13 +82,13 @@ class Printer {
 Result<std::unique_ptr<Printer>> make_printer(std::string_view format, bool hex, std::ostream& out);
 
 std::unique_ptr<Printer> make_simple_printer(bool hex, std::ostream& out);
-std::unique_ptr<Printer> make_json_printer(std::ostream& out);
-std::unique_ptr<Printer> make_fields_printer(std::ostream& out);
+std::unique_ptr<Printer> make_json_printer(bool hex, std::ostream& out);
+std::unique_ptr<Printer> make_fields_printer(bool hex, std::ostream& out);
 std::unique_ptr<Printer> make_table_printer(std::ostream& out);
 std::unique_ptr<Printer> make_protobuf_printer(std::ostream& out);
 
 /// Rows of member list, endpoint status, health and hashkv: the same for simple and table.
 std::vector<std::vector<std::string>> member_rows(const etcdserverpb::MemberListResponse&);
-std::vector<std::vector<std::string>> status_rows(const std::vector<EndpointStatus>&);
+std::vector<std::vector<std::string>> status_rows(const std::vector<EndpointStatus>&, bool for_terminal);
 
 }  // namespace rallypoint::client::cli

@@ -14,7 +14,7 @@ Status none(std::string_view format) { return Status::unimplemented(std::string(
 
 class FieldsPrinter final : public Printer {
  public:
-  using Printer::Printer;
+  FieldsPrinter(bool hex, std::ostream& out) : Printer(out), hex_(hex) {}
 
   Status put(const etcdserverpb::PutResponse& r) override {
     header(r.header());
@@ -56,7 +56,7 @@ class FieldsPrinter final : public Printer {
   }
   Status grant(const etcdserverpb::LeaseGrantResponse& r) override {
     header(r.header());
-    field("ID", r.id());
+    lease_field("ID", r.id());
     field("TTL", r.ttl());
     return Status::ok();
   }
@@ -66,13 +66,13 @@ class FieldsPrinter final : public Printer {
   }
   Status keep_alive(const etcdserverpb::LeaseKeepAliveResponse& r) override {
     header(r.header());
-    field("ID", r.id());
+    lease_field("ID", r.id());
     field("TTL", r.ttl());
     return Status::ok();
   }
   Status time_to_live(const etcdserverpb::LeaseTimeToLiveResponse& r, bool) override {
     header(r.header());
-    field("ID", r.id());
+    lease_field("ID", r.id());
     field("TTL", r.ttl());
     field("GrantedTTL", r.grantedttl());
     for (const std::string& key : r.keys()) field("Key", go_quoted(key));
@@ -80,7 +80,7 @@ class FieldsPrinter final : public Printer {
   }
   Status leases(const etcdserverpb::LeaseLeasesResponse& r) override {
     header(r.header());
-    for (const etcdserverpb::LeaseStatus& lease : r.leases()) field("ID", lease.id());
+    for (const etcdserverpb::LeaseStatus& lease : r.leases()) lease_field("ID", lease.id());
     return Status::ok();
   }
   Status member_add(const etcdserverpb::MemberAddResponse&) override { return none("fields"); }
@@ -90,7 +90,7 @@ class FieldsPrinter final : public Printer {
   Status member_list(const etcdserverpb::MemberListResponse& r) override {
     header(r.header());
     for (const etcdserverpb::Member& member : r.members()) {
-      field("ID", member.id());
+      id_field("ID", member.id());
       field("Name", go_quoted(member.name()));
       for (const std::string& url : member.peerurls()) field("PeerURL", go_quoted(url));
       for (const std::string& url : member.clienturls()) field("ClientURL", go_quoted(url));
@@ -103,7 +103,10 @@ class FieldsPrinter final : public Printer {
     for (const auto& [endpoint, r] : all) {
       header(r.header());
       field("Version", go_quoted(r.version()));
+      field("StorageVersion", go_quoted(r.storageversion()));
       field("DBSize", r.dbsize());
+      field("DBSizeInUse", r.dbsizeinuse());
+      field("DBSizeQuota", r.dbsizequota());
       field("Leader", r.leader());
       field("IsLearner", r.islearner());
       field("RaftIndex", r.raftindex());
@@ -111,6 +114,8 @@ class FieldsPrinter final : public Printer {
       field("RaftAppliedIndex", r.raftappliedindex());
       field("Errors", fmt::format("[{}]", fmt::join(r.errors(), " ")));
       field("Endpoint", go_quoted(endpoint));
+      field("DowngradeTargetVersion", go_quoted(r.downgradeinfo().targetversion()));
+      field("DowngradeEnabled", r.downgradeinfo().enabled());
       out_ << '\n';
     }
     return Status::ok();
@@ -130,6 +135,7 @@ class FieldsPrinter final : public Printer {
       header(one.hash.header());
       field("Endpoint", go_quoted(one.endpoint));
       field("Hash", one.hash.hash());
+      field("HashRevision", one.hash.hash_revision());
       out_ << '\n';
     }
     return Status::ok();
@@ -137,7 +143,7 @@ class FieldsPrinter final : public Printer {
   Status alarm(const etcdserverpb::AlarmResponse& r) override {
     header(r.header());
     for (const etcdserverpb::AlarmMember& alarm : r.alarms()) {
-      field("MemberID", alarm.memberid());
+      id_field("MemberID", alarm.memberid());
       field("AlarmType", etcdserverpb::AlarmType_Name(alarm.alarm()));
       out_ << '\n';
     }
@@ -180,10 +186,12 @@ class FieldsPrinter final : public Printer {
   }
   template <class Value>
   void field(std::string_view name, const Value& value) { fmt::print(out_, "\"{}\" : {}\n", name, value); }
+  void id_field(std::string_view name, uint64_t id) { field(name, hex_ ? member_id(id) : std::to_string(id)); }
+  void lease_field(std::string_view name, int64_t id) { field(name, hex_ ? lease_id(id) : std::to_string(id)); }
 
   void header(const etcdserverpb::ResponseHeader& h) {
-    field("ClusterID", h.cluster_id());
-    field("MemberID", h.member_id());
+    id_field("ClusterID", h.cluster_id());
+    id_field("MemberID", h.member_id());
     field("Revision", h.revision());
     field("RaftTerm", h.raft_term());
   }
@@ -193,8 +201,10 @@ class FieldsPrinter final : public Printer {
     field(before + "ModRevision", kv.mod_revision());
     field(before + "Version", kv.version());
     field(before + "Value", go_quoted(kv.value()));
-    field(before + "Lease", kv.lease());
+    lease_field(before + "Lease", kv.lease());
   }
+
+  const bool hex_;
 };
 
 class ProtobufPrinter final : public Printer {
@@ -205,8 +215,9 @@ class ProtobufPrinter final : public Printer {
   Status del(const etcdserverpb::DeleteRangeResponse& r) override { return bytes(r); }
   Status txn(const etcdserverpb::TxnResponse& r) override { return bytes(r); }
   Status watch(const etcdserverpb::WatchResponse& r) override {
-    for (const mvccpb::Event& event : r.events()) (void)bytes(event);
-    return Status::ok();
+    etcdserverpb::WatchResponse shown = r;
+    shown.clear_watch_id();  // It means something only on the connection.
+    return bytes(shown);
   }
   Status grant(const etcdserverpb::LeaseGrantResponse&) override { return none("protobuf"); }
   Status revoke(int64_t, const etcdserverpb::LeaseRevokeResponse& r) override { return bytes(r); }
@@ -237,14 +248,14 @@ class ProtobufPrinter final : public Printer {
 
 Result<std::unique_ptr<Printer>> make_printer(std::string_view format, bool hex, std::ostream& out) {
   if (format == "simple") return make_simple_printer(hex, out);
-  if (format == "json") return make_json_printer(out);
-  if (format == "fields") return make_fields_printer(out);
+  if (format == "json") return make_json_printer(hex, out);
+  if (format == "fields") return make_fields_printer(hex, out);
   if (format == "table") return make_table_printer(out);
   if (format == "protobuf") return make_protobuf_printer(out);
   return Status::invalid_argument("unsupported output format: \"" + std::string(format) + "\"; use simple, json, fields, table or protobuf");
 }
 
-std::unique_ptr<Printer> make_fields_printer(std::ostream& out) { return std::make_unique<FieldsPrinter>(out); }
+std::unique_ptr<Printer> make_fields_printer(bool hex, std::ostream& out) { return std::make_unique<FieldsPrinter>(hex, out); }
 std::unique_ptr<Printer> make_protobuf_printer(std::ostream& out) { return std::make_unique<ProtobufPrinter>(out); }
 
 }  // namespace rallypoint::client::cli

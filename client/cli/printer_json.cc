@@ -4,6 +4,8 @@
 #include "client/cli/go_json.h"
 #include "client/cli/printer.h"
 #include "client/cli/text.h"
+#include "raft/base/base64.h"
+#include "raft/base/json_string.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -12,18 +14,18 @@ using google::protobuf::Message;
 
 class JsonPrinter final : public Printer {
  public:
-  explicit JsonPrinter(std::ostream& out) : Printer(out) {}
+  JsonPrinter(bool hex, std::ostream& out) : Printer(out), hex_(hex) {}
 
   Status put(const etcdserverpb::PutResponse& r) override { return whole(r); }
   Status get(const etcdserverpb::RangeResponse& r) override { return whole(r); }
   Status del(const etcdserverpb::DeleteRangeResponse& r) override { return whole(r); }
   Status txn(const etcdserverpb::TxnResponse& r) override { return whole(r); }
   Status revoke(int64_t, const etcdserverpb::LeaseRevokeResponse& r) override { return whole(r); }
-  Status member_add(const etcdserverpb::MemberAddResponse& r) override { return whole(r); }
-  Status member_remove(uint64_t, const etcdserverpb::MemberRemoveResponse& r) override { return whole(r); }
-  Status member_update(uint64_t, const etcdserverpb::MemberUpdateResponse& r) override { return whole(r); }
-  Status member_promote(uint64_t, const etcdserverpb::MemberPromoteResponse& r) override { return whole(r); }
-  Status member_list(const etcdserverpb::MemberListResponse& r) override { return whole(r); }
+  Status member_add(const etcdserverpb::MemberAddResponse& r) override { return whole(r, hex_); }
+  Status member_remove(uint64_t, const etcdserverpb::MemberRemoveResponse& r) override { return whole(r, hex_); }
+  Status member_update(uint64_t, const etcdserverpb::MemberUpdateResponse& r) override { return whole(r, hex_); }
+  Status member_promote(uint64_t, const etcdserverpb::MemberPromoteResponse& r) override { return whole(r, hex_); }
+  Status member_list(const etcdserverpb::MemberListResponse& r) override { return whole(r, hex_); }
   Status alarm(const etcdserverpb::AlarmResponse& r) override { return whole(r); }
   Status move_leader(uint64_t, uint64_t, const etcdserverpb::MoveLeaderResponse& r) override { return whole(r); }
   Status auth(const Message& r, const std::string&) override { return whole(r); }
@@ -37,11 +39,13 @@ class JsonPrinter final : public Printer {
       if (i > 0) text += ',';
       append_go_json(text, r.events(i));
     }
-    return line(text + "],\"CompactRevision\":" + std::to_string(r.compact_revision()) + ",\"Canceled\":" + word(r.canceled()) + ",\"Created\":" + word(r.created()) + '}');
+    text += "],\"CompactRevision\":" + std::to_string(r.compact_revision()) + ",\"Canceled\":" + word(r.canceled()) + ",\"Created\":" + word(r.created()) + ",\"CancelReason\":";
+    append_json_string(text, r.cancel_reason());
+    return line(text + '}');
   }
   Status grant(const etcdserverpb::LeaseGrantResponse& r) override {
     std::string text = embedded(r.header()) + "\"ID\":" + std::to_string(r.id()) + ",\"TTL\":" + std::to_string(r.ttl()) + ",\"Error\":";
-    append_go_json_string(text, r.error());
+    append_json_string(text, r.error());
     return line(text + '}');
   }
   Status keep_alive(const etcdserverpb::LeaseKeepAliveResponse& r) override {
@@ -72,11 +76,11 @@ class JsonPrinter final : public Printer {
   Status health(const std::vector<EndpointHealth>& all) override {
     return array(all.size(), [&](size_t i, std::string& text) {
       text += "{\"endpoint\":";
-      append_go_json_string(text, all[i].endpoint);
+      append_json_string(text, all[i].endpoint);
       text += std::string(",\"health\":") + word(all[i].healthy) + ",\"took\":\"" + duration_text(all[i].took_ns) + '"';
       if (!all[i].error.empty()) {
         text += ",\"error\":";
-        append_go_json_string(text, all[i].error);
+        append_json_string(text, all[i].error);
       }
       text += '}';
     });
@@ -94,9 +98,9 @@ class JsonPrinter final : public Printer {
     out_ << text << '\n';
     return Status::ok();
   }
-  Status whole(const Message& message) {
+  Status whole(const Message& message, bool hex_ids = false) {
     std::string text;
-    append_go_json(text, message);
+    append_go_json(text, message, hex_ids);
     return line(text);
   }
   /// The header's fields and a comma.
@@ -107,7 +111,7 @@ class JsonPrinter final : public Printer {
   }
   static void member(std::string& text, const std::string& endpoint, const char* name, const Message& message) {
     text += "{\"Endpoint\":";
-    append_go_json_string(text, endpoint);
+    append_json_string(text, endpoint);
     text += std::string(",\"") + name + "\":";
     append_go_json(text, message);
     text += '}';
@@ -121,10 +125,11 @@ class JsonPrinter final : public Printer {
     return line(text + ']');
   }
 
+  const bool hex_;  ///< As in etcdctl, it changes only the answers of the member commands.
 };
 
 }  // namespace
 
-std::unique_ptr<Printer> make_json_printer(std::ostream& out) { return std::make_unique<JsonPrinter>(out); }
+std::unique_ptr<Printer> make_json_printer(bool hex, std::ostream& out) { return std::make_unique<JsonPrinter>(hex, out); }
 
 }  // namespace rallypoint::client::cli

@@ -5,6 +5,8 @@
 #include "client/cli/printer.h"
 #include "client/cli/table.h"
 #include "client/cli/text.h"
+#include "client/cli/visible_stream.h"
+#include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -76,7 +78,7 @@ class SimplePrinter final : public Printer {
   Status member_update(uint64_t id, const etcdserverpb::MemberUpdateResponse& r) override { return member(id, "updated in", cluster(r)); }
   Status member_promote(uint64_t id, const etcdserverpb::MemberPromoteResponse& r) override { return member(id, "promoted in", cluster(r)); }
   Status member_list(const etcdserverpb::MemberListResponse& r) override { return rows(member_rows(r)); }
-  Status status(const std::vector<EndpointStatus>& all) override { return rows(status_rows(all)); }
+  Status status(const std::vector<EndpointStatus>& all) override { return rows(status_rows(all, width != 0)); }
   Status health(const std::vector<EndpointHealth>& all) override {
     for (const EndpointHealth& one : all) {
       if (one.healthy) fmt::print(out_, "{} is healthy: successfully committed proposal: took = {}\n", one.endpoint, duration_text(one.took_ns));
@@ -89,7 +91,9 @@ class SimplePrinter final : public Printer {
     return Status::ok();
   }
   Status alarm(const etcdserverpb::AlarmResponse& r) override {
-    for (const etcdserverpb::AlarmMember& alarm : r.alarms()) fmt::print(out_, "memberID:{} alarm:{} \n", alarm.memberid(), etcdserverpb::AlarmType_Name(alarm.alarm()));
+    // Scripts read etcdctl's decimal id. People compare it with `member list`.
+    for (const etcdserverpb::AlarmMember& alarm : r.alarms())
+      fmt::print(out_, "memberID:{} alarm:{} \n", width != 0 ? member_id(alarm.memberid()) : std::to_string(alarm.memberid()), etcdserverpb::AlarmType_Name(alarm.alarm()));
     return Status::ok();
   }
   Status move_leader(uint64_t from, uint64_t to, const etcdserverpb::MoveLeaderResponse&) override {
@@ -104,15 +108,15 @@ class SimplePrinter final : public Printer {
 
  private:
   void pair(const mvccpb::KeyValue& kv) {
-    if (!value_only) out_ << (hex_ ? hex_escaped(kv.key()) : kv.key()) << '\n';
-    out_ << (hex_ ? hex_escaped(kv.value()) : kv.value()) << '\n';
+    if (!value_only) raw(out_) << (hex_ ? hex_escaped(kv.key()) : kv.key()) << '\n';
+    raw(out_) << (hex_ ? hex_escaped(kv.value()) : kv.value()) << '\n';
   }
   Status line(const std::string& text) {
-    out_ << text << '\n';
+    out_ << visible(text) << '\n';
     return Status::ok();
   }
   Status rows(const std::vector<std::vector<std::string>>& rows) {
-    for (const auto& row : rows) fmt::print(out_, "{}\n", fmt::join(row, ", "));
+    for (const auto& row : rows) (void)line(fmt::format("{}", fmt::join(row, ", ")));
     return Status::ok();
   }
   template <class Response>
@@ -147,7 +151,7 @@ class TablePrinter final : public Printer {
     return show({{"ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"}, member_rows(r)});
   }
   Status status(const std::vector<EndpointStatus>& all) override {
-    return show({{"ENDPOINT", "ID", "VERSION", "DB SIZE", "IS LEADER", "IS LEARNER", "RAFT TERM", "RAFT INDEX", "RAFT APPLIED INDEX", "ERRORS"}, status_rows(all)});
+    return show({{"ENDPOINT", "ID", "VERSION", "DB SIZE", "IS LEADER", "IS LEARNER", "RAFT TERM", "RAFT INDEX", "RAFT APPLIED INDEX", "ERRORS"}, status_rows(all, width != 0)});
   }
   Status health(const std::vector<EndpointHealth>& all) override {
     Table table{{"ENDPOINT", "HEALTH", "TOOK", "ERROR"}, {}};
@@ -182,12 +186,16 @@ std::vector<std::vector<std::string>> member_rows(const etcdserverpb::MemberList
   return rows;
 }
 
-std::vector<std::vector<std::string>> status_rows(const std::vector<EndpointStatus>& all) {
+std::vector<std::vector<std::string>> status_rows(const std::vector<EndpointStatus>& all, bool for_terminal) {
   std::vector<std::vector<std::string>> rows;
-  for (const auto& [endpoint, status] : all)
+  for (const auto& [endpoint, status] : all) {
+    auto errors = status.errors();
+    if (for_terminal)
+      for (std::string& error : errors) error = with_hex_member_id(error);
     rows.push_back({endpoint, member_id(status.header().member_id()), status.version(), size_text(static_cast<uint64_t>(status.dbsize())),
                     status.leader() == status.header().member_id() ? "true" : "false", status.islearner() ? "true" : "false", std::to_string(status.raftterm()),
-                    std::to_string(status.raftindex()), std::to_string(status.raftappliedindex()), joined(status.errors(), ", ")});
+                    std::to_string(status.raftindex()), std::to_string(status.raftappliedindex()), joined(errors, ", ")});
+  }
   return rows;
 }
 

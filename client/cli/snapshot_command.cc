@@ -1,21 +1,22 @@
 // snapshot save and status. (snapshot restore is the server's: server/startup/restore.h.)
 #include <fmt/format.h>
 #include <openssl/evp.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <chrono>
+#include <csignal>
+#include <memory>
 
 #include "client/cli/command.h"
 #include "client/cli/options.h"
 #include "client/cli/text.h"
-#include "raft/base/crc32c.h"
+#include "client/cli/visible_stream.h"
+#include "storage/backup/backup.h"
+#include "storage/backup/backup_input.h"
+#include "storage/fs/memory_file_system.h"
 #include "storage/fs/posix_file_system.h"
 #include "storage/fs/replaced_file.h"
-#include "storage/mvcc/row.h"
-#include "storage/snapshot/etcd_database.h"
-#include "storage/snapshot/saved_snapshot.h"
-#include "storage/snapshot/snapshot_file.h"
-#include "storage/snapshot/snapshot_transfer.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -47,7 +48,7 @@ class TrailingDigest {
 /// On a terminal: a line that is written over; else a line every few seconds.
 class Progress {
  public:
-  explicit Progress(std::ostream& err) : err_(err), terminal_(::isatty(STDERR_FILENO) == 1) {}
+  explicit Progress(std::ostream& err) : err_(raw(err)), terminal_(::isatty(STDERR_FILENO) == 1) {}
   void show(uint64_t done, uint64_t left) {
     const auto now = std::chrono::steady_clock::now();
     if (now - last_ < (terminal_ ? std::chrono::milliseconds(200) : std::chrono::milliseconds(5000))) return;
@@ -68,11 +69,103 @@ class Progress {
   std::chrono::steady_clock::time_point last_ = std::chrono::steady_clock::now();
 };
 
-/// One attempt to receive a snapshot. An incomplete file is removed with it.
-struct Download {
-  explicit Download(const std::string& path) : file(path, 0600) {}
+/// Where one attempt puts the bytes of a snapshot. They are not a backup until finish() has succeeded.
+class SaveTarget {
+ public:
+  virtual ~SaveTarget() = default;
+  virtual void write(std::string_view bytes) = 0;
+  /// The first error, with its remedy.
+  [[nodiscard]] virtual std::optional<Outcome> failure() const = 0;
+  /// False if bytes have left that can't be taken back.
+  [[nodiscard]] virtual bool can_start_again() const { return true; }
+  /// Reads the head of what was written. FailedPrecondition: that is not possible.
+  virtual Result<storage::BackupHead> identify() = 0;
+  virtual Outcome finish(uint64_t bytes) = 0;
+};
 
-  /// Returns the status of the stream, or Cancelled after a signal or an error of the file.
+/// An incomplete file is removed with it.
+class FileTarget final : public SaveTarget {
+ public:
+  FileTarget(Context& c, const std::string& path) : c_(c), path_(path), file_(path, 0600) {}
+  void write(std::string_view bytes) override { file_.write(bytes); }
+  [[nodiscard]] std::optional<Outcome> failure() const override {
+    if (file_.status().is_ok()) return std::nullopt;
+    return Outcome{kExitIo, file_.status().message(),
+                   "Choose a regular file or a new name, in a writable directory with enough free space. "
+                   "The name - means the standard output."};
+  }
+  Result<storage::BackupHead> identify() override {
+    storage::PosixFileSystem files;
+    return storage::identify_backup(files, file_.temporary_path());
+  }
+  Outcome finish(uint64_t bytes) override {
+    if (!file_.finish().is_ok()) return *failure();
+    if (c_.printer.is_json())
+      c_.out << fmt::format("{{\"path\":{},\"bytes\":{}}}\n", go_quoted(path_), bytes);
+    else
+      c_.out << "Snapshot saved at " << path_ << '\n';
+    return {};
+  }
+
+ private:
+  Context& c_;
+  std::string path_;
+  storage::ReplacedFile file_;
+};
+
+/// It needs no temporary file, because an image may have no place for one. It holds the last bytes back, so
+/// that the output of a failed command is never a complete backup.
+class OutputTarget final : public SaveTarget {
+ public:
+  explicit OutputTarget(Context& c) : c_(c) {}
+  void write(std::string_view bytes) override {
+    held_ += bytes;
+    if (held_.size() <= 2 * kHeldBytes) return;
+    const size_t count = held_.size() - kHeldBytes;
+    raw(c_.out).write(held_.data(), static_cast<std::streamsize>(count));
+    held_.erase(0, count);
+    has_written_ = true;
+  }
+  [[nodiscard]] std::optional<Outcome> failure() const override {
+    if (raw(c_.out).good()) return std::nullopt;
+    return Outcome{kExitIo, "can't write the backup to the standard output",
+                   "Check the command that reads it, and the free space of its disk."};
+  }
+  [[nodiscard]] bool can_start_again() const override { return !has_written_; }
+  Result<storage::BackupHead> identify() override {
+    if (has_written_) return Status::failed_precondition("its head is gone");
+    storage::MemoryFileSystem files;
+    RALLY_RETURN_IF_ERROR(files.create_directories("/held"));
+    const auto file = files.open("/held/backup", storage::FileSystem::Mode::kCreate);
+    RALLY_RETURN_IF_ERROR(file.is_ok() ? (*file)->write_at(0, held_) : file.status());
+    return storage::identify_backup(files, "/held/backup");
+  }
+  Outcome finish(uint64_t bytes) override {
+    raw(c_.out) << held_ << std::flush;
+    if (failure()) return *failure();
+    c_.err << "Snapshot of " << size_text(bytes) << " written to the standard output\n";
+    return {};
+  }
+
+ private:
+  /// The snapshot of a member without data is smaller, so it can still be refused. It is no multiple of a page,
+  /// because a database that ends with a page is restored without its SHA-256.
+  static constexpr size_t kHeldBytes = (16 << 10) + 1000;
+  Context& c_;
+  std::string held_;
+  bool has_written_ = false;
+};
+
+/// True also for links such as /dev/stdout.
+bool names_standard_output(const std::string& path) {
+  struct stat link = {}, named = {}, output = {};
+  return path == "-" || (::lstat(path.c_str(), &link) == 0 && S_ISLNK(link.st_mode) && ::stat(path.c_str(), &named) == 0 &&
+                         ::fstat(STDOUT_FILENO, &output) == 0 && named.st_dev == output.st_dev && named.st_ino == output.st_ino);
+}
+
+/// One attempt to receive a snapshot.
+struct Download {
+  /// Returns the status of the stream, or Cancelled after a signal or an error of the target.
   Status receive(Context& c) {
     Progress progress(c.err);
     std::optional<Status> ended;
@@ -80,7 +173,7 @@ struct Download {
       etcdserverpb::SnapshotResponse part;
       if (!part.ParseFromArray(message.data(), static_cast<int>(message.size()))) return;
       if (bytes == 0) member = c.session().channel().endpoint();
-      file.write(part.blob());
+      target->write(part.blob());
       digest.add(part.blob());
       bytes += part.blob().size();
       progress.show(bytes, part.remaining_bytes());
@@ -90,51 +183,25 @@ struct Download {
                                    {on_message, [&](Status status) { ended = std::move(status); }});
     stream->send({});  // open() sends no empty message.
     stream->close_sending();
-    c.session().run_until([&] { return ended.has_value() || !file.status().is_ok(); });
+    c.session().run_until([&] { return ended.has_value() || target->failure().has_value(); });
     return ended.value_or(Status(Code::kCancelled, "interrupted; nothing was saved"));
   }
 
-  storage::ReplacedFile file;
-  TrailingDigest digest;
+  /// Unavailable: the member has no data. DataLoss: the bytes are no backup.
+  Status check() {
+    if (!digest.matches()) return Status::data_loss("the received snapshot is damaged: its SHA-256 does not match");
+    const auto head = target->identify();
+    if (head.is_ok() && head->is_of_member_without_data()) return Status::unavailable("the member has no data yet");
+    // The format of a later release can't be read here, but it can be saved.
+    if (head.is_ok() || head.status().code() == Code::kFailedPrecondition) return Status::ok();
+    return Status::data_loss(fmt::format("the {} received bytes are not a snapshot", bytes));
+  }
+
+  std::unique_ptr<SaveTarget> target;
+  TrailingDigest digest = {};
   uint64_t bytes = 0;
-  std::string member;  ///< The endpoint that sent them.
+  std::string member = {};  ///< The endpoint that sent them.
 };
-
-Outcome file_failed(const Status& status) {
-  return {kExitIo, status.message(),
-          "Choose a regular file or a new name, in a writable directory with enough free space."};
-}
-
-/// Each cluster has applied at least the entry of its first leader, even if it has no keys. Members of
-/// earlier releases also send a snapshot before they have applied anything.
-bool is_of_member_without_data(const storage::SnapshotPoint& point) {
-  return point.index.value() == 0;
-}
-
-/// Unavailable: the member has no data. DataLoss: the file is no backup.
-Status check_download(Download& download) {
-  if (!download.digest.matches())
-    return Status::data_loss("the received snapshot is damaged: its SHA-256 does not match");
-  storage::PosixFileSystem files;
-  const std::string& path = download.file.temporary_path();
-  if (const auto is_etcds = storage::EtcdDatabase::is_one(files, path); is_etcds.is_ok() && *is_etcds)
-    return Status::ok();
-  const auto reader = storage::SnapshotReader::open(files, path);
-  if (reader.is_ok() && is_of_member_without_data((*reader)->point()))
-    return Status::unavailable("the member has no data yet");
-  // The format of a later release can't be read here, but it can be saved.
-  if (reader.is_ok() || reader.status().code() == Code::kFailedPrecondition) return Status::ok();
-  return Status::data_loss(fmt::format("the {} received bytes are not a snapshot", download.bytes));
-}
-
-Outcome keep_download(Context& c, Download& download, const std::string& path) {
-  if (Status status = download.file.finish(); !status.is_ok()) return file_failed(status);
-  if (c.printer.is_json())
-    c.out << fmt::format("{{\"path\":{},\"bytes\":{}}}\n", go_quoted(path), download.bytes);
-  else
-    c.out << "Snapshot saved at " << path << '\n';
-  return {};
-}
 
 /// A transfer that breaks starts again from its first byte. After this many restarts the command fails.
 constexpr int kDownloadRestartsMax = 3;
@@ -143,18 +210,27 @@ Outcome save_snapshot(Context& c) {
   if (c.arguments.size() != 1)
     return Outcome::bad_arguments("snapshot save expects one argument",
                                   "Name the file to write, e.g.: rallypoint snapshot save backup.db");
+  const bool is_output = names_standard_output(c.arguments[0]);
+  if (is_output && ::isatty(STDOUT_FILENO) == 1)
+    return Outcome::bad_arguments("the standard output is a terminal, which would garble the backup",
+                                  "Redirect it, and run docker or kubectl exec without -t.");
   Session& session = c.session();
-  session.catch_signals();
+  if (is_output) std::signal(SIGPIPE, SIG_IGN);  // so that a reader's failure is reported
+  else session.catch_signals();                  // so that the temporary file is removed
   Instant deadline = session.channel().now() + c.global.command_timeout;
   Words endpoints = c.global.endpoints;
   for (int restarts = 0;; session.pause(kReopenPause)) {
-    Download download(c.arguments[0]);
-    if (!download.file.status().is_ok()) return file_failed(download.file.status());
+    Download download{is_output ? std::unique_ptr<SaveTarget>(std::make_unique<OutputTarget>(c))
+                                : std::make_unique<FileTarget>(c, c.arguments[0])};
+    if (const auto failure = download.target->failure()) return *failure;
     const Status status = download.receive(c);
-    if (!download.file.status().is_ok()) return file_failed(download.file.status());
+    if (const auto failure = download.target->failure()) return *failure;
+    const Status checked = status.is_ok() ? download.check() : status;
+    if (checked.is_ok()) return download.target->finish(download.bytes);
+    if (!download.target->can_start_again())
+      return {kExitIo, "the backup on the standard output is incomplete: " + checked.message(),
+              "Discard it, and run the command again."};
     if (status.is_ok()) {
-      const Status checked = check_download(download);
-      if (checked.is_ok()) return keep_download(c, download, c.arguments[0]);
       const std::string error = checked.message() + "; nothing was saved";
       if (checked.code() != Code::kUnavailable) return {kExitIo, error, "Run the command again."};
       if (std::erase(endpoints, download.member) == 0 || endpoints.empty())
@@ -179,30 +255,19 @@ Run declare_status(CLI::App&) {
     if (c.arguments.size() != 1)
       return Outcome::bad_arguments("snapshot status requires exactly one argument",
                                     "Name the file, e.g.: rallypoint snapshot status backup.db");
+    Words folders = {"/tmp", ".", "/dev/shm"};  // A container may have only the last.
+    if (const std::string named = c.variable("TMPDIR"); !named.empty()) folders.insert(folders.begin(), named);
+    const auto input = storage::BackupInput::open(c.arguments[0], folders);
+    if (!input.is_ok()) return {kExitError, input.status().message(), {}};
     storage::PosixFileSystem files;
-    if (const auto is_etcds = storage::EtcdDatabase::is_one(files, c.arguments[0]);
-        is_etcds.is_ok() && *is_etcds)
-      return {kExitError, c.arguments[0] + " is a snapshot of etcd",
-              "Inspect it with `etcdctl snapshot status`, or import it with `rallypoint snapshot restore`."};
-    const auto dump_bytes = storage::check_saved_snapshot(files, c.arguments[0]);
-    if (!dump_bytes.is_ok()) return {kExitError, dump_bytes.status().message(), {}};
-    SnapshotStatus found;
-    const auto info = storage::read_snapshot(
-        files, c.arguments[0],
-        [&](std::string_view key, std::string_view value) {
-          found.hash = crc32c(crc32c(found.hash, key), value);
-          if (key == mvcc::kMetaRow && value.size() >= 8)
-            found.revision = static_cast<int64_t>(mvcc::big_endian_at(value, 0, 8));
-          return Status::ok();
-        },
-        *dump_bytes);
-    if (!info.is_ok()) return {kExitError, info.status().message(), {}};
-    if (is_of_member_without_data(info->point))
+    if (const auto head = storage::identify_backup(files, (*input)->path());
+        head.is_ok() && head->is_of_member_without_data())
       return {kExitError, c.arguments[0] + " is not a backup: it was saved from a member that had no data",
               "Use an earlier backup, or save a new one from a member that has caught up."};
-    found.keys = static_cast<int64_t>(info->rows);
-    found.bytes = static_cast<int64_t>(info->bytes);
-    return printed(c.printer.snapshot_status(found));
+    const auto info = storage::verify_backup(files, (*input)->path());
+    if (!info.is_ok()) return {kExitError, (*input)->with_users_name(info.status()).message(), {}};
+    return printed(c.printer.snapshot_status(
+        {info->hash, info->revision, static_cast<int64_t>(info->rows), static_cast<int64_t>(info->bytes)}));
   };
 }
 
@@ -212,13 +277,16 @@ std::vector<Command> snapshot_commands() {
   return {{"snapshot save", "<file>", "Saves a backup of the cluster to a file.",
            "The file appears only when it is complete and its SHA-256 is correct. If the member fails, the "
            "transfer starts again. A symbolic link to a file is followed. Devices, pipes and directories are "
-           "refused.",
-           "rallypoint snapshot save backup.db", without_options<save_snapshot>, "Cluster"},
+           "refused. The name - means the standard output, where a broken transfer fails.",
+           "rallypoint snapshot save backup.db\nrallypoint snapshot save - | gzip > backup.db.gz", without_options<save_snapshot>, "Cluster"},
           {"snapshot status", "<file>", "Verifies a backup and describes it.",
-           "Columns: hash, revision, number of rows, size.", "rallypoint snapshot status backup.db -w table",
+           "It also reads backups of etcd, and files compressed with gzip or zstd. The name - means the standard "
+           "input. Columns: hash, revision, number of rows, size.",
+           "rallypoint snapshot status backup.db -w table",
            declare_status, "Cluster", Reach::kLocal},
           {"snapshot restore", "<file>", "Creates a data directory from a backup.",
-           "It takes the server's options for the name, data directory and peers of the new member.",
+           "It takes the server's options for the name, data directory and peers of the new member. It reads "
+           "the same files as snapshot status. With --bump-revision N --mark-compacted, no revision is used twice.",
            "rallypoint snapshot restore backup.db --data-dir restored", nullptr, "Cluster", Reach::kLocal},
           {"leave-out", "<entry.step>", "Leaves out a step of the log that crashes all members.",
            "It takes the options of the stopped member.", "rallypoint leave-out 1234.1 --data-dir data", nullptr,

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "raft/base/visible_text.h"
+
 namespace rallypoint::client::cli {
 namespace {
 
@@ -78,7 +80,9 @@ Table select_columns(const Table& table, const std::vector<ColumnSlot>& slots) {
   return part;
 }
 
-std::string draw_within(const Table& table, size_t width, const TableStyle& style) {
+std::string draw_within(Table table, size_t width, const TableStyle& style) {
+  for (Words& row : table.rows)
+    for (std::string& cell : row) cell = visible(cell);
   const std::vector<size_t> wanted = widths(table);
   size_t total = style.edges;
   for (const size_t column : wanted) total += column + style.gap;

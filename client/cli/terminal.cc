@@ -8,6 +8,8 @@
 #include <csignal>
 #include <iostream>
 
+#include "client/cli/visible_stream.h"
+
 namespace rallypoint::client::cli {
 namespace {
 
@@ -42,9 +44,9 @@ class HiddenInput {
 
 }  // namespace
 
-TerminalSize terminal_size(const std::ostream& out) {
+TerminalSize terminal_size(std::ostream& out) {
   winsize size{};
-  if (&out != &std::cout || ::ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) != 0) return {};
+  if (&raw(out) != &std::cout || ::ioctl(STDOUT_FILENO, TIOCGWINSZ, &size) != 0) return {};
   if (size.ws_row == 0 || size.ws_col == 0) return {24, 80};
   return {size.ws_row, size.ws_col};
 }

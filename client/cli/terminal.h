@@ -16,7 +16,7 @@ struct TerminalSize {
 };
 
 /// Returns zeros unless `out` is the standard output and a terminal. An unknown size counts as 80 x 24.
-TerminalSize terminal_size(const std::ostream& out);
+TerminalSize terminal_size(std::ostream& out);
 
 /// Reads one line without its line end. On a terminal it writes the prompt to `err` and hides the input.
 /// Fails with InvalidArgument if the line is empty or missing.

@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "raft/base/option_text.h"
+#include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -21,18 +22,7 @@ std::optional<Int> to_number(std::string_view text, int base) {
   return number;
 }
 
-/// Bytes of the UTF-8 character at the front; 0 = there is none.
-size_t utf8_length(std::string_view bytes) {
-  const auto lead = static_cast<unsigned char>(bytes[0]);
-  const size_t length = lead < 0x80 ? 1 : lead >= 0xC2 && lead < 0xE0 ? 2 : lead >= 0xE0 && lead < 0xF0 ? 3 : lead >= 0xF0 && lead < 0xF5 ? 4 : 0;
-  if (length == 0 || length > bytes.size()) return 0;
-  for (size_t i = 1; i < length; ++i)
-    if ((static_cast<unsigned char>(bytes[i]) & 0xC0) != 0x80) return 0;
-  const auto second = length > 1 ? static_cast<unsigned char>(bytes[1]) : 0;
-  const bool overlong = (lead == 0xE0 && second < 0xA0) || (lead == 0xF0 && second < 0x90);
-  const bool beyond = (lead == 0xED && second >= 0xA0) || (lead == 0xF4 && second >= 0x90);
-  return overlong || beyond ? 0 : length;
-}
+size_t utf8_length(std::string_view bytes) { return first_character(bytes).length; }
 
 bool starts_character(char byte) { return (static_cast<unsigned char>(byte) & 0xC0) != 0x80; }
 
@@ -112,6 +102,14 @@ std::optional<int64_t> to_lease_id(std::string_view text) {
 std::string lease_id(int64_t id) { return fmt::format("{:016x}", static_cast<uint64_t>(id)); }
 std::string member_id(uint64_t id) { return fmt::format("{:x}", id); }
 
+std::string with_hex_member_id(std::string text) {
+  constexpr std::string_view kLabel = "memberID:";
+  if (!text.starts_with(kLabel)) return text;
+  const size_t digits = std::min(text.find(' '), text.size()) - kLabel.size();
+  if (const auto id = to_uint64(std::string_view(text).substr(kLabel.size(), digits))) text.replace(kLabel.size(), digits, member_id(*id));
+  return text;
+}
+
 std::optional<Duration> to_duration(std::string_view text) {
   const auto time = option_text::parse_duration(text);
   return time && time->us >= 0 ? time : std::nullopt;
@@ -148,7 +146,9 @@ std::string go_quoted(std::string_view bytes) {
   while (!bytes.empty()) {
     const size_t length = utf8_length(bytes);
     const char c = bytes[0];
-    if (length > 1) {
+    if (const char32_t point = first_character(bytes).point; length > 1 && is_hidden_character(point)) {
+      out += point > 0xFFFF ? fmt::format("\\U{:08x}", uint32_t{point}) : fmt::format("\\u{:04x}", uint32_t{point});
+    } else if (length > 1) {
       out += bytes.substr(0, length);
     } else if (length == 0) {
       out += fmt::format("\\x{:02x}", static_cast<unsigned char>(c));
@@ -181,6 +181,12 @@ std::string shown(std::string_view bytes, size_t width) {
   size_t end = 0;
   for (size_t columns = 0; columns + 1 < width; ++columns) end += std::max<size_t>(utf8_length(std::string_view(text).substr(end)), 1);
   return text.substr(0, end) + "…";
+}
+
+std::string printable(std::string text) {
+  for (char& c : text)
+    if ((static_cast<unsigned char>(c) < ' ' && c != '\n') || c == 0x7F) c = '?';
+  return text;
 }
 
 std::string size_text(uint64_t bytes) {

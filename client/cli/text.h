@@ -21,6 +21,8 @@ std::optional<uint64_t> to_uint64(std::string_view text, int base = 10);
 std::optional<int64_t> to_lease_id(std::string_view text);
 std::string lease_id(int64_t id);     ///< 16 digits
 std::string member_id(uint64_t id);   ///< no leading zeros
+/// Rewrites the decimal id in the text of an alarm, "memberID:255 alarm:NOSPACE", as member_id() does.
+std::string with_hex_member_id(std::string text);
 
 /// As Go writes it: 300ms, 1.5s, 1h2m3s. nullopt for anything else, negative ones too.
 std::optional<Duration> to_duration(std::string_view text);
@@ -36,6 +38,8 @@ std::string go_quoted(std::string_view bytes);
 std::string hex_escaped(std::string_view bytes);
 /// Printable, on one line, at most `width` columns: for tables that people look at.
 std::string shown(std::string_view bytes, size_t width);
+/// For a message that quotes names: control characters become question marks, except for line feeds.
+std::string printable(std::string text);
 /// "1.1 MB": powers of 1000.
 std::string size_text(uint64_t bytes);
 

@@ -7,8 +7,11 @@
 
 #include "client/cli/command.h"
 #include "client/cli/job_calls.h"
+#include "client/cli/job_status_calls.h"
 #include "client/cli/options.h"
 #include "client/cli/terminal.h"
+#include "client/cli/visible_stream.h"
+#include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -21,25 +24,34 @@ struct TopOptions {
   Duration interval = Duration::seconds(1);
 };
 
-/// Describes the named job, or else the only running job, or else lists the jobs.
+/// Without a screen, this many of the jobs that ended last are listed.
+constexpr size_t kTopEndedJobsMax = 50;
+
+std::string top_list(const v1::JobSummariesResponse& jobs, size_t lines, size_t width) {
+  const uint32_t more = jobs.matches() - std::min(jobs.matches(), static_cast<uint32_t>(jobs.jobs_size()));
+  return job_list(jobs, width, lines != 0 && width != 0 ? JobColumns::kScreen : JobColumns::kPlain) + (more == 0 ? "" : fmt::format("and {} more jobs\n", more));
+}
+
+/// Describes the named job, or else the only running job, or else lists the jobs, the worst first.
 Result<std::string> fetch_page(Context& c, size_t lines, size_t width) {
+  using Request = v1::JobSummariesRequest;
   std::string job = c.arguments.empty() ? std::string() : c.arguments[0];
   if (job.empty()) {
-    auto jobs = list_jobs(c.session(), true);
+    const size_t rows = lines == 0 ? 0 : std::max<size_t>(lines, 6) - 3;
+    auto jobs = summarize_jobs(c.session(), Request::UNFINISHED, Request::WORST, rows);
     if (!jobs.is_ok()) return jobs.status();
-    if (jobs->empty()) {
-      auto ended = list_jobs(c.session(), false);
+    if (jobs->jobs().empty()) {
+      auto ended = summarize_jobs(c.session(), Request::ENDED, Request::WORST, rows == 0 ? kTopEndedJobsMax : rows);
       if (!ended.is_ok()) return ended.status();
-      return fmt::format("no job runs; {} have ended\n", ended->size()) +
-             (ended->empty() ? "" : job_list(*ended, wall_now_us(), width));
+      return fmt::format("no job runs; {} have ended\n", ended->matches()) +
+             (ended->jobs().empty() ? "" : top_list(*ended, lines, width));
     }
-    if (jobs->size() > 1)
-      return job_list(*jobs, wall_now_us(), width) + "rallypoint top <job> shows one of them\n";
-    job = jobs->front().id();
+    if (jobs->jobs_size() > 1) return top_list(*jobs, lines, width) + "rallypoint top <job> shows one of them\n";
+    job = jobs->jobs(0).id();
   }
-  auto view = look_at_job(c.session(), job);
-  if (!view.is_ok()) return view.status();
-  return job_page(*view, wall_now_us(), lines, width);
+  auto page = fetch_job_page(c.session(), job, lines);
+  if (!page.is_ok()) return page.status();
+  return job_page(*page, lines, width);
 }
 
 template <class Value>
@@ -59,13 +71,13 @@ class Top {
 
   Outcome run() {
     c_.session().catch_signals();
-    if (is_full_screen_) c_.out << "\033[?1049h\033[?25l";  // Uses the alternate screen and hides the cursor.
+    if (is_full_screen_) raw(c_.out) << "\033[?1049h\033[?25l";  // Uses the alternate screen and hides the cursor.
     Status status = refresh();
     while (status.is_ok() && !options_.once && !c_.session().interrupted()) {
       wait();
       status = refresh();
     }
-    if (is_full_screen_) c_.out << "\033[?25h\033[?1049l" << std::flush;
+    if (is_full_screen_) raw(c_.out) << "\033[?25h\033[?1049l" << std::flush;
     return status.is_ok() || c_.session().interrupted() ? Outcome{} : c_.failed(status);
   }
 
@@ -117,10 +129,10 @@ class Top {
     }
     // Lines are overwritten one by one to avoid flicker. A newline after the last one would scroll.
     const TerminalSize size = terminal_size(c_.out);
-    Words lines = wrap_lines(text, 0);
+    Words lines = wrap_lines(visible_lines(text), 0);
     lines.resize(size.lines);
     for (std::string& line : lines) line = fmt::format("\033[K{}", truncated(line, size.width));
-    c_.out << fmt::format("\033[H{}", fmt::join(lines, "\n")) << std::flush;
+    raw(c_.out) << fmt::format("\033[H{}", fmt::join(lines, "\n")) << std::flush;
   }
 
   Context& c_;
@@ -149,7 +161,7 @@ Run declare_top(CLI::App& app) {
 std::vector<Command> top_commands() {
   return {{"top", "[job]", "Shows a live view of nodes, ranks and steps.",
            "Without an argument it shows the running job, or a list if there are several. Nodes with "
-           "problems come first. Ctrl-C ends it.",
+           "problems come first, and so do jobs. Ctrl-C ends it.",
            "rallypoint top\nrallypoint top train-7 --once", declare_top, "Jobs"}};
 }
 

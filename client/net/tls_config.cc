@@ -6,6 +6,7 @@
 #include <cstdlib>
 #include <string_view>
 
+#include "client/net/tls_chain.h"
 #include "client/net/tls_stream.h"
 
 namespace rallypoint::net {
@@ -61,10 +62,30 @@ void set_security_level(SSL_CTX* context) {
   });
 }
 
-bool is_valid_for(X509* certificate, const std::string& host) {
-  return X509_check_ip_asc(certificate, host.c_str(), 0) == 1 ||
-         X509_check_host(certificate, host.data(), host.size(), X509_CHECK_FLAG_NEVER_CHECK_SUBJECT,
-                         nullptr) == 1;
+/// Lists the issuer and the serial number of each certificate, which is all that revocation lists name. A
+/// session keeps the result, because it keeps no chain.
+std::string chain_ids(const Certificates& chain) {
+  std::string ids;
+  const auto append = [&ids](auto encode, const auto* object) {
+    unsigned char* bytes = nullptr;
+    if (const int size = encode(object, &bytes); size > 0) ids.append(bytes, bytes + size);
+    OPENSSL_free(bytes);
+  };
+  for (const auto& certificate : chain) {
+    append(i2d_X509_NAME, X509_get_issuer_name(certificate.get()));
+    append(i2d_ASN1_INTEGER, X509_get0_serialNumber(certificate.get()));
+  }
+  return ids;
+}
+
+/// OpenSSL and Go each refuse chains that the other accepts, and both kinds are in use.
+ChainVerdict find_trusted_chain(X509_STORE_CTX& store, const std::string& host) {
+  if (X509_verify_cert(&store) != 1) return verify_as_go_does(store, host);
+  ChainVerdict verdict;
+  STACK_OF(X509)* chain = X509_STORE_CTX_get1_chain(&store);
+  while (X509* certificate = sk_X509_shift(chain)) verdict.chain.emplace_back(certificate, OpenSslFree());
+  sk_X509_free(chain);
+  return verdict;
 }
 
 std::string describe_rejection(int error, const X509& certificate, const std::string& server) {
@@ -80,12 +101,24 @@ std::string describe_rejection(int error, const X509& certificate, const std::st
       return std::string("lacks the key usage ") + (server.empty() ? "clientAuth" : "serverAuth");
     case X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT:
       return "is self-signed and not trusted";
-    case X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN:
     case X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY:
-    case X509_V_ERR_CERT_SIGNATURE_FAILURE:
       return "is signed by an unknown authority; check the CA file";
-    case X509_V_ERR_HOSTNAME_MISMATCH:
-    case X509_V_ERR_IP_ADDRESS_MISMATCH: {
+    case X509_V_ERR_EE_KEY_TOO_SMALL:
+      return "has a key that is too weak or unusual; use ECDSA P-256, or RSA with at least 2048 bits";
+    case X509_V_ERR_CA_MD_TOO_WEAK:
+      return "has a signature that is too weak; have it signed with SHA-256";
+    case X509_V_ERR_INVALID_CA:
+      return "has signed a certificate, but is no CA; it needs the basic constraint CA:TRUE";
+    case X509_V_ERR_KEYUSAGE_NO_CERTSIGN:
+      return "has signed a certificate, but lacks the key usage keyCertSign";
+    case X509_V_ERR_PATH_LENGTH_EXCEEDED:
+      return "has a path length that allows fewer intermediate CAs";
+    case X509_V_ERR_PERMITTED_VIOLATION:
+    case X509_V_ERR_EXCLUDED_VIOLATION:
+      return "has name constraints that forbid a name in a certificate below it";
+    case X509_V_ERR_UNHANDLED_CRITICAL_EXTENSION:
+      return "has a critical extension that is not supported";
+    case X509_V_ERR_HOSTNAME_MISMATCH: {
       std::string hosts;
       for (const std::string& host : hosts_of(certificate)) hosts += host + ", ";
       if (hosts.empty()) return "has no subject alternative name";
@@ -235,38 +268,61 @@ int TlsConfig::find_shared_key(SSL* connection, const unsigned char* identity, s
   return 1;
 }
 
-int TlsConfig::check_policy(X509_STORE_CTX& store) const {
-  const STACK_OF(X509)* chain = X509_STORE_CTX_get0_chain(&store);
-  // As in etcd, the file is trusted as it is: a list that is out of date must not lock everybody out.
-  for (int i = 0; i < sk_X509_num(chain); ++i)
+bool TlsConfig::revokes_any(std::string_view ids) const {
+  const auto* next = reinterpret_cast<const unsigned char*>(ids.data());
+  for (const auto* end = next + ids.size(); next < end && !material_.revoked.empty();) {
+    const std::shared_ptr<X509_NAME> issuer(d2i_X509_NAME(nullptr, &next, end - next), X509_NAME_free);
+    const std::shared_ptr<ASN1_INTEGER> serial(d2i_ASN1_INTEGER(nullptr, &next, end - next),
+                                               ASN1_INTEGER_free);
+    if (!issuer || !serial) return true;
+    // As in etcd, the file is trusted as it is: a list that is out of date must not lock everybody out.
     for (const auto& list : material_.revoked)
-      if (X509_CRL_get0_by_cert(list.get(), nullptr, sk_X509_value(chain, i)) == 1)
-        return X509_V_ERR_CERT_REVOKED;
-  X509* certificate = X509_STORE_CTX_get0_cert(&store);
+      if (X509_NAME_cmp(issuer.get(), X509_CRL_get_issuer(list.get())) == 0 &&
+          X509_CRL_get0_by_serial(list.get(), nullptr, serial.get()) == 1)
+        return true;
+  }
+  return false;
+}
+
+void TlsConfig::apply_policy(ChainVerdict& verdict) const {
+  for (const auto& link : verdict.chain)
+    if (!material_.revoked.empty() && revokes_any(chain_ids({link}))) {
+      verdict.error = X509_V_ERR_CERT_REVOKED;
+      verdict.culprit = link.get();
+      return;
+    }
+  X509& certificate = *verdict.chain.at(0);
   const auto& names = settings_.allowed_common_names;
-  if (!names.empty() && std::find(names.begin(), names.end(), common_name_of(*certificate)) == names.end())
-    return X509_V_ERR_CERT_REJECTED;
   const auto& hosts = settings_.allowed_hosts;
-  const auto matches = [&](const std::string& host) { return is_valid_for(certificate, host); };
-  return hosts.empty() || std::any_of(hosts.begin(), hosts.end(), matches) ? X509_V_OK
-                                                                           : X509_V_ERR_CERT_REJECTED;
+  const auto matches = [&](const std::string& host) {  // Release 0.1.0 also takes a partial wildcard here.
+    return is_valid_for(certificate, host) ||
+           X509_check_host(&certificate, host.data(), host.size(), X509_CHECK_FLAG_NEVER_CHECK_SUBJECT,
+                           nullptr) == 1;
+  };
+  if ((!names.empty() && std::ranges::count(names, common_name_of(certificate)) == 0) ||
+      (!hosts.empty() && std::ranges::none_of(hosts, matches)))
+    verdict.error = X509_V_ERR_CERT_REJECTED;
+  verdict.culprit = &certificate;
 }
 
 int TlsConfig::verify_chain(X509_STORE_CTX* store, void* self) {
-  const X509* culprit = X509_STORE_CTX_get0_cert(store);
-  if (X509_verify_cert(store) == 1) {
-    const int error = static_cast<const TlsConfig*>(self)->check_policy(*store);
-    if (error == X509_V_OK) return 1;
-    X509_STORE_CTX_set_error(store, error);
-  } else if (const X509* current = X509_STORE_CTX_get_current_cert(store)) {
-    culprit = current;
-  }
+  const auto& config = *static_cast<const TlsConfig*>(self);
   const auto* connection =
       static_cast<SSL*>(X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx()));
   auto& stream = *static_cast<TlsStream*>(SSL_get_app_data(connection));
-  stream.failure_ = stream.other_side() + "'s certificate \"" +
-                    common_name_of(*culprit).substr(0, kQuotedNameBytesMax) + "\" " +
-                    describe_rejection(X509_STORE_CTX_get_error(store), *culprit, stream.server_);
+  ChainVerdict verdict = find_trusted_chain(*store, stream.host_);
+  if (verdict.error == X509_V_OK) config.apply_policy(verdict);
+  if (verdict.error == X509_V_OK && !config.settings_.crl_file.empty()) {
+    const std::string ids = chain_ids(verdict.chain);
+    if (SSL_SESSION_set1_ticket_appdata(SSL_get_session(connection), ids.data(), ids.size()) != 1)
+      verdict.error = X509_V_ERR_OUT_OF_MEM;
+  }
+  X509_STORE_CTX_set_error(store, verdict.error);
+  if (verdict.error == X509_V_OK) return 1;
+  const bool is_authority = verdict.culprit != verdict.chain[0].get();
+  stream.failure_ = stream.other_side() + (is_authority ? "'s CA certificate \"" : "'s certificate \"") +
+                    common_name_of(*verdict.culprit).substr(0, kQuotedNameBytesMax) + "\" " +
+                    describe_rejection(verdict.error, *verdict.culprit, stream.server_);
   return 0;
 }
 

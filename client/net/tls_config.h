@@ -7,11 +7,14 @@
 #include <memory>
 #include <mutex>
 #include <string>
+#include <string_view>
 
 #include "client/net/tls_context.h"
 #include "client/net/tls_files.h"
 
 namespace rallypoint::net {
+
+struct ChainVerdict;
 
 /// The content of the files that TlsSettings names.
 struct TlsMaterial {
@@ -31,6 +34,8 @@ class TlsConfig {
   [[nodiscard]] SSL_CTX* handle() const { return handle_.get(); }
   [[nodiscard]] TlsRole role() const { return role_; }
   [[nodiscard]] const TlsMaterial& material() const { return material_; }
+  /// True if a list names a certificate of a chain. `ids` is the application data of the chain's session.
+  [[nodiscard]] bool revokes_any(std::string_view ids) const;
   /// Makes a client offer its last session with `server`, if it has one.
   void offer_session(SSL& connection, const std::string& server);
 
@@ -41,8 +46,8 @@ class TlsConfig {
   void set_protocols();
   void set_resumption();
   void set_shared_key();
-  /// Applies the revocation lists and the allowed names to a trusted chain. Returns an X509_V_* code.
-  int check_policy(X509_STORE_CTX& store) const;
+  /// Applies the revocation lists and the allowed names to a trusted chain.
+  void apply_policy(ChainVerdict& verdict) const;
 
   // OpenSSL calls these.
   static int verify_chain(X509_STORE_CTX* store, void* self);

@@ -2,6 +2,7 @@
 
 #include <sys/stat.h>
 
+#include <algorithm>
 #include <array>
 #include <filesystem>
 #include <utility>
@@ -13,6 +14,8 @@ namespace {
 
 /// A load can fail for a passing reason, such as a lack of descriptors, so it is repeated after this time.
 constexpr std::chrono::seconds kReloadRetryInterval{10};
+
+std::atomic<uint64_t> revoked_connections = 0;
 
 auto file_paths(auto& settings) {
   return std::array{&settings.cert_file, &settings.key_file, &settings.ca_file, &settings.crl_file,
@@ -81,8 +84,44 @@ Status TlsContext::load() {
     config = std::make_shared<TlsConfig>(role_, settings_, std::move(material));
     RALLY_RETURN_IF_ERROR(config->initialize());
   }
+  const bool had_lists = config_ && !config_->material().revoked.empty();
+  const bool has_same_lists =
+      had_lists &&
+      std::ranges::equal(config_->material().revoked, config->material().revoked,
+                         [](const auto& a, const auto& b) { return X509_CRL_match(a.get(), b.get()) == 0; });
   config_ = std::move(config);
+  if (!has_same_lists) mark_revoked_chains();
   return status;
+}
+
+void TlsContext::mark_revoked_chains() {
+  for (const auto& weak : open_chains_)
+    if (const auto chain = weak.lock(); chain && !chain->is_revoked && config_->revokes_any(chain->ids)) {
+      chain->is_revoked = true;
+      ++revoked_connections;
+    }
+}
+
+std::shared_ptr<const RevocableChain> TlsContext::watch_revocation(std::string ids) {
+  auto chain = std::make_shared<RevocableChain>();
+  chain->ids = std::move(ids);
+  const std::lock_guard lock(mutex_);
+  chain->is_revoked = config_->revokes_any(chain->ids);  // The lists may have changed during the handshake.
+  if (open_chains_.size() == open_chains_.capacity()) {
+    std::erase_if(open_chains_, [](const auto& weak) { return weak.expired(); });
+    open_chains_.reserve(2 * open_chains_.size());
+  }
+  open_chains_.push_back(chain);
+  return chain;
+}
+
+void TlsContext::refresh_revocations() {
+  const std::vector<int64_t> stamps = stamp_files({.crl_file = settings_.crl_file});
+  {
+    const std::lock_guard lock(mutex_);
+    if (std::exchange(revocation_stamps_, stamps) == stamps && last_load_.is_ok()) return;
+  }
+  refresh();
 }
 
 std::shared_ptr<TlsConfig> TlsContext::refresh() {
@@ -104,6 +143,10 @@ Status TlsContext::check_validity() {
   const std::string problem = chain.empty() ? "" : validity_problem(*chain[0]);
   if (problem.empty()) return Status::ok();
   return Status::invalid_argument("the certificate in " + settings_.cert_file + " " + problem);
+}
+
+uint64_t revoked_connection_count() {
+  return revoked_connections;
 }
 
 void ignore_system_openssl_config() {

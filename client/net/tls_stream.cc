@@ -18,20 +18,24 @@ void clear_stale_errors() {
   if (ERR_peek_error() != 0) ERR_clear_error();
 }
 
-void expect_host(SSL* ssl, std::string host) {
+/// Returns the host as a certificate would name it.
+std::string expect_host(SSL* ssl, std::string host) {
   if (host.ends_with('.')) host.pop_back();
   if (host.empty()) host = "localhost";  // An empty name would switch the check off.
   X509_VERIFY_PARAM* rules = SSL_get0_param(ssl);
-  if (X509_VERIFY_PARAM_set1_ip_asc(rules, host.substr(0, host.find('%')).c_str()) == 1) return;
+  if (std::string address = host.substr(0, host.find('%'));
+      X509_VERIFY_PARAM_set1_ip_asc(rules, address.c_str()) == 1)
+    return address;
   if (X509_VERIFY_PARAM_set1_host(rules, host.data(), host.size()) != 1)
     X509_VERIFY_PARAM_set1_host(rules, "invalid", 0);
   SSL_set_tlsext_host_name(ssl, host.c_str());
+  return host;
 }
 
 }  // namespace
 
 TlsStream::TlsStream(TlsContext& context, int socket, const std::string& host, uint16_t port)
-    : config_(context.refresh()), ssl_(SSL_new(config_->handle())), socket_(socket) {
+    : context_(context), config_(context.refresh()), ssl_(SSL_new(config_->handle())), socket_(socket) {
   // OpenSSL's own socket BIO raises SIGPIPE, and reads until the socket reports EAGAIN.
   static const BIO_METHOD* const method = [] {
     BIO_METHOD* made = BIO_meth_new(BIO_get_new_index() | BIO_TYPE_SOURCE_SINK, "rallypoint socket");
@@ -52,7 +56,7 @@ TlsStream::TlsStream(TlsContext& context, int socket, const std::string& host, u
   }
   SSL_set_connect_state(ssl_);
   server_ = host + ":" + std::to_string(port);
-  expect_host(ssl_, host);
+  host_ = expect_host(ssl_, host);
   config_->offer_session(*ssl_, server_);
 }
 
@@ -129,6 +133,10 @@ TlsStream::Progress TlsStream::handshake() {
   const int result = SSL_do_handshake(ssl_);
   if (result == 1) {
     has_input_ = SSL_has_pending(ssl_) == 1;
+    void* ids = nullptr;
+    size_t size = 0;
+    SSL_SESSION_get0_ticket_appdata(SSL_get_session(ssl_), &ids, &size);
+    if (size != 0) revocable_chain_ = context_.watch_revocation({static_cast<const char*>(ids), size});
     return Progress::kDone;
   }
   const Progress progress = classify(result);
@@ -137,7 +145,14 @@ TlsStream::Progress TlsStream::handshake() {
   return error_ != 0 ? Progress::kFailed : progress;
 }
 
+void TlsStream::fail_if_revoked() {
+  if (!revocable_chain_ || !revocable_chain_->is_revoked || error_ != 0) return;
+  failure_ = other_side() + "'s certificate is revoked";
+  error_ = EPROTO;
+}
+
 ssize_t TlsStream::receive(char* data, size_t size) {
+  fail_if_revoked();
   clear_stale_errors();
   socket_drained_ = false;
   socket_reads_ = 0;
@@ -158,6 +173,7 @@ ssize_t TlsStream::receive(char* data, size_t size) {
 }
 
 ssize_t TlsStream::send(const char* data, size_t size) {
+  fail_if_revoked();
   clear_stale_errors();
   size_t total = 0;
   while (total < size && error_ == 0) {

@@ -18,13 +18,15 @@ namespace rallypoint::net {
 
 class TlsConfig;
 class TlsContext;
+struct RevocableChain;
 
 class TlsStream {
  public:
   enum class Progress : uint8_t { kDone, kWantsRead, kWantsWrite, kFailed };
 
   /// A client must give the name or IP address that the server's certificate has to be valid for. It resumes
-  /// its last session with the same `host` and `port`. A server gives neither.
+  /// its last session with the same `host` and `port`. A server gives neither. `context` must live until the
+  /// handshake has ended.
   TlsStream(TlsContext& context, int socket, const std::string& host = "", uint16_t port = 0);
   TlsStream(const TlsStream&) = delete;
   TlsStream& operator=(const TlsStream&) = delete;
@@ -50,18 +52,25 @@ class TlsStream {
   [[nodiscard]] std::string common_name() const;
   [[nodiscard]] std::vector<std::string> hosts() const;
   [[nodiscard]] bool is_resumed() const;
+  /// It is null without revocation lists. When it is revoked, receive() and send() fail.
+  [[nodiscard]] const std::shared_ptr<const RevocableChain>& revocable_chain() const {
+    return revocable_chain_;
+  }
 
  private:
   friend class TlsConfig;
 
   /// Interprets an OpenSSL call that did not succeed.
   Progress classify(int result);
+  void fail_if_revoked();
   [[nodiscard]] std::string other_side() const { return server_.empty() ? "the client" : "the server"; }
   [[nodiscard]] std::string describe_error() const;
   static int read_socket(bio_st* bio, char* data, int size);
   static int write_socket(bio_st* bio, const char* data, int size);
 
+  TlsContext& context_;
   std::shared_ptr<TlsConfig> config_;
+  std::shared_ptr<const RevocableChain> revocable_chain_;
   ssl_st* ssl_;
   const int socket_;
   int error_ = 0;         ///< It is the errno of every call after the stream has failed.
@@ -70,6 +79,7 @@ class TlsStream {
   bool socket_drained_ = false;  ///< The current call does not read the socket again.
   bool input_ended_ = false;
   std::string server_;  ///< It is "host:port" on a client, and empty on a server.
+  std::string host_;    ///< The server's certificate must be valid for it. It is empty on a server.
   std::string failure_;
 };
 

@@ -66,6 +66,15 @@ constexpr ServerBugInfo kServerBugs[] = {
     {ServerBug::kHealthEndsEarly, "health-ends-early", "a health report holds for a tenth of its time"},
     {ServerBug::kServesBeforeReplay, "serves-before-replay", "a restarted member answers before it has applied its own log"},
     {ServerBug::kServesWithoutData, "serves-without-data", "a wiped or joining member answers from its empty state"},
+    {ServerBug::kFoundsWithoutPeers, "founds-without-peers", "a founder does not wait for the founders that are silent"},
+    {ServerBug::kIdFromOptions, "id-from-options", "the id of a new cluster follows from the options"},
+    {ServerBug::kSecondFoundingGoesOn, "second-founding-goes-on", "a member that has founded its cluster again ignores its former peers"},
+    {ServerBug::kRollbackIgnored, "rollback-ignored", "an older copy ignores its receipts and trusts the heartbeat's commit index"},
+    {ServerBug::kCloneGoesOn, "clone-goes-on", "a clone runs beside the member at the registered URL"},
+    {ServerBug::kRestoredHashesIgnored, "restored-hashes-ignored", "members that have restored different backups found one cluster"},
+    {ServerBug::kRestoredFoundsAlone, "restored-founds-alone", "a restored member ignores the other founders of its options"},
+    {ServerBug::kOldClusterRevives, "old-cluster-revives", "a member stays in a cluster that `recover` has replaced"},
+    {ServerBug::kSpareReplacesStopped, "spare-replaces-stopped", "a process that was waiting already takes the place of a stopped member"},
 };
 }  // namespace
 

@@ -69,6 +69,16 @@ enum class ServerBug : int {
   kHealthEndsEarly,
   kServesBeforeReplay,
   kServesWithoutData,
+  // These need the operator as a fault.
+  kFoundsWithoutPeers,
+  kIdFromOptions,
+  kSecondFoundingGoesOn,
+  kRollbackIgnored,
+  kCloneGoesOn,
+  kRestoredHashesIgnored,
+  kRestoredFoundsAlone,
+  kOldClusterRevives,
+  kSpareReplacesStopped,
   kCount,
 };
 

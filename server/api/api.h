@@ -19,8 +19,10 @@
 #include <variant>
 #include <vector>
 
+#include "raft/base/cluster_id.h"
 #include "raft/base/bytes.h"
 #include "raft/base/cluster_version.h"
+#include "raft/base/space_use.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "rendezvous/kinds.h"
@@ -88,14 +90,17 @@ struct V3Write {
   std::string temporary_key = {};
   KeySession session = {};
   std::string secret = {};  ///< of kAuth and kRunToken: auth::kSecretBytes random bytes
+  std::string client_address = {};  ///< of kLeaseGrant
 };
 
 /// Reads the state. The message is one of RangeRequest, TxnRequest (only ranges inside), LeaseTimeToLiveRequest,
 /// LeaseLeasesRequest, HashKVRequest, HashRequest, AlarmRequest (GET), MemberListRequest, by `kind`.
 /// kAuthBarrier has no message and is open to every caller. After its answer, an encoded ResponseHeader, Backend::auth_policy() is
 /// at least as new as the cluster's was when the request was made.
+/// kInspect has a request of rendezvous/inspect.proto. So has kInspectMember, which a member answers even while it catches up.
 struct V3Read {
-  enum class Kind : uint8_t { kRange, kRangeStream, kTxn, kLeaseTimeToLive, kLeaseLeases, kHashKv, kHash, kAlarms, kMemberList, kStatus, kAuthBarrier };
+  enum class Kind : uint8_t { kRange, kRangeStream, kTxn, kLeaseTimeToLive, kLeaseLeases, kHashKv, kHash, kAlarms, kMemberList, kStatus, kAuthBarrier,
+                              kInspect, kInspectMember };
   Call call;
   Kind kind = Kind::kRange;
   std::unique_ptr<google::protobuf::Message> message;
@@ -154,6 +159,7 @@ struct Member {
   std::vector<std::string> peer_urls;    ///< "http://host:port", no trailing slash
   std::vector<std::string> client_urls;  ///< as advertised; the same strings on every member
   bool is_learner = false;  ///< until it is promoted; a member added as a voter that still catches up is none
+  bool is_voter = false;    ///< it counts for the quorum, which one that catches up does not
 };
 
 enum class ViewRole : uint8_t { kFollower, kCandidate, kLeader, kLearner };
@@ -176,12 +182,14 @@ struct PeerView {
   uint64_t id = 0;
   uint64_t sent_bytes = 0, received_bytes = 0;
   uint64_t not_sent = 0;  ///< messages for which there was no way
+  bool is_connected = false;  ///< now: it answers on both lanes that this member has dialled
 };
 
 /// The v3 store as this member has it; counts since the start, or since a snapshot took the state's place.
 struct StoreView {
   int64_t revision = 0, compacted = 0;
   uint64_t keys = 0, leases = 0;
+  uint64_t newest_bytes = 0;                                        ///< the part of db_bytes_in_use that no compaction frees
   uint64_t puts = 0, deletes = 0, ranges = 0, txns = 0;             ///< operations in transactions included
   uint64_t leases_granted = 0, leases_revoked = 0, leases_expired = 0, leases_renewed = 0;
   uint64_t watchers = 0, slow_watchers = 0, watch_streams = 0, events = 0;  ///< sent to watchers
@@ -209,6 +217,8 @@ struct ClusterView {
   std::optional<ClusterVersion> downgrade_to;  ///< see StateMachine::Downgrade; done when cluster_version is that
   int64_t start_unix_ns = 0;         ///< wall time of the process's start, for display
   int64_t leader_start_unix_ns = 0;  ///< wall time at which the leader was first seen, for display
+  uint64_t requests = 0;             ///< of all protocols, that have reached the node loop
+  Histogram::Picture writes;         ///< see Proposals::durations()
   uint64_t wal_bytes_written = 0;
   Histogram::Picture wal_syncs;      ///< of the log, each with the write before it
   Histogram::Picture commits;        ///< of applied changes to the engine
@@ -220,9 +230,12 @@ struct ClusterView {
   std::vector<PeerView> peers;
   uint64_t state_checks = 0;         ///< of all stored data, that found it intact
   int64_t state_checked_unix_ns = 0; ///< wall time of the last one, or of the start, which reads all data too
+  int64_t newest_backup_unix_ns = 0; ///< wall time of the newest good scheduled backup; 0 = none known
+  Duration backup_interval;          ///< 0 = backups are not scheduled
   uint64_t db_bytes = 0;
   uint64_t db_bytes_in_use = 0;      ///< live bytes of the v3 keyspace: what the quota counts
   int64_t quota_bytes = 0;           ///< 0 = none
+  std::shared_ptr<const std::vector<LimitUse>> limits;  ///< quotas and limits of the cluster; may be null
   struct Alarm { uint64_t member_id = 0; int type = 0; };  ///< an etcdserverpb::AlarmType
   std::vector<Alarm> alarms;
   std::vector<FollowerView> followers;
@@ -232,9 +245,16 @@ struct ClusterView {
   std::string unhealthy_reason;
   /// Empty, or how this member's state differs from that of members of another release.
   std::string difference;
+  /// Empty, or what is wrong with the other members, and the next command. It is up to a few seconds old.
+  std::string advice;
 
   [[nodiscard]] bool has_leader() const { return leader_id != 0; }
   [[nodiscard]] bool is_leader() const { return leader_id != 0 && leader_id == member_id; }
+  [[nodiscard]] bool is_connected_to(uint64_t id) const {
+    for (const PeerView& peer : peers)
+      if (peer.id == id) return peer.is_connected;
+    return false;
+  }
   [[nodiscard]] const Member* find(uint64_t id) const {
     for (const Member& member : members)
       if (member.id == id) return &member;
@@ -252,10 +272,18 @@ class Backend {
     uint64_t submitted = 0, taken = 0;
   };
   [[nodiscard]] virtual Batches batches() const { return {}; }
+  /// Answers an encoded v1.SeriesRequest at once, with the jobs that the caller may read.
+  [[nodiscard]] virtual Result<Bytes> read_series(auth::Caller /*caller*/, std::string_view /*request*/) const {
+    return Status(Code::kUnimplemented, "rallypoint: this server keeps no time series");
+  }
+  /// Appends the lines of /metrics about the jobs that the caller may read.
+  virtual void append_job_metrics(std::string& /*out*/, auth::Caller /*caller*/) const {}
   /// Cheap enough for one call per status request, not per key request.
   [[nodiscard]] virtual ClusterView cluster_view() const = 0;
-  /// Constant from the moment the server listens: it is in every answer of the keys API.
+  /// It is in every answer of the keys API. It is 0 while the member has no identity, and constant afterwards.
   [[nodiscard]] virtual uint64_t cluster_id() const = 0;
+  /// The same for users that keep it.
+  [[nodiscard]] virtual ClusterId shared_cluster_id() const { return cluster_id(); }
   /// Users and roles as this member has applied them, published before any reply that follows from them. It takes a lock, so keep
   /// the result until auth_serial() differs from its Policy::serial. Null if the backend has no users: authentication is off.
   [[nodiscard]] virtual std::shared_ptr<const auth::Policy> auth_policy() const { return nullptr; }
@@ -263,6 +291,8 @@ class Backend {
   [[nodiscard]] virtual uint64_t auth_serial() const { return 0; }
   /// True until a new, wiped or restarted member is ready. It may lack users meanwhile. It takes no lock.
   [[nodiscard]] virtual bool is_catching_up() const { return false; }
+  /// Starts Doctor.Examine without the node loop. One Reply follows, with Bytes or a Status. False if the backend has no doctor.
+  virtual bool examine(const Call& /*call*/, const Bytes& /*request*/) { return false; }
 };
 
 // ---- answers: node -> net loop ------------------------------------------------------------------------------

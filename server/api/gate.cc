@@ -1,32 +1,21 @@
 #include "server/api/gate.h"
 
 #include <utility>
+#include <vector>
 
 #include "server/api/v2_auth.h"
 #include "server/config/options.h"
+#include "server/obs/logging.h"
 
 namespace rallypoint::server {
 
-AuditedRequest::AuditedRequest(std::shared_ptr<AuditLog> log, const Requester& requester, std::string action)
-    : log_(std::move(log)) {
-  record.address = requester.peer().address;
-  record.action = std::move(action);
-  record.result = code_name(Code::kCancelled);
-}
-
-void AuditedRequest::set_user(const auth::Policy& policy, auth::Caller caller, const Admission& admission) {
-  if (const auth::Principal* principal = policy.find(caller)) {
-    record.user = principal->user->name;
-    record.run_token = principal->run;
-  } else {
-    record.claimed = admission.claimed_user();
-  }
-}
-
 Gate::Gate(const Options& options, const Backend& backend, std::optional<JwtKey> jwt)
     : backend_(backend),
-      authenticator_(backend.cluster_id(), Duration::seconds(static_cast<int64_t>(options.auth_token_ttl)),
-                     std::move(jwt), static_cast<int>(options.bcrypt_cost)) {}
+      authenticator_(backend.shared_cluster_id(),
+                     Duration::seconds(static_cast<int64_t>(options.auth_token_ttl)), std::move(jwt),
+                     static_cast<int>(options.bcrypt_cost)) {
+  authenticator_.is_required = !options.root_password_file.empty();
+}
 
 Result<std::unique_ptr<Gate>> Gate::make(const Options& options, const Backend& backend) {
   std::optional<JwtKey> jwt;
@@ -34,14 +23,25 @@ Result<std::unique_ptr<Gate>> Gate::make(const Options& options, const Backend& 
     const Result<JwtKey> key = JwtKey::load(options.auth_token);
     RALLY_RETURN_IF_ERROR(key.status());
     jwt = *key;
+    if (const std::string weakness = key->weakness(); !weakness.empty()) log_warning(weakness);
   }
   std::unique_ptr<Gate> gate(new Gate(options, backend, std::move(jwt)));
   if (!options.audit_log.empty()) {
     const auto log = AuditLog::open(options.audit_log);
     RALLY_RETURN_IF_ERROR(log.status());
     gate->audit_log_ = *log;
+    gate->audit_log_->before_close([weak = std::weak_ptr(gate->writes_)] {
+      if (const auto writes = weak.lock()) writes->give_up();
+    });
   }
   return gate;
+}
+
+std::shared_ptr<AuditedRequest> Gate::begin_audit(Requester& requester, std::string_view action) {
+  if (audit_log_ == nullptr) return nullptr;
+  auto audited = std::make_shared<AuditedRequest>(audit_log_, *writes_, requester, std::string(action));
+  requester.set_audit(audited);
+  return audited;
 }
 
 /// An HTTP request between Admission::begin() and the decision.
@@ -66,8 +66,11 @@ class Gate::WaitingRequest final : public Exchange {
 
 class Gate::GuardedRoute final : public Handler {
  public:
-  GuardedRoute(Gate& gate, RoutePermission permission, std::unique_ptr<Handler> handler)
-      : gate_(gate), permission_(permission), handler_(std::move(handler)) {}
+  GuardedRoute(Gate& gate, Router::Route& route)
+      : gate_(gate), permission_(route.permission), handler_(std::move(route.handler)) {
+    for (const char* method : {"GET ", "PUT ", "POST ", "DELETE ", "HEAD ", "OTHER "})
+      names_.push_back(method + (route.prefix.empty() ? "(unknown path)" : route.prefix));
+  }
 
   void handle(const HttpRequest& request, Responder& responder) const override {
     const Permission permission = request.is_get() ? permission_.to_read : permission_.to_change;
@@ -76,6 +79,7 @@ class Gate::GuardedRoute final : public Handler {
     const auto audited = permission == Permission::kOpen ? nullptr : audit(request, responder);
     const auto decided = [this, request, &responder, audited](const Admission& done, const Status& decision) {
       if (audited) audited->set_user(current_policy(gate_.backend_), responder.caller(), done);
+      responder.count_as(name_of(request.method), request.target.size() + request.body.size());
       if (!decision.is_ok()) return respond_v2_refusal(responder, decision, gate_.backend_.cluster_id());
       handler_->handle(request, responder);
     };
@@ -92,11 +96,16 @@ class Gate::GuardedRoute final : public Handler {
   }
 
  private:
+  [[nodiscard]] std::string_view name_of(std::string_view method) const {
+    for (const std::string& name : names_)
+      if (name.starts_with(method) && name[method.size()] == ' ') return name;
+    return names_.back();
+  }
+
   std::shared_ptr<AuditedRequest> audit(const HttpRequest& request, Responder& responder) const {
     if (gate_.audit_log_ == nullptr) return nullptr;
     // The query is left out, because it may contain a value.
-    auto audited = std::make_shared<AuditedRequest>(
-        gate_.audit_log_, responder, std::string(request.method).append(" ").append(request.path));
+    auto audited = gate_.begin_audit(responder, std::string(request.method).append(" ").append(request.path));
     responder.observe_result([audited](int status) { audited->record.result = std::to_string(status); });
     return audited;
   }
@@ -104,12 +113,13 @@ class Gate::GuardedRoute final : public Handler {
   Gate& gate_;
   const RoutePermission permission_;
   const std::unique_ptr<Handler> handler_;
+  std::vector<std::string> names_;  ///< Among the busiest clients, by HTTP method.
 };
 
 void Gate::guard(Router& router) {
   for (Router::Route& route : router.routes())
     if (route.permission.to_change != Permission::kOfMethod)
-      route.handler = std::make_unique<GuardedRoute>(*this, route.permission, std::move(route.handler));
+      route.handler = std::make_unique<GuardedRoute>(*this, route);
 }
 
 }  // namespace rallypoint::server

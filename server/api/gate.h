@@ -12,6 +12,7 @@
 #include <memory>
 #include <string>
 
+#include "server/api/audited_request.h"
 #include "server/auth/admission.h"
 #include "server/obs/audit_log.h"
 #include "server/rpc/router.h"
@@ -20,23 +21,6 @@
 namespace rallypoint::server {
 
 struct Options;
-
-/// The record of one request, which is written when its last owner drops it.
-class AuditedRequest {
- public:
-  AuditedRequest(std::shared_ptr<AuditLog> log, const Requester& requester, std::string action);
-  ~AuditedRequest() { log_->add(record); }
-  AuditedRequest(const AuditedRequest&) = delete;
-  AuditedRequest& operator=(const AuditedRequest&) = delete;
-
-  /// Call it after the admission has decided.
-  void set_user(const auth::Policy& policy, auth::Caller caller, const Admission& admission);
-
-  AuditRecord record;
-
- private:
-  const std::shared_ptr<AuditLog> log_;
-};
 
 class Gate {
  public:
@@ -55,14 +39,18 @@ class Gate {
   class GuardedRpc;
   class GuardedRoute;
   class WaitingRequest;
-  /// While the messages of all RPCs that wait for admission are this large, more get "too many requests".
+  /// While the messages of all RPCs that wait for admission, and the lines of watches that wait for their
+  /// answer, are this large, more get "too many requests".
   static constexpr size_t kWaitingBytesMax = 64 << 20;
 
   Gate(const Options& options, const Backend& backend, std::optional<JwtKey> jwt);
+  /// Null without an audit log.
+  std::shared_ptr<AuditedRequest> begin_audit(Requester& requester, std::string_view action);
 
   const Backend& backend_;
   Authenticator authenticator_;
   std::shared_ptr<AuditLog> audit_log_;
+  const std::shared_ptr<WriteFollower> writes_ = std::make_shared<WriteFollower>();
   /// Shared with the waiting RPCs, which the net loops destroy.
   const std::shared_ptr<std::atomic<size_t>> waiting_bytes_ = std::make_shared<std::atomic<size_t>>(0);
 };

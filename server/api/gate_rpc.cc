@@ -5,6 +5,9 @@
 #include <google/protobuf/wire_format_lite.h>
 
 #include <algorithm>
+#include <list>
+#include <map>
+#include <optional>
 #include <utility>
 #include <vector>
 
@@ -15,33 +18,44 @@ namespace rallypoint::server {
 namespace {
 
 /// Only fields with these names are audited, so a new field cannot leak a value or a secret.
-constexpr std::string_view kAuditedFields[] = {"key",      "range_end", "name",     "user",      "role",
-                                               "permType", "run",       "job",      "operation", "to",
-                                               "ID",       "targetID",  "peerURLs", "action"};
+constexpr std::string_view kAuditedFields[] = {
+    "key",       "range_end", "name", "user", "role",     "permType", "run",    "job",
+    "operation", "to",        "ID",   "id",   "targetID", "peerURLs", "action", "no_password"};
 
 /// Lists the keys and names in an encoded request. It reads the wire form, so large values are not copied.
 class AuditedFields {
  public:
-  static void add_to(AuditRecord& record, const google::protobuf::Descriptor& type,
-                     std::string_view message) {
-    if (!AuditedFields(record).scan(type, message, 0)) record.add_object("incomplete", "true");
+  /// Replaces the record's list. That of a caller who was admitted is complete, so no key can hide behind
+  /// others.
+  static void list_in(AuditRecord& record, const google::protobuf::Descriptor& type, std::string_view message,
+                      bool is_admitted) {
+    record.objects.clear();
+    if (!AuditedFields(record, is_admitted).scan(type, message, 0)) record.add_object("incomplete", "true");
   }
 
  private:
   using Field = google::protobuf::FieldDescriptor;
   using Wire = google::protobuf::internal::WireFormatLite;
-  /// At these limits the list ends with "incomplete".
+  /// At these limits the list of any other caller ends with "incomplete".
   static constexpr int kFieldsMax = 2048;
-  static constexpr int kDepthMax = 16;
   static constexpr size_t kListBytesMax = 16 << 10;
+  /// A request of the default size limit cannot fill this, even with keys that JSON makes six times as long.
+  static constexpr size_t kAdmittedListBytesMax = 12 << 20;
+  /// Protobuf refuses a deeper message.
+  static constexpr int kDepthMax = 100;
 
-  explicit AuditedFields(AuditRecord& record) : record_(record) {}
+  AuditedFields(AuditRecord& record, bool is_admitted) : record_(record), is_admitted_(is_admitted) {}
 
   bool scan(const google::protobuf::Descriptor& type, std::string_view message, int depth) {
     google::protobuf::io::CodedInputStream input(reinterpret_cast<const uint8_t*>(message.data()),
                                                  static_cast<int>(message.size()));
+    // A field that is not repeated may still occur a million times, and its last value counts.
+    std::map<const Field*, std::string_view> last_of_duplicates;
+    std::vector<const Field*> seen;
     while (const uint32_t tag = input.ReadTag()) {
-      if (++fields_ > kFieldsMax || depth > kDepthMax || record_.objects.size() > kListBytesMax) return false;
+      const bool is_long = is_admitted_ ? record_.objects.size() > kAdmittedListBytesMax
+                                        : ++fields_ > kFieldsMax || record_.objects.size() > kListBytesMax;
+      if (depth > kDepthMax || is_long) return false;
       const Field* field = type.FindFieldByNumber(Wire::GetTagFieldNumber(tag));
       const Wire::WireType form = Wire::GetTagWireType(tag);
       if (uint64_t number = 0; field != nullptr && form == Wire::WIRETYPE_VARINT) {
@@ -50,12 +64,19 @@ class AuditedFields {
       } else if (int size = 0; field != nullptr && form == Wire::WIRETYPE_LENGTH_DELIMITED) {
         if (!input.ReadVarintSizeAsInt(&size) || !input.Skip(size)) return false;
         const std::string_view bytes = message.substr(input.CurrentPosition() - size, size);
-        if (field->message_type() == nullptr) add(*field, bytes);
-        if (field->message_type() != nullptr && !scan(*field->message_type(), bytes, depth + 1)) return false;
+        if (field->message_type() != nullptr) {
+          if (!scan(*field->message_type(), bytes, depth + 1)) return false;
+        } else if (std::ranges::find(seen, field) != seen.end()) {
+          last_of_duplicates[field] = bytes;
+        } else {
+          if (!field->is_repeated()) seen.push_back(field);
+          add(*field, bytes);
+        }
       } else if (!Wire::SkipField(&input, tag)) {
         return false;
       }
     }
+    for (const auto& [field, bytes] : last_of_duplicates) add(*field, bytes);
     return true;
   }
 
@@ -67,12 +88,35 @@ class AuditedFields {
   }
 
   void add(const Field& field, std::string_view value) {
-    if (std::ranges::count(kAuditedFields, field.name()) != 0) record_.add_object(field.name(), value);
+    if (!value.empty() && std::ranges::count(kAuditedFields, field.name()) != 0)
+      record_.add_object(field.name(), value);
   }
 
   AuditRecord& record_;
+  const bool is_admitted_;
   int fields_ = 0;
 };
+
+/// The result of the request that an encoded WatchResponse answers. Nothing for events and other news.
+std::optional<Code> result_of_watch_request(std::string_view response) {
+  using Wire = google::protobuf::internal::WireFormatLite;
+  using Response = etcdserverpb::WatchResponse;
+  google::protobuf::io::CodedInputStream input(reinterpret_cast<const uint8_t*>(response.data()),
+                                               static_cast<int>(response.size()));
+  // Events may be large, so only an answer is parsed.
+  for (uint32_t tag = input.ReadTag(); Wire::GetTagFieldNumber(tag) != Response::kCreatedFieldNumber;
+       tag = input.ReadTag())
+    if (tag == 0 || Wire::GetTagFieldNumber(tag) == Response::kEventsFieldNumber ||
+        !Wire::SkipField(&input, tag))
+      return std::nullopt;
+  Response created;
+  created.ParseFromArray(response.data(), static_cast<int>(response.size()));
+  if (!created.canceled()) return Code::kOk;
+  for (const Code refusal : {Code::kPermissionDenied, Code::kUnauthenticated})
+    if (created.cancel_reason().starts_with(std::string("rpc error: code = ") + code_name(refusal)))
+      return refusal;
+  return Code::kInvalidArgument;
+}
 
 }  // namespace
 
@@ -85,9 +129,8 @@ class Gate::GuardedRpc final : public RpcHandler {
         make_(make),
         rpc_(rpc),
         admission_(std::move(admission)),
+        audited_(gate.begin_audit(rpc, method.path)),
         all_waiting_bytes_(gate.waiting_bytes_) {
-    if (gate.audit_log_ != nullptr)
-      audited_ = std::make_shared<AuditedRequest>(gate.audit_log_, rpc, std::string(method.path));
     // The transports destroy a finished handler only after its functions have returned.
     rpc.observe_result([this](int code) {
       is_finished_ = true;
@@ -98,13 +141,11 @@ class Gate::GuardedRpc final : public RpcHandler {
 
   void on_message(std::string_view message) override {
     if (!has_begun_) {
-      if (audited_) AuditedFields::add_to(audited_->record, *method_.request, message);
       begin();
+      if (audited_ && !handler_) AuditedFields::list_in(audited_->record, *method_.request, message, false);
     }
     if (handler_) return pass_on(message);
-    const size_t bytes = message.size() + sizeof(std::string);
-    waiting_bytes_ += bytes;
-    if ((*all_waiting_bytes_ += bytes) > kWaitingBytesMax) {
+    if (!count_waiting(message)) {
       admission_.cancel();
       return rpc_.finish(v3::kTooManyRequests);
     }
@@ -116,6 +157,7 @@ class Gate::GuardedRpc final : public RpcHandler {
     if (handler_) handler_->on_half_close();
   }
   void on_reply(Reply&& reply) override {
+    if (const auto* parts = std::get_if<WatchParts>(&reply.body)) audit_answers(*parts);
     if (handler_) return handler_->on_reply(std::move(reply));
     if (const std::optional<Status> decision = admission_.on_reply(reply)) on_decision(*decision);
   }
@@ -135,6 +177,12 @@ class Gate::GuardedRpc final : public RpcHandler {
     return method_.response == etcdserverpb::WatchResponse::descriptor();
   }
 
+  /// Returns false if too much waits.
+  bool count_waiting(std::string_view text) {
+    waiting_bytes_ += text.size() + sizeof(std::string);
+    return (*all_waiting_bytes_ += text.size() + sizeof(std::string)) <= kWaitingBytesMax;
+  }
+
   void begin() {
     has_begun_ = true;
     if (admission_.try_at_once()) return on_decision(Status::ok());
@@ -147,6 +195,7 @@ class Gate::GuardedRpc final : public RpcHandler {
     // it there, and etcd's Go client hangs if the stream ends right after such a message.
     const bool node_refuses = is_watch() && decision == current_policy(gate_.backend_).refusal(rpc_.caller());
     if (!decision.is_ok() && !node_refuses) return rpc_.finish(decision);
+    is_admitted_ = decision.is_ok() && method_.permission != Permission::kOpen;
     handler_ = make_(rpc_);
     *all_waiting_bytes_ -= std::exchange(waiting_bytes_, 0);
     for (const std::string& message : std::exchange(waiting_, {}))
@@ -155,16 +204,46 @@ class Gate::GuardedRpc final : public RpcHandler {
   }
 
   void pass_on(std::string_view message) {
-    // A stream may last for weeks, so its start has a line too. So has each further request for a watch.
     const bool is_first = !std::exchange(has_passed_message_, true);
+    if (audited_ && is_first)
+      AuditedFields::list_in(audited_->record, *method_.request, message, is_admitted_);
+    // A stream may last for weeks, so its start has a line too. So has each further request for a watch.
     if (audited_ && method_.server_streams && (is_first || is_watch())) {
-      AuditRecord record = audited_->record;
-      record.result = "Requested";
-      record.objects.clear();
-      AuditedFields::add_to(record, *method_.request, message);
+      AuditRecord record = line_of_stream("Requested");
+      AuditedFields::list_in(record, *method_.request, message, is_admitted_);
       if (is_first || !record.objects.empty()) gate_.audit_log_->add(record);
+      if (creates_watch(message) && !count_waiting(unanswered_watches_.emplace_back(record.objects))) {
+        handler_->on_cancel();
+        return rpc_.finish(v3::kTooManyRequests);
+      }
     }
     handler_->on_message(message);
+  }
+
+  [[nodiscard]] AuditRecord line_of_stream(const char* result) const {
+    const AuditRecord& stream = audited_->record;
+    return {stream.address, stream.user, stream.claimed, stream.run_token, stream.action, {}, result};
+  }
+
+  [[nodiscard]] bool creates_watch(std::string_view message) const {
+    etcdserverpb::WatchRequest request;
+    return is_watch() && request.ParseFromArray(message.data(), static_cast<int>(message.size())) &&
+           request.has_create_request();
+  }
+
+  /// The node answers the requests for watches in their order.
+  void audit_answers(const WatchParts& answers) {
+    for (const WatchPart& part : answers.parts) {
+      if (!audited_ || unanswered_watches_.empty()) return;
+      const std::optional<Code> result = result_of_watch_request(part.response.view());
+      if (!result) continue;
+      AuditRecord record = line_of_stream(code_name(*result));
+      record.objects = std::move(unanswered_watches_.front());
+      unanswered_watches_.pop_front();
+      waiting_bytes_ -= record.objects.size() + sizeof(std::string);
+      *all_waiting_bytes_ -= record.objects.size() + sizeof(std::string);
+      gate_.audit_log_->add(record);
+    }
   }
 
   Gate& gate_;
@@ -177,7 +256,9 @@ class Gate::GuardedRpc final : public RpcHandler {
   std::vector<std::string> waiting_;     ///< The messages until then.
   size_t waiting_bytes_ = 0;
   const std::shared_ptr<std::atomic<size_t>> all_waiting_bytes_;
+  std::list<std::string> unanswered_watches_;  ///< The objects of each, in the order of the requests.
   bool has_begun_ = false;
+  bool is_admitted_ = false;
   bool has_passed_message_ = false;
   bool is_half_closed_ = false;
   bool is_finished_ = false;

@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "raft/base/json_string.h"
 #include "server/api/v2_json.h"
 #include "server/rpc/net_loop.h"
 #include "storage/etcd_api/rpc.pb.h"
@@ -96,7 +97,7 @@ void ProbeHandler::handle(const HttpRequest& request, Responder& responder) cons
     lines += (problem.empty() ? "[+]" : "[-]") + std::string(check.name) + (problem.empty() ? " ok\n" : " failed: " + problem + "\n");
   }
   if (!wanted.empty() && !any) return respond_text(responder, 404, "404 page not found\n");
-  if (!all_ok) return respond_text(responder, 503, lines);
+  if (!all_ok) return respond_text(responder, 503, view.advice.empty() ? lines : lines + view.advice + "\n");
   respond_text(responder, 200, values_of(request, "verbose").empty() ? "ok\n" : lines + "ok\n");
 }
 

@@ -11,14 +11,14 @@
 
 namespace rallypoint::server {
 
-void add_services(Router& router, Backend& backend, const RpcTable& rpcs, HttpCounters& counters, PasswordWorker& passwords) {
+void add_services(Router& router, Backend& backend, const RpcTable& rpcs, HttpCounters& counters, Authenticator& authenticator) {
   using enum Permission;
   router.add("/v2/keys", kKeys, std::make_unique<V2KeysHandler>(backend));
   router.add_page("/v2/machines", kUser, std::make_unique<V2MachinesHandler>(backend));
   router.add("/v2/members", {kUser, kRoot}, std::make_unique<V2MembersHandler>(backend));
   router.add("/v2/stats", kUser, std::make_unique<V2StatsHandler>(backend));
-  router.add("/v2/auth", kRoot, std::make_unique<V2AuthHandler>(backend, passwords));
-  router.add_page("/v2/auth/enable", {kOpen, kRoot}, std::make_unique<V2AuthHandler>(backend, passwords));
+  router.add("/v2/auth", kRoot, std::make_unique<V2AuthHandler>(backend, authenticator));
+  router.add_page("/v2/auth/enable", {kOpen, kRoot}, std::make_unique<V2AuthHandler>(backend, authenticator));
   for (const char* prefix : {"/v3", "/v3beta"}) router.add(prefix, kOfMethod, std::make_unique<v3::GatewayHandler>(rpcs, backend, prefix));
   router.add(kRallyGatewayPrefix, kOfMethod, std::make_unique<v3::GatewayHandler>(rpcs, backend, kRallyGatewayPrefix, v3::GatewayHandler::Api::kRallypoint));
   add_status_services(router, backend, rpcs, counters);

@@ -7,12 +7,12 @@
 
 namespace rallypoint::server {
 
-class PasswordWorker;
+struct Authenticator;
 class RpcTable;
 struct HttpCounters;
 
 /// What HTTP/1.1 serves; `rpcs` by the JSON gateway. All must outlive the router.
-void add_services(Router& router, Backend& backend, const RpcTable& rpcs, HttpCounters& counters, PasswordWorker& passwords);
+void add_services(Router& router, Backend& backend, const RpcTable& rpcs, HttpCounters& counters, Authenticator& authenticator);
 
 /// How the node is, and nothing else: for ports of their own (listen-metrics-urls).
 void add_status_services(Router& router, Backend& backend, const RpcTable& rpcs, HttpCounters& counters);

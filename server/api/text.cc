@@ -4,6 +4,7 @@
 #include <cstdio>
 #include <ctime>
 
+#include "raft/base/json_string.h"
 #include "server/api/v2_json.h"
 
 namespace rallypoint::server {

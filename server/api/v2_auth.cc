@@ -4,6 +4,7 @@
 #include <optional>
 #include <utility>
 
+#include "raft/base/json_string.h"
 #include "server/api/text.h"
 #include "server/api/v2_auth_forms.h"
 #include "server/api/v2_json.h"
@@ -37,10 +38,10 @@ std::optional<v2_auth::Target> parse_auth_target(std::string_view path) {
 
 class V2AuthExchange final : public Exchange {
  public:
-  V2AuthExchange(const Backend& backend, PasswordWorker& passwords, const HttpRequest& request,
+  V2AuthExchange(const Backend& backend, Authenticator& authenticator, const HttpRequest& request,
                  v2_auth::Target target, Responder& responder)
       : backend_(backend),
-        passwords_(passwords),
+        authenticator_(authenticator),
         request_(request),
         target_(std::move(target)),
         responder_(responder) {}
@@ -69,17 +70,21 @@ class V2AuthExchange final : public Exchange {
     if (!request_.is_get() || target_.kind != v2_auth::Target::Kind::kSwitch)
       RALLY_RETURN_IF_ERROR(policy.check_root(call_.caller));
     if (request_.is_get()) return respond(policy);
-    RALLY_RETURN_IF_ERROR(request_.method == "PUT" ? plan_put(policy, target_, request_.body, plan_)
-                                                   : plan_delete(policy, target_, plan_));
+    Status planned = request_.method == "PUT" ? plan_put(policy, target_, request_.body, plan_)
+                                              : plan_delete(policy, target_, plan_);
+    for (const auto& [field, value] : plan_.audited) responder_.audit(field, value);
+    if (!planned.is_ok()) return planned;
+    if (request_.method != "PUT" && target_.kind == v2_auth::Target::Kind::kSwitch)
+      RALLY_RETURN_IF_ERROR(authenticator_.check_disable());
     if (!plan_.password) return propose();
     awaited_ = Awaited::kHash;
-    passwords_.hash(responder_.peer().address, *plan_.password, deliver_to(call_));
+    authenticator_.passwords.hash(responder_.peer().address, *plan_.password, deliver_to(call_));
     return Status::ok();
   }
 
   Status propose() {
     awaited_ = Awaited::kCommand;
-    responder_.submit(V3Write{.call = call_,
+    responder_.submit(V3Write{.call = responder_.for_write(call_),
                               .kind = V3WriteKind::kAuth,
                               .message = Bytes(plan_.command.SerializeAsString()),
                               .secret = crypto::random_bytes(auth::kSecretBytes)});
@@ -93,7 +98,7 @@ class V2AuthExchange final : public Exchange {
   }
 
   const Backend& backend_;
-  PasswordWorker& passwords_;
+  Authenticator& authenticator_;
   const HttpRequest request_;
   const v2_auth::Target target_;
   Responder& responder_;
@@ -111,7 +116,7 @@ void V2AuthHandler::handle(const HttpRequest& request, Responder& responder) con
   if (!request.is_get() && (is_list || (request.method != "PUT" && request.method != "DELETE")))
     return respond_method_not_allowed(responder, is_list ? "GET" : "GET,PUT,DELETE");
   auto exchange =
-      std::make_unique<V2AuthExchange>(backend_, passwords_, request, std::move(*target), responder);
+      std::make_unique<V2AuthExchange>(backend_, authenticator_, request, std::move(*target), responder);
   V2AuthExchange& kept = *exchange;
   responder.keep(std::move(exchange));
   kept.start();

@@ -8,17 +8,17 @@
 
 namespace rallypoint::server {
 
-class PasswordWorker;
+struct Authenticator;
 
 class V2AuthHandler final : public Handler {
  public:
-  V2AuthHandler(const Backend& backend, PasswordWorker& passwords)
-      : backend_(backend), passwords_(passwords) {}
+  V2AuthHandler(const Backend& backend, Authenticator& authenticator)
+      : backend_(backend), authenticator_(authenticator) {}
   void handle(const HttpRequest& request, Responder& responder) const override;
 
  private:
   const Backend& backend_;
-  PasswordWorker& passwords_;
+  Authenticator& authenticator_;
 };
 
 /// True if the status says that credentials are missing, wrong or not sufficient.

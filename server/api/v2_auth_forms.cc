@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/json_string.h"
 #include "server/api/v2_json.h"
 #include "server/api/v3/errors.h"
 #include "server/auth/authenticator.h"
@@ -91,20 +92,21 @@ void grant_role(Plan& plan, const std::string& user, const std::string& role) {
   grant.set_role(role);
 }
 
-void set_permission(Plan& plan, const std::string& role, const Range& range, int bits) {
+pb::AuthChange& set_permission(Plan& plan, const std::string& role, const Range& range, int bits) {
   pb::AuthChange& change = *plan.command.add_changes();
   if (bits == 0) {
     auto& revoke = *change.mutable_role_revoke_permission();
     revoke.set_role(role);
     revoke.set_key(range.first);
     revoke.set_range_end(range.second);
-    return;
+    return change;
   }
   change.mutable_role_grant_permission()->set_name(role);
   authpb::Permission& permission = *change.mutable_role_grant_permission()->mutable_perm();
   permission.set_permtype(static_cast<authpb::Permission::Type>(bits - 1));
   permission.set_key(range.first);
   permission.set_range_end(range.second);
+  return change;
 }
 
 /// Clients expect the roles root and guest afterwards. Unlike in etcd, anonymous clients do not get guest.
@@ -170,9 +172,29 @@ Status plan_role(const auth::Policy& policy, const std::string& name, Form& form
   if (role == nullptr) return v3::kRoleNotFound;
   std::map<Range, int> held;
   for (const auto& [range, access] : role->permissions) held[range] = bits_of(access);
-  for (const auto& [range, bits] : granted) set_permission(plan, name, range, held[range] |= bits);
-  for (const auto& [range, bits] : revoked) set_permission(plan, name, range, held[range] &= ~bits);
+  for (const auto& [range, bits] : granted)
+    set_permission(plan, name, range, held[range] |= bits).set_granted_bits(bits);
+  for (const auto& [range, bits] : revoked)
+    set_permission(plan, name, range, held[range] &= ~bits).set_revoked_bits(bits);
   return Status::ok();
+}
+
+/// Reads the lists that plan_user() or plan_role() has used.
+void list_audited(bool is_user, Form& form, Plan& plan) {
+  const auto add = [&](const std::string& field, const std::string& pointer) {
+    for (const std::string& text : form.texts(pointer)) plan.audited.emplace_back(field, text);
+  };
+  if (plan.password) plan.audited.emplace_back("password", "(set)");
+  for (const std::string verb : {"grant", "revoke"}) {
+    const bool is_initial = plan.creates && verb == "grant";
+    const std::string pointer = !is_initial ? "/" + verb : is_user ? "/roles" : "/permissions";
+    if (is_user) {
+      add(verb + "_role", pointer);
+    } else {
+      add(verb + "_read", pointer + "/kv/read");
+      add(verb + "_write", pointer + "/kv/write");
+    }
+  }
 }
 
 std::string json_text(std::string_view text) {
@@ -242,6 +264,7 @@ Status plan_put(const auth::Policy& policy, const Target& target, std::string_vi
   Status status = Status::invalid_argument("the name in the body does not match the name in the URL");
   if (form.text(is_user ? "/user" : "/role") == target.name)
     status = (is_user ? plan_user : plan_role)(policy, target.name, form, plan);
+  list_audited(is_user, form, plan);
   return form.status().is_ok() ? status : form.status();
 }
 

@@ -7,6 +7,8 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
+#include <vector>
 
 #include "raft/base/status.h"
 #include "storage/auth/auth_command.pb.h"
@@ -24,6 +26,7 @@ struct Plan {
   pb::AuthCommand command;
   std::optional<std::string> password;  ///< If there is one, the command needs set_hash().
   bool creates = false;
+  std::vector<std::pair<std::string, std::string>> audited;  ///< What the body asks for, without a password.
 
   void set_hash(const std::string& hash);
 };

@@ -7,6 +7,8 @@
 #include <initializer_list>
 #include <utility>
 
+#include "raft/base/json_string.h"
+
 namespace rallypoint::server {
 namespace {
 
@@ -26,6 +28,7 @@ constexpr std::array kErrorKinds = {
     ErrorKind{107, 400, "Root is read only"},
     ErrorKind{108, 403, "Directory not empty"},
     ErrorKind{110, 401, "The request requires user authentication"},
+    ErrorKind{v2::kNoSpaceCode, 403, "Quota exceeded"},
     ErrorKind{201, 400, "PrevValue is Required in POST form"},
     ErrorKind{202, 400, "The given TTL in POST form is not a number"},
     ErrorKind{203, 400, "The given index in POST form is not a number"},
@@ -101,66 +104,6 @@ void append_time(std::string& out, int64_t unix_ns) {
   out += 'Z';
 }
 
-/// Length of the well-formed UTF-8 sequence at the front (RFC 3629: no overlongs, no surrogates), 0 = malformed.
-size_t utf8_length(std::string_view text) {
-  const auto at = [&](size_t i) { return static_cast<uint8_t>(text[i]); };
-  const auto continues = [&](size_t i) { return i < text.size() && (at(i) & 0xc0) == 0x80; };
-  const uint8_t lead = at(0);
-  if (lead < 0x80) return 1;
-  if (lead < 0xc2 || lead > 0xf4 || !continues(1)) return 0;
-  if (lead < 0xe0) return 2;
-  if (lead < 0xf0) {
-    if ((lead == 0xe0 && at(1) < 0xa0) || (lead == 0xed && at(1) > 0x9f)) return 0;
-    return continues(2) ? 3 : 0;
-  }
-  if ((lead == 0xf0 && at(1) < 0x90) || (lead == 0xf4 && at(1) > 0x8f)) return 0;
-  return continues(2) && continues(3) ? 4 : 0;
-}
-
-constexpr bool is_plain(uint8_t c) {
-  return c >= 0x20 && c < 0x80 && c != '"' && c != '\\' && c != '<' && c != '>' && c != '&';
-}
-
-constexpr auto kPlain = [] {
-  std::array<bool, 256> table{};
-  for (size_t c = 0; c < table.size(); ++c) table[c] = is_plain(static_cast<uint8_t>(c));
-  return table;
-}();
-
-/// How many bytes at the front stand for themselves. Eight at a time: for each byte of `word`, the top bit of
-/// `special` says that it is below 0x20, above 0x7f, or one of the five that are escaped (a byte above a special one
-/// may be flagged too, which only ends the run of eight).
-size_t plain_run(std::string_view text) {
-  constexpr uint64_t kOnes = 0x0101010101010101;
-  constexpr uint64_t kTops = 0x8080808080808080;
-  const auto has_zero = [](uint64_t word) { return (word - kOnes) & ~word; };
-  size_t run = 0;
-  for (; run + 8 <= text.size(); run += 8) {
-    uint64_t word;
-    std::memcpy(&word, text.data() + run, sizeof word);
-    uint64_t special = word | ((word - kOnes * 0x20) & ~word);
-    for (const char c : {'"', '\\', '<', '>', '&'}) special |= has_zero(word ^ (kOnes * static_cast<uint64_t>(c)));
-    if (special & kTops) break;
-  }
-  while (run < text.size() && kPlain[static_cast<uint8_t>(text[run])]) ++run;
-  return run;
-}
-
-void append_escaped(std::string& out, uint8_t c) {
-  switch (c) {
-    case '"': out += "\\\""; return;
-    case '\\': out += "\\\\"; return;
-    case '\n': out += "\\n"; return;
-    case '\r': out += "\\r"; return;
-    case '\t': out += "\\t"; return;
-    default: break;
-  }
-  constexpr char kHex[] = "0123456789abcdef";
-  out += "\\u00";
-  out += kHex[c >> 4];
-  out += kHex[c & 15];
-}
-
 /// `out` is empty if the object's first fields were in an earlier slice.
 void append_field_name(std::string& out, std::string_view field) {
   if (out.empty() || out.back() != '{') out += ',';
@@ -209,32 +152,6 @@ size_t size_hint(const v2::NodeView& node) {
 }
 
 }  // namespace
-
-void append_json_string(std::string& out, std::string_view text) {
-  out += '"';
-  while (!text.empty()) {
-    const size_t run = plain_run(text);
-    out.append(text.substr(0, run));
-    text.remove_prefix(run);
-    if (text.empty()) break;
-
-    const auto c = static_cast<uint8_t>(text[0]);
-    const size_t length = utf8_length(text);
-    if (length == 1) {
-      append_escaped(out, c);
-    } else if (length == 0) {
-      out += "\\ufffd";
-    } else if (text.starts_with("\xe2\x80\xa8")) {
-      out += "\\u2028";
-    } else if (text.starts_with("\xe2\x80\xa9")) {
-      out += "\\u2029";
-    } else {
-      out.append(text.substr(0, length));
-    }
-    text.remove_prefix(length == 0 ? 1 : length);
-  }
-  out += '"';
-}
 
 std::string encode_event(const v2::Event& event) {
   std::string out;

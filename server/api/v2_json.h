@@ -38,8 +38,4 @@ class ListingEncoder {
   bool has_left_ = false;  ///< the last call was leave()
 };
 
-/// Appends `text` as a quoted JSON string the way Go's encoder does: <, >, & and the two line separators escaped,
-/// invalid UTF-8 replaced by \ufffd.
-void append_json_string(std::string& out, std::string_view text);
-
 }  // namespace rallypoint::server

@@ -21,12 +21,12 @@ v2::Error to_v2_error(const Status& status, uint64_t index) {
 
 }  // namespace
 
-V2KeysHandler::V2KeysHandler(Backend& backend) : cluster_id_(to_hex(backend.cluster_id())) {}
+V2KeysHandler::V2KeysHandler(Backend& backend) : backend_(backend) {}
 
 void V2KeysHandler::handle(const HttpRequest& http, Responder& responder) const {
   V2Request parsed = parse_v2_request(http.method, http.target, http.content_type, http.body);
   if (auto* write = std::get_if<v2::WriteRequest>(&parsed)) {
-    responder.submit(V2Write{responder.await(*this, false), std::move(*write)});
+    responder.submit(V2Write{responder.for_write(responder.await(*this, false)), std::move(*write)});
   } else if (auto* read = std::get_if<V2ReadTarget>(&parsed)) {
     responder.submit(V2Read{responder.await(*this, false), std::move(read->request), read->linearizable});
   } else if (auto* watch = std::get_if<v2::WatchRequest>(&parsed)) {
@@ -35,7 +35,7 @@ void V2KeysHandler::handle(const HttpRequest& http, Responder& responder) const 
     respond_error(*error, responder);
   } else if (auto* redirect = std::get_if<V2Redirect>(&parsed)) {
     ResponseHead head(301);
-    head.add("X-Etcd-Cluster-Id", cluster_id_);
+    head.add_number("X-Etcd-Cluster-Id", backend_.cluster_id(), /*base=*/16);
     head.add("Location", redirect->location);
     responder.respond(head, "");
   } else if (auto* bad = std::get_if<V2BadTarget>(&parsed)) {
@@ -74,7 +74,7 @@ void V2KeysHandler::on_reply(Reply&& reply, Responder& responder) const {
 }
 
 void V2KeysHandler::add_indexes(ResponseHead& head, const Reply& reply) const {
-  head.add("X-Etcd-Cluster-Id", cluster_id_);
+  head.add_number("X-Etcd-Cluster-Id", backend_.cluster_id(), /*base=*/16);
   head.add_number("X-Etcd-Index", reply.etcd_index);
   head.add_number("X-Raft-Index", reply.raft_index);
   head.add_number("X-Raft-Term", reply.raft_term);
@@ -82,7 +82,7 @@ void V2KeysHandler::add_indexes(ResponseHead& head, const Reply& reply) const {
 
 void V2KeysHandler::respond_error(const v2::Error& error, Responder& responder) const {
   ResponseHead head(http_status(error), kJson);
-  head.add("X-Etcd-Cluster-Id", cluster_id_);
+  head.add_number("X-Etcd-Cluster-Id", backend_.cluster_id(), /*base=*/16);
   head.add_number("X-Etcd-Index", error.index);
   responder.respond(head, encode_error(error));
 }

@@ -21,7 +21,7 @@ class V2KeysHandler final : public Handler {
   void add_indexes(ResponseHead& head, const Reply& reply) const;
   void respond_error(const v2::Error& error, Responder& responder) const;
 
-  const std::string cluster_id_;  // in every answer, constant for ever: clients refuse another one
+  const Backend& backend_;
 };
 
 }  // namespace rallypoint::server

@@ -4,6 +4,7 @@
 #include <boost/json.hpp>
 #include <set>
 
+#include "raft/base/json_string.h"
 #include "server/api/text.h"
 #include "server/api/v2_auth.h"
 #include "server/api/v2_json.h"
@@ -59,7 +60,7 @@ void V2MachinesHandler::handle(const HttpRequest& request, Responder& responder)
   responder.respond(ResponseHead(200, "text/plain; charset=utf-8"), body);
 }
 
-V2MembersHandler::V2MembersHandler(const Backend& backend) : backend_(backend), cluster_id_(to_hex(backend.cluster_id())) {}
+V2MembersHandler::V2MembersHandler(const Backend& backend) : backend_(backend) {}
 
 void V2MembersHandler::respond_message(Responder& responder, int status, std::string_view message) const {
   std::string& body = responder.scratch();
@@ -67,7 +68,7 @@ void V2MembersHandler::respond_message(Responder& responder, int status, std::st
   append_json_string(body, message);
   body += "}\n";
   ResponseHead head(status, kJson);
-  head.add("X-Etcd-Cluster-Id", cluster_id_);
+  head.add_number("X-Etcd-Cluster-Id", backend_.cluster_id(), /*base=*/16);
   responder.respond(head, body);
 }
 
@@ -84,7 +85,7 @@ void V2MembersHandler::handle(const HttpRequest& request, Responder& responder) 
 void V2MembersHandler::get(std::string_view rest, Responder& responder) const {
   const ClusterView view = backend_.cluster_view();
   ResponseHead head(200, kJson);
-  head.add("X-Etcd-Cluster-Id", cluster_id_);
+  head.add_number("X-Etcd-Cluster-Id", backend_.cluster_id(), /*base=*/16);
   std::string& body = responder.scratch();
   if (rest.empty()) {
     body += R"({"members":[)";
@@ -118,7 +119,8 @@ void V2MembersHandler::change(ChangeMember::Kind kind, std::string_view id, cons
     if (!urls.is_ok()) return respond_message(responder, 400, urls.status().message());
     change.peer_urls = std::move(urls).value();
   }
-  change.call = responder.await(*this, false);
+  for (const std::string& url : change.peer_urls) responder.audit("peerURLs", url);
+  change.call = responder.for_write(responder.await(*this, false));
   responder.submit(std::move(change));
 }
 
@@ -128,14 +130,14 @@ void V2MembersHandler::on_reply(Reply&& reply, Responder& responder) const {
     append_member(body, *member);
     body += '\n';
     ResponseHead head(201, kJson);
-    head.add("X-Etcd-Cluster-Id", cluster_id_);
+    head.add_number("X-Etcd-Cluster-Id", backend_.cluster_id(), /*base=*/16);
     return responder.respond(head, body);
   }
   const auto* status = std::get_if<Status>(&reply.body);
   if (status == nullptr) return respond_message(responder, 500, "the node gave an answer of another kind");
   if (status->is_ok()) {
     ResponseHead head(204);
-    head.add("X-Etcd-Cluster-Id", cluster_id_);
+    head.add_number("X-Etcd-Cluster-Id", backend_.cluster_id(), /*base=*/16);
     return responder.respond(head, "");
   }
   if (is_auth_refusal(*status)) return respond_v2_refusal(responder, *status, backend_.cluster_id());

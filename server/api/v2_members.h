@@ -29,7 +29,6 @@ class V2MembersHandler final : public Handler {
   void change(ChangeMember::Kind kind, std::string_view id, const HttpRequest& request, Responder& responder) const;
 
   const Backend& backend_;
-  const std::string cluster_id_;  // in hex; on every answer
 };
 
 }  // namespace rallypoint::server

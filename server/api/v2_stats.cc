@@ -2,6 +2,7 @@
 
 #include <cstdio>
 
+#include "raft/base/json_string.h"
 #include "server/api/text.h"
 #include "server/api/v2_json.h"
 

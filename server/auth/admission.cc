@@ -2,6 +2,7 @@
 
 #include <strings.h>
 
+#include "raft/base/base64.h"
 #include "raft/base/option_text.h"
 #include "server/auth/coarse_clock.h"
 #include "server/auth/crypto.h"
@@ -43,7 +44,7 @@ Admission::Admission(Authenticator& authenticator, const Backend& backend, Reque
     remove_scheme(credentials, "Bearer ");
     token_ = credentials;
   } else if (!requester.is_from_foreign_page()) {
-    const std::string pair = crypto::from_base64(credentials).value_or("");
+    const std::string pair = from_base64(std::string(option_text::trim(credentials))).value_or("");
     const size_t colon = pair.find(':');
     password_ = Password{pair.substr(0, colon), colon == std::string::npos ? "" : pair.substr(colon + 1)};
   }
@@ -65,6 +66,11 @@ bool Admission::may_lack_our_user(bool is_catching_up, const auth::Policy& polic
   return password_ || !token_.empty() || !requester_.peer().common_name.empty();
 }
 
+bool Admission::awaits_authentication(const auth::Policy& policy) const {
+  // An operator can still ask for the status of a member that has no cluster.
+  return authenticator_.is_required && !policy.enabled && permission_ != Permission::kAuthenticated;
+}
+
 auth::Caller Admission::identify(const auth::Policy& policy) const {
   if (!token_.empty() && policy.enabled)
     return authenticator_.tokens.verify(policy, token_, coarse_wall_time());
@@ -82,7 +88,7 @@ bool Admission::try_at_once() {
   if (permission_ == Permission::kOpen) return true;
   const bool is_catching_up = backend_.is_catching_up();
   const auth::Policy& policy = current_policy(backend_);
-  if (may_lack_our_user(is_catching_up, policy)) return false;
+  if (may_lack_our_user(is_catching_up, policy) || awaits_authentication(policy)) return false;
   if (password_) {
     const auth::User* user = policy.find_user(password_->user);
     if (user == nullptr) return !policy.enabled;
@@ -102,6 +108,8 @@ std::optional<Status> Admission::on_reply(const Reply& reply) {
   const bool is_catching_up = backend_.is_catching_up();
   const auth::Policy& policy = current_policy(backend_);
   Status status = status_of(reply);
+  if (awaits_authentication(policy))
+    return Status::unavailable(status.is_ok() || checked_login_ ? kAuthenticationPending : status.message());
   if (checked_login_) {
     if (status.is_ok()) return confirm(decide(policy, *checked_login_));
     return policy.enabled ? confirm(std::move(status)) : Status::ok();

@@ -43,6 +43,7 @@ class Admission {
   [[nodiscard]] LoginAttempt attempt_of(const auth::User* user) const;
   /// `is_catching_up` must be read before `policy`, because the node publishes them in the opposite order.
   [[nodiscard]] bool may_lack_our_user(bool is_catching_up, const auth::Policy& policy) const;
+  [[nodiscard]] bool awaits_authentication(const auth::Policy& policy) const;
   /// By the token or the certificate.
   [[nodiscard]] auth::Caller identify(const auth::Policy& policy) const;
   Status decide(const auth::Policy& policy, auth::Caller caller);

@@ -15,12 +15,23 @@
 namespace rallypoint::server {
 
 struct Authenticator {
-  Authenticator(uint64_t cluster_id, Duration token_ttl, std::optional<JwtKey> jwt, int bcrypt_cost)
+  Authenticator(const ClusterId& cluster_id, Duration token_ttl, std::optional<JwtKey> jwt, int bcrypt_cost)
       : tokens(cluster_id, token_ttl, std::move(jwt)), passwords(bcrypt_cost) {}
+
+  /// Every way to disable authentication asks this first.
+  [[nodiscard]] Status check_disable() const {
+    if (!is_required) return Status::ok();
+    return Status::failed_precondition(
+        "rallypoint: --root-password-file keeps authentication on; restart all members without it first");
+  }
 
   Tokens tokens;
   PasswordWorker passwords;
+  bool is_required = false;  ///< The options ask for authentication, so nothing is served while it is off.
 };
+
+inline constexpr const char* kAuthenticationPending =
+    "this member serves no client until it has enabled authentication, as --root-password-file asks";
 
 /// The users and roles that this member has applied. It takes no lock unless they have changed.
 /// The reference is valid until the thread's next call.

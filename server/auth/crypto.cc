@@ -1,7 +1,6 @@
 #include "server/auth/crypto.h"
 
 #include <crypt.h>
-#include <google/protobuf/stubs/strutil.h>
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <openssl/rand.h>
@@ -56,25 +55,6 @@ std::string hmac(const char* digest, std::string_view key, std::string_view text
 
 bool secrets_equal(std::string_view a, std::string_view b) {
   return a.size() == b.size() && CRYPTO_memcmp(a.data(), b.data(), a.size()) == 0;
-}
-
-std::string to_base64url(std::string_view bytes) {
-  std::string text;
-  google::protobuf::WebSafeBase64Escape(std::string(bytes), &text);
-  return text;
-}
-
-std::optional<std::string> from_base64url(std::string_view text) {
-  std::string bytes;
-  if (!google::protobuf::WebSafeBase64Unescape(std::string(text), &bytes) || to_base64url(bytes) != text)
-    return std::nullopt;
-  return bytes;
-}
-
-std::optional<std::string> from_base64(std::string_view text) {
-  std::string bytes;
-  if (!google::protobuf::Base64Unescape(std::string(text), &bytes)) return std::nullopt;
-  return bytes;
 }
 
 std::string bcrypt_hash(const std::string& password, int cost) {

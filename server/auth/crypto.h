@@ -19,13 +19,6 @@ std::string hmac(const char* digest, std::string_view key, std::string_view text
 /// Takes the same time wherever the texts differ.
 bool secrets_equal(std::string_view a, std::string_view b);
 
-/// RFC 4648 section 5, without padding.
-std::string to_base64url(std::string_view bytes);
-/// Accepts only what to_base64url() writes, so a token has one spelling.
-std::optional<std::string> from_base64url(std::string_view text);
-/// RFC 4648 section 4.
-std::optional<std::string> from_base64(std::string_view text);
-
 /// Requires a cost from 4 to 31 and a password within kPasswordBytesMax that has no NUL byte.
 std::string bcrypt_hash(const std::string& password, int cost);
 bool bcrypt_matches(const std::string& password, const std::string& hash);

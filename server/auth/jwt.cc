@@ -12,6 +12,7 @@
 #include <system_error>
 #include <utility>
 
+#include "raft/base/base64.h"
 #include "raft/base/option_text.h"
 #include "server/auth/crypto.h"
 
@@ -107,16 +108,18 @@ Result<JwtKey> JwtKey::load(std::string_view option) {
     return bad_token_option("\"" + std::string(option) +
                             "\" is neither simple nor jwt,sign-method=METHOD,priv-key=FILE");
   std::map<std::string, std::string> values = {
-      {"sign-method", ""}, {"priv-key", ""}, {"pub-key", ""}, {"ttl", ""}};
+      {"sign-method", ""}, {"priv-key", ""}, {"pub-key", ""}, {"ttl", ""}, {"audience", ""}};
   for (size_t i = 1; i < items.size(); ++i) {
     const size_t equals = items[i].find('=');
     const auto value = values.find(items[i].substr(0, equals));
     if (equals == std::string::npos || value == values.end())
-      return bad_token_option("\"" + items[i] + "\" is not one of sign-method=, priv-key=, pub-key=, ttl=");
+      return bad_token_option("\"" + items[i] +
+                              "\" is not one of sign-method=, priv-key=, pub-key=, ttl=, audience=");
     if (!value->second.empty()) return bad_token_option(value->first + " is given twice");
     value->second = items[i].substr(equals + 1);
   }
   JwtKey key;
+  key.audience_ = values["audience"];
   if (const std::string& ttl = values["ttl"]; !ttl.empty()) {
     key.ttl_ = option_text::parse_duration(ttl).value_or(Duration());
     if (key.ttl_.us <= 0) return bad_token_option("ttl=" + ttl + " is not a positive duration such as 5m");
@@ -167,6 +170,22 @@ Status JwtKey::read_keys(const std::string& private_path, const std::string& pub
   return public_key.status();
 }
 
+std::string JwtKey::weakness() const {
+  constexpr int kRsaBitsMin = 2048;
+  const std::string name(method_->name);
+  const std::string risk = ", so it is too easy to forge tokens; create a key with: openssl ";
+  if (key_ != nullptr) {
+    const int bits = EVP_PKEY_get_bits(key_.get());
+    if (EVP_PKEY_is_a(key_.get(), "RSA") != 1 || bits >= kRsaBitsMin) return "";
+    return "--auth-token: the key has " + std::to_string(bits) + " bits and " + name + " needs " +
+           std::to_string(kRsaBitsMin) + risk + "genrsa " + std::to_string(kRsaBitsMin);
+  }
+  const size_t bytes_min = signature_of("").size();
+  if (secret_.size() >= bytes_min) return "";
+  return "--auth-token: the secret has " + std::to_string(secret_.size()) + " bytes and " + name + " needs " +
+         std::to_string(bytes_min) + risk + "rand " + std::to_string(bytes_min);
+}
+
 JwtKey::Context JwtKey::begin(bool signs) const {
   Context context(EVP_MD_CTX_new(), EVP_MD_CTX_free);
   EVP_PKEY_CTX* parameters = nullptr;
@@ -207,19 +226,19 @@ Result<std::string> JwtKey::sign(std::string_view claims) const {
         "auth: this member cannot issue tokens, because its --auth-token has no priv-key");
   const std::string name(method_->name);
   const std::string text =
-      crypto::to_base64url(R"({"alg":")" + name + R"(","typ":"JWT"})") + "." + crypto::to_base64url(claims);
+      to_base64url(R"({"alg":")" + name + R"(","typ":"JWT"})") + "." + to_base64url(claims);
   const std::string signature = signature_of(text);
   if (signature.empty()) return bad_token_option("the private key is too short for " + name);
-  return text + "." + crypto::to_base64url(signature);
+  return text + "." + to_base64url(signature);
 }
 
 std::optional<std::string> JwtKey::verify(std::string_view token) const {
   const size_t first = token.find('.');
   const size_t last = token.rfind('.');
   if (first == last) return std::nullopt;
-  std::optional<std::string> signature = crypto::from_base64url(token.substr(last + 1));
+  std::optional<std::string> signature = from_base64url(token.substr(last + 1));
   if (!signature || !matches(token.substr(0, last), std::move(*signature))) return std::nullopt;
-  return crypto::from_base64url(token.substr(first + 1, last - first - 1));
+  return from_base64url(token.substr(first + 1, last - first - 1));
 }
 
 }  // namespace rallypoint::server

@@ -18,7 +18,8 @@ namespace rallypoint::server {
 
 class JwtKey {
  public:
-  /// Reads "jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m" and the files that it names.
+  /// Reads "jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m,audience=NAME" and the files that it
+  /// names.
   static Result<JwtKey> load(std::string_view option);
 
   /// Returns the token for these claims, which are JSON. Fails without a private key.
@@ -26,6 +27,10 @@ class JwtKey {
   /// Returns the claims if the signature is correct.
   [[nodiscard]] std::optional<std::string> verify(std::string_view token) const;
   [[nodiscard]] Duration ttl() const { return ttl_; }
+  /// The name of this cluster in the claim "aud" of other services' tokens. It may be empty.
+  [[nodiscard]] const std::string& audience() const { return audience_; }
+  /// A warning if the key is shorter than RFC 7518 3.2 and 3.3 demand, or else an empty text.
+  [[nodiscard]] std::string weakness() const;
 
  private:
   struct Method;
@@ -41,6 +46,7 @@ class JwtKey {
   const Method* method_ = nullptr;
   std::string secret_;             ///< Of the HMAC methods.
   std::shared_ptr<EVP_PKEY> key_;  ///< Of the other methods.
+  std::string audience_;
   bool can_sign_ = false;
   Duration ttl_ = Duration::seconds(300);
 };

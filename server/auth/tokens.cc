@@ -8,6 +8,7 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/base64.h"
 #include "server/auth/crypto.h"
 
 namespace rallypoint::server {
@@ -43,6 +44,24 @@ std::optional<double> number_claim(const boost::json::object& claims, const char
   return claim->to_number<double>();
 }
 
+/// Nothing unless the claim is a time before the year 3000. Issuers write later ones for "never".
+std::optional<Instant> time_claim(const boost::json::object& claims, const char* name) {
+  constexpr double kYear3000 = 32'503'680'000;
+  const std::optional<double> seconds = number_claim(claims, name);
+  if (!seconds || *seconds >= kYear3000) return std::nullopt;
+  return Instant{static_cast<int64_t>(std::max(*seconds, 0.0) * kMicrosPerSecond)};
+}
+
+/// RFC 7519 4.1.3. A member without an audience is in no token's list.
+bool is_for_audience(const boost::json::object& claims, std::string_view audience) {
+  const boost::json::value* claim = claims.if_contains("aud");
+  if (claim == nullptr || audience.empty()) return claim == nullptr && audience.empty();
+  const auto is_ours = [&](const boost::json::value& name) {
+    return name.is_string() && std::string_view(name.get_string()) == audience;
+  };
+  return claim->is_array() ? std::ranges::any_of(claim->get_array(), is_ours) : is_ours(*claim);
+}
+
 std::string_view text_claim(const boost::json::object& claims, const char* name) {
   const boost::json::value* claim = claims.if_contains(name);
   return claim != nullptr && claim->is_string() ? std::string_view(claim->get_string()) : std::string_view();
@@ -50,7 +69,7 @@ std::string_view text_claim(const boost::json::object& claims, const char* name)
 
 }  // namespace
 
-Tokens::Tokens(uint64_t cluster_id, Duration simple_ttl, std::optional<JwtKey> jwt)
+Tokens::Tokens(const ClusterId& cluster_id, Duration simple_ttl, std::optional<JwtKey> jwt)
     : instance_(++g_token_instances),
       cluster_id_(cluster_id),
       simple_ttl_(simple_ttl),
@@ -61,9 +80,9 @@ std::string Tokens::sign(const auth::Policy& policy, Kind kind, auth::Caller pri
   const TokenBody body{static_cast<uint64_t>(principal), issued.us};
   const std::string bytes(reinterpret_cast<const char*>(&body), sizeof body);
   // A cluster that was restored from a snapshot has the same keys as its origin.
-  const std::string text = static_cast<char>(kind) + bytes + std::to_string(cluster_id_);
+  const std::string text = static_cast<char>(kind) + bytes + std::to_string(uint64_t{cluster_id_});
   const std::string signature = crypto::hmac("SHA256", policy.signing_key(principal), text);
-  return static_cast<char>(kind) + crypto::to_base64url(bytes + signature.substr(0, kTokenSignatureBytes));
+  return static_cast<char>(kind) + to_base64url(bytes + signature.substr(0, kTokenSignatureBytes));
 }
 
 std::string Tokens::issue_for_run(const auth::Policy& policy, auth::Caller principal) const {
@@ -89,7 +108,7 @@ Result<std::string> Tokens::issue_for_login(const auth::Policy& policy, const au
 }
 
 Tokens::Verified Tokens::read_signed(const auth::Policy& policy, Kind kind, std::string_view token) const {
-  const std::optional<std::string> bytes = crypto::from_base64url(token.substr(1));
+  const std::optional<std::string> bytes = from_base64url(token.substr(1));
   if (!bytes || bytes->size() < sizeof(TokenBody)) return {};
   TokenBody body{};
   std::memcpy(&body, bytes->data(), sizeof body);
@@ -107,21 +126,16 @@ Tokens::Verified Tokens::read_jwt(const auth::Policy& policy, std::string_view t
   const boost::json::value parsed = boost::json::parse(jwt_->verify(token).value_or(""), error);
   if (!parsed.is_object()) return {};
   const boost::json::object& claims = parsed.get_object();
-  constexpr double kNever = 1e12;
-  const auto time_of = [&](const char* name, double absent) {
-    const double seconds =
-        claims.contains(name) ? number_claim(claims, name).value_or(kNever - absent) : absent;
-    return Instant{static_cast<int64_t>(std::clamp(seconds, 0.0, kNever) * kMicrosPerSecond)};
-  };
-  if (now < time_of("nbf", 0)) return {};
-  const Instant expires = time_of("exp", kNever);
+  const std::optional<Instant> expires = time_claim(claims, "exp");
+  const std::optional<Instant> begins = claims.contains("nbf") ? time_claim(claims, "nbf") : Instant();
+  if (!expires || !begins || now < *begins) return {};
   if (const std::string_view login = text_claim(claims, "login"); !login.empty())
-    return {read_signed(policy, Kind::kInJwt, login).caller, expires};
+    return {read_signed(policy, Kind::kInJwt, login).caller, *expires};
   // Another service has issued it. As in etcd, it ends with the next change of users or roles.
   const auth::User* user = policy.find_user(text_claim(claims, "username"));
   if (user == nullptr || number_claim(claims, "revision").value_or(0) < static_cast<double>(policy.revision))
     return {};
-  return {user->id, expires};
+  return is_for_audience(claims, jwt_->audience()) ? Verified{user->id, *expires} : Verified();
 }
 
 Tokens::Verified Tokens::read(const auth::Policy& policy, std::string_view token, Instant now) const {

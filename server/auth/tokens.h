@@ -16,6 +16,7 @@
 #include <string>
 #include <string_view>
 
+#include "raft/base/cluster_id.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "server/auth/jwt.h"
@@ -27,7 +28,7 @@ namespace rallypoint::server {
 class Tokens {
  public:
   /// With `jwt`, logins get JWTs instead of simple tokens.
-  Tokens(uint64_t cluster_id, Duration simple_ttl, std::optional<JwtKey> jwt);
+  Tokens(const ClusterId& cluster_id, Duration simple_ttl, std::optional<JwtKey> jwt);
 
   // `now` is always the wall time.
   Result<std::string> issue_for_login(const auth::Policy& policy, const auth::User& user, Instant now);
@@ -60,7 +61,7 @@ class Tokens {
   Verified use(const auth::Policy& policy, std::string_view token, Instant now);
 
   const uint64_t instance_;  ///< Tells this object's entries in a thread's cache from those of others.
-  const uint64_t cluster_id_;
+  const ClusterId cluster_id_;
   const Duration simple_ttl_;
   const std::optional<JwtKey> jwt_;
   std::mutex mutex_;

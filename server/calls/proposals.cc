@@ -18,7 +18,7 @@ constexpr uint32_t kRetryPeriodsMax = 8;
 uint64_t Proposals::add(Call call, Kind kind, std::string body, Instant deadline) {
   const size_t bytes = body.size() + kWriteOverhead;
   bytes_ += bytes;
-  return writes_.add({call, kind, Bytes(std::move(body)), bytes, deadline});
+  return writes_.add({call, kind, Bytes(std::move(body)), bytes, deadline, now_});
 }
 
 void Proposals::add_once(std::string body) {
@@ -28,6 +28,7 @@ void Proposals::add_once(std::string body) {
 Proposals::Waiter Proposals::end(WaitingCalls<Write>::Iterator it) {
   const Write write = writes_.take(it);
   bytes_ -= write.bytes;
+  if (write.kind != Kind::kInternal) durations_.add(now_ - write.added);
   if (write.proposed && write.is_bulk()) proposed_bulk_bytes_ -= write.bytes;
   return {write.call, write.kind};
 }

@@ -36,6 +36,11 @@ class Proposals {
   void set_incarnation(uint64_t incarnation) { incarnation_ = incarnation; }
   [[nodiscard]] uint64_t incarnation() const { return incarnation_; }
 
+  /// Sets the time at which writes are added and end, which only durations() depends on.
+  void set_time(Instant now) { now_ = now; }
+  /// How long the writes of clients took until they were applied or timed out.
+  [[nodiscard]] const Histogram::Picture& durations() const { return durations_; }
+
   /// `body`: an encoded pb::Command that has its body and no origin. Returns the write's sequence.
   uint64_t add(Call call, Kind kind, std::string body, Instant deadline);
   /// For what is true only now, and would do harm behind what is proposed later: it is proposed once. If the
@@ -94,6 +99,7 @@ class Proposals {
     Bytes command;  ///< without its origin until it is first proposed
     size_t bytes = 0;
     Instant deadline;
+    Instant added;
     bool proposed = false;
     bool once = false;           ///< see add_once()
     uint32_t times_missing = 0;  ///< how often retry() has not found it in the log of the present leader
@@ -105,6 +111,8 @@ class Proposals {
 
   NodeId self_;
   uint64_t incarnation_ = 0;
+  Instant now_;
+  Histogram::Picture durations_;
   WaitingCalls<Write> writes_;  ///< by sequence; the first one is the low water
   size_t bytes_ = 0;            ///< that writes_ takes in memory
   uint64_t propose_from_ = 1;   ///< the present leader has not been given the writes from this sequence on

@@ -9,13 +9,20 @@
 #include <map>
 
 #include "raft/base/option_text.h"
+#include "raft/base/url_text.h"
+#include "server/config/backup_options.h"
+#include "server/config/cluster_options.h"
 #include "server/config/config_file.h"
 #include "server/config/options_table.h"
 #include "server/config/security_options.h"
+#include "server/config/variables.h"
 #include "server/system/cores.h"
 
 namespace rallypoint::server {
 namespace {
+
+/// It also covers a key that lacks its ending "-file".
+constexpr size_t kMisspelledCharactersMax = 5;
 
 size_t edit_distance(std::string_view a, std::string_view b) {
   std::vector<size_t> row(b.size() + 1);
@@ -61,48 +68,22 @@ std::vector<std::string> double_dashes(const std::vector<std::string>& args) {
   return out;
 }
 
-std::string env_name(std::string_view prefix, std::string_view option) {
-  std::string name(prefix);
-  for (const char c : option) name += c == '-' ? '_' : static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
-  return name;
-}
-
-void read_environment(const std::vector<std::string>& environment, OptionValues& values, Options& options,
-                      std::vector<std::string>& warnings) {
-  // RALLYPOINT_* is the more specific one and wins of ETCD_*; both lose against the command line.
-  for (const std::string_view prefix : {"RALLYPOINT_", "ETCD_"}) {
-    for (const std::string& entry : environment) {
-      const size_t equals = entry.find('=');
-      if (equals == std::string::npos || !entry.starts_with(prefix)) continue;
-      const std::string name = entry.substr(0, equals), value = entry.substr(equals + 1);
-      if (name == "RALLYPOINT_EXIT_WITH_PARENT") {
-        options.exit_with_parent = option_text::parse_bool(value).value_or(false);
-        continue;
-      }
-      const auto& table = option_table();
-      const auto row = std::find_if(table.begin(), table.end(),
-                                    [&](const OptionRow& candidate) { return env_name(prefix, candidate.name) == name; });
-      if (row == table.end()) {
-        warnings.push_back("the environment variable " + name + " names no option and is ignored");
-      } else if (!value.empty()) {
-        values.emplace(row->name, value);  // keeps what is there
-      }
-    }
-  }
-}
-
 bool has_member_data(const std::string& directory) { return ::access((directory + "/identity").c_str(), F_OK) == 0; }
 
 /// Replaces `values` with the settings of the file, as etcd does.
-Status read_config(const std::string& path, OptionValues& values, std::vector<std::string>& warnings) {
+Status read_config(const std::string& path, const OptionVariables& variables, OptionValues& values, std::vector<std::string>& warnings) {
   const auto settings = read_config_file(path);
   if (!settings.is_ok()) return settings.status();
   for (const auto& [name, value] : values)
-    if (name != "config-file") warnings.push_back("--" + name + " from the command line or the environment is ignored; set it in " + path);
+    if (const std::string text = "--" + name + " from the command line or the environment is ignored; set it in " + path; name != "config-file")
+      warnings.push_back(variables.contains(name) ? text + ", and remove " + variables.at(name) : text);
   const std::string ignored_directory = values["data-dir"];
   values.clear();
   for (const auto& [name, value, line] : *settings) {
     const std::string key = path + (line == 0 ? "" : ", line " + std::to_string(line)) + ": " + name;
+    // Unknown keys are ignored, as in etcd. With this one misspelled, the member would serve everybody.
+    if (find_option(name) == nullptr && edit_distance(name, "root-password-file") <= kMisspelledCharactersMax)
+      return Status::invalid_argument("line " + std::to_string(line) + ": " + name + " is not an option; write root-password-file");
     if (find_option(name) == nullptr)
       warnings.push_back(key + (name.starts_with("experimental-") ? " has no effect here" : " is not an option and is ignored" + suggestion(name)));
     if (values.erase(name) != 0) warnings.push_back(key + " replaces an earlier value");
@@ -178,12 +159,13 @@ void take_initial_cluster(const OptionValues& values, const std::string& own_nam
   const std::string example = "; write e.g. --initial-cluster=n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
   for (const std::string& part : option_text::split_list(found->second)) {
     const size_t equals = part.find('=');
-    if (equals == std::string::npos || equals == 0)
+    if (equals == std::string::npos)
       return mistake.set("--initial-cluster: \"" + part + "\" is not name=URL" + example);
     auto url = Url::parse(std::string_view(part).substr(equals + 1));
     if (!url.is_ok()) return mistake.set("--initial-cluster: member " + part.substr(0, equals) + ": " + url.status().message());
     std::string name = part.substr(0, equals);
     if (name != own_name) name = std::string(option_text::trim(name));  // --name may end with a space too.
+    if (name.empty()) name = url->to_string();  // `member add` prints no name for a member that has not started.
     const auto member = std::find_if(out.begin(), out.end(), [&](const InitialMember& m) { return m.name == name; });
     if (member != out.end()) {
       member->peer_urls.push_back(std::move(url).value());  // a member with several URLs stands several times
@@ -194,15 +176,20 @@ void take_initial_cluster(const OptionValues& values, const std::string& own_nam
   if (out.empty()) return mistake.set("--initial-cluster: it names no member" + example);
   std::vector<std::string> seen;
   for (const InitialMember& member : out)
-    for (const Url& url : member.peer_urls) seen.push_back(url.to_string());
+    for (const Url& url : member.peer_urls) seen.push_back(url_text::canonical(url.to_string()));
   std::sort(seen.begin(), seen.end());
   if (const auto twice = std::adjacent_find(seen.begin(), seen.end()); twice != seen.end())
     mistake.set("--initial-cluster: the URL " + *twice + " stands there twice; each member needs its own");
 }
 
-std::vector<Url> sorted(std::vector<Url> urls) {
-  std::sort(urls.begin(), urls.end(), [](const Url& a, const Url& b) { return a.to_string() < b.to_string(); });
-  return urls;
+bool mean_the_same(const std::vector<Url>& some, const std::vector<Url>& others) {
+  const auto is_same = [](const Url& a, const Url& b) { return leads_to_same_port(a.to_string(), b.to_string()); };
+  const auto covers = [&](const std::vector<Url>& all, const std::vector<Url>& part) {
+    return std::ranges::all_of(part, [&](const Url& a) {
+      return std::ranges::count(all, a) != 0 || std::ranges::any_of(all, [&](const Url& b) { return is_same(a, b); });
+    });
+  };
+  return covers(some, others) && covers(others, some);
 }
 
 std::string join(const std::vector<Url>& urls) {
@@ -225,19 +212,23 @@ void complete(const OptionValues& values, Options& options, OptionError& mistake
   if (options.initial_cluster.empty()) {
     if (options.initial_advertise_peer_urls.empty()) options.initial_advertise_peer_urls = options.listen_peer_urls;
     options.initial_cluster.push_back({options.name, options.initial_advertise_peer_urls});
-  } else if (own == options.initial_cluster.end() && has_member_data(options.data_dir)) {
-    // A renamed member may keep the --initial-cluster of its first start. bootstrap() checks that the data is its own.
+  } else if (own == options.initial_cluster.end() && (has_member_data(options.data_dir) || values.contains("join") || !options.wanted_size_file.empty())) {
+    // A renamed member may keep the --initial-cluster of its first start. The start checks that the data is its own.
     if (options.initial_advertise_peer_urls.empty()) options.initial_advertise_peer_urls = options.listen_peer_urls;
   } else if (own == options.initial_cluster.end()) {
+    std::vector<Url> proposed = options.initial_advertise_peer_urls.empty() ? options.listen_peer_urls : options.initial_advertise_peer_urls;
+    for (Url& url : proposed)
+      if (is_wildcard(url)) url.host = "ADDRESS-OF-THIS-MACHINE";
     return mistake.set("--initial-cluster: no member is named \"" + options.name + "\", which is this node's --name; add " +
-                       options.name + "=" + join(options.listen_peer_urls) + ", or set --name to one of its members");
+                       options.name + "=" + join(proposed) + ", or set --name to one of its members");
   } else if (options.initial_advertise_peer_urls.empty()) {
     options.initial_advertise_peer_urls = own->peer_urls;
-  } else if (sorted(options.initial_advertise_peer_urls) != sorted(own->peer_urls)) {
+  } else if (!mean_the_same(options.initial_advertise_peer_urls, own->peer_urls)) {
     return mistake.set("--initial-cluster gives member \"" + options.name + "\" the URLs " + join(own->peer_urls) +
                        ", but --initial-advertise-peer-urls is " + join(options.initial_advertise_peer_urls) +
                        "; make them equal");
   }
+  take_join_options(values, options, mistake, warnings);
   const auto is_local = [](const Url& url) { return url.host == "localhost" || url.host == "::1" || url.host.starts_with("127."); };
   if (std::all_of(options.listen_peer_urls.begin(), options.listen_peer_urls.end(), is_local) &&
       std::none_of(options.initial_advertise_peer_urls.begin(), options.initial_advertise_peer_urls.end(), is_local))
@@ -317,9 +308,9 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
     if (options.log_outputs.empty())
       mistake.set("--log-outputs: nothing given; write stderr, stdout or a file's path, several with commas");
   }
-  if (const auto found = values.find("cors"); found != values.end()) {
-    options.cors = option_text::split_list(found->second);
-    if (std::find(options.cors.begin(), options.cors.end(), "*") != options.cors.end()) options.cors.clear();
+  for (const auto& [name, list] : {std::pair{"cors", &options.cors}, std::pair{"host-whitelist", &options.host_whitelist}}) {
+    if (const auto found = values.find(name); found != values.end()) *list = option_text::split_list(found->second);
+    if (std::find(list->begin(), list->end(), "*") != list->end()) list->clear();
   }
   take_timing_and_limits(values, options, mistake);
   take_auto_compaction(values, options.auto_compaction, mistake);
@@ -330,11 +321,19 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   take_urls(values, "listen-metrics-urls", options.listen_metrics_urls, mistake);
   take_tcpstore_urls(values, options.listen_tcpstore_urls, mistake);
   take_urls(values, "listen-client-urls", options.listen_client_urls, mistake);
+  take_urls(values, "listen-client-http-urls", options.listen_client_http_urls, mistake);
+  std::erase_if(options.listen_client_http_urls, [&](const Url& url) {
+    return std::ranges::any_of(options.listen_client_urls, [&](const Url& served) {
+      return served.scheme == url.scheme && served.port == url.port && (served.host == url.host || is_wildcard(served));
+    });
+  });
   take_urls(values, "listen-peer-urls", options.listen_peer_urls, mistake);
   take_urls(values, "advertise-client-urls", options.advertise_client_urls, mistake);
   take_urls(values, "initial-advertise-peer-urls", options.initial_advertise_peer_urls, mistake);
+  options.wanted_size_file = text_value(values, "wanted-size-file");
   take_initial_cluster(values, options.name, options.initial_cluster, mistake);
   take_security_options(values, options, mistake, warnings);
+  take_backup_options(values, options, mistake, warnings);
   if (mistake.text.empty()) complete(values, options, mistake, warnings);
 }
 
@@ -371,9 +370,10 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   app.allow_extras();
   app.footer(std::string(help_examples()));
   app.get_formatter()->column_width(44);
-  bool help = false, manual = false, version = false;
+  bool help = false, manual = false, version = false, only_checks = false;
   app.add_flag("-h,--help", help, "Print this and exit.")->group("About");
   app.add_flag("--help-markdown", manual, "Print the manual of all options and exit.")->group("About");
+  app.add_flag("--check-config", only_checks, "Check the options, files and certificates, and exit without a start.")->group("About");
   app.add_flag("--version", version, "Print the version and exit.")->group("About");
 
   OptionValues values;
@@ -413,14 +413,17 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   options.listen_client_urls = {{"http", "127.0.0.1", 2379}};
   options.listen_peer_urls = {{"http", "localhost", 2380}};
   OptionError mistake;
-  read_environment(environment, values, options, parsed.warnings);
+  const OptionVariables variables = read_variables(environment, values, parsed.warnings);
+  options.exit_with_parent = read_exit_with_parent(environment, parsed.warnings);
   std::string source;
   if (const std::string path = values["config-file"]; !path.empty() && path != "false") {
     source = "--config-file " + path + ": ";
-    if (Status status = read_config(path, values, parsed.warnings); !status.is_ok()) return fail(source + status.message());
+    if (Status status = read_config(path, variables, values, parsed.warnings); !status.is_ok()) return fail(source + status.message());
   }
   interpret(values, options, mistake, parsed.warnings);
-  if (!mistake.text.empty()) return fail(source + mistake.text);
+  if (!mistake.text.empty()) return fail(source + mistake.text + (source.empty() ? name_variables_in(mistake.text, variables) : ""));
+  options.given = std::move(values);
+  parsed.only_checks = only_checks;
   parsed.options = std::move(options);
   return parsed;
 }

@@ -16,13 +16,17 @@
 #include "client/net/tls_settings.h"
 #include "raft/base/status.h"
 #include "server/config/auto_compaction.h"
+#include "server/config/option_values.h"
 
 namespace rallypoint::server {
 
 /// The release of etcd whose behaviour clients may expect, as /version and --version state it.
 inline constexpr const char* kEtcdVersion = "3.5.33";
 inline constexpr const char* kEtcdClusterVersion = "3.5.0";
-inline constexpr const char* kRallypointVersion = "0.1.0";
+inline constexpr const char* kRallypointVersion = "0.2.0";
+
+/// A restore raises no revision above this, which leaves room for all later writes.
+inline constexpr uint64_t kBumpedRevisionMax = uint64_t{1} << 62;
 
 /// scheme://host:port without a path. `host` has no brackets, also for IPv6. In unix://PATH, `host` is the path.
 struct Url {
@@ -67,6 +71,7 @@ struct Options {
   std::string name = "default";
   std::string data_dir;                      ///< default: ./<name>.rallypoint
   std::vector<Url> listen_client_urls;       ///< default: http://127.0.0.1:2379 (if the option is absent)
+  std::vector<Url> listen_client_http_urls;  ///< served like those, but not advertised; without those that they cover
   std::vector<Url> advertise_client_urls;    ///< default: what is listened on
   std::vector<Url> listen_peer_urls;         ///< default: http://localhost:2380
   std::vector<Url> initial_advertise_peer_urls;  ///< default: what is listened on for peers
@@ -74,6 +79,15 @@ struct Options {
   std::vector<InitialMember> initial_cluster;
   bool initial_cluster_is_new = true;        ///< initial-cluster-state: new (true) or existing
   std::string initial_cluster_token = "etcd-cluster";
+  std::vector<Url> join;                     ///< peer URLs of members that this one asks to be added
+  bool allow_join = false;                   ///< as the leader, add the processes that ask
+  std::string join_secret_file;
+  std::string wanted_size_file;
+  std::string backup_dir;                    ///< empty = no scheduled backups
+  Duration backup_interval = Duration::seconds(3600);
+  uint64_t backup_keep = 24;                 ///< good files
+  std::string restore_from;                  ///< a backup that takes the place of an empty new cluster
+  uint64_t restore_bump_revision = 0;        ///< A restore adds it to the revision, and compacts up to there.
   uint32_t heartbeat_interval_ms = 100;      ///< 1 .. 60000
   uint32_t election_timeout_ms = 1000;       ///< at least 5 heartbeats, at most 50000
   uint32_t leader_silence_ms = 600;          ///< followers replace a leader after this time; 0 = election_timeout_ms
@@ -86,6 +100,7 @@ struct Options {
   std::vector<Url> listen_metrics_urls;      ///< besides listen_client_urls; default: none
   std::vector<TcpStoreUrl> listen_tcpstore_urls;  ///< default: none
   std::vector<std::string> cors;             ///< origins whose pages may call from a browser; empty = all
+  std::vector<std::string> host_whitelist;   ///< further names under which plain HTTP is served; empty = all
   uint64_t max_concurrent_streams = 10'000;  ///< gRPC calls at a time on one connection
   uint64_t grpc_keepalive_interval_ms = 7'200'000;  ///< of silence before a gRPC client is pinged; 0 = never
   uint64_t grpc_keepalive_timeout_ms = 20'000;      ///< for its answer
@@ -106,15 +121,21 @@ struct Options {
   std::string auth_token = "simple";         ///< etcd's text, not yet validated: "simple" or "jwt,..."
   uint64_t auth_token_ttl = 300;             ///< seconds
   uint64_t bcrypt_cost = 10;                 ///< 4 .. 31
+  std::string root_password_file;            ///< if set, clients are served only while authentication is on
+  std::string metrics_password_file;         ///< empty = no such user is made
   std::string audit_log;                     ///< a path; empty = none
+  OptionValues given;                        ///< the texts that all this was read from, for bug reports
   /// The node is alone by its options: no peer has to be reached, and the peer port is not worth failing for.
-  [[nodiscard]] bool is_single_node() const { return initial_cluster.size() <= 1 && initial_cluster_is_new; }
+  [[nodiscard]] bool is_single_node() const { return initial_cluster.size() <= 1 && initial_cluster_is_new && !asks_to_join() && !allow_join; }
+  /// If the cluster does not list this member, it asks the leader to add it.
+  [[nodiscard]] bool asks_to_join() const { return !join.empty() || !wanted_size_file.empty(); }
 };
 
 /// The options, or what to print and the exit code.
 struct ParsedOptions {
   std::optional<Options> options;     ///< set = start
   int exit_code = 0;                  ///< 0 for --help and --version, 2 for a mistake
+  bool only_checks = false;           ///< --check-config: check the options in place of a start
   std::string out;                    ///< for stdout (help, version)
   std::string error;                  ///< for stderr
   std::vector<std::string> warnings;  ///< to be logged once logging stands

@@ -5,6 +5,8 @@ namespace {
 
 constexpr std::string_view kMemberGroup = "Member";
 constexpr std::string_view kClusterGroup = "Cluster (read only when the data directory is empty)";
+constexpr std::string_view kJoinGroup = "Joining and the size of the cluster";
+constexpr std::string_view kBackupGroup = "Backups";
 constexpr std::string_view kClientTlsGroup = "TLS for client, metrics and TCPStore ports";
 constexpr std::string_view kPeerTlsGroup = "TLS between members";
 constexpr std::string_view kAllTlsGroup = "TLS for all ports";
@@ -31,6 +33,8 @@ constexpr OptionRow kSupportedOptions[] = {
      "The URLs that clients are told to use. [listen-client-urls]"},
     {"listen-peer-urls", "URLS", kMemberGroup,
      "The URLs on which the other members are served. [http://localhost:2380]"},
+    {"listen-client-http-urls", "URLS", kMemberGroup,
+     "Additional URLs for clients, which are not advertised. Every client URL serves both HTTP and gRPC."},
     {"listen-metrics-urls", "URLS", kMemberGroup,
      "Additional URLs that serve only /metrics, /health, /livez and /readyz."},
     {"listen-tcpstore-urls", "RUN=URL,...", kMemberGroup,
@@ -40,7 +44,11 @@ constexpr OptionRow kSupportedOptions[] = {
     {"metrics", "basic|extensive", kMemberGroup,
      "With extensive, /metrics also reports the duration of calls (grpc_server_handling_seconds). [basic]"},
     {"cors", "ORIGINS", kMemberGroup,
-     "The origins whose web pages may call this member, such as http://console:8080. [*]"},
+     "The origins whose web pages may call this member, such as https://ops.example.com, or none. The "
+     "member's own console always may. [*]"},
+    {"host-whitelist", "NAMES", kMemberGroup,
+     "The host names under which this member serves HTTP without TLS. IP addresses, localhost, the "
+     "machine's name and the names in the member's client URLs are always served. [*]"},
     flag_row("enable-v2", kMemberGroup, "Has no effect, because the v2 API is always on."),
 
     {"initial-advertise-peer-urls", "URLS", kClusterGroup,
@@ -52,6 +60,32 @@ constexpr OptionRow kSupportedOptions[] = {
      "new creates a cluster. existing joins a cluster after 'member add'. [new]"},
     {"initial-cluster-token", "TEXT", kClusterGroup,
      "Distinguishes clusters whose members have the same URLs. [etcd-cluster]"},
+
+    {"join", "HOST:PORT,...", kJoinGroup,
+     "The peer addresses of some members. If the data directory is empty, this member asks to be added. With "
+     "wanted-size-file and no running cluster, the first ones of this list found a cluster."},
+    flag_row("allow-join", kJoinGroup,
+             "Lets this member, while it leads, add members that ask to join. Give it to all members."),
+    {"join-secret-file", "FILE", kJoinGroup,
+     "A member that asks to join must have the same text in this file as the leader."},
+    {"wanted-size-file", "FILE", kJoinGroup,
+     "A file with the wanted number of members, from 1 to 9. It may change at any time. The leader removes "
+     "surplus members, the last by name first, and they wait until they are wanted again."},
+
+    {"backup-dir", "PATH", kBackupGroup,
+     "Saves dated backups in this directory, and verifies each. Give it to all members. They may share the "
+     "directory or have one each."},
+    {"backup-interval", "TIME", kBackupGroup, "The time between two backups, such as 30m, 6h or 1d. [1h]"},
+    {"backup-keep", "N", kBackupGroup,
+     "The number of good backups that stay. The disk needs room for one more. Files of other clusters are "
+     "never deleted. [24]"},
+    {"restore-from", "FILE", kBackupGroup,
+     "Restores this backup if an empty cluster would otherwise be founded: this member's directory is empty, "
+     "and no other member has data. At all other starts it has no effect. A directory of scheduled backups "
+     "stands for its newest one."},
+    {"restore-bump-revision", "N", kBackupGroup,
+     "Makes restore-from raise the revision by N and compact the history, so that no revision is used "
+     "twice. [0]"},
 
     {"cert-file", "FILE", kClientTlsGroup,
      "This member's certificate, followed by any intermediate CAs. All TLS files are reloaded when they "
@@ -101,10 +135,18 @@ constexpr OptionRow kSupportedOptions[] = {
      "The number of years for which the certificates of auto-tls and peer-auto-tls are valid. [1]"},
 
     {"auth-token", "TYPE", kAuthGroup,
-     "The kind of tokens: simple, or jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=5m. [simple]"},
+     "The kind of tokens: simple, or jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=5m,audience=NAME. "
+     "[simple]"},
     {"auth-token-ttl", "N", kAuthGroup, "The number of seconds for which a simple token is valid. [300]"},
     {"bcrypt-cost", "N", kAuthGroup,
      "The cost of password hashes, from 4 to 31. Each step doubles the time of a login. [10]"},
+    {"root-password-file", "FILE", kAuthGroup,
+     "Gives the user root the password in this file's first line, at each start and when the file changes, "
+     "and "
+     "enables authentication. The member serves no client before that. Give it to all members."},
+    {"metrics-password-file", "FILE", kAuthGroup,
+     "The same for the user metrics, but it does not enable authentication. That user is created with the "
+     "role metrics, which can read the training jobs and no other keys."},
     {"audit-log", "FILE", kAuthGroup, "Records who did what from which address, without values or secrets."},
 
     {"heartbeat-interval", "MS", kLimitsGroup,
@@ -119,8 +161,9 @@ constexpr OptionRow kSupportedOptions[] = {
     {"max-request-bytes", "BYTES", kLimitsGroup,
      "The largest request of a client after decoding, at most 32 MiB. [1572864]"},
     {"quota-backend-bytes", "BYTES", kLimitsGroup,
-     "The limit for the keys and values of all revisions. Above it, puts fail until space is freed. A "
-     "negative number means no limit. [2147483648]"},
+     "The limit for the keys and values of all revisions. Above it, puts fail until space is freed. The "
+     "v2 tree and the jobs that have not ended may each take as much again. A negative number means no "
+     "limit. [2147483648]"},
     {"max-txn-ops", "N", kLimitsGroup, "The most operations in each list of a transaction. [128]"},
     {"watch-progress-notify-interval", "TIME", kLimitsGroup,
      "The time between progress notifications of an idle watch, such as 5s. [10m]"},
@@ -173,7 +216,6 @@ constexpr const char* kIgnoredOptions[] = {"wal-dir",
                                            "logger",
                                            "log-format",
                                            "grpc-keepalive-min-time",
-                                           "host-whitelist",
                                            "feature-gates",
                                            "max-learners",
                                            "max-snapshots",
@@ -216,21 +258,17 @@ std::vector<OptionRow> make_table() {
   std::vector<OptionRow> table(std::begin(kSupportedOptions), std::end(kSupportedOptions));
   for (const char* name : kIgnoredFlags) table.push_back({name, "", "", "", Kind::kIgnored, true});
   for (const char* name : kIgnoredOptions) table.push_back({name, "VALUE", "", "", Kind::kIgnored, false});
-  table.push_back({"force-new-cluster", "", "",
-                   "a member can't be separated from its cluster, use 'snapshot restore'", Kind::kRefused,
-                   true});
+  table.push_back({"force-new-cluster", "", "", "run 'rallypoint recover' on a surviving member instead",
+                   Kind::kRefused, true});
   table.push_back(
       {"unsafe-no-fsync", "", "", "acknowledged writes would be lost in a crash", Kind::kRefused, true});
   for (const char* name : {"discovery", "discovery-srv", "discovery-srv-name", "discovery-proxy",
                            "discovery-token", "discovery-endpoints"})
     table.push_back({name, "VALUE", "", "members can't be discovered, list them in --initial-cluster",
                      Kind::kRefused, false});
-  // Existing deployments set these, so they must neither stop a member nor open a port.
+  // Existing deployments set these, so they must not stop a member.
   table.push_back(
       {"proxy", "VALUE", "", "this process is always a member, never a proxy", Kind::kIgnored, false});
-  table.push_back({"listen-client-http-urls", "VALUE", "",
-                   "add its URLs to --listen-client-urls, which serve both HTTP and gRPC", Kind::kIgnored,
-                   false});
   for (const char* name : {"client-cert-file", "client-key-file"})
     table.push_back(
         {name, "FILE", "", "a member never connects to its own client port", Kind::kIgnored, false});
@@ -277,7 +315,7 @@ std::string_view help_examples() {
   Create certificates for TLS, and print the options that use them:
     rallypoint certs create --member n1=10.0.0.1 --member n2=10.0.0.2 --member n3=10.0.0.3
 
-  Restore a snapshot as a cluster of one member. Start it with the same options, then add members:
+  Restore a snapshot on one member, or on each of --initial-cluster. Then start with the same options:
     rallypoint snapshot restore FILE --data-dir /tmp/new --initial-advertise-peer-urls http://10.0.0.1:2380
 
   Use it with torchrun:

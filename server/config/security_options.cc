@@ -31,6 +31,13 @@ class SecurityOptionReader {
 
     check_urls("listen-client-urls", options.listen_client_urls, options.client_tls, client);
     check_urls("listen-peer-urls", options.listen_peer_urls, options.peer_tls, peer);
+    // Earlier releases ignored this option, so a member that they started must still start.
+    if (!options.client_tls.has_certificate() &&
+        std::erase_if(options.listen_client_http_urls, [](const Url& url) { return url.is_tls(); }) != 0)
+      warnings_.emplace_back(
+          "an https URL in --listen-client-http-urls has no effect here; it needs --cert-file");
+    for (const Url& url : options.listen_client_http_urls)
+      check_urls("listen-client-http-urls", {url}, options.client_tls, client);
     for (const Url& url : options.listen_metrics_urls)
       if (url.is_tls()) check_urls("listen-metrics-urls", {url}, options.client_tls, client);
     for (const TcpStoreUrl& entry : options.listen_tcpstore_urls)
@@ -40,6 +47,8 @@ class SecurityOptionReader {
 
   void take_authentication(Options& options) {
     if (!text("auth-token").empty()) options.auth_token = text("auth-token");
+    options.root_password_file = text("root-password-file");
+    options.metrics_password_file = text("metrics-password-file");
     options.audit_log = text("audit-log");
     if (const std::string ttl = text("auth-token-ttl"); !ttl.empty() && ttl != "0") {
       if (const auto time = option_text::parse_duration(ttl); time && time->us >= 1'000'000)

@@ -5,6 +5,8 @@
 #include <algorithm>
 #include <cstring>
 
+#include "raft/base/url_text.h"
+
 namespace rallypoint::server {
 namespace {
 
@@ -32,9 +34,14 @@ pb::ClusterInfo::Member* find(pb::ClusterInfo& info, uint64_t id) {
 /// Peer URLs belong to one member; `but` may keep its own.
 bool urls_taken(const pb::ClusterInfo& info, const pb::MemberChange& change, uint64_t but) {
   for (const auto& member : info.members())
-    for (const std::string& url : member.peer_urls())
-      if (member.id() != but && std::find(change.peer_urls().begin(), change.peer_urls().end(), url) != change.peer_urls().end()) return true;
+    if (member.id() != but && share_a_url(member.peer_urls(), change.peer_urls())) return true;
   return false;
+}
+
+void strike_out(pb::ClusterInfo& info, NodeId id) {
+  auto* members = info.mutable_members();
+  members->erase(std::remove_if(members->begin(), members->end(), [&](const auto& member) { return member.id() == id.value(); }), members->end());
+  info.add_removed(id.value());
 }
 
 /// Those that vote or will without anybody's doing.
@@ -75,6 +82,56 @@ pb::ClusterInfo cluster_info_of(const raft::Membership& membership) {
   pb::ClusterInfo info;
   if (!info.ParseFromArray(membership.context.data(), static_cast<int>(membership.context.size()))) info.Clear();
   return info;
+}
+
+pb::ClusterInfo named_cluster_info_of(const StateMachine& machine) {
+  pb::ClusterInfo info = cluster_info_of(machine.applied().membership);
+  for (auto& member : *info.mutable_members())
+    if (const auto it = machine.attributes().find(NodeId(member.id())); it != machine.attributes().end()) member.set_name(it->second.name);
+  return info;
+}
+
+bool share_a_url(const PeerUrls& some, const PeerUrls& others) {
+  for (const std::string& one : some)
+    for (const std::string& other : others)
+      if (url_text::canonical(one) == url_text::canonical(other)) return true;
+  return false;
+}
+
+std::string describe(const pb::ClusterInfo::Member& member) {
+  const std::string& name = member.name().empty() && !member.peer_urls().empty() ? member.peer_urls(0) : member.name();
+  return member.id() == 0 ? name : name + " (" + id_text(member.id()) + ")";
+}
+
+pb::ClusterAnswer::Binding binding_of(const raft::Receipt& receipt) {
+  pb::ClusterAnswer::Binding binding;
+  binding.set_member(receipt.member.id.value());
+  binding.set_directory(receipt.member.directory.value());
+  binding.set_term(receipt.entry.term.value());
+  binding.set_index(receipt.entry.index.value());
+  return binding;
+}
+
+raft::Receipt receipt_of(const pb::ClusterAnswer::Binding& binding) {
+  return {{NodeId(binding.member()), DirectoryId(binding.directory())}, {Term(binding.term()), Index(binding.index())}};
+}
+
+const pb::ClusterInfo::Member* find_listed(const pb::ClusterInfo& info, uint64_t id) {
+  for (const auto& member : info.members())
+    if (member.id() == id) return &member;
+  return nullptr;
+}
+
+raft::ChangeMembership plan_addition(const raft::Membership& current, const pb::ClusterInfo::Member& member) {
+  pb::ClusterInfo info = cluster_info_of(current);
+  *info.add_members() = member;
+  return {0, {{raft::ChangeMembership::Kind::kAddVoter, NodeId(member.id()), {}}}, encode(info), true};
+}
+
+raft::ChangeMembership plan_removal(const raft::Membership& current, NodeId id) {
+  pb::ClusterInfo info = cluster_info_of(current);
+  strike_out(info, id);
+  return {0, {{raft::ChangeMembership::Kind::kRemove, id, {}}}, encode(info), true};
 }
 
 Bytes encode(const pb::ClusterInfo& info) { return Bytes(info.SerializeAsString()); }
@@ -136,11 +193,8 @@ Result<raft::ChangeMembership> plan_change(const pb::MemberChange& change, const
         break;
       }
       case Kind::kRemove: {
-        if (!is_learner_by_choice(current, id)) RALLY_RETURN_IF_ERROR(may_remove_voter(id, current, is_started));
-        auto* members = info.mutable_members();
-        members->erase(std::remove_if(members->begin(), members->end(), [&](const auto& member) { return member.id() == change.id(); }),
-                       members->end());
-        info.add_removed(change.id());
+        if (raft::is_voter(current, id)) RALLY_RETURN_IF_ERROR(may_remove_voter(id, current, is_started));
+        strike_out(info, id);
         plan.changes.push_back({raft::ChangeMembership::Kind::kRemove, id, {}});
         break;
       }

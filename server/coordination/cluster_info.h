@@ -19,6 +19,7 @@
 #include "raft/membership.h"
 #include "server/api/api.h"
 #include "server/coordination/cluster_info.pb.h"
+#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
 
@@ -27,7 +28,19 @@ namespace rallypoint::server {
 
 /// Empty if the context is malformed: only display depends on it.
 [[nodiscard]] pb::ClusterInfo cluster_info_of(const raft::Membership& membership);
+/// The applied one, with the names under which the members have registered.
+[[nodiscard]] pb::ClusterInfo named_cluster_info_of(const StateMachine& machine);
 [[nodiscard]] Bytes encode(const pb::ClusterInfo& info);
+
+using PeerUrls = google::protobuf::RepeatedPtrField<std::string>;
+/// Whether a URL stands in both lists, in any spelling. It looks no name up.
+[[nodiscard]] bool share_a_url(const PeerUrls& some, const PeerUrls& others);
+/// For people: "n1 (8e9e05c52164694d)". The first URL stands for a name that is not known.
+[[nodiscard]] std::string describe(const pb::ClusterInfo::Member& member);
+[[nodiscard]] pb::ClusterAnswer::Binding binding_of(const raft::Receipt& receipt);
+[[nodiscard]] raft::Receipt receipt_of(const pb::ClusterAnswer::Binding& binding);
+/// Null if it is not listed.
+[[nodiscard]] const pb::ClusterInfo::Member* find_listed(const pb::ClusterInfo& info, uint64_t id);
 
 /// Whether `id` was a member and was removed.
 [[nodiscard]] bool was_removed(const pb::ClusterInfo& info, NodeId id);
@@ -39,6 +52,9 @@ namespace rallypoint::server {
 /// Shown as a learner: one that stays a learner until somebody promotes it.
 [[nodiscard]] bool is_learner_by_choice(const raft::Membership& membership, NodeId id);
 
+/// The member is added as a learner that will vote. Nothing is checked.
+[[nodiscard]] raft::ChangeMembership plan_addition(const raft::Membership& current, const pb::ClusterInfo::Member& member);
+[[nodiscard]] raft::ChangeMembership plan_removal(const raft::Membership& current, NodeId id);
 /// What the core is to be asked for, or why not (etcd's texts). `is_started`: the member has registered once.
 [[nodiscard]] Result<raft::ChangeMembership> plan_change(const pb::MemberChange& change, const raft::Membership& current,
                                                          const std::function<bool(NodeId)>& is_started);

@@ -26,8 +26,8 @@ void add_lease_checkpoint(pb::Command& command, Term term, int64_t lease, uint64
 
 }  // namespace
 
-LeaseCoordinator::LeaseCoordinator(NodeId self, uint64_t session, uint64_t cluster_id, Proposals& proposals,
-                                   Replies& replies)
+LeaseCoordinator::LeaseCoordinator(NodeId self, uint64_t session, const ClusterId& cluster_id,
+                                   Proposals& proposals, Replies& replies)
     : self_(self),
       cluster_id_(cluster_id),
       proposals_(proposals),

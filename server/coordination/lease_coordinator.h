@@ -18,6 +18,7 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/cluster_id.h"
 #include "server/calls/proposals.h"
 #include "server/calls/replies.h"
 #include "server/calls/waiting_calls.h"
@@ -36,7 +37,7 @@ class LeaseCoordinator {
   };
 
   /// `session` is random per process.
-  LeaseCoordinator(NodeId self, uint64_t session, uint64_t cluster_id, Proposals& proposals,
+  LeaseCoordinator(NodeId self, uint64_t session, const ClusterId& cluster_id, Proposals& proposals,
                    Replies& replies);
 
   /// Adds the question of a client of this member.
@@ -106,7 +107,7 @@ class LeaseCoordinator {
   void propose(const pb::Command& command);
 
   NodeId self_;
-  uint64_t cluster_id_;
+  ClusterId cluster_id_;
   Proposals& proposals_;
   Replies& replies_;
   /// Ids start at a random number, so that a late answer to an earlier process matches no question.

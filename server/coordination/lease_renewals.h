@@ -16,6 +16,7 @@
 #include <unordered_map>
 #include <vector>
 
+#include "raft/base/cluster_id.h"
 #include "server/calls/proposals.h"
 #include "server/calls/replies.h"
 #include "server/calls/waiting_calls.h"
@@ -28,7 +29,7 @@ class LeaseRenewals {
   static constexpr Duration kTogether = Duration::millis(10);
   static constexpr size_t kFull = 32;  ///< so many wait for no more
 
-  LeaseRenewals(NodeId self, uint64_t cluster_id, Proposals& proposals, Replies& replies)
+  LeaseRenewals(NodeId self, const ClusterId& cluster_id, Proposals& proposals, Replies& replies)
       : self_(self), cluster_id_(cluster_id), proposals_(proposals), replies_(replies) {}
 
   /// False: no such lease is known here, or it was renewed a moment ago. Then this member's state is to be
@@ -60,7 +61,7 @@ class LeaseRenewals {
   std::vector<Renewal> take(const Batch& batch);
 
   NodeId self_;
-  uint64_t cluster_id_;
+  ClusterId cluster_id_;
   Proposals& proposals_;
   Replies& replies_;
   WaitingCalls<Renewal> renewals_;

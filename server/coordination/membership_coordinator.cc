@@ -50,8 +50,14 @@ std::optional<raft::Event> MembershipCoordinator::ask(const pb::MemberChange& ch
     answer(change.by(), plan.status(), false);
     return std::nullopt;
   }
-  const bool removes_self = static_cast<ChangeMember::Kind>(change.kind()) == ChangeMember::Kind::kRemove &&
-                            change.id() == self_.value();
+  const auto kind = static_cast<ChangeMember::Kind>(change.kind());
+  const bool adds_voter = (kind == ChangeMember::Kind::kAdd && !change.learner()) ||
+                          (kind == ChangeMember::Kind::kPromote && !will_vote(current, NodeId(change.id())));
+  if (const Status room = size_keeper_.check_addition(current); adds_voter && !room.is_ok()) {
+    answer(change.by(), room, false);
+    return std::nullopt;
+  }
+  const bool removes_self = kind == ChangeMember::Kind::kRemove && change.id() == self_.value();
   if (removes_self && transfer_tried_for_ != change.by().sequence()) {
     // The next leader makes the change, which avoids an election. If the transfer fails, this one does on the
     // retry.

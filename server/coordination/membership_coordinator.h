@@ -11,16 +11,19 @@
 
 #include "raft/core.h"
 #include "server/coordination/member_requests.h"
+#include "server/coordination/size_keeper.h"
 #include "server/state/state_machine.h"
 
 namespace rallypoint::server {
 
 class MembershipCoordinator {
  public:
-  explicit MembershipCoordinator(NodeId self) : self_(self), requests_(self) {}
+  MembershipCoordinator(NodeId self, Duration election_timeout)
+      : self_(self), requests_(self), size_keeper_(self, election_timeout) {}
 
   // At every member.
   MemberRequests& requests() { return requests_; }
+  SizeKeeper& size_keeper() { return size_keeper_; }
   /// Returns the requests to send to the leader now. The leader passes its own to ask().
   std::vector<pb::MemberChange> take_due(Instant now) { return requests_.take_due(now); }
   /// Handles an answer of the leader. `known` is the present leader and term.
@@ -42,6 +45,7 @@ class MembershipCoordinator {
 
   NodeId self_;
   MemberRequests requests_;
+  SizeKeeper size_keeper_;
   Term asked_in_;  ///< the term of the last ask()
   uint64_t next_tag_ = 1;
   std::map<uint64_t, pb::ChangeId> in_progress_;  ///< by Raft's tag

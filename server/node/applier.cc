@@ -20,7 +20,7 @@ void log_version_changes(ClusterVersion before, ClusterVersion after, const Effe
     log_error(
         "a member runs an older release, which can't take part in this cluster any more: start it with the "
         "release of the other members",
-        {{"member", member.value()}, {"cluster_version", number}});
+        {{"member", id_text(member)}, {"cluster_version", number}});
 }
 
 }  // namespace
@@ -66,6 +66,7 @@ Effects Applier::execute(const std::vector<raft::Entry>& entries) {
   const Instant executed = replica_.time.monotonic();
   replica_.stop_on_error(replica_.machine->write_batch());
   const Instant written = replica_.time.monotonic();
+  observers_.requests.proposals().set_time(written);
   observers_.view.count_apply(written - began, written - executed);
   observers_.time_keeper.on_applied(replica_, written);
   return effects;

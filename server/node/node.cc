@@ -1,16 +1,14 @@
+#include "server/auth/authenticator.h"
 #include "server/node/node.h"
 
-#include <signal.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
 #include <algorithm>
-#include <random>
 
 #include "raft/base/descriptor_shares.h"
 #include "server/coordination/cluster_info.h"
 #include "server/startup/quarantine.h"
-#include "server/startup/restore.h"
 #include "server/state/state_check.h"
 
 namespace rallypoint::server {
@@ -19,13 +17,12 @@ namespace {
 /// Ticks are short so that a lost leader is replaced quickly; heartbeat and election are what the options say.
 constexpr Duration kTick = Duration::millis(10);
 
-uint64_t random_number() {
-  std::random_device device;
-  return static_cast<uint64_t>(device()) << 32 | device();
-}
+/// Further ones are dropped. They call again.
+constexpr size_t kCallersInNewsMax = 16;
 
-NodeSettings settings_from(const Options& options, const Identity& identity, ApplyGuard* guard) {
+NodeSettings settings_from(const Options& options, const Identity& identity, const ClusterId& cluster_id, unsigned wanted_size, ApplyGuard* guard) {
   NodeSettings settings;
+  settings.wanted_size = wanted_size;
   settings.guard = guard;
   settings.raft.id = identity.member;
   settings.raft.directory = identity.directory;
@@ -33,19 +30,20 @@ NodeSettings settings_from(const Options& options, const Identity& identity, App
   settings.raft.election_ticks = std::max<Ticks>(settings.raft.heartbeat_ticks + 1, options.election_timeout_ms / 10);
   settings.raft.leader_silence_ticks = options.leader_silence_ms / 10;
   settings.raft.disk_stall_ticks = 3 * settings.raft.election_ticks;
-  settings.seed = random_number();
-  settings.nonce = registration_nonce(identity.directory, random_number());
-  settings.cluster_id = identity.cluster_id;
+  settings.seed = random_id();
+  settings.nonce = registration_nonce(identity.directory, random_id());
+  settings.cluster_id = cluster_id;
   settings.tick = kTick;
   settings.compact_entries = options.snapshot_count;
   settings.keep_entries = std::max<uint64_t>(1, options.snapshot_count / 2);
   settings.auto_compaction = options.auto_compaction;
   settings.name = identity.name;
-  settings.state.cluster_id = identity.cluster_id;
-  settings.requests.v3.cluster_id = identity.cluster_id;
-  settings.requests.session = random_number() | 1;
+  settings.state.cluster_id = cluster_id;
+  settings.requests.v3.cluster_id = cluster_id;
+  settings.requests.session = random_id() | 1;
   settings.requests.v3.timeout = Duration::millis(5000 + 2 * int64_t{options.election_timeout_ms});
   settings.requests.v3.quota_bytes = static_cast<int64_t>(options.quota_backend_bytes);
+  settings.requests.memory_quota_bytes = settings.requests.v3.quota_bytes;
   settings.requests.v3.watch.fragment_bytes = options.max_request_bytes;
   settings.requests.v3.watch.progress_every = Duration::millis(static_cast<int64_t>(options.watch_progress_notify_ms));
   for (const Url& url : options.advertise_client_urls) settings.client_urls.push_back(url.to_string());
@@ -63,40 +61,34 @@ std::vector<PeerAddress> peers_of(const pb::ClusterInfo& info) {
   return peers;
 }
 
-ClusterFacts facts_of(const StateMachine& machine, uint64_t cluster_id) {
-  pb::ClusterAnswer answer;
-  answer.set_cluster_id(cluster_id);
-  answer.set_applied(machine.applied().index.value());
-  *answer.mutable_info() = cluster_info_of(machine.applied().membership);
+ClusterFacts facts_of(const StateMachine& machine) {
+  const pb::ClusterInfo info = cluster_info_of(machine.applied().membership);
   ClusterFacts facts;
-  facts.peers = peers_of(answer.info());
-  for (uint64_t id : answer.info().removed()) facts.removed.emplace_back(id);
+  facts.peers = peers_of(info);
+  for (uint64_t id : info.removed()) facts.removed.emplace_back(id);
   facts.founding = machine.founding();
-  facts.answer = Bytes(answer.SerializeAsString());
   return facts;
 }
 
 }  // namespace
 
-Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrapped bootstrapped, SharedLoop* shared, const MemberTls& tls)
-    : options_(options),
-      lock_(std::move(bootstrapped.lock)),
-      cluster_id_(bootstrapped.identity.cluster_id),
-      shared_(shared),
-      is_restored_(bootstrapped.machine->founding() == founding_of_restored(bootstrapped.identity.directory)) {
+Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrapped bootstrapped, SharedLoop* shared, NodeSurroundings surroundings)
+    : options_(options), cluster_id_(bootstrapped.cluster_id), shared_(shared), surroundings_(std::move(surroundings)) {
   const Identity& identity = bootstrapped.identity;
-  first_facts_ = facts_of(*bootstrapped.machine, cluster_id_);
+  first_facts_ = facts_of(*bootstrapped.machine);
+  backups_ = std::make_unique<BackupThread>(options_, file_system, *this, clock_);
 
   TransportOptions transport;
-  transport.cluster_id = identity.cluster_id;
-  transport.tls = tls;
+  transport.cluster_id = cluster_id_;
+  transport.process = surroundings_.description.process();
+  transport.tls = surroundings_.tls;
   transport.self = identity.member;
   transport.directory = identity.directory;
   for (const Url& url : options.listen_peer_urls) transport.listen.push_back(url.host_port());
   if (rlimit files{}; getrlimit(RLIMIT_NOFILE, &files) == 0) transport.inbound_connections_max = share_descriptors(files.rlim_cur).inbound_peers;
   transport_ = std::make_unique<Transport>(std::move(transport), *this, shared_ ? &shared_->executor() : nullptr);
 
-  auto guard = CrashGuard::open(file_system, options.data_dir);
+  auto guard = CrashGuard::open(file_system, bootstrapped.directory);
   if (!guard.is_ok()) fatal(guard.status());
   crash_guard_ = std::move(*guard);
   progress_at_start_.set_logged_at_start(bootstrapped.wal->last_index().value());
@@ -121,7 +113,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
                              },
                              fatal, storage::open_rocks_engine, checked_view});
   loop_ = std::make_unique<NodeLoop>(
-      settings_from(options, identity, crash_guard_.get()), std::move(bootstrapped.restored), std::move(bootstrapped.machine),
+      settings_from(options, identity, cluster_id_, surroundings_.wanted_size, crash_guard_.get()), std::move(bootstrapped.restored), std::move(bootstrapped.machine),
       NodeLoop::Callbacks{
           .write =
               [this](std::vector<raft::Write>&& writes, bool may_wait) {
@@ -139,10 +131,14 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
             auto retired = std::make_shared<std::shared_ptr<StateMachine>>(std::move(machine));
             engine_worker_->release_engine([this, retired] { snapshotter_->retire(std::move(*retired)); });
           },
-          .members_changed = [this](const StateMachine& machine) { members_changed(machine); },
-          .removed = removed,
+          .members_changed = [this](const StateMachine& machine) { transport_->set_cluster(facts_of(machine)); },
+          .removed = [this](const std::string& why) { add_news([&](NodeNews& news) { news.removal = why; }); },
+          .rolled_back = [this] { add_news([](NodeNews& news) { news.is_rolled_back = true; }); },
           .diverged = [this, &file_system](const Status& status) {
-            const JoinedCluster cluster{cluster_id_, loop_->id(), cluster_info_of(loop_->machine().applied().membership)};
+            pb::WayBack cluster;
+            cluster.set_cluster_id(cluster_id_);
+            cluster.set_member_id(loop_->id().value());
+            *cluster.mutable_info() = cluster_info_of(loop_->machine().applied().membership);
             if (Status left = leave_quarantine_note(file_system, options_.data_dir, status.message(), cluster); !left.is_ok())
               log_error("can't mark the data directory as diverged; move it away before this member starts again", {{"error", left}});
             fatal(Status::data_loss(status.message() + "; restart this member: it then sets its data aside and gets the leader's"));
@@ -160,7 +156,7 @@ Node::~Node() { stop(); }
 
 Status Node::listen() {
   Status status = transport_->listen();
-  if (!status.is_ok() && options_.is_single_node()) {
+  if (!status.is_ok() && options_.is_single_node() && cluster_id_ != 0 && first_facts_.peers.size() <= 1) {
     log_warning("the peer port can't be used; this node is alone, so it goes on", {{"error", status}});
     return Status::ok();
   }
@@ -171,15 +167,18 @@ void Node::start() {
   log_->start();
   snapshotter_->start();
   engine_worker_ = std::make_unique<EngineWorker>([this](NodeEvent event) { loop_->mailbox().post(std::move(event)); });
-  transport_->set_cluster(first_facts_);
+  if (cluster_id_ != 0) transport_->set_cluster(first_facts_);
   transport_->start();
+  doctor_.start();
   if (shared_) shared_->start(*loop_);
   else thread_ = std::thread([this] { loop_->run(); });
+  backups_->start();
 }
 
 void Node::stop() {
   const bool on_shared = shared_ && shared_->is_running();
   if (!on_shared && !thread_.joinable()) return;
+  doctor_.stop();
   loop_->mailbox().post(Shutdown{});
   if (on_shared) shared_->join();
   else thread_.join();
@@ -187,59 +186,107 @@ void Node::stop() {
   log_->stop();
   engine_worker_.reset();
   snapshotter_->stop();
+  backups_->stop();  // last, because its directory may hang
 }
 
 void Node::submit(std::vector<Request>&& requests) {
   ++batches_submitted_;
   loop_->mailbox().post(std::move(requests));
 }
-ClusterView Node::cluster_view() const { return loop_->view(); }
+
+bool Node::examine(const Call& call, const Bytes& request) {
+  doctor_.examine(call, request);
+  return true;
+}
+
+ClusterView Node::cluster_view() const {
+  ClusterView view = loop_->view();
+  backups_->describe(view);
+  const std::lock_guard lock(mutex_);
+  if (view.cluster_id == 0 && !surroundings_.advice.empty()) view.unhealthy_reason = surroundings_.advice;
+  else if (!view.has_leader() || !surroundings_.advice.starts_with(kNoLeaderAdvice)) view.advice = surroundings_.advice;
+  if (!options_.root_password_file.empty() && view.has_leader() && view.unhealthy_reason.empty())
+    if (const auto policy = auth_policy(); policy == nullptr || !policy->enabled) view.unhealthy_reason = kAuthenticationPending;
+  return view;
+}
 
 void Node::on_messages(std::vector<raft::Message>&& messages) { loop_->mailbox().post(std::move(messages)); }
-void Node::on_app(NodeId from, uint8_t type, Bytes payload) { loop_->mailbox().post(PeerApp{from, type, std::move(payload)}); }
+void Node::on_app(NodeId from, uint8_t type, Bytes payload) {
+  if (type == kDoctorMessage) return doctor_.receive(from, std::move(payload));
+  loop_->mailbox().post(PeerApp{from, type, std::move(payload)});
+}
 void Node::on_peer_lost(NodeId peer) { loop_->mailbox().post(PeerLost{peer}); }
 void Node::on_removed(NodeId peer) { loop_->mailbox().post(PeerRemovedUs{peer}); }
-void Node::on_founded_twice(NodeId peer) {
-  // The peer is in the wrong if this node knows it, as it was founded together with this node or added by it: it is told so by
-  // the members that it does not know. A cluster that was restored here is meant to be a second one; only those
-  // that the first release restored have the old cluster's id, and get here.
-  const std::vector<NodeId> known = *std::atomic_load(&known_);
-  if (is_restored_ || std::find(known.begin(), known.end(), peer) != known.end()) {
-    if (founded_twice_log_.count_one() == 0) return;
-    return log_warning(is_restored_ ? "refused a member of the cluster from before the restore; stop it if it is not needed"
-                                    : "refused a member that lost its data and founded the cluster a second time; restart it with an empty --data-dir and --initial-cluster-state existing",
-                       {{"peer", peer.value()}});
-  }
-  fatal(Status::failed_precondition(
-      "member " + std::to_string(peer.value()) + " is in a cluster with the same id, which knows this member but has other data. If this member's "
-      "data directory was lost and it began with an empty one: the data is with the other members, so move " + options_.data_dir +
-      " away and start with all members in --initial-cluster and --initial-cluster-state existing. If this is meant to be a new cluster: start it "
-      "with an --initial-cluster-token of its own and an empty --data-dir"));
-}
-void Node::on_peer_up(NodeId peer) { log_info("linked to a peer", {{"peer", peer.value()}}); }
+void Node::on_peer_up(NodeId peer) { log_info("linked to a peer", {{"peer", id_text(peer)}}); }
+void Node::on_refused() { add_news([](NodeNews& news) { news.was_refused = true; }); }
 
-std::string Node::current_answer_fields() const {
-  const ClusterView view = loop_->view();
+void Node::on_stranger(const Hello& hello) {
+  NodeNews::Caller caller{{}, hello.to == loop_->id() && hello.founding != 0};
+  for (const HostPort& endpoint : hello.endpoints) {
+    const Result<Url> url = Url::parse(endpoint.find("://") == std::string::npos ? "http://" + endpoint : endpoint);
+    if (url.is_ok()) caller.urls.push_back(url->to_string());
+  }
+  add_news([&](NodeNews& news) {
+    if (news.callers.size() < kCallersInNewsMax) news.callers.push_back(std::move(caller));
+  });
+}
+
+std::string Node::answer(std::string_view question, bool is_tls) {
   pb::ClusterAnswer answer;
-  pb::ClusterAnswer::Progress& progress = *answer.mutable_progress() = progress_at_start_;
-  progress.set_applied(view.applied_index);
-  progress.set_committed(view.commit_index);
+  {
+    const std::lock_guard lock(mutex_);  // so that both parts are from before the founding, or both from after it
+    answer = loop_->report();
+    answer.MergeFrom(surroundings_.description);
+  }
+  answer.mutable_progress()->MergeFrom(progress_at_start_);
+  pb::JoinRequest request;
+  if (question.empty() || answer.leader() != loop_->id().value() || !request.ParseFromArray(question.data(), static_cast<int>(question.size())))
+    return answer.SerializeAsString();
+  Status status = check_join_request(request, is_tls, surroundings_.join_policy);
+  for (const std::string& text : request.member().peer_urls())
+    if (const Result<Url> url = Url::parse(text); !url.is_ok()) status = url.status();
+  if (status.is_ok()) {
+    loop_->mailbox().post(JoinRequested{std::move(request)});
+  } else {
+    pb::ClusterAnswer::Refusal& refusal = *answer.add_refusals();
+    refusal.set_process(request.process());
+    refusal.set_text(status.message());
+  }
   return answer.SerializeAsString();
 }
 
-void Node::members_changed(const StateMachine& machine) {
-  ClusterFacts facts = facts_of(machine, cluster_id_);
-  auto known = std::make_shared<std::vector<NodeId>>();
-  for (const PeerAddress& peer : facts.peers) known->push_back(peer.id);
-  std::atomic_store(&known_, std::shared_ptr<const std::vector<NodeId>>(std::move(known)));
-  transport_->set_cluster(std::move(facts));
+void Node::add_news(const std::function<void(NodeNews&)>& change) {
+  {
+    const std::lock_guard lock(mutex_);
+    change(news_);
+  }
+  surroundings_.on_news();
 }
 
-/// Ends like one that was asked to: what was acknowledged is with the others.
-void Node::removed(const std::string& why) {
-  log_error("this member was removed from the cluster, so it stops; its data directory can be deleted. If it is the new replacement"
-            " of that member, start it again", {{"why", why}});
-  ::kill(::getpid(), SIGTERM);
+NodeNews Node::take_news() {
+  const std::lock_guard lock(mutex_);
+  return std::exchange(news_, {});
+}
+
+bool Node::has_news() const {
+  const std::lock_guard lock(mutex_);
+  return news_.removal || news_.is_rolled_back || news_.was_refused || !news_.callers.empty();
+}
+
+bool Node::must_stop() const {
+  const std::lock_guard lock(mutex_);
+  return news_.removal || news_.is_rolled_back;
+}
+
+void Node::describe(pb::ClusterAnswer description, std::string advice, uint64_t cluster_id) {
+  const bool is_founded = cluster_id != cluster_id_;
+  {
+    const std::lock_guard lock(mutex_);
+    surroundings_.description = std::move(description);
+    surroundings_.advice = std::move(advice);
+    cluster_id_.set(cluster_id);
+  }
+  if (is_founded) transport_->set_cluster(first_facts_);
 }
 
 /// The one place where a node stops because a promise was broken: by the disk, or by ourselves.

@@ -1,30 +1,45 @@
 // Node: a whole member of the cluster in one process. Owns the loops and their threads, wires them together, and is
 // the Backend of the client port. Which loop runs on which thread is decided here and nowhere else:
-//   node loop 1 · log loop 1 · snapshotter 1 · engine worker 1 · peer loop 1 (transport) · net loops N (HttpServer)
-// or, on few cores, node, peer and net loop together 1 (SharedLoop) · log loop 1 · snapshotter 1 · engine worker 1
+//   node loop 1 · log loop 1 · snapshotter 1 · engine worker 1 · doctor 1 · peer loop 1 (transport) · net loops N (HttpServer)
+// or, on few cores, node, peer and net loop together 1 (SharedLoop) · log loop 1 · snapshotter 1 · engine worker 1 · doctor 1
 #pragma once
 
 #include <atomic>
+#include <functional>
 #include <memory>
+#include <mutex>
 #include <thread>
 
 #include "server/api/api.h"
+#include "server/backups/backup_thread.h"
+#include "server/doctor/doctor.h"
 #include "server/node/engine_worker.h"
 #include "server/node/node_loop.h"
 #include "server/node/shared_loop.h"
 #include "server/obs/logging.h"
 #include "server/startup/bootstrap.h"
 #include "server/startup/crash_guard.h"
+#include "server/startup/lifecycle.h"
 #include "server/threads/snapshotter.h"
 #include "server/transport/transport.h"
 
 namespace rallypoint::server {
 
+/// What a node gets from the process around it (server/node/supervisor.h).
+struct NodeSurroundings {
+  MemberTls tls = {};
+  pb::ClusterAnswer description = {};  ///< these two until describe()
+  std::string advice = {};
+  JoinPolicy join_policy = {};
+  unsigned wanted_size = 0;
+  std::function<void()> on_news = [] {};  ///< from any thread
+};
+
 class Node final : public Backend, public TransportHandler {
  public:
   /// `shared`: run node and peer loop there; must outlive the node. null = on threads of their own.
   Node(const Options& options, storage::FileSystem& file_system, Bootstrapped bootstrapped, SharedLoop* shared = nullptr,
-       const MemberTls& tls = {});
+       NodeSurroundings surroundings = {});
   ~Node() override;
 
   /// Binds the peer port.
@@ -32,14 +47,33 @@ class Node final : public Backend, public TransportHandler {
   void start();
   /// Hands leadership over and stops; at most about 60 ms plus the writes under way.
   void stop();
+  [[nodiscard]] Doctor& doctor() { return doctor_; }
+
+  // For the supervisor. See Lifecycle for the values.
+  [[nodiscard]] pb::ClusterAnswer report() const { return loop_->report(); }
+  [[nodiscard]] NodeNews take_news();
+  [[nodiscard]] bool has_news() const;
+  /// True if the news ends this node for certain.
+  [[nodiscard]] bool must_stop() const;
+  /// The first cluster id other than 0 makes a waiting founder a member.
+  void describe(pb::ClusterAnswer description, std::string advice, uint64_t cluster_id);
+  void set_wanted_size(unsigned members) { loop_->mailbox().post(WantedSize{members}); }
 
   void submit(std::vector<Request>&& requests) override;
   [[nodiscard]] Batches batches() const override { return {batches_submitted_, loop_->batches_taken()}; }
   [[nodiscard]] ClusterView cluster_view() const override;
   [[nodiscard]] uint64_t cluster_id() const override { return cluster_id_; }
+  [[nodiscard]] ClusterId shared_cluster_id() const override { return cluster_id_; }
   [[nodiscard]] std::shared_ptr<const auth::Policy> auth_policy() const override { return loop_->published_policy().get(); }
   [[nodiscard]] uint64_t auth_serial() const override { return loop_->published_policy().serial(); }
   [[nodiscard]] bool is_catching_up() const override { return loop_->is_catching_up(); }
+  bool examine(const Call& call, const Bytes& request) override;
+  [[nodiscard]] Result<Bytes> read_series(auth::Caller caller, std::string_view request) const override {
+    return loop_->monitor().read_series(*auth_policy(), caller, request);
+  }
+  void append_job_metrics(std::string& out, auth::Caller caller) const override {
+    loop_->monitor().append_job_metrics(out, *auth_policy(), caller);
+  }
 
  private:
   void on_messages(std::vector<raft::Message>&& messages) override;
@@ -47,30 +81,32 @@ class Node final : public Backend, public TransportHandler {
   void on_peer_lost(NodeId peer) override;
   void on_peer_up(NodeId peer) override;
   void on_removed(NodeId peer) override;
-  void on_founded_twice(NodeId peer) override;
-  [[nodiscard]] std::string current_answer_fields() const override;
-  void members_changed(const StateMachine& machine);
-  static void removed(const std::string& why);
+  void on_stranger(const Hello& hello) override;
+  void on_refused() override;
+  [[nodiscard]] std::string answer(std::string_view question, bool is_tls) override;
+  void add_news(const std::function<void(NodeNews&)>& change);
   [[noreturn]] static void fatal(const Status& status);
 
   const Options options_;
   const SystemClock clock_;
-  std::unique_ptr<DirectoryLock> lock_;
   std::unique_ptr<CrashGuard> crash_guard_;
-  uint64_t cluster_id_;
+  const ClusterId cluster_id_;
   std::unique_ptr<LogLoop> log_;
   std::unique_ptr<Snapshotter> snapshotter_;
   std::unique_ptr<Transport> transport_;
   std::unique_ptr<NodeLoop> loop_;
   std::unique_ptr<EngineWorker> engine_worker_;  ///< from start() to stop()
+  std::unique_ptr<BackupThread> backups_;
   std::atomic<uint64_t> batches_submitted_ = 0;
   SharedLoop* const shared_;
   std::thread thread_;
   ClusterFacts first_facts_;
   pb::ClusterAnswer::Progress progress_at_start_;
-  const bool is_restored_;  ///< the cluster began with a snapshot that was restored into this directory
-  LogInterval founded_twice_log_;  ///< of the peer loop
-  std::shared_ptr<const std::vector<NodeId>> known_ = std::make_shared<std::vector<NodeId>>();  ///< members, this one too
+  mutable std::mutex mutex_;
+  NodeSurroundings surroundings_;  ///< mutex_ guards its description and advice
+  NodeNews news_;                  ///< guarded by mutex_
+  Doctor doctor_{{options_, *this, clock_, surroundings_.tls},
+                 [this](NodeId to, Bytes message) { transport_->send_app(to, kDoctorMessage, std::move(message)); }};
 };
 
 }  // namespace rallypoint::server

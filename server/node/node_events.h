@@ -11,6 +11,7 @@
 
 #include "raft/core.h"
 #include "server/api/api.h"
+#include "server/coordination/cluster_info.pb.h"
 #include "server/requests/snapshot_streams.h"
 #include "server/state/state_machine.h"
 #include "server/threads/log_loop.h"
@@ -29,6 +30,9 @@ enum PeerAppType : uint8_t {
   kDigestReport = 6,
   kAgentReport = 7,
   kAgentReportAll = 8,  ///< the leader has missed a report and asks for a full one
+  kDoctorMessage = 9,   ///< Node gives these to the Doctor, and not to the node loop
+  kLighthouseQuestions = 10,
+  kLighthouseAnswers = 11,
 };
 
 struct PeerApp {
@@ -44,6 +48,14 @@ struct PeerLost {
 /// A peer says that this member was removed from the cluster.
 struct PeerRemovedUs {
   NodeId peer;
+};
+/// A process asks to join, and meets this member's JoinPolicy.
+struct JoinRequested {
+  pb::JoinRequest request;
+};
+/// The number in --wanted-size-file has changed.
+struct WantedSize {
+  unsigned members = 0;
 };
 /// The snapshotter has loaded a snapshot from the leader. The log already begins after it.
 struct SnapshotInstalled {
@@ -68,7 +80,7 @@ struct Shutdown {};
 using NodeEvent =
     std::variant<std::vector<Request>, std::vector<raft::Message>, PeerApp, PeerLost, PeerRemovedUs,
                  raft::Persisted, SnapshotInstalled, raft::SnapshotReady, raft::SnapshotBytes, SnapshotPart,
-                 SnapshotFailed, StateChecked, Defragmented, Shutdown>;
+                 SnapshotFailed, StateChecked, Defragmented, JoinRequested, WantedSize, Shutdown>;
 
 /// All are called on the loop's thread. Unless a comment says otherwise, they must be set and must not block.
 struct NodeCallbacks {
@@ -89,6 +101,9 @@ struct NodeCallbacks {
   std::function<void(const StateMachine&)> members_changed;
   /// This member was removed from the cluster and must stop. Called once.
   std::function<void(const std::string& why)> removed;
+  /// A peer has proved that the data directory was rolled back. The member no longer votes or applies
+  /// entries.
+  std::function<void()> rolled_back = [] {};
   /// This member's state differs from the majority's. It must stop and never use this data again.
   std::function<void(const Status&)> diverged;
   /// This member must stop at once.

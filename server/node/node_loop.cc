@@ -25,6 +25,21 @@ Status crashing_request_error() {
                 "file 'crashes' of a data directory");
 }
 
+/// True for a process without an identity that is no founder. It may wait for ever, so its clients must not.
+bool is_outside(const Replica& replica) {
+  return replica.core.membership().voters.empty() && replica.settings.cluster_id == 0;
+}
+
+const Call* call_that_needs_leader(const Request& request) {
+  if (const auto* read = std::get_if<V3Read>(&request)) return read->linearizable ? &read->call : nullptr;
+  if (const auto* write = std::get_if<V3Write>(&request)) return &write->call;
+  if (const auto* renewal = std::get_if<V3KeepAlive>(&request)) return &renewal->call;
+  if (const auto* read = std::get_if<V2Read>(&request)) return &read->call;
+  if (const auto* write = std::get_if<V2Write>(&request)) return &write->call;
+  if (const auto* call = std::get_if<RallyCall>(&request)) return &call->call;
+  return nullptr;
+}
+
 }  // namespace
 
 NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
@@ -37,10 +52,10 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
                .core = raft::Core(settings.raft, settings.seed, std::move(restored)),
                .now = time.monotonic()},
       requests_(id(), replica_.settings.requests),
-      membership_(id()),
+      membership_(id(), settings.election_timeout()),
       digests_(id(), settings.digest_period, settings.state.newest),
       log_compactor_(replica_),
-      view_(replica_, requests_, digests_, log_compactor_),
+      view_(replica_, requests_, digests_, log_compactor_, membership_.size_keeper()),
       proposer_(replica_, requests_, time_keeper_),
       applier_(replica_, {requests_, membership_.requests(), digests_, time_keeper_, log_compactor_, view_}),
       peers_(replica_, requests_, proposer_, membership_, digests_, [this] { process_output(); }),
@@ -48,6 +63,7 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
       ticks_(settings.tick, settings.raft.heartbeat_ticks, replica_.now),
       leader_seen_at_(replica_.now) {
   replica_.machine->set_guard(settings.guard);
+  membership_.size_keeper().set_wanted_size(settings.wanted_size);
   requests_.set_interceptor([this](const Request& request) { return try_handle(request); });
   requests_.start(settings.raft, replica_.core, {*replica_.machine, replica_.now, replica_.position()});
   view_.publish();
@@ -79,12 +95,14 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   replica_.now = now;
   view_.set_active_at(now);
   time_keeper_.begin_turn(replica_);
+  requests_.proposals().set_time(now);
 
   if (requests_.readiness().state() == Readiness::State::kReplaying) replay(std::exchange(events, {}));
   // 1. Events come before the tick, so that nothing times out whose heartbeat or answer has arrived.
   handle_events(std::move(events));
   if (ticks_.next() <= now) tick(last_active);
   // 2. All commands from step 1 share one log write. Disks and followers work on it during the later steps.
+  peers_.serve_lighthouses();
   replicate();
   // 3. These need the leader and the state as step 2 left them. Lease questions become reads of step 4.
   peers_.send_member_changes();
@@ -100,6 +118,7 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   time_keeper_.observe_log(replica_);
   if (is_done()) store_commit();
   view_.publish_if_due();
+  if (monitor_.is_due(now)) take_sample();
   plan_next_turn();
   const bool has_yielded = active_at_ != now;
   if (has_yielded) extend_deadlines(replica_.time.monotonic() - now);
@@ -156,6 +175,7 @@ void NodeLoop::tick(Instant last_active) {
     requests_.agent_liveness().tick(machine.rally().runs(), requests_.proposals(), now,
                                     time_keeper_.cluster_time(now), replica_.soft.term);
     if (elapsed.every(kTenthOfSecondTicks)) requests_.v3().clear_quota_alarm(machine, now);
+    if (elapsed.every(kTenthOfSecondTicks)) keep_size();
   }
   tick_snapshots(elapsed);
   maintenance_.delete_compacted_rows();
@@ -174,6 +194,16 @@ void NodeLoop::tick_snapshots(const TickPlanner::Elapsed& elapsed) {
   if (elapsed.every(kSecondTicks) && replica_.is_leader() && replica_.is_loading() &&
       applier_.has_queued_entry_of(replica_.soft.term))
     replica_.core.step(raft::TransferLeadership{NodeId()});
+}
+
+void NodeLoop::keep_size() {
+  SizeKeeper& keeper = membership_.size_keeper();
+  const bool is_changing = replica_.core.membership() != replica_.machine->applied().membership;
+  if (keeper.is_idle() || is_changing || shutdown_deadline_) return;
+  std::optional<SizeKeeper::Step> step = keeper.next_step(*replica_.machine, replica_.now);
+  if (!step) return;
+  log_info("the leader " + step->text);
+  replica_.core.step(std::move(step->event));
 }
 
 void NodeLoop::replicate() {
@@ -195,6 +225,7 @@ void NodeLoop::serve_reads() {
 void NodeLoop::send_replies() {
   StateMachine& machine = *replica_.machine;
   peers_.send_lease_answers();
+  peers_.serve_lighthouses();  // Steps 2 and 4 may have committed or confirmed a quorum.
   requests_.v3().answer_progress(machine, replica_.position());
   for (const SnapshotJob& job : requests_.v3().snapshots().take_jobs(replica_.applied()))
     replica_.callbacks.save_snapshot(job, machine.engine(), machine.applied());
@@ -221,6 +252,12 @@ void NodeLoop::run_slices() {
   }
   pacer_.ran(began, now);
   requests_.flush();
+}
+
+void NodeLoop::take_sample() {
+  const bool is_current = replica_.has_leader() && !replica_.is_loading() && requests_.readiness().is_ready();
+  monitor_.sample(view_.view(), is_current ? &machine().rally().jobs() : nullptr,
+                  requests_.rally().cluster_now(machine(), replica_.now));
 }
 
 void NodeLoop::plan_next_turn() {
@@ -284,12 +321,15 @@ void NodeLoop::extend_deadlines(Duration blocked) {
 
 void NodeLoop::handle(std::vector<Request>& batch) {
   for (const Request& request : batch) load_.count(request, replica_.now);
+  view_.count_requests(batch);
   requests_.take(std::move(batch), *replica_.machine, replica_.now, ttl_clock(), replica_.position());
   ++batches_taken_;
 }
 
 bool NodeLoop::try_handle(const Request& request) {
-  if (const auto* move = std::get_if<V3MoveLeader>(&request)) {
+  if (const Call* call = is_outside(replica_) ? call_that_needs_leader(request) : nullptr) {
+    requests_.replies().fail(*call, requests_.readiness().refusal(), replica_.position());
+  } else if (const auto* move = std::get_if<V3MoveLeader>(&request)) {
     maintenance_.move_leader(*move);
   } else if (const auto* defragment = std::get_if<V3Defragment>(&request)) {
     maintenance_.defragment(*defragment);
@@ -310,6 +350,7 @@ bool NodeLoop::is_known_to_crash(const RallyCall& call) const {
 }
 
 void NodeLoop::handle(std::vector<raft::Message>& messages) {
+  if (!messages.empty()) membership_.size_keeper().on_heard(messages.front().from, active_at_);
   for (raft::Message& message : messages) {
     view_.count_received(message);
     load_.count(message, replica_.now);
@@ -319,7 +360,7 @@ void NodeLoop::handle(std::vector<raft::Message>& messages) {
 
 void NodeLoop::handle(PeerLost& lost) {
   log_info("a peer's process is gone",
-           {{"peer", lost.peer.value()}, {"leader", lost.peer == replica_.soft.leader}});
+           {{"peer", id_text(lost.peer)}, {"leader", lost.peer == replica_.soft.leader}});
   requests_.agent_liveness().member_gone(lost.peer, replica_.machine->rally().runs(), replica_.now);
   ticks_.discard_idle_ticks();  // The delays of an election start now.
   replica_.core.step(
@@ -327,7 +368,11 @@ void NodeLoop::handle(PeerLost& lost) {
 }
 
 void NodeLoop::handle(PeerRemovedUs& removal) {
-  applier_.on_removed("member " + std::to_string(removal.peer.value()) + " reported the removal");
+  applier_.on_removed("member " + id_text(removal.peer) + " reported the removal");
+}
+
+void NodeLoop::handle(JoinRequested& join) {
+  if (replica_.is_leader()) membership_.size_keeper().on_request(std::move(join.request), replica_.now);
 }
 
 void NodeLoop::handle(SnapshotInstalled& snapshot) {
@@ -390,6 +435,7 @@ void NodeLoop::dispatch(raft::Output& output) {
   }
   for (const raft::TransferResult& result : output.transfer_results)
     maintenance_.on_transfer_result(result.status);
+  if (output.is_older_copy) replica_.callbacks.rolled_back();
   if (output.snapshot_wanted) make_snapshot();
   for (const raft::SnapshotRead& read : output.snapshot_reads) replica_.callbacks.read_snapshot(read);
 }
@@ -426,8 +472,10 @@ void NodeLoop::on_soft_state(const raft::SoftState& state) {
   set_log_term(state.term.value());
   applier_.update_leader_timers();
   if (replica_.is_leader() || leader_changed)
-    log_info("role", {{"role", raft::role_name(state.role)}, {"leader", state.leader.value()}});
+    log_info("role", {{"role", raft::role_name(state.role)}, {"leader", id_text(state.leader)}});
   if (leader_changed && replica_.has_leader()) {
+    const NodeId former_leader = std::exchange(last_leader_, state.leader);
+    if (replica_.is_leader()) membership_.size_keeper().on_elected(former_leader, replica_.now);
     view_.count_new_leader();
     time_keeper_.on_new_leader(replica_);
     digests_.leader_changed();

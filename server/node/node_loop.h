@@ -9,8 +9,8 @@
 //                              log loop, transport, snapshotter
 //
 // The core and the state machine share a thread, because on few cores a hand-over for each batch costs more
-// than it gains. Any thread may call mailbox(), view(), is_catching_up(), published_policy(), id() and
-// state_settings().
+// than it gains. Any thread may call mailbox(), view(), report(), is_catching_up(), published_policy(),
+// monitor(), id() and state_settings().
 #pragma once
 
 #include <atomic>
@@ -24,6 +24,7 @@
 #include "server/node/load_meter.h"
 #include "server/node/log_compactor.h"
 #include "server/node/maintenance.h"
+#include "server/node/monitor.h"
 #include "server/node/peer_messages.h"
 #include "server/node/proposer.h"
 #include "server/node/replica.h"
@@ -68,8 +69,11 @@ class NodeLoop {
   [[nodiscard]] uint64_t batches_taken() const { return batches_taken_; }
   /// The state of this member at the end of a recent turn.
   [[nodiscard]] ClusterView view() const { return view_.view(); }
+  /// The same as other members need it.
+  [[nodiscard]] pb::ClusterAnswer report() const { return view_.report(); }
   [[nodiscard]] bool is_catching_up() const { return view_.is_catching_up(); }
   [[nodiscard]] const PublishedPolicy& published_policy() const { return requests_.published_policy(); }
+  [[nodiscard]] const Monitor& monitor() const { return monitor_; }
   [[nodiscard]] NodeId id() const { return replica_.id(); }
   [[nodiscard]] const StateSettings& state_settings() const { return replica_.settings.state; }
   /// The reference is valid until the next turn.
@@ -82,11 +86,13 @@ class NodeLoop {
   void handle_events(std::vector<NodeEvent> events);
   void tick(Instant last_active);
   void tick_snapshots(const TickPlanner::Elapsed& elapsed);
+  void keep_size();
   void replicate();
   void serve_reads();
   void send_replies();
   void run_slices();
   void store_commit();
+  void take_sample();
   void plan_next_turn();
 
   // Long turns (raft/base/yield.h).
@@ -108,6 +114,8 @@ class NodeLoop {
   void handle(SnapshotFailed& failure);
   void handle(StateChecked& checked) { maintenance_.on_state_checked(checked.status); }
   void handle(Defragmented& defragmented) { maintenance_.on_defragmented(defragmented.status); }
+  void handle(JoinRequested& join);
+  void handle(WantedSize& size) { membership_.size_keeper().set_wanted_size(size.members); }
   void handle(Shutdown&);
   /// Requests offers each permitted request here first. Returns false if Requests must serve it.
   bool try_handle(const Request& request);
@@ -140,6 +148,7 @@ class NodeLoop {
   SlicePacer pacer_;
   LoadMeter load_;
   SnapshotRetry snapshot_retry_;
+  Monitor monitor_{replica_.time};
 
   Mailbox<NodeEvent> mailbox_;
   std::atomic<uint64_t> batches_taken_ = 0;
@@ -152,6 +161,7 @@ class NodeLoop {
   bool busy_ = false;  ///< the last turn has left work for the next
   Instant active_at_;  ///< the start of the last turn or yield
   Instant leader_seen_at_;
+  NodeId last_leader_;
   std::optional<Instant> shutdown_deadline_;
 };
 

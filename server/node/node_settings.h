@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "raft/base/cluster_id.h"
 #include "raft/core.h"
 #include "server/coordination/auto_compactor.h"
 #include "server/coordination/digest_checker.h"
@@ -16,8 +17,9 @@ namespace rallypoint::server {
 
 struct NodeSettings {
   raft::Config raft;
-  uint64_t seed = 0;  ///< seeds the election jitter
-  uint64_t cluster_id = 0;
+  uint64_t seed = 0;          ///< seeds the election jitter
+  ClusterId cluster_id = {};  ///< 0 while the process has no identity
+  unsigned wanted_size = 0;   ///< until a WantedSize event; 0 = none
   Duration tick = Duration::millis(10);
 
   /// The log is compacted after this many entries (--snapshot-count).

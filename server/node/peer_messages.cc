@@ -11,6 +11,8 @@ void PeerMessages::receive(const PeerApp& message) {
                                                       replica_.position());
     case kAgentReportAll:
       return requests_.agent_liveness().report_all();
+    case kLighthouseAnswers:
+      return take_lighthouse_answers(message.payload);
     case kMemberChangeAnswer:
       return membership_.on_answer(message.from, message.payload, replica_.soft, replica_.now);
     default:
@@ -24,6 +26,8 @@ void PeerMessages::receive_as_leader(const PeerApp& message) {
       return proposer_.on_forwarded(message.from, message.payload);
     case kLeaseQuestions:
       return requests_.lease_coordinator().on_questions(message.from, message.payload);
+    case kLighthouseQuestions:
+      return lighthouse_leader().on_questions(message.from, message.payload, *replica_.machine, replica_.now);
     case kDigestReport:
       return digests_.on_report(message.from, message.payload);
     case kAgentReport:
@@ -86,6 +90,36 @@ void PeerMessages::send_agent_report() {
 
 bool PeerMessages::accept_agent_report(NodeId from, const Bytes& report) {
   return requests_.agent_liveness().on_report(from, report, replica_.machine->rally().runs(), replica_.now);
+}
+
+LighthouseLeader& PeerMessages::lighthouse_leader() {
+  LighthouseLeader& leader = requests_.lighthouse_leader();
+  leader.set_term(replica_.is_established_leader() ? replica_.soft.term : Term(), replica_.now);
+  return leader;
+}
+
+void PeerMessages::take_lighthouse_answers(const Bytes& answers) {
+  requests_.lighthouse_calls().on_answers(answers, {*replica_.machine, replica_.now, replica_.position()});
+}
+
+void PeerMessages::serve_lighthouses() {
+  LighthouseLeader& leader = lighthouse_leader();
+  const StateMachine& machine = *replica_.machine;
+  if (replica_.is_established_leader()) {
+    for (const Bytes& questions : requests_.lighthouse_calls().take_questions(machine))
+      leader.on_questions(replica_.id(), questions, machine, replica_.now);
+    if (!leader.is_idle()) leader.step(machine, replica_.now, replica_.time.wall_unix_ns());
+    requests_.confirm_quorums(replica_.now);
+  } else if (replica_.has_leader() && !replica_.is_leader()) {
+    for (Bytes& questions : requests_.lighthouse_calls().take_questions(machine))
+      replica_.send_to_leader(kLighthouseQuestions, std::move(questions));
+  }
+  for (auto& [to, answers] : leader.take_answers()) {
+    if (to == replica_.id())
+      take_lighthouse_answers(answers);
+    else
+      replica_.callbacks.send_app(to, kLighthouseAnswers, std::move(answers));
+  }
 }
 
 void PeerMessages::exchange_digests() {

@@ -46,7 +46,7 @@ void Proposer::on_forwarded(NodeId from, const Bytes& payload) {
   if (!commands.is_ok())
     return log_warning(
         "dropped malformed commands that a member forwarded; if this repeats, check that member's release",
-        {{"from", from.value()}, {"error", commands.status()}});
+        {{"from", id_text(from)}, {"error", commands.status()}});
   std::move(commands->begin(), commands->end(), std::back_inserter(forwarded_));
 }
 

@@ -75,6 +75,13 @@ Instant newest_stamp_in_log(const Replica& replica) {
   return newest;
 }
 
+/// True if the length of a running round counts for a job's goodput.
+bool has_accounted_round(const StateMachine& machine) {
+  const rendezvous::JobBook& jobs = machine.rally().jobs();
+  return machine.cluster_version() >= ClusterVersion::k5 &&
+         jobs.count(v1::JOB_RUNNING) + jobs.count(v1::JOB_DEGRADED) + jobs.count(v1::JOB_CHECKPOINTING) != 0;
+}
+
 Index propose(Replica& replica, Bytes entry) {
   replica.core.step(raft::Propose{{{0, std::move(entry)}}});
   return replica.core.last_index();
@@ -142,8 +149,8 @@ void TimeKeeper::propose_if_due(Replica& replica) {
   if (raises || lowers || overdue)
     last_empty_entry_ =
         propose(replica, encode_entry(stamp(replica), {}, raises ? common : ClusterVersion::k1));
-  else if (deadline && last_mark_entry_ <= replica.applied())
-    propose_mark_if_due(replica, *deadline);
+  else if ((deadline || has_accounted_round(machine)) && last_mark_entry_ <= replica.applied())
+    propose_mark_if_due(replica, deadline.value_or(Instant{INT64_MAX}));
 }
 
 /// Leases and v2 keys must expire to the second. Each leader change may delay other deadlines by a twentieth

@@ -4,6 +4,8 @@
 #include <utility>
 
 #include "server/coordination/cluster_info.h"
+#include "server/node/alarm_log.h"
+#include "server/state/limit_list.h"
 #include "server/transport/transport.h"
 
 namespace rallypoint::server {
@@ -32,9 +34,12 @@ ViewRole view_role_of(const Replica& replica) {
 }  // namespace
 
 ViewPublisher::ViewPublisher(const Replica& replica, const Requests& requests, const DigestChecker& digests,
-                             const LogCompactor& log_compactor)
-    : replica_(replica), requests_(requests), digests_(digests), log_compactor_(log_compactor) {
-  counted_.cluster_id = replica.settings.cluster_id;
+                             const LogCompactor& log_compactor, const SizeKeeper& size_keeper)
+    : replica_(replica),
+      requests_(requests),
+      digests_(digests),
+      log_compactor_(log_compactor),
+      size_keeper_(size_keeper) {
   counted_.member_id = replica.id().value();
   counted_.start_unix_ns = replica.time.wall_unix_ns();
   counted_.state_checked_unix_ns = counted_.start_unix_ns;
@@ -43,12 +48,58 @@ ViewPublisher::ViewPublisher(const Replica& replica, const Requests& requests, c
 ClusterView ViewPublisher::view() const {
   const std::lock_guard lock(mutex_);
   ClusterView view = published_;
+  view.cluster_id = replica_.settings.cluster_id;
   view.active_at.us = active_at_us_.load(std::memory_order_relaxed);
   return view;
 }
 
+pb::ClusterAnswer ViewPublisher::report() const {
+  const std::lock_guard lock(mutex_);
+  pb::ClusterAnswer answer;
+  answer.set_cluster_id(replica_.settings.cluster_id);
+  if (answer.cluster_id() == 0) {
+    answer.set_stage(pb::ClusterAnswer::WAITING);
+    return answer;
+  }
+  answer.set_stage(reported_.stage);
+  answer.set_applied(published_.applied_index);
+  answer.set_leader(published_.leader_id);
+  *answer.mutable_info() = reported_.info;
+  answer.mutable_self()->set_id(published_.member_id);
+  if (const auto* self = find_listed(reported_.info, published_.member_id)) *answer.mutable_self() = *self;
+  pb::ClusterAnswer::Progress& progress = *answer.mutable_progress();
+  progress.set_applied(published_.applied_index);
+  progress.set_committed(published_.commit_index);
+  progress.set_last_term(reported_.last.term.value());
+  progress.set_last_index(reported_.last.index.value());
+  for (const raft::Member& voter : reported_.voters) *answer.add_voters() = binding_of({voter, {}});
+  for (const raft::Receipt& receipt : reported_.receipts) *answer.add_receipts() = binding_of(receipt);
+  for (const auto& [process, text] : reported_.refusals) {
+    pb::ClusterAnswer::Refusal& refusal = *answer.add_refusals();
+    refusal.set_process(process);
+    refusal.set_text(text);
+  }
+  return answer;
+}
+
+pb::ClusterAnswer::Stage ViewPublisher::stage() const {
+  const raft::Config& config = replica_.settings.raft;
+  const raft::Membership& membership = replica_.core.membership();
+  if (replica_.core.last_index().is_zero())
+    return membership.voters.empty() ? pb::ClusterAnswer::JOINING : pb::ClusterAnswer::FOUNDING;
+  const raft::Member* self = raft::find_member(membership, config.id);
+  const bool has_data = (self != nullptr && self->directory == config.directory) ||
+                        has_cluster_data(*replica_.machine, config.id, config.directory);
+  return has_data ? pb::ClusterAnswer::MEMBER : pb::ClusterAnswer::JOINING;
+}
+
 void ViewPublisher::publish() {
   add_members(counted_);
+  pb::ClusterInfo info = named_cluster_info_of(*replica_.machine);
+  {
+    const std::lock_guard lock(mutex_);
+    reported_.info = std::move(info);
+  }
   publish_with_same_members();
 }
 
@@ -58,8 +109,26 @@ void ViewPublisher::publish_with_same_members() {
   add_raft_state(counted_);
   add_traffic(counted_);
   add_store(counted_);
+  log_alarm_changes(published_.alarms, counted_);  // Only this thread writes published_.
   const std::lock_guard lock(mutex_);
   published_ = counted_;
+  reported_.stage = stage();
+  reported_.last = replica_.core.last_id();
+  // A founder without entries says by its term that the first election has begun.
+  if (reported_.last.index.is_zero()) reported_.last.term = replica_.core.soft_state().term;
+  reported_.voters = replica_.core.membership().voters;
+  reported_.receipts = replica_.core.receipts();
+  reported_.refusals.clear();
+  if (replica_.is_leader()) reported_.refusals = size_keeper_.refusals();
+}
+
+void ViewPublisher::count_requests(const std::vector<Request>& batch) {
+  for (const Request& request : batch) {
+    const bool controls_a_call =
+        std::holds_alternative<CancelCall>(request) || std::holds_alternative<CancelWatch>(request) ||
+        std::holds_alternative<V3More>(request) || std::holds_alternative<V3WatchFlow>(request);
+    if (!controls_a_call) ++counted_.requests;
+  }
 }
 
 void ViewPublisher::count_received(const raft::Message& message) {
@@ -99,7 +168,8 @@ void ViewPublisher::add_members(ClusterView& view) const {
                   info.name(),
                   {info.peer_urls().begin(), info.peer_urls().end()},
                   {},
-                  is_learner_by_choice(membership, id)};
+                  is_learner_by_choice(membership, id),
+                  raft::find_in(membership.voters, id) != nullptr};
     if (const auto it = registered.find(id); it != registered.end()) {
       member.name = it->second.name;
       member.client_urls = it->second.client_urls;
@@ -140,6 +210,7 @@ void ViewPublisher::add_raft_state(ClusterView& view) const {
 void ViewPublisher::add_traffic(ClusterView& view) const {
   view.proposals_pending = requests_.writes_waiting();
   view.proposals_failed = requests_.writes_failed();
+  view.writes = requests_.write_durations();
   view.slow_reads = requests_.slow_reads();
   view.failed_reads = requests_.reads_failed();
   if (const LogStats* log = replica_.callbacks.log_stats) {
@@ -153,7 +224,8 @@ void ViewPublisher::add_traffic(ClusterView& view) const {
       if (member.id != view.member_id) view.followers.push_back(followers_.of(NodeId(member.id)));
   if (const TransportStats* peers = replica_.callbacks.peer_stats)
     peers->each_peer([&view](NodeId peer, const PeerTraffic& traffic) {
-      view.peers.push_back({peer.value(), traffic.sent_bytes, traffic.received_bytes, traffic.dropped});
+      view.peers.push_back(
+          {peer.value(), traffic.sent_bytes, traffic.received_bytes, traffic.dropped, traffic.is_connected});
     });
 }
 
@@ -166,6 +238,7 @@ void ViewPublisher::add_store(ClusterView& view) const {
                 .compacted = std::max<int64_t>(keyspace.compacted(), 0),
                 .keys = keyspace.keys(),
                 .leases = lessor.size(),
+                .newest_bytes = keyspace.newest_bytes(),
                 .puts = keyspace.counts().puts,
                 .deletes = keyspace.counts().deletes,
                 .ranges = keyspace.counts().ranges,
@@ -181,6 +254,7 @@ void ViewPublisher::add_store(ClusterView& view) const {
   view.db_bytes = machine.engine()->bytes_used();
   view.db_bytes_in_use = static_cast<uint64_t>(keyspace.live_bytes());
   view.quota_bytes = requests_.v3().quota_bytes();
+  view.limits = std::make_shared<std::vector<LimitUse>>(list_limits(machine, view.quota_bytes));
   view.alarms.clear();
   for (const auto& [alarm, by_quota] : machine.v3().alarms())
     view.alarms.push_back({alarm.first, alarm.second});

@@ -1,8 +1,8 @@
 // ViewPublisher: keeps the node loop's statistics, and publishes a ClusterView for other threads. Status
 // pages, health checks and metrics read that copy, so they work even while the loop is blocked.
 //
-// Owned by the node loop. Any thread may call view() and is_catching_up(); only the loop's thread may call
-// the other methods.
+// Owned by the node loop. Any thread may call view(), report() and is_catching_up(); only the loop's thread
+// may call the other methods.
 #pragma once
 
 #include <atomic>
@@ -10,6 +10,7 @@
 #include <mutex>
 
 #include "server/coordination/follower_stats.h"
+#include "server/coordination/size_keeper.h"
 #include "server/node/log_compactor.h"
 #include "server/node/replica.h"
 
@@ -18,9 +19,11 @@ namespace rallypoint::server {
 class ViewPublisher {
  public:
   ViewPublisher(const Replica& replica, const Requests& requests, const DigestChecker& digests,
-                const LogCompactor& log_compactor);
+                const LogCompactor& log_compactor, const SizeKeeper& size_keeper);
 
   [[nodiscard]] ClusterView view() const;
+  /// The answer to a query at the peer port, without what only the process around the loop knows.
+  [[nodiscard]] pb::ClusterAnswer report() const;
   /// True until this member is ready (server/requests/readiness.h).
   [[nodiscard]] bool is_catching_up() const { return is_catching_up_; }
   /// Must be called when the membership or a registration has changed.
@@ -31,6 +34,7 @@ class ViewPublisher {
   /// Shows health checks that the loop is making progress.
   void set_active_at(Instant now) { active_at_us_.store(now.us, std::memory_order_relaxed); }
 
+  void count_requests(const std::vector<Request>& batch);
   void count_received(const raft::Message& message);
   void count_sent(const raft::Message& message);
   /// A batch of entries took `total` to apply, of which `engine_write` went into writing it to the engine.
@@ -45,6 +49,7 @@ class ViewPublisher {
   void publish_with_same_members();
   void add_members(ClusterView& view) const;
   void add_raft_state(ClusterView& view) const;
+  [[nodiscard]] pb::ClusterAnswer::Stage stage() const;
   void add_traffic(ClusterView& view) const;
   void add_store(ClusterView& view) const;
   [[nodiscard]] const char* unhealthy_reason() const;
@@ -53,6 +58,7 @@ class ViewPublisher {
   const Requests& requests_;
   const DigestChecker& digests_;
   const LogCompactor& log_compactor_;
+  const SizeKeeper& size_keeper_;
   ClusterView counted_;  ///< the next view; it is kept, so that publishing allocates no memory
   FollowerStats followers_;
   Instant published_at_;
@@ -60,7 +66,15 @@ class ViewPublisher {
   std::atomic<int64_t> active_at_us_{0};
   std::atomic<bool> is_catching_up_{false};
   mutable std::mutex mutex_;
-  ClusterView published_;  ///< guarded by mutex_
+  ClusterView published_;  ///< guarded by mutex_, like the following
+  struct {
+    pb::ClusterInfo info;
+    pb::ClusterAnswer::Stage stage = pb::ClusterAnswer::WAITING;
+    raft::EntryId last;
+    std::vector<raft::Member> voters;
+    std::vector<raft::Receipt> receipts;
+    std::map<uint64_t, std::string> refusals;
+  } reported_;
 };
 
 }  // namespace rallypoint::server

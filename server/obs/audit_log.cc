@@ -9,6 +9,8 @@
 #include <chrono>
 #include <system_error>
 
+#include "raft/base/json_string.h"
+#include "raft/base/visible_text.h"
 #include "server/api/text.h"
 #include "server/api/v2_json.h"
 #include "server/obs/logging.h"
@@ -61,7 +63,7 @@ void AuditLog::add(const AuditRecord& record) {
   for (const auto& [name, text] : fields)
     if (!text.empty()) append_audit_field(line += ',', name, text);
   if (!record.objects.empty()) line += R"(,"objects":[)" + record.objects + ']';
-  line += "}\n";
+  line = visible_lines(line) + "}\n";  // People read the file on a terminal.
 
   const std::lock_guard lock(mutex_);
   if (waiting_.size() >= kWaitingBytesMax) {
@@ -73,6 +75,7 @@ void AuditLog::add(const AuditRecord& record) {
 }
 
 void AuditLog::close() {
+  if (before_close_) std::exchange(before_close_, nullptr)();
   {
     const std::lock_guard lock(mutex_);
     closed_ = true;

@@ -6,6 +6,7 @@
 
 #include <condition_variable>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <mutex>
 #include <string>
@@ -37,6 +38,8 @@ class AuditLog {
   ~AuditLog() { close(); }
 
   void add(const AuditRecord& record);
+  /// `hook` may add the last lines.
+  void before_close(std::function<void()> hook) { before_close_ = std::move(hook); }
   /// Writes what waits. Later lines are dropped.
   void close();
 
@@ -49,6 +52,7 @@ class AuditLog {
   size_t append_to_file(std::string_view text);
 
   const std::string path_;
+  std::function<void()> before_close_;
   std::mutex mutex_;
   std::condition_variable changed_;
   std::string waiting_;

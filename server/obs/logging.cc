@@ -10,8 +10,11 @@
 #include <cerrno>
 #include <cstring>
 #include <ctime>
+#include <deque>
 #include <memory>
+#include <mutex>
 
+#include "raft/base/visible_text.h"
 #include "server/obs/log_sink.h"
 
 namespace rallypoint::server {
@@ -20,6 +23,12 @@ namespace {
 constexpr size_t kQueueLines = 8192;
 constexpr int kShutdownMs = 50;
 constexpr int kLastWordsMs = 1000;  ///< if the last line is an error: it says why the process ends
+/// Older lines and the ends of longer ones are missing from recent_log_lines().
+constexpr size_t kRecentLinesMax = 500;
+constexpr size_t kRecentLineBytesMax = 1000;
+/// These fields describe members, files and errors of the system. They never have keys, values or secrets.
+constexpr std::string_view kShareableFields[] = {"address", "cluster", "data_dir", "error",  "file",   "for",  "from", "leader", "loops",   "member",
+                                                 "path",    "peer",    "peer_urls", "reason", "result", "role", "type", "url",    "urls", "version"};
 
 // What logs. Never destroyed: spdlog's thread would be joined then, and it may sit in a write. So each one keeps hold
 // of the one before it (there are several only in tests).
@@ -29,6 +38,8 @@ struct Logging {
   std::shared_ptr<spdlog::async_logger> logger;
   std::vector<std::shared_ptr<DescriptorSink>> sinks;
   std::string node;
+  std::mutex recent_mutex;
+  std::deque<std::string> recent_lines;
 };
 
 std::atomic<Logging*> g_logging{nullptr};
@@ -56,28 +67,19 @@ bool parse_level(std::string_view text, LogLevel& level) {
   return false;
 }
 
-// Control characters are escaped: a line stays a line.
+// Control characters and direction marks are escaped: a line stays a line.
 void append_quoted(std::string& out, std::string_view value) {
-  out += '"';
-  for (const unsigned char c : value) {
-    if (c == '"' || c == '\\') {
-      out += '\\';
-      out += static_cast<char>(c);
-    } else if (c == '\n') {
-      out += "\\n";
-    } else if (c < 0x20 || c == 0x7f) {
-      out += '?';
-    } else {
-      out += static_cast<char>(c);
-    }
+  std::string text;
+  for (const char c : value) {
+    if (c == '"' || c == '\\') text += '\\';
+    text += c;
   }
-  out += '"';
+  out.append("\"").append(visible(text)).append("\"");
 }
 
 // Plain words stay bare; everything else is quoted.
 void append_value(std::string& out, std::string_view value) {
-  const bool plain = !value.empty() && std::string_view::npos == value.find_first_of(" \"=\\\n\r\t") &&
-                     std::all_of(value.begin(), value.end(), [](unsigned char c) { return c >= 0x20 && c != 0x7f; });
+  const bool plain = !value.empty() && std::string_view::npos == value.find_first_of(" \"=\\") && visible(value) == value;
   if (plain) {
     out += value;
     return;
@@ -96,7 +98,22 @@ void append_time(std::string& out) {
   out.append(text, size);
 }
 
-std::string format_log_line(const Logging* logging, LogLevel level, std::string_view fact, std::initializer_list<LogField> fields) {
+std::string shareable_value(const LogField& field) {
+  if (!field.is_text) return field.value;
+  if (std::ranges::count(kShareableFields, field.key) == 0) return "(hidden)";
+  // An error quotes the input that it is about.
+  const size_t quote = field.value.find('"');
+  return quote == std::string::npos ? field.value : field.value.substr(0, quote) + "(hidden)";
+}
+
+void keep_recent_line(Logging& logging, std::string line) {
+  line.resize(std::min(line.size() - 1, kRecentLineBytesMax));
+  const std::lock_guard lock(logging.recent_mutex);
+  if (logging.recent_lines.size() == kRecentLinesMax) logging.recent_lines.pop_front();
+  logging.recent_lines.push_back(std::move(line));
+}
+
+std::string format_log_line(const Logging* logging, LogLevel level, std::string_view fact, std::initializer_list<LogField> fields, bool is_shared = false) {
   std::string line;
   line.reserve(200);
   append_time(line);
@@ -115,13 +132,17 @@ std::string format_log_line(const Logging* logging, LogLevel level, std::string_
     line += ' ';
     line += field.key;
     line += '=';
-    append_value(line, field.value);
+    append_value(line, is_shared ? shareable_value(field) : field.value);
   }
   line += '\n';
   return line;
 }
 
 }  // namespace
+
+bool is_standard_log_output(std::string_view output) {
+  return output == "stderr" || output == "stdout" || output == "default" || output == "systemd/journal";
+}
 
 Status init_logging(std::string_view level, const std::vector<std::string>& outputs, std::string_view node) {
   LogLevel wanted{};
@@ -132,10 +153,8 @@ Status init_logging(std::string_view level, const std::vector<std::string>& outp
     return format_log_line(owner, LogLevel::kWarning, "log lines were dropped: nobody reads them", {{"count", count}});
   };
   for (const std::string& output : outputs) {
-    if (output == "stderr" || output == "default" || output == "systemd/journal") {
-      logging->sinks.push_back(std::make_shared<DescriptorSink>(STDERR_FILENO, false, drop_note));
-    } else if (output == "stdout") {
-      logging->sinks.push_back(std::make_shared<DescriptorSink>(STDOUT_FILENO, false, drop_note));
+    if (is_standard_log_output(output)) {
+      logging->sinks.push_back(std::make_shared<DescriptorSink>(output == "stdout" ? STDOUT_FILENO : STDERR_FILENO, false, drop_note));
     } else {
       const int file = ::open(output.c_str(), O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0644);
       if (file < 0)
@@ -174,6 +193,13 @@ uint64_t dropped_log_lines() {
   return dropped;
 }
 
+std::vector<std::string> recent_log_lines() {
+  Logging* logging = g_logging.load();
+  if (logging == nullptr) return {};
+  const std::lock_guard lock(logging->recent_mutex);
+  return {logging->recent_lines.begin(), logging->recent_lines.end()};
+}
+
 bool log_enabled(LogLevel level) { return level >= g_level.load(std::memory_order_relaxed); }
 
 void log(LogLevel level, std::string_view fact, std::initializer_list<LogField> fields) {
@@ -187,6 +213,7 @@ void log(LogLevel level, std::string_view fact, std::initializer_list<LogField> 
     sink.log(spdlog::details::log_msg("", spdlog::level::info, spdlog::string_view_t(line.data(), line.size())));
     return;
   }
+  if (level != LogLevel::kDebug) keep_recent_line(*logging, format_log_line(logging, level, fact, fields, true));
   logging->logger->log(spdlog::source_loc{}, spdlog::level::info, spdlog::string_view_t(line.data(), line.size()));
 }
 

@@ -27,25 +27,31 @@ enum class LogLevel : uint8_t { kDebug, kInfo, kWarning, kError };
 struct LogField {
   std::string_view key;
   std::string value;
+  bool is_text = true;
   LogField(std::string_view k, std::string_view v) : key(k), value(v) {}
   LogField(std::string_view k, const char* v) : key(k), value(v) {}
   LogField(std::string_view k, std::string v) : key(k), value(std::move(v)) {}
-  LogField(std::string_view k, bool v) : key(k), value(v ? "true" : "false") {}
+  LogField(std::string_view k, bool v) : key(k), value(v ? "true" : "false"), is_text(false) {}
   template <class Number>
     requires(std::integral<Number> || std::floating_point<Number>)
-  LogField(std::string_view k, Number v) : key(k), value(std::to_string(v)) {}
+  LogField(std::string_view k, Number v) : key(k), value(std::to_string(v)), is_text(false) {}
   LogField(std::string_view k, const Status& v) : key(k), value(v.to_string()) {}
 };
 
 /// Before it is called, and after shutdown_logging(), lines are written to stderr as they come.
 /// `outputs`: "stderr", "stdout" or paths of files, which are appended to. `node` stands in every line.
 Status init_logging(std::string_view level, const std::vector<std::string>& outputs, std::string_view node);
+/// False if this entry of `outputs` is the path of a file.
+bool is_standard_log_output(std::string_view output);
 /// The Raft term that every line states from now on; 0 = none known.
 void set_log_term(uint64_t term);
 /// Lets the queue run dry, for at most 50 ms; then the rest is lost. Call before main ends.
 void shutdown_logging();
 /// Returns how many lines were dropped since init_logging(), because an output was blocked or the queue was full.
 uint64_t dropped_log_lines();
+/// Returns the last lines for a bug report, oldest first and without their newlines. Of the fields with free text, only
+/// those listed in logging.cc keep their values, so that a new field can't leak what a client has sent.
+std::vector<std::string> recent_log_lines();
 
 [[nodiscard]] bool log_enabled(LogLevel level);
 void log(LogLevel level, std::string_view fact, std::initializer_list<LogField> fields = {});

@@ -1,77 +1,25 @@
 #include "server/obs/metrics.h"
 
-#include <dirent.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
-#include <charconv>
-#include <cstdio>
+#include <algorithm>
+#include <chrono>
 #include <fstream>
 
 #include "server/api/health_pages.h"
 #include "server/api/text.h"
 #include "server/config/options.h"
 #include "server/obs/logging.h"
+#include "server/obs/metrics_page.h"
 #include "server/rpc/net_loop.h"
 #include "server/rpc/rpc.h"
+#include "server/system/descriptors.h"
 
 namespace rallypoint::server {
 namespace {
 
-class Page {
- public:
-  explicit Page(std::string& out) : out_(out) {}
-
-  void describe(std::string_view name, std::string_view type, std::string_view help) {
-    line("# HELP ", name, " ", help);
-    line("# TYPE ", name, " ", type);
-  }
-  void value(std::string_view name, double number, std::string_view labels = "") {
-    char text[40];
-    line(name, labels, " ", std::string_view(text, std::to_chars(text, text + sizeof text, number).ptr));
-  }
-  void gauge(std::string_view name, double number, std::string_view help) {
-    describe(name, "gauge", help);
-    value(name, number);
-  }
-  void counter(std::string_view name, double number, std::string_view help) {
-    describe(name, "counter", help);
-    value(name, number);
-  }
-  /// `labels`: without braces, e.g. `To="1f"`; may be empty. Behind its describe().
-  void histogram(const std::string& name, const Histogram::Picture& picture, const std::string& labels = "") {
-    const std::string comma = labels.empty() ? "" : labels + ",";
-    uint64_t below = 0;
-    for (size_t i = 0; i < picture.counts.size(); ++i) {
-      below += picture.counts[i];
-      char bound[32];
-      std::snprintf(bound, sizeof bound, "%g", double(Histogram::bound(i).us) / 1e6);
-      value(name + "_bucket", double(below), "{" + comma + "le=\"" + (i < Histogram::kBounds ? bound : "+Inf") + "\"}");
-    }
-    const std::string braced = labels.empty() ? "" : "{" + labels + "}";
-    value(name + "_sum", double(picture.sum_us) / 1e6, braced);
-    value(name + "_count", double(below), braced);
-  }
-
- private:
-  template <class... Parts>
-  void line(const Parts&... parts) {
-    ((out_ += parts), ...);
-    out_ += '\n';
-  }
-  std::string& out_;
-};
-
-size_t count_open_files() {
-  size_t count = 0;
-  if (DIR* directory = ::opendir("/proc/self/fd")) {
-    while (::readdir(directory) != nullptr) ++count;
-    ::closedir(directory);
-  }
-  return count > 3 ? count - 3 : 0;  // ".", ".." and the directory itself
-}
-
-void append_process(Page& page, const ClusterView& view) {
+void append_process(MetricsPage& page, const ClusterView& view) {
   rusage usage{};
   getrusage(RUSAGE_SELF, &usage);
   const auto seconds = [](const timeval& time) { return double(time.tv_sec) + double(time.tv_usec) / 1e6; };
@@ -82,7 +30,7 @@ void append_process(Page& page, const ClusterView& view) {
   const auto page_bytes = static_cast<double>(sysconf(_SC_PAGESIZE));
   page.gauge("process_resident_memory_bytes", double(resident_pages) * page_bytes, "Resident memory size in bytes.");
   page.gauge("process_virtual_memory_bytes", double(total_pages) * page_bytes, "Virtual memory size in bytes.");
-  page.gauge("process_open_fds", double(count_open_files()), "Number of open file descriptors.");
+  page.gauge("process_open_fds", double(count_open_descriptors()), "Number of open file descriptors.");
   rlimit files{};
   getrlimit(RLIMIT_NOFILE, &files);
   page.gauge("process_max_fds", double(files.rlim_cur), "Maximum number of open file descriptors.");
@@ -91,7 +39,7 @@ void append_process(Page& page, const ClusterView& view) {
 }
 
 /// Under the names of go-grpc-prometheus, which etcd uses.
-void append_rpcs(Page& page, const RpcTable& rpcs) {
+void append_rpcs(MetricsPage& page, const RpcTable& rpcs) {
   const auto labels = [](const RpcMethod& method) {
     const size_t slash = method.path.rfind('/');
     const char* type = method.client_streams ? (method.server_streams ? "bidi_stream" : "client_stream") : method.server_streams ? "server_stream" : "unary";
@@ -126,7 +74,7 @@ void append_rpcs(Page& page, const RpcTable& rpcs) {
   for (const auto& method : rpcs.methods()) page.histogram("grpc_server_handling_seconds", method->counts->took.picture(), labels(*method));
 }
 
-void append_network(Page& page, const ClusterView& view, const HttpCounters& counters) {
+void append_network(MetricsPage& page, const ClusterView& view, const HttpCounters& counters) {
   page.counter("etcd_network_client_grpc_received_bytes_total", double(counters.grpc_bytes_received.load()), "Bytes received from grpc clients.");
   page.counter("etcd_network_client_grpc_sent_bytes_total", double(counters.grpc_bytes_sent.load()), "Bytes sent to grpc clients.");
   const auto each = [&](const char* name, const char* label, const char* help, uint64_t PeerView::*count) {
@@ -139,17 +87,26 @@ void append_network(Page& page, const ClusterView& view, const HttpCounters& cou
   page.describe("etcd_network_peer_round_trip_time_seconds", "histogram", "From a leader's heartbeat to the follower's answer; leaders only.");
   for (const FollowerView& follower : view.followers)
     page.histogram("etcd_network_peer_round_trip_time_seconds", follower.round_trips, "To=\"" + to_hex(follower.id) + "\"");
-  page.gauge("etcd_network_active_peers", view.members.empty() ? 0 : double(view.members.size() - 1), "Peers of this member.");
+  size_t active = 0;
+  for (const Member& member : view.members) active += member.id != view.member_id && view.is_connected_to(member.id);
+  page.gauge("etcd_network_active_peers", double(active), "Other members that answer on this member's links.");
 }
 
-void append_store(Page& page, const ClusterView& view) {
+void append_store(MetricsPage& page, const ClusterView& view) {
   const StoreView& store = view.store;
   // Etcd's quota is on the database's size, and the alerts compare the two; ours is on what the keys need, whatever the disk holds.
   page.gauge("etcd_mvcc_db_total_size_in_bytes", double(view.db_bytes_in_use), "Bytes of keys and values of all versions: what the quota counts.");
   page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", double(view.db_bytes_in_use), "The same.");
+  page.gauge("rallypoint_db_live_bytes", double(store.newest_bytes), "Of the bytes that the quota counts, those of the present version of each key.");
   page.gauge("rallypoint_db_bytes", double(view.db_bytes), "Bytes of the database, on disk and in memory.");
   page.counter("rallypoint_state_checks_total", double(view.state_checks), "Background checks that read all stored data and found it intact.");
   page.gauge("rallypoint_state_checked_timestamp_seconds", double(view.state_checked_unix_ns) / 1e9, "When all stored data was last found intact, by a check or at the start.");
+  if (view.backup_interval.us != 0) {
+    const int64_t age_ns = std::chrono::system_clock::now().time_since_epoch() / std::chrono::nanoseconds(1) - view.newest_backup_unix_ns;
+    page.gauge("rallypoint_backup_age_seconds", double(age_ns) / 1e9,
+               "The age of the newest good backup in this member's --backup-dir. Without one, it counts from 1970.");
+    page.gauge("rallypoint_backup_interval_seconds", double(view.backup_interval.us) / 1e6, "The time between scheduled backups.");
+  }
   page.gauge("etcd_server_quota_backend_bytes", double(view.quota_bytes), "Quota in bytes.");
   page.counter("etcd_mvcc_put_total", double(store.puts), "Puts seen by this member.");
   page.counter("etcd_mvcc_delete_total", double(store.deletes), "Deletes seen by this member.");
@@ -170,9 +127,14 @@ void append_store(Page& page, const ClusterView& view) {
   page.describe("etcd_debugging_server_alarms", "gauge", "Alarms that are raised, by member and type.");
   for (const ClusterView::Alarm& alarm : view.alarms)
     page.value("etcd_debugging_server_alarms", 1, "{alarm_type=\"" + alarm_name(alarm.type) + "\",server_id=\"" + to_hex(alarm.member_id) + "\"}");
+  page.describe("rallypoint_alarm", "gauge", "Whether any member has raised the alarm.");
+  for (const std::string type : {"NOSPACE", "CORRUPT"}) {
+    const auto is_of_type = [&](const ClusterView::Alarm& alarm) { return alarm_name(alarm.type) == type; };
+    page.value("rallypoint_alarm", std::any_of(view.alarms.begin(), view.alarms.end(), is_of_type), "{type=\"" + type + "\"}");
+  }
 }
 
-void append_v2_counts(Page& page, const v2::StoreStats& stats, uint64_t watchers) {
+void append_v2_counts(MetricsPage& page, const v2::StoreStats& stats, uint64_t watchers) {
   const std::pair<const char*, const v2::StoreStats::Count*> writes[] = {
       {"set", &stats.sets},
       {"delete", &stats.deletes},
@@ -198,7 +160,7 @@ void append_v2_counts(Page& page, const v2::StoreStats& stats, uint64_t watchers
 }  // namespace
 
 void append_metrics(std::string& out, const ClusterView& view, const HttpCounters& counters, const RpcTable& rpcs) {
-  Page page(out);
+  MetricsPage page(out);
   page.gauge("etcd_server_has_leader", view.has_leader(), "Whether or not a leader exists. 1 is existence, 0 is not.");
   page.gauge("etcd_server_is_leader", view.is_leader(), "Whether or not this member is a leader. 1 if is, 0 otherwise.");
   page.gauge("etcd_server_is_learner", view.role == ViewRole::kLearner, "Whether or not this member is a learner.");
@@ -232,6 +194,10 @@ void append_metrics(std::string& out, const ClusterView& view, const HttpCounter
 
   page.gauge("rallypoint_cluster_version", static_cast<double>(view.cluster_version), "The version of the replicated data, on which all members agreed.");
   page.gauge("rallypoint_state_differs", !view.difference.empty(), "Whether the data differs from that of members of another release.");
+  page.gauge("rallypoint_members", double(view.members.size()), "Members of the cluster, with learners.");
+  page.counter("rallypoint_requests_total", double(view.requests), "Requests of all protocols about keys, leases, jobs and members.");
+  page.describe("rallypoint_write_duration_seconds", "histogram", "From the arrival of a write of any protocol until it is applied or times out.");
+  page.histogram("rallypoint_write_duration_seconds", view.writes);
   page.gauge("rallypoint_raft_term", double(view.raft_term), "Raft's current term.");
   page.gauge("rallypoint_raft_commit_index", double(view.commit_index), "Index of the last committed entry.");
   page.gauge("rallypoint_raft_applied_index", double(view.applied_index), "Index of the last applied entry.");

@@ -2,6 +2,7 @@
 
 #include <variant>
 
+#include "server/requests/inspect_reads.h"
 #include "server/state/access_rules.h"
 
 namespace rallypoint::server {
@@ -38,6 +39,9 @@ class AccessVisitor {
         return check_as<etcdserverpb::LeaseTimeToLiveRequest>(read);
       case kLeaseLeases:
         return policy_.check_user(read.call.caller);
+      case kInspect:
+      case kInspectMember:
+        return check_inspection(*read.message, read.call.caller, policy_);
       case kAlarms:
       case kMemberList:
       case kStatus:
@@ -75,6 +79,7 @@ class AccessVisitor {
   Status operator()(WaitingRead::RallyCallId) const { return Status::ok(); }
   Status operator()(WaitingRead::LeaseQuestionId) const { return Status::ok(); }
   Status operator()(WaitingRead::GatedRequestId) const { return Status::ok(); }
+  Status operator()(WaitingRead::LighthouseConfirmation) const { return Status::ok(); }
 
  private:
   [[nodiscard]] AccessRules rules(const Call& call) const { return {machine_, call.caller}; }

@@ -33,7 +33,8 @@ bool is_checked_at_read_index(const Request& request) {
 /// Status is not among these, because operators need it most when a member cannot serve.
 bool is_answered_from_own_state(const Request& request) {
   if (const auto* read = std::get_if<V3Read>(&request))
-    return !read->linearizable && read->kind != V3Read::Kind::kStatus;
+    return !read->linearizable && read->kind != V3Read::Kind::kStatus &&
+           read->kind != V3Read::Kind::kInspectMember;
   if (const auto* read = std::get_if<V2Read>(&request)) return !read->linearizable;
   return std::holds_alternative<V2Watch>(request) || std::holds_alternative<V3WatchMessage>(request) ||
          std::holds_alternative<V3Snapshot>(request);

@@ -6,8 +6,10 @@
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
 #include "server/requests/access_checks.h"
+#include "server/requests/job_status_read.h"
 #include "server/state/access_rules.h"
 #include "server/state/command.pb.h"
+#include "server/state/limit_list.h"
 
 namespace rallypoint::server {
 
@@ -60,8 +62,17 @@ Answer ask_as_caller(const RallyCall& call, const StateMachine& machine) {
   return machine.rally().jobs().list(request, may_read);
 }
 
-/// Refuses StoreRequest.keep while the cluster would ignore it.
-Status check_keep(const RallyCall& call, const StateMachine& machine) {
+/// Refuses quotas and StoreRequest.keep while the cluster would ignore them, and a change of
+/// RunConfig.stall_ms while older members would store that field twice.
+Status check_version(const RallyCall& call, const StateMachine& machine) {
+  if (call.kind == rendezvous::Kind::kConfigure && machine.cluster_version() < ClusterVersion::k5)
+    if (v1::ConfigureRequest change;
+        change.ParseFromString(call.message.to_string()) && change.config().has_stall_ms())
+      return Status::failed_precondition("stall_ms needs cluster version 5.0, and this cluster has " +
+                                         text_of(machine.cluster_version()) + "; upgrade all members");
+  if (call.kind == rendezvous::Kind::kSetQuota && machine.cluster_version() < ClusterVersion::k5)
+    return Status::failed_precondition("quotas need cluster version 5.0, and this cluster has " +
+                                       text_of(machine.cluster_version()) + "; upgrade all members");
   if (call.kind != rendezvous::Kind::kStoreCall || machine.cluster_version() >= ClusterVersion::k5)
     return Status::ok();
   v1::StoreRequest request;
@@ -75,7 +86,7 @@ Status check_keep(const RallyCall& call, const StateMachine& machine) {
 bool is_listing(rendezvous::Kind kind) {
   using enum rendezvous::Kind;
   return kind == kListJobs || kind == kJobHistory || kind == kListParams || kind == kWorkers ||
-         kind == kListStores;
+         kind == kListStores || rendezvous::is_job_status(kind);
 }
 
 /// Reads of one job, parameter or run. Unlike the calls that keep a run going, they may wait for memory.
@@ -119,7 +130,7 @@ void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
     agents_.held(open.agent, now);
   }
   // This member may not have applied the raise of the version yet, so a refusal waits for a read index.
-  if (open.request.logged && check_keep(open.request, context.machine).is_ok()) return propose(open, now);
+  if (open.request.logged && check_version(open.request, context.machine).is_ok()) return propose(open, now);
   set_state(open, State::kConfirming);
   queues_.reads.add({{}, WaitingRead::RallyCallId{open.id}, step_deadline(open, now)}, open.request.patient);
 }
@@ -135,15 +146,17 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   const bool is_new = open.state == State::kConfirming;
   set_state(open, State::kExecuting);
   Status allowed = check_rally_access(request, machine);
-  if (allowed.is_ok() && is_new) allowed = check_keep(request, machine);
+  if (allowed.is_ok() && is_new) allowed = check_version(request, machine);
   if (!allowed.is_ok()) return fail_read(id, std::move(allowed), context.now, context.at);
   if (is_new && request.logged) return propose(open, context.now);
   if (!request.logged && !request.idempotency_key.empty()) {
     // An earlier try may have written. If so, the log returns its kept answer.
     const KeptAnswers& kept = machine.v3().kept_answers();
-    if (kept.has_answer(request.idempotency_key)) return propose(open, context.now);
-    const bool is_lost = kept.is_lost(write_key(open, context.now), machine.cluster_time());
-    if (!kept.has(request.idempotency_key) && is_uncertain_pop(request, is_lost))
+    WriteKey key = write_key(open, context.now);
+    key.owner = machine.auth().policy().owner_of(request.call.caller);
+    if (kept.has_answer(request.idempotency_key, key.owner)) return propose(open, context.now);
+    const bool is_lost = kept.is_lost(key, machine.cluster_time());
+    if (!kept.has(request.idempotency_key, key.owner) && is_uncertain_pop(request, is_lost))
       return propose(open, context.now);
     // If it has not yet, it may still get into the log just before this call.
     if (!is_lost && request.session.first_sent.us != 0) request.session.first_sent = kSentJustBefore;
@@ -158,7 +171,9 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   if (request.kind == rendezvous::Kind::kStoreCall && !is_woken && !store_replies_.has_room(request.call) &&
       may_have_large_answer(request))
     return pause(open);
-  Answer answer = ask_as_caller(request, machine);
+  Answer answer = request.kind == rendezvous::Kind::kListQuotas
+                      ? list_quotas(machine, request.call.caller, settings_.quota_bytes)
+                      : ask_as_caller(request, machine);
   if (is_lookup(request.kind) && answer.response.size() >= OutputBudget::kCountedBytesMin &&
       !queues_.long_reads.unsent().has_room(request.call))
     return move_to_long_reads(open, context);
@@ -183,14 +198,17 @@ void RallyRequests::move_to_long_reads(OpenCall& open, const RequestContext& con
     RALLY_RETURN_IF_ERROR(answer.status);
     return rendezvous::Listing(std::move(answer.response));
   };
-  queues_.long_reads.add(open.request.call, make_long_read(std::move(evaluate)), open.request.message.size(),
-                         context.at);
+  auto read = rendezvous::is_job_status(open.request.kind)
+                  ? make_job_status_read(open.request, cluster_now(context.machine, context.now), job_scans_)
+                  : make_long_read(std::move(evaluate));
+  queues_.long_reads.add(open.request.call, std::move(read), open.request.message.size(), context.at);
   close(open, context.now, AgentLiveness::End::kAnswered);
 }
 
 void RallyRequests::propose(OpenCall& open, Instant now) {
   set_state(open, State::kProposed);
   pb::Command command;
+  command.set_bytes_max(settings_.quota_bytes);
   auto* write = command.mutable_rally_write();
   write->set_kind(static_cast<uint32_t>(open.request.kind));
   write->set_request(open.request.message.data(), open.request.message.size());
@@ -242,7 +260,22 @@ void RallyRequests::set_state(OpenCall& open, State state) {
   }
 }
 
+void RallyRequests::note_cluster_time(const RequestContext& context) {
+  const Instant time = context.machine.cluster_time();
+  if (std::exchange(cluster_time_, time) != time) cluster_time_seen_ = context.now;
+}
+
+Instant RallyRequests::cluster_now(const StateMachine& machine, Instant now) const {
+  const Instant time = machine.cluster_time();
+  return time != cluster_time_ || now < cluster_time_seen_ ? time : time + (now - cluster_time_seen_);
+}
+
 void RallyRequests::entries_applied(const Effects& effects, const RequestContext& context) {
+  note_cluster_time(context);
+  // The entries up to the registration of this process are from before its start.
+  const rendezvous::RecentJobEvents& events = context.machine.rally().jobs().recent_events();
+  if (!std::exchange(was_registered_, queues_.proposals.incarnation() != 0)) job_log_.skip(events);
+  job_log_.write(events, context.now);
   store_replies_.notice_revocations(context.machine.rally().store(), context.now);
   const bool was_downgraded = had_long_grace_ && !has_long_grace(context.machine);
   if (was_downgraded) return state_replaced(context);
@@ -275,6 +308,9 @@ void RallyRequests::end_turn() {
 }
 
 void RallyRequests::state_replaced(const RequestContext& context) {
+  note_cluster_time(context);
+  job_log_.skip(context.machine.rally().jobs().recent_events());
+  job_scans_.clear();
   store_replies_.store_replaced();
   had_long_grace_ = has_long_grace(context.machine);
   if (RALLY_SERVER_BUG(kHeldCallsSkipSnapshot)) return;

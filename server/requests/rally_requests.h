@@ -22,7 +22,9 @@
 #include <utility>
 #include <vector>
 
+#include "rendezvous/job_scans.h"
 #include "server/coordination/agent_liveness.h"
+#include "server/requests/job_log.h"
 #include "server/requests/request_queues.h"
 #include "server/requests/store_replies.h"
 
@@ -32,6 +34,7 @@ class RallyRequests {
  public:
   struct Settings {
     Duration timeout = Duration::seconds(7);  ///< of the states kConfirming and kProposed
+    int64_t quota_bytes = INT64_MAX;          ///< of the jobs that have not ended
   };
   RallyRequests(const Settings& settings, RequestQueues& queues, AgentLiveness& agents)
       : settings_(settings),
@@ -56,6 +59,9 @@ class RallyRequests {
   void state_replaced(const RequestContext& context);
   /// Ends the calls that have lost a permission.
   void policy_changed(const PolicyChange& change, const RequestContext& context);
+
+  /// The cluster time at the monotonic time `now`. It goes on while no entry is applied, also on a follower.
+  [[nodiscard]] Instant cluster_now(const StateMachine& machine, Instant now) const;
 
   void fail_read(uint64_t id, Status status, Instant now, const RaftPosition& at);
   void fail_write(Call call, Status status, Instant now, const RaftPosition& at);
@@ -101,6 +107,7 @@ class RallyRequests {
   void redirect(OpenCall& open, const char* reason, Instant now, const RaftPosition& at);
   void close(OpenCall& open, Instant now, AgentLiveness::End how);
 
+  void note_cluster_time(const RequestContext& context);
   OpenCall* find(Call call);
   [[nodiscard]] Instant step_deadline(const OpenCall& open, Instant now) const;
   [[nodiscard]] static WriteKey write_key(const OpenCall& open, Instant now);
@@ -110,6 +117,11 @@ class RallyRequests {
   RequestQueues& queues_;
   AgentLiveness& agents_;
   StoreReplies store_replies_;
+  rendezvous::JobScans job_scans_;
+  JobLog job_log_;
+  bool was_registered_ = false;  ///< when entries were last applied
+  Instant cluster_time_;         ///< of the state
+  Instant cluster_time_seen_;    ///< when the state got that time, on the monotonic clock
   uint64_t next_id_ = 1;         ///< ids are in order of arrival
   bool had_long_grace_ = false;  ///< when entries were last applied
   std::unordered_map<uint64_t, OpenCall> calls_;

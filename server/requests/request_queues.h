@@ -37,13 +37,19 @@ struct WaitingRead {
   struct LeaseQuestionId {
     uint64_t id;
   };
+  /// Refers to a confirmation in LighthouseLeader.
+  struct LighthouseConfirmation {
+    uint64_t number;
+  };
   /// Refers to a request in AccessGate.
   struct GatedRequestId {
     uint64_t id;
   };
 
-  Call call;  ///< empty for RallyCallId and LeaseQuestionId, whose owners handle cancellation
-  std::variant<V2Read, V2Write, V3Read, V3KeepAlive, RallyCallId, LeaseQuestionId, GatedRequestId> request;
+  Call call;  ///< empty if the owner of the id handles cancellation
+  std::variant<V2Read, V2Write, V3Read, V3KeepAlive, RallyCallId, LeaseQuestionId, GatedRequestId,
+               LighthouseConfirmation>
+      request;
   Instant deadline;
 };
 

@@ -28,9 +28,9 @@ Requests::Requests(NodeId self, const Limits& limits)
       lease_coordinator_(self, limits.session, limits.v3.cluster_id, queues_.proposals, queues_.replies),
       renewals_(self, limits.v3.cluster_id, queues_.proposals, queues_.replies),
       agents_(self, limits.session),
-      v2_({limits.request_timeout, limits.v3.reads.at_once_keys_max}, queues_),
+      v2_({limits.request_timeout, limits.v3.reads.at_once_keys_max, limits.memory_quota_bytes}, queues_),
       v3_(self, limits.v3, queues_, lease_coordinator_, renewals_),
-      rally_({limits.v3.timeout}, queues_, agents_) {}
+      rally_({limits.v3.timeout, limits.memory_quota_bytes}, queues_, agents_) {}
 
 void Requests::start(const raft::Config& config, const raft::Core& core, const RequestContext& context) {
   follow_policy(context);
@@ -63,11 +63,7 @@ void Requests::admit(Request&& request, const RequestContext& context, const v2:
         gate_.cancel(cancellation.call);
         v2_.cancel(cancellation.call);
       },
-      [&](V3Write& write) {
-        if (RALLY_SERVER_BUG(kQuotaUnchecked) && write.idempotency_key.empty())
-          write.session.first_sent.us = 1;  // retries are exempt
-        v3_.admit(std::move(write), context);
-      },
+      [&](V3Write& write) { v3_.admit(std::move(write), context); },
       [&](V3Read& read) {
         if (RALLY_SERVER_BUG(kReadUnconfirmed)) read.linearizable = false;
         v3_.admit(std::move(read), context, clock);
@@ -80,7 +76,11 @@ void Requests::admit(Request&& request, const RequestContext& context, const v2:
       },
       [&](V3WatchFlow& flow) { v3_.set_flow(flow); },
       [&](V3More& more) { v3_.resume(more.call); },
-      [&](RallyCall& call) { rally_.admit(std::move(call), context); },
+      [&](RallyCall& call) {
+        if (rendezvous::is_lighthouse_call(call.kind))
+          return lighthouse_calls_.admit(std::move(call), context.now);
+        rally_.admit(std::move(call), context);
+      },
       [&](CancelCall& cancellation) { cancel(cancellation, context.now); },
       [&](auto&) { RALLY_CHECK(false, "the node loop must handle this kind of request:", request.index()); },
   };
@@ -107,6 +107,7 @@ bool Requests::refuse_write(const Request& request, const RaftPosition& at) {
 
 void Requests::cancel(const CancelCall& request, Instant now) {
   gate_.cancel(request.call);
+  lighthouse_calls_.cancel(request.call);
   if (!RALLY_SERVER_BUG(kVanishedClientStays)) v3_.cancel(request.call);
   rally_.cancel(request.call, now,
                 request.given_up ? AgentLiveness::End::kGivenUp : AgentLiveness::End::kBroken);
@@ -116,12 +117,18 @@ void Requests::leader_changed() {
   queues_.proposals.again();
   lease_coordinator_.leader_changed();
   agents_.report_all();
+  lighthouse_calls_.leader_changed();
 }
 
 void Requests::confirm_lease_questions(Instant now) {
   const Instant deadline = now + limits_.request_timeout;
   for (const uint64_t id : lease_coordinator_.start_confirming(deadline))
     queues_.reads.add({{}, WaitingRead::LeaseQuestionId{id}, deadline});
+}
+
+void Requests::confirm_quorums(Instant now) {
+  if (const uint64_t number = lighthouse_leader_.start_confirming(now))
+    queues_.reads.add({{}, WaitingRead::LighthouseConfirmation{number}, now + limits_.request_timeout});
 }
 
 void Requests::serve_reads(StateMachine& machine, Instant now, const v2::Clock& clock,
@@ -150,6 +157,9 @@ void Requests::serve_reads(StateMachine& machine, Instant now, const v2::Clock& 
         [&](WaitingRead::GatedRequestId gated) {
           if (auto request = gate_.execute_read(gated.id, context))
             admit(std::move(*request), context, clock);
+        },
+        [&](WaitingRead::LighthouseConfirmation confirmation) {
+          lighthouse_leader_.confirmed(confirmation.number);
         },
         [&](WaitingRead::LeaseQuestionId question) {
           lease_coordinator_.confirmed(question.id, machine, now, at);
@@ -248,6 +258,7 @@ void Requests::expire(Instant now, const RaftPosition& at) {
   for (const WaitingRead& read : queues_.reads.take_expired(now)) read_timed_out(read, now, at);
   lease_coordinator_.expire(now, at);
   rally_.expire(now, at);
+  lighthouse_calls_.expire(now, at);
 }
 
 bool Requests::write_timed_out(const Proposals::Waiter& waiter, bool was_proposed, Instant now,
@@ -279,6 +290,7 @@ void Requests::read_timed_out(const WaitingRead& read, Instant now, const RaftPo
   ++reads_timed_out_;
   // LeaseCoordinator::expire() ends its own questions.
   if (std::holds_alternative<WaitingRead::LeaseQuestionId>(read.request)) return;
+  if (std::holds_alternative<WaitingRead::LighthouseConfirmation>(read.request)) return;
   if (const auto* gated = std::get_if<WaitingRead::GatedRequestId>(&read.request))
     return gate_.time_out(gated->id, at);
   const bool is_v3 =
@@ -295,6 +307,7 @@ void Requests::tick(const StateMachine& machine, Instant now, const RaftPosition
   queues_.reads.retry_overdue(now, limits_.retry_after);
   v3_.tick({machine, now, at});
   rally_.retry_paused({machine, now, at});
+  lighthouse_calls_.tick({machine, now, at}, incarnation() != 0);
 }
 
 void Requests::flush() {
@@ -306,7 +319,7 @@ void Requests::flush() {
 
 bool Requests::is_calm(Instant until) const {
   return writes_waiting() == 0 && queues_.reads.is_empty() && lease_coordinator_.is_idle() &&
-         renewals_.is_idle() && !v3_.waits_for_memory() &&
+         renewals_.is_idle() && !v3_.waits_for_memory() && lighthouse_calls_.is_idle() &&
          until <= std::min(rally_.next_deadline(), agents_.next_deadline());
 }
 

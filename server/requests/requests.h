@@ -24,7 +24,9 @@
 #include "server/coordination/agent_liveness.h"
 #include "server/coordination/lease_coordinator.h"
 #include "server/coordination/lease_renewals.h"
+#include "server/coordination/lighthouse_leader.h"
 #include "server/requests/access_gate.h"
+#include "server/requests/lighthouse_calls.h"
 #include "server/requests/published_policy.h"
 #include "server/requests/rally_requests.h"
 #include "server/requests/request_queues.h"
@@ -40,7 +42,8 @@ class Requests {
     Duration request_timeout = Duration::seconds(25);  ///< of v2 requests
     Duration retry_after = Duration::millis(1000);     ///< a proposal or read index counts as lost after this
     V3Requests::Settings v3;
-    uint64_t session = 0;  ///< random per process
+    int64_t memory_quota_bytes = int64_t{2} << 30;  ///< of the v2 tree, and of the jobs that have not ended
+    uint64_t session = 0;                           ///< random per process
   };
   Requests(NodeId self, const Limits& limits);
 
@@ -91,6 +94,8 @@ class Requests {
   }
   /// At the leader: makes the new lease questions wait for a read index.
   void confirm_lease_questions(Instant now);
+  /// At the leader: makes the unchanged quorums of Lighthouses wait for a read index.
+  void confirm_quorums(Instant now);
 
   /// Answers the writes that were applied, and notifies watchers and parked calls.
   void applied(Effects& effects, StateMachine& machine, Instant now, const RaftPosition& at);
@@ -108,6 +113,8 @@ class Requests {
   RallyRequests& rally() { return rally_; }
   LeaseCoordinator& lease_coordinator() { return lease_coordinator_; }
   AgentLiveness& agent_liveness() { return agents_; }
+  LighthouseCalls& lighthouse_calls() { return lighthouse_calls_; }
+  LighthouseLeader& lighthouse_leader() { return lighthouse_leader_; }
   Replies& replies() { return queues_.replies; }
   Proposals& proposals() { return queues_.proposals; }
   WideWrites& wide_writes() { return queues_.wide_writes; }
@@ -125,6 +132,7 @@ class Requests {
   [[nodiscard]] uint64_t small_reads() const { return keyless_reads_ + queues_.long_reads.small_reads(); }
   [[nodiscard]] uint64_t slow_reads() const { return queues_.reads.overdue_batches(); }
   [[nodiscard]] uint64_t writes_failed() const { return writes_timed_out_; }
+  [[nodiscard]] const Histogram::Picture& write_durations() const { return queues_.proposals.durations(); }
   [[nodiscard]] uint64_t reads_failed() const { return reads_timed_out_; }
 
  private:
@@ -148,6 +156,8 @@ class Requests {
   V2Requests v2_;
   V3Requests v3_;
   RallyRequests rally_;
+  LighthouseCalls lighthouse_calls_{limits_.session, queues_.replies};
+  LighthouseLeader lighthouse_leader_{queues_.proposals};
   Readiness readiness_;
   AccessGate gate_{queues_, v3_, readiness_};
   PublishedPolicy policy_;

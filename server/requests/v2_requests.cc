@@ -71,6 +71,7 @@ void V2Requests::execute_read(const V2Write& write, Instant deadline, const Requ
 
 void V2Requests::propose(const V2Write& write, Instant deadline) {
   pb::Command command;
+  command.set_bytes_max(settings_.quota_bytes);
   to_proto(write.request, *command.mutable_v2_write());
   queues_.proposals.add(write.call, Proposals::Kind::kV2, command.SerializeAsString(), deadline);
 }

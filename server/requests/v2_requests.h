@@ -20,6 +20,7 @@ class V2Requests {
   struct Settings {
     Duration timeout;
     size_t at_once_nodes_max = 0;  ///< a read of more nodes runs in slices
+    int64_t quota_bytes = 0;       ///< of the tree
   };
   V2Requests(const Settings& settings, RequestQueues& queues) : settings_(settings), queues_(queues) {}
 

@@ -3,6 +3,7 @@
 #include <memory>
 
 #include "server/requests/access_checks.h"
+#include "server/requests/inspect_reads.h"
 #include "server/requests/lease_reads.h"
 
 namespace rallypoint::server {
@@ -76,6 +77,10 @@ void V3Requests::execute_read(V3Read&& read, const RequestContext& context, cons
     case Kind::kLeaseTimeToLive:
     case Kind::kLeaseLeases:
       return read_leases(read, {context.machine, clock, context.at, header(context.at)}, queues_);
+    case Kind::kInspect:
+    case Kind::kInspectMember:
+      return inspect(read, {context.machine, clock, context.at, header(context.at)}, queues_,
+                     directory_counts_);
     case Kind::kAlarms:
       return read_alarms(read, context);
     case Kind::kAuthBarrier:

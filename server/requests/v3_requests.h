@@ -8,8 +8,10 @@
 #include <cstdint>
 #include <utility>
 
+#include "raft/base/cluster_id.h"
 #include "server/coordination/lease_coordinator.h"
 #include "server/coordination/lease_renewals.h"
+#include "server/requests/directory_counts.h"
 #include "server/requests/request_queues.h"
 #include "server/requests/snapshot_streams.h"
 #include "server/requests/v3_writes.h"
@@ -20,7 +22,7 @@ namespace rallypoint::server {
 class V3Requests {
  public:
   struct Settings {
-    uint64_t cluster_id = 0;
+    ClusterId cluster_id = {};
     Duration timeout = Duration::seconds(7);  ///< as in etcd: 5 s and two election timeouts
     int64_t quota_bytes = int64_t{2} << 30;   ///< of live bytes; beyond it nothing is stored
     size_t part_bytes = 512 << 10;            ///< of one message of a RangeStream
@@ -103,6 +105,7 @@ class V3Requests {
   V3Writes writes_;
   WatchStreams watches_;
   SnapshotStreams snapshots_;
+  DirectoryCounts directory_counts_;
   bool next_slice_is_read_ = false;
 };
 

@@ -3,7 +3,9 @@
 #include <algorithm>
 #include <utility>
 
+#include "raft/base/server_bug.h"
 #include "server/state/command.pb.h"
+#include "server/state/space_rules.h"
 
 namespace rallypoint::server {
 namespace {
@@ -43,10 +45,13 @@ void drop_wide_final_ranges(V3Write& write, const mvcc::Keyspace& keyspace) {
 void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& context) {
   if (!write.temporary_key.empty()) drop_wide_final_ranges(write, context.machine.v3().keyspace());
   pb::Command command;
+  if (!RALLY_SERVER_BUG(kQuotaUnchecked)) command.set_bytes_max(settings_.quota_bytes);
   auto* body = command.mutable_v3_write();
   body->set_kind(static_cast<uint32_t>(write.kind));
   body->set_request(write.message.data(), write.message.size());
   if (!write.secret.empty()) body->set_secret(write.secret);
+  if (!write.client_address.empty() && context.machine.cluster_version() >= ClusterVersion::k5)
+    body->set_client_address(write.client_address);
   WriteKey{write.idempotency_key, write.session.answered_below, write.session.first_sent}.put_into(*body);
   const bool is_wide =
       write.temporary_key.empty() && WideWrites::is_wide(write, context.machine.v3().keyspace());
@@ -60,6 +65,8 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
 }
 
 void V3Writes::write_applied(Call call, mvcc::Outcome outcome, const RequestContext& context) {
+  if (outcome.status.message() == kNoSpaceMessage && is_nearly_full(context.machine))
+    raise_quota_alarm(context);
   if (!outcome.status.is_ok()) return fail_write(call, std::move(outcome.status), context.at);
   const bool is_abandoned = abandoned_.erase(call_key(call)) != 0;
   if (const auto temporary = temporary_keys_.extract(call_key(call))) {
@@ -130,10 +137,9 @@ void V3Writes::delete_temporary_key(const std::string& key, std::string_view txn
 }
 
 bool V3Writes::exceeds_quota(const V3Write& write, const V3State& state) const {
-  if (state.keyspace().live_bytes() + static_cast<int64_t>(write.message.size()) <= settings_.quota_bytes)
+  if (state.keyspace().has_room(static_cast<int64_t>(write.message.size()), settings_.quota_bytes) ||
+      RALLY_SERVER_BUG(kQuotaUnchecked))
     return false;
-  // A retry must get its kept answer, even if its first try has filled the quota.
-  if (write.session.first_sent.us != 0 || state.kept_answers().has(write.idempotency_key)) return false;
   if (write.kind != V3WriteKind::kTxn)
     return write.kind == V3WriteKind::kPut || write.kind == V3WriteKind::kLeaseGrant;
   etcdserverpb::TxnRequest txn;
@@ -142,13 +148,32 @@ bool V3Writes::exceeds_quota(const V3Write& write, const V3State& state) const {
 
 Status V3Writes::enforce_quota(const V3Write& write, const RequestContext& context) {
   if (!exceeds_quota(write, context.machine.v3())) return Status::ok();
+  // A retry must get its kept answer, even if its first try has filled the quota.
+  const uint64_t owner = context.machine.auth().policy().owner_of(write.call.caller);
+  const bool may_be_retry = !write.idempotency_key.empty() &&
+                            (write.session.first_sent.us != 0 ||
+                             context.machine.v3().kept_answers().has(write.idempotency_key, owner));
+  // A put that its own quota refuses must not raise the alarm for everybody.
+  const bool may_have_quota =
+      write.kind != V3WriteKind::kLeaseGrant && !context.machine.quotas().all().empty();
+  const bool is_checked_in_log = context.machine.cluster_version() >= ClusterVersion::k5;
+  if (is_checked_in_log && (may_be_retry || may_have_quota)) return Status::ok();
+  // Below version 5, it is the alarm that refuses a retry without a kept answer.
+  raise_quota_alarm(context);
+  return may_be_retry ? Status::ok() : Status::resource_exhausted(std::string(kNoSpaceMessage));
+}
+
+void V3Writes::raise_quota_alarm(const RequestContext& context) {
   if (!context.machine.v3().has_alarm(etcdserverpb::NOSPACE))
     propose_alarm(etcdserverpb::AlarmRequest::ACTIVATE, context.now);
-  return Status::resource_exhausted("etcdserver: mvcc: database space exceeded");
+}
+
+bool V3Writes::is_nearly_full(const StateMachine& machine) const {
+  return !machine.v3().keyspace().has_room(0, settings_.quota_bytes / 100 * kAlarmClearPercent);
 }
 
 void V3Writes::clear_quota_alarm(const StateMachine& machine, Instant now) {
-  if (machine.v3().keyspace().live_bytes() > settings_.quota_bytes / 100 * kAlarmClearPercent) return;
+  if (is_nearly_full(machine)) return;
   for (const auto& [alarm, is_automatic] : machine.v3().alarms())
     if (is_automatic) return propose_alarm(etcdserverpb::AlarmRequest::DEACTIVATE, now);
 }

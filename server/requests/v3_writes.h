@@ -28,7 +28,8 @@ class V3Writes {
   V3Writes(NodeId self, const Settings& settings, RequestQueues& queues)
       : self_(self), settings_(settings), queues_(queues) {}
 
-  /// Returns ResourceExhausted and raises the NOSPACE alarm if the write would exceed the quota.
+  /// Returns ResourceExhausted and raises the NOSPACE alarm if the write would exceed the quota. From cluster
+  /// version 5 on, the state machine checks the writes that pass here again, in log order.
   Status enforce_quota(const V3Write& write, const RequestContext& context);
   /// At the leader: clears the alarm that enforce_quota() has raised, if there is room again.
   void clear_quota_alarm(const StateMachine& machine, Instant now);
@@ -46,6 +47,8 @@ class V3Writes {
 
  private:
   [[nodiscard]] bool exceeds_quota(const V3Write& write, const V3State& state) const;
+  void raise_quota_alarm(const RequestContext& context);
+  [[nodiscard]] bool is_nearly_full(const StateMachine& machine) const;
   void propose_alarm(etcdserverpb::AlarmRequest::AlarmAction action, Instant now);
   void delete_temporary_key(const std::string& key, std::string_view txn_response, Instant now);
   /// Proposes a write for which no client waits.

@@ -43,6 +43,11 @@ class Connection : public std::enable_shared_from_this<Connection> {
   virtual void on_ready(ReadySockets::Ready ready) { (void)ready; }
   /// The node that it speaks to hangs.
   virtual void on_hang() {}
+  /// The server will stop soon. Open requests go on, and the client is told to send its next ones elsewhere.
+  virtual void on_stop_soon() {}
+  /// What a stop would cut off now. Watches and other calls that wait for other clients do not count.
+  enum class Activity : uint8_t { kNone, kNextRequestMayCome, kOpenRequest };
+  [[nodiscard]] virtual Activity activity() const { return Activity::kNone; }
   /// The server stops. Says what the protocol has to say, and closes.
   virtual void on_stop() { close(); }
 
@@ -71,6 +76,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   ClientPeer peer_;
   uint32_t slot_ = 0;            ///< its place in the loop's table
   bool resume_pending_ = false;  ///< on the loop's list of connections to resume
+  bool knows_of_stop_ = false;   ///< on_stop_soon() was called
   bool closed_ = false;
 };
 

@@ -71,6 +71,8 @@ template <class Address>
 extern "C" [[gnu::no_stack_protector, gnu::used]] void rallypoint_listen_early(const long* stack) {
   const long argc = stack[0];
   const auto* argv = reinterpret_cast<const char* const*>(stack + 1);
+  for (long i = 1; i < argc; ++i)
+    if (after(argv[i], "--check-config") != nullptr || after(argv[i], "-check-config") != nullptr) return;
   for (long i = 1; i + 1 < argc; ++i) {
     const char* rest = after(argv[i], "--listen-client-urls");
     if (rest == nullptr || *rest != '\0') continue;

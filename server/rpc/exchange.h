@@ -34,6 +34,9 @@ struct HttpRequest {
   std::string_view body;
   std::span<const HttpField> metadata;  ///< what gRPC would call so: see http1_parser.h
   std::string* body_storage = nullptr;  ///< if set, a handler may move from it instead of copying `body`
+  std::string_view accept_encoding;
+  std::string_view if_none_match;
+  bool wants_page = false;  ///< A browser navigates to it.
   [[nodiscard]] bool is_get() const { return method == "GET" || method == "HEAD"; }
   /// The value of a field of `metadata`, or nothing.
   [[nodiscard]] std::string_view field(std::string_view name) const {
@@ -47,7 +50,7 @@ struct HttpRequest {
 /// Holds no memory of its own but for numbers: names and texts must outlive the call that sends it.
 class ResponseHead {
  public:
-  static constexpr size_t kFieldsMax = 6;
+  static constexpr size_t kFieldsMax = 7;
   struct Field { std::string_view name, value; };
 
   explicit ResponseHead(int status, std::string_view content_type = "") : status_(status), content_type_(content_type) {}
@@ -58,9 +61,9 @@ class ResponseHead {
     RALLY_CHECK(count_ < kFieldsMax);
     fields_[count_++] = {name, value};
   }
-  void add_number(std::string_view name, uint64_t number) {
+  void add_number(std::string_view name, uint64_t number, int base = 10) {
     char* begin = digits_.data() + count_ * kDigitsMax;
-    char* end = std::to_chars(begin, begin + kDigitsMax, number).ptr;
+    char* end = std::to_chars(begin, begin + kDigitsMax, number, base).ptr;
     add(name, {begin, static_cast<size_t>(end - begin)});
   }
 
@@ -136,8 +139,20 @@ class Responder : public Requester {
   /// An empty string that keeps its capacity from use to use; valid until the handler returns.
   virtual std::string& scratch() = 0;
 
+  /// Counts the request among the busiest clients at once, and its answer when it is sent. See ClientName::method.
+  void count_as(std::string_view method, size_t request_bytes) {
+    meter_ = ClientMeter(method);
+    meter_.add_request(request_bytes);
+    meter_.flush(peer(), caller());
+  }
+
  protected:
   ~Responder() = default;
+  void count_response(size_t bytes) { meter_.flush(peer(), caller(), bytes); }
+  void end_count() { meter_ = {}; }
+
+ private:
+  ClientMeter meter_;
 };
 
 class Handler {

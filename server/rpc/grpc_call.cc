@@ -1,5 +1,6 @@
 #include "server/rpc/grpc_call.h"
 
+#include "raft/base/byte_order.h"
 #include "server/rpc/grpc_core.h"
 
 namespace rallypoint::server {
@@ -7,12 +8,18 @@ namespace rallypoint::server {
 void GrpcCall::send(const Bytes& message, std::string_view own_part) {
   if (finished_) return;
   const size_t size = message.size() + own_part.size();
-  const char prefix[5] = {0, static_cast<char>(size >> 24), static_cast<char>(size >> 16), static_cast<char>(size >> 8), static_cast<char>(size)};
-  out_.tail().append(prefix, 5);
-  out_.append(message);
-  out_.tail().append(own_part);
+  out_.tail().push_back('\0');
+  append_big_endian(out_.tail(), static_cast<uint32_t>(size));
+  core_.unsent_of(*this) += 5;
   if (method_->server_streams) method_->counts->sent.fetch_add(1, std::memory_order_relaxed);
-  core_.unsent_of(*this) += 5 + size;
+  meter_.flush(peer(), caller(), size);
+  queue(message, own_part);
+}
+
+void GrpcCall::queue(const Bytes& shared, std::string_view own_part) {
+  out_.append(shared);
+  out_.tail().append(own_part);
+  core_.unsent_of(*this) += shared.size() + own_part.size();
   if (method_->server_streams && queued_bytes() > core_.high_water()) backed_up_ = true;
   if (!responded_) core_.respond(*this);
   else if (deferred_) deferred_ = false, nghttp2_session_resume_data(core_.session_, stream_);
@@ -23,6 +30,7 @@ void GrpcCall::finish(Status status) {
   finished_ = true;
   status_ = std::move(status);
   counted_.end(status_.code());
+  meter_.flush(peer(), caller());
   report_result(static_cast<int>(status_.code()));
   if (has_short_deadline_ && !status_.is_ok()) core_.pause_input(core_.limits_.short_deadline_pause);
   core_.retire(*this);

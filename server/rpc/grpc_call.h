@@ -1,4 +1,5 @@
 // GrpcCall: one RPC on a gRPC connection: its half received message, its answers that wait to be sent, its end.
+// It also carries the stream of an Http2Request.
 // Owned by its connection's GrpcCore; the net loop's thread only.
 #pragma once
 
@@ -32,14 +33,20 @@ class GrpcCall final : public Rpc {
   void wake_after(Duration delay) override;
   Backend& backend() override;
   [[nodiscard]] const ClientPeer& peer() const override;
+  [[nodiscard]] bool is_from_foreign_page() const override { return is_from_foreign_page_; }
 
  private:
   friend class GrpcCore;
+  friend class Http2Request;
+
+  /// Adds bytes to the answer. The second part is copied.
+  void queue(const Bytes& shared, std::string_view own_part);
 
   GrpcCore& core_;
   const int32_t stream_;
   const RpcMethod* method_ = nullptr;
   CountedCall counted_;
+  ClientMeter meter_;
   std::unique_ptr<RpcHandler> handler_;
 
   // the request
@@ -50,6 +57,8 @@ class GrpcCall final : public Rpc {
   size_t kept_bytes_ = 0;    ///< of them, that are here
   bool is_post_ = false;
   bool is_grpc_ = false;
+  bool is_http_ = false;  ///< its handler is an Http2Request
+  bool is_from_foreign_page_ = false;
   bool timeout_is_malformed_ = false;
   bool has_short_deadline_ = false;  ///< see GrpcLimits::short_deadline
   Instant deadline_;        ///< 0 = none

@@ -6,7 +6,9 @@
 #include <algorithm>
 #include <cstdlib>
 
+#include "raft/base/byte_order.h"
 #include "server/rpc/grpc_timeout.h"
+#include "server/rpc/http2_request.h"
 
 namespace rallypoint::server {
 namespace {
@@ -43,6 +45,7 @@ struct GrpcCallbacks {
   }
   static int on_header(nghttp2_session*, const nghttp2_frame* frame, const uint8_t* name, size_t name_size, const uint8_t* value, size_t value_size,
                        uint8_t, void* user) {
+    if (frame->headers.cat != NGHTTP2_HCAT_REQUEST) return 0;  // Nobody asks for a request's trailers.
     return core(user).header(frame->hd.stream_id, {reinterpret_cast<const char*>(name), name_size}, {reinterpret_cast<const char*>(value), value_size});
   }
   static int on_frame(nghttp2_session*, const nghttp2_frame* frame, void* user) {
@@ -84,7 +87,8 @@ struct GrpcCallbacks {
     return core(user).send_data(*static_cast<GrpcCall*>(source->ptr), head, length);
   }
   static int on_frame_sent(nghttp2_session* session, const nghttp2_frame* frame, void*) {
-    // We have ended while the client has not: it need not go on (RFC 9113 8.1).
+    // We have ended while the client has not: it need not go on (RFC 9113 8.1). An HTTP answer with a body, such as 413, ends
+    // without this reset, at which curl would drop it.
     if (frame->hd.type == NGHTTP2_HEADERS && (frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0 &&
         nghttp2_session_get_stream_remote_close(session, frame->hd.stream_id) == 0)
       nghttp2_submit_rst_stream(session, NGHTTP2_FLAG_NONE, frame->hd.stream_id, NGHTTP2_NO_ERROR);
@@ -109,12 +113,13 @@ struct GrpcCallbacks {
   }
 };
 
-GrpcCore::GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits) : host_(host), table_(table), limits_(limits), second_began_(host.now()) {
+GrpcCore::GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits, const HttpSite* site)
+    : host_(host), table_(table), limits_(limits), site_(site), second_began_(host.now()) {
   nghttp2_option* option = nullptr;
   RALLY_CHECK(nghttp2_option_new(&option) == 0);
   nghttp2_option_set_max_send_header_block_length(option, 64 << 10);
   // Older Go clients send their whole endpoint as :authority ("http://host:2379"), which nghttp2 would refuse as no
-  // authority at all. What of HTTP's rules matters to gRPC is looked at in headers_complete().
+  // authority at all. headers_complete() and Http2Request check those of HTTP's rules that matter.
   nghttp2_option_set_no_http_messaging(option, 1);
   // The library would close the connection at its limit of resets. count_reset() only slows the client down.
   nghttp2_option_set_stream_reset_rate_limit(option, UINT32_MAX, UINT32_MAX);
@@ -182,6 +187,7 @@ bool GrpcCore::pause_if_too_fast() {
 
 int GrpcCore::begin_headers(int32_t stream) {
   if (stopping_) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
+  head_.clear();
   auto call = std::make_unique<GrpcCall>(*this, stream);
   nghttp2_session_set_stream_user_data(session_, stream, call.get());
   calls_.emplace(stream, std::move(call));
@@ -197,20 +203,29 @@ int GrpcCore::header(int32_t stream, std::string_view name, std::string_view val
     if (name == ":path") {
       if (!keep(*call, value.size())) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
       call->path_ = value;
+    } else if (name == ":method") {
+      call->is_post_ = value == "POST";
+      if (!call->is_post_) head_.method = value;
+    } else if (name == ":authority") {
+      head_.authority = value;
     }
-    else if (name == ":method") call->is_post_ = value == "POST";
     return 0;
   }
   if (name == "content-type") {
     call->is_grpc_ = is_grpc_type(value);
+    if (!call->is_grpc_) head_.content_type = value;
   } else if (name == "grpc-timeout") {
+    head_.timeout = value;
     const auto timeout = parse_grpc_timeout(value);
     call->timeout_is_malformed_ = !timeout;
     call->has_short_deadline_ = timeout && *timeout < limits_.short_deadline;
     if (timeout) call->deadline_ = host_.now() + *timeout;
-  } else if (name == "te" || name == "user-agent" || name == "grpc-accept-encoding" || name == "accept-encoding") {
+  } else if (name == "te" || name == "user-agent" || name == "grpc-accept-encoding") {
     // Nobody asks for these.
+  } else if (name == "accept-encoding") {
+    head_.accept_encoding = value;
   } else {
+    head_.has_origin |= name == "origin";
     if (!keep(*call, name.size() + value.size() + 64)) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
     call->metadata_.emplace_back(name, value);
   }
@@ -225,35 +240,15 @@ bool GrpcCore::keep(GrpcCall& call, size_t bytes) {
   return true;
 }
 
-int GrpcCore::headers_complete(GrpcCall& call, bool end_stream) {
-  ++requests_;
-  ping_is_due_ = true;
-  if (!call.is_post_ || !call.is_grpc_) return refuse_non_grpc(call), 0;
-  if (call.timeout_is_malformed_) {
-    call.finish(Status::internal(std::string(kMalformedTimeout)));
-    return 0;
-  }
-  if (call.deadline_.us != 0) schedule(call.deadline_, call.stream_);
-  call.method_ = table_.find(call.path_);
-  if (call.method_ == nullptr) {
-    const std::string_view path = call.path_;
-    const size_t slash = path.rfind('/');
-    const std::string service(slash == std::string_view::npos || slash == 0 ? path : path.substr(1, slash - 1));
-    const std::string method(slash == std::string_view::npos ? std::string_view() : path.substr(slash + 1));
-    call.finish(Status::unimplemented(table_.has_service(service) ? "unknown method " + method + " for service " + service : "unknown service " + service));
-    return 0;
-  }
-  call.counted_.begin(*call.method_->counts);
-  if (call.method_->held) ++held_calls_;
-  call.handler_ = call.method_->make(call);
-  if (end_stream) half_closed(call);
-  return 0;
-}
-
 int GrpcCore::data(int32_t stream, std::string_view bytes) {
   GrpcCall* call = find(stream);
   if (call == nullptr || call->finished_ || call->handler_ == nullptr) {
     nghttp2_session_consume(session_, stream, bytes.size());
+    return 0;
+  }
+  if (call->is_http_) {
+    nghttp2_session_consume(session_, stream, bytes.size());
+    if (!call->half_closed_) http_of(*call).take_body(bytes);
     return 0;
   }
   receiving_bytes_ += bytes.size();
@@ -275,10 +270,13 @@ int GrpcCore::data(int32_t stream, std::string_view bytes) {
 /// Clients send concurrent messages in turns, so an honest one can get here. Its other calls must go on.
 void GrpcCore::refuse(GrpcCall& call) {
   // gRPC clients repeat a refused unary call by themselves, and resume their watches and renewals.
-  nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, call.stream_, NGHTTP2_REFUSED_STREAM);
+  reset(call, NGHTTP2_REFUSED_STREAM);
+}
+
+void GrpcCore::reset(GrpcCall& call, uint32_t error_code) {
+  nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, call.stream_, error_code);
   call.finished_ = true;
-  call.status_ = Status::unavailable("too many half sent messages");
-  call.counted_.end(call.status_.code());
+  call.counted_.end(Code::kUnavailable);
   cancel(call);
   retire(call);
   take_messages(call);  // This frees its input.
@@ -297,7 +295,7 @@ void GrpcCore::release_held() {
 void GrpcCore::release(GrpcCall& call) {
   call.held_ = false;
   nghttp2_session_consume(session_, call.stream_, std::exchange(call.unconsumed_, 0));
-  if (!call.finished_) take_messages(call);
+  if (!call.finished_ && !call.is_http_) take_messages(call);
   if (call.half_closed_) request_ended(call);
 }
 
@@ -305,7 +303,7 @@ void GrpcCore::take_messages(GrpcCall& call) {
   size_t at = 0;
   while (!call.finished_ && call.in_.size() - at >= 5) {
     const auto* head = reinterpret_cast<const uint8_t*>(call.in_.data() + at);
-    const size_t size = size_t{head[1]} << 24 | size_t{head[2]} << 16 | size_t{head[3]} << 8 | head[4];
+    const size_t size = big_endian_at<uint32_t>(call.in_, at + 1);
     if (head[0] != 0) {
       cancel(call);
       call.finish(Status::unimplemented("grpc: this server takes no compressed messages (grpc-encoding: identity)"));
@@ -323,6 +321,7 @@ void GrpcCore::take_messages(GrpcCall& call) {
       break;
     }
     call.message_seen_ = true;
+    call.meter_.add_request(size);
     if (call.method_->client_streams) call.method_->counts->received.fetch_add(1, std::memory_order_relaxed);
     if (!call.method_->client_streams && !call.method_->server_streams) request_bytes_ += call.request_bytes_ = size;
     const std::string_view message(call.in_.data() + at + 5, size);
@@ -343,6 +342,10 @@ void GrpcCore::half_closed(GrpcCall& call) {
 
 void GrpcCore::request_ended(GrpcCall& call) {
   if (call.finished_ || call.handler_ == nullptr) return;
+  if (call.is_http_) {
+    call.held_ = must_wait(call);
+    return call.held_ ? held_.push_back(call.stream_) : http_of(call).serve();
+  }
   if (!call.in_.empty() || (!call.message_seen_ && !call.method_->client_streams)) {
     cancel(call);
     return call.finish(Status::internal(call.in_.empty() ? "grpc: the request has no message" : "grpc: the request ends inside of a message"));
@@ -376,11 +379,13 @@ void GrpcCore::on_reply(Reply&& reply) {
   if (it == by_token_.end()) return;  // the call is over
   GrpcCall& call = *it->second;
   if (call.handler_ != nullptr) call.handler_->on_reply(std::move(reply));
+  if (call.is_http_) release_held();
   retired_.clear();
 }
 
 /// The handler lets go of what the backend holds for it.
 void GrpcCore::cancel(GrpcCall& call) {
+  call.meter_.flush(call.peer(), call.caller());
   if (call.handler_ != nullptr) call.handler_->on_cancel();
 }
 
@@ -440,16 +445,32 @@ void GrpcCore::lost() {
 
 void GrpcCore::ping() { nghttp2_submit_ping(session_, NGHTTP2_FLAG_NONE, nullptr); }
 
+void GrpcCore::go_away() {
+  nghttp2_submit_goaway(session_, NGHTTP2_FLAG_NONE, nghttp2_session_get_last_proc_stream_id(session_), NGHTTP2_NO_ERROR, nullptr, 0);
+}
+
+bool GrpcCore::has_short_call() const {
+  return std::ranges::any_of(calls_, [](const auto& entry) {
+    const GrpcCall& call = *entry.second;
+    if (call.is_http_) return call.finished_ || http_of(call).is_short();
+    return call.method_ != nullptr && !call.method_->held && !call.method_->client_streams && !call.method_->server_streams;
+  });
+}
+
 void GrpcCore::stop(const char* why) {
   stopping_ = true;
   std::vector<GrpcCall*> open;
   for (auto& [stream, call] : calls_)
     if (!call->finished_) open.push_back(call.get());
   for (GrpcCall* call : open) {
+    if (call->is_http_) {
+      http_of(*call).abort(why);
+      continue;
+    }
     cancel(*call);
     call->finish(Status::unavailable(why));
   }
-  nghttp2_submit_goaway(session_, NGHTTP2_FLAG_NONE, nghttp2_session_get_last_proc_stream_id(session_), NGHTTP2_NO_ERROR, nullptr, 0);
+  go_away();
   retired_.clear();
 }
 

@@ -1,6 +1,8 @@
 // GrpcCore: one gRPC connection without its socket: HTTP/2 by nghttp2, gRPC's framing on top, the calls. Bytes go in, bytes
 // come out, so that tests and the fuzzer drive it like the socket does.
 //
+// A stream that is not gRPC gets an Http2Request as its handler (http2_routing.cc).
+//
 // gRPC over HTTP/2 as the protocol's own document has it; limits in grpc_limits.h. The net loop's thread only. Pending
 // answers are found by token, never by pointer: a call may be gone when its answer comes.
 #pragma once
@@ -10,6 +12,7 @@
 #include <cstdint>
 #include <deque>
 #include <memory>
+#include <span>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -20,6 +23,27 @@
 #include "server/rpc/rpc.h"
 
 namespace rallypoint::server {
+
+class Http2Request;
+class NetLoop;
+class Router;
+
+/// What the port of a connection serves beside gRPC.
+struct HttpSite {
+  NetLoop& loop;
+  const Router& router;
+  bool is_tls;
+  bool serves_grpc;  ///< False on a metrics port.
+};
+
+/// The fields of the header block that is being received which a gRPC call does not keep. A connection receives one block at
+/// a time, so it has one of these, and a gRPC call allocates nothing for them.
+struct Http2Head {
+  std::string method, authority, content_type, accept_encoding, timeout;
+  bool has_origin = false;
+  [[nodiscard]] size_t size() const { return method.size() + authority.size() + content_type.size() + accept_encoding.size() + timeout.size(); }
+  void clear();
+};
 
 class GrpcCore {
  public:
@@ -39,7 +63,8 @@ class GrpcCore {
     [[nodiscard]] virtual bool pauses_streams() const { return false; }
   };
 
-  GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits);
+  /// Without a `site`, only gRPC is served.
+  GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits, const HttpSite* site = nullptr);
   ~GrpcCore();
   GrpcCore(const GrpcCore&) = delete;
   GrpcCore& operator=(const GrpcCore&) = delete;
@@ -56,6 +81,10 @@ class GrpcCore {
   [[nodiscard]] bool greeted() const { return greeted_; }
   /// The client is gone: its calls are cancelled.
   void lost();
+  /// Tells the client to make its next calls elsewhere. The open ones go on.
+  void go_away();
+  /// Whether a call is open that has one answer and does not wait for what others do.
+  [[nodiscard]] bool has_short_call() const;
   /// Graceful: every open call ends with Unavailable, and the client is told to go elsewhere.
   void stop(const char* why = "etcdserver: server stopped");
   /// Asks the client whether it is there.
@@ -82,6 +111,9 @@ class GrpcCore {
   [[nodiscard]] bool has_too_many_queued_frames() const { return nghttp2_session_get_outbound_queue_size(session_) > limits_.queued_frames_max; }
   /// Whether a call is open that waits for what others do (RpcMethod::held).
   [[nodiscard]] bool holds() const { return held_calls_ != 0; }
+  /// True if the client has sent requests, and none of them was gRPC.
+  [[nodiscard]] bool is_http_only() const { return http_requests_ != 0 && http_requests_ == requests_; }
+  [[nodiscard]] bool awaits_node() const { return !by_token_.empty(); }
   [[nodiscard]] size_t calls() const { return calls_.size(); }
   [[nodiscard]] uint64_t requests() const { return requests_; }
   [[nodiscard]] uint64_t pings() const { return pings_; }
@@ -89,6 +121,7 @@ class GrpcCore {
 
  private:
   friend class GrpcCall;
+  friend class Http2Request;
   friend struct GrpcCallbacks;
 
   // nghttp2's callbacks
@@ -104,14 +137,20 @@ class GrpcCore {
   void count_reset();
 
   GrpcCall* find(int32_t stream) { return static_cast<GrpcCall*>(nghttp2_session_get_stream_user_data(session_, stream)); }
+  void begin_grpc(GrpcCall& call);
+  void begin_http(GrpcCall& call, bool end_stream);
+  static Http2Request& http_of(const GrpcCall& call);
   bool keep(GrpcCall& call, size_t bytes);
   void take_messages(GrpcCall& call);
   void request_ended(GrpcCall& call);
   /// Ends a call whose half-received message takes too much memory.
   void refuse(GrpcCall& call);
+  /// Ends a call without an answer.
+  void reset(GrpcCall& call, uint32_t error_code);
   /// The client has asked for too much, or reads the answers too slowly: what it asks next is held. Its frames are still read, as the
   /// window updates that let the answers go are among them.
   [[nodiscard]] bool must_wait(const GrpcCall& call) const {
+    if (call.is_http_ && short_http_requests_ >= limits_.short_http_requests_max) return true;
     return waiting_bytes_ >= limits_.waiting_bytes_max || (request_bytes_ >= limits_.request_bytes_max && call.in_.size() > limits_.small_message_bytes);
   }
   void release_held();
@@ -122,6 +161,7 @@ class GrpcCore {
   [[nodiscard]] size_t high_water() const;
   void refuse_non_grpc(GrpcCall& call);
   void respond(GrpcCall& call);
+  void submit_head(GrpcCall& call, std::span<const nghttp2_nv> fields, bool has_body);
   void submit_trailers(GrpcCall& call);
   void cancel(GrpcCall& call);
   void retire(GrpcCall& call);
@@ -131,6 +171,8 @@ class GrpcCore {
   Host& host_;
   const RpcTable& table_;
   const GrpcLimits limits_;
+  const HttpSite* const site_;
+  Http2Head head_;
   nghttp2_session* session_ = nullptr;
   std::unordered_map<int32_t, std::unique_ptr<GrpcCall>> calls_;
   std::unordered_map<uint64_t, GrpcCall*> by_token_;
@@ -155,7 +197,8 @@ class GrpcCore {
   size_t retained_bytes_ = 0;       ///< the sum of OutputQueue::retained()
   StallDetector stall_;             ///< of all calls together
   size_t held_calls_ = 0;           ///< unfinished calls of held methods
-  uint64_t requests_ = 0, pings_ = 0, frames_ = 0;
+  size_t short_http_requests_ = 0;  ///< see GrpcLimits::short_http_requests_max
+  uint64_t requests_ = 0, http_requests_ = 0, pings_ = 0, frames_ = 0;
   Instant resets_paid_at_;          ///< when the resets so far would have ended at the allowed rate
   Instant paused_until_;            ///< 0 = the input need not wait
   Instant second_began_;            ///< of controls_

@@ -21,7 +21,10 @@ struct GrpcLimits {
   size_t receiving_bytes_max = 64 << 20;
   /// Requests of all open unary calls together. Beyond: the client's next unary call waits.
   size_t request_bytes_max = 64 << 20;
-  /// Messages up to this size are exempt from those two limits.
+  /// Requests other than gRPC that are served at a time, without watches and others that wait for clients. The size of their
+  /// answers is not known before. Beyond: the next one waits.
+  size_t short_http_requests_max = 128;
+  /// Messages up to this size are exempt from the two limits on requests' bytes.
   size_t small_message_bytes = 4 << 10;
   /// Unread answers of all unary calls together. Beyond: the client's next unary call waits.
   size_t waiting_bytes_max = 32 << 20;

@@ -59,13 +59,19 @@ void GrpcCore::respond(GrpcCall& call) {
     return;
   }
   const nghttp2_nv headers[] = {constant(":status", "200"), constant("content-type", "application/grpc")};
+  submit_head(call, headers, true);
+}
+
+void GrpcCore::submit_head(GrpcCall& call, std::span<const nghttp2_nv> fields, bool has_body) {
+  call.responded_ = true;
   nghttp2_data_provider provider{};
   provider.source.ptr = &call;
   provider.read_callback = [](nghttp2_session*, int32_t, uint8_t*, size_t length, uint32_t* flags,
                               nghttp2_data_source* source, void* core) {
     return static_cast<GrpcCore*>(core)->read_data(*static_cast<GrpcCall*>(source->ptr), length, flags);
   };
-  nghttp2_submit_response(session_, call.stream_, headers, 2, &provider);
+  nghttp2_submit_response(session_, call.stream_, fields.data(), fields.size(),
+                          has_body ? &provider : nullptr);
 }
 
 ssize_t GrpcCore::read_data(GrpcCall& call, size_t length, uint32_t* flags) {
@@ -77,8 +83,8 @@ ssize_t GrpcCore::read_data(GrpcCall& call, size_t length, uint32_t* flags) {
   const size_t size = std::min(length, available);
   *flags |= NGHTTP2_DATA_FLAG_NO_COPY;
   if (size == available && call.finished_) {
-    *flags |= NGHTTP2_DATA_FLAG_EOF | NGHTTP2_DATA_FLAG_NO_END_STREAM;
-    submit_trailers(call);
+    *flags |= NGHTTP2_DATA_FLAG_EOF | (call.is_http_ ? 0 : NGHTTP2_DATA_FLAG_NO_END_STREAM);
+    if (!call.is_http_) submit_trailers(call);
   }
   return static_cast<ssize_t>(size);
 }
@@ -157,7 +163,8 @@ void GrpcCore::reset_stalled_calls(Instant now, size_t member_excess) {
     bytes -= std::min(bytes, call->queued_bytes() + call->out_.retained());
     // Clients see REFUSED_STREAM as Unavailable and resume their watches. It also says that nothing was
     // executed, which would be false for a write.
-    const uint32_t code = call->method_->server_streams ? NGHTTP2_REFUSED_STREAM : NGHTTP2_INTERNAL_ERROR;
+    const uint32_t code =
+        call->method_->server_streams && !call->is_http_ ? NGHTTP2_REFUSED_STREAM : NGHTTP2_INTERNAL_ERROR;
     nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, call->stream_, code);
   }
 }

@@ -4,28 +4,17 @@
 #pragma once
 
 #include <boost/beast/http/basic_parser.hpp>
-#include <algorithm>
-#include <cctype>
 #include <cstdint>
 #include <string>
-#include <vector>
 
-#include "server/rpc/exchange.h"
-#include "server/rpc/limits.h"
+#include "server/rpc/received_request.h"
 
 namespace rallypoint::server {
 
 /// What is kept of a request.
-struct Http1Request {
-  std::string method;
-  std::string target;
-  std::string content_type;
-  std::string origin;  ///< of the page that asks, if it is a browser
-  std::string body;
-  std::vector<HttpField> metadata;
+struct Http1Request : ReceivedRequest {
   int version = 11;  ///< 10 or 11
   int hosts = 0;  ///< how often the Host field stood there
-  bool expects_continue = false;
   bool is_encoded = false;  ///< the body came in a transfer coding other than chunked, which we can't undo
 
   void clear() {
@@ -33,15 +22,17 @@ struct Http1Request {
     target.clear();
     content_type.clear();
     origin.clear();
+    host.clear();
+    accept_encoding.clear();
+    if_none_match.clear();
     body.clear();
     metadata.clear();
     // A large body is rare; its memory is not kept for the life of the connection.
     if (body.capacity() > kKeptBodyBytes) body.shrink_to_fit();
     hosts = 0;
-    expects_continue = is_encoded = false;
+    expects_continue = wants_page = is_encoded = false;
   }
   static constexpr size_t kKeptBodyBytes = 64 << 10;
-  static constexpr size_t kMetadataMax = 32;
 };
 
 class Http1Parser final : public boost::beast::http::basic_parser<true> {
@@ -83,32 +74,20 @@ class Http1Parser final : public boost::beast::http::basic_parser<true> {
     request_.version = version;
     request_.method.assign(method.data(), method.size());
     request_.target.assign(target.data(), target.size());
-    if (is_gateway(request_.target)) body_limit(limits_.gateway_body_bytes_max);
-    is_form_ = request_.target.starts_with("/v2/keys");
-    if (is_form_) body_limit(3 * limits_.body_bytes_max);
+    body_limit_ = BodyLimit(request_.target, limits_);
+    body_limit(body_limit_.sent_bytes_max());
   }
   void on_field_impl(boost::beast::http::field name, string_view text, string_view value, error_code&) override {
     switch (name) {
-      case boost::beast::http::field::content_type: request_.content_type.assign(value.data(), value.size()); break;
-      case boost::beast::http::field::origin: request_.origin.assign(value.data(), value.size()); break;
-      case boost::beast::http::field::host: ++request_.hosts; break;
-      case boost::beast::http::field::expect:
-        request_.expects_continue = boost::beast::iequals(value, "100-continue");
+      case boost::beast::http::field::host:
+        ++request_.hosts;
+        request_.host.assign(value.data(), value.size());
         break;
       case boost::beast::http::field::transfer_encoding:
         request_.is_encoded |= !boost::beast::iequals(value, "chunked");
         break;
-      case boost::beast::http::field::authorization:
-      case boost::beast::http::field::unknown: add_metadata({text.data(), text.size()}, {value.data(), value.size()}); break;
-      default: break;
+      default: request_.add_field({text.data(), text.size()}, {value.data(), value.size()}); break;
     }
-  }
-  void add_metadata(std::string_view text, std::string_view value) {
-    std::string name(text);
-    for (char& c : name) c = static_cast<char>(std::tolower(static_cast<unsigned char>(c)));
-    if (name.starts_with("grpc-metadata-")) name.erase(0, 14);
-    else if (name != "authorization" && name != "grpc-timeout" && !name.starts_with("rallypoint-")) return;
-    if (request_.metadata.size() < Http1Request::kMetadataMax) request_.metadata.emplace_back(std::move(name), value);
   }
   void on_header_impl(error_code&) override {}
   void on_body_init_impl(const boost::optional<uint64_t>& length, error_code&) override {
@@ -119,10 +98,7 @@ class Http1Parser final : public boost::beast::http::basic_parser<true> {
     // A string that doubles would copy megabytes in one turn of the loop.
     if (request_.body.size() >= Http1Request::kKeptBodyBytes) request_.body.reserve(content_length().value_or(0));
     request_.body.append(part.data(), part.size());
-    if (is_form_) {  // The limit applies to the decoded size, in which %XX is one byte.
-      escapes_ += static_cast<size_t>(std::count(part.begin(), part.end(), '%'));
-      if (request_.body.size() > limits_.body_bytes_max + 2 * escapes_) error = boost::beast::http::error::body_limit;
-    }
+    if (!body_limit_.add({part.data(), part.size()})) error = boost::beast::http::error::body_limit;
     return part.size();
   }
   void on_chunk_header_impl(uint64_t, string_view, error_code&) override { ++chunks_; }
@@ -132,8 +108,7 @@ class Http1Parser final : public boost::beast::http::basic_parser<true> {
 
   Http1Request& request_;
   const HttpLimits& limits_;
-  bool is_form_ = false;
-  size_t escapes_ = 0;
+  BodyLimit body_limit_;
   uint64_t consumed_bytes_ = 0;
   uint64_t chunks_ = 0;
 };

@@ -75,10 +75,9 @@ void Http1Session::on_read(error_code error, size_t bytes) {
     protocol_ = look();
     if (protocol_ == Protocol::kUnknown) return read();
     if (protocol_ == Protocol::kTls) refuse(400, "400 Bad Request: this port does not use TLS; use an http:// URL\n");
-    if (protocol_ == Protocol::kHttp2 && &router_ != &loop_.router()) return close();  // no gRPC on a metrics port
     if (protocol_ == Protocol::kHttp2) {
       const auto received = input_.data();
-      return loop_.become_http2(*this, std::move(stream_), std::string(static_cast<const char*>(received.data()), received.size()));
+      return loop_.become_http2(*this, std::move(stream_), std::string(static_cast<const char*>(received.data()), received.size()), router_);
     }
   }
   // A large body gets at most one read per turn of the loop.
@@ -94,6 +93,12 @@ void Http1Session::on_ready(ReadySockets::Ready ready) {
 /// What waits for the node would wait here for ever, and other members serve it.
 void Http1Session::on_hang() {
   if (token_ != 0) close();
+}
+
+Connection::Activity Http1Session::activity() const {
+  if (lasts() || lingering_) return Activity::kNone;
+  // HTTP/1.1 can announce the end of a connection only in an answer.
+  return serving_ || parser_ || !output_.empty() ? Activity::kOpenRequest : Activity::kNextRequestMayCome;
 }
 
 Http1Session::Protocol Http1Session::look() {
@@ -160,8 +165,8 @@ void Http1Session::on_parse_error(error_code error) {
     return refuse(431, "431 Request Header Fields Too Large: the limit is " + std::to_string(limits.header_bytes_max) +
                            (parser_->is_header_done() && parser_->chunked() ? " bytes, with chunk size lines and trailers\n" : " bytes\n"));
   if (error == http::error::body_limit) {
-    const uint64_t most = is_gateway(request_.target) ? limits.gateway_body_bytes_max : limits.body_bytes_max;
-    return refuse(413, "413 Request Entity Too Large: the limit is " + std::to_string(most) + " bytes (option max-request-bytes)\n");
+    const HttpRefusal refusal = BodyLimit(request_.target, limits).refusal();
+    return refuse(refusal.status, refusal.text);
   }
   if (error == http::error::bad_version)
     return refuse(505, "505 HTTP Version Not Supported: this port speaks HTTP/1.1 and HTTP/1.0\n");
@@ -176,27 +181,10 @@ void Http1Session::dispatch() {
   if (!http10_ && request_.hosts == 0) return refuse(400, "400 Bad Request: missing required Host header\n");
   if (request_.hosts > 1) return refuse(400, "400 Bad Request: more than one Host header\n");
   if (request_.is_encoded) return refuse(501, "501 Not Implemented: the only transfer coding here is chunked\n");
-
-  HttpRequest request;
-  request.method = request_.method;
-  request.target = request_.target;
-  // Absolute form (RFC 9112 3.2.2), as a client sends it to a proxy.
-  if (request.target.starts_with("http://") || request.target.starts_with("https://")) {
-    const size_t slash = request.target.find('/', request.target.find("//") + 2);
-    request.target = slash == std::string_view::npos ? std::string_view("/") : request.target.substr(slash);
-  }
-  const size_t mark = request.target.find('?');
-  request.path = request.target.substr(0, mark);
-  if (mark != std::string_view::npos) request.query = request.target.substr(mark + 1);
-  request.content_type = request_.content_type;
-  request.body = request_.body;
-  request.body_storage = &request_.body;
-  request.metadata = request_.metadata;
-
+  if (const auto refusal = refusal_by(loop_.limits().web, web_request())) return refuse(refusal->status, refusal->text);
   serving_ = true;
   deadline_tick_ = 0;
-  if (request.method == "OPTIONS") return respond(ResponseHead(200), "");  // a browser asks whether it may
-  router_.find(request.path).handle(request, *this);
+  request_.serve(router_, *this);
 }
 
 void Http1Session::refuse(int status, std::string_view text) {
@@ -230,9 +218,7 @@ std::unique_ptr<Exchange> Http1Session::release() {
   return std::move(exchange_);
 }
 
-bool Http1Session::is_from_foreign_page() const {
-  return !request_.origin.empty() && std::ranges::count(loop_.limits().cors, request_.origin) == 0;
-}
+bool Http1Session::is_from_foreign_page() const { return !request_.origin.empty() && !loop_.limits().web.trusts_origin(web_request()); }
 
 Call Http1Session::new_call() {
   token_ = loop_.make_token(*this);
@@ -286,6 +272,7 @@ bool Http1Session::begin_part(size_t bytes) {
     return end_stream(), false;
   }
   full_ |= exchange_ && queued_bytes() + bytes >= high_water();
+  count_response(bytes);
   if (http10_) return true;
   char size[20];
   output_.tail().append(size, std::to_chars(size, size + sizeof size, bytes, 16).ptr);
@@ -312,6 +299,7 @@ void Http1Session::end_stream() {
 }
 
 void Http1Session::finish_request() {
+  end_count();
   cancel_watch();  // the answer to HEAD ends while the watch stands
   serving_ = streaming_ = watching_ = full_ = false;
   handler_ = nullptr;
@@ -326,12 +314,14 @@ void Http1Session::finish_request() {
 
 void Http1Session::write_head(const ResponseHead& head, std::optional<size_t> body_bytes) {
   report_result(head.status());
+  if (stops_soon_) keep_alive_ = false;
+  count_response(body_bytes.value_or(0));
   http1::append_status_line(output_.tail(), head.status());
   for (const ResponseHead::Field& field : head) http1::append_field(output_.tail(), field.name, field.value);
   if (!head.content_type().empty()) http1::append_field(output_.tail(), "Content-Type", head.content_type());
   http1::append_field(output_.tail(), "Date", loop_.date());
-  if (!request_.origin.empty()) write_cors();
-  if (head.status() == 204) {
+  add_cors_fields(loop_.limits().web, web_request(), [this](std::string_view name, std::string_view value) { http1::append_field(output_.tail(), name, value); });
+  if (head.status() == 204 || head.status() == 304) {
     // Has no body by definition, so states no length (RFC 9110 8.6).
   } else if (body_bytes) {
     http1::append_number_field(output_.tail(), "Content-Length", *body_bytes);
@@ -344,15 +334,6 @@ void Http1Session::write_head(const ResponseHead& head, std::optional<size_t> bo
     output_.tail() += "Connection: keep-alive\r\n";
   }
   output_.tail() += "\r\n";
-}
-
-/// etcd sends these on every answer; only browsers look at them, and those name their page's origin.
-void Http1Session::write_cors() {
-  const std::vector<std::string>& allowed = loop_.limits().cors;
-  if (!allowed.empty() && std::find(allowed.begin(), allowed.end(), request_.origin) == allowed.end()) return;
-  http1::append_field(output_.tail(), "Access-Control-Allow-Headers", "accept, content-type, authorization");
-  http1::append_field(output_.tail(), "Access-Control-Allow-Methods", "POST, GET, OPTIONS, PUT, DELETE");
-  http1::append_field(output_.tail(), "Access-Control-Allow-Origin", allowed.empty() ? "*" : request_.origin);
 }
 
 void Http1Session::write() {

@@ -37,6 +37,8 @@ class Http1Session final : public Connection, public Responder {
   void on_tick(uint64_t tick) override;
   void on_ready(ReadySockets::Ready ready) override;
   void on_hang() override;
+  void on_stop_soon() override { stops_soon_ = true; }
+  [[nodiscard]] Activity activity() const override;
 
   void respond(const ResponseHead& head, std::string_view body) override;
   void respond_shared(const ResponseHead& head, const Bytes& body) override;
@@ -76,7 +78,7 @@ class Http1Session final : public Connection, public Responder {
 
   // output
   void write_head(const ResponseHead& head, std::optional<size_t> body_bytes);
-  void write_cors();
+  [[nodiscard]] WebGuard::Request web_request() const { return request_.for_guard(stream_.tls() != nullptr); }
   void flush();
   void write();
   [[nodiscard]] bool is_stalled();
@@ -135,6 +137,7 @@ class Http1Session final : public Connection, public Responder {
   bool client_ended_ = false;   // it has closed its half
   bool end_awaited_ = false;    // the loop tells of its end, as we do not read
   bool closing_ = false;        // nothing more is served; close when the output is out
+  bool stops_soon_ = false;     // the next answer is the last
   bool lingering_ = false;
 };
 

@@ -9,6 +9,8 @@ std::string_view reason(int status) {
     case 201: return "Created";
     case 204: return "No Content";
     case 301: return "Moved Permanently";
+    case 302: return "Found";
+    case 304: return "Not Modified";
     case 307: return "Temporary Redirect";
     case 400: return "Bad Request";
     case 401: return "Unauthorized";
@@ -22,6 +24,7 @@ std::string_view reason(int status) {
     case 413: return "Request Entity Too Large";
     case 415: return "Unsupported Media Type";
     case 429: return "Too Many Requests";
+    case 421: return "Misdirected Request";
     case 431: return "Request Header Fields Too Large";
     case 500: return "Internal Server Error";
     case 501: return "Not Implemented";

@@ -39,10 +39,11 @@ GrpcLimits limits_for(const HttpLimits& limits) {
 
 }  // namespace
 
-Http2Session::Http2Session(NetLoop& loop, net::Stream&& stream, std::string&& received)
+Http2Session::Http2Session(NetLoop& loop, net::Stream&& stream, std::string&& received, const Router& router)
     : Connection(loop), tls_(stream.release_tls()), socket_(stream.socket().release()), received_(std::move(received)),
       partial_(loop.counters().partial_request_bytes, loop.limits().partial_request_bytes_max), unsent_(loop.counters().unsent_bytes),
-      timer_(loop.context()), core_(*this, loop.rpcs(), limits_for(loop.limits())) {}
+      timer_(loop.context()), site_{loop, router, tls_ != nullptr, &router == &loop.router()},
+      core_(*this, loop.rpcs(), limits_for(loop.limits()), &site_) {}
 
 Http2Session::~Http2Session() {
   if (socket_ >= 0) ::close(socket_);
@@ -98,7 +99,7 @@ void Http2Session::read() {
   if (got <= 0) return drop(got == 0 || errno == ECONNRESET);
   const auto bytes = static_cast<size_t>(got);
   loop_.counters().bytes_received.fetch_add(bytes, std::memory_order_relaxed);
-  loop_.counters().grpc_bytes_received.fetch_add(bytes, std::memory_order_relaxed);
+  if (!core_.is_http_only()) loop_.counters().grpc_bytes_received.fetch_add(bytes, std::memory_order_relaxed);
   if (lingering_) {
     lingered_bytes_ += bytes;
     if (lingered_bytes_ > kLingerBytesMax) return drop();
@@ -235,7 +236,7 @@ void Http2Session::write() {
     turn += bytes;
     stall_.on_sent(bytes, output_.size() - written_);
     loop_.counters().bytes_sent.fetch_add(bytes, std::memory_order_relaxed);
-    loop_.counters().grpc_bytes_sent.fetch_add(bytes, std::memory_order_relaxed);
+    if (!core_.is_http_only()) loop_.counters().grpc_bytes_sent.fetch_add(bytes, std::memory_order_relaxed);
   }
   if (!write_waiting_ && core_.is_over()) linger();
 }
@@ -303,6 +304,18 @@ void Http2Session::on_close() {
   if (tls_) tls_->send_close_notify();
   tls_.reset();
   ::close(std::exchange(socket_, -1));
+}
+
+/// Agents and others with a held call move when that call ends, because a call that they cancel gives up its place.
+void Http2Session::on_stop_soon() {
+  if (core_.holds() || lingering_) return;
+  core_.go_away();
+  flush();
+}
+
+/// Pages that need no answer of the node, such as /metrics, are still served.
+void Http2Session::on_hang() {
+  if (!core_.is_http_only() || core_.awaits_node()) on_stop();
 }
 
 void Http2Session::on_stop() { refuse("etcdserver: server stopped"); }

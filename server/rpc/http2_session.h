@@ -1,4 +1,4 @@
-// Http2Session: one HTTP/2 connection of a gRPC client: the socket around a GrpcCore. What arrives is read into the loop's
+// Http2Session: one HTTP/2 connection of a client: the socket around a GrpcCore. What arrives is read into the loop's
 // buffer, so that a connection at rest needs none. Output is written without waiting, once per round of the loop, so that
 // all answers of a round leave in one write.
 //
@@ -21,14 +21,16 @@ namespace rallypoint::server {
 class Http2Session final : public Connection, private GrpcCore::Host {
  public:
   /// `received`: what the client has sent so far, its preface at least.
-  Http2Session(NetLoop& loop, net::Stream&& stream, std::string&& received);
+  Http2Session(NetLoop& loop, net::Stream&& stream, std::string&& received, const Router& router);
   ~Http2Session() override;
 
   void start() override;
   void on_reply(Reply&& reply) override { core_.on_reply(std::move(reply)); }
   void resume() override;
   void on_tick(uint64_t tick) override;
-  void on_hang() override { on_stop(); }
+  void on_hang() override;
+  void on_stop_soon() override;
+  [[nodiscard]] Activity activity() const override { return core_.has_short_call() ? Activity::kOpenRequest : Activity::kNone; }
   void on_stop() override;
   void on_ready(ReadySockets::Ready ready) override;
 
@@ -91,6 +93,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   UnsentBytes unsent_;
   StallDetector stall_;
   boost::asio::steady_timer timer_;
+  const HttpSite site_;
   GrpcCore core_;
 };
 

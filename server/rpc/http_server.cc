@@ -4,6 +4,7 @@
 #include <sys/resource.h>
 
 #include <algorithm>
+#include <boost/asio/ip/host_name.hpp>
 #include <boost/asio/post.hpp>
 #include <csignal>
 #include <future>
@@ -14,7 +15,9 @@
 #include "server/api/rally/services.h"
 #include "server/api/services.h"
 #include "server/api/v3/services.h"
+#include "server/console/pages.h"
 #include "server/obs/logging.h"
+#include "server/rpc/client_table.h"
 #include "server/rpc/http1_session.h"
 #include "server/rpc/listener.h"
 #include "server/rpc/net_loop.h"
@@ -25,13 +28,23 @@ namespace rallypoint::server {
 namespace asio = boost::asio;
 using asio::ip::tcp;
 
+static WebGuard web_guard_from(const Options& options) {
+  WebGuard::Settings settings{.origins = options.cors, .listed_hosts = options.host_whitelist};
+  for (const auto* urls : {&options.listen_client_urls, &options.listen_client_http_urls, &options.advertise_client_urls, &options.listen_metrics_urls})
+    for (const Url& url : *urls)
+      if (!url.is_unix()) settings.own_hosts.push_back(url.host);
+  boost::system::error_code ignored;
+  settings.own_hosts.push_back(asio::ip::host_name(ignored));
+  return WebGuard(settings);
+}
+
 HttpLimits limits_from(const Options& options) {
   HttpLimits limits;
   limits.body_bytes_max = options.max_request_bytes;
   limits.gateway_body_bytes_max = 3 * options.max_request_bytes + (1 << 20);  // JSON escapes triple the size of text.
   limits.connections_max = options.max_client_connections;
   if (rlimit files{}; getrlimit(RLIMIT_NOFILE, &files) == 0) limits.descriptors_end = share_descriptors(files.rlim_cur).clients_end;
-  limits.cors = options.cors;
+  limits.web = web_guard_from(options);
   limits.streams_max = static_cast<uint32_t>(options.max_concurrent_streams);
   limits.keepalive_interval = HttpLimits::Millis(options.grpc_keepalive_interval_ms);
   limits.keepalive_timeout = HttpLimits::Millis(options.grpc_keepalive_timeout_ms);
@@ -55,8 +68,10 @@ struct HttpServer::Parts {
   Router router;
   Router metrics_router;  // of listen-metrics-urls
   RpcTable rpcs;
+  ClientTables clients{client_clock_now()};  // one for each loop
   std::vector<std::unique_ptr<NetLoop>> loops;
   std::vector<std::unique_ptr<Listener>> listeners;  // all on loops[0]
+  size_t http_listeners = 0;                         // The rest of the listeners are for TCPStore ports.
   std::unique_ptr<Gate> gate;  // destroyed before the loops
   Status setup;                // of fill_tables(); listen() reports it
   std::list<Service> services;
@@ -72,13 +87,14 @@ struct HttpServer::Parts {
     gate = std::move(*made);
     Authenticator& authenticator = gate->authenticator();
     register_v3_services(rpcs, {options.max_request_bytes, options.max_txn_ops, Duration::millis(options.election_timeout_ms), &authenticator});
-    register_rally_services(rpcs, {options.max_request_bytes, &authenticator.tokens});
-    add_services(router, backend, rpcs, counters, authenticator.passwords);
+    register_rally_services(rpcs, {options.max_request_bytes, &authenticator.tokens, &clients});
+    add_services(router, backend, rpcs, counters, authenticator);
     add_status_services(metrics_router, backend, rpcs, counters);
     for (const auto& method : rpcs.methods()) method->counts->is_timed = options.extensive_metrics && !method->held;
     gate->guard(rpcs);
     gate->guard(router);
     gate->guard(metrics_router);
+    add_console(router);
     return Status::ok();
   }
 
@@ -89,16 +105,26 @@ struct HttpServer::Parts {
     return **std::find_if(loops.begin(), loops.end(), [&](const auto& loop) { return &loop->context() == &socket.get_executor().context(); });
   }
 
+  bool has_other_host_on_port_of(const Url& url) const {
+    const auto is_other = [&](const Url& other) { return url.port != 0 && other.port == url.port && other.host != url.host; };
+    return std::ranges::any_of(options.listen_client_urls, is_other) || std::ranges::any_of(options.listen_client_http_urls, is_other) ||
+           std::ranges::any_of(options.listen_metrics_urls, is_other) ||
+           std::ranges::any_of(options.listen_tcpstore_urls, is_other, &TcpStoreUrl::url);
+  }
+
   Status listen(const Url& url, const char* option, Service service) {
     if (url.is_tls()) service.tls.context = service.kind == Service::Kind::kTcpStore ? tls.tcpstore : tls.clients;
     RALLY_CHECK(!url.is_tls() || service.tls.context != nullptr);
-    auto acceptors = bind_url(loops.front()->context(), url, option);
+    auto acceptors = bind_url(loops.front()->context(), url, option, !has_other_host_on_port_of(url));
     if (!acceptors.is_ok()) return acceptors.status();
     const Service& kept = services.emplace_back(std::move(service));
-    for (tcp::acceptor& acceptor : acceptors.value())
+    if (kept.kind != Service::Kind::kTcpStore) http_listeners += acceptors->size();
+    for (tcp::acceptor& acceptor : acceptors.value()) {
+      if (kept.kind == Service::Kind::kTcpStore && !url.is_unix()) keep_listening(acceptor);
       listeners.push_back(std::make_unique<Listener>(
           std::move(acceptor), [this]() -> asio::io_context& { return next().context(); },
           [this, &kept](tcp::socket&& socket) { accepted(std::move(socket), kept); }));
+    }
     return Status::ok();
   }
 
@@ -134,10 +160,12 @@ struct HttpServer::Parts {
   /// Runs on the thread of `loop`.
   void serve(NetLoop& loop, net::Stream&& stream, const Service& service) {
     ClientPeer peer{remote_address_of(stream.socket())};
+    peer.count_in(clients.at(std::ranges::find_if(loops, [&](const auto& own) { return own.get() == &loop; }) - loops.begin()));
     if (const net::TlsStream* secured = stream.tls()) {
       counters.tls_handshakes.fetch_add(1, std::memory_order_relaxed);
       if (secured->is_resumed()) counters.tls_resumptions.fetch_add(1, std::memory_order_relaxed);
       if (options.client_tls.client_cert_auth) peer.common_name = secured->common_name();
+      peer.chain = secured->revocable_chain();
     }
     loop.adopt(service.make(loop, std::move(stream)), std::move(peer));
   }
@@ -148,7 +176,7 @@ struct HttpServer::Parts {
     std::string why;
     if (counters.connections.load(std::memory_order_relaxed) >= limits.connections_max + extra)
       why = "this node's limit is " + std::to_string(limits.connections_max) + " (option max-client-connections)";
-    else if (static_cast<uint64_t>(socket.native_handle()) >= limits.descriptors_end + extra)
+    else if (const auto fd = static_cast<uint64_t>(socket.native_handle()); fd >= extra && fd - extra >= limits.descriptors_end)
       why = "the last open files that this process may have are kept for its data (raise ulimit -n, or LimitNOFILE of its service)";
     if (why.empty()) {
       counters.connections.fetch_add(1, std::memory_order_relaxed);
@@ -180,6 +208,7 @@ HttpServer::HttpServer(const Options& options, Backend& backend, const HttpLimit
     : parts_(new Parts{options, backend, limits, shared}) {
   parts_->setup = parts_->fill_tables();
   const unsigned threads = shared != nullptr ? 1 : options.net_threads != 0 ? options.net_threads : std::clamp(planned_threads(options) - 1, 1u, 8u);
+  for (unsigned i = 0; i < threads; ++i) parts_->clients.add();
   for (unsigned i = 0; i < threads; ++i)
     parts_->loops.push_back(std::make_unique<NetLoop>(backend, parts_->router, parts_->rpcs, limits, parts_->counters, shared));
 }
@@ -195,6 +224,7 @@ Status HttpServer::listen(const MemberTls& tls) {
   RALLY_RETURN_IF_ERROR(parts.setup);
   parts.tls = tls;
   RALLY_RETURN_IF_ERROR(parts.listen_http(parts.options.listen_client_urls, "listen-client-urls", Kind::kClients, parts.router));
+  RALLY_RETURN_IF_ERROR(parts.listen_http(parts.options.listen_client_http_urls, "listen-client-http-urls", Kind::kClients, parts.router));
   return parts.listen_http(parts.options.listen_metrics_urls, "listen-metrics-urls", Kind::kMetrics, parts.metrics_router);
 }
 
@@ -205,7 +235,9 @@ Status HttpServer::listen_for(const Url& url, const char* option, MakeConnection
 void HttpServer::start() {
   Parts& parts = *parts_;
   RALLY_CHECK(parts.threads.empty());
-  for (auto& listener : parts.listeners) listener->start();
+  // A member without an identity closes its connections when it joins, and PyTorch's TCPStore client does not connect again.
+  for (size_t i = 0; i < parts.listeners.size(); ++i)
+    parts.listeners[i]->start([&parts, i] { return i < parts.http_listeners || parts.backend.cluster_id() != 0; });
   if (parts.shared != nullptr) return parts.loops.front()->start_shared();
   // Signals are for the main thread: a new thread inherits the mask of the one that makes it.
   sigset_t all, before;
@@ -216,6 +248,26 @@ void HttpServer::start() {
     pthread_setname_np(parts.threads.back().native_handle(), ("net" + std::to_string(i)).c_str());
   }
   pthread_sigmask(SIG_SETMASK, &before, nullptr);
+}
+
+void HttpServer::finish_requests() {
+  using namespace std::chrono_literals;
+  using Activity = Connection::Activity;
+  constexpr auto kOpenRequestWaitMax = 1s;
+  constexpr auto kNextRequestWaitMax = 250ms;
+  const auto began = std::chrono::steady_clock::now();
+  for (auto& loop : parts_->loops) loop->post([&net = *loop] { net.announce_stop(); });
+  for (auto& loop : parts_->loops) {
+    for (;; std::this_thread::sleep_for(2ms)) {
+      const auto answer = std::make_shared<std::promise<Activity>>();  // A loop that hangs may answer after this function has returned.
+      std::future<Activity> future = answer->get_future();
+      loop->post([answer, &net = *loop] { answer->set_value(net.activity()); });
+      if (future.wait_until(began + kOpenRequestWaitMax) != std::future_status::ready) return;
+      const Activity activity = future.get();
+      const auto waited = std::chrono::steady_clock::now() - began;
+      if (activity == Activity::kNone || waited > (activity == Activity::kOpenRequest ? kOpenRequestWaitMax : kNextRequestWaitMax)) break;
+    }
+  }
 }
 
 void HttpServer::stop() {
@@ -248,5 +300,7 @@ std::vector<std::string> HttpServer::addresses() const {
 AuditLog* HttpServer::audit_log() const { return parts_->gate != nullptr ? parts_->gate->audit_log().get() : nullptr; }
 
 const HttpCounters& HttpServer::counters() const { return parts_->counters; }
+
+const RpcTable& HttpServer::rpcs() const { return parts_->rpcs; }
 
 }  // namespace rallypoint::server

@@ -28,6 +28,7 @@ struct HttpCounters;
 class AuditLog;
 class Connection;
 class NetLoop;
+class RpcTable;
 class LoopExecutor;
 
 /// The limits as the options set them.
@@ -46,6 +47,8 @@ class HttpServer {
   using MakeConnection = std::function<std::shared_ptr<Connection>(NetLoop& loop, net::Stream&& stream)>;
   Status listen_for(const Url& url, const char* option, MakeConnection make);
   void start();
+  /// Before a stop, while the backend still runs: waits for the open requests, for at most a second. Not on a loop's thread.
+  void finish_requests();
   void stop();
 
   /// So much time passes for the limits, in whole ticks and at once. With loops on threads of their own; any other thread.
@@ -56,6 +59,7 @@ class HttpServer {
   /// "127.0.0.1:2379" ...
   [[nodiscard]] std::vector<std::string> addresses() const;
   [[nodiscard]] const HttpCounters& counters() const;
+  [[nodiscard]] const RpcTable& rpcs() const;
   /// Null without the option audit-log.
   [[nodiscard]] AuditLog* audit_log() const;
 

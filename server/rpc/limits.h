@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "raft/base/liveness.h"
+#include "server/rpc/web_guard.h"
 
 namespace rallypoint::server {
 
@@ -35,7 +36,7 @@ struct HttpLimits {
   size_t stream_bytes_max = 8 << 20;
   /// The same for a stream that goes at the client's pace: what may come between the word to stop and its taking effect.
   size_t exchange_bytes_max = 64 << 20;
-  /// gRPC calls at a time on one connection. Beyond: the client waits, as the protocol has it.
+  /// Calls and requests at a time on one HTTP/2 connection. Beyond: the client waits, as the protocol has it.
   uint32_t streams_max = 10'000;
   /// Silence of a gRPC client after which it is pinged (0 = never), and how long its answer may take.
   Millis keepalive_interval{7'200'000};
@@ -52,8 +53,7 @@ struct HttpLimits {
   uint64_t descriptors_end = UINT64_MAX;
   /// The pages of listen-metrics-urls are served by so many more, so that a full node can be watched. Connections.
   uint64_t status_connections_extra = 16;
-  /// Origins whose pages may call from a browser; empty = all.
-  std::vector<std::string> cors;
+  WebGuard web;
 
   /// From the first byte of a request to the end of its headers: half-open sockets and slow attackers.
   Millis header_timeout{30'000};

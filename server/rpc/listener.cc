@@ -1,8 +1,11 @@
 #include "server/rpc/listener.h"
 
+#include <fcntl.h>
+
 #include <algorithm>
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/ip/v6_only.hpp>
+#include <map>
 #include <sstream>
 
 #include "client/net/resolver.h"
@@ -28,8 +31,15 @@ Result<std::vector<tcp::endpoint>> resolve(const Url& url, const std::string& op
   return found;
 }
 
-error_code listen_on(tcp::acceptor& acceptor, const tcp::endpoint& endpoint) {
+/// The duplicates that keep_listening() has made.
+std::map<tcp::endpoint, int> kept_sockets;
+
+error_code listen_on(tcp::acceptor& acceptor, const tcp::endpoint& endpoint, bool is_ipv6_only = false) {
   error_code error;
+  if (const auto kept = kept_sockets.extract(endpoint)) {
+    acceptor.assign(endpoint.protocol(), kept.mapped(), error);
+    return error;
+  }
   if (const int early = take_early_listener(endpoint.data()); early >= 0) {
     acceptor.assign(endpoint.protocol(), early, error);
     return error;
@@ -40,7 +50,7 @@ error_code listen_on(tcp::acceptor& acceptor, const tcp::endpoint& endpoint) {
   if (error) return error;
   // "::" takes IPv4 too, as people expect of it; any other IPv6 address is only itself.
   if (endpoint.address().is_v6()) {
-    acceptor.set_option(asio::ip::v6_only(!endpoint.address().is_unspecified()), error);
+    acceptor.set_option(asio::ip::v6_only(is_ipv6_only || !endpoint.address().is_unspecified()), error);
     if (error) return error;
   }
   acceptor.bind(endpoint, error);
@@ -62,7 +72,7 @@ std::string endpoint_text(const tcp::endpoint& endpoint) {
 
 }  // namespace
 
-Result<std::vector<tcp::acceptor>> bind_url(asio::io_context& context, const Url& url, const std::string& option) {
+Result<std::vector<tcp::acceptor>> bind_url(asio::io_context& context, const Url& url, const std::string& option, bool may_add_ipv6) {
   std::vector<tcp::acceptor> acceptors;
   if (url.is_unix()) {
     const Status status = net::listen_unix(acceptors.emplace_back(context), url.host, kBacklog);
@@ -98,7 +108,27 @@ Result<std::vector<tcp::acceptor>> bind_url(asio::io_context& context, const Url
     return Status::invalid_argument("--" + option + ": " + url.to_string() + ": this machine does not have the address " +
                                     url.host + " (" + absent.message() +
                                     "); give one that `ip addr` shows, or 0.0.0.0 for all");
+  // It is a second socket, so that IPv4 is served whatever is wrong with IPv6.
+  if (may_add_ipv6 && acceptors.front().local_endpoint().address() == asio::ip::address_v4::any()) {
+    tcp::acceptor acceptor(context);
+    const error_code error = listen_on(acceptor, {tcp::v6(), port}, true);
+    if (!error) acceptors.push_back(std::move(acceptor));
+    else if (!is_absent_family(error)) log_warning("--" + option + ": " + url.to_string() + " serves only IPv4", {{"reason", error.message()}});
+  }
   return acceptors;
+}
+
+void keep_listening(tcp::acceptor& acceptor) {
+  const int duplicate = ::fcntl(acceptor.native_handle(), F_DUPFD_CLOEXEC, 0);
+  if (duplicate >= 0) kept_sockets[acceptor.local_endpoint()] = duplicate;
+}
+
+void Listener::start(std::function<bool()> is_ready) {
+  if (is_ready()) return accept();
+  pause_.expires_after(std::chrono::milliseconds(10));
+  pause_.async_wait([this, is_ready = std::move(is_ready)](error_code stopped) mutable {
+    if (!stopped) start(std::move(is_ready));
+  });
 }
 
 Listener::Listener(tcp::acceptor&& acceptor, ChooseContext choose, OnAccept on_accept)

@@ -157,10 +157,11 @@ void NetLoop::adopt(std::shared_ptr<Connection> connection, ClientPeer peer) {
   slots_[connection->slot_] = connection;
   rest_until_[connection->slot_] = 0;
   connection->start();
+  if (connection->peer_.is_revoked()) connection->close();
 }
 
-void NetLoop::become_http2(Connection& old, net::Stream&& stream, std::string&& received) {
-  auto connection = std::make_shared<Http2Session>(*this, std::move(stream), std::move(received));
+void NetLoop::become_http2(Connection& old, net::Stream&& stream, std::string&& received, const Router& router) {
+  auto connection = std::make_shared<Http2Session>(*this, std::move(stream), std::move(received), router);
   connection->slot_ = old.slot_;
   connection->peer_ = std::move(old.peer_);
   old.close();
@@ -212,6 +213,9 @@ void NetLoop::on_tick() {
     if (tick_ < rest_until_[slot]) continue;
     if (Connection* connection = open_at(slot)) connection->on_tick(tick_);
   }
+  if (const uint64_t count = net::revoked_connection_count(); std::exchange(revocations_seen_, count) != count)
+    for (size_t slot = 0; slot < slots_.size(); ++slot)
+      if (Connection* connection = open_at(slot); connection != nullptr && connection->peer_.is_revoked()) connection->close();
   watch_node();
 }
 
@@ -231,6 +235,23 @@ void NetLoop::update_date() {
   gmtime_r(&now, &parts);
   char text[40];
   date_.assign(text, std::strftime(text, sizeof text, "%a, %d %b %Y %H:%M:%S GMT", &parts));
+}
+
+void NetLoop::announce_stop() {
+  for (size_t slot = 0; slot < slots_.size(); ++slot) {
+    Connection* connection = open_at(slot);
+    if (connection == nullptr) continue;
+    connection->knows_of_stop_ = true;
+    connection->on_stop_soon();
+  }
+}
+
+Connection::Activity NetLoop::activity() const {
+  Connection::Activity highest = Connection::Activity::kNone;
+  for (size_t slot = 0; slot < slots_.size(); ++slot)
+    if (const Connection* connection = open_at(slot); connection != nullptr && connection->knows_of_stop_)
+      highest = std::max(highest, connection->activity());
+  return highest;
 }
 
 void NetLoop::stop_all() {

@@ -49,6 +49,11 @@ class NetLoop final : public ReplySink {
 
   void deliver(std::vector<Reply>&& replies) override;
 
+  /// Calls Connection::on_stop_soon() of those that are open now.
+  void announce_stop();
+  /// The highest of the connections that announce_stop() has reached.
+  [[nodiscard]] Connection::Activity activity() const;
+
   /// A tick has passed: looks at all time limits.
   void on_tick();
 
@@ -62,7 +67,7 @@ class NetLoop final : public ReplySink {
   /// From now on connection.on_ready() is told of this socket, which asio does not know.
   void watch(int socket, const Connection& connection) { sockets_.add(socket, connection.slot_); }
   /// The first bytes of a connection were HTTP/2's: another session takes its socket and its place in the table.
-  void become_http2(Connection& old, net::Stream&& stream, std::string&& received);
+  void become_http2(Connection& old, net::Stream&& stream, std::string&& received, const Router& router);
   [[nodiscard]] const RpcTable& rpcs() const { return rpcs_; }
   Backend& backend() { return backend_; }
   void submit(Request&& request);
@@ -123,6 +128,7 @@ class NetLoop final : public ReplySink {
 
   std::vector<std::shared_ptr<Connection>> slots_;
   std::vector<uint64_t> rest_until_;  // ticks, by slot
+  uint64_t revocations_seen_ = 0;
   std::vector<uint32_t> free_slots_;
   uint64_t serial_ = 0;
   uint64_t submitted_ = 0;

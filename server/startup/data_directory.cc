@@ -5,11 +5,17 @@
 
 #include "raft/base/damaged_data.h"
 #include "server/startup/crash_notes.h"
+#include "server/startup/identity.h"
+#include "server/system/checked_file.h"
+#include "storage/engine/rocks_version.h"
 #include "storage/snapshot/state_directory.h"
 #include "storage/wal/wal.h"
 
 namespace rallypoint::server {
 namespace {
+
+/// The content of kFirstStartFile while `snapshot restore` runs.
+constexpr const char* kRestoreMark = "restore\n";
 
 /// Names in a directory but for hidden ones, which file systems leave there; none if it is not there.
 Result<std::vector<std::string>> names_in(storage::FileSystem& fs, const std::string& directory) {
@@ -86,6 +92,8 @@ Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& dir) {
                                        dir + found +
                                        ", which a new member would delete; give another --data-dir");
   }
+  const auto is_first_start = fs.exists(dir + "/" + kFirstStartFile);
+  if (!is_first_start.is_ok() || *is_first_start) return is_first_start.status();
   const auto has_log = storage::Wal::was_written_to(fs, dir + "/wal");
   if (!has_log.is_ok()) return has_log.status();
   const auto has_state = *has_log ? false : has_rows(fs, dir + "/state", *state);
@@ -98,10 +106,31 @@ Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& dir) {
                                      kDamagedDataAdvice);
 }
 
+Status check_state_is_readable(storage::FileSystem& fs, const std::string& dir) {
+  const auto current = storage::StateDirectory::find_current(fs, dir + "/state");
+  if (!current.is_ok() || !current->has_value())
+    return Status::ok();  // Opening the state reports these cases.
+  return storage::check_rocks_version((*current)->path);
+}
+
 Status clear_for_new_member(storage::FileSystem& fs, const std::string& dir) {
-  for (const char* name : {"wal", "state", kLeftOutFile, kLastCrashFile})
+  for (const char* name : {"wal", "state", kLeftOutFile, kLastCrashFile, kPeersFile, kRecoverFile})
     RALLY_RETURN_IF_ERROR(fs.remove_all(dir + "/" + name));
   return fs.create_directories(dir + "/wal");
+}
+
+Status begin_restore(storage::FileSystem& fs, const std::string& dir, bool must_succeed) {
+  // After a crash, the rows must not look like those of a member that has lost its identity.
+  RALLY_RETURN_IF_ERROR(write_checked_file(fs, dir, kFirstStartFile, must_succeed ? kRestoreMark : "\n"));
+  return clear_for_new_member(fs, dir);
+}
+
+Status check_no_failed_restore(storage::FileSystem& fs, const std::string& dir) {
+  const Result<std::string> mark = read_checked_file(fs, dir, kFirstStartFile);
+  if (!mark.is_ok() || *mark != kRestoreMark) return Status::ok();
+  return Status::failed_precondition("a restore into " + dir +
+                                     " has failed or was interrupted; run it again. To start without the "
+                                     "backup's data, empty that directory");
 }
 
 Status check_etcds_default(storage::FileSystem& fs, const std::string& name) {

@@ -16,6 +16,11 @@ namespace rallypoint::server {
 ///   - files in wal/ or state/ that are not ours and would be deleted
 Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& data_dir);
 
+/// For a directory with an identity. FailedPrecondition if only a binary with a newer RocksDB can read its
+/// state. A start finds that by itself; this is for commands that do not open the state in its place. It
+/// writes nothing.
+Status check_state_is_readable(storage::FileSystem& fs, const std::string& data_dir);
+
 /// Removes what a first start or a restore has left that was cut short, and the notes about steps of a former
 /// log. Requires check_nothing_to_lose().
 Status clear_for_new_member(storage::FileSystem& fs, const std::string& data_dir);
@@ -23,5 +28,10 @@ Status clear_for_new_member(storage::FileSystem& fs, const std::string& data_dir
 /// For a start without --data-dir: etcd's default directory of the same name must not hold data. Who puts
 /// this program in the place of etcd expects to find it.
 Status check_etcds_default(storage::FileSystem& fs, const std::string& name);
+
+/// Like clear_for_new_member(). With `must_succeed`, check_no_failed_restore() fails until the
+/// directory has an identity. --restore-from needs no such mark, because the next start repeats it.
+Status begin_restore(storage::FileSystem& fs, const std::string& dir, bool must_succeed);
+Status check_no_failed_restore(storage::FileSystem& fs, const std::string& dir);
 
 }  // namespace rallypoint::server

@@ -1,4 +1,4 @@
-// Imports etcd's users, roles and password hashes, for `snapshot restore`.
+// Imports etcd's users, roles, password hashes and auth revision, for `snapshot restore`.
 #pragma once
 
 #include "raft/base/status.h"

@@ -1,6 +1,7 @@
 // EtcdImport: etcd's v3 keys as rows of this state machine, for `snapshot restore`. Keys keep their
 // revisions, history and leases, so a client goes on with a watch or a transaction where it was. Users and
-// roles are imported too. The keys of etcd's v2 API, which lie in its log, are not.
+// roles are imported too. The keys of etcd's v2 API, which lie in its log, are not. The same file always
+// gives the same rows, so members that restore it each by themselves have the same state.
 #pragma once
 
 #include <cstdint>

@@ -9,6 +9,8 @@
 #include <string_view>
 #include <vector>
 
+#include "raft/base/byte_order.h"
+
 namespace rallypoint::server {
 namespace {
 
@@ -62,8 +64,7 @@ bool is_write(std::string_view request) {
 /// Adds the index of each write behind `behind`. Entries that took the place of others come later.
 void find_writes(std::string_view segment, uint64_t behind, std::vector<uint64_t>& writes) {
   while (segment.size() >= kSizeBytes) {
-    uint64_t size = 0;
-    for (size_t i = kSizeBytes; i-- > 0;) size = size << 8 | static_cast<uint8_t>(segment[i]);
+    auto size = little_endian_at<uint64_t>(segment);
     const uint64_t padding = size >> 63 != 0 ? size >> 56 & 7 : 0;
     size &= (uint64_t{1} << 56) - 1;
     segment.remove_prefix(kSizeBytes);

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cstdio>
+#include <thread>
 
 #include "server/config/options.h"
 #include "server/config/options_table.h"
@@ -9,6 +10,7 @@
 #include "server/rpc/early_listen.h"
 #include "server/startup/bootstrap.h"
 #include "server/startup/crash_notes.h"
+#include "server/startup/peer_questions.h"
 #include "server/tls/member_tls.h"
 #include "storage/fs/posix_file_system.h"
 
@@ -23,14 +25,12 @@ constexpr const char* kLeaveOutUsage =
 /// A member that crashes at each start runs for a moment, so one that gives no clear answer is asked again.
 constexpr int kQuestionsMax = 3;
 constexpr Duration kAnswerTimeout = Duration::seconds(2);
-constexpr Duration kQuestionPause = Duration::millis(500);
+constexpr auto kQuestionPause = std::chrono::milliseconds(500);
 
 /// OK if the member has not applied the step, AlreadyExists if it has, and FailedPrecondition if that is
 /// unclear.
-Status judge_answer(const Bytes& bytes, uint64_t cluster_id, LogStep step) {
-  pb::ClusterAnswer answer;
-  if (!answer.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
-    return Status::failed_precondition("sent a malformed answer; stop it, and try again");
+Status judge_answer(const pb::ClusterAnswer& answer, uint64_t cluster_id, LogStep step) {
+  if (answer.stage() == pb::ClusterAnswer::WAITING) return Status::unavailable("it has no data");
   if (answer.cluster_id() != cluster_id) return Status::unavailable("its address belongs to another cluster");
   if (!answer.has_progress())
     return Status::failed_precondition(
@@ -53,17 +53,15 @@ Status judge_answer(const Bytes& bytes, uint64_t cluster_id, LogStep step) {
 
 /// Unavailable if the member cannot be reached. Otherwise like judge_answer().
 Status ask_member(const pb::ClusterInfo::Member& member, uint64_t cluster_id, LogStep step,
-                  const JoinTools& tools) {
+                  const MemberTls& tls) {
   Status result = Status::unavailable("it has no peer URL");
-  for (const std::string& text : member.peer_urls()) {
-    const Result<Url> url = Url::parse(text);
-    if (!url.is_ok()) continue;
-    const Result<Bytes> answer = tools.ask(url->host_port(), kAnswerTimeout);
-    if (answer.is_ok()) return judge_answer(*answer, cluster_id, step);
-    if (answer.status().code() != Code::kUnavailable)
-      return Status::failed_precondition("may be running, but gave no answer (" + answer.status().message() +
+  const std::vector<std::string> urls(member.peer_urls().begin(), member.peer_urls().end());
+  for (const PeerAnswer& one : take_survey({urls, {}, kAnswerTimeout}, tls)) {
+    if (one.status.is_ok()) return judge_answer(one.answer, cluster_id, step);
+    if (one.status.code() != Code::kUnavailable)
+      return Status::failed_precondition("may be running, but gave no answer (" + one.status.message() +
                                          "); give this command all options of this member");
-    result = answer.status();
+    result = one.status;
   }
   return result;
 }
@@ -72,13 +70,12 @@ Status ask_other_members(const Options& options, const Identity& identity, const
                          LogStep step) {
   const Result<MemberTls> tls = load_member_tls(options);
   if (!tls.is_ok()) return tls.status();
-  const JoinTools tools = real_join_tools(*tls);
   for (const pb::ClusterInfo::Member& member : cluster.members()) {
     if (member.id() == identity.member.value()) continue;
-    Status status = ask_member(member, identity.cluster_id, step, tools);
+    Status status = ask_member(member, identity.cluster_id, step, *tls);
     for (int i = 1; i < kQuestionsMax && status.code() == Code::kFailedPrecondition; ++i) {
-      tools.pause(kQuestionPause);
-      status = ask_member(member, identity.cluster_id, step, tools);
+      std::this_thread::sleep_for(kQuestionPause);
+      status = ask_member(member, identity.cluster_id, step, *tls);
     }
     const std::string name = "the member at " + (member.peer_urls().empty() ? "" : member.peer_urls(0));
     if (!status.is_ok() && status.code() != Code::kUnavailable)
@@ -90,20 +87,6 @@ Status ask_other_members(const Options& options, const Identity& identity, const
                   name.c_str(), status.message().c_str());
   }
   return Status::ok();
-}
-
-/// The members as of the end of the log. The state is not opened, because that would create files.
-Result<pb::ClusterInfo> members_in_log(storage::FileSystem& fs, const std::string& data_dir,
-                                       DirectoryId directory) {
-  const auto log = storage::Wal::open(fs, data_dir + "/wal", directory);
-  if (!log.is_ok()) return log.status();
-  for (auto entry = log->entries.rbegin(); entry != log->entries.rend(); ++entry) {
-    if (entry->kind != raft::EntryKind::kMembership) continue;
-    const auto membership = raft::decode_membership(entry->payload);
-    if (!membership.is_ok()) return membership.status();
-    return cluster_info_of(*membership);
-  }
-  return cluster_info_of(log->start.membership);
 }
 
 Status leave_out(const Options& options, LogStep step) {
@@ -123,9 +106,9 @@ Status leave_out(const Options& options, LogStep step) {
   if (notes->last_crash->at != step)
     return Status::failed_precondition("the member of " + dir + " has crashed in step " +
                                        notes->last_crash->at.text() + ", not in this one");
-  const auto cluster = members_in_log(fs, dir, member->identity.directory);
-  if (!cluster.is_ok()) return cluster.status();
-  RALLY_RETURN_IF_ERROR(ask_other_members(options, member->identity, *cluster, step));
+  const auto own = describe_stopped_member(fs, dir, member->identity);
+  if (!own.is_ok()) return own.status();
+  RALLY_RETURN_IF_ERROR(ask_other_members(options, member->identity, own->info(), step));
   return add_left_out_step(fs, dir, *notes->last_crash);
 }
 

@@ -6,6 +6,8 @@
 #include "server/requests/readiness.h"
 #include "server/startup/bootstrap.h"
 #include "server/startup/crash_guard.h"
+#include "server/startup/data_directory.h"
+#include "server/startup/refounding.h"
 #include "server/threads/snapshot_point.h"
 #include "storage/engine/rocks_engine.h"
 
@@ -24,16 +26,6 @@ Status copy_member_files(const std::filesystem::path& from, const std::filesyste
   return Status::ok();
 }
 
-Status apply_whole_log(StateMachine& machine, const std::vector<raft::Entry>& entries) {
-  for (const raft::Entry& entry : entries) {
-    if (entry.index <= machine.applied().index) continue;
-    Effects unused;
-    RALLY_RETURN_IF_ERROR(machine.apply(entry, unused));
-    RALLY_RETURN_IF_ERROR(machine.write_batch());
-  }
-  return Status::ok();
-}
-
 }  // namespace
 
 Result<storage::SnapshotInfo> dump_stopped_member(storage::FileSystem& fs, const std::string& data_dir,
@@ -46,17 +38,16 @@ Result<storage::SnapshotInfo> dump_stopped_member(storage::FileSystem& fs, const
     return Status::failed_precondition(
         "the state in " + data_dir +
         " was found to differ from the cluster's; restore another member or a backup");
+  RALLY_RETURN_IF_ERROR(check_state_is_readable(fs, data_dir));
   RALLY_RETURN_IF_ERROR(fs.remove_all(work_dir));
   RALLY_RETURN_IF_ERROR(fs.create_directories(work_dir));
   RALLY_RETURN_IF_ERROR(copy_member_files(data_dir, work_dir));
 
   const auto guard = CrashGuard::open(fs, work_dir);
   if (!guard.is_ok()) return guard.status();
-  Bootstrapped copy;
-  copy.identity = member->identity;
-  auto log = storage::Wal::open(fs, work_dir + "/wal", copy.identity.directory);
-  if (!log.is_ok()) return log.status();
-  RALLY_RETURN_IF_ERROR(open_state(fs, work_dir, std::move(*log), storage::open_rocks_engine, copy));
+  auto opened = open_member(fs, work_dir, member->identity, {storage::open_rocks_engine});
+  if (!opened.is_ok()) return opened.status();
+  const Bootstrapped& copy = *opened;
   StateMachine& machine = *copy.machine;
   machine.set_guard(guard->get());
   RALLY_RETURN_IF_ERROR(apply_whole_log(machine, copy.restored.entries));

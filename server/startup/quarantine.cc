@@ -6,7 +6,9 @@
 #include <string_view>
 #include <vector>
 
+#include "server/obs/logging.h"
 #include "server/startup/crash_notes.h"
+#include "server/startup/identity.h"
 #include "server/system/checked_file.h"
 
 namespace rallypoint::server {
@@ -45,15 +47,30 @@ Result<std::vector<uint64_t>> copies_in(storage::FileSystem& fs, const std::stri
   std::sort(numbers.begin(), numbers.end());
   return numbers;
 }
+
+void log_put_aside(const PutAside& done) {
+  const std::string cause = done.reason.starts_with("this member's state")
+                                ? "the state here was found to differ from the cluster's"
+                                : "the data here cannot be used any more";
+  if (done.now_in.empty())
+    return log_warning(cause +
+                           "; it was removed, as the disk has no room for a copy beside the cluster's data, "
+                           "which this member now gets from the leader",
+                       {{"why", done.reason}, {"bytes", done.bytes}, {"free_bytes", done.free_bytes}});
+  log_warning(cause +
+                  "; it was put aside, and this member gets the data from the leader. Older copies were "
+                  "removed; remove this one when nobody needs it",
+              {{"why", done.reason},
+               {"now_in", done.now_in},
+               {"bytes", done.bytes},
+               {"free_bytes", done.free_bytes}});
+}
+
 }  // namespace
 
 Status leave_quarantine_note(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason,
-                             const JoinedCluster& cluster) {
-  pb::WayBack way;
-  way.set_cluster_id(cluster.cluster_id);
-  way.set_member_id(cluster.member.value());
-  *way.mutable_info() = cluster.info;
-  RALLY_RETURN_IF_ERROR(write_checked_file(fs, data_dir, kWayBack, way.SerializeAsString()));
+                             const pb::WayBack& cluster) {
+  RALLY_RETURN_IF_ERROR(write_checked_file(fs, data_dir, kWayBack, cluster.SerializeAsString()));
   auto file = fs.open(note_of(data_dir), storage::FileSystem::Mode::kCreateOrOpen);
   if (!file.is_ok()) return file.status();
   RALLY_RETURN_IF_ERROR((*file)->write_at(0, reason + "\n"));
@@ -93,7 +110,8 @@ Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, c
       done.reason = text->substr(0, text->find('\n'));
 
   // The identity first: without it nothing here counts. The note last: until then this begins again.
-  constexpr std::array kContent = {"identity", "wal", "state", kLeftOutFile, kLastCrashFile, "DIVERGED"};
+  constexpr std::array kContent = {kIdentityFile,  "wal",      "state",      kLeftOutFile,
+                                   kLastCrashFile, kPeersFile, kStoppedFile, "DIVERGED"};
   if (done.free_bytes < room_needed(done.bytes, *space)) {
     RALLY_RETURN_IF_ERROR(fs.remove_all(aside));
     for (const char* name : kContent) RALLY_RETURN_IF_ERROR(fs.remove_all(data_dir + "/" + name));
@@ -112,15 +130,22 @@ Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, c
   return std::optional(done);
 }
 
-Result<std::optional<JoinedCluster>> way_back(storage::FileSystem& fs, const std::string& data_dir) {
-  auto known = fs.exists(data_dir + "/" + kWayBack);
+Status put_aside_if_noted(storage::FileSystem& fs, const std::string& dir) {
+  const auto done = put_quarantined_aside(fs, dir);
+  if (done.is_ok() && *done) log_put_aside(**done);
+  return done.status();
+}
+
+Result<std::optional<pb::WayBack>> way_back(storage::FileSystem& fs, const std::string& data_dir,
+                                            const char* file) {
+  auto known = fs.exists(data_dir + "/" + file);
   if (!known.is_ok()) return known.status();
-  if (!*known) return std::optional<JoinedCluster>();
-  auto bytes = read_checked_file(fs, data_dir, kWayBack);
+  if (!*known) return std::optional<pb::WayBack>();
+  auto bytes = read_checked_file(fs, data_dir, file);
   if (!bytes.is_ok()) return bytes.status();
   pb::WayBack way;
-  if (!way.ParseFromString(*bytes)) return Status::data_loss(data_dir + "/" + kWayBack + " is malformed");
-  return std::optional(JoinedCluster{way.cluster_id(), NodeId(way.member_id()), way.info()});
+  if (!way.ParseFromString(*bytes)) return Status::data_loss(data_dir + "/" + file + " is malformed");
+  return std::optional(std::move(way));
 }
 
 Status forget_way_back(storage::FileSystem& fs, const std::string& data_dir) {

@@ -1,5 +1,5 @@
-// Quarantine: what becomes of a data directory whose state was found to differ from the cluster's (server/coordination/digest_checker.h).
-// The node leaves a note and stops. At its next start the directory's content is put aside, for whoever wants to see
+// Quarantine: what becomes of data that a member must not use again. Its state differs from the cluster's (server/coordination/digest_checker.h),
+// it was rolled back, or the member joins anew after it had left. The node leaves a note and stops. At its next start the directory's content is put aside, for whoever wants to see
 // what happened, and the member begins with nothing: it comes back as a learner and is given the cluster's data.
 //
 // One copy is kept, the newest, and none if the disk has no room for it beside the cluster's data: a member that differs
@@ -16,13 +16,13 @@
 #include <string>
 
 #include "raft/base/status.h"
-#include "server/startup/join.h"
+#include "server/coordination/cluster_info.pb.h"
 #include "storage/fs/file_system.h"
 
 namespace rallypoint::server {
 
 /// Leaves the note; durable when it returns OK. `cluster`: where this member belongs.
-Status leave_quarantine_note(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason, const JoinedCluster& cluster);
+Status leave_quarantine_note(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason, const pb::WayBack& cluster);
 struct PutAside {
   std::string now_in;           ///< the directory; empty: there was no room, so the content was removed
   uint64_t bytes = 0;           ///< of the content
@@ -31,8 +31,10 @@ struct PutAside {
 };
 /// If there is a note: puts the content aside, and removes older copies. Finishes what a crash left half done.
 Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, const std::string& data_dir);
+/// The same, and logs what it has done.
+Status put_aside_if_noted(storage::FileSystem& fs, const std::string& data_dir);
 /// Where the member belongs whose data was put aside, if it has no new identity yet.
-Result<std::optional<JoinedCluster>> way_back(storage::FileSystem& fs, const std::string& data_dir);
+Result<std::optional<pb::WayBack>> way_back(storage::FileSystem& fs, const std::string& data_dir, const char* file = "way-back");
 /// It has one now, durably.
 Status forget_way_back(storage::FileSystem& fs, const std::string& data_dir);
 

@@ -1,42 +1,54 @@
 #include "server/startup/restore.h"
 
+#include <openssl/evp.h>
+#include <openssl/sha.h>
+#include <unistd.h>
+
+#include <algorithm>
 #include <filesystem>
 #include <functional>
+#include <map>
 #include <memory>
 
+#include "raft/base/byte_order.h"
 #include "raft/types.h"
-#include "server/startup/bootstrap.h"
+#include "server/backups/backup_directory.h"
+#include "server/obs/logging.h"
 #include "server/startup/data_directory.h"
+#include "server/startup/enrollment.h"
 #include "server/startup/etcd_import.h"
+#include "server/startup/identity.h"
 #include "server/startup/member_dump.h"
-#include "server/state/command.pb.h"
+#include "server/startup/quarantine.h"
+#include "server/startup/refounding.h"
 #include "server/state/rows.h"
 #include "server/state/state_check.h"
+#include "server/system/checked_file.h"
+#include "storage/backup/backup.h"
+#include "storage/backup/backup_input.h"
 #include "storage/engine/rocks_engine.h"
-#include "storage/snapshot/etcd_database.h"
-#include "storage/snapshot/saved_snapshot.h"
+#include "storage/mvcc/row.h"
 #include "storage/snapshot/snapshot_file.h"
-#include "storage/snapshot/snapshot_transfer.h"
 #include "storage/snapshot/state_directory.h"
-#include "storage/wal/wal.h"
+#include "storage/v2/v2_codec.h"
 
 namespace rallypoint::server {
 namespace {
 
-/// Takes the old members out of what was loaded; the meta row says who the member is now.
-Status hand_over(storage::Engine& engine, const std::string& membership, DirectoryId directory) {
-  auto row = engine.get(rows::kMeta);
-  if (!row.is_ok()) return row.status();
-  if (!row->has_value()) return Status::data_loss("the snapshot holds no meta row: it is of another kind of state");
-  pb::StateMeta meta;
-  if (!meta.ParseFromString(**row)) return Status::data_loss("the snapshot's meta row is malformed");
-  meta.set_membership(membership);
-  meta.set_founding(founding_of_restored(directory));
-  storage::WriteBatch batch;
-  batch.put(std::string(rows::kMeta), meta.SerializeAsString());
-  for (std::string_view table : {rows::kMember, rows::kSession, rows::kAlarm}) batch.erase_range(std::string(table), rows::end_of(table));
-  RALLY_RETURN_IF_ERROR(engine.write(batch));
-  return engine.flush();
+/// Reads all rows through their checks. Equal hashes mean equal states, whatever form the backups had.
+Result<std::string> hash_of_rows(storage::Engine& engine) {
+  const std::unique_ptr<EVP_MD_CTX, decltype(&EVP_MD_CTX_free)> hash(EVP_MD_CTX_new(), EVP_MD_CTX_free);
+  EVP_DigestInit_ex(hash.get(), EVP_sha256(), nullptr);
+  RALLY_RETURN_IF_ERROR(checked_view(engine)->scan("", "", [&](std::string_view key, std::string_view value) {
+    const uint64_t sizes[] = {key.size(), value.size()};
+    EVP_DigestUpdate(hash.get(), sizes, sizeof sizes);
+    EVP_DigestUpdate(hash.get(), key.data(), key.size());
+    EVP_DigestUpdate(hash.get(), value.data(), value.size());
+    return true;
+  }));
+  std::string digest(SHA256_DIGEST_LENGTH, '\0');
+  EVP_DigestFinal_ex(hash.get(), reinterpret_cast<unsigned char*>(digest.data()), nullptr);
+  return digest;
 }
 
 /// A file that was checked as far as possible before its rows are loaded.
@@ -44,6 +56,7 @@ struct Source {
   Term term;
   Index index;
   std::function<Result<uint64_t>(storage::Engine&)> load;  ///< returns how many rows
+  std::string left_out = "the former members and their alarms";
 };
 
 bool lies_within(const std::string& path, const std::string& directory) {
@@ -55,7 +68,9 @@ bool lies_within(const std::string& path, const std::string& directory) {
   return !relative.empty() && *relative.begin() != "..";
 }
 
-Result<Source> open_member(storage::FileSystem& fs, const std::string& path, const std::string& work_dir) {
+Result<Source> open_directory(storage::FileSystem& fs, const std::string& path, const std::string& work_dir) {
+  if (const Result<bool> is_etcds = fs.exists(path + "/member/snap/db"); is_etcds.is_ok() && *is_etcds)
+    return Status::failed_precondition(path + " is a data directory of etcd; restore its file " + path + "/member/snap/db");
   const auto dump = dump_stopped_member(fs, path, work_dir);
   if (!dump.is_ok()) return dump.status();
   return Source{dump->point.term, dump->point.index,
@@ -67,88 +82,183 @@ Result<Source> open_member(storage::FileSystem& fs, const std::string& path, con
 
 Result<Source> open_source(storage::FileSystem& fs, const std::string& path, const std::string& work_dir) {
   if (std::error_code error; std::filesystem::is_directory(path, error))
-    return open_member(fs, path, work_dir);
-  const auto is_etcds = storage::EtcdDatabase::is_one(fs, path);
-  if (!is_etcds.is_ok()) return is_etcds.status();
-  if (*is_etcds) return Source{kImportTerm, kImportIndex, [&fs, path](storage::Engine& engine) { return import_etcd(fs, path, engine); }};
-  const auto dump_bytes = storage::check_saved_snapshot(fs, path);
-  if (!dump_bytes.is_ok()) return dump_bytes.status();
-  auto reader = storage::SnapshotReader::open(fs, path);
-  if (!reader.is_ok()) return Status(reader.status().code(), path + ": " + reader.status().message());
-  if ((*reader)->point().index.value() == 0)
-    return Status::failed_precondition(
-        path + " is not a backup: it was saved from a member that had no data; use an earlier backup");
-  return Source{(*reader)->point().term, (*reader)->point().index,
-                [&fs, path, bytes = *dump_bytes](storage::Engine& engine) -> Result<uint64_t> {
-                  auto loaded = storage::load_snapshot(fs, path, engine, storage::kLoadBatchBytes, bytes);
-                  return loaded.is_ok() ? Result<uint64_t>(loaded->rows) : loaded.status();
-                }};
+    return open_directory(fs, path, work_dir);
+  const auto backup = storage::identify_backup(fs, path);
+  if (!backup.is_ok()) return backup.status();
+  if (backup->format != storage::BackupFormat::kSavedByEtcd)
+    return Source{backup->point.term, backup->point.index, [&fs, path](storage::Engine& engine) -> Result<uint64_t> {
+                    const auto loaded = storage::load_backup(fs, path, engine);
+                    return loaded.is_ok() ? Result<uint64_t>(loaded->rows) : loaded.status();
+                  }};
+  Source source{kImportTerm, kImportIndex, [&fs, path](storage::Engine& engine) { return import_etcd(fs, path, engine); }};
+  source.left_out += "; any v2 keys of etcd, which it does not keep in this file";
+  if (backup->has_outdated_rows) source.left_out += "; the outdated v2 keys, runs, jobs and worker stores from before the move to etcd";
+  return source;
 }
 
-}  // namespace
+/// Raises the revision and compacts up to it, as etcdutl does. The members delete the compacted rows later.
+Status bump_revision(storage::Engine& engine, uint64_t amount) {
+  if (amount == 0) return Status::ok();
+  const auto row = engine.get(mvcc::kMetaRow);
+  if (!row.is_ok()) return row.status();
+  if (row->has_value() && (*row)->size() != 24) return Status::data_loss("the keyspace's meta row is malformed");
+  const uint64_t saved = row->has_value() ? big_endian_at<uint64_t>(**row) : 1;
+  if (saved > kBumpedRevisionMax || amount > kBumpedRevisionMax - saved)
+    return Status::invalid_argument("the revision " + std::to_string(saved) + " can't be raised by " + std::to_string(amount) +
+                                    ", because the sum must not exceed " + std::to_string(kBumpedRevisionMax) + "; give a smaller number");
+  std::string meta;
+  append_big_endian(meta, saved + amount);
+  append_big_endian(meta, saved + amount);
+  append_big_endian(meta, row->has_value() ? big_endian_at<uint64_t>(**row, 16) : 0);
+  storage::WriteBatch batch;
+  batch.put(std::string(mvcc::kMetaRow), std::move(meta));
+  return engine.write(batch);
+}
 
-Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& fs, const std::string& snapshot) {
-  if (options.initial_cluster.size() != 1 || !options.initial_cluster_is_new)
-    return Status::invalid_argument("a snapshot is restored into a cluster of one: leave --initial-cluster out or name this member alone, "
-                                    "start it, and add the others with member add");
+/// Opens the state as a member will, and notes what it holds.
+Status describe_contents(const std::shared_ptr<storage::Engine>& engine, Restored& restored) {
+  const auto opened = StateMachine::open(engine, {});
+  if (!opened.is_ok()) return opened.status();
+  const StateMachine& machine = **opened;
+  size_t v2_keys = 0;
+  const std::string v2_rows(v2::kNodeRows);
+  RALLY_RETURN_IF_ERROR(engine->scan(v2_rows, rows::end_of(v2_rows), [&](std::string_view /*key*/, std::string_view value) {
+    if (v2::Node node; v2::decode_node(value, node) && !node.dir) ++v2_keys;
+    return true;
+  }));
+  const auto add = [&](size_t count, const char* thing) {
+    restored.contents += (restored.contents.empty() ? "" : ", ") + std::to_string(count) + " " + thing + (count == 1 ? "" : "s");
+  };
+  add(machine.v3().keyspace().keys(), "key");
+  add(machine.v3().lessor().size(), "lease");
+  add(machine.auth().policy().users.size(), "user");
+  add(machine.auth().policy().roles.size(), "role");
+  add(machine.rally().jobs().size(), "job");
+  add(machine.rally().runs().size(), "run");
+  add(v2_keys, "v2 key");
+  restored.contents += machine.auth().policy().enabled ? "; authentication is on" : "; authentication is off";
+  restored.revision = machine.v3().keyspace().revision();
+  return Status::ok();
+}
+
+pb::Identity restored_identity(const Options& options, const Source& source) {
+  pb::Identity identity;
+  identity.set_directory_id(random_id());
+  identity.set_name(options.name);
+  pb::Identity::Restored& restored = *identity.mutable_restored();
+  restored.set_term(source.term.value());
+  restored.set_index(source.index.value());
+  restored.set_token(options.initial_cluster_token);
+  for (const InitialMember& member : options.initial_cluster) *restored.add_founders() = listed_as(member.name, member.peer_urls);
+  return identity;
+}
+
+Result<Restored> load_source(const Options& options, storage::FileSystem& fs, const std::string& snapshot) {
   const std::string& dir = options.data_dir;
-  if (lies_within(dir, snapshot))
-    return Status::invalid_argument("--data-dir " + dir + " lies within the source " + snapshot +
-                                    " and would be deleted with it; give one beside it");
-  if (Status made = fs.create_directories(dir); !made.is_ok())
-    return Status::failed_precondition("can't make data directory " + dir + ": " + made.message());
-  auto lock = DirectoryLock::acquire(dir);
-  if (!lock.is_ok()) return lock.status();
-  auto taken = fs.exists(dir + "/identity");
-  if (!taken.is_ok()) return taken.status();
-  if (*taken) return Status::failed_precondition("data directory " + dir + " belongs to a member already; give an empty --data-dir");
-  RALLY_RETURN_IF_ERROR(check_nothing_to_lose(fs, dir));
-  RALLY_RETURN_IF_ERROR(clear_for_new_member(fs, dir));
-
   const std::string work_dir = dir + "/restore.part";
   const auto remove_work_dir = [&fs](const std::string* path) { (void)fs.remove_all(*path); };
   const std::unique_ptr<const std::string, decltype(remove_work_dir)> work_dir_remover(&work_dir,
                                                                                        remove_work_dir);
   const auto source = open_source(fs, snapshot, work_dir);
   if (!source.is_ok()) return source.status();
-  const Identity identity{random_id(), member_id_of(options.initial_cluster.front(), options.initial_cluster_token),
-                          DirectoryId(random_id()), options.name};
-  // The only voter, bound to this directory: it needs nobody's vote, and is no founder of a blank cluster.
-  raft::SnapshotMeta meta{source->term, source->index, bootstrap_membership(options)};
-  meta.membership.voters.front().directory = identity.directory;
-  const storage::SnapshotPoint point{meta.term, meta.index, raft::encode_membership(meta.membership).to_string()};
+  const storage::SnapshotPoint point{source->term, source->index, {}};
+  pb::Identity identity = restored_identity(options, *source);
+  Restored restored{.index = point.index, .left_out = source->left_out};
 
   auto state = storage::StateDirectory::open(fs, dir + "/state");
   if (!state.is_ok()) return state.status();
   auto path = state->prepare(point);
   if (!path.is_ok()) return path.status();
-  uint64_t rows = 0;
   {
-    auto engine = storage::open_rocks_engine(*path);
-    if (!engine.is_ok()) return engine.status();
-    auto loaded = source->load(**engine);
+    auto opened = storage::open_rocks_engine(*path);
+    if (!opened.is_ok()) return opened.status();
+    const std::shared_ptr<storage::Engine> engine = std::move(*opened);
+    auto loaded = source->load(*engine);
     if (!loaded.is_ok()) return loaded.status();
-    rows = *loaded;
-    RALLY_RETURN_IF_ERROR(hand_over(**engine, point.membership, identity.directory));
-    if (Status read = checked_view(**engine)->scan("", "", [](auto, auto) { return true; }); !read.is_ok())
-      return Status(
-          read.code(),
-          "the data of " + snapshot +
-              " did not pass the check after loading; restore another snapshot, or use another disk: " +
-              read.message());
+    restored.rows = *loaded;
+    RALLY_RETURN_IF_ERROR(bump_revision(*engine, options.restore_bump_revision));
+    RALLY_RETURN_IF_ERROR(replace_members(*engine, {}));
+    const Result<std::string> hash = hash_of_rows(*engine);
+    if (const Status status = hash.is_ok() ? describe_contents(engine, restored) : hash.status(); !status.is_ok())
+      return Status(status.code(), "the data of " + snapshot +
+                                       " did not pass the check after loading; restore another snapshot, or use another disk: " +
+                                       status.message());
+    identity.mutable_restored()->set_hash(*hash);
+    restored.saved_revision = restored.revision - static_cast<int64_t>(options.restore_bump_revision);
   }
   RALLY_RETURN_IF_ERROR(state->switch_to(point));
   RALLY_RETURN_IF_ERROR(state->remove_others());
+  RALLY_RETURN_IF_ERROR(forget_way_back(fs, dir));
+  RALLY_RETURN_IF_ERROR(write_identity(fs, dir, identity));  // From here on it is a restored directory.
+  RALLY_RETURN_IF_ERROR(fs.remove_all(dir + "/" + kFirstStartFile));
+  return restored;
+}
 
-  auto log = storage::Wal::create(fs, dir + "/wal", identity.directory, {}, meta.membership);
-  if (!log.is_ok()) return log.status();
-  RALLY_RETURN_IF_ERROR(log->wal->restart_at(meta));
-  raft::Write write;
-  write.hard_state = raft::HardState{meta.term, NodeId(), meta.index};
-  RALLY_RETURN_IF_ERROR(log->wal->append({&write, 1}));
-  RALLY_RETURN_IF_ERROR(log->wal->sync());
-  RALLY_RETURN_IF_ERROR(write_identity(fs, dir, identity));  // last: from here on it is a member's directory
-  return Restored{identity.cluster_id, identity.member, meta.index, rows};
+Status check_outside_of_source(const std::string& dir, const std::string& snapshot) {
+  if (!lies_within(dir, snapshot)) return Status::ok();
+  return Status::invalid_argument("--data-dir " + dir + " lies within the source " + snapshot +
+                                  " and would be deleted with it; give one beside it");
+}
+
+Result<Restored> restore_locked(const Options& options, storage::FileSystem& fs, const std::string& snapshot, bool must_succeed) {
+  const std::string& dir = options.data_dir;
+  auto taken = fs.exists(dir + "/identity");
+  if (!taken.is_ok()) return taken.status();
+  if (*taken) return Status::failed_precondition("data directory " + dir + " belongs to a member already; give an empty --data-dir");
+  RALLY_RETURN_IF_ERROR(check_nothing_to_lose(fs, dir));
+  RALLY_RETURN_IF_ERROR(begin_restore(fs, dir, must_succeed));
+  if (std::error_code error; snapshot != "-" && std::filesystem::is_directory(snapshot, error)) return load_source(options, fs, snapshot);
+  const auto input = storage::BackupInput::open(snapshot, {dir});
+  if (!input.is_ok()) return input.status();
+  Result<Restored> restored = load_source(options, fs, (*input)->path());
+  if (!restored.is_ok()) return (*input)->with_users_name(restored.status());
+  return restored;
+}
+
+/// Returns the newest scheduled backup if `path` is a directory of such, and otherwise `path`.
+Result<std::string> choose_scheduled_backup(storage::FileSystem& fs, const std::string& path) {
+  const auto texts = fs.list(path);
+  if (!texts.is_ok() || std::ranges::count(*texts, kIdentityFile) != 0) return path;
+  std::map<uint64_t, BackupName> newest;
+  for (const std::string& text : *texts)
+    if (const auto name = BackupName::parse(text); name && name->writer == 0)
+      newest[name->cluster_id] = std::max(newest[name->cluster_id], *name);
+  if (newest.empty()) return path;
+  if (newest.size() == 1) return path + "/" + newest.begin()->second.text();
+  // The very newest may be that of an empty cluster, which was founded after the data was lost.
+  std::string names;
+  for (const auto& [cluster, name] : newest) names.append(names.empty() ? "" : ", ").append(name.text());
+  return Status::failed_precondition(path + " has backups of several clusters, whose newest are " + names);
+}
+
+}  // namespace
+
+Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& fs, const std::string& snapshot) {
+  RALLY_RETURN_IF_ERROR(check_outside_of_source(options.data_dir, snapshot));
+  auto lock = DirectoryLock::create(fs, options.data_dir);
+  if (!lock.is_ok()) return lock.status();
+  // A script may try to restore a backup that does not exist yet, and then start the member.
+  return restore_locked(options, fs, snapshot, snapshot == "-" || ::access(snapshot.c_str(), F_OK) == 0);
+}
+
+Status restore_at_start(const Options& options, storage::FileSystem& fs) {
+  const Result<std::string> chosen = choose_scheduled_backup(fs, options.restore_from);
+  const std::string& file = chosen.is_ok() ? *chosen : options.restore_from;
+  log_info("no founder has data, so this member restores a backup", {{"file", file}});
+  RALLY_RETURN_IF_ERROR(check_outside_of_source(options.data_dir, file));
+  const Result<Restored> restored = chosen.is_ok() ? restore_locked(options, fs, file, false) : chosen.status();
+  if (!restored.is_ok())
+    return {restored.status().code(), "--restore-from: no founder has data, and the restore has failed: " + restored.status().message() +
+                                          ". Name a good backup, or remove the option from all founders to begin with an empty cluster"};
+  log_info("restored a backup", {{"file", file},
+                                 {"saved_revision", restored->saved_revision},
+                                 {"revision", restored->revision},
+                                 {"found", restored->contents},
+                                 {"left_out", restored->left_out}});
+  log_warning(options.restore_bump_revision == 0
+                  ? "revisions after the backup's are used again, so fencing tokens repeat and watchers may miss changes; see --restore-bump-revision"
+                  : "if this file was restored before with the same --restore-bump-revision, the revisions since then are used again");
+  return Status::ok();
 }
 
 }  // namespace rallypoint::server

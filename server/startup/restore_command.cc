@@ -1,6 +1,10 @@
 #include "server/startup/restore_command.h"
 
+#include <algorithm>
+#include <cctype>
+#include <cinttypes>
 #include <cstdio>
+#include <set>
 
 #include "raft/base/option_text.h"
 #include "server/config/options.h"
@@ -16,17 +20,25 @@ namespace {
 constexpr const char* kRestoreUsage =
     "usage: rallypoint snapshot restore FILE [--data-dir PATH] [--name NAME] [--initial-advertise-peer-urls "
     "URLS] ...\n"
-    "Makes the data directory of a cluster of one from a file that `etcdctl snapshot save` wrote, here or at "
-    "etcd, or from etcd's member/snap/db.\n"
-    "FILE may also be the data directory of a stopped member.\n";
+    "Makes a data directory from a file that `etcdctl snapshot save` wrote, here or at etcd, or from etcd's "
+    "member/snap/db.\n"
+    "Restore the same file on each member of --initial-cluster, or on one member alone and add the others.\n"
+    "FILE may be compressed with gzip or zstd. It may also be - for the standard input, or the data "
+    "directory "
+    "of a stopped member.\n"
+    "  --bump-revision N --mark-compacted   Raise the revision by N and compact the history. Then no "
+    "revision\n"
+    "                                       or fencing token is used twice, and watchers read the keys "
+    "anew.\n";
 
 struct RestoreArguments {
   std::vector<std::string> words;           ///< The arguments that are neither options nor their values.
   std::vector<std::string> member_options;  ///< The options for parse_options().
   std::vector<std::string> ignored;         ///< The names of etcdutl's options that have no effect.
-  std::string refused;                      ///< The name of an option of etcdutl that is not supported.
+  std::set<std::string> names;              ///< of member_options
+  std::string bump_revision = "0";
+  std::string mark_compacted = "false";
   bool wants_help = false;
-  bool has_config_file = false;
 };
 
 RestoreArguments classify_restore_arguments(const std::vector<std::string>& arguments) {
@@ -59,15 +71,73 @@ RestoreArguments classify_restore_arguments(const std::vector<std::string>& argu
       result.wants_help = true;
     } else if (name == "skip-hash-check" || name == "initial-memory-map-size") {
       result.ignored.push_back(name);
-    } else if (name == "bump-revision" || name == "mark-compacted") {
-      if (option_text::parse_bool(argument.substr(argument.find('=') + 1)).value_or(true))
-        result.refused = name;
+    } else if (const size_t equals = argument.find('='); name == "bump-revision") {
+      result.bump_revision = equals == std::string::npos ? "" : argument.substr(equals + 1);
+    } else if (name == "mark-compacted") {
+      result.mark_compacted = equals == std::string::npos ? "true" : argument.substr(equals + 1);
     } else {
-      result.has_config_file |= name == "config-file";
+      result.names.insert(name);
       result.member_options.push_back(argument);
     }
   }
   return result;
+}
+
+/// etcdutl also demands both options or none.
+Result<uint64_t> revision_bump_of(const RestoreArguments& given) {
+  const auto amount = option_text::parse_unsigned(given.bump_revision);
+  if (!amount || *amount > kBumpedRevisionMax)
+    return Status::invalid_argument("--bump-revision: \"" + given.bump_revision +
+                                    "\" is not a whole number from 0 to " +
+                                    std::to_string(kBumpedRevisionMax) + "; write e.g. 1000000000");
+  const auto marks = option_text::parse_bool(given.mark_compacted);
+  if (!marks)
+    return Status::invalid_argument("--mark-compacted: \"" + given.mark_compacted +
+                                    "\" is not one of true, false");
+  if (*marks != (*amount != 0))
+    return Status::invalid_argument(
+        "--bump-revision and --mark-compacted work only together; write e.g. --bump-revision 1000000000 "
+        "--mark-compacted");
+  return *amount;
+}
+
+/// Returns the variables that concern a restore, and names those that take effect. The others are for a
+/// running member, so they must not stop the command in that member's container or unit.
+std::vector<std::string> variables_of_restore(const RestoreArguments& given) {
+  const std::vector<std::string> environment = process_environment();
+  std::vector<std::string> taken;
+  std::set<std::string> names = given.names;
+  for (const std::string option : {"name", "data-dir", "initial-cluster", "initial-cluster-token",
+                                   "initial-advertise-peer-urls", "listen-peer-urls"}) {
+    if (option == "listen-peer-urls" &&
+        (names.contains("initial-cluster") || names.contains("initial-advertise-peer-urls")))
+      continue;  // It is only the default for these.
+    for (std::string variable : {"RALLYPOINT_", "ETCD_"}) {
+      for (const char c : option) variable += c == '-' ? '_' : static_cast<char>(std::toupper(c));
+      const auto entry = std::ranges::find_if(environment, [&](const std::string& any) {
+        return any.starts_with(variable + "=") && any.size() > variable.size() + 1;
+      });
+      if (entry == environment.end()) continue;
+      taken.push_back(*entry);
+      if (names.insert(option).second && !given.names.contains("config-file"))
+        std::fprintf(stderr, "note: the environment variable %s sets --%s\n", variable.c_str(),
+                     option.c_str());
+    }
+  }
+  return taken;
+}
+
+void print_summary(const Restored& restored) {
+  std::printf("Found: revision %" PRId64 ", %s.\n", restored.saved_revision, restored.contents.c_str());
+  std::printf("Left out: %s.\n", restored.left_out.c_str());
+  if (restored.revision != restored.saved_revision)
+    std::printf("The revision is now %" PRId64 ", and all earlier ones are compacted.\n", restored.revision);
+  else
+    std::printf(
+        "If the old cluster got beyond revision %" PRId64
+        ", revisions and fencing tokens will repeat, and watchers will miss changes. To prevent that, "
+        "restore with --bump-revision 1000000000 --mark-compacted.\n",
+        restored.revision);
 }
 
 int restore_and_report(const Options& options, const std::string& file) {
@@ -82,8 +152,15 @@ int restore_and_report(const Options& options, const std::string& file) {
   std::printf("restored %s into %s: %llu rows, up to log index %llu\n", file.c_str(),
               options.data_dir.c_str(), static_cast<unsigned long long>(restored->rows),
               static_cast<unsigned long long>(restored->index.value()));
-  std::printf("Start it with: rallypoint --data-dir %s --name %s ... (the same options); then add members.\n",
-              options.data_dir.c_str(), options.name.c_str());
+  print_summary(*restored);
+  std::printf("Start it with: rallypoint --data-dir %s --name %s ... (the same options); %s.\n",
+              options.data_dir.c_str(), options.name.c_str(),
+              options.initial_cluster.size() == 1 ? "then add members" : "it waits for the other members");
+  if (options.initial_cluster.size() == 1)
+    std::puts(
+        "If you restore this file on several members, start each with the --initial-cluster that names them "
+        "all. "
+        "Without it, each becomes a cluster of its own.");
   return 0;
 }
 
@@ -97,14 +174,12 @@ std::optional<int> run_restore_command(const std::vector<std::string>& arguments
     std::fputs(kRestoreUsage, stdout);
     return 0;
   }
-  if (!given.refused.empty()) {
-    std::fprintf(
-        stderr,
-        "rallypoint: --%s is not supported; remove it, and restart the clients that cache or watch keys\n",
-        given.refused.c_str());
+  const Result<uint64_t> bump = revision_bump_of(given);
+  if (!bump.is_ok()) {
+    std::fprintf(stderr, "rallypoint: %s\n", bump.status().message().c_str());
     return 2;
   }
-  const ParsedOptions parsed = parse_options(given.member_options, process_environment());
+  ParsedOptions parsed = parse_options(given.member_options, variables_of_restore(given));
   std::fputs(parsed.out.c_str(), stdout);
   std::fputs(parsed.error.c_str(), stderr);
   if (!parsed.options) return parsed.exit_code;
@@ -113,9 +188,11 @@ std::optional<int> run_restore_command(const std::vector<std::string>& arguments
     return 2;
   }
   for (const std::string& warning : parsed.warnings)
-    if (given.has_config_file) std::fprintf(stderr, "note: %s\n", warning.c_str());
+    if (given.names.contains("config-file") || warning.starts_with("the environment variable"))
+      std::fprintf(stderr, "note: %s\n", warning.c_str());
   for (const std::string& name : given.ignored)
     std::fprintf(stderr, "note: --%s has no effect here\n", name.c_str());
+  if (*bump != 0) parsed.options->restore_bump_revision = *bump;
   return restore_and_report(*parsed.options, given.words[2]);
 }
 

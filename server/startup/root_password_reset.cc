@@ -1,12 +1,12 @@
 #include "server/startup/root_password_reset.h"
 
 #include <filesystem>
-#include <fstream>
 #include <string>
 
+#include "server/auth/authenticator.h"
 #include "server/auth/crypto.h"
-#include "server/auth/password_worker.h"
 #include "server/obs/logging.h"
+#include "server/startup/password_files.h"
 #include "storage/auth/auth_command.pb.h"
 #include "storage/auth/policy.h"
 
@@ -16,34 +16,24 @@ namespace {
 /// The other members may be started later.
 constexpr Duration kResetTimeout = Duration::seconds(600);
 
-Result<std::string> hash_password_in(const std::string& path, int cost) {
-  constexpr std::string_view kUtf8Mark = "\xEF\xBB\xBF";
-  std::ifstream file(path);
-  if (!file) return Status::failed_precondition("the user of this process can't read it");
-  std::string password;
-  std::getline(file, password);
-  if (password.starts_with(kUtf8Mark)) password.erase(0, kUtf8Mark.size());
-  if (password.ends_with('\r')) password.pop_back();
-  RALLY_RETURN_IF_ERROR(validate_password(password));
-  return crypto::bcrypt_hash(password, cost);
-}
-
 }  // namespace
 
-Status RootPasswordReset::submit_if_requested(const Options& options, Backend& backend) {
+Status RootPasswordReset::submit_if_requested(const Options& options, Backend& backend, AuditLog* audit_log) {
+  audit_log_ = audit_log;
   const std::string path = options.data_dir + "/new-root-password";
   std::error_code error;
   if (!std::filesystem::exists(path, error)) return Status::ok();
-  const Result<std::string> hash = hash_password_in(path, static_cast<int>(options.bcrypt_cost));
-  if (!hash.is_ok()) return Status::invalid_argument(path + ": " + hash.status().message());
+  const Result<std::string> password = read_password_file(path);
+  if (!password.is_ok()) return password.status();
   // A file that stayed would undo later password changes at every start.
   if (!std::filesystem::remove(path, error))
     return Status::failed_precondition("can't delete " + path + ": " + error.message());
 
   pb::AuthCommand command;
+  command.set_is_from_file(true);
   auto& change = *command.add_changes()->mutable_user_change_password();
   change.set_name(std::string(auth::kRoot));
-  change.set_hashedpassword(*hash);
+  change.set_hashedpassword(crypto::bcrypt_hash(*password, static_cast<int>(options.bcrypt_cost)));
   V3Write write{{this, 1, auth::Caller::kMember},
                 V3WriteKind::kAuth,
                 Bytes(command.SerializeAsString()),
@@ -57,6 +47,7 @@ Status RootPasswordReset::submit_if_requested(const Options& options, Backend& b
 }
 
 void RootPasswordReset::deliver(std::vector<Reply>&& replies) {
+  audit_password_file(audit_log_, "new-root-password", auth::kRoot, status_of(replies.front()));
   if (const auto* status = std::get_if<Status>(&replies.front().body))
     return log_error("can't reset the root password", {{"error", *status}});
   log_warning("the root password was reset from the file new-root-password");

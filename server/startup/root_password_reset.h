@@ -10,6 +10,7 @@
 
 #include "server/api/api.h"
 #include "server/config/options.h"
+#include "server/obs/audit_log.h"
 
 namespace rallypoint::server {
 
@@ -17,10 +18,12 @@ class RootPasswordReset final : private ReplySink {
  public:
   /// Does nothing if there is no such file. Otherwise it blocks for one password hash, and the outcome is
   /// logged later. Fails if the file cannot be read or deleted, or holds no valid password.
-  Status submit_if_requested(const Options& options, Backend& backend);
+  Status submit_if_requested(const Options& options, Backend& backend, AuditLog* audit_log);
 
  private:
   void deliver(std::vector<Reply>&& replies) override;
+
+  AuditLog* audit_log_ = nullptr;
 };
 
 }  // namespace rallypoint::server

@@ -9,10 +9,9 @@
 #include "server/state/v2_command.h"
 
 namespace rallypoint::server {
-namespace {
 
-/// Every request of rallypoint.v1 but the two lists names its run or job in field 1. The other fields may
-/// be large, so they are skipped. As in protobuf's parser, the last occurrence counts.
+/// Every request of rallypoint.v1 but those that span runs names its run or job in field 1. The other fields
+/// may be large, so they are skipped. As in protobuf's parser, the last occurrence counts.
 std::string run_named_by(std::string_view request) {
   using google::protobuf::internal::WireFormatLite;
   google::protobuf::io::CodedInputStream in(reinterpret_cast<const uint8_t*>(request.data()),
@@ -24,6 +23,8 @@ std::string run_named_by(std::string_view request) {
   }
   return run;
 }
+
+namespace {
 
 bool only_reads_store(std::string_view bytes) {
   v1::StoreRequest request;
@@ -53,13 +54,14 @@ bool only_reads_run(rendezvous::Kind kind, std::string_view request) {
     case kGetParam:
     case kListParams:
     case kWorkers:
+    case kShowLighthouse:
       return true;
     case kWatch:
       return !rendezvous::agent_of(kind, request);  // an agent's watch is its heartbeat
     case kStoreCall:
       return only_reads_store(request);
     default:
-      return false;
+      return rendezvous::is_job_status(kind);
   }
 }
 
@@ -195,8 +197,7 @@ Status AccessRules::check_path(auth::Access access, const std::string& path, boo
 
 Status AccessRules::check_rally(rendezvous::Kind kind, std::string_view request) const {
   if (policy_.allows_everything(caller_)) return Status::ok();
-  if (kind == rendezvous::Kind::kListJobs || kind == rendezvous::Kind::kListStores)
-    return policy_.check_authenticated(caller_);
+  if (rendezvous::spans_runs(kind)) return policy_.check_authenticated(caller_);
   Status as_write = check_rally_write(kind, request);
   if (as_write.is_ok() || !only_reads_run(kind, request)) return as_write;
   return policy_.check_run(caller_, auth::Access::kRead, run_named_by(request));
@@ -204,7 +205,13 @@ Status AccessRules::check_rally(rendezvous::Kind kind, std::string_view request)
 
 Status AccessRules::check_rally_write(rendezvous::Kind kind, std::string_view request) const {
   const bool outlives_run = kind == rendezvous::Kind::kReopen && machine_.auth().is_ending(caller_);
-  if (outlives_run || kind == rendezvous::Kind::kLost || kind == rendezvous::Kind::kListJobs)
+  // Below version 5 the kind is unknown, and released members check it like any other.
+  const bool sets_quota =
+      kind == rendezvous::Kind::kSetQuota && machine_.cluster_version() >= ClusterVersion::k5;
+  const bool is_leaders =
+      kind == rendezvous::Kind::kQuorumRecord && machine_.cluster_version() >= ClusterVersion::k5;
+  if (outlives_run || sets_quota || is_leaders || kind == rendezvous::Kind::kLost ||
+      kind == rendezvous::Kind::kListJobs)
     return policy_.check_root(caller_);
   return policy_.check_run(caller_, auth::Access::kReadWrite, run_named_by(request));
 }

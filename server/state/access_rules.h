@@ -16,6 +16,9 @@
 
 namespace rallypoint::server {
 
+/// The run or job that a request of rallypoint.v1 names; empty if it is malformed.
+std::string run_named_by(std::string_view request);
+
 class AccessRules {
  public:
   AccessRules(const StateMachine& machine, auth::Caller caller)

@@ -3,28 +3,16 @@
 #include <cstring>
 #include <string>
 
+#include "raft/base/byte_order.h"
+
 namespace rallypoint::server {
 namespace {
 
 constexpr size_t kHeadBytes = 1 + 8 + 8;
 
-template <class T>
-void append_number(std::string& out, T number) {
-  char bytes[sizeof(T)];
-  std::memcpy(bytes, &number, sizeof(T));
-  out.append(bytes, sizeof(T));
-}
-
-template <class T>
-T number_at(std::string_view bytes, size_t offset) {
-  T number;
-  std::memcpy(&number, bytes.data() + offset, sizeof(T));
-  return number;
-}
-
 void append_commands(std::string& out, const std::vector<Bytes>& commands) {
   for (const Bytes& command : commands) {
-    append_number(out, static_cast<uint32_t>(command.size()));
+    append_little_endian(out, static_cast<uint32_t>(command.size()));
     out.append(command.view());
   }
 }
@@ -40,7 +28,7 @@ template <class Take>
 bool split(std::string_view bytes, size_t offset, const Take& take) {
   while (offset < bytes.size()) {
     if (bytes.size() - offset < 4) return false;
-    const size_t size = number_at<uint32_t>(bytes, offset);
+    const size_t size = little_endian_at<uint32_t>(bytes, offset);
     offset += 4;
     if (bytes.size() - offset < size) return false;
     take(offset, size);
@@ -54,9 +42,9 @@ bool split(std::string_view bytes, size_t offset, const Take& take) {
 Bytes encode_entry(const EntryTime& time, const std::vector<Bytes>& commands, ClusterVersion raise_to) {
   std::string out;
   out.reserve(kHeadBytes + total_bytes(commands));
-  append_number(out, static_cast<uint8_t>(raise_to));
-  append_number(out, time.cluster_time.us);
-  append_number(out, time.wall_unix_ns);
+  append_little_endian(out, static_cast<uint8_t>(raise_to));
+  append_little_endian(out, time.cluster_time.us);
+  append_little_endian(out, time.wall_unix_ns);
   append_commands(out, commands);
   return Bytes(std::move(out));
 }
@@ -69,15 +57,15 @@ Result<DecodedEntry> decode_entry(const Bytes& payload, ClusterVersion newest) {
   if (entry.version < ClusterVersion::k1 || entry.version > newest)
     return Status::data_loss("log entry has format " + std::to_string(static_cast<uint8_t>(bytes[0])) + "; this build knows 1 to " +
                              std::to_string(static_cast<uint32_t>(newest)) + ": use the release that wrote it");
-  entry.time.cluster_time.us = number_at<int64_t>(bytes, 1);
-  entry.time.wall_unix_ns = number_at<int64_t>(bytes, 9);
+  entry.time.cluster_time.us = little_endian_at<int64_t>(bytes, 1);
+  entry.time.wall_unix_ns = little_endian_at<int64_t>(bytes, 9);
   if (!split(bytes, kHeadBytes, [&](size_t at, size_t size) { entry.commands.push_back(bytes.substr(at, size)); }))
     return Status::data_loss("log entry's commands do not add up to its " + std::to_string(bytes.size()) + " bytes");
   return entry;
 }
 
 Instant stamp_of(const Bytes& payload) {
-  return {payload.size() < kHeadBytes ? 0 : number_at<int64_t>(payload.view(), 1)};
+  return {payload.size() < kHeadBytes ? 0 : little_endian_at<int64_t>(payload.view(), 1)};
 }
 
 Bytes encode_commands(const std::vector<Bytes>& commands) {

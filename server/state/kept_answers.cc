@@ -12,6 +12,12 @@ namespace rallypoint::server {
 namespace {
 /// A larger response is worth forgetting alone.
 constexpr size_t kSmallResponse = 200;
+
+/// The key or the session of an owner whose name for it was taken.
+std::string separate_name(uint64_t owner, std::string_view name) { return (std::to_string(owner) + '\n').append(name); }
+
+/// A write may be sent again after authentication was switched on or off.
+bool is_same_owner(uint64_t a, uint64_t b) { return a == b || a == 0 || b == 0; }
 }  // namespace
 
 size_t KeptAnswers::response_bytes(const Kept& kept) const {
@@ -50,6 +56,8 @@ std::optional<KeptAnswers::Place> KeptAnswers::place_of(const WriteKey& key) con
 
 void KeptAnswers::set_version(ClusterVersion version, Instant now) {
   const bool is_raised = version_ < ClusterVersion::k2 && version >= ClusterVersion::k2;
+  // Before version 5 a client could make such a session itself.
+  if ((version_ >= ClusterVersion::k5) != (version >= ClusterVersion::k5)) end_separate_sessions();
   if (version_ >= ClusterVersion::k2 && version < ClusterVersion::k2) dissolve_sessions();
   if (is_raised) {
     // Nobody has noted what was dropped. In a list that is half empty, only what was older than the window.
@@ -86,14 +94,47 @@ void KeptAnswers::dissolve_sessions() {
   changes_.erase(std::string(rows::kDroppedAnswers));
 }
 
+void KeptAnswers::end_separate_sessions() {
+  for (auto it = sessions_.begin(); it != sessions_.end();)
+    if (auto& session = *it++; session.first.find('\n') != std::string::npos) end_session(session);
+}
+
+const KeptAnswers::Answers::value_type* KeptAnswers::find_own(std::string_view text, uint64_t owner) const {
+  auto it = by_key_.find(std::string(text));
+  if (it != by_key_.end() && is_same_owner(it->second.owner, owner)) return &*it;
+  if (owner == 0 || version_ < ClusterVersion::k5) return nullptr;
+  it = by_key_.find(separate_name(owner, text));
+  return it == by_key_.end() || it->second.owner != owner ? nullptr : &*it;
+}
+
+const KeptAnswers::Session* KeptAnswers::find_own_session(const std::string& name, uint64_t owner) const {
+  const auto it = sessions_.find(name);
+  if (it == sessions_.end()) return nullptr;
+  const bool is_own = version_ < ClusterVersion::k5 || is_same_owner(it->second.answers.rbegin()->second->second.owner, owner);
+  return is_own ? &it->second : nullptr;
+}
+
+std::string KeptAnswers::stored_key(const WriteKey& key) const {
+  std::string text(key.text);
+  const auto place = version_ >= ClusterVersion::k5 && key.owner != 0 ? place_of(key) : std::nullopt;
+  if (!place) return text;
+  const bool is_taken = by_key_.contains(text) || (sessions_.contains(place->session) && find_own_session(place->session, key.owner) == nullptr);
+  return is_taken || sessions_.contains(separate_name(key.owner, place->session)) ? separate_name(key.owner, text) : text;
+}
+
 const mvcc::Outcome* KeptAnswers::find(const WriteKey& key, uint64_t request_hash, Instant now) const {
-  const auto it = by_key_.find(std::string(key.text));
-  if (it != by_key_.end()) {
-    const Kept& kept = it->second;
-    // A write may be sent again after authentication was switched on or off.
-    const bool is_own = kept.owner == key.owner || kept.owner == 0 || key.owner == 0;
-    return is_own && kept.request_hash == request_hash ? &kept.outcome : &other_request_;
+  if (version_ >= ClusterVersion::k5 && key.text.find('\n') != std::string_view::npos) {
+    static const mvcc::Outcome kLineFeed{Status::invalid_argument("rallypoint: an idempotency key must not contain a line feed"), {}};
+    return &kLineFeed;
   }
+  if (const Answers::value_type* own = find_own(key.text, key.owner))
+    return own->second.request_hash == request_hash ? &own->second.outcome : &other_request_;
+  if (const auto foreign = by_key_.find(std::string(key.text)); foreign != by_key_.end()) {
+    // A client may send a write again with a new token for its run, which is another owner.
+    const bool may_be_same_write = key.first_sent.us != 0 && foreign->second.request_hash == request_hash;
+    if (may_be_same_write) return &other_request_;
+  }
+  if (by_key_.contains(stored_key(key))) return &other_request_;
   return is_lost(key, now) && !RALLY_SERVER_BUG(kLostAnswersRepeat) ? &lost_ : nullptr;
 }
 
@@ -101,25 +142,27 @@ bool KeptAnswers::is_lost(const WriteKey& key, Instant now) const {
   const auto place = place_of(key);
   if (!place) return false;
   const Instant first_sent = now - key.first_sent - Duration::micros(key.first_sent.us / 100) - settings_.first_sent_margin;
-  if (const auto session = sessions_.find(place->session); session != sessions_.end()) {
-    if (place->sequence < session->second.floor) return true;
-    if (session->second.began < first_sent) return false;  // it has all from its floor on
-  }
+  const Session* named = find_own_session(place->session, key.owner);
+  const Session* separate = key.owner == 0 || version_ < ClusterVersion::k5 ? nullptr : find_own_session(separate_name(key.owner, place->session), key.owner);
+  for (const Session* session : {named, separate})
+    if (session != nullptr && place->sequence < session->floor) return true;
+  const Session* newest = separate != nullptr ? separate : named;
+  if (newest != nullptr && newest->began < first_sent) return false;  // it has all from its floor on
   return key.first_sent.us != 0 && first_sent <= dropped_at_;
 }
 
-bool KeptAnswers::has_answer(const std::string& key) const {
+bool KeptAnswers::has_answer(const std::string& key, uint64_t owner) const {
   if (key.empty()) return false;
-  const auto it = by_key_.find(key);
-  return it != by_key_.end() && it->second.outcome.status.code() != Code::kOutcomeUnknown;
+  const Answers::value_type* answer = find_own(key, owner);
+  return answer != nullptr && answer->second.outcome.status.code() != Code::kOutcomeUnknown;
 }
 
 void KeptAnswers::keep(const WriteKey& key, uint64_t request_hash, const mvcc::Outcome& outcome, Instant now, size_t counts_as) {
   if (version_ < ClusterVersion::k2) counts_as = 0;
-  const auto [it, is_new] = by_key_.emplace(std::string(key.text), Kept{next_serial_++, request_hash, outcome, now, counts_as, key.owner});
+  const auto [it, is_new] = by_key_.emplace(stored_key(key), Kept{next_serial_++, request_hash, outcome, now, counts_as, key.owner});
   RALLY_CHECK(is_new);
   write(*it);
-  if (const auto place = place_of(key)) return keep_in_session(*place, key.answered_below, *it);
+  if (const auto place = place_of({it->first, key.answered_below, {}})) return keep_in_session(*place, key.answered_below, *it);
   count(*it, true);
   order_.push_back(it->first);
   limit_plain();
@@ -173,9 +216,10 @@ void KeptAnswers::limit_plain() {
   while (plain_.answers > settings_.answers_max || plain_.bytes > settings_.bytes_max) drop_oldest();
 }
 
-void KeptAnswers::replace(std::string_view key, const mvcc::Outcome& outcome) {
-  const auto it = by_key_.find(std::string(key));
-  RALLY_CHECK(it != by_key_.end());
+void KeptAnswers::replace(std::string_view key, const mvcc::Outcome& outcome, uint64_t owner) {
+  const Answers::value_type* own = find_own(key, owner);
+  RALLY_CHECK(own != nullptr);
+  const auto it = by_key_.find(own->first);
   count(*it, false);
   it->second.outcome = outcome;
   count(*it, true);

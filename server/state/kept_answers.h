@@ -14,6 +14,9 @@
 // used longest ago. A write that says that it was sent before, at a time from which answers were dropped with their session, gets
 // the same error: nobody can tell whether it was executed.
 //
+// From cluster version 5 on a session belongs to its owner. Another owner who uses the same name gets a session of its own, whose name
+// in memory and in the rows begins with the owner and a line feed. No client can send that. A downgrade ends such sessions.
+//
 // Part of the replicated state, pure; owned by the state machine.
 #pragma once
 
@@ -77,16 +80,16 @@ class KeptAnswers {
   /// Null: execute the write, and keep() its answer. Else that is the answer: the kept one, InvalidArgument if the key belongs to another
   /// request, or DeadlineExceeded if nobody knows whether the write was executed.
   [[nodiscard]] const mvcc::Outcome* find(const WriteKey& key, uint64_t request_hash, Instant now) const;
-  [[nodiscard]] bool has(const std::string& key) const { return by_key_.contains(key); }
+  [[nodiscard]] bool has(const std::string& key, uint64_t owner = 0) const { return find_own(key, owner) != nullptr; }
   /// Whether an earlier try may have been executed, and its answer dropped.
   [[nodiscard]] bool is_lost(const WriteKey& key, Instant now) const;
   /// Whether a write was answered under this key; false while it waits.
-  [[nodiscard]] bool has_answer(const std::string& key) const;
+  [[nodiscard]] bool has_answer(const std::string& key, uint64_t owner = 0) const;
   /// `counts_as`: bytes, for a response with texts for people, whose wording must not decide what is dropped; 0 = its size. From
   /// version 2 on.
   void keep(const WriteKey& key, uint64_t request_hash, const mvcc::Outcome& outcome, Instant now, size_t counts_as = 0);
   /// Of one that is kept: its answer is another one now. Its window stays.
-  void replace(std::string_view key, const mvcc::Outcome& outcome);
+  void replace(std::string_view key, const mvcc::Outcome& outcome, uint64_t owner = 0);
   /// Forgets what is older than the window.
   void expire(Instant now);
 
@@ -130,6 +133,13 @@ class KeptAnswers {
   [[nodiscard]] static std::optional<Place> parse(std::string_view text);
   /// Of a key that belongs to a session by the rules in force.
   [[nodiscard]] std::optional<Place> place_of(const WriteKey& key) const;
+  /// The answer under this key that the owner may get; null = none.
+  [[nodiscard]] const Answers::value_type* find_own(std::string_view text, uint64_t owner) const;
+  /// The session of this name, unless it is another owner's.
+  [[nodiscard]] const Session* find_own_session(const std::string& name, uint64_t owner) const;
+  /// The text under which a new answer is kept.
+  [[nodiscard]] std::string stored_key(const WriteKey& key) const;
+  void end_separate_sessions();
   void keep_in_session(const Place& place, uint64_t answered_below, Answers::value_type& answer);
   void limit(Session& session);
   void limit_plain();

@@ -8,6 +8,10 @@ using rendezvous::Answer;
 using rendezvous::Kind;
 using rendezvous::Part;
 
+RallyState::RallyState(const rendezvous::JobBook::Limits& job_limits) : jobs_(runs_, job_limits) {
+  runs_.set_suspicions([this](std::string_view run) { return jobs_.suspected_verdict(run); });
+}
+
 Part* RallyState::part_of(Kind kind) const {
   const size_t hundred = static_cast<size_t>(kind) / rendezvous::kKindsPerPart;
   return hundred < parts_.size() ? parts_[hundred] : nullptr;
@@ -103,12 +107,16 @@ void RallyState::follow_runs(const rendezvous::Moment& moment, rendezvous::Touch
     jobs_.follow(run->row(), seats, moment, touched);
   }
   // Forgetting a job does not end its store: what was written since its end belongs to another program.
-  for (const std::string& job : jobs_.take_ended()) store_.end_job(job, moment.now);
+  for (const std::string& job : jobs_.take_ended()) store_.end_job(ended_jobs_.emplace_back(job), moment.now);
   for (const std::string& job : jobs_.take_forgotten()) runs_.forget(job, touched);
 }
 
 void RallyState::fail_hanging(const rendezvous::Moment& moment, rendezvous::Touched& touched) {
   for (const rendezvous::Job::Hang& hang : jobs_.take_hangs()) {
+    if (hang.verdict) {
+      runs_.hang(hang.job, hang.round, *hang.verdict, hang.reason, moment, touched);
+      continue;
+    }
     const rendezvous::Run* run = runs_.find(hang.job);
     if (run == nullptr) continue;
     int64_t promised = 0;
@@ -155,8 +163,9 @@ void RallyState::collect_changes(storage::WriteBatch& batch) {
 
 uint64_t RallyState::digest() const {
   uint64_t sum = 0;
-  for (const Part* part : parts_) sum = sum * 1000003 + (part != nullptr ? part->digest() : 0);
-  return sum;
+  for (const Part* part : parts_)
+    if (part != &lighthouses_) sum = sum * 1000003 + (part != nullptr ? part->digest() : 0);
+  return sum + lighthouses_.digest();  // It is 0 below cluster version 5, as in the releases that lack it.
 }
 
 }  // namespace rallypoint::server

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "rendezvous/job_book.h"
+#include "rendezvous/lighthouse_book.h"
 #include "rendezvous/part.h"
 #include "rendezvous/run_book.h"
 #include "rendezvous/worker_store.h"
@@ -21,12 +22,17 @@ namespace rallypoint::server {
 
 class RallyState {
  public:
-  RallyState() = default;
-  explicit RallyState(const rendezvous::JobBook::Limits& job_limits) : jobs_(runs_, job_limits) {}
+  RallyState() : RallyState(rendezvous::JobBook::Limits()) {}
+  explicit RallyState(const rendezvous::JobBook::Limits& job_limits);
   RallyState(const RallyState&) = delete;  // its list points into it
   RallyState& operator=(const RallyState&) = delete;
   /// Before load().
   void set_version(ClusterVersion version);
+  /// See Part::set_meter().
+  void set_meter(const SpaceMeter& meter) {
+    for (rendezvous::Part* part : parts_)
+      if (part != nullptr) part->set_meter(meter);
+  }
   void set_time(Instant now) { runs_.set_time(now); }
   Status load(const storage::EngineView& view);
   /// A request of a kind that nobody knows is an answer, too: Unimplemented.
@@ -47,10 +53,13 @@ class RallyState {
   [[nodiscard]] const rendezvous::WorkerStore& store() const { return store_; }
   [[nodiscard]] const rendezvous::JobBook& jobs() const { return jobs_; }
   [[nodiscard]] const rendezvous::RunBook& runs() const { return runs_; }
+  [[nodiscard]] const rendezvous::LighthouseBook& lighthouses() const { return lighthouses_; }
   /// Agents that came since the last call.
   std::vector<rendezvous::AgentId> take_entered() { return runs_.take_entered(); }
   /// Runs that changed or were forgotten since the last call.
   std::vector<std::string> take_changed_runs() { return std::exchange(changed_runs_, {}); }
+  /// Jobs that ended since the last call.
+  std::vector<std::string> take_ended_jobs() { return std::exchange(ended_jobs_, {}); }
 
  private:
   /// The part that a kind belongs to; nullptr = none. The list below must have its hundreds in order.
@@ -66,10 +75,12 @@ class RallyState {
 
   mutable rendezvous::RunBook runs_;
   mutable rendezvous::WorkerStore store_;
-  mutable rendezvous::JobBook jobs_{runs_};
+  mutable rendezvous::JobBook jobs_;
+  mutable rendezvous::LighthouseBook lighthouses_;
   std::vector<std::string> changed_runs_;
+  std::vector<std::string> ended_jobs_;
   /// By hundred: 0 is nobody's.
-  std::array<rendezvous::Part*, 4> parts_{nullptr, &runs_, &store_, &jobs_};
+  std::array<rendezvous::Part*, 5> parts_{nullptr, &runs_, &store_, &jobs_, &lighthouses_};
 };
 
 }  // namespace rallypoint::server

@@ -7,6 +7,7 @@
 #include "raft/base/damaged_data.h"
 #include "server/state/rows.h"
 #include "storage/mvcc/row.h"
+#include "storage/mvcc/tally_difference.h"
 
 namespace rallypoint::server {
 namespace {
@@ -50,11 +51,7 @@ class CheckedView final : public storage::EngineView {
 Status compare_tally(const pb::StateMeta& meta, const mvcc::RowTally& found) {
   if (!meta.has_keyspace()) return Status::ok();
   const mvcc::RowTally stored{meta.keyspace().rows(), meta.keyspace().hash()};
-  if (found == stored) return Status::ok();
-  if (found.rows == stored.rows)
-    return damaged_state("its keys and values differ from those that were written");
-  return damaged_state("it should have " + std::to_string(stored.rows) + " versions of keys, but " +
-                       std::to_string(found.rows) + " were found");
+  return found == stored ? Status::ok() : damaged_state(mvcc::describe_difference(stored, found));
 }
 
 std::unique_ptr<storage::EngineView> checked_view(const storage::Engine& engine) {

@@ -7,6 +7,7 @@
 #include "rendezvous/job.pb.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
+#include "server/state/space_rules.h"
 #include "server/state/state_check.h"
 #include "server/state/v3_kinds.h"
 #include "server/state/v2_command.h"
@@ -48,6 +49,7 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(std::shared_ptr<storage
 }
 
 Status StateMachine::load(const raft::Membership& bootstrap) {
+  connect_meters();
   auto row = engine_->get(rows::kMeta);
   if (!row.is_ok()) return row.status();
   pb::StateMeta meta;
@@ -80,6 +82,7 @@ Status StateMachine::load(const raft::Membership& bootstrap) {
   rally_.set_time(time_.cluster_time);
   RALLY_RETURN_IF_ERROR(rally_.load(*engine_));
   RALLY_RETURN_IF_ERROR(auth_.load(*engine_));
+  RALLY_RETURN_IF_ERROR(quotas_.load(*engine_, {v3_->keyspace(), tree_, rally_}));
   Status damage;
   RALLY_RETURN_IF_ERROR(engine_->scan(rows::kMember, rows::end_of(rows::kMember), [&](auto key, auto value) {
     pb::MemberAttributes member;
@@ -121,11 +124,14 @@ Status StateMachine::apply_commands(const raft::Entry& entry, Effects& effects) 
   time_.cluster_time = std::max(time_.cluster_time, decoded->time.cluster_time);
   if (decoded->version > version_) {
     downgrade_.reset();  // a member that ran an older release meanwhile has forgotten it
+    const bool reaches_5 = version_ < ClusterVersion::k5 && decoded->version >= ClusterVersion::k5;
     RALLY_RETURN_IF_ERROR(change_version(decoded->version));
+    if (reaches_5) end_principals_of_ended_jobs();
   }
   time_.wall_unix_ns = decoded->time.wall_unix_ns;
   const v2::Clock now{time_.cluster_time, time_.wall_unix_ns};
   if (version_ < ClusterVersion::k2 || decoded->commands.empty()) RALLY_RETURN_IF_ERROR(end_overdue(now, effects));
+  v3_->set_wall_time(now.wall_unix_ns / 1000);
   v3_->expire(now.cluster_time);
   auth_.expire(now.cluster_time);
   const auto begin = [&](uint32_t step, std::string_view command) {
@@ -150,7 +156,7 @@ Status StateMachine::end_overdue(const v2::Clock& now, Effects& effects) {
   const auto ended = v3_->end_leases(now.cluster_time);
   if (!ended.is_ok() || !*ended) return ended.status();
   effects.leases_changed = true;
-  for (mvcc::Event& event : v3_->keyspace().take_events()) effects.v3_events.push_back(std::move(event));
+  take_v3_events(effects);
   return Status::ok();
 }
 
@@ -174,7 +180,7 @@ Status StateMachine::apply_command(std::string_view bytes, const raft::Entry& en
   if (is_left_out) return Status::ok();  // nobody waits for an answer: the process that did has crashed
   if (auth_.policy().enabled && !authorize(command, effects)) return Status::ok();
   if (command.body_case() == pb::Command::kRallyWrite) {
-    rendezvous::Answer answer = apply_rally(command.rally_write(), owner_of(command), entry, effects);
+    rendezvous::Answer answer = apply_rally(command.rally_write(), owner_of(command), entry, SpaceRules(*this, command), effects);
     update_run_principals();
     for (rendezvous::AgentId& agent : rally_.take_entered()) effects.agents_entered.push_back(std::move(agent));
     effects.answers.push_back({node, command.incarnation(), command.sequence(), std::move(answer)});
@@ -183,7 +189,7 @@ Status StateMachine::apply_command(std::string_view bytes, const raft::Entry& en
   if (command.body_case() != pb::Command::kV2Write) return apply_v3(command, entry, effects);
   auto request = from_proto(command.v2_write());
   if (!request) return Status::ok();
-  v2::Outcome outcome = tree_.apply(*request, now);
+  v2::Outcome outcome = execute_v2(*request, now, SpaceRules(*this, command));
   if (const auto* event = std::get_if<v2::EventPtr>(&outcome)) effects.events.push_back(*event);
   effects.answers.push_back({node, command.incarnation(), command.sequence(), std::move(outcome)});
   return Status::ok();
@@ -206,10 +212,11 @@ Status StateMachine::apply_v3(const pb::Command& command, const raft::Entry& ent
     }
     const bool wanted = local_ == std::pair(node, command.incarnation());
     const int64_t compacted = v3_->keyspace().compacted();
-    auto outcome = v3_->apply(write, {settings_.cluster_id, node.value(), entry.term.value()}, wanted, time_.cluster_time, owner_of(command));
+    const SpaceRules space(*this, command);
+    auto outcome = v3_->apply(write, {settings_.cluster_id, node.value(), entry.term.value()}, wanted, time_.cluster_time, owner_of(command), &space);
     if (!outcome.is_ok()) return outcome.status();
     answer = std::move(*outcome);
-    if (v3_->keyspace().compacted() != compacted) effects.compacted = v3_->keyspace().compacted();
+    if (v3_->keyspace().compacted() != compacted) quotas_.count_compaction(effects.compacted = v3_->keyspace().compacted());
     if (kind == V3WriteKind::kLeaseGrant || kind == V3WriteKind::kLeaseRevoke) effects.leases_changed = true;
   } else if (command.body_case() == pb::Command::kLeaseExpiry) {
     RALLY_RETURN_IF_ERROR(v3_->apply(command.lease_expiry(), entry.term.value()));
@@ -224,7 +231,7 @@ Status StateMachine::apply_v3(const pb::Command& command, const raft::Entry& ent
   } else {
     return Status::ok();
   }
-  for (mvcc::Event& event : v3_->keyspace().take_events()) effects.v3_events.push_back(std::move(event));
+  take_v3_events(effects);
   effects.answers.push_back({node, command.incarnation(), command.sequence(), std::move(answer)});
   return Status::ok();
 }
@@ -252,13 +259,13 @@ mvcc::Outcome StateMachine::apply_downgrade(const pb::V3Write& write, const raft
 
 /// With an idempotency key it is executed once: later ones get the first one's answer. Of one that had to wait is noted that
 /// it was executed, and whoever sends it again waits for the same.
-rendezvous::Answer StateMachine::apply_rally(const pb::RallyWrite& write, uint64_t owner, const raft::Entry& entry, Effects& effects) {
+rendezvous::Answer StateMachine::apply_rally(const pb::RallyWrite& write, uint64_t owner, const raft::Entry& entry, const SpaceRules& space, Effects& effects) {
   using rendezvous::Answer;
   const WriteKey key = WriteKey::of(write, owner);
   const auto kind = static_cast<rendezvous::Kind>(write.kind());
   // A join is known by its agent's incarnation, and its answer may be large.
   const bool is_known = version_ >= ClusterVersion::k2 && kind == rendezvous::Kind::kJoin;
-  if (key.text.empty() || is_known) return rally_.apply(write, moment(entry), effects.touched);
+  if (key.text.empty() || is_known) return execute_rally(write, entry, space, effects);
   const mvcc::Outcome waits{Status(Code::kOutcomeUnknown, "it waits"), {}};
   const uint64_t hash = KeptAnswers::hash_of(write.request()) + write.kind() + kRallyHash;
   KeptAnswers& kept = v3_->kept_answers();
@@ -267,11 +274,11 @@ rendezvous::Answer StateMachine::apply_rally(const pb::RallyWrite& write, uint64
     Answer answer = rally_.ask(kind, write.request());
     if (answer.what != Answer::What::kLog) return answer;
     // There is something for it by now. Its first execution took nothing, or it would not have waited.
-    answer = rally_.apply(write, moment(entry), effects.touched);
-    if (answer.what != Answer::What::kWait) kept.replace(key.text, {answer.status, answer.response});
+    answer = execute_rally(write, entry, space, effects);
+    if (answer.what != Answer::What::kWait) kept.replace(key.text, {answer.status, answer.response}, key.owner);
     return answer;
   }
-  Answer answer = rally_.apply(write, moment(entry), effects.touched);
+  Answer answer = execute_rally(write, entry, space, effects);
   kept.keep(key, hash, answer.what == Answer::What::kWait ? waits : mvcc::Outcome{answer.status, answer.response}, time_.cluster_time, counted_bytes(kind, answer.response));
   return answer;
 }
@@ -284,6 +291,7 @@ rendezvous::Moment StateMachine::moment(const raft::Entry& entry) const {
 Status StateMachine::change_version(ClusterVersion version) {
   RALLY_RETURN_IF_ERROR(write_batch());
   version_ = version;
+  if (version < ClusterVersion::k5) quotas_.clear();
   v3_->set_version(version, time_.cluster_time);
   rally_.set_version(version);
   return rally_.load(*engine_);
@@ -342,6 +350,7 @@ Status StateMachine::write_batch() {
   v3_->collect_changes(batch);
   rally_.collect_changes(batch);
   auth_.collect_changes(batch);
+  quotas_.collect_changes(batch);
   dirty_ = false;
   RALLY_RETURN_IF_ERROR(engine_->write(batch));
   v3_->changes_written();
@@ -369,7 +378,7 @@ uint64_t StateMachine::digest() const { return tree_.digest() * 1000003 + runnin
 
 uint64_t StateMachine::running_digest() const {
   uint64_t sum = (tree_.index() * 31 + sessions_.digest()) * 31 + v3_->digest();
-  sum = sum * 31 + rally_.digest();
+  sum = sum * 31 + rally_.digest() + quotas_.digest();
   if (version_ >= ClusterVersion::k4) sum += auth_.digest();
   for (const auto& [node, attributes] : attributes_) sum = sum * 1000003 + node.value() + crc32c(0, attributes.name);
   return sum;

@@ -14,10 +14,12 @@
 #include <string>
 #include <vector>
 
+#include "raft/base/cluster_id.h"
 #include "raft/membership.h"
 #include "raft/types.h"
 #include "server/state/apply_guard.h"
 #include "server/state/entry.h"
+#include "server/state/quotas.h"
 #include "server/state/rally_state.h"
 #include "server/state/sessions.h"
 #include "server/state/v3_state.h"
@@ -68,7 +70,7 @@ struct Effects {
 };
 
 struct StateSettings {
-  uint64_t cluster_id = 0;  ///< in every answer's header
+  ClusterId cluster_id = {};  ///< in every answer's header
   V3State::Settings v3;
   /// The newest version that this member knows, as far as the others and its log are concerned. Tests make members of older
   /// releases with it.
@@ -103,6 +105,7 @@ class StateMachine {
   [[nodiscard]] V3State& v3() { return *v3_; }
   [[nodiscard]] const V3State& v3() const { return *v3_; }
   [[nodiscard]] const RallyState& rally() const { return rally_; }
+  [[nodiscard]] const Quotas& quotas() const { return quotas_; }
   [[nodiscard]] const auth::AuthStore& auth() const { return auth_; }
   /// When the next lease (from cluster version 2 on) or v2 key ends, in cluster time. It takes an entry of that time: any, or from
   /// version 2 on one that holds no commands, so that the leader can give clients time after an outage (server/coordination/cluster_clock.h).
@@ -151,8 +154,14 @@ class StateMachine {
   /// Between two entries.
   Status change_version(ClusterVersion version);
   mvcc::Outcome apply_downgrade(const pb::V3Write& write, const raft::Entry& entry);
-  rendezvous::Answer apply_rally(const pb::RallyWrite& write, uint64_t owner, const raft::Entry& entry, Effects& effects);
+  rendezvous::Answer apply_rally(const pb::RallyWrite& write, uint64_t owner, const raft::Entry& entry, const SpaceRules& space, Effects& effects);
   [[nodiscard]] rendezvous::Moment moment(const raft::Entry& entry) const;
+
+  // state_machine_quotas.cc
+  void connect_meters();
+  void take_v3_events(Effects& effects);
+  v2::Outcome execute_v2(const v2::WriteRequest& request, const v2::Clock& now, const SpaceRules& space);
+  rendezvous::Answer execute_rally(const pb::RallyWrite& write, const raft::Entry& entry, const SpaceRules& space, Effects& effects);
 
   // state_machine_auth.cc
   /// Adds a refusal to the answers and returns false if the command's caller lacks a permission.
@@ -162,6 +171,8 @@ class StateMachine {
   mvcc::Outcome apply_auth(const pb::Command& command, const raft::Entry& entry);
   mvcc::Outcome apply_run_token(const pb::Command& command);
   void update_run_principals();
+  /// When the cluster version becomes 5.
+  void end_principals_of_ended_jobs();
 
   std::shared_ptr<storage::Engine> engine_;
   Settings settings_;
@@ -172,6 +183,7 @@ class StateMachine {
   Sessions sessions_;
   RallyState rally_{settings_.jobs};
   auth::AuthStore auth_;
+  Quotas quotas_;
   std::map<NodeId, MemberAttributes> attributes_;
   std::vector<NodeId> changed_attributes_;
   raft::SnapshotMeta applied_;

@@ -20,6 +20,13 @@ bool is_run_open(const RallyState& rally, std::string_view name) {
   return run != nullptr && run->row().state() != v1::CLOSED;
 }
 
+/// A closed run refuses such writes itself, and tells its agents why. Without a run, a join would start one.
+bool outlives_its_job(const pb::Command& command, const StateMachine& machine) {
+  const auth::Caller caller{command.caller()};
+  return command.has_rally_write() && machine.auth().is_ending(caller) &&
+         machine.rally().runs().find(machine.auth().lifetimes().at(caller).run) == nullptr;
+}
+
 mvcc::Outcome malformed_auth_command() {
   return {Status::invalid_argument("etcdserver: malformed request"), {}};
 }
@@ -28,6 +35,9 @@ mvcc::Outcome malformed_auth_command() {
 
 bool StateMachine::authorize(const pb::Command& command, Effects& effects) const {
   Status status = AccessRules(*this, auth::Caller{command.caller()}).check_command(command);
+  if (status.is_ok() && version_ >= ClusterVersion::k5 && outlives_its_job(command, *this))
+    status =
+        Status(Code::kPermissionDenied, "etcdserver: permission denied: the job of this token has ended");
   if (status.is_ok()) return true;
   Effects::Answer answer{NodeId(command.node()), command.incarnation(), command.sequence(),
                          mvcc::Outcome{status, {}}};
@@ -37,10 +47,7 @@ bool StateMachine::authorize(const pb::Command& command, Effects& effects) const
 }
 
 uint64_t StateMachine::owner_of(const pb::Command& command) const {
-  const auth::Policy& policy = auth_.policy();
-  const auth::Principal* principal = policy.enabled ? policy.find(auth::Caller{command.caller()}) : nullptr;
-  if (principal == nullptr) return 0;
-  return principal->run.empty() ? static_cast<uint64_t>(principal->user->id) : command.caller();
+  return auth_.policy().owner_of(auth::Caller{command.caller()});
 }
 
 mvcc::Outcome StateMachine::apply_auth(const pb::Command& command, const raft::Entry& entry) {
@@ -58,7 +65,7 @@ mvcc::Outcome StateMachine::apply_auth(const pb::Command& command, const raft::E
   etcdserverpb::AuthEnableResponse response;
   fill_header(*response.mutable_header(), {settings_.cluster_id, command.node(), entry.term.value()},
               v3_->keyspace().revision());
-  mvcc::Outcome outcome{auth_.apply(changes, write.secret()), response.SerializeAsString()};
+  mvcc::Outcome outcome{auth_.apply(changes, write.secret(), version_), response.SerializeAsString()};
   if (!key.text.empty()) kept.keep(key, hash, outcome, time_.cluster_time);
   return outcome;
 }
@@ -79,6 +86,16 @@ mvcc::Outcome StateMachine::apply_run_token(const pb::Command& command) {
 void StateMachine::update_run_principals() {
   for (const std::string& run : rally_.take_changed_runs())
     auth_.follow_run(run, is_run_open(rally_, run), time_.cluster_time);
+  for (const std::string& job : rally_.take_ended_jobs())
+    if (version_ >= ClusterVersion::k5) auth_.end_pending(job, Instant{INT64_MAX}, time_.cluster_time);
+}
+
+/// A token that was issued after the end of its job is meant for the next launch, and stays.
+void StateMachine::end_principals_of_ended_jobs() {
+  for (const auto& [id, lifetime] : auth_.lifetimes())
+    if (const rendezvous::Job* job = rally_.jobs().find(lifetime.run);
+        job != nullptr && job->row().ended_us() != 0)
+      auth_.end_pending(lifetime.run, Instant{job->row().ended_us()}, time_.cluster_time);
 }
 
 }  // namespace rallypoint::server

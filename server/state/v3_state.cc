@@ -3,6 +3,7 @@
 #include "raft/base/server_bug.h"
 #include "server/state/v3_kinds.h"
 #include "server/state/rows.h"
+#include "server/state/space_rules.h"
 
 namespace rallypoint::server {
 namespace {
@@ -14,7 +15,7 @@ using mvcc::Outcome;
 constexpr int kLeasesPerEntry = 1000;
 
 Status malformed() { return Status::invalid_argument("etcdserver: malformed request"); }
-Status no_space() { return Status::resource_exhausted("etcdserver: mvcc: database space exceeded"); }
+Status no_space() { return Status::resource_exhausted(std::string(kNoSpaceMessage)); }
 
 template <class Message>
 bool parse(Message& message, std::string_view bytes) {
@@ -60,36 +61,39 @@ void V3State::set_version(ClusterVersion version, Instant now) {
   kept_answers_.set_version(version, now);
 }
 
-Result<Outcome> V3State::apply(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now, uint64_t owner) {
-  auto outcome = execute_once(write, header, wanted, now, owner);
+Result<Outcome> V3State::apply(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now, uint64_t owner, const SpaceRules* space) {
+  auto outcome = execute_once(write, header, wanted, now, owner, space);
   if (!outcome.is_ok() || !outcome->is_deferred()) return outcome;
   if (!wanted) return Outcome{};
   const auto open = [&](auto request) { return parse(request, write.request()) ? keyspace_->open_answer(request, *outcome, header) : Outcome{malformed(), {}}; };
   return static_cast<V3WriteKind>(write.kind()) == V3WriteKind::kTxn ? open(etcdserverpb::TxnRequest()) : open(etcdserverpb::DeleteRangeRequest());
 }
 
-Result<Outcome> V3State::execute_once(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now, uint64_t owner) {
+Result<Outcome> V3State::execute_once(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now, uint64_t owner, const SpaceRules* space) {
   const WriteKey key = WriteKey::of(write, owner);
-  if (key.text.empty()) return execute(write, wanted ? &header : nullptr, now, owner);
+  if (key.text.empty()) return execute(write, wanted ? &header : nullptr, now, owner, space);
   const uint64_t hash = KeptAnswers::hash_of(write.request()) + write.kind();
   if (const Outcome* kept = kept_answers_.find(key, hash, now)) return *kept;
-  auto outcome = execute(write, &header, now, owner);
+  auto outcome = execute(write, &header, now, owner, space);
   if (outcome.is_ok()) kept_answers_.keep(key, hash, *outcome, now);
   return outcome;
 }
 
-Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* header, Instant now, uint64_t owner) {
+Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* header, Instant now, uint64_t owner, const SpaceRules* space) {
   const auto kind = static_cast<V3WriteKind>(write.kind());
   if (kind != V3WriteKind::kAlarm && has_alarm(etcdserverpb::CORRUPT)) return Outcome{Status::data_loss("etcdserver: corrupt cluster"), {}};
   const bool full = has_alarm(etcdserverpb::NOSPACE);
   // A kept answer is replicated state, and older members keep all of it.
   const mvcc::WriteRules rules{.defers_large_answer = version_ >= ClusterVersion::k4 || write.idempotency_key().empty(),
-                               .limits_visits = version_ >= ClusterVersion::k4};
+                               .limits_visits = version_ >= ClusterVersion::k4,
+                               .check_puts = [space](auto puts) { return space != nullptr ? space->check_puts(puts) : Status::ok(); }};
   switch (kind) {
     case V3WriteKind::kPut: {
       etcdserverpb::PutRequest request;
       if (!parse(request, write.request())) return Outcome{malformed(), {}};
       if (full) return Outcome{no_space(), {}};
+      const etcdserverpb::PutRequest* const put = &request;
+      if (Status status = rules.check_puts({&put, 1}); !status.is_ok()) return Outcome{std::move(status), {}};
       return keyspace_->put(request, header);
     }
     case V3WriteKind::kDeleteRange: {
@@ -109,7 +113,10 @@ Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* hea
       if (!parse(request, write.request())) return Outcome{malformed(), {}};
       return keyspace_->compact(request, header);
     }
-    case V3WriteKind::kLeaseGrant: return full ? Outcome{no_space(), {}} : grant(write.request(), header, now, owner);
+    case V3WriteKind::kLeaseGrant:
+      if (full) return Outcome{no_space(), {}};
+      if (Status status = space != nullptr ? space->check_grant() : Status::ok(); !status.is_ok()) return Outcome{std::move(status), {}};
+      return grant(write, header, now, owner);
     case V3WriteKind::kLeaseRevoke: return revoke(write.request(), header);
     case V3WriteKind::kAlarm: return alarm(write, header);
     default: break;  // the state machine applies the other kinds
@@ -117,10 +124,10 @@ Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* hea
   return Outcome{malformed(), {}};
 }
 
-Result<Outcome> V3State::grant(std::string_view bytes, const HeaderInfo* header, Instant now, uint64_t owner) {
+Result<Outcome> V3State::grant(const pb::V3Write& write, const HeaderInfo* header, Instant now, uint64_t owner) {
   etcdserverpb::LeaseGrantRequest request;
-  if (!parse(request, bytes) || request.id() == 0) return Outcome{malformed(), {}};
-  auto ttl = lessor_.grant(request.id(), request.ttl(), now, owner);
+  if (!parse(request, write.request()) || request.id() == 0) return Outcome{malformed(), {}};
+  auto ttl = lessor_.grant(request.id(), request.ttl(), now, owner, {wall_unix_us_, write.client_address()});
   if (!ttl.is_ok()) return Outcome{ttl.status(), {}};
   if (header == nullptr) return Outcome{};
   etcdserverpb::LeaseGrantResponse response;

@@ -20,14 +20,17 @@
 
 namespace rallypoint::server {
 
+class SpaceRules;
+
 class V3State {
  public:
   /// Nothing of this may differ between members, or their states would part: what an option bounds (the quota, operations
-  /// per transaction) is checked before a request is proposed.
+  /// per transaction) is checked before a request is proposed, or comes with its command.
   struct Settings {
     lease::Lessor::Settings lessor;
     mvcc::Keyspace::Settings keyspace{.txn_operations_max = 1 << 20};
     KeptAnswers::Settings answers;
+    int64_t leases_max = 2'000'000;  ///< beyond, a grant fails; since cluster version 5
   };
   using Alarm = std::pair<uint64_t, int>;  ///< member, etcdserverpb::AlarmType
 
@@ -36,8 +39,9 @@ class V3State {
   void set_version(ClusterVersion version, Instant now);
 
   /// `header` of whoever answers; its revision comes from the keyspace. `wanted` = somebody waits for the answer here.
-  /// `owner`: see StateMachine::owner_of. A large answer comes as Outcome::reader.
-  Result<mvcc::Outcome> apply(const pb::V3Write& write, const mvcc::HeaderInfo& header, bool wanted, Instant now, uint64_t owner = 0);
+  /// `owner`: see StateMachine::owner_of. A large answer comes as Outcome::reader. `space` null = everything fits.
+  Result<mvcc::Outcome> apply(const pb::V3Write& write, const mvcc::HeaderInfo& header, bool wanted, Instant now, uint64_t owner = 0,
+                              const SpaceRules* space = nullptr);
   Status apply(const pb::LeaseExpiry& expiry, uint64_t entry_term);
   void apply(const pb::LeaseCheckpoints& checkpoints, uint64_t entry_term);
   /// From cluster version 2 on; until then the two above.
@@ -45,6 +49,8 @@ class V3State {
   /// Ends leases whose time is over, in the order in which it was, but no more than one entry should; from cluster version 2 on. False
   /// if there were none.
   Result<bool> end_leases(Instant now);
+  /// The wall time of the entry that is applied next. New leases record it.
+  void set_wall_time(int64_t unix_us) { wall_unix_us_ = unix_us; }
   /// Cluster time goes on.
   void expire(Instant now) { kept_answers_.expire(now); }
 
@@ -55,6 +61,7 @@ class V3State {
   [[nodiscard]] const mvcc::Keyspace& keyspace() const { return *keyspace_; }
   [[nodiscard]] lease::Lessor& lessor() { return lessor_; }
   [[nodiscard]] const lease::Lessor& lessor() const { return lessor_; }
+  [[nodiscard]] int64_t leases_max() const { return leases_max_; }
   /// With whether the quota raised it by itself.
   [[nodiscard]] const std::map<Alarm, bool>& alarms() const { return alarms_; }
   [[nodiscard]] bool has_alarm(int type) const;
@@ -67,15 +74,17 @@ class V3State {
   static bool puts_something(const etcdserverpb::TxnRequest& request);
 
  private:
-  explicit V3State(const Settings& settings) : lessor_(settings.lessor), kept_answers_(settings.answers) {}
+  explicit V3State(const Settings& settings) : leases_max_(settings.leases_max), lessor_(settings.lessor), kept_answers_(settings.answers) {}
   /// Returns the kept answer if the write was executed before.
-  Result<mvcc::Outcome> execute_once(const pb::V3Write& write, const mvcc::HeaderInfo& header, bool wanted, Instant now, uint64_t owner);
-  Result<mvcc::Outcome> execute(const pb::V3Write& write, const mvcc::HeaderInfo* header, Instant now, uint64_t owner);
-  Result<mvcc::Outcome> grant(std::string_view bytes, const mvcc::HeaderInfo* header, Instant now, uint64_t owner);
+  Result<mvcc::Outcome> execute_once(const pb::V3Write& write, const mvcc::HeaderInfo& header, bool wanted, Instant now, uint64_t owner, const SpaceRules* space);
+  Result<mvcc::Outcome> execute(const pb::V3Write& write, const mvcc::HeaderInfo* header, Instant now, uint64_t owner, const SpaceRules* space);
+  Result<mvcc::Outcome> grant(const pb::V3Write& write, const mvcc::HeaderInfo* header, Instant now, uint64_t owner);
   Result<mvcc::Outcome> revoke(std::string_view bytes, const mvcc::HeaderInfo* header);
   mvcc::Outcome alarm(const pb::V3Write& write, const mvcc::HeaderInfo* header);
 
   ClusterVersion version_ = ClusterVersion::k1;  ///< the rules in force
+  int64_t wall_unix_us_ = 0;
+  const int64_t leases_max_;
   lease::Lessor lessor_;
   std::unique_ptr<mvcc::Keyspace> keyspace_;
   KeptAnswers kept_answers_;

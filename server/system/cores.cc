@@ -6,24 +6,12 @@
 #include <array>
 #include <cstdint>
 #include <fstream>
-#include <sstream>
 #include <thread>
+
+#include "server/system/mounts.h"
 
 namespace rallypoint::server {
 namespace {
-
-bool lists_cpu_controller(const std::string& list) {
-  return ("," + list + ",").find(",cpu,") != std::string::npos;
-}
-
-/// Returns the cgroup of this process. Each line of the file is "ID:CONTROLLERS:PATH".
-std::string own_cgroup(const std::string& root, bool is_v2) {
-  std::ifstream file(root + "/proc/self/cgroup");
-  std::string id, controllers, path;
-  while (std::getline(file, id, ':') && std::getline(file, controllers, ':') && std::getline(file, path))
-    if (is_v2 ? controllers.empty() : lists_cpu_controller(controllers)) return path;
-  return "/";
-}
 
 std::optional<unsigned> read_cpu_quota(const std::string& directory, bool is_v2) {
   int64_t quota = 0, period = 0;  // "max" and -1 mean that there is no quota.
@@ -47,30 +35,9 @@ unsigned affinity_cores() {
 
 std::optional<unsigned> cgroup_quota_cores(const std::string& root) {
   std::optional<unsigned> lowest;
-  std::ifstream mounts(root + "/proc/self/mountinfo");
-  for (std::string line; std::getline(mounts, line);) {
-    // proc(5): ID PARENT DEVICE ROOT MOUNT_POINT ... - TYPE SOURCE OPTIONS
-    const size_t separator = line.find(" - cgroup");
-    if (separator == std::string::npos) continue;
-    std::string skipped, mounted_group, mount_point, type, options;
-    std::istringstream(line) >> skipped >> skipped >> skipped >> mounted_group >> mount_point;
-    std::istringstream(line.substr(separator)) >> skipped >> type >> skipped >> options;
-    const bool is_v2 = type == "cgroup2";
-    if (!is_v2 && !lists_cpu_controller(options)) continue;
-
-    // A container often has only its own part of the hierarchy mounted.
-    std::string group = own_cgroup(root, is_v2);
-    if (mounted_group != "/")
-      group = group.starts_with(mounted_group) ? group.substr(mounted_group.size()) : "";
-    const std::string top = root + mount_point;
-    while (true) {
-      if (const auto cores = read_cpu_quota(top + group, is_v2))
-        lowest = std::min(*cores, lowest.value_or(*cores));
-      const size_t slash = group.rfind('/');
-      if (slash == std::string::npos) break;
-      group.resize(slash);
-    }
-  }
+  for (const CgroupDirectory& group : cgroup_directories("cpu", root))
+    if (const auto cores = read_cpu_quota(group.path, group.is_v2))
+      lowest = std::min(*cores, lowest.value_or(*cores));
   return lowest;
 }
 

@@ -1,5 +1,4 @@
-// Descriptors: what the process does about its open files before it opens any. Called by main alone, on its
-// thread.
+// Descriptors: the open files of this process. Main calls the first two functions before it opens any.
 #pragma once
 
 #include <cstdint>
@@ -13,5 +12,8 @@ void open_standard_descriptors();
 
 /// Raises the limit of open files as far as this process may.
 void raise_descriptor_limit();
+
+/// Returns 0 without /proc. Any thread may call it.
+uint64_t count_open_descriptors();
 
 }  // namespace rallypoint::server

@@ -20,6 +20,7 @@ struct Port {
   PortClients clients;
   Dialect dialect = Dialect::kAuto;
   DecoderLimits limits;
+  bool requires_authentication = false;  ///< See Authenticator::is_required.
   AuditLog* audit_log = nullptr;  ///< null without the option audit-log
   /// Connections that were ended because of what came over them; the log names the first ones, then every thousandth, and one
   /// after each pause.

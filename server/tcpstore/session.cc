@@ -52,6 +52,10 @@ void TcpStoreSession::start() {
 
 bool TcpStoreSession::admit() {
   const auth::Policy& policy = current_policy(loop_.backend());
+  if (port_->requires_authentication && !policy.enabled) {
+    end(kAuthenticationPending);
+    return false;
+  }
   if (admitted_serial_ == policy.serial) return true;
   caller_ = caller_of_certificate(policy, peer().common_name);
   const Status status = policy.check_run(caller_, auth::Access::kReadWrite, port_->run);

@@ -31,6 +31,13 @@ class LoopExecutor {
     return attached_.load(std::memory_order_relaxed) == std::this_thread::get_id();
   }
 
+  /// Destroys the work that waits, with the connections that it keeps alive, while their owners still exist.
+  /// No thread may run the loop, now or later.
+  void discard_work() {
+    posted_.clear();
+    context_.shutdown();
+  }
+
   // Only the loop's thread may call the following methods.
 
   void attach_thread() { attached_ = std::this_thread::get_id(); }
@@ -48,7 +55,11 @@ class LoopExecutor {
   uint64_t take_ping_count() { return std::exchange(pings_, 0); }
 
  private:
-  boost::asio::io_context context_{1};
+  struct Context : boost::asio::io_context {
+    Context() : io_context(1) {}
+    using execution_context::shutdown;
+  };
+  Context context_;
   std::atomic<std::thread::id> attached_{};
   std::vector<std::function<void()>> posted_;
   std::vector<std::function<void()>> running_;  ///< a member only to keep its capacity

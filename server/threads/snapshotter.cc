@@ -5,8 +5,10 @@
 #include <utility>
 
 #include "server/obs/logging.h"
+#include "server/system/gradual_release.h"
 #include "server/threads/background_pacer.h"
 #include "server/threads/snapshot_point.h"
+#include "storage/backup/backup.h"
 #include "storage/snapshot/saved_snapshot.h"
 
 namespace rallypoint::server {
@@ -117,14 +119,18 @@ void Snapshotter::serve(const SnapshotJob& job, std::shared_ptr<storage::Engine>
 
 Status Snapshotter::write_dump(SharedDump& dump, const storage::EngineView& view, const raft::SnapshotMeta& meta) {
   BackgroundPacer pacer(dump.applied_);
-  const auto written = storage::write_snapshot(file_system_, dump.directory_, point_of(meta), view, [&] {
+  const auto path = storage::write_backup(file_system_, dump.directory_, point_of(meta), view, [&] {
     BackgroundPacer::step();
     return dump.is_abandoned_ || is_stop_requested_;
   });
-  if (!written.is_ok()) return written.status();
-  auto reader = storage::SnapshotReader::open(file_system_, written->path);
-  if (reader.is_ok()) dump.reader_ = std::move(*reader);
-  return reader.status();
+  if (!path.is_ok()) return path.status();
+  auto file = file_system_.open(*path, storage::FileSystem::Mode::kRead);
+  if (!file.is_ok()) return file.status();
+  dump.file_ = std::move(*file);
+  dump.path_ = *path;
+  const auto bytes = dump.file_->size();
+  if (bytes.is_ok()) dump.bytes_ = *bytes;
+  return bytes.status();
 }
 
 void Snapshotter::end_saving(uint64_t id) {
@@ -132,7 +138,8 @@ void Snapshotter::end_saving(uint64_t id) {
   if (saving.empty()) return;
   SharedDump& dump = *saving.mapped()->dump;
   if (--dump.clients_ != 0) return;
-  dump.reader_.reset();
+  const GradualRelease release(dump.path_, [this] { return is_stop_requested_ || has_work(); });
+  dump.file_.reset();
   (void)file_system_.remove_all(dump.directory_);
 }
 
@@ -167,19 +174,19 @@ void Snapshotter::give_part(uint64_t id) {
   if (it == saving_.end()) return;
   Saving& saving = *it->second;
   if (!saving.dump->status_.is_ok()) return callbacks_.part({id, saving.dump->status_, {}, 0, true});
-  storage::SnapshotReader& reader = *saving.dump->reader_;
-  SnapshotPart part{id, {}, {}, 0, saving.offset >= reader.bytes()};
+  const SharedDump& dump = *saving.dump;
+  SnapshotPart part{id, {}, {}, 0, saving.offset >= dump.bytes_};
   if (part.is_last) {
     part.bytes.resize(storage::kSnapshotDigestBytes);
     EVP_DigestFinal_ex(saving.digest.get(), reinterpret_cast<unsigned char*>(part.bytes.data()), nullptr);
-  } else if (auto piece = reader.read(saving.offset, kPartBytes); piece.is_ok()) {
-    saving.offset += piece->data.size();
-    part.bytes = piece->data.to_string();
-    if (saving.offset >= reader.bytes()) part.bytes.resize(part.bytes.size() + padded(saving.offset) - saving.offset);
-    else part.remaining_bytes = padded(reader.bytes()) - saving.offset;
+  } else if (auto piece = dump.file_->read_at(saving.offset, kPartBytes); piece.is_ok() && !piece->empty()) {
+    saving.offset += piece->size();
+    part.bytes = std::move(*piece);
+    if (saving.offset >= dump.bytes_) part.bytes.resize(part.bytes.size() + padded(saving.offset) - saving.offset);
+    else part.remaining_bytes = padded(dump.bytes_) - saving.offset;
     EVP_DigestUpdate(saving.digest.get(), part.bytes.data(), part.bytes.size());
   } else {
-    part.status = piece.status();
+    part.status = piece.is_ok() ? Status::data_loss("the snapshot in " + dump.directory_ + " became shorter while it was sent") : piece.status();
   }
   callbacks_.part(std::move(part));
 }

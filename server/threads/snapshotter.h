@@ -34,12 +34,14 @@ class SharedDump {
   std::atomic<bool> is_abandoned_{false};
   std::atomic<uint64_t> applied_{0};
   std::string directory_;  ///< its own, so that the dumps for followers do not remove it
-  Status status_;          ///< of writing it
-  std::unique_ptr<storage::SnapshotReader> reader_;
+  std::string path_;
+  Status status_;  ///< of writing it
+  std::unique_ptr<storage::File> file_;
+  uint64_t bytes_ = 0;  ///< of the file
   size_t clients_ = 0;
 };
 
-/// For a client that saves the state (storage/snapshot/saved_snapshot.h): a dump, given in parts, the digest
+/// For a client that saves the state (storage/backup/backup.h): a dump, given in parts, the digest
 /// at the end.
 struct SnapshotJob {
   enum class What : uint8_t { kStart, kNext, kEnd };

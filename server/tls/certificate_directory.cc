@@ -4,12 +4,20 @@
 #include <sys/file.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <random>
 
 #include "storage/fs/posix_file_system.h"
 #include "storage/fs/replaced_file.h"
 
 namespace rallypoint::server {
+namespace {
+
+bool certifies_key(const X509& certificate, const EVP_PKEY& key) {
+  return EVP_PKEY_eq(X509_get0_pubkey(&certificate), &key) == 1;
+}
+
+}  // namespace
 
 CertificateDirectory::~CertificateDirectory() {
   if (lock_ >= 0) ::close(lock_);
@@ -34,7 +42,7 @@ Status CertificateDirectory::open(bool may_create, int authority_days) {
   authority_ = *authority;
   if (const std::string problem = net::validity_problem(*authority_.chain[0]); !problem.empty())
     return Status::failed_precondition(path("ca.crt") + " " + problem + advice);
-  return has("crl.pem") ? Status::ok() : publish_revocations();
+  return load_revocations();
 }
 
 Status CertificateDirectory::create_authority(int days) {
@@ -77,6 +85,7 @@ Status CertificateDirectory::issue(const std::string& name, CertificateRequest r
     if (!existing.is_ok()) return existing.status();
     if (existing->kind != request.kind)
       return Status::already_exists("a member and a client can't both have the name \"" + name + "\"");
+    RALLY_RETURN_IF_ERROR(check_not_revoked(name, *existing->key));
     request.key = existing->key;
   } else if (has(name + ".key")) {
     return Status::already_exists(path(name + ".key") + " exists without a certificate; move it away");
@@ -97,11 +106,20 @@ Status CertificateDirectory::renew(const std::string& name, int days) {
 
 Status CertificateDirectory::revoke(const std::string& name) {
   const std::string history = "issued/" + name + ".pem";
-  const Result<net::Certificates> issued = read_list(history);
-  if (!issued.is_ok()) return issued.status();
-  if (issued->empty()) return Status::not_found(directory_ + " has no member or client \"" + name + "\"");
-  RALLY_RETURN_IF_ERROR(append_to_list("revoked.pem", *issued));
-  RALLY_RETURN_IF_ERROR(publish_revocations());
+  Result<net::Certificates> own = read_list(history);
+  if (!own.is_ok()) return own.status();
+  if (const auto current = read_list(name + ".crt");
+      current.is_ok() && !current->empty() && describe(name).is_ok())
+    own->push_back(current->front());
+  if (own->empty()) return Status::not_found(directory_ + " has no member or client \"" + name + "\"");
+  Result<net::Certificates> affected = read_known(name);
+  if (!affected.is_ok()) return affected.status();
+  std::erase_if(*affected, [&](const auto& known) {
+    return std::ranges::none_of(
+        *own, [&](const auto& one) { return certifies_key(*known, *X509_get0_pubkey(one.get())); });
+  });
+  RALLY_RETURN_IF_ERROR(append_to_list("revoked.pem", *affected));
+  RALLY_RETURN_IF_ERROR(load_revocations());
   for (const std::string& file : {name + ".crt", name + ".key", history})
     if (has(file)) RALLY_RETURN_IF_ERROR(storage::PosixFileSystem().remove(path(file)));
   return Status::ok();
@@ -115,13 +133,60 @@ Status CertificateDirectory::append_to_list(const std::string& file,
                                             const net::Certificates& certificates) const {
   Result<net::Certificates> list = read_list(file);
   if (!list.is_ok()) return list.status();
-  list->insert(list->end(), certificates.begin(), certificates.end());
+  for (const auto& added : certificates)
+    if (std::ranges::none_of(*list, [&](const auto& old) { return X509_cmp(old.get(), added.get()) == 0; }))
+      list->push_back(added);
   return write_certificates(path(file), *list);
 }
 
-Status CertificateDirectory::publish_revocations() const {
-  const Result<net::Certificates> revoked = read_list("revoked.pem");
-  return revoked.is_ok() ? write_revocation_list(path("crl.pem"), authority_, *revoked) : revoked.status();
+Result<net::Certificates> CertificateDirectory::read_known(const std::string& name) const {
+  Result<std::vector<std::string>> files = storage::PosixFileSystem().list(path("issued"));
+  if (!files.is_ok()) return files.status();
+  net::Certificates known;
+  for (const std::string& file : *files) {
+    if (!file.ends_with(".pem")) continue;
+    const Result<net::Certificates> list = read_list("issued/" + file);
+    if (!list.is_ok()) return list.status();
+    known.insert(known.end(), list->begin(), list->end());
+  }
+  if (const auto current = read_list(name + ".crt");
+      current.is_ok() && !current->empty() && describe(name).is_ok())
+    known.push_back(current->front());
+  return known;
+}
+
+Status CertificateDirectory::load_revocations() {
+  Result<net::Certificates> revoked = read_list("revoked.pem");
+  if (!revoked.is_ok()) return revoked.status();
+  revoked_ = std::move(*revoked);
+  if (has("crl.pem")) {
+    Result<net::RevocationLists> lists = net::read_revocation_lists(path("crl.pem"));
+    if (!lists.is_ok())
+      return Status::failed_precondition(lists.status().message() +
+                                         "; copy it back from a member, or delete it");
+    published_ = std::move(*lists);
+    if (std::ranges::all_of(revoked_, [&](const auto& one) { return is_published(*one); }))
+      return Status::ok();
+  }
+  return write_revocation_list(path("crl.pem"), authority_, revoked_, published_);
+}
+
+bool CertificateDirectory::is_published(X509& certificate) const {
+  return std::ranges::any_of(published_, [&](const auto& list) {
+    return X509_CRL_get0_by_cert(list.get(), nullptr, &certificate) == 1;
+  });
+}
+
+Status CertificateDirectory::check_not_revoked(const std::string& name, const EVP_PKEY& key) const {
+  Result<net::Certificates> revoked = read_known(name);
+  if (!revoked.is_ok()) return revoked.status();
+  std::erase_if(*revoked, [&](const auto& known) { return !is_published(*known); });
+  revoked->insert(revoked->end(), revoked_.begin(), revoked_.end());
+  if (std::ranges::none_of(*revoked, [&](const auto& one) { return certifies_key(*one, key); }))
+    return Status::ok();
+  return Status::failed_precondition("the key of " + path(name + ".crt") +
+                                     " is revoked; delete that file and " + path(name + ".key") +
+                                     ", and then 'rallypoint certs create' makes a new key");
 }
 
 }  // namespace rallypoint::server

@@ -2,9 +2,11 @@
 //
 //   ca.crt, ca.key       the CA
 //   NAME.crt, NAME.key   a member or a client
-//   crl.pem              the revocation list, which is made from revoked.pem
-//   issued/NAME.pem      all certificates for NAME's key, since a revocation must also cover those before a
-//   renewal revoked.pem          all revoked certificates
+//   crl.pem              the revocation list
+//   issued/NAME.pem      all certificates of NAME, since a revocation also covers those before a renewal
+//   revoked.pem          all revoked certificates, whose keys are never certified again
+//
+// A certificate is revoked if crl.pem or revoked.pem has it, because either may come back from an old copy.
 #pragma once
 
 #include <string>
@@ -34,7 +36,7 @@ class CertificateDirectory {
   Status issue(const std::string& name, CertificateRequest request);
   /// Issues NAME's certificate again with new dates.
   Status renew(const std::string& name, int days);
-  /// Revokes all certificates of NAME, and deletes its files.
+  /// Revokes all certificates of NAME and all others for its keys, and deletes NAME's files.
   Status revoke(const std::string& name);
 
  private:
@@ -45,12 +47,18 @@ class CertificateDirectory {
   /// Returns no certificates if the file does not exist.
   Result<net::Certificates> read_list(const std::string& file) const;
   Status append_to_list(const std::string& file, const net::Certificates& certificates) const;
-  Status publish_revocations() const;
+  /// Returns the certificates of this CA in `issued/` and in the files of `name`.
+  Result<net::Certificates> read_known(const std::string& name) const;
+  Status load_revocations();
+  [[nodiscard]] bool is_published(X509& certificate) const;
+  Status check_not_revoked(const std::string& name, const EVP_PKEY& key) const;
 
   const std::string directory_;
   int lock_ = -1;
   bool is_new_ = false;
   net::KeyPair authority_;
+  net::Certificates revoked_;       ///< The content of revoked.pem.
+  net::RevocationLists published_;  ///< The content of crl.pem.
 };
 
 }  // namespace rallypoint::server

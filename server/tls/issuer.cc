@@ -115,23 +115,38 @@ Status write_certificates(const std::string& path, const net::Certificates& cert
 }
 
 Status write_revocation_list(const std::string& path, const net::KeyPair& authority,
-                             const net::Certificates& revoked) {
+                             const net::Certificates& revoked, const net::RevocationLists& earlier) {
   const net::OpenSslPtr<X509_CRL> list(X509_CRL_new());
   const std::shared_ptr<ASN1_TIME> now(X509_gmtime_adj(nullptr, 0), ASN1_TIME_free);
   bool ok = list && now && X509_CRL_set_version(list.get(), X509_CRL_VERSION_2) == 1 &&
             X509_CRL_set_issuer_name(list.get(), X509_get_subject_name(authority.chain[0].get())) == 1 &&
             X509_CRL_set1_lastUpdate(list.get(), now.get()) == 1 &&
             X509_CRL_set1_nextUpdate(list.get(), X509_get0_notAfter(authority.chain[0].get())) == 1;
-  for (size_t i = 0; ok && i < revoked.size(); ++i) {
+  const auto add = [&](const ASN1_INTEGER* serial, const ASN1_TIME* date) {
+    if (!ok || X509_CRL_get0_by_serial(list.get(), nullptr, serial) == 1) return;
     X509_REVOKED* entry = X509_REVOKED_new();
-    ok = entry != nullptr && X509_CRL_add0_revoked(list.get(), entry) == 1 &&
-         X509_REVOKED_set_serialNumber(entry, X509_get_serialNumber(revoked[i].get())) == 1 &&
-         X509_REVOKED_set_revocationDate(entry, now.get()) == 1;
+    ok = entry != nullptr && X509_REVOKED_set_serialNumber(entry, const_cast<ASN1_INTEGER*>(serial)) == 1 &&
+         X509_REVOKED_set_revocationDate(entry, const_cast<ASN1_TIME*>(date)) == 1 &&
+         X509_CRL_add0_revoked(list.get(), entry) == 1;
+  };
+  net::RevocationLists foreign;
+  for (const auto& old : earlier) {
+    if (X509_NAME_cmp(X509_CRL_get_issuer(old.get()), X509_get_subject_name(authority.chain[0].get())) != 0) {
+      foreign.push_back(old);
+      continue;
+    }
+    const STACK_OF(X509_REVOKED)* entries = X509_CRL_get_REVOKED(old.get());
+    for (int i = 0; i < sk_X509_REVOKED_num(entries); ++i)
+      add(X509_REVOKED_get0_serialNumber(sk_X509_REVOKED_value(entries, i)),
+          X509_REVOKED_get0_revocationDate(sk_X509_REVOKED_value(entries, i)));
   }
+  for (const auto& certificate : revoked) add(X509_get0_serialNumber(certificate.get()), now.get());
   if (!ok || X509_CRL_sign(list.get(), authority.key.get(), EVP_sha256()) <= 0)
     return Status::internal("can't make a revocation list: " + net::take_openssl_error());
-  return replace_pem_file(path, 0644,
-                          [&](BIO* file) { return PEM_write_bio_X509_CRL(file, list.get()) == 1; });
+  return replace_pem_file(path, 0644, [&](BIO* file) {
+    const auto write = [&](const auto& one) { return PEM_write_bio_X509_CRL(file, one.get()) == 1; };
+    return write(list) && std::ranges::all_of(foreign, write);
+  });
 }
 
 }  // namespace rallypoint::server

@@ -34,7 +34,8 @@ Result<net::KeyPair> issue_certificate(const CertificateRequest& request, const 
 /// These replace the file by the rules of storage/fs/replaced_file.h. Only its owner can read a new key file.
 Status write_key(const std::string& path, const EVP_PKEY& key);
 Status write_certificates(const std::string& path, const net::Certificates& certificates);
+/// The new list has the entries of the authority's `earlier` lists too. Lists of other CAs stay in the file.
 Status write_revocation_list(const std::string& path, const net::KeyPair& authority,
-                             const net::Certificates& revoked);
+                             const net::Certificates& revoked, const net::RevocationLists& earlier);
 
 }  // namespace rallypoint::server

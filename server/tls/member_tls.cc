@@ -64,8 +64,8 @@ Status load_client_contexts(const Options& options, MemberTls& tls) {
     RALLY_RETURN_IF_ERROR(load_context("TCPStore ports", net::TlsRole::kServer, store, tls.tcpstore));
   }
   if (settings.cert_file.empty()) return Status::ok();
-  // HTTP/2 serves only gRPC here. Its clients offer nothing else, while browsers and curl offer both.
-  settings.protocols = {"http/1.1", "h2"};
+  // Proxies offer both, and send gRPC over the one that is chosen.
+  settings.protocols = {"h2", "http/1.1"};
   return load_context("clients", net::TlsRole::kServer, settings, tls.clients);
 }
 

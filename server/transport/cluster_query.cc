@@ -7,6 +7,7 @@
 #include <boost/asio/write.hpp>
 
 #include <chrono>
+#include <deque>
 
 #include "client/net/resolver.h"
 #include "client/net/unix_socket.h"
@@ -23,16 +24,24 @@ using asio::ip::tcp;
 using boost::system::error_code;
 
 constexpr size_t kAnswerBytesMax = 1 << 20;
+constexpr auto kGiveUpPoll = std::chrono::milliseconds(20);
 
 /// One question, in its steps; each ends in fail() or in an answer.
 class Question {
  public:
-  Question(const HostPort& endpoint, std::chrono::microseconds timeout, HandshakeRules tls)
-      : endpoint_(endpoint), tls_(std::move(tls)), timeout_(timeout) {}
+  Question(asio::io_context& io, const HostPort& endpoint, std::string_view question, const MemberTls& tls)
+      : endpoint_(endpoint), io_(io), question_(encode_query(question)) {
+    const Result<HandshakeRules> rules = rules_for_dialing(endpoint, tls);
+    if (rules.is_ok()) {
+      tls_ = *rules;
+      connect();
+    } else {
+      is_connected_ = true;
+      fail(rules.status().message());
+    }
+  }
 
-  Result<Bytes> ask() {
-    connect();
-    io_.run_for(timeout_);
+  Result<Bytes> result() {
     if (answer_) return std::move(*answer_);
     if (why_.empty()) why_ = "no answer in time";
     return {Status(is_connected_ ? Code::kFailedPrecondition : Code::kUnavailable, endpoint_ + ": " + why_)};
@@ -65,7 +74,7 @@ class Question {
 
   void write() {
     FrameQueue queue(kAnswerBytesMax, 1);
-    queue.append(FrameType::kQuery, encode_query(), {});
+    queue.append(FrameType::kQuery, question_, {});
     iovec piece;
     queue.gather(&piece, 1);
     question_.assign(static_cast<const char*>(piece.iov_base), piece.iov_len);
@@ -78,7 +87,7 @@ class Question {
   void read() {
     const auto space = reader_.space();
     stream_.async_read_some(asio::buffer(space.data(), space.size()), [this](const error_code& error, size_t bytes) {
-      if (error) return fail(error == asio::error::eof ? "it hung up; it may require TLS, or be of an earlier version" : stream_.describe(error));
+      if (error) return fail(error == asio::error::eof ? "it hung up; it may require TLS" : stream_.describe(error));
       reader_.received(bytes);
       Result<std::optional<Frame>> frame = reader_.next();
       if (!frame.is_ok()) return fail(frame.status().message());
@@ -89,9 +98,8 @@ class Question {
   }
 
   const HostPort endpoint_;
-  const HandshakeRules tls_;
-  const std::chrono::microseconds timeout_;
-  asio::io_context io_{1};
+  HandshakeRules tls_;
+  asio::io_context& io_;
   net::Resolver resolver_{io_};
   net::Stream stream_{tcp::socket(io_)};
   FrameReader reader_{kAnswerBytesMax};
@@ -103,10 +111,16 @@ class Question {
 
 }  // namespace
 
-Result<Bytes> ask_cluster(const HostPort& endpoint, Duration timeout, const MemberTls& tls) {
-  const Result<HandshakeRules> rules = rules_for_dialing(endpoint, tls);
-  if (!rules.is_ok()) return Status::failed_precondition(endpoint + ": " + rules.status().message());
-  return Question(endpoint, std::chrono::microseconds(timeout.us), *rules).ask();
+std::vector<Result<Bytes>> ask_members(const std::vector<HostPort>& endpoints, std::string_view question, Duration timeout,
+                                       const MemberTls& tls, const std::function<bool()>& should_give_up) {
+  asio::io_context io(1);
+  std::deque<Question> questions;
+  for (const HostPort& endpoint : endpoints) questions.emplace_back(io, endpoint, question, tls);
+  const auto deadline = std::chrono::steady_clock::now() + std::chrono::microseconds(timeout.us);
+  while (!io.stopped() && std::chrono::steady_clock::now() < deadline && !(should_give_up && should_give_up())) io.run_for(kGiveUpPoll);
+  std::vector<Result<Bytes>> answers;
+  for (Question& asked : questions) answers.push_back(asked.result());
+  return answers;
 }
 
 }  // namespace rallypoint::server

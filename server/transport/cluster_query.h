@@ -1,13 +1,16 @@
-// ClusterQuery: asks a member at its peer port which cluster it is in, before this node knows any (frame.h: Query).
+// ClusterQuery: asks processes at their peer ports who they are and which cluster they are in (frame.h: Query).
 // Blocking, on the caller's thread; no loop of a member may do it.
 #pragma once
+
+#include <functional>
 
 #include "server/transport/transport.h"
 
 namespace rallypoint::server {
 
-/// The body of the answer, an encoded pb::ClusterAnswer. Unavailable: no connection was made within `timeout`.
+/// Asks all at once, and returns an encoded pb::ClusterAnswer for each endpoint. Unavailable: no connection was made within `timeout`.
 /// FailedPrecondition: a process may be there, but it gave no answer, or `tls` lacks what the endpoint needs.
-Result<Bytes> ask_cluster(const HostPort& endpoint, Duration timeout, const MemberTls& tls = {});
+std::vector<Result<Bytes>> ask_members(const std::vector<HostPort>& endpoints, std::string_view question, Duration timeout,
+                                       const MemberTls& tls = {}, const std::function<bool()>& should_give_up = nullptr);
 
 }  // namespace rallypoint::server

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <array>
 
+#include "raft/base/byte_order.h"
+#include "raft/base/cluster_id.h"
 #include "raft/base/crc32c.h"
 
 namespace rallypoint::server {
@@ -10,20 +12,6 @@ namespace {
 
 constexpr std::string_view kMagic = "RLYP";
 constexpr size_t kRejectTextMax = 512;
-
-template <class Integer>
-void put(Integer value, std::string& out) {
-  for (size_t i = 0; i < sizeof(Integer); ++i) out.push_back(static_cast<char>(value >> (8 * i)));
-}
-
-template <class Integer>
-Integer get(std::string_view bytes, size_t at) {
-  uint64_t value = 0;
-  for (size_t i = 0; i < sizeof(Integer); ++i) {
-    value |= static_cast<uint64_t>(static_cast<uint8_t>(bytes[at + i])) << (8 * i);
-  }
-  return static_cast<Integer>(value);
-}
 
 bool looks_like_http(std::string_view bytes) {
   static constexpr std::array<std::string_view, 8> kMethods = {"GET ",    "PUT ",  "POST ", "HEAD ",
@@ -45,15 +33,15 @@ const char* lane_name(Lane lane) { return lane == Lane::kUrgent ? "urgent" : "bu
 
 uint32_t frame_crc_seed(FrameType type, uint32_t length) {
   std::array<char, 8> covered{};
-  for (size_t i = 0; i < 4; ++i) covered[i] = static_cast<char>(length >> (8 * i));
+  store_little_endian(covered.data(), length);
   covered[4] = static_cast<char>(type);
   return crc32c(0, {covered.data(), covered.size()});
 }
 
 void put_frame_head(const FrameHead& head, std::string& out) {
-  put(head.length, out);
-  put(head.crc, out);
-  put(static_cast<uint8_t>(head.type), out);
+  append_little_endian(out, head.length);
+  append_little_endian(out, head.crc);
+  append_little_endian(out, static_cast<uint8_t>(head.type));
   out.append(3, '\0');
 }
 
@@ -62,7 +50,8 @@ Result<FrameHead> get_frame_head(std::string_view bytes, size_t length_max) {
   if (looks_like_http(bytes)) {
     return Status::invalid_argument("a HTTP request; this is the port for members, clients use the client URL");
   }
-  const auto length = get<uint32_t>(bytes, 0);
+  if (bytes.starts_with("HTTP/")) return Status::invalid_argument("an HTTP answer; this is a port for clients, name the peer URL");
+  const auto length = little_endian_at<uint32_t>(bytes, 0);
   if (length > length_max && bytes.starts_with("\x16\x03"))
     return Status::invalid_argument("a TLS handshake, but this port has no https URL in --listen-peer-urls");
   const auto type = static_cast<uint8_t>(bytes[8]);
@@ -73,19 +62,19 @@ Result<FrameHead> get_frame_head(std::string_view bytes, size_t length_max) {
   if (type == 0 || type > kFrameTypeLast || bytes.substr(9, 3) != std::string_view("\0\0\0", 3)) {
     return Status::invalid_argument("a frame of unknown type " + std::to_string(type));
   }
-  return FrameHead{length, get<uint32_t>(bytes, 4), static_cast<FrameType>(type)};
+  return FrameHead{length, little_endian_at<uint32_t>(bytes, 4), static_cast<FrameType>(type)};
 }
 
 std::string encode_hello(const Hello& hello) {
   std::string out(kMagic);
-  put(hello.version, out);
-  put(static_cast<uint8_t>(hello.lane), out);
-  out.push_back('\0');
-  put(hello.cluster_id, out);
-  put(hello.from.value(), out);
-  put(hello.to.value(), out);
-  put(hello.directory.value(), out);
-  put(hello.founding, out);
+  append_little_endian(out, hello.version);
+  append_little_endian(out, static_cast<uint8_t>(hello.lane));
+  append_little_endian(out, static_cast<uint8_t>(hello.is_at_own_url));
+  append_little_endian(out, hello.cluster_id);
+  append_little_endian(out, hello.from.value());
+  append_little_endian(out, hello.to.value());
+  append_little_endian(out, hello.directory.value());
+  append_little_endian(out, hello.founding);
   const size_t count_at = out.size();
   out.push_back(0);
   for (const std::string& endpoint : hello.endpoints) {
@@ -94,12 +83,13 @@ std::string encode_hello(const Hello& hello) {
     out.push_back(static_cast<char>(endpoint.size()));
     out += endpoint;
   }
+  append_little_endian(out, hello.process);
   return out;
 }
 
 namespace {
-/// What stands behind the founding.
-Result<std::vector<std::string>> decode_endpoints(std::string_view bytes) {
+/// Takes them from the front of `bytes`.
+Result<std::vector<std::string>> decode_endpoints(std::string_view& bytes) {
   std::vector<std::string> endpoints;
   if (bytes.empty()) return endpoints;
   const auto count = static_cast<uint8_t>(bytes[0]);
@@ -121,38 +111,41 @@ Result<Hello> decode_hello(std::string_view body) {
   const auto lane = static_cast<uint8_t>(body[6]);
   if (lane >= kLanes) return Status::invalid_argument("hello for unknown lane " + std::to_string(lane));
   const bool has_founding = body.size() >= kHelloBytes + 8;
-  auto endpoints = decode_endpoints(has_founding ? body.substr(kHelloBytes + 8) : std::string_view());
+  std::string_view rest = has_founding ? body.substr(kHelloBytes + 8) : std::string_view();
+  auto endpoints = decode_endpoints(rest);
   if (!endpoints.is_ok()) return endpoints.status();
-  return Hello{get<uint16_t>(body, 4),          static_cast<Lane>(lane),          get<uint64_t>(body, 8),
-               NodeId(get<uint64_t>(body, 16)), NodeId(get<uint64_t>(body, 24)), DirectoryId(get<uint64_t>(body, 32)),
-               has_founding ? get<uint64_t>(body, kHelloBytes) : 0, std::move(*endpoints)};
+  return Hello{little_endian_at<uint16_t>(body, 4),          static_cast<Lane>(lane),          little_endian_at<uint64_t>(body, 8),
+               NodeId(little_endian_at<uint64_t>(body, 16)), NodeId(little_endian_at<uint64_t>(body, 24)), DirectoryId(little_endian_at<uint64_t>(body, 32)),
+               has_founding ? little_endian_at<uint64_t>(body, kHelloBytes) : 0, std::move(*endpoints), rest.size() < 8 ? 0 : little_endian_at<uint64_t>(rest, 0), body[7] != 0};
 }
 
-std::string encode_query() {
+std::string encode_query(std::string_view question) {
   std::string out(kMagic);
-  put(kPeerProtocolVersion, out);
-  return out;
+  append_little_endian(out, kPeerProtocolVersion);
+  return out.append(question);
 }
 
-Status decode_query(std::string_view body) {
+Result<std::string_view> decode_query(std::string_view body) {
   if (body.size() < kMagic.size() + 2) return too_short("query", body.size(), kMagic.size() + 2);
   if (body.substr(0, kMagic.size()) != kMagic) return Status::invalid_argument("query without its magic number");
-  if (get<uint16_t>(body, 4) != kPeerProtocolVersion)
-    return Status::invalid_argument("query of peer protocol version " + std::to_string(get<uint16_t>(body, 4)));
-  return Status::ok();
+  if (little_endian_at<uint16_t>(body, 4) != kPeerProtocolVersion)
+    return Status::invalid_argument("query of peer protocol version " + std::to_string(little_endian_at<uint16_t>(body, 4)));
+  return body.substr(kMagic.size() + 2);
 }
 
 std::string encode_welcome(const Welcome& welcome) {
   std::string out;
-  put(welcome.version, out);
+  append_little_endian(out, welcome.version);
   out.append(6, '\0');
-  put(welcome.directory.value(), out);
+  append_little_endian(out, welcome.directory.value());
+  append_little_endian(out, welcome.process);
   return out;
 }
 
 Result<Welcome> decode_welcome(std::string_view body) {
   if (body.size() < kWelcomeBytes) return too_short("welcome", body.size(), kWelcomeBytes);
-  return Welcome{get<uint16_t>(body, 0), DirectoryId(get<uint64_t>(body, 8))};
+  return Welcome{little_endian_at<uint16_t>(body, 0), DirectoryId(little_endian_at<uint64_t>(body, 8)),
+                 body.size() < kWelcomeBytes + 8 ? 0 : little_endian_at<uint64_t>(body, kWelcomeBytes)};
 }
 
 std::string encode_reject(const Reject& reject) {
@@ -176,27 +169,30 @@ std::optional<Reject> judge_hello(const Hello& hello, const Host& host) {
                                               " is not supported, this member speaks " +
                                               number(kPeerProtocolVersion)};
   }
+  if (host.cluster_id == 0) return Reject{RejectReason::kBusy, "this member has no identity yet"};
   if (hello.cluster_id != host.cluster_id) {
-    return Reject{RejectReason::kWrongCluster, "cluster id " + number(hello.cluster_id) +
+    return Reject{RejectReason::kWrongCluster, "cluster id " + id_text(hello.cluster_id) +
                                                    " is another cluster's, this member is in " +
-                                                   number(host.cluster_id)};
+                                                   id_text(host.cluster_id)};
   }
   if (hello.to != host.self) {
-    return Reject{RejectReason::kWrongMember, "this is member " + number(host.self.value()) + ", not member " +
-                                                  number(hello.to.value())};
+    return Reject{RejectReason::kWrongMember, "this is member " + id_text(host.self) + ", not member " +
+                                                  id_text(hello.to)};
   }
   if (hello.from == host.self || hello.from.is_zero()) {
     return Reject{RejectReason::kWrongMember,
-                  "member id " + number(hello.from.value()) + " can not be the caller's"};
+                  "member id " + id_text(hello.from) + " can not be the caller's"};
   }
   if (std::find(host.removed.begin(), host.removed.end(), hello.from) != host.removed.end()) {
-    return Reject{RejectReason::kRemoved, "member " + number(hello.from.value()) + " was removed from the cluster"};
+    return Reject{RejectReason::kRemoved, "member " + id_text(hello.from) + " was removed from the cluster"};
   }
   if (hello.founding != 0 && host.founding != 0 && hello.founding != host.founding) {
     return Reject{RejectReason::kFoundedTwice,
-                  "cluster " + number(hello.cluster_id) + " was founded twice: member " + number(hello.from.value()) +
-                      " and member " + number(host.self.value()) + " have no common past"};
+                  "cluster " + id_text(hello.cluster_id) + " was founded twice: member " + id_text(hello.from) +
+                      " and member " + id_text(host.self) + " have no common past"};
   }
+  if (hello.process != 0 && host.callers_process != 0 && hello.process != host.callers_process)
+    return Reject{RejectReason::kBusy, "another process answers at the URL of member " + id_text(hello.from)};
   return std::nullopt;
 }
 

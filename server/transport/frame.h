@@ -10,18 +10,18 @@
 // A connection begins with Hello from the dialler, answered by Welcome or by Reject (and the end). Then the dialler
 // sends Raft and App frames, and both send KeepAlive when they have nothing to say.
 //
-//   Hello:   magic "RLYP" | version u16 | lane u8 | zero u8 | cluster u64 | from u64 | to u64 | directory u64 |
-//            founding u64 | endpoints u8 | (size u8 | endpoint)*
-//   Welcome: version u16 | zero u8 x6 | directory u64
+//   Hello:   magic "RLYP" | version u16 | lane u8 | at own URL u8 | cluster u64 | from u64 | to u64 | directory u64 |
+//            founding u64 | endpoints u8 | (size u8 | endpoint)* | process u64
+//   Welcome: version u16 | zero u8 x6 | directory u64 | process u64
 //   Reject:  reason u8 | text
 //   App:     type u8 | payload
 //   Raft:    one message, raft/wire.h
 //
 // A longer Hello or Welcome than this one is accepted and its tail ignored, so that a later version can add to it; what
-// a shorter one of an earlier version lacks is 0 or empty (founding, endpoints).
+// a shorter one of an earlier version lacks is 0 or empty (founding, endpoints, process).
 //
-// Instead of a Hello, a node that does not know its cluster yet sends Query (magic, version) and gets one Cluster frame
-// (server/coordination/cluster_info.proto: ClusterAnswer), and the end.
+// Instead of a Hello, anybody may send Query (magic, version, and optionally a JoinRequest) and gets one Cluster frame
+// (ClusterAnswer), and the end. Both messages are in server/coordination/cluster_info.proto.
 #pragma once
 
 #include <cstddef>
@@ -78,16 +78,20 @@ struct Hello {
   DirectoryId directory;
   uint64_t founding = 0;  ///< which founding of the cluster the caller knows (StateMachine::founding); 0 = none yet
   std::vector<std::string> endpoints;  ///< where the caller can be dialled, host:port: it may be one that the called does not know yet
+  uint64_t process = 0;
+  bool is_at_own_url = false;  ///< For the caller, the name in its URL leads to the address from which it calls. A clone's does not.
   friend bool operator==(const Hello&, const Hello&) = default;
 };
 std::string encode_hello(const Hello& hello);
 Result<Hello> decode_hello(std::string_view body);
-std::string encode_query();
-Status decode_query(std::string_view body);
+std::string encode_query(std::string_view question = {});
+/// Returns the question.
+Result<std::string_view> decode_query(std::string_view body);
 
 struct Welcome {
   uint16_t version = kPeerProtocolVersion;
   DirectoryId directory;
+  uint64_t process = 0;
 };
 std::string encode_welcome(const Welcome& welcome);
 Result<Welcome> decode_welcome(std::string_view body);
@@ -106,6 +110,7 @@ struct Host {
   NodeId self;
   uint64_t founding = 0;           ///< 0 = it knows of none yet
   std::vector<NodeId> removed;     ///< members that are never to come back
+  uint64_t callers_process = 0;    ///< the process that now answers at the caller's URL; 0 = none is known
 };
 /// Why such a member must refuse `hello`; nothing = it is welcome.
 std::optional<Reject> judge_hello(const Hello& hello, const Host& host);

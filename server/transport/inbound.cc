@@ -9,6 +9,7 @@ namespace rallypoint::server {
 Inbound::Inbound(LoopContext& context, net::Stream stream, Events& events)
     : context_(context),
       events_(events),
+      is_tls_(stream.tls() != nullptr),
       connection_(std::make_shared<PeerConnection>(context, std::move(stream), *this)),
       remote_(connection_->remote()) {}
 
@@ -28,12 +29,14 @@ Status Inbound::on_frame(Frame frame) {
 }
 
 std::optional<Reject> Inbound::judge() const {
-  return judge_hello(hello_, {context_.options.cluster_id, context_.options.self, context_.facts.founding, context_.facts.removed});
+  return judge_hello(hello_, {context_.options.cluster_id, context_.options.self, context_.facts.founding, context_.facts.removed,
+                              events_.process_at_url_of(hello_.from)});
 }
 
 Status Inbound::on_query(const Frame& frame) {
-  RALLY_RETURN_IF_ERROR(decode_query(frame.body.view()));
-  connection_->enqueue(FrameType::kCluster, context_.facts.answer.to_string() + context_.handler.current_answer_fields());
+  const Result<std::string_view> question = decode_query(frame.body.view());
+  if (!question.is_ok()) return question.status();
+  connection_->enqueue(FrameType::kCluster, context_.handler.answer(*question, is_tls_));
   connection_->flush();
   return Status(Code::kCancelled, "asked for the cluster and was answered");
 }
@@ -45,15 +48,19 @@ Status Inbound::on_hello(const Frame& frame) {
   if (!hello.is_ok()) return hello.status();
   hello_ = hello.value();
   if (const auto reject = judge()) {
+    const bool has_identity = context_.options.cluster_id != 0;
+    if (!has_identity || reject->reason == RejectReason::kWrongCluster || reject->reason == RejectReason::kFoundedTwice)
+      context_.handler.on_stranger(hello_);
+    // Without an answer the caller soon dials again. After a refusal, one of an older release would wait for seconds.
+    if (!has_identity) return Status(Code::kCancelled, reject->text);
     connection_->enqueue(FrameType::kReject, encode_reject(*reject));
     connection_->flush();
-    if (reject->reason == RejectReason::kFoundedTwice) context_.handler.on_founded_twice(hello_.from);
-    return Status::invalid_argument("member " + std::to_string(hello_.from.value()) + " refused: " + reject->text);
+    return Status::invalid_argument("member " + id_text(hello_.from) + " refused: " + reject->text);
   }
   greeted_ = true;
   connection_->established(context_.stats.of(hello_.from));
   connection_->enqueue(FrameType::kWelcome,
-                       encode_welcome({kPeerProtocolVersion, context_.options.directory}));
+                       encode_welcome({kPeerProtocolVersion, context_.options.directory, context_.options.process}));
   events_.on_inbound_hello(*this);
   connection_->flush();
   return Status::ok();
@@ -63,9 +70,9 @@ Status Inbound::on_message(const Bytes& body) {
   Result<raft::Message> message = raft::decode(body);
   if (!message.is_ok()) return message.status();
   if (message->from != hello_.from || message->to != context_.options.self) {
-    return Status::invalid_argument("a message from " + std::to_string(message->from.value()) + " to " +
-                                    std::to_string(message->to.value()) + " on a connection from " +
-                                    std::to_string(hello_.from.value()));
+    return Status::invalid_argument("a message from " + id_text(message->from) + " to " +
+                                    id_text(message->to) + " on a connection from " +
+                                    id_text(hello_.from));
   }
   messages_.push_back(std::move(message).value());
   return Status::ok();

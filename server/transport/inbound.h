@@ -23,6 +23,8 @@ class Inbound final : public PeerConnection::Owner {
     /// It is over. InvalidArgument: for what it sent; DeadlineExceeded: for what it did not send. It may be
     /// destroyed, but not right now.
     virtual void on_inbound_closed(Inbound& inbound, const Status& why) = 0;
+    /// The process that welcomed this member's link to `peer`, if that link is up. Otherwise 0.
+    [[nodiscard]] virtual uint64_t process_at_url_of(NodeId peer) const = 0;
 
    protected:
     ~Events() = default;
@@ -41,6 +43,7 @@ class Inbound final : public PeerConnection::Owner {
   [[nodiscard]] NodeId peer() const { return hello_.from; }
   /// Where it says that it can be dialled.
   [[nodiscard]] const std::vector<HostPort>& endpoints() const { return hello_.endpoints; }
+  [[nodiscard]] bool is_at_own_url() const { return hello_.is_at_own_url; }
   [[nodiscard]] Lane lane() const { return hello_.lane; }
   [[nodiscard]] const std::string& remote() const { return remote_; }
 
@@ -60,6 +63,7 @@ class Inbound final : public PeerConnection::Owner {
 
   LoopContext& context_;
   Events& events_;
+  const bool is_tls_;
   std::shared_ptr<PeerConnection> connection_;
   std::string remote_;
   bool greeted_ = false;

@@ -33,6 +33,11 @@ bool is_local_trouble(const error_code& error) {
          error == error_code(EADDRNOTAVAIL, boost::system::system_category());
 }
 
+bool is_named(const HostPort& endpoint) {
+  const Result<SplitAddress> address = split_address(without_tls(endpoint));
+  return address.is_ok() && !numeric_endpoint(*address);
+}
+
 }  // namespace
 
 Link::Link(LoopContext& context, NodeId peer, Lane lane, Events& events)
@@ -47,19 +52,33 @@ Link::Link(LoopContext& context, NodeId peer, Lane lane, Events& events)
               static_cast<uint64_t>(lane)) {}
 
 std::string Link::name() const {
-  return "peer=" + std::to_string(peer_.value()) + " lane=" + lane_name(lane_);
+  return "peer=" + id_text(peer_) + " lane=" + lane_name(lane_);
 }
 
 void Link::set_endpoints(std::vector<HostPort> endpoints) {
   if (endpoints_ == endpoints) return;
   endpoints_ = std::move(endpoints);
-  if ((waiting_ || resolving_) && !closed_) dial();
+  if ((waiting_ || resolving_ || connecting_) && !closed_) dial();
 }
 
-void Link::dial_now() {
-  if (!waiting_ || closed_) return;
+void Link::dial_now(const std::string& seen_at, bool is_at_own_url) {
+  if (up_ || closed_) return;
+  const Result<SplitAddress> address = split_address(seen_at);
+  const auto endpoint = address.is_ok() ? numeric_endpoint(*address) : std::nullopt;
+  if (endpoint) seen_at_ = endpoint->address();
+  is_seen_at_own_url_ = is_at_own_url;
+  // A dial that waits for DNS or for the old address is given up.
+  const bool is_misled = may_guess() && (resolving_ || connecting_) && !is_guess_ && is_named(endpoints_[next_endpoint_ - 1]) &&
+                         (resolving_ || std::ranges::none_of(candidates_, [this](const Endpoint& one) { return one.address() == *seen_at_; }));
+  if (!waiting_ && !is_misled) return;
   failures_ = 0;
   dial();
+}
+
+void Link::greet_again_if_at_own_url() {
+  if (!connection_ || has_greeted_at_own_url_ || std::ranges::count(context_.own_addresses, greeted_from_) == 0) return;
+  connection_->close();
+  on_closed(Status::unavailable("this member has found its own address"));
 }
 
 void Link::close() {
@@ -103,7 +122,7 @@ void Link::dial() {
 
 void Link::try_next_endpoint() {
   resolver_.cancel();
-  resolving_ = false;
+  resolving_ = is_guess_ = false;
   if (next_endpoint_ >= endpoints_.size()) {
     if (dial_errors_.empty()) dial_errors_ = "it has no address; ";
     return dial_failed(dial_errors_.substr(0, dial_errors_.size() - 2), any_refused_ && !any_other_error_);
@@ -128,6 +147,12 @@ void Link::try_next_endpoint() {
   if (!address.is_ok()) return skip_endpoint(address.status().message());
   if (const auto numeric = numeric_endpoint(*address)) {
     candidates_ = {*numeric};
+    return connect_from(0);
+  }
+  if (may_guess()) {
+    --next_endpoint_;  // If that address fails, the name is looked up.
+    candidates_ = {{*std::exchange(seen_at_, std::nullopt), address->port}};
+    is_guess_ = true;
     return connect_from(0);
   }
   resolving_ = true;
@@ -163,6 +188,7 @@ void Link::connect_from(size_t candidate) {
 
 void Link::note_connect_error(const error_code& error, const std::string& address) {
   const bool timed_out = error == asio::error::operation_aborted;
+  if (!is_guess_ && !is_local_trouble(error)) is_url_vacant_ = error == asio::error::connection_refused;
   if (error == asio::error::connection_refused) {
     any_refused_ = true;
   } else if (!is_local_trouble(error)) {
@@ -224,10 +250,15 @@ void Link::fail_handshake(const std::string& why) {
 
 void Link::greet(net::Stream stream) {
   connect_began_ = context_.now;
+  error_code error;
+  const bool is_ip = !net::unix_url_of(stream.socket().native_handle());
+  greeted_from_ = is_ip ? stream.socket().local_endpoint(error).address() : asio::ip::address();
+  has_greeted_at_own_url_ = std::ranges::count(context_.own_addresses, greeted_from_) != 0;
   connection_ = std::make_shared<PeerConnection>(context_, std::move(stream), *this);
   const TransportOptions& options = context_.options;
   connection_->enqueue(FrameType::kHello, encode_hello({kPeerProtocolVersion, lane_, options.cluster_id, options.self,
-                                                        peer_, options.directory, context_.facts.founding, own_endpoints()}));
+                                                        peer_, options.directory, context_.facts.founding, own_endpoints(),
+                                                        options.process, has_greeted_at_own_url_}));
   connection_->start();
   connection_->flush();
 }
@@ -269,14 +300,21 @@ Status Link::on_frame(Frame frame) {
   if (up_) return Status::invalid_argument("the peer sent data on a connection on which it may only send keep-alives");
   if (frame.type == FrameType::kReject) {
     const Result<Reject> reject = decode_reject(frame.body.view());
-    if (reject.is_ok() && reject->reason == RejectReason::kRemoved) events_.on_link_removed(peer_);
-    return Status(Code::kFailedPrecondition, reject.is_ok() ? reject.value().text : reject.status().message());
+    if (!reject.is_ok()) return Status::failed_precondition(reject.status().message());
+    if (reject->reason == RejectReason::kRemoved) events_.on_link_removed(peer_);
+    else context_.handler.on_refused();
+    if (!is_guess_) is_url_vacant_ = reject->reason == RejectReason::kWrongMember || reject->reason == RejectReason::kWrongCluster;
+    const bool may_pass = reject->reason == RejectReason::kBusy || is_guess_ || may_guess();
+    return Status(may_pass ? Code::kUnavailable : Code::kFailedPrecondition, reject->text);
   }
   if (frame.type != FrameType::kWelcome) return Status::invalid_argument("the peer answered the hello with an unexpected frame");
   const Result<Welcome> welcome = decode_welcome(frame.body.view());
   if (!welcome.is_ok()) return welcome.status();
 
   connection_->established(context_.stats.of(peer_));
+  process_ = welcome->process;
+  seen_at_.reset();
+  is_url_vacant_ = false;
   up_ = was_up_ = true;
   handshaking_ = false;
   slow_handshakes_ = 0;
@@ -285,7 +323,7 @@ Status Link::on_frame(Frame frame) {
   last_logged_.clear();
   context_.stats.links_up.fetch_add(1, std::memory_order_relaxed);
   log_info(name() + " up at=" + connection_->remote() + (tls_.context ? " tls=true" : "") + " directory=" +
-           std::to_string(welcome.value().directory.value()));
+           id_text(welcome->directory.value()));
   events_.on_link_up(peer_, lane_);
   return Status::ok();
 }

@@ -12,6 +12,7 @@
 #include <boost/asio/steady_timer.hpp>
 
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -43,7 +44,12 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   /// Where to dial from the next time on; a link that is waiting dials at once.
   void set_endpoints(std::vector<HostPort> endpoints);
   /// The peer has just shown that it lives: a link that waits dials at once, from the shortest back-off on.
-  void dial_now();
+  /// `seen_at` is the address from which it has called. DNS may still give its old address, so that one is tried too. But a
+  /// clone must not vote here while the original votes beyond a partition. So the caller must be at its own URL (frame.h), or the
+  /// address from DNS must have answered that the member is not there.
+  void dial_now(const std::string& seen_at, bool is_at_own_url);
+  /// For a hello that was sent before this member's own name was resolved.
+  void greet_again_if_at_own_url();
   /// For good; nothing is told.
   void close();
   void tick();
@@ -56,6 +62,8 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
     if (up_) connection_->flush();
   }
   [[nodiscard]] bool is_up() const { return up_; }
+  /// The process that has welcomed this link. 0 if the link is down, or if the peer runs an older release.
+  [[nodiscard]] uint64_t process() const { return up_ ? process_ : 0; }
 
  private:
   using Endpoint = boost::asio::ip::tcp::endpoint;
@@ -75,6 +83,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   void greet(net::Stream stream);
   [[nodiscard]] bool is_handshake_slow() const;
   void abandon_handshake();
+  [[nodiscard]] bool may_guess() const { return seen_at_ && (is_seen_at_own_url_ || is_url_vacant_); }
   void end_failed_handshake();
   void fail_handshake(const std::string& why);
   void note_connect_error(const boost::system::error_code& error, const std::string& address);
@@ -96,6 +105,13 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   Random random_;
   std::shared_ptr<PeerConnection> connection_;  ///< while greeting or up
 
+  uint64_t process_ = 0;
+  std::optional<boost::asio::ip::address> seen_at_;  ///< for one dial
+  bool is_seen_at_own_url_ = false;
+  bool is_url_vacant_ = false;                       ///< the last dial by DNS was refused, or has reached another member
+  boost::asio::ip::address greeted_from_;            ///< this member's address in the last hello
+  bool has_greeted_at_own_url_ = false;
+  bool is_guess_ = false;                            ///< the present attempt uses it
   uint64_t dial_ = 0;
   bool closed_ = false;
   bool up_ = false;

@@ -1,6 +1,7 @@
 #include "server/transport/loop.h"
 
 #include <algorithm>
+#include <boost/asio/ip/v6_only.hpp>
 #include <chrono>
 #include <utility>
 
@@ -22,6 +23,7 @@ namespace {
 constexpr int kListenBacklog = 128;
 constexpr auto kAcceptRetry = std::chrono::milliseconds(100);
 constexpr Duration kRejectedLogPeriod = Duration::seconds(1);
+constexpr Duration kOwnNameRetry = Duration::seconds(2);
 }  // namespace
 
 Transport::Loop::Loop(TransportOptions options, TransportHandler& handler, LoopExecutor* shared)
@@ -47,6 +49,7 @@ void Transport::Loop::stop() {
   if (std::exchange(stopped_, true)) return;
   if (own_executor_) io_.stop();
   if (thread_.joinable()) thread_.join();
+  own_name_resolver_.cancel();
   accept_handshaker_.stop();
   context_.dial_handshaker.stop();
   for (auto& acceptor : acceptors_) {
@@ -165,8 +168,28 @@ void Transport::Loop::enqueue(const App& app) {
 
 void Transport::Loop::apply_facts(ClusterFacts facts) {
   context_.facts = std::move(facts);
+  look_up_own_name();
   apply_peers(context_.facts.peers);
-  // Whoever would not be welcome any more says hello again, and is told then.
+  close_unwelcome();
+}
+
+/// A machine usually knows its own new address before DNS tells it to the others. Kubernetes writes it into /etc/hosts.
+void Transport::Loop::look_up_own_name() {
+  const auto self = std::ranges::find(context_.facts.peers, options_.self, &PeerAddress::id);
+  if (self == context_.facts.peers.end() || self->endpoints.empty()) return;
+  const Result<SplitAddress> address = split_address(without_tls(self->endpoints.front()));
+  if (!address.is_ok() || numeric_endpoint(*address) || std::exchange(own_name_, address->host) == address->host) return;
+  own_name_resolver_.resolve(address->host, address->port, [this](const Result<net::Addresses>& found) {
+    context_.own_addresses.clear();
+    for (const tcp::endpoint& one : found.is_ok() ? *found : net::Addresses()) context_.own_addresses.push_back(one.address());
+    for (auto& [id, peer] : peers_)
+      if (!is_connected_to_us(id))
+        for (auto& link : peer.links) link->greet_again_if_at_own_url();
+  });
+}
+
+/// A peer that is no longer accepted dials again, and then gets the refusal.
+void Transport::Loop::close_unwelcome() {
   const auto all = inbound_;
   for (const auto& inbound : all) {
     if (!inbound->is_greeted() || inbound->is_welcome()) continue;
@@ -202,6 +225,7 @@ std::unordered_map<NodeId, Transport::Loop::Peer>::iterator Transport::Loop::dro
     if (link->is_up()) stats_.links_up.fetch_sub(1, std::memory_order_relaxed);
     link->close();
   }
+  if (peer->second.up_told) stats_.of(peer->first).is_connected = false;
   return peers_.erase(peer);
 }
 
@@ -209,35 +233,43 @@ bool Transport::Loop::is_connected_to_us(NodeId peer) const {
   return std::any_of(inbound_.begin(), inbound_.end(), [&](const auto& one) { return one->is_greeted() && one->peer() == peer; });
 }
 
+uint64_t Transport::Loop::process_at_url_of(NodeId id) const {
+  const auto peer = peers_.find(id);
+  return peer == peers_.end() ? 0 : peer->second.links[static_cast<size_t>(Lane::kUrgent)]->process();
+}
+
 void Transport::Loop::on_link_up(NodeId id, Lane) {
+  executor_.post([this] { close_unwelcome(); });  // Later, because closing may drop the link that calls.
   const auto it = peers_.find(id);
   if (it == peers_.end()) return;
   Peer& peer = it->second;
   peer.lost_told = false;
   const bool all = std::all_of(peer.links.begin(), peer.links.end(), [](const auto& link) { return link->is_up(); });
   if (!all || std::exchange(peer.up_told, true)) return;
+  stats_.of(id).is_connected = true;
   context_.handler.on_peer_up(id);
 }
 
 void Transport::Loop::on_link_down(NodeId id, Lane) {
   const auto it = peers_.find(id);
-  if (it != peers_.end()) it->second.up_told = false;
+  if (it != peers_.end() && std::exchange(it->second.up_told, false)) stats_.of(id).is_connected = false;
 }
 
 void Transport::Loop::on_link_refused(NodeId id, Lane) {
   const auto it = peers_.find(id);
   if (it == peers_.end() || std::exchange(it->second.lost_told, true)) return;
-  log_warning("peer=" + std::to_string(id.value()) + " is gone: its connection broke and its port refuses a new one");
+  log_warning("peer=" + id_text(id) + " is gone: its connection broke and its port refuses a new one");
   context_.handler.on_peer_lost(id);
 }
 
 // ---- accepting ------------------------------------------------------------------------------------------------
 
-Status Transport::Loop::bind(const tcp::endpoint& endpoint) {
+Status Transport::Loop::bind(const tcp::endpoint& endpoint, bool is_ipv6_only) {
   auto acceptor = std::make_unique<Acceptor>(io_);
   error_code error;
   acceptor->socket.open(endpoint.protocol(), error);
   if (!error) acceptor->socket.set_option(asio::socket_base::reuse_address(true), error);
+  if (!error && is_ipv6_only) acceptor->socket.set_option(asio::ip::v6_only(true), error);
   if (!error) acceptor->socket.bind(endpoint, error);
   if (!error) acceptor->socket.listen(kListenBacklog, error);
   if (error) {
@@ -259,6 +291,12 @@ Status Transport::Loop::listen() {
     RALLY_RETURN_IF_ERROR(listen_on(plain));
     for (size_t i = first; is_tls && i < acceptors_.size(); ++i)
       acceptors_[i]->tls = {.context = options_.tls.from_peers, .allows_plain = is_mixed, .checks_address = options_.tls.checks_peer_addresses};
+  }
+  // 0.0.0.0 includes IPv6, as in etcd. This comes last and may fail: the machine may lack IPv6, or another URL may have that port.
+  for (size_t i = 0, named = acceptors_.size(); i < named; ++i) {
+    if (net::unix_url_of(acceptors_[i]->socket.native_handle())) continue;
+    const tcp::endpoint own = acceptors_[i]->socket.local_endpoint();
+    if (own.address() == asio::ip::address_v4::any() && bind({tcp::v6(), own.port()}, true).is_ok()) acceptors_.back()->tls = acceptors_[i]->tls;
   }
   return Status::ok();
 }
@@ -357,7 +395,7 @@ void Transport::Loop::on_inbound_hello(Inbound& inbound) {
   // A member that has come back is spoken to again at once: until then it would hear no vote, and if the leader died
   // right now, nobody could be elected before the back-off ends.
   if (const auto peer = peers_.find(inbound.peer()); peer != peers_.end())
-    for (const auto& link : peer->second.links) link->dial_now();
+    for (const auto& link : peer->second.links) link->dial_now(inbound.remote(), inbound.is_at_own_url());
   // One that is not known here may be known to all the others, and lead them: whoever was away learns of it only from
   // the log that it brings, and it brings more only when it is answered.
   else if (!inbound.endpoints().empty())
@@ -399,6 +437,11 @@ void Transport::Loop::round() {
   ++context_.now;
   for (auto& [id, peer] : peers_) {
     for (auto& link : peer.links) link->tick();
+  }
+  const auto is_unheard = [this](const auto& peer) { return !is_connected_to_us(peer.first); };
+  if (context_.now % context_.rounds(kOwnNameRetry) == 0 && std::ranges::any_of(peers_, is_unheard)) {
+    own_name_.clear();
+    look_up_own_name();
   }
   const auto all = inbound_;  // a tick may remove its connection
   for (const auto& inbound : all) inbound->tick();

@@ -64,6 +64,7 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
   void mark_dirty(Link* link);
 
   void apply_facts(ClusterFacts facts);
+  void look_up_own_name();
   void apply_peers(const std::vector<PeerAddress>& peers);
   Peer& add_peer(const PeerAddress& address);
   std::unordered_map<NodeId, Peer>::iterator drop_peer(std::unordered_map<NodeId, Peer>::iterator peer);
@@ -74,7 +75,7 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
   void on_link_removed(NodeId peer) override { context_.handler.on_removed(peer); }
 
   Status listen_on(const HostPort& text);
-  Status bind(const boost::asio::ip::tcp::endpoint& endpoint);
+  Status bind(const boost::asio::ip::tcp::endpoint& endpoint, bool is_ipv6_only = false);
   void accept(Acceptor& acceptor);
   void secure(boost::asio::ip::tcp::socket socket, const HandshakeRules& tls);
   void on_accepted(net::Stream stream);
@@ -83,6 +84,8 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
   void remove_later(Inbound& inbound);
   void on_inbound_hello(Inbound& inbound) override;
   void on_inbound_closed(Inbound& inbound, const Status& why) override;
+  [[nodiscard]] uint64_t process_at_url_of(NodeId peer) const override;
+  void close_unwelcome();
   void log_rejected(const std::string& line);
 
   void schedule_round();
@@ -98,6 +101,8 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
   /// Its descriptors count against the share of the peer port (raft/base/descriptor_shares.h).
   Handshaker accept_handshaker_{{.pending_max = std::max<size_t>(options_.inbound_connections_max / 2, 1)}};
   boost::asio::steady_timer round_timer_{io_};
+  net::Resolver own_name_resolver_{io_};
+  std::string own_name_;
   std::vector<std::unique_ptr<Acceptor>> acceptors_;
   std::unordered_map<NodeId, Peer> peers_;
   std::vector<std::shared_ptr<Inbound>> inbound_;  ///< oldest first

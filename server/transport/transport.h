@@ -25,11 +25,13 @@
 #include <string>
 #include <vector>
 
+#include "raft/base/cluster_id.h"
 #include "raft/base/bytes.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "raft/message.h"
 #include "server/tls/member_tls.h"
+#include "server/transport/frame.h"
 
 namespace rallypoint::server {
 
@@ -47,7 +49,8 @@ struct PeerAddress {
 };
 
 struct TransportOptions {
-  uint64_t cluster_id = 0;        ///< members of another cluster are refused by name
+  ClusterId cluster_id = {};      ///< members of another cluster are refused by name; while it is 0, all are
+  uint64_t process = 0;           ///< random; tells this process from one that runs on a copy of its directory
   NodeId self;                    ///< not 0
   DirectoryId directory;          ///< told to peers, for their logs
   std::vector<HostPort> listen;   ///< port 0 = any free one, see Transport::listening()
@@ -80,11 +83,12 @@ class TransportHandler {
   virtual void on_peer_up(NodeId peer) = 0;
   /// `peer` says that this member was removed from the cluster. May be told more than once.
   virtual void on_removed(NodeId peer) { (void)peer; }
-  /// `peer` knows this very member from another founding of the cluster: one of the two has no right to exist. Told to
-  /// the side that was called.
-  virtual void on_founded_twice(NodeId peer) { (void)peer; }
-  /// Encoded fields that change too often for ClusterFacts::answer. They are appended to it.
-  [[nodiscard]] virtual std::string current_answer_fields() const { return {}; }
+  /// A member of another cluster has dialled this address. If this member has no identity, any member is one.
+  virtual void on_stranger(const Hello& hello) { (void)hello; }
+  /// A peer has refused this member's hello for another reason than its removal.
+  virtual void on_refused() {}
+  /// Returns the answer to a query (frame.h). `question` is what follows the query's version.
+  [[nodiscard]] virtual std::string answer(std::string_view /*question*/, bool /*is_tls*/) { return {}; }
 };
 
 /// What a member knows of its cluster and tells others, or checks them by.
@@ -92,13 +96,13 @@ struct ClusterFacts {
   std::vector<PeerAddress> peers;  ///< whom to dial from now on; the entry for self is what others are told
   std::vector<NodeId> removed;     ///< whom to turn away for good
   uint64_t founding = 0;           ///< told in every hello (frame.h)
-  Bytes answer;                    ///< to a node that asks which cluster this is
 };
 
 /// Of one other member.
 struct PeerTraffic {
   std::atomic<uint64_t> sent_bytes{0}, received_bytes{0};
   std::atomic<uint64_t> dropped{0};  ///< Raft messages: no link, or its queue full
+  std::atomic<bool> is_connected{false};  ///< both dialled lanes work now
 };
 
 /// Counters since start. Written by the peer loop (dropped_* by senders too), readable from anywhere.
@@ -150,7 +154,7 @@ class Transport {
 
   /// From now on. Links to peers that stay are kept, connections of removed members are ended.
   void set_cluster(ClusterFacts facts);
-  void set_peers(std::vector<PeerAddress> peers) { set_cluster({std::move(peers), {}, 0, {}}); }
+  void set_peers(std::vector<PeerAddress> peers) { set_cluster({std::move(peers), {}, 0}); }
 
   /// Each goes to its `to`, a member or somebody who is connected and said where it can be dialled; unknown or
   /// unreachable = dropped and counted.

@@ -12,9 +12,9 @@ Status check_secret(std::string_view secret) {
 
 }  // namespace
 
-Status AuthStore::apply(const pb::AuthCommand& command, std::string_view secret) {
+Status AuthStore::apply(const pb::AuthCommand& command, std::string_view secret, ClusterVersion version) {
   RALLY_RETURN_IF_ERROR(check_secret(secret));
-  Result<Policy> after = edit_policy(policy_, command, secret);
+  Result<Policy> after = edit_policy(policy_, command, secret, version);
   if (!after.is_ok()) return after.status();
   const Policy before = std::exchange(policy_, std::move(*after));
   save_users_and_roles(before);
@@ -66,6 +66,13 @@ void AuthStore::follow_run(std::string_view run, bool is_open, Instant now) {
     if (phase == Phase::kActive && !is_open) set_phase(id, Phase::kEnding, now);
     if (phase == Phase::kEnding && is_open) delete_run_principal(id);
   }
+}
+
+void AuthStore::end_pending(std::string_view run, Instant issued_before, Instant now) {
+  for (const Caller id : principals_of(run))
+    if (const Lifetime& lifetime = lifetimes_.at(id);
+        lifetime.phase == Phase::kPending && lifetime.ends - kPendingFor < issued_before)
+      set_phase(id, Phase::kEnding, now);
 }
 
 void AuthStore::expire(Instant now) {

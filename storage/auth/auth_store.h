@@ -6,6 +6,9 @@
 // one survives a password change, because workers cannot log in again. An ending one lasts a minute, so that
 // agents can learn how the run ended, and is deleted at once if the run opens again.
 //
+// From cluster version 5 on, a pending principal becomes an ending one when its job ends without having run,
+// and an auth command can revoke any of them.
+//
 // Rows:  "u#" pb.AuthMeta,  "ur" name: authpb.Role,  "uu" name: pb.AuthUser,  "uw" id: pb.RunPrincipal.
 // Releases before cluster version 4 ignore these rows and keep them.
 //
@@ -20,6 +23,7 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/cluster_version.h"
 #include "raft/base/units.h"
 #include "storage/auth/policy.h"
 #include "storage/engine/engine.h"
@@ -38,29 +42,6 @@ class AuthStore {
   static constexpr size_t kRunPrincipalsMax = 20'000;
   static constexpr size_t kRunPrincipalsPerUserMax = 5'000;
 
-  /// Requires a new store. DataLoss if a row is malformed.
-  Status load(const storage::EngineView& view);
-  /// Applies all changes or none. It does not check who asks. `secret` is random.
-  Status apply(const pb::AuthCommand& command, std::string_view secret);
-
-  /// Returns the principal of the caller's tokens for this run, and creates it if necessary.
-  /// Requires that the caller is a principal with the rights on the run.
-  Result<Caller> issue_run_principal(Caller caller, const std::string& run, bool is_open,
-                                     std::string_view secret, Instant now);
-  /// Must be called whenever a run may have opened or closed.
-  void follow_run(std::string_view run, bool is_open, Instant now);
-  /// Deletes the principals whose time is over.
-  void expire(Instant now);
-  [[nodiscard]] std::optional<Instant> next_deadline() const;
-  /// True for the principal of a run that has closed.
-  [[nodiscard]] bool is_ending(Caller caller) const;
-
-  [[nodiscard]] const Policy& policy() const { return policy_; }
-  void collect_changes(storage::WriteBatch& batch) { batch.append(std::exchange(changes_, {})); }
-  /// 0 for a store that was never changed.
-  [[nodiscard]] uint64_t digest() const { return digest_; }
-
- private:
   /// The numbers are those of pb.RunPrincipal.Phase.
   enum class Phase : uint8_t { kPending = 0, kActive = 1, kEnding = 2 };
   struct Lifetime {
@@ -70,6 +51,33 @@ class AuthStore {
     Instant ends;  ///< unused while it is active
   };
 
+  /// Requires a new store. DataLoss if a row is malformed.
+  Status load(const storage::EngineView& view);
+  /// Applies all changes or none. It does not check who asks. `secret` is random.
+  Status apply(const pb::AuthCommand& command, std::string_view secret,
+               ClusterVersion version = kNewestClusterVersion);
+
+  /// Returns the principal of the caller's tokens for this run, and creates it if necessary.
+  /// Requires that the caller is a principal with the rights on the run.
+  Result<Caller> issue_run_principal(Caller caller, const std::string& run, bool is_open,
+                                     std::string_view secret, Instant now);
+  /// Must be called whenever a run may have opened or closed.
+  void follow_run(std::string_view run, bool is_open, Instant now);
+  /// Makes the pending principals of the run end, if their last token was issued before that time.
+  void end_pending(std::string_view run, Instant issued_before, Instant now);
+  /// Deletes the principals whose time is over.
+  void expire(Instant now);
+  [[nodiscard]] std::optional<Instant> next_deadline() const;
+  /// True for the principal of a job that has ended.
+  [[nodiscard]] bool is_ending(Caller caller) const;
+
+  [[nodiscard]] const Policy& policy() const { return policy_; }
+  [[nodiscard]] const std::map<Caller, Lifetime>& lifetimes() const { return lifetimes_; }
+  void collect_changes(storage::WriteBatch& batch) { batch.append(std::exchange(changes_, {})); }
+  /// 0 for a store that was never changed.
+  [[nodiscard]] uint64_t digest() const { return digest_; }
+
+ private:
   // auth_store.cc
   void track(Caller id, const Lifetime& lifetime);
   void set_phase(Caller id, Phase phase, Instant now);

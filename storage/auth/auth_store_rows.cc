@@ -1,5 +1,6 @@
 // How the AuthStore reads and writes its rows.
 #include "raft/base/crc32c.h"
+#include "storage/auth/auth_row_keys.h"
 #include "storage/auth/auth_rows.pb.h"
 #include "storage/auth/auth_store.h"
 #include "storage/auth/policy_editor.h"
@@ -7,14 +8,6 @@
 
 namespace rallypoint::auth {
 namespace {
-
-// Users sort before the principals that refer to them.
-constexpr const char* kRowsBegin = "u";
-constexpr const char* kMetaRow = "u#";
-constexpr const char* kRoleRows = "ur";
-constexpr const char* kUserRows = "uu";
-constexpr const char* kRunPrincipalRows = "uw";
-constexpr const char* kRowsEnd = "v";
 
 std::string encode_role(const std::string& name, const Role& role) {
   authpb::Role row;

@@ -27,6 +27,11 @@ bool is_root_principal(const Principal& principal) {
 
 }  // namespace
 
+bool Principal::is_of(std::string_view run_name, std::string_view user_name) const {
+  return !run.empty() && (run_name.empty() || run == run_name) &&
+         (user_name.empty() || user->name == user_name);
+}
+
 Caller Policy::add_principal(Principal principal) {
   return principals.emplace(Caller{next_principal++}, std::move(principal)).first->first;
 }
@@ -39,6 +44,12 @@ const Principal* Policy::find(Caller caller) const {
 const User* Policy::find_user(std::string_view name) const {
   const auto it = users.find(name);
   return it == users.end() ? nullptr : it->second.get();
+}
+
+uint64_t Policy::owner_of(Caller caller) const {
+  const Principal* principal = enabled ? find(caller) : nullptr;
+  if (principal == nullptr) return 0;
+  return static_cast<uint64_t>(principal->run.empty() ? principal->user->id : caller);
 }
 
 std::string Policy::signing_key(Caller caller) const {

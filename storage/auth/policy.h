@@ -4,7 +4,7 @@
 //
 //   User::id      a certificate with the user's name   valid until the user is deleted
 //   User::login   a password, or a token from a login  valid until the password changes
-//   a run's id    a token for one run                  valid until the run ends or the user is deleted
+//   a run's id    a token for one run                  valid until the job ends, or until it is revoked
 //
 // The state machine changes its own Policy (storage/auth/auth_store.h). Other threads get immutable copies,
 // which share the users and roles. A copy may be behind the cluster: it serves to identify callers, and the
@@ -62,6 +62,9 @@ struct Principal {
   std::shared_ptr<const User> user;  ///< never null
   std::string run;                   ///< if not empty, the user's rights apply to this run only
   std::string secret;                ///< empty for User::id, which has no tokens
+
+  /// True for the principal of a run, if it has this run and this user. An empty name matches all.
+  [[nodiscard]] bool is_of(std::string_view run_name, std::string_view user_name) const;
 };
 
 struct Policy {
@@ -80,6 +83,9 @@ struct Policy {
   /// These return null if there is none.
   [[nodiscard]] const Principal* find(Caller caller) const;
   [[nodiscard]] const User* find_user(std::string_view name) const;
+  /// Who owns the caller's leases and kept answers: its user, or the principal of its run. 0 while
+  /// authentication is off.
+  [[nodiscard]] uint64_t owner_of(Caller caller) const;
   /// The key that signs this principal's tokens. Empty if it has no valid tokens.
   [[nodiscard]] std::string signing_key(Caller caller) const;
 

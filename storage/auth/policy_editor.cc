@@ -30,10 +30,13 @@ Status check_name(const std::string& kind, const std::string& name) {
 
 class PolicyEditor {
  public:
-  PolicyEditor(Policy& policy, std::string_view secret, bool allow_missing_role)
-      : policy_(policy), secret_(secret), allow_missing_role_(allow_missing_role) {}
+  PolicyEditor(Policy& policy, std::string_view secret, const pb::AuthCommand& command,
+               ClusterVersion version)
+      : policy_(policy), secret_(secret), command_(command), version_(version) {}
 
   Status apply(const pb::AuthChange& change) {
+    if (version_ >= ClusterVersion::k5 && (change.granted_bits() | change.revoked_bits()) != 0)
+      return change_bits(change);
     switch (change.change_case()) {
       case pb::AuthChange::kEnable:
         return enable();
@@ -57,6 +60,8 @@ class PolicyEditor {
         return grant_permission(change.role_grant_permission());
       case pb::AuthChange::kRoleRevokePermission:
         return revoke_permission(change.role_revoke_permission());
+      case pb::AuthChange::kRevokeRunTokens:
+        return revoke_run_tokens(change.revoke_run_tokens());
       case pb::AuthChange::CHANGE_NOT_SET:
         break;
     }
@@ -102,6 +107,11 @@ class PolicyEditor {
   Status change_password(const etcdserverpb::AuthUserChangePasswordRequest& request) {
     const auto user = edit_user(request.name());
     if (!user) return user_not_found();
+    const bool is_first_password = user->password_hash.empty() && !request.hashedpassword().empty();
+    if (version_ >= ClusterVersion::k5 && is_first_password && !command_.is_from_file())
+      return Status::failed_precondition(
+          "rallypoint: this user was added with --no-password and can only use a certificate; to give it a "
+          "password, delete it and add it again");
     user->password_hash = request.hashedpassword();
     policy_.principals.erase(user->login);
     user->login = policy_.add_principal({user, {}, secret_});
@@ -111,7 +121,8 @@ class PolicyEditor {
   Status grant_role(const std::string& name, const std::string& role) {
     const auto user = edit_user(name);
     if (!user) return user_not_found();
-    if (role != kRoot && !policy_.roles.contains(role) && !allow_missing_role_) return role_not_found();
+    if (role != kRoot && !policy_.roles.contains(role) && !command_.allow_missing_role())
+      return role_not_found();
     RALLY_RETURN_IF_ERROR(check_name("role", role));
     if (!user->roles.insert(role).second) return Status::ok();
     return user->roles.size() > kRolesMax ? limit_reached(kRolesMax, "roles") : count_revision();
@@ -151,19 +162,62 @@ class PolicyEditor {
       return invalid_management();
     const auto role = edit_role(request.name());
     if (!role) return role_not_found();
-    role->permissions[{permission.key(), permission.range_end()}] =
-        static_cast<Access>(permission.permtype());
-    if (role->permissions.size() > kPermissionsPerRoleMax)
-      return limit_reached(kPermissionsPerRoleMax, "permissions per role");
-    return count_revision();
+    return put_permission(*role, {permission.key(), permission.range_end()},
+                          static_cast<Access>(permission.permtype()));
   }
 
   Status revoke_permission(const etcdserverpb::AuthRoleRevokePermissionRequest& request) {
     const auto role = edit_role(request.role());
     if (!role) return role_not_found();
-    if (role->permissions.erase({request.key(), request.range_end()}) == 0)
+    return erase_permission(*role, {request.key(), request.range_end()});
+  }
+
+  /// Other changes may have come between the request and this entry, and they must stay in force.
+  Status change_bits(const pb::AuthChange& change) {
+    const bool is_grant = change.has_role_grant_permission();
+    const auto& grant = change.role_grant_permission();
+    const auto& revoke = change.role_revoke_permission();
+    const std::pair range = is_grant ? std::pair(grant.perm().key(), grant.perm().range_end())
+                                     : std::pair(revoke.key(), revoke.range_end());
+    const auto role = edit_role(is_grant ? grant.name() : revoke.role());
+    if (!role) return role_not_found();
+    const auto held = role->permissions.find(range);
+    const uint32_t held_bits = held == role->permissions.end() ? 0 : static_cast<uint32_t>(held->second) + 1;
+    const uint32_t bits = (held_bits | change.granted_bits()) & ~change.revoked_bits() & 3;
+    if (bits == 0) return erase_permission(*role, range);
+    if (!has_keys(range.first, range.second)) return invalid_management();
+    return put_permission(*role, range, static_cast<Access>(bits - 1));
+  }
+
+  Status put_permission(Role& role, const std::pair<std::string, std::string>& range, Access access) {
+    role.permissions[range] = access;
+    if (role.permissions.size() > kPermissionsPerRoleMax)
+      return limit_reached(kPermissionsPerRoleMax, "permissions per role");
+    return count_revision();
+  }
+
+  Status erase_permission(Role& role, const std::pair<std::string, std::string>& range) {
+    if (role.permissions.erase(range) == 0)
       return Status::failed_precondition("etcdserver: permission is not granted to the role");
     return count_revision();
+  }
+
+  /// It does not count as a revision, which would end the JWTs of other services.
+  Status revoke_run_tokens(const pb::RevokeRunTokens& request) {
+    // Older members do not know the change, and keep an answer with this code.
+    if (version_ < ClusterVersion::k5)
+      return Status::invalid_argument(
+          "rallypoint: revoking tokens needs cluster version 5.0, but the cluster has " + text_of(version_) +
+          "; start all members with this release, and cancel any downgrade");
+    if (request.run().empty() && request.user().empty() && request.id() == 0)
+      return Status::invalid_argument("rallypoint: name the run, the user or the id of the tokens to revoke");
+    const size_t count = std::erase_if(policy_.principals, [&](const auto& entry) {
+      return (request.id() == 0 || entry.first == Caller{request.id()}) &&
+             entry.second.is_of(request.run(), request.user());
+    });
+    return count != 0
+               ? Status::ok()
+               : Status::not_found("rallypoint: no token matches; `rallypoint token list` shows the tokens");
   }
 
   /// Returns an object that no older policy shares, or null if there is none of that name.
@@ -198,7 +252,8 @@ class PolicyEditor {
 
   Policy& policy_;
   std::string secret_;
-  bool allow_missing_role_;
+  const pb::AuthCommand& command_;
+  ClusterVersion version_;
   std::set<const void*> copies_;  ///< made by unshare()
 };
 
@@ -219,9 +274,10 @@ std::shared_ptr<const Rights> merge_roles(const Policy& policy, const User& user
 
 }  // namespace
 
-Result<Policy> edit_policy(const Policy& before, const pb::AuthCommand& command, std::string_view secret) {
+Result<Policy> edit_policy(const Policy& before, const pb::AuthCommand& command, std::string_view secret,
+                           ClusterVersion version) {
   Policy after = before;
-  PolicyEditor editor(after, secret, command.allow_missing_role());
+  PolicyEditor editor(after, secret, command, version);
   for (const pb::AuthChange& change : command.changes()) {
     yield_point();
     RALLY_RETURN_IF_ERROR(editor.apply(change));

@@ -3,6 +3,7 @@
 
 #include <string_view>
 
+#include "raft/base/cluster_version.h"
 #include "storage/auth/policy.h"
 
 namespace rallypoint::pb {
@@ -18,7 +19,8 @@ inline constexpr size_t kPermissionsPerRoleMax = 10'000;
 
 /// Returns the policy after the command, or the error of the first change that fails. Users and roles that
 /// did not change keep their addresses. New principals get `secret`.
-Result<Policy> edit_policy(const Policy& before, const pb::AuthCommand& command, std::string_view secret);
+Result<Policy> edit_policy(const Policy& before, const pb::AuthCommand& command, std::string_view secret,
+                           ClusterVersion version);
 
 /// Computes User::rights where it is null, and points the principals to the current objects of their users.
 void complete_policy(Policy& policy);

@@ -31,6 +31,13 @@ bool RangeSet::covers(std::string_view key, std::string_view end) const {
   return !limit || (key < *limit && end != kOpenEnd && end <= *limit);
 }
 
+std::optional<std::string_view> RangeSet::first_from(std::string_view key) const {
+  if (covers(key)) return key;
+  const auto after = ranges_.upper_bound(key);
+  if (after == ranges_.end()) return std::nullopt;
+  return after->first;
+}
+
 bool RangeSet::covers_all(const std::set<std::string, std::less<>>& keys) const {
   for (auto key = keys.begin(); key != keys.end();) {
     if (!covers(*key)) return false;

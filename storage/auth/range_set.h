@@ -26,6 +26,8 @@ class RangeSet {
   [[nodiscard]] bool covers(std::string_view key, std::string_view end = {}) const;
   /// Takes one step per range that it meets, not per key.
   [[nodiscard]] bool covers_all(const std::set<std::string, std::less<>>& keys) const;
+  /// The lowest covered key that is not below `key`.
+  [[nodiscard]] std::optional<std::string_view> first_from(std::string_view key) const;
 
  private:
   /// From the first key to the exclusive end; nullopt = open. Ranges neither overlap nor touch.

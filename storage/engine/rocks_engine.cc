@@ -8,6 +8,7 @@
 #include <rocksdb/table.h>
 #include <rocksdb/write_batch.h>
 #include <sys/resource.h>
+#include <sys/stat.h>
 
 #include <algorithm>
 #include <cerrno>
@@ -24,7 +25,9 @@
 #include "raft/base/damaged_data.h"
 #include "raft/base/descriptor_shares.h"
 #include "raft/base/yield.h"
+#include "storage/engine/rocks_private_files.h"
 #include "storage/engine/rocks_scan.h"
+#include "storage/engine/rocks_version.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -75,6 +78,7 @@ class WarningFile final : public rocksdb::Logger {
     if (std::filesystem::file_size(path_, error) >= kBytesMax && !error) std::filesystem::rename(path_, path_ + ".old.1", error);
     std::FILE* file = std::fopen(path_.c_str(), "ae");
     if (file == nullptr) return;
+    ::fchmod(::fileno(file), 0600);
     const std::time_t now = std::time(nullptr);
     std::tm parts{};
     char time[32];
@@ -92,6 +96,7 @@ class WarningFile final : public rocksdb::Logger {
 
 rocksdb::Options make_options(const std::string& directory, const RocksOptions& options) {
   rocksdb::Options rocks;
+  rocks.env = private_files_environment();
   rocks.create_if_missing = true;
   rocks.write_buffer_size = options.memtable_bytes;
   rocks.max_write_buffer_number = 3;
@@ -99,6 +104,8 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   rocks.max_background_jobs = 3;
   // Small memtables make small files; merging twice as many at once halves what compaction writes.
   rocks.level0_file_num_compaction_trigger = 8;
+  // Newer versions of RocksDB have another default, with which they rearrange the levels of existing data at the start.
+  rocks.level_compaction_dynamic_level_bytes = false;
   rocks.bytes_per_sync = kSyncedPieceBytes;
   rocks.strict_bytes_per_sync = true;
   rocks.writable_file_max_buffer_size = kSyncedPieceBytes;
@@ -184,6 +191,7 @@ RocksEngine::~RocksEngine() = default;
 
 Result<std::unique_ptr<RocksEngine>> RocksEngine::open(const std::string& directory,
                                                        const RocksOptions& options) {
+  RALLY_RETURN_IF_ERROR(check_rocks_version(directory));
   rocksdb::DB* db = nullptr;
   const rocksdb::Status status = rocksdb::DB::Open(make_options(directory, options), directory, &db);
   if (!status.ok()) return from_rocks(status, directory);

@@ -40,7 +40,7 @@ struct RocksOptions {
 class RocksEngine final : public Engine {
  public:
   /// Opens the database in `directory`, or makes an empty one there. DataLoss: tables or manifest are
-  /// damaged.
+  /// damaged. FailedPrecondition: only a newer RocksDB can read them (rocks_version.h).
   static Result<std::unique_ptr<RocksEngine>> open(const std::string& directory,
                                                    const RocksOptions& options = {});
   ~RocksEngine() override;

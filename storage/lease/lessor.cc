@@ -5,35 +5,17 @@
 #include <unordered_map>
 #include <utility>
 
+#include "raft/base/byte_order.h"
 #include "raft/base/check.h"
+#include "raft/base/crc32c.h"
 #include "raft/base/server_bug.h"
 #include "storage/lease/deadline_heap.h"
+#include "storage/lease/lease_row.h"
 
 namespace rallypoint::lease {
 namespace {
 
-// Rows: 'l' + id:be64 (sign bit flipped) -> granted_s:be64 ends_us:be64 grant:be64, until version 2 with remaining_s for ends_us
-//                                           From version 4 on, owner:be64 follows if the lease has one.
-//       'l' + "#"                        -> the number of the newest grant:be64
-constexpr char kRowPrefix = 'l';
-constexpr std::string_view kGrantsRow = "l#";
-
-/// Negative ids are legal (etcd#14239): the sign bit is flipped, so that rows lie in the order of the numbers.
-std::string row_key(int64_t id) {
-  const uint64_t number = static_cast<uint64_t>(id) ^ uint64_t{1} << 63;
-  std::string key(1, kRowPrefix);
-  for (int shift = 56; shift >= 0; shift -= 8) key.push_back(static_cast<char>(number >> shift));
-  return key;
-}
-
-void append_number(std::string& out, int64_t number) {
-  for (int shift = 56; shift >= 0; shift -= 8) out.push_back(static_cast<char>(static_cast<uint64_t>(number) >> shift));
-}
-int64_t number_at(std::string_view bytes, size_t offset) {
-  uint64_t number = 0;
-  for (size_t i = 0; i < 8; ++i) number = number << 8 | static_cast<uint8_t>(bytes[offset + i]);
-  return static_cast<int64_t>(number);
-}
+// Rows: lease_row.h.
 
 constexpr int64_t kSecond = 1'000'000;
 /// Times that do not fit the clock: as good as never.
@@ -53,6 +35,7 @@ struct Lessor::State {
     int64_t remaining_s = 0;                        ///< checkpointed; 0 = none
     Grant grant = 0;
     uint64_t owner = 0;
+    std::unique_ptr<Origin> origin;                 ///< null = not known
     std::unique_ptr<std::set<std::string, std::less<>>> keys;  ///< null = none
     // A lease stays where it is in a heap when it is renewed: when its time there comes it is looked at, and put off. So renewing
     // costs no more than finding it.
@@ -81,6 +64,7 @@ struct Lessor::State {
   Settings settings;
   std::unordered_map<int64_t, Lease> leases;
   std::set<int64_t> changed;
+  std::unordered_map<uint64_t, int64_t> owned;  ///< the number of leases by owner; never 0
   Grant grants = 0;  ///< number of the newest
   bool grants_changed = false;
   uint64_t digest = 0;
@@ -94,7 +78,8 @@ struct Lessor::State {
   /// The field of a row that tells how long it lives.
   [[nodiscard]] int64_t time_in_row(const Lease& lease) const { return replicates_time() ? lease.expires.us : lease.remaining_s; }
   [[nodiscard]] uint64_t digest_of(int64_t id, const Lease& lease) const {
-    return mix(static_cast<uint64_t>(id) * 31 + mix(static_cast<uint64_t>(lease.granted_s) + mix(lease.grant + mix(lease.owner))) + static_cast<uint64_t>(time_in_row(lease)));
+    const uint64_t origin = lease.origin ? mix(static_cast<uint64_t>(lease.origin->unix_us)) + crc32c(0, lease.origin->address) : 0;
+    return mix(static_cast<uint64_t>(id) * 31 + mix(static_cast<uint64_t>(lease.granted_s) + mix(lease.grant + mix(lease.owner) + origin)) + static_cast<uint64_t>(time_in_row(lease)));
   }
   static Instant end_of(const Lease& lease) { return lease.expires + spare(lease.granted_s); }
   /// Changes what digest and row say of it.
@@ -134,9 +119,15 @@ struct Lessor::State {
 void Lessor::set_version(ClusterVersion version, Instant now) {
   State& state = *state_;
   if (state.version == version) return;
-  if (version < ClusterVersion::k4)
+  if (version < ClusterVersion::k5)
+    for (auto& named : state.leases)
+      if (named.second.origin) state.change(named, [](State::Lease& lease) { lease.origin.reset(); });
+  if (version < ClusterVersion::k4) {
     for (auto& named : state.leases)
       if (named.second.owner != 0) state.change(named, [](State::Lease& lease) { lease.owner = 0; });
+    state.owned.clear();
+    if (!state.leases.empty()) state.owned[0] = static_cast<int64_t>(state.leases.size());
+  }
   // Between versions 2 and 3, released members give every lease its full time again. Later changes keep the deadlines.
   if (std::min(state.version, version) >= ClusterVersion::k2 && std::max(state.version, version) >= ClusterVersion::k4) {
     state.version = version;
@@ -169,31 +160,34 @@ Status Lessor::load(const storage::EngineView& view) {
   State& state = *state_;
   state.stop_clock();
   state.leases.clear();
+  state.owned.clear();
   state.changed.clear();
   state.grants = 0;
   state.grants_changed = false;
   state.digest = 0;
   Status damage;
   RALLY_RETURN_IF_ERROR(view.scan(std::string(1, kRowPrefix), std::string(1, kRowPrefix + 1), [&](std::string_view key, std::string_view value) {
-    if (key == kGrantsRow && value.size() == 8) return state.grants = static_cast<Grant>(number_at(value, 0)), true;
-    if (key.size() != 9 || (value.size() != 24 && value.size() != 32)) return damage = Status::data_loss("a lease row of the state is malformed"), false;
-    const int64_t id = static_cast<int64_t>(static_cast<uint64_t>(number_at(key, 1)) ^ uint64_t{1} << 63);
-    auto& named = *state.leases.try_emplace(id).first;
+    if (key == kGrantsRow && value.size() == 8) return state.grants = static_cast<Grant>(big_endian_at<int64_t>(value, 0)), true;
+    const auto row = parse_row(key, value);
+    if (!row) return damage = Status::data_loss("a lease row of the state is malformed"), false;
+    auto& named = *state.leases.try_emplace(row->id).first;
     State::Lease& lease = named.second;
-    lease.granted_s = number_at(value, 0);
-    (state.replicates_time() ? lease.expires.us : lease.remaining_s) = number_at(value, 8);
-    lease.grant = static_cast<Grant>(number_at(value, 16));
-    if (value.size() == 32) lease.owner = static_cast<uint64_t>(number_at(value, 24));
+    lease.granted_s = row->granted_s;
+    (state.replicates_time() ? lease.expires.us : lease.remaining_s) = row->time;
+    lease.grant = row->grant;
+    lease.owner = row->owner;
+    ++state.owned[lease.owner];
+    if (Origin origin{row->granted_unix_us, std::string(row->address)}; origin.is_known()) lease.origin = std::make_unique<Origin>(std::move(origin));
     if (lease.granted_s <= 0 || lease.remaining_s < 0 || lease.remaining_s > lease.granted_s || lease.expires.us < 0)
       return damage = Status::data_loss("a lease row of the state has impossible times"), false;
     if (state.replicates_time()) state.expiries.push(State::end_of(lease), named);
-    state.digest += state.digest_of(id, lease);
+    state.digest += state.digest_of(row->id, lease);
     return true;
   }));
   return damage;
 }
 
-Result<int64_t> Lessor::grant(int64_t id, int64_t ttl_s, Instant now, uint64_t owner) {
+Result<int64_t> Lessor::grant(int64_t id, int64_t ttl_s, Instant now, uint64_t owner, Origin origin) {
   State& state = *state_;
   RALLY_CHECK(id != 0);
   if (ttl_s > state.settings.ttl_max_s) return Status(Code::kOutOfRange, "etcdserver: too large lease TTL");
@@ -204,6 +198,8 @@ Result<int64_t> Lessor::grant(int64_t id, int64_t ttl_s, Instant now, uint64_t o
   lease.granted_s = std::max(ttl_s, state.settings.ttl_min_s);
   lease.grant = ++state.grants;
   lease.owner = owner;
+  ++state.owned[owner];
+  if (state.version >= ClusterVersion::k5 && origin.is_known()) lease.origin = std::make_unique<Origin>(std::move(origin));
   state.grants_changed = true;
   if (state.replicates_time()) {
     lease.expires = State::after(now, lease.granted_s);
@@ -225,6 +221,7 @@ Result<std::vector<std::string>> Lessor::revoke(int64_t id) {
   state.digest -= state.digest_of(id, it->second);
   state.expiries.erase(*it);
   state.checkpoints.erase(*it);
+  if (--state.owned[it->second.owner] == 0) state.owned.erase(it->second.owner);
   state.leases.erase(it);
   state.changed.insert(id);
   return keys;
@@ -235,6 +232,11 @@ void Lessor::prolong(int64_t id, Instant now) {
   if (it == state_->leases.end()) return;
   ++state_->counts.renewed;
   if (!RALLY_SERVER_BUG(kRenewalForgotten)) state_->change(*it, [&](State::Lease& lease) { lease.expires = State::after(now, lease.granted_s); });
+}
+
+int64_t Lessor::count_of(uint64_t owner) const {
+  const auto it = state_->owned.find(owner);
+  return it == state_->owned.end() ? 0 : it->second;
 }
 
 Duration Lessor::spare(int64_t ttl_s) { return std::min(kSpareMax, Duration::millis(50 * std::min(ttl_s, kFarSeconds))); }
@@ -294,7 +296,7 @@ void Lessor::detach(int64_t lease, std::string_view key) {
 void Lessor::collect_changes(storage::WriteBatch& batch) {
   if (std::exchange(state_->grants_changed, false)) {
     std::string number;
-    append_number(number, static_cast<int64_t>(state_->grants));
+    append_big_endian<int64_t>(number, static_cast<int64_t>(state_->grants));
     batch.put(std::string(kGrantsRow), std::move(number));
   }
   for (int64_t id : state_->changed) {
@@ -304,10 +306,14 @@ void Lessor::collect_changes(storage::WriteBatch& batch) {
       continue;
     }
     std::string row;
-    append_number(row, it->second.granted_s);
-    append_number(row, state_->time_in_row(it->second));
-    append_number(row, static_cast<int64_t>(it->second.grant));
-    if (it->second.owner != 0) append_number(row, static_cast<int64_t>(it->second.owner));
+    append_big_endian<int64_t>(row, it->second.granted_s);
+    append_big_endian<int64_t>(row, state_->time_in_row(it->second));
+    append_big_endian<int64_t>(row, static_cast<int64_t>(it->second.grant));
+    if (it->second.owner != 0 || it->second.origin) append_big_endian<int64_t>(row, static_cast<int64_t>(it->second.owner));
+    if (const auto& origin = it->second.origin) {
+      append_big_endian<int64_t>(row, origin->unix_us);
+      row += origin->address;
+    }
     batch.put(row_key(id), std::move(row));
   }
   state_->changed.clear();
@@ -316,7 +322,8 @@ void Lessor::collect_changes(storage::WriteBatch& batch) {
 std::optional<Lessor::Info> Lessor::find(int64_t id) const {
   auto it = state_->leases.find(id);
   if (it == state_->leases.end()) return std::nullopt;
-  return Info{it->second.granted_s, it->second.remaining_s, it->second.grant, state_->replicates_time() ? it->second.expires : Instant(), it->second.owner};
+  return Info{it->second.granted_s, it->second.remaining_s, it->second.grant, state_->replicates_time() ? it->second.expires : Instant(), it->second.owner,
+              it->second.origin.get()};
 }
 
 const std::set<std::string, std::less<>>* Lessor::find_keys(int64_t id) const {
@@ -342,7 +349,7 @@ Result<std::vector<int64_t>> Lessor::stored_leases(const storage::EngineView& vi
   std::vector<int64_t> ids;
   const std::string from = row_key(first);
   RALLY_RETURN_IF_ERROR(view.scan(from, std::string(1, kRowPrefix + 1), [&](std::string_view key, std::string_view) {
-    if (key.size() == from.size()) ids.push_back(number_at(key, 1) ^ INT64_MIN);  // not kGrantsRow
+    if (key.size() == from.size()) ids.push_back(big_endian_at<int64_t>(key, 1) ^ INT64_MIN);  // not kGrantsRow
     return ids.size() < count;
   }));
   return ids;

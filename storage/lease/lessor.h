@@ -27,6 +27,13 @@
 
 namespace rallypoint::lease {
 
+/// When and from where a lease was asked for. It tells people who holds a lock, and no rule depends on it.
+struct Origin {
+  int64_t unix_us = 0;
+  std::string address;
+  [[nodiscard]] bool is_known() const { return unix_us != 0 || !address.empty(); }
+};
+
 class Lessor final : public mvcc::LeaseBook {
  public:
   struct Settings {
@@ -43,8 +50,8 @@ class Lessor final : public mvcc::LeaseBook {
 
   // ---- replicated: by applied requests; `now` is cluster time ----
   /// Effective time to live in seconds. FailedPrecondition "etcdserver: lease already exists", OutOfRange. `id` is not 0:
-  /// the node that proposes chooses one.
-  Result<int64_t> grant(int64_t id, int64_t ttl_s, Instant now = {}, uint64_t owner = 0);
+  /// the node that proposes chooses one. `origin` is kept from version 5 on.
+  Result<int64_t> grant(int64_t id, int64_t ttl_s, Instant now = {}, uint64_t owner = 0, Origin origin = {});
   /// Takes the lease out and returns its keys, sorted; the caller deletes them. NotFound "etcdserver: requested lease not found".
   Result<std::vector<std::string>> revoke(int64_t id);
   /// It has its full time again, from `now` on. Nothing happens if there is no such lease. From version 2 on.
@@ -77,6 +84,7 @@ class Lessor final : public mvcc::LeaseBook {
     Grant grant = 0;
     Instant ends = {};        ///< its client takes it for lost then, in cluster time; 0 until version 2
     uint64_t owner = 0;       ///< the id of the user who granted it; 0 = authentication was off
+    const Origin* origin = nullptr;  ///< null = not known; valid until the lease changes
   };
   [[nodiscard]] std::optional<Info> find(int64_t id) const;
   [[nodiscard]] std::vector<std::string> keys(int64_t id) const;  ///< sorted
@@ -89,6 +97,8 @@ class Lessor final : public mvcc::LeaseBook {
   struct KeysSize { size_t keys = 0, bytes = 0; };
   [[nodiscard]] KeysSize keys_size(int64_t id, size_t keys_max) const;
   [[nodiscard]] size_t size() const;
+  /// The number of leases with this Info::owner.
+  [[nodiscard]] int64_t count_of(uint64_t owner) const;
   [[nodiscard]] uint64_t digest() const;
   /// What became of leases here since the start; those that expired were revoked, too. Not part of the state.
   struct Counts { uint64_t granted = 0, revoked = 0, expired = 0, renewed = 0; };

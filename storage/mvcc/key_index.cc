@@ -11,6 +11,7 @@ std::vector<Version>::const_iterator Versions::from(const Revision& revision) co
 }
 
 void Versions::erase(std::vector<Version>::const_iterator at) {
+  row_bytes_ -= at->row_bytes;
   if (at != begin()) return static_cast<void>(all_.erase(at));
   if (++gone_ <= all_.size() / 2) return;
   all_.erase(all_.begin(), all_.begin() + static_cast<std::ptrdiff_t>(gone_));
@@ -56,11 +57,18 @@ KeyIndex::Map::iterator KeyIndex::find_or_add(std::string_view key, bool& is_new
   return it;
 }
 
+void KeyIndex::enqueue(std::deque<Superseded>& queue, int64_t at, const Version& version, Map::iterator entry) {
+  queue.push_back({at, version, entry, queue.empty() ? 0 : queue.back().bytes_before + queue.back().version.row_bytes});
+}
+
 void KeyIndex::supersede(Map::iterator it, int64_t at) {
   KeyEntry& entry = it->second;
   if (!entry.older) entry.older = std::make_unique<Versions>();
   entry.older->push_back(entry.newest);
-  if (!entry.newest.is_tombstone) superseded_.push_back({at, entry.newest, it});
+  if (entry.newest.is_tombstone) return;
+  enqueue(superseded_, at, entry.newest, it);
+  newest_bytes_ -= entry.newest.row_bytes;
+  if (entry.lease != 0) locks_.remove(it->first, entry.lease, entry.create_revision);
 }
 
 KeyEntry& KeyIndex::put(std::string_view key, const Version& version, int64_t create_revision, int64_t number, int64_t lease) {
@@ -73,6 +81,8 @@ KeyEntry& KeyIndex::put(std::string_view key, const Version& version, int64_t cr
   entry.create_revision = create_revision;
   entry.version = number;
   entry.lease = lease;
+  newest_bytes_ += version.row_bytes;
+  if (lease != 0) locks_.add(it->first, lease, create_revision);
   return entry;
 }
 
@@ -84,7 +94,7 @@ void KeyIndex::remove(std::string_view key, const Version& tombstone) {
   if (entry.newest.main != 0 && !entry.newest.is_tombstone) --live_;
   entry.newest = tombstone;
   entry.create_revision = entry.version = entry.lease = 0;
-  tombstones_.push_back({tombstone.main + 1, tombstone, it});
+  enqueue(tombstones_, tombstone.main + 1, tombstone, it);
 }
 
 void KeyIndex::drop_older(KeyEntry& entry, const Revision& revision) {
@@ -127,6 +137,15 @@ KeyIndex::Dead KeyIndex::take_tombstone() {
 size_t KeyIndex::retained_tombstones(int64_t compacted) const {
   const auto is_dead = [&](const Superseded& tombstone) { return tombstone.at <= compacted; };
   return static_cast<size_t>(tombstones_.end() - std::partition_point(tombstones_.begin(), tombstones_.end(), is_dead));
+}
+
+int64_t KeyIndex::dead_bytes(int64_t compacted) const {
+  int64_t bytes = 0;
+  for (const std::deque<Superseded>* queue : {&superseded_, &tombstones_}) {
+    const auto kept = std::partition_point(queue->begin(), queue->end(), [&](const Superseded& old) { return old.at <= compacted; });
+    if (kept != queue->begin()) bytes += std::prev(kept)->bytes_before + std::prev(kept)->version.row_bytes - queue->front().bytes_before;
+  }
+  return bytes;
 }
 
 bool KeyIndex::has_dead(int64_t compacted) const {

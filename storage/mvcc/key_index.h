@@ -17,6 +17,7 @@
 #include <vector>
 
 #include "storage/mvcc/event.h"
+#include "storage/mvcc/lock_queues.h"
 #include "storage/mvcc/name_table.h"
 
 namespace rallypoint::mvcc {
@@ -41,7 +42,12 @@ class Versions {
   [[nodiscard]] auto end() const { return all_.end(); }
   [[nodiscard]] auto rbegin() const { return std::make_reverse_iterator(end()); }
   [[nodiscard]] auto rend() const { return std::make_reverse_iterator(begin()); }
-  void push_back(const Version& version) { all_.push_back(version); }
+  [[nodiscard]] size_t size() const { return all_.size() - gone_; }
+  [[nodiscard]] uint64_t row_bytes() const { return row_bytes_; }
+  void push_back(const Version& version) {
+    all_.push_back(version);
+    row_bytes_ += version.row_bytes;
+  }
   /// The first one written at `revision` or later.
   [[nodiscard]] std::vector<Version>::const_iterator from(const Revision& revision) const;
   void erase(std::vector<Version>::const_iterator at);
@@ -49,6 +55,7 @@ class Versions {
  private:
   std::vector<Version> all_;
   size_t gone_ = 0;  ///< so many of them count no longer
+  uint64_t row_bytes_ = 0;  ///< of those that count
 };
 
 /// A key's text. Up to 22 bytes lie in the entry itself, where std::string keeps 15: keys are often a little longer, and a
@@ -108,8 +115,14 @@ class KeyIndex {
   }
   [[nodiscard]] const Map& map() const { return map_; }
   [[nodiscard]] size_t live() const { return live_; }
+  /// The rows of the newest versions of the keys that exist.
+  [[nodiscard]] uint64_t newest_bytes() const { return newest_bytes_; }
+  [[nodiscard]] const LockQueues& locks() const { return locks_; }
   /// The number of deletes that are not compacted. It does not depend on the progress of physical compaction.
   [[nodiscard]] size_t retained_tombstones(int64_t compacted) const;
+
+  /// The rows of the versions that take_dead() would return.
+  [[nodiscard]] int64_t dead_bytes(int64_t compacted) const;
 
   /// A new version of the key; the former newest one becomes an older one. Returns the entry.
   KeyEntry& put(std::string_view key, const Version& version, int64_t create_revision, int64_t number, int64_t lease);
@@ -131,7 +144,9 @@ class KeyIndex {
     int64_t at = 0;  ///< dead once this revision is compacted
     Version version;
     Map::iterator entry;
+    int64_t bytes_before = 0;  ///< of the rows that came into its queue earlier; only differences count
   };
+  static void enqueue(std::deque<Superseded>& queue, int64_t at, const Version& version, Map::iterator entry);
   Dead take_superseded();
   Dead take_tombstone();
   Map::iterator find_or_add(std::string_view key, bool& is_new);
@@ -141,6 +156,8 @@ class KeyIndex {
   Map map_;
   NameTable<Map::iterator> by_name_;  ///< all of map_
   size_t live_ = 0;
+  uint64_t newest_bytes_ = 0;
+  LockQueues locks_;  ///< its keys are views into map_
   std::deque<Superseded> superseded_;  ///< versions replaced or deleted, by `at`
   std::deque<Superseded> tombstones_;  ///< a tombstone stays readable at its own revision (etcd#18089), so `at` = main + 1
 };

@@ -1,5 +1,6 @@
 #include "storage/mvcc/keyspace.h"
 
+#include "raft/base/byte_order.h"
 #include "raft/base/crc32c.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
@@ -94,9 +95,9 @@ Result<std::unique_ptr<Keyspace>> Keyspace::open(std::shared_ptr<storage::Engine
   if (!meta.is_ok()) return meta.status();
   if (meta->has_value()) {
     if ((*meta)->size() != 24) return Status::data_loss("the keyspace's meta row is malformed");
-    state->revision = static_cast<int64_t>(big_endian_at(**meta, 0, 8));
-    state->compacted = static_cast<int64_t>(big_endian_at(**meta, 8, 8));
-    state->digest = big_endian_at(**meta, 16, 8);
+    state->revision = big_endian_at<int64_t>(**meta);
+    state->compacted = big_endian_at<int64_t>(**meta, 8);
+    state->digest = big_endian_at<uint64_t>(**meta, 16);
   }
   Status damage;
   const auto load = [&](std::string_view key, std::string_view value) {
@@ -190,7 +191,13 @@ void Keyspace::changes_written() { state_->cache.written(state_->collected); }
 int64_t Keyspace::revision() const { return state_->revision; }
 const Keyspace::Counts& Keyspace::counts() const { return state_->counts; }
 int64_t Keyspace::compacted() const { return state_->compacted; }
+const KeyIndex& Keyspace::index() const { return state_->index; }
+uint64_t Keyspace::newest_bytes() const { return state_->index.newest_bytes(); }
 int64_t Keyspace::live_bytes() const { return state_->live_bytes; }
+bool Keyspace::has_room(int64_t bytes, int64_t limit) const {
+  const int64_t excess = state_->live_bytes + bytes - limit;
+  return excess <= 0 || excess <= state_->index.dead_bytes(state_->compacted);
+}
 RowTally Keyspace::tally() const { return state_->tally; }
 size_t Keyspace::keys() const { return state_->index.live(); }
 uint64_t Keyspace::digest() const { return state_->digest * 31 + static_cast<uint64_t>(state_->revision) * 7 + static_cast<uint64_t>(state_->compacted); }

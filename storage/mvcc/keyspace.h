@@ -15,6 +15,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -28,6 +29,8 @@
 #include "storage/mvcc/row_tally.h"
 
 namespace rallypoint::mvcc {
+
+class KeyIndex;
 
 /// What a ResponseHeader says beside the revision.
 struct HeaderInfo {
@@ -50,10 +53,12 @@ struct Outcome {
 /// The error for a write that was executed but cannot be answered. Clients do not repeat a write after this code.
 Status answer_lost(const std::string& reason);
 
-/// Limits on the time for which one write blocks the event loop.
+/// Limits on the time for which one write blocks the event loop, and on what it may store.
 struct WriteRules {
   bool defers_large_answer = false;  ///< see Outcome::is_deferred()
   bool limits_visits = false;        ///< see Keyspace::Settings::txn_visits_base
+  /// Gets the puts of the branches that a transaction takes, and may refuse it. Empty = no check.
+  std::function<Status(std::span<const etcdserverpb::PutRequest* const>)> check_puts = nullptr;
 };
 
 class Keyspace {
@@ -77,8 +82,8 @@ class Keyspace {
   // ---- writes, called by the state machine only; requests may be anything that parses ----
   // `header` null = nobody waits for the answer here: it is not made. Engine errors come as the Result's status.
   Result<Outcome> put(const etcdserverpb::PutRequest& request, const HeaderInfo* header);
-  Result<Outcome> delete_range(const etcdserverpb::DeleteRangeRequest& request, const HeaderInfo* header, WriteRules rules = {});
-  Result<Outcome> txn(const etcdserverpb::TxnRequest& request, const HeaderInfo* header, WriteRules rules = {});
+  Result<Outcome> delete_range(const etcdserverpb::DeleteRangeRequest& request, const HeaderInfo* header, const WriteRules& rules = {});
+  Result<Outcome> txn(const etcdserverpb::TxnRequest& request, const HeaderInfo* header, const WriteRules& rules = {});
   /// Turns the deferred outcome of `request` into one with a reader, or into an error if a revision that it needs is compacted.
   [[nodiscard]] Outcome open_answer(const etcdserverpb::TxnRequest& request, const Outcome& deferred, const HeaderInfo& header) const;
   [[nodiscard]] Outcome open_answer(const etcdserverpb::DeleteRangeRequest& request, const Outcome& deferred, const HeaderInfo& header) const;
@@ -144,9 +149,15 @@ class Keyspace {
   [[nodiscard]] int64_t compacted() const;  ///< 0 or -1 = never; reads below fail
   /// Bytes of keys and values of all versions that are not compacted; what the quota counts.
   [[nodiscard]] int64_t live_bytes() const;
+  /// Whether so many more bytes stay within the limit. Compacted rows do not count, so all members agree.
+  [[nodiscard]] bool has_room(int64_t bytes, int64_t limit) const;
+  /// The part of it that belongs to the newest versions of existing keys, so that no compaction frees it.
+  [[nodiscard]] uint64_t newest_bytes() const;
   /// Of the rows that the engine holds once all changes are written.
   [[nodiscard]] RowTally tally() const;
   [[nodiscard]] size_t keys() const;        ///< that exist now
+  /// For reads that need no values. Its iterators are valid until the next write or compact_slice().
+  [[nodiscard]] const KeyIndex& index() const;
   /// CRC-32C over the history above compacted() up to `revision` (0 = now): equal on all members that are equal.
   struct Hash { uint32_t hash = 0; int64_t revision = 0; int64_t compacted = 0; };
   Result<Hash> hash_kv(int64_t revision) const;

@@ -160,10 +160,18 @@ Status check(const Keyspace::State& state, const TxnRequest& request, const Deci
   return Status::ok();
 }
 
+void collect_puts(const TxnRequest& request, const Decision& decision, std::vector<const PutRequest*>& puts) {
+  size_t nested = 0;
+  for (const RequestOp& operation : decision.succeeded ? request.success() : request.failure()) {
+    if (operation.has_request_put()) puts.push_back(&operation.request_put());
+    if (operation.has_request_txn()) collect_puts(operation.request_txn(), decision.nested[nested++], puts);
+  }
+}
+
 /// Executes what was decided and found good. Engine errors stop it: the node stops with them.
 class Execution {
  public:
-  Execution(Keyspace::State& state, const HeaderInfo* header, WriteRules rules)
+  Execution(Keyspace::State& state, const HeaderInfo* header, const WriteRules& rules)
       : state_(state), header_(header), may_defer_(rules.defers_large_answer), wanted_(header != nullptr) {}
 
   /// TxnResponse without its header.
@@ -303,19 +311,24 @@ bool reads_only(const google::protobuf::RepeatedPtrField<RequestOp>& operations)
 
 }  // namespace
 
-Result<Outcome> Keyspace::delete_range(const DeleteRangeRequest& request, const HeaderInfo* header, WriteRules rules) {
+Result<Outcome> Keyspace::delete_range(const DeleteRangeRequest& request, const HeaderInfo* header, const WriteRules& rules) {
   if (request.key().empty()) return Outcome{key_missing(), {}};
   Execution execution(*state_, header, rules);
   return execution.finish(execution.erase(request, false));
 }
 
-Result<Outcome> Keyspace::txn(const TxnRequest& request, const HeaderInfo* header, WriteRules rules) {
+Result<Outcome> Keyspace::txn(const TxnRequest& request, const HeaderInfo* header, const WriteRules& rules) {
   Status engine;
   VisitBudget budget(*state_, rules.limits_visits);
   const Decision decision = decide(*state_, request, budget, engine);
   RALLY_RETURN_IF_ERROR(engine);
   if (Status status = budget.status(); !status.is_ok()) return Outcome{status, {}};
   if (Status status = check(*state_, request, decision); !status.is_ok()) return Outcome{status, {}};
+  if (rules.check_puts) {
+    std::vector<const PutRequest*> puts;
+    collect_puts(request, decision, puts);
+    if (Status status = rules.check_puts(puts); !status.is_ok()) return Outcome{status, {}};
+  }
   ++state_->counts.txns;
   Execution execution(*state_, header, rules);
   return execution.finish(execution.run(request, decision));

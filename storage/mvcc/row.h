@@ -12,6 +12,7 @@
 #include <string>
 #include <string_view>
 
+#include "raft/base/byte_order.h"
 #include "storage/mvcc/event.h"
 #include "storage/mvcc/wire.h"
 
@@ -20,16 +21,6 @@ namespace rallypoint::mvcc {
 inline constexpr char kRowPrefix = 'k';
 inline constexpr std::string_view kMetaRow = "Kmeta";
 inline constexpr size_t kRowKeyBytes = 1 + 8 + 4 + 1;
-
-template <class T>
-void append_big_endian(std::string& out, T number) {
-  for (int shift = static_cast<int>(sizeof(T)) * 8 - 8; shift >= 0; shift -= 8) out.push_back(static_cast<char>(static_cast<uint64_t>(number) >> shift));
-}
-inline uint64_t big_endian_at(std::string_view bytes, size_t offset, size_t count) {
-  uint64_t number = 0;
-  for (size_t i = 0; i < count; ++i) number = number << 8 | static_cast<uint8_t>(bytes[offset + i]);
-  return number;
-}
 
 inline std::string row_key(const Revision& revision, bool is_delete) {
   std::string key;
@@ -55,7 +46,7 @@ struct RowName {
 /// nullopt = malformed.
 inline std::optional<RowName> parse_row_key(std::string_view key) {
   if (key.size() != kRowKeyBytes || key[0] != kRowPrefix || (key.back() != 'p' && key.back() != 'd')) return std::nullopt;
-  return RowName{{static_cast<int64_t>(big_endian_at(key, 1, 8)), static_cast<int64_t>(big_endian_at(key, 9, 4))}, key.back() == 'd'};
+  return RowName{{big_endian_at<int64_t>(key, 1), static_cast<int64_t>(big_endian_at<uint32_t>(key, 9))}, key.back() == 'd'};
 }
 
 /// The fields of a row, as views into it.

@@ -4,16 +4,18 @@
 #include <cstring>
 #include <optional>
 
+#include "storage/snapshot/etcd_pages.h"
+
 namespace rallypoint::storage {
 namespace {
 
-constexpr size_t kPageHeadBytes = 16, kElementBytes = 16, kHeadBytes = 64, kBucketBytes = 16;
-constexpr uint16_t kBranch = 1, kLeaf = 2;  ///< flags of pages
-constexpr uint32_t kIsBucket = 1;           ///< flag of a leaf's element
-constexpr uint32_t kMagic = 0xED0CDAED, kVersion = 2;
+using namespace etcd_pages;  // NOLINT: private to this folder
+
 constexpr uint64_t kPageBytesMin = 512, kPageBytesMax = 64 << 10;
 constexpr uint64_t kPageRunBytesMax =
     1 << 30;  ///< etcd's requests are far smaller, and a pair never lies in two pages
+/// Each branch has two children or more, so a deeper tree has a cycle. It would exhaust the stack.
+constexpr size_t kTreeDepthMax = 64;
 
 template <class T>
 T number_at(std::string_view bytes, size_t offset) {
@@ -22,18 +24,13 @@ T number_at(std::string_view bytes, size_t offset) {
   return number;
 }
 
-uint64_t fnv1a(std::string_view bytes) {
-  uint64_t hash = 0xcbf29ce484222325;
-  for (const char c : bytes) hash = (hash ^ static_cast<uint8_t>(c)) * 0x100000001b3;
-  return hash;
-}
-
 }  // namespace
 
 /// One scan: which bucket is looked for, or whose pairs are given out.
 struct EtcdDatabase::Walk {
   uint64_t pages_left = 0;  ///< a damaged tree may have circles
   std::function<Status(uint32_t flags, std::string_view key, std::string_view value)> visit;
+  size_t depth = 0;
 };
 
 Result<bool> EtcdDatabase::is_one(FileSystem& file_system, const std::string& path) {
@@ -98,6 +95,7 @@ Status EtcdDatabase::damaged(uint64_t page, const std::string& what) const {
 Status EtcdDatabase::walk_page(uint64_t id, Walk& walk) const {
   if (id >= head_.pages) return damaged(id, "is behind the end");
   if (walk.pages_left == 0) return damaged(id, "is in the tree twice");
+  if (walk.depth == kTreeDepthMax) return damaged(id, "lies too deep in the tree");
   --walk.pages_left;
   const auto head = file_->read_at(id * head_.page_bytes, kPageHeadBytes);
   if (!head.is_ok()) return head.status();
@@ -105,9 +103,16 @@ Status EtcdDatabase::walk_page(uint64_t id, Walk& walk) const {
   const uint64_t bytes = (uint64_t{number_at<uint32_t>(*head, 12)} + 1) * head_.page_bytes;
   if (number_at<uint64_t>(*head, 0) != id || bytes > kPageRunBytesMax)
     return damaged(id, "has another page's head");
+  const uint64_t further_pages = bytes / head_.page_bytes - 1;
+  if (id + further_pages >= head_.pages || further_pages > walk.pages_left)
+    return damaged(id, "is longer than the file allows");
+  walk.pages_left -= further_pages;
   const auto page = file_->read_at(id * head_.page_bytes, bytes);
   if (!page.is_ok()) return page.status();
-  return walk_content(id, *page, walk);
+  ++walk.depth;
+  Status status = walk_content(id, *page, walk);
+  --walk.depth;
+  return status;
 }
 
 Status EtcdDatabase::walk_content(uint64_t id, std::string_view page, Walk& walk) const {
@@ -128,6 +133,16 @@ Status EtcdDatabase::walk_content(uint64_t id, std::string_view page, Walk& walk
                                      page.substr(key_at + key_bytes, value_bytes)));
   }
   return Status::ok();
+}
+
+Result<std::vector<std::string>> EtcdDatabase::buckets() const {
+  std::vector<std::string> names;
+  Walk search{head_.pages, [&](uint32_t flags, std::string_view key, std::string_view) {
+                if ((flags & kIsBucket) != 0) names.emplace_back(key);
+                return Status::ok();
+              }};
+  RALLY_RETURN_IF_ERROR(walk_page(head_.root, search));
+  return names;
 }
 
 Status EtcdDatabase::scan(std::string_view bucket, const Visitor& visit) const {

@@ -20,6 +20,7 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "raft/base/status.h"
 #include "storage/fs/file_system.h"
@@ -37,6 +38,14 @@ class EtcdDatabase {
   /// All pairs of the bucket, in the order of their keys; none if there is no such bucket. A Status of
   /// `visit` ends it.
   Status scan(std::string_view bucket, const Visitor& visit) const;
+  /// The names of the top-level buckets, in order.
+  [[nodiscard]] Result<std::vector<std::string>> buckets() const;
+
+  [[nodiscard]] uint64_t page_bytes() const { return head_.page_bytes; }
+  /// Of the pages in use. The file may be longer.
+  [[nodiscard]] uint64_t bytes() const { return head_.pages * head_.page_bytes; }
+  /// The number of the last transaction that wrote.
+  [[nodiscard]] uint64_t transaction() const { return head_.transaction; }
 
  private:
   struct Head {

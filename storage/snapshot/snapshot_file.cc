@@ -4,6 +4,8 @@
 #include <cstdio>
 
 #include "raft/base/check.h"
+#include "storage/snapshot/dump_file.h"
+#include "storage/snapshot/row_loader.h"
 #include "storage/snapshot/snapshot_format.h"
 
 namespace rallypoint::storage {
@@ -18,27 +20,12 @@ Status at_path(const std::string& path, const Status& status) {
   return {status.code(), "snapshot " + path + ": " + status.message()};
 }
 
-/// Made durable at a time: a sync of the log, on the same disk, waits for no more.
-constexpr uint64_t kSyncedPieceBytes = 1 << 20;
-/// Of the disk, kept for the log and the engine: a twentieth, but not more than this.
-constexpr uint64_t kKeptBytesMax = 256 << 20;
-
-/// ResourceExhausted: the disk is so full that what is left should be the log's. A snapshot can wait, and the log can't.
-Status check_room(FileSystem& file_system, const std::string& directory) {
-  const auto disk = file_system.space(directory);
-  if (!disk.is_ok()) return disk.status();
-  const uint64_t kept = std::min(disk->total_bytes / 20, kKeptBytesMax);
-  if (disk->free_bytes >= kept) return Status::ok();
-  return Status::resource_exhausted("no snapshot is written to " + directory + ": only " + std::to_string(disk->free_bytes >> 20) + " MiB are free there, and " +
-                                    std::to_string(kept >> 20) + " are kept for the log; free space on this disk, or ask another member");
-}
-
-/// Writes from front to back, in pieces of a block's size, for as long as the disk has room to spare.
+/// Writes from front to back, in pieces of a block's size.
 class Writer {
  public:
-  Writer(FileSystem& file_system, const std::string& directory, File& file) : file_system_(file_system), directory_(directory), file_(file) {}
+  Writer(FileSystem& file_system, const std::string& directory, File& file) : file_(file_system, directory, file) {}
 
-  Status head(const SnapshotPoint& point) { return put(encode_head(point), {}); }
+  Status head(const SnapshotPoint& point) { return file_.append(encode_head(point)); }
 
   Status row(std::string_view key, std::string_view value) {
     append_row(body_, key, value);
@@ -49,8 +36,8 @@ class Writer {
 
   Status finish() {
     RALLY_RETURN_IF_ERROR(close_block());
-    foot_.bytes = end_;
-    RALLY_RETURN_IF_ERROR(put(encode_foot(foot_), {}));
+    foot_.bytes = file_.bytes();
+    RALLY_RETURN_IF_ERROR(file_.append(encode_foot(foot_)));
     return file_.sync();
   }
 
@@ -59,26 +46,13 @@ class Writer {
     if (body_.empty()) return Status::ok();
     const std::string head = encode_block_head(body_, block_rows_);
     foot_.total = add_to_total(foot_.total, decode_block_head(head).crc);
-    RALLY_RETURN_IF_ERROR(put(head, body_));
+    RALLY_RETURN_IF_ERROR(file_.append(head, body_));
     body_.clear();
     block_rows_ = 0;
     return Status::ok();
   }
 
-  Status put(const std::string& first, std::string_view second) {
-    RALLY_RETURN_IF_ERROR(check_room(file_system_, directory_));
-    RALLY_RETURN_IF_ERROR(file_.write_at(end_, {first, second}));
-    end_ += first.size() + second.size();
-    if (end_ - synced_ < kSyncedPieceBytes) return Status::ok();
-    synced_ = end_;
-    return file_.sync();
-  }
-
-  FileSystem& file_system_;
-  const std::string& directory_;
-  File& file_;
-  uint64_t end_ = 0;
-  uint64_t synced_ = 0;
+  DumpFile file_;
   std::string body_;
   uint32_t block_rows_ = 0;
   Foot foot_;
@@ -229,22 +203,9 @@ Result<SnapshotInfo> verify_snapshot(FileSystem& file_system, const std::string&
 
 Result<SnapshotInfo> load_snapshot(FileSystem& file_system, const std::string& path, Engine& engine,
                                    size_t batch_bytes, uint64_t dump_bytes) {
-  WriteBatch batch;
-  size_t gathered = 0;
-  const auto write_out = [&] {
-    Status status = engine.write(batch);
-    batch.clear();
-    gathered = 0;
-    return status;
-  };
-  auto info = read_snapshot(file_system, path, [&](std::string_view key, std::string_view value) {
-    batch.put(std::string(key), std::string(value));
-    gathered += key.size() + value.size();
-    return gathered >= batch_bytes ? write_out() : Status::ok();
-  }, dump_bytes);
-  if (!info.is_ok()) return info;
-  if (!batch.empty()) RALLY_RETURN_IF_ERROR(write_out());
-  RALLY_RETURN_IF_ERROR(engine.flush());
+  RowLoader loader(engine, batch_bytes);
+  auto info = read_snapshot(file_system, path, [&](std::string_view key, std::string_view value) { return loader.add(key, value); }, dump_bytes);
+  if (info.is_ok()) RALLY_RETURN_IF_ERROR(loader.finish());
   return info;
 }
 

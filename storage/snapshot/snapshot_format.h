@@ -1,5 +1,5 @@
-// The parts of a snapshot file as bytes (the grammar is in snapshot_file.h). Private to storage/snapshot.
-// Pure.
+// The parts of a snapshot file as bytes (the grammar is in snapshot_file.h). Private to storage/snapshot
+// and storage/backup. Pure.
 #pragma once
 
 #include <cstdint>

@@ -3,6 +3,8 @@
 #include <cstring>
 #include <utility>
 
+#include "raft/base/byte_order.h"
+
 namespace rallypoint::v2 {
 namespace {
 
@@ -156,7 +158,7 @@ bool decode_node(std::string_view row, Node& node) {
 
 std::string history_row_key(uint64_t first_index) {
   std::string key(kHistoryRows);
-  for (int shift = 56; shift >= 0; shift -= 8) key.push_back(static_cast<char>(first_index >> shift));
+  append_big_endian<uint64_t>(key, first_index);
   return key;
 }
 

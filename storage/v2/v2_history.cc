@@ -15,6 +15,11 @@ bool is_below(std::string_view path, std::string_view above) {
   return path.size() > above.size() && path.starts_with(above) && path[above.size()] == '/';
 }
 
+int64_t bytes_in_event(const Event& event) {
+  const auto bytes_of = [](const NodeView& node) { return node.key.size() + (node.value ? node.value->size() : 0); };
+  return static_cast<int64_t>(bytes_of(event.node) + (event.prev_node ? bytes_of(*event.prev_node) : 0));
+}
+
 }  // namespace
 
 bool event_concerns(const Event& event, std::string_view watched, bool recursive) {
@@ -31,8 +36,19 @@ bool event_concerns(const Event& event, std::string_view watched, bool recursive
 
 void History::add(EventPtr event) {
   RALLY_CHECK(events_.empty() || event_index(*events_.back()) < event_index(*event), "index", event_index(*event));
+  bytes_ += bytes_in_event(*event);
   events_.push_back(std::move(event));
-  if (events_.size() <= kEventsMax) return;
+  if (events_.size() > kEventsMax) drop_oldest();
+}
+
+bool History::limit(int64_t bytes_max) {
+  const size_t before = events_.size();
+  while (bytes_ > bytes_max && events_.size() > 1) drop_oldest();
+  return events_.size() != before;
+}
+
+void History::drop_oldest() {
+  bytes_ -= bytes_in_event(*events_.front());
   dropped_through_ = event_index(*events_.front());
   events_.pop_front();
 }
@@ -56,6 +72,7 @@ std::variant<EventPtr, Error> History::find(std::string_view path, bool recursiv
 
 void History::reset(uint64_t dropped_through) {
   events_.clear();
+  bytes_ = 0;
   dropped_through_ = dropped_through;
 }
 

@@ -25,6 +25,10 @@ class History {
 
   /// Adds the newest event; drops the oldest when the window is full.
   void add(EventPtr event);
+  /// Drops the oldest events while bytes() is larger, but never the newest. Returns true if it dropped any.
+  bool limit(int64_t bytes_max);
+  /// Of the keys and values in all events.
+  [[nodiscard]] int64_t bytes() const { return bytes_; }
 
   /// The oldest event with index >= `since` that a watch of `path` is to see; null = none yet. Error 401 when an
   /// event at or after `since` has been dropped, so that the answer cannot be known. `now` = the store's index.
@@ -39,6 +43,9 @@ class History {
   void reset(uint64_t dropped_through);
 
  private:
+  void drop_oldest();
+
+  int64_t bytes_ = 0;
   std::deque<EventPtr> events_;  ///< ascending by index, at most kEventsMax
   uint64_t dropped_through_ = 0;
 };

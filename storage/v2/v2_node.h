@@ -1,4 +1,4 @@
-// Node: one file or directory of the Tree. Internal to storage/v2.
+// Node: one file or directory of the Tree. Outside of storage/v2, only Tree::walk() shows it.
 #pragma once
 
 #include <cstdint>

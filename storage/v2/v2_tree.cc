@@ -69,6 +69,7 @@ Tree& Tree::operator=(Tree&&) noexcept = default;
 
 void Tree::reset() {
   by_path_.clear();
+  bytes_ = 0;
   root_ = std::make_unique<Node>();
   root_->path = "/";
   root_->dir = true;
@@ -213,9 +214,9 @@ EventPtr Tree::put(const WriteRequest& request, Action action, const Place& plac
     node->created_index = index;
   }
   if (node->dir) {
-    node->value = {};
+    set_value(*node, {});
   } else if (comes_into_being || !request.refresh) {
-    node->value = request.value;
+    set_value(*node, request.value);
   }
   // Etcd's quirk: updating a directory leaves its modifiedIndex alone, though the answer shows the new one.
   if (!node->dir || action != Action::kUpdate) node->modified_index = index;
@@ -308,6 +309,7 @@ Node& Tree::add_child(Node& parent, std::string path, uint64_t index) {
   const bool added = parent.children.emplace(child.name(), std::move(node)).second;
   RALLY_CHECK(added, "path", child.path);
   by_path_.emplace(child.path, &child);
+  count(child.path, use_of(child));
   former_->save(child, index, true);
   mark_changed(child);
   return child;
@@ -325,6 +327,7 @@ void Tree::forget(Node& node) {
   if (node.deadline) deadlines_.erase(node.path);
   if (node.changed_slot != Node::kNotChanged) changed_[node.changed_slot] = nullptr;
   by_path_.erase(node.path);
+  count(node.path, SpaceUse() - use_of(node));
   erased_.push_back(node.path);
 }
 

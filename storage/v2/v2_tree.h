@@ -10,6 +10,7 @@
 
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -19,6 +20,7 @@
 
 #include "raft/base/deadline_queue.h"
 #include "raft/base/cluster_version.h"
+#include "raft/base/space_use.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "storage/engine/engine.h"
@@ -64,6 +66,24 @@ class Tree {
   /// The nodes that read() visits, and the bytes of their paths and values. Counting stops above `nodes_max`.
   struct Cost { size_t nodes = 0, bytes = 0; };
   [[nodiscard]] Cost cost_of(const ReadRequest& request, size_t nodes_max) const;
+
+  enum class Step : uint8_t { kNext, kSkipChildren, kStop };
+  /// Visits the nodes, hidden ones too, by name and each directory before its children. It begins with the first one that is not
+  /// before the path `from`, which starts with a slash and need not exist. "/a/" is the place between /a and its children.
+  void walk(std::string_view from, const std::function<Step(const Node&)>& visit) const;
+  /// Files and directories, without the root.
+  [[nodiscard]] size_t size() const { return by_path_.size(); }
+
+  // For quotas (v2_tree_use.cc).
+  /// `meter` gets each change of what a node counts. What load() reports means nothing.
+  void set_meter(SpaceMeter meter) { meter_ = std::move(meter); }
+  [[nodiscard]] static SpaceUse use_of(const Node& node);
+  /// Of all nodes.
+  [[nodiscard]] int64_t bytes() const { return bytes_; }
+  /// Visits what the write would add if it succeeded, with the directories that it creates. An in-order key comes under the path of its directory.
+  void visit_growth(const WriteRequest& request, const SpaceMeter& visit) const;
+  /// Drops the oldest events while the history is larger. The newest one stays.
+  void limit_history(int64_t bytes_max) { meta_changed_ |= history_.limit(bytes_max); }
 
   /// Deletes everything that is due, earliest deadline first (equal ones by path): one event each, in history() too.
   /// Whoever applies writes sees to it that this comes before them, so that nobody sees a key after its deadline.
@@ -121,6 +141,8 @@ class Tree {
   void forget(Node& node);
   void set_deadline(Node& node, std::optional<int64_t> ttl_s, const Clock& now);
   void mark_changed(Node& node);
+  void set_value(Node& node, Bytes value);
+  void count(std::string_view path, const SpaceUse& change);
   void reset();
 
   void save_history(storage::WriteBatch& batch);
@@ -133,6 +155,8 @@ class Tree {
   std::unordered_map<std::string_view, Node*> by_path_;
   uint64_t index_ = kFirstIndex;
   History history_;
+  int64_t bytes_ = 0;
+  SpaceMeter meter_;
   DeadlineQueue<std::string> deadlines_;  ///< by path
   mutable StoreStats stats_;
   std::shared_ptr<FormerNodes> former_;  ///< shared with listings, which may outlive the tree

@@ -62,6 +62,7 @@ Status Tree::load(const storage::EngineView& view) {
   // The fresh tree's directory is in the rows too, unless it has been deleted.
   by_path_.clear();
   root_->children.clear();
+  bytes_ = 0;
   changed_.clear();
   index_ = meta.value().index;
   history_.reset(meta.value().dropped_through);
@@ -85,7 +86,7 @@ Status Tree::load_nodes(const storage::EngineView& view) {
     }
     Node& node = add_child(*place.deepest, path, decoded.created_index);
     node.dir = decoded.dir;
-    node.value = std::move(decoded.value);
+    set_value(node, std::move(decoded.value));
     node.modified_index = decoded.modified_index;
     node.deadline = decoded.deadline;
     node.expiration_unix_ns = decoded.expiration_unix_ns;

@@ -71,6 +71,9 @@ struct Event {
 };
 using EventPtr = std::shared_ptr<const Event>;
 
+/// The code of a write that exceeds a quota or a limit. etcd has none.
+inline constexpr int kNoSpaceCode = 120;
+
 /// A failure with etcd's error code (100 key not found, 101 compare failed, ...).
 struct Error {
   int code = 0;

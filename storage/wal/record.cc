@@ -3,6 +3,7 @@
 #include <bit>
 #include <cstring>
 
+#include "raft/base/byte_order.h"
 #include "raft/base/check.h"
 #include "raft/base/crc32c.h"
 #include "raft/membership.h"
@@ -13,11 +14,6 @@ namespace {
 static_assert(std::endian::native == std::endian::little, "the log is read and written in place");
 
 enum class RecordType : uint8_t { kSegment = 1, kEntry = 2, kHardState = 3, kCompacted = 4, kRestarted = 5 };
-
-template <class Number>
-void put(std::string& out, Number number) {
-  out.append(reinterpret_cast<const char*>(&number), sizeof number);
-}
 
 /// Takes numbers from the front of a content; ok() turns false at the first that is not there.
 class Taker {
@@ -48,10 +44,10 @@ class Taker {
 
 void put_record_head(std::string& out, RecordType type, uint8_t kind, size_t length) {
   RALLY_CHECK(length <= UINT32_MAX, "length", length);
-  put(out, static_cast<uint8_t>(type));
-  put(out, kind);
-  put(out, uint16_t{0});
-  put(out, static_cast<uint32_t>(length));
+  append_little_endian(out, static_cast<uint8_t>(type));
+  append_little_endian(out, kind);
+  append_little_endian(out, uint16_t{0});
+  append_little_endian(out, static_cast<uint32_t>(length));
 }
 
 void put_record(std::string& out, RecordType type, std::string_view content) {
@@ -61,14 +57,14 @@ void put_record(std::string& out, RecordType type, std::string_view content) {
 }
 
 void put_hard_state(std::string& out, const raft::HardState& state) {
-  put(out, state.term.value());
-  put(out, state.vote.value());
-  put(out, state.commit.value());
+  append_little_endian(out, state.term.value());
+  append_little_endian(out, state.vote.value());
+  append_little_endian(out, state.commit.value());
 }
 
 void put_start(std::string& out, const raft::SnapshotMeta& start) {
-  put(out, start.term.value());
-  put(out, start.index.value());
+  append_little_endian(out, start.term.value());
+  append_little_endian(out, start.index.value());
   out += raft::encode_membership(start.membership).view();
 }
 
@@ -97,8 +93,8 @@ Status too_short() {
 
 uint32_t segment_salt(DirectoryId id, uint64_t segment_number) {
   std::string salt;
-  put(salt, id.value());
-  put(salt, segment_number);
+  append_little_endian(salt, id.value());
+  append_little_endian(salt, segment_number);
   return crc32c(0, salt);
 }
 
@@ -128,14 +124,14 @@ std::optional<FrameHead> decode_frame_head(std::string_view bytes, uint32_t salt
 
 void encode_record(const SegmentRecord& record, std::string& out) {
   std::string content;
-  put(content, record.version);
-  put(content, uint32_t{0});
-  put(content, record.directory.value());
-  put(content, record.number);
-  put(content, record.previous_end);
-  put(content, record.previous_chain);
-  put(content, record.last.term.value());
-  put(content, record.last.index.value());
+  append_little_endian(content, record.version);
+  append_little_endian(content, uint32_t{0});
+  append_little_endian(content, record.directory.value());
+  append_little_endian(content, record.number);
+  append_little_endian(content, record.previous_end);
+  append_little_endian(content, record.previous_chain);
+  append_little_endian(content, record.last.term.value());
+  append_little_endian(content, record.last.index.value());
   put_hard_state(content, record.hard_state);
   put_start(content, record.start);
   put_record(out, RecordType::kSegment, content);

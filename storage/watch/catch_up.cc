@@ -35,6 +35,8 @@ constexpr size_t kWatchersPerSlice = 512;
 constexpr size_t kEventsPerSlice = 128;
 constexpr size_t kEncodedBytesPerSlice = 512 << 10;
 
+}  // namespace
+
 /// The events of a slice that one group wants, and the responses made of them: watchers of a group that begin
 /// with the same event share theirs.
 struct Share {
@@ -42,8 +44,6 @@ struct Share {
   std::vector<uint32_t> places;                    ///< in the slice's events
   std::map<size_t, std::vector<Bytes>> responses;  ///< by the first event (index in `places`)
 };
-
-}  // namespace
 
 /// One slice of history, and its delivery. While it lives, Group::slot is the index of the group's share.
 class WatchHub::State::Slice {

@@ -117,7 +117,7 @@ TEST_F(ChannelTest, AWrongEndpointIsAnErrorOfEveryCall) {
            {"a:b", "\"b\" is no port from 1 to 65535"},
            {"a:70000", "\"70000\" is no port from 1 to 65535"},
            {"[::1:80", "the bracket of the IPv6 address is not closed"},
-           {"https://:1", "there is no host"},
+           {"https://[]:1", "there is no host"},
            {"a b:1", "the host has characters that no host has"}}) {
     Result result;
     channel({"127.0.0.1:1", endpoint}).call(kPutPath, {}, {}, into(result));

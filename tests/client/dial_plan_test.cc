@@ -29,5 +29,20 @@ TEST(DialPlan, AMemberThatAnsweredNoCallIsDialledOnlyAfterAnotherOneFailed) {
   EXPECT_EQ(plan.take({}), 0u);
 }
 
+TEST(DialPlan, AddressesComeAndGoWithoutChangingWhichOneIsAvoided) {
+  DialPlan plan(2);
+  plan.succeeded(1);
+  plan.avoid_last();
+  plan.add();
+  EXPECT_EQ(plan.take({}), 2u);
+  plan.add();
+  plan.remove(0);
+  plan.remove(1);  // Its dial was pending.
+  EXPECT_EQ(plan.take({}), 1u);
+  EXPECT_FALSE(plan.next_time());
+  plan.remove(1);
+  EXPECT_EQ(plan.take({}), 0u) << "the last address is never avoided";
+}
+
 }  // namespace
 }  // namespace rallypoint::client

@@ -31,18 +31,19 @@ using namespace testing;
 
 constexpr int64_t kMany = 1'000'000;
 
-TEST(LessorMemory, AMillionLeasesTakeAtMost150BytesEach) {
+TEST(LessorMemory, AMillionLeasesWithTheirOriginsTakeAtMost200BytesEach) {
   const size_t before = live_bytes;
   auto lessor = leading();
+  lessor->set_version(ClusterVersion::k5, at(0));
   for (int64_t id = 1; id <= kMany; ++id) {
-    ASSERT_TRUE(lessor->grant(id * 7919, 100 + id % 1000).is_ok());
+    ASSERT_TRUE(lessor->grant(id * 7919, 100 + id % 1000, at(0), 0, {id, "10.100.100.100"}).is_ok());
     if (id % 1000 != 0) continue;
     storage::WriteBatch batch;
     lessor->collect_changes(batch);
     ASSERT_TRUE(due(*lessor, at(0)).empty());
   }
   RecordProperty("bytes_per_lease", static_cast<int>((live_bytes - before) / kMany));
-  EXPECT_LE((live_bytes - before) / kMany, 150u);
+  EXPECT_LE((live_bytes - before) / kMany, 200u);
   // They run out in portions, and nothing of them stays.
   size_t expired = 0;
   for (std::vector<int64_t> ids; !(ids = due(*lessor, at(2000))).empty();) {

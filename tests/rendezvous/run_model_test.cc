@@ -35,7 +35,7 @@ struct Coverage {
 class World {
  public:
   World(uint64_t seed, Coverage& coverage) : random_(seed), coverage_(coverage), has_invented_names_(random_.chance(1, 100)) {
-    replicas_.change_version(moment_.version = seed % 4 == 0 ? ClusterVersion::k1 : ClusterVersion::k3);
+    replicas_.change_version(moment_.version = seed % 4 == 0 ? ClusterVersion::k1 : seed % 4 == 1 ? ClusterVersion::k5 : ClusterVersion::k3);
     for (int i = 0; i < 9; ++i)
       agents_.push_back({random_.chance(1, 4) ? "other" : "job", "n" + std::to_string(i)});
     agents_.push_back({"job", "n0"});  // somebody else's idea of n0
@@ -110,6 +110,8 @@ class World {
       unnoticed_.pop_back();
       lose(dead, dead.incarnation);
     }
+    if (moment_.version >= ClusterVersion::k4 && random_.chance(1, moment_.version == ClusterVersion::k5 ? 200 : 20))
+      replicas_.change_version(moment_.version = moment_.version == ClusterVersion::k5 ? ClusterVersion::k4 : ClusterVersion::k5);
     if (random_.chance(1, 30)) replicas_.load_anew();
     if (random_.chance(1, 10)) replicas_.write();
   }

@@ -84,12 +84,12 @@ TEST_F(Configuration, FileWithoutADataDirectoryDoesNotHideExistingData) {
 TEST_F(Configuration, SettingsThatTheFirstReleaseAcceptedStillStartAMember) {
   for (const char* variable :
        {"ETCD_PROXY=on", "ETCD_LISTEN_CLIENT_HTTP_URLS=https://localhost:2382",
-        "ETCD_LISTEN_CLIENT_HTTP_URLS=http://localhost:2379", "ETCD_PEER_CLIENT_CERT_FILE=x",
-        "ETCD_PEER_CLIENT_KEY_FILE=x", "ETCD_CLIENT_CERT_ALLOWED_CN=x"}) {
+        "ETCD_PEER_CLIENT_CERT_FILE=x", "ETCD_PEER_CLIENT_KEY_FILE=x", "ETCD_CLIENT_CERT_ALLOWED_CN=x"}) {
     const ParsedOptions parsed = parse_options({}, {variable});
     EXPECT_EQ(accepted(parsed).listen_client_urls.size(), 1U) << variable;
     EXPECT_THAT(parsed.warnings, ElementsAre(HasSubstr("has no effect here; "))) << variable;
   }
+  EXPECT_TRUE(from_flag("--listen-client-http-urls=http://localhost:2379").listen_client_http_urls.empty());
   from_flag("--config-file=false");
   accepted(parse_options({"--name=a ", "--initial-cluster=a =http://localhost:2380"}, {}));
 }
@@ -129,6 +129,8 @@ TEST_F(Configuration, BadFileIsRefusedWithItsCause) {
       {"discovery-config: {token: x}", "--discovery-token"},
       {"grpc-keepalive-timeout: 20", "such as 5s"},
       {"cors: *", "quotes"},
+      {"root-pasword-file: x", "write root-password-file"},
+      {"root-password: x", "write root-password-file"},
   };
   for (const auto& [text, cause] : cases)
     EXPECT_THAT(from_file(text).error, AllOf(HasSubstr("etcd.yml"), HasSubstr(cause))) << text;

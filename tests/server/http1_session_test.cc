@@ -97,11 +97,11 @@ TEST_F(Http1Session, LetsPagesOfTheAllowedOriginsAskFromABrowser) {
   EXPECT_THAT(client.ask(get("/version")), Not(HasSubstr("Access-Control"))) << "it is no browser";
 
   server->stop();
-  limits.cors = {"http://a", "http://b"};
+  limits.web = WebGuard({.origins = {"http://a", "http://b"}});
   start();
   RawClient other = connect();
   EXPECT_THAT(other.ask(from("GET", "/version", "http://b")), HasSubstr("Access-Control-Allow-Origin: http://b\r\n"));
-  EXPECT_THAT(other.ask(from("GET", "/version", "http://c")), AllOf(StartsWith("HTTP/1.1 200"), Not(HasSubstr("Access-Control"))));
+  EXPECT_THAT(other.ask(from("GET", "/version", "http://c")), AllOf(StartsWith("HTTP/1.1 403"), Not(HasSubstr("Access-Control"))));
 }
 
 TEST_F(Http1Session, TakesARequestThatComesByteByByte) {

@@ -34,8 +34,10 @@ class Quarantine : public testing::Test {
     return {std::istreambuf_iterator<char>(in), {}};
   }
   Status leave_note(const std::string& reason) {
-    JoinedCluster cluster{7, NodeId(3), {}};
-    cluster.info.add_members()->set_name("other");
+    pb::WayBack cluster;
+    cluster.set_cluster_id(7);
+    cluster.set_member_id(3);
+    cluster.mutable_info()->add_members()->set_name("other");
     return leave_quarantine_note(fs_, dir_.string(), reason, cluster);
   }
   std::string aside() {
@@ -124,9 +126,9 @@ TEST_F(Quarantine, TheMemberKnowsWhereItBelongsUntilItHasANewIdentity) {
   for (int starts = 0; starts < 2; ++starts) {  // the first was cut short
     const auto back = way_back(fs_, dir_.string());
     ASSERT_TRUE(back.is_ok() && back->has_value()) << back.status();
-    EXPECT_EQ((*back)->cluster_id, 7u);
-    EXPECT_EQ((*back)->member, NodeId(3));
-    EXPECT_EQ((*back)->info.members(0).name(), "other");
+    EXPECT_EQ((*back)->cluster_id(), 7u);
+    EXPECT_EQ((*back)->member_id(), 3u);
+    EXPECT_EQ((*back)->info().members(0).name(), "other");
   }
   ASSERT_TRUE(forget_way_back(fs_, dir_.string()).is_ok());
   EXPECT_FALSE(way_back(fs_, dir_.string())->has_value());

@@ -166,6 +166,25 @@ TEST(SnapshotInstall, AnOldStateThatIsHalfRemovedDoesNotPreventTheStart) {
   EXPECT_EQ(booted.machine->applied(), leader.meta);
 }
 
+TEST(SnapshotInstall, AnOldStateThatNeedsANewerBinaryIsNotReplaced) {
+  const LeadersState leader;
+  node_sim::Disk disk(1);
+  {
+    TestMember member(disk, false);
+    member.submit(leader.pieces(1 << 20));
+    ASSERT_TRUE(member.loop->run_ready());
+  }
+  auto log = storage::Wal::open(disk.files(), "data/wal", storage::kTestDirectory, storage::small_segments());
+  const auto open_engine = [&](const std::string& path) -> Result<std::shared_ptr<storage::Engine>> {
+    if (path.ends_with("state-0-0")) return Status::failed_precondition("written with a newer RocksDB");
+    return disk.open_engine(path);
+  };
+  Bootstrapped booted;
+  EXPECT_EQ(open_state(disk.files(), "data", std::move(*log), open_engine, booted).code(),
+            Code::kFailedPrecondition);
+  EXPECT_TRUE(*disk.files().exists("data/state/state-0-0"));
+}
+
 TEST(SnapshotInstall, PowerCutAtAnyStepLeavesTheOldOrTheNewStateWithALogThatFits) {
   const LeadersState leader;
   size_t old_states = 0, new_states = 0, loaded_at_start = 0;

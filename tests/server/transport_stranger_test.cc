@@ -61,11 +61,9 @@ class TransportStranger : public ::testing::Test {
 };
 
 TEST_F(TransportStranger, WhoAsksForTheClusterIsAnswered) {
-  b.transport.set_cluster({{{a.id, {a.address()}}}, {}, 0, Bytes(std::string("the cluster"))});
-  ASSERT_TRUE(eventually([&] {
-    const auto answer = ask_cluster(b.address(), Duration::seconds(20));
-    return answer.is_ok() && answer->view() == "the cluster";
-  }));
+  const auto answers = ask_members({a.address(), b.address()}, "this", Duration::seconds(20));
+  ASSERT_EQ(answers.size(), 2u);
+  for (const Result<Bytes>& answer : answers) EXPECT_EQ(answer.is_ok() ? answer->view() : "", "the answer to this");
   EXPECT_EQ(b.transport.stats().rejected, 0u);
 }
 
@@ -73,11 +71,11 @@ TEST_F(TransportStranger, NobodyToAskIsAnErrorThatNamesTheAddress) {
   boost::asio::io_context io;
   boost::asio::ip::tcp::acceptor silent(io, {boost::asio::ip::address_v4::loopback(), 0});
   const HostPort address = "127.0.0.1:" + std::to_string(silent.local_endpoint().port());
-  const auto answer = ask_cluster(address, Duration::millis(50));
+  const auto answer = ask_members({address}, "", Duration::millis(50)).front();
   ASSERT_FALSE(answer.is_ok());
   EXPECT_EQ(answer.status().message(), address + ": no answer in time");
   silent.close();
-  EXPECT_NE(ask_cluster(address, Duration::seconds(20)).status().message().find("refused"), std::string::npos);
+  EXPECT_NE(ask_members({address}, "", Duration::seconds(20)).front().status().message().find("refused"), std::string::npos);
 }
 
 TEST_F(TransportStranger, GarbageEndsTheConnection) {

@@ -55,9 +55,10 @@ class Recorder final : public TransportHandler {
   void on_removed(NodeId peer) override {
     update([&] { removed_by.push_back(peer); });
   }
-  void on_founded_twice(NodeId peer) override {
-    update([&] { founded_twice.push_back(peer); });
+  void on_stranger(const Hello& hello) override {
+    update([&] { strangers.push_back(hello.from); });
   }
+  std::string answer(std::string_view question, bool) override { return "the answer to " + std::string(question); }
 
   /// Waits until `condition` (read under the lock) holds; false if it never did.
   bool wait(const std::function<bool()>& condition) {
@@ -76,7 +77,7 @@ class Recorder final : public TransportHandler {
   std::vector<NodeId> lost;
   std::vector<NodeId> up;
   std::vector<NodeId> removed_by;
-  std::vector<NodeId> founded_twice;
+  std::vector<NodeId> strangers;
 
  private:
   template <class Function>

@@ -98,21 +98,16 @@ class Frames {
         h2::frame(h2::kSettings, 0, 0, h2::setting(NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, h2::kWindowMax)) +
         h2::frame(h2::kWindowUpdate, 0, 0, h2::number32(h2::kWindowMax - 65535));
   }
-  /// Opens a stream. Fields as they are, without a table: every byte of a header counts for itself.
   Frames& open(const std::string& path, const std::string& timeout = "") {
-    std::string block;
-    const auto add = [&](const std::string& name, const std::string& value) {
-      block += '\0';
-      for (const std::string& text : {name, value}) block += static_cast<char>(text.size()), block += text;
-    };
-    add(":method", "POST");
-    add(":scheme", "http");
-    add(":path", path);
-    add("content-type", "application/grpc");
-    if (!timeout.empty()) add("grpc-timeout", timeout);
-    stream_ += 2;
-    bytes += h2::frame(h2::kHeaders, h2::kEndHeaders, stream_, block);
-    return *this;
+    std::vector<h2::Field> fields{
+        {":method", "POST"}, {":scheme", "http"}, {":path", path}, {"content-type", "application/grpc"}};
+    if (!timeout.empty()) fields.emplace_back("grpc-timeout", timeout);
+    return open_with(fields);
+  }
+  /// A request that is not gRPC.
+  Frames& ask(const std::string& method, const std::string& path, const std::string& body = "") {
+    return open_with({{":method", method}, {":path", path}, {":authority", "localhost"}})
+        .add(h2::kData, h2::kEndStream, body);
   }
   Frames& say(const google::protobuf::MessageLite& message, bool end = false) {
     bytes += h2::frame(h2::kData, end ? h2::kEndStream : h2::kNone, stream_,
@@ -129,6 +124,18 @@ class Frames {
   std::string bytes;
 
  private:
+  /// Opens a stream. Fields as they are, without a table: every byte of a header counts for itself.
+  Frames& open_with(const std::vector<h2::Field>& fields) {
+    std::string block;
+    for (const auto& [name, value] : fields) {
+      block += '\0';
+      for (const std::string& text : {name, value}) block += static_cast<char>(text.size()), block += text;
+    }
+    stream_ += 2;
+    bytes += h2::frame(h2::kHeaders, h2::kEndHeaders, stream_, block);
+    return *this;
+  }
+
   int32_t stream_ = -1;
 };
 
@@ -142,6 +149,25 @@ WatchRequest watch_w() {
   WatchRequest watch;
   watch.mutable_create_request()->set_key("w");
   return watch;
+}
+
+TEST_F(VanishingClients, RequestsOverHttp2) {
+  const uint16_t port = member.http_port();
+  let_vanish({
+      {"pages and writes", port,
+       Frames()
+           .ask("GET", "/version")
+           .ask("HEAD", "/health")
+           .ask("PUT", "/v2/keys/a?value=1")
+           .ask("POST", "/v3/kv/put", R"({"key":"YQ=="})")
+           .bytes,
+       R"("action":"set")", true},
+      {"a v2 stream that is too much", port, Frames().ask("GET", "/v2/keys/w?wait=true&stream=true").bytes,
+       "", true, 10, 1000},
+      {"a watch of the gateway", port,
+       Frames().ask("POST", "/v3/watch", R"({"create_request":{"key":"dw=="}})").bytes, R"("events":[)", true,
+       3},
+  });
 }
 
 TEST_F(VanishingClients, Grpc) {

@@ -24,15 +24,21 @@ set_tests_properties(sim_same_seed_same_trace PROPERTIES LABELS fast)
 
 # Whole members in one thread (node/), likewise. The sources that hold planted bugs (RALLY_SERVER_BUG_SOURCES) are compiled
 # anew here, and the linker takes these before it looks into the libraries.
-file(GLOB_RECURSE node_sim_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_LIST_DIR}/node/*.cc)
+file(GLOB node_sim_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_LIST_DIR}/node/*.cc ${CMAKE_CURRENT_LIST_DIR}/node/clients/*.cc)
+# The mode `operators` has a namespace of its own, and so a batch of its own.
+file(GLOB operator_sim_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_LIST_DIR}/node/operators/*.cc)
+add_library(rally_operator_sim OBJECT ${operator_sim_sources})
+target_link_libraries(rally_operator_sim PRIVATE rally_server)
+set_target_properties(rally_operator_sim PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 12)
 add_executable(rallypoint_node_sim ${node_sim_sources} ${CMAKE_CURRENT_LIST_DIR}/hunt.cc ${CMAKE_CURRENT_LIST_DIR}/seeds.cc)
-target_link_libraries(rallypoint_node_sim PRIVATE rally_server)
+target_link_libraries(rallypoint_node_sim PRIVATE rally_operator_sim rally_server)
 set_target_properties(rallypoint_node_sim PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 12)
 if(NOT RALLY_SANITIZE)
   list(TRANSFORM RALLY_SERVER_BUG_SOURCES PREPEND ${CMAKE_SOURCE_DIR}/ OUTPUT_VARIABLE sources_with_bugs)
   target_sources(rallypoint_node_sim PRIVATE ${sources_with_bugs})
-  # It has a private name in common with another one of them.
-  set_source_files_properties(${CMAKE_SOURCE_DIR}/server/coordination/lease_coordinator.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+  # Each has a private name in common with another one of them.
+  set_source_files_properties(${CMAKE_SOURCE_DIR}/server/coordination/lease_coordinator.cc ${CMAKE_SOURCE_DIR}/server/startup/enrollment.cc
+    PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
   # Linked like the product, for speed.
   target_link_libraries(rallypoint_node_sim PRIVATE rally_jemalloc)
   target_link_options(rallypoint_node_sim PRIVATE -static)
@@ -46,11 +52,14 @@ add_test(NAME node_sim_short COMMAND rallypoint_node_sim --seeds 1:150 --jobs 2)
 set_tests_properties(node_sim_short PROPERTIES LABELS fast TIMEOUT 600 PROCESSORS 2)
 add_test(NAME node_sim_ci COMMAND rallypoint_node_sim --seeds 1000:400 --jobs 2)
 set_tests_properties(node_sim_ci PROPERTIES LABELS slow TIMEOUT 1200 PROCESSORS 2)
+add_test(NAME node_sim_operators COMMAND rallypoint_node_sim --mode operators --seeds 1:400 --jobs 2)
+set_tests_properties(node_sim_operators PROPERTIES LABELS fast TIMEOUT 600 PROCESSORS 2)
 add_test(NAME node_sim_steady_hour COMMAND rallypoint_node_sim --mode steady --seeds 1:1)
 add_test(NAME node_sim_power_losses COMMAND rallypoint_node_sim --mode power-losses --seeds 1:5)
 set_tests_properties(node_sim_steady_hour node_sim_power_losses PROPERTIES LABELS slow TIMEOUT 600)
 add_test(NAME node_sim_same_seed_same_trace COMMAND rallypoint_node_sim --seed 7)
-set_tests_properties(node_sim_same_seed_same_trace PROPERTIES LABELS fast)
+add_test(NAME node_sim_operators_same_trace COMMAND rallypoint_node_sim --mode operators --seed 7)
+set_tests_properties(node_sim_same_seed_same_trace node_sim_operators_same_trace PROPERTIES LABELS fast)
 
 # Agents on whole members (liveness/README.md). Unlike the unit tests it is optimized, because it also runs 10,000 agents.
 file(GLOB liveness_sim_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_LIST_DIR}/liveness/*.cc)

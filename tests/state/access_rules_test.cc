@@ -283,6 +283,58 @@ TEST_F(Permissions, ARunTokenDoesNotReachTheNextLaunchOrOutliveItsUser) {
   EXPECT_FALSE(is_valid(second));
 }
 
+TEST_F(Permissions, FromVersion5OnATokenEndsWithAJobThatNeverRan) {
+  const auto cancel_queued = [&](const std::string& job) {
+    EXPECT_EQ(call<v1::SubmitRequest>(login("ann"), Kind::kSubmit, "job: '" + job + "'"), kAllowed);
+    const Caller token = run_token(login("ann"), job);
+    pass(Duration::seconds(1));
+    EXPECT_EQ(call<v1::MoveRequest>(login("ann"), Kind::kMoveJob, "job: '" + job + "' to: JOB_CANCELLED"),
+              kAllowed);
+    return token;
+  };
+  const Caller of_old_rule = cancel_queued("a1");
+  const Caller migrated = cancel_queued("a2");
+  const Caller for_next_launch = run_token(login("root"), "a2");
+  EXPECT_EQ(join(of_old_rule, "a1"), kAllowed);
+  apply({}, ClusterVersion::k5);
+  const Caller of_new_rule = cancel_queued("a3");
+  EXPECT_EQ(join(migrated, "a2"), kDenied);
+  EXPECT_EQ(join(of_new_rule, "a3"), kDenied);
+  pass(auth::AuthStore::kEndingFor);
+  EXPECT_FALSE(is_valid(migrated) || is_valid(of_new_rule));
+  EXPECT_EQ(join(for_next_launch, "a2"), kAllowed);
+}
+
+TEST_F(Permissions, TheNewRulesForChangesBeginWithVersion5) {
+  const Caller token = run_token(login("ann"), "a1");
+  Changes revoke;
+  revoke.next().mutable_revoke_run_tokens()->set_run("a1");
+  const auto set_first_password = [&](const std::string& user) {
+    Changes changes;
+    changes.change_password(user)
+        .command.mutable_changes(0)
+        ->mutable_user_change_password()
+        ->set_hashedpassword("hash");
+    return change(changes).code();
+  };
+  // It was planned while the role could write the key, which it cannot any more.
+  const auto may_write_after_late_grant = [&](const std::string& key) {
+    Changes changes;
+    changes.grant("bob", auth::Access::kReadWrite, key).command.mutable_changes(0)->set_granted_bits(1);
+    EXPECT_EQ(change(changes), Status::ok());
+    return put(login("bob"), "key: '" + key + "'") == kAllowed;
+  };
+  EXPECT_EQ(change(revoke).code(), Code::kInvalidArgument);
+  EXPECT_EQ(set_first_password("bob"), kAllowed);
+  EXPECT_TRUE(may_write_after_late_grant("x"));
+  apply({}, ClusterVersion::k5);
+  EXPECT_TRUE(is_valid(token));
+  EXPECT_EQ(change(revoke), Status::ok());
+  EXPECT_FALSE(is_valid(token));
+  EXPECT_EQ(set_first_password("ann"), Code::kFailedPrecondition);
+  EXPECT_FALSE(may_write_after_late_grant("y"));
+}
+
 TEST_F(Permissions, ADowngradeNeedsAuthenticationOffAndKeepsTheUsers) {
   const std::string downgrade = encode<etcdserverpb::DowngradeRequest>("action: ENABLE version: '3.0'");
   ASSERT_EQ(grant_lease(login("ann")), kAllowed);

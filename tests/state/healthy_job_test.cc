@@ -309,6 +309,40 @@ TEST_F(HealthyJob, TheLastCallAfterALossIsShortUnlessANewcomerIsKnown) {
   EXPECT_EQ(run().last_round(), 2U);
 }
 
+TEST_F(HealthyJob, FromVersion5TheWaitForALostNodeCountsAsLastCall) {
+  launch("abcde", 1, 5);
+  lose("e");
+  for (const char* node : {"a", "b", "c", "d"}) join(node, 1);
+  change_version(ClusterVersion::k5);
+  pass(2);
+  EXPECT_EQ(run().last_round(), 1U) << "a last call that began before the upgrade keeps its end";
+  pass(1);
+  ASSERT_EQ(run().last_round(), 2U);
+  fail("a");  // because d has died
+  for (const char* node : {"b", "c"}) join(node, 2);
+  lose("d");
+  join("a", 2);
+  ASSERT_EQ(run().last_round(), 3U);
+  leave("c");
+  for (const char* node : {"a", "b"}) join(node, 3);
+  pass(2);
+  EXPECT_EQ(run().last_round(), 3U) << "nobody has waited for a node that leaves";
+  pass(1);
+  EXPECT_EQ(run().last_round(), 4U);
+}
+
+TEST_F(HealthyJob, FromVersion5ALongLastCallIsShortenedOnlyByTheWaitForTheLostNode) {
+  change_version(ClusterVersion::k5);
+  config.set_last_call_ms(100'000);
+  launch("ab", 1, 2);
+  lose("b");
+  join("a", 1);
+  pass(6);
+  EXPECT_EQ(run().last_round(), 1U);
+  pass(1);
+  EXPECT_EQ(run().last_round(), 2U);
+}
+
 TEST_F(HealthyJob, NobodyHearsOfANewcomerThatComesAndGoes) {
   launch("ab", 1, 4);
   const uint64_t serial = run().serial();

@@ -55,6 +55,52 @@ WriteKey again(std::string_view key, uint64_t answered_below, Duration first_sen
   return {key, answered_below, first_sent};
 }
 
+constexpr uint64_t kAnn = 16, kBob = 18;
+
+TEST(KeptAnswers, FromVersion5OnNobodyEndsAnotherOwnersSession) {
+  Keeper keeper({}, ClusterVersion::k4);
+  EXPECT_TRUE(keeper.executes({"old/9", 9, {}, kBob}));
+  EXPECT_EQ(keeper.code_of({"old/1", 1, {}, kAnn}), Code::kDeadlineExceeded);
+  EXPECT_TRUE(keeper.executes({"s/1", 1, {}, kAnn}));
+  keeper.kept->set_version(ClusterVersion::k5, keeper.now);
+  EXPECT_TRUE(keeper.executes({"old/1", 1, {}, kAnn}));
+  EXPECT_TRUE(keeper.executes({"s/1000", 1000, {}, kBob}));
+  EXPECT_TRUE(keeper.executes({"s/2", 0, {}, kBob}));
+  EXPECT_TRUE(keeper.executes({"s/2", 1, {}, kAnn}));
+  keeper.restart(ClusterVersion::k5);
+  for (const WriteKey& key : {WriteKey{"s/1", 1, {}, kAnn}, {"s/2", 1, {}, kAnn}, {"s/1000", 1000, {}, kBob}})
+    EXPECT_EQ(keeper.write(key).value_or(mvcc::Outcome()).response, key.text);
+  EXPECT_EQ(keeper.code_of({"s/999", 999, {}, kBob}), Code::kDeadlineExceeded);
+  EXPECT_FALSE(keeper.kept->has("s/1", kBob));
+}
+
+TEST(KeptAnswers, NobodyForgesTheSeparateSessionOfAnotherOwner) {
+  Keeper keeper({}, ClusterVersion::k4);
+  const std::string forged = std::to_string(kAnn) + "\ns/900";
+  EXPECT_TRUE(keeper.executes({forged, 900, {}, kBob}));
+  keeper.kept->set_version(ClusterVersion::k5, keeper.now);
+  EXPECT_EQ(keeper.code_of({forged, 900, {}, kBob}), Code::kInvalidArgument);
+  EXPECT_TRUE(keeper.executes({"s/2", 2, {}, kAnn}));
+  EXPECT_FALSE(keeper.executes({"s/2", 2, {}, kAnn}));
+}
+
+TEST(KeptAnswers, AWriteThatIsSentAgainWithAnotherTokenIsNotExecuted) {
+  Keeper keeper({}, ClusterVersion::k5);
+  EXPECT_TRUE(keeper.executes({"s/1", 1, {}, kAnn}));
+  EXPECT_EQ(keeper.code_of({"s/1", 1, Duration::seconds(1), kBob}), Code::kInvalidArgument);
+  EXPECT_TRUE(keeper.executes({"s/2", 2, {}, kBob}));
+}
+
+TEST(KeptAnswers, ADowngradeEndsTheSessionsThatOlderReleasesCannotFind) {
+  Keeper keeper({}, ClusterVersion::k5);
+  EXPECT_TRUE(keeper.executes({"s/1", 1, {}, kAnn}));
+  EXPECT_TRUE(keeper.executes({"s/7", 7, {}, kBob}));
+  keeper.kept->set_version(ClusterVersion::k4, keeper.now);
+  keeper.restart(ClusterVersion::k4);
+  EXPECT_EQ(keeper.kept->sessions(), 1U);
+  EXPECT_EQ(keeper.code_of({"s/7", 7, Duration::seconds(1), kBob}), Code::kDeadlineExceeded);
+}
+
 TEST(KeptAnswers, ARepeatedWriteGetsTheFirstAnswer) {
   Keeper keeper;
   EXPECT_TRUE(keeper.executes({"s/1", 1, {}}));

@@ -114,7 +114,7 @@ TEST_F(RequestsTest, ARetryOfTheWriteThatFilledTheQuotaGetsItsAnswer) {
   };
   put("first");
   put("first");
-  put("sent before, perhaps executed", Duration::seconds(1));
+  put("first", Duration::seconds(1));
   put("second");
   ASSERT_EQ(sink.replies.size(), 4u);
   for (int i = 0; i < 3; ++i) EXPECT_TRUE(std::holds_alternative<Bytes>(sink.replies[i].body)) << i;

@@ -1,4 +1,5 @@
 // The text of answers and errors, as etcd 3.4 writes it (read off real answers).
+#include "raft/base/json_string.h"
 #include "server/api/v2_json.h"
 
 #include <gtest/gtest.h>

@@ -1,6 +1,7 @@
 #include "server/api/v3/json.h"
 
 #include <google/protobuf/text_format.h>
+#include <google/protobuf/wrappers.pb.h>
 #include <gtest/gtest.h>
 
 #include <string>
@@ -45,6 +46,13 @@ TEST(V3JsonOut, WritesNamesAsInTheProtoFileAnd64BitNumbersAsStrings) {
             R"({"header":{"cluster_id":"14841639068965178418","member_id":"10276657743932975437","revision":"5","raft_term":"2"},)"
             R"("kvs":[{"key":"Zm9v","create_revision":"2","mod_revision":"3","version":"2","value":"YmFy","lease":"-1"}],)"
             R"("more":true,"count":"3"})");
+}
+
+TEST(V3JsonOut, WritesRealNumbersShortlyAndTheOthersAsStrings) {
+  EXPECT_EQ(to_json<google::protobuf::FloatValue>("value: 0.1"), R"({"value":0.1})");
+  EXPECT_EQ(to_json<google::protobuf::DoubleValue>("value: -123456789012"), R"({"value":-123456789012})");
+  EXPECT_EQ(to_json<google::protobuf::FloatValue>("value: nan"), R"({"value":"NaN"})");
+  EXPECT_EQ(to_json<google::protobuf::DoubleValue>("value: -inf"), R"({"value":"-Infinity"})");
 }
 
 TEST(V3JsonOut, KeepsNamesThatAreCamelCaseInTheProtoFile) {

@@ -10,4 +10,7 @@ class Tokens;
 /// `tokens` must outlive the method's calls.
 RpcMethod run_token_method(Permission permission, const Tokens* tokens);
 
+/// Tokens.List and Tokens.Revoke.
+void add_token_methods(RpcTable& table);
+
 }  // namespace rallypoint::server

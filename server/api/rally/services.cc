@@ -7,12 +7,20 @@
 #include <memory>
 #include <vector>
 
+#include "rendezvous/evidence.h"
 #include "rendezvous/job_request.h"
+#include "rendezvous/job_status.pb.h"
 #include "rendezvous/kinds.h"
+#include "rendezvous/quota.pb.h"
+#include "rendezvous/lighthouse_request.h"
 #include "rendezvous/run_request.h"
 #include "rendezvous/store_request.h"
 #include "server/api/key_session.h"
+#include "server/api/rally/examine.h"
+#include "server/api/rally/inspect.h"
 #include "server/api/rally/run_token.h"
+#include "server/api/rally/series.h"
+#include "server/api/rally/submit_call.h"
 
 namespace rallypoint::server {
 namespace {
@@ -55,7 +63,7 @@ class RallyHandler final : public RpcHandler {
       return rpc_.finish(Status::invalid_argument("rallypoint-idempotency-key: at most 128 bytes"));
     called_ = true;
     // A question has a use for it too: there may be something to take by then.
-    rpc_.submit(RallyCall{rpc_.call(), kind_, Bytes(request.SerializeAsString()), *logged, rpc_.time_left(), std::string(key), is_patient(request),
+    submit_rally_call(rpc_, request, RallyCall{rpc_.call(), kind_, Bytes(request.SerializeAsString()), *logged, rpc_.time_left(), std::string(key), is_patient(request),
                           !rpc_.metadata("rallypoint-movable").empty(), key_session(rpc_)});
   }
   void on_reply(Reply&& reply) override {
@@ -116,7 +124,9 @@ Result<bool> plan_store(rallypoint::v1::StoreRequest& request) {
   return rendezvous::must_log(request);
 }
 
-Result<bool> plan_store_list(rallypoint::v1::ListStoresRequest&) { return false; }
+/// A read that is validated where it is answered.
+template <class Request>
+Result<bool> plan_read(Request&) { return false; }
 
 /// Requests to runs and jobs: which of them only ask, the table says.
 template <class Request, bool logged>
@@ -133,7 +143,7 @@ void register_rally_services(RpcTable& table, const RallySettings& settings) {
   t.add<v1::StoreRequest, v1::StoreResponse>("/rallypoint.v1.Store/Call", Kind::kStoreCall, kRun,
                                              {"/store/call"}, plan_store);
   t.add<v1::ListStoresRequest, v1::ListStoresResponse>("/rallypoint.v1.Store/List", Kind::kListStores, kRun,
-                                                       {"/store/list"}, plan_store_list);
+                                                       {"/store/list"}, plan_read);
   t.add<v1::SubmitRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Submit", Kind::kSubmit, kRun, {"/jobs/submit"}, plan<v1::SubmitRequest, true>);
   t.add<v1::ListJobsRequest, v1::ListJobsResponse>("/rallypoint.v1.Jobs/List", Kind::kListJobs, kRun, {"/jobs/list"}, plan<v1::ListJobsRequest, false>);
   t.add<v1::ShowRequest, v1::JobResponse>("/rallypoint.v1.Jobs/Show", Kind::kShowJob, kRun, {"/jobs/show"}, plan<v1::ShowRequest, false>);
@@ -146,6 +156,18 @@ void register_rally_services(RpcTable& table, const RallySettings& settings) {
   t.add<v1::ReportRequest, v1::ReportResponse>("/rallypoint.v1.Jobs/Report", Kind::kReport, kRun, {"/jobs/report"}, plan<v1::ReportRequest, true>);
   t.add<v1::WorkersRequest, v1::WorkersResponse>("/rallypoint.v1.Jobs/Workers", Kind::kWorkers, kRun, {"/jobs/workers"}, plan<v1::WorkersRequest, false>);
   t.add<v1::BarrierRequest, v1::BarrierResponse>("/rallypoint.v1.Jobs/Barrier", Kind::kBarrier, kRun, {"/jobs/barrier"}, plan<v1::BarrierRequest, true>);
+  t.add<v1::InquiryRequest, v1::InquiryResponse>("/rallypoint.v1.Jobs/Inquiry", Kind::kInquiry, kRun, {"/jobs/inquiry"}, plan<v1::InquiryRequest, false>);
+  t.add<v1::EvidenceRequest, v1::EvidenceResponse>("/rallypoint.v1.Jobs/Evidence", Kind::kEvidence, kRun, {"/jobs/evidence"}, plan<v1::EvidenceRequest, false>);
+  t.add<v1::JobSummariesRequest, v1::JobSummariesResponse>("/rallypoint.v1.JobStatus/Summaries", Kind::kJobSummaries, kRun, {"/jobs/summaries"}, plan_read);
+  t.add<v1::JobDetailRequest, v1::JobDetailResponse>("/rallypoint.v1.JobStatus/Detail", Kind::kJobDetail, kRun, {"/jobs/detail"}, plan_read);
+  t.add<v1::JobRoundsRequest, v1::JobRoundsResponse>("/rallypoint.v1.JobStatus/Rounds", Kind::kJobRounds, kRun, {"/jobs/rounds"}, plan_read);
+  t.add<v1::JobNodesRequest, v1::JobNodesResponse>("/rallypoint.v1.JobStatus/Nodes", Kind::kJobNodes, kRun, {"/jobs/nodes"}, plan_read);
+  t.add<v1::JobMapRequest, v1::JobMapResponse>("/rallypoint.v1.JobStatus/Map", Kind::kJobMap, kRun, {"/jobs/map"}, plan_read);
+  t.add<v1::JobRanksRequest, v1::JobRanksResponse>("/rallypoint.v1.JobStatus/Ranks", Kind::kJobRanks, kRun, {"/jobs/ranks"}, plan_read);
+  t.add<v1::JobBarriersRequest, v1::JobBarriersResponse>("/rallypoint.v1.JobStatus/Barriers", Kind::kJobBarriers, kRun, {"/jobs/barriers"}, plan_read);
+  t.add<v1::JobParamsRequest, v1::JobParamsResponse>("/rallypoint.v1.JobStatus/Params", Kind::kJobParams, kRun, {"/jobs/param/page"}, plan_read);
+  t.add<v1::BlamedNodesRequest, v1::BlamedNodesResponse>("/rallypoint.v1.JobStatus/BlamedNodes", Kind::kBlamedNodes, kRun, {"/nodes/blamed"}, plan_read);
+  t.add<v1::IncidentsRequest, v1::IncidentsResponse>("/rallypoint.v1.JobStatus/Incidents", Kind::kIncidents, kRun, {"/nodes/incidents"}, plan_read);
   t.add<v1::JoinRequest, v1::JoinResponse>("/rallypoint.v1.Rendezvous/Join", Kind::kJoin, kRun,
                                            {"/rendezvous/join"}, plan<v1::JoinRequest, true>);
   t.add<v1::WatchRequest, v1::WatchResponse>("/rallypoint.v1.Rendezvous/Watch", Kind::kWatch, kRun,
@@ -166,7 +188,19 @@ void register_rally_services(RpcTable& table, const RallySettings& settings) {
                                             {"/rendezvous/health"}, plan<v1::HealthRequest, true>);
   t.add<v1::DescribeRequest, v1::RunResponse>("/rallypoint.v1.Rendezvous/Describe", Kind::kDescribe, kRun,
                                               {"/rendezvous/describe"}, plan<v1::DescribeRequest, false>);
+  t.add<v1::SetQuotaRequest, v1::QuotasResponse>("/rallypoint.v1.Quotas/Set", Kind::kSetQuota, kRoot, {"/quotas/set"}, [](v1::SetQuotaRequest&) -> Result<bool> { return true; });
+  t.add<v1::ListQuotasRequest, v1::QuotasResponse>("/rallypoint.v1.Quotas/List", Kind::kListQuotas, kRun, {"/quotas/list"}, plan_read);
+  t.add<v1::QuorumRequest, v1::QuorumResponse>("/rallypoint.v1.Lighthouse/Quorum", Kind::kQuorum, kRun,
+                                               {"/lighthouse/quorum"}, plan<v1::QuorumRequest, false>);
+  t.add<v1::HeartbeatRequest, v1::HeartbeatResponse>("/rallypoint.v1.Lighthouse/Heartbeat", Kind::kReplicaHeartbeat, kRun,
+                                                     {"/lighthouse/heartbeat"}, plan<v1::HeartbeatRequest, false>);
+  t.add<v1::ShowLighthouseRequest, v1::ShowLighthouseResponse>("/rallypoint.v1.Lighthouse/Show", Kind::kShowLighthouse, kRun,
+                                                               {"/lighthouse/show"}, plan<v1::ShowLighthouseRequest, false>);
+  add_inspect_methods(table, settings.clients);
+  table.add(series_method(kRun));
   table.add(run_token_method(kRun, settings.tokens));
+  add_token_methods(table);
+  table.add(examine_method(kRoot));
 }
 
 }  // namespace rallypoint::server

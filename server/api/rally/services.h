@@ -8,11 +8,13 @@
 
 namespace rallypoint::server {
 
+class ClientTables;
 class Tokens;
 
 struct RallySettings {
   size_t request_bytes_max = 3 << 19;  ///< of what may go into the log: option max-request-bytes
   const Tokens* tokens = nullptr;      ///< without it, the tokens of runs are empty
+  const ClientTables* clients = nullptr;  ///< without it, no client is listed as busy
 };
 
 /// Where the JSON gateway has them; RpcMethod::gateway_paths are below it.

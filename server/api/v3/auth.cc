@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <optional>
 
+#include "raft/base/base64.h"
 #include "server/api/v3/handler.h"
 #include "server/api/v3/make.h"
 #include "server/auth/authenticator.h"
@@ -41,6 +42,8 @@ class AuthChangeHandler final : public UnaryHandler {
   void handle(std::string_view message) override {
     if (!parse(message, *request_)) return;
     request_->DiscardUnknownFields();
+    if (change_.has_disable() && settings_.authenticator != nullptr)
+      if (Status status = settings_.authenticator->check_disable(); !status.is_ok()) return fail(std::move(status));
     if (change_.has_user_change_password()) return replace_password(*change_.mutable_user_change_password());
     if (!change_.has_user_add()) return propose();
     etcdserverpb::AuthUserAddRequest& user = *change_.mutable_user_add();
@@ -61,7 +64,7 @@ class AuthChangeHandler final : public UnaryHandler {
       awaited_hash_ = request.mutable_hashedpassword();
       return passwords.hash(rpc_.peer().address, password, deliver_to(rpc_.call()));
     }
-    request.set_hashedpassword(crypto::from_base64(request.hashedpassword()).value_or(""));
+    request.set_hashedpassword(from_base64(request.hashedpassword()).value_or(""));
     const int cost_max = std::max(kImportedHashCostMax, passwords.cost());
     const std::optional<int> cost = crypto::bcrypt_cost_of(request.hashedpassword());
     if (!cost || *cost > cost_max)

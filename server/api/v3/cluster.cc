@@ -111,6 +111,7 @@ class ChangeHandler final : public UnaryHandler {
     if constexpr (kind == Kind::kAdd) change.learner = request.islearner();
     else change.id = member_.id = request.id();
     change.call = rpc_.call();
+    change.call = rpc_.for_write(change.call);
     submit(std::move(change));
   }
 

@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/json_string.h"
 #include "server/api/v2_json.h"
 #include "server/api/v3/gateway_jobs.h"
 #include "server/api/v3/handler.h"
@@ -62,6 +63,7 @@ class GatewayCall final : public Exchange, public Rpc {
   GatewayCall(const RpcMethod& method, const HttpRequest& request, Responder& responder, Backend& backend)
       : method_(method), request_(request), responder_(responder), backend_(backend), handler_(method.make(*this)) {
     counted_.begin(*method.counts);
+    meter_.add_request(request.body.size());
   }
 
   /// Gives the handler the body's messages. May be over when it returns.
@@ -115,6 +117,7 @@ class GatewayCall final : public Exchange, public Rpc {
     if (over_) return;
     over_ = true;
     counted_.end(Code::kCancelled);
+    meter_.flush(peer(), caller());
     handler_->on_cancel();
   }
   bool lasts() const override {
@@ -201,6 +204,7 @@ class GatewayCall final : public Exchange, public Rpc {
     for (; !printing_.empty() && printing_.front()->is_done; printing_.pop_front()) {
       const std::shared_ptr<PrintJob>& job = printing_.front();
       printing_bytes_ -= job->message.size();
+      meter_.flush(peer(), caller(), job->json.size());
       if (job->json.empty()) {
         unreadable_ = true;
       } else if (!method_.server_streams) {
@@ -214,6 +218,7 @@ class GatewayCall final : public Exchange, public Rpc {
     if (printing_.empty() && status_) write_end(*std::exchange(status_, std::nullopt));
   }
   void write_end(Status status) {
+    meter_.flush(peer(), caller());
     if (status.is_ok() && unreadable_) status = Status::internal(std::string(kNoUtf8));
     if (!responder_.is_streaming()) {
       if (!status.is_ok()) return respond_error(responder_, http_status_of(status.code()), status.code(), status.message());
@@ -243,6 +248,7 @@ class GatewayCall final : public Exchange, public Rpc {
   Responder& responder_;
   Backend& backend_;
   CountedCall counted_;
+  ClientMeter meter_{method_.path};
   Call call_;
   Duration time_left_;  // as of the request, which goes to the node at once
   std::optional<std::chrono::steady_clock::time_point> end_;  // of one that may wait for longer than that

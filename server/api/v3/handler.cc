@@ -41,7 +41,8 @@ bool V3Handler::submit_write(V3WriteKind kind, std::string_view message, std::st
   if (message.size() > settings_.request_bytes_max) return fail(kRequestTooLarge), false;
   const std::string_view key = rpc_.metadata("rallypoint-idempotency-key");
   if (key.size() > kIdempotencyKeyMax) return fail(kKeyOfIdempotencyTooLong), false;
-  submit(V3Write{rpc_.call(), kind, Bytes::copy_of(message), rpc_.time_left(), std::string(key), {}, key_session(rpc_), std::move(secret)});
+  submit(V3Write{rpc_.for_write(rpc_.call()), kind, Bytes::copy_of(message), rpc_.time_left(), std::string(key), {}, key_session(rpc_), std::move(secret),
+                 address_for(kind)});
   return true;
 }
 

@@ -48,6 +48,8 @@ class V3Handler : public RpcHandler {
   /// Submits; the answer comes to on_reply. False = refused, and finished.
   bool submit_write(V3WriteKind kind, std::string_view message, std::string secret = {});
   void submit_read(V3Read::Kind kind, std::unique_ptr<google::protobuf::Message> message, bool linearizable);
+  /// V3Write::client_address.
+  [[nodiscard]] std::string address_for(V3WriteKind kind) const { return kind == V3WriteKind::kLeaseGrant ? rpc_.peer().address : std::string(); }
   template <class R>
   void submit(R&& request) {
     call_stands_ = true;

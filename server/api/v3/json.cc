@@ -1,7 +1,6 @@
 #include "server/api/v3/json.h"
 
 #include <google/protobuf/descriptor.h>
-#include <openssl/evp.h>
 
 #include <array>
 #include <boost/json.hpp>
@@ -10,6 +9,8 @@
 #include <limits>
 #include <optional>
 
+#include "raft/base/base64.h"
+#include "raft/base/json_string.h"
 #include "server/api/v2_json.h"
 #include "server/threads/background_pacer.h"
 
@@ -52,38 +53,6 @@ std::optional<Int> to_integer(const json::value& value) {
     return std::in_range<Int>(whole) ? std::optional<Int>(static_cast<Int>(whole)) : std::nullopt;
   }
   return std::nullopt;
-}
-
-int digit_of_base64(char c) {
-  if (c >= 'A' && c <= 'Z') return c - 'A';
-  if (c >= 'a' && c <= 'z') return c - 'a' + 26;
-  if (c >= '0' && c <= '9') return c - '0' + 52;
-  if (c == '+' || c == '-') return 62;  // '-' and '_': the alphabet for URLs
-  if (c == '/' || c == '_') return 63;
-  return -1;
-}
-
-/// Padded or not. Line breaks are skipped, as in Go: many encoders wrap their output.
-std::optional<std::string> from_base64(std::string encoded) {
-  std::erase_if(encoded, [](char c) { return c == '\n' || c == '\r'; });
-  std::string_view text = encoded;
-  for (int i = 0; i < 2 && text.ends_with('='); ++i) text.remove_suffix(1);
-  if (text.size() % 4 == 1) return std::nullopt;
-  std::string bytes;
-  bytes.reserve(text.size() * 3 / 4);
-  uint32_t bits = 0;
-  int count = 0;
-  for (const char c : text) {
-    const int digit = digit_of_base64(c);
-    if (digit < 0) return std::nullopt;
-    bits = bits << 6 | static_cast<uint32_t>(digit);
-    count += 6;
-    if (count >= 8) {
-      count -= 8;
-      bytes += static_cast<char>(bits >> count);
-    }
-  }
-  return bytes;
 }
 
 Status parse_object(const json::object& object, Message& message);
@@ -146,7 +115,7 @@ Status parse_value(const json::value& value, Message& message, const FieldDescri
       return parse_object(*object, field.is_repeated() ? *reflection.AddMessage(&message, &field) : *reflection.MutableMessage(&message, &field));
     }
     case FieldDescriptor::CPPTYPE_FLOAT:
-    case FieldDescriptor::CPPTYPE_DOUBLE: break;  // no message of ours has any
+    case FieldDescriptor::CPPTYPE_DOUBLE: break;  // no request of ours has any
   }
   return wrong(field, "can't be read from JSON");
 }
@@ -171,14 +140,6 @@ Status parse_object(const json::object& object, Message& message) {
 
 // ---- out ----------------------------------------------------------------------------------------------------
 
-void append_base64(std::string& out, std::string_view bytes) {
-  const size_t before = out.size();
-  out.resize(before + (bytes.size() + 2) / 3 * 4 + 1);  // it ends its output with a zero
-  const int length = EVP_EncodeBlock(reinterpret_cast<unsigned char*>(out.data() + before),
-                                     reinterpret_cast<const unsigned char*>(bytes.data()), static_cast<int>(bytes.size()));
-  out.resize(before + static_cast<size_t>(length));
-}
-
 template <class Int>
 void append_number(std::string& out, Int number) {
   constexpr bool kQuoted = sizeof(Int) == 8;  // what JavaScript can't hold is a string
@@ -187,6 +148,14 @@ void append_number(std::string& out, Int number) {
   if (kQuoted) out += '"';
   out.append(digits.data(), end);
   if (kQuoted) out += '"';
+}
+
+/// The shortest text that reads back as the same number. What JSON has no number for is a string, as in protobuf's mapping.
+template <class Real>
+void append_real(std::string& out, Real number) {
+  if (!std::isfinite(number)) return append_json_string(out, std::isnan(number) ? "NaN" : number > 0 ? "Infinity" : "-Infinity");
+  std::array<char, 32> digits;
+  out.append(digits.data(), std::to_chars(digits.data(), digits.data() + digits.size(), number).ptr);
 }
 
 /// `index` < 0: the field itself, otherwise that one of its values.
@@ -216,8 +185,8 @@ void append_value(std::string& out, const Message& message, const FieldDescripto
       return;
     }
     case FieldDescriptor::CPPTYPE_MESSAGE: return append_json(out, one ? r.GetMessage(message, f) : r.GetRepeatedMessage(message, f, index));
-    case FieldDescriptor::CPPTYPE_FLOAT:
-    case FieldDescriptor::CPPTYPE_DOUBLE: out += "null"; return;  // no message of ours has any
+    case FieldDescriptor::CPPTYPE_FLOAT: return append_real(out, one ? r.GetFloat(message, f) : r.GetRepeatedFloat(message, f, index));
+    case FieldDescriptor::CPPTYPE_DOUBLE: return append_real(out, one ? r.GetDouble(message, f) : r.GetRepeatedDouble(message, f, index));
   }
 }
 

@@ -9,6 +9,7 @@
 #include "server/api/v3/handler.h"
 #include "server/api/v3/make.h"
 #include "server/api/v3/validate.h"
+#include "server/auth/authenticator.h"
 #include "server/config/options.h"
 
 namespace rallypoint::server::v3 {
@@ -26,6 +27,9 @@ class AlarmHandler final : public UnaryHandler {
     if (!parse(message, *request)) return;
     if (Status status = validate(*request); !status.is_ok()) return fail(std::move(status));
     if (request->action() == pb::AlarmRequest::GET) return submit_read(V3Read::Kind::kAlarms, std::move(request), true);
+    // The gate lets this method pass early, because `status` lists the alarms.
+    if (settings_.authenticator != nullptr && settings_.authenticator->is_required && !current_policy(rpc_.backend()).enabled)
+      return fail(Status::unavailable(kAuthenticationPending));
     submit_write(V3WriteKind::kAlarm, message);
   }
 };
@@ -57,6 +61,7 @@ class StatusHandler final : public UnaryHandler {
     }
     if (!view.has_leader()) response.add_errors(std::string(kNoLeader.text));
     if (!view.unhealthy_reason.empty()) response.add_errors(view.unhealthy_reason);
+    if (!view.advice.empty()) response.add_errors(view.advice);
     if (!view.difference.empty()) response.add_errors(view.difference);
     for (const ClusterView::Alarm& alarm : view.alarms) response.add_errors(text_of(alarm));
     answer(response);

@@ -16,7 +16,7 @@ void StepsHandler::write(V3WriteKind kind, const google::protobuf::Message& mess
   std::string bytes = message.SerializeAsString();
   if (bytes.size() > settings_.request_bytes_max) return on_failure(kRequestTooLarge);
   then_ = std::move(then);
-  submit(V3Write{next_call(), kind, Bytes(std::move(bytes)), rpc_.time_left(), {}, std::move(temporary_key)});
+  submit(V3Write{next_call(), kind, Bytes(std::move(bytes)), rpc_.time_left(), {}, std::move(temporary_key), {}, {}, address_for(kind)});
 }
 
 void StepsHandler::write_once(V3WriteKind kind, const google::protobuf::Message& message, Then then) {

@@ -68,7 +68,7 @@ TEST(Cli, AWrongValueIsNamedWithWhatIsAllowed) {
   EXPECT_THAT(run_line({"get", "a", "--command-timeout=5"}).err, HasSubstr("write e.g. 5s"));
   EXPECT_THAT(run_line({"put", "a", "b", "--lease=xyz"}).err, HasSubstr("expecting ID in Hex"));
   EXPECT_THAT(run_line({"put", "a", "-5"}).err, HasSubstr("must follow --"));
-  EXPECT_THAT(run_line({"member", "remove", "n1"}).err, HasSubstr("member list"));
+  EXPECT_THAT(run_line({"member", "remove"}).err, HasSubstr("member list"));
   EXPECT_THAT(run_line({"get", "a"}, {}, {"ETCDCTL_DIAL_TIMEOUT=soon"}).err, HasSubstr("ETCDCTL_DIAL_TIMEOUT"));
 }
 

@@ -15,103 +15,112 @@ using testing::Not;
 constexpr int64_t kNow = 1'800'000'000'000'000;
 
 /// A job on `nodes` nodes of two workers each; everybody is at step 100.
-JobView running(int nodes) {
-  JobView view;
-  view.job.set_id("train");
-  view.job.set_state(v1::JOB_RUNNING);
-  view.job.set_round(3);
-  view.job.set_attempt(12);
-  view.job.set_changed_wall_us(kNow - 5'000'000);
-  view.run.emplace();
-  v1::Run& run = *view.run->mutable_run();
-  run.mutable_config()->set_min_nodes(2);
-  run.mutable_config()->set_max_nodes(static_cast<uint32_t>(nodes));
-  v1::Round& round = *view.run->mutable_newest();
-  round.set_number(3);
-  round.set_attempt(12);
-  round.set_nodes(static_cast<uint32_t>(nodes));
-  round.set_world_size(static_cast<uint32_t>(2 * nodes));
-  for (int i = 0; i < nodes; ++i) {
-    v1::Seat& seat = *round.add_seats();
-    seat.mutable_node()->set_name("node-" + std::to_string(i));
-    seat.mutable_node()->set_local_world_size(2);
-    seat.set_group_rank(static_cast<uint32_t>(i));
-    seat.set_first_rank(static_cast<uint32_t>(2 * i));
-    v1::Member& member = *view.run->add_members();
-    *member.mutable_node() = seat.node();
-    member.set_state(v1::SEATED);
-    member.set_last_rank(static_cast<uint32_t>(i));
-    for (int local = 0; local < 2; ++local) {
-      v1::Worker& worker = *view.workers.add_workers();
-      worker.set_rank(static_cast<uint32_t>(2 * i + local));
-      worker.set_node(seat.node().name());
-      worker.set_step(100);
-      worker.set_attempt(12);
-      worker.set_reported_us(50'000'000);
-      worker.set_progressed_us(49'000'000);
-    }
+JobPage running(uint32_t nodes) {
+  JobPage page;
+  page.detail.mutable_time()->set_wall_us(kNow);
+  page.detail.mutable_config()->set_restart_budget(100);
+  v1::JobSummary& job = *page.detail.mutable_summary();
+  job.set_id("train");
+  job.set_state(v1::JOB_RUNNING);
+  job.set_status("running");
+  job.set_round(3);
+  job.set_attempt(12);
+  job.set_since_wall_us(kNow - 5'000'000);
+  job.set_nodes(nodes);
+  job.set_min_nodes(nodes);
+  job.set_max_nodes(nodes);
+  job.set_world_size(2 * nodes);
+  job.mutable_steps()->set_workers(2 * nodes);
+  job.mutable_steps()->set_median(100);
+  job.mutable_steps()->set_age_us(1'000'000);
+  for (uint32_t i = 0; i < nodes; ++i) {
+    v1::JobNode& node = page.nodes.emplace_back();
+    node.set_name("node-" + std::to_string(i));
+    node.set_state(v1::SEATED);
+    node.set_condition(v1::JobNode::RUNNING);
+    node.set_group_rank(i);
+    node.set_first_rank(2 * i);
+    node.set_workers(2);
+    node.set_reporting(2);
+    node.set_step(100);
+    node.set_step_age_us(1'000'000);
   }
-  view.workers.set_median_step(100);
-  return view;
+  page.node_count = nodes;
+  return page;
+}
+
+std::string list_of(const JobPage& page) {
+  v1::JobSummariesResponse jobs;
+  *jobs.mutable_time() = page.detail.time();
+  *jobs.add_jobs() = page.detail.summary();
+  return job_list(jobs);
 }
 
 TEST(CliJobText, AHealthyJobShowsItsNodesByRank) {
-  EXPECT_EQ(job_page(running(2), kNow, 0, 0),
+  EXPECT_EQ(job_page(running(2), 0, 0),
             "train  running  for 5.0 s  round 3  attempt 12\n"
-            "nodes: 2 there, 2 to 2 wanted; 4 ranks on 2 nodes\n"
-            "steps: median 100 of 4 workers that report\n"
+            "nodes: 2 there, 2 wanted; 4 ranks\n"
+            "steps: median 100 of 4 workers that report; the last one 1.0 s ago\n"
             "\n"
             "NODE    STATE   RANK  WORKERS  STEP  LAG  SILENT\n"
-            "node-0  seated  0     0-1      100   0    0.0 s\n"
-            "node-1  seated  1     2-3      100   0    0.0 s\n");
+            "node-0  seated  0     0-1      100   0    1.0 s\n"
+            "node-1  seated  1     2-3      100   0    1.0 s\n");
 }
 
 TEST(CliJobText, AJobWithoutAgentsIsNotShownAsRestarting) {
-  JobView view = running(0);
-  view.job.set_state(v1::JOB_RESTARTING);
-  EXPECT_THAT(job_page(view, kNow, 0, 0), HasSubstr("train  restarting"));
-  view.job.set_no_agents(true);
-  EXPECT_THAT(job_page(view, kNow, 0, 0), AllOf(HasSubstr("train  stopped"), HasSubstr("no agent is left: launch the job again")));
-  EXPECT_THAT(job_list({view.job}, kNow), HasSubstr("stopped"));
+  JobPage page = running(0);
+  page.detail.mutable_summary()->set_state(v1::JOB_RESTARTING);
+  EXPECT_THAT(job_page(page, 0, 0), HasSubstr("train  restarting"));
+  page.detail.mutable_summary()->set_trouble(v1::JobSummary::NO_AGENTS);
+  EXPECT_THAT(job_page(page, 0, 0), HasSubstr("train  stopped"));
+  EXPECT_THAT(list_of(page), HasSubstr("stopped"));
 }
 
-TEST(CliJobText, TroubleComesFirstAndIsOnThePageOfThousands) {
-  JobView view = running(3000);
-  v1::Worker& slow = *view.workers.mutable_workers(2 * 2500);
-  slow.set_step(60);
-  slow.set_behind(true);
-  view.run->mutable_members(1700)->set_state(v1::MEMBER_STATE_UNSPECIFIED);
-  view.run->mutable_members(1700)->set_gone_reason("silent for 12 s");
-  const std::string page = job_page(view, kNow, 12, 100);
+TEST(CliJobText, APageSaysHowManyNodesItLeavesOut) {
+  JobPage job = running(12);
+  job.node_count = 3000;
+  const std::string page = job_page(job, 12, 100);
   EXPECT_EQ(std::count(page.begin(), page.end(), '\n'), 12);
-  EXPECT_THAT(page, AllOf(HasSubstr("node-1700  gone"), HasSubstr("silent for 12 s"), HasSubstr("node-2500"), HasSubstr("rank 5000 is a straggler"), HasSubstr("60    40"),
-                          HasSubstr("more nodes")));
-  EXPECT_LT(page.find("node-1700"), page.find("node-2500"));
+  EXPECT_THAT(page, AllOf(HasSubstr("node-5"), Not(HasSubstr("node-6")), HasSubstr("and 2994 more nodes")));
 }
 
-TEST(CliJobText, ReportsOfAnEarlierWorldDoNotCount) {
-  JobView view = running(2);
-  v1::Worker& old = *view.workers.add_workers();
-  old.set_rank(4);  // the world had a third node, and this one was the last
-  old.set_node("node-1");
-  old.set_step(7);
-  old.set_attempt(11);
-  EXPECT_EQ(job_page(view, kNow, 0, 0), job_page(running(2), kNow, 0, 0));
+TEST(CliJobText, TheListAndThePageGiveTheSameReason) {
+  JobPage page = running(2);
+  v1::JobSummary& job = *page.detail.mutable_summary();
+  job.set_status("stalled");
+  job.set_why("no worker has made a step for 42 s");
+  for (const std::string& text : {job_page(page, 0, 0), list_of(page)}) EXPECT_THAT(text, HasSubstr("stalled: no worker has made a step for 42 s\n"));
+  job.set_status("waiting");
+  job.set_attempt(0);
+  job.set_why("needs 2 more nodes");
+  EXPECT_THAT(job_page(page, 0, 0), HasSubstr("waits: needs 2 more nodes\n"));
+  EXPECT_THAT(list_of(page), HasSubstr("needs 2 more nodes\n"));
 }
 
-TEST(CliJobText, WhoIsWaitedForIsSaid) {
-  JobView view = running(2);
-  view.job.set_state(v1::JOB_FORMING);
-  view.run->set_waiting_for("1 node of 2 to 4 there");
-  EXPECT_THAT(job_page(view, kNow, 0, 0), HasSubstr("waits: 1 node of 2 to 4 there\n"));
-  view.run.reset();
-  EXPECT_THAT(job_page(view, kNow, 0, 0), HasSubstr("waits: nobody has joined yet\n"));
+TEST(CliJobText, OnlyAWideListHasMoreColumns) {
+  v1::JobSummariesResponse jobs;
+  *jobs.add_jobs() = running(2).detail.summary();
+  EXPECT_THAT(job_list(jobs), testing::StartsWith("JOB    STATE    ROUND  ATTEMPT  CHANGED    CAUSE\n"));
+  EXPECT_THAT(job_list(jobs, 0, JobColumns::kWide), HasSubstr("NODES  STEP  RESTARTS  GOODPUT  CAUSE\n"));
+}
+
+TEST(CliJobText, LostTimeIsSplitOrLabelledAsGaps) {
+  JobPage page = running(2);
+  v1::JobSummary& job = *page.detail.mutable_summary();
+  job.set_goodput(0.999);
+  job.set_elapsed_us(3'000'000'000);
+  job.mutable_lost()->set_rendezvous_us(1'000'000);
+  job.mutable_lost()->set_repeated_us(2'000'000);
+  job.mutable_lost()->set_total_us(3'000'000);
+  EXPECT_THAT(job_page(page, 0, 0), HasSubstr("goodput: 99 % of 50 min; lost 3.0 s (detection 0.0 s, rendezvous 1.0 s, start-up 0.0 s, repeated steps 2.0 s)\n"));
+  job.mutable_lost()->set_gaps_only(true);
+  EXPECT_THAT(job_page(page, 0, 0), HasSubstr("goodput: at most 99 % of 50 min; lost 3.0 s between rounds"));
 }
 
 TEST(CliJobText, NoLineIsWiderThanTheScreen) {
-  JobView view = running(3);
-  view.job.set_cause(std::string(300, 'x') + "é");
-  const std::string page = job_page(view, kNow, 20, 40);
+  JobPage job = running(3);
+  job.detail.mutable_summary()->set_why(std::string(300, 'x') + "é");
+  const std::string page = job_page(job, 20, 40);
   size_t from = 0;
   while (from < page.size()) {
     const size_t end = page.find('\n', from);
@@ -121,9 +130,14 @@ TEST(CliJobText, NoLineIsWiderThanTheScreen) {
 }
 
 TEST(CliJobText, WhatClientsSentCannotDrawOnTheTerminal) {
-  JobView view = running(2);
-  view.job.set_cause("\033[2J");
-  EXPECT_THAT(job_page(view, kNow, 0, 0), AllOf(Not(HasSubstr("\033")), HasSubstr("\\x1b[2J")));
+  JobPage page = running(2);
+  page.detail.mutable_summary()->set_why("\033[2J");
+  page.nodes[0].set_name("\033[2J");
+  v1::BlamedNodesResponse nodes;
+  nodes.set_verdict("\033[2J");
+  nodes.add_nodes()->add_topology("\033[2J");
+  for (const std::string& text : {job_page(page, 0, 0), list_of(page), blamed_nodes_text(nodes, 0)})
+    EXPECT_THAT(text, AllOf(Not(HasSubstr("\033")), HasSubstr("\\x1b[2J")));
 }
 
 TEST(CliJobText, AnEventIsOneLine) {
@@ -138,9 +152,10 @@ TEST(CliJobText, AnEventIsOneLine) {
 }
 
 TEST(JobPage, ASmallTerminalShowsTheWorstNodeAndItsProblem) {
-  JobView view = running(100);
-  view.run->mutable_members(70)->set_unhealthy(true);
-  const std::string page = job_page(view, kNow, 5, 40);
+  JobPage job = running(100);
+  job.nodes[0].set_name("node-70");
+  job.nodes[0].set_note("not healthy");
+  const std::string page = job_page(job, 5, 40);
   EXPECT_EQ(std::count(page.begin(), page.end(), '\n'), 5);
   EXPECT_THAT(page, AllOf(HasSubstr("running"), HasSubstr("node-70"), HasSubstr("not healthy"), HasSubstr("99 more")));
 }

@@ -63,7 +63,7 @@ TEST(CliPrinter, WatchAndLeaseAnswersHaveTheShapeOfEtcdsClientStructs) {
   event.mutable_kv()->set_key("a");
   event.mutable_kv()->set_mod_revision(25);
   EXPECT_EQ(printed("json", [&](Printer& p) { return p.watch(r); }),
-            R"({"Header":{"revision":25},"Events":[{"type":1,"kv":{"key":"YQ==","mod_revision":25}}],"CompactRevision":0,"Canceled":false,"Created":false})" "\n");
+            R"({"Header":{"revision":25},"Events":[{"type":1,"kv":{"key":"YQ==","mod_revision":25}}],"CompactRevision":0,"Canceled":false,"Created":false,"CancelReason":""})" "\n");
   EXPECT_EQ(printed("simple", [&](Printer& p) { return p.watch(r); }), "DELETE\na\n\n");
 
   etcdserverpb::LeaseTimeToLiveResponse left;

@@ -10,6 +10,7 @@
 
 #include "server/node/node.h"
 #include "server/rpc/http_server.h"
+#include "storage/engine/rocks_engine.h"
 #include "storage/fs/posix_file_system.h"
 
 namespace rallypoint::client {
@@ -48,7 +49,12 @@ server::Options options_for(const std::string& directory) {
 }
 
 server::Bootstrapped bootstrapped(const server::Options& options, storage::FileSystem& file_system) {
-  auto result = server::bootstrap(options, file_system);
+  server::Lifecycle lifecycle(options, file_system,
+                              {{storage::open_rocks_engine}, server::random_id, nullptr});
+  EXPECT_TRUE(lifecycle.load({}).is_ok());
+  EXPECT_EQ(lifecycle.judge({}, {}).kind, server::Lifecycle::Verdict::Kind::kRestart);  // It founds alone.
+  EXPECT_TRUE(lifecycle.finish().is_ok() && lifecycle.load({}).is_ok());
+  auto result = lifecycle.take_node();
   EXPECT_TRUE(result.is_ok()) << result.status();
   return std::move(*result);
 }

@@ -87,7 +87,7 @@ struct Body {
   void operator()(const TimeoutNow&) const { out << "campaign now"; }
 };
 
-struct Event {
+struct EventText {
   std::ostream& out;
   void operator()(const trace::PreVoteStarted& e) const {
     out << "asks for pre-votes for term " << e.term << " (" << reason(e.reason) << ")";
@@ -180,7 +180,7 @@ std::string describe(const Message& message) {
 
 std::string describe(const TraceEvent& event) {
   std::ostringstream out;
-  std::visit(Event{out}, event);
+  std::visit(EventText{out}, event);
   return out.str();
 }
 

@@ -10,6 +10,7 @@
 #include "tests/sim/node/nemesis.h"
 #include "tests/sim/node/network.h"
 #include "tests/sim/node/node.h"
+#include "tests/sim/node/operators/run.h"
 
 namespace rallypoint::node_sim {
 namespace {
@@ -131,6 +132,7 @@ class Cluster {
 
 RunResult run_seed(uint64_t seed, const RunOptions& options) {
   set_check_failure_hook([](const std::string& message) { throw sim::Violation(sim::property::kCoreCheck, message); });
+  if (options.mode == Mode::kOperators) return operators::run(seed, options.story);
   return std::make_unique<Cluster>(seed, options)->run();
 }
 

@@ -7,6 +7,7 @@
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <vector>
 
 #include "raft/base/check.h"
 
@@ -17,13 +18,20 @@ class Counters {
   /// So many seeds reach everything.
   static constexpr uint64_t kSeedsForAll = 400;
 
+  /// Has the counters of the list below.
+  Counters() = default;
+  /// Has only these. The names must outlive all copies.
+  explicit Counters(const std::vector<std::string_view>& names) : counts_() {
+    for (const std::string_view name : names) counts_[name] = 0;
+  }
+
   void add(std::string_view what, uint64_t n = 1) {
     const auto it = counts_.find(what);
     RALLY_CHECK(it != counts_.end(), "no counter is called", what);
     it->second += n;
   }
   void merge(const Counters& other) {
-    for (const auto& [what, n] : other.counts_) add(what, n);
+    for (const auto& [what, n] : other.counts_) counts_[what] += n;
   }
   [[nodiscard]] std::map<std::string, uint64_t> all() const { return {counts_.begin(), counts_.end()}; }
   /// The names of those that are 0, with commas; empty = none.

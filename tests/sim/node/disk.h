@@ -53,6 +53,22 @@ class Disk {
     fail_engines(Status::ok());
   }
 
+  /// A new disk with `directory` as a process would find it if this disk's process were killed now.
+  [[nodiscard]] std::unique_ptr<Disk> copy(const std::string& directory, uint64_t seed) {
+    auto other = std::make_unique<Disk>(seed);
+    copy_files(directory, *other, directory);
+    for (const auto& [path, engine] : engines_)
+      other->engines_[path] = std::make_shared<storage::MemoryEngine>(other->random_.next() | 1, engine->persisted());
+    return other;
+  }
+  /// Copies a file or a directory durably, without the rows of engines.
+  void copy_files(const std::string& from, Disk& other, const std::string& to) {
+    const auto names = files_.list(from);
+    if (names.is_ok() && other.files_.create_directories(to).is_ok())
+      for (const std::string& name : *names) copy_files(from + "/" + name, other, to + "/" + name);
+    if (files_.open(from, storage::FileSystem::Mode::kRead).is_ok()) other.files_.set_contents(to, files_.contents(from));
+  }
+
   /// Replaces the fault that waits. It also waits across restarts.
   void plan(DiskFault fault) { planned_ = fault; }
   /// Starts the planned fault if it waits for this work.

@@ -20,7 +20,8 @@
 namespace rallypoint::node_sim {
 namespace {
 
-const std::map<std::string, Mode> kModes{{"mixed", Mode::kMixed}, {"steady", Mode::kSteady}, {"power-losses", Mode::kPowerLosses}};
+const std::map<std::string, Mode> kModes{{"mixed", Mode::kMixed}, {"steady", Mode::kSteady}, {"power-losses", Mode::kPowerLosses},
+                                         {"operators", Mode::kOperators}};
 /// A steady seed is an hour.
 constexpr uint64_t kSeedsPerDay = 24;
 
@@ -64,7 +65,7 @@ int run_one(uint64_t seed, const RunOptions& options) {
 struct Totals {
   uint64_t seeds = 0, failed = 0, steps = 0;
   int64_t simulated_us = 0;
-  Counters counters;
+  Counters counters{std::vector<std::string_view>()};
   std::map<std::string, std::vector<uint64_t>> failures;  ///< by property
 
   void add(uint64_t seed, const RunResult& result) {
@@ -102,11 +103,12 @@ int run_many(uint64_t from, uint64_t count, Mode mode, unsigned jobs) {
   for (unsigned i = 1; i < jobs; ++i) threads.emplace_back(work);
   work();
   for (std::thread& thread : threads) thread.join();
+  const bool reaches_all = mode == Mode::kMixed || mode == Mode::kOperators;
   for (const auto& [what, n] : totals.counters.all())
-    if (n != 0 || mode == Mode::kMixed) std::printf("  %10llu %s\n", static_cast<unsigned long long>(n), what.c_str());
+    if (n != 0 || reaches_all) std::printf("  %10llu %s\n", static_cast<unsigned long long>(n), what.c_str());
   for (const auto& [property, seeds] : totals.failures)
     std::printf("  %zu times: %s, first by seed %llu\n", seeds.size(), property.c_str(), static_cast<unsigned long long>(seeds.front()));
-  const std::string missed = mode != Mode::kMixed || count < Counters::kSeedsForAll ? "" : totals.counters.never_reached();
+  const std::string missed = !reaches_all || count < Counters::kSeedsForAll ? "" : totals.counters.never_reached();
   if (!missed.empty()) std::printf("FAILED: never reached: %s\n", missed.c_str());
   return totals.failed == 0 && missed.empty() ? 0 : 1;
 }
@@ -125,7 +127,7 @@ int main(int argc, char** argv) {
   node_sim::RunOptions options;
   auto* one = app.add_option("--seed", seed, "run this seed, twice, and compare the traces");
   app.add_option("--seeds", seeds, "run a range of seeds, FROM:COUNT; RALLY_SIM_SCALE is the percentage of them that is run");
-  app.add_option("--mode", mode, "what a seed is: 20 s of mixed faults, a steady hour with a fault a minute, or 100 power losses")
+  app.add_option("--mode", mode, "what a seed is: 20 s of mixed faults, a steady hour with a fault a minute, 100 power losses, or an operator's mistakes")
       ->check(CLI::IsMember(node_sim::kModes));
   auto* days = app.add_option("--days", seeds, "run these days, FROM:COUNT; day D is the 24 steady seeds from 24 * D on")
                    ->excludes("--seed", "--seeds", "--mode");

@@ -38,6 +38,8 @@ void Nemesis::run() {
     case Mode::kPowerLosses:
       for (int i = 0; i < Profile::kOutages; ++i) run_outage();
       return;
+    case Mode::kOperators:
+      return;  // It has operators::Mistakes instead.
   }
 }
 

@@ -42,7 +42,7 @@ class Network {
   void slow_down(size_t from, size_t to, bool urgent, Duration extra) { lane_of(from, to, urgent).extra = extra; }
   /// Its process is gone: what it sent may still arrive, and what the next one sends need not wait for that.
   void reconnect(size_t from) {
-    for (size_t to = 0; to < world_.size(); ++to)
+    for (size_t to = 0; to < world_.profile.nodes; ++to)
       for (bool urgent : {false, true}) lane_of(from, to, urgent).last_arrival = {};
   }
   void mend() {

@@ -14,6 +14,7 @@ enum class Mode : uint8_t {
   kMixed,        ///< about 20 s with small limits, all clients and overlapping faults
   kSteady,       ///< an hour with the product's settings, 10 calls a second and a fault a minute
   kPowerLosses,  ///< Profile::kOutages power outages under writes
+  kOperators,    ///< whole processes, and an operator who makes mistakes (operators/run.h)
 };
 
 struct Profile {

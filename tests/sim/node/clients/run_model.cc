@@ -1,6 +1,7 @@
 #include "tests/sim/node/clients/run_model.h"
 
 #include <algorithm>
+#include <tuple>
 
 namespace rallypoint::node_sim {
 
@@ -84,7 +85,8 @@ Code RunModel::reopen() {
   state = v1::FORMING;
   job = v1::JOB_FORMING;
   failures = 0;
-  for (Node& node : nodes) node.cool_down = node.failures = 0;
+  culprit = kNodes;
+  for (Node& node : nodes) node.cool_down = node.failures = node.blames = 0;
   return Code::kOk;
 }
 
@@ -107,13 +109,19 @@ void RunModel::break_round(bool is_failure) {
 }
 
 void RunModel::start_round() {
+  // The restart budget ends the run before a fault could be seen to follow a rank.
+  if (culprit != kNodes) ++nodes[culprit].blames;
   std::vector<size_t> candidates = queue;
   std::erase_if(candidates, [&](size_t node) { return nodes[node].is_parked(); });
-  std::stable_partition(candidates.begin(), candidates.end(),
-                        [&](size_t node) { return nodes[node].last_round == round; });
+  const auto order = [&](size_t node) {
+    const bool is_suspect = nodes[node].blames >= 2;
+    return std::tuple(is_suspect, nodes[node].last_round != round, is_suspect && node == culprit);
+  };
+  std::stable_sort(candidates.begin(), candidates.end(),
+                   [&](size_t a, size_t b) { return order(a) < order(b); });
   ++round;
+  for (const size_t node : queue) nodes[node].state = v1::SPARE;
   for (const size_t node : candidates) {
-    nodes[node].state = v1::SPARE;
     if (count(v1::SEATED) == kSeats) continue;
     set_state(node, v1::SEATED);
     nodes[node].last_round = round;

@@ -1,5 +1,5 @@
 // RunModel: who gets a seat in a run, when the run closes, and what its job shows, by the rules of
-// rendezvous/README.md from cluster version 3 on.
+// rendezvous/README.md for the newest cluster version.
 //
 // The run has no last call and waits a day for its agents, so faults of the cluster never change it. Only
 // promises, health reports and cool-downs end by time. Each holds the number of the call that began it, or 0.
@@ -24,7 +24,7 @@ struct RunModel {
   struct Node {
     v1::MemberState state = kAbsent;
     uint64_t last_round = 0;
-    uint32_t failures = 0;
+    uint32_t failures = 0, blames = 0;
     uint64_t promise = 0, bad_health = 0, cool_down = 0;
 
     [[nodiscard]] bool is_parked() const { return bad_health != 0 || cool_down != 0; }

@@ -221,7 +221,7 @@ class RunWorkload final : public ModelWorkload<RunModel> {
     if (run.announced_deferred()) world_.counters.add("runs seen waiting for a checkpoint");
     for (const v1::Member& member : response.members()) {
       if (member.state() == v1::SPARE) world_.counters.add("nodes seen as spares");
-      if (member.state() != v1::WAITING) continue;
+      if (member.state() != v1::WAITING && member.state() != v1::SPARE) continue;
       if (member.unhealthy()) world_.counters.add("nodes seen parked as unhealthy");
       if (member.excluded_until_us() != 0) world_.counters.add("nodes seen parked for flapping");
     }

@@ -1,10 +1,9 @@
 // Clients save snapshots at the same time. They read slowly, and some leave in the middle.
 // Each complete file is checked and loaded. Its state must be the cluster's state at its index, and no older
 // than what the member had applied when it was asked.
+#include "storage/backup/backup.h"
 #include "storage/engine/memory_engine.h"
 #include "storage/fs/memory_file_system.h"
-#include "storage/snapshot/saved_snapshot.h"
-#include "storage/snapshot/snapshot_file.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/clients/workload.h"
 #include "tests/sim/node/history.h"
@@ -69,10 +68,8 @@ class SnapshotWorkload final : public Workload {
     storage::MemoryFileSystem files;
     RALLY_CHECK(files.create_directories("backups").is_ok());
     files.set_contents(path, reader.file);
-    const auto bytes = storage::check_saved_snapshot(files, path);
-    NODE_REQUIRE(bytes.is_ok(), property::kSavedSnapshot, bytes.status());
     const auto engine = std::make_shared<storage::MemoryEngine>();
-    const auto loaded = storage::load_snapshot(files, path, *engine, storage::kLoadBatchBytes, *bytes);
+    const auto loaded = storage::load_backup(files, path, *engine);
     NODE_REQUIRE(loaded.is_ok(), property::kSavedSnapshot, loaded.status());
     const auto machine = server::StateMachine::open(engine, {});
     NODE_REQUIRE(machine.is_ok(), property::kSavedSnapshot, machine.status());

@@ -146,6 +146,14 @@ void WatchClient::received(const WatchResponse& response, int64_t id) {
   else progress(watcher, response.header().revision());
 }
 
+/// A transaction can put a key and then delete it. A watch may begin at the compacted revision, but of that
+/// revision only each key's last change is left.
+static bool may_be_compacted(const History& history, int64_t revision, const Change& change) {
+  const auto& changes = history.at(revision);
+  const auto last = std::find_if(changes.rbegin(), changes.rend(), [&](const Change& other) { return other.key == change.key; });
+  return history.compacted() >= revision && &*last != &change;
+}
+
 void WatchClient::events(Watcher& watcher, const WatchResponse& response) {
   watcher.part.insert(watcher.part.end(), response.events().begin(), response.events().end());
   world_.counters.add("watch events", static_cast<uint64_t>(response.events_size()));
@@ -164,6 +172,8 @@ void WatchClient::events(Watcher& watcher, const WatchResponse& response) {
   for (int64_t revision = watcher.next; revision <= to; ++revision) {
     for (const Change& change : world_.history->at(revision)) {
       if (!concerns(watcher, change)) continue;
+      const bool is_next = i < got.size() && got[i].kv().SerializeAsString() == change.kv.SerializeAsString();
+      if (!is_next && may_be_compacted(*world_.history, revision, change)) continue;
       NODE_REQUIRE(i < got.size(), property::kWatch, "change of", change.key, "at", revision, "is missing at the end");
       const mvccpb::Event& event = got[i++];
       NODE_REQUIRE(event.kv().SerializeAsString() == change.kv.SerializeAsString() && (event.type() == mvccpb::Event::DELETE) == change.is_delete,
@@ -189,7 +199,7 @@ void WatchClient::progress(Watcher& watcher, int64_t revision) {
   NODE_REQUIRE(revision >= watcher.next - 1, property::kBookmark, "note of", revision, "but next is", watcher.next);
   for (int64_t r = watcher.next; r <= revision; ++r)
     for (const Change& change : world_.history->at(r))
-      NODE_REQUIRE(!concerns(watcher, change), property::kBookmark, "note of", revision, "before the change of", change.key, "at", r);
+      NODE_REQUIRE(!concerns(watcher, change) || may_be_compacted(*world_.history, r, change), property::kBookmark, "note of", revision, "before the change of", change.key, "at", r);
   watcher.next = std::max(watcher.next, revision + 1);
 }
 

@@ -1,0 +1,348 @@
+#include "client/cli/status_report.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <map>
+
+#include "client/cli/text.h"
+
+namespace rallypoint::client::cli {
+namespace {
+
+bool has_status_error(const Probe& probe, std::string_view text) {
+  const auto& errors = probe.status.errors();
+  return std::any_of(errors.begin(), errors.end(),
+                     [&](const std::string& error) { return error.find(text) != std::string::npos; });
+}
+
+/// A member that has restarted with its data is not registered either until there is a leader, but it votes.
+bool is_catching_up(const Probe& probe) {
+  return has_status_error(probe, "does not vote yet") ||
+         (has_status_error(probe, "not registered with a leader") && probe.status.leader() != 0 &&
+          probe.status.leader() != probe.member());
+}
+
+bool claims_leadership(const Probe& probe) {
+  return probe.cluster() != 0 && probe.status.leader() == probe.member();
+}
+
+bool is_same_server(const Probe& one, const Probe& other) {
+  if (one.cluster() != other.cluster() || one.member() != other.member()) return false;
+  // Each copy of a cluster of one lists its own client URLs.
+  const auto only_member = [](const Probe& probe) {
+    return probe.list.members_size() == 1 ? probe.list.members(0).SerializeAsString() : "";
+  };
+  return only_member(one).empty() || only_member(other).empty() || only_member(one) == only_member(other);
+}
+
+bool is_only_listed_voter(const Probe& probe) {
+  const auto& members = probe.list.members();
+  return !members.empty() &&
+         std::all_of(members.begin(), members.end(), [&](const etcdserverpb::Member& member) {
+           return member.islearner() != (member.id() == probe.member());
+         });
+}
+
+bool is_refusal_of_client(const Probe& probe) {
+  const Code code = probe.error.code();
+  return code != Code::kOk && code != Code::kUnavailable && code != Code::kDeadlineExceeded;
+}
+
+bool lists_url(const etcdserverpb::Member& member, const std::string& url) {
+  return std::find(member.clienturls().begin(), member.clienturls().end(), url) != member.clienturls().end();
+}
+
+std::string place_of(const Probe& probe) {
+  return probe.address.empty() ? probe.url : fmt::format("{} ({})", probe.url, probe.address);
+}
+
+/// The name under which a server lists itself, or an empty text.
+std::string own_name(const Probe& probe) {
+  for (const etcdserverpb::Member& member : probe.list.members())
+    if (member.id() == probe.member()) return member.name();
+  return {};
+}
+
+std::string name_and_place(const Probe& probe) {
+  const std::string name = own_name(probe);
+  return fmt::format("{} at {}", name.empty() ? "member " + member_id(probe.member()) : name,
+                     place_of(probe));
+}
+
+class StatusJudge {
+ public:
+  explicit StatusJudge(const std::vector<Probe>& probes)
+      : probes_(probes), reference_(find_reference(probes)) {
+    for (const Probe& probe : probes_) {
+      const auto is_same = [&](const Probe* other) { return is_same_server(*other, probe); };
+      if (probe.has_answered() && std::none_of(servers_.begin(), servers_.end(), is_same))
+        servers_.push_back(&probe);
+      if (!is_of_cluster(probe)) continue;
+      newest_index_ = std::max(newest_index_, probe.status.raftindex());
+      if (claims_leadership(probe)) leader_term_ = std::max(leader_term_, probe.status.raftterm());
+    }
+    report_.table.head = {"NAME", "ID", "URL", "ROLE", "TERM", "APPLIED", "BEHIND", "ON DISK", "LIVE"};
+    report_.unlisted = servers_;
+  }
+
+  StatusReport judge() && {
+    if (reference_ != nullptr)
+      for (const etcdserverpb::Member& member : reference_->list.members()) add_member(member);
+    for (const Probe* server : report_.unlisted) add_unlisted(*server);
+    note_silent_endpoints();
+    report_.summary =
+        reference_ == nullptr
+            ? "no member that answers belongs to a cluster yet"
+            : fmt::format("{} of {} voting members answer; {}", voting_.size(), voters_,
+                          leaders_.empty()       ? "nobody leads"
+                          : leaders_.size() == 1 ? leaders_[0] + " leads"
+                                                 : fmt::format("{} lead", fmt::join(leaders_, " and ")));
+    if (!find_split()) judge_quorum();
+    return std::move(report_);
+  }
+
+ private:
+  [[nodiscard]] bool is_of_cluster(const Probe& probe) const {
+    return reference_ != nullptr && probe.cluster() == reference_->cluster();
+  }
+
+  template <class Test>
+  [[nodiscard]] const Probe* find_probe(const Test& test) const {
+    const auto found = std::find_if(probes_.begin(), probes_.end(), test);
+    return found == probes_.end() ? nullptr : &*found;
+  }
+
+  /// A server without identity has no member id yet, so its URL or its name says which member it will be.
+  [[nodiscard]] const Probe* find_server_of(const etcdserverpb::Member& member) const {
+    const auto has_id = [&](const Probe& probe) {
+      return is_of_cluster(probe) && probe.member() == member.id();
+    };
+    if (const Probe* found =
+            find_probe([&](const Probe& probe) { return has_id(probe) && lists_url(member, probe.url); }))
+      return found;
+    if (const Probe* found = find_probe(has_id)) return found;
+    return find_probe([&](const Probe& probe) {
+      if (!probe.has_answered() || probe.cluster() != 0) return false;
+      const std::string name = own_name(probe);
+      return (!name.empty() && name == member.name()) ||
+             (lists_url(member, probe.url) && !is_shared_url(probe.url));
+    });
+  }
+
+  [[nodiscard]] bool is_shared_url(const std::string& url) const {
+    const auto& members = reference_->list.members();
+    return std::count_if(members.begin(), members.end(),
+                         [&](const auto& member) { return lists_url(member, url); }) > 1;
+  }
+
+  void add_member(const etcdserverpb::Member& member) {
+    const std::string name = member.name().empty() ? "(not started)" : member.name();
+    const std::string label = member.name().empty() ? member_id(member.id()) : name;
+    const Words cells = {name, member_id(member.id()),
+                         member.clienturls_size() > 0 ? member.clienturls(0) : ""};
+    voters_ += member.islearner() ? 0 : 1;
+    const Probe* server = find_server_of(member);
+    if (server == nullptr) return add_missing_member(member, label, cells);
+    std::erase_if(report_.unlisted, [&](const Probe* other) { return is_same_server(*other, *server); });
+    const bool can_vote = server->has_data() && !is_catching_up(*server);
+    if (!member.islearner())
+      (can_vote ? voting_ : server->has_data() ? catching_up_ : empty_).push_back(label);
+    if (member.clienturls_size() > 0 && !lists_url(member, server->url) && server->cluster() != 0)
+      report_.findings.push_back(
+          fmt::format("{} answers at {}, but not at its client URL {}", label, place_of(*server), cells[2]));
+    add_server(*server, label, cells, role_of(*server, member.islearner()));
+  }
+
+  void add_missing_member(const etcdserverpb::Member& member, const std::string& label, Words cells) {
+    const Probe* other = find_probe([&](const Probe& probe) {
+      // At a URL that several members list, each of them is expected.
+      return probe.has_answered() && lists_url(member, probe.url) &&
+             !(is_shared_url(probe.url) && (is_of_cluster(probe) || probe.cluster() == 0));
+    });
+    const Probe* refusal = find_probe(
+        [&](const Probe& probe) { return is_refusal_of_client(probe) && lists_url(member, probe.url); });
+    // A member without a name has never started. Others may run, although this list lacks their URLs.
+    const bool is_url_unknown =
+        member.clienturls().empty() && (!member.name().empty() || !reference_->has_data());
+    Words* group = &unclear_;
+    if (is_url_unknown) {
+      cells.emplace_back("not asked");
+      group = &unasked_;
+    } else if (other != nullptr) {
+      cells.emplace_back("wrong id");
+      report_.findings.push_back(
+          fmt::format("{} has the id {} in cluster {}, but {} answers as member {} of cluster {}", label,
+                      member_id(member.id()), member_id(reference_->cluster()), place_of(*other),
+                      member_id(other->member()), member_id(other->cluster())));
+    } else if (refusal != nullptr) {
+      cells.emplace_back("refuses");
+      report_.findings.push_back(fmt::format("{} refuses this client: {}", label, refusal->error.message()));
+    } else {
+      cells.emplace_back("no answer");
+      group = &down_;
+    }
+    if (!member.islearner()) group->push_back(label);
+    cells.resize(report_.table.head.size());
+    report_.table.rows.push_back(std::move(cells));
+  }
+
+  void add_unlisted(const Probe& server) {
+    const std::string name = own_name(server);
+    const char* role = server.cluster() == 0   ? "no data"
+                       : is_of_cluster(server) ? "not listed"
+                                               : "other cluster";
+    add_server(server, name.empty() ? place_of(server) : name,
+               {name, server.cluster() == 0 ? "" : member_id(server.member()), place_of(server)}, role);
+  }
+
+  [[nodiscard]] const char* role_of(const Probe& server, bool is_learner) const {
+    if (!server.has_data()) return "no data";
+    if (claims_leadership(server)) return server.status.raftterm() == leader_term_ ? "leader" : "old leader";
+    if (is_learner) return "learner";
+    return is_catching_up(server) ? "catching up" : "follower";
+  }
+
+  void add_server(const Probe& server, const std::string& label, Words cells, std::string_view role) {
+    const etcdserverpb::StatusResponse& status = server.status;
+    if (role == "leader") leaders_.push_back(label);
+    for (const std::string& error : status.errors())
+      report_.member_errors.push_back(label + ": " + with_hex_member_id(error));
+    const uint64_t applied = status.raftappliedindex();
+    cells.insert(
+        cells.end(),
+        {std::string(role), std::to_string(status.raftterm()), std::to_string(applied),
+         is_of_cluster(server) ? std::to_string(newest_index_ - std::min(newest_index_, applied)) : "",
+         size_text(static_cast<uint64_t>(status.dbsize())),
+         size_text(static_cast<uint64_t>(status.dbsizeinuse()))});
+    report_.table.rows.push_back(std::move(cells));
+  }
+
+  /// The table shows the URLs of listed members.
+  void note_silent_endpoints() {
+    for (const Probe& probe : probes_) {
+      const auto is_listed = [&](const etcdserverpb::Member& member) { return lists_url(member, probe.url); };
+      if (!probe.is_endpoint || probe.has_answered()) continue;
+      if (reference_ != nullptr &&
+          std::any_of(reference_->list.members().begin(), reference_->list.members().end(), is_listed))
+        continue;
+      const bool url_answers = find_probe([&](const Probe& other) {
+                                 return other.url == probe.url && other.has_answered();
+                               }) != nullptr;
+      if (!url_answers || is_refusal_of_client(probe))
+        report_.findings.push_back(
+            fmt::format("the endpoint {} gives no status: {}", place_of(probe), probe.error.message()));
+    }
+  }
+
+  bool find_split() {
+    std::map<uint64_t, Words> clusters;
+    for (const Probe* server : servers_)
+      if (server->cluster() != 0) clusters[server->cluster()].push_back(name_and_place(*server));
+    if (clusters.size() > 1) {
+      Words parts;
+      for (const auto& [id, members] : clusters)
+        parts.push_back(fmt::format("cluster {} has {}", member_id(id), fmt::join(members, ", ")));
+      report_.error = fmt::format("the members belong to {} different clusters: {}", clusters.size(),
+                                  fmt::join(parts, "; "));
+    } else {
+      report_.error = describe_rival_leaders();
+    }
+    if (report_.error.empty()) return false;
+    report_.advice =
+        "Each side may accept writes that the other never gets. If they are meant to be one cluster, save a "
+        "snapshot of each, stop the "
+        "members of the side that you give up, and let them join the other with empty data directories. "
+        "Otherwise, correct --endpoints.";
+    return true;
+  }
+
+  /// A leader of an older term can commit nothing and steps down soon, unless it is its own majority.
+  [[nodiscard]] std::string describe_rival_leaders() const {
+    const auto describe = [](const Probe& leader) {
+      return fmt::format("{} (id {}) in term {}", name_and_place(leader), member_id(leader.member()),
+                         leader.status.raftterm());
+    };
+    for (const Probe* one : servers_)
+      for (const Probe* other : servers_) {
+        if (one >= other || !claims_leadership(*one) || !claims_leadership(*other)) continue;
+        if (one->status.raftterm() == other->status.raftterm() || is_only_listed_voter(*one) ||
+            is_only_listed_voter(*other))
+          return fmt::format("cluster {} has two leaders: {}, and {}", member_id(one->cluster()),
+                             describe(*one), describe(*other));
+      }
+    return {};
+  }
+
+  void judge_quorum() {
+    if (reference_ == nullptr) {
+      report_.error = "no cluster: the members that answer have no data";
+      report_.advice =
+          "Their messages say what they wait for. To see the other members too, name them in --endpoints.";
+    } else if (find_probe([&](const Probe& probe) { return is_of_cluster(probe) && probe.leads_quorum; }) !=
+               nullptr) {
+      if (!is_majority(voting_.size()))
+        report_.findings.emplace_back(
+            "the leader has a majority all the same: this client does not reach all voters, or some members "
+            "have no vote until they return");
+    } else if (!is_majority(voting_.size())) {
+      report_.error = "no majority: nothing can be written or read consistently";
+      report_.advice = advice_without_majority();
+    } else if (leaders_.empty()) {
+      report_.error = "no leader answers, although a majority does";
+      report_.advice =
+          "An election takes a few seconds. If this lasts, check that the members reach each other's peer "
+          "URLs, and that this client reaches all client URLs.";
+    }
+  }
+
+  [[nodiscard]] bool is_majority(size_t members) const { return members * 2 > voters_; }
+
+  [[nodiscard]] std::string advice_without_majority() const {
+    Words lines;
+    const auto add = [&](const char* text, const Words& names) {
+      if (!names.empty()) lines.push_back(fmt::format("{}: {}.", text, fmt::join(names, ", ")));
+    };
+    add("These members run, but cannot vote without the cluster's data", empty_);
+    add("These members run, but cannot vote until a leader has brought them up to date", catching_up_);
+    add("Check the client URLs and the options of these members", unclear_);
+    add("The client URLs of these members are unknown. Check that they run, and name them in --endpoints",
+        unasked_);
+    // Members without data get it from a leader, so they cannot help to elect one.
+    const bool can_return = is_majority(voting_.size() + down_.size() + unclear_.size() + unasked_.size());
+    if (can_return || voting_.empty()) add("Start the members that do not answer", down_);
+    if (leaders_.empty() && !voting_.empty() && unclear_.empty() && unasked_.empty())
+      add(can_return ? "If they are lost for good, run `rallypoint recover` on one of the survivors"
+                     : "Too few members have the data. Unless you can bring back their data directories, run "
+                       "`rallypoint recover` on one of the survivors",
+          voting_);
+    return fmt::format("{}", fmt::join(lines, "\n"));
+  }
+
+  const std::vector<Probe>& probes_;
+  const Probe* const reference_;
+  std::vector<const Probe*> servers_;  ///< One probe for each server that has answered.
+  uint64_t newest_index_ = 0;
+  uint64_t leader_term_ = 0;
+  size_t voters_ = 0;
+  Words voting_, catching_up_, empty_, unclear_, unasked_, down_;  ///< Each voter is in one of these.
+  Words leaders_;
+  StatusReport report_;
+};
+
+}  // namespace
+
+StatusReport judge_status(const std::vector<Probe>& probes) {
+  StatusReport report = StatusJudge(probes).judge();
+  const auto clean = [](Words& texts) {
+    for (std::string& text : texts) text = printable(std::move(text));
+  };
+  std::ranges::for_each(report.table.rows, clean);
+  clean(report.member_errors);
+  clean(report.findings);
+  for (std::string* text : {&report.summary, &report.error, &report.advice})
+    *text = printable(std::move(*text));
+  return report;
+}
+
+}  // namespace rallypoint::client::cli

@@ -1,0 +1,80 @@
+// BackupDirectory: the scheduled backups of one cluster in a directory that others may use too.
+//
+//   backup-20260131T020000Z-<cluster id>-17.db                    complete, and read back
+//   backup-20260131T030000Z-<cluster id>-18.db.<member id>.part   being written, or left by a crash
+//
+// The number orders the files, because a wall clock can jump. Files with any other name, such as those of
+// another cluster, are never touched. A cluster that is founded anew or restored has a new id.
+//
+// It blocks. One thread owns it.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "raft/base/status.h"
+#include "raft/base/units.h"
+#include "storage/fs/file_system.h"
+
+namespace rallypoint::server {
+
+struct BackupName {
+  uint64_t number = 0;
+  int64_t unix_s = 0;  ///< when it was begun, by the clock of its writer
+  uint64_t cluster_id = 0;
+  uint64_t writer = 0;  ///< a member's id while the file is unfinished, and otherwise 0
+
+  [[nodiscard]] std::string text() const;
+  /// Accepts only what text() returns.
+  static std::optional<BackupName> parse(const std::string& text);
+  auto operator<=>(const BackupName&) const = default;
+};
+
+/// Passes the bytes of a backup to its argument, piece by piece, and stops at the first error.
+using BackupSource = std::function<Status(const std::function<Status(std::string_view)>&)>;
+
+class BackupDirectory {
+ public:
+  /// A file that does not seem to have changed is read again after this time.
+  static constexpr Duration kVerifiedFor = Duration::seconds(24 * 3600);
+
+  /// `is_cancelled` is asked very often, so it can also pace the work.
+  BackupDirectory(storage::FileSystem& fs, std::string path, uint64_t cluster_id,
+                  std::function<bool()> is_cancelled);
+
+  /// Returns the cluster's files, also unfinished ones, the newest first. It creates the directory.
+  Result<std::vector<BackupName>> list();
+  /// Reads a complete file unless its result is known. It logs a bad one.
+  bool is_good(const BackupName& name, Instant now);
+  /// For a complete file that its writer has just verified.
+  void note_good(const BackupName& name, Instant now);
+  /// Writes the file `unfinished`, reads it back, and gives it its final name. A failure leaves nothing.
+  Result<BackupName> save(const BackupName& unfinished, const BackupSource& source, Instant now);
+  /// Removes the complete files that are older than the newest `keep` good ones.
+  Status keep_only(uint64_t keep, Instant now);
+  Status remove(const BackupName& name);
+  /// It changes when the file is written to.
+  [[nodiscard]] std::pair<uint64_t, int64_t> stamp_of(const BackupName& name) const;
+  [[nodiscard]] std::string path_of(const BackupName& name) const { return path_ + "/" + name.text(); }
+
+ private:
+  struct Verdict {
+    bool is_good = false;
+    std::pair<uint64_t, int64_t> stamp;
+    Instant valid_until;
+  };
+  Status write(const std::string& path, const BackupSource& source);
+
+  storage::FileSystem& fs_;
+  const std::string path_;
+  const uint64_t cluster_id_;
+  const std::function<bool()> is_cancelled_;
+  std::map<BackupName, Verdict> verdicts_;  ///< only of files that exist
+};
+
+}  // namespace rallypoint::server

@@ -1,0 +1,89 @@
+// What a check of the doctor reads, and where it puts its findings. Only the files of findings.h use it.
+//
+// A check adds a finding for each fault. It returns the text that is shown if it has found none.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "raft/base/space_use.h"
+#include "rendezvous/doctor.pb.h"
+
+namespace rallypoint::server::doctor {
+
+using Examined = v1::ExaminedMember;
+using Report = v1::MemberReport;
+
+class Check {
+ public:
+  Check(const char* name, const v1::ExamineRequest& request, v1::ExamineResponse& response);
+
+  [[nodiscard]] const v1::ExamineRequest& request() const { return request_; }
+  [[nodiscard]] const auto& members() const { return response_.members(); }
+  /// The members that have a report. There is at least one.
+  [[nodiscard]] const std::vector<const Examined*>& reporters() const { return reporters_; }
+  /// The report with the highest applied index, which knows most about the replicated data.
+  [[nodiscard]] const Report& newest() const;
+  /// Returns null for an unknown id.
+  [[nodiscard]] const Examined* find(uint64_t id) const;
+  /// Returns the name, or the id as `member list` shows it.
+  [[nodiscard]] std::string name_of(uint64_t id) const;
+  /// True if the member is connected and has no report because its release has no doctor.
+  [[nodiscard]] bool is_older_release(const Examined& member) const;
+
+  /// A finding about the cluster.
+  void add(v1::Finding::Severity severity, const std::string& text, const std::string& remedy);
+  /// A finding about one member. Its name is put in front of the text.
+  void add(v1::Finding::Severity severity, const Examined& member, const std::string& text,
+           const std::string& remedy);
+
+ private:
+  const char* const name_;
+  const v1::ExamineRequest& request_;
+  v1::ExamineResponse& response_;
+  std::vector<const Examined*> reporters_;
+};
+
+/// "1.5 GB"
+std::string bytes_text(uint64_t bytes);
+/// "0.3 ms", "12 min", "40 days"
+std::string time_text(double seconds);
+inline std::string micros_text(int64_t microseconds) {
+  return time_text(static_cast<double>(microseconds) / 1e6);
+}
+/// "1 member", "2 members"
+std::string count_text(uint64_t count, const std::string& noun);
+
+std::string check_cluster(Check& check);
+std::string check_leader(Check& check);
+std::string check_members(Check& check);
+std::string check_quorum(Check& check);
+std::string check_versions(Check& check);
+std::string check_network(Check& check);
+std::string check_clocks(Check& check);
+std::string check_alarms(Check& check);
+std::string check_compaction(Check& check);
+std::string check_users(Check& check);
+std::string check_backup(Check& check);
+
+std::string check_lag(Check& check);
+std::string check_syncs(Check& check);
+std::string check_descriptors(Check& check);
+std::string check_memory(Check& check);
+std::string check_disk(Check& check);
+std::string check_file_system(Check& check);
+std::string check_quota(Check& check);
+std::string check_limits(Check& check);
+/// Adds the limits that check_limits() warns about.
+void report_limits(const std::vector<LimitUse>& limits, Report& report);
+std::string check_certificates(Check& check);
+std::string check_tls(Check& check);
+
+inline constexpr const char* kFreeQuotaRemedy =
+    "Delete unneeded keys and run `rallypoint compact REVISION`, or raise --quota-backend-bytes on all "
+    "members.";
+/// `type` is the name of an alarm.
+std::string alarm_remedy(const std::string& type);
+
+}  // namespace rallypoint::server::doctor

@@ -1,0 +1,298 @@
+// The checks of check.h that compare members, or that judge the replicated data.
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cctype>
+#include <cmath>
+#include <map>
+#include <set>
+
+#include "server/doctor/check.h"
+
+namespace rallypoint::server::doctor {
+namespace {
+
+/// etcd warns at the same difference.
+constexpr double kClockDifferenceMaxSeconds = 1;
+/// etcd's tuning guide asks for an election timeout of at least this many round trips.
+constexpr int64_t kRoundTripsPerElection = 10;
+/// With more old revisions than this, missing compaction is a warning even if the quota is far away.
+constexpr int64_t kUncompactedRevisionsMax = 1'000'000;
+/// A backup is overdue after two intervals and this time, which matters only with very short intervals.
+constexpr int64_t kBackupGraceSeconds = 2;
+/// The first backup is due at the start, so a long interval does not excuse its absence.
+constexpr int64_t kFirstBackupSeconds = 600;
+
+/// Maps a description to the members or endpoints that it applies to.
+using Groups = std::map<std::string, std::vector<std::string>>;
+
+std::string groups_text(const Groups& groups) {
+  std::string text;
+  for (const auto& [description, names] : groups)
+    text += fmt::format("{}{} ({})", text.empty() ? "" : "; ", description, fmt::join(names, ", "));
+  return text;
+}
+
+/// An advice has the form "cause; what to do".
+void add_advice(Check& check, const Examined& member) {
+  const std::string& advice = member.report().advice();
+  const size_t separator = advice.find("; ");
+  std::string remedy = separator == std::string::npos ? "check that all members run, and their peer URLs."
+                                                      : advice.substr(separator + 2) + ".";
+  remedy[0] = static_cast<char>(std::toupper(static_cast<unsigned char>(remedy[0])));
+  check.add(v1::Finding::ERROR, member, advice.substr(0, separator) + ".", remedy);
+}
+
+}  // namespace
+
+std::string check_cluster(Check& check) {
+  Groups clusters;
+  for (const Examined* member : check.reporters()) {
+    const Report& report = member->report();
+    if (report.cluster_id() != 0)
+      clusters[fmt::format("{:x}", report.cluster_id())].push_back(check.name_of(member->id()));
+    if (!report.advice().empty())
+      add_advice(check, *member);
+    else if (report.cluster_id() == 0)
+      check.add(v1::Finding::ERROR, *member, "it belongs to no cluster yet.",
+                "Start the other members of --initial-cluster, and check their peer URLs.");
+    if (!report.difference().empty())
+      check.add(v1::Finding::ERROR, *member, report.difference() + ".",
+                "Save a backup, and report it with `rallypoint doctor --bundle FILE`.");
+  }
+  for (const auto& endpoint : check.request().endpoints())
+    if (endpoint.cluster_id() != 0)
+      clusters[fmt::format("{:x}", endpoint.cluster_id())].push_back(endpoint.address());
+  if (clusters.size() > 1)
+    check.add(v1::Finding::ERROR,
+              "The endpoints belong to different clusters: " + groups_text(clusters) + ".",
+              "Correct --endpoints. If they should be one cluster, keep the one with the right data, and add "
+              "the other members to it with `rallypoint member add` and empty data directories.");
+  return fmt::format("Cluster {:x} has {}.", check.newest().cluster_id(),
+                     count_text(check.members().size(), "member"));
+}
+
+std::string check_leader(Check& check) {
+  Groups leaders;
+  for (const Examined* member : check.reporters()) {
+    const uint64_t leader = member->report().leader_id();
+    leaders[leader == 0 ? "no leader" : check.name_of(leader) + " leads"].push_back(
+        check.name_of(member->id()));
+  }
+  if (leaders.size() > 1)
+    check.add(
+        v1::Finding::ERROR, "The members disagree: " + groups_text(leaders) + ".",
+        "Try again, because an election may be running. If it stays, check the links between the members.");
+  else if (check.newest().leader_id() == 0)
+    check.add(v1::Finding::ERROR, "There is no leader, so writes and linearizable reads fail.",
+              "A majority of the voters must run and reach each other.");
+  return fmt::format("{} leads in term {}.", check.name_of(check.newest().leader_id()),
+                     check.newest().term());
+}
+
+std::string check_members(Check& check) {
+  for (const Examined& member : check.members()) {
+    if (member.has_report() && !member.report().problem().empty())
+      check.add(v1::Finding::ERROR, member, member.report().problem() + ".", "If it stays, read its log.");
+    if (member.is_running()) continue;
+    if (member.is_connected())
+      check.add(v1::Finding::WARNING, member, "it is connected, but sent no report.",
+                "Check its load and its disk, and that it can reach the peer URLs of the others.");
+    else
+      check.add(v1::Finding::ERROR, member,
+                member.name().empty() ? "it was added, but has never started." : "it can't be reached.",
+                fmt::format("Start it and check its peer URL, or run `rallypoint member remove {:x}`.",
+                            member.id()));
+  }
+  return "All members answer.";
+}
+
+std::string check_quorum(Check& check) {
+  int voters = 0, running = 0;
+  for (const Examined& member : check.members()) {
+    voters += member.is_voter();
+    running += member.is_voter() && member.is_running();
+  }
+  const int spare = running - (voters / 2 + 1);
+  const std::string counts = fmt::format("{} of {} voters answer", running, voters);
+  if (voters == 0)
+    check.add(v1::Finding::ERROR, "This member knows no voters yet.", "Ask a member that has joined.");
+  else if (spare < 0)
+    check.add(v1::Finding::ERROR, counts + ", which is no majority.",
+              fmt::format("Start {}. If they are lost for good, see `rallypoint recover --help`.",
+                          count_text(-spare, "more voter")));
+  else if (voters == 1)
+    check.add(v1::Finding::NOTE, "The cluster has one voter, and stops when it fails.",
+              "Add two members with `rallypoint member add` to survive a failure.");
+  else if (spare == 0)
+    check.add(v1::Finding::WARNING, counts + ", so the next failure stops the cluster.",
+              running < voters ? "Bring the missing members back before you restart another one."
+                               : "Add a third member with `rallypoint member add`.");
+  return fmt::format("{}, so {} more may fail.", counts, spare);
+}
+
+std::string check_versions(Check& check) {
+  Groups releases;
+  uint32_t common_version = UINT32_MAX;
+  for (const Examined& member : check.members()) {
+    const Report& report = member.report();
+    common_version = std::min(common_version, report.newest_cluster_version());
+    if (check.is_older_release(member))
+      check.add(v1::Finding::WARNING, member, "it runs an older release, which the doctor can't examine.",
+                "Restart it with the binary of the other members.");
+    if (member.has_report())
+      releases[fmt::format("{} up to cluster version {}", report.release(), report.newest_cluster_version())]
+          .push_back(check.name_of(member.id()));
+  }
+  const Report& newest = check.newest();
+  if (releases.size() > 1)
+    check.add(v1::Finding::WARNING, "The releases differ: " + groups_text(releases) + ".",
+              "Finish the upgrade: restart the members with the same binary, one after the other.");
+  if (newest.is_downgraded() && newest.cluster_version() < newest.newest_cluster_version())
+    check.add(v1::Finding::WARNING,
+              fmt::format("A downgrade holds the cluster at version {}.", newest.cluster_version()),
+              "Restart the members with the older binary, or run `rallypoint downgrade cancel`.");
+  else if (newest.cluster_version() < common_version && newest.cluster_id() != 0)
+    check.add(v1::Finding::NOTE,
+              fmt::format("The cluster version is {}, but all members know {}.", newest.cluster_version(),
+                          common_version),
+              "It rises by itself when all members are in contact with a leader.");
+  return fmt::format("Release {}, cluster version {}.", newest.release(), newest.cluster_version());
+}
+
+std::string check_network(Check& check) {
+  int64_t slowest_us = -1;
+  std::set<std::pair<uint64_t, uint64_t>> slow_pairs;
+  for (const Examined* member : check.reporters()) {
+    for (const Report::Peer& peer : member->report().peers()) {
+      const Examined* other = check.find(peer.id());
+      if (other == nullptr || !other->is_running()) continue;  // check_members() reports it.
+      if (!peer.is_connected())
+        check.add(v1::Finding::WARNING, *member, "it has no link to " + check.name_of(peer.id()) + ".",
+                  "Check firewalls, DNS and peer certificates. Its log has the reason.");
+      else if (!peer.has_answered() && other->has_report())
+        check.add(v1::Finding::WARNING, *member, check.name_of(peer.id()) + " did not answer it within 1 s.",
+                  "Check the network between them in both directions, and the load of both machines.");
+      if (!peer.has_answered()) continue;
+      slowest_us = std::max(slowest_us, peer.round_trip_us());
+      if (peer.round_trip_us() > member->report().election_timeout_us() / kRoundTripsPerElection &&
+          slow_pairs.insert(std::minmax({member->id(), peer.id()})).second)
+        check.add(v1::Finding::WARNING, *member,
+                  fmt::format("a round trip to {} takes {}.", check.name_of(peer.id()),
+                              micros_text(peer.round_trip_us())),
+                  "Check the network and the load of both machines, or raise --election-timeout to ten round "
+                  "trips on all members.");
+    }
+  }
+  return slowest_us < 0 ? "No other member was measured."
+                        : "The slowest round trip takes " + micros_text(slowest_us) + ".";
+}
+
+std::string check_clocks(Check& check) {
+  double largest = -1;
+  std::set<std::pair<uint64_t, uint64_t>> wrong_pairs;
+  for (const Examined* member : check.reporters()) {
+    for (const Report::Peer& peer : member->report().peers()) {
+      if (!peer.has_answered()) continue;
+      const double difference = std::fabs(static_cast<double>(peer.clock_ahead_us())) / 1e6;
+      const double uncertainty = static_cast<double>(peer.round_trip_us()) / 2e6;
+      largest = std::max(largest, difference);
+      if (difference - uncertainty > kClockDifferenceMaxSeconds &&
+          wrong_pairs.insert(std::minmax({member->id(), peer.id()})).second)
+        check.add(
+            v1::Finding::WARNING,
+            fmt::format("The clock of {} is {} {} that of {}.", check.name_of(peer.id()),
+                        time_text(difference), peer.clock_ahead_us() > 0 ? "ahead of" : "behind",
+                        check.name_of(member->id())),
+            "Run NTP on both machines. Tokens, certificates and the times in logs depend on the clocks.");
+    }
+  }
+  return largest < 0 ? "No other member was measured."
+                     : "The clocks differ by at most " + time_text(largest) + ".";
+}
+
+std::string alarm_remedy(const std::string& type) {
+  return std::string(type == "NOSPACE" ? kFreeQuotaRemedy
+                                       : "Restart that member with an empty data directory.") +
+         " If the alarm stays, run `rallypoint alarm disarm`.";
+}
+
+std::string check_alarms(Check& check) {
+  for (const Report::Alarm& alarm : check.newest().alarms())
+    check.add(v1::Finding::ERROR,
+              fmt::format("The alarm {} is raised for {}, so writes fail.", alarm.type(),
+                          alarm.member_id() == 0 ? "the cluster" : check.name_of(alarm.member_id())),
+              alarm_remedy(alarm.type()));
+  return "No alarm is raised.";
+}
+
+std::string check_compaction(Check& check) {
+  const char* const remedy = "Start all members with --auto-compaction-retention=1h.";
+  std::vector<std::string> without;
+  for (const Examined* member : check.reporters())
+    if (!member->report().compacts_automatically()) without.push_back(check.name_of(member->id()));
+  if (without.empty()) return "Old revisions are compacted automatically.";
+
+  const Report& report = check.newest();
+  const int64_t revisions = report.revision() - report.compacted_revision();
+  const bool is_mostly_history = revisions > 0 && static_cast<uint64_t>(revisions) / 2 > report.keys();
+  const bool is_large =
+      revisions > kUncompactedRevisionsMax || report.quota_used_bytes() > report.quota_bytes() / 2;
+  if (without.size() < check.reporters().size())
+    check.add(v1::Finding::WARNING,
+              fmt::format("Nothing is compacted while one of these leads: {}.", fmt::join(without, ", ")),
+              "Give all members the same --auto-compaction-retention.");
+  else if (is_mostly_history && is_large)
+    check.add(v1::Finding::WARNING,
+              fmt::format("{} revisions of {} are kept, and take {}.", revisions,
+                          count_text(report.keys(), "key"), bytes_text(report.quota_used_bytes())),
+              remedy);
+  else if (report.compacted_revision() == 0)
+    check.add(v1::Finding::NOTE, "Old revisions are never compacted, so they will fill the quota.",
+              remedy + std::string(" Kubernetes compacts by itself."));
+  return fmt::format("A client has compacted up to revision {} of {}.", report.compacted_revision(),
+                     report.revision());
+}
+
+std::string check_users(Check& check) {
+  if (check.newest().has_authentication()) return "Authentication is on.";
+  std::vector<std::string> open;
+  for (const Examined* member : check.reporters())
+    if (std::ranges::any_of(member->report().ports(), [](const Report::Port& port) {
+          return port.kind() == Report::Port::CLIENT && !port.is_local() && !port.verifies_callers();
+        }))
+      open.push_back(check.name_of(member->id()));
+  check.add(open.empty() ? v1::Finding::NOTE : v1::Finding::WARNING,
+            open.empty() ? "Authentication is off, so each local or certified client has all rights."
+                         : fmt::format("Authentication is off, so anybody who reaches {} has all rights.",
+                                       fmt::join(open, " or ")),
+            "Run `rallypoint user add root` and `rallypoint auth enable`.");
+  return "";
+}
+
+std::string check_backup(Check& check) {
+  int64_t interval = 0, uptime = 0, age = INT64_MAX;
+  for (const Examined* member : check.reporters()) {
+    const Report& report = member->report();
+    interval = std::max(interval, report.backup_interval_s());
+    if (report.backup_interval_s() > 0) uptime = std::max(uptime, report.uptime_s());
+    if (report.has_backup()) age = std::min(age, report.backup_age_s());
+  }
+  const bool has_backup = age != INT64_MAX;
+  const std::string text = has_backup
+                               ? "The newest backup is " + time_text(static_cast<double>(age)) + " old."
+                               : "No backup has been saved yet.";
+  if (interval == 0)
+    check.add(v1::Finding::NOTE, "The cluster schedules no backups.",
+              "Start the members with --backup-dir, or run `rallypoint snapshot save` regularly.");
+  else if (((has_backup ? age : uptime) - kBackupGraceSeconds) / 2 > interval ||
+           (!has_backup && uptime > kFirstBackupSeconds))
+    check.add(v1::Finding::WARNING,
+              text + " One is due every " + time_text(static_cast<double>(interval)) + ".",
+              "Check that the backup directory is writable and has room. The members log each failure.");
+  else if (!has_backup)
+    check.add(v1::Finding::NOTE, text, "If this lasts, look for the cause in the members' logs.");
+  return text;
+}
+
+}  // namespace rallypoint::server::doctor

@@ -1,0 +1,21 @@
+// The rules of `rallypoint doctor`, which turn the reports of the members into findings. Pure.
+//
+// findings.cc lists the checks. cluster_checks.cc has those that compare members, and member_checks.cc those
+// that judge each member alone.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+#include "rendezvous/doctor.pb.h"
+
+namespace rallypoint::server {
+
+/// Runs all checks on `response.members()`, in which the member `examined_by` must have a report.
+/// It also sets each member's `is_running`.
+void add_findings(const v1::ExamineRequest& request, v1::ExamineResponse& response);
+
+/// Returns valid UTF-8 on one line. Protobuf refuses other strings, and names and paths may be any bytes.
+std::string printable_text(std::string_view bytes);
+
+}  // namespace rallypoint::server

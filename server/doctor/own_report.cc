@@ -1,0 +1,172 @@
+#include "server/doctor/own_report.h"
+
+#include <sys/resource.h>
+#include <sys/statvfs.h>
+
+#include <algorithm>
+#include <filesystem>
+
+#include "raft/base/descriptor_shares.h"
+#include "server/api/health_pages.h"
+#include "server/config/shareable_options.h"
+#include "server/doctor/check.h"
+#include "server/doctor/findings.h"
+#include "server/obs/logging.h"
+#include "server/obs/metrics.h"
+#include "server/rpc/http_counters.h"
+#include "server/system/descriptors.h"
+#include "server/system/memory.h"
+#include "server/system/mounts.h"
+#include "server/tls/certificate_checks.h"
+#include "storage/auth/policy.h"
+
+namespace rallypoint::server {
+namespace {
+
+constexpr int64_t kNanosPerSecond = 1'000'000'000;
+/// With these, a sync of ext4, btrfs, f2fs, XFS or overlayfs returns before the disk has the data.
+constexpr const char* kSyncDefeatingOptions[] = {"nobarrier", "barrier=0", "fsync_mode=nobarrier", "volatile",
+                                                 "fsync=volatile"};
+
+void report_raft(const ClusterView& view, v1::MemberReport& report) {
+  report.set_cluster_id(view.cluster_id);
+  report.set_leader_id(view.leader_id);
+  report.set_term(view.raft_term);
+  report.set_applied_index(view.applied_index);
+  ClusterView with_leader = view;  // The leader has a check of its own.
+  with_leader.leader_id = 1;
+  // A member without a cluster has its advice in unhealthy_reason.
+  if (view.cluster_id != 0) report.set_problem(printable_text(why_not_healthy(with_leader)));
+  report.set_advice(printable_text(view.cluster_id != 0 ? view.advice : view.unhealthy_reason));
+  report.set_difference(printable_text(view.difference));
+  report.set_release(kRallypointVersion);
+  report.set_cluster_version(static_cast<uint32_t>(view.cluster_version));
+  report.set_newest_cluster_version(static_cast<uint32_t>(kNewestClusterVersion));
+  report.set_is_downgraded(view.downgrade_to.has_value());
+}
+
+void report_syncs(const Histogram::Picture& all, const Histogram::Picture& old, v1::MemberReport& report) {
+  const uint64_t count = all.count() - old.count();
+  if (count == 0) return;
+  report.set_syncs(count);
+  report.set_sync_mean_us(static_cast<int64_t>((all.sum_us - old.sum_us) / count));
+  uint64_t slower = 0;
+  for (size_t bucket = Histogram::kBounds; bucket > 0; --bucket) {
+    slower += all.counts[bucket] - old.counts[bucket];
+    if (slower * 100 > count) return report.set_sync_p99_us(Histogram::bound(bucket - 1).us);
+  }
+}
+
+void report_store(const ClusterView& view, v1::MemberReport& report) {
+  report.set_db_bytes(view.db_bytes);
+  report.set_quota_bytes(static_cast<uint64_t>(view.quota_bytes));
+  report.set_quota_used_bytes(view.db_bytes_in_use);
+  if (view.limits != nullptr) doctor::report_limits(*view.limits, report);
+  report.set_keys(view.store.keys);
+  report.set_revision(view.store.revision);
+  report.set_compacted_revision(view.store.compacted);
+  for (const ClusterView::Alarm& raised : view.alarms) {
+    v1::MemberReport::Alarm& alarm = *report.add_alarms();
+    alarm.set_member_id(raised.member_id);
+    alarm.set_type(alarm_name(raised.type));
+    alarm.set_remedy(doctor::alarm_remedy(alarm.type()));
+  }
+}
+
+void report_backup(const ClusterView& view, int64_t now_unix_ns, v1::MemberReport& report) {
+  report.set_uptime_s((now_unix_ns - view.start_unix_ns) / kNanosPerSecond);
+  report.set_backup_interval_s((view.backup_interval.us + 999'999) / 1'000'000);
+  report.set_has_backup(view.newest_backup_unix_ns != 0);
+  if (report.has_backup())
+    report.set_backup_age_s(std::max<int64_t>(now_unix_ns - view.newest_backup_unix_ns, 0) / kNanosPerSecond);
+}
+
+void report_process(const ReportSources& sources, v1::MemberReport& report) {
+  report.set_descriptors(count_open_descriptors());
+  if (rlimit files{}; ::getrlimit(RLIMIT_NOFILE, &files) == 0)
+    report.set_descriptors_for_clients(share_descriptors(files.rlim_cur).clients_end);
+  if (sources.counters != nullptr) report.set_connections(sources.counters->connections);
+  report.set_connections_max(sources.options.max_client_connections);
+  const MemoryLimit memory = tightest_memory_limit();
+  report.set_memory_bytes(memory.bytes);
+  report.set_memory_free_bytes(memory.free_bytes);
+}
+
+void report_data_directory(const std::string& given, v1::MemberReport& report) {
+  std::error_code error;
+  const std::string path = std::filesystem::canonical(given, error);
+  report.set_data_dir(printable_text(error ? given : path));
+  if (error) return report.set_problem("its data directory " + report.data_dir() + " is not accessible");
+  if (struct statvfs disk{}; ::statvfs(path.c_str(), &disk) == 0) {
+    report.set_disk_bytes(disk.f_blocks * disk.f_frsize);
+    const bool has_inodes = disk.f_files == 0 || disk.f_favail > 0;
+    report.set_disk_free_bytes(has_inodes ? disk.f_bavail * disk.f_frsize : 0);
+  }
+  const std::optional<Mount> mount = mount_of(path);
+  if (!mount) return;
+  report.set_file_system(printable_text(mount->type));
+  for (const char* option : kSyncDefeatingOptions)
+    if (mount->has_option(option)) report.set_sync_defeating_option(option);
+}
+
+void report_ports(const Options& options, v1::MemberReport& report) {
+  using Port = v1::MemberReport::Port;
+  const auto add = [&](Port::Kind kind, const Url& url, bool verifies_callers) {
+    Port& port = *report.add_ports();
+    port.set_kind(kind);
+    port.set_url(printable_text(url.to_string()));
+    port.set_is_local(url.is_unix() || url.host == "localhost" || url.host == "::1" ||
+                      url.host.starts_with("127."));
+    port.set_has_tls(url.is_tls());
+    port.set_verifies_callers(url.is_tls() && verifies_callers);
+  };
+  const bool has_client_ca = !options.client_tls.settings.ca_file.empty();
+  for (const Url& url : options.listen_client_urls) add(Port::CLIENT, url, has_client_ca);
+  for (const Url& url : options.listen_client_http_urls) add(Port::CLIENT, url, has_client_ca);
+  for (const Url& url : options.listen_metrics_urls) add(Port::METRICS, url, has_client_ca);
+  for (const Url& url : options.listen_peer_urls)
+    add(Port::PEER, url, !options.peer_tls.settings.ca_file.empty());
+  for (const TcpStoreUrl& store : options.listen_tcpstore_urls)
+    add(Port::TCPSTORE, store.url, has_client_ca || !options.tcpstore_psk_file.empty());
+}
+
+void report_security(const ReportSources& sources, v1::MemberReport& report) {
+  report_ports(sources.options, report);
+  const auto policy = sources.backend.auth_policy();
+  report.set_has_authentication(policy != nullptr && policy->enabled);
+  for (const CertificateValidity& validity : certificates_in_use(sources.tls)) {
+    v1::MemberReport::Certificate& certificate = *report.add_certificates();
+    certificate.set_use(validity.use);
+    certificate.set_starts_in_s(validity.starts_in_seconds);
+    certificate.set_expires_in_s(validity.expires_in_seconds);
+  }
+}
+
+void report_bundle(const ReportSources& sources, const ClusterView& view, v1::MemberReport::Bundle& bundle) {
+  for (const std::string& option : shareable_options(sources.options.given))
+    bundle.add_options(printable_text(option));
+  if (sources.counters != nullptr)
+    append_metrics(*bundle.mutable_metrics(), view, *sources.counters, *sources.rpcs);
+  for (const std::string& line : recent_log_lines()) bundle.add_log_lines(printable_text(line));
+}
+
+}  // namespace
+
+v1::MemberReport own_report(const ReportSources& sources, const ClusterView& view,
+                            const Histogram::Picture& old_syncs, bool bundle) {
+  const Options& options = sources.options;
+  v1::MemberReport report;
+  report.set_election_timeout_us(Duration::millis(options.election_timeout_ms).us);
+  report.set_compacts_automatically(options.auto_compaction.mode != AutoCompaction::Mode::kOff);
+  report_raft(view, report);
+  report_syncs(view.wal_syncs, old_syncs, report);
+  report_store(view, report);
+  report_backup(view, sources.clock.wall_unix_ns(), report);
+  report_process(sources, report);
+  report_data_directory(options.data_dir, report);
+  report_security(sources, report);
+  if (bundle) report_bundle(sources, view, *report.mutable_bundle());
+  return report;
+}
+
+}  // namespace rallypoint::server

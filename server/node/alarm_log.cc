@@ -1,0 +1,28 @@
+#include "server/node/alarm_log.h"
+
+#include <algorithm>
+
+#include "server/obs/logging.h"
+#include "storage/etcd_api/rpc.pb.h"
+
+namespace rallypoint::server {
+
+void log_alarm_changes(const std::vector<ClusterView::Alarm>& before, const ClusterView& view) {
+  for (const etcdserverpb::AlarmType type : {etcdserverpb::NOSPACE, etcdserverpb::CORRUPT}) {
+    const bool was_raised = std::ranges::count(before, int{type}, &ClusterView::Alarm::type) != 0;
+    const bool is_raised = std::ranges::count(view.alarms, int{type}, &ClusterView::Alarm::type) != 0;
+    if (was_raised == is_raised) continue;
+    if (was_raised)
+      log_info("an alarm was cleared", {{"type", etcdserverpb::AlarmType_Name(type)}});
+    else if (type == etcdserverpb::NOSPACE)
+      log_error(
+          "the quota is full (alarm NOSPACE), so puts fail with 'database space exceeded'; delete keys and "
+          "run "
+          "'rallypoint compact REVISION', or raise --quota-backend-bytes",
+          {{"used_bytes", view.db_bytes_in_use}, {"quota_bytes", view.quota_bytes}});
+    else
+      log_error("the alarm CORRUPT is raised, so writes fail; run 'rallypoint doctor'");
+  }
+}
+
+}  // namespace rallypoint::server

@@ -1,0 +1,136 @@
+#include "server/startup/config_check.h"
+
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+
+#include "server/auth/jwt.h"
+#include "server/config/cluster_options.h"
+#include "server/obs/logging.h"
+#include "server/startup/data_directory.h"
+#include "server/startup/password_files.h"
+#include "server/tls/certificate_checks.h"
+#include "storage/fs/posix_file_system.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// The doctor warns as early.
+constexpr int64_t kRenewalWarningDays = 30;
+
+class ConfigCheck {
+ public:
+  ConfigCheck(const Options& options, std::vector<std::string> known_warnings)
+      : warnings(std::move(known_warnings)), options_(options) {}
+
+  void check_data_directory() {
+    const std::string& directory = options_.data_dir;
+    if (const Status status = check_writable("data-dir", directory, Entry::kDirectory); !status.is_ok())
+      return add(status);
+    storage::PosixFileSystem file_system;
+    if (::access((directory + "/identity").c_str(), F_OK) == 0)
+      return add(check_state_is_readable(file_system, directory));
+    add(check_nothing_to_lose(file_system, directory));
+    add(check_no_failed_restore(file_system, directory));
+    if (directory == default_data_dir(options_.name)) add(check_etcds_default(file_system, options_.name));
+  }
+
+  void check_files() {
+    for (const std::string& output : options_.log_outputs)
+      if (!is_standard_log_output(output)) add(check_writable("log-outputs", output, Entry::kFile));
+    if (!options_.audit_log.empty()) add(check_writable("audit-log", options_.audit_log, Entry::kFile));
+    if (options_.auth_token != "simple") {
+      const Result<JwtKey> key = JwtKey::load(options_.auth_token);
+      add(key.status());
+      if (key.is_ok() && !key->weakness().empty()) warnings.push_back(key->weakness());
+    }
+    add(read_users_from_files(options_).status());
+    add(read_join_secret(options_).status());
+    add(read_wanted_size(options_).status());
+  }
+
+  /// A member starts without these two.
+  void check_backup_paths() {
+    if (!options_.backup_dir.empty())
+      if (const Status status = check_writable("backup-dir", options_.backup_dir, Entry::kDirectory);
+          !status.is_ok())
+        warnings.push_back(status.message());
+    if (!options_.restore_from.empty() && ::access(options_.restore_from.c_str(), R_OK) != 0)
+      warnings.push_back("--restore-from: can't read " + options_.restore_from + ": " + std::strerror(errno) +
+                         "; to found the cluster, another founder must have the file");
+  }
+
+  void check_tls() {
+    Options options = options_;
+    if (options.client_tls.is_automatic && options.tcpstore_psk_file.empty())
+      options.listen_tcpstore_urls.clear();
+    options.client_tls.is_automatic = options.peer_tls.is_automatic =
+        false;  // They would write certificates.
+    const Result<MemberTls> tls = load_member_tls(options);
+    if (!tls.is_ok()) return add(tls.status());
+    for (const CertificateValidity& certificate : certificates_in_use(*tls)) {
+      const std::string subject = "the certificate of the " + certificate.use;
+      constexpr int64_t kDay = int64_t{24} * 3600;
+      const int64_t days = (certificate.expires_in_seconds + kDay - 1) / kDay;
+      if (certificate.expires_in_seconds <= 0)
+        errors.push_back(subject + " has expired; renew it");
+      else if (certificate.starts_in_seconds > 0)
+        errors.push_back(subject + " is not valid yet; check the clock");
+      else if (days <= kRenewalWarningDays)
+        warnings.push_back(subject + " expires within " + std::to_string(days) + " days; renew it");
+    }
+    for (std::string& mismatch : certificate_mismatches(options, *tls))
+      warnings.push_back(std::move(mismatch));
+    if (auto warning = open_peer_port_warning(*tls)) warnings.push_back(std::move(*warning));
+  }
+
+  std::vector<std::string> errors, warnings;
+
+ private:
+  /// A start creates the missing parents of a directory, but not those of a file.
+  enum class Entry : uint8_t { kFile, kDirectory };
+
+  void add(const Status& status) {
+    if (!status.is_ok()) errors.push_back(status.message());
+  }
+
+  static Status check_writable(const std::string& option, const std::string& given, Entry entry) {
+    std::error_code ignored;
+    std::filesystem::path path = std::filesystem::absolute(given, ignored);
+    const auto is_missing = [&] {
+      return !std::filesystem::exists(path, ignored) && path.has_relative_path();
+    };
+    const bool must_be_directory = entry == Entry::kDirectory || is_missing();
+    if (is_missing()) path = path.parent_path();
+    while (entry == Entry::kDirectory && is_missing()) path = path.parent_path();
+    int error = ::access(path.c_str(), W_OK) != 0 ? errno : 0;
+    if (error == 0 && std::filesystem::is_directory(path, ignored) != must_be_directory)
+      error = must_be_directory ? ENOTDIR : EISDIR;
+    if (error == 0) return Status::ok();
+    return Status::invalid_argument("--" + option + ": can't write " + given + " (" + path.string() + ": " +
+                                    std::strerror(error) + "); correct the path or its permissions");
+  }
+
+  const Options& options_;
+};
+
+}  // namespace
+
+int run_config_check(const Options& options, std::vector<std::string> warnings, std::ostream& out) {
+  (void)init_logging("error", {}, options.name);  // The loaders would log what is printed below.
+  ConfigCheck check(options, std::move(warnings));
+  check.check_data_directory();
+  check.check_files();
+  check.check_backup_paths();
+  check.check_tls();
+  for (const std::string& warning : check.warnings) out << "warning: " << warning << '\n';
+  for (const std::string& error : check.errors) out << "error: " << error << '\n';
+  if (check.errors.empty())
+    out << "The configuration of member " << options.name << " with the data directory " << options.data_dir
+        << " is valid.\n";
+  return check.errors.empty() ? 0 : 1;
+}
+
+}  // namespace rallypoint::server

@@ -1,0 +1,113 @@
+// Enrollment decides who a data directory without an identity becomes. Its owner asks the peers again and
+// again, and passes each survey to decide(). There are two ways (server/startup/lifecycle.h):
+//
+// Joining. A cluster that has a leader lists this process's peer URL. It was added, or has lost its data.
+// Without a leader a new directory could not take part anyway, and the list may be old.
+//
+// Founding. No peer knows a cluster, and all founders wait with the same plan. Then the first of them by name
+// draws the cluster's id, and the others take it from that one. Only one decides, so that no two ids are
+// drawn. If founders have restored data, it must be the same, and only these decide and vote. Founders with
+// empty directories then join.
+//
+// Restoring. If a founder has --restore-from, no empty cluster is founded. When one would be, a single
+// founder restores its file instead: the first by name that has the file. Then it founds as above.
+//
+// It is pure, apart from Inputs::same_port.
+#pragma once
+
+#include <deque>
+#include <functional>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "server/config/options.h"
+#include "server/startup/survey.h"
+
+namespace rallypoint::server {
+
+/// The same on every member that is given these URLs and this token, as in etcd.
+NodeId member_id_of(const pb::ClusterInfo::Member& member, const std::string& token);
+pb::ClusterInfo::Member listed_as(const std::string& name, const std::vector<Url>& urls);
+
+class Enrollment {
+ public:
+  struct Inputs {
+    uint64_t process = 0;
+    DirectoryId directory;
+    uint64_t drawn_id = 0;  ///< for the cluster, if this process decides
+    std::optional<pb::Identity::Restored> restored = {};
+    std::optional<pb::WayBack> way_back = {};
+    /// Compares a name with an address, or with another name.
+    std::function<bool(const std::string& url, const std::string& other)> same_port;
+  };
+  struct Decision {
+    enum class Kind : uint8_t { kWait, kRefuse, kFound, kJoin, kRestore };
+    Kind kind = Kind::kWait;
+    std::string text = {};  ///< why it waits or refuses
+    uint64_t cluster_id = 0;
+    NodeId member = {};
+    raft::Membership membership = {};  ///< with which the log begins; one that joins knows no voters
+    std::string token_secret = {};     ///< if it follows the founder of a restored cluster
+  };
+
+  /// `options` must outlive this object.
+  Enrollment(const Options& options, Inputs inputs, Instant now);
+
+  void set_wanted_size(unsigned size) { wanted_ = size; }
+  /// Whether the file of --restore-from exists.
+  void set_has_backup(bool has_backup) { has_backup_ = has_backup; }
+  /// A member of some cluster has dialled this process, and can be asked at this URL.
+  void add_caller(const std::string& url);
+  [[nodiscard]] std::vector<std::string> urls_to_ask() const;
+  Decision decide(const Survey& survey, Instant now);
+
+  [[nodiscard]] const pb::ClusterInfo::Member& self() const { return self_; }
+  [[nodiscard]] pb::ClusterAnswer::Plan plan() const;
+  /// True if others may need this process's answers to found a cluster.
+  [[nodiscard]] bool is_founder() const { return own_place(founders()).has_value() && !inputs_.way_back; }
+  /// What decide() will return if an empty cluster is founded as the options say, but for the cluster's id.
+  [[nodiscard]] std::optional<Decision> expected_founding() const;
+  [[nodiscard]] Duration waited(Instant now) const { return now - began_; }
+
+ private:
+  using Listed = pb::ClusterInfo::Member;
+  using List = std::vector<Listed>;
+
+  [[nodiscard]] List founders() const;
+  [[nodiscard]] std::optional<size_t> own_place(const List& list) const;
+  [[nodiscard]] bool is_same_member(const Listed& a, const Listed& b) const;
+  [[nodiscard]] const Listed* find_self(const pb::ClusterInfo& info) const;
+  [[nodiscard]] bool may_found_anew() const;
+  [[nodiscard]] bool may_found_empty() const;
+  void learn(const Survey& survey, Instant now);
+
+  Decision join(const std::vector<const pb::ClusterAnswer*>& clusters, const Survey& survey, Instant now);
+  Decision stay_outside(const pb::ClusterAnswer& cluster, Instant now);
+  [[nodiscard]] Decision wait_for_cluster(const Survey& survey, Instant now) const;
+  [[nodiscard]] std::optional<Decision> follow_founder(const Survey& survey) const;
+  [[nodiscard]] Decision found(const Survey& survey, Instant now) const;
+  /// Empty if this founder agrees.
+  [[nodiscard]] std::string objection_of(const Listed& founder, const pb::ClusterAnswer& answer,
+                                         const List& founders) const;
+  [[nodiscard]] uint64_t id_by_older_releases() const;
+
+  const Options& options_;
+  const Inputs inputs_;
+  const Instant began_;
+  Listed self_;
+  List listed_;  ///< the possible founders, in the order of the options
+  std::string token_;
+  unsigned wanted_ = 0;
+  bool has_backup_ = false;
+  std::string reached_self_at_;
+  pb::ClusterInfo known_;  ///< the cluster that was seen last
+  /// A member of that cluster does not say that it is gone, so it may still exist.
+  bool is_cluster_possible_ = false;
+  std::deque<std::string> callers_;
+  bool was_called_ = false;  ///< since the last survey
+  std::optional<Instant> called_at_;
+  std::optional<Instant> unlisted_since_;
+};
+
+}  // namespace rallypoint::server

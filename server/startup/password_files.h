@@ -1,0 +1,76 @@
+// PasswordFiles makes the cluster's users agree with --root-password-file and --metrics-password-file. It
+// creates the users, sets their passwords and enables authentication, all in one ordinary command of the log.
+//
+// It sets a password at the start and when its file changes, and at no other time. So members whose files
+// differ for a while, as during the update of a Kubernetes Secret, do not undo each other's changes again and
+// again. Both members log a warning: the one that replaces the password, and the one whose file is outdated.
+//
+// It has a thread of its own, because bcrypt is slow. Owned by main(); it must live until the node has
+// stopped.
+#pragma once
+
+#include <condition_variable>
+#include <mutex>
+#include <optional>
+#include <string>
+#include <thread>
+#include <vector>
+
+#include "server/api/api.h"
+#include "server/config/options.h"
+#include "server/obs/audit_log.h"
+
+namespace rallypoint::server {
+
+/// Returns the first line of the file, if that is a valid password.
+Result<std::string> read_password_file(const std::string& path);
+
+/// Records that a member has changed a user by its file. `log` may be null.
+void audit_password_file(AuditLog* log, std::string action, std::string_view user, const Status& result);
+
+struct UserFromFile {
+  std::string name;
+  std::string option;
+  std::string path;
+  std::string password;
+  bool is_set = false;  ///< the cluster has had this password since the start
+  Status read_error;
+  std::string checked_hash;  ///< the cluster's hash that was last compared with the password
+};
+
+/// The users that the options ask for. An error names the option.
+Result<std::vector<UserFromFile>> read_users_from_files(const Options& options);
+
+class PasswordFiles final : private ReplySink {
+ public:
+  PasswordFiles(std::vector<UserFromFile> users, int bcrypt_cost, Backend& backend, AuditLog* audit_log)
+      : users_(std::move(users)), bcrypt_cost_(bcrypt_cost), backend_(backend), audit_log_(audit_log) {}
+  ~PasswordFiles() override { stop(); }
+
+  /// Does nothing without users.
+  void start();
+  void stop();
+
+ private:
+  void run();
+  void read_files();
+  void warn_of_replaced_passwords();
+  [[nodiscard]] bool has_work() const;
+  Status update_cluster();
+  /// Submits the request, which must have next_call(), and waits for its reply.
+  Status ask(Request request);
+  Call next_call() { return {this, 1, auth::Caller::kMember}; }
+  void deliver(std::vector<Reply>&& replies) override;
+
+  std::vector<UserFromFile> users_;
+  const int bcrypt_cost_;
+  Backend& backend_;
+  AuditLog* const audit_log_;
+  std::mutex mutex_;
+  std::condition_variable changed_;
+  bool is_stopping_ = false;      ///< guarded by mutex_
+  std::optional<Status> answer_;  ///< guarded by mutex_
+  std::thread thread_;
+};
+
+}  // namespace rallypoint::server

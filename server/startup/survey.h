@@ -1,0 +1,72 @@
+// A survey is what a process hears when it asks others at their peer ports who they are. These functions
+// read one. They are pure.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "raft/base/status.h"
+#include "raft/types.h"
+#include "server/coordination/cluster_info.pb.h"
+
+namespace rallypoint::server {
+
+struct PeerAnswer {
+  std::string url;  ///< that was asked
+  Status status;    ///< Unavailable: no connection. FailedPrecondition: a connection, but no answer.
+  pb::ClusterAnswer answer;
+};
+using Survey = std::vector<PeerAnswer>;
+
+struct Questions {
+  std::vector<std::string> urls;
+  std::string join_request;  ///< an encoded pb::JoinRequest, or empty
+  Duration timeout;
+};
+
+/// True if the process is a member that has its cluster's data.
+bool has_data(const pb::ClusterAnswer& answer);
+/// The answer of the process at one of the member's URLs, or of one that has such a URL. It may be null.
+const pb::ClusterAnswer* answer_of(const pb::ClusterInfo::Member& member, const Survey& survey);
+/// Why the member's URLs gave no answer.
+std::string errors_in(const Survey& survey, const pb::ClusterInfo::Member& member);
+/// True if a process that has answered, perhaps at another URL, has this one too.
+bool is_claimed(const std::string& url, const Survey& survey);
+/// The answer of a process other than `process` that was reached at a URL of `self` and claims it. If there
+/// is one, the others cannot reach the asking process.
+const PeerAnswer* find_process_in_place_of(const pb::ClusterInfo::Member& self, uint64_t process,
+                                           const Survey& survey);
+/// True if `recover` has made the cluster of `answer` from this one.
+bool is_successor_of(const pb::ClusterAnswer& answer, uint64_t cluster_id);
+/// "a", "a and b", "a, b and c".
+std::string list_in_words(const std::vector<std::string>& names);
+
+/// Remains::advice() begins with this.
+inline constexpr std::string_view kNoLeaderAdvice = "no leader: ";
+
+/// What is left of a cluster. Each member of it is in one of the four lists.
+struct Remains {
+  struct Survivor {
+    pb::ClusterInfo::Member member;
+    raft::EntryId last;  ///< the end of its log; zero for an older release, which does not say
+    uint64_t committed = 0;
+  };
+  std::vector<Survivor> survivors;  ///< the best first
+  std::vector<std::string> without_data;
+  std::vector<std::string> in_other_cluster;
+  std::vector<std::string> silent;
+  size_t voters = 0;
+  size_t surviving_voters = 0;
+  size_t silent_voters = 0;
+  bool has_leader = false;  ///< a survivor knows one
+
+  [[nodiscard]] bool has_quorum() const { return 2 * surviving_voters > voters; }
+  /// For a cluster without a leader: who is missing, and what to do.
+  [[nodiscard]] std::string advice() const;
+  /// Only the best survivor of a cluster without a quorum may recover it.
+  [[nodiscard]] Status check_recovery_by(uint64_t member) const;
+};
+/// `known` names the members. The survey must contain the asking process if that is one of them.
+Remains find_remains(const pb::ClusterAnswer& known, const Survey& survey);
+
+}  // namespace rallypoint::server

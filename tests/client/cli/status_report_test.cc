@@ -1,0 +1,131 @@
+#include "client/cli/status_report.h"
+
+#include <gmock/gmock.h>
+
+#include "client/cli/member_choice.h"
+
+namespace rallypoint::client::cli {
+namespace {
+
+using testing::AllOf;
+using testing::ElementsAre;
+using testing::HasSubstr;
+using testing::Not;
+
+/// Member 0xa0 + `number` of cluster 0xc1, which has three voters and is led by the first in term 2.
+Probe healthy_probe(uint64_t number) {
+  Probe probe{"http://n" + std::to_string(number), {}, true, Status::ok()};
+  probe.status.mutable_header()->set_cluster_id(0xc1);
+  probe.status.mutable_header()->set_member_id(0xa0 + number);
+  probe.status.set_leader(0xa1);
+  probe.status.set_raftterm(2);
+  probe.status.set_raftappliedindex(10);
+  for (uint64_t other = 1; other <= 3; ++other) {
+    etcdserverpb::Member& member = *probe.list.add_members();
+    member.set_id(0xa0 + other);
+    member.set_name("n" + std::to_string(other));
+    member.add_clienturls("http://" + member.name());
+  }
+  return probe;
+}
+
+Probe probe_without_identity(uint64_t number) {
+  Probe probe{"http://n" + std::to_string(number), {}, true, Status::ok()};
+  probe.status.mutable_header()->set_member_id(0xf0 + number);
+  probe.status.add_errors("waits for n9");
+  etcdserverpb::Member& self = *probe.list.add_members();
+  self.set_id(0xf0 + number);
+  self.set_name("n" + std::to_string(number));
+  return probe;
+}
+
+Words roles_in(const StatusReport& report) {
+  Words roles;
+  for (const Words& row : report.table.rows) roles.push_back(row[3]);
+  return roles;
+}
+
+TEST(StatusReport, OneMemberAtTwoUrlsIsOneLeader) {
+  std::vector<Probe> probes = {healthy_probe(1), healthy_probe(1), healthy_probe(2), healthy_probe(3)};
+  probes[0].url = "balancer:1";
+  const StatusReport report = judge_status(probes);
+  EXPECT_THAT(roles_in(report), ElementsAre("leader", "follower", "follower"));
+  EXPECT_EQ(report.summary, "3 of 3 voting members answer; n1 leads");
+  EXPECT_EQ(report.error, "");
+  EXPECT_THAT(report.findings, ElementsAre());
+}
+
+TEST(StatusReport, TwoLeadersOfOneTermAreAnErrorAndADeposedLeaderIsNone) {
+  std::vector<Probe> probes = {healthy_probe(1), healthy_probe(2), healthy_probe(3)};
+  probes[1].status.set_leader(0xa2);
+  EXPECT_THAT(judge_status(probes).error,
+              AllOf(HasSubstr("two leaders"), HasSubstr("n1 at http://n1 (id a1)"),
+                    HasSubstr("n2 at http://n2 (id a2)")));
+  probes[1].status.set_raftterm(3);
+  EXPECT_THAT(roles_in(judge_status(probes)), ElementsAre("old leader", "leader", "follower"));
+  EXPECT_EQ(judge_status(probes).error, "");
+  probes[0].list.mutable_members()->DeleteSubrange(1, 2);  // Now it commits alone.
+  EXPECT_THAT(judge_status(probes).error, HasSubstr("two leaders"));
+}
+
+TEST(StatusReport, MembersWithoutIdentityAreNoSecondClusterAndDoNotVote) {
+  std::vector<Probe> probes = {probe_without_identity(1), probe_without_identity(2), healthy_probe(3)};
+  probes[2].status.set_leader(0);
+  probes[2].status.add_errors("not registered with a leader yet");
+  const StatusReport report = judge_status(probes);
+  EXPECT_THAT(roles_in(report), ElementsAre("no data", "no data", "follower"));
+  EXPECT_EQ(report.summary, "1 of 3 voting members answer; nobody leads");
+  EXPECT_THAT(report.member_errors, testing::Contains("n2: waits for n9"));
+  EXPECT_THAT(report.advice,
+              AllOf(HasSubstr("n1, n2."), HasSubstr("survivors: n3."), Not(HasSubstr("Start"))));
+  probes.pop_back();
+  EXPECT_THAT(judge_status(probes).error, HasSubstr("no cluster"));
+  EXPECT_THAT(roles_in(judge_status(probes)), ElementsAre("no data", "no data"));
+}
+
+TEST(StatusReport, AMemberThatCatchesUpDoesNotVote) {
+  for (const char* error :
+       {"catching up with the leader; this member does not vote yet", "not registered with a leader yet"}) {
+    std::vector<Probe> probes = {healthy_probe(1), healthy_probe(2), healthy_probe(3)};
+    probes[2].status.add_errors(error);
+    EXPECT_EQ(judge_status(probes).summary, "2 of 3 voting members answer; n1 leads");
+  }
+}
+
+TEST(StatusReport, AMemberThatRefusesTheClientIsNotCalledDown) {
+  const std::vector<Probe> probes = {
+      healthy_probe(1),
+      {"http://n2", {}, false, Status(Code::kUnauthenticated, "bad certificate")},
+      {"http://n3", {}}};
+  const StatusReport report = judge_status(probes);
+  EXPECT_THAT(roles_in(report), ElementsAre("leader", "refuses", "no answer"));
+  EXPECT_THAT(report.advice, AllOf(HasSubstr("do not answer: n3."), Not(HasSubstr("recover"))));
+}
+
+TEST(StatusReport, AMemberWhoseUrlIsUnknownIsNotCalledDown) {
+  std::vector<Probe> probes = {healthy_probe(2)};
+  probes[0].status.set_raftappliedindex(0);
+  for (const int other : {0, 2}) probes[0].list.mutable_members(other)->clear_clienturls();
+  const StatusReport report = judge_status(probes);
+  EXPECT_THAT(roles_in(report), ElementsAre("not asked", "no data", "not asked"));
+  EXPECT_THAT(report.advice, AllOf(HasSubstr("--endpoints: n1, n3."), Not(HasSubstr("Start"))));
+}
+
+TEST(MemberChoice, AnIdWinsOverANameOnlyIfAMemberHasIt) {
+  etcdserverpb::MemberListResponse list = healthy_probe(1).list;
+  list.mutable_members(1)->set_name("a1");
+  list.mutable_members(2)->set_name("b1");
+  EXPECT_EQ(choose_member(list, "a1").id, 0xa1u);
+  EXPECT_EQ(choose_member(list, "0xA2").id, 0xa2u);
+  EXPECT_EQ(choose_member(list, "b1").id, 0xa3u);
+  EXPECT_EQ(choose_member(list, "b2").id, 0xb2u);
+  list.mutable_members(1)->set_name("b1");
+  const Outcome ambiguous = choose_member(list, "b1").outcome;
+  EXPECT_EQ(ambiguous.code, kExitBadArguments);
+  EXPECT_THAT(ambiguous.hint, AllOf(HasSubstr("a2"), HasSubstr("a3")));
+  list.mutable_members(1)->clear_name();
+  EXPECT_EQ(choose_member(list, "").outcome.code, kExitBadArguments);
+}
+
+}  // namespace
+}  // namespace rallypoint::client::cli

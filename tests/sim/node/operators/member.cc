@@ -1,0 +1,285 @@
+#include "tests/sim/node/operators/member.h"
+
+#include "server/coordination/cluster_info.h"
+#include "server/state/state_check.h"
+#include "tests/sim/node/member_settings.h"
+#include "tests/sim/node/operators/machine.h"
+
+namespace rallypoint::node_sim::operators {
+namespace {
+
+/// Unwinds the member's code where the product would end its process.
+struct FatalError {
+  Status status;
+};
+
+[[noreturn]] void throw_fatal_error(const Status& status) {
+  throw FatalError{status};
+}
+
+server::ClusterFacts facts_of(const server::StateMachine& state) {
+  const pb::ClusterInfo info = server::cluster_info_of(state.applied().membership);
+  server::ClusterFacts facts{{}, {}, state.founding()};
+  for (const auto& member : info.members())
+    facts.peers.push_back({NodeId(member.id()), {member.peer_urls(0)}});
+  for (const uint64_t id : info.removed()) facts.removed.emplace_back(id);
+  return facts;
+}
+
+}  // namespace
+
+Member::Member(Site& site, Machine& machine, server::Bootstrapped booted, pb::ClusterAnswer description,
+               unsigned wanted_size)
+    : site_(site),
+      world_(site.world),
+      machine_(machine),
+      cluster_id_(booted.cluster_id),
+      record_(machine.index(), machine.volume().past(), booted, wanted_size),
+      description_(std::move(description)) {
+  const server::Identity& identity = booted.identity;
+  server::TransportOptions transport;
+  transport.cluster_id = cluster_id_;
+  transport.process = description_.process();
+  transport.self = identity.member;
+  transport.directory = identity.directory;
+  server::TransportHandler& handler = *this;
+  links_ = std::make_shared<Links>(site, machine.index(), std::move(transport), handler);
+
+  server::LogLoop::Callbacks log;
+  log.persisted = [this](raft::WriteNumber number) {
+    site_.checker->on_persisted(record_);
+    post(raft::Persisted{number});
+  };
+  log.received = [this](const raft::SnapshotMeta& meta) { snapshotter_->load(meta); };
+  log.fatal = throw_fatal_error;
+  log_ = std::make_unique<server::LogLoop>(machine.volume(), std::move(booted.wal),
+                                           booted.state_directory->snapshots(), log, machine.clock());
+  snapshotter_ = std::make_unique<server::Snapshotter>(machine.volume(), std::move(*booted.state_directory),
+                                                       snapshotter_callbacks());
+  server::NodeSettings settings = loop_settings(world_);
+  settings.cluster_id = settings.state.cluster_id = settings.requests.v3.cluster_id = cluster_id_;
+  settings.wanted_size = wanted_size;
+  settings.raft.id = identity.member;
+  settings.raft.directory = identity.directory;
+  settings.nonce = server::registration_nonce(identity.directory, settings.nonce);
+  settings.name = identity.name;
+  settings.client_urls = {"http://" + identity.name + ":2379"};
+  loop_ = std::make_unique<server::NodeLoop>(settings, std::move(booted.restored), std::move(booted.machine),
+                                             loop_callbacks(), machine.clock());
+}
+
+void Member::start() {
+  links_->start();
+  plan(is_turn_due_, world_.between({}, Duration::millis(5)), &Member::turn);
+  if (cluster_id_ == 0) return;
+  site_.checker->on_identity(record_, state());
+  links_->set_cluster(facts_of(state()));
+}
+
+server::Snapshotter::Callbacks Member::snapshotter_callbacks() {
+  server::Snapshotter::Callbacks callbacks;
+  callbacks.ready = [this](raft::SnapshotReady ready) { post(std::move(ready)); };
+  callbacks.bytes = [this](raft::SnapshotBytes bytes) { post(std::move(bytes)); };
+  callbacks.failed = callbacks.fatal = throw_fatal_error;
+  callbacks.installed = [this](std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
+    world_.counters.add("snapshots installed");
+    auto loaded = server::StateMachine::open(std::move(engine), meta.membership, loop_->state_settings());
+    if (loaded.is_ok()) post(server::SnapshotInstalled{std::move(*loaded), meta});
+    return loaded.status();
+  };
+  callbacks.open_engine = [this](const std::string& path) {
+    return machine_.volume().disk().open_engine(path);
+  };
+  callbacks.open_view = server::checked_view;
+  return callbacks;
+}
+
+server::NodeCallbacks Member::loop_callbacks() {
+  server::NodeCallbacks callbacks;
+  callbacks.write = [this](std::vector<raft::Write>&& writes, bool) {
+    for (const raft::Write& write : writes) site_.checker->on_write(record_, write);
+    log_->submit(std::move(writes));
+    return false;
+  };
+  callbacks.send = [this](std::vector<raft::Message>&& messages) {
+    for (raft::Message& message : messages) {
+      if (const auto* vote = std::get_if<raft::VoteReply>(&message.body);
+          vote && vote->granted && !vote->pre_vote) {
+        site_.checker->on_vote(record_, message);
+        site_.on_vote(machine_.index());
+      }
+      links_->send(std::move(message));
+    }
+  };
+  callbacks.send_app = [this](NodeId to, uint8_t type, Bytes payload) {
+    links_->send_app(to, type, std::move(payload));
+  };
+  callbacks.make_snapshot = [this](std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
+    snapshotter_->make(std::move(engine), meta);
+  };
+  callbacks.read_snapshot = [this](const raft::SnapshotRead& read) { snapshotter_->read(read); };
+  callbacks.retire_state = [this](std::unique_ptr<server::StateMachine> old) {
+    snapshotter_->retire(std::move(old));
+  };
+  callbacks.members_changed = [this](const server::StateMachine& now) { links_->set_cluster(facts_of(now)); };
+  callbacks.removed = [this](const std::string& why) {
+    news_.removal = why;
+    machine_.on_news();
+  };
+  callbacks.rolled_back = [this] {
+    site_.checker->on_rollback_noticed(record_);
+    news_.is_rolled_back = true;
+    machine_.on_news();
+  };
+  callbacks.diverged = [this](const Status& status) { site_.checker->on_diverged(record_, status); };
+  callbacks.fatal = throw_fatal_error;
+  return callbacks;
+}
+
+// ---- The supervisor
+
+void Member::describe(pb::ClusterAnswer description, uint64_t cluster_id) {
+  description_ = std::move(description);
+  if (cluster_id == cluster_id_) return;
+  cluster_id_.set(cluster_id);
+  site_.checker->on_identity(record_, state());
+  links_->set_cluster(facts_of(state()));
+}
+
+void Member::set_wanted_size(unsigned size) {
+  record_.wanted_size = size;
+  post(server::WantedSize{size});
+}
+
+// ---- The peer port
+
+void Member::on_messages(std::vector<raft::Message>&& messages) {
+  for (const raft::Message& message : messages) site_.checker->on_received(record_, message);
+  post(std::move(messages));
+}
+
+void Member::on_app(NodeId from, uint8_t type, Bytes payload) {
+  post(server::PeerApp{from, type, std::move(payload)});
+}
+
+void Member::on_stranger(const server::Hello& hello) {
+  news_.callers.push_back({hello.endpoints, hello.to == loop_->id() && hello.founding != 0});
+  machine_.on_news();
+}
+
+void Member::on_refused() {
+  news_.was_refused = true;
+  machine_.on_news();
+}
+
+/// Every member allows joining, and none has a secret.
+std::string Member::answer(std::string_view question, bool) {
+  pb::ClusterAnswer answer = loop_->report();
+  answer.MergeFrom(description_);
+  pb::JoinRequest request;
+  if (!question.empty() && answer.leader() == loop_->id().value() &&
+      request.ParseFromString(std::string(question))) {
+    site_.checker->on_join_request(record_, request);
+    post(server::JoinRequested{std::move(request)});
+  }
+  return answer.SerializeAsString();
+}
+
+// ---- Clients
+
+template <class Request>
+void Member::submit(Request request) {
+  request.call = {this, ++tokens_, auth::Caller::kMember};
+  std::vector<server::Request> requests;
+  requests.emplace_back(std::move(request));
+  post(std::move(requests));
+}
+
+void Member::put(const std::string& key, const std::string& value) {
+  etcdserverpb::PutRequest request;
+  request.set_key(key);
+  request.set_value(value);
+  server::V3Write write;
+  write.message = Bytes(request.SerializeAsString());
+  write.timeout = Duration::seconds(2);
+  submit(std::move(write));
+  puts_[tokens_] = {key, value, site_.checker->acknowledged_revision(cluster_id_)};
+  world_.counters.add("calls");
+}
+
+void Member::remove_member(NodeId id) {
+  site_.checker->on_removal_requested(id);
+  server::ChangeMember change;
+  change.kind = server::ChangeMember::Kind::kRemove;
+  change.id = id.value();
+  submit(std::move(change));
+}
+
+void Member::deliver(std::vector<server::Reply>&& replies) {
+  for (const server::Reply& reply : replies) {
+    auto put = puts_.extract(reply.token);
+    const Bytes* body = std::get_if<Bytes>(&reply.body);
+    if (put.empty() || body == nullptr) continue;
+    etcdserverpb::PutResponse response;
+    NODE_REQUIRE(response.ParseFromString(body->to_string()) && response.header().cluster_id() == cluster_id_,
+                 property::kAnswers, "the answer to", put.mapped().value, "names another cluster");
+    put.mapped().revision = response.header().revision();
+    acknowledged_.push_back(std::move(put.mapped()));
+  }
+}
+
+// ---- The loops
+
+void Member::post(server::NodeEvent&& event) {
+  loop_->mailbox().post(std::move(event));
+  plan(is_turn_due_, world_.between({}, world_.profile.turn_max), &Member::turn);
+}
+
+void Member::plan(bool& is_due, Duration delay, void (Member::*step)()) {
+  if (std::exchange(is_due, true)) return;
+  world_.scheduler.after(delay, [weak = weak_from_this(), &is_due, step] {
+    const auto self = weak.lock();
+    if (self == nullptr) return;
+    is_due = false;
+    std::invoke(step, *self);
+  });
+}
+
+bool Member::survives(const std::function<void()>& code) {
+  Status status;
+  try {
+    code();
+  } catch (const FatalError& error) {
+    status = error.status;
+  }
+  if (!machine_.survives(status)) return false;
+  if (log_->has_work() || snapshotter_->has_work())
+    plan(is_disk_due_, world_.between(world_.profile.disk_min, world_.profile.disk_max), &Member::run_disk);
+  return true;
+}
+
+void Member::turn() {
+  if (!survives([this] { loop_->turn(); })) return;
+  site_.checker->after_turn(record_, state());
+  for (const Put& put : std::exchange(acknowledged_, {})) site_.checker->on_acknowledged(record_, put);
+  if (loop_->is_done()) {
+    if (survives([this] { log_->run_ready(); })) machine_.on_member_stopped();
+    return;
+  }
+  if (loop_->wants_turn()) return plan(is_turn_due_, Duration::micros(20), &Member::turn);
+  if (loop_->next_tick() == timer_at_) return;
+  timer_at_ = loop_->next_tick();
+  world_.scheduler.after(timer_at_ - machine_.clock().monotonic(), [weak = weak_from_this(), at = timer_at_] {
+    if (const auto self = weak.lock(); self != nullptr && self->timer_at_ == at && !self->is_turn_due_)
+      self->turn();
+  });
+}
+
+void Member::run_disk() {
+  survives([this] {
+    log_->run_ready();
+    if (snapshotter_->has_work()) snapshotter_->run_ready();
+  });
+}
+
+}  // namespace rallypoint::node_sim::operators

@@ -1,0 +1,63 @@
+// Mistakes: what the operator does during the trouble, together with crashes and partitions. Each seed uses
+// only some kinds, so that these meet often. In half of the seeds the operator destroys no directory that a
+// quorum needs, so that the first cluster must survive.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <vector>
+
+#include "tests/sim/node/operators/deployment.h"
+
+namespace rallypoint::node_sim::operators {
+
+class Mistakes {
+ public:
+  Mistakes(Site& site, Deployment& deployment);
+
+  /// Goes on until World::calm.
+  void start();
+  /// Ends the faults of disks and network, puts swapped directories back, and starts all servers.
+  void heal();
+  /// Null if none was saved.
+  [[nodiscard]] const Backup* newest_backup() const { return backups_.empty() ? nullptr : &backups_.back(); }
+
+ private:
+  void crash();
+  void partition();
+  void resize();
+  void change_options();
+  void wipe();
+  void roll_back();
+  void clone();
+  void swap();
+  void restore();
+  void recover();
+
+  void cut_off_voter(size_t voter);
+  void mend_later();
+  void wipe_if_allowed(Machine& machine);
+  void save_copy(Machine& machine);
+  void save_backup();
+  void swap_back();
+  void stop_for(Machine& machine, Duration time);
+  /// Runs the action unless the trouble has ended by then.
+  void later(Duration delay, std::function<void()> action);
+  /// Often the leader.
+  Machine& pick();
+  std::vector<Machine*> pick_some();
+  /// False if a careful operator must leave this directory alone.
+  bool may_destroy(const Machine& machine);
+
+  Site& site_;
+  World& world_;
+  Random& random_;
+  Deployment& deployment_;
+  const bool is_careful_;
+  std::vector<void (Mistakes::*)()> kinds_;
+  std::vector<std::unique_ptr<Volume>> copies_{kServers};  ///< by machine
+  std::vector<Backup> backups_;
+  std::optional<std::pair<size_t, size_t>> swapped_;
+};
+
+}  // namespace rallypoint::node_sim::operators

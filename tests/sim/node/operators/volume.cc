@@ -1,0 +1,63 @@
+#include "tests/sim/node/operators/volume.h"
+
+#include "server/coordination/cluster_info.h"
+#include "server/startup/data_directory.h"
+#include "server/startup/enrollment.h"
+#include "server/startup/refounding.h"
+
+namespace rallypoint::node_sim::operators {
+
+std::unique_ptr<Volume> Volume::copy(uint64_t seed) const {
+  auto other = std::make_unique<Volume>(disk_->copy(kDataDir, seed));
+  other->past_ = past_;
+  other->past_.is_copy = true;
+  return other;
+}
+
+Status Volume::restore(const Backup& backup, const server::Options& options, DirectoryId directory) {
+  const std::string& dir = options.data_dir;
+  RALLY_RETURN_IF_ERROR(server::clear_for_new_member(*this, dir));
+  const storage::SnapshotPoint point{backup.point.term, backup.point.index, {}};
+  auto state = storage::StateDirectory::open(*this, dir + "/state");
+  if (!state.is_ok()) return state.status();
+  const auto path = state->prepare(point);
+  if (!path.is_ok()) return path.status();
+  const auto engine = disk_->open_engine(*path);
+  if (!engine.is_ok()) return engine.status();
+  RALLY_RETURN_IF_ERROR((*engine)->write(backup.rows));
+  RALLY_RETURN_IF_ERROR(server::replace_members(**engine, {}));
+  std::string rows;
+  RALLY_RETURN_IF_ERROR((*engine)->scan("", "", [&](std::string_view key, std::string_view value) {
+    rows.append(key).append(value);
+    return true;
+  }));
+  RALLY_RETURN_IF_ERROR(state->switch_to(point));
+  RALLY_RETURN_IF_ERROR(state->remove_others());
+
+  pb::Identity identity;
+  identity.set_directory_id(directory.value());
+  identity.set_name(options.name);
+  pb::Identity::Restored& restored = *identity.mutable_restored();
+  restored.set_hash(std::to_string(server::hash_of(rows)));
+  restored.set_term(point.term.value());
+  restored.set_index(point.index.value());
+  restored.set_token(options.initial_cluster_token);
+  for (const server::InitialMember& member : options.initial_cluster)
+    *restored.add_founders() = server::listed_as(member.name, member.peer_urls);
+  return server::write_identity(*this, dir, identity);
+}
+
+/// Only data that is set aside is renamed like this, and nobody opens it again.
+Status Volume::rename(const std::string& from, const std::string& to) {
+  if (!files().list(from).is_ok()) return files().rename(from, to);
+  disk_->copy_files(from, *disk_, to);
+  return remove_all(from);
+}
+
+Status Volume::remove_all(const std::string& path) {
+  RALLY_RETURN_IF_ERROR(files().remove_all(path));
+  const Status synced = files().sync_directory(path.substr(0, path.rfind('/')));
+  return synced.code() == Code::kNotFound ? Status::ok() : synced;
+}
+
+}  // namespace rallypoint::node_sim::operators
