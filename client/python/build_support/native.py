@@ -24,12 +24,13 @@ _C_LIBRARY = ("libc.", "libm.so", "libpthread.so", "libdl.so", "librt.so", "libr
 # The package loads these only if the system's own are missing or too old, so they do not count for the wheel's tag.
 _CPP_RUNTIME = ("libstdc++.so", "libgcc_s.so")
 # Debian's packages whose code is in the binaries. A test compares this with deploy/packages.txt.
-_LINKED_PACKAGES = """
-    libboost1.81-dev libboost-json1.81-dev libboost-url1.81-dev libbz2-dev libc6 libcli11-dev libcrypt-dev libfmt-dev
+# The names of Boost's packages contain its version.
+LINKED_PACKAGES = """
+    libboost1.*-dev libboost-json1.*-dev libboost-url1.*-dev libbz2-dev libc6 libcli11-dev libcrypt-dev libfmt-dev
     libjemalloc-dev liblz4-dev libnghttp2-dev libprotobuf-dev librocksdb-dev libsnappy-dev libspdlog-dev libssl-dev
     libstdc++6 libyaml-dev libzstd-dev zlib1g-dev
 """
-_ADVICE = "install a prebuilt wheel, or the packages that 'deploy/install-packages build' installs on Debian 12"
+_ADVICE = "install a prebuilt wheel, or the packages that 'deploy/install-packages build' installs on Debian or Ubuntu"
 
 
 def _fail(reason: str) -> NoReturn:
@@ -108,11 +109,13 @@ def _copy_shared_libraries(library: Path, destination: Path) -> None:
             shutil.copy2(path, folder / name)
 
 
-def _copy_licenses(destination: Path) -> None:
+def copy_licenses(destination: Path) -> None:
     """Copies Debian's copyright file of each linked library, and the license texts that these files refer to."""
     destination.mkdir()
-    for package in _LINKED_PACKAGES.split():
-        notice = Path("/usr/share/doc") / package / "copyright"
+    documents = Path("/usr/share/doc")
+    for pattern in LINKED_PACKAGES.split():
+        package = max((folder.name for folder in documents.glob(pattern)), default=pattern)
+        notice = documents / package / "copyright"
         if not notice.is_file():
             print(f"warning: {notice} is missing; add that license before you distribute the wheel", file=sys.stderr)
             continue
@@ -133,7 +136,7 @@ def install_binaries(destination: Path) -> None:
         _fail(f"the server is for {server.architecture} and the library for {library.architecture}")
     shutil.rmtree(destination, ignore_errors=True)
     destination.mkdir(parents=True)
-    _copy_licenses(destination / "licenses")
+    copy_licenses(destination / "licenses")
     for name, file in ((_SERVER, server), (_LIBRARY, library)):
         shutil.copy2(build / name, destination / name)
         if not file.stripped and file.architecture == os.uname().machine:

@@ -1,10 +1,10 @@
 """Rallypoint: a replicated rendezvous and job-state service for distributed training, and the key-value store under it.
 
-Client, Txn, Lease, Watch, Lock, Election: keys. Job, Params: what a run's workers share. Server: a node, or a job to wait for.
+Client, Txn, Lease, Watch, Lock, Election: keys. Job, Params: what a run's workers share. Server, EtcdServer: a node, or a job to wait for.
 rallypoint.torchrun: the plug-in. rallypoint.store.Store: a c10d Store. rallypoint.aio: all of it for asyncio.
 """
 
-from . import aio, txn
+from . import _visible, aio, txn
 from .client import Client, Lease, Watch
 from .errors import (
     Aborted,
@@ -26,10 +26,12 @@ from .jobs import Job, JobInfo, Params
 from .keys import Event, KeyValue, KeyValues
 from .locks import Election, Lock
 from .security import EtcdClientCredentials, Tls
-from .server import Server
+from .server import EtcdServer, Server
 from .txn import Txn, TxnResult
 
-__version__ = "0.1.0"
+_visible.guard_loggers()
+
+__version__ = "0.2.0"
 __all__ = [
     "Aborted",
     "AlreadyExists",
@@ -38,6 +40,7 @@ __all__ = [
     "DeadlineExceeded",
     "Election",
     "EtcdClientCredentials",
+    "EtcdServer",
     "Event",
     "FailedPrecondition",
     "InvalidArgument",

@@ -15,7 +15,11 @@ from collections.abc import Callable
 from typing import Any
 
 from . import _native
+from ._join_notices import JoinNotices
+from ._node_check import NodeCheck
+from ._node_facts import node_facts
 from ._torch_versions import rendezvous_api
+from ._visible import visible
 from .errors import (
     AlreadyExists,
     Cancelled,
@@ -37,6 +41,8 @@ _UNIMPLEMENTED = 12  # gRPC's code
 _WORKER_FAILED_DOUBT = 1  # Run.cause_doubt
 # After a freeze, workers get as long as it lasted, within these bounds, to fail from timeouts that expired meanwhile.
 _AFTER_FREEZE_SECONDS_MIN, _AFTER_FREEZE_SECONDS_MAX = 10.0, 180.0
+_DESCRIBE_SECONDS = 10.0  # A waiting agent asks this often what it waits for.
+_CHECK_POLL_SECONDS = 0.25
 
 
 @dataclasses.dataclass(frozen=True)
@@ -52,15 +58,21 @@ class Round:
 
 
 class Membership:
-    def __init__(self, endpoints: list[str], settings: Message, security: Security) -> None:
-        """`settings` are those of rp_agent_open."""
+    def __init__(
+        self, endpoints: list[str], settings: Message, security: Security, options: Message | None = None
+    ) -> None:
+        """`settings` are those of rp_agent_open. `options` are the agent's own keys of --rdzv_conf."""
         self.run: str = settings["run"]
         self.name: str = settings["node"]["name"]
         self.is_fenced: bool = settings["fenced"]
+        self.wants_stall_limit = bool(settings["config"].get("stall_ms"))
+        self.asks_for_diagnosis = self.wants_stall_limit or bool((options or {}).get("diagnosis"))
+        self._check = NodeCheck(self, settings.get("job_key", ""), options or {})
+        self._notices = JoinNotices(self.run, settings["config"])
         self.incarnation = secrets.randbits(63) + 1
         self.native = _native.Native(endpoints, for_agents=True, security=security)
         node = {**settings["node"], "incarnation": self.incarnation}
-        self.agent = _native.Agent(self.native, {**settings, "node": node, "resumable": True})
+        self.agent = _native.Agent(self.native, {**settings, "node": node, "facts": node_facts(), "resumable": True})
         self.round = Round()  # the newest one in which this node had a seat
         self.end_cause: str | None = None  # None until that round is over
         self.newcomers = 0  # nodes for which the workers should restart
@@ -71,7 +83,7 @@ class Membership:
         self.stopped_first = False  # The agent began to end its workers while their round was intact.
         self.frozen_since: float | None = None  # set while the workers must not run
         self.on_fence_change: Callable[[], None] = lambda: None
-        self._join_seconds: float = settings["config"].get("join_timeout_ms", 600_000) / 1000
+        self.join_seconds: float = settings["config"].get("join_timeout_ms", 600_000) / 1000
         self._excused_until = 0.0
         self._join_answer: Message | None = None
         self._leave_sent = threading.Event()
@@ -107,9 +119,7 @@ class Membership:
         if what == "joined":
             self.frozen_since, self._excused_until = None, 0.0
         elif what == "resumed" and self.frozen_since is not None:
-            now = time.monotonic()
-            seconds = min(max(now - self.frozen_since, _AFTER_FREEZE_SECONDS_MIN), _AFTER_FREEZE_SECONDS_MAX)
-            self._excused_until = max(self._excused_until, now + seconds)
+            self._excuse_failures(self.frozen_since)
             self.frozen_since = None
             self.on_fence_change()
             log.warning("run %s: this node still has its seat; its workers continue (%s)", self.run, text)
@@ -122,6 +132,26 @@ class Membership:
                 log.warning("run %s: %s; its workers are frozen until the cluster answers", self.run, text)
         elif what in ("broken", "closed") and self.frozen_since is not None:
             log.warning("run %s: the frozen workers cannot continue, because their round is over: %s", self.run, text)
+
+    def _excuse_failures(self, frozen_since: float) -> None:
+        now = time.monotonic()
+        seconds = min(max(now - frozen_since, _AFTER_FREEZE_SECONDS_MIN), _AFTER_FREEZE_SECONDS_MAX)
+        self._excused_until = max(self._excused_until, now + seconds)
+
+    def keeps_seat_after_stop(self, frozen_since: float) -> bool:
+        """Asks the cluster whether workers may continue that the guard froze while this agent was stopped."""
+        self._excuse_failures(frozen_since)
+        try:
+            answer = self.call_patiently("Rendezvous/Watch", {"run": self.run, "round": self.round.number})
+            keeps_seat = not answer["broken"] and not answer["closed"]
+        except (RallypointError, rendezvous_api().RendezvousConnectionError):
+            keeps_seat = False
+        if keeps_seat:
+            self._excuse_failures(frozen_since)  # The call may have taken long.
+        outcome = "this node still has its seat" if keeps_seat else "their round is over, so they are killed"
+        text = "run %s: this agent was stopped, and its workers were frozen for %.1f s; %s"
+        log.warning(text, self.run, time.monotonic() - frozen_since, outcome)
+        return keeps_seat
 
     def wait_for_round_end(self, seconds: float) -> bool:
         with self._changed:
@@ -167,7 +197,7 @@ class Membership:
                 time.sleep(0.05)
 
     def _check_silence(self, seconds: float, detail: object) -> None:
-        if seconds >= self._join_seconds:
+        if seconds >= self.join_seconds:
             endpoints = ", ".join(self.native.endpoints)
             raise rendezvous_api().RendezvousConnectionError(
                 f"no member of the cluster has answered for {seconds:.0f} s ({endpoints}): {detail}"
@@ -175,7 +205,7 @@ class Membership:
 
     def _warn_of_silence(self, error: Exception) -> None:
         text = "run %s: the cluster does not answer at %s (--rdzv_endpoint): %s; trying for up to %.0f s (join_timeout)"
-        log.warning(text, self.run, ", ".join(self.native.endpoints), error, self._join_seconds)
+        log.warning(text, self.run, ", ".join(self.native.endpoints), error, self.join_seconds)
 
     def worker_token(self) -> str:
         """Returns a token that is valid only for this run. It is empty if the cluster needs none."""
@@ -232,7 +262,7 @@ class Membership:
         """Returns how the job has ended and why. The state is None if it has not ended or does not exist."""
         with contextlib.suppress(NotFound):
             job = self.call_patiently("Jobs/Show", {"job": self.run})["job"]
-            return (job["state"] if job["state"].removeprefix("JOB_") in FINAL else None), job["cause"]
+            return (job["state"] if job["state"].removeprefix("JOB_") in FINAL else None), visible(job["cause"])
         with contextlib.suppress(NotFound):  # A run can outlive its job.
             run = self.call_patiently("Rendezvous/Describe", self._brief())["run"]
             return ("closed" if run["state"] == "CLOSED" else None), run["cause"]
@@ -240,13 +270,10 @@ class Membership:
 
     def join(self) -> Round:
         """Waits for a seat in a new round."""
-        with self._changed:
-            self._join_answer = None
-        self.agent.join()
-        news = self._wait_for_join_answer()
-        if news["what"] == "refused":
-            raise self._refusal(news["code"], news["text"])
-        answer = news["round"]
+        answer = self._ask_for_seat()
+        if not self.round.number and not self._notices.are_settings_confirmed:
+            self._look_at_run()
+        self._notices.seated(answer["differences"])
         previous = answer.get("previous") or self._previous_from_history()
         self.has_seat = True
         self.round = Round(
@@ -257,34 +284,65 @@ class Membership:
             rank=answer["seat"]["group_rank"],
             rank_reason=answer["reason"],
             previous_cause=previous.get("cause", ""),
-            follows_worker_failure=previous.get("kind") == "WORKER_FAILED",
+            follows_worker_failure=_costs_restart(previous),
         )
         return self.round
 
-    def _wait_for_join_answer(self) -> Message:
-        began, warn_at, is_spare = time.monotonic(), 10.0, False
-        pause = 10.0 if self.round.number else 1.0  # A second launch under a running job's id learns that soon.
+    def _ask_for_seat(self) -> Message:
+        """Returns a JoinResponse."""
+        self._check.before_join()
         while True:
             with self._changed:
-                self._changed.wait_for(lambda: self._join_answer is not None, pause)
+                self._join_answer = None
+            self.agent.join()
+            try:
+                news = self._wait_for_join_answer()
+            finally:
+                self._check.cancel()
+            if news["what"] == "refused":
+                raise self._refusal(news["code"], news["text"])
+            if not self._check.failure:
+                return dict(news["round"])
+            # The round began just before the cluster heard of the failure, or its report has expired in an outage.
+            self._check.report_again()
+            request = {"run": self.run, "node": self.name, "incarnation": self.incarnation}
+            with contextlib.suppress(NotFound, FailedPrecondition):
+                self.call_patiently("Rendezvous/Leave", {**request, "reason": self._check.failure})
+
+    def _wait_for_join_answer(self) -> Message:
+        self._notices.begin()
+        # A second launch under a running job's id, or a node that has lost its seat, learns that soon. The agents of
+        # a large job ask later, so that they do not slow its restart down.
+        pause = min(1.0 + self.round.nodes / 1000, _DESCRIBE_SECONDS)
+        describe_at = time.monotonic() + pause
+        while True:
+            with self._changed:
+                seconds = _CHECK_POLL_SECONDS if self._check.is_enabled else describe_at - time.monotonic()
+                self._changed.wait_for(lambda: self._join_answer is not None, seconds)
                 if self._join_answer is not None:
                     return self._join_answer
-            pause = 10.0
-            try:
-                answer = self.call_patiently("Rendezvous/Describe", self._brief())
-            except NotFound:  # The join has not arrived yet.
-                continue
-            was_spare, waited = is_spare, time.monotonic() - began
-            is_spare = self.name in _names(answer, "SPARE")
-            if is_spare and not was_spare:
-                sizes = answer["newest"]["nodes"], answer["run"]["config"]["max_nodes"]
-                log.warning("run %s: already running on %d of %d nodes; this node is a spare", self.run, *sizes)
-            elif waited >= warn_at and self._join_answer is None:
-                warn_at = 2 * waited
-                log.warning("run %s: after %.0f s: %s", self.run, waited, answer["waiting_for"] or "waiting")
+            self._check.while_waiting()
+            if time.monotonic() >= describe_at:
+                self._look_at_run()
+                pause = min(2 * pause if self.round.number else _DESCRIBE_SECONDS, _DESCRIBE_SECONDS, self.join_seconds)
+                describe_at = time.monotonic() + pause
+
+    def _look_at_run(self) -> None:
+        try:
+            answer = self.call_patiently("Rendezvous/Describe", self._brief())
+        except NotFound:  # The join has not arrived yet.
+            return
+        rows = (row for row in answer["members"] if int(row["node"]["incarnation"]) == self.incarnation)
+        own = next(rows, None)
+        if own and not self.round.number:
+            self._notices.compare_settings(answer["run"]["config"])
+        if self._join_answer is None:
+            self._notices.waiting(answer, own)
+            self._check.observe(answer["run"], own)
 
     def _refusal(self, code: int, text: str) -> Any:
         """Returns the exception for a refused join."""
+        text = visible(text)
         api = rendezvous_api()
         if code == DeadlineExceeded.code:
             return api.RendezvousTimeoutError(text)
@@ -315,19 +373,13 @@ class Membership:
                         return {"cause": event["cause"], "kind": kind}
         return {}
 
-    def report_failure(self, round_number: int, reason: str, patiently: bool) -> None:
-        """Ends the round for all nodes. Does nothing if the failure may be the consequence of a known event."""
-        if self.end_cause is None and not self.newcomers and not self.has_left:
-            request = {"run": self.run, "node": self.name, "round": round_number, "reason": reason}
-            with contextlib.suppress(RallypointError):
-                (self.call_patiently if patiently else self.call)("Rendezvous/Fail", request)
-
     def is_to_blame(self) -> bool:
-        """Returns whether a worker of this node ended the round.
+        """Returns whether a worker of this node ended the round, and that costs a restart. Its workers must have ended.
 
         When a machine dies, the workers of other nodes fail before the cluster notices the death. So the node that
         reported the first failure waits here until each other node has rejoined or was found lost.
         """
+        self._check.start()  # The other nodes run their checks before they rejoin.
         began = time.monotonic()
         while True:
             try:
@@ -335,7 +387,7 @@ class Membership:
             except NotFound:
                 return False
             if (ended := answer.get("ended")) and int(ended["round"]) == self.round.number:
-                return (ended["kind"], ended["culprit"]) == ("WORKER_FAILED", self.name)
+                return _costs_restart(ended) and (ended["reporter"] or ended["culprit"]) == self.name
             # Clusters before version 3 do not hold the call. Only one node per run polls like this.
             if not self._is_suspected(answer["run"]):
                 return False
@@ -388,9 +440,15 @@ class Membership:
 
     def stop(self) -> None:
         """Ends the session without telling the cluster."""
+        self._check.cancel()
         with contextlib.suppress(RallypointError):
             self.agent.do("stop", timeout=5.0)
         self._listener.join(1.0)
+
+
+def _costs_restart(end: Message) -> bool:
+    """Takes a RoundEnd. A hang, and a failure after which a spare takes the culprit's seat, cost only the budget."""
+    return end.get("kind") == "WORKER_FAILED" and not end.get("hung") and not end.get("replaced")
 
 
 def _names(description: Message, *states: str) -> set[str]:

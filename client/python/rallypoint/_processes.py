@@ -1,7 +1,8 @@
 """The worker processes of one round: freezing, continuing and killing them together with all their descendants.
 
-This file is also the program of the guard, a small process that kills the workers if their agent dies. So it imports
-nothing of the package.
+This file is also the program of the guard, so it imports nothing of the package. The guard is a small process that kills
+the workers if their agent dies. It also freezes them while the agent is stopped, because that agent cannot keep the
+fence. The guard then prints the time and the frozen processes, and the agent decides about them when it runs again.
 """
 
 from __future__ import annotations
@@ -13,7 +14,12 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable
+from typing import IO
+
+# Two checks must fit into the fence's margin of 0.5 s (raft/base/liveness.h).
+_GUARD_CHECK_SECONDS = 0.15
 
 
 def descendants(pid: int) -> list[int]:
@@ -27,13 +33,23 @@ def descendants(pid: int) -> list[int]:
     return found
 
 
-def _start_time(pid: int) -> str | None:
-    """Tells a process from a later one with the same id. Returns None if there is no such process."""
+def _status_field(pid: int, index: int) -> str | None:
+    """Returns None if there is no such process."""
     try:
         with open(f"/proc/{pid}/stat", "rb") as file:
-            return file.read().rpartition(b")")[2].split()[19].decode()
+            return file.read().rpartition(b")")[2].split()[index].decode()
     except (OSError, IndexError):
         return None
+
+
+def _start_time(pid: int) -> str | None:
+    """Tells a process from a later one with the same id."""
+    return _status_field(pid, 19)
+
+
+def _is_stopped(pid: int) -> bool:
+    """By a signal or by a debugger."""
+    return _status_field(pid, 0) in ("T", "t")
 
 
 def _frees_shared_memory(pid: int) -> bool:
@@ -56,21 +72,34 @@ class WorkerProcesses:
     """A worker may be a shell whose child trains, so each method covers whole process trees. Thread-safe."""
 
     def __init__(self, pids: Iterable[int] = ()) -> None:
-        self._start_times = {pid: time for pid in pids if (time := _start_time(pid)) is not None}
+        self._start_times = {pid: start for pid in pids if (start := _start_time(pid)) is not None}
         self._frozen: list[int] = []
         self._guard: subprocess.Popen[bytes] | None = None
         self._lock = threading.Lock()
 
-    def freeze(self) -> None:
+    def freeze(self) -> list[int]:
+        """Returns all frozen processes, parents first."""
         with self._lock:
-            roots = [pid for pid, time in self._start_times.items() if _start_time(pid) == time]
+            roots = self._roots()
             while True:  # A process may start another one before its signal arrives.
                 found = [pid for root in roots for pid in descendants(root) if pid not in self._frozen]
                 found = [pid for pid in found if not _frees_shared_memory(pid)]
                 if not found:
-                    return
+                    return list(self._frozen)
                 _send(found, signal.SIGSTOP)
                 self._frozen += found
+
+    def freeze_for_agent(self) -> list[int]:
+        """Freezes the workers and forgets that, because the agent may continue them at any time."""
+        frozen = self.freeze()
+        self._frozen = []
+        return frozen
+
+    def is_running(self) -> bool:
+        return any(_status_field(pid, 0) in ("R", "S") for pid in self._roots())
+
+    def _roots(self) -> list[int]:
+        return [pid for pid, start in self._start_times.items() if _start_time(pid) == start]
 
     def resume(self) -> None:
         self._release(signal.SIGCONT)
@@ -83,12 +112,27 @@ class WorkerProcesses:
             _send(reversed(self._frozen), number)  # Children go first, because a parent's death would wake them.
             self._frozen = []
 
-    def start_guard(self) -> None:
-        """From now on the workers are killed if this process dies. Raises OSError if the guard cannot start."""
+    def start_guard(self, may_continue: Callable[[float], bool]) -> None:
+        """From now on the workers are killed if this process dies, and frozen while it is stopped.
+
+        After a stop, another thread calls `may_continue` with the time of the freeze. If the result is False, the
+        workers are killed. Raises OSError if the guard cannot start.
+        """
         command = [sys.executable, "-I", "-S", __file__, str(os.getpid()), *map(str, self._start_times)]
-        self._guard = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, start_new_session=True
-        )
+        self._guard = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
+        reports, self._guard.stdout = self._guard.stdout, None  # Only the thread may close it.
+        arguments = (reports, may_continue)
+        threading.Thread(target=self._follow_guard, args=arguments, name="rallypoint-guard", daemon=True).start()
+
+    def _follow_guard(self, reports: IO[bytes], may_continue: Callable[[float], bool]) -> None:
+        with reports:
+            for line in reports:
+                since, *frozen = line.split()
+                pids = {pid: _start_time(pid) for pid in map(int, reversed(frozen))}
+                number = signal.SIGCONT if may_continue(float(since)) else signal.SIGKILL
+                with self._lock:  # What this process has frozen itself waits for the fence.
+                    kept = self._frozen if number == signal.SIGCONT else []
+                    _send([pid for pid, start in pids.items() if pid not in kept and _start_time(pid) == start], number)
 
     def stop_guard(self) -> None:
         guard, self._guard = self._guard, None
@@ -101,10 +145,15 @@ def _guard(agent: int, *pids: int) -> None:
     # Schedulers signal every process of a job. The guard must outlast the agent.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
         signal.signal(number, signal.SIG_IGN)
-    workers = WorkerProcesses(pids)
+    workers, stopped_checks = WorkerProcesses(pids), 0
     # The pipe closes with the agent, unless a forked child of the agent has inherited it.
-    while os.getppid() == agent and not select.select([sys.stdin], [], [], 1.0)[0]:
-        pass
+    while os.getppid() == agent and not select.select([sys.stdin], [], [], _GUARD_CHECK_SECONDS)[0]:
+        stopped_checks = stopped_checks + 1 if _is_stopped(agent) else 0
+        # A profiler stops the agent only for a moment. Between two checks, the agent may have continued the workers.
+        if stopped_checks == 2 or (stopped_checks > 2 and workers.is_running()):
+            report = " ".join(map(str, [time.monotonic(), *workers.freeze_for_agent()]))
+            with contextlib.suppress(OSError):  # The agent has just died.
+                print(report, flush=True)
     workers.freeze()
     workers.kill_frozen()
 

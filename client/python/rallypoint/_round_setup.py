@@ -2,6 +2,9 @@
 
 Every agent has a TCPStore port on loopback. The agent of rank 0 opens a second port for all nodes. All these ports
 lead to the same keys, which are in the cluster.
+
+A PyTorch without libuv can't connect to an agent's store in init_process_group(). Its worker of rank 0 serves
+MASTER_PORT itself, so the agent only chooses that port.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ import random
 import resource
 import socket
 import urllib.parse
+from collections.abc import Iterator
 
 from . import _torch_versions
 from ._agent_security import WorkerVariables
@@ -64,6 +68,13 @@ def _is_free(port: int) -> bool:
     return True
 
 
+def _free_blocks() -> Iterator[int]:
+    """Yields the first port of each free block, in random order."""
+    for first in random.SystemRandom().sample(_PORT_BLOCKS, len(_PORT_BLOCKS)):
+        if all(map(_is_free, range(first, first + _PORTS_IN_BLOCK))):
+            yield first
+
+
 def _allow_descriptors(count: int) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if 0 <= soft < count:
@@ -81,6 +92,14 @@ class RoundSetup:
         self._shared: LoggingPort | None = None
         self._variables = WorkerVariables(membership.native.security.tls)
         self._user_switches = {name: os.environ[name] for name in _torch_versions.GLOO_SWITCHES if name in os.environ}
+        self._worker_serves = _torch_versions.lacks_libuv()
+        if self._worker_serves:
+            os.environ["USE_LIBUV"] = "0"
+            text = (
+                "PyTorch %s was built without libuv, so the worker of rank 0 serves MASTER_PORT, and its keys are not "
+                "in the cluster. PyTorch from PyPI and rallypoint.store.agent_store() use the cluster's store"
+            )
+            log.warning(text, _torch_versions.version())
 
     @property
     def serves_others(self) -> bool:
@@ -101,10 +120,10 @@ class RoundSetup:
         membership = self._membership
         self.open().begin(round_.attempt)
         try:
-            master = self._meet(round_, self._open_shared(round_))
+            master = self._meet(round_, self._offer(round_))
         except FailedPrecondition:
             return None
-        if master and (self._is_local or not self._can_reach(master)):
+        if master and not self._worker_serves and (self._is_local or not self._can_reach(master)):
             master = None
         token = membership.worker_token()
         if membership.end_cause is not None:
@@ -131,6 +150,14 @@ class RoundSetup:
 
     def _listen(self, port: int = 0, all_interfaces: bool = False) -> LoggingPort:
         return LoggingPort(self._membership.native, self._membership.run, port, "*" if all_interfaces else "")
+
+    def _offer(self, round_: Round) -> tuple[str, int] | None:
+        if not self._worker_serves or round_.rank != 0:
+            return self._open_shared(round_)
+        port = self._fixed_port or next(_free_blocks(), 0)
+        if not port:
+            raise Unavailable("no block of ports for MASTER_PORT is free; set master_port in --rdzv_conf")
+        return self._address or reachable_address(self._membership.native.endpoints), port
 
     def _open_shared(self, round_: Round) -> tuple[str, int] | None:
         """Takes a new port in each round, so that a late worker of the last round cannot reach the new keys."""
@@ -160,8 +187,8 @@ class RoundSetup:
                 raise Unavailable(
                     f"--rdzv_conf: master_port={self._fixed_port}: {error}; choose another port"
                 ) from None
-        for first in random.SystemRandom().sample(_PORT_BLOCKS, len(_PORT_BLOCKS)):
-            if first != last_port and all(map(_is_free, range(first, first + _PORTS_IN_BLOCK))):
+        for first in _free_blocks():
+            if first != last_port:
                 with contextlib.suppress(Unavailable):  # Another process was faster.
                     return self._listen(first, all_interfaces=True)
         return self._listen(all_interfaces=True)

@@ -4,8 +4,8 @@ Torch tells a rendezvous handler nothing about workers. So the Supervisor wraps 
 
     _rendezvous         is repeated if the round ends while the agents exchange their ranks
     _start_workers      puts the new workers under the fence and the guard, and watches for the first failure
-    _monitor_workers    hides failures that the loss of another node caused, so that they cost no restart
-    _stop_workers       kills frozen workers, which cannot react to SIGTERM
+    _monitor_workers    finds the first failure; hides those that another node caused, so that they cost no restart
+    _stop_workers       kills frozen and stopped workers, which cannot react to SIGTERM
     _shutdown           does the same; after a signal it leaves the round as soon as the workers have ended
     _exit_barrier       tells the cluster that this node has finished before it waits for the others
 """
@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import json
 import os
 import signal
 import sys
@@ -23,29 +22,19 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from ._failures import Failures
+from ._hangs import Diagnosis
+from ._hooks import WorkerHooks
+from ._log_folders import LogFolders
 from ._membership import Membership, Round, log
 from ._processes import WorkerProcesses, descendants
 from ._round_setup import RoundSetup
 from ._torch_versions import agent_api, rendezvous_api
+from ._worker import Worker
 
 Method = Callable[..., Any]
 _WRAPPED = ("_rendezvous", "_start_workers", "_monitor_workers", "_stop_workers", "_shutdown", "_exit_barrier")
 _SIGNAL_DELAY_SECONDS = 0.5  # A scheduler may signal the agent this much later than its workers.
-_CAUSE_BYTES_MAX = 2000  # Longer texts are cut, so that the cluster accepts them.
-
-
-def shortened(text: str) -> str:
-    return " ".join(text.split()).encode(errors="replace")[:_CAUSE_BYTES_MAX].decode(errors="ignore")
-
-
-def describe_exit(rank: int, exit_code: int, error_file: str, verb: str = "ended") -> str:
-    """Says how a worker ended. Torch's @record writes the error file; a negative exit code is a signal."""
-    with contextlib.suppress(OSError, ValueError, KeyError, TypeError), open(error_file, "rb") as file:
-        message = json.load(file)["message"]
-        return shortened(f"rank {rank}: {message if isinstance(message, str) else message['message']}")
-    with contextlib.suppress(ValueError):
-        return f"rank {rank} was killed by {signal.Signals(-exit_code).name}"
-    return f"rank {rank} {verb} with exit code {exit_code}"
 
 
 def is_signal(error: BaseException | None) -> bool:
@@ -53,16 +42,17 @@ def is_signal(error: BaseException | None) -> bool:
 
 
 class Supervisor:
-    def __init__(self, agent: Any, membership: Membership, setup: RoundSetup) -> None:
+    def __init__(self, agent: Any, membership: Membership, setup: RoundSetup, diagnosis: Diagnosis | None) -> None:
         self.agent = agent
         self.final_failure: str | None = None  # set when the workers have failed and no restart is left
         self.next_round: Round | None = None  # was joined after a failure, before torch asked for it
         self.can_freeze = False  # All workers are processes of this machine.
-        self._membership, self._setup = membership, setup
+        self.hooks: list[WorkerHooks] = [LogFolders(membership), *([diagnosis] if diagnosis else [])]
+        self._membership, self._setup, self._diagnosis = membership, setup, diagnosis
         self._lock = threading.Lock()  # protects the next five fields
         self._processes = WorkerProcesses()
         self._is_stopping = False
-        self._first_failed_rank: int | None = None
+        self._failures = Failures(membership, [])
         self._failed_after_freeze = False
         self._unfinished = 0  # workers that have not exited with 0
         self._originals = {name: vars(agent)[name] for name in _WRAPPED if name in vars(agent)}
@@ -73,6 +63,8 @@ class Supervisor:
     def detach(self) -> None:
         """Restores the agent. Without the reference cycle, its store is freed as soon as torch drops it."""
         self._processes.kill_frozen()
+        for hook in self.hooks:
+            hook.close()
         for name in _WRAPPED:
             vars(self.agent).pop(name, None)
         vars(self.agent).update(self._originals)
@@ -119,34 +111,46 @@ class Supervisor:
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
     def _start_workers(self, original: Method, group: Any) -> Any:
-        ids = original(group)
+        with contextlib.ExitStack() as contexts:
+            for hook in self.hooks:
+                contexts.enter_context(hook.starting(self.agent, group))
+            ids = original(group)
         context = getattr(self.agent, "_pcontext", None)
         # The ids of another kind of agent need not be processes of this machine.
         own = list(context.pids().values()) if context else descendants(os.getpid())[1:]
         pids = {local_rank: pid for local_rank, pid in ids.items() if pid in own}
         processes, self.can_freeze = WorkerProcesses(pids.values()), len(pids) == len(ids)
+        workers = [self._worker(context, group, local_rank, pid) for local_rank, pid in pids.items()]
+        failures = Failures(self._membership, workers)
         with self._lock:
-            self._processes, self._is_stopping, self._first_failed_rank = processes, False, None
+            self._processes, self._is_stopping, self._failures = processes, False, failures
             self._failed_after_freeze, self._unfinished = False, len(ids)
         self._apply_fence()
-        for local_rank, pid in pids.items():
-            error_file = getattr(context, "error_files", {}).get(local_rank, "")
-            arguments = (processes, pid, group.workers[local_rank].global_rank, error_file)
+        if self._diagnosis is not None:
+            self._diagnosis.watch(workers)
+        for worker in workers:
+            arguments = (processes, failures, worker)
             threading.Thread(target=self._watch_worker, args=arguments, name="rallypoint-worker", daemon=True).start()
         if pids and self._membership.is_fenced:
             try:
-                processes.start_guard()
+                processes.start_guard(self._membership.keeps_seat_after_stop)
             except OSError as error:
                 log.warning("run %s: the workers will survive if this agent is killed: %s", self._membership.run, error)
+        for hook in self.hooks:
+            hook.started(self.agent, pids)
         return ids
+
+    def _worker(self, context: Any, group: Any, local_rank: int, pid: int) -> Worker:
+        error_file, output = (getattr(context, name, {}).get(local_rank) or "" for name in ("error_files", "stderrs"))
+        folder = self._diagnosis.folder if self._diagnosis else ""
+        return Worker(group.workers[local_rank].global_rank, pid, folder, error_file, output)
 
     # ---- failures ----
 
-    def _watch_worker(self, processes: WorkerProcesses, pid: int, rank: int, error_file: str) -> None:
+    def _watch_worker(self, processes: WorkerProcesses, failures: Failures, worker: Worker) -> None:
         """Reports a failure at once. By the time torch polls, the workers of all nodes may have failed."""
-        round_number = self._membership.round.number
         try:
-            end = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)  # Torch collects the process.
+            end = os.waitid(os.P_PID, worker.pid, os.WEXITED | os.WNOWAIT)  # Torch collects the process.
         except OSError:  # Torch was faster.
             return
         assert end is not None
@@ -156,12 +160,14 @@ class Supervisor:
         if exit_code in (0, -signal.SIGTERM, -signal.SIGINT):  # The agent may be about to get the same signal.
             return
         with self._lock:
-            if processes is not self._processes or self._is_stopping:
+            was_frozen = self._membership.was_just_frozen()
+            if processes is not self._processes or (self._is_stopping and was_frozen):
                 return
-            self._first_failed_rank, self._is_stopping = rank, True
-            self._failed_after_freeze = self._membership.was_just_frozen()
+            if not self._is_stopping:
+                self._is_stopping, self._failed_after_freeze = True, was_frozen
             processes.kill_frozen()
-        self._membership.report_failure(round_number, describe_exit(rank, exit_code, error_file), patiently=False)
+        if failures.note_exit(worker, exit_code):
+            failures.report(patiently=False)
 
     def _note_success(self, processes: WorkerProcesses) -> None:
         """Reports this node's success without waiting for torch, which polls only every 5 s in old versions."""
@@ -175,29 +181,47 @@ class Supervisor:
         if self._membership.end_cause is None and not self._membership.newcomers:
             self._membership.leave("its workers have ended", 300.0, finished=True)
 
-    def _describe_failure(self, failures: dict[int, Any], verb: str) -> str:
-        def order(rank: int) -> tuple[bool, bool, int]:
-            # Torch also lists the workers that it has terminated itself, and its timestamps are whole seconds.
-            return rank != self._first_failed_rank, failures[rank].exitcode == -signal.SIGTERM, failures[rank].timestamp
+    def _poll(self, original: Method, group: Any) -> Any:
+        """Polls like torch, but a worker that has raised may end by itself before the others are stopped."""
+        api, failures, context = agent_api(), self._failures, getattr(self.agent, "_pcontext", None)
+        if context is None:
+            return original(group)
+        close = context.close
 
-        if not failures:
-            return "its workers failed"
-        rank = min(failures, key=order)
-        return describe_exit(rank, failures[rank].exitcode, failures[rank].error_file, verb)
+        def settle_and_close(*arguments: Any, **named: Any) -> None:
+            failures.settle()
+            close(*arguments, **named)
+
+        context.close = settle_and_close  # Torch calls it as soon as one worker has failed.
+        try:
+            result = original(group)
+            if result.state != api.WorkerState.HEALTHY or self._membership.end_cause is None:
+                return result
+            failures.settle()
+            result, first = original(group), failures.first
+        finally:
+            del context.close
+        if result.state != api.WorkerState.HEALTHY or first is None:
+            return result
+        close()  # The worker that has raised takes too long to exit.
+        local_rank = next(worker.local_rank for worker in group.workers if worker.global_rank == first.worker.rank)
+        failure = api.ProcessFailure(local_rank, first.worker.pid, 1, first.worker.error_file)
+        return api.RunResult(state=api.WorkerState.FAILED, failures={first.worker.rank: failure})
 
     def _monitor_workers(self, original: Method, group: Any) -> Any:
-        result, api, membership = original(group), agent_api(), self._membership
+        result, api, membership = self._poll(original, group), agent_api(), self._membership
         has_restarts = self.agent._remaining_restarts > 0
         if result.state == api.WorkerState.UNHEALTHY and not has_restarts:
             membership.leave("its workers are unhealthy", 30.0)
         if result.state != api.WorkerState.FAILED:
             return result
         is_excused = self._failed_after_freeze or membership.was_just_frozen()
-        reason = self._describe_failure(result.failures, "ended")
-        membership.report_failure(membership.round.number, reason, patiently=True)
+        self._failures.note_result({rank: (one.exitcode, one.error_file) for rank, one in result.failures.items()})
+        self._failures.report(patiently=True)
         if not is_excused and membership.is_to_blame():
             if not has_restarts:
-                self.final_failure = self._describe_failure(result.failures, "failed")
+                first = self._failures.first
+                self.final_failure = first.describe("failed") if first else "its workers failed"
             return result
         try:
             self.next_round = membership.join()
@@ -214,9 +238,12 @@ class Supervisor:
     def _stop_workers(self, original: Method, *arguments: Any, **named: Any) -> None:
         with self._lock:
             self._is_stopping = True
+            self._failures.close()
             self._processes.kill_frozen()
         original(*arguments, **named)
         self._processes.stop_guard()
+        for hook in self.hooks:
+            hook.stopped()
 
     def _shutdown(self, original: Method, *arguments: Any, **named: Any) -> None:
         error = sys.exc_info()[1]

@@ -46,6 +46,8 @@ def version() -> str:
 def dialect() -> str:
     """Agents exchange their ranks under other keys since 2.4, so they would wait for older agents in vain."""
     is_old = hasattr(agent_api().SimpleElasticAgent, "_share_and_gather")
+    if lacks_libuv():  # Its workers use another store.
+        return "PyTorch without libuv"
     return "PyTorch before 2.4" if is_old else "PyTorch from 2.4 on"
 
 
@@ -65,11 +67,30 @@ def backend_name() -> str:
     return BACKEND if hasattr(rendezvous_api(), "RendezvousInfo") else _AlsoStatic(BACKEND)
 
 
+@functools.cache
+def lacks_libuv() -> bool:
+    """Debian 13 builds PyTorch without libuv. Each TCPStore then fails by default, even a client, which needs none."""
+    import torch.distributed as dist
+
+    if "debian" not in version() or "use_libuv" not in (dist.TCPStore.__init__.__doc__ or ""):
+        return False
+    try:  # Torch can't be asked. This store fails in any case, and opens no port.
+        dist.TCPStore("127.0.0.1", 0, None, True, wait_for_workers=False, master_listen_fd=-1)
+    except RuntimeError as error:
+        return "use_libuv" in str(error)
+    return False
+
+
+def client_options() -> dict[str, Any]:
+    """Returns the keyword arguments of a TCPStore that connects to one of our ports."""
+    return {"wait_for_workers": False, **({"use_libuv": False} if lacks_libuv() else {})}
+
+
 def connect(port: int, seconds: float = 300.0) -> Any:
     """Returns torch's client of a TCPStore port on this machine."""
     import torch.distributed as dist
 
-    return dist.TCPStore("127.0.0.1", port, None, False, datetime.timedelta(seconds=seconds), wait_for_workers=False)
+    return dist.TCPStore("127.0.0.1", port, None, False, datetime.timedelta(seconds=seconds), **client_options())
 
 
 def rendezvous_result(own_port: int, rank: int, nodes: int, master: tuple[str, int]) -> Any:

@@ -1,6 +1,9 @@
 """What --rdzv_conf may say: settings of the run, by names and units for people, and of the agent."""
+import difflib
+import re
 from typing import Any, Dict, List, Optional, Tuple
 
+from . import _lighthouse
 from .errors import InvalidArgument
 
 # Key -> (field of the run's config, what it is).
@@ -16,6 +19,7 @@ _SECONDS = {
     "cool_down": ("cool_down_ms", "seconds for which it is left out; 0 = never"),
     "abandon_timeout": ("abandon_ms", "seconds after which a run that all agents have left without an end has failed; 0 = never (default: a day)"),
     "hang_timeout": ("hang_ms", "seconds without a step after which a worker that reports steps has failed; 0 = never"),
+    "stall_timeout": ("stall_ms", "seconds without progress after which other workers have failed, also before their first step; 0 = never"),
 }
 _NUMBERS = {
     "restart_budget": ("restart_budget", "failures that the whole run may survive; each hour of running gives one back"),
@@ -30,10 +34,17 @@ _OTHERS = {
     "take_over": "true: whoever had this node's name before is known to be gone",
     "reopen": "true: opens the run again if an earlier attempt has closed it (default: it is opened again unless it was cancelled)",
     "on_lost": "stop (default): workers are frozen while the cluster may have given this node up; continue: they are not",
+    "warm_restarts": "true: interpreters that have imported torch wait for the next round",
+    "warm_imports": "further modules that they import, with + between them; turns warm_restarts on",
+    "diagnosis": "on (default): a thread in each worker tells the agent where it stands and what it has raised; off: workers get none",
+    "suspect_after": "seconds without progress after which this agent asks for a verdict (default: 10, or stall_timeout if that is shorter)",
     "store": "shared (default): MASTER_ADDR and MASTER_PORT lead to rank 0's node; local: to each node's own agent",
     "node_address": "MASTER_ADDR if this node has rank 0 (default: --local_addr, or the address that reaches the cluster)",
     "master_port": "MASTER_PORT if this node has rank 0 (default: a free port)",
+    "check_command": "a shell command that runs before each round; a node on which it fails gets no seat",
+    "check_timeout": "seconds after which check_command has failed (300)",
     "data": "free JSON about this node for the others",
+    **_lighthouse.KEYS,
     "protocol": "https: use TLS even if no certificate is named",
     "cacert": "file with the CAs of the members",
     "cert": "file with this node's certificate",
@@ -57,7 +68,7 @@ _IGNORED = {
     "rank": "the cluster assigns the ranks",
     "etcd_prefix": "runs are not stored under keys; --rdzv_id separates jobs",
 }
-_ALIASES = {"ca_cert": "cacert", "ssl_cert": "cert", "ssl_cert_key": "key", "username": "user"}
+_ALIASES = {"ca_cert": "cacert", "ssl_cert": "cert", "ssl_cert_key": "key", "username": "user", **_lighthouse.ALIASES}
 _HEARTBEAT_DEFAULT_MS = 30_000
 
 
@@ -67,11 +78,33 @@ _NODES = {
 }
 
 
+_UNIT_SECONDS = {"ms": 0.001, "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600}
+
+
+def _seconds(value: Any) -> float:
+    """Takes a number, or a duration such as 10m or 1h30m. Raises ValueError or TypeError."""
+    part = r"(\d+(?:\.\d*)?) *(ms|sec|s|min|m|h) *"
+    text = str(value).strip().lower()
+    if not re.fullmatch(f"(?:{part})+", text):
+        return float(value)
+    return sum(float(number) * _UNIT_SECONDS[unit] for number, unit in re.findall(part, text))
+
+
+def _unknown_key(key: str, config: Dict[str, Any]) -> InvalidArgument:
+    allowed = sorted([*_SECONDS, *_NUMBERS, *_OTHERS])
+    hint = ""
+    if similar := difflib.get_close_matches(key, allowed, 1, 0.8):
+        hint = f". Did you mean {similar[0]}?"
+    elif "check_command" in config or "warm_imports" in config:
+        hint = ". A comma ends a value, so put a command with commas into a script, and + between modules."
+    return InvalidArgument(f"--rdzv_conf: there is no key \"{key}\"; allowed are {', '.join(allowed)}{hint}")
+
+
 def _field(key: str, value: Any, numbers: Dict[str, Tuple[str, str]]) -> Optional[Tuple[str, int]]:
     """(field of the run's config, its value), or None if the key is not one of the run's."""
     try:
         if key in _SECONDS:
-            return _SECONDS[key][0], int(float(value) * 1000) or int(float(value) > 0)  # 0 would mean no limit
+            return _SECONDS[key][0], int(_seconds(value) * 1000) or int(_seconds(value) > 0)  # 0 would mean no limit
         return (numbers[key][0], int(value)) if key in numbers else None
     except (TypeError, ValueError, OverflowError):
         raise InvalidArgument(f"{key}={value!r} is not a number ({(_SECONDS.get(key) or numbers[key])[1]})") from None
@@ -94,6 +127,36 @@ def _whole_number(key: str, value: Any, most: int) -> int:
     return int(value)
 
 
+def _switch(key: str, value: Any) -> bool:
+    text = str(value).strip().lower()
+    if text not in ("1", "true", "t", "yes", "y", "on", "0", "false", "f", "no", "n", "off"):
+        raise InvalidArgument(f"--rdzv_conf: {key}={value!r} is not true or false")
+    return text not in ("0", "false", "f", "no", "n", "off")
+
+
+def _module_names(key: str, value: Any) -> List[str]:
+    names = list(value) if isinstance(value, (list, tuple)) else re.findall(r"[^\s+:;,/]+", str(value))
+    for name in names:
+        if name.endswith(".py") or not all(part.isidentifier() for part in name.split(".")):
+            raise InvalidArgument(f"--rdzv_conf: {key} has {name!r}, which is not the name of a module; write it as after import, such as {key}=transformers+my_package.models")
+    return names
+
+
+def _positive_seconds(key: str, value: Any) -> float:
+    try:
+        if 0 < _seconds(value) < float("inf"):
+            return _seconds(value)
+    except (TypeError, ValueError):
+        pass
+    raise InvalidArgument(f"--rdzv_conf: {key}={value!r} is not a number of seconds above 0")
+
+
+def as_written(field: str, value: int) -> str:
+    """A field of the run's config as --rdzv_conf has it."""
+    keys = [key for key, (name, _) in _SECONDS.items() if name == field]
+    return f"{keys[0]}={value / 1000:.15g}" if keys else f"{field}={value}"
+
+
 def notes(others: Dict[str, Any]) -> List[str]:
     """Explains the accepted keys that have no effect."""
     return [f"{key} is ignored, because {_IGNORED[key]}" for key in others if key in _IGNORED]
@@ -111,16 +174,29 @@ def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
         elif key in ("password", "token") or (key == "user" and ":" in str(value) and "password_file" not in config):
             raise InvalidArgument("--rdzv_conf appears in process lists and in torchrun's log, so it takes no password or token; "
                                   "use password_file=PATH, RALLYPOINT_PASSWORD or RALLYPOINT_TOKEN")
+        elif key == "diagnosis":
+            others[key] = _switch(key, value)
+        elif key == "suspect_after":
+            others[key] = _positive_seconds(key, value)
         elif key in _CHOICES:
             others[key] = str(value).strip().lower()
             if others[key] not in _CHOICES[key]:
                 raise InvalidArgument(f"--rdzv_conf: {key}={value!r} is not one of {', '.join(_CHOICES[key])}")
         elif key in ("master_port", "keep_alive_interval", "keep_alive_max_attempt"):
             others[key] = _whole_number(key, value, 65535)
+        elif key == "warm_restarts":
+            others[key] = _switch(key, value)
+        elif key == "warm_imports":
+            others[key] = _module_names(key, value)
+        elif key == "check_timeout":
+            others[key] = _positive_seconds(key, value)
         elif key in _OTHERS or key in _IGNORED:
             others[key] = value
         else:
-            raise InvalidArgument(f"--rdzv_conf: there is no key \"{key}\"; allowed are {', '.join(sorted([*_SECONDS, *_NUMBERS, *_OTHERS]))}")
+            raise _unknown_key(key, config)
+    if run_config.get("stall_ms") and not others.get("diagnosis", True):
+        raise InvalidArgument("--rdzv_conf: with diagnosis=off the agent cannot see that workers stand still, so stall_timeout "
+                              "would have no effect; remove one of them")
     silence_ms = 1000 * others.get("keep_alive_interval", 5) * others.get("keep_alive_max_attempt", 3)  # c10d's defaults
     if silence_ms > _HEARTBEAT_DEFAULT_MS:
         run_config.setdefault("heartbeat_ms", silence_ms)

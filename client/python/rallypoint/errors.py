@@ -1,4 +1,5 @@
 """What can go wrong, as gRPC's codes."""
+from ._visible import visible
 
 
 class RallypointError(Exception):
@@ -11,6 +12,9 @@ class RallypointError(Exception):
         self.message = message
         if code is not None:
             self.code = code
+
+    def __str__(self) -> str:
+        return visible(self.message)
 
 
 class Cancelled(RallypointError):
@@ -31,9 +35,6 @@ class DeadlineExceeded(RallypointError, TimeoutError):
 class NotFound(RallypointError, KeyError):
     """The lease, job or run does not exist."""
     code = 5
-
-    def __str__(self) -> str:
-        return self.message
 
 
 class AlreadyExists(RallypointError):

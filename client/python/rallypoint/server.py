@@ -5,9 +5,8 @@
     Server(run_id="my-job", endpoints=["a:2379", "b:2379"]).start().join()      # attached: waits until the job has ended
     Server(Client(host="localhost", port=2379), run_id="my-job")                # likewise
 
-It has the methods of torch's EtcdServer, too, so it can take its place in programs and tests.
+It has the methods of torch's EtcdServer, too, so it can take its place in programs and tests. Our EtcdServer is a Server with other defaults.
 """
-import contextlib
 import logging
 import os
 import shutil
@@ -20,7 +19,7 @@ import time
 from typing import Any, Dict, Optional
 
 from . import _native
-from ._waiting import run
+from ._job_follower import JobFollower
 from .client import Client, EtcdClientCredentials
 from .errors import DeadlineExceeded, NotFound, RallypointError, Unavailable
 from .jobs import Job, JobInfo
@@ -42,18 +41,31 @@ def _environment() -> Dict[str, str]:
     return ours
 
 
+def _client_like(client: Client, credentials: Optional[EtcdClientCredentials] = None, tls: Optional[Tls] = None) -> Client:
+    """Returns a new client of the same cluster. What is not given is as in `client`."""
+    security = client._native.security
+    return Client(client.endpoints, tls=tls or security.tls, credentials=credentials or security.credentials,
+                  token=None if credentials else security.token, timeout=client.timeout, use_environment=False)
+
+
 class Server:
     """client or endpoints: attach; neither: start a node, whose data are in `data_dir` (or a temporary folder, gone with it).
 
     run_id: the job that join() waits for, whose end before start() does not count. metrics_port: the embedded node serves /metrics and /health there, too; attached, this
-    process serves the job's state there as JSON. log_file: where the node's log (attached: this object's) goes.
+    process serves the job's state there as JSON, and at /metrics in Prometheus' format to clients that accept text/plain, as Prometheus does.
+    metrics_host: the address of that port. log_file: gets the job's events, and the embedded node's log. credentials, tls: replace those of `client`.
     """
+
+    _JOINS_UNTIL_STOPPED = False
+    _PREFERS_JSON = True
 
     def __init__(self, client: Optional[Client] = None, run_id: Optional[str] = None, *, endpoints: _native.Endpoints = None,
                  credentials: Optional[EtcdClientCredentials] = None,
                  metrics_port: Optional[int] = None, log_file: Optional[str] = None, data_dir: Optional[str] = None, host: str = "localhost",
-                 port: Optional[int] = None, tls: Optional[Tls] = None) -> None:
+                 port: Optional[int] = None, tls: Optional[Tls] = None, metrics_host: str = "127.0.0.1") -> None:
         self.run_id, self.host = run_id, host
+        if client is not None and (credentials is not None or tls is not None):
+            client = _client_like(client, credentials, tls)
         self._client = client or (Client(endpoints, credentials=credentials, tls=tls) if endpoints else None)
         self._embedded = self._client is None
         self._metrics_port, self._log_file, self._data_dir, self._port = metrics_port, log_file, data_dir, port
@@ -62,13 +74,15 @@ class Server:
         self._pages: Any = None
         self._pid = os.getpid()  # of the process that called start()
         self._stopped = threading.Event()
-        self._ended_before = 0  # the job's newest event, if that was its end when we started
-        self._log = logging.getLogger(f"rallypoint.server.{run_id or 'node'}")
-        if log_file and not self._embedded:
-            handler = logging.FileHandler(log_file)
+        self._metrics_host = metrics_host
+        self._follower: Optional[JobFollower] = None
+        # A logger of its own keeps the lines of another server out of this one's file.
+        self._log = logging.Logger(f"rallypoint.server.{run_id or 'node'}", logging.INFO if log_file else logging.NOTSET)
+        self._log.parent = logging.getLogger(self._log.name)
+        if log_file:
+            handler = logging.FileHandler(log_file, encoding="utf-8")  # After stop(), the next line opens the file again.
             handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s"))
             self._log.addHandler(handler)
-            self._log.setLevel(logging.INFO)
 
     # ---- life ----
 
@@ -84,12 +98,19 @@ class Server:
                 info = self.job.show()
             except NotFound:
                 info = self.job.submit()
-            self._ended_before = info.events if info.ended else 0
             self._log.info("job %s is %s", self.run_id, info.state)
-        if self._metrics_port is not None and not self._embedded:
-            self._serve_pages(self._metrics_port)
+        if self._metrics_port is not None and not self._embedded and self._pages is None:
+            from ._job_pages import JobPages  # Few programs need http.server, whose import is slow.
+            self._pages = JobPages(self._metrics_host, self._metrics_port, self.job if self.run_id else None, self._PREFERS_JSON)
+        if self.run_id and (self._follower is None or self._stopped.is_set()):
+            self._follow(info)
         self._stopped.clear()
         return self
+
+    def _follow(self, info: JobInfo) -> None:
+        self._follower = JobFollower(_client_like(self.client), info, self._log)
+        if self._log_file:
+            self._follower.log_in_background()
 
     def _start_node(self, timeout: float, num_retries: int, stderr: Any) -> None:
         for attempt in range(num_retries):
@@ -110,7 +131,8 @@ class Server:
                      "--listen-peer-urls", f"http://localhost:{peer}", "--initial-advertise-peer-urls", f"http://localhost:{peer}",
                      "--initial-cluster", f"default=http://localhost:{peer}"]
         if self._metrics_port is not None:
-            arguments += ["--listen-metrics-urls", f"http://127.0.0.1:{self._metrics_port}"]
+            arguments += ["--listen-metrics-urls", f"http://[{self._metrics_host}]:{self._metrics_port}" if ":" in self._metrics_host
+                          else f"http://{self._metrics_host}:{self._metrics_port}"]
         log = open(self._log_file or os.path.join(folder, "log"), "ab")
         try:
             self._process = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=log, stderr=stderr or log,
@@ -129,18 +151,23 @@ class Server:
                         last = " ".join(said.read().splitlines()[-3:])
                     raise Unavailable(f"the node did not start ({error}); it said: {last}") from None
 
-    def join(self, timeout: Optional[float] = None) -> JobInfo:
+    def join(self, timeout: Optional[float] = None, *, until_stopped: Optional[bool] = None) -> JobInfo:
         """Blocks until the job has ended; its last state, with the one root cause. An end before start() does not count, for the same id may
-        be launched again: of that one Job.wait() tells. Without a run_id: until stop(), or the embedded node's end."""
-        until = None if timeout is None else time.monotonic() + timeout
-        if self.run_id:
-            if self._ended_before:
-                with contextlib.suppress(NotFound):  # it was forgotten meanwhile
-                    run(self.job._aio._wait(timeout, seen=self._ended_before))
-            info = self.job.wait(None if until is None else until - time.monotonic())
-            self._log.info("job %s: %s %s", self.run_id, info.state, info.cause)
-            return info
+        be launched again: of that one Job.wait() tells. It also returns after stop(), and when the embedded node has ended.
+
+        until_stopped: it also returns when all agents of the job are gone, as after Ctrl-C. The state then has `no_agents`.
+        Otherwise it waits for the job to be launched again. The default is True for EtcdServer and False for Server.
+        """
         process = self._process
+        if self.run_id:
+            if self._follower is None:
+                if self._stopped.is_set():
+                    return JobInfo(state="")
+                self._follow(JobInfo(id=self.run_id, state="QUEUED", events=0, round=0, no_agents=False, created_wall_us=0))
+            assert self._follower is not None
+            until_stopped = self._JOINS_UNTIL_STOPPED if until_stopped is None else until_stopped
+            return self._follower.wait(timeout, until_stopped, lambda: process is None or process.poll() is None)
+        until = None if timeout is None else time.monotonic() + timeout
         while not self._stopped.wait(0.2) and (process is None or process.poll() is None):
             if until is not None and time.monotonic() > until:
                 raise DeadlineExceeded("the server goes on")
@@ -153,8 +180,11 @@ class Server:
             return
         pages, self._pages = self._pages, None
         if pages is not None:
-            pages.shutdown()
-            pages.server_close()
+            pages.close()
+        if self._follower is not None:
+            self._follower.close()
+        for handler in self._log.handlers:
+            handler.close()
         process, self._process = self._process, None
         if process is not None:
             if process.poll() is None:
@@ -177,28 +207,6 @@ class Server:
 
     def __exit__(self, *_: object) -> None:
         self.stop()
-
-    def _serve_pages(self, port: int) -> None:
-        import http.server
-        import json
-        outer = self
-
-        class Page(http.server.BaseHTTPRequestHandler):
-            def do_GET(self) -> None:
-                try:
-                    body, status = json.dumps({"run_id": outer.run_id, "job": dict(outer.job.show()) if outer.run_id else None}), 200
-                except RallypointError as error:
-                    body, status = json.dumps({"error": str(error)}), 503
-                self.send_response(status)
-                self.send_header("Content-Type", "application/json")
-                self.end_headers()
-                self.wfile.write(body.encode())
-
-            def log_message(self, *_: object) -> None:
-                pass
-
-        self._pages = http.server.ThreadingHTTPServer(("127.0.0.1", port), Page)
-        threading.Thread(target=self._pages.serve_forever, daemon=True).start()
 
     # ---- what it offers ----
 
@@ -231,5 +239,11 @@ class Server:
 
     def get_client(self) -> Client:
         """Returns a new client with the same certificates and user. The caller closes it."""
-        security = self.client._native.security
-        return Client(self.client.endpoints, tls=security.tls, credentials=security.credentials, token=security.token, use_environment=False)
+        return _client_like(self.client)
+
+
+class EtcdServer(Server):
+    """A Server whose join() also returns when the job was stopped, and whose /metrics is in Prometheus' format for every client."""
+
+    _JOINS_UNTIL_STOPPED = True
+    _PREFERS_JSON = False

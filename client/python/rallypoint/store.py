@@ -75,7 +75,7 @@ class _Operations:
         if keep:
             self._check_keep()
         if isinstance(self, dist.TCPStore):
-            dist.TCPStore.__init__(self, "127.0.0.1", self._loopback_port(), None, False, wait_for_workers=False)
+            dist.TCPStore.__init__(self, "127.0.0.1", self._loopback_port(), None, False, **_torch_versions.client_options())
         else:
             dist.Store.__init__(self)
             _subclass_instances.append(self)

@@ -6,9 +6,14 @@ PyTorch 2.5 and later find it by its entry point. With older ones (from 1.13), r
 This module has the rendezvous handler and the entry points. The handler's parts:
 
     _agent_security  finds the agent's credentials, and keeps its password from the workers
+    _lighthouse      opens the port for torchft
     _membership      joins the run, receives its news and leaves it
+    _restarts        ends torch's pauses early, and keeps interpreters for warm restarts (_warm, _warm_worker)
+    _node_check      runs the user's check before each join; _node_facts finds the node's versions and devices
     _round_setup     opens the TCPStore ports and prepares the workers' environment
     _supervisor      follows the workers of torch's agent, and decides what their failures cost
+    _failures        finds the worker that raised first
+    _hangs           notices workers that stand still, and sends evidence from their probes
     _processes       freezes, continues and kills workers
     _torch_versions  hides the differences between versions of PyTorch
 """
@@ -26,9 +31,13 @@ from typing import Any
 
 from . import _native, _torch_versions, node_name
 from ._agent_security import agent_security
+from ._failures import describe_exit, shortened
+from ._hangs import Diagnosis
+from ._lighthouse import AgentLighthouse
 from ._membership import Membership, log
+from ._restarts import restart_hooks
 from ._round_setup import RoundSetup
-from ._supervisor import Supervisor, describe_exit, is_signal, shortened
+from ._supervisor import Supervisor, is_signal
 from ._torch_versions import agent_api, find_in_callers, rendezvous_api
 from ._torch_versions import dialect as _dialect
 from .conf import check as _conf
@@ -62,6 +71,7 @@ class RallypointRendezvousHandler:
     ) -> None:
         run_config, options = _conf(conf or {})
         security = agent_security(options, endpoints, run)
+        self._lighthouse = AgentLighthouse(options, endpoints, security)
         _torch_versions.store_tls()  # Wrong settings must fail before this node joins a round.
         for note in _conf_notes(options):
             log.warning("--rdzv_conf: %s", note)
@@ -77,6 +87,7 @@ class RallypointRendezvousHandler:
                 "local_world_size": int(options.get("local_world_size", 1)),
                 "topology": [label for label in str(options.get("topology", "")).split("/") if label],
                 "data": str(options.get("data", "")),
+                "gives_evidence": options.get("diagnosis", True),
             },
             "config": {"min_nodes": min_nodes, "max_nodes": max_nodes, **run_config},
             "job_key": options.get("job_key", ""),
@@ -85,7 +96,7 @@ class RallypointRendezvousHandler:
             "fenced": options.get("on_lost") != "continue",
         }
         self._options = options
-        self._membership = Membership(endpoints, settings, security)
+        self._membership = Membership(endpoints, settings, security, options)
         self._agent = self._membership.agent
         self._setup = RoundSetup(
             self._membership, options.get("store") == "local", address, options.get("master_port", 0)
@@ -98,7 +109,10 @@ class RallypointRendezvousHandler:
 
     def _supervise(self, agent: Any) -> None:
         if agent is not None and self._supervisor is None:
-            self._supervisor = Supervisor(agent, self._membership, self._setup)
+            is_on = self._options.get("diagnosis", True)
+            diagnosis = Diagnosis(self._membership, self._options.get("suspect_after")) if is_on else None
+            self._supervisor = Supervisor(agent, self._membership, self._setup, diagnosis)
+            self._supervisor.hooks += restart_hooks(agent, self._membership, self._options)
 
     def get_backend(self) -> str:
         return _torch_versions.backend_name()
@@ -108,7 +122,7 @@ class RallypointRendezvousHandler:
 
     @property
     def use_agent_store(self) -> bool:
-        return True
+        return not _torch_versions.lacks_libuv()
 
     def next_rendezvous(self) -> Any:
         if self._supervisor is None:  # The agent may override run(), or know this handler only through a wrapper.
@@ -130,6 +144,7 @@ class RallypointRendezvousHandler:
         membership, round_ = self._membership, None
         if not self._is_open:  # A run that is closed later stays closed, because that is the end of this job.
             self._setup.open()
+            self._lighthouse.open()
             reopen = self._options.get("reopen")
             membership.open(None if reopen is None else _is_true(reopen))
             self._is_open = True
@@ -174,6 +189,7 @@ class RallypointRendezvousHandler:
             log.warning("run %s: %s", self._membership.run, error)
         self._membership.stop()
         self._setup.end()
+        self._lighthouse.close()
         if self._supervisor is not None:
             self._supervisor.detach()
         if self._name_holder is not None:

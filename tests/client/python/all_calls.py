@@ -12,13 +12,14 @@ from typing import Any
 import pytest
 import rallypoint
 from cluster import Cluster, wait_for
+from test_quick_restarts import waiting_interpreter
 from test_training import train  # noqa: F401 (fixture)
 
 WORKER = pathlib.Path(__file__).with_name("all_calls_worker.py")
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("agents", [2, 4])
+@pytest.mark.parametrize(("agents", "is_warm"), [(2, False), (2, True), (4, True)])
 def test_all_calls_pass_while_members_and_agents_die(
     train: Any,  # noqa: F811
     cluster: Cluster,
@@ -26,8 +27,10 @@ def test_all_calls_pass_while_members_and_agents_die(
     tmp_path: pathlib.Path,
     figure: Any,
     agents: int,
+    is_warm: bool,
 ) -> None:
-    training = train(str(agents), script=[str(WORKER), str(tmp_path)], launcher=["--max_restarts=0"])
+    script = [str(WORKER), str(tmp_path)]
+    training = train(str(agents), script=script, launcher=["--max_restarts=0"], conf=f"warm_restarts={is_warm}")
 
     def wait_for_output(pattern: str) -> re.Match[str]:
         def search() -> re.Match[str] | None:
@@ -42,21 +45,28 @@ def test_all_calls_pass_while_members_and_agents_die(
         leader.kill()
         leader.start().wait_healthy()
 
-    for _ in range(agents):
+    def start_last_agent(name: str | None = None) -> None:
+        for other in training.agents if is_warm else ():  # Otherwise the round would come during their imports.
+            waiting_interpreter(training, other)
+        training.start_agent(name)
+
+    for _ in range(agents - 1):
         training.start_agent()
+    start_last_agent()
     first = wait_for_output(r"round 1: starts on (\w+)")[1]
     restart_leader()
     wait_for_output("round 1: new_group passed")
     # Rank 0's node serves MASTER_PORT, so both kinds of nodes must be able to die.
     victim = first if agents == 2 else min(set(training.agents) - {first})
     training.kill_agent(victim)
-    training.start_agent("replacement")
+    start_last_agent("replacement")
     for progress in ("starts", "ddp passed", "data_loader_spawn passed"):
         wait_for_output(f"round 2: {progress}")
         restart_leader()
     figure(wait_for_output("round 2: (done .*)")[1])
     (tmp_path / "finish").touch()
     assert [agent.wait(120) for agent in training.agents.values()] == [0] * agents, training.log_tail()
+    assert "starts cold" not in training.output()
     job = rallypoint.Job(client, training.run)
     assert (job.show().state, job.show().round) == ("SUCCEEDED", 2)
     assert [event["culprit"] for event in job.history() if event["to"] == "RESTARTING"][-1] == victim

@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 import textwrap
+import threading
 from typing import Any
 
 import rallypoint
@@ -29,6 +30,17 @@ def output_of(command: list[str], **options: Any) -> str:
 def run_program(code: str, endpoints: list[str], **variables: str) -> str:
     """Returns the output of the code, which finds a `client` and the usual modules."""
     return output_of([sys.executable, "-c", _PRELUDE + textwrap.dedent(code)], env=environment(endpoints, **variables))
+
+
+def start_forked(child: Any) -> None:
+    """Starts a process of multiprocessing's context `fork`.
+
+    At times pytest-xdist runs the tests on a thread that `threading` has not made. In Python 3.11, a child that such a
+    thread has forked always exits with 1.
+    """
+    thread = threading.Thread(target=child.start)
+    thread.start()
+    thread.join()
 
 
 def manual_code() -> str:

@@ -7,6 +7,7 @@ import subprocess
 import sys
 
 import pytest
+from programs import start_forked
 
 import rallypoint
 from rallypoint import aio
@@ -158,7 +159,7 @@ def test_a_forked_child_can_use_the_client_on_its_own_loop(endpoints):
     asyncio.run(main())
     queue = context.Queue()
     child = context.Process(target=_child, args=(client, queue))
-    child.start()
+    start_forked(child)
     try:
         assert queue.get(timeout=20) == str(child.pid).encode()
         child.join(20)

@@ -44,7 +44,8 @@ def test_sdist_has_every_input_of_the_build(sdist: Path) -> None:
     command = ["ninja", "-C", sdist / "cpp" / "build" / "release", "-t", "inputs", "rallypoint", "rallypoint_c"]
     inputs = [Path(line) for line in subprocess.check_output(command, text=True).splitlines()]
     assert sdist / "cpp" / "server" / "main.cc" in inputs
-    assert [path for path in inputs if path.is_absolute() and ".pb." not in path.name and not path.exists()] == []
+    sources = [path for path in inputs if path.is_absolute() and not path.is_relative_to(sdist / "cpp" / "build")]
+    assert [path for path in sources if not path.exists()] == []
 
 
 @pytest.mark.parametrize("hook", ["build_wheel", "build_editable"])

@@ -8,6 +8,7 @@ import pytest
 
 import rallypoint
 from cluster import wait_for
+from programs import start_forked
 from rallypoint._waiting import run
 
 
@@ -222,7 +223,7 @@ def test_a_forked_child_has_a_connection_of_its_own(client):
     queue = context.Queue()
     children = [context.Process(target=_child, args=(client, queue)) for _ in range(3)]
     for child in children:
-        child.start()
+        start_forked(child)
     told = [queue.get(timeout=20) for _ in children]
     for child in children:
         child.join(20)

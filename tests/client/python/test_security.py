@@ -63,7 +63,7 @@ class Secured:
     def conf(self, name: str) -> str:
         return "cacert={},cert={},key={}".format(self.certificates.ca, *self.certificates.pair(name))
 
-    def torchrun(self, run: str, conf: str, worker: str, *options: str, **variables: str) -> None:
+    def torchrun(self, run: str, conf: str, worker: str, *options: str, **variables: str) -> str:
         command = [
             PYTHON,
             "-m",
@@ -75,6 +75,7 @@ class Secured:
         command += [f"--rdzv_conf={conf}", "--monitor_interval=0.1", "--no_python", PYTHON, "-c", worker]
         output = output_of(command, env={**python_environment(), **variables})
         assert PASSWORD not in output and "closed a connection" not in output
+        return output
 
 
 @pytest.fixture(scope="module")
@@ -149,9 +150,11 @@ def test_the_example_of_the_manual_logs_in(secured: Secured, tmp_path: pathlib.P
 
 def test_workers_get_a_token_for_their_run_and_no_password(secured: Secured) -> None:
     job = rallypoint.Job(secured.root, "alice-1")
-    secured.torchrun(job.id, secured.conf("nobody") + ",user=alice", WORKER, RALLYPOINT_PASSWORD=PASSWORD)
+    output = secured.torchrun(job.id, secured.conf("nobody") + ",user=alice", WORKER, RALLYPOINT_PASSWORD=PASSWORD)
+    assert "anybody who reaches MASTER_PORT" in output
     first = job.show()
-    secured.torchrun(job.id, secured.conf("alice"), WORKER)  # This opens the run again.
+    output = secured.torchrun(job.id, secured.conf("alice") + ",store=local", WORKER)  # This opens the run again.
+    assert "anybody who reaches MASTER_PORT" not in output or "without libuv" in output
     assert first.state == job.state == "SUCCEEDED" and job.show().round > first.round
 
 

@@ -77,6 +77,7 @@ def test_its_floor_is_what_its_name_says(wheel, tmp_path):
 
 
 def test_it_has_the_license_of_each_library(wheel):
-    listed = re.findall(r"(?m)^build +(lib\S+)-dev", (REPOSITORY / "deploy" / "packages.txt").read_text())
+    listed = re.findall(r"(?m)^build +(lib[\w.+-]+)-dev", (REPOSITORY / "deploy" / "packages.txt").read_text())
     packed = {path.name for path in zipfile.Path(wheel, "rallypoint/_lib/licenses/").iterdir()}
+    packed |= {re.sub(r"1\.\d+$", "", name) for name in packed}  # Boost without its version
     assert "libssl" in listed and packed >= {*listed, "Apache-2.0"}

@@ -10,6 +10,7 @@ import time
 from collections.abc import Awaitable, Callable, Generator
 from typing import TYPE_CHECKING, Any, Optional
 
+from .._client_base import ClientBase
 from .._library import lib
 from .._native import Native, Stream
 from .._reports import log
@@ -19,8 +20,6 @@ from ._base import CLEANUP_SECONDS, is_interruption
 
 if TYPE_CHECKING:
     from typing import Self
-
-    from .client import Client
 
 OnLost = Optional[Callable[[], object]]
 
@@ -72,7 +71,7 @@ class Lease:
     `on_lost` is called once if it is lost. An async function runs on the event loop, any other in a new thread.
     """
 
-    def __init__(self, client: Client, ttl: int, on_lost: OnLost = None) -> None:
+    def __init__(self, client: ClientBase, ttl: int, on_lost: OnLost = None) -> None:
         self.ttl = int(ttl)
         self._native, self._on_lost = client._native, on_lost
         self._id = 0

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from .. import txn
+from .._client_base import ClientBase
 from .._native import Message
 from .._waiting import Backoff, Deadline
 from ..errors import Cancelled, DeadlineExceeded, FailedPrecondition, LockLost, NotFound, RallypointError, Unavailable
@@ -17,8 +18,6 @@ from .leases import Lease, OnLost
 
 if TYPE_CHECKING:
     from typing import Self
-
-    from .client import Client
 
 
 @dataclasses.dataclass(frozen=True)
@@ -34,7 +33,7 @@ class _LostInQueue(Exception):
 
 
 class _Queue(Ready):
-    def __init__(self, client: Client, name: str, ttl: int = 10, on_lost: OnLost = None) -> None:
+    def __init__(self, client: ClientBase, name: str, ttl: int = 10, on_lost: OnLost = None) -> None:
         self.name = name
         self._client, self._native, self._ttl, self._on_lost = client, client._native, ttl, on_lost
         self._lease: Lease | None = None

@@ -1,0 +1,211 @@
+"""The agent's part in the diagnosis of hangs. The cluster gives the verdict and ends the round; see FAILURES.md.
+
+a worker stands still --> the agent suspects --> the cluster opens an inquiry --> all agents send evidence
+                                                                                         |
+a worker moves again  <-- all agents log the verdict  <-- the cluster judges  <----------+
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from ._evidence import NodeEvidence
+from ._failures import has_lost_peers
+from ._hooks import WorkerHooks
+from ._membership import Membership, Message, log
+from ._worker import Worker, observe
+from .errors import DeadlineExceeded, FailedPrecondition, NotFound, RallypointError
+
+_PROBE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "_probe")
+_FOLDER_BYTES_MAX = 90  # The path of a Unix socket has at most 107.
+_POLL_SECONDS = 1.0
+_SAMPLE_SECONDS = 0.3  # A worker moves if it makes progress within this time.
+_HOLD_SECONDS = 300.0
+_UNIMPLEMENTED = 12  # gRPC's code
+_UPGRADE_SECONDS = 60.0  # An older cluster is asked again after this time.
+_environment_lock = threading.Lock()  # Agents in threads of one process share os.environ.
+
+
+def _is_python(entry_point: object) -> bool:
+    if not isinstance(entry_point, str):  # a function
+        return True
+    return entry_point == sys.executable or bool(re.fullmatch(r"python[\d.]*t?", os.path.basename(entry_point)))
+_EXPLANATION = (
+    "run %s: slow work looks like a hang, so only stall_timeout or hang_timeout ends a round for it; "
+    "'rallypoint job show' has the stacks"
+)
+
+
+class Diagnosis(WorkerHooks):
+    """Gives the workers of each round their probes, and watches them."""
+
+    def __init__(self, membership: Membership, suspect_seconds: float | None) -> None:
+        self.folder = ""  # of the probes of this round; only this user may enter it
+        self._membership, self._suspect_seconds = membership, suspect_seconds
+        self._watch: _HangWatch | None = None
+
+    @contextlib.contextmanager
+    def starting(self, agent: Any, group: Any) -> Iterator[None]:
+        self.close()
+        with _environment_lock:
+            path = os.environ.get("PYTHONPATH")
+            # A shell script may do something else if the variable is empty, as in ${PYTHONPATH:-/code}.
+            if path or _is_python(group.spec.entrypoint) or self._membership.asks_for_diagnosis:
+                self._make_folder()
+            if not self.folder:
+                yield
+                return
+            os.environ.update(RALLYPOINT_PROBE=self.folder, PYTHONPATH=_PROBE + os.pathsep + path if path else _PROBE)
+            try:
+                yield
+            finally:
+                for name in ("RALLYPOINT_PROBE", "PYTHONPATH"):
+                    os.environ.pop(name, None)
+                os.environ.update({} if path is None else {"PYTHONPATH": path})
+
+    def _make_folder(self) -> None:
+        try:
+            is_short = len(os.fsencode(tempfile.gettempdir())) + len("/rallypoint-12345678") <= _FOLDER_BYTES_MAX
+            self.folder = tempfile.mkdtemp(prefix="rallypoint-", dir=None if is_short else "/tmp")
+        except OSError as error:
+            log.warning("run %s: hangs are not diagnosed: %s; set TMPDIR", self._membership.run, error)
+
+    def watch(self, workers: list[Worker]) -> None:
+        self._watch = _HangWatch(self._membership, workers, self._suspect_seconds)
+
+    def stopped(self) -> None:
+        self.close()
+
+    def close(self) -> None:
+        if self._watch is not None:
+            self._watch.stop()
+        if self.folder:
+            shutil.rmtree(self.folder, ignore_errors=True)
+        self._watch, self.folder = None, ""
+
+
+class _HangWatch:
+    """Two threads for one round: one holds the call for inquiries, and the other one observes the workers."""
+
+    def __init__(self, membership: Membership, workers: list[Worker], suspect_seconds: float | None) -> None:
+        self._membership, self._workers, self._suspect_seconds = membership, workers, suspect_seconds
+        self._round = membership.round
+        self._job = {"job": membership.run, "attempt": self._round.attempt}
+        self._news: Message | None = None  # the newest InquiryResponse; None if the cluster gives no verdicts
+        self._answered = 0  # the inquiry that has this node's evidence
+        self._still: dict[int, float] = {}  # by rank: when the workers that stood still in that evidence had moved
+        self._suspect_at = 0.0
+        self._has_explained = False
+        self._changed, self._is_stopped = threading.Event(), threading.Event()
+        for target in (self._listen, self._observe):
+            threading.Thread(target=target, name="rallypoint-diagnosis", daemon=True).start()
+
+    def stop(self) -> None:
+        self._is_stopped.set()
+        self._changed.set()
+
+    def _is_over(self) -> bool:
+        membership = self._membership
+        return self._is_stopped.is_set() or membership.end_cause is not None or membership.round is not self._round
+
+    def _listen(self) -> None:
+        known: Message = {}
+        logged, pause = "", 0.5
+        while not self._is_over():
+            try:
+                news = self._membership.call("Jobs/Inquiry", {**self._job, **known}, _HOLD_SECONDS)
+            except (FailedPrecondition, NotFound):  # The round is over, or the run has no job.
+                return
+            except RallypointError as error:
+                if error.code == _UNIMPLEMENTED:
+                    if pause < _UPGRADE_SECONDS and self._membership.wants_stall_limit:
+                        text = (
+                            "run %s: stall_timeout has no effect until all members know cluster version 5; upgrade them"
+                        )
+                        log.warning(text, self._membership.run)
+                    self._news, known, pause = None, {}, _UPGRADE_SECONDS
+                self._is_stopped.wait(0.5 if isinstance(error, DeadlineExceeded) else pause)
+                pause = min(2 * pause, _UPGRADE_SECONDS)
+                continue
+            self._news, pause = news, 0.5
+            self._changed.set()
+            verdict = news.get("verdict")
+            known = {"seen": news["inquiry"], "knows_verdict": verdict is not None}
+            if verdict is not None and (found := repr([verdict.get(key) for key in ("kind", "rank")])) != logged:
+                logged = found
+                log.warning("run %s: a hang is suspected: %s", self._membership.run, verdict["text"])
+                if not self._has_explained:
+                    self._has_explained = True
+                    log.warning(_EXPLANATION, self._membership.run)
+            elif logged and not int(news["inquiry"]):
+                logged = ""
+                log.warning("run %s: the workers move again", self._membership.run)
+
+    def _observe(self) -> None:
+        while not self._is_over():
+            news = self._news
+            limit = self._limit(news)
+            try:
+                self._step(news, limit)
+            except RallypointError:  # The next step tries again.
+                pass
+            except Exception:  # noqa: BLE001 (A newer PyTorch may write another format.)
+                log.exception("run %s: the workers could not be diagnosed", self._membership.run)
+                self._is_stopped.wait(_UPGRADE_SECONDS)
+            self._changed.wait(max(0.05, min(_POLL_SECONDS, limit / 3)))
+            self._changed.clear()
+
+    def _limit(self, news: Message | None) -> float:
+        """Returns the seconds after which a worker that stands still is suspected."""
+        if news is None:
+            return float("inf")
+        return self._suspect_seconds or int(news["suspect_after_ms"]) / 1000
+
+    def _step(self, news: Message | None, limit: float) -> None:
+        observe(self._workers)
+        now, inquiry = time.monotonic(), int(news["inquiry"]) if news else 0
+        if self._membership.was_just_frozen():  # The fence has stopped them, which is no hang.
+            for worker in self._workers:
+                worker.moved_at = now
+        elif news is None or not inquiry:
+            is_suspect = any(worker.is_visible and now - worker.moved_at >= limit for worker in self._workers)
+            if is_suspect and now >= self._suspect_at:
+                self._suspect_at = now + int(self._send(suspects=True)["retry_ms"]) / 1000
+        elif inquiry != self._answered:
+            self._give_evidence(inquiry, news["stack_bytes_max"])
+        elif self._has_hang_ended():
+            self._send(inquiry=inquiry, moved=True)
+            self._still = {}
+
+    def _has_hang_ended(self) -> bool:
+        """A collective also ends by its timeout. Then the verdict must stand, because it names the cause."""
+        has_moved = any(self._still.get(worker.rank, worker.moved_at) != worker.moved_at for worker in self._workers)
+        return has_moved and not any(map(has_lost_peers, self._workers))
+
+    def _give_evidence(self, inquiry: int, stack_bytes_max: int) -> None:
+        began = time.monotonic()
+        self._is_stopped.wait(min(_SAMPLE_SECONDS, self._suspect_seconds or _SAMPLE_SECONDS))
+        observe(self._workers, with_details=True)
+        evidence = NodeEvidence(self._round.world_size)
+        for worker in self._workers:
+            evidence.add(worker, has_moved=worker.moved_at > began)
+        if not self._membership.was_just_frozen() and not self._is_over():
+            self._send(inquiry=inquiry, evidence=evidence.fitted(stack_bytes_max))
+            self._answered = inquiry
+            self._still = {
+                worker.rank: worker.moved_at
+                for worker in self._workers
+                if worker.is_visible and worker.moved_at <= began
+            }
+
+    def _send(self, **fields: object) -> Message:
+        return self._membership.call("Jobs/Evidence", {**self._job, "node": self._membership.name, **fields}, 10.0)

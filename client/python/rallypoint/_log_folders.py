@@ -1,0 +1,33 @@
+"""Keeps the logs of every round in --log_dir.
+
+Torch names the folder after its count of restarts, and empties it first. So a restart that is not counted would
+delete the logs that show its cause.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import Any
+
+from ._hooks import WorkerHooks
+from ._membership import Membership, log
+
+
+class LogFolders(WorkerHooks):
+    def __init__(self, membership: Membership) -> None:
+        self._membership = membership
+        self._folder, self._round = "", 0  # of the workers that started last
+
+    def starting(self, agent: Any, group: Any) -> contextlib.AbstractContextManager[object]:
+        if os.path.basename(self._folder) == f"attempt_{group.spec.max_restarts - agent._remaining_restarts}":
+            try:
+                os.rename(self._folder, f"{self._folder}_round_{self._round}")
+            except OSError as error:
+                log.warning("run %s: the logs of round %d are not kept: %s", self._membership.run, self._round, error)
+        self._folder = ""
+        return contextlib.nullcontext()
+
+    def started(self, agent: Any, pids: dict[int, int]) -> None:
+        error_file = getattr(getattr(agent, "_pcontext", None), "error_files", {}).get(0) or ""
+        self._folder, self._round = os.path.dirname(os.path.dirname(error_file)), self._membership.round.number

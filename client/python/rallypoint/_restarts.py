@@ -1,0 +1,41 @@
+"""Chooses the parts that shorten the time from a fault to the next round's workers."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from . import _warm
+from ._hooks import WorkerHooks
+from ._membership import Membership, log
+
+_POLL_PAUSE_SECONDS = 0.01  # keeps torch's loop from spinning after the end of a round
+
+
+class _PromptPolls(WorkerHooks):
+    """Ends torch's pause between two looks at its workers when the round ends. Old versions pause for 5 s."""
+
+    def __init__(self, agent: Any, membership: Membership) -> None:
+        self._spec = agent.get_worker_group().spec
+        self._interval: float = self._spec.monitor_interval
+        self._spec.monitor_interval = min(self._interval, _POLL_PAUSE_SECONDS)
+        monitor, pause = agent._monitor_workers, self._interval - self._spec.monitor_interval
+
+        def monitor_after_pause(group: Any) -> Any:
+            membership.wait_for_round_end(pause)
+            return monitor(group)
+
+        agent._monitor_workers = monitor_after_pause  # Supervisor.detach() restores this method.
+
+    def close(self) -> None:
+        self._spec.monitor_interval = self._interval
+
+
+def restart_hooks(agent: Any, membership: Membership, options: dict[str, Any]) -> list[WorkerHooks]:
+    """`options` are the checked keys of --rdzv_conf. The agent must have its Supervisor already."""
+    hooks: list[WorkerHooks] = [_PromptPolls(agent, membership)]
+    if options.get("warm_restarts", "warm_imports" in options):
+        if reason := _warm.obstacle(agent.get_worker_group().spec):
+            log.warning("--rdzv_conf: warm_restarts has no effect, because %s", reason)
+        else:
+            hooks.append(_warm.WarmInterpreters(agent, membership, options.get("warm_imports", [])))
+    return hooks

@@ -1,0 +1,223 @@
+"""Warm restarts: interpreters that have imported torch wait for the next round, one for each local rank.
+
+They are children of the agent and no forks, so CUDA, OpenMP, random seeds and torch's supervision work as with cold
+workers. _warm_worker.py is their program. Where torch would start a process, it gets the waiting one instead.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import functools
+import importlib.util
+import json
+import os
+import resource
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from typing import IO, Any
+
+from . import _warm_worker
+from ._hooks import WorkerHooks
+from ._membership import Membership, log
+from ._processes import descendants
+from .security import LOGIN_SETTINGS, variable_of
+
+_REFILL_DELAY_SECONDS = 5.0  # New interpreters would take CPU time from workers that are starting.
+_CHECK_SECONDS = 0.25
+_DEATHS_MAX = 3  # for each local rank between two rounds; after that, the next round starts cold
+
+_starting: contextvars.ContextVar[WarmInterpreters | None] = contextvars.ContextVar("starting", default=None)
+
+
+def _handler_class() -> Any:
+    from torch.distributed.elastic.multiprocessing import api
+
+    return api.SubprocessHandler
+
+
+@functools.cache
+def _intercept_starts() -> None:
+    """Agents without warm restarts run unchanged."""
+    original = _handler_class()._popen
+
+    @functools.wraps(original)
+    def popen(handler: Any, args: tuple[str, ...], env: dict[str, str]) -> Any:
+        interpreters = _starting.get()
+        return (interpreters and interpreters.take(handler, args, env)) or original(handler, args, env)
+
+    _handler_class()._popen = popen
+
+
+def _anonymous_file() -> IO[bytes]:
+    if hasattr(os, "memfd_create"):
+        return open(os.memfd_create("rallypoint"), "w+b")
+    return tempfile.TemporaryFile()
+
+
+def obstacle(spec: Any) -> str | None:
+    """Returns why the workers of torch's WorkerSpec must start cold, or None."""
+    arguments = [str(argument) for argument in spec.args]
+    target = arguments[2:] if arguments[1:2] == ["-m"] else arguments[1:]
+    if not isinstance(spec.entrypoint, str):
+        return "the workers are functions, as with --run_path"
+    if spec.entrypoint != sys.executable or arguments[:1] != ["-u"] or not target or target[0].startswith("-"):
+        return "the workers are not scripts or modules of the agent's Python, as with --no_python or PYTHON_EXEC"
+    if getattr(spec, "numa_options", None) is not None:
+        return "--numa-binding must apply from the start of a process"
+    return None
+
+
+class _Interpreter:
+    def __init__(self, command: tuple[str, ...], environment: dict[str, str], modules: list[str]) -> None:
+        """`command` is that of a cold worker. The process dies with the calling thread until it gets its round."""
+        self.command = command
+        self._channel, theirs = socket.socketpair()
+        with theirs, _anonymous_file() as output, _anonymous_file() as errors:
+            descriptors = [theirs.fileno(), output.fileno(), errors.fileno()]
+            numbers = ",".join(map(str, [os.getpid(), *descriptors]))
+            self.process = subprocess.Popen(
+                [*command[:2], _warm_worker.__file__, numbers, ",".join(modules), *command[2:]],
+                env=environment,
+                pass_fds=descriptors,
+                # Newer versions of torch signal a worker's process group.
+                start_new_session="killpg" in _handler_class().close.__code__.co_names,
+            )
+
+    def hand_over(self, environment: dict[str, str], output: int, errors: int) -> None:
+        """Does not wait: an interpreter that is still importing is ahead of a cold one. Raises OSError if it has died."""
+        # The agent may have raised this limit for the round.
+        resource.prlimit(self.process.pid, resource.RLIMIT_NOFILE, resource.getrlimit(resource.RLIMIT_NOFILE))
+        request = {"environment": environment, "ignored_signals": _warm_worker.ignored_signals()}
+        with _anonymous_file() as file:
+            file.write(json.dumps(request).encode())
+            file.seek(0)
+            socket.send_fds(self._channel, [b"\n"], [file.fileno(), output, errors])
+
+    def has_begun(self) -> bool:
+        """True once the process has taken its round, or has ended. Do not call it again after that."""
+        try:
+            self._channel.recv(1, socket.MSG_DONTWAIT)
+        except BlockingIOError:
+            return False
+        except OSError:
+            pass
+        self._channel.close()
+        return True
+
+    def kill(self) -> None:
+        self._channel.close()
+        if self.process.poll() is None:
+            for pid in descendants(self.process.pid):
+                with contextlib.suppress(OSError):
+                    os.kill(pid, signal.SIGKILL)
+            with contextlib.suppress(subprocess.TimeoutExpired):  # It may hang in a driver or a file system.
+                self.process.wait(1.0)
+
+
+class WarmInterpreters(WorkerHooks):
+    """Keeps the interpreters of one agent. Its own thread starts them, from now until close()."""
+
+    def __init__(self, agent: Any, membership: Membership, modules: list[str]) -> None:
+        spec = agent.get_worker_group().spec
+        self._membership = membership
+        self._modules = [*filter(importlib.util.find_spec, _warm_worker.TORCH_MODULES), *modules]
+        self._launches = [self._launch(agent, spec, local_rank) for local_rank in range(spec.local_world_size)]
+        self._lock = threading.RLock()  # protects the next five fields
+        self._waiting: dict[int, _Interpreter] = {}  # by local rank
+        self._taken: list[_Interpreter] = []  # have a round, but may still be importing
+        self._starts_left = 0
+        self._refill_at = 0.0
+        self._next_rank = 0
+        self._allow_starts()
+        self._closed, self._is_filled = threading.Event(), threading.Event()
+        _intercept_starts()
+        threading.Thread(target=self._keep, name="rallypoint-warm", daemon=True).start()
+        self._is_filled.wait(5.0)  # The first round is warm too, so that all rounds behave alike.
+
+    @staticmethod
+    def _launch(agent: Any, spec: Any, local_rank: int) -> tuple[tuple[str, ...], dict[str, str]]:
+        """Returns the command and the environment of a worker, as far as they are the same in all rounds."""
+        from torch.distributed.elastic.utils import macros
+
+        environment = {**os.environ, "LOCAL_RANK": str(local_rank), "LOCAL_WORLD_SIZE": str(spec.local_world_size)}
+        for name in LOGIN_SETTINGS:
+            environment.pop(variable_of(name), None)
+        if hasattr(agent, "_set_local_rank_env"):  # --virtual-local-rank gives each worker its own visible device.
+            with contextlib.suppress(ValueError):  # Torch raises it again when it starts the workers.
+                agent._set_local_rank_env(environment, local_rank, spec)
+        return (spec.entrypoint, *map(str, macros.substitute(list(spec.args), str(local_rank)))), environment
+
+    def _allow_starts(self) -> None:
+        self._starts_left = _DEATHS_MAX * len(self._launches)
+
+    def _keep(self) -> None:
+        membership = self._membership
+        while True:
+            with self._lock:
+                # After a signal, torch does not shut the handler down.
+                if self._closed.is_set() or membership.has_left:
+                    self.close()
+                    return
+                if self._taken:
+                    self._taken = [interpreter for interpreter in self._taken if not interpreter.has_begun()]
+                    self._refill_at = time.monotonic() + _REFILL_DELAY_SECONDS
+                is_due = time.monotonic() >= self._refill_at or membership.end_cause is not None
+                if is_due and not membership.is_closed:
+                    self._refill()
+            self._is_filled.set()
+            self._closed.wait(_CHECK_SECONDS)
+
+    def _refill(self) -> None:
+        for local_rank, launch in enumerate(self._launches):
+            present = self._waiting.get(local_rank)
+            if present and (status := present.process.poll()) is not None:
+                text = "run %s: the waiting interpreter of local rank %d has ended with status %d"
+                log.warning(text, self._membership.run, local_rank, status)
+                self._waiting.pop(local_rank).kill()
+            if local_rank not in self._waiting and self._starts_left > 0:
+                self._starts_left -= 1
+                try:
+                    self._waiting[local_rank] = _Interpreter(*launch, self._modules)
+                except OSError as error:
+                    log.warning("run %s: a waiting interpreter cannot start: %s", self._membership.run, error)
+
+    @contextlib.contextmanager
+    def starting(self, agent: Any, group: Any) -> Iterator[None]:
+        with self._lock:
+            self._next_rank = 0
+            token = _starting.set(self)
+            try:
+                yield
+            finally:
+                _starting.reset(token)
+                self._allow_starts()
+                self._refill_at = time.monotonic() + _REFILL_DELAY_SECONDS
+
+    def take(self, handler: Any, command: tuple[str, ...], environment: dict[str, str]) -> Any:
+        """Returns the Popen of the next local rank's worker, or None if torch must start it."""
+        interpreter = self._waiting.pop(self._next_rank, None)
+        self._next_rank += 1
+        if interpreter is None:
+            return None
+        if interpreter.command == tuple(command) and interpreter.process.poll() is None:
+            output, errors = handler._stdout, handler._stderr
+            with contextlib.suppress(OSError):
+                interpreter.hand_over(environment, output.fileno() if output else 1, errors.fileno() if errors else 2)
+                self._taken.append(interpreter)
+                return interpreter.process
+        interpreter.kill()
+        return None
+
+    def close(self) -> None:
+        with self._lock:
+            self._closed.set()
+            for interpreter in [*self._waiting.values(), *self._taken]:
+                interpreter.kill()
+            self._waiting, self._taken = {}, []

@@ -1,0 +1,197 @@
+"""The agent's view of one worker: the state of its processes, and what its probe (_probe/) answers."""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+import dataclasses
+import os
+import re
+import signal
+import socket
+import time
+from typing import Any
+
+from ._processes import descendants
+
+Frame = tuple[str, int, str]  # file, line, function
+Answer = dict[str, Any]  # see _status() and _details() of the probe
+_SILENT_SECONDS = 2.0  # A probe that has not answered for so long cannot get the GIL.
+_RETRY_SECONDS = 0.1  # A silent probe gets so long for each further question.
+_PROBES_MAX = 4  # A shell may start more Python programs. The later ones are not asked.
+_BUSY_PERCENT = 5  # The probe and idle threads use less CPU.
+_DUMPED_FRAME = re.compile(r'^  File "(.*)", line (\d+) in (.*)$', re.MULTILINE)
+
+
+def _stat(pid: int) -> tuple[str, float]:
+    """Returns the state of the process, and the CPU seconds of it and of its ended children."""
+    try:
+        with open(f"/proc/{pid}/stat", "rb") as file:
+            fields = file.read().rpartition(b")")[2].split()
+        return fields[0].decode(), sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+    except (OSError, IndexError):
+        return "X", 0.0
+
+
+@dataclasses.dataclass
+class Worker:
+    """One thread calls observe(). All times are those of time.monotonic(), which the probe shares."""
+
+    rank: int
+    pid: int
+    folder: str = ""  # of the probes; empty if there are none
+    error_file: str = ""  # Torch's @record writes it.
+    error_output: str = ""  # the file of --redirects or --tee
+
+    has_exited: bool = False
+    is_stopped: bool = False
+    answer: Answer | None = None  # to the last question
+    last_answer: Answer | None = None
+    moved_at: float = dataclasses.field(default_factory=time.monotonic)
+    communicated_after: float = 0.0  # It has begun or finished an operation after this time.
+    cpu_percent: int = 0
+    _silent_since: float | None = None
+    _cpu: tuple[float, float] = (0.0, 0.0)  # when it was read, and its seconds
+
+    @property
+    def is_visible(self) -> bool:
+        """Whether the agent can tell if it stands still."""
+        return not self.has_exited and (self.is_stopped or self.last_answer is not None)
+
+    def exit_code(self) -> int | None:
+        """Returns None if it runs, or if torch has collected it. A negative code is a signal."""
+        with contextlib.suppress(OSError):
+            if end := os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOWAIT | os.WNOHANG):
+                return end.si_status if end.si_code == os.CLD_EXITED else -end.si_status
+        return None
+
+    def is_alive(self) -> bool:
+        """Agrees with torch's poll: a process lives until all of its threads have ended."""
+        if not self.has_exited:
+            try:
+                self.has_exited = os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOWAIT | os.WNOHANG) is not None
+            except OSError:  # Torch has collected it, or it is no child of the agent.
+                self.has_exited = _stat(self.pid)[0] in "ZX"
+        return not self.has_exited
+
+    def is_dying(self) -> bool:
+        """Its main thread has ended, and its exit code comes when the kernel has released the rest."""
+        return _stat(self.pid)[0] == "Z" and self.is_alive()
+
+    def kill_if_stopped(self) -> None:
+        """A stopped process cannot obey SIGTERM, and torch would wait 30 s for it."""
+        for pid in descendants(self.pid) if self.is_alive() else []:
+            if _stat(pid)[0] == "T":
+                with contextlib.suppress(OSError):
+                    os.kill(pid, signal.SIGKILL)
+
+    def record(self) -> Answer | None:
+        """Returns what the probe has written about the exception that ends the worker."""
+        with contextlib.suppress(OSError, SyntaxError, ValueError):
+            with open(f"{self.folder}/{self.rank}.error", encoding="ascii") as file:
+                found: Answer = ast.literal_eval(file.read())
+            return found
+        return None
+
+    def send_question(self, question: bytes) -> list[tuple[int, socket.socket]]:
+        """Returns a connection to each probe in the worker's processes."""
+        if not self.folder or not self.is_alive():
+            return []
+        armed = [pid for pid in descendants(self.pid) if os.path.exists(f"{self.folder}/{pid}.socket")]
+        connections = []
+        for pid in armed[:_PROBES_MAX]:
+            if _stat(pid)[0] in "Tt":
+                continue
+            connection = socket.socket(socket.AF_UNIX)
+            try:
+                connection.setblocking(False)
+                connection.connect(f"{self.folder}/{pid}.socket")
+                connection.send(question)
+                connections.append((pid, connection))
+            except BlockingIOError:  # The probe has not taken the earlier questions. It gives no answer either.
+                connections.append((pid, connection))
+            except OSError as error:
+                connection.close()
+                known = self.last_answer
+                if isinstance(error, ConnectionRefusedError) and known and known["pid"] == pid:
+                    self.last_answer = None  # It has executed another program, which has no probe.
+        return connections
+
+    def receive_answer(self, connections: list[tuple[int, socket.socket]], asked_at: float) -> Answer | None:
+        deadline = max((self._silent_since or asked_at) + _SILENT_SECONDS, asked_at + _RETRY_SECONDS)
+        answers = []
+        for pid, connection in connections:
+            with contextlib.suppress(OSError, SyntaxError, ValueError), connection, connection.makefile("rb") as file:
+                # An answer that has begun may be long, so the limit is for each read.
+                connection.settimeout(max(deadline - time.monotonic(), 0.01))
+                connection.recv(1, socket.MSG_PEEK)
+                connection.settimeout(_SILENT_SECONDS)
+                answers.append({**ast.literal_eval(file.readline().decode()), "pid": pid})
+        # Among the programs of a shell, the one with a process group is the worker.
+        known = self.last_answer
+        if known and known["has_peers"] and _stat(known["pid"])[0] not in "ZX":
+            answers = [answer for answer in answers if answer["pid"] == known["pid"]]
+        self._silent_since = (self._silent_since or asked_at) if connections and not answers else None
+        return max(answers, key=lambda answer: (answer["has_peers"], answer["is_joining"], answer["pid"]), default=None)
+
+    def note(self, answer: Answer | None) -> None:
+        """Takes the answer to the newest question, and decides whether the worker has moved."""
+        if not self.is_alive():
+            return
+        now, before, (read_at, cpu_before) = time.monotonic(), self.last_answer, self._cpu
+        states = {pid: _stat(pid) for pid in descendants(self.pid)}
+        self._cpu = now, sum(seconds for _, seconds in states.values())
+        self.cpu_percent = max(0, round(100 * (self._cpu[1] - cpu_before) / (now - read_at))) if read_at else 0
+        self.answer, self.last_answer = answer, answer or before
+        own = [self.last_answer["pid"]] if self.last_answer else states
+        self.is_stopped = any(states[pid][0] in "Tt" for pid in own if pid in states)
+        if self.is_stopped:
+            return
+        if self.last_answer is None or before is None or self.last_answer["pid"] not in states:
+            self.moved_at, self.last_answer = now, answer  # A shell has gone on to another program.
+        elif answer is not None and answer["progress"] != before["progress"]:
+            self.moved_at = now
+            if answer["has_peers"] and before["has_peers"]:
+                self.communicated_after = read_at
+        elif not self.last_answer["has_peers"] and not (before["is_joining"] and self.last_answer["is_joining"]):
+            # It has no operations to count, so any work is progress.
+            is_working = self.cpu_percent >= _BUSY_PERCENT or self.last_answer["position"] != before["position"]
+            self.moved_at = now if is_working else self.moved_at
+
+    def dump_stacks(self) -> list[list[Frame]]:
+        """Returns the stacks of a worker whose probe is silent, with the main thread first.
+
+        The signal handler reads them without the GIL, which is safe only because no other Python code can run. The
+        signal goes to the probe's thread, so it interrupts no system call of the script.
+        """
+        if self._silent_since is not None:
+            ask([self])  # It may have released the GIL while the agent was busy with other workers.
+        known = self.last_answer
+        is_silent = self._silent_since is not None and time.monotonic() - self._silent_since >= _SILENT_SECONDS
+        if known is None or not known["owns_signal"] or not is_silent:
+            return []
+        text = ""
+        with contextlib.suppress(OSError), open(f"{self.folder}/{known['pid']}.stacks", "r+", errors="replace") as file:
+            os.stat(f"/proc/{known['pid']}/task/{known['thread']}")
+            file.truncate()
+            os.kill(known["thread"], signal.SIGURG)
+            for _ in range(20):
+                time.sleep(0.05)
+                more = file.read()
+                if text and not more:
+                    break
+                text += more
+        threads = [part for part in reversed(text.split("\n\n")) if "_rallypoint_probe" not in part]
+        return [[(path, int(line), name) for path, line, name in _DUMPED_FRAME.findall(part)] for part in threads]
+
+
+def ask(workers: list[Worker], question: bytes = b"s") -> list[Answer | None]:
+    """Asks all workers at once, so that silent ones cost their time only once."""
+    asked_at = time.monotonic()
+    connections = [worker.send_question(question) for worker in workers]
+    return [worker.receive_answer(own, asked_at) for worker, own in zip(workers, connections)]
+
+
+def observe(workers: list[Worker], with_details: bool = False) -> None:
+    for worker, answer in zip(workers, ask(workers, b"d" if with_details else b"s")):
+        worker.note(answer)

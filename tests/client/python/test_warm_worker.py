@@ -1,0 +1,256 @@
+"""A waiting interpreter becomes a worker that cannot be told from a cold one. These interpreters import no torch."""
+
+import gzip
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import textwrap
+from collections.abc import Callable, Iterator
+from types import SimpleNamespace
+
+import pytest
+import rallypoint
+from cluster import wait_for
+from programs import PACKAGE
+from rallypoint import _warm, _warm_worker, conf
+from training import command_line
+
+Result = tuple[int, str, str]  # exit code, output and error output
+
+
+def is_waiting(pid: int) -> bool:
+    return pathlib.Path(f"/proc/{pid}/comm").read_bytes().strip() == _warm_worker.READY_NAME
+
+
+class Scene:
+    """The folder `code` has train.py, and the module `library`, which the interpreter imports early."""
+
+    def __init__(self, script: str, library: str, arguments: tuple[str, ...]) -> None:
+        pathlib.Path("code").mkdir()
+        pathlib.Path("code/train.py").write_text(textwrap.dedent(script))
+        pathlib.Path("code/library.py").write_text(textwrap.dedent(library))
+        self.command = (sys.executable, "-u", *arguments)
+        self.environment = {**os.environ, "OLD": "1", "PYTHONDONTWRITEBYTECODE": "1"}
+        module = "code.library" if arguments[0] == "-m" else "library"
+        if arguments[0] == "-m":
+            pathlib.Path("code/__init__.py").touch()
+        self.interpreter = _warm._Interpreter(self.command, self.environment, ["multiprocessing", module])
+        del self.environment["OLD"]
+        self.environment.update(RANK="3", LARGE="\udcff" * 100_000)
+
+    def wait_until_ready(self) -> None:
+        wait_for("the imports have ended", lambda: is_waiting(self.interpreter.process.pid), 60)
+
+    def _result(self, start: Callable[[int, int], subprocess.Popen[bytes]]) -> Result:
+        with open("out", "w") as output, open("err", "w") as errors:
+            process = start(output.fileno(), errors.fileno())
+        return process.wait(60), pathlib.Path("out").read_text(), pathlib.Path("err").read_text()
+
+    def cold(self) -> Result:
+        return self._result(
+            lambda out, err: subprocess.Popen(self.command, env=self.environment, stdout=out, stderr=err)
+        )
+
+    def warm(self) -> Result:
+        def start(output: int, errors: int) -> subprocess.Popen[bytes]:
+            self.interpreter.hand_over(self.environment, output, errors)
+            return self.interpreter.process
+
+        return self._result(start)
+
+
+Prepare = Callable[..., Scene]
+
+
+@pytest.fixture
+def prepare(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Prepare]:
+    monkeypatch.chdir(tmp_path)
+    scenes = []
+
+    def make(
+        script: str, library: str = "", arguments: tuple[str, ...] = ("code/train.py",), wait: bool = True
+    ) -> Scene:
+        scenes.append(Scene(script, library, arguments))
+        if wait:
+            scenes[-1].wait_until_ready()
+        return scenes[-1]
+
+    yield make
+    for scene in scenes:
+        scene.interpreter.kill()
+
+
+SELF_PORTRAIT = """
+    import multiprocessing, os, pickle, signal, subprocess, sys
+    class Thing:
+        pass
+    def child(queue):
+        queue.put((Thing(), os.environ["RANK"], sys.argv))
+    if __name__ == "__main__":
+        print(sys.argv, getattr(sys, "orig_argv", None) if sys.version_info >= (3, 10) else "", sys.path, sys.flags)
+        print(sorted(globals()), __file__, __package__, __spec__ and __spec__.name, type(__loader__), __builtins__)
+        print(ascii(sorted(os.environ.items())), subprocess.check_output(["sh", "-c", "echo $RANK $OLD"]))
+        print(sorted(os.listdir("/proc/self/fd")), open("/proc/self/comm").read())
+        print([signal.getsignal(number) for number in range(1, 32)])
+        sys.stdout.reconfigure(errors="replace")
+        for method in ("fork", "spawn"):
+            context = multiprocessing.get_context(method)
+            queue = context.SimpleQueue()
+            process = context.Process(target=child, args=(queue,))
+            process.start()
+            thing, *rest = queue.get()
+            process.join()
+            print(type(thing) is Thing, rest, process.exitcode)
+"""
+
+
+@pytest.mark.parametrize("target", [("code/train.py",), ("-m", "code.train")])
+def test_a_warm_worker_sees_what_a_cold_one_sees(prepare: Prepare, target: tuple[str, ...]) -> None:
+    scene = prepare(SELF_PORTRAIT, arguments=(*target, "--rate", "a b", ""))
+    cold = scene.cold()
+    assert cold[0] == 0 and cold[1].count("True ['3',") == 2, cold[2]
+    assert scene.warm() == cold
+
+
+LAST_WORDS = """
+    import atexit, gzip, os, signal, sys, threading
+    plain, packed = open("plain", "w"), gzip.open("packed", "wt")
+    for file in (plain, packed):
+        file.write("kept")
+    atexit.register(print, "at exit")
+    threading.Thread(target=lambda: (threading.main_thread().join(), print("thread"))).start()
+"""
+
+
+@pytest.mark.parametrize("end", ["pass", "1 / 0", "sys.exit(7)", "sys.exit('text')", "sys.exit(256)"])
+def test_a_warm_worker_ends_as_a_cold_one_does(prepare: Prepare, end: str) -> None:
+    scene = prepare(f"{LAST_WORDS}    {end}")
+    warm = scene.warm()
+    assert (pathlib.Path("plain").read_text(), gzip.decompress(pathlib.Path("packed").read_bytes())) == (
+        "kept",
+        b"kept",
+    )
+    assert warm == scene.cold() and warm[1] == "thread\nat exit\n"
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP])
+def test_signals_that_the_agent_ignored_at_first_end_the_worker(prepare: Prepare, number: signal.Signals) -> None:
+    before = signal.getsignal(number)
+    start = subprocess.Popen
+
+    def start_ignoring(*arguments: object, **named: object) -> subprocess.Popen[bytes]:
+        return start(*arguments, **named, preexec_fn=lambda: signal.signal(number, signal.SIG_IGN))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(subprocess, "Popen", start_ignoring)
+        scene = prepare(f"import signal; signal.raise_signal({int(number)})")
+    scene.interpreter.process.signals_sent.add(number)  # The harness expects this end then.
+    assert scene.warm()[0] == (0 if before == signal.SIG_IGN else -number)
+
+
+def test_what_the_imports_print_and_set_reaches_the_worker(prepare: Prepare, capfd: pytest.CaptureFixture[str]) -> None:
+    library = "import os, sys; print('out'); print('err', file=sys.stderr); os.environ['OWN'] = 'x'; os.environ.copy()"
+    scene = prepare("import os, sys; print('library' in sys.modules, os.environ['OWN'])", library)
+    assert scene.warm() == (0, "out\nTrue x\n", "err\n")
+    assert capfd.readouterr() == ("", "")
+
+
+def test_a_changed_script_runs_warm_and_a_changed_module_cold(prepare: Prepare) -> None:
+    scene = prepare("print('old')", "VALUE = 1")
+    pathlib.Path("code/train.py").write_text("import library; print(library.VALUE)")
+    pathlib.Path("code/library.py").write_text("VALUE = 22")
+    status, output, errors = scene.warm()
+    assert (status, output) == (0, "22\n") and errors.endswith("code/library.py has changed\n")
+
+
+@pytest.mark.parametrize(
+    ("first_line", "library", "reason"),
+    [
+        ("", "VALUE = os.getenv('RANK')", "the import of library reads RANK"),
+        ("", "VALUE = os.environ['RANK']", "the import of library failed (KeyError: 'RANK')"),
+        ("os.environ['CACHE'] = '3'", "VALUE = os.getenv('CACHE')", "it sets CACHE before it imports library"),
+        ("os.putenv('OMP_NUM_THREADS', '77')", "VALUE = 3", "it sets OMP_NUM_THREADS before it imports torch"),
+        ("os.chdir('code'); os.environ['CACHE'] = '3'", "VALUE = os.getenv('CACHE')", "it sets CACHE before"),
+        ("os.environ['CUDA_VISIBLE_DEVICES'] = '77'", "VALUE = 3", "it sets CUDA_VISIBLE_DEVICES before it imports"),
+        ("import library; os.environ['CACHE'] = '4'", "VALUE = os.getenv('CACHE', 3)", None),
+        ("from library import f; os.environ['CACHE'] = '4'", "VALUE = os.getenv('CACHE', 3); f = lambda: 0", None),
+        ("os.environ['UNREAD'] = '4'", "VALUE = 3", None),
+    ],
+)
+def test_a_worker_starts_cold_if_the_early_import_would_differ(
+    prepare: Prepare, first_line: str, library: str, reason: str | None
+) -> None:
+    scene = prepare(f"import os\n{first_line}\nimport library\nprint(library.VALUE)", f"import os\n{library}")
+    status, output, errors = scene.warm()
+    assert (status, output) == (0, "3\n")
+    assert f"this worker starts cold, because {reason}" in errors if reason else errors == ""
+
+
+@pytest.mark.parametrize(
+    "work",
+    [
+        "sys.modules['torch.distributed.distributed_c10d'] = types.SimpleNamespace(_backend='gloo')",
+        "child = subprocess.Popen(['cat'], stdin=subprocess.PIPE)",
+        "time.monotonic = lambda now=time.monotonic: now() + 3600",
+    ],
+    ids=["it has had a process group", "it has a child", "it has run for long"],
+)
+def test_a_script_that_has_begun_its_work_does_not_run_twice(prepare: Prepare, work: str) -> None:
+    script = f"import os, subprocess, sys, time, types\nprint('ran')\n{work}\nfor n in '12': os.environ['CACHE'] = n"
+    status, output, errors = prepare(script, "import os; os.getenv('CACHE')").warm()
+    assert (status, output) == (0, "ran\n")
+    assert errors.count("the script sets CACHE, but library has read it already") == 1
+
+
+@pytest.mark.parametrize("target", ["code/train.py", "missing.py", "code"])
+def test_python_itself_handles_what_is_no_valid_script(prepare: Prepare, target: str) -> None:
+    scene = prepare("def (", arguments=(target,))
+    warm, cold = scene.warm(), scene.cold()
+    assert warm[0] == cold[0] != 0 and warm[2].endswith(cold[2])
+
+
+def test_a_round_can_come_during_the_imports(prepare: Prepare) -> None:
+    library = "import os, time\nopen('importing', 'w').close()\nwhile not os.path.exists('out'): time.sleep(0.01)"
+    scene = prepare("print('ran')", library, wait=False)
+    wait_for("it imports", pathlib.Path("importing").exists, 60)
+    assert scene.warm() == (0, "ran\n", "")
+
+
+def test_an_interpreter_that_hangs_in_an_import_dies_with_its_agent(tmp_path: pathlib.Path) -> None:
+    (tmp_path / "library.py").write_text("import time; open('importing', 'w').close(); time.sleep(300)")
+    agent_code = """if True:
+        import os, sys, types
+        from rallypoint import _warm
+        _warm._handler_class = lambda: types.SimpleNamespace(close=lambda: 0)  # saves the import of torch
+        interpreter = _warm._Interpreter((sys.executable, "-u", "train.py"), dict(os.environ), ["library"])
+        print(interpreter.process.pid, flush=True)
+        input()
+    """
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    environment = {**os.environ, "PYTHONPATH": str(PACKAGE)}
+    with subprocess.Popen([sys.executable, "-c", agent_code], cwd=tmp_path, env=environment, **pipes) as agent:
+        pid = int(agent.stdout.readline())
+        wait_for("it imports", (tmp_path / "importing").exists, 60)
+        agent.kill()
+    wait_for("the interpreter is gone", lambda: not command_line(pid), 60)
+
+
+def test_other_kinds_of_workers_start_cold() -> None:
+    def obstacle(entrypoint: object, *args: str, **more: object) -> str:
+        return _warm.obstacle(SimpleNamespace(entrypoint=entrypoint, args=args, **more)) or ""
+
+    assert not obstacle(sys.executable, "-u", "train.py") and not obstacle(sys.executable, "-u", "-m", "train")
+    assert "--no_python" in obstacle("train.sh") and "--no_python" in obstacle(sys.executable, "-u", "-c", "pass")
+    assert "PYTHON_EXEC" in obstacle("/other/python", "-u", "train.py")
+    assert "--run_path" in obstacle(print, "train.py")
+    assert "--numa-binding" in obstacle(sys.executable, "-u", "train.py", numa_options="node")
+
+
+def test_the_options_are_checked() -> None:
+    options = conf.check({"warm_restarts": " On", "warm_imports": "numpy+my.models; PIL:a b"})[1]
+    assert options == {"warm_restarts": True, "warm_imports": ["numpy", "my.models", "PIL", "a", "b"]}
+    for key, value in [("warm_restarts", "maybe"), ("warm_imports", "scikit-learn"), ("warm_imports", "model.py")]:
+        with pytest.raises(rallypoint.InvalidArgument, match=key):
+            conf.check({key: value})
