@@ -13,7 +13,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from packages import CACHE, REPOSITORY, install_tools, read_group, run, unpack_root, unpack_sources
+from downloads import CACHE, REPOSITORY, install_tools, make_once, read_group, run, unpack_root, unpack_sources
 
 HERE = Path(__file__).resolve().parent
 PACKAGE = REPOSITORY / "client" / "python"
@@ -30,10 +30,11 @@ def configure(source: Path, folder: Path, **variables: str | Path) -> None:
 
 
 def configure_library(target: str) -> Path:
+    os.environ.setdefault("ZIG_GLOBAL_CACHE_DIR", str(CACHE / "zig"))
     zig = next(install_tools().glob("lib/*/site-packages/ziglang/zig"))
-    folder = CACHE / f"library-{target}"
     sources = unpack_sources("source-wheel")
-    if not (folder / "build.ninja").exists():
+
+    def make(folder: Path) -> None:
         configure(
             HERE,
             folder,
@@ -46,7 +47,17 @@ def configure_library(target: str) -> Path:
             CMAKE_CXX_COMPILER_ID_TEST_FLAGS_FIRST="-c",
             SOURCE_PACKAGES=sources,
         )
-    return folder
+
+    # Unpacked files keep their old dates, so the build would not notice a new version of them.
+    return make_once(f"library-{target}", (sources / ".inputs").read_text().splitlines(), make)
+
+
+def server_root(architecture: str) -> Path:
+    """Returns the folder below which the server's libraries are installed."""
+    if architecture == "x86_64":
+        return Path("/")
+    libraries = [name for name in read_group("build") if name.startswith("lib")]
+    return unpack_root("libraries", architecture, [*libraries, "libstdc++-12-dev"])
 
 
 def configure_server(architecture: str) -> Path:
@@ -54,28 +65,31 @@ def configure_server(architecture: str) -> Path:
     if architecture == "x86_64":
         run("cmake", "--preset", "release", cwd=REPOSITORY)
         return REPOSITORY / "build" / "release"
-    libraries = [name for name in read_group("build") if name.startswith("lib")]
     folder = CACHE / f"server-{architecture}"
+    triplet = f"{architecture}-linux-gnu"
+    root = server_root(architecture)
     configure(
         REPOSITORY,
         folder,
         CMAKE_TOOLCHAIN_FILE=HERE / f"{architecture}.cmake",
-        CMAKE_SYSROOT=unpack_root("libraries", architecture, libraries),
-        CMAKE_CXX_FLAGS="-O2 -Wno-psabi",
-        CMAKE_EXE_LINKER_FLAGS="-s",
+        CMAKE_SYSROOT=root,
+        CMAKE_CXX_FLAGS="-O2 -g1 -Wno-psabi",
+        # The compiler would prefer its own copies of glibc and libstdc++, which get no security updates.
+        CMAKE_EXE_LINKER_FLAGS=f"-B{root}/usr/lib/{triplet} -L{root}/usr/lib/gcc/{triplet}/12",
         RALLY_UNITY="ON",
     )
     return folder
 
 
 def build_wheel(target: str, server: Path | None, output: Path) -> None:
-    library_build = configure_library(target)
+    architecture, library_build = target.split("-")[0], configure_library(target)
     run("cmake", "--build", library_build)
     if server is None:
-        server = configure_server(target.split("-")[0]) / "rallypoint"
+        server = configure_server(architecture) / "rallypoint"
         run("cmake", "--build", server.parent, "--target", "rallypoint")
     with tempfile.TemporaryDirectory() as scratch:
-        shutil.copy(server, Path(scratch) / "rallypoint")
+        # The package's own build can strip only programs for this machine.
+        run(f"{architecture}-linux-gnu-strip", "-o", Path(scratch) / "rallypoint", server)
         shutil.copy(library_build / "librallypoint_c.so", scratch)
         # Setuptools would also pack what earlier builds have left in the package's folder.
         source = Path(scratch) / "python"
@@ -103,7 +117,6 @@ def main() -> None:
         parser.error(f"--server: {arguments.server} is not a file")
     if platform.machine() != "x86_64":
         parser.error("this needs an x86-64 machine; 'pip wheel ./client/python' builds a wheel for this one")
-    os.environ.setdefault("ZIG_GLOBAL_CACHE_DIR", str(CACHE / "zig"))
     run(REPOSITORY / "deploy" / "install-packages", "build", "wheel")
     for target in arguments.targets or known:
         if target == "sdist":

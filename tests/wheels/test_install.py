@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from cluster import Cluster
-from packages import REPOSITORY, install_tools, run
+from downloads import REPOSITORY, install_tools, run
 
 
 def prepare_source(way: str, checkout: Path) -> list[str | Path]:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from cluster import Cluster
-from packages import CACHE, REPOSITORY, install_tools, make_once, read_group, run, unpack_root
+from downloads import CACHE, REPOSITORY, install_tools, make_once, read_group, run, unpack_root
 
 HERE = Path(__file__).parent
 ARCHITECTURES = ["x86_64", "aarch64"]

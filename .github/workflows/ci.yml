@@ -1,0 +1,64 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: debian:12
+      # The tests make namespaces and mounts, and leave processes that an init must reap.
+      options: --privileged --init
+    steps:
+      - name: Install git, so that the checkout has a history
+        run: |
+          apt-get update && apt-get install -y --no-install-recommends ca-certificates git
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The tests compare with earlier releases.
+          persist-credentials: false
+      - run: .ci/run
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: test-logs
+          path: build/test-logs
+
+  package:
+    if: github.ref_type == 'tag'
+    needs: test
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container: debian:12
+    steps:
+      - name: Install the security updates, git and Python
+        run: |
+          apt-get update && apt-get upgrade -y && apt-get install -y --no-install-recommends ca-certificates git python3
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Compare the tag with the version
+        run: |
+          grep -qF "project(rallypoint VERSION ${GITHUB_REF_NAME#v} " CMakeLists.txt ||
+            { echo "The tag $GITHUB_REF_NAME is not the version in CMakeLists.txt."; exit 1; }
+      - run: deploy/package
+      - run: deploy/package --architecture aarch64
+      - uses: actions/upload-artifact@v4
+        with:
+          name: rallypoint-${{ github.ref_name }}
+          path: build/packages
+          if-no-files-found: error

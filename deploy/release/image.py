@@ -1,0 +1,104 @@
+"""The container image, as an archive in the OCI image layout. deploy/Containerfile describes the same image."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from time import gmtime, strftime
+
+from downloads import DEBIAN_ARCHITECTURES
+
+from .archives import File, Folder, Tree, compress, make_tar, with_folders
+from .binary import Binary
+from .refusal import Refusal
+
+DEFAULT_REPOSITORY = "localhost/rallypoint"
+USER = 65532
+DATA = "/var/lib/rallypoint"
+MEDIA_TYPE = "application/vnd.oci.image."
+
+# The defaults are arguments, which a user's own replace. Variables would stay, and conflict with them.
+CONFIGURATION = {
+    "User": f"{USER}:{USER}",
+    "Env": ["PATH=/"],
+    "Entrypoint": ["/rallypoint"],
+    "Cmd": ["--listen-client-urls=http://0.0.0.0:2379", "--auto-compaction-retention=1h", "--cors=none"],
+    "WorkingDir": DATA,
+    "Volumes": {DATA: {}},
+    "ExposedPorts": {"2379/tcp": {}, "2380/tcp": {}},
+}
+
+_WORD = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
+_NAME = re.compile(rf"((?:[a-zA-Z0-9.-]+(?::\d+)?/)?{_WORD}(?:/{_WORD})*)(?::(\w[\w.-]{{0,127}}))?", re.ASCII)
+
+
+def split_name(name: str) -> tuple[str, str | None]:
+    """Returns the repository with its registry, as containerd stores it, and the tag if there is one."""
+    if not (match := _NAME.fullmatch(name)):
+        raise Refusal(f"--image-name: '{name}' is not REPOSITORY[:TAG] in lower case, such as example.com/rallypoint")
+    repository, tag = match.groups()
+    first, slash, _ = repository.partition("/")
+    if not slash:
+        repository = f"docker.io/library/{repository}"
+    elif first != "localhost" and not re.search("[.:]", first):
+        repository = f"docker.io/{repository}"
+    return repository, tag
+
+
+def encode(value: object) -> bytes:
+    return json.dumps(value, sort_keys=True, separators=(",", ":")).encode()
+
+
+def digest_of(content: bytes) -> str:
+    return f"sha256:{hashlib.sha256(content).hexdigest()}"
+
+
+def blob_path(content: bytes) -> str:
+    return "blobs/" + digest_of(content).replace(":", "/")
+
+
+def describe(content: bytes, kind: str) -> dict[str, object]:
+    return {"mediaType": MEDIA_TYPE + kind, "digest": digest_of(content), "size": len(content)}
+
+
+def make_image(binary: Binary, name: str, time: int) -> bytes:
+    repository, tag = split_name(name)
+    tag = tag or binary.version
+    root: Tree = {"rallypoint": File(binary.path.read_bytes(), 0o755), DATA[1:]: Folder(0o755, USER)}
+    files = make_tar(with_folders(root), time)
+    layer = compress(files)
+    platform = {"os": "linux", "architecture": DEBIAN_ARCHITECTURES[binary.architecture]}
+    created = strftime("%Y-%m-%dT%H:%M:%SZ", gmtime(time))
+    labels = {"title": "Rallypoint", "version": binary.version, "revision": binary.build.get("commit", "unknown")}
+    labels = {f"org.opencontainers.image.{key}": value for key, value in labels.items()}
+    configuration = encode(
+        {
+            **platform,
+            "created": created,
+            "config": {**CONFIGURATION, "Labels": labels},
+            "rootfs": {"type": "layers", "diff_ids": [digest_of(files)]},
+            "history": [{"created": created, "created_by": "deploy/package"}],
+        }
+    )
+    manifest = encode(
+        {
+            "schemaVersion": 2,
+            "mediaType": MEDIA_TYPE + "manifest.v1+json",
+            "config": describe(configuration, "config.v1+json"),
+            "layers": [describe(layer, "layer.v1.tar+gzip")],
+        }
+    )
+    reference = f"{repository}:{tag}"
+    names = {"io.containerd.image.name": reference, "org.opencontainers.image.ref.name": reference}
+    entry = {**describe(manifest, "manifest.v1+json"), "platform": platform, "annotations": names}
+    layout = {
+        "oci-layout": encode({"imageLayoutVersion": "1.0.0"}),
+        "index.json": encode({"schemaVersion": 2, "mediaType": MEDIA_TYPE + "index.v1+json", "manifests": [entry]}),
+        # `docker load` reads this file, unless Docker keeps its images in containerd.
+        "manifest.json": encode(
+            [{"Config": blob_path(configuration), "RepoTags": [reference], "Layers": [blob_path(layer)]}]
+        ),
+        **{blob_path(blob): blob for blob in (layer, configuration, manifest)},
+    }
+    return make_tar(with_folders({path: File(content) for path, content in layout.items()}), time)

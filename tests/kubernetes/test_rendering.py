@@ -1,0 +1,166 @@
+"""What the chart renders and refuses. These tests need only Helm, and no root."""
+
+import json
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from kube import CHART, SECURED
+from node_programs import fetch_helm
+
+EVERYTHING = (
+    f"{SECURED},tls.requireClientCertificates=true,auth.metricsPasswordKey=m,joinSecret.existingSecret=j,"
+    "backup.enabled=true,restore.existingClaim=old,restore.bumpRevision=1000000000,"
+    "serviceMonitor.enabled=true,prometheusRule.enabled=true,dashboard.enabled=true"
+)
+Objects = dict[tuple[str, str], dict[str, Any]]
+
+
+def run_helm(values: str, *more: str, release: str = "rp") -> "subprocess.CompletedProcess[str]":
+    command = [str(fetch_helm()), "template", release, str(CHART), "--set", values, *more]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+def render(values: str = "", *more: str, release: str = "rp") -> Objects:
+    done = run_helm(values, *more, release=release)
+    assert done.returncode == 0, done.stderr
+    return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(done.stdout) if one}
+
+
+def pod_of(objects: Objects) -> dict[str, Any]:
+    return dict(objects["StatefulSet", "rp-rallypoint"]["spec"]["template"]["spec"])
+
+
+def variables_of(objects: Objects) -> dict[str, str]:
+    return {one["name"]: one["value"] for one in pod_of(objects)["containers"][0]["env"] if "value" in one}
+
+
+@pytest.mark.parametrize("values", ["replicas=3", EVERYTHING], ids=["plain", "everything"])
+def test_only_the_size_differs_between_sizes_and_nothing_between_install_and_upgrade(values: str) -> None:
+    expected = render(values)
+    assert render(values, "--is-upgrade") == expected
+    for size, extra in ((1, 0), (5, 0), (1, 4)):
+        expected["StatefulSet", "rp-rallypoint"]["spec"]["replicas"] = size + extra
+        expected["ConfigMap", pod_of(expected)["volumes"][0]["configMap"]["name"]]["data"]["size"] = str(size)
+        assert render(f"{values},replicas={size},extraPods={extra}") == expected
+
+
+def test_templates_ask_the_cluster_nothing_and_have_no_hooks() -> None:
+    text = "".join(path.read_text() for path in (CHART / "templates").iterdir())
+    assert [word for word in ("lookup", "IsInstall", "IsUpgrade", "Capabilities", "helm.sh/hook") if word in text] == []
+
+
+@pytest.mark.parametrize(
+    ("values", "reason"),
+    [
+        ("replicas=2", "replicas"),
+        ("replicas=0", "replicas"),
+        ("replicas=7", "replicas"),
+        ("replicaCount=3", "replicaCount"),
+        ("tls.secret=t", "secret"),
+        ("storage.size=16GB", "size"),
+        ("image.pullPolicy=never", "pullPolicy"),
+        ("webOrigins={console.example}", "webOrigins"),
+        ("extraPods=3", "at most 2"),
+        ("tls.existingSecret=t,tls.certManager.issuerRef.name=i", "choose one"),
+        ("tls.certManager.issuerRef.kind=Issuer", "name of the issuer"),
+        ("tls.requireClientCertificates=true", "needs TLS"),
+        ("auth.existingSecret=a", "could join"),
+        ("auth.metricsPasswordKey=m", "auth.existingSecret"),
+        (f"{SECURED},serviceMonitor.enabled=true", "Prometheus needs a user"),
+        ("backup.existingClaim=c", "backup.enabled=true"),
+        ("image.repository=registry:5000/rallypoint:0.2.0", "no tag"),
+        ("restore.file=f", "restore.existingClaim"),
+        ("service.peerName=rp-rallypoint", "same name"),
+    ],
+)
+def test_a_mistake_is_refused_by_name(values: str, reason: str) -> None:
+    done = run_helm(values)
+    assert done.returncode != 0 and reason in done.stderr, done.stderr
+
+
+@pytest.mark.parametrize("values", ["", EVERYTHING], ids=["plain", "everything"])
+def test_the_server_accepts_every_option(values: str, binary: str, tmp_path: Path) -> None:
+    files = {"cluster/size": "3", "cluster/release": "r", "join/secret": "j", "auth/root": "r", "auth/metrics": "m"}
+    create = [binary, "certs", "create", "--dir", f"{tmp_path}/etc/rallypoint/tls", "--member"]
+    subprocess.run([*create, "tls=*.rp-rallypoint-peers.default.svc.cluster.local"], check=True, capture_output=True)
+    for name, text in files.items():
+        (tmp_path / "etc/rallypoint" / name).parent.mkdir(exist_ok=True)
+        (tmp_path / "etc/rallypoint" / name).write_text(text)
+    variables = {
+        name: f"{tmp_path}{value}" if value.startswith("/") else value.replace("$(POD_NAME)", "rp-rallypoint-0")
+        for name, value in variables_of(render(values)).items()
+    }
+    assert variables["RALLYPOINT_CORS"] == "none" and variables["RALLYPOINT_AUTO_COMPACTION_RETENTION"] == "1h"
+    done = subprocess.run([binary, "--check-config"], env=variables, capture_output=True, text=True, check=False)
+    assert done.returncode == 0 and "environment variable" not in done.stdout + done.stderr, done.stdout + done.stderr
+
+
+def test_values_keep_their_meaning_however_they_are_typed(tmp_path: Path) -> None:
+    (tmp_path / "values.yaml").write_text("""
+        replicas: 5
+        image: {tag: 20261224}
+        options: {quota-backend-bytes: 8589934592, --data-dir: /var/lib/rallypoint/old, client-cert-auth: false}
+        restore: {existingClaim: old, bumpRevision: 1000000000}
+        autoCompactionRetention: 0
+        webOrigins: ["https://a.example/", "http://b.example:8080"]
+        podSecurityContext: {runAsUser: null, fsGroup: 1000680000}
+        nodeSelector: {dedicated: true}""")
+    objects = render("", "--values", str(tmp_path / "values.yaml"))
+    assert {
+        "RALLYPOINT_RESTORE_BUMP_REVISION": "1000000000",
+        "RALLYPOINT_AUTO_COMPACTION_RETENTION": "0",
+        "RALLYPOINT_CORS": "https://a.example,http://b.example:8080",
+    }.items() <= variables_of(objects).items()
+    pod = pod_of(objects)
+    assert sorted(pod["containers"][0]["args"]) == [
+        "--client-cert-auth=false",
+        "--data-dir=/var/lib/rallypoint/old",
+        "--quota-backend-bytes=8589934592",
+    ]
+    assert "RALLYPOINT_DATA_DIR" not in variables_of(objects)
+    assert pod["containers"][0]["image"] == "localhost/rallypoint:20261224" and pod["nodeSelector"] == {
+        "dedicated": "true"
+    }
+    assert "runAsUser" not in pod["securityContext"] and pod["securityContext"]["fsGroup"] == 1000680000
+    digest = "sha256:" + "0" * 64
+    assert pod_of(render(f"image.digest={digest}"))["containers"][0]["image"] == f"localhost/rallypoint@{digest}"
+
+
+def test_the_longest_release_name_gives_valid_names() -> None:
+    names = {kind: name for kind, name in render(EVERYTHING, release="a." + "b" * 51)}
+    assert len(names["StatefulSet"]) <= 52 and len(names["Service"]) <= 63 and "." not in names["Service"]
+
+
+def test_only_members_may_reach_the_peer_port() -> None:
+    policy = render()["NetworkPolicy", "rp-rallypoint"]["spec"]
+    rules = [rule for rule in policy["ingress"] if 2380 in [port["port"] for port in rule["ports"]]]
+    assert [rule["from"] for rule in rules] == [[{"podSelector": policy["podSelector"]}]]
+
+
+def test_a_claim_for_both_backups_and_the_restore_is_one_volume() -> None:
+    pod = pod_of(render("backup.enabled=true,backup.existingClaim=c,restore.existingClaim=c"))
+    assert [volume["name"] for volume in pod["volumes"] if "persistentVolumeClaim" in volume] == ["backups"]
+    assert {"name": "backups", "mountPath": "/restore", "readOnly": True} in pod["containers"][0]["volumeMounts"]
+    pod = pod_of(render("backup.enabled=true,restore.existingClaim=backups-rp-rallypoint-0"))
+    assert not [volume for volume in pod["volumes"] if "persistentVolumeClaim" in volume]
+    assert {"name": "backups", "mountPath": "/restore", "readOnly": True} in pod["containers"][0]["volumeMounts"]
+
+
+def test_cert_manager_fills_the_secret_that_the_pods_mount() -> None:
+    objects = render("tls.certManager.issuerRef.name=ca")
+    certificate, variables = objects["Certificate", "rp-rallypoint"]["spec"], variables_of(objects)
+    assert {"name": "tls", "secret": {"secretName": certificate["secretName"]}} in pod_of(objects)["volumes"]
+    assert certificate["commonName"] == variables["RALLYPOINT_PEER_CERT_ALLOWED_CN"]
+    assert variables["ETCDCTL_SERVER_NAME"].replace("$(POD_NAME)", "*") in certificate["dnsNames"]
+
+
+def test_rules_and_dashboard_arrive_unchanged() -> None:
+    objects = render(EVERYTHING)
+    assert objects["PrometheusRule", "rp-rallypoint"]["spec"] == yaml.safe_load(
+        (CHART / "files/alerts.yaml").read_text()
+    )
+    dashboard = objects["ConfigMap", "rp-rallypoint-dashboard"]["data"]["rallypoint.json"]
+    assert json.loads(dashboard) == json.loads((CHART / "files/dashboard.json").read_text())

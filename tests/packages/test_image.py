@@ -1,0 +1,124 @@
+"""The image and the compose file. skopeo reads the archive, and runc runs it as Docker would."""
+
+import json
+import re
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import yaml
+from cluster import REPOSITORY
+from runc_hosts import Container, Network, attempt, bind, output
+
+DATA = "/var/lib/rallypoint"
+
+
+def isolated(*command: str | Path) -> str:
+    """skopeo and buildah keep caches and locks in folders of the machine."""
+    script = 'for d in /run /var/lib /var/cache /etc/cni; do [ ! -d $d ] || mount -t tmpfs tmpfs $d; done; exec "$@"'
+    return output("unshare", "--mount", "--net", "sh", "-ec", script, "sh", *command)
+
+
+class Image:
+    def __init__(self, source: str, folder: Path) -> None:
+        self.folder, self.root = folder, folder / "root"
+        self.root.mkdir(parents=True)
+        isolated("skopeo", "copy", source, f"dir:{folder}/blobs")
+        manifest = json.loads((folder / "blobs/manifest.json").read_text())
+        self.settings = json.loads(self._blob(manifest["config"]).read_text())["config"]
+        for layer in manifest["layers"]:
+            output("tar", "--numeric-owner", "-xf", self._blob(layer), "-C", self.root)
+
+    def _blob(self, descriptor: dict[str, Any]) -> Path:
+        return self.folder / "blobs" / descriptor["digest"].removeprefix("sha256:")
+
+    def entries(self) -> list[str]:
+        return sorted(output("find", self.root, "-mindepth", "1", "-printf", "%P %U:%G %m\n").splitlines())
+
+    def run(
+        self, network: Network, number: int, volume: str, arguments: Sequence[str] = (), variables: Sequence[str] = ()
+    ) -> Container:
+        if not (self.folder / volume).exists():  # A new volume begins as a copy of the image's folder.
+            output("cp", "-a", self.root / DATA[1:], self.folder / volume)
+        uid, gid = map(int, self.settings["User"].split(":"))
+        process = {
+            "args": [*self.settings["Entrypoint"], *(arguments or self.settings["Cmd"])],
+            "env": [*self.settings["Env"], *variables],
+            "cwd": self.settings["WorkingDir"],
+            "user": {"uid": uid, "gid": gid},
+            "noNewPrivileges": True,
+            "capabilities": {},
+        }
+        return network.start(number, self.root, process, [bind(self.folder / volume, DATA)])
+
+
+def test_image_is_under_15_mb(image: Path) -> None:
+    assert image.stat().st_size < 15_000_000
+
+
+def test_image_has_only_the_binary_and_the_data_folder(needs_namespaces: None, image: Path, tmp_path: Path) -> None:
+    expected = ["rallypoint 0:0 755", "var 0:0 755", "var/lib 0:0 755", "var/lib/rallypoint 65532:65532 755"]
+    assert Image(f"oci-archive:{image}", tmp_path / "oci").entries() == expected
+    assert Image(f"docker-archive:{image}", tmp_path / "docker").entries() == expected
+
+
+def test_image_alone_serves_other_hosts_and_keeps_its_data(image: Path, network: Network, tmp_path: Path) -> None:
+    loaded = Image(f"oci-archive:{image}", tmp_path / "image")
+    member = loaded.run(network, 1, "data")
+    member.await_success("rallypoint", "endpoint", "health")
+    put = ["nsenter", f"--net={network.switch.path}", "curl", "-sf", "--noproxy", "*", "-XPUT", "-dvalue=1"]
+    output(*put, "http://10.0.0.1:2379/v2/keys/own")
+    assert attempt(*put, "-HOrigin: http://foreign", "http://10.0.0.1:2379/v2/keys/foreign").returncode == 22
+    assert member.run("rallypoint", "put", "key", "value") == "OK\n"
+    assert member.stop() == 0
+
+    # Other arguments replace the image's, and find the same data.
+    member = loaded.run(network, 1, "data", ["--listen-client-urls=http://127.0.0.1:2379"])
+    member.await_success("rallypoint", "endpoint", "health")
+    assert member.run("rallypoint", "get", "key") == "key\nvalue\n"
+    assert "environment variable" not in member.log.read_text()
+
+
+def test_containerfile_builds_the_same_image(needs_namespaces: None, image: Path, tmp_path: Path) -> None:
+    ours = Image(f"oci-archive:{image}", tmp_path / "ours")
+    (tmp_path / "context").mkdir()
+    shutil.copy(ours.root / "rallypoint", tmp_path / "context")
+    buildah = ["buildah", "--storage-driver=vfs", f"--root={tmp_path}/storage", f"--runroot={tmp_path}/run"]
+    target = f"oci:{tmp_path}/built"
+    recipe = REPOSITORY / "deploy/Containerfile"
+    isolated(*buildah, "build", "--isolation=chroot", "-f", recipe, "-t", target, tmp_path / "context")
+    built = Image(target, tmp_path / "theirs")
+    assert built.entries() == ours.entries()
+    assert {**built.settings, "Labels": None} == {**ours.settings, "Labels": None}
+
+
+def test_compose_file_runs_three_members(image: Path, network: Network, tmp_path: Path) -> None:
+    loaded = Image(f"oci-archive:{image}", tmp_path / "image")
+    services = yaml.safe_load((REPOSITORY / "deploy/compose.yaml").read_text())["services"]
+    name = json.loads(output("tar", "-xOf", image, "manifest.json"))[0]["RepoTags"][0]
+    assert {re.sub(r"\$\{\w+:-(.*)\}", r"\1", service["image"]) for service in services.values()} == {name}
+    kind, *health_check = services["n1"]["healthcheck"]["test"]
+    assert kind == "CMD"
+
+    def start(number: int) -> Container:
+        service = services[f"n{number}"]
+        volume, target = service["volumes"][0].split(":")
+        assert target == DATA
+        variables = [f"{key}={value}" for key, value in service["environment"].items()]
+        return loaded.run(network, number, volume, service["command"], variables)
+
+    def start_all() -> list[Container]:
+        members = [start(number) for number in (1, 2, 3)]
+        for member in members:
+            member.await_success(*health_check)
+            assert "environment variable" not in member.log.read_text()
+        return members
+
+    members = start_all()
+    assert members[0].run("rallypoint", "put", "key", "value") == "OK\n"
+    assert members[1].run("rallypoint", "endpoint", "health", "--cluster").count("is healthy") == 3
+    assert [member.stop() for member in members[1:]] == [0, 0]
+    assert members[0].attempt(*health_check, "--command-timeout=500ms").returncode != 0
+    assert members[0].stop() == 0
+    assert start_all()[2].run("rallypoint", "get", "key") == "key\nvalue\n"
