@@ -35,7 +35,7 @@ func parseOptions(arguments []string) (parsed options, err error) {
 	flags := flag.NewFlagSet(program, flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	minutes := flags.Float64("minutes", 2, "how long faults are injected")
-	faults := flags.String("faults", "all", "a `list` such as 'kill,disk-*', 'all,-bit-flip' or 'none'")
+	faults := flags.String("faults", "all", "a `list` such as 'kill,disk-*', 'all,-bit-flip' or 'none'; 'all' leaves out 'refound-*'")
 	workloads := flags.String("workload", "all", "a `list` of the same form")
 	flags.IntVar(&parsed.Cluster.Nodes, "nodes", 3, "the number of members: 3 or 5")
 	flags.Int64Var(&parsed.Cluster.Seed, "seed", 0, "chooses the faults and calls (default: a new one)")
@@ -62,7 +62,7 @@ func parseOptions(arguments []string) (parsed options, err error) {
 		return parsed, fmt.Errorf("--rate is %v; it must be above 0", parsed.Rate)
 	}
 	parsed.Duration = time.Duration(*minutes * float64(time.Minute))
-	if parsed.Faults, err = selectNames("--faults", *faults, faultNames()); err != nil {
+	if parsed.Faults, err = selectNames("--faults", *faults, faultNames(), namesOutsideAll()...); err != nil {
 		return parsed, err
 	}
 	if parsed.Workloads, err = selectNames("--workload", *workloads, workloadNames()); err != nil {
@@ -97,7 +97,8 @@ func printHelp(flags *flag.FlagSet) {
 }
 
 // selectNames evaluates a list of patterns from left to right. A leading minus removes names.
-func selectNames(option, list string, known []string) (map[string]bool, error) {
+// The word "all" stands for the known names without those in outsideAll.
+func selectNames(option, list string, known []string, outsideAll ...string) (map[string]bool, error) {
 	items := strings.Fields(strings.ToLower(strings.ReplaceAll(list, ",", " ")))
 	if len(items) == 0 {
 		return nil, fmt.Errorf("%s is empty; write 'none' if that is intended", option)
@@ -105,12 +106,15 @@ func selectNames(option, list string, known []string) (map[string]bool, error) {
 	if strings.HasPrefix(items[0], "-") {
 		items = append([]string{"all"}, items...)
 	}
-	selected := map[string]bool{}
+	selected, isOutside := map[string]bool{}, map[string]bool{}
+	for _, name := range outsideAll {
+		isOutside[name] = true
+	}
 	for _, item := range items {
 		pattern := strings.TrimPrefix(item, "-")
 		found := pattern == "none"
 		for _, name := range known {
-			if matches, _ := path.Match(pattern, name); matches || pattern == "all" {
+			if matches, _ := path.Match(pattern, name); matches || pattern == "all" && !isOutside[name] {
 				selected[name], found = pattern == item, true
 			}
 		}
@@ -124,6 +128,16 @@ func selectNames(option, list string, known []string) (map[string]bool, error) {
 func faultNames() (names []string) {
 	for _, kind := range nemesis.Kinds {
 		names = append(names, kind.Name)
+	}
+	return names
+}
+
+// namesOutsideAll returns the faults that would switch most workloads off.
+func namesOutsideAll() (names []string) {
+	for _, kind := range nemesis.Kinds {
+		if kind.ReplacesCluster {
+			names = append(names, kind.Name)
+		}
 	}
 	return names
 }

@@ -31,6 +31,15 @@ func TestListsSelectNames(t *testing.T) {
 	}
 }
 
+func TestFaultsThatReplaceTheClusterRunOnlyIfTheyAreNamed(t *testing.T) {
+	for list, expected := range map[string]bool{"all": false, "-kill": false, "all,refound-*": true} {
+		parsed, err := parseOptions([]string{"--faults", list})
+		if err != nil || parsed.Faults["refound-restore"] != expected || !parsed.Faults["operator-clone"] {
+			t.Errorf("%q selects %v with the error %v", list, parsed.Faults, err)
+		}
+	}
+}
+
 func TestErrorsNameTheWrongOption(t *testing.T) {
 	for line, expected := range map[string]string{
 		"--nodes 4":           "--nodes is 4",

@@ -36,6 +36,8 @@ type Config struct {
 	Secure bool
 	// ClockFaults lets Member.Clock affect the processes, which makes their timed waits slower.
 	ClockFaults bool
+	// AllowJoin lets the leader add members that ask for it and have the secret.
+	AllowJoin bool
 	// Threads is Rallypoint's --threads. With 0, the server chooses.
 	Threads int
 	// Arguments are added to each member's command line.
@@ -81,6 +83,9 @@ func Start(ctx context.Context, config Config) (*Cluster, error) {
 
 func (c *Cluster) createHosts() (err error) {
 	if err = os.MkdirAll(c.Dir, 0o755); err != nil {
+		return err
+	}
+	if err = os.WriteFile(c.secretFile(), []byte("the secret of this test"), 0o600); err != nil {
 		return err
 	}
 	if c.Network, err = network.New(c.Nodes+1, c.Seed); err != nil {
@@ -191,16 +196,26 @@ func Each(members []*Member, function func(*Member)) {
 
 func (m *Member) path(name string) string { return filepath.Join(m.cluster.Dir, m.Name, name) }
 
-func (m *Member) commandLine(state string, members []*Member) []string {
+// identityOptions say who the member is, in etcd's way.
+func (m *Member) identityOptions(state string, members []*Member) []string {
 	var peers []string
 	for _, member := range members {
 		peers = append(peers, member.Name+"="+member.peerURL)
 	}
-	arguments := []string{
-		"--name=" + m.Name, "--data-dir=" + m.path("mount/data"),
-		"--listen-client-urls=" + m.URL, "--advertise-client-urls=" + m.URL,
-		"--listen-peer-urls=" + m.peerURL, "--initial-advertise-peer-urls=" + m.peerURL,
+	return []string{
+		"--name=" + m.Name, "--initial-advertise-peer-urls=" + m.peerURL,
 		"--initial-cluster=" + strings.Join(peers, ","), "--initial-cluster-state=" + state,
+	}
+}
+
+// commandLine adds the options that belong to the host.
+func (m *Member) commandLine(identityOptions []string) []string {
+	arguments := append([]string{
+		"--data-dir=" + m.path("mount/data"), "--listen-peer-urls=" + m.peerURL,
+		"--listen-client-urls=" + m.URL, "--advertise-client-urls=" + m.URL,
+	}, identityOptions...)
+	if m.cluster.AllowJoin {
+		arguments = append(arguments, "--allow-join", "--join-secret-file="+m.cluster.secretFile())
 	}
 	if m.cluster.Server.APIs[workload.V2] {
 		arguments = append(arguments, "--enable-v2")

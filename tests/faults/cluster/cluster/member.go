@@ -23,7 +23,7 @@ const (
 	// A paused process notices an error of its disk only when it continues.
 	exitDelayMax      = 15 * time.Second
 	panicExitStatus   = 2
-	divergenceMessage = "it then sets its data aside"
+	divergenceMessage = "restart this member: it then sets its data aside"
 )
 
 // Exit describes a process that ended although the test did not stop it.
@@ -51,8 +51,9 @@ type Member struct {
 
 	mutex     sync.Mutex
 	binary    string
-	arguments []string // It is nil while the host is not part of the cluster.
-	process   *process // It is nil while none runs.
+	arguments []string    // It is nil while the host is not part of the cluster.
+	process   *process    // It is nil while none runs.
+	command   *os.Process // An operator runs it on this host.
 	kills     int
 	pauses    int
 	diskDelay time.Duration
@@ -100,6 +101,9 @@ func (m *Member) CutPower() (restore func()) {
 	m.change(func() {
 		m.kills++
 		m.signal(syscall.SIGSTOP) // Otherwise the process could see the errors of its disk.
+		if m.command != nil {
+			_ = m.command.Kill() // It fails only if the command has ended.
+		}
 		m.Disk.CutPower()
 		m.stop()
 		must(m.Disk.RestorePower())
@@ -164,7 +168,14 @@ func (m *Member) MemoryBytes() int64 {
 }
 
 func (m *Member) enable(state string, members []*Member) {
-	m.change(func() { m.arguments = m.commandLine(state, members) })
+	m.restartWith(m.commandLine(m.identityOptions(state, members)))
+}
+
+func (m *Member) restartWith(arguments []string) {
+	m.change(func() {
+		m.stop()
+		m.arguments = arguments
+	})
 }
 
 func (m *Member) disable() { m.change(func() { m.arguments = nil }) }
@@ -255,7 +266,7 @@ func (m *Member) signal(signal syscall.Signal) {
 }
 
 func (m *Member) lastLogLines() string {
-	const bytesMax = 600
+	const bytesMax = 1000
 	text, err := os.ReadFile(m.path("log"))
 	if err != nil {
 		return err.Error()
@@ -265,6 +276,8 @@ func (m *Member) lastLogLines() string {
 	}
 	return strings.TrimSpace(string(text))
 }
+
+func lastLineOf(text string) string { return text[strings.LastIndex(text, "\n")+1:] }
 
 // must ends the run if the test's own machinery has failed.
 func must(err error) {

@@ -20,15 +20,24 @@ const (
 	joinTimeout = 30 * time.Second
 )
 
-func retry(ctx context.Context, attempt func(context.Context) error) error {
-	for {
-		limited, cancel := context.WithTimeout(ctx, workload.CallTimeout)
-		err := attempt(limited)
-		cancel()
-		if err == nil || !workload.Sleep(ctx, retryPause) {
-			return err
+func repeat(ctx context.Context, attempt func() error) error {
+	err := attempt()
+	for err != nil && workload.Sleep(ctx, retryPause) {
+		// The error of an attempt that ctx has interrupted would hide the cause.
+		if next := attempt(); next == nil || ctx.Err() == nil {
+			err = next
 		}
 	}
+	return err
+}
+
+// retry also limits the time of each attempt.
+func retry(ctx context.Context, attempt func(context.Context) error) error {
+	return repeat(ctx, func() error {
+		limited, cancel := context.WithTimeout(ctx, workload.CallTimeout)
+		defer cancel()
+		return attempt(limited)
+	})
 }
 
 // Retry tries the members in turn until the attempt succeeds or ctx ends.

@@ -91,7 +91,7 @@ func (m *Member) RenewCertificate() error {
 
 // endsWithKeyMismatch is true for the log of a process that started between the two steps of RenewCertificate.
 func endsWithKeyMismatch(log string) bool {
-	lastLine := log[strings.LastIndex(log, "\n")+1:]
+	lastLine := lastLineOf(log)
 	ours := strings.Contains(lastLine, "can't start") && strings.Contains(lastLine, "does not match the certificate")
 	return ours || strings.Contains(lastLine, "private key does not match") // The second text is etcd's.
 }

@@ -37,8 +37,9 @@ func Inspect(binary string) (Server, error) {
 	}
 	help, _ := exec.CommandContext(ctx, path, "--help").CombinedOutput() // Its exit status differs between servers.
 	server := Server{Binary: path, Name: filepath.Base(path), APIs: map[workload.API]bool{
-		workload.V3: true,
-		workload.V2: strings.Contains(string(help), "--enable-v2"),
+		workload.V3:      true,
+		workload.V2:      strings.Contains(string(help), "--enable-v2"),
+		workload.Joining: strings.Contains(string(help), "--allow-join"),
 	}}
 	text := strings.ToLower(string(version))
 	if _, rest, found := strings.Cut(text, "rallypoint"); found {

@@ -32,12 +32,24 @@ type Fault struct {
 	Detail     string
 }
 
+// Refounding is a fault in which an operator has replaced the cluster with another one.
+type Refounding struct {
+	Kind string
+	// Old and New are cluster ids.
+	Old, New uint64
+	// The new cluster must have all writes that were acknowledged before Keeps. It is 0 if that cluster begins empty.
+	Keeps time.Duration
+	// At End, all members were in the new cluster.
+	End time.Duration
+}
+
 // Timeline is the clock of a run and its log of calls and faults. Any goroutine may use it.
 type Timeline struct {
-	start  time.Time
-	mutex  sync.Mutex
-	calls  []Call
-	faults []Fault
+	start       time.Time
+	mutex       sync.Mutex
+	calls       []Call
+	faults      []Fault
+	refoundings []Refounding
 }
 
 // NewTimeline returns a timeline that starts now.
@@ -58,6 +70,20 @@ func (t *Timeline) AddFault(fault Fault) {
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
 	t.faults = append(t.faults, fault)
+}
+
+// AddRefounding records a refounding that has ended.
+func (t *Timeline) AddRefounding(refounding Refounding) {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	t.refoundings = append(t.refoundings, refounding)
+}
+
+// Refoundings returns a copy of the refoundings, in the order in which they were added.
+func (t *Timeline) Refoundings() []Refounding {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	return append([]Refounding(nil), t.refoundings...)
 }
 
 // Calls returns a copy of the calls, in the order in which they were added.

@@ -1,5 +1,7 @@
 package nemesis
 
+import "rallypoint/faults/workload"
+
 // Kind is one kind of fault.
 type Kind struct {
 	Name string
@@ -10,9 +12,20 @@ type Kind struct {
 	NeedsSecurity bool
 	// NeedsClock is true if the fault changes a member's clock, which does not work on every processor.
 	NeedsClock bool
+	// Needs is empty if every server can get the fault.
+	Needs workload.API
+	// StopsService is true if the fault itself costs the quorum, so that writes need to resume only after it.
+	StopsService bool
+	// RunsAlone is true if its episode has no other faults.
+	RunsAlone bool
+	// ReplacesCluster is true if the cluster gets a new id and may lose writes, which most workloads do not allow.
+	ReplacesCluster bool
 	// inject returns when the fault is over. An error ends the run.
 	inject func(*fault) error
 }
+
+// Skipped returns a kind that does nothing. It keeps its place in the plan, so that all servers meet the same other faults.
+func (k Kind) Skipped() Kind { return Kind{Name: k.Name, Exclusive: k.Exclusive} }
 
 // Kinds lists all faults.
 var Kinds = []Kind{
@@ -46,6 +59,18 @@ var Kinds = []Kind{
 	{Name: "member-replace", inject: replaceMember, Exclusive: true},
 	{Name: "member-wipe", inject: wipeMember, Exclusive: true},
 	{Name: "upgrade", inject: upgrade, Exclusive: true},
+
+	{Name: "operator-wipe", inject: startEmpty, Exclusive: true, Needs: workload.Rallypoint},
+	{Name: "operator-rollback", inject: rollBack, Exclusive: true, Needs: workload.Rallypoint},
+	{Name: "operator-rollback-majority", inject: rollBackMajority, Exclusive: true, Needs: workload.Rallypoint, StopsService: true, RunsAlone: true},
+	{Name: "operator-clone", inject: cloneMember, Exclusive: true, Needs: workload.Rallypoint},
+	{Name: "operator-swap", inject: swapDisks, Exclusive: true, Needs: workload.Rallypoint, StopsService: true},
+	{Name: "operator-join", inject: joinMembers, Exclusive: true, Needs: workload.Joining},
+	{Name: "operator-resize", inject: resize, Exclusive: true, Needs: workload.Joining},
+
+	{Name: "refound-recover", inject: recoverQuorum, Exclusive: true, Needs: workload.Joining, StopsService: true, ReplacesCluster: true},
+	{Name: "refound-restore", inject: restoreBackup, Exclusive: true, Needs: workload.Rallypoint, StopsService: true, ReplacesCluster: true},
+	{Name: "refound-empty", inject: wipeAll, Exclusive: true, Needs: workload.Rallypoint, StopsService: true, ReplacesCluster: true},
 
 	{Name: "transfer", inject: transferLeadership},
 	{Name: "compaction", inject: compact},

@@ -44,9 +44,18 @@ func New(target *cluster.Cluster, env *workload.Env, kinds []Kind) *Nemesis {
 	return &Nemesis{Requests: requests, cluster: target, env: env, kinds: kinds, planner: newPlanner(kinds, env.Random("nemesis"))}
 }
 
-// RunEpisode requires a complete, healthy cluster. It calls healed as soon as all but the exclusive fault are over.
+// RunEpisode requires a complete, healthy cluster. It calls healed as soon as all but the exclusive fault are over,
+// unless that one stops the service.
 func (n *Nemesis) RunEpisode(healed func()) (err error) {
 	planned := n.planner.next()
+	var main Kind
+	for _, step := range planned.exclusive {
+		main = step.kind
+	}
+	if main.RunsAlone {
+		planned.lanes = [laneCount][]step{}
+	}
+	accesses := len(n.Accesses)
 	lanes, exclusive := make(chan error), make(chan error)
 	for _, steps := range planned.lanes {
 		go func(steps []step) { lanes <- n.runSteps(steps) }(steps)
@@ -57,9 +66,17 @@ func (n *Nemesis) RunEpisode(healed func()) (err error) {
 			err = laneErr
 		}
 	}
-	healed()
+	if !main.StopsService {
+		healed()
+	}
 	if exclusiveErr := <-exclusive; exclusiveErr != nil {
 		return exclusiveErr
+	}
+	if main.StopsService {
+		healed()
+	}
+	if main.ReplacesCluster {
+		n.Accesses = n.Accesses[:accesses] // The changes of permissions may be among the lost writes.
 	}
 	return err
 }
@@ -77,6 +94,9 @@ func (n *Nemesis) RepeatFailedRequests() error {
 
 func (n *Nemesis) runSteps(steps []step) error {
 	for _, step := range steps {
+		if step.kind.inject == nil {
+			continue
+		}
 		active := &fault{Nemesis: n, step: step, random: rand.New(rand.NewSource(step.seed))}
 		timeout := step.duration
 		if step.kind.Exclusive {

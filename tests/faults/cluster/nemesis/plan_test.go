@@ -40,10 +40,11 @@ func TestTwoDifferentFaultsAreAlwaysActive(t *testing.T) {
 	}
 }
 
-func TestSixEpisodesUseEveryKind(t *testing.T) {
+func TestEveryKindIsUsedBeforeAnExclusiveOneIsRepeated(t *testing.T) {
+	episodes := len(newPlanner(Kinds, rand.New(rand.NewSource(1))).exclusive)
 	for seed := int64(1); seed <= 50; seed++ {
 		used := map[string]bool{}
-		for _, planned := range plan(seed, 6) {
+		for _, planned := range plan(seed, episodes) {
 			for _, steps := range append(planned.lanes[:], planned.exclusive) {
 				for _, step := range steps {
 					used[step.kind.Name] = true
@@ -52,6 +53,19 @@ func TestSixEpisodesUseEveryKind(t *testing.T) {
 		}
 		if len(used) != len(Kinds) {
 			t.Errorf("seed %d uses %d of %d kinds", seed, len(used), len(Kinds))
+		}
+	}
+}
+
+func TestSkippedKindsKeepThePlanOfTheOthers(t *testing.T) {
+	var skipped []Kind
+	for _, kind := range Kinds {
+		skipped = append(skipped, kind.Skipped())
+	}
+	planner := newPlanner(skipped, rand.New(rand.NewSource(1)))
+	for _, expected := range plan(1, 20) {
+		if found, wanted := planner.next().exclusive[0], expected.exclusive[0]; found.kind.Name != wanted.kind.Name || found.seed != wanted.seed {
+			t.Fatalf("the plan has %v instead of %v", found, wanted)
 		}
 	}
 }

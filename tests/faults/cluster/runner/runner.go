@@ -53,6 +53,8 @@ type run struct {
 	workloads []workload.Workload
 	observed  observations
 	result    history.Result
+	// replacesCluster is true if one of the faults does so.
+	replacesCluster bool
 }
 
 func test(config Config) history.Result {
@@ -87,8 +89,16 @@ func (r *run) selectFaults() {
 		case !r.Faults[kind.Name]:
 		case kind.NeedsClock && !clock.Supported():
 			r.result.Skipped = append(r.result.Skipped, kind.Name+": it needs x86-64, Linux 5.19 and ptrace")
+		case kind.Needs != "" && !r.Cluster.Server.APIs[kind.Needs]:
+			r.result.Skipped = append(r.result.Skipped, fmt.Sprintf("%s: it needs the API %s", kind.Name, kind.Needs))
+			r.faults = append(r.faults, kind.Skipped())
+		case kind.Needs != "" && r.Cluster.OldBinary != "":
+			r.result.Skipped = append(r.result.Skipped, kind.Name+": older releases do not survive it")
+			r.faults = append(r.faults, kind.Skipped())
 		default:
 			r.faults = append(r.faults, kind)
+			r.replacesCluster = r.replacesCluster || kind.ReplacesCluster
+			r.Cluster.AllowJoin = r.Cluster.AllowJoin || kind.Needs == workload.Joining
 			r.Cluster.Secure = r.Cluster.Secure || kind.NeedsSecurity
 			r.Cluster.ClockFaults = r.Cluster.ClockFaults || kind.NeedsClock
 		}
@@ -113,6 +123,8 @@ func (r *run) start() (err error) {
 		case !r.Workloads[kind.Name]:
 		case !r.Cluster.Server.APIs[kind.Needs]:
 			r.result.Skipped = append(r.result.Skipped, fmt.Sprintf("%s: it needs the API %s", kind.Name, kind.Needs))
+		case r.replacesCluster && !kind.FollowsClusterIDs:
+			r.result.Skipped = append(r.result.Skipped, kind.Name+": it needs one cluster for the whole run")
 		default:
 			created := kind.New(r.env)
 			if err := created.Setup(ctx); err != nil {

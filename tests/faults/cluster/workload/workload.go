@@ -34,18 +34,22 @@ type Workload interface {
 // API names an interface that not every server has.
 type API string
 
-// The interfaces that a workload can need.
+// The interfaces that a workload or a fault can need.
 const (
 	V3         API = "etcd v3"
 	V2         API = "etcd v2"
 	Rallypoint API = "rallypoint.v1"
+	// Joining stands for --join, --wanted-size-file and the command recover.
+	Joining API = "--join"
 )
 
 // Kind describes a workload. Its keys begin with its name, so that workloads can share a cluster.
 type Kind struct {
 	Name  string
 	Needs API
-	New   func(env *Env) Workload
+	// FollowsClusterIDs is true if the checkers allow for faults that replace the cluster.
+	FollowsClusterIDs bool
+	New               func(env *Env) Workload
 	// SelfTest returns an error unless the checkers accept a correct history and reject each corrupted one.
 	SelfTest func() error
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// A Disk holds the data directory of one member. Any goroutine may use it, but calls of Close, RestorePower and Wipe
-// must not overlap. What the Set methods have set outlasts RestorePower and Wipe.
+// A Disk holds the data directory of one member. Any goroutine may use it, but calls of Close, RestorePower, Load
+// and Wipe must not overlap. What the Set methods have set outlasts them.
 type Disk struct {
 	directory string
 

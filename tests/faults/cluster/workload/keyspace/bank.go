@@ -35,6 +35,16 @@ func (b *bank) Setup(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// After a linearizable read, a member must also show the accounts to serializable ones.
+	for _, member := range b.env.Endpoints {
+		err := b.env.Retry(ctx, func(ctx context.Context, _ workload.Endpoint) error {
+			_, err := pb.NewKVClient(member.Conn).Range(ctx, accountKeys.all())
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
 	return b.readAnywhere(ctx, "first read")
 }
 

@@ -20,7 +20,7 @@ type statement struct {
 	Balances [accounts]int
 }
 
-// checkBank requires that the first statement was read right after the accounts were opened.
+// checkBank requires that every member had the accounts before the first statement was read.
 func checkBank(statements []statement) []history.Verdict {
 	verdict := history.Verdict{Property: "Every read of the bank shows the same total"}
 	byRevision := map[int64]statement{}
@@ -28,9 +28,6 @@ func checkBank(statements []statement) []history.Verdict {
 	for _, read := range statements {
 		if read.Source != serializableRead && read.Source != pastRead {
 			linearizable = append(linearizable, read.revisionCall)
-		}
-		if read.Revision < statements[0].Revision && read.Balances == [accounts]int{} {
-			continue // A new member may answer a serializable read before it has the accounts.
 		}
 		verdict.Checked++
 		total := 0
@@ -57,14 +54,14 @@ func correctBank() []statement {
 	return []statement{
 		{revisionCall: revisionCall{Revision: 5}, Balances: [accounts]int{10, 10, 10, 10, 10, 10}},
 		{revisionCall: revisionCall{Revision: 6}, Balances: [accounts]int{0, 20, 10, 10, 10, 10}},
-		{revisionCall: revisionCall{Call: readAt(1), Revision: 1}, Source: serializableRead},
+		{revisionCall: revisionCall{Call: readAt(1), Revision: 5}, Source: serializableRead, Balances: [accounts]int{10, 10, 10, 10, 10, 10}},
 	}
 }
 
 func selfTestBank() error {
 	return selfTest(correctBank, checkBank, []corruption[[]statement]{
 		{"total of 70", func(h []statement) { h[1].Balances[0] = 10 }},
-		{"total of 0", func(h []statement) { h[2].Revision = 7 }},
+		{"total of 0", func(h []statement) { h[2].Revision, h[2].Balances = 1, [accounts]int{} }},
 		{"is stale", func(h []statement) { h[2].Source = "transaction" }},
 		{"negative", func(h []statement) { h[1].Balances[0], h[1].Balances[1] = -1, 21 }},
 		{"contradicts", func(h []statement) { h[1].Revision = 5 }},

@@ -11,6 +11,7 @@ var Kinds = []workload.Kind{
 	{Name: "register", Needs: workload.V3, New: newRegister, SelfTest: selfTestRegisters},
 	{Name: "cas", Needs: workload.V3, New: newCompareAndSet, SelfTest: selfTestRegisters},
 	{Name: "set", Needs: workload.V3, New: newSet, SelfTest: selfTestSet},
+	{Name: "ledger", Needs: workload.V3, FollowsClusterIDs: true, New: newLedger, SelfTest: selfTestLedger},
 	{Name: "append", Needs: workload.V3, New: newLists, SelfTest: selfTestLists},
 	{Name: "bank", Needs: workload.V3, New: newBank, SelfTest: selfTestBank},
 	{Name: "watch", Needs: workload.V3, New: newWatches, SelfTest: selfTestWatches},
