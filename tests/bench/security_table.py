@@ -1,8 +1,9 @@
 #!/usr/bin/python3
-"""Measures what TLS and authentication cost, with three members on this machine. It takes under 3 minutes.
+"""Measures what TLS, authentication and quotas cost, with three members on this machine. It takes under 3 minutes.
 
 calls       The members' CPU time per call, with our client on 64 connections. The clusters take turns, and the
             median counts. TLS is mutual, for clients and peers. The user has a role for a range of keys.
+            Of 100 quotas, one covers the keys.
 agents      Simulated agents with mutual TLS (rendezvous_bench.cc): the members' memory, and their idle CPU time.
 failover    All agents are at one follower, which is killed. They make full handshakes with the leader, while
             another client writes. The agents' own TLS runs on the same cores.
@@ -27,6 +28,7 @@ from typing import Any
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
 from cluster import REPOSITORY, Cluster, find_release, free_ports, wait_for
 from load import Session
+from rally import call
 from v3 import V3, encode
 
 Rows = Iterator[tuple[str, str, str]]  # measurement, result, goal
@@ -53,17 +55,25 @@ def enable_authentication(node: Any) -> list[str]:
     return ["--user", "bench", "--password", "secret"]
 
 
+def set_quotas(node: Any) -> list[str]:
+    wait_for("cluster version 5", lambda: b"\nrallypoint_cluster_version 5\n" in node.get("/metrics").body, 60)
+    for prefix in ["bench/", *(f"/team-{number}/" for number in range(99))]:
+        call(node, "/quotas/set", {"prefix": prefix, "bytes": 1 << 40, "keys": 1 << 40})
+    return []
+
+
 def calls(options: argparse.Namespace) -> Rows:
     with contextlib.ExitStack() as stack:
         clusters = {
             kind: stack.enter_context(Cluster(3, options.binary, ["--bcrypt-cost=4"], tls=kind == "TLS"))
-            for kind in ("plain", "authentication", "TLS")
+            for kind in ("plain", "authentication", "TLS", "quotas")
         }
         leaders = {kind: cluster.leader() for kind, cluster in clusters.items()}
         credentials = {
             "plain": [],
             "authentication": enable_authentication(leaders["authentication"]),
             "TLS": clusters["TLS"].certificates.client_arguments(),
+            "quotas": set_quotas(leaders["quotas"]),
         }
 
         def cost(kind: str, work: str) -> float:
@@ -76,7 +86,7 @@ def calls(options: argparse.Namespace) -> Rows:
 
         for kind in clusters:
             cost(kind, "fill")
-        for work, goals in [("range", {"authentication": 5}), ("put", {"authentication": 5, "TLS": 25})]:
+        for work, goals in [("range", {"authentication": 5}), ("put", {"authentication": 5, "TLS": 25, "quotas": 3})]:
             runs = [{kind: cost(kind, work) for kind in ("plain", *goals)} for _ in range(options.repeat)]
             plain = statistics.median(run["plain"] for run in runs)
             for kind, goal in goals.items():

@@ -185,7 +185,7 @@ def test_elastic_job_with_member_killed(cluster, start_job):
 def test_one_node_restarted_under_a_job(make_cluster, start_job, figure):
     """No second member to turn to: python-etcd gives up unless the node is back before its next request."""
     cluster = make_cluster(1)
-    job = start_job(cluster)
+    job = start_job(cluster, launcher=["--monitor_interval=5"])  # The default was 5 s in PyTorch 1.13, and is 0.1 s in 2.6.
     job.wait_steps_after(0, 2, 60)
     node = cluster.nodes[0]
     took = node.terminate()

@@ -269,6 +269,8 @@ def test_a_process_group_of_gloo_meets_through_the_proxies(start):
         value = torch.ones(1) * (dist.get_rank() + 1)
         dist.all_reduce(value)
         print("sum", int(value))
+        dist.barrier()  # Without these two calls, a process of PyTorch 2.6 may hang at its exit.
+        dist.destroy_process_group()
         """
     outputs = []
 

@@ -5,6 +5,7 @@ import pathlib
 import shutil
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import jwt
@@ -350,11 +351,13 @@ def test_a_wiped_member_treats_no_user_as_anonymous(make_cluster: Any) -> None:
     wiped.log_path.unlink()
     wiped.start().wait_logged("ready to serve client requests")
 
-    store = TcpStoreClient(store_port, tls=tls)
-    store.send(ADD, text("counter"), number(1))
+    # The TLS handshake ends only when the member has joined.
+    connecting = ThreadPoolExecutor().submit(TcpStoreClient, store_port, tls=tls)
     with pytest.raises(V3Error) as error:
         Grpc(wiped.client_port, tls=tls).call("Auth/Authenticate", {"name": "root", "password": "root-password"})
     assert error.value.code == UNAVAILABLE, error.value
     for node in others:
         node.resume()
+    store = connecting.result()
+    store.send(ADD, text("counter"), number(1))
     assert store.read_number() == 1

@@ -46,7 +46,7 @@ SAME = [
     ("put a 1",), ("put a 2 --prev-kv",), ("put b ''",), ("put -- -c -5",), ("put",), ("put d", "from stdin\n"), ("put a --ignore-value --lease=0",),
     ("put a x --ignore-value",), ("put nokey --ignore-value",), ("put a x --lease=zz",), ("put a x --lease=77",), ("put j '[1,2]'",), ("put j {}",),
     ("get a",), ("get nokey",), ("get a --keys-only",), ("get '' --prefix",), ("get a c",), ("get --from-key b",), ("get a --rev=2",), ("get a --rev=1000",),
-    ("get a --print-value-only",), ("get --prefix '' --order=DESCEND --limit=2",), ("get --prefix '' --sort-by=MODIFY --order=descend",), ("get a --hex",),
+    ("get a --print-value-only",), ("get --prefix '' --order=DESCEND --limit=2",), ("get --prefix '' --sort-by=MODIFY --order=descend",), ("get a --hex -w simple",),
     ("get a --consistency=s",), ("get a --consistency=x",), ("get a --prefix --from-key",), ("get",), ("get a --order=UP",), ("get a --sort-by=SIZE",),
     ("del b",), ("del nokey",), ("del a --prev-kv",), ("del --prefix '' --prev-kv",), ("del",), ("del a --prefix --from-key",),
     ("txn", 'val("a") = "1"\n\nput a 2\n\nput a 1\nget a\n\n'), ("txn", 'mod("a") > "0"\nver("a") = "1"\n\nget a\ndel a --prev-kv\nput "x y" "\\x41" --prev-kv\n\n\n'),
@@ -59,7 +59,9 @@ SAME = [
 ]
 NORMAL = [(r'(" ?: ?)\d{13,20}\b', r"\1NUMBER"), (r'"(RaftIndex|RaftAppliedIndex|RaftTerm)" : \d+', r"\1"), (r"\b\d{17,20}\b", "NUMBER"), (r"\b[0-9a-f]{13,16}\b", "ID"), (r"127\.0\.0\.1:\d+", "ADDRESS"), (r'"?(hash|raftIndex|raftAppliedIndex|dbSize\w*|raftTerm|raft_term)"?:\d+', r"\1"),
           (r', "(storageVersion|dbSizeQuota)":[^,}]*|,"downgradeInfo":\{\}|,"(hash_revision|storageVersion|dbSizeQuota)":"?[\w.]+"?', ""), (r"ADDRESS, \d+$", "ADDRESS, HASH"),
-          (r",dbSizeQuota|,hash_revision", ""), (r"true, false, \d+, \d+, \d+, ", "ROLE"), (r"\d+ [kM]B|\d\.\d [kM]B", "SIZE"), (r"default[\w-]*", "NAME"), (r"-{5,}", "---"), (r"  +", " ")]
+          (r'^"(StorageVersion|DBSizeInUse|DBSizeQuota|Downgrade\w+|HashRevision)" : .*\n|,"CancelReason":""', ""),  # etcdctl 3.4 lacks these
+          (r",dbSizeQuota|,hash_revision", ""), (r"true, false, \d+, \d+, \d+, ", "ROLE"), (r"\d+ [kM]B|\d\.\d [kM]B", "SIZE"), (r"default[\w-]*", "NAME"), (r"-{5,}", "---"), (r"  +", " "),
+          (r'"response_(\w+)":', lambda name: f'"Response{name[1].title().replace("_", "")}":')]  # etcdctl 3.5 has renamed these
 
 
 def normal(text):
@@ -261,7 +263,7 @@ def test_a_job_is_seen_from_its_first_node_to_its_end(ours):
     agents = [Agent("train", name, cluster.nodes, {"min_nodes": 2, "max_nodes": 2, "last_call_ms": "100"}) for name in ("a", "b")]
     try:
         agents[0].start()
-        wait_for("it is waited for the second", lambda: "waits: 1 node of 2 to 2 there" in ours("top", "--once")[1], 10)
+        wait_for("it is waited for the second", lambda: "waits: needs 1 more node; gives up in" in ours("top", "--once")[1], 10)
         watch = ours.start("job", "watch", "train")
         agents[1].start()
         wait_for("they meet", lambda: all(agent.rounds for agent in agents), 15)

@@ -34,7 +34,8 @@ def test_output_and_exit_codes_are_etcdctls(make_cluster: MakeCluster, binary: s
         if "not supported as output format" in theirs[2]:
             assert re.search('^"(Roles|Users)" :', ours[1], re.MULTILINE), line
             continue
-        assert (ours[0], re.sub(r"\d{12,}", "ID", ours[1])) == (theirs[0], re.sub(r"\d{12,}", "ID", theirs[1])), line
+        varying = re.compile(r'\d{12,}|(?<="RaftTerm" : )\d+|(?<="raft_term":)\d+')
+        assert (ours[0], varying.sub("N", ours[1])) == (theirs[0], varying.sub("N", theirs[1])), line
         if theirs[2].startswith("Error: etcdserver"):
             assert ours[2].startswith(theirs[2]) and ours[2].count("\n") == 2, "A remedy follows the error."
     assert len({cli.ok("user", "list", "-w", "protobuf").split("\x12")[-1] for cli in clients}) == 1

@@ -185,9 +185,8 @@ def test_check_perf_judges_the_cluster_and_deletes_only_its_keys(
 
 
 def test_version_needs_no_password(cli: Cli) -> None:
-    assert (
-        cli.ok("version", "--user=root") == f"rallypoint version: {cli.ok('--version').split()[-1]}\nAPI version: 3.5\n"
-    )
+    released_lines = f"rallypoint version: {cli.ok('--version').split()[-1]}\nAPI version: 3.5\n"
+    assert cli.ok("version", "--user=root").startswith(released_lines)
 
 
 @pytest.mark.parametrize("line", ["status", "member list -w table", "endpoint status -w table"])

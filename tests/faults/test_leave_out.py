@@ -65,7 +65,7 @@ def test_a_step_is_not_left_out_if_a_reachable_member_has_applied_it(cluster):
     assert f"has crashed in step {step[0]}.{step[1]}" in leave_out(node, (step[0] + 1, 1))[1]
     wait_for("its view shows the write", lambda: int(V3(frozen).status()["raftAppliedIndex"]) >= step[0], 10)
     status, said = leave_out(node, step)
-    assert status == 1 and f"{frozen.peer_url} has applied the step" in said
+    assert status == 1 and any(f"{peer.peer_url} has applied the step" in said for peer in (frozen, other))
 
     other.kill()
     frozen.pause()

@@ -238,17 +238,13 @@ def test_a_member_moves_to_another_peer_url(cluster, only_own):
     write_until_done(through, "/needs-the-moved")
 
 
-def test_a_node_that_nobody_added_or_that_is_told_otherwise_is_refused(cluster, only_own):
+def test_a_node_that_nobody_added_is_refused_and_its_list_is_only_a_hint(cluster, only_own):
     stranger = cluster.prepare_node()
     stranger.start()
     assert stranger.wait_ended_by_itself(20) != 0
     assert "error validating peerURLs" in stranger.log_tail() and "add it first" in stranger.log_tail()
     assert change(cluster.nodes[0], "POST", body={"peerURLs": [stranger.peer_url]}).status == 201
-    second = cluster.prepare_node()  # its initial-cluster lists one that the cluster does not know
-    stranger.start()
-    assert stranger.wait_ended_by_itself(20) != 0
-    assert "member count is unequal" in stranger.log_tail()
-    second.removed = True
+    cluster.prepare_node()  # its initial-cluster lists one that the cluster does not know
     stranger.start().wait_healthy(30)
 
 
@@ -260,7 +256,7 @@ def grow_from_one(cluster):
     return cluster.nodes
 
 
-def test_a_replacement_that_got_its_id_from_a_lagging_member_joins_at_its_next_start(make_cluster, only_own):
+def test_a_replacement_takes_no_id_from_a_lagging_member(make_cluster, only_own):
     cluster = make_cluster(5)
     through = cluster.leader()
     replaced, lagging = cluster.followers()[:2]
@@ -275,13 +271,12 @@ def test_a_replacement_that_got_its_id_from_a_lagging_member_joins_at_its_next_s
     shutil.rmtree(replaced.data_dir)
     replaced.removed, replaced.cluster_state = False, "existing"
     lagging.start()
-    replaced.start()
-    wait_for("the replacement's identity", (replaced.data_dir / "identity").exists, 20)
-    replaced.kill()
+    replaced.start().wait_logged("when that has a leader")
+    assert not (replaced.data_dir / "identity").exists()
     for node in informed:
         node.start()
     write_until_done(through, "/again")
-    replaced.start().wait_healthy(30)
+    replaced.wait_healthy(30)
     assert replaced.read("/kept", timeout=15).value == "x"
 
 

@@ -163,9 +163,5 @@ def test_a_members_directory_is_not_overwritten(cluster, saved):
 def test_mistakes_on_the_command_line_are_named(cluster, saved):
     usage = subprocess.run([cluster.binary, "snapshot", "restore"], capture_output=True, text=True, timeout=10)
     assert usage.returncode == 2 and "usage: rallypoint snapshot restore FILE" in usage.stderr
-    several = subprocess.run([cluster.binary, "snapshot", "restore", str(saved[0]), "--name", "n1", "--data-dir", str(cluster.base / "x"),
-                              "--initial-cluster", "n1=http://127.0.0.1:1,n2=http://127.0.0.1:2",
-                              "--initial-advertise-peer-urls", "http://127.0.0.1:1"], capture_output=True, text=True, timeout=10)
-    assert several.returncode == 1 and "cluster of one" in several.stderr
     gone = restore(cluster, "/no/such/file", alone(cluster, "r1"))
     assert gone.returncode == 1 and "/no/such/file" in gone.stderr

@@ -11,7 +11,7 @@ import subprocess
 import pytest
 from cluster import REPOSITORY, free_ports, slowness
 from processes import Process
-from torch_job import PYTHON, package_environment
+from torch_job import PYTHON, lacks_libuv, package_environment, stock_backend_environment
 
 # Debian's PyTorch 1.13 finds no plug-ins, and fails on the defaults of -r and -t.
 TORCHRUN = f"""
@@ -20,11 +20,16 @@ torchrun() {{
   {PYTHON} -m $module -r 1 -t 1 --log_dir torch --monitor_interval 0.1 "$@"
 }}
 """
+LOOPBACK_ADDRESSES = {"0100007F", "00000000000000000000000001000000"}  # as in /proc/net/tcp and tcp6
 TRAIN = """
 import os, torch.distributed
 torch.distributed.init_process_group("gloo")
 torch.distributed.barrier()
-open(os.environ["TORCHELASTIC_RUN_ID"] + ".trained", "w")
+with open(os.environ["TORCHELASTIC_RUN_ID"] + ".trained", "w") as file:
+    for line in [*open("/proc/net/tcp"), *(open("/proc/net/tcp6") if os.path.exists("/proc/net/tcp6") else [])]:
+        address, _, state = line.split()[1:4]
+        if state == "0A" and address.endswith(":%04X" % int(os.environ["MASTER_PORT"])):
+            print(address.split(":")[0], file=file)
 """
 
 
@@ -36,6 +41,8 @@ def run_guide(binary: str, directory: pathlib.Path, steps: int, client: str) -> 
     script = script.replace("rallypoint --endpoints", f"{client} --endpoints")
     (directory / "rallypoint").symlink_to(binary)
     environment = dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}", **package_environment())
+    if steps == len(blocks):  # The last block starts torchrun.
+        environment.update(stock_backend_environment())
     command = ["bash", "-ec", f"{TORCHRUN}{script}kill $(jobs -p); wait"]
     shell = Process(command, cwd=directory, env=environment, stdin=subprocess.DEVNULL, start_new_session=True)
     try:
@@ -57,3 +64,5 @@ def test_the_guide_works_up_to_training(binary: str, tmp_path: pathlib.Path) -> 
     (tmp_path / "train.py").write_text(TRAIN)
     run_guide(binary, tmp_path, 5, "rallypoint")
     assert sorted(path.stem for path in tmp_path.glob("*.trained")) == ["vision-1", "vision-2"]
+    listeners = set((tmp_path / "vision-1.trained").read_text().split())
+    assert lacks_libuv() or (listeners and listeners <= LOOPBACK_ADDRESSES)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import frames
 import pytest
+import real_etcd
 from cluster import Cluster, Node, wait_for
 from test_metrics import value
 from test_restore import alone, restore
@@ -116,12 +117,25 @@ def without_row(saved: bytes, text: bytes) -> bytes:
     return dump + hashlib.sha256(dump).digest()
 
 
-def test_a_backup_that_lacks_a_key_is_not_restored(node: Node, tmp_path: pathlib.Path) -> None:
+def without_last_pair(saved: bytes, text: bytes) -> bytes:
+    """A well-formed copy of a backup in etcd's format in which the leaf with that text lacks its last pair."""
+    database = bytearray(saved[:-32])
+    count_at = database.index(text) // 4096 * 4096 + 10
+    database[count_at] -= 1
+    return bytes(database) + hashlib.sha256(database).digest()
+
+
+@pytest.mark.parametrize("is_dump", [True, False])
+def test_a_backup_that_lacks_a_key_is_not_restored(node: Node, tmp_path: pathlib.Path, is_dump: bool) -> None:
+    (real_etcd.switch_to_dumps if is_dump else real_etcd.wait_for_etcds_format)(node)
     for key in ("first", "second", "third"):
         V3(node).put(key, "value")
     path = tmp_path / "saved"
     assert command(node, "snapshot", "save", str(path)).returncode == 0
-    path.write_bytes(without_row(path.read_bytes(), b"second"))
+    assert command(node, "snapshot", "status", str(path)).returncode == 0
+    path.write_bytes((without_row if is_dump else without_last_pair)(path.read_bytes(), b"second"))
+    status = command(node, "snapshot", "status", str(path))
+    assert status.returncode == 1 and "should have 3 versions of keys, but 2 were found" in status.stderr
     restored = alone(node.cluster, "restored")
     refused = restore(node.cluster, path, restored)
     assert refused.returncode != 0

@@ -17,8 +17,8 @@ from load import about_data
 from own_agents import OwnAgent, in_one_round
 from rally import call
 from tcpstore import ADD, BARRIER, CHECK, GET, PING, SET, WAIT, Closed, TcpStoreClient, keys, number, text
+from torch_job import PYTHON, lacks_libuv
 
-PYTHON = "/usr/bin/python3"  # Debian's, which has torch
 POLLING_WORKERS = pathlib.Path(__file__).resolve().parents[1] / "harness" / "polling_workers.py"
 
 
@@ -32,8 +32,18 @@ def stores(make_cluster):
     return cluster.start()
 
 
+WITHOUT_LIBUV = """
+import functools, sys, torch.distributed as dist
+dist.TCPStore = sys.modules["torch.distributed.rendezvous"].TCPStore = functools.partial(dist.TCPStore, use_libuv=False)
+"""
+
+
+def torch_command(script):
+    return [PYTHON, "-c", (WITHOUT_LIBUV if lacks_libuv() else "") + textwrap.dedent(script)]
+
+
 def run_torch(script, *arguments, seconds=60, **environment):
-    done = subprocess.run([PYTHON, "-c", textwrap.dedent(script), *map(str, arguments)], capture_output=True, text=True,
+    done = subprocess.run([*torch_command(script), *map(str, arguments)], capture_output=True, text=True,
                           timeout=seconds, env=dict(os.environ, OMP_NUM_THREADS="1", **environment))
     assert done.returncode == 0, done.stderr
     return done.stdout
@@ -245,7 +255,7 @@ def test_gloo_trains_on_while_the_leader_is_killed(stores, tmp_path, figure):
         environment = dict(os.environ, OMP_NUM_THREADS="1", RANK=str(rank), WORLD_SIZE="4", MASTER_ADDR="127.0.0.1",
                            MASTER_PORT=str(others[rank % 2].tcpstore_port), TORCHELASTIC_USE_AGENT_STORE="True",
                            TORCHELASTIC_RESTART_COUNT="0")
-        ranks.append(subprocess.Popen([PYTHON, "-c", textwrap.dedent(GLOO), "10", str(stop)], env=environment, stdout=subprocess.PIPE,
+        ranks.append(subprocess.Popen([*torch_command(GLOO), "10", str(stop)], env=environment, stdout=subprocess.PIPE,
                                       stderr=subprocess.PIPE, text=True))
     try:
         watcher = TcpStoreClient(others[0].tcpstore_port)

@@ -289,6 +289,7 @@ def test_chains_are_read_however_they_were_saved(make_cluster: Any) -> None:
     sign(directory, "middle", "-notext", "basicConstraints=CA:TRUE", ca="company")
     middle = (directory / "middle.crt").read_text()
     context = ssl.create_default_context(cafile=directory / "company.crt")
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 sets it, and these certificates lack extensions.
     for encoding, newline in [("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("ascii", " \n\n    ")]:
         sign(directory, "leaf", "-notext", ca="middle")
         leaf = (directory / "leaf.crt").read_text()

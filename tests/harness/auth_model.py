@@ -148,7 +148,9 @@ def run_requests(run: str) -> Iterator[Request]:
     reads = {
         "Store/Call": {"operation": "STORE_COUNT"},
         "Jobs/GetParam": {"name": "p"},
+        "Lighthouse/Show": {},
         **{f"Jobs/{name}": {} for name in ("Show", "Wait", "History", "ListParams", "Workers")},
+        **{f"JobStatus/{name}": {} for name in ("Detail", "Rounds", "Nodes", "Map", "Ranks", "Barriers", "Params")},
         **{f"Rendezvous/{name}": {} for name in ("Describe", "Watch")},
     }
     writes = {
@@ -158,6 +160,9 @@ def run_requests(run: str) -> Iterator[Request]:
         "Jobs/SetParam": {"name": "p"},
         "Jobs/Report": {"worker": {"step": 1}},
         "Jobs/Barrier": {"name": "b", "party": "p", "size": 1},
+        "Jobs/Inquiry": {},
+        "Jobs/Evidence": {"node": "n", "suspects": True},
+        **{f"Lighthouse/{name}": {"settings": {"min_replicas": 1}} for name in ("Quorum", "Heartbeat")},
         "Rendezvous/Join": {"node": joining, "config": {"min_nodes": 1, "max_nodes": 1}},
         "Rendezvous/Watch": {"node": "unknown", "incarnation": 1},
         "Rendezvous/Leave": agent,
@@ -168,20 +173,29 @@ def run_requests(run: str) -> Iterator[Request]:
     }
     for access, requests in (("READ", reads), ("READWRITE", writes)):
         for name, body in requests.items():
-            yield Request(name, run_rights(access, run), {"job" if name.startswith("Jobs") else "run": run, **body})
+            yield Request(
+                name, run_rights(access, run), {"job" if name.startswith(("Job", "Lighthouse")) else "run": run, **body}
+            )
 
 
 def cluster_requests() -> Iterator[Request]:
     for rule, names in [
         (everybody, "Health/Check Health/Watch ServerReflection/ServerReflectionInfo Auth/AuthStatus"),
         (authenticated, "Cluster/MemberList Maintenance/Status Maintenance/Alarm Jobs/List Store/List"),
+        (authenticated, "JobStatus/Summaries JobStatus/BlamedNodes JobStatus/Incidents"),
+        (authenticated, "Series/Read Quotas/List"),
         (ANY_USER, "Lease/LeaseLeases"),
         (ROOT, "KV/Compact Cluster/MemberAdd Cluster/MemberRemove Cluster/MemberUpdate Cluster/MemberPromote"),
         (ROOT, "Maintenance/Defragment Maintenance/Hash Maintenance/HashKV Maintenance/Snapshot"),
         (ROOT, "Maintenance/MoveLeader Maintenance/Downgrade Auth/AuthEnable Auth/AuthDisable Auth/UserList"),
+        (ROOT, "Doctor/Examine Tokens/List Tokens/Revoke"),
+        (ANY_USER, "Inspect/Cluster Inspect/Keys Inspect/Leases Inspect/Locks Inspect/TorchRuns"),
+        (ROOT, "Inspect/Space Inspect/Clients"),
         (ROOT, "Auth/RoleList Auth/RoleAdd Auth/RoleDelete Auth/RoleGrantPermission Auth/RoleRevokePermission"),
     ]:
         yield from (Request(name, rule) for name in names.split())
+    yield Request("Series/Read", ANY_USER, {"member": True})
+    yield Request("Quotas/Set", ROOT, {"prefix": "missing", "remove": True})
     yield Request("Lease/LeaseGrant", ANY_USER, {"TTL": 600})
     yield Request("Maintenance/Alarm", ROOT, {"action": "DEACTIVATE", "alarm": "NOSPACE"})
     yield Request("Auth/Authenticate", everybody, {"name": "team", "password": "team-password"})

@@ -1,7 +1,10 @@
 """One training job under PyTorch's unmodified launcher: agents as processes, workers seen through their log lines."""
+import contextlib
+import functools
 import json
 import os
 import pathlib
+import signal
 import subprocess
 import sys
 import time
@@ -9,7 +12,7 @@ import time
 from cluster import REPOSITORY, WaitTimeout, find_c_library, wait_for
 from processes import Process
 
-PYTHON = "/usr/bin/python3"  # Debian's, which has torch and etcd
+PYTHON = os.environ.get("RALLYPOINT_TORCH_PYTHON", "/usr/bin/python3")  # one with torch and etcd (deploy/torch-python)
 TRAIN = REPOSITORY / "deploy" / "quickstart_train.py"
 PACKAGE = REPOSITORY / "client" / "python"
 
@@ -18,6 +21,32 @@ def package_environment():
     """What a process needs to find the package and its library, without installing it."""
     return {"PYTHONPATH": os.pathsep.join(filter(None, [str(PACKAGE), os.environ.get("PYTHONPATH")])),
             "RALLYPOINT_C_LIBRARY": find_c_library()}
+
+
+@functools.cache
+def lacks_libuv():
+    """True for Debian 13's PyTorch, whose TCPStore fails with its default arguments."""
+    code = "from rallypoint._torch_versions import lacks_libuv; print(lacks_libuv())"
+    return subprocess.check_output([PYTHON, "-c", code], env={**os.environ, **package_environment()}, text=True).strip() == "True"
+
+
+def stock_backend_environment():
+    """What torch's own backends need there."""
+    return {"USE_LIBUV": "0", "TORCH_DISABLE_SHARE_RDZV_TCP_STORE": "1"} if lacks_libuv() else {}
+
+
+def kill_with_workers(agent):
+    """PyTorch 2 starts each worker in a session of its own, which a kill of the agent's group does not reach."""
+    workers = []
+    if agent.poll() is None:
+        for path in pathlib.Path("/proc").glob("[0-9]*/status"):
+            with contextlib.suppress(OSError):  # The process has ended.
+                if f"\nPPid:\t{agent.pid}\n" in path.read_text(errors="replace"):
+                    workers.append(int(path.parent.name))
+    agent.kill_group()
+    for worker in workers:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(worker, signal.SIGKILL)
 
 
 class Job:
@@ -43,13 +72,13 @@ class Job:
                    str(TRAIN), "--until", str(self.stop_file), "--log", str(self.directory)]
         with open(self.directory / f"agent{number}.log", "wb") as log:
             agent = Process(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
-                            env=dict(os.environ, OMP_NUM_THREADS="1", **(package_environment() if own else {})))
+                            env=dict(os.environ, OMP_NUM_THREADS="1", **(package_environment() if own else stock_backend_environment())))
         self.agents.append(agent)
         return agent
 
     def kill_agent(self, agent):
         """kill -9 of the agent and its workers, as if their machine had gone."""
-        agent.kill_group()
+        kill_with_workers(agent)
         self.agents.remove(agent)
 
     def events(self, kind=None):
@@ -104,7 +133,7 @@ class Job:
 
     def stop(self):
         for agent in self.agents:
-            agent.kill_group()
+            kill_with_workers(agent)
 
 
 if __name__ == "__main__":

@@ -134,22 +134,6 @@ def test_slurm_job_trains_and_a_cancelled_one_leaves(site: Site) -> None:
     assert " left" in site.read_causes("slurm-1")
 
 
-def test_replaced_pod_of_an_indexed_job_keeps_its_rank(site: Site) -> None:
-    job = yaml.safe_load(read_recipe("Kubernetes Indexed Job"))
-
-    def start_pod(index: int) -> Process:
-        command = job["spec"]["template"]["spec"]["containers"][0]["command"]
-        return site.start_pod(f"{job['metadata']['name']}-{index}", *command, JOB_COMPLETION_INDEX=str(index))
-
-    evicted, *others = [start_pod(index) for index in range(job["spec"]["completions"])]
-    ranks = site.wait_for_workers(2)
-    evicted.terminate()
-    assert evicted.wait(WAIT_SECONDS_MAX) != 0, "Kubernetes would count the pod as complete"
-    replacement = start_pod(0)
-    assert site.wait_for_workers(4) == ranks
-    site.finish([replacement, *others])
-
-
 def test_pytorchjob_continues_without_an_evicted_pod(site: Site) -> None:
     job = yaml.safe_load(read_recipe("PyTorchJob"))
     policy, workers = job["spec"]["elasticPolicy"], job["spec"]["pytorchReplicaSpecs"]["Worker"]

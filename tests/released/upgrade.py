@@ -22,6 +22,7 @@ REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(REPOSITORY / "tests" / "harness"), str(REPOSITORY / "client" / "python")]
 from cluster import UNKNOWN_OUTCOME, Cluster, Node, find_binary, find_c_library, wait_for
 from load import AppendWriter, CounterWriter, KeyWriter, check_counter, check_queue
+from scripted_job import ScriptedJob
 from v3 import V3, V3Error
 
 COMPARE_SECONDS = 12.0  # members compare their states every 10 s
@@ -103,6 +104,17 @@ def cluster_version(node: Node) -> int:
 class Upgrade:
     def __init__(self, cluster: Cluster, old: str, new: str) -> None:
         self.cluster, self.old, self.new = cluster, old, new
+        self.job = ScriptedJob(cluster.leader(), "train", workers=2, min_nodes=2, straggler_steps=10)
+        self.job.meet("a", "b")
+
+    def run_job(self) -> None:
+        """One job runs through all stages. In each, a node falls behind and catches up, and then breaks the round."""
+        self.job.node = self.cluster.leader()
+        for step, agents in ((1, "ab"), (50, "a"), (50, "b")):
+            self.job.report(step, *agents)
+        self.job.fail("b", "planted")
+        self.job.meet("a", "b")
+        self.job.report(40)
 
     def start_as(self, node: Node, binary: str) -> None:
         node.start([binary, *node.arguments()[1:]])
@@ -116,6 +128,7 @@ class Upgrade:
 
     def compare_states(self) -> None:
         """Waits until members have compared their states, and checks that all of them go on."""
+        self.run_job()
         time.sleep(COMPARE_SECONDS)
         for node in self.cluster.nodes:
             assert node.alive(), f"{node} has stopped:\n{node.log_tail()}"

@@ -1,0 +1,81 @@
+"""`rallypoint --check-config` finds what would stop a start, and starts nothing."""
+
+import os
+import pathlib
+import subprocess
+from typing import Any
+
+import pytest
+from certificates import Certificates
+
+
+def check(binary: str, folder: pathlib.Path, *arguments: str, **variables: str) -> tuple[int, str]:
+    before = sorted(folder.rglob("*"))
+    done = subprocess.run(
+        [binary, "--check-config", *arguments],
+        cwd=folder,
+        env={**os.environ, **variables},
+        capture_output=True,
+        text=True,
+        timeout=20,
+        check=False,
+    )
+    assert sorted(folder.rglob("*")) == before
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_it_runs_beside_the_member_that_it_checks(make_cluster: Any, binary: str, tmp_path: pathlib.Path) -> None:
+    node = make_cluster(1, tls=True).nodes[0]
+    code, out = check(binary, tmp_path, *node.arguments()[1:])
+    assert code == 0 and "is valid" in out and "certificate" not in out
+    node.wait_healthy()
+
+
+def test_it_creates_no_files_and_shows_warnings(binary: str, tmp_path: pathlib.Path) -> None:
+    (tmp_path / "c.yaml").write_text(
+        "data-dir: a/b\nlog-outputs: log\naudit-log: audit\nauto-tls: true\npeer-auto-tls: true\n"
+    )
+    code, out = check(binary, tmp_path, "--config-file=c.yaml", ETCD_NAME="x")
+    assert code == 0 and "warning: " in out and "ETCD_NAME" in out and "a/b is valid" in out
+
+
+def test_backup_paths_cause_only_warnings(binary: str, tmp_path: pathlib.Path) -> None:
+    (tmp_path / "file").write_text("text")
+    code, out = check(binary, tmp_path, "--backup-dir=file/backups", "--restore-from=missing")
+    assert code == 0 and "warning: --backup-dir: can't write" in out and "warning: --restore-from: can't read" in out
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "text"),
+    [
+        ("--heartbeat-interval=0", 2, "--heartbeat-interval"),
+        ("--data-dir=file/d", 1, "Not a directory"),
+        ("--data-dir=etcd", 1, "holds data of etcd"),
+        ("--log-outputs=missing/log", 1, "--log-outputs: can't write missing/log"),
+        ("--audit-log=etcd", 1, "Is a directory"),
+        ("--auth-token=jwt,sign-method=HS256,priv-key=missing", 1, "missing"),
+        ("--cert-file=file --key-file=file", 1, "TLS for clients"),
+    ],
+)
+def test_it_names_each_mistake(binary: str, tmp_path: pathlib.Path, arguments: str, code: int, text: str) -> None:
+    (tmp_path / "file").write_text("text")
+    (tmp_path / "etcd/member/snap").mkdir(parents=True)
+    result, out = check(binary, tmp_path, *arguments.split())
+    assert result == code and text in out and "is valid" not in out
+
+
+def test_it_finds_certificates_that_others_would_refuse(binary: str, tmp_path: pathlib.Path) -> None:
+    ours, other = (Certificates(binary, tmp_path / "ours"), Certificates(binary, tmp_path / "other"))
+    ours.run("create", "--member", "a=127.0.0.1", "--days=3")
+    cert, key = ours.pair("a")
+    files = [f"--peer-cert-file={cert}", f"--peer-key-file={key}", f"--peer-trusted-ca-file={other.ca}"]
+    code, out = check(binary, tmp_path, *files, "--listen-peer-urls=https://127.0.0.9:7002")
+    assert code == 0
+    for text in ("expires within 3 days", "is not valid for 127.0.0.9", "no CA of --peer-trusted-ca-file"):
+        assert text in out
+
+    expired = str(tmp_path / "expired.crt")
+    subprocess.run(["openssl", "x509", "-in", cert, "-signkey", key, "-days", "0", "-out", expired], check=True)
+    code, out = check(binary, tmp_path, f"--cert-file={expired}", f"--key-file={key}")
+    assert code == 1 and "error: the certificate of the client port has expired" in out
+    assert check(binary, tmp_path, f"--cert-file={cert}", f"--key-file={other.pair()[1]}")[0] == 1

@@ -1,0 +1,203 @@
+"""The recipes of deploy/OPERATIONS.md work as written, and each has at most three commands.
+
+Only addresses and paths are replaced, and this file plays the part of systemctl.
+"""
+
+import os
+import pathlib
+import re
+import shlex
+import shutil
+import subprocess
+from collections.abc import Callable
+
+import pytest
+from cluster import ETCD, REPOSITORY, Cluster, Node, wait_for
+from real_etcd import require_server
+from self_managed import SelfManaged, cluster_id_at, names_at, wait_for_reason
+from v3 import V3, V3Error
+
+MakeCluster = Callable[..., Cluster]
+MANUAL = (REPOSITORY / "deploy/OPERATIONS.md").read_text()
+RECIPES = dict(re.findall(r"^#+ ([^\n]+)\n(?:(?!^#).)*?```sh\n(.*?)```", MANUAL, re.DOTALL | re.MULTILINE))
+START = "Start a cluster that manages its members"
+
+
+def commands_of(title: str) -> list[tuple[str, str]]:
+    """Returns each command with the letters of its machines."""
+    lines = RECIPES[title].replace("\\\n", " ").splitlines()
+    steps = [line.rsplit("# on ", 1) for line in lines]
+    return [(text.strip(), "abcde" if on == "all" else "".join(re.findall(r"\b[a-e]\b", on))) for text, on in steps]
+
+
+class Machines:
+    """The machines a to e. Each has its own folder for /var/lib and /etc, and all share the working directory."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.nodes = dict(zip("abcde", cluster.nodes, strict=True))
+        self.group = SelfManaged(cluster, 3)
+        for name, node in self.nodes.items():
+            node.name, node.data_dir = name, cluster.base / name / "rallypoint"
+            node.data_dir.mkdir(parents=True)
+        (cluster.base / "rallypoint").symlink_to(cluster.binary)
+        (cluster.base / "etcdutl").symlink_to(shutil.which("etcdutl") or "/usr/bin/etcdctl")
+        self.has_size = True
+
+    def __getitem__(self, names: str) -> list[Node]:
+        return [self.nodes[name] for name in names]
+
+    def localize(self, text: str, node: Node) -> str:
+        text = text.replace("$IP", f"10.0.0.{node.number}").replace("$NAME", node.name)
+        text = text.replace("$LIST", self.members_for_etcd())
+        text = text.replace("/var/lib", str(node.data_dir.parent)).replace("/etc/rallypoint", str(node.data_dir.parent))
+        for other in self.nodes.values():
+            text = text.replace(f"10.0.0.{other.number}:2379", f"127.0.0.1:{other.client_port}")
+            text = text.replace(f"10.0.0.{other.number}:2380", f"127.0.0.1:{other.peer_port}")
+        assert not re.search(rf"10\.0\.0|[ =]/(?!{re.escape(str(self.cluster.base)[1:])})\w", text), text
+        return text
+
+    def members_for_etcd(self) -> str:
+        return ",".join(f"{node.name}={node.peer_url}" for node in self["abc"])
+
+    def start_etcd(self, node: Node) -> None:
+        require_server(ETCD)
+        node.start(
+            [ETCD, *node.arguments()[1:], f"--data-dir={node.data_dir.parent}/etcd", "--initial-cluster", self.members_for_etcd()]
+        )
+
+    def execute(self, text: str, node: Node) -> None:
+        if text == "systemctl start rallypoint":
+            text = commands_of(START)[1][0]
+            text = text if self.has_size else text.split("--wanted-size-file")[0]
+        if text == "systemctl stop rallypoint":
+            node.terminate()
+        elif text == "systemctl start etcd":
+            self.start_etcd(node)
+        elif text.startswith("rallypoint --name"):
+            node.start([self.cluster.binary, *shlex.split(self.localize(text, node))[1:], *self.cluster.arguments])
+        else:
+            variables = {"PATH": f"{self.cluster.base}:{os.environ['PATH']}", "ETCDCTL_ENDPOINTS": node.client_url}
+            variables["TSAN_OPTIONS"] = os.environ.get("TSAN_OPTIONS", "")
+            command = ["bash", "-ec", self.localize(text, node)]
+            subprocess.run(command, cwd=self.cluster.base, env=variables, input=b"yes\n", timeout=60, check=True)
+
+    def run(self, title: str, steps: slice = slice(None)) -> None:
+        for text, names in commands_of(title)[steps]:
+            for node in self[names]:
+                self.execute(text, node)
+
+    def write_size_files(self) -> None:
+        for node in self.nodes.values():
+            self.execute(commands_of(START)[0][0], node)
+
+    def found(self) -> None:
+        self.write_size_files()
+        self.run(START)
+        self.group.wait_for_members(*self["abc"])
+        V3(self.nodes["a"]).put("k", "v")
+
+    def restart_without_size(self) -> None:
+        self.has_size = False
+        for node in self["abc"]:
+            node.terminate()
+            self.execute("systemctl start rallypoint", node)
+            node.wait_healthy()
+
+    def erase(self, names: str) -> None:
+        for node in self[names]:
+            node.kill()
+        for node in self[names]:
+            shutil.rmtree(node.data_dir)
+
+    def check(self, names: str) -> None:
+        self.group.wait_for_members(*self[names])
+        assert [V3(node).get("k") for node in self[names]] == ["v"] * len(names)
+
+
+@pytest.fixture
+def machines(make_cluster: MakeCluster, own: bool) -> Machines:
+    if not own:
+        pytest.skip("these are Rallypoint's recipes")
+    return Machines(make_cluster(5, "--quota-backend-bytes=4000000", start=False))
+
+
+def test_each_recipe_has_at_most_three_commands_and_a_test() -> None:
+    source = pathlib.Path(__file__).read_text()
+    assert len(RECIPES) == MANUAL.count("```sh")
+    for title in RECIPES:
+        assert len(commands_of(title)) <= 3 and f'"{title}"' in source, title
+
+
+def test_growing_shrinking_and_replacing(machines: Machines) -> None:
+    machines.found()
+    machines.run("Grow")
+    machines.check("abcde")
+    machines.run("Shrink", slice(1))
+    machines.check("abc")
+    machines.run("Shrink", slice(1, None))
+    machines.run("Replace a lost or damaged disk")
+    machines.check("abc")
+    machines.run("Replace a machine")
+    machines.check("abd")
+
+
+def test_members_without_a_wanted_size(machines: Machines) -> None:
+    machines.found()
+    machines.restart_without_size()
+    machines.nodes["c"].process.may_end = True
+    machines.run("Replace a machine with etcd's commands")
+    machines.check("abd")
+    machines.nodes["d"].kill()
+    machines.execute("rallypoint member remove d", machines.nodes["a"])
+    machines.erase("d")
+    machines.run("Add a member without a wanted size")
+    machines.check("abd")
+
+
+def test_recovering_and_restoring(machines: Machines) -> None:
+    machines.found()
+    first = machines.nodes["a"]
+    machines.erase("bc")
+    wait_for_reason(first, "rallypoint recover")
+    machines.run("Recover from a lost quorum")
+    machines.check("abc")
+    machines.run("Save a backup")
+    recovered_id = cluster_id_at(first)
+    machines.erase("abc")
+    machines.run("Restore a whole cluster")
+    machines.check("abc")
+    assert cluster_id_at(first) != recovered_id
+
+
+def test_moving_from_etcd_and_back(machines: Machines) -> None:
+    nodes = machines["abc"]
+    machines.write_size_files()
+    for node in nodes:
+        machines.start_etcd(node)
+    V3(nodes[0].wait_healthy(60)).put("k", "v")
+    machines.run("Move from etcd", slice(1))
+    for node in nodes:
+        node.kill()
+        shutil.rmtree(node.data_dir.parent / "etcd")
+    machines.run("Move from etcd", slice(1, None))
+    machines.check("abc")
+    V3(nodes[0]).put("k", "changed")
+    wait_for("cluster version 5", lambda: b"rallypoint_cluster_version 5" in nodes[0].get("/metrics").body, 30)
+    machines.run("Move back to etcd", slice(1))
+    for node in nodes:
+        node.kill()
+    machines.run("Move back to etcd", slice(1, None))
+    assert [V3(node.wait_healthy(60)).get("k") for node in nodes] == ["changed"] * 3
+    assert names_at(nodes[0]) == {"a", "b", "c"}
+
+
+def test_freeing_a_full_quota(machines: Machines) -> None:
+    machines.found()
+    first = machines.nodes["a"]
+    with pytest.raises(V3Error, match="database space exceeded"):
+        for number in range(20):
+            V3(first).put(f"unneeded/{number}", "x" * 500_000)
+    machines.run("Free a full quota")
+    machines.check("abc")
+    V3(first).put("again", "x" * 500_000)
