@@ -148,15 +148,15 @@ function(rally_library name)
 endfunction()
 
 # These have a private name in common with a neighbour, so they are compiled alone in any case.
-set_source_files_properties(rendezvous/job_book.cc server/startup/enrollment.cc
-  rendezvous/store_table.cc server/api/health_pages.cc server/api/v2_members.cc
+set_source_files_properties(rendezvous/job/job_book.cc server/startup/enrollment.cc
+  rendezvous/store/store_table.cc server/api/health_pages.cc server/api/v2_members.cc
   server/api/v2_stats.cc server/api/v3/health.cc server/coordination/digest_checker.cc server/coordination/lease_coordinator.cc server/rpc/early_listen.cc server/tcpstore/session.cc
   PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 # These hold planted bugs (raft/base/server_bug.h). The simulation compiles them anew, so nothing else may be in their objects.
 set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop.cc server/coordination/agent_liveness.cc server/coordination/lease_coordinator.cc server/node/time_keeper.cc
   server/requests/access_gate.cc server/state/access_rules.cc server/state/kept_answers.cc server/state/sessions.cc server/state/v3_state.cc
-  storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run_answers.cc rendezvous/run_events.cc rendezvous/run_rounds.cc
+  storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run/run_answers.cc rendezvous/run/run_events.cc rendezvous/run/run_rounds.cc
   server/requests/rally_requests.cc storage/mvcc/keyspace_range.cc storage/wal/wal_recovery.cc storage/snapshot/state_directory.cc
   server/coordination/member_requests.cc server/node/snapshot_retry.cc server/requests/readiness.cc
   raft/following.cc raft/receipts.cc server/coordination/size_keeper.cc server/startup/enrollment.cc server/startup/lifecycle.cc server/startup/self_check.cc)
@@ -176,20 +176,23 @@ rally_library(rally_etcd_api SOURCES storage/etcd_api/*.cc PROTOS storage/etcd_a
 rally_library(rally_mvcc SOURCES storage/mvcc/*.cc LINKS rally_etcd_api rally_base)
 rally_library(rally_auth SOURCES storage/auth/*.cc PROTOS storage/auth/auth_command.proto storage/auth/auth_rows.proto LINKS rally_etcd_api rally_base)
 rally_library(rally_lease SOURCES storage/lease/*.cc LINKS rally_base)
-rally_library(rally_rendezvous SOURCES rendezvous/*.cc PROTOS rendezvous/rendezvous.proto rendezvous/job.proto rendezvous/job_status.proto rendezvous/store.proto rendezvous/doctor.proto rendezvous/inspect.proto
+rally_library(rally_rendezvous SOURCES rendezvous/*.cc rendezvous/*/*.cc PROTOS rendezvous/rendezvous.proto rendezvous/job.proto rendezvous/job_status.proto rendezvous/store.proto rendezvous/doctor.proto rendezvous/inspect.proto
   rendezvous/diagnosis.proto rendezvous/quota.proto rendezvous/lighthouse.proto rendezvous/series.proto rendezvous/tokens.proto LINKS rally_base rally_protobuf)
 rally_library(rally_watch SOURCES storage/watch/*.cc LINKS rally_mvcc)
 rally_library(rally_snapshot SOURCES storage/snapshot/*.cc LINKS rally_fs rally_engine OpenSSL::SSL)
 rally_library(rally_backup SOURCES storage/backup/*.cc PROTOS storage/backup/backup.proto LINKS rally_snapshot rally_auth)
 rally_library(rally_state SOURCES server/state/*.cc PROTOS server/state/command.proto
   LINKS rally_raft rally_v2 rally_mvcc rally_lease rally_auth rally_rendezvous rally_engine rally_protobuf)
-# The v3 services know the seams server/api/api.h and server/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
-set(seams server/rpc/rpc.cc server/rpc/client_table.cc server/config/url.cc server/api/v2_json.cc)
+# The v3 services know the seams server/protocol/api.h and server/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
+set(seams server/rpc/rpc.cc server/rpc/client_table.cc server/config/url.cc server/protocol/v2_json.cc)
 rally_library(rally_v3 SOURCES server/api/v3/*.cc server/auth/*.cc ${seams} LINKS rally_auth rally_crypt rally_etcd_api rally_v2 rally_base Boost::headers Boost::json OpenSSL::SSL)
 # Our own services: likewise.
 rally_library(rally_api SOURCES server/api/rally/*.cc LINKS rally_v3 rally_rendezvous)
 rally_library(rally_net SOURCES client/net/*.cc LINKS rally_base OpenSSL::SSL Boost::headers Threads::Threads)
-rally_library(rally_client SOURCES client/*.cc LINKS rally_net rally_etcd_api rally_rendezvous rally_base rally_nghttp2 Boost::headers Threads::Threads)
+rally_library(rally_client SOURCES client/*.cc client/channel/*.cc client/lighthouse/*.cc client/sessions/*.cc client/store/*.cc
+  LINKS rally_net rally_etcd_api rally_rendezvous rally_base rally_nghttp2 Boost::headers Threads::Threads)
+include(client/package/former_paths.cmake)
+rally_forward_former_paths(${CMAKE_BINARY_DIR}/generated)
 # Only tests link this one. Users get the light API from client/package.
 rally_library(rally_light SOURCES client/light/*.cc LINKS rally_client)
 target_compile_options(rally_light PRIVATE -O0)
@@ -200,7 +203,7 @@ target_compile_options(rally_cli PRIVATE ${quick})
 include(server/console/bundle.cmake)
 rally_library(rally_server SOURCES server/api/*.cc server/calls/*.cc server/config/*.cc server/coordination/*.cc server/doctor/*.cc server/node/*.cc
   server/obs/*.cc server/requests/*.cc server/rpc/*.cc server/startup/*.cc server/system/*.cc server/tcpstore/*.cc server/threads/*.cc
-  server/backups/*.cc server/console/*.cc server/tls/*.cc server/transport/*.cc
+  server/backups/*.cc server/client_port/*.cc server/console/*.cc server/tls/*.cc server/transport/*.cc
   WITHOUT ${seams}
   PROTOS server/coordination/cluster_info.proto server/doctor/messages.proto
   LINKS rally_console_files rally_net rally_yaml rally_v3 rally_api rally_state rally_watch rally_wal rally_backup rally_nghttp2 Boost::headers Boost::json Boost::url OpenSSL::SSL rally_spdlog Threads::Threads)

@@ -1,6 +1,6 @@
 #include "client/channel.h"
 
-#include "client/dispatcher.h"
+#include "client/channel/dispatcher.h"
 
 namespace rallypoint::client {
 namespace {

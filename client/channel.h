@@ -10,8 +10,8 @@
 // cannot have been executed. If the cluster has lost the answer to a call with a key, the call ends with
 // DeadlineExceeded. After DeadlineExceeded or Unavailable, a call may or may not have been executed.
 //
-// The parts: client/dispatcher.h (the states of calls), client/dialer.h (the choice of the member),
-// client/login.h (tokens) and client/connection.h (HTTP/2).
+// The parts: client/channel/dispatcher.h (the states of calls), client/channel/dialer.h (the choice of the member),
+// client/channel/login.h (tokens) and client/channel/connection.h (HTTP/2).
 #pragma once
 
 #include <boost/asio/io_context.hpp>
@@ -23,9 +23,9 @@
 #include <utility>
 #include <vector>
 
-#include "client/call_contact.h"
+#include "client/channel/call_contact.h"
 #include "client/options.h"
-#include "client/timers.h"
+#include "client/channel/timers.h"
 #include "raft/base/liveness.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
@@ -37,7 +37,7 @@ struct ChannelOptions {
   /// brackets. They are tried in a random order, which spreads the clients over the members. So are the
   /// addresses of a name, which may belong to different members.
   std::vector<std::string> endpoints = {"127.0.0.1:2379"};
-  /// For each member, including the name lookup and the handshakes. Dials overlap (client/dial_plan.h).
+  /// For each member, including the name lookup and the handshakes. Dials overlap (client/channel/dial_plan.h).
   Duration dial_timeout = liveness::kDialTimeout;
   /// For calls that set no timeout. 0 means none.
   Duration call_timeout = Duration::seconds(10);
@@ -72,7 +72,7 @@ struct CallOptions {
   bool movable = false;
   /// 1 to 128 bytes, or empty for none.
   std::string idempotency_key;
-  /// The call must not be executed twice. Without a key, it gets one from client/call_session.h.
+  /// The call must not be executed twice. Without a key, it gets one from client/channel/call_session.h.
   bool once = false;
   /// The call changes nothing until it can be answered, like a pop from an empty queue. So it was not
   /// executed in the time for which a live member held it.

@@ -37,7 +37,7 @@
 #include <string_view>
 #include <thread>
 
-#include "client/callback_thread.h"
+#include "client/channel/callback_thread.h"
 #include "client/channel.h"
 #include "client/kv.h"
 #include "client/txn.h"

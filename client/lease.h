@@ -1,4 +1,4 @@
-// Leases that are kept alive through any member, until they are let go or lost (client/lease_session.h has the rules).
+// Leases that are kept alive through any member, until they are let go or lost (client/sessions/lease_session.h has the rules).
 //
 // LeaseKeeper is for a program with a loop. KeptLease is for threads:
 //
@@ -13,7 +13,7 @@
 #include <memory>
 
 #include "client/channel.h"
-#include "client/lease_session.h"
+#include "client/sessions/lease_session.h"
 
 namespace rallypoint::client {
 

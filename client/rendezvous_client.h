@@ -1,5 +1,5 @@
 // RendezvousClient: one agent's part in a run, over a channel: it joins, is told of the news of its round, and stays a member
-// through the death of any member of the cluster (client/rendezvous_session.h has the rules, and how it is fenced).
+// through the death of any member of the cluster (client/sessions/rendezvous_session.h has the rules, and how it is fenced).
 //
 //   RendezvousClient agent(channel, settings, [&](const News& news) {
 //     if (news.what == News::What::kJoined) start_workers(agent.round());
@@ -19,7 +19,7 @@
 #include <string>
 
 #include "client/channel.h"
-#include "client/rendezvous_session.h"
+#include "client/sessions/rendezvous_session.h"
 
 namespace rallypoint::client {
 

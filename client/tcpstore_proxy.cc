@@ -4,7 +4,7 @@
 #include <set>
 
 #include "client/net/tls_context.h"
-#include "client/tcpstore_session.h"
+#include "client/store/tcpstore_session.h"
 
 namespace rallypoint::client {
 

@@ -4,7 +4,7 @@
 //
 // begin(attempt) is the fence: connections of another attempt are closed, and what they had asked is dropped.
 //
-// As the channel: its loop's thread only. Requests of one connection are served one after the other (client/tcpstore_session.h).
+// As the channel: its loop's thread only. Requests of one connection are served one after the other (client/store/tcpstore_session.h).
 #pragma once
 
 #include <boost/asio/ip/tcp.hpp>
@@ -15,7 +15,7 @@
 
 #include "client/channel.h"
 #include "raft/base/status.h"
-#include "rendezvous/tcpstore_decoder.h"
+#include "rendezvous/tcpstore/decoder.h"
 
 namespace rallypoint::client {
 

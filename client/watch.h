@@ -1,4 +1,4 @@
-// Watches that survive whatever happens to their connection and to the member that serves them (client/watch_session.h says
+// Watches that survive whatever happens to their connection and to the member that serves them (client/sessions/watch_session.h says
 // how): no event is lost or told twice, compaction and refusal are told as the last news.
 //
 // Watcher is for a program with a loop: any number of watches over one stream of a channel.
@@ -18,7 +18,7 @@
 #include <string_view>
 
 #include "client/channel.h"
-#include "client/watch_session.h"
+#include "client/sessions/watch_session.h"
 
 namespace rallypoint::client {
 

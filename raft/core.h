@@ -208,7 +208,7 @@ class Core {
   [[nodiscard]] const Membership& membership() const;
   [[nodiscard]] EntryId last_id() const;
   [[nodiscard]] const std::vector<Receipt>& receipts() const;
-  /// The whole state, for raft/invariants.h.
+  /// The whole state, for tests/raft/support/invariants.h.
   [[nodiscard]] const CoreState& state() const { return *state_; }
 
  private:

@@ -20,7 +20,7 @@ constexpr uint64_t set_of(std::initializer_list<int> fields) {
   return set;
 }
 
-/// By the table: the first two bytes of the key (rendezvous/run_book.h, rendezvous/job_book.h).
+/// By the table: the first two bytes of the key (rendezvous/run/run_book.h, rendezvous/job/job_book.h).
 uint64_t text_fields(std::string_view table) {
   if (table == "rr")
     return set_of({v1::Run::kCauseFieldNumber, v1::Run::kClosedByFieldNumber, v1::Run::kEndedCauseFieldNumber,

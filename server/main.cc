@@ -22,7 +22,7 @@
 #include "server/node/supervisor.h"
 #include "server/obs/logging.h"
 #include "server/rpc/early_listen.h"
-#include "server/rpc/http_server.h"
+#include "server/client_port/http_server.h"
 #include "server/startup/config_check.h"
 #include "server/startup/leave_out_command.h"
 #include "server/startup/password_files.h"

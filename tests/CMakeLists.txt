@@ -1,4 +1,4 @@
-# Tests mirror the product: tests/raft/quorum_test.cc specifies raft/quorum.h. One executable per folder. Labels:
+# Tests mirror the product: tests/raft/quorum_test.cc specifies raft/quorum.h. Labels:
 # fast (under a minute in all) or slow; unit for all but the simulations; threads for those that ThreadSanitizer runs.
 find_package(GTest REQUIRED)
 
@@ -18,6 +18,11 @@ add_library(rally_test_flags INTERFACE)
 if(RALLY_SANITIZE MATCHES "undefined")
   target_compile_options(rally_test_flags INTERFACE -fno-sanitize=alignment,null,pointer-overflow,vptr,object-size)
 endif()
+
+# Tests, simulations, fuzzers and benchmarks all keep their rows in memory.
+add_library(test_engine STATIC support/memory_engine.cc)
+target_link_libraries(test_engine PUBLIC rally_base)
+link_libraries(test_engine)
 
 # rally_tests(name SOURCES globs [WITHOUT regex] LINKS targets [LABEL fast|slow] [ONE_THREAD]): one executable, one ctest entry.
 # ONE_THREAD says that neither the tests nor the code that they call start a thread.
@@ -56,8 +61,8 @@ function(rally_tests name)
 endfunction()
 
 # These have a private name in common with a neighbour, so they are compiled alone in any case.
-set_source_files_properties(rendezvous/worker_store_model_test.cc rendezvous/worker_store_test.cc server/transport_stranger_test.cc
-  storage/snapshot_test.cc v3/json_test.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+set_source_files_properties(rendezvous/store/worker_store_model_test.cc rendezvous/store/worker_store_test.cc server/transport/stranger_test.cc
+  storage/snapshot/snapshot_test.cc server/api/v3/json_test.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 # tests/fuzz/*.cc: one libFuzzer program each.
 if(RALLY_FUZZ)
@@ -72,35 +77,38 @@ if(RALLY_FUZZ)
   endforeach()
 endif()
 
-rally_tests(base_test ONE_THREAD SOURCES base/*_test.cc LINKS rally_base)
+rally_tests(base_test ONE_THREAD SOURCES raft/base/*_test.cc LINKS rally_base)
 rally_tests(tidy_test ONE_THREAD SOURCES tidy_test.cc)
 rally_tests(raft_test ONE_THREAD SOURCES raft/*_test.cc raft/support/*.cc LINKS rally_raft)
-rally_tests(storage_test SOURCES storage/*_test.cc LINKS rally_wal rally_engine rally_snapshot)
+rally_tests(storage_test SOURCES storage/engine/*_test.cc storage/fs/*_test.cc storage/snapshot/*_test.cc storage/wal/*_test.cc
+  LINKS rally_wal rally_engine rally_snapshot)
 # The v2 parser and encoder are pure, so they are tested with the tree and not with the whole server.
-rally_tests(v2_test ONE_THREAD SOURCES v2/*_test.cc ${CMAKE_SOURCE_DIR}/server/api/v2_json.cc ${CMAKE_SOURCE_DIR}/server/api/v2_parse.cc
-  LINKS rally_v2)
-rally_tests(mvcc_test ONE_THREAD SOURCES mvcc/*_test.cc LINKS rally_mvcc rally_engine)
-rally_tests(lease_test ONE_THREAD SOURCES lease/*_test.cc LINKS rally_lease rally_engine)
-rally_tests(rendezvous_test ONE_THREAD SOURCES rendezvous/*_test.cc sim/seeds.cc LINKS rally_rendezvous rally_engine)
-rally_tests(tcpstore_test ONE_THREAD SOURCES tcpstore/*_test.cc LINKS rally_rendezvous)
-rally_tests(watch_test ONE_THREAD SOURCES watch/*_test.cc LINKS rally_watch rally_engine)
-rally_tests(state_test ONE_THREAD SOURCES state/*_test.cc LINKS rally_server)
+rally_tests(v2_test ONE_THREAD SOURCES storage/v2/*_test.cc server/protocol/*_test.cc server/api/v2_parse_test.cc
+  ${CMAKE_SOURCE_DIR}/server/protocol/v2_json.cc ${CMAKE_SOURCE_DIR}/server/api/v2_parse.cc LINKS rally_v2)
+rally_tests(mvcc_test ONE_THREAD SOURCES storage/mvcc/*_test.cc LINKS rally_mvcc rally_engine)
+rally_tests(lease_test ONE_THREAD SOURCES storage/lease/*_test.cc LINKS rally_lease rally_engine)
+rally_tests(rendezvous_test ONE_THREAD SOURCES rendezvous/*_test.cc rendezvous/*/*_test.cc sim/seeds.cc WITHOUT /tcpstore/
+  LINKS rally_rendezvous rally_engine)
+rally_tests(tcpstore_test ONE_THREAD SOURCES rendezvous/tcpstore/*_test.cc LINKS rally_rendezvous)
+rally_tests(watch_test ONE_THREAD SOURCES storage/watch/*_test.cc LINKS rally_watch rally_engine)
+rally_tests(state_test ONE_THREAD SOURCES server/state/*_test.cc server/requests/*_test.cc storage/auth/*_test.cc storage/backup/*_test.cc
+  LINKS rally_server)
 # The v3 services against a scripted node and transport.
-rally_tests(v3_test SOURCES v3/*_test.cc server/fake_backend.cc LINKS rally_v3)
+rally_tests(v3_test SOURCES server/api/v3/*_test.cc server/auth/*_test.cc support/fake_backend.cc LINKS rally_v3)
 # Fixtures of the server's tests, which those of the client use as well.
-add_library(test_server STATIC server/fake_backend.cc server/http_server_fixture.cc server/http2_fixture.cc server/raw_client.cc server/raw_h2_client.cc)
+add_library(test_server STATIC support/fake_backend.cc support/http_server_fixture.cc support/http2_fixture.cc support/raw_client.cc support/raw_h2_client.cc)
 target_link_libraries(test_server PUBLIC rally_server GTest::gtest)
 set_target_properties(test_server PROPERTIES UNITY_BUILD ${RALLY_UNITY})
-rally_tests(server_test SOURCES server/*_test.cc WITHOUT "/transport_[^/]*$" LINKS test_server ARGS --gtest_filter=-Http2Abuse.*)
+rally_tests(server_test SOURCES server/*/*_test.cc WITHOUT "/tests/server/(auth|doctor|obs|protocol|requests|state|transport|api/v2_parse)"
+  LINKS test_server ARGS --gtest_filter=-Http2Abuse.*)
 # These measure memory, so they get a process of their own.
 add_test(NAME memory_test COMMAND server_test --gtest_filter=Http2Abuse.* WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
 set_property(TEST memory_test PROPERTY LABELS fast unit threads)
-rally_tests(obs_test ONE_THREAD SOURCES obs/*_test.cc LINKS rally_server)
-rally_tests(doctor_test SOURCES doctor/*_test.cc LINKS rally_server)
-rally_tests(inspect_test SOURCES inspect/*_test.cc LINKS rally_server)
-rally_tests(transport_test SOURCES server/transport_*test.cc LINKS rally_server)
+rally_tests(obs_test SOURCES server/obs/*_test.cc LINKS rally_server)
+rally_tests(doctor_test SOURCES server/doctor/*_test.cc LINKS rally_server)
+rally_tests(transport_test SOURCES server/transport/*_test.cc LINKS rally_server)
 
-rally_tests(client_test SOURCES client/*_test.cc client/support/*.cc LINKS rally_client test_server)
+rally_tests(client_test SOURCES client/*_test.cc client/*/*_test.cc client/support/*.cc WITHOUT /client/cli/ LINKS rally_client test_server)
 # The longest programs start first, so that no core waits for one of them at the end.
 set_tests_properties(client_test server_test rendezvous_test PROPERTIES COST 100)
 rally_tests(cli_test SOURCES client/cli/*_test.cc LINKS rally_cli)
@@ -120,4 +128,4 @@ add_dependencies(simulations rallypoint_sim rallypoint_node_sim rallypoint_liven
 include(${CMAKE_CURRENT_SOURCE_DIR}/bench/bench.cmake OPTIONAL)
 
 include(check_sources.cmake)
-rally_check_sources(bench fuzz harness)
+rally_check_sources(bench fuzz support)

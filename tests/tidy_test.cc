@@ -52,68 +52,55 @@ const std::vector<Arrow>& arrows() {
         "storage/etcd_api/", "raft/base/"}},
       {"rendezvous/", {"storage/engine/engine.h", "raft/base/"}},
       {"client/net/", {"raft/base/"}},
-      {"client/", {"client/net/", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "rendezvous/store.pb.h", "rendezvous/tcpstore_",
+      {"client/", {"client/net/", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "rendezvous/store.pb.h", "rendezvous/tcpstore/",
         "rendezvous/lighthouse.pb.h", "raft/base/"}},
       {"client/cli/", {"client/", "rendezvous/doctor.pb.h", "rendezvous/inspect.pb.h", "rendezvous/job_status.pb.h", "rendezvous/quota.pb.h", "rendezvous/tokens.pb.h", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "raft/base/",
                         "storage/backup/backup.h", "storage/backup/backup_input.h", "storage/fs/"}},
       {"server/state/",
        {"raft/", "storage/engine/engine.h", "storage/v2/", "storage/mvcc/", "storage/lease/", "storage/watch/", "storage/auth/",
         "storage/etcd_api/", "rendezvous/"}},
-      {"server/obs/", {"raft/base/"}},
+      {"server/obs/", {"rendezvous/", "storage/auth/policy.h", "raft/base/"}},
       {"server/system/", {"server/obs/logging.h", "storage/fs/", "raft/base/"}},
-      {"server/config/", {"server/system/cores.h", "client/net/resolver.h", "client/net/tls_settings.h", "raft/base/"}},
+      {"server/config/", {"server/system/", "client/net/resolver.h", "client/net/tls_settings.h", "raft/base/"}},
       // The types and formats that the protocols share with the node loop.
-      {"server/api/api.h", {"server/obs/histogram.h", "server/state/v3_kinds.h", "storage/auth/",
+      {"server/protocol/", {"server/obs/histogram.h", "server/state/v3_kinds.h", "storage/auth/",
         "storage/v2/v2_types.h", "storage/v2/v2_stats.h", "rendezvous/kinds.h", "raft/base/"}},
-      {"server/api/v2_json.", {"storage/v2/v2_types.h", "storage/v2/v2_stats.h", "raft/base/"}},
-      {"server/api/text.", {"server/api/v2_json.h", "raft/base/"}},
-      {"server/api/v3/errors.h", {"raft/base/"}},
-      {"server/obs/audit_log.", {"server/obs/", "server/api/text.h", "server/api/v2_json.h", "raft/base/"}},
-      {"server/obs/series_store.", {"server/obs/", "rendezvous/series.", "raft/base/"}},
-      {"server/obs/job_metrics.", {"server/obs/", "rendezvous/", "storage/auth/policy.h"}},
-      {"server/obs/metrics.h", {"server/api/api.h", "raft/base/"}},
       // Threads and connections.
       {"server/threads/", {"server/obs/", "server/system/", "storage/engine/", "storage/fs/", "storage/snapshot/",
         "storage/backup/backup.h", "storage/wal/", "raft/"}},
       {"server/tls/", {"server/config/options.h", "server/obs/logging.h", "storage/fs/", "client/net/", "raft/base/"}},
       {"server/transport/", {"server/tls/", "server/threads/loop_executor.h", "server/obs/logging.h", "client/net/",
         "raft/"}},
-      {"server/rpc/", {"server/api/api.h", "storage/auth/caller.h", "server/tls/", "server/obs/", "server/config/options.h",
+      {"server/rpc/", {"server/protocol/", "storage/auth/caller.h", "server/tls/", "server/obs/", "server/config/options.h",
         "server/threads/background_pacer.h", "server/threads/mailbox.h", "server/threads/loop_executor.h", "client/net/", "raft/base/"}},
       // The protocols of clients. They know neither Raft nor the state.
-      {"server/auth/", {"server/api/api.h", "server/api/v3/errors.h", "server/rpc/requester.h", "storage/auth/",
+      {"server/auth/", {"server/protocol/", "server/rpc/requester.h", "storage/auth/",
         "raft/base/"}},
-      {"server/api/", {"server/threads/background_pacer.h", "server/api/", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
-        "server/state/v3_kinds.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
-        "storage/etcd_api/", "rendezvous/kinds.h", "raft/base/"}},
-      {"server/api/rally/services.h", {"server/api/", "server/rpc/", "raft/base/"}},
-      {"server/api/services.cc", {"server/api/", "server/rpc/", "server/auth/", "server/obs/", "server/config/options.h"}},
-      {"server/api/rally/", {"server/api/", "server/auth/", "server/rpc/", "rendezvous/", "storage/auth/", "raft/base/"}},
-      {"server/obs/metrics.cc", {"server/obs/", "server/system/descriptors.h", "server/api/", "server/rpc/", "server/config/options.h", "raft/base/"}},
+      {"server/api/", {"server/protocol/", "server/threads/background_pacer.h", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
+        "server/system/descriptors.h", "server/state/v3_kinds.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
+        "storage/etcd_api/", "rendezvous/", "raft/base/"}},
       {"server/console/", {"server/rpc/router.h"}},
-      {"server/rpc/http_server.cc", {"server/rpc/", "server/console/pages.h", "server/api/", "server/auth/", "server/tls/", "server/obs/",
-        "server/config/options.h", "server/threads/loop_executor.h", "server/system/cores.h", "client/net/",
-        "raft/base/"}},
-      {"server/tcpstore/", {"server/api/", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
+      {"server/client_port/", {"server/protocol/", "server/rpc/", "server/console/pages.h", "server/api/", "server/auth/", "server/tls/", "server/obs/",
+        "server/config/options.h", "server/threads/loop_executor.h", "server/system/cores.h", "client/net/", "raft/base/"}},
+      {"server/tcpstore/", {"server/protocol/", "server/client_port/", "server/api/", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
         "rendezvous/", "client/net/", "raft/base/"}},
-      {"server/doctor/", {"server/api/", "server/rpc/http_counters.h", "server/config/", "server/obs/", "server/system/",
+      {"server/doctor/", {"server/protocol/", "server/api/", "server/rpc/http_counters.h", "server/config/", "server/obs/", "server/system/",
         "server/threads/mailbox.h", "server/tls/", "storage/auth/", "rendezvous/doctor.", "raft/base/"}},
       // The node loop and its parts.
-      {"server/calls/", {"server/api/api.h", "server/state/", "raft/base/"}},
-      {"server/coordination/", {"server/calls/", "server/api/api.h", "server/state/", "server/config/auto_compaction.h",
+      {"server/calls/", {"server/protocol/", "server/state/", "raft/base/"}},
+      {"server/coordination/", {"server/calls/", "server/protocol/", "server/state/", "server/config/auto_compaction.h",
         "storage/etcd_api/", "rendezvous/", "raft/"}},
-      {"server/requests/readiness.", {"server/state/", "raft/"}},
-      {"server/requests/", {"server/requests/readiness.h", "server/coordination/", "server/calls/", "server/api/api.h", "server/api/v2_json.h",
+      {"server/requests/", {"raft/core.h", "server/coordination/", "server/calls/", "server/protocol/",
         "server/state/", "server/obs/logging.h", "server/threads/snapshotter.h", "storage/auth/", "storage/etcd_api/",
         "storage/mvcc/", "storage/v2/", "storage/watch/", "rendezvous/", "raft/base/"}},
-      {"server/backups/", {"server/api/api.h", "server/config/options.h", "server/obs/logging.h", "server/system/",
+      {"server/backups/", {"server/protocol/", "server/config/options.h", "server/obs/logging.h", "server/system/",
         "server/threads/background_pacer.h", "storage/backup/backup.h", "storage/etcd_api/", "storage/fs/", "storage/snapshot/dump_file.h", "raft/base/"}},
-      {"server/startup/", {"server/api/api.h", "server/backups/backup_directory.h", "server/auth/", "server/config/", "server/coordination/cluster_info.", "server/state/", "server/transport/",
+      {"server/startup/", {"server/protocol/", "server/backups/backup_directory.h", "server/auth/", "server/config/", "server/coordination/cluster_info.", "server/state/", "server/transport/",
         "server/coordination/size_keeper.h",
-        "server/system/", "server/obs/logging.h", "server/obs/audit_log.h", "server/rpc/early_listen.h", "server/threads/snapshot_point.h",
+        "server/system/", "server/obs/logging.h", "server/api/audit_log.h", "server/rpc/early_listen.h", "server/threads/snapshot_point.h",
         "server/requests/readiness.h", "server/tls/member_tls.h", "server/tls/certificate_checks.h", "storage/", "raft/"}},
       {"server/node/", {"server/backups/", "server/doctor/doctor.h", "storage/etcd_api/", "server/startup/", "server/requests/", "server/coordination/", "server/calls/", "server/auth/",
-        "server/api/api.h", "server/transport/", "server/threads/", "server/config/", "server/system/", "server/obs/",
+        "server/protocol/", "server/transport/", "server/threads/", "server/config/", "server/system/", "server/obs/",
         "server/state/", "storage/auth/", "storage/engine/rocks_engine.h", "rendezvous/", "raft/"}},
       {"server/main.cc", {"server/", "storage/", "client/cli/cli.h", "client/net/", "raft/"}},
   };
@@ -127,7 +114,7 @@ const std::vector<std::string_view> kPure = {
     "server/doctor/examinations.", "server/doctor/findings.", "server/doctor/cluster_checks.", "server/doctor/member_checks.",
     "server/obs/series_store.", "server/obs/time_track.", "server/obs/job_metrics.",
     "server/startup/enrollment.", "server/startup/self_check.", "server/startup/survey.",
-    "server/requests/", "client/rendezvous_session.", "client/watch_session.", "client/lease_session.", "client/kv.", "client/txn.", "storage/engine/memory_engine.", "storage/fs/memory_file_system.",
+    "server/requests/", "client/sessions/rendezvous_session.", "client/sessions/watch_session.", "client/sessions/lease_session.", "client/kv.", "client/txn.", "tests/support/memory_engine.", "storage/fs/memory_file_system.",
 };
 /// The exceptions within those folders.
 const std::vector<std::string_view> kNotPure = {
@@ -313,7 +300,7 @@ TEST(TidyRules, SeeAForbiddenArrow) {
   EXPECT_FALSE(may_include("server/api/v3/kv.cc", "storage/mvcc/keyspace.h"));
   EXPECT_FALSE(may_include("server/transport/loop.cc", "server/node/node.h"));
   EXPECT_FALSE(may_include("server/node/node.cc", "client/client.h"));
-  EXPECT_FALSE(may_include("server/node/node.cc", "tests/state/support.h"));
+  EXPECT_FALSE(may_include("server/node/node.cc", "tests/server/state/support.h"));
   EXPECT_FALSE(may_include("client/client.cc", "server/config/options.h"));
   EXPECT_FALSE(may_include("unheard_of/unit.cc", "unheard_of/unit.h"));
   EXPECT_TRUE(may_include("tests/sim/node.cc", "server/node/node_loop.h"));
@@ -325,7 +312,11 @@ TEST(TidyRules, CannotAllowACycle) {
   EXPECT_FALSE(may_include("low/b.cc", "high/a.h", cyclic));
   EXPECT_FALSE(may_include("server/config/options.h", "server/coordination/auto_compactor.h"));
   EXPECT_FALSE(may_include("server/coordination/agent_liveness.cc", "server/requests/requests.h"));
-  EXPECT_FALSE(may_include("server/loose_file.cc", "server/api/api.h"));
+  EXPECT_FALSE(may_include("server/loose_file.cc", "server/protocol/api.h"));
+}
+
+TEST(TidyRules, MakeEachFolderOneLayer) {
+  for (const Arrow& arrow : arrows()) EXPECT_TRUE(arrow.from.ends_with("/") || arrow.from == "server/main.cc") << arrow.from;
 }
 
 TEST(TidyRules, SeeWhatIsNotPure) {

@@ -3,7 +3,7 @@
 #include <utility>
 
 #include "client/c/handles.h"
-#include "client/lighthouse_port.h"
+#include "client/lighthouse/lighthouse_port.h"
 
 struct rp_lighthouse {
   rp_client* client = nullptr;

@@ -123,7 +123,7 @@ void rp_store_use_bare_keys(rp_store* store);
 void rp_store_end(rp_store* store);
 void rp_store_close(rp_store* store);
 
-// torchft's Lighthouse on a port of 127.0.0.1 (client/lighthouse_port.h). settings: {"job", "settings": LighthouseSettings, "port"}.
+// torchft's Lighthouse on a port of 127.0.0.1 (client/lighthouse/lighthouse_port.h). settings: {"job", "settings": LighthouseSettings, "port"}.
 // Port 0 = a free one. Close it before its client.
 rp_lighthouse* rp_lighthouse_open(rp_client* client, const char* settings, char** out);
 int rp_lighthouse_port(rp_lighthouse* lighthouse);

@@ -6,7 +6,7 @@
 #include "client/cli/options.h"
 #include "client/cli/table.h"
 #include "client/cli/text.h"
-#include "client/lighthouse_port.h"
+#include "client/lighthouse/lighthouse_port.h"
 
 namespace rallypoint::client::cli {
 namespace {

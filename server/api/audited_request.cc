@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "server/api/v2_json.h"
+#include "server/protocol/v2_json.h"
 
 namespace rallypoint::server {
 namespace {

@@ -14,7 +14,7 @@
 #include <vector>
 
 #include "server/auth/admission.h"
-#include "server/obs/audit_log.h"
+#include "server/api/audit_log.h"
 #include "server/rpc/requester.h"
 
 namespace rallypoint::server {

@@ -14,7 +14,7 @@
 
 #include "server/api/audited_request.h"
 #include "server/auth/admission.h"
-#include "server/obs/audit_log.h"
+#include "server/api/audit_log.h"
 #include "server/rpc/router.h"
 #include "server/rpc/rpc.h"
 

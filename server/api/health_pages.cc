@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "raft/base/json_string.h"
-#include "server/api/v2_json.h"
+#include "server/protocol/v2_json.h"
 #include "server/rpc/net_loop.h"
 #include "storage/etcd_api/rpc.pb.h"
 

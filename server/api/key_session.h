@@ -6,7 +6,7 @@
 #include <charconv>
 #include <string_view>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/rpc/rpc.h"
 
 namespace rallypoint::server {

@@ -2,7 +2,7 @@
 // what a node offers.
 #pragma once
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/rpc/router.h"
 
 namespace rallypoint::server {

@@ -2,10 +2,10 @@
 
 #include "server/api/health_pages.h"
 #include "server/api/text.h"
-#include "server/api/v2_json.h"
+#include "server/protocol/v2_json.h"
 #include "server/api/v2_parse.h"
 #include "server/config/options.h"
-#include "server/obs/metrics.h"
+#include "server/api/metrics.h"
 
 namespace rallypoint::server {
 namespace {

@@ -5,7 +5,7 @@
 #include <ctime>
 
 #include "raft/base/json_string.h"
-#include "server/api/v2_json.h"
+#include "server/protocol/v2_json.h"
 
 namespace rallypoint::server {
 namespace {

@@ -6,8 +6,8 @@
 #include <vector>
 
 #include "raft/base/json_string.h"
-#include "server/api/v2_json.h"
-#include "server/api/v3/errors.h"
+#include "server/protocol/v2_json.h"
+#include "server/protocol/errors.h"
 #include "server/auth/authenticator.h"
 
 namespace rallypoint::server::v2_auth {

@@ -2,7 +2,7 @@
 
 #include "server/api/text.h"
 #include "server/api/v2_auth.h"
-#include "server/api/v2_json.h"
+#include "server/protocol/v2_json.h"
 #include "server/api/v2_parse.h"
 
 namespace rallypoint::server {

@@ -7,7 +7,7 @@
 #include "raft/base/json_string.h"
 #include "server/api/text.h"
 #include "server/api/v2_auth.h"
-#include "server/api/v2_json.h"
+#include "server/protocol/v2_json.h"
 #include "server/config/options.h"
 
 namespace rallypoint::server {

@@ -1,5 +1,5 @@
 // Authenticator: what a member needs to find out who a client is. All net loops share it.
-// The functions below it connect authentication to the node (server/api/api.h).
+// The functions below it connect authentication to the node (server/protocol/api.h).
 #pragma once
 
 #include <memory>
@@ -7,7 +7,7 @@
 #include <string_view>
 #include <utility>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/auth/password_worker.h"
 #include "server/auth/tokens.h"
 #include "storage/auth/policy.h"

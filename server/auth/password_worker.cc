@@ -5,7 +5,7 @@
 #include <chrono>
 #include <utility>
 
-#include "server/api/v3/errors.h"
+#include "server/protocol/errors.h"
 #include "server/auth/coarse_clock.h"
 #include "server/auth/crypto.h"
 

@@ -15,7 +15,7 @@
 #include <optional>
 #include <thread>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/backups/backup_schedule.h"
 #include "server/config/options.h"
 

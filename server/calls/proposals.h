@@ -16,7 +16,7 @@
 #include <string>
 #include <vector>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/calls/waiting_calls.h"
 
 namespace rallypoint::server {

@@ -5,7 +5,7 @@
 #include <utility>
 #include <vector>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 
 namespace rallypoint::server {
 

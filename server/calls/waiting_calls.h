@@ -13,7 +13,7 @@
 #include <set>
 #include <utility>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 
 namespace rallypoint::server {
 

@@ -26,7 +26,7 @@
 
 #include "raft/base/bytes.h"
 #include "raft/base/units.h"
-#include "rendezvous/run_book.h"
+#include "rendezvous/run/run_book.h"
 #include "server/calls/proposals.h"
 
 namespace rallypoint::server {

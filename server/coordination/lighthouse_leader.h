@@ -21,7 +21,7 @@
 #include <utility>
 #include <vector>
 
-#include "rendezvous/lighthouse.h"
+#include "rendezvous/lighthouse/lighthouse.h"
 #include "server/calls/proposals.h"
 #include "server/state/state_machine.h"
 

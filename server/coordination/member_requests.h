@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/coordination/cluster_info.pb.h"
 
 namespace rallypoint::server {

@@ -11,7 +11,7 @@
 #include <memory>
 #include <thread>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/config/options.h"
 #include "server/system/clock.h"
 #include "server/threads/mailbox.h"

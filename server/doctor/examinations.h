@@ -18,7 +18,7 @@
 #include <map>
 #include <optional>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/doctor/messages.pb.h"
 
 namespace rallypoint::server {

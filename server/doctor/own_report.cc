@@ -12,7 +12,7 @@
 #include "server/doctor/check.h"
 #include "server/doctor/findings.h"
 #include "server/obs/logging.h"
-#include "server/obs/metrics.h"
+#include "server/api/metrics.h"
 #include "server/rpc/http_counters.h"
 #include "server/system/descriptors.h"
 #include "server/system/memory.h"

@@ -3,7 +3,7 @@
 
 #include <vector>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 
 namespace rallypoint::server {
 

@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "raft/message.h"
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 
 namespace rallypoint::server {
 

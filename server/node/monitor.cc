@@ -1,6 +1,6 @@
 #include "server/node/monitor.h"
 
-#include "rendezvous/job_book.h"
+#include "rendezvous/job/job_book.h"
 #include "rendezvous/series.pb.h"
 #include "server/node/limit_metrics.h"
 #include "server/obs/job_metrics.h"

@@ -14,7 +14,7 @@
 #include <string_view>
 #include <vector>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/obs/series_store.h"
 #include "server/system/clock.h"
 

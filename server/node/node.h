@@ -10,7 +10,7 @@
 #include <mutex>
 #include <thread>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/backups/backup_thread.h"
 #include "server/doctor/doctor.h"
 #include "server/node/engine_worker.h"

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "raft/core.h"
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/coordination/cluster_info.pb.h"
 #include "server/requests/snapshot_streams.h"
 #include "server/state/state_machine.h"

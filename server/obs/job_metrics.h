@@ -9,7 +9,7 @@
 #include <utility>
 #include <vector>
 
-#include "rendezvous/job_figures.h"
+#include "rendezvous/job/job_figures.h"
 #include "storage/auth/policy.h"
 
 namespace rallypoint::server {

@@ -1,10 +1,10 @@
-// Applies the access rules (server/state/access_rules.h) to the requests of server/api/api.h. Each check
+// Applies the access rules (server/state/access_rules.h) to the requests of server/protocol/api.h. Each check
 // looks at the present state, and returns OK or the error for the client.
 #pragma once
 
 #include <string>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/requests/request_queues.h"
 #include "server/state/state_machine.h"
 

@@ -8,7 +8,7 @@
 #include <cstdint>
 
 #include "raft/base/units.h"
-#include "rendezvous/job.h"
+#include "rendezvous/job/job.h"
 
 namespace rallypoint::server {
 

@@ -4,7 +4,7 @@
 #include <string>
 #include <utility>
 
-#include "rendezvous/job_status.h"
+#include "rendezvous/job/job_status.h"
 #include "server/state/access_rules.h"
 
 namespace rallypoint::server {

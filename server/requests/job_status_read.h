@@ -3,8 +3,8 @@
 
 #include <memory>
 
-#include "rendezvous/job_scans.h"
-#include "server/api/api.h"
+#include "rendezvous/job/job_scans.h"
+#include "server/protocol/api.h"
 #include "server/requests/long_read.h"
 
 namespace rallypoint::server {

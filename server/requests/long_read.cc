@@ -3,7 +3,7 @@
 #include <optional>
 #include <string>
 
-#include "server/api/v2_json.h"
+#include "server/protocol/v2_json.h"
 #include "storage/mvcc/wire.h"
 #include "storage/v2/v2_listing.h"
 

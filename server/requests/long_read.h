@@ -10,7 +10,7 @@
 #include <memory>
 #include <utility>
 
-#include "rendezvous/listing.h"
+#include "rendezvous/job/listing.h"
 #include "server/calls/replies.h"
 #include "server/state/state_machine.h"
 #include "storage/mvcc/pieces.h"

@@ -10,7 +10,7 @@
 #include <memory>
 #include <utility>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 
 namespace rallypoint::server {
 

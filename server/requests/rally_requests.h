@@ -22,7 +22,7 @@
 #include <utility>
 #include <vector>
 
-#include "rendezvous/job_scans.h"
+#include "rendezvous/job/job_scans.h"
 #include "server/coordination/agent_liveness.h"
 #include "server/requests/job_log.h"
 #include "server/requests/request_queues.h"

@@ -8,7 +8,7 @@
 #include <cstdint>
 #include <variant>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/calls/proposals.h"
 #include "server/calls/replies.h"
 #include "server/requests/long_reads.h"

@@ -20,7 +20,7 @@
 #include <utility>
 #include <vector>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/coordination/agent_liveness.h"
 #include "server/coordination/lease_coordinator.h"
 #include "server/coordination/lease_renewals.h"

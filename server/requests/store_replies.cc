@@ -2,8 +2,8 @@
 
 #include <algorithm>
 
-#include "rendezvous/tcpstore_cache_rules.h"
-#include "rendezvous/tcpstore_translate.h"
+#include "rendezvous/tcpstore/cache_rules.h"
+#include "rendezvous/tcpstore/translate.h"
 #include "server/obs/logging.h"
 
 namespace rallypoint::server {

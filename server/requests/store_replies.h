@@ -1,6 +1,6 @@
 // StoreReplies sends the replies of the worker store. After a write has changed a key that agents may have
 // cached, it delays all replies about that run until the agents' leases have ended, and keeps their order
-// (rendezvous/tcpstore_cache_rules.h). It also logs that a store is full, which TCPStore clients can't be
+// (rendezvous/tcpstore/cache_rules.h). It also logs that a store is full, which TCPStore clients can't be
 // told.
 //
 // It keeps at most one reply for each call, for about kRevocationDelay. Owned by RallyRequests;
@@ -15,8 +15,8 @@
 #include <utility>
 #include <vector>
 
-#include "rendezvous/worker_store.h"
-#include "server/api/api.h"
+#include "rendezvous/store/worker_store.h"
+#include "server/protocol/api.h"
 #include "server/calls/replies.h"
 #include "server/requests/output_budget.h"
 

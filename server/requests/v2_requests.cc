@@ -3,7 +3,7 @@
 #include <utility>
 #include <vector>
 
-#include "server/api/v2_json.h"
+#include "server/protocol/v2_json.h"
 #include "server/requests/access_checks.h"
 #include "server/state/access_rules.h"
 #include "server/state/command.pb.h"

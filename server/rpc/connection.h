@@ -16,7 +16,7 @@
 #include <memory>
 #include <utility>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/rpc/client_peer.h"
 #include "server/rpc/ready_sockets.h"
 

@@ -16,7 +16,7 @@
 #include <utility>
 
 #include "raft/base/check.h"
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/rpc/requester.h"
 
 namespace rallypoint::server {

@@ -22,7 +22,7 @@
 #include <vector>
 
 #include "client/net/stream.h"
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/rpc/connection.h"
 #include "server/rpc/http_counters.h"
 #include "server/rpc/limits.h"

@@ -8,7 +8,7 @@
 #include <string_view>
 #include <utility>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/rpc/client_peer.h"
 
 namespace rallypoint::server {

@@ -15,7 +15,7 @@
 #include "raft/base/bytes.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/rpc/requester.h"
 #include "server/rpc/rpc_counts.h"
 

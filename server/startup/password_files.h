@@ -16,9 +16,9 @@
 #include <thread>
 #include <vector>
 
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 #include "server/config/options.h"
-#include "server/obs/audit_log.h"
+#include "server/api/audit_log.h"
 
 namespace rallypoint::server {
 

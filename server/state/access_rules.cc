@@ -4,7 +4,7 @@
 #include <google/protobuf/wire_format_lite.h>
 
 #include "raft/base/server_bug.h"
-#include "rendezvous/run_request.h"
+#include "rendezvous/run/run_request.h"
 #include "rendezvous/store.pb.h"
 #include "server/state/v2_command.h"
 

@@ -93,7 +93,7 @@ void RallyState::follow_runs(const rendezvous::Moment& moment, rendezvous::Touch
   }
   std::string last;
   for (size_t i = first, end = touched.size(); i < end; ++i) {
-    // "rr" run, "rm" run 0 node (rendezvous/run_book.h); a round's members follow each other.
+    // "rr" run, "rm" run 0 node (rendezvous/run/run_book.h); a round's members follow each other.
     std::string_view name = touched[i];
     if (name.size() < 3 || name[0] != 'r') continue;
     name.remove_prefix(2);

@@ -11,11 +11,11 @@
 #include <utility>
 #include <vector>
 
-#include "rendezvous/job_book.h"
-#include "rendezvous/lighthouse_book.h"
+#include "rendezvous/job/job_book.h"
+#include "rendezvous/lighthouse/lighthouse_book.h"
 #include "rendezvous/part.h"
-#include "rendezvous/run_book.h"
-#include "rendezvous/worker_store.h"
+#include "rendezvous/run/run_book.h"
+#include "rendezvous/store/worker_store.h"
 #include "server/state/command.pb.h"
 
 namespace rallypoint::server {

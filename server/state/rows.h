@@ -1,7 +1,7 @@
 // Keys of the state machine's own rows in the engine. Each table has a prefix; v2 rows begin with '2' (v2_tree.h),
-// the keyspace's with 'k', leases' with 'l', the worker store's with 'a' and 'w' (rendezvous/worker_store.h),
-// Lighthouses' with 't' (rendezvous/lighthouse_book.h),
-// jobs' with 'j' (rendezvous/job_book.h), those of users and roles with 'u' (storage/auth/auth_store.h).
+// the keyspace's with 'k', leases' with 'l', the worker store's with 'a' and 'w' (rendezvous/store/worker_store.h),
+// Lighthouses' with 't' (rendezvous/lighthouse/lighthouse_book.h),
+// jobs' with 'j' (rendezvous/job/job_book.h), those of users and roles with 'u' (storage/auth/auth_store.h).
 #pragma once
 
 #include <cstdint>

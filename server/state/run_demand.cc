@@ -1,7 +1,7 @@
 #include "server/state/run_demand.h"
 
 #include "rendezvous/counted_bytes.h"
-#include "rendezvous/store_request.h"
+#include "rendezvous/store/store_request.h"
 #include "server/state/rally_state.h"
 
 namespace rallypoint::server {

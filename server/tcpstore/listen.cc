@@ -3,7 +3,7 @@
 #include <random>
 
 #include "server/obs/logging.h"
-#include "server/rpc/http_server.h"
+#include "server/client_port/http_server.h"
 #include "server/rpc/net_loop.h"
 #include "server/tcpstore/session.h"
 

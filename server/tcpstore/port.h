@@ -5,8 +5,8 @@
 #include <cstdint>
 #include <string>
 
-#include "rendezvous/tcpstore_decoder.h"
-#include "server/obs/audit_log.h"
+#include "rendezvous/tcpstore/decoder.h"
+#include "server/api/audit_log.h"
 #include "server/tcpstore/port_clients.h"
 
 namespace rallypoint::server::tcpstore {

@@ -1,5 +1,5 @@
 // PortClients counts the connections of one TCPStore port and numbers the periods in which it has any.
-// Sessions report these periods to the worker store (rendezvous/store_ports.h).
+// Sessions report these periods to the worker store (rendezvous/store/store_ports.h).
 //
 // Thread-safe: the connections of a port are spread over the net loops.
 #pragma once
@@ -10,7 +10,7 @@
 #include <optional>
 
 #include "raft/base/units.h"
-#include "rendezvous/store_ports.h"
+#include "rendezvous/store/store_ports.h"
 
 namespace rallypoint::server::tcpstore {
 

@@ -2,11 +2,11 @@
 
 #include <algorithm>
 
-#include "rendezvous/store_request.h"
+#include "rendezvous/store/store_request.h"
 #include "server/auth/authenticator.h"
 #include "server/obs/logging.h"
 #include "server/rpc/net_loop.h"
-#include "rendezvous/tcpstore_translate.h"
+#include "rendezvous/tcpstore/translate.h"
 
 namespace rallypoint::server {
 

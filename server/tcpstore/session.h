@@ -1,7 +1,7 @@
 // TcpStoreSession: one TCPStore client. Its messages are served one after the other, each once the one before has been answered
 // by the node: a SET has no answer of its own, but what follows it must see it. It serves the attempt of its run that was
 // under way when it connected (attempt 0 of a run that has none), and ends with it. The keys of attempt 0 end with the
-// last client (rendezvous/store_ports.h).
+// last client (rendezvous/store/store_ports.h).
 //
 // The protocol has no errors: what can't be answered ends the connection, and the log says why. A wait never ends here by time;
 // whatever a client sends while it waits ends its wait, for old clients give up silently. Clients may be silent for ever, and
@@ -17,7 +17,7 @@
 
 #include "client/net/stream.h"
 #include "rendezvous/store.pb.h"
-#include "rendezvous/tcpstore_translate.h"
+#include "rendezvous/tcpstore/translate.h"
 #include "server/rpc/connection.h"
 #include "server/rpc/submit_window.h"
 #include "server/tcpstore/port.h"

@@ -32,7 +32,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 from abusive_clients import DATA, KINDS, PUT, RANGE, RENEW, STORE, TXN, WATCH, WITHOUT_QUORUM, Frames, Target, prefix
 from cluster import Cluster, Node, find_release
 from grpc_client import GrpcConnection, field

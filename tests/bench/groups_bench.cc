@@ -23,7 +23,7 @@
 #include <optional>
 
 #include "raft/base/check.h"
-#include "rendezvous/tcpstore_translate.h"
+#include "rendezvous/tcpstore/translate.h"
 #include "tests/bench/rendezvous_agents.h"
 
 namespace rallypoint::bench {

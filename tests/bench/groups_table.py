@@ -24,7 +24,7 @@ import struct
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 from cluster import REPOSITORY, Cluster, find_release
 
 WORKS = ("gloo", "nccl", "gets", "fill")

@@ -21,7 +21,7 @@ import resource
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 from cluster import REPOSITORY, Cluster, find_release, free_ports, wait_for  # noqa: E402
 
 from own_agents import OwnAgent, in_one_round  # noqa: E402

@@ -22,7 +22,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 from cluster import Cluster, WaitTimeout, find_release, free_ports, wait_for
 from torch_job import PACKAGE, PYTHON, package_environment
 

@@ -25,7 +25,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 from cluster import REPOSITORY, Cluster, find_release, free_ports, wait_for
 from load import Session
 from rally import call

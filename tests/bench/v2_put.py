@@ -15,7 +15,7 @@ import statistics
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 from cluster import ETCD, Cluster, find_release, is_etcd  # noqa: E402
 
 SCRIPT = pathlib.Path(__file__).resolve().with_name("put.lua")

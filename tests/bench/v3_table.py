@@ -18,7 +18,7 @@ import statistics
 import subprocess
 import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 from cluster import ETCD, REPOSITORY, Cluster, find_release  # noqa: E402
 
 KEYS = 10_000

@@ -11,7 +11,7 @@
 #include <memory>
 #include <thread>
 
-#include "storage/engine/memory_engine.h"
+#include "tests/support/memory_engine.h"
 #include "storage/watch/watch_hub.h"
 
 using namespace rallypoint;

@@ -1,4 +1,4 @@
-// An agent as a process, for tests/faults: it joins a run through the client library, says what it is told as JSON lines on
+// An agent as a process, for tests/process: it joins a run through the client library, says what it is told as JSON lines on
 // stdout, and serves the TCPStore protocol on a loopback port for its attempt. Lines on stdin are orders:
 //   join | leave | finish | fail REASON | promise MILLISECONDS | close | reopen | quit
 #include <sys/prctl.h>

@@ -6,9 +6,9 @@
 #include <optional>
 #include <set>
 
-#include "client/rendezvous_session.h"
+#include "client/sessions/rendezvous_session.h"
 #include "server/rpc/limits.h"
-#include "tests/server/node_loop_support.h"
+#include "tests/support/node_loop_support.h"
 
 namespace rallypoint::server {
 namespace {
@@ -56,7 +56,7 @@ class Agent {
  private:
   Instant now() const { return nodes_.clock.now; }
 
-  /// A timer of the client's is late by a sixteenth at most (client/connection.cc).
+  /// A timer of the client's is late by a sixteenth at most (client/channel/connection.cc).
   void ask_member() {
     if (hung_up_) return;
     const Duration interval = Duration::micros(RendezvousSession::kKeepalive.us * 17 / 16);

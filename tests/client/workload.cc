@@ -1,4 +1,4 @@
-// The C++ client as a process, for tests/faults: writers, a watch and a kept lease on a cluster whose members are killed and
+// The C++ client as a process, for tests/process: writers, a watch and a kept lease on a cluster whose members are killed and
 // frozen meanwhile. Says "running" once all have begun, goes on until a line comes on stdin, and then prints what it saw as JSON.
 //   test_client_workload ENDPOINT,ENDPOINT,...
 #include <algorithm>

@@ -27,7 +27,7 @@ import tempfile
 import time
 import xml.etree.ElementTree
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 from certificates import Certificates  # noqa: E402,F401
 from cluster import find_binary, is_etcd, wait_for  # noqa: E402,F401
 

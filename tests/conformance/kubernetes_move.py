@@ -3,7 +3,7 @@
 
     KUBERNETES_BIN=folder [ETCD_BIN=folder] tests/conformance/kubernetes_move.py
 
-KUBERNETES_BIN is as for kubernetes_suite.py, and ETCD_BIN as in tests/harness/real_etcd.py. The API server creates,
+KUBERNETES_BIN is as for kubernetes_suite.py, and ETCD_BIN as in tests/support/real_etcd.py. The API server creates,
 changes and deletes objects on each store. After each move, all keys are compared with their revisions, and all
 objects that the API server lists are compared with their resource versions.
 """
@@ -19,7 +19,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO, Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "harness"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
 import foreign
 import real_etcd
 from cluster import Cluster, Node

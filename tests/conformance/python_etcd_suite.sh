@@ -10,7 +10,7 @@ set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)"
 python=/usr/bin/python3
 "$here/deploy/install-packages" torch test conformance
-binary=${RALLYPOINT_BINARY:-$(PYTHONPATH="$here/tests/harness" $python -c 'from cluster import find_binary; print(find_binary())')}
+binary=${RALLYPOINT_BINARY:-$(PYTHONPATH="$here/tests/support" $python -c 'from cluster import find_binary; print(find_binary())')}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 printf '#!/bin/sh\nexec "%s" "$@" --enable-v2=true\n' "$binary" >"$work/etcd"

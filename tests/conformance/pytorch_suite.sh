@@ -13,7 +13,7 @@ set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)"
 python=${RALLYPOINT_TORCH_PYTHON:-/usr/bin/python3}
 cache=${RALLYPOINT_CACHE:-$HOME/.cache/rallypoint}
-binary=${RALLYPOINT_BINARY:-$(PYTHONPATH="$here/tests/harness" /usr/bin/python3 -c 'from cluster import find_binary; print(find_binary())')}
+binary=${RALLYPOINT_BINARY:-$(PYTHONPATH="$here/tests/support" /usr/bin/python3 -c 'from cluster import find_binary; print(find_binary())')}
 "$here/deploy/install-packages" torch test conformance
 parts=("$@"); [ ${#parts[@]} -gt 0 ] || parts=(rendezvous store agent launcher)
 
@@ -66,7 +66,7 @@ for part in "${parts[@]}"; do
       run elastic/rendezvous etcd_rendezvous_backend_test.py 120 ;;
     agent) run elastic/agent/server/test local_elastic_agent_test.py 1500 -k etcd ;;
     launcher) run launcher api_test.py 600 ;;
-    store) PYTHONPATH=$stub:$here/tests/conformance:$here/tests/harness run . test_store.py 300 -p pytorch_store -k TCPStore ;;
+    store) PYTHONPATH=$stub:$here/tests/conformance:$here/tests/support run . test_store.py 300 -p pytorch_store -k TCPStore ;;
     plug-in)
       export RALLYPOINT_C_LIBRARY=${RALLYPOINT_C_LIBRARY:-$(dirname "$binary")/librallypoint_c.so}
       PYTHONPATH=$stub:$here/tests/conformance:$here/client/python run elastic/agent/server/test local_elastic_agent_test.py 1500 -p pytorch_plug_in -k etcd_v2 ;;

@@ -5,7 +5,7 @@
     tests/conformance/torch_elastic.py --quick       # the subset of tests/run
     tests/conformance/torch_elastic.py kill stop     # scenarios whose name has one of these words
 
-The scenarios are tests of pytest, and further options are those of tests/harness/run_tests.py, which runs them.
+The scenarios are tests of pytest, and further options are those of tests/support/run_tests.py, which runs them.
 RALLYPOINT_BINARY=path: the binary; /usr/bin/etcd works too.
 """
 import json
@@ -17,7 +17,7 @@ import time
 
 import pytest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 from cluster import wait_for  # noqa: E402
 from torch_job import PYTHON, Job  # noqa: E402
 

@@ -16,7 +16,7 @@ import time
 import urllib.parse
 from collections.abc import Iterator
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 
 import large_scene
 from cluster import Cluster, Node, find_release

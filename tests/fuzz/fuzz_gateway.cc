@@ -11,7 +11,7 @@
 #include "server/api/rally/services.h"
 #include "server/api/v3/gateway.h"
 #include "server/api/v3/services.h"
-#include "tests/v3/fake_responder.h"
+#include "tests/server/api/v3/fake_responder.h"
 
 using namespace rallypoint;
 using namespace rallypoint::server;

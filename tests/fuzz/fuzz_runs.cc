@@ -2,8 +2,8 @@
 // few nodes of two runs. Whatever comes, every answer is one, no promise of a run is broken, what the rows hold is the state,
 // and two replicas agree.
 #include "raft/base/check.h"
-#include "rendezvous/run_book.h"
-#include "storage/engine/memory_engine.h"
+#include "rendezvous/run/run_book.h"
+#include "tests/support/memory_engine.h"
 #include "tests/fuzz/choose.h"
 
 using namespace rallypoint;

@@ -1,9 +1,9 @@
 // The worker store's decoder of log entries: the first byte says whether what follows is taken as it is, or made into requests
 // that are nearly right. Whatever comes, every answer is one; what the rows hold is the state; and two replicas agree.
 #include "raft/base/check.h"
-#include "rendezvous/store_request.h"
-#include "rendezvous/worker_store.h"
-#include "storage/engine/memory_engine.h"
+#include "rendezvous/store/store_request.h"
+#include "rendezvous/store/worker_store.h"
+#include "tests/support/memory_engine.h"
 #include "tests/fuzz/choose.h"
 
 using namespace rallypoint;

@@ -1,9 +1,9 @@
 // The TCPStore decoder, with the bytes in one piece and again in small ones: both must read the same messages, hold no more than
 // what was put in, and make requests that the worker store can answer.
 #include "raft/base/check.h"
-#include "rendezvous/worker_store.h"
-#include "rendezvous/tcpstore_decoder.h"
-#include "rendezvous/tcpstore_translate.h"
+#include "rendezvous/store/worker_store.h"
+#include "rendezvous/tcpstore/decoder.h"
+#include "rendezvous/tcpstore/translate.h"
 
 using namespace rallypoint;
 using namespace rallypoint::tcpstore;

@@ -10,7 +10,7 @@
 #include "server/api/v3/services.h"
 #include "server/requests/requests.h"
 #include "server/state/command.pb.h"
-#include "storage/engine/memory_engine.h"
+#include "tests/support/memory_engine.h"
 #include "tests/fuzz/choose.h"
 
 using namespace rallypoint;

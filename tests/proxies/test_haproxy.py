@@ -31,7 +31,7 @@ def accepts(port: int) -> bool:
 def haproxy(tmp_path: pathlib.Path) -> Iterator[StartProxy]:
     """Starts one proxy, and returns a port for each section. A section begins with the options of its `bind`."""
     root = TOP / "build" / "haproxy"
-    assert root.exists(), "run: tests/harness/unpack-packages unpack-proxies haproxy"
+    assert root.exists(), "run: tests/support/unpack-packages unpack-proxies haproxy"
     libraries = ":".join(map(str, root.glob("usr/lib/*-linux-gnu")))
     started: list[subprocess.Popen[bytes]] = []
 

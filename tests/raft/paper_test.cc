@@ -5,7 +5,7 @@
 #include <algorithm>
 
 #include "raft/core_state.h"
-#include "raft/invariants.h"
+#include "tests/raft/support/invariants.h"
 
 namespace rallypoint::raft {
 namespace {

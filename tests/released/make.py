@@ -21,7 +21,7 @@ import time
 from typing import Any
 
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path[:0] = [str(HERE), str(HERE.parent / "harness")]
+sys.path[:0] = [str(HERE), str(HERE.parent / "support")]
 import content
 from cluster import Cluster, Node
 

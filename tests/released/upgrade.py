@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
-sys.path[:0] = [str(REPOSITORY / "tests" / "harness"), str(REPOSITORY / "client" / "python")]
+sys.path[:0] = [str(REPOSITORY / "tests" / "support"), str(REPOSITORY / "client" / "python")]
 from cluster import UNKNOWN_OUTCOME, Cluster, Node, find_binary, find_c_library, wait_for
 from load import AppendWriter, CounterWriter, KeyWriter, check_counter, check_queue
 from scripted_job import ScriptedJob

@@ -8,8 +8,8 @@
 #include <string>
 #include <vector>
 
-#include "rendezvous/run_book.h"
-#include "storage/engine/memory_engine.h"
+#include "rendezvous/run/run_book.h"
+#include "tests/support/memory_engine.h"
 
 namespace rallypoint::rendezvous::testing {
 

@@ -6,7 +6,7 @@
 #include <type_traits>
 #include <utility>
 
-#include "raft/invariants.h"
+#include "tests/raft/support/invariants.h"
 #include "tests/sim/clients.h"
 #include "tests/sim/oracle.h"
 #include "tests/sim/violation.h"

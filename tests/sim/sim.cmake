@@ -1,6 +1,6 @@
 # The deterministic simulation of the Raft core. Bugs can be planted in it (--bugs), and it must find them. Sanitizers would
 # add nothing to that, so under them it runs the core as shipped.
-file(GLOB sim_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_LIST_DIR}/*.cc)
+file(GLOB sim_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_LIST_DIR}/*.cc raft/support/invariants.cc)
 if(RALLY_SANITIZE)
   add_executable(rallypoint_sim ${sim_sources})
   target_link_libraries(rallypoint_sim PRIVATE rally_wal rally_raft Threads::Threads)

@@ -1,4 +1,4 @@
-"""The agent's port for torchft (client/lighthouse_port.h), and the keys of --rdzv_conf that ask for it."""
+"""The agent's port for torchft (client/lighthouse/lighthouse_port.h), and the keys of --rdzv_conf that ask for it."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "rendezvous/inspect.pb.h"
-#include "server/api/api.h"
+#include "server/protocol/api.h"
 
 namespace rallypoint::server {
 

@@ -1,6 +1,6 @@
 #include "server/api/rally/run_token.h"
 
-#include "rendezvous/run_request.h"
+#include "rendezvous/run/run_request.h"
 #include "rendezvous/tokens.pb.h"
 #include "server/api/v3/handler.h"
 #include "server/auth/authenticator.h"

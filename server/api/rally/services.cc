@@ -7,14 +7,14 @@
 #include <memory>
 #include <vector>
 
-#include "rendezvous/evidence.h"
-#include "rendezvous/job_request.h"
+#include "rendezvous/job/evidence.h"
+#include "rendezvous/job/job_request.h"
 #include "rendezvous/job_status.pb.h"
 #include "rendezvous/kinds.h"
 #include "rendezvous/quota.pb.h"
-#include "rendezvous/lighthouse_request.h"
-#include "rendezvous/run_request.h"
-#include "rendezvous/store_request.h"
+#include "rendezvous/lighthouse/lighthouse_request.h"
+#include "rendezvous/run/run_request.h"
+#include "rendezvous/store/store_request.h"
 #include "server/api/key_session.h"
 #include "server/api/rally/examine.h"
 #include "server/api/rally/inspect.h"

@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "raft/base/json_string.h"
-#include "server/api/v2_json.h"
+#include "server/protocol/v2_json.h"
 #include "server/api/v3/gateway_jobs.h"
 #include "server/api/v3/handler.h"
 #include "server/rpc/grpc_timeout.h"

@@ -8,7 +8,7 @@
 
 #include <string_view>
 
-#include "server/api/v3/errors.h"
+#include "server/protocol/errors.h"
 #include "server/api/v3/services.h"
 #include "server/rpc/rpc.h"
 #include "storage/etcd_api/rpc.pb.h"

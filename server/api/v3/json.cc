@@ -11,7 +11,7 @@
 
 #include "raft/base/base64.h"
 #include "raft/base/json_string.h"
-#include "server/api/v2_json.h"
+#include "server/protocol/v2_json.h"
 #include "server/threads/background_pacer.h"
 
 namespace rallypoint::server::v3 {

@@ -8,7 +8,7 @@
 #include <map>
 #include <set>
 
-#include "server/api/v3/errors.h"
+#include "server/protocol/errors.h"
 
 namespace rallypoint::server::v3 {
 namespace {

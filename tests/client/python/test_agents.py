@@ -50,7 +50,7 @@ def world_of(size, training, after=0):
 
 def test_agents_whose_clocks_are_wrong_stay_members(sleepers, client, tmp_path):
     library = tmp_path / "wrong_clock.so"
-    subprocess.run(["g++", "-shared", "-fPIC", "-O1", "-o", library, REPOSITORY / "tests" / "harness" / "wrong_clock.cc"], check=True)
+    subprocess.run(["g++", "-shared", "-fPIC", "-O1", "-o", library, REPOSITORY / "tests" / "support" / "wrong_clock.cc"], check=True)
     training = sleepers("3", conf="heartbeat_timeout=12")
     skews = {"right": 0, "late": -20, "early": 3600}
     for name, seconds in skews.items():

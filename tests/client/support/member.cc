@@ -4,7 +4,7 @@
 
 #include <chrono>
 
-#include "tests/server/http_server_fixture.h"
+#include "tests/support/http_server_fixture.h"
 
 namespace rallypoint::client {
 namespace {

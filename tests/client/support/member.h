@@ -10,7 +10,7 @@
 #include <string>
 
 #include "tests/client/support/test_time.h"
-#include "tests/server/fake_backend.h"
+#include "tests/support/fake_backend.h"
 
 namespace google::protobuf {
 class Message;

@@ -8,7 +8,7 @@
 #include <string>
 #include <string_view>
 
-#include "tests/server/raw_h2_client.h"
+#include "tests/support/raw_h2_client.h"
 
 namespace rallypoint::client {
 

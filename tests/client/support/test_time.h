@@ -5,7 +5,7 @@
 // end. Else each test that breaks a connection would have to know when a pause begins.
 #pragma once
 
-#include "client/timers.h"
+#include "client/channel/timers.h"
 
 namespace rallypoint::client {
 

@@ -2,8 +2,8 @@
 
 #include <mutex>
 
-#include "server/rpc/http_server.h"
-#include "tests/server/node_loop_support.h"
+#include "server/client_port/http_server.h"
+#include "tests/support/node_loop_support.h"
 
 namespace rallypoint::client {
 namespace {

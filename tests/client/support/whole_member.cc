@@ -9,7 +9,7 @@
 #include <string>
 
 #include "server/node/node.h"
-#include "server/rpc/http_server.h"
+#include "server/client_port/http_server.h"
 #include "storage/engine/rocks_engine.h"
 #include "storage/fs/posix_file_system.h"
 

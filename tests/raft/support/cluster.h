@@ -2,7 +2,7 @@
 // happens by itself: a test ticks, delivers and persists, or calls settle() to let everything happen that
 // can.
 //
-// After every step the invariants of raft/invariants.h are checked; a broken one fails the test.
+// After every step the invariants of tests/raft/support/invariants.h are checked; a broken one fails the test.
 // The state machine of a node is the list of commands that it applied; a snapshot is that list as text.
 #pragma once
 
@@ -16,7 +16,7 @@
 #include <vector>
 
 #include "raft/core_state.h"
-#include "raft/invariants.h"
+#include "tests/raft/support/invariants.h"
 
 namespace rallypoint::raft::test {
 

@@ -10,9 +10,9 @@
 #include <unordered_map>
 #include <vector>
 
-#include "client/dial_plan.h"
-#include "client/rendezvous_session.h"
-#include "tests/server/node_loop_support.h"
+#include "client/channel/dial_plan.h"
+#include "client/sessions/rendezvous_session.h"
+#include "tests/support/node_loop_support.h"
 
 namespace rallypoint::sim::live {
 

@@ -9,7 +9,7 @@
 #include <utility>
 #include <vector>
 
-#include "tests/server/node_loop_support.h"
+#include "tests/support/node_loop_support.h"
 
 namespace rallypoint::sim::live {
 

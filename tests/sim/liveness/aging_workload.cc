@@ -1,7 +1,7 @@
 #include "tests/sim/liveness/aging_workload.h"
 
 #include "rendezvous/store.pb.h"
-#include "tests/state/auth_changes.h"
+#include "tests/storage/auth/auth_changes.h"
 
 namespace rallypoint::sim::live {
 

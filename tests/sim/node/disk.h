@@ -8,7 +8,7 @@
 #include <string>
 
 #include "raft/base/random.h"
-#include "storage/engine/memory_engine.h"
+#include "tests/support/memory_engine.h"
 #include "storage/fs/memory_file_system.h"
 
 namespace rallypoint::node_sim {

@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "tests/sim/node/client_port.h"
-#include "tests/state/auth_changes.h"
+#include "tests/storage/auth/auth_changes.h"
 
 namespace rallypoint::node_sim {
 

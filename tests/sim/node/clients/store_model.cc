@@ -77,7 +77,7 @@ std::optional<v1::StoreResponse> StoreModel::pop(const v1::StoreRequest& request
   return response;
 }
 
-/// The rules are in rendezvous/store_ports.h.
+/// The rules are in rendezvous/store/store_ports.h.
 v1::StoreResponse StoreModel::update_port(const v1::StoreRequest& request) {
   const std::string& port = request.keys(0);
   const int64_t period = port_periods.contains(port) ? port_periods[port] : 0;

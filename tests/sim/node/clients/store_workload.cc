@@ -1,7 +1,7 @@
 // All operations of the worker store, checked against StoreModel. An episode uses either the table of an
 // attempt, with cached keys and an end, or that of a run without rounds, with ports.
-#include "rendezvous/store_request.h"
-#include "rendezvous/tcpstore_cache_rules.h"
+#include "rendezvous/store/store_request.h"
+#include "rendezvous/tcpstore/cache_rules.h"
 #include "tests/sim/node/clients/model_workload.h"
 #include "tests/sim/node/clients/run_model.h"
 #include "tests/sim/node/clients/store_model.h"

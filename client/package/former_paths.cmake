@@ -1,0 +1,15 @@
+# Released programs include some headers by their former paths. This writes a forwarding header for each into `folder`.
+function(rally_forward_former_paths folder)
+  set(channel call_contact call_session callback_thread channel_call connection dial_plan dialer dispatcher grpc_status
+    hook_caller login route timers)
+  set(sessions lease_session rendezvous_session watch_session)
+  set(store store_cache store_call store_caller store_link store_waits tcpstore_session)
+  foreach(part IN ITEMS channel sessions store)
+    foreach(name IN LISTS ${part})
+      file(CONFIGURE OUTPUT ${folder}/client/${name}.h CONTENT "#include \"client/${part}/${name}.h\"\n")
+    endforeach()
+  endforeach()
+  foreach(name IN ITEMS cache_rules decoder translate)
+    file(CONFIGURE OUTPUT ${folder}/rendezvous/tcpstore_${name}.h CONTENT "#include \"rendezvous/tcpstore/${name}.h\"\n")
+  endforeach()
+endfunction()

@@ -1,0 +1,342 @@
+#include "client/sessions/rendezvous_session.h"
+
+#include <algorithm>
+
+#include "raft/base/check.h"
+
+namespace rallypoint::client {
+namespace {
+
+constexpr std::string_view kJoinMethod = "/rallypoint.v1.Rendezvous/Join", kWatchMethod = "/rallypoint.v1.Rendezvous/Watch";
+constexpr std::string_view kFailMethod = "/rallypoint.v1.Rendezvous/Fail";
+constexpr size_t kOpenWatchesMax = 16;  // beyond it the oldest is cancelled, which counts as a closed connection
+constexpr Duration kAfterStall = Duration::seconds(1);  // by then what came meanwhile has been heard
+constexpr Duration kPauseMin = Duration::millis(10), kPauseMax = Duration::seconds(1);
+
+/// Another try may do better.
+bool is_transient(const Status& status) {
+  switch (status.code()) {
+    case Code::kUnavailable:
+    case Code::kOutcomeUnknown:
+    case Code::kCancelled:
+    case Code::kDeadlineExceeded:
+    case Code::kResourceExhausted:
+    case Code::kUnknown:
+    case Code::kInternal:
+      return true;
+    default:
+      return false;
+  }
+}
+
+RendezvousSession::News news_of(RendezvousSession::News::What what, const v1::WatchResponse& response) {
+  return {what, {}, response.cause(), response.culprit(), response.newcomers(), response.deferred(), what == RendezvousSession::News::What::kLost};
+}
+
+}  // namespace
+
+Duration RendezvousSession::patience() const {
+  // A member that dies leaves its agents heartbeat_ms.
+  const Duration reconnect = Duration::millis(std::min(round_.reconnect_ms(), round_.heartbeat_ms()));
+  const Duration margin = std::min(liveness::kFenceMargin, Duration::micros(reconnect.us / 5));
+  return Duration::micros(reconnect.us - margin.us);
+}
+
+void RendezvousSession::send(std::string_view method, std::string request, bool resend, Duration timeout, uint64_t& id) {
+  id = next_id_++;
+  actions_.sends.push_back({id, method, std::move(request), resend, timeout});
+}
+
+void RendezvousSession::cancel(uint64_t& id) {
+  if (id == 0) return;
+  // Cancels are carried out first, so a call that has not been taken yet must not be sent after them.
+  if (std::erase_if(actions_.sends, [&](const Send& send) { return send.id == id; }) == 0) actions_.cancels.push_back(id);
+  id = 0;
+}
+
+void RendezvousSession::cancel_older_watches() {
+  for (Watch& watch : watches_)
+    if (watch.id != held_) cancel(watch.id);
+  std::erase_if(watches_, [](const Watch& watch) { return watch.id == 0; });
+}
+
+void RendezvousSession::drop_calls() {
+  cancel_older_watches();
+  watches_.clear();
+  cancel(held_);
+  cancel(proof_);
+  closed_since_.reset();
+  suspended_since_.reset();
+  unheld_since_.reset();
+  retry_at_.reset();
+  pause_ = {};
+}
+
+void RendezvousSession::join(Instant now, Duration timeout) {
+  stop(now);
+  state_ = State::kJoining;
+  v1::JoinRequest request;
+  request.set_run(settings_.run);
+  *request.mutable_node() = settings_.node;
+  *request.mutable_config() = settings_.config;
+  // The servers' default is shorter, and it is part of the replicated rules.
+  if (!settings_.config.has_heartbeat_ms()) request.mutable_config()->set_heartbeat_ms(liveness::kDefaultHeartbeat.us / 1000);
+  request.set_job_key(settings_.job_key);
+  request.set_dialect(settings_.dialect);
+  if (settings_.facts.ByteSizeLong() != 0) *request.mutable_facts() = settings_.facts;
+  request.set_after_round(round_.round().number());
+  request.set_take_over(settings_.take_over);
+  request.set_members(settings_.members);
+  // The same incarnation asking again is the same join, so the channel may carry it from member to member.
+  send(kJoinMethod, request.SerializeAsString(), true, timeout, held_);
+}
+
+void RendezvousSession::stop(Instant now) {
+  drop_calls();
+  state_ = State::kIdle;
+  lingers_ = false;
+  check(now);
+}
+
+void RendezvousSession::watch() {
+  retry_at_.reset();
+  v1::WatchRequest request;
+  request.set_run(settings_.run);
+  request.set_round(round_.round().number());
+  request.set_seen(seen_);
+  request.set_node(settings_.node.name());
+  request.set_incarnation(settings_.node.incarnation());
+  request.set_long_grace(long_grace_ && is_member());
+  // The session must hear when the call is lost, so the channel does not send it again.
+  send(kWatchMethod, request.SerializeAsString(), false, {}, held_);
+  if (!is_member()) return;
+  if (watches_.size() == kOpenWatchesMax) {
+    cancel(watches_.front().id);
+    watches_.erase(watches_.begin());
+    if (!closed_since_) closed_since_ = last_seen_;
+  }
+  const auto contact = std::make_shared<CallContact>();
+  contact->heard_at = unheld_since_ ? last_seen_ : heard_at_;
+  actions_.sends.back().contact = contact;
+  watches_.push_back({held_, contact, !unheld_since_});
+  if (unheld_since_) prove(Proof::kRead);
+}
+
+void RendezvousSession::prove(Proof step) {
+  cancel(proof_);
+  proof_step_ = step;
+  if (step == Proof::kWrite) {
+    // Servers of every release put a failure of round 0 through the log, and then refuse it because that round is over.
+    v1::FailRequest request;
+    request.set_run(settings_.run);
+    request.set_node(settings_.node.name());
+    return send(kFailMethod, request.SerializeAsString(), false, liveness::kConfirmTimeoutMax, proof_);
+  }
+  v1::WatchRequest request;  // it has seen no news, so it is answered at once
+  request.set_run(settings_.run);
+  request.set_round(round_.round().number());
+  const Duration timeout = std::clamp(Duration::micros((last_seen_ - *unheld_since_).us / 4), liveness::kConfirmTimeoutMin, liveness::kConfirmTimeoutMax);
+  send(kWatchMethod, request.SerializeAsString(), false, timeout, proof_);
+}
+
+void RendezvousSession::on_proof(const Status& status, std::string_view message, Instant now) {
+  proof_ = 0;
+  if (proof_step_ == Proof::kWrite) return status.code() == Code::kFailedPrecondition ? prove(Proof::kReadAfterWrite) : retry_later(now);
+  v1::WatchResponse response;
+  if (!status.is_ok() || !response.ParseFromArray(message.data(), static_cast<int>(message.size()))) return retry_later(now);
+  if (end_if_over(response)) return;
+  long_grace_ = long_grace_ && response.long_grace();  // it may begin only with a watch that tells the member so
+  Watch& watch = watches_.back();
+  // The answer may have waited while this process was stopped.
+  if (watch.contact->is_closed || now - watch.contact->heard_at >= liveness::kNotice) return retry_later(now);
+  if (suspended_since_ && proof_step_ == Proof::kRead) return prove(Proof::kWrite);
+  watch.is_confirmed = true;
+  heard_at_ = std::max(heard_at_, watch.contact->heard_at);
+  confirm(now);
+}
+
+/// The leader knows of the newest watch and has not given this agent up.
+void RendezvousSession::confirm(Instant now) {
+  cancel(proof_);
+  cancel_older_watches();
+  unheld_since_.reset();
+  closed_since_.reset();
+  pause_ = {};
+  if (!suspended_since_) return;
+  News news;
+  news.what = News::What::kResumed;
+  news.text = "the cluster confirmed this node's seat after " + std::to_string((now - *suspended_since_).us / 1000) + " ms";
+  actions_.news.push_back(std::move(news));
+  suspended_since_.reset();
+}
+
+void RendezvousSession::answered(uint64_t id, const Status& status, std::string_view message, Instant now) {
+  if (id == 0 || !check(now)) return;
+  if (id == proof_) return on_proof(status, message, now);
+  if (const auto watch = std::find_if(watches_.begin(), watches_.end(), [&](const Watch& one) { return one.id == id; }); watch != watches_.end()) {
+    if (id == held_ && status.is_ok()) heard_at_ = std::max(heard_at_, watch->contact->heard_at);
+    if (!status.is_ok() && !watch->contact->is_tracked && !closed_since_) closed_since_ = unsure_since_;
+    watches_.erase(watch);
+    // Of an older watch only the end of the round matters. The newest one repeats other news.
+    v1::WatchResponse response;
+    if (id != held_ && status.is_ok() && response.ParseFromArray(message.data(), static_cast<int>(message.size()))) end_if_over(response);
+  }
+  if (id != held_) return;
+  held_ = 0;
+  if (lingers_) on_lingering(status, message, now);
+  else if (state_ == State::kJoining) on_joined(status, message);
+  else on_news(status, message, now);
+}
+
+void RendezvousSession::on_joined(const Status& status, std::string_view message) {
+  News news;
+  v1::JoinResponse response;
+  if (status.is_ok() && !response.ParseFromArray(message.data(), static_cast<int>(message.size())))
+    return end({News::What::kRefused, Status::internal("the answer is malformed: JoinResponse"), {}, {}, 0, false, false});
+  if (!status.is_ok()) {
+    news.what = News::What::kRefused;
+    news.status = status;
+    news.text = status.message();
+    return end(std::move(news));
+  }
+  round_ = std::move(response);
+  seen_ = round_.serial();
+  long_grace_ = round_.long_grace();
+  heard_at_ = last_seen_;
+  state_ = State::kMember;
+  newcomers_ = false;
+  watch();
+  actions_.news.push_back(std::move(news));
+}
+
+void RendezvousSession::on_news(const Status& status, std::string_view message, Instant now) {
+  v1::WatchResponse response;
+  if (!status.is_ok() || !response.ParseFromArray(message.data(), static_cast<int>(message.size()))) {
+    if (status.is_ok() || is_transient(status)) return retry_later(now);
+    News news;
+    news.what = News::What::kLost;
+    news.status = status;
+    news.text = status.message();
+    news.by_server = true;
+    return end(std::move(news));
+  }
+  if (end_if_over(response)) return;
+  if (!suspended_since_) confirm(now);
+  seen_ = response.serial();
+  long_grace_ = response.long_grace();
+  if (std::exchange(newcomers_, response.newcomers() != 0) || newcomers_) actions_.news.push_back(news_of(News::What::kNewcomers, response));
+  watch();
+}
+
+bool RendezvousSession::end_if_over(const v1::WatchResponse& response) {
+  if (!response.lost() && !response.closed() && !response.broken()) return false;
+  seen_ = response.serial();
+  // The loss of an agent breaks its round, and the answer then names it only as the culprit.
+  const bool is_lost = response.lost() || (suspended_since_ && !response.closed() && response.culprit() == settings_.node.name());
+  end(news_of(is_lost ? News::What::kLost : response.closed() ? News::What::kClosed : News::What::kBroken, response));
+  return true;
+}
+
+void RendezvousSession::end(News news) {
+  drop_calls();
+  state_ = State::kIdle;
+  lingers_ = news.what == News::What::kBroken;
+  if (lingers_) retry_at_ = last_seen_;  // without a call, its death would look like silence
+  actions_.news.push_back(std::move(news));
+}
+
+/// Nothing hangs on this watch but that the cluster waits for us: without it, it would for heartbeat_ms.
+void RendezvousSession::on_lingering(const Status& status, std::string_view message, Instant now) {
+  v1::WatchResponse response;
+  if (status.is_ok() && response.ParseFromArray(message.data(), static_cast<int>(message.size()))) {
+    lingers_ = !response.closed() && !response.lost();
+    seen_ = response.serial();
+    pause_ = {};
+    if (lingers_) watch();
+  } else if (is_transient(status)) {
+    pause_ = std::clamp(Duration::micros(pause_.us * 2), kPauseMin, kPauseMax);
+    retry_at_ = now + pause_;
+  } else {
+    lingers_ = false;
+  }
+}
+
+/// No member is known to hold the watch. It may be so since the session last ran.
+void RendezvousSession::retry_later(Instant now) {
+  if (held_ != 0 && !watches_.back().contact->was_sent) {
+    cancel(held_);
+    watches_.pop_back();
+  }
+  held_ = 0;
+  cancel(proof_);
+  if (!unheld_since_) unheld_since_ = unsure_since_;
+  if (pause_.us == 0) {
+    pause_ = kPauseMin;
+    return watch();
+  }
+  retry_at_ = now + pause_;
+  pause_ = std::min(kPauseMax, Duration::micros(pause_.us * 2));
+}
+
+/// A caller that tracks no contacts ends a call when its connection is silent, so an open call counts as heard.
+void RendezvousSession::read_contacts(Instant before) {
+  for (const Watch& watch : watches_) {
+    // A member that was silent may have stood still, so the leader may have been missing its agents since then.
+    if (watch.is_confirmed && !watch.contact->was_silent) heard_at_ = std::max(heard_at_, watch.contact->is_tracked ? watch.contact->heard_at : before);
+    if (watch.contact->is_closed && !closed_since_) closed_since_ = unsure_since_;
+  }
+}
+
+/// Each of the two rules is safe by itself, so the later time holds.
+Instant RendezvousSession::fence_time() const {
+  const Instant noticed = heard_at_ + liveness::kNotice;
+  const Instant by_reconnect = std::min(noticed, unheld_since_.value_or(noticed)) + patience();
+  const Instant by_grace = heard_at_ + liveness::grace(round_.heartbeat_ms(), round_.reconnect_ms()) - liveness::kFenceMargin;
+  const Instant fence = long_grace_ ? std::max(by_reconnect, by_grace) : by_reconnect;
+  return closed_since_ ? std::min(fence, *closed_since_ + patience()) : fence;
+}
+
+bool RendezvousSession::check(Instant now) {
+  const Instant before = std::exchange(last_seen_, now);
+  if (state_ != State::kMember) {  // nothing was to be missed until now
+    stall_ = {now, now};
+    unsure_since_ = now;
+    return true;
+  }
+  if (now - before > Duration::micros(2 * kTick.us)) stall_ = {before, now};
+  // What is only heard of now may have happened at any time since.
+  unsure_since_ = now - stall_.second <= kAfterStall ? stall_.first : before;
+  read_contacts(before);
+  if (held_ != 0 && watches_.back().contact->was_silent) retry_later(now);
+  if (!settings_.fenced || suspended_since_ || now < fence_time()) return true;
+  const Duration stall = stall_.second - stall_.first;
+  News news;
+  news.what = settings_.resumable ? News::What::kSuspended : News::What::kLost;
+  news.text = now - stall_.second <= kAfterStall && stall >= std::max(patience(), kAfterStall)
+                  ? "this process stood still for " + std::to_string(stall.us / 1'000'000) + " s: the cluster may have given it up"
+                  : "no member of the cluster answered for " + std::to_string((now - unheld_since_.value_or(heard_at_)).us / 1000) +
+                        " ms: the cluster may have given this node up";
+  if (!settings_.resumable) {
+    end(std::move(news));
+    return false;
+  }
+  suspended_since_ = now;
+  actions_.news.push_back(std::move(news));
+  if (!unheld_since_) retry_later(now);
+  return true;
+}
+
+std::optional<Instant> RendezvousSession::next_tick(Instant now) const {
+  if (lingers_ && retry_at_) return std::max(*retry_at_, now);
+  if (state_ != State::kMember) return std::nullopt;
+  Instant next = now + kTick;
+  if (retry_at_) next = std::min(next, *retry_at_);
+  if (settings_.fenced && !suspended_since_) next = std::min(next, fence_time());
+  return std::max(next, now);
+}
+
+void RendezvousSession::tick(Instant now) {
+  if (check(now) && (state_ == State::kMember || lingers_) && retry_at_ && *retry_at_ <= now) watch();
+}
+
+}  // namespace rallypoint::client

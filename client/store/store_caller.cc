@@ -1,0 +1,226 @@
+#include "client/store/store_caller.h"
+
+#include <boost/asio/post.hpp>
+#include <unordered_map>
+#include <utility>
+
+#include "client/store/store_cache.h"
+#include "client/store/store_waits.h"
+#include "rendezvous/tcpstore/cache_rules.h"
+
+namespace rallypoint::client {
+namespace {
+
+/// Further writes wait, because a member closes a connection with too many half-received bytes. A larger
+/// write goes alone.
+constexpr size_t kWriteBytesInFlightMax = 16 << 20;
+/// Each write counts for this much more, so at most 1,024 are in flight.
+constexpr size_t kWriteOverheadBytes = 16 << 10;
+/// Keys of further patterns are not cached.
+constexpr size_t kPatternCachesMax = 256;
+/// A cache that was not read between two sweeps is freed.
+constexpr Duration kCacheSweepInterval = Duration::seconds(30);
+
+bool is_store_read(v1::StoreOperation operation) {
+  return operation == v1::STORE_GET || operation == v1::STORE_WAIT || operation == v1::STORE_CHECK;
+}
+bool is_write_without_reply(v1::StoreOperation operation) {
+  return operation == v1::STORE_SET || operation == v1::STORE_APPEND || operation == v1::STORE_QUEUE_PUSH;
+}
+/// Barriers and pops may wait for other writes, so they must not take their room.
+bool is_queued_write(const v1::StoreRequest& request) {
+  return changes(request) && request.operation() != v1::STORE_BARRIER && request.operation() != v1::STORE_QUEUE_POP;
+}
+
+}  // namespace
+
+struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
+  struct Open {
+    StoreCallPtr call;
+    Done done;
+  };
+
+  Parts(Channel& channel, std::string run, uint64_t attempt, bool keep) : link(channel, std::move(run), attempt, keep), sweep_timer(channel.make_timer()) {}
+
+  void finish(CallId id, Result<v1::StoreResponse> answer) {
+    open.at(id).call->withdraw = nullptr;
+    boost::asio::post(link.channel().loop(), [weak = weak_from_this(), id, answer = std::move(answer)]() mutable {
+      const auto self = weak.lock();
+      if (self == nullptr) return;
+      if (auto entry = self->open.extract(id)) entry.mapped().done(std::move(answer));
+    });
+  }
+
+  void send(const StoreCallPtr& call) {
+    const CallId sent = link.call(std::move(call->request), call->finish);
+    call->withdraw = [this, sent] { link.cancel(sent); };
+  }
+
+  // ---- writes ----
+
+  void write(const StoreCallPtr& call) {
+    queued_writes.emplace(call->id, call);
+    call->withdraw = [this, call = call.get()] {
+      queued_writes.erase(call->id);
+      end_write(*call, 0);
+    };
+    send_writes();
+  }
+
+  void send_writes() {
+    while (!queued_writes.empty()) {
+      const StoreCallPtr call = queued_writes.begin()->second;
+      const size_t bytes = call->request.ByteSizeLong() + kWriteOverheadBytes;
+      if (bytes_in_flight != 0 && bytes_in_flight + bytes > kWriteBytesInFlightMax) return;
+      queued_writes.erase(call->id);
+      bytes_in_flight += bytes;
+      const CallId sent = link.call(call->request, [this, call, bytes, cache = cache_for_write(call->request)](Result<v1::StoreResponse> answer) {
+        if (const auto alive = cache.lock(); alive && answer.is_ok())
+          alive->remember(call->request.keys(0), std::move(*call->request.mutable_values(0)));
+        call->finish(std::move(answer));
+        end_write(*call, bytes);
+      });
+      call->withdraw = [this, call = call.get(), sent, bytes] {
+        link.cancel(sent);
+        end_write(*call, bytes);
+      };
+    }
+  }
+
+  /// Returns the cache that may keep the value once it is written, if there is one.
+  std::weak_ptr<PatternCache> cache_for_write(const v1::StoreRequest& request) const {
+    if (request.operation() != v1::STORE_SET || request.keys_size() != 1 || request.values_size() != 1) return {};
+    const auto it = caches.find(tcpstore::pattern_of(request.keys(0)));
+    return it != caches.end() && it->second->is_caching() ? it->second : nullptr;
+  }
+
+  void end_write(const StoreCall& call, size_t bytes) {
+    bytes_in_flight -= bytes;
+    for (const std::string& key : call.request.keys())
+      if (const auto it = last_write_of.find(key); it != last_write_of.end() && it->second == call.id) last_write_of.erase(it);
+    if (auto behind = reads_behind.extract(call.id))
+      for (const auto& [id, reader] : behind.mapped()) read(reader);
+    send_writes();
+  }
+
+  // ---- reads ----
+
+  void read(const StoreCallPtr& call) {
+    const v1::StoreRequest& request = call->request;
+    for (const std::string& key : request.keys()) {
+      const auto it = last_write_of.find(key);
+      if (it == last_write_of.end() || it->second > call->id) continue;
+      reads_behind[it->second].emplace(call->id, call);
+      call->withdraw = [this, writer = it->second, id = call->id] { reads_behind[writer].erase(id); };
+      return;
+    }
+    const bool cacheable = link.attempt() != 0 && request.operation() != v1::STORE_CHECK && request.keys_size() != 0;
+    if (PatternCache* cache = cacheable ? cache_for_read(request.keys(0)) : nullptr) return cache->read(call);
+    read_from_cluster(call, false);
+  }
+
+  void read_from_cluster(const StoreCallPtr& call, bool stable) {
+    const v1::StoreRequest& request = call->request;
+    if (request.operation() == v1::STORE_WAIT && !request.no_wait() && (stable || request.keys_size() == 1)) return waits.add(call);
+    send(call);
+  }
+
+  PatternCache* cache_for_read(const std::string& key) {
+    const std::string pattern = tcpstore::pattern_of(key);
+    if (const auto it = caches.find(pattern); it != caches.end()) return it->second.get();
+    if (caches.size() >= kPatternCachesMax) std::erase_if(caches, [](const auto& entry) { return entry.second->is_counting(); });
+    if (caches.size() >= kPatternCachesMax) return nullptr;
+    if (caches.empty()) schedule_sweep();
+    const auto pass_on = [this](const StoreCallPtr& call, bool stable) { read_from_cluster(call, stable); };
+    return (caches[pattern] = std::make_shared<PatternCache>(link, pattern, cached_bytes, pass_on)).get();
+  }
+
+  void schedule_sweep() {
+    sweep_timer->set(link.channel().now() + kCacheSweepInterval, [this] {
+      std::erase_if(caches, [](const auto& entry) { return !entry.second->take_used(); });
+      if (!caches.empty()) schedule_sweep();
+    });
+  }
+
+  StoreLink link;
+  StoreWaits waits{link};
+  CallId last_id = 0;
+  std::map<CallId, Open> open;
+  StoreCalls queued_writes;
+  size_t bytes_in_flight = 0;
+  std::unordered_map<std::string, CallId> last_write_of;  ///< by key; of open writes without a reply
+  std::map<CallId, StoreCalls> reads_behind;              ///< by the write that they wait for
+  size_t cached_bytes = 0;
+  std::unordered_map<std::string, std::shared_ptr<PatternCache>> caches;  ///< by pattern
+  const std::unique_ptr<Timer> sweep_timer;
+};
+
+StoreCaller::StoreCaller(Channel& channel, std::string run, uint64_t attempt, bool keep) : parts_(std::make_shared<Parts>(channel, std::move(run), attempt, keep)) {}
+
+StoreCaller::~StoreCaller() {
+  // The newest goes first, so that cancelling a write sends nothing that waits behind it.
+  while (!parts_->open.empty()) cancel(parts_->open.rbegin()->first);
+}
+
+bool StoreCaller::try_answer(const tcpstore::Message& message, std::string& out) {
+  using enum tcpstore::Op;
+  const bool reads = message.op == kGet || message.op == kMultiGet || message.op == kWait || message.op == kCheck;
+  if (!reads || message.keys.empty()) return false;
+  return try_answer({message.op, {message.keys.begin(), message.keys.end()}}, channel().now(), out);
+}
+
+bool StoreCaller::try_answer(const tcpstore::ReadView& read, Instant arrived, std::string& out) {
+  if (!parts_->last_write_of.empty())
+    for (const std::string_view key : read.keys)
+      if (parts_->last_write_of.contains(std::string(key))) return false;
+  const auto it = parts_->caches.find(tcpstore::pattern_of(read.keys[0]));
+  return it != parts_->caches.end() && it->second->try_answer(read, arrived, out);
+}
+
+std::optional<std::string> StoreCaller::key_to_refresh(const tcpstore::ReadView& read) const {
+  const auto it = parts_->caches.find(tcpstore::pattern_of(read.keys[0]));
+  if (it == parts_->caches.end() || !it->second->is_caching()) return std::nullopt;
+  if (!it->second->contains(read.keys.back()))
+    for (const std::string_view key : read.keys)
+      if (!it->second->contains(key)) return std::string(key);
+  return std::string(read.keys.back());
+}
+
+CallId StoreCaller::call(v1::StoreRequest request, Done done) {
+  const CallId id = prepare(std::move(request), std::move(done));
+  start(id);
+  return id;
+}
+
+CallId StoreCaller::prepare(v1::StoreRequest request, Done done) {
+  const auto call = std::make_shared<StoreCall>();
+  call->id = ++parts_->last_id;
+  call->request = std::move(request);
+  call->arrived = channel().now();
+  call->finish = [parts = parts_.get(), id = call->id](Result<v1::StoreResponse> answer) { parts->finish(id, std::move(answer)); };
+  parts_->open.emplace(call->id, Parts::Open{call, std::move(done)});
+  if (is_write_without_reply(call->request.operation())) {
+    for (const std::string& key : call->request.keys()) parts_->last_write_of[key] = call->id;
+    call->withdraw = [parts = parts_.get(), call = call.get()] { parts->end_write(*call, 0); };
+  }
+  return call->id;
+}
+
+void StoreCaller::start(CallId id) {
+  const StoreCallPtr call = parts_->open.at(id).call;
+  if (is_store_read(call->request.operation())) parts_->read(call);
+  else if (is_queued_write(call->request)) parts_->write(call);
+  else parts_->send(call);
+}
+
+void StoreCaller::cancel(CallId id) {
+  auto entry = parts_->open.extract(id);
+  if (!entry) return;
+  if (const auto withdraw = std::exchange(entry.mapped().call->withdraw, nullptr)) withdraw();
+}
+
+Channel& StoreCaller::channel() const { return parts_->link.channel(); }
+uint64_t StoreCaller::attempt() const { return parts_->link.attempt(); }
+size_t StoreCaller::absent() const { return parts_->link.absent(); }
+
+}  // namespace rallypoint::client

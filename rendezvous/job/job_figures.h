@@ -1,0 +1,55 @@
+// The numbers that describe a job at one moment, and what is wrong with it. Summaries, metrics and time
+// series all come from here, so that they agree.
+//
+// Pure; nothing here is replicated.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+
+#include "rendezvous/job/job.h"
+#include "rendezvous/job/job_account.h"
+#include "rendezvous/job_status.pb.h"
+
+namespace rallypoint::rendezvous {
+
+struct JobFigures {
+  v1::JobState state = v1::JOB_STATE_UNSPECIFIED;
+  v1::JobSummary::Trouble trouble = v1::JobSummary::NONE;
+  /// The worker that a stall or a straggler is about. A stall of all workers at one step has none.
+  std::optional<uint32_t> troubled_rank;
+  /// The node that the verdict on a suspected hang names; may be empty.
+  std::string suspected_node;
+
+  uint32_t nodes = 0;  ///< as in v1.JobSummary
+  uint32_t min_nodes = 0;
+  uint32_t max_nodes = 0;
+  uint32_t restarts = 0;
+
+  Progress::Steps steps;
+  int64_t step_age_us = 0;  ///< since any worker last made a step
+  double steps_per_second = 0;
+  double mean_steps_per_second = 0;
+  /// A worker whose last step was at this time or earlier has stalled; 0 = none can.
+  int64_t stalled_until_us = 0;
+  Present present;
+
+  /// False before the first round of a launch, and without records. The next three are 0 then.
+  bool has_account = false;
+  Lost lost;
+  int64_t elapsed_us = 0;
+  double goodput = 0;  ///< from 0 to 1
+};
+
+/// `now` is cluster time, and not before the last applied entry. Takes O(log n).
+[[nodiscard]] JobFigures measure_job(const Job& job, Instant now);
+
+/// How far `step` is behind `median`; 0 if it is not.
+[[nodiscard]] inline int64_t lag_of(int64_t step, int64_t median) {
+  int64_t lag = 0;
+  if (step >= median) return 0;
+  return __builtin_sub_overflow(median, step, &lag) ? INT64_MAX : lag;
+}
+
+}  // namespace rallypoint::rendezvous

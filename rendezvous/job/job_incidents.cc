@@ -1,0 +1,294 @@
+// JobStatus.BlamedNodes and Incidents, derived from the records of the rounds. The first pass over the jobs
+// collects the incidents. The second counts the rounds that the nodes with incidents were in.
+#include <algorithm>
+#include <deque>
+#include <map>
+#include <utility>
+
+#include "rendezvous/job/job_node_scan.h"
+#include "rendezvous/job/job_page.h"
+#include "rendezvous/job/job_status.h"
+#include "rendezvous/job_words.h"
+#include "rendezvous/run/run.h"
+
+namespace rallypoint::rendezvous {
+namespace {
+
+constexpr Duration kIncidentsAgeMax = Duration::seconds(30);
+constexpr int64_t kWindowMsMax = int64_t{3660} * 24 * 3600 * 1000;
+constexpr size_t kIncidentCauseBytesMax = 400;
+/// In the units of JobScan::spend().
+constexpr size_t kIncidentWork = 16;
+
+class IncidentScan final : public JobScan {
+ public:
+  struct Node {
+    std::string topology;  ///< joined
+    std::string now_in;
+    uint32_t blamed = 0;
+    uint32_t departures = 0;
+    uint32_t jobs = 0;
+    int64_t rounds = 0;
+    int64_t cost_us = 0;
+    std::vector<size_t> incidents;  ///< indexes, by job
+    size_t last = 0;                ///< the index of the newest one
+    std::string last_blaming_job;
+  };
+  struct Incident {
+    const std::string* node = nullptr;  ///< a key of `nodes`
+    std::string job;
+    uint64_t round = 0;
+    int64_t wall_us = 0;
+    v1::RoundRecord::End end = v1::RoundRecord::NOT_ENDED;
+    Lost cost;
+  };
+
+  explicit IncidentScan(int64_t from_wall_us) : from_wall_us_(from_wall_us) {}
+
+  bool advance(const JobsView& view) override {
+    if (!is_counting_ && !visit_jobs(view, &IncidentScan::collect_incidents)) return false;
+    is_counting_ = true;
+    return nodes.empty() || visit_jobs(view, &IncidentScan::count_rounds);
+  }
+  [[nodiscard]] size_t rows() const override { return nodes.size() + incidents.size(); }
+
+  std::map<std::string, Node, std::less<>> nodes;
+  std::deque<Incident> incidents;
+
+ private:
+  bool visit_jobs(const JobsView& view, void (IncidentScan::*visit)(const Job&, const JobsView&)) {
+    const JobBook::Jobs& all = view.jobs.all();
+    for (auto it = all.lower_bound(next_); it != all.end(); ++it) {
+      if (!has_time()) {
+        next_ = it->first;
+        return false;
+      }
+      spend(view.filter ? 12 : 4);
+      const Job& job = *it->second.job;
+      const bool is_too_old = is_final(it->second.state) && job.state_since_wall_us() < from_wall_us_;
+      if (!is_too_old && view.may_read(it->first)) (this->*visit)(job, view);
+    }
+    next_.clear();
+    return true;
+  }
+
+  [[nodiscard]] bool is_in_window(const v1::RoundRecord& record) const {
+    return record.ended_us() == 0 || record.ended_wall_us() >= from_wall_us_;
+  }
+
+  void collect_incidents(const Job& job, const JobsView& view) {
+    const auto& rounds = job.rounds().all();
+    spend(rounds.size());
+    std::vector<Lost> costs;
+    for (size_t i = 0; i < rounds.size(); ++i) {
+      const v1::RoundRecord& record = rounds[i].record;
+      if (record.culprit().empty() || !record.is_final() || !is_in_window(record)) continue;
+      if (costs.empty()) costs = job.rounds().costs({view.now.us, false});
+      add_incident(job, record, costs[i]);
+    }
+  }
+
+  void add_incident(const Job& job, const v1::RoundRecord& record, const Lost& cost) {
+    spend(kIncidentWork);
+    auto& [name, node] = *nodes.try_emplace(record.culprit()).first;
+    const std::string& id = job.row().id();
+    incidents.push_back({&name, id, record.round(), record.ended_wall_us(), record.end(), cost});
+    node.incidents.push_back(incidents.size() - 1);
+    node.cost_us += cost.total_us();
+    if (record.end() == v1::RoundRecord::NODE_LEFT) {
+      ++node.departures;
+    } else {
+      ++node.blamed;
+      if (std::exchange(node.last_blaming_job, id) != id) ++node.jobs;
+    }
+    if (node.incidents.size() > 1 && incidents[node.last].wall_us > incidents.back().wall_us) return;
+    node.last = incidents.size() - 1;
+    if (const Run* run = job.run(); run != nullptr && run->nodes().contains(name))
+      node.topology = joined_topology(run->nodes().at(name).row.node().topology());
+  }
+
+  void add_rounds(const std::string& name, int64_t rounds) {
+    spend(2);
+    if (const auto it = nodes.find(name); it != nodes.end()) it->second.rounds += rounds;
+  }
+
+  /// A node of the newest round was in all rounds, less those before it came, plus those before it went.
+  void count_rounds(const Job& job, const JobsView& /*view*/) {
+    int64_t before = 0;
+    for (const auto& [record, changes] : job.rounds().all()) {
+      spend(1);
+      if (before != 0) {
+        for (const std::string& name : changes.nodes_in()) add_rounds(name, -before);
+        for (const std::string& name : changes.nodes_out()) add_rounds(name, before);
+      }
+      if (is_in_window(record)) ++before;
+    }
+    if (const v1::Round* round = job.rounds().seats(); round != nullptr && before != 0)
+      for (const v1::Seat& seat : round->seats()) add_rounds(seat.node().name(), before);
+    if (const Run* run = is_final(job.row().state()) ? nullptr : job.run()) note_present_nodes(*run);
+  }
+
+  void note_present_nodes(const Run& run) {
+    // The shorter list is walked, and the longer one is searched.
+    spend(2 * std::min(nodes.size(), run.nodes().size()));
+    if (nodes.size() < run.nodes().size()) {
+      for (auto& [name, node] : nodes)
+        if (const auto it = run.nodes().find(name); it != run.nodes().end() && it->second.is_present())
+          node.now_in = run.row().id();
+      return;
+    }
+    for (const auto& [name, record] : run.nodes())
+      if (const auto it = nodes.find(name); it != nodes.end() && record.is_present())
+        it->second.now_in = run.row().id();
+  }
+
+  const int64_t from_wall_us_;
+  bool is_counting_ = false;
+  std::string next_;  ///< the first id that this pass has not visited
+};
+
+Status check_window(int64_t window_ms) {
+  if (window_ms >= 0 && window_ms <= kWindowMsMax) return Status::ok();
+  return Status::invalid_argument("window_ms: " + std::to_string(window_ms) + "; allowed are 0 to " +
+                                  std::to_string(kWindowMsMax));
+}
+
+/// A busy cluster has new rounds all the time, so only its age outdates a shared scan.
+const IncidentScan* scan_incidents(int64_t window_ms, ScanContext& context) {
+  const JobsView& view = context.view();
+  const int64_t from_wall_us = window_ms == 0 ? INT64_MIN : view.wall_us - window_ms * 1000;
+  return context.scan<IncidentScan>("incidents " + std::to_string(window_ms) + ' ' + view.rights, 0,
+                                    kIncidentsAgeMax, from_wall_us);
+}
+
+v1::Incident shown_incident(const IncidentScan::Incident& incident, const JobsView& view) {
+  v1::Incident shown;
+  shown.set_node(*incident.node);
+  shown.set_job(incident.job);
+  shown.set_round(incident.round);
+  shown.set_wall_us(incident.wall_us);
+  shown.set_end(incident.end);
+  *shown.mutable_cost() = incident.cost.message();
+  const Job* job = view.jobs.find(incident.job);
+  if (job == nullptr) return shown;
+  const auto& rounds = job->rounds().all();
+  const auto it = std::ranges::lower_bound(
+      rounds, incident.round, {}, [](const JobRounds::Round& round) { return round.record.round(); });
+  if (it == rounds.end() || it->record.round() != incident.round) return shown;
+  shown.set_cause(shortened(it->record.cause(), kIncidentCauseBytesMax));
+  shown.set_hung(it->record.hung());
+  if (!it->record.has_verdict()) return shown;
+  *shown.mutable_verdict() = it->record.verdict();
+  shown.mutable_verdict()->clear_text();
+  return shown;
+}
+
+v1::BlamedNode shown_blamed_node(const std::string& name, const IncidentScan& scan, const JobsView& view) {
+  const IncidentScan::Node& node = scan.nodes.at(name);
+  v1::BlamedNode shown;
+  shown.set_name(name);
+  split_topology(node.topology, *shown.mutable_topology());
+  shown.set_now_in(node.now_in);
+  shown.set_blamed(node.blamed);
+  shown.set_departures(node.departures);
+  // A job may be forgotten between the two passes.
+  shown.set_rounds(static_cast<uint32_t>(std::max(node.rounds, std::ssize(node.incidents))));
+  shown.set_jobs(node.jobs);
+  shown.set_cost_us(node.cost_us);
+  *shown.mutable_last() = shown_incident(scan.incidents[node.last], view);
+  return shown;
+}
+
+std::string within_text(int64_t window_ms) {
+  return window_ms == 0 ? "." : " in " + span_text(window_ms * 1000) + ".";
+}
+
+/// Most often blamed first; then by cost, in milliseconds.
+int64_t blame_order(const IncidentScan::Node& node) {
+  constexpr int kCostBits = 36;
+  return -(int64_t{std::min(node.blamed, 1U << 26)} << kCostBits |
+           std::clamp<int64_t>(node.cost_us / 1000, 0, (int64_t{1} << kCostBits) - 1));
+}
+
+/// The verdict on the worst of the nodes that it is shown.
+class BlameVerdict {
+ public:
+  void consider(const std::string& name, const IncidentScan::Node& node) {
+    if (node.blamed == 0 || (worst_ != nullptr && blame_order(*worst_) <= blame_order(node))) return;
+    name_ = name;
+    worst_ = &node;
+  }
+  [[nodiscard]] std::string text(const std::string& nobody, int64_t window_ms) const {
+    if (worst_ == nullptr) return nobody + within_text(window_ms);
+    return name_ + " broke " + count_text(worst_->blamed, "round") + " of " +
+           count_text(worst_->jobs, "job") + within_text(window_ms);
+  }
+
+ private:
+  std::string name_;
+  const IncidentScan::Node* worst_ = nullptr;
+};
+
+}  // namespace
+
+SlicedAnswer answer_call(const v1::BlamedNodesRequest& request, ScanContext& context) {
+  RALLY_RETURN_IF_ERROR(check_window(request.window_ms()));
+  auto after = Position::of_token(request.page());
+  if (!after.is_ok()) return after.status();
+  const IncidentScan* scan = scan_incidents(request.window_ms(), context);
+  if (scan == nullptr) return needs_another_slice();
+  v1::BlamedNodesResponse response;
+  PageSelection page(std::move(*after), request.limit());
+  BlameVerdict verdict;
+  for (const auto& [name, node] : scan->nodes) {
+    if (!contains_in_any_case(name, request.search()) &&
+        !contains_in_any_case(node.topology, request.search()))
+      continue;
+    response.set_matches(response.matches() + 1);
+    page.offer(blame_order(node), name);
+    verdict.consider(name, node);
+  }
+  response.set_verdict(
+      verdict.text(request.search().empty() ? "No node broke a round" : "No matching node broke a round",
+                   request.window_ms()));
+  response.set_next_page(page.fill(*response.mutable_nodes(), [&](const PageSelection::Row& row) {
+    return std::optional(shown_blamed_node(row.position.name, *scan, context.view()));
+  }));
+  return sliced_answer(response, context);
+}
+
+SlicedAnswer answer_call(const v1::IncidentsRequest& request, ScanContext& context) {
+  RALLY_RETURN_IF_ERROR(check_window(request.window_ms()));
+  auto after = Position::of_token(request.page());
+  if (!after.is_ok()) return after.status();
+  const IncidentScan* scan = scan_incidents(request.window_ms(), context);
+  if (scan == nullptr) return needs_another_slice();
+  v1::IncidentsResponse response;
+  PageSelection page(std::move(*after), request.limit());
+  BlameVerdict verdict;
+  const auto add_node = [&](const std::string& name, const IncidentScan::Node& node) {
+    verdict.consider(name, node);
+    response.set_matches(response.matches() + static_cast<uint32_t>(node.incidents.size()));
+    for (const size_t index : node.incidents) {
+      const IncidentScan::Incident& incident = scan->incidents[index];
+      // One entry may end rounds of several jobs, but only one per job that has a culprit.
+      page.offer(-incident.wall_us, incident.job, index);
+    }
+  };
+  if (request.node().empty()) {
+    for (const auto& [name, node] : scan->nodes) add_node(name, node);
+  } else if (const auto it = scan->nodes.find(request.node()); it != scan->nodes.end()) {
+    add_node(it->first, it->second);
+    *response.mutable_node() = shown_blamed_node(it->first, *scan, context.view());
+  }
+  response.set_verdict(verdict.text(
+      request.node().empty() ? "No node broke a round"
+                             : shortened(request.node(), JobLimits::kIdBytesMax) + " broke no round",
+      request.window_ms()));
+  response.set_next_page(page.fill(*response.mutable_incidents(), [&](const PageSelection::Row& row) {
+    return std::optional(shown_incident(scan->incidents[row.index], context.view()));
+  }));
+  return sliced_answer(response, context);
+}
+
+}  // namespace rallypoint::rendezvous

@@ -1,0 +1,269 @@
+#include "rendezvous/job/job_rounds.h"
+
+#include <algorithm>
+#include <string_view>
+#include <unordered_set>
+
+#include "raft/base/byte_order.h"
+#include "rendezvous/counted_bytes.h"
+#include "rendezvous/job_words.h"
+#include "rendezvous/run/run.h"
+
+namespace rallypoint::rendezvous {
+namespace {
+
+/// The recent rate covers one to two of these.
+constexpr int64_t kRateWindowUs = 10'000'000;
+/// Keeps the sums of steps from overflowing, whatever workers report.
+constexpr int64_t kRecordedStepMax = int64_t{1} << 61;
+
+/// Calls `add` with the nodes of `round` that `other` does not have.
+template <class Add>
+void for_nodes_only_in(const v1::Round& round, const v1::Round& other, Add&& add) {
+  std::unordered_set<std::string_view> names(static_cast<size_t>(other.seats_size()));
+  for (const v1::Seat& seat : other.seats()) names.insert(seat.node().name());
+  for (const v1::Seat& seat : round.seats())
+    if (!names.contains(seat.node().name())) add(seat.node().name());
+}
+
+v1::RoundNodes changes_between(const v1::Round& before, const v1::Round& after) {
+  v1::RoundNodes changes;
+  for_nodes_only_in(after, before, [&](const std::string& name) { changes.add_nodes_in(name); });
+  for_nodes_only_in(before, after, [&](const std::string& name) { changes.add_nodes_out(name); });
+  changes.set_in_count(static_cast<uint32_t>(changes.nodes_in_size()));
+  changes.set_out_count(static_cast<uint32_t>(changes.nodes_out_size()));
+  return changes;
+}
+
+/// Continues the account of the launch in a round that begins now.
+void carry_account(const v1::RoundRecord& before, v1::RoundRecord& record) {
+  const int64_t now_us = record.began_us();
+  const int64_t unreported_us = unreported_until(before, now_us);
+  Lost lost = lost_until(before, {now_us, false});
+  if (!lost.gaps_only) lost.startup_us -= unreported_us;
+  v1::RoundTally& tally = *record.mutable_tally();
+  *tally.mutable_lost_before() = lost.message();
+  tally.set_unreported_us(unreported_us);
+  tally.set_origin_us(before.tally().origin_us());
+  record.set_restarts(before.restarts() + 1);
+  record.set_step_to_reach(before.caught_up_us() != 0 ? before.last_step() : before.step_to_reach());
+}
+
+void count_advance(v1::RoundRecord& record, int64_t step, int64_t at_us) {
+  v1::RoundTally& tally = *record.mutable_tally();
+  tally.set_advances(tally.advances() + 1);
+  // Some programs count steps from the start of each epoch.
+  tally.set_steps(
+      std::min(tally.steps() + std::max<int64_t>(step - record.last_step(), 0), kRecordedStepMax));
+  const int64_t pause_us = at_us - record.last_progress_us();
+  tally.set_longest_pause_us(std::max(tally.longest_pause_us(), pause_us));
+  tally.set_recent_pause_us(std::max(tally.recent_pause_us(), pause_us));
+  tally.set_newer_pause_us(std::max(tally.newer_pause_us(), pause_us));
+  if (at_us - tally.newer_us() < kRateWindowUs) return;
+  tally.set_recent_pause_us(tally.newer_pause_us());
+  tally.clear_newer_pause_us();
+  tally.set_older_steps(tally.newer_steps());
+  tally.set_older_us(tally.newer_us());
+  tally.set_newer_steps(tally.steps());
+  tally.set_newer_us(at_us);
+}
+
+void set_round_ended(v1::RoundRecord& record, const Moment& moment) {
+  record.set_ended_us(moment.now.us);
+  record.set_ended_wall_us(moment.wall_us);
+}
+
+/// The agent's text in a cause that Run::fail() has worded.
+std::string_view worker_error_in(const v1::Run& run) {
+  const bool has_reporter = !run.ended_reporter().empty();
+  const std::string prefix =
+      "a worker on node " + (has_reporter ? run.ended_reporter() : run.ended_culprit()) + " failed: ";
+  const std::string_view cause = run.ended_cause();
+  const size_t start = has_reporter                ? cause.rfind(prefix)
+                       : cause.starts_with(prefix) ? 0
+                                                   : std::string_view::npos;
+  return start == std::string_view::npos ? std::string_view() : cause.substr(start + prefix.size());
+}
+
+}  // namespace
+
+std::string JobRounds::key(char table, uint64_t round) const {
+  std::string key = std::string{'j', table} + job_.id() + '\0';
+  append_big_endian<uint64_t>(key, round);
+  return key;
+}
+
+void JobRounds::write(const v1::RoundRecord& record) {
+  rows_.put(key('r', record.round()), record.SerializeAsString());
+}
+
+bool JobRounds::adopt_running_round(const Run& run, const Moment& moment) {
+  const bool is_known = run.round() != nullptr && run.round()->number() == job_.round();
+  if (!rounds_.empty() || job_.attempt() == 0 || !is_known) return false;
+  open(run, moment);
+  return true;
+}
+
+void JobRounds::follow(const Run& run, const Moment& moment) {
+  // The numbers start again if the run was forgotten without its job.
+  if (!rounds_.empty() && run.row().last_round() <= newest()->round() &&
+      (run.round() == nullptr || run.round()->attempt() != newest()->attempt()))
+    clear();
+  follow_end(run.row(), moment);
+  const bool has_new_attempt = run.row().attempt() != 0 && run.row().attempt() != job_.attempt();
+  if (run.round() == nullptr || (run.round()->number() == job_.round() && !has_new_attempt)) return;
+  // A job that is made late, for lack of room, does not record a round that is long over.
+  if (run.row().state() != v1::RUNNING && run.round()->began_us() != moment.now.us) return;
+  open(run, moment);
+  follow_end(run.row(), moment);  // One entry can begin and break a round.
+}
+
+void JobRounds::open(const Run& run, const Moment& moment) {
+  const v1::Round& round = *run.round();
+  Round entry;
+  v1::RoundRecord& record = entry.record;
+  record.set_round(round.number());
+  record.set_attempt(round.attempt());
+  record.set_nodes(round.nodes());
+  record.set_world_size(round.world_size());
+  record.set_began_us(round.began_us());
+  record.set_began_wall_us(moment.wall_us - (moment.now.us - round.began_us()));
+  record.mutable_tally()->set_origin_us(round.began_us());
+  if (rounds_.empty())
+    record.set_restarts(job_.state() == v1::JOB_FORMING ? 0 : static_cast<uint32_t>(round.number() - 1));
+  else if (newest()->job_ended_us() == 0)
+    carry_account(*newest(), record);
+  if (seats_ != nullptr) entry.changes = changes_between(*seats_, round);
+  seats_ = run.shared_round();
+  write(record);
+  if (entry.changes.in_count() + entry.changes.out_count() != 0)
+    rows_.put(key('n', record.round()), entry.changes.SerializeAsString());
+  bytes_ += kRoundRowBytes + counted_bytes(entry.changes);
+  rounds_.push_back(std::move(entry));
+  while (rounds_.size() > kRecordsMax || (bytes_ > kBytesMax && rounds_.size() > 2)) drop_oldest();
+}
+
+void JobRounds::follow_end(const v1::Run& run, const Moment& moment) {
+  if (rounds_.empty() || newest()->job_ended_us() != 0) return;
+  v1::RoundRecord& record = rounds_.back().record;
+  if (run.state() != v1::CLOSED && record.deserted_us() != run.empty_since_us()) {
+    record.set_deserted_us(run.empty_since_us());
+    write(record);
+  }
+  if (run.ended_round() == record.round()) {
+    const auto end = static_cast<v1::RoundRecord::End>(run.ended_kind());
+    const bool is_final = run.cause_final_us() == 0;
+    std::string cause = shortened(run.ended_cause(), kTextBytesMax);
+    // Each node that rejoins comes here.
+    if (record.end() == end && record.is_final() == is_final && record.culprit() == run.ended_culprit() &&
+        record.cause() == cause && record.verdict().text() == run.ended_verdict().text())
+      return;
+    record.set_end(end);
+    record.set_is_final(is_final);
+    record.set_culprit(run.ended_culprit());
+    record.set_cause(std::move(cause));
+    record.set_hung(run.ended_hung());
+    record.clear_verdict();
+    if (run.has_ended_verdict()) *record.mutable_verdict() = run.ended_verdict();
+    if (record.error().empty() || run.has_ended_verdict())
+      record.set_error(shortened(worker_error_in(run), kTextBytesMax));
+  } else if (run.last_round() != record.round() && record.ended_us() == 0) {
+    record.set_end(v1::RoundRecord::ASKED);  // The same entry has broken a later round, so the cause is lost.
+    record.set_is_final(true);
+  } else {
+    return;
+  }
+  if (record.ended_us() == 0) set_round_ended(record, moment);
+  write(record);
+}
+
+void JobRounds::note_step(int64_t step, int64_t at_us) {
+  if (rounds_.empty() || step <= 0) return;
+  v1::RoundRecord& record = rounds_.back().record;
+  step = std::min(step, kRecordedStepMax);
+  if (record.ended_us() != 0 || step == record.last_step()) return;
+  if (record.first_report_us() == 0) {
+    record.set_first_report_us(at_us);
+    record.set_first_step(step);
+    v1::RoundTally& tally = *record.mutable_tally();
+    if (!tally.has_lost_before()) tally.set_origin_us(at_us);
+    tally.set_older_us(at_us);
+    tally.set_newer_us(at_us);
+  } else {
+    count_advance(record, step, at_us);
+  }
+  if (record.caught_up_us() == 0 && step >= record.step_to_reach()) record.set_caught_up_us(at_us);
+  record.set_last_step(step);
+  record.set_last_progress_us(at_us);
+  write(record);
+}
+
+void JobRounds::end_job(const Moment& moment) {
+  if (rounds_.empty() || newest()->job_ended_us() != 0) return;
+  v1::RoundRecord& record = rounds_.back().record;
+  if (record.ended_us() == 0) {
+    set_round_ended(record, moment);
+    record.set_is_final(true);
+    record.set_end(job_.state() == v1::JOB_SUCCEEDED ? v1::RoundRecord::FINISHED : v1::RoundRecord::CLOSED);
+    record.set_cause(shortened(job_.cause(), kTextBytesMax));
+  }
+  // A cause that is provisional when the job is cancelled stays so, and blames no node.
+  record.set_job_ended_us(moment.now.us);
+  write(record);
+}
+
+void JobRounds::drop_oldest() {
+  const Round& oldest = rounds_.front();
+  rows_.erase(key('r', oldest.record.round()));
+  rows_.erase(key('n', oldest.record.round()));
+  bytes_ -= kRoundRowBytes + counted_bytes(oldest.changes);
+  rounds_.erase(rounds_.begin());
+}
+
+void JobRounds::clear() {
+  for (const Round& round : rounds_) {
+    rows_.erase(key('r', round.record.round()));
+    rows_.erase(key('n', round.record.round()));
+  }
+  rounds_.clear();
+  seats_.reset();
+  bytes_ = 0;
+}
+
+std::vector<Lost> JobRounds::costs(const Present& present) const {
+  std::vector<Lost> costs(rounds_.size());
+  const v1::RoundRecord* next = nullptr;
+  bool launch_has_reports = false;
+  for (size_t i = rounds_.size(); i-- > 0;) {
+    const v1::RoundRecord& record = rounds_[i].record;
+    if (record.job_ended_us() != 0) next = nullptr;
+    if (next == nullptr) launch_has_reports = has_reports(record);
+    costs[i] = cost_of_end(record, next, launch_has_reports, present);
+    next = &record;
+  }
+  return costs;
+}
+
+bool JobRounds::load(v1::RoundRecord record) {
+  if (!rounds_.empty() && newest()->round() >= record.round()) return false;
+  rounds_.push_back({std::move(record), {}});
+  bytes_ += kRoundRowBytes;
+  return true;
+}
+
+bool JobRounds::load(uint64_t round, v1::RoundNodes changes) {
+  const auto it =
+      std::ranges::lower_bound(rounds_, round, {}, [](const Round& r) { return r.record.round(); });
+  if (it == rounds_.end() || it->record.round() != round) return false;
+  bytes_ += counted_bytes(changes);
+  it->changes = std::move(changes);
+  return true;
+}
+
+void JobRounds::finish_load(const Run* run) {
+  if (run != nullptr && run->round() != nullptr && !rounds_.empty() &&
+      run->round()->attempt() == newest()->attempt())
+    seats_ = run->shared_round();
+}
+
+}  // namespace rallypoint::rendezvous

@@ -1,0 +1,194 @@
+// JobStatus.Summaries. One scan selects among the unfinished jobs and one among the ended jobs. Ended jobs do
+// not change, so the second scan is repeated only when a job has ended or was forgotten. The rows of the page
+// are made for each answer.
+#include <algorithm>
+#include <array>
+#include <cmath>
+#include <set>
+
+#include "rendezvous/job/job_page.h"
+#include "rendezvous/job/job_status.h"
+#include "rendezvous/job/job_summary.h"
+#include "rendezvous/job_words.h"
+
+namespace rallypoint::rendezvous {
+namespace {
+
+using SummariesRequest = v1::JobSummariesRequest;
+
+constexpr Duration kSummariesAgeMax = Duration::seconds(5);
+/// In the units of JobScan::spend().
+constexpr size_t kMeasureWork = 8;
+
+/// Jobs with trouble come first, the worst of them first. Within a class, unfinished jobs are ordered by id,
+/// so that their rows stay in place.
+int64_t worst_first_number(const v1::Job& job, v1::JobSummary::Trouble trouble) {
+  if (is_final(job.state())) return INT64_MAX - std::max<int64_t>(job.changed_wall_us(), 0);
+  return job.state() == v1::JOB_QUEUED ? 1 : -int64_t{trouble};
+}
+
+int64_t order_number(SummariesRequest::Order order, const Job& job, const JobFigures& figures) {
+  switch (order) {
+    case SummariesRequest::ID:
+      return 0;
+    case SummariesRequest::NEWEST:
+      return -job.state_since_wall_us();
+    case SummariesRequest::LOST:
+      return -figures.lost.total_us();
+    case SummariesRequest::RESTARTS:
+      return -int64_t{figures.restarts};
+    case SummariesRequest::GOODPUT:
+      return figures.has_account ? std::llround(figures.goodput * 1e6) : INT64_MAX;
+    case SummariesRequest::NODES:
+      return -int64_t{figures.nodes};
+    default:
+      return worst_first_number(job.row(), figures.trouble);
+  }
+}
+
+bool is_in_group(SummariesRequest::Group group, bool has_ended, bool has_trouble) {
+  switch (group) {
+    case SummariesRequest::ATTENTION:
+      return has_trouble;
+    case SummariesRequest::HEALTHY:
+      return !has_ended && !has_trouble;
+    case SummariesRequest::ENDED:
+      return has_ended;
+    case SummariesRequest::UNFINISHED:
+      return !has_ended;
+    default:
+      return true;
+  }
+}
+
+class SummaryScan final : public JobScan {
+ public:
+  SummaryScan(const SummariesRequest& request, const std::optional<Position>& after, bool of_ended)
+      : page(after, request.limit(), request.reverse()), request_(request), of_ended_(of_ended) {}
+
+  bool advance(const JobsView& view) override { return of_ended_ ? scan_ended(view) : scan_unfinished(view); }
+  [[nodiscard]] bool is_timeless() const override { return of_ended_; }
+
+  PageSelection page;
+  std::array<uint32_t, v1::JobState_ARRAYSIZE> by_state{};
+  uint32_t jobs = 0;
+  uint32_t attention = 0;
+  uint32_t matches = 0;
+
+ private:
+  bool scan_ended(const JobsView& view) {
+    const JobBook::Jobs& all = view.jobs.all();
+    auto it = all.lower_bound(next_);
+    for (; it != all.end() && has_time(); ++it) {
+      spend(1);
+      if (is_final(it->second.state) && is_wanted(it->first, view))
+        visit(it->first, it->second.state, *it->second.job, view);
+    }
+    if (it != all.end()) next_ = it->first;
+    return it == all.end();
+  }
+
+  bool scan_unfinished(const JobsView& view) {
+    const auto& ids = view.jobs.unfinished();
+    auto it = ids.lower_bound(next_);
+    for (; it != ids.end() && has_time(); ++it) {
+      spend(1);
+      if (!is_wanted(*it, view)) continue;
+      const Job& job = *view.jobs.find(*it);
+      visit(*it, job.row().state(), job, view);
+    }
+    if (it != ids.end()) next_ = *it;
+    return it == ids.end();
+  }
+
+  bool is_wanted(std::string_view id, const JobsView& view) {
+    if (view.filter) spend(2);
+    return contains_in_any_case(id, request_.search()) && view.may_read(id);
+  }
+
+  void visit(std::string_view id, v1::JobState state, const Job& job, const JobsView& view) {
+    JobFigures figures;
+    if (!of_ended_) figures = measure(job, view);
+    const bool has_trouble = figures.trouble != v1::JobSummary::NONE;
+    ++jobs;
+    ++by_state.at(static_cast<size_t>(state));
+    if (has_trouble) ++attention;
+    if (!is_in_group(request_.group(), of_ended_, has_trouble)) return;
+    if (!request_.states().empty() && std::ranges::count(request_.states(), int{state}) == 0) return;
+    ++matches;
+    if (of_ended_ && request_.order() >= SummariesRequest::LOST) figures = measure(job, view);
+    page.offer(order_number(request_.order(), job, figures), id);
+  }
+
+  JobFigures measure(const Job& job, const JobsView& view) {
+    spend(kMeasureWork);
+    return measure_job(job, view.now);
+  }
+
+  const SummariesRequest request_;
+  const bool of_ended_;
+  std::string next_;  ///< the first id that was not visited yet
+};
+
+std::string verdict_on_jobs(const v1::JobSummariesResponse& counts, uint32_t queued, bool is_search) {
+  if (const uint32_t jobs = counts.attention(); jobs != 0)
+    return count_text(jobs, "job") + (jobs == 1 ? " needs" : " need") + " attention.";
+  if (const uint32_t jobs = counts.healthy() - queued; jobs != 0)
+    return count_text(jobs, "job") + (jobs == 1 ? " runs" : " run") + " without trouble.";
+  if (queued != 0)
+    return "No job runs; " + std::to_string(queued) + (queued == 1 ? " is" : " are") + " queued.";
+  if (const uint32_t jobs = counts.ended(); jobs != 0)
+    return "No job runs; " + std::to_string(jobs) + (jobs == 1 ? " has" : " have") + " ended.";
+  return is_search ? "No job matches the search." : "There are no jobs.";
+}
+
+void add_job_counts(const SummaryScan& unfinished, const SummaryScan& ended, v1::JobSummariesResponse& out) {
+  out.set_matches(unfinished.matches + ended.matches);
+  out.set_attention(unfinished.attention);
+  out.set_healthy(unfinished.jobs - unfinished.attention);
+  out.set_ended(ended.jobs);
+  for (size_t state = 0; state < ended.by_state.size(); ++state) {
+    const uint32_t jobs = unfinished.by_state.at(state) + ended.by_state.at(state);
+    if (jobs == 0) continue;
+    v1::JobSummariesResponse::StateCount& count = *out.add_states();
+    count.set_state(static_cast<v1::JobState>(state));
+    count.set_jobs(jobs);
+  }
+}
+
+}  // namespace
+
+SlicedAnswer answer_call(const v1::JobSummariesRequest& request, ScanContext& context) {
+  if (!SummariesRequest::Group_IsValid(request.group()) || !SummariesRequest::Order_IsValid(request.order()))
+    return Status::invalid_argument(
+        "group or order: this release does not know the value; see job_status.proto");
+  if (request.states_size() > v1::JobState_ARRAYSIZE)
+    return Status::invalid_argument("states: there are more than a job has; name each state once");
+  const auto after = Position::of_token(request.page());
+  if (!after.is_ok()) return after.status();
+  const JobsView& view = context.view();
+  const std::string key = view.rights + '\0' + request.SerializeAsString();
+  const auto* ended = context.scan<SummaryScan>("ended " + key, view.jobs.ended_changes(), kSummariesAgeMax,
+                                                request, *after, true);
+  if (ended == nullptr) return needs_another_slice();
+  const auto* unfinished = context.scan<SummaryScan>("unfinished " + key, view.jobs.state_changes(),
+                                                     kSummariesAgeMax, request, *after, false);
+  if (unfinished == nullptr) return needs_another_slice();
+
+  PageSelection page = unfinished->page;
+  for (const PageSelection::Row& row : ended->page.rows()) page.offer(row.position.number, row.position.name);
+  std::set<const Job*> listed;  // A job that was launched again between the scans is in both.
+  v1::JobSummariesResponse response;
+  response.set_next_page(page.fill(*response.mutable_jobs(), [&](const PageSelection::Row& row) {
+    const Job* job = view.jobs.find(row.position.name);
+    if (job == nullptr || !view.may_read(row.position.name) || !listed.insert(job).second)
+      return std::optional<v1::JobSummary>();
+    return std::optional(summarize_job(*job, measure_job(*job, view.now)));
+  }));
+  add_job_counts(*unfinished, *ended, response);
+  response.set_verdict(
+      verdict_on_jobs(response, unfinished->by_state.at(v1::JOB_QUEUED), !request.search().empty()));
+  return sliced_answer(response, context);
+}
+
+}  // namespace rallypoint::rendezvous

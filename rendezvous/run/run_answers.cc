@@ -1,0 +1,254 @@
+// Run: the answers to Join, Watch and Describe.
+#include <algorithm>
+
+#include "raft/base/check.h"
+#include "raft/base/server_bug.h"
+#include "rendezvous/run/run.h"
+
+namespace rallypoint::rendezvous {
+namespace {
+
+constexpr size_t kNamesMax = 5;  // in a text
+constexpr Duration kWaitingTextAgeMax = Duration::seconds(1);
+
+std::string nodes_text(uint32_t count) {
+  return std::to_string(count) + (count == 1 ? " node" : " nodes");
+}
+
+std::string parked_text(const v1::Member& row, const v1::RunConfig& config, int64_t now_us) {
+  const int64_t until_us = row.unhealthy() ? row.health_until_us() : row.excluded_until_us();
+  const std::string text =
+      "node " + row.node().name() + " is left out for " + seconds_text(until_us - now_us) + ": ";
+  if (row.unhealthy())
+    return text + "not healthy" + (row.health_reason().empty() ? "" : ", " + row.health_reason());
+  return text + std::to_string(row.failures_us_size()) + " failures within " +
+         seconds_text(config.flap_window_ms() * 1000);
+}
+
+}  // namespace
+
+Status Run::closed_status() const {
+  return Status::failed_precondition(
+      "run \"" + row_.id() + "\" was closed" + (row_.closed_by().empty() ? "" : " by " + row_.closed_by()) +
+      (row_.cause().empty() ? "" : ": " + row_.cause()) + "; reopen it, or use another run id");
+}
+
+/// The nodes of the broken round that have not rejoined.
+std::string Run::missing_nodes_text(int64_t now_us) const {
+  std::string names;
+  size_t count = 0;
+  for (const auto& [name, record] : roster_) {
+    if (record.row.state() != v1::SEATED || ++count > kNamesMax) continue;
+    names += (count == 1 ? "" : ", ") + name;
+    if (record.row.promise_until_us() != 0)
+      names += " (busy for " + seconds_text(record.row.promise_until_us() - now_us) + ": " +
+               record.row.promise_reason() + ")";
+  }
+  if (count > kNamesMax) names += " and " + std::to_string(count - kNamesMax) + " more";
+  return names;
+}
+
+std::string Run::forming_text(int64_t now_us) const {
+  const v1::RunConfig& config = row_.config();
+  const std::string round = "round " + std::to_string(row_.last_round());
+  std::string text = nodes_text(candidates()) + " of " + std::to_string(config.min_nodes()) + " to " +
+                     std::to_string(config.max_nodes()) + " there";
+  if (counts().seated != 0) text += "; not back from " + round + ": " + missing_nodes_text(now_us);
+  if (candidates() >= config.min_nodes()) {
+    if (row_.backoff_until_us() > now_us)
+      text += "; a pause of " + seconds_text(row_.backoff_until_us() - now_us) + " after " +
+              std::to_string(row_.failures()) + " failures";
+    if (last_call_end_us() > now_us)
+      text += "; last call for another " + seconds_text(last_call_end_us() - now_us);
+  }
+  if (!row_.cause().empty()) text += "; " + round + " broke: " + row_.cause();
+  return text;
+}
+
+std::string Run::newcomers_text() const {
+  if (counts().ready == 0) return {};
+  const std::string text =
+      nodes_text(counts().ready) + " for the members of round " + std::to_string(row_.last_round());
+  if (nodes_finished() != 0)
+    return text + " to end, as " + std::to_string(nodes_finished()) + " of them have";
+  return text + " to make room" + (counts().promised != 0 ? ", which is put off for a checkpoint" : "");
+}
+
+std::string Run::waiting_for(Instant now) const {
+  if (row_.state() == v1::CLOSED) return {};
+  const int64_t now_us = std::max(now, event_time_).us;
+  std::string text = row_.state() == v1::RUNNING ? newcomers_text() : forming_text(now_us);
+  if (counts().parked == 0) return text;
+  size_t count = 0;
+  for (const auto& [name, record] : roster_) {
+    if (!record.is_present() || !record.is_parked() || ++count > kNamesMax) continue;
+    text += (text.empty() ? "" : "; ") + parked_text(record.row, row_.config(), now_us);
+  }
+  return text;
+}
+
+Answer Run::ask_join(const v1::JoinRequest& request) const {
+  const NodeRecord* record = roster_.find(request.node().name());
+  if (row_.state() == v1::CLOSED) return Answer::failed(closed_status());
+  if (record == nullptr) return Answer::log();
+  const v1::Member& row = record->row;
+  const auto wait = [&] {
+    return Answer::wait({node_key(row_.id(), row.node().name())},
+                        nodes_text(candidates()) + " of run \"" + row_.id() +
+                            "\" were there when last asked, at least " +
+                            std::to_string(row_.config().min_nodes()) + " must come");
+  };
+  if (row.has_challenger() && row.challenger().incarnation() == request.node().incarnation()) return wait();
+  if (row.node().incarnation() != request.node().incarnation())
+    return Answer::failed(Status::already_exists(
+        "node \"" + row.node().name() + "\" of run \"" + row_.id() + "\" is another agent, at " +
+        (row.node().address().empty() ? "an address that it did not tell" : row.node().address()) +
+        ", which is alive: names must differ"));
+  switch (row.state()) {
+    case v1::WAITING:
+    case v1::SPARE:
+      return wait();
+    case v1::SEATED: {
+      if (row.last_round() <= request.after_round()) return Answer::log();
+      return seat_answer(row, request);
+    }
+    case v1::DONE:
+      return Answer::log();
+    default:
+      // An agent that was taken for lost still has this call, so it is alive and joins again.
+      if (row.gone_code() == static_cast<int>(Code::kAborted) || row.gone_code() == 0) return Answer::log();
+      return Answer::failed(
+          Status(static_cast<Code>(row.gone_code()),
+                 "node \"" + row.node().name() + "\" of run \"" + row_.id() + "\" " + row.gone_reason()));
+  }
+}
+
+Answer Run::seat_answer(const v1::Member& row, const v1::JoinRequest& request) const {
+  RALLY_CHECK(round_ != nullptr && round_->number() == row.last_round() &&
+                  static_cast<int>(row.last_rank()) < round_->seats_size(),
+              "run", row_.id());
+  v1::JoinResponse own;
+  *own.mutable_seat() = round_->seats(static_cast<int>(row.last_rank()));
+  own.set_reason(row.decision());
+  own.set_differences(compare_facts().text());
+  if (request.after_round() != 0 && row_.ended_round() + 1 == round_->number())
+    *own.mutable_previous() = round_end();
+  // Later entries may have brought newcomers or ended the round. This answer does not say so. Serial 0 then
+  // makes the next Watch return at once.
+  own.set_serial(RALLY_SERVER_BUG(kSeatClaimsNews) ||
+                         (row_.state() == v1::RUNNING && !row_.announced_newcomers())
+                     ? row_.serial()
+                     : 0);
+  own.set_heartbeat_ms(round_->heartbeat_ms());
+  own.set_reconnect_ms(round_->reconnect_ms());
+  // The round is encoded once for all agents. Protobuf merges concatenated messages.
+  if (request.members() && round_full_.empty()) {
+    v1::JoinResponse full;
+    *full.mutable_round() = *round_;
+    round_full_ = full.SerializeAsString();
+  }
+  return Answer::done((request.members() ? round_full_ : round_head_) + own.SerializeAsString());
+}
+
+Answer Run::ask_watch(const v1::WatchRequest& request) const {
+  if (request.round() > row_.last_round())
+    return Answer::failed(Status::invalid_argument("round " + std::to_string(request.round()) + " of run \"" +
+                                                   row_.id() + "\" is not there yet; the newest is " +
+                                                   std::to_string(row_.last_round())));
+  v1::WatchResponse response;
+  response.set_serial(row_.serial());
+  response.set_broken(row_.broken() || request.round() < row_.last_round());
+  response.set_closed(row_.state() == v1::CLOSED);
+  response.set_cause(row_.cause());
+  response.set_culprit(row_.culprit());
+  if (row_.announced_newcomers()) response.set_newcomers(counts().ready);
+  response.set_deferred(row_.announced_deferred());
+  const NodeRecord* record = request.node().empty() ? nullptr : roster_.find(request.node());
+  if (!request.node().empty()) {
+    const bool in = record != nullptr && record->row.node().incarnation() == request.incarnation() &&
+                    record->row.last_round() == request.round() &&
+                    (record->row.state() == v1::SEATED || record->row.state() == v1::DONE);
+    if (!in && !response.broken()) {
+      response.set_lost(true);
+      response.set_broken(true);
+      response.set_culprit(request.node());
+      response.set_cause("node " + request.node() + " " +
+                         (record == nullptr || record->row.gone_reason().empty()
+                              ? "is not in round " + std::to_string(request.round())
+                              : record->row.gone_reason()));
+    }
+  }
+  // A caller that is up to date waits. Its open call shows that the agent is alive.
+  if (response.lost() || response.serial() != request.seen())
+    return Answer::done(response.SerializeAsString());
+  return Answer::wait({request.node().empty() ? row_key(row_.id()) : node_key(row_.id(), request.node())});
+}
+
+Run::Timeouts Run::timeouts(const v1::Member& record) const {
+  Timeouts timeouts{row_.config().heartbeat_ms(), row_.config().reconnect_ms()};
+  if (record.state() != v1::SEATED) return timeouts;
+  return {std::max(timeouts.heartbeat_ms, round_->heartbeat_ms()),
+          std::max(timeouts.reconnect_ms, round_->reconnect_ms())};
+}
+
+const FactComparison& Run::compare_facts() const {
+  if (compared_facts_) return *compared_facts_;
+  FactComparison& comparison = compared_facts_.emplace();
+  for (const auto& [name, record] : roster_) {
+    const bool had_seat = record.row.last_round() != 0 && record.row.last_round() == row_.last_round();
+    if (record.row.has_facts() && (nodes_present() == 0 ? had_seat : record.is_present()))
+      comparison.add(name, record.row.facts());
+  }
+  comparison.finish();
+  return comparison;
+}
+
+bool Run::has_finished(std::string_view node) const {
+  const NodeRecord* record = roster_.find(node);
+  // Any other way to give up a seat breaks the round. The node is not DONE any more if its agent was started
+  // again.
+  return record != nullptr && row_.state() == v1::RUNNING && record->row.last_round() == row_.last_round() &&
+         record->row.state() != v1::SEATED;
+}
+
+/// What the node waits for; with null, what the run waits for.
+std::string Run::waiting_text(const NodeRecord* record, Instant now) const {
+  if (record != nullptr && record->row.state() == v1::SEATED && record->row.has_challenger())
+    return "another agent is already running as node " + record->row.node().name() +
+           "; this one takes its place only if that one is lost";
+  if (record != nullptr && record->row.state() == v1::SPARE && !record->is_parked())
+    return "already running on " + std::to_string(round_->nodes()) + " of " +
+           nodes_text(row_.config().max_nodes()) + "; this node is a " +
+           (record->is_suspect() ? last_resort_text(record->row.blames()) : "spare");
+  if (!waiting_for_ || now - waiting_for_at_ >= kWaitingTextAgeMax) {
+    waiting_for_ = waiting_for(now);
+    waiting_for_at_ = now;
+  }
+  return *waiting_for_;
+}
+
+Answer Run::describe(const v1::DescribeRequest& request, Instant now) const {
+  const NodeRecord* own = roster_.find(request.node());
+  if (own != nullptr && row_.cause_final_us() != 0 && request.cause_of_round() == row_.ended_round() &&
+      request.node() == charged_node())
+    return Answer::wait(
+        {row_key(row_.id())},
+        "the other nodes of round " + std::to_string(row_.ended_round()) + " to rejoin or to be found lost");
+  v1::RunResponse response;
+  *response.mutable_run() = row_;
+  if (!request.brief()) {
+    for (const auto& [name, record] : roster_) *response.add_members() = record.row;
+  } else if (own != nullptr) {
+    *response.add_members() = own->row;
+  }
+  response.set_waiting_for(waiting_text(own, now));
+  if (round_ != nullptr) *response.mutable_newest() = request.brief() ? brief_round() : *round_;
+  if (row_.ended_round() != 0) *response.mutable_ended() = round_end();
+  if (own != nullptr && (request.node() == row_.ended_culprit() || request.node() == row_.ended_reporter()) &&
+      will_culprit_be_replaced(std::max(now, event_time_)))
+    response.mutable_ended()->set_replaced(true);
+  if (request.brief()) response.set_nodes_present(nodes_present());
+  return Answer::done(response.SerializeAsString());
+}
+
+}  // namespace rallypoint::rendezvous

@@ -1,0 +1,94 @@
+// What worker stores count against quotas. These are replicated rules of cluster version 5.
+#include <algorithm>
+
+#include "rendezvous/store/store_request.h"
+#include "rendezvous/store/worker_store.h"
+
+namespace rallypoint::rendezvous {
+namespace {
+
+// The fixed amounts are about what a member needs in memory.
+constexpr int64_t kStoreTableBytes = 2048;
+constexpr int64_t kStoreEntryBytes = 128;
+/// The longest pattern (rendezvous/tcpstore/cache_rules.h).
+constexpr size_t kCountedPatternBytes = 512;
+/// Of a 64-bit number in text.
+constexpr size_t kCounterBytesMax = 20;
+
+SpaceUse use_of_table(const StoreTable* table) {
+  if (table == nullptr) return {};
+  const auto entries = static_cast<int64_t>(table->keys() + table->queue_items());
+  const uint64_t contents = table->bytes() + table->patterns().size() * kCountedPatternBytes +
+                            table->ports().size() * StoreRequestLimits::kPortNameBytesMax;
+  return {.bytes = kStoreTableBytes + entries * kStoreEntryBytes + static_cast<int64_t>(contents),
+          .keys = entries,
+          .stores = table->attempt() == 0 ? 1 : 0};
+}
+
+SpaceUse use_of_entry(std::string_view name, size_t value_bytes) {
+  return {.bytes = kStoreEntryBytes + static_cast<int64_t>(name.size() + value_bytes), .keys = 1};
+}
+
+/// A value that shrinks gives no credit, because a request may name its key many times.
+SpaceUse growth_of_key(const StoreTable& table, std::string_view key, size_t value_bytes) {
+  const std::string* old = table.find(key);
+  if (old == nullptr) return use_of_entry(key, value_bytes);
+  return {.bytes = static_cast<int64_t>(value_bytes - std::min(value_bytes, old->size()))};
+}
+
+SpaceUse growth_of_table(const StoreTable& table, const v1::StoreRequest& request) {
+  SpaceUse growth;
+  const std::string* old = request.keys().empty() ? nullptr : table.find(request.keys(0));
+  switch (request.operation()) {
+    case v1::STORE_SET:
+      for (int i = 0; i < request.keys_size(); ++i)
+        growth += growth_of_key(table, request.keys(i), request.values(i).size());
+      return growth;
+    case v1::STORE_ADD:
+    case v1::STORE_BARRIER:
+      return old == nullptr ? use_of_entry(request.keys(0), kCounterBytesMax) : growth;
+    case v1::STORE_COMPARE_SET:
+      if (old != nullptr ? *old != request.values(0) : !request.values(0).empty()) return growth;
+      return growth_of_key(table, request.keys(0), request.values(1).size());
+    case v1::STORE_APPEND:
+      return growth_of_key(table, request.keys(0),
+                           request.values(0).size() + (old != nullptr ? old->size() : 0));
+    case v1::STORE_QUEUE_PUSH:
+      for (const std::string& item : request.values()) growth += use_of_entry(request.keys(0), item.size());
+      return growth;
+    case v1::STORE_ATTACH:
+    case v1::STORE_RENEW:
+      if (!table.ports().contains(request.keys(0))) growth.bytes = StoreRequestLimits::kPortNameBytesMax;
+      return growth;
+    default:
+      return growth;
+  }
+}
+
+}  // namespace
+
+SpaceUse WorkerStore::growth_of(const v1::StoreRequest& request) const {
+  const auto table = find(request);
+  if (!table.is_ok()) return {};
+  if (*table != nullptr) {
+    // While an attempt is under way, a port does not attach to the table of attempt 0.
+    if (is_port_operation(request.operation()) && !changes_ports(**table, request)) return {};
+    return growth_of_table(**table, request);
+  }
+  const StoreTable empty(request.run(), 0);
+  if (is_port_operation(request.operation()) && !changes_ports(empty, request)) return {};
+  SpaceUse growth = growth_of_table(empty, request);
+  if (growth != SpaceUse()) growth += use_of_table(&empty);
+  return growth;
+}
+
+void WorkerStore::measure(Runs::value_type& named) {
+  Run& run = named.second;
+  SpaceUse use = use_of_table(run.table.get());
+  use += use_of_table(run.loose.get());
+  const SpaceUse change = use - std::exchange(run.measured, use);
+  use_ += change;
+  report_use(named.first, change);
+}
+
+}  // namespace rallypoint::rendezvous

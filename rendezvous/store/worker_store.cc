@@ -1,0 +1,494 @@
+#include "rendezvous/store/worker_store.h"
+
+#include <algorithm>
+
+#include "raft/base/byte_order.h"
+#include "raft/base/yield.h"
+#include "rendezvous/row_hash.h"
+#include "rendezvous/store/store_caching.h"
+#include "rendezvous/store/store_ports.h"
+#include "rendezvous/store/store_reads.h"
+#include "rendezvous/store/store_request.h"
+
+namespace rallypoint::rendezvous {
+namespace {
+
+constexpr uint64_t kVersion2TableBytesMax = 512 << 20;
+constexpr uint64_t kVersion2StoreBytesMax = uint64_t{2} << 30;
+/// Ends the refusals at a limit. They are replicated, so the text of earlier versions must not change.
+constexpr const char* kHowToFreeStores =
+    "; 'rallypoint store list' shows the stores, and 'rallypoint store clear RUN' removes one";
+
+std::string attempt_row(std::string_view run) {
+  return WorkerStore::kAttemptRowPrefix + std::string(run);
+}
+std::string attempt_value(uint64_t attempt) {
+  std::string value;
+  append_big_endian<uint64_t>(value, attempt);
+  return value;
+}
+
+bool honours_keep(const v1::StoreRequest& request, ClusterVersion version) {
+  return request.keep() && request.attempt() == 0 && version >= ClusterVersion::k5;
+}
+
+/// A STORE_COMPARE_SET may write nothing, so compare_set() keeps its key itself.
+void keep_written(StoreTable& table, const v1::StoreRequest& request, storage::WriteBatch& rows) {
+  switch (request.operation()) {
+    case v1::STORE_SET:
+    case v1::STORE_ADD:
+    case v1::STORE_BARRIER:
+    case v1::STORE_APPEND:
+      for (const std::string& key : request.keys()) table.keep_key(key, rows);
+      return;
+    case v1::STORE_QUEUE_PUSH:
+      return table.keep_queue(request.keys(0), rows);
+    default:
+      return;
+  }
+}
+
+/// Sets StoreResponse.kept. A field that is appended to an encoded message becomes part of it.
+Answer confirm_keep(Answer answer) {
+  v1::StoreResponse field;
+  field.set_kept(true);
+  if (answer.what == Answer::What::kDone && answer.status.is_ok()) field.AppendToString(&answer.response);
+  return answer;
+}
+
+}  // namespace
+
+uint64_t WorkerStore::attempt_of(std::string_view run) const {
+  const auto it = runs_.find(run);
+  return it == runs_.end() ? 0 : it->second.attempt;
+}
+
+void WorkerStore::begin_attempt(const std::string& name, uint64_t attempt, Touched& touched, int64_t wall_us) {
+  if (attempt <= attempt_of(name)) return;
+  auto& named = *runs_.try_emplace(name).first;
+  Run& run = named.second;
+  drop(run, touched);
+  run.attempt = attempt;
+  run.table = std::make_unique<StoreTable>(name, attempt);
+  if (version_ >= ClusterVersion::k5) run.table->set_created(wall_us, rows_);
+  tables_digest_ += run.table->digest();
+  const std::string row = attempt_row(name), value = attempt_value(attempt);
+  attempts_digest_ += row_hash(row, value);
+  rows_.put(row, value);
+  measure(named);
+}
+
+void WorkerStore::end_attempt(const std::string& name, uint64_t attempt, Touched& touched) {
+  const auto it = runs_.find(name);
+  if (it == runs_.end() || attempt == 0 || it->second.attempt != attempt) return;
+  drop(it->second, touched);
+  rows_.erase(attempt_row(name));
+  measure(*it);
+  if (!it->second.loose) runs_.erase(it);
+}
+
+void WorkerStore::end_job(std::string_view name, Instant now) {
+  const auto run = runs_.find(name);
+  if (version_ < ClusterVersion::k5 || run == runs_.end() || !run->second.loose) return;
+  StoreTable& table = *run->second.loose;
+  const uint64_t bytes_before = table.bytes(), digest_before = table.digest();
+  const auto created = table.created_wall_us();
+  table.erase_unkept(rows_);
+  detach_silent_ports(table, now, rows_);
+  if (!table.created_wall_us()) table.set_created(created, rows_);
+  bytes_ += table.bytes() - bytes_before;
+  tables_digest_ += table.digest() - digest_before;
+  settle_loose(run);
+}
+
+void WorkerStore::settle_loose(Runs::iterator it) {
+  Run& run = it->second;
+  if (run.loose->is_empty()) {
+    // An empty table has no rows, so a member that restarts would not have it either.
+    tables_digest_ -= run.loose->digest();
+    run.loose->set_created(std::nullopt, rows_);
+    run.loose.reset();
+  }
+  inherited_ -= run.is_inherited ? 1 : 0;
+  run.is_inherited = run.loose && run.loose->created_wall_us() == 0;
+  inherited_ += run.is_inherited ? 1 : 0;
+  measure(*it);
+  if (!run.loose && run.attempt == 0) runs_.erase(it);
+}
+
+/// Deletes the run's attempt and its table, and wakes the calls that wait for its keys.
+void WorkerStore::drop(Run& run, Touched& touched) {
+  if (run.attempt == 0) return;
+  bytes_ -= run.table->bytes();
+  tables_digest_ -= run.table->digest();
+  const std::string& prefix = run.table->prefix();
+  std::string_view row = prefix;
+  const std::string name = StoreTable::cut_prefix(row)->first;
+  attempts_digest_ -= row_hash(attempt_row(name), attempt_value(run.attempt));
+  touched.push_back(prefix);
+  run.table->erase_all(rows_);
+  run.table.reset();
+  run.attempt = 0;
+}
+
+Result<const StoreTable*> WorkerStore::find(const v1::StoreRequest& request) const {
+  const auto it = runs_.find(request.run());
+  const Run* run = it == runs_.end() ? nullptr : &it->second;
+  if (request.attempt() == 0)
+    return run == nullptr ? nullptr : static_cast<const StoreTable*>(run->loose.get());
+  const uint64_t current = run == nullptr ? 0 : run->attempt;
+  if (current == request.attempt()) return static_cast<const StoreTable*>(run->table.get());
+  const std::string which =
+      "attempt " + std::to_string(request.attempt()) + " of run '" + printable(request.run()) + "' ";
+  if (current == 0)
+    return Status::failed_precondition(which +
+                                       "is over, or has never begun: no attempt of that run is under way");
+  return Status::failed_precondition(
+      which + (request.attempt() < current ? "is over: attempt " : "has not begun: attempt ") +
+      std::to_string(current) + " is under way");
+}
+
+Result<StoreTable*> WorkerStore::table_for(const v1::StoreRequest& request) {
+  auto found = find(request);
+  if (!found.is_ok()) return found.status();
+  if (*found != nullptr) return const_cast<StoreTable*>(*found);
+  if (counted_stores() >= stores_max())
+    return Status::resource_exhausted(
+        "there are " + std::to_string(runs_.size()) +
+        " runs with a worker store already" +
+        (version_ >= ClusterVersion::k5 ? kHowToFreeStores : "; clear one that is not needed any more"));
+  Run& run = runs_[request.run()];
+  run.loose = std::make_unique<StoreTable>(request.run(), 0);
+  return run.loose.get();
+}
+
+Answer WorkerStore::apply(Kind kind, std::string_view bytes, const Moment& moment, Touched& touched) {
+  v1::StoreRequest request;
+  if (kind != Kind::kStoreCall || !request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
+    return Answer::failed(Status::invalid_argument("malformed StoreRequest"));
+  if (Status status = validate(request); !status.is_ok()) return Answer::failed(std::move(status));
+  // A downgrade may have come between the proposal and its entry.
+  if (version_ < ClusterVersion::k3 && request.operation() > v1::STORE_ATTEMPT)
+    return Answer::failed(unknown_operation(request.operation()));
+  auto table = table_for(request);
+  if (!table.is_ok()) return Answer::failed(table.status());
+  const uint64_t bytes_before = (*table)->bytes(), digest_before = (*table)->digest();
+  const size_t revoked_before = (*table)->revoked_patterns();
+  const bool had_items = (*table)->keys() + (*table)->queue_items() != 0;
+  Answer answer = write(**table, request, moment.now, touched);
+  // A clear also drops the time of creation. That changes the digest, but nothing that a client has written.
+  const bool cleared_nothing = version_ >= ClusterVersion::k5 && request.operation() == v1::STORE_CLEAR &&
+                               !had_items && (*table)->revoked_patterns() == revoked_before;
+  if (version_ >= ClusterVersion::k3 && request.from_port() && request.attempt() == 0 &&
+      (*table)->digest() != digest_before && !cleared_nothing)
+    mark_written_by_port(**table, rows_);
+  if (honours_keep(request, version_) && answer.status.is_ok()) {
+    keep_written(**table, request, rows_);
+    answer = confirm_keep(std::move(answer));
+  }
+  if (version_ >= ClusterVersion::k5 && !(*table)->created_wall_us() &&
+      (request.attempt() != 0 || !(*table)->is_empty()))
+    (*table)->set_created(std::max<int64_t>(moment.wall_us, 1), rows_);
+  if ((*table)->revoked_patterns() != revoked_before) {
+    runs_.at(request.run()).last_revocation = ++revocations_;
+    touched.push_back((*table)->revocation_wait_key());
+  }
+  bytes_ += (*table)->bytes() - bytes_before;
+  tables_digest_ += (*table)->digest() - digest_before;
+  if (request.attempt() == 0 && answer.status.is_ok()) used_run_ = request.run();
+  const auto run = runs_.find(request.run());
+  if (request.attempt() == 0)
+    settle_loose(run);
+  else
+    measure(*run);
+  return answer;
+}
+
+Answer WorkerStore::ask(Kind kind, std::string_view bytes) const {
+  v1::StoreRequest request;
+  if (kind != Kind::kStoreCall || !request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
+    return Answer::failed(Status::invalid_argument("malformed StoreRequest"));
+  if (Status status = validate(request); !status.is_ok()) return Answer::failed(std::move(status));
+  auto table = find(request);
+  if (!table.is_ok()) return Answer::failed(table.status());
+  Answer answer = *table != nullptr ? read(**table, request) : read(StoreTable(request.run(), 0), request);
+  if (honours_keep(request, version_)) return confirm_keep(std::move(answer));
+  return answer;
+}
+
+Status WorkerStore::room_for(const StoreTable& table, const v1::StoreRequest& request) const {
+  Limits limits = limits_;
+  if (version_ < ClusterVersion::k3) {
+    limits.bytes_max = std::min(limits.bytes_max, kVersion2StoreBytesMax);
+    limits.table.bytes_max = std::min(limits.table.bytes_max, kVersion2TableBytesMax);
+  }
+  // This is an upper bound: values that the request replaces are not subtracted.
+  uint64_t bytes = 0;
+  for (const std::string& key : request.keys()) bytes += key.size();
+  for (const std::string& value : request.values())
+    bytes += value.size() + (request.operation() == v1::STORE_QUEUE_PUSH ? request.keys(0).size() : 0);
+  if (bytes_ + bytes > limits.bytes_max)
+    return Status::resource_exhausted(
+        "the worker stores of this cluster are full: " + std::to_string(bytes_) + " bytes of at most " +
+        std::to_string(limits.bytes_max) + (version_ >= ClusterVersion::k5 ? kHowToFreeStores : ""));
+  return table.room_for(static_cast<size_t>(std::max(request.keys_size(), request.values_size())), bytes,
+                        limits.table);
+}
+
+bool WorkerStore::changes_ports(const StoreTable& table, const v1::StoreRequest& request) const {
+  if (version_ < ClusterVersion::k3) return false;
+  // While an attempt is under way, new clients use its table and not this one.
+  if (attempt_of(request.run()) != 0 && !is_attached(table, request)) return false;
+  return request.operation() != v1::STORE_ATTACH || !is_attached(table, request);
+}
+
+/// Applies STORE_ADD and STORE_BARRIER.
+Answer WorkerStore::add(StoreTable& table, const v1::StoreRequest& request, Touched& touched) {
+  v1::StoreResponse response;
+  const std::string& first = request.keys(0);
+  const bool barrier = request.operation() == v1::STORE_BARRIER;
+  auto number = number_in(first, table.find(first));
+  if (!number.is_ok()) return Answer::failed(number.status());
+  if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
+  // Wraps on overflow, as torch's own server does.
+  const auto sum = static_cast<int64_t>(static_cast<uint64_t>(*number) +
+                                        static_cast<uint64_t>(barrier ? 1 : request.amount()));
+  // A barrier wakes the waiting calls only when its key is created and when it is complete. Waking them at
+  // each arrival would cost fifty million evaluations for ten thousand ranks.
+  const bool wakes = !barrier || table.find(first) == nullptr || sum >= request.amount();
+  table.set(first, std::to_string(sum), rows_);
+  if (wakes) touched.push_back(table.wait_key(first));
+  if (barrier) return await_barrier(table, request);
+  response.set_number(sum);
+  response.add_values(std::to_string(sum));
+  return answer_of(response);
+}
+
+void WorkerStore::set_and_wake(StoreTable& table, std::string_view key, std::string_view value,
+                               Touched& touched) {
+  table.set(key, value, rows_);
+  touched.push_back(table.wait_key(key));
+}
+
+Answer WorkerStore::set(StoreTable& table, const v1::StoreRequest& request, Touched& touched) {
+  if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
+  for (int i = 0; i < request.keys_size(); ++i)
+    set_and_wake(table, request.keys(i), request.values(i), touched);
+  return Answer::done({});
+}
+
+Answer WorkerStore::compare_set(StoreTable& table, const v1::StoreRequest& request, Touched& touched) {
+  const std::string& expected = request.values(0);
+  const std::string* value = table.find(request.keys(0));
+  const bool matches = value != nullptr ? *value == expected : expected.empty();
+  v1::StoreResponse response;
+  if (!matches) {
+    // For a missing key, PyTorch's server returns the expected value too.
+    response.add_values(value != nullptr ? *value : expected);
+    return answer_of(response);
+  }
+  if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
+  set_and_wake(table, request.keys(0), request.values(1), touched);
+  if (honours_keep(request, version_)) table.keep_key(request.keys(0), rows_);
+  response.add_values(request.values(1));
+  response.set_found(true);
+  return answer_of(response);
+}
+
+Answer WorkerStore::append(StoreTable& table, const v1::StoreRequest& request, Touched& touched) {
+  const std::string& key = request.keys(0);
+  const std::string* value = table.find(key);
+  if (value != nullptr && value->size() + request.values(0).size() > StoreRequestLimits::kValueBytesMax)
+    return Answer::failed(Status::resource_exhausted(
+        "key '" + printable(key) + "' holds " + std::to_string(value->size()) + " bytes; a value may have " +
+        std::to_string(StoreRequestLimits::kValueBytesMax)));
+  if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
+  set_and_wake(table, key, value != nullptr ? *value + request.values(0) : request.values(0), touched);
+  return Answer::done({});
+}
+
+Answer WorkerStore::push(StoreTable& table, const v1::StoreRequest& request, Touched& touched) {
+  if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
+  const std::string& key = request.keys(0);
+  for (const std::string& item : request.values()) table.push(key, item, rows_);
+  touched.push_back(table.wait_key(key));
+  return number_answer(table.queue_length(key));
+}
+
+Answer WorkerStore::pop(StoreTable& table, const v1::StoreRequest& request) {
+  const size_t length = table.queue_length(request.keys(0));
+  if (length == 0) return await_queue_item(table, request);
+  v1::StoreResponse response;
+  response.set_number(static_cast<int64_t>(length));
+  response.set_found(true);
+  response.add_values(table.pop(request.keys(0), rows_));
+  return answer_of(response);
+}
+
+/// Applies STORE_ATTACH, STORE_RENEW and STORE_DETACH.
+Answer WorkerStore::update_port(StoreTable& table, const v1::StoreRequest& request, Instant now) {
+  v1::StoreResponse response;
+  response.set_found(request.operation() == v1::STORE_RENEW && !is_attached(table, request) &&
+                     table.keys() == 0);
+  if (changes_ports(table, request))
+    if (Status status = apply_port(table, request, now, rows_); !status.is_ok())
+      return Answer::failed(std::move(status));
+  response.set_number(static_cast<int64_t>(attempt_of(request.run())));
+  return answer_of(response);
+}
+
+Answer WorkerStore::write(StoreTable& table, const v1::StoreRequest& request, Instant now, Touched& touched) {
+  switch (request.operation()) {
+    case v1::STORE_SET:
+      return set(table, request, touched);
+    case v1::STORE_ADD:
+    case v1::STORE_BARRIER:
+      return add(table, request, touched);
+    case v1::STORE_COMPARE_SET:
+      return compare_set(table, request, touched);
+    case v1::STORE_APPEND:
+      return append(table, request, touched);
+    case v1::STORE_QUEUE_PUSH:
+      return push(table, request, touched);
+    case v1::STORE_QUEUE_POP:
+      return pop(table, request);
+    case v1::STORE_DELETE: {
+      v1::StoreResponse response;
+      response.set_found(table.erase(request.keys(0), rows_));
+      return answer_of(response);
+    }
+    case v1::STORE_CLEAR: {
+      const size_t deleted = table.keys();
+      table.clear(rows_);
+      return number_answer(deleted);
+    }
+    case v1::STORE_CACHE:
+      return apply_cache(table, request, now, rows_);
+    case v1::STORE_ATTACH:
+    case v1::STORE_RENEW:
+    case v1::STORE_DETACH:
+      return update_port(table, request, now);
+    default:
+      return read(table, request);  // A read may come through the log too.
+  }
+}
+
+Answer WorkerStore::read(const StoreTable& table, const v1::StoreRequest& request) const {
+  switch (request.operation()) {
+    case v1::STORE_GET:
+      return get_values(table, request);
+    case v1::STORE_WAIT:
+    case v1::STORE_CHECK:
+      return check_keys(table, request);
+    case v1::STORE_ADD:
+      return read_counter(table, request);
+    case v1::STORE_BARRIER:
+      return await_barrier(table, request);
+    case v1::STORE_COUNT:
+      return number_answer(table.keys());
+    case v1::STORE_LIST:
+      return list_keys(table);
+    case v1::STORE_QUEUE_POP:
+      return await_queue_item(table, request);
+    case v1::STORE_QUEUE_LENGTH:
+      return number_answer(table.queue_length(request.keys(0)));
+    case v1::STORE_CACHE:
+      return version_ >= ClusterVersion::k3 ? ask_cache(table, request) : Answer::done({});
+    case v1::STORE_FETCH:
+      return ask_fetch(table, request);
+    case v1::STORE_ATTACH:
+    case v1::STORE_RENEW:
+    case v1::STORE_DETACH:
+      return changes_ports(table, request) ? Answer::log() : number_answer(attempt_of(request.run()));
+    case v1::STORE_ATTEMPT:
+      return number_answer(attempt_of(request.run()));
+    default:
+      return Answer::log();
+  }
+}
+
+void WorkerStore::collect_changes(storage::WriteBatch& batch) {
+  batch.append(std::move(rows_));
+}
+
+uint64_t WorkerStore::digest() const {
+  return attempts_digest_ * 31 + tables_digest_;
+}
+
+std::vector<std::string> WorkerStore::runs_revoked_after(uint64_t count) const {
+  std::vector<std::string> names;
+  for (const auto& [name, run] : runs_)
+    if (run.last_revocation > count) names.push_back(name);
+  return names;
+}
+
+bool WorkerStore::load_table_row(std::string_view key, std::string_view value) {
+  std::string_view rest = key;
+  const auto owner = StoreTable::cut_prefix(rest);
+  if (!owner) return false;
+  const auto& [name, attempt] = *owner;
+  if (attempt != 0 && attempt != attempt_of(name)) return false;
+  // The rows do not say when a pattern was revoked, so leases may still be running.
+  if (rest.starts_with('c')) runs_[name].last_revocation = ++revocations_;
+  if ((version_ < ClusterVersion::k3 && (rest.starts_with('c') || rest.starts_with('p'))) ||
+      (version_ < ClusterVersion::k5 && (rest.starts_with('t') || rest.starts_with('x')))) {
+    rows_.erase(std::string(key));  // older releases can't read these rows
+    // Versions 3 and 4 can't spare single keys. So all stay, until a client of a port writes again.
+    if (const auto run = runs_.find(name); rest.starts_with('x') && run != runs_.end() && run->second.loose)
+      unmark_written_by_port(*run->second.loose, rows_);
+    return true;
+  }
+  Run& run = runs_[name];
+  if (attempt == 0 && !run.loose) run.loose = std::make_unique<StoreTable>(name, 0);
+  return (attempt == 0 ? run.loose : run.table)->load(key, value);
+}
+
+void WorkerStore::migrate(StoreTable& table) {
+  if (version_ < ClusterVersion::k5 || table.created_wall_us()) return;
+  if (table.attempt() == 0 && !is_written_by_port(table)) table.keep_all(rows_);
+  table.set_created(0, rows_);
+}
+
+Status WorkerStore::load(const storage::EngineView& view) {
+  runs_.clear();
+  rows_.clear();
+  bytes_ = attempts_digest_ = tables_digest_ = 0;
+  inherited_ = 0;
+  use_ = {};
+  const std::string attempts(1, kAttemptRowPrefix), tables(1, StoreTable::kRowPrefix);
+  Status damage;
+  RALLY_RETURN_IF_ERROR(view.scan(
+      attempts, std::string(1, kAttemptRowPrefix + 1), [&](std::string_view key, std::string_view value) {
+        const uint64_t attempt = value.size() == 8 ? big_endian_at<uint64_t>(value) : 0;
+        if (attempt == 0)
+          return damage = Status::data_loss("an attempt's row of the worker store is malformed"), false;
+        const std::string name(key.substr(1));
+        runs_[name].attempt = attempt;
+        runs_[name].table = std::make_unique<StoreTable>(name, attempt);
+        attempts_digest_ += row_hash(key, value);
+        return true;
+      }));
+  RALLY_RETURN_IF_ERROR(damage);
+  RALLY_RETURN_IF_ERROR(view.scan(
+      tables, std::string(1, StoreTable::kRowPrefix + 1), [&](std::string_view key, std::string_view value) {
+        if (!load_table_row(key, value))
+          return damage = Status::data_loss("a row of the worker store is malformed"), false;
+        return true;
+      }));
+  RALLY_RETURN_IF_ERROR(damage);
+  for (auto it = runs_.begin(); it != runs_.end();) {
+    yield_point();
+    const auto run = it++;
+    for (StoreTable* table : {run->second.table.get(), run->second.loose.get()}) {
+      if (table == nullptr) continue;
+      migrate(*table);
+      bytes_ += table->bytes();
+      tables_digest_ += table->digest();
+    }
+    measure(*run);
+    if (run->second.loose) settle_loose(run);
+  }
+  return Status::ok();
+}
+
+}  // namespace rallypoint::rendezvous

@@ -1,0 +1,219 @@
+#include "server/api/metrics.h"
+
+#include <sys/resource.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <fstream>
+
+#include "server/api/health_pages.h"
+#include "server/api/text.h"
+#include "server/config/options.h"
+#include "server/obs/logging.h"
+#include "server/obs/metrics_page.h"
+#include "server/rpc/net_loop.h"
+#include "server/rpc/rpc.h"
+#include "server/system/descriptors.h"
+
+namespace rallypoint::server {
+namespace {
+
+void append_process(MetricsPage& page, const ClusterView& view) {
+  rusage usage{};
+  getrusage(RUSAGE_SELF, &usage);
+  const auto seconds = [](const timeval& time) { return double(time.tv_sec) + double(time.tv_usec) / 1e6; };
+  page.counter("process_cpu_seconds_total", seconds(usage.ru_utime) + seconds(usage.ru_stime),
+               "Total user and system CPU time spent in seconds.");
+  uint64_t total_pages = 0, resident_pages = 0;
+  std::ifstream("/proc/self/statm") >> total_pages >> resident_pages;
+  const auto page_bytes = static_cast<double>(sysconf(_SC_PAGESIZE));
+  page.gauge("process_resident_memory_bytes", double(resident_pages) * page_bytes, "Resident memory size in bytes.");
+  page.gauge("process_virtual_memory_bytes", double(total_pages) * page_bytes, "Virtual memory size in bytes.");
+  page.gauge("process_open_fds", double(count_open_descriptors()), "Number of open file descriptors.");
+  rlimit files{};
+  getrlimit(RLIMIT_NOFILE, &files);
+  page.gauge("process_max_fds", double(files.rlim_cur), "Maximum number of open file descriptors.");
+  page.gauge("process_start_time_seconds", double(view.start_unix_ns) / 1e9,
+             "Start time of the process since unix epoch in seconds.");
+}
+
+/// Under the names of go-grpc-prometheus, which etcd uses.
+void append_rpcs(MetricsPage& page, const RpcTable& rpcs) {
+  const auto labels = [](const RpcMethod& method) {
+    const size_t slash = method.path.rfind('/');
+    const char* type = method.client_streams ? (method.server_streams ? "bidi_stream" : "client_stream") : method.server_streams ? "server_stream" : "unary";
+    return "grpc_method=\"" + std::string(method.path.substr(slash + 1)) + "\",grpc_service=\"" + std::string(method.path.substr(1, slash - 1)) +
+           "\",grpc_type=\"" + type + "\"";
+  };
+  const auto each = [&](const char* name, const char* help, auto count) {
+    page.describe(name, "counter", help);
+    for (const auto& method : rpcs.methods()) page.value(name, double(count(*method, *method->counts)), "{" + labels(*method) + "}");
+  };
+  each("grpc_server_started_total", "RPCs started on the server.", [](const RpcMethod&, const RpcCounts& counts) { return counts.started.load(); });
+  each("grpc_server_msg_received_total", "Messages received on the server.",
+       [](const RpcMethod& method, const RpcCounts& counts) { return method.client_streams ? counts.received.load() : counts.started.load(); });
+  each("grpc_server_msg_sent_total", "Messages sent by the server.",
+       [](const RpcMethod& method, const RpcCounts& counts) { return method.server_streams ? counts.sent.load() : counts.ended[0].load(); });
+  uint64_t unary = 0, streams = 0;
+  for (const auto& method : rpcs.methods())
+    if (method->path.starts_with("/etcdserverpb.")) (method->client_streams || method->server_streams ? streams : unary) += method->counts->started;
+  page.describe("etcd_server_client_requests_total", "counter", "Client requests, by type.");
+  page.value("etcd_server_client_requests_total", double(unary), "{client_api_version=\"unknown\",type=\"unary\"}");
+  page.value("etcd_server_client_requests_total", double(streams), "{client_api_version=\"unknown\",type=\"stream\"}");
+  page.describe("grpc_server_handled_total", "counter", "RPCs completed on the server, by status code.");
+  bool is_timed = false;
+  for (const auto& method : rpcs.methods()) {
+    is_timed |= method->counts->is_timed;
+    for (size_t code = 0; code < RpcCounts::kCodes; ++code)
+      if (const uint64_t count = method->counts->ended[code]; count != 0 || code == 0)
+        page.value("grpc_server_handled_total", double(count), "{grpc_code=\"" + std::string(code_name(static_cast<Code>(code))) + "\"," + labels(*method) + "}");
+  }
+  if (!is_timed) return;
+  page.describe("grpc_server_handling_seconds", "histogram", "From the start of an RPC to its end; --metrics extensive.");
+  for (const auto& method : rpcs.methods()) page.histogram("grpc_server_handling_seconds", method->counts->took.picture(), labels(*method));
+}
+
+void append_network(MetricsPage& page, const ClusterView& view, const HttpCounters& counters) {
+  page.counter("etcd_network_client_grpc_received_bytes_total", double(counters.grpc_bytes_received.load()), "Bytes received from grpc clients.");
+  page.counter("etcd_network_client_grpc_sent_bytes_total", double(counters.grpc_bytes_sent.load()), "Bytes sent to grpc clients.");
+  const auto each = [&](const char* name, const char* label, const char* help, uint64_t PeerView::*count) {
+    page.describe(name, "counter", help);
+    for (const PeerView& peer : view.peers) page.value(name, double(peer.*count), "{" + std::string(label) + "=\"" + to_hex(peer.id) + "\"}");
+  };
+  each("etcd_network_peer_sent_bytes_total", "To", "Bytes sent to a member.", &PeerView::sent_bytes);
+  each("etcd_network_peer_received_bytes_total", "From", "Bytes received from a member.", &PeerView::received_bytes);
+  each("etcd_network_peer_sent_failures_total", "To", "Messages for a member that could not be sent.", &PeerView::not_sent);
+  page.describe("etcd_network_peer_round_trip_time_seconds", "histogram", "From a leader's heartbeat to the follower's answer; leaders only.");
+  for (const FollowerView& follower : view.followers)
+    page.histogram("etcd_network_peer_round_trip_time_seconds", follower.round_trips, "To=\"" + to_hex(follower.id) + "\"");
+  size_t active = 0;
+  for (const Member& member : view.members) active += member.id != view.member_id && view.is_connected_to(member.id);
+  page.gauge("etcd_network_active_peers", double(active), "Other members that answer on this member's links.");
+}
+
+void append_store(MetricsPage& page, const ClusterView& view) {
+  const StoreView& store = view.store;
+  // Etcd's quota is on the database's size, and the alerts compare the two; ours is on what the keys need, whatever the disk holds.
+  page.gauge("etcd_mvcc_db_total_size_in_bytes", double(view.db_bytes_in_use), "Bytes of keys and values of all versions: what the quota counts.");
+  page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", double(view.db_bytes_in_use), "The same.");
+  page.gauge("rallypoint_db_live_bytes", double(store.newest_bytes), "Of the bytes that the quota counts, those of the present version of each key.");
+  page.gauge("rallypoint_db_bytes", double(view.db_bytes), "Bytes of the database, on disk and in memory.");
+  page.counter("rallypoint_state_checks_total", double(view.state_checks), "Background checks that read all stored data and found it intact.");
+  page.gauge("rallypoint_state_checked_timestamp_seconds", double(view.state_checked_unix_ns) / 1e9, "When all stored data was last found intact, by a check or at the start.");
+  if (view.backup_interval.us != 0) {
+    const int64_t age_ns = std::chrono::system_clock::now().time_since_epoch() / std::chrono::nanoseconds(1) - view.newest_backup_unix_ns;
+    page.gauge("rallypoint_backup_age_seconds", double(age_ns) / 1e9,
+               "The age of the newest good backup in this member's --backup-dir. Without one, it counts from 1970.");
+    page.gauge("rallypoint_backup_interval_seconds", double(view.backup_interval.us) / 1e6, "The time between scheduled backups.");
+  }
+  page.gauge("etcd_server_quota_backend_bytes", double(view.quota_bytes), "Quota in bytes.");
+  page.counter("etcd_mvcc_put_total", double(store.puts), "Puts seen by this member.");
+  page.counter("etcd_mvcc_delete_total", double(store.deletes), "Deletes seen by this member.");
+  page.counter("etcd_mvcc_range_total", double(store.ranges), "Ranges seen by this member.");
+  page.counter("etcd_mvcc_txn_total", double(store.txns), "Transactions seen by this member.");
+  page.gauge("etcd_debugging_mvcc_keys_total", double(store.keys), "Keys that exist.");
+  page.gauge("etcd_debugging_mvcc_current_revision", double(store.revision), "The current revision of the store.");
+  page.gauge("etcd_debugging_mvcc_compact_revision", double(store.compacted), "The revision of the last compaction.");
+  page.gauge("etcd_debugging_mvcc_watch_stream_total", double(store.watch_streams), "Watch streams.");
+  page.gauge("etcd_debugging_mvcc_watcher_total", double(store.watchers), "Watchers.");
+  page.gauge("etcd_debugging_mvcc_slow_watcher_total", double(store.slow_watchers), "Watchers that are behind.");
+  page.counter("etcd_debugging_mvcc_events_total", double(store.events), "Events sent by this member.");
+  page.gauge("rallypoint_leases", double(store.leases), "Leases that exist.");
+  page.counter("etcd_debugging_lease_granted_total", double(store.leases_granted), "Granted leases.");
+  page.counter("etcd_debugging_lease_revoked_total", double(store.leases_revoked), "Revoked leases.");
+  page.counter("etcd_debugging_lease_renewed_total", double(store.leases_renewed), "Renewals seen by the leader.");
+  page.counter("etcd_debugging_server_lease_expired_total", double(store.leases_expired), "Expired leases.");
+  page.describe("etcd_debugging_server_alarms", "gauge", "Alarms that are raised, by member and type.");
+  for (const ClusterView::Alarm& alarm : view.alarms)
+    page.value("etcd_debugging_server_alarms", 1, "{alarm_type=\"" + alarm_name(alarm.type) + "\",server_id=\"" + to_hex(alarm.member_id) + "\"}");
+  page.describe("rallypoint_alarm", "gauge", "Whether any member has raised the alarm.");
+  for (const std::string type : {"NOSPACE", "CORRUPT"}) {
+    const auto is_of_type = [&](const ClusterView::Alarm& alarm) { return alarm_name(alarm.type) == type; };
+    page.value("rallypoint_alarm", std::any_of(view.alarms.begin(), view.alarms.end(), is_of_type), "{type=\"" + type + "\"}");
+  }
+}
+
+void append_v2_counts(MetricsPage& page, const v2::StoreStats& stats, uint64_t watchers) {
+  const std::pair<const char*, const v2::StoreStats::Count*> writes[] = {
+      {"set", &stats.sets},
+      {"delete", &stats.deletes},
+      {"update", &stats.updates},
+      {"create", &stats.creates},
+      {"compareAndSwap", &stats.compare_and_swaps},
+      {"compareAndDelete", &stats.compare_and_deletes}};
+  page.describe("etcd_debugging_store_writes_total", "counter", "Successful writes to the v2 store, by action.");
+  for (const auto& [action, count] : writes)
+    page.value("etcd_debugging_store_writes_total", double(count->success), "{action=\"" + std::string(action) + "\"}");
+  page.describe("etcd_debugging_store_writes_failed_total", "counter", "Failed writes to the v2 store, by action.");
+  for (const auto& [action, count] : writes)
+    page.value("etcd_debugging_store_writes_failed_total", double(count->fail),
+               "{action=\"" + std::string(action) + "\"}");
+  page.describe("etcd_debugging_store_reads_total", "counter", "Reads from the v2 store.");
+  page.value("etcd_debugging_store_reads_total", double(stats.gets.success), "{action=\"get\"}");
+  page.describe("etcd_debugging_store_reads_failed_total", "counter", "Failed reads from the v2 store.");
+  page.value("etcd_debugging_store_reads_failed_total", double(stats.gets.fail), "{action=\"get\"}");
+  page.counter("etcd_debugging_store_expires_total", double(stats.expired), "Keys that expired.");
+  page.gauge("etcd_debugging_store_watchers", double(watchers), "Watchers that wait.");
+}
+
+}  // namespace
+
+void append_metrics(std::string& out, const ClusterView& view, const HttpCounters& counters, const RpcTable& rpcs) {
+  MetricsPage page(out);
+  page.gauge("etcd_server_has_leader", view.has_leader(), "Whether or not a leader exists. 1 is existence, 0 is not.");
+  page.gauge("etcd_server_is_leader", view.is_leader(), "Whether or not this member is a leader. 1 if is, 0 otherwise.");
+  page.gauge("etcd_server_is_learner", view.role == ViewRole::kLearner, "Whether or not this member is a learner.");
+  page.counter("etcd_server_leader_changes_seen_total", double(view.leader_changes), "Leader changes seen.");
+  page.gauge("etcd_server_proposals_committed_total", double(view.commit_index), "Consensus proposals committed.");
+  page.gauge("etcd_server_proposals_applied_total", double(view.applied_index), "Consensus proposals applied.");
+  page.gauge("etcd_server_proposals_pending", double(view.proposals_pending), "Proposals that wait for commit.");
+  page.counter("etcd_server_proposals_failed_total", double(view.proposals_failed), "Failed proposals seen.");
+  page.describe("etcd_server_id", "gauge", "Server or member ID in hexadecimal format. 1 for 'server_id' label.");
+  page.value("etcd_server_id", 1, "{server_id=\"" + to_hex(view.member_id) + "\"}");
+  page.describe("etcd_server_version", "gauge", "Which version is running. 1 for 'server_version' label.");
+  page.value("etcd_server_version", 1, "{server_version=\"" + std::string(kEtcdVersion) + "\"}");
+  page.describe("etcd_cluster_version", "gauge", "Which version is running. 1 for 'cluster_version' label.");
+  page.value("etcd_cluster_version", 1, "{cluster_version=\"" + std::string(kEtcdClusterVersion) + "\"}");
+  page.counter("etcd_server_slow_apply_total", double(view.slow_applies), "Batches of entries whose apply took more than 100 ms.");
+  page.counter("etcd_server_slow_read_indexes_total", double(view.slow_reads), "Rounds for linearizable reads that had to be repeated.");
+  page.counter("etcd_server_read_indexes_failed_total", double(view.failed_reads), "Linearizable reads that were not confirmed in time.");
+  page.counter("etcd_server_heartbeat_send_failures_total", double(view.late_heartbeats), "Heartbeats of this leader that were late by more than an interval.");
+  page.counter("etcd_server_health_success", double(counters.healthy.load()), "Successful health checks.");
+  page.counter("etcd_server_health_failures", double(counters.unhealthy.load()), "Failed health checks.");
+
+  page.describe("etcd_disk_wal_fsync_duration_seconds", "histogram", "Latency of the WAL's fsync calls, each with its write.");
+  page.histogram("etcd_disk_wal_fsync_duration_seconds", view.wal_syncs);
+  page.describe("etcd_disk_backend_commit_duration_seconds", "histogram", "Latency of handing applied changes to the storage engine.");
+  page.histogram("etcd_disk_backend_commit_duration_seconds", view.commits);
+  page.counter("etcd_disk_wal_write_bytes_total", double(view.wal_bytes_written), "Bytes written to the WAL.");
+  append_store(page, view);
+  append_network(page, view, counters);
+  append_rpcs(page, rpcs);
+  append_v2_counts(page, view.v2, view.v2_watchers);
+
+  page.gauge("rallypoint_cluster_version", static_cast<double>(view.cluster_version), "The version of the replicated data, on which all members agreed.");
+  page.gauge("rallypoint_state_differs", !view.difference.empty(), "Whether the data differs from that of members of another release.");
+  page.gauge("rallypoint_members", double(view.members.size()), "Members of the cluster, with learners.");
+  page.counter("rallypoint_requests_total", double(view.requests), "Requests of all protocols about keys, leases, jobs and members.");
+  page.describe("rallypoint_write_duration_seconds", "histogram", "From the arrival of a write of any protocol until it is applied or times out.");
+  page.histogram("rallypoint_write_duration_seconds", view.writes);
+  page.gauge("rallypoint_raft_term", double(view.raft_term), "Raft's current term.");
+  page.gauge("rallypoint_raft_commit_index", double(view.commit_index), "Index of the last committed entry.");
+  page.gauge("rallypoint_raft_applied_index", double(view.applied_index), "Index of the last applied entry.");
+  page.gauge("rallypoint_http_connections", double(counters.connections.load()), "Open client connections.");
+  page.counter("rallypoint_log_lines_dropped_total", double(dropped_log_lines()), "Log lines dropped because an output was blocked or too slow.");
+  page.counter("rallypoint_http_connections_refused_total", double(counters.connections_refused.load()),
+               "Client connections refused because of max-client-connections.");
+  page.counter("rallypoint_tls_handshakes_total", double(counters.tls_handshakes.load()), "Completed TLS handshakes of clients.");
+  page.counter("rallypoint_tls_resumptions_total", double(counters.tls_resumptions.load()), "Completed TLS handshakes that resumed a session.");
+  page.counter("rallypoint_tls_failures_total", double(counters.tls_failures.load()), "Client connections that ended before their TLS handshake did.");
+  page.counter("rallypoint_http_requests_total", double(counters.requests.load()), "HTTP requests received.");
+  page.counter("rallypoint_http_bad_requests_total", double(counters.bad_requests.load()),
+               "HTTP requests that were malformed, too large or too slow.");
+  page.counter("rallypoint_http_received_bytes_total", double(counters.bytes_received.load()), "Bytes from clients.");
+  page.counter("rallypoint_http_sent_bytes_total", double(counters.bytes_sent.load()), "Bytes to clients.");
+  append_process(page, view);
+}
+
+}  // namespace rallypoint::server

@@ -1,0 +1,127 @@
+// server/calls/proposals.h: in which order a member proposes writes, and when it proposes them again.
+#include "server/calls/proposals.h"
+
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <string>
+#include <vector>
+
+#include "tests/support/node_loop_support.h"
+
+namespace rallypoint::server {
+namespace {
+
+TEST(Proposals, WritesThatHaveEndedAreNotKeptBehindAnOpenOne) {
+  Proposals proposals{NodeId(1)};
+  proposals.add({}, Proposals::Kind::kV3, "open", Instant{100});
+  for (int i = 0; i < 1000; ++i) proposals.add({}, Proposals::Kind::kV3, "late", Instant{1});
+  proposals.expire(Instant{1}, [](const Proposals::Waiter&, bool) { return false; });
+  EXPECT_EQ(proposals.waiting(), 1U);
+}
+
+TEST(Proposals, SmallWritesOvertakeBulkWritesAndHaveRoomWhenThoseHaveNone) {
+  Proposals proposals{NodeId(1)};
+  proposals.set_incarnation(1);
+  const std::string bulk(1 << 20, 'b');
+  while (!proposals.is_full(bulk.size())) proposals.add({}, Proposals::Kind::kV3, bulk, Instant{100});
+  EXPECT_FALSE(proposals.is_full(100));
+  EXPECT_EQ(proposals.take({}).size(), 8U);
+  proposals.add({}, Proposals::Kind::kV3, "small", Instant{100});
+  EXPECT_EQ(proposals.take({}).size(), 1U);
+  proposals.again();
+  EXPECT_EQ(proposals.take({}).size(), 9U);
+  EXPECT_FALSE(proposals.can_release_bulk());
+  proposals.finish(1);
+  EXPECT_TRUE(proposals.can_release_bulk());
+  EXPECT_EQ(proposals.take({}).size(), 1U);
+  size_t with_unknown_outcome = 0;
+  proposals.expire(Instant{100}, [&](const Proposals::Waiter&, bool proposed) {
+    with_unknown_outcome += proposed ? 1 : 0;
+    return false;
+  });
+  EXPECT_EQ(with_unknown_outcome, 9U);
+  proposals.add({}, Proposals::Kind::kV3, bulk, Instant{200});
+  EXPECT_EQ(proposals.take({}).size(), 1U);
+}
+
+TEST(Proposals, AHeldBulkWriteGoesAfterHalfOfItsTimeUnlessItsClientHasLeft) {
+  Proposals proposals{NodeId(1)};
+  proposals.set_incarnation(1);
+  for (uint64_t call = 1; call <= 3; ++call)
+    proposals.add({nullptr, call}, Proposals::Kind::kV3, std::string(Proposals::kProposedBulkBytesMax, 'b'),
+                  Instant{100});
+  EXPECT_EQ(proposals.take({}).size(), 1U);
+  EXPECT_FALSE(proposals.withdraw_bulk({nullptr, 1}));
+  EXPECT_TRUE(proposals.withdraw_bulk({nullptr, 2}));
+  EXPECT_EQ(proposals.take(Instant{49}).size(), 0U);
+  EXPECT_EQ(proposals.take(Instant{50}).size(), 1U);
+}
+
+class RepeatedProposals : public testing::Test {
+ protected:
+  static constexpr size_t kValueBytes = 50'000;
+
+  RepeatedProposals() {
+    for (const auto& node : cluster.nodes) {
+      node->settings.raft.disk_stall_ticks = 10'000;
+      node->settings.raft.uncommitted_bytes_max = 10 * kValueBytes;
+      node->restart();
+    }
+    EXPECT_TRUE(cluster.settle());
+    cluster.run(Duration::millis(100));
+  }
+  static uint64_t put(TestNode& node) { return node.put("/k", std::string(kValueBytes, 'v')); }
+  void stall_disks(Duration time) {
+    for (const auto& node : cluster.nodes) node->disk_holds = true;
+    cluster.run(time);
+    for (const auto& node : cluster.nodes) node->disk_holds = false;
+  }
+  size_t values_in_log_after(TestNode& node, uint64_t token) {
+    EXPECT_TRUE(cluster.run_until([&] { return node.answered(token); }));
+    cluster.run(Duration::millis(10));
+    size_t bytes = 0;
+    for (const raft::Entry& entry : cluster.leader()->log.entries) bytes += entry.payload.size();
+    return bytes / kValueBytes;
+  }
+
+  TestNodes cluster{{1, 2, 3}};
+};
+
+TEST_F(RepeatedProposals, AWriteThatWaitsForTheDiskIsForwardedAndLoggedOnce) {
+  size_t forwarded = 0;
+  cluster.lose = [&](const TestNode::Sent& sent) { return forwarded += sent.payload.size(), false; };
+  put(*cluster.leader());
+  const uint64_t token = put(cluster.follower());
+  stall_disks(Duration::seconds(3));
+  EXPECT_EQ(values_in_log_after(cluster.follower(), token), 2U);
+  EXPECT_EQ(forwarded / kValueBytes, 1U);
+}
+
+TEST_F(RepeatedProposals, TheLeaderDropsCopiesFromAFollowerThatIsBehind) {
+  TestNode& follower = cluster.follower();
+  cluster.lose = [&](const TestNode::Sent& sent) {
+    return sent.to == follower.id && sent.message &&
+           std::holds_alternative<raft::AppendRequest>(sent.message->body);
+  };
+  const uint64_t token = put(follower);
+  stall_disks(Duration::millis(1500));  // one copy comes before the write is applied, and one after
+  cluster.run(Duration::millis(1500));
+  cluster.lose = nullptr;
+  EXPECT_EQ(values_in_log_after(follower, token), 1U);
+}
+
+TEST_F(RepeatedProposals, WritesThatWereLostOrRejectedAreProposedAgain) {
+  TestNode& follower = cluster.follower();
+  cluster.lose = [](const TestNode::Sent& sent) { return !sent.message; };
+  const uint64_t lost = put(follower);
+  cluster.run(Duration::millis(10));
+  cluster.lose = nullptr;
+  for (int i = 0; i < 12; ++i) put(follower);  // more than the leader may have uncommitted
+  stall_disks(Duration::millis(100));
+  EXPECT_EQ(values_in_log_after(follower, follower.tokens), 13U);
+  EXPECT_TRUE(follower.answered(lost));
+}
+
+}  // namespace
+}  // namespace rallypoint::server

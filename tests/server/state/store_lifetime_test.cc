@@ -1,0 +1,325 @@
+// When the keys of attempt 0 end: with their job or their last client, unless they are kept.
+#include "raft/base/random.h"
+#include "tests/rendezvous/store/store_support.h"
+#include "tests/server/state/rally_support.h"
+
+namespace rallypoint::server {
+namespace {
+
+using rendezvous::store_request;
+using enum ClusterVersion;
+
+class StoreLifetime : public RallyStateTest {
+ protected:
+  static constexpr Duration kMoreThanAWeek = Duration::seconds(int64_t{8} * 24 * 3600);
+  static constexpr int kStoresMax = 20'000;
+
+  void SetUp() override { change_version(k5); }
+
+  Answer send(v1::StoreRequest request, const std::string& run = "job", bool keep = false) {
+    request.set_run(run);
+    request.set_keep(keep);
+    return apply(Kind::kStoreCall, request);
+  }
+  Status set(const std::string& key, const std::string& run = "job", bool keep = false) {
+    return send(store_request(v1::STORE_SET, {key}, {"v"}), run, keep).status;
+  }
+  void write(const std::string& key, const std::string& run = "job", bool keep = false) {
+    ASSERT_EQ(set(key, run, keep), Status::ok());
+  }
+  std::string keys(const std::string& run = "job") {
+    return rendezvous::text_of(send(store_request(v1::STORE_LIST), run));
+  }
+  std::string queue_length(const std::string& name) {
+    return rendezvous::text_of(send(store_request(v1::STORE_QUEUE_LENGTH, {name})));
+  }
+  void submit(const std::string& job = "job") {
+    v1::SubmitRequest request;
+    request.set_job(job);
+    ASSERT_EQ(apply(Kind::kSubmit, request).status, Status::ok());
+  }
+  void cancel(const std::string& job = "job") {
+    v1::MoveRequest request;
+    request.set_job(job);
+    request.set_to(v1::JOB_CANCELLED);
+    ASSERT_EQ(apply(Kind::kMoveJob, request).status, Status::ok());
+  }
+  void join(const std::string& run) {
+    v1::JoinRequest request;
+    request.set_run(run);
+    request.mutable_node()->set_name("a");
+    request.mutable_node()->set_incarnation(7);
+    request.mutable_node()->set_local_world_size(1);
+    request.mutable_config()->set_min_nodes(1);
+    ASSERT_EQ(apply(Kind::kJoin, request).status, Status::ok());
+  }
+  void leave(const std::string& run, bool finished) {
+    v1::LeaveRequest request;
+    request.set_run(run);
+    request.set_node("a");
+    request.set_finished(finished);
+    ASSERT_EQ(apply(Kind::kLeave, request).status, Status::ok());
+  }
+  void attach_and_write(const std::string& key) {
+    send(store_request(v1::STORE_ATTACH, {"port"}, {"process"}, ++period));
+    v1::StoreRequest request = store_request(v1::STORE_SET, {key}, {"w"});
+    request.set_from_port(true);
+    send(request);
+  }
+  void detach() { send(store_request(v1::STORE_DETACH, {"port"}, {"process"}, period)); }
+  v1::ListStoresResponse list(const std::string& after = "", uint32_t limit = 0) {
+    v1::ListStoresRequest request;
+    request.set_after(after);
+    request.set_limit(limit);
+    v1::ListStoresResponse response;
+    EXPECT_TRUE(
+        response.ParseFromString(state->ask(Kind::kListStores, request.SerializeAsString()).response));
+    return response;
+  }
+  std::vector<std::string> store_rows() {
+    restart();
+    std::vector<std::string> rows;
+    const auto add = [&](std::string_view key, std::string_view value) {
+      rows.push_back(std::string(key) + '=' + std::string(value));
+      return true;
+    };
+    EXPECT_TRUE(engine.scan("w", "x", add).is_ok());
+    return rows;
+  }
+
+  int64_t period = 0;
+};
+
+TEST_F(StoreLifetime, AStoreEndsWithItsJobHoweverThatEnds) {
+  for (const char* run : {"succeeds", "abandoned", "cancelled", "no job"}) write("k", run);
+  join("succeeds");
+  join("abandoned");
+  submit("cancelled");
+  leave("abandoned", false);
+  EXPECT_EQ(keys("abandoned"), "k") << "only a round has ended";
+  leave("succeeds", true);
+  cancel("cancelled");
+  EXPECT_EQ(keys("succeeds") + keys("cancelled"), "--");
+  restart();
+  advance(kMoreThanAWeek);
+  EXPECT_EQ(keys("abandoned"), "-");
+  advance(kMoreThanAWeek);
+  EXPECT_EQ(keys("no job"), "k");
+  send(store_request(v1::STORE_DELETE, {"k"}), "no job");
+  EXPECT_EQ(state->store().bytes(), 0U);
+  EXPECT_TRUE(store_rows().empty());
+}
+
+TEST_F(StoreLifetime, BeforeVersion5AStoreOutlivesItsJobAndKeepIsIgnored) {
+  change_version(k4);
+  submit();
+  write("k");
+  const auto rows = store_rows();
+  EXPECT_EQ(send(store_request(v1::STORE_SET, {"k"}, {"v"}), "job", true).response, "");
+  cancel();
+  advance(kMoreThanAWeek);
+  EXPECT_EQ(store_rows(), rows);
+  EXPECT_EQ(rows.size(), 1U);
+}
+
+TEST_F(StoreLifetime, WhatIsWrittenAfterTheEndOutlivesTheJob) {
+  submit();
+  cancel();
+  advance(Duration::seconds(1));
+  write("late");
+  cancel();
+  restart();
+  advance(kMoreThanAWeek);
+  EXPECT_EQ(state->jobs().find("job"), nullptr);
+  EXPECT_EQ(keys(), "late");
+}
+
+TEST_F(StoreLifetime, AQueuedJobExpiresWithItsStoreOnlyWhenNobodyWritesToIt) {
+  submit();
+  for (int i = 0; i < 10; ++i) {
+    write("k");
+    advance(kMoreThanAWeek);
+    restart();
+    EXPECT_EQ(state->jobs().find("job")->row().state(), v1::JOB_QUEUED);
+  }
+  for (int i = 0; i < 3; ++i) advance(kMoreThanAWeek);
+  EXPECT_EQ(state->jobs().find("job")->row().state(), v1::JOB_FAILED);
+  EXPECT_TRUE(store_rows().empty());
+}
+
+TEST_F(StoreLifetime, ACompareSetKeepsOnlyWhatItWrites) {
+  submit();
+  for (const char* key : {"lost", "won"}) write(key);
+  send(store_request(v1::STORE_COMPARE_SET, {"lost"}, {"other", "v"}), "job", true);
+  send(store_request(v1::STORE_COMPARE_SET, {"won"}, {"v", "w"}), "job", true);
+  cancel();
+  EXPECT_EQ(keys(), "won");
+}
+
+TEST_F(StoreLifetime, ADeadPortDoesNotKeepTheStoreOfAnEndedJob) {
+  submit();
+  attach_and_write("k");
+  advance(Duration::seconds(60));
+  cancel();
+  EXPECT_TRUE(store_rows().empty());
+}
+
+TEST_F(StoreLifetime, ALivePortStaysAttachedWhenTheJobEnds) {
+  submit();
+  attach_and_write("k");
+  cancel();
+  restart();
+  EXPECT_EQ(keys(), "-");
+  write("late");
+  detach();
+  EXPECT_TRUE(store_rows().empty());
+}
+
+TEST_F(StoreLifetime, KeptKeysAndQueuesStayUntilTheyAreDeletedOrCleared) {
+  submit();
+  write("kept", "job", true);
+  write("deleted", "job", true);
+  send(store_request(v1::STORE_ADD, {"counter"}, {}, 1), "job", true);
+  send(store_request(v1::STORE_QUEUE_PUSH, {"kept queue"}, {"1", "2"}), "job", true);
+  send(store_request(v1::STORE_QUEUE_PUSH, {"queue"}, {"1", "2"}));
+  send(store_request(v1::STORE_DELETE, {"deleted"}));
+  write("deleted");
+  restart();
+  attach_and_write("kept");
+  detach();
+  EXPECT_EQ(keys() + queue_length("kept queue") + queue_length("queue"), "counter,kept#2-");
+  write("plain");
+  cancel();
+  advance(kMoreThanAWeek);
+  restart();
+  EXPECT_EQ(keys() + queue_length("kept queue"), "counter,kept#2");
+  for (int i = 0; i < 2; ++i) send(store_request(v1::STORE_QUEUE_POP, {"kept queue"}));
+  restart();
+  EXPECT_EQ(list().stores(0).kept(), 2U);
+  send(store_request(v1::STORE_CLEAR));
+  EXPECT_TRUE(store_rows().empty());
+}
+
+TEST_F(StoreLifetime, KeysOfVersion1StayOnEveryWayToVersion5) {
+  for (const auto& way :
+       std::vector<std::vector<ClusterVersion>>{{k5}, {k4, k5}, {k2, k3, k4, k5}, {k5, k1, k5}}) {
+    change_version(k1);
+    write("old");
+    send(store_request(v1::STORE_QUEUE_PUSH, {"queue"}, {"1"}));
+    for (const ClusterVersion step : way) change_version(step);
+    submit();
+    attach_and_write("new");
+    detach();
+    EXPECT_EQ(keys(), "old") << "a relaunch must not find the keys of the last launch";
+    restart();
+    cancel();
+    advance(kMoreThanAWeek);
+    EXPECT_EQ(keys() + queue_length("queue"), "old#1");
+    send(store_request(v1::STORE_CLEAR));
+    EXPECT_TRUE(store_rows().empty());
+  }
+}
+
+TEST_F(StoreLifetime, KeysOfAPortThatIsInUseDuringTheUpgradeEndWithItsLastClient) {
+  change_version(k4);
+  attach_and_write("k");
+  change_version(k5);
+  restart();
+  detach();
+  EXPECT_TRUE(store_rows().empty());
+}
+
+TEST_F(StoreLifetime, ADowngradeLeavesTheRowsOfVersion4AndKeptKeysUntilAPortWrites) {
+  change_version(k4);
+  join("job");
+  write("k");
+  const auto rows = store_rows();
+  change_version(k5);
+  change_version(k4);
+  EXPECT_EQ(store_rows(), rows);
+  leave("job", true);
+  change_version(k5);
+  attach_and_write("new");
+  change_version(k4);
+  restart();
+  detach();
+  EXPECT_EQ(keys(), "k,new");
+  attach_and_write("newer");
+  detach();
+  EXPECT_EQ(keys(), "-") << "members of the older release apply this rule";
+}
+
+TEST_F(StoreLifetime, StoresThatVersion4HasLeftBehindDoNotCountForTheLimit) {
+  change_version(k4);
+  for (int i = 0; i < kStoresMax; ++i) write("k", "old" + std::to_string(i));
+  EXPECT_EQ(set("k").message(),
+            "there are 20000 runs with a worker store already; clear one that is not needed any more");
+  change_version(k5);
+  for (int i = 0; i < kStoresMax; ++i) write("k", "new" + std::to_string(i));
+  send(store_request(v1::STORE_CLEAR), "old0");
+  const Status refusal = set("k");
+  EXPECT_EQ(refusal.code(), Code::kResourceExhausted);
+  for (const char* command : {"rallypoint store list", "rallypoint store clear RUN"})
+    EXPECT_NE(refusal.message().find(command), std::string::npos) << refusal;
+  send(store_request(v1::STORE_CLEAR), "new0");
+  write("k");
+  EXPECT_EQ(list("", 5000).stores_size(), 1000);
+}
+
+TEST_F(StoreLifetime, TheListHasSizeAgeAndJobAndKeepsTheStoresOfARunOnOnePage) {
+  const int64_t created = now.us;
+  write("key", "b", true);
+  write("key", "c");
+  join("b");
+  advance(Duration::seconds(1));
+  send(store_request(v1::STORE_QUEUE_PUSH, {"q"}, {"1", "2"}), "b");
+  restart();
+  const auto page = list("a", 1);
+  ASSERT_EQ(page.stores_size(), 2);
+  EXPECT_TRUE(page.more());
+  const std::string end = " created_wall_us: " + std::to_string(created) + " job_state: \"RUNNING\"";
+  EXPECT_EQ(page.stores(0).ShortDebugString(), "run: \"b\" keys: 1 queue_items: 2 bytes: 8 kept: 1" + end);
+  EXPECT_EQ(page.stores(1).ShortDebugString(), "run: \"b\" attempt: 1" + end);
+  EXPECT_EQ(list("b", 1).stores(0).run(), "c");
+  EXPECT_FALSE(list("b", 1).more());
+}
+
+/// The model knows each key with whether it is kept. restart() checks that rows and memory agree.
+TEST_F(StoreLifetime, RandomLaunchesJobsAndVersionsLeaveExactlyTheKeptKeys) {
+  std::map<std::string, bool> model;
+  const auto end_unkept = [&] { std::erase_if(model, [](const auto& key) { return !key.second; }); };
+  Random random(1);
+  for (int step = 0; step < 1500 && !HasFailure(); ++step) {
+    const std::string key(1, static_cast<char>('a' + random.below(6)));
+    const uint64_t choice = random.below(20);
+    if (choice < 8) {
+      write(key, "job", choice < 3);
+      model[key] = model[key] || choice < 3;
+    } else if (choice < 13) {
+      send(store_request(v1::STORE_DELETE, {key}));
+      model.erase(key);
+    } else if (choice < 16) {
+      write(key);  // so that the write of the port changes the value
+      attach_and_write(key);
+      detach();
+      model.try_emplace(key, false);
+      end_unkept();
+    } else if (choice < 18) {
+      submit();
+      cancel();
+      advance(kMoreThanAWeek);
+      end_unkept();
+    } else if (choice == 18) {
+      change_version(static_cast<ClusterVersion>(random.between(1, 4)));
+      change_version(k5);
+      for (auto& [name, is_kept] : model) is_kept = true;
+    }
+    if (random.chance(1, 3)) restart();
+    std::string expected;
+    for (const auto& [name, is_kept] : model) expected += (expected.empty() ? "" : ",") + name;
+    EXPECT_EQ(keys(), model.empty() ? "-" : expected) << "step " << step;
+  }
+}
+
+}  // namespace
+}  // namespace rallypoint::server

@@ -1,0 +1,153 @@
+// What followers are given of a dump, on a disk that lies.
+#include "server/threads/snapshotter.h"
+
+#include <gtest/gtest.h>
+
+#include "server/requests/snapshot_streams.h"
+#include "tests/support/memory_engine.h"
+#include "storage/fs/memory_file_system.h"
+
+namespace rallypoint::server {
+namespace {
+
+class SnapshotterTest : public testing::Test {
+ protected:
+  SnapshotterTest() {
+    storage::WriteBatch batch;
+    for (int i = 0; i < 1000; ++i) batch.put("key" + std::to_string(i), std::string(100, 'v'));
+    EXPECT_TRUE(engine->write(batch).is_ok());
+  }
+  void make(uint64_t index) {
+    snapshotter.make(engine, {Term(1), Index(index), {}});
+    snapshotter.run_ready();
+  }
+  raft::SnapshotBytes read(uint64_t to, uint64_t index, uint64_t offset) {
+    snapshotter.read({NodeId(to), Index(index), offset, 1000});
+    snapshotter.run_ready();
+    return std::exchange(bytes, {}).value();
+  }
+
+  std::shared_ptr<storage::MemoryEngine> engine = std::make_shared<storage::MemoryEngine>();
+  storage::MemoryFileSystem files;
+  std::optional<raft::SnapshotBytes> bytes;
+  std::vector<raft::SnapshotReady> ready;
+  std::vector<Status> failures;
+  std::vector<SnapshotPart> parts;
+  Snapshotter snapshotter{files, std::move(storage::StateDirectory::open(files, "state")).value(),
+                          {[this](raft::SnapshotReady made) { ready.push_back(std::move(made)); }, [this](raft::SnapshotBytes piece) { bytes = std::move(piece); },
+                           [this](SnapshotPart part) { parts.push_back(std::move(part)); }, [this](const Status& status) { failures.push_back(status); },
+                           nullptr, nullptr}};
+};
+
+/// Else it would end the follower that gets it, and again after each restart.
+TEST_F(SnapshotterTest, ADumpThatHasRottedIsGivenToNobody) {
+  make(5);
+  EXPECT_FALSE(read(2, 5, 0).failed);
+  const std::string path = storage::snapshot_path("state/snapshot", Index(5), Term(1));
+  std::string rotten = files.contents(path);
+  rotten[rotten.size() / 2] ^= 1;
+  files.set_contents(path, rotten);
+  EXPECT_TRUE(read(2, 5, 0).failed);
+  make(6);
+  EXPECT_FALSE(read(2, 6, 0).failed);
+  EXPECT_TRUE(failures.empty());
+}
+
+TEST_F(SnapshotterTest, NobodyGetsPiecesOfTwoDumps) {
+  make(5);
+  EXPECT_FALSE(read(2, 5, 0).failed);
+  make(5);  // again, for another follower: compaction may have deleted rows meanwhile
+  EXPECT_FALSE(read(3, 5, 0).failed);
+  EXPECT_FALSE(read(3, 5, 1000).failed);
+  EXPECT_TRUE(read(2, 5, 1000).failed);
+  EXPECT_FALSE(read(2, 5, 0).failed);
+  EXPECT_FALSE(read(2, 5, 1000).failed);
+}
+
+class SnapshotClientsTest : public SnapshotterTest, public ReplySink {
+ protected:
+  void deliver(std::vector<Reply>&& batch) override {
+    for (const Reply& reply : batch) {
+      etcdserverpb::SnapshotResponse response;
+      if (const auto* status = std::get_if<Status>(&reply.body)) errors[reply.token] = status->code();
+      else if (response.ParseFromString(std::get<Bytes>(reply.body).to_string())) saved[reply.token] += response.blob();
+    }
+  }
+  void post_jobs() {
+    for (const SnapshotJob& job : streams.take_jobs(at.applied)) snapshotter.serve(job, engine, {at.term, at.applied, {}});
+  }
+  void run() {
+    for (post_jobs(); snapshotter.has_work(); post_jobs()) {
+      snapshotter.run_ready();
+      for (SnapshotPart& part : std::exchange(parts, {})) streams.send(std::move(part), {}, now, at);
+    }
+    replies.flush();
+  }
+  size_t dumps() { return files.list("state/snapshot").value().size(); }
+
+  Replies replies;
+  SnapshotStreams streams{replies};
+  RaftPosition at{Index(5), Term(1)};
+  Instant now{1};
+  std::map<uint64_t, std::string> saved;
+  std::map<uint64_t, Code> errors;
+};
+
+TEST_F(SnapshotClientsTest, ClientsShareOneDumpUntilTheLastHasFinished) {
+  for (uint64_t token = 1; token <= 10; ++token) streams.add({this, token}, at), run();
+  for (uint64_t token = 1; token <= 10; ++token) {
+    EXPECT_EQ(dumps(), 1u);
+    streams.resume({this, token});
+    run();
+    EXPECT_TRUE(saved[token].size() > 100'000 && saved[token] == saved[1]);
+  }
+  EXPECT_EQ(dumps(), 0u);
+}
+
+TEST_F(SnapshotClientsTest, AClientNeverGetsAStateFromBeforeItsCallAndSlowClientsMakeRoom) {
+  for (uint64_t token = 1; token <= 4; ++token) ++at.applied, streams.add({this, token}, at), run();
+  EXPECT_EQ(dumps(), 2u);
+  EXPECT_EQ(saved.size(), 2u);
+  for (int i = 0; i < 3; ++i) streams.expire(now = now + SnapshotStreams::kLagMax, at), run();
+  EXPECT_EQ(errors, (std::map<uint64_t, Code>{{1, Code::kResourceExhausted}})) << "nobody waits for the second";
+  EXPECT_EQ(dumps(), 2u);
+  EXPECT_TRUE(saved.at(1) != saved.at(2) && saved.at(2) != saved.at(3) && saved.at(3) == saved.at(4));
+}
+
+TEST_F(SnapshotClientsTest, ADumpIsAbandonedWhenItsClientsHaveGone) {
+  streams.add({this, 1}, at);
+  post_jobs();
+  streams.cancel({this, 1});
+  post_jobs();
+  snapshotter.run_ready();
+  EXPECT_EQ(parts.at(0).status.code(), Code::kCancelled);
+  EXPECT_EQ(dumps(), 0u);
+
+  streams.add({this, 2}, at);
+  streams.expire(now, at), run();
+  EXPECT_EQ(dumps(), 0u) << "the next client has to stay for a while";
+  streams.expire(now + SnapshotStreams::kWaitAfterAbandoned, at), run();
+  EXPECT_EQ(dumps(), 1u);
+}
+
+TEST_F(SnapshotClientsTest, DumpsAreAbandonedWhenTheMemberStops) {
+  streams.add({this, 1}, at);
+  post_jobs();
+  snapshotter.stop();
+  make(5);
+  EXPECT_EQ(parts.at(0).status.code(), Code::kCancelled);
+  EXPECT_TRUE(ready.empty());
+}
+
+TEST_F(SnapshotClientsTest, ClientsThatReadNothingDoNotKeepOthersOutForEver) {
+  for (uint64_t token = 1; token <= SnapshotStreams::kClientsMax + 1; ++token) streams.add({this, token}, at);
+  run();
+  EXPECT_EQ(errors.size(), 1u);
+  streams.expire(now + SnapshotStreams::kLagMax, at);
+  streams.add({this, 100}, at);
+  run();
+  EXPECT_TRUE(saved.contains(100));
+}
+
+}  // namespace
+}  // namespace rallypoint::server
