@@ -322,9 +322,10 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   take_tcpstore_urls(values, options.listen_tcpstore_urls, mistake);
   take_urls(values, "listen-client-urls", options.listen_client_urls, mistake);
   take_urls(values, "listen-client-http-urls", options.listen_client_http_urls, mistake);
+  const auto address = [](const Url& url) { return url.host == "localhost" ? "127.0.0.1" : url.host; };
   std::erase_if(options.listen_client_http_urls, [&](const Url& url) {
     return std::ranges::any_of(options.listen_client_urls, [&](const Url& served) {
-      return served.scheme == url.scheme && served.port == url.port && (served.host == url.host || is_wildcard(served));
+      return served.scheme == url.scheme && served.port == url.port && (address(served) == address(url) || is_wildcard(served));
     });
   });
   take_urls(values, "listen-peer-urls", options.listen_peer_urls, mistake);
