@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from . import aio, txn
-from ._client_base import ClientBase
 from ._forwarded import forwarded
 from ._waiting import iterate, run
 from .aio.leases import OnLost
@@ -14,6 +13,12 @@ from .keys import Value
 
 if TYPE_CHECKING:
     from typing import Self
+
+
+class _BlockingClient(Protocol):
+    """Stands for rallypoint.Client, whose module imports this one. An asyncio client does not match it."""
+
+    _aio: aio.Client
 
 
 class _Queue:
@@ -47,8 +52,8 @@ class Lock(_Queue):
     fence: int = forwarded("fence", "Grows from holder to holder, so that another system can refuse an earlier one.")
     _aio: aio.Lock
 
-    def __init__(self, client: ClientBase, name: str, ttl: int = 10, on_lost: OnLost = None) -> None:
-        self._aio = aio.Lock(client, name, ttl, on_lost)
+    def __init__(self, client: _BlockingClient, name: str, ttl: int = 10, on_lost: OnLost = None) -> None:
+        self._aio = aio.Lock(client._aio, name, ttl, on_lost)
 
     def acquire(self, timeout: float | None = None) -> bool:
         """Returns False after `timeout` seconds. With 0 it does not wait for other holders."""
@@ -69,8 +74,8 @@ class Election(_Queue):
 
     _aio: aio.Election
 
-    def __init__(self, client: ClientBase, name: str, ttl: int = 10, on_lost: OnLost = None) -> None:
-        self._aio = aio.Election(client, name, ttl, on_lost)
+    def __init__(self, client: _BlockingClient, name: str, ttl: int = 10, on_lost: OnLost = None) -> None:
+        self._aio = aio.Election(client._aio, name, ttl, on_lost)
 
     @property
     def fence(self) -> int:
