@@ -1,6 +1,6 @@
 // ChannelCall: the data of one call or stream of a channel, and how it is written to a connection. The
-// Dispatcher owns it and changes its state; client/channel/dispatcher.h has the diagram. Only the loop's thread uses
-// it.
+// Dispatcher owns it and changes its state; client/channel/dispatcher.h has the diagram. Only the loop's
+// thread uses it.
 #pragma once
 
 #include <memory>

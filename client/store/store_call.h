@@ -1,5 +1,5 @@
-// StoreCall is one request of a worker on its way through an agent (client/store/store_caller.h). At any time one
-// stage holds it. That stage finishes it or passes it to the next one. The loop's thread only.
+// StoreCall is one request of a worker on its way through an agent (client/store/store_caller.h). At any time
+// one stage holds it. That stage finishes it or passes it to the next one. The loop's thread only.
 #pragma once
 
 #include <functional>

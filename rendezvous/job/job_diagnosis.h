@@ -18,9 +18,9 @@
 #include <vector>
 
 #include "rendezvous/job.pb.h"
+#include "rendezvous/job/verdict.h"
 #include "rendezvous/part.h"
 #include "rendezvous/rows.h"
-#include "rendezvous/job/verdict.h"
 
 namespace rallypoint::rendezvous {
 

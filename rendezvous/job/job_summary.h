@@ -1,4 +1,5 @@
-// A job as people read it: its figures (rendezvous/job/job_figures.h) with the reason for its trouble in words.
+// A job as people read it: its figures (rendezvous/job/job_figures.h) with the reason for its trouble in
+// words.
 //
 // Pure; nothing here is replicated.
 #pragma once

@@ -12,8 +12,8 @@
 #include "raft/base/json_string.h"
 #include "raft/base/visible_text.h"
 #include "server/api/text.h"
-#include "server/protocol/v2_json.h"
 #include "server/obs/logging.h"
+#include "server/protocol/v2_json.h"
 
 namespace rallypoint::server {
 namespace {

@@ -13,8 +13,8 @@
 #include <unordered_map>
 #include <vector>
 
-#include "server/auth/admission.h"
 #include "server/api/audit_log.h"
+#include "server/auth/admission.h"
 #include "server/rpc/requester.h"
 
 namespace rallypoint::server {

@@ -12,9 +12,9 @@
 #include <memory>
 #include <string>
 
+#include "server/api/audit_log.h"
 #include "server/api/audited_request.h"
 #include "server/auth/admission.h"
-#include "server/api/audit_log.h"
 #include "server/rpc/router.h"
 #include "server/rpc/rpc.h"
 

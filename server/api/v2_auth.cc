@@ -7,11 +7,11 @@
 #include "raft/base/json_string.h"
 #include "server/api/text.h"
 #include "server/api/v2_auth_forms.h"
-#include "server/protocol/v2_json.h"
-#include "server/protocol/errors.h"
 #include "server/api/v3/gateway.h"
 #include "server/auth/authenticator.h"
 #include "server/auth/crypto.h"
+#include "server/protocol/errors.h"
+#include "server/protocol/v2_json.h"
 
 namespace rallypoint::server {
 namespace {

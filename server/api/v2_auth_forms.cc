@@ -6,9 +6,9 @@
 #include <vector>
 
 #include "raft/base/json_string.h"
-#include "server/protocol/v2_json.h"
-#include "server/protocol/errors.h"
 #include "server/auth/authenticator.h"
+#include "server/protocol/errors.h"
+#include "server/protocol/v2_json.h"
 
 namespace rallypoint::server::v2_auth {
 namespace {

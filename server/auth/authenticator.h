@@ -7,9 +7,9 @@
 #include <string_view>
 #include <utility>
 
-#include "server/protocol/api.h"
 #include "server/auth/password_worker.h"
 #include "server/auth/tokens.h"
+#include "server/protocol/api.h"
 #include "storage/auth/policy.h"
 
 namespace rallypoint::server {

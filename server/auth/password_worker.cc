@@ -5,9 +5,9 @@
 #include <chrono>
 #include <utility>
 
-#include "server/protocol/errors.h"
 #include "server/auth/coarse_clock.h"
 #include "server/auth/crypto.h"
+#include "server/protocol/errors.h"
 
 namespace rallypoint::server {
 namespace {

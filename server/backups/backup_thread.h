@@ -15,9 +15,9 @@
 #include <optional>
 #include <thread>
 
-#include "server/protocol/api.h"
 #include "server/backups/backup_schedule.h"
 #include "server/config/options.h"
+#include "server/protocol/api.h"
 
 namespace rallypoint::server {
 

@@ -16,8 +16,8 @@
 #include <string>
 #include <vector>
 
-#include "server/protocol/api.h"
 #include "server/calls/waiting_calls.h"
+#include "server/protocol/api.h"
 
 namespace rallypoint::server {
 

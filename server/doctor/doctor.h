@@ -11,8 +11,8 @@
 #include <memory>
 #include <thread>
 
-#include "server/protocol/api.h"
 #include "server/config/options.h"
+#include "server/protocol/api.h"
 #include "server/system/clock.h"
 #include "server/threads/mailbox.h"
 #include "server/tls/member_tls.h"

@@ -18,8 +18,8 @@
 #include <map>
 #include <optional>
 
-#include "server/protocol/api.h"
 #include "server/doctor/messages.pb.h"
+#include "server/protocol/api.h"
 
 namespace rallypoint::server {
 

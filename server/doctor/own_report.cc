@@ -8,11 +8,11 @@
 
 #include "raft/base/descriptor_shares.h"
 #include "server/api/health_pages.h"
+#include "server/api/metrics.h"
 #include "server/config/shareable_options.h"
 #include "server/doctor/check.h"
 #include "server/doctor/findings.h"
 #include "server/obs/logging.h"
-#include "server/api/metrics.h"
 #include "server/rpc/http_counters.h"
 #include "server/system/descriptors.h"
 #include "server/system/memory.h"

@@ -14,8 +14,8 @@
 #include <string_view>
 #include <vector>
 
-#include "server/protocol/api.h"
 #include "server/obs/series_store.h"
+#include "server/protocol/api.h"
 #include "server/system/clock.h"
 
 namespace rallypoint::rendezvous {

@@ -10,8 +10,8 @@
 #include <vector>
 
 #include "raft/core.h"
-#include "server/protocol/api.h"
 #include "server/coordination/cluster_info.pb.h"
+#include "server/protocol/api.h"
 #include "server/requests/snapshot_streams.h"
 #include "server/state/state_machine.h"
 #include "server/threads/log_loop.h"

@@ -8,9 +8,9 @@
 #include <cstdint>
 #include <variant>
 
-#include "server/protocol/api.h"
 #include "server/calls/proposals.h"
 #include "server/calls/replies.h"
+#include "server/protocol/api.h"
 #include "server/requests/long_reads.h"
 #include "server/requests/read_index_batches.h"
 #include "server/requests/wide_writes.h"

@@ -20,11 +20,11 @@
 #include <utility>
 #include <vector>
 
-#include "server/protocol/api.h"
 #include "server/coordination/agent_liveness.h"
 #include "server/coordination/lease_coordinator.h"
 #include "server/coordination/lease_renewals.h"
 #include "server/coordination/lighthouse_leader.h"
+#include "server/protocol/api.h"
 #include "server/requests/access_gate.h"
 #include "server/requests/lighthouse_calls.h"
 #include "server/requests/published_policy.h"

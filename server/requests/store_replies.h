@@ -16,8 +16,8 @@
 #include <vector>
 
 #include "rendezvous/store/worker_store.h"
-#include "server/protocol/api.h"
 #include "server/calls/replies.h"
+#include "server/protocol/api.h"
 #include "server/requests/output_budget.h"
 
 namespace rallypoint::server {

@@ -8,9 +8,9 @@
 
 #include <vector>
 
-#include "server/protocol/api.h"
-#include "server/config/options.h"
 #include "server/api/audit_log.h"
+#include "server/config/options.h"
+#include "server/protocol/api.h"
 
 namespace rallypoint::server {
 

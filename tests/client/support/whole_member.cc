@@ -8,8 +8,8 @@
 #include <filesystem>
 #include <string>
 
-#include "server/node/node.h"
 #include "server/client_port/http_server.h"
+#include "server/node/node.h"
 #include "storage/engine/rocks_engine.h"
 #include "storage/fs/posix_file_system.h"
 

@@ -9,8 +9,8 @@
 #include <memory>
 
 #include "storage/backup/backup.h"
-#include "tests/support/memory_engine.h"
 #include "storage/fs/memory_file_system.h"
+#include "tests/support/memory_engine.h"
 
 namespace rallypoint::server {
 namespace {

@@ -7,8 +7,8 @@
 #include "server/threads/log_loop.h"
 #include "server/threads/snapshot_point.h"
 #include "server/threads/snapshotter.h"
-#include "tests/sim/node/disk.h"
 #include "tests/server/state/support.h"
+#include "tests/sim/node/disk.h"
 #include "tests/storage/wal/wal_support.h"
 
 namespace rallypoint::server {

@@ -1,6 +1,6 @@
 // Permissions at a member that is behind: changes are applied between a request and its read index.
-#include "tests/storage/auth/auth_changes.h"
 #include "tests/server/requests/requests_fixture.h"
+#include "tests/storage/auth/auth_changes.h"
 
 namespace rallypoint::server {
 namespace {

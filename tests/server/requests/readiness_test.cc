@@ -4,8 +4,8 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "tests/support/node_loop_support.h"
 #include "tests/storage/auth/auth_changes.h"
+#include "tests/support/node_loop_support.h"
 
 namespace rallypoint::server {
 namespace {

@@ -4,8 +4,8 @@
 #include <google/protobuf/text_format.h>
 
 #include "rendezvous/store.pb.h"
-#include "tests/storage/auth/auth_changes.h"
 #include "tests/server/state/support.h"
+#include "tests/storage/auth/auth_changes.h"
 
 namespace rallypoint::server {
 namespace {

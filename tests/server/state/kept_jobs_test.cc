@@ -2,8 +2,8 @@
 #include <gmock/gmock.h>
 
 #include "server/state/rally_state.h"
-#include "tests/support/memory_engine.h"
 #include "tests/server/state/rally_history.h"
+#include "tests/support/memory_engine.h"
 
 namespace rallypoint::server {
 namespace {

@@ -11,8 +11,8 @@
 
 #include "rendezvous/quota.pb.h"
 #include "server/state/v3_kinds.h"
-#include "tests/storage/auth/auth_changes.h"
 #include "tests/server/state/support.h"
+#include "tests/storage/auth/auth_changes.h"
 
 namespace rallypoint::server::quota_test {
 

@@ -3,8 +3,8 @@
 
 #include <functional>
 
-#include "tests/server/state/quota_support.h"
 #include "tests/server/requests/requests_fixture.h"
+#include "tests/server/state/quota_support.h"
 
 namespace rallypoint::server::quota_test {
 namespace {

@@ -6,8 +6,8 @@
 
 #include "raft/base/random.h"
 #include "storage/auth/auth_store.h"
-#include "tests/support/memory_engine.h"
 #include "tests/storage/auth/auth_changes.h"
+#include "tests/support/memory_engine.h"
 
 namespace rallypoint::auth {
 namespace {

@@ -11,7 +11,6 @@
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
 #include "storage/auth/auth_store.h"
-#include "tests/support/memory_engine.h"
 #include "storage/fs/memory_file_system.h"
 #include "storage/lease/lessor.h"
 #include "storage/mvcc/row.h"
@@ -19,6 +18,7 @@
 #include "storage/snapshot/etcd_database.h"
 #include "storage/snapshot/etcd_database_writer.h"
 #include "tests/storage/auth/auth_changes.h"
+#include "tests/support/memory_engine.h"
 
 namespace rallypoint::server {
 namespace {

@@ -2,12 +2,12 @@
 // Each complete file is checked and loaded. Its state must be the cluster's state at its index, and no older
 // than what the member had applied when it was asked.
 #include "storage/backup/backup.h"
-#include "tests/support/memory_engine.h"
 #include "storage/fs/memory_file_system.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/clients/workload.h"
 #include "tests/sim/node/history.h"
 #include "tests/sim/node/node.h"
+#include "tests/support/memory_engine.h"
 
 namespace rallypoint::node_sim {
 namespace {
