@@ -216,9 +216,8 @@ void propose(CoreState& state, Propose event) {
     refusal = Status::unavailable("leadership is being handed over");
   for (Propose::Item& item : event.batch) {
     Status status = refusal;
-    // What is alone may be of any size, or it could never be written.
-    if (status.is_ok() && state.leading->uncommitted_bytes > 0 &&
-        state.leading->uncommitted_bytes + item.payload.size() > state.config.uncommitted_bytes_max)
+    // The size of the proposal does not count, or small ones that keep coming could keep a large one out.
+    if (status.is_ok() && state.leading->uncommitted_bytes >= state.config.uncommitted_bytes_max)
       status = Status::resource_exhausted("more than " + std::to_string(state.config.uncommitted_bytes_max) +
                                           " bytes of proposals wait to be committed; send again later");
     if (!status.is_ok()) {

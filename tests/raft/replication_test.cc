@@ -152,6 +152,18 @@ TEST_F(Replication, ProposalsBeyondTheBoundAreRejected) {
   EXPECT_EQ(small.node(1).rejections[0].status.code(), Code::kResourceExhausted);
 }
 
+TEST_F(Replication, ASmallUncommittedEntryDoesNotKeepALargeOneOut) {
+  Config config;
+  config.uncommitted_bytes_max = 10;
+  Cluster small({1, 2, 3}, config);
+  small.start_all();
+  small.elect();
+  small.isolate(1);
+  small.propose(1, "a");
+  small.propose(1, "longer than ten bytes");
+  EXPECT_TRUE(small.node(1).rejections.empty());
+}
+
 TEST_F(Replication, FlowControlBoundsWhatIsUnderWay) {
   Config config;
   config.append_bytes_max = 4;
