@@ -6,62 +6,27 @@
 
 namespace rallypoint::mvcc {
 
-std::vector<Version>::const_iterator Versions::from(const Revision& revision) const {
-  return std::lower_bound(begin(), end(), revision, [](const Version& v, const Revision& r) { return v.revision() < r; });
-}
-
-void Versions::erase(std::vector<Version>::const_iterator at) {
-  row_bytes_ -= at->row_bytes;
-  if (at != begin()) return static_cast<void>(all_.erase(at));
-  if (++gone_ <= all_.size() / 2) return;
-  all_.erase(all_.begin(), all_.begin() + static_cast<std::ptrdiff_t>(gone_));
-  gone_ = 0;
-}
-
-const Version* KeyEntry::at(int64_t revision) const {
-  const Version* found = nullptr;
-  if (newest.main <= revision) {
-    found = &newest;
-  } else if (older) {
-    auto it = std::upper_bound(older->begin(), older->end(), revision, [](int64_t r, const Version& v) { return r < v.main; });
-    if (it != older->begin()) found = &*std::prev(it);
-  }
-  return found != nullptr && !found->is_tombstone ? found : nullptr;
-}
-
-const Version* KeyEntry::written_at(const Revision& revision) const {
-  if (newest.revision() == revision) return &newest;
-  if (!older) return nullptr;
-  auto it = older->from(revision);
-  return it != older->end() && it->revision() == revision ? &*it : nullptr;
-}
-
-const Version* KeyEntry::before(const Revision& revision) const {
-  if (newest.revision() < revision) return &newest;
-  if (!older) return nullptr;
-  auto it = older->from(revision);
-  return it == older->begin() ? nullptr : &*std::prev(it);
-}
-
 const KeyEntry* KeyIndex::find(std::string_view key) const {
   const auto it = by_name_.find(key);
   return it ? &(*it)->second : nullptr;
 }
 
-KeyIndex::Map::iterator KeyIndex::find_or_add(std::string_view key, bool& is_new) {
-  const auto known = by_name_.find(key);
-  is_new = !known;
-  if (known) return *known;
-  const auto it = map_.emplace(key, KeyEntry{}).first;
-  by_name_.add(it);
-  return it;
+KeyIndex::Item KeyIndex::add_version(std::string_view key, const Version& version) {
+  if (const auto known = by_name_.find(key)) {
+    supersede(*known, version.main);
+    map_.set_newest(**known, version);
+    return *known;
+  }
+  const Item added = &map_.insert(key, version);
+  by_name_.add(added);
+  return added;
 }
 
-void KeyIndex::enqueue(std::deque<Superseded>& queue, int64_t at, const Version& version, Map::iterator entry) {
+void KeyIndex::enqueue(std::deque<Superseded>& queue, int64_t at, const Version& version, Item entry) {
   queue.push_back({at, version, entry, queue.empty() ? 0 : queue.back().bytes_before + queue.back().version.row_bytes});
 }
 
-void KeyIndex::supersede(Map::iterator it, int64_t at) {
+void KeyIndex::supersede(Item it, int64_t at) {
   KeyEntry& entry = it->second;
   if (!entry.older) entry.older = std::make_unique<Versions>();
   entry.older->push_back(entry.newest);
@@ -72,12 +37,8 @@ void KeyIndex::supersede(Map::iterator it, int64_t at) {
 }
 
 KeyEntry& KeyIndex::put(std::string_view key, const Version& version, int64_t create_revision, int64_t number, int64_t lease) {
-  bool is_new = false;
-  const auto it = find_or_add(key, is_new);
-  if (!is_new) supersede(it, version.main);
+  const Item it = add_version(key, version);
   KeyEntry& entry = it->second;
-  if (entry.newest.main == 0 || entry.newest.is_tombstone) ++live_;
-  entry.newest = version;
   entry.create_revision = create_revision;
   entry.version = number;
   entry.lease = lease;
@@ -87,12 +48,9 @@ KeyEntry& KeyIndex::put(std::string_view key, const Version& version, int64_t cr
 }
 
 void KeyIndex::remove(std::string_view key, const Version& tombstone) {
-  bool is_new = false;  // a tombstone whose put has been compacted away already is loaded at a restart
-  const auto it = find_or_add(key, is_new);
-  if (!is_new) supersede(it, tombstone.main);
+  // The key is new if a restart loads a tombstone whose put has been compacted.
+  const Item it = add_version(key, tombstone);
   KeyEntry& entry = it->second;
-  if (entry.newest.main != 0 && !entry.newest.is_tombstone) --live_;
-  entry.newest = tombstone;
   entry.create_revision = entry.version = entry.lease = 0;
   enqueue(tombstones_, tombstone.main + 1, tombstone, it);
 }
@@ -127,7 +85,7 @@ KeyIndex::Dead KeyIndex::take_tombstone() {
   if (entry.newest.revision() == dead.version.revision()) {
     RALLY_CHECK(entry.older == nullptr, "key", std::string_view(dead.entry->first));
     by_name_.erase(dead.entry);
-    map_.erase(dead.entry);
+    map_.erase(*dead.entry);
   } else {
     drop_older(entry, dead.version.revision());
   }

@@ -98,7 +98,7 @@ class RangeWalk {
     has_seen_all_ = true;
     const std::string from = std::exchange(next_key_, {});
     state_.index.visit(from.empty() ? request_.key() : from, request_.range_end(), [&](std::string_view key, const KeyEntry& entry) {
-      if (is_enough(out)) {
+      if (is_enough(out) || only_counts_rest()) {
         next_key_ = key;
         return has_seen_all_ = false;
       }
@@ -109,6 +109,7 @@ class RangeWalk {
       if (!request_.count_only()) status = take(key, entry, *version, run, out);
       return status.is_ok();
     });
+    while (!has_seen_all_ && only_counts_rest() && work_left_ > 0) count_rest();
     if (!run.empty()) {
       std::stable_sort(run.begin(), run.end(), [this](const Match& a, const Match& b) { return before(a, b); });
       if (static_cast<int64_t>(run.size()) > limit_) run.resize(static_cast<size_t>(limit_)), run.shrink_to_fit();
@@ -119,8 +120,23 @@ class RangeWalk {
     return status;
   }
 
+  /// True if no further key of a range can be in the answer.
+  [[nodiscard]] bool only_counts_rest() const {
+    return !request_.range_end().empty() && (request_.count_only() || ((!is_sorted_ || RALLY_SERVER_BUG(kLimitBeforeSort)) && more()));
+  }
+
+  void count_rest() {
+    const std::string_view end = request_.range_end();
+    const auto bound = end == std::string_view("\0", 1) ? std::nullopt : std::optional(end);
+    // Without slices it counts a leaf at a time, because yield_point() expects small steps.
+    const KeyTree::Count counted = state_.index.map().count(next_key_, bound, view_, work_left_ <= kSliceWork ? work_left_ : 1);
+    work(counted.work);
+    count_ += counted.keys;
+    has_seen_all_ = !counted.stopped_at;
+    next_key_ = counted.stopped_at.value_or("");
+  }
+
   Status take(std::string_view key, const KeyEntry& entry, const Version& version, std::vector<Match>& run, std::string& out) {
-    if ((!is_sorted_ || RALLY_SERVER_BUG(kLimitBeforeSort)) && more()) return Status::ok();  // only counted
     if (!is_within(version.main, request_.min_mod_revision(), request_.max_mod_revision())) return Status::ok();
     // Of a key's newest version the index knows all but the value, of the others the revision alone.
     Pair pair{key, entry.create_revision, version.main, entry.version, {}, entry.lease};

@@ -58,8 +58,9 @@ class NodeFairness : public testing::Test {
   }
   static etcdserverpb::TxnRequest counts(int ranges) {
     etcdserverpb::TxnRequest txn;
-    for (int i = 0; i < ranges; ++i)
-      (*txn.add_success()->mutable_request_range() = range()).set_count_only(true);
+    etcdserverpb::RangeRequest filtered = range();
+    filtered.set_min_mod_revision(INT64_MAX);  // Unlike count_only, this visits every key.
+    for (int i = 0; i < ranges; ++i) *txn.add_success()->mutable_request_range() = filtered;
     return txn;
   }
   /// Each call is on a connection of its own, unless use_same_connection() comes before it.

@@ -390,14 +390,14 @@ TEST_F(KeyspaceTest, ATransactionInSlicesSeesNeitherLaterWritesNorCompactions) {
   }
 }
 
-TEST_F(KeyspaceTest, ComparesAndCountsOfATransactionThatWritesYield) {
+TEST_F(KeyspaceTest, ComparesAndRangesOfATransactionThatWritesYield) {
   for (int i = 0; i < 100; ++i) put("k" + std::to_string(i), "v");
   TxnRequest txn;
   Compare& compare = *txn.add_compare();
   compare.set_key("k");
   compare.set_range_end("l");
   compare.set_result(Compare::GREATER);
-  (*txn.add_success()->mutable_request_range() = range_of("k", "l")).set_count_only(true);
+  (*txn.add_success()->mutable_request_range() = range_of("k", "l")).set_keys_only(true);
   txn.add_success()->mutable_request_put()->set_key("x");
   int yields = 0;
   const std::function<void()> count = [&] { ++yields; };
