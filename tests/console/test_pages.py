@@ -112,6 +112,22 @@ def test_what_did_the_restarts_cost(overview: Browser) -> None:
     overview.wait("the events of round 1", lambda: {row["Round"] for row in overview.rows("Events")} == {"1"})
 
 
+def test_the_timeline_shows_a_failed_start_and_a_cancelled_stall_as_lost(
+    browser: Browser, member: Node, address_of: Callable[[Node], str]
+) -> None:
+    job = Job(member, "train", 1).join(["a"]).begin_round()
+    job.fail_worker("a", "it fails before its first step")
+    job.join(["a"]).begin_round()
+    job.report()
+    job.report()
+    job.wait_trouble("STALLED")
+    call(member, "/jobs/move", {"job": "train", "to": "JOB_CANCELLED"})
+    browser.open(address_of(member), "job", id="train")
+    browser.wait("the timeline", lambda: browser.script("return document.querySelector('path.startup')"))
+    boxes = "return document.querySelector(arguments[0]).getAttribute('d').split('M').length - 1"
+    assert [browser.script(boxes, f"path.{kind}") for kind in ("startup", "detection")] == [2, 1]
+
+
 def test_a_report_can_be_copied(overview: Browser) -> None:
     overview.click("link", "vit")
     verdict = overview.wait_verdict("vit", "succeeded")

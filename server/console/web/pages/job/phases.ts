@@ -1,5 +1,5 @@
 // Cuts the rounds of a job into the phases that the timeline draws. The server does the account; this only places it.
-import type { JobSummary, Round, Rounds } from "../../api/jobs";
+import type { Round, Rounds } from "../../api/jobs";
 import type { Span } from "../../charts/scale";
 
 export interface Phase extends Span {
@@ -28,20 +28,20 @@ function wallTimes(round: Round, now: Now) {
   return { endUs, fromStart, fromEnd };
 }
 
-function phasesOfRound(round: Round, next: Round | undefined, job: JobSummary, now: Now): Phase[] {
+function phasesOfRound(round: Round, next: Round | undefined, now: Now): Phase[] {
   const { endUs, fromStart, fromEnd } = wallTimes(round, now);
   const hasReports = round.first_report_us > 0;
   const isRestart = round.restarts > 0;
   const hasBroken = !["NOT_ENDED", "FINISHED", "CLOSED"].includes(round.end);
-  const isStalled = round.end === "NOT_ENDED" && job.trouble === "STALLED";
+  const launchHasReports = round.ended_us === 0 ? round.step_to_reach > 0 : !round.cost.gaps_only;
 
-  const unreportedUs = isRestart && round.step_to_reach > 0 ? endUs : round.began_wall_us;
+  const unreportedUs = launchHasReports ? endUs : round.began_wall_us;
   const firstReportUs = hasReports ? fromStart(round.first_report_us) : unreportedUs;
-  const lastProgressUs = hasReports && (hasBroken || isStalled) ? fromEnd(round.last_progress_us) : endUs;
+  const lastProgressUs = round.cost.detection_us > 0 ? fromEnd(round.last_progress_us) : endUs;
   const repeatedUs = round.caught_up_us ? fromStart(round.caught_up_us) : lastProgressUs;
   const nextUs = round.job_ended_us ? fromEnd(round.job_ended_us) : (next?.began_wall_us ?? now.wall_us);
   const ends: [Phase["kind"], number, number][] = [
-    [isRestart ? "startup" : "launch", firstReportUs, round.round - (isRestart ? 1 : 0)],
+    [isRestart || !hasReports ? "startup" : "launch", firstReportUs, round.round - (isRestart ? 1 : 0)],
     ["repeated", round.first_step < round.step_to_reach ? repeatedUs : firstReportUs, round.round - 1],
     ["useful", lastProgressUs, round.round],
     ["detection", endUs, round.round],
@@ -56,7 +56,7 @@ function phasesOfRound(round: Round, next: Round | undefined, job: JobSummary, n
 }
 
 /** Oldest first. */
-export function phasesOf({ rounds, time }: Rounds, job: JobSummary): Phase[] {
+export function phasesOf({ rounds, time }: Rounds): Phase[] {
   const inOrder = [...rounds].reverse();
-  return inOrder.flatMap((round, index) => phasesOfRound(round, inOrder[index + 1], job, time));
+  return inOrder.flatMap((round, index) => phasesOfRound(round, inOrder[index + 1], time));
 }

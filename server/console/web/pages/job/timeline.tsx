@@ -24,7 +24,7 @@ const kPoints = 150;
 export function Timeline({ job, rounds }: { job: JobSummary; rounds: Rounds }) {
   const { parameters } = useRoute();
   const range = choose(parameters.range, ["all", "24h", "1h", "5min"]);
-  const phases = phasesOf(rounds, job);
+  const phases = phasesOf(rounds);
   const nowUs = rounds.time.wall_us;
   const toUs = hasEnded(job) ? job.since_wall_us : nowUs;
   const span = {
