@@ -150,8 +150,10 @@ def run_prometheus(folder: Path, cluster: Cluster) -> Iterator[Prometheus]:
 def test_every_query_returns_data(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     cluster = make_cluster(3, f"--backup-dir={tmp_path}/backups")
     root = Http(cluster.nodes[0].client_port)
+    wait_for("version 5", lambda: b"\nrallypoint_cluster_version 5\n" in cluster.nodes[0].get("/metrics").body, 60)
     root.add_user("metrics", ALL_JOBS)
     root.enable_auth()
+    root.call("Quotas/Set", {"prefix": "/vision/", "keys": 10})
     job = ReportingJob(root, HOSTILE_ID)
     job.report(1, 1, 1)
     job.restart()
