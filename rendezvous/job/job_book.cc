@@ -107,8 +107,8 @@ void JobBook::changed(Jobs::iterator it) {
   const uint64_t bytes = entry.job->ended_bytes();
   if (bytes != 0 && entry.bytes == 0) not_ended_.erase(id);
   if (bytes == 0 && entry.bytes != 0) not_ended_.insert(id);
-  ended_bytes_ += bytes - std::exchange(entry.bytes, bytes);
   const SpaceUse before = entry.use();
+  ended_bytes_ += bytes - std::exchange(entry.bytes, bytes);
   open_bytes_ -= std::exchange(entry.open_bytes, bytes == 0 ? row_bytes(id) : 0);
   open_bytes_ += entry.open_bytes;
   report_use(id, entry.use() - before);
@@ -138,8 +138,17 @@ void JobBook::forget(Jobs::iterator it) {
   jobs_.erase(it);
 }
 
+JobBook::Jobs::iterator JobBook::next_to_forget(int64_t SpaceUse::*amount, uint64_t total) {
+  if (const RunFilter is_chosen = chooser_ ? chooser_(amount, static_cast<int64_t>(total)) : nullptr)
+    for (const auto& [ended_us, id] : ended_) {
+      yield_point();
+      if (is_chosen(id)) return jobs_.find(id);
+    }
+  return jobs_.find(ended_.begin()->second);
+}
+
 void JobBook::forget_surplus() {
-  while (ended_.size() > limits_.ended_max) forget(jobs_.find(ended_.begin()->second));
+  while (ended_.size() > limits_.ended_max) forget(next_to_forget(&SpaceUse::ended_jobs, ended_.size()));
 }
 
 uint64_t JobBook::ended_bytes() const { return ended_bytes_ + (world_.runs == nullptr ? 0 : world_.runs->closed_bytes()); }
@@ -157,7 +166,7 @@ void JobBook::forget_slice() {
     if (!runs_without_job_.empty()) {
       forgotten_.push_back(std::move(runs_without_job_.extract(runs_without_job_.begin()).value()));
     } else if (has_too_many_bytes(freed)) {
-      const auto oldest = jobs_.find(ended_.begin()->second);
+      const auto oldest = next_to_forget(&SpaceUse::ended_bytes, ended_bytes());
       work += oldest->second.bytes;
       forget(oldest);
     } else {

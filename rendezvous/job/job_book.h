@@ -51,6 +51,8 @@ class JobBook final : public Part {
   explicit JobBook(const RunBook& runs) { world_.runs = &runs; }
   JobBook(const RunBook& runs, const Limits& limits) : limits_(limits) { world_.runs = &runs; }
 
+  /// Without a chooser, the oldest of all ended jobs is forgotten at a limit.
+  void set_chooser(EndedJobChooser chooser) { chooser_ = std::move(chooser); }
   /// The run has changed; `seats` = nodes in its round. Makes its job if there is none.
   void follow(const v1::Run& run, uint32_t seats, const Moment& moment, Touched& touched);
 
@@ -108,7 +110,10 @@ class JobBook final : public Part {
     uint64_t bytes = 0;    ///< its part of ended_bytes_
     uint64_t open_bytes = 0;  ///< its part of open_bytes_
     v1::JobState state = v1::JOB_STATE_UNSPECIFIED;  ///< its part of counts_
-    [[nodiscard]] SpaceUse use() const { return {.bytes = static_cast<int64_t>(open_bytes), .jobs = open_bytes != 0 ? 1 : 0}; }
+    [[nodiscard]] SpaceUse use() const {
+      return {.bytes = static_cast<int64_t>(open_bytes), .jobs = open_bytes != 0 ? 1 : 0,
+              .ended_jobs = bytes != 0 ? 1 : 0, .ended_bytes = static_cast<int64_t>(bytes)};
+    }
   };
   using Jobs = std::map<std::string, Entry, std::less<>>;
   [[nodiscard]] const Jobs& all() const { return jobs_; }
@@ -127,6 +132,8 @@ class JobBook final : public Part {
   /// A client has changed it.
   void used(Jobs::iterator it, const Moment& moment);
   void forget(Jobs::iterator it);
+  /// See EndedJobChooser. There must be an ended job.
+  Jobs::iterator next_to_forget(int64_t SpaceUse::*amount, uint64_t total);
   /// The oldest ended ones, while there are too many.
   void forget_surplus();
   /// Forgets one slice of the runs without a job and of the jobs beyond Limits::ended_bytes_max.
@@ -140,6 +147,7 @@ class JobBook final : public Part {
   [[nodiscard]] Answer get_param(const v1::GetParamRequest& request) const;
 
   Limits limits_;
+  EndedJobChooser chooser_;
   Rows rows_;
   Job::World world_{rows_};
   Jobs jobs_;

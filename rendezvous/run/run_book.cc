@@ -179,10 +179,10 @@ void RunBook::index(Runs::value_type& named) {
   if (is_open && !entry.is_open) open_.insert(named.first);
   if (!is_open && entry.is_open) open_.erase(named.first);
   entry.is_open = is_open;
+  const SpaceUse before = entry.use();
   closed_bytes_ -= entry.closed_bytes;
   entry.closed_bytes = is_open ? 0 : entry.run->bytes();
   closed_bytes_ += entry.closed_bytes;
-  const SpaceUse before = entry.use();
   open_bytes_ -= std::exchange(entry.open_bytes, is_open ? entry.run->bytes() : 0);
   open_bytes_ += entry.open_bytes;
   report_use(named.first, entry.use() - before);
@@ -202,6 +202,7 @@ void RunBook::forget(std::string_view run, Touched& touched) {
   if (it->second.deadline != 0) deadlines_.erase({it->second.deadline, it->first});
   closed_bytes_ -= it->second.closed_bytes;
   open_bytes_ -= it->second.open_bytes;
+  report_use(it->first, SpaceUse() - it->second.use());
   runs_.erase(it);
 }
 

@@ -46,7 +46,7 @@ class RunBook final : public Part {
     bool is_open = false;       ///< it is in open_
     uint64_t closed_bytes = 0;  ///< its part of closed_bytes_
     uint64_t open_bytes = 0;    ///< its part of open_bytes_
-    [[nodiscard]] SpaceUse use() const { return {.bytes = static_cast<int64_t>(open_bytes)}; }
+    [[nodiscard]] SpaceUse use() const { return {.bytes = static_cast<int64_t>(open_bytes), .ended_bytes = static_cast<int64_t>(closed_bytes)}; }
   };
   using Runs = std::map<std::string, Entry, std::less<>>;
 

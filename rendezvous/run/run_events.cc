@@ -4,6 +4,7 @@
 
 #include "raft/base/check.h"
 #include "raft/base/server_bug.h"
+#include "rendezvous/job_words.h"
 #include "rendezvous/run/run.h"
 #include "rendezvous/run/run_config.h"
 
@@ -88,9 +89,13 @@ std::optional<v1::RunConfig> Run::offer_config(const v1::RunConfig& requested) {
 
 /// Removes the node's agent, and any challenger, because the agent `node` takes the name over.
 void Run::evict_for(NodeRecord& record, const v1::Node& node) {
+  // The text goes into the job's history, where its size does not count.
+  constexpr size_t kShownAddressBytesMax = 300;
+  const std::string address = world_.version >= ClusterVersion::k5
+                                  ? shortened(node.address(), kShownAddressBytesMax)
+                                  : node.address();
   roster_.edit(record, clear_challenge);
-  remove_agent(record, Code::kAlreadyExists,
-               "was replaced by another agent of its name, at " + node.address(),
+  remove_agent(record, Code::kAlreadyExists, "was replaced by another agent of its name, at " + address,
                record.row.state() == v1::SEATED ? Departure::kLost : Departure::kLeft);
 }
 

@@ -5,6 +5,7 @@
 
 #include "raft/base/crc32c.h"
 #include "raft/base/server_bug.h"
+#include "rendezvous/job_words.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
 
@@ -12,6 +13,14 @@ namespace rallypoint::server {
 namespace {
 /// A larger response is worth forgetting alone.
 constexpr size_t kSmallResponse = 200;
+/// The text of an error does not count against the limit, and it may quote a request. So a retry gets at most this much of it.
+constexpr size_t kKeptTextBytesMax = 2000;
+
+mvcc::Outcome with_bounded_text(mvcc::Outcome outcome, ClusterVersion version) {
+  if (version >= ClusterVersion::k5 && outcome.status.message().size() > kKeptTextBytesMax)
+    outcome.status = Status(outcome.status.code(), rendezvous::shortened(outcome.status.message(), kKeptTextBytesMax));
+  return outcome;
+}
 
 /// The key or the session of an owner whose name for it was taken.
 std::string separate_name(uint64_t owner, std::string_view name) { return (std::to_string(owner) + '\n').append(name); }
@@ -159,7 +168,7 @@ bool KeptAnswers::has_answer(const std::string& key, uint64_t owner) const {
 
 void KeptAnswers::keep(const WriteKey& key, uint64_t request_hash, const mvcc::Outcome& outcome, Instant now, size_t counts_as) {
   if (version_ < ClusterVersion::k2) counts_as = 0;
-  const auto [it, is_new] = by_key_.emplace(stored_key(key), Kept{next_serial_++, request_hash, outcome, now, counts_as, key.owner});
+  const auto [it, is_new] = by_key_.emplace(stored_key(key), Kept{next_serial_++, request_hash, with_bounded_text(outcome, version_), now, counts_as, key.owner});
   RALLY_CHECK(is_new);
   write(*it);
   if (const auto place = place_of({it->first, key.answered_below, {}})) return keep_in_session(*place, key.answered_below, *it);
@@ -221,7 +230,7 @@ void KeptAnswers::replace(std::string_view key, const mvcc::Outcome& outcome, ui
   RALLY_CHECK(own != nullptr);
   const auto it = by_key_.find(own->first);
   count(*it, false);
-  it->second.outcome = outcome;
+  it->second.outcome = with_bounded_text(outcome, version_);
   count(*it, true);
   write(*it);
   if (it->second.session != nullptr) limit(*it->second.session);

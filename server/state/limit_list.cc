@@ -38,6 +38,7 @@ void add_cluster_limits(const StateMachine& machine, int64_t bytes_max, std::vec
   add("runs", rally.runs().size(), rendezvous::RunBook::kRunsMax);
   add("store_bytes", rally.store().use().bytes, rally.store().bytes_max());
   add("stores", rally.store().counted_stores(), rally.store().stores_max());
+  add("run_tokens", machine.auth().lifetimes().size(), auth::AuthStore::kRunPrincipalsMax);
   add("ended_job_bytes", jobs.ended_bytes(), jobs.limits().ended_bytes_max).drops_oldest = true;
   add("ended_jobs", jobs.size() - jobs.unfinished().size(), jobs.limits().ended_max).drops_oldest = true;
   add("lighthouse_bytes", rally.lighthouses().bytes(), rendezvous::LighthouseBook::kBytesMax).drops_oldest =

@@ -161,6 +161,30 @@ Quota* Quotas::of_run(std::string_view run) const {
   return quotas_.empty() ? nullptr : of_key(std::string(auth::kJobsPrefix).append(run));
 }
 
+RunFilter Quotas::choose_ended_jobs(int64_t SpaceUse::*amount, int64_t total) const {
+  std::map<std::string_view, SpaceUse> held;
+  int64_t most = total;  // After the first loop, it is what no quota covers.
+  for (const auto& [prefix, quota] : quotas_) {
+    if (quota.use.ended_bytes == 0) continue;
+    held[prefix] += quota.use;
+    if (quota.outer != nullptr)
+      held[quota.outer->prefix] += SpaceUse() - quota.use;
+    else
+      most -= quota.use.*amount;
+  }
+  const Quota* chosen = nullptr;
+  for (const auto& [prefix, use] : held) {
+    if (use.ended_jobs < 2 || use.*amount <= most) continue;
+    most = use.*amount;
+    chosen = of_key(prefix);
+  }
+  if (chosen == nullptr) return nullptr;
+  const std::string_view start =
+      chosen->prefix.substr(std::min(chosen->prefix.size(), auth::kJobsPrefix.size()));
+  return
+      [this, chosen, start](std::string_view run) { return run.starts_with(start) && of_run(run) == chosen; };
+}
+
 void Quotas::count_events(const std::vector<mvcc::Event>& events, const mvcc::Keyspace& keyspace) {
   if (quotas_.empty()) return;
   for (const mvcc::Event& event : events) {

@@ -33,6 +33,7 @@ class RallyState {
     for (rendezvous::Part* part : parts_)
       if (part != nullptr) part->set_meter(meter);
   }
+  void set_chooser(EndedJobChooser chooser) { jobs_.set_chooser(std::move(chooser)); }
   void set_time(Instant now) { runs_.set_time(now); }
   Status load(const storage::EngineView& view);
   /// A request of a kind that nobody knows is an answer, too: Unimplemented.

@@ -27,6 +27,13 @@ SpaceUse growth_of_opening(const std::string& id, const RallyState& rally) {
   return growth;
 }
 
+/// An ended job and its closed run count against no quota, but they must not outgrow one.
+SpaceUse use_if_ended(const std::string& id, const RallyState& rally) {
+  const Job* job = rally.jobs().find(id);
+  if (job == nullptr || !rendezvous::is_final(job->row().state())) return {};
+  return added_bytes(rally.jobs().row_bytes(id) + rally.runs().closed_bytes(id));
+}
+
 RunDemand demand_of_write(const v1::JoinRequest& request, const RallyState& rally) {
   SpaceUse growth = growth_of_opening(request.run(), rally);
   const rendezvous::Run* run = rally.runs().find(request.run());
@@ -44,7 +51,7 @@ RunDemand demand_of_write(const v1::JoinRequest& request, const RallyState& rall
 RunDemand demand_of_write(const v1::HealthRequest& request, const RallyState& rally) {
   const rendezvous::Run* run = rally.runs().find(request.run());
   if (run == nullptr && !request.has_create_for_job_key()) return {};
-  SpaceUse growth;
+  SpaceUse growth = use_if_ended(request.run(), rally);
   if (run == nullptr) {
     growth = growth_of_opening(request.run(), rally);
     growth += added_bytes(rendezvous::kMainRowBytes);
@@ -52,6 +59,11 @@ RunDemand demand_of_write(const v1::HealthRequest& request, const RallyState& ra
   if (run == nullptr || !run->nodes().contains(request.node()))
     growth += added_bytes(rendezvous::kNodeRowBytes + request.ByteSizeLong());
   return {growth, true};
+}
+
+/// A run keeps the fields of a config that this release does not know, and each request can add more.
+RunDemand demand_of_write(const v1::ConfigureRequest& request, const RallyState& rally) {
+  return {use_if_ended(request.run(), rally), true};
 }
 
 RunDemand demand_of_write(const v1::ReopenRequest& request, const RallyState& rally) {
@@ -77,9 +89,7 @@ RunDemand demand_of_write(const v1::SetParamRequest& request, const RallyState& 
   // The key of the row and its value both have the two names.
   if (old == nullptr)
     growth += added_bytes(kSmallRowBytes + 2 * (request.job().size() + request.name().size()));
-  // An ended job counts against no quota, but it must not outgrow one.
-  if (growth.bytes > 0 && rendezvous::is_final(job->row().state()))
-    growth += added_bytes(rally.jobs().row_bytes(request.job()));
+  if (growth.bytes > 0) growth += use_if_ended(request.job(), rally);
   return {growth};
 }
 
@@ -124,6 +134,8 @@ RunDemand demand_of(rendezvous::Kind kind, std::string_view request, const Rally
       return demand_of_encoded<v1::JoinRequest>(request, rally);
     case kHealth:
       return demand_of_encoded<v1::HealthRequest>(request, rally);
+    case kConfigure:
+      return demand_of_encoded<v1::ConfigureRequest>(request, rally);
     case kReopen:
       return demand_of_encoded<v1::ReopenRequest>(request, rally);
     case kSubmit:

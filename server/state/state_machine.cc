@@ -4,6 +4,7 @@
 
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
+#include "rendezvous/counted_bytes.h"
 #include "rendezvous/job.pb.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
@@ -18,7 +19,7 @@ namespace {
 constexpr uint64_t kRallyHash = 0x52414C4C59;
 
 /// Of a response with texts for people: the size of the rest, about. 0 = it has none.
-size_t counted_bytes(rendezvous::Kind kind, const std::string& response) {
+size_t counted_bytes(rendezvous::Kind kind, const std::string& response, ClusterVersion version) {
   constexpr size_t kWithoutData = 1000;
   switch (kind) {
     case rendezvous::Kind::kStoreCall:
@@ -30,6 +31,17 @@ size_t counted_bytes(rendezvous::Kind kind, const std::string& response) {
     case rendezvous::Kind::kMoveJob: {
       v1::JobResponse job;
       return kWithoutData + (job.ParseFromString(response) ? job.job().data().size() : 0);
+    }
+    case rendezvous::Kind::kLeave:
+    case rendezvous::Kind::kClose:
+    case rendezvous::Kind::kReopen:
+    case rendezvous::Kind::kConfigure:
+    case rendezvous::Kind::kFail:
+    case rendezvous::Kind::kPromise:
+    case rendezvous::Kind::kHealth: {
+      v1::RunResponse run;
+      if (version < ClusterVersion::k5 || !run.ParseFromString(response)) return kWithoutData;
+      return kWithoutData + rendezvous::counted_bytes(run.run()) - rendezvous::kMainRowBytes;
     }
     default:
       return kWithoutData;
@@ -279,7 +291,7 @@ rendezvous::Answer StateMachine::apply_rally(const pb::RallyWrite& write, uint64
     return answer;
   }
   Answer answer = execute_rally(write, entry, space, effects);
-  kept.keep(key, hash, answer.what == Answer::What::kWait ? waits : mvcc::Outcome{answer.status, answer.response}, time_.cluster_time, counted_bytes(kind, answer.response));
+  kept.keep(key, hash, answer.what == Answer::What::kWait ? waits : mvcc::Outcome{answer.status, answer.response}, time_.cluster_time, counted_bytes(kind, answer.response, version_));
   return answer;
 }
 

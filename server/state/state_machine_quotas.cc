@@ -1,4 +1,6 @@
 // How the StateMachine sets quotas, counts their use, and refuses the writes that do not fit.
+#include <functional>
+
 #include "rendezvous/quota.pb.h"
 #include "server/state/limit_list.h"
 #include "server/state/space_rules.h"
@@ -10,6 +12,7 @@ void StateMachine::connect_meters() {
   tree_.set_meter(
       [this](std::string_view path, const SpaceUse& change) { quotas_.count_path(path, change); });
   rally_.set_meter([this](std::string_view run, const SpaceUse& change) { quotas_.count_run(run, change); });
+  rally_.set_chooser(std::bind_front(&Quotas::choose_ended_jobs, &quotas_));
 }
 
 void StateMachine::take_v3_events(Effects& effects) {

@@ -118,6 +118,7 @@ def test_users_see_only_their_own_quotas(make_cluster: MakeCluster) -> None:
     line = b'rallypoint_quota_limit{prefix="/secret/",resource="keys"} 7\n'
     wait_for("the metric", lambda: line in metrics.request("GET", "/metrics").body, 60)
     assert b'rallypoint_capacity_limit{resource="stores"} 20000\n' in metrics.request("GET", "/metrics").body
+    assert b'rallypoint_capacity_limit{resource="run_tokens"} 20000\n' in metrics.request("GET", "/metrics").body
     page = ann.request("GET", "/metrics").body
     assert b'rallypoint_quota_used{prefix="/a/b/\\"c",resource="keys"} 0\n' in page
     assert b"/secret/" not in page and b"rallypoint_capacity_used{" not in page

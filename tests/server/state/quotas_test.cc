@@ -162,6 +162,7 @@ void expect_same_use(const Replica& steady, const Replica& restarted) {
     const SpaceUse other = restarted.use(prefix);
     for (const QuotaResource& resource : kQuotaResources)
       ASSERT_EQ(quota.use.*resource.amount, other.*resource.amount) << resource.name << " of " << prefix;
+    ASSERT_EQ(quota.use, other) << "the ended jobs of " << prefix;
     ASSERT_EQ(quota.old_bytes(), restarted.machine->quotas().all().at(prefix).old_bytes()) << prefix;
     const bool covers_runs = prefix.size() < 2 ? prefix != "b" : prefix.starts_with("/r");
     if (covers_runs) continue;
@@ -178,8 +179,10 @@ void expect_same_use(const Replica& steady, const Replica& restarted) {
 TEST(Quotas, TheCountedUseEqualsARecountAndAllMembersDecideAlike) {
   int refusals = 0;
   for (uint64_t seed = 1; seed <= 12; ++seed) {
+    StateSettings settings;
+    if (seed % 2 == 0) settings.jobs = {.ended_max = 2, .ended_bytes_max = 20'000};
     // The first never restarts and keeps its compacted rows.
-    Replica steady, restarted;
+    Replica steady(settings), restarted(settings);
     steady.bytes_max = restarted.bytes_max = seed % 3 == 0 ? 6000 : 0;
     RandomWrites writes(seed, steady);
     Random random(seed + 1000);

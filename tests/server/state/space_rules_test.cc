@@ -157,10 +157,102 @@ TEST_F(SpaceRulesTest, AJobAtItsQuotaGoesOnAndItsEndFreesEverything) {
   must(set_quota(prefix, "bytes: -1"));
   EXPECT_THAT(refusal(submit("a2")), HasSubstr("1 of 1 jobs"));
   must(move_job("a", "CANCELLED"));
-  EXPECT_EQ(use(prefix), SpaceUse());
+  EXPECT_EQ(use(prefix), (SpaceUse{.ended_jobs = 1, .ended_bytes = use(prefix).ended_bytes}));
   must(set_quota(prefix, "bytes: 50000"));
   refusal(set_param("a", "q", "value: 'x'"));
   refusal(rally<v1::ReopenRequest>(Kind::kReopen, "run: 'a'"));
+}
+
+/// Adds a field that no release knows to the config of a request.
+template <class Request>
+pb::Command with_large_config(pb::Command command) {
+  Request request;
+  EXPECT_TRUE(request.ParseFromString(command.rally_write().request()));
+  EXPECT_TRUE(request.mutable_config()->MergeFromString("\xa2\x06\xa0\x1f" + std::string(4000, 'x')));
+  command.mutable_rally_write()->set_request(request.SerializeAsString());
+  return command;
+}
+pb::Command enlarge_config() {
+  return with_large_config<v1::ConfigureRequest>(rally<v1::ConfigureRequest>(Kind::kConfigure, "run: 'a'"));
+}
+pb::Command second_agent(size_t address_bytes, const std::string& more = "") {
+  return rally<v1::JoinRequest>(Kind::kJoin,
+                                "run: 'a' node {name: 'n' incarnation: 8 local_world_size: 1 address: " +
+                                    text_of_size(address_bytes) + "} " + more);
+}
+
+TEST_F(SpaceRulesTest, AllThatAClientAddsToANodeCounts) {
+  must(set_quota("", "jobs: 1"));
+  must(join("a", "n"));
+  for (const pb::Command& command :
+       {second_agent(4000), with_large_config<v1::JoinRequest>(second_agent(4000)),
+        rally<v1::PromiseRequest>(Kind::kPromise,
+                                  "run: 'a' node: 'n' for_ms: 9 reason: " + text_of_size(4000))}) {
+    const int64_t before = use("").bytes;
+    must(command);
+    EXPECT_GE(use("").bytes, before + 4000);
+  }
+}
+
+TEST_F(SpaceRulesTest, AClosedRunCannotOutgrowItsQuota) {
+  const Filler add_node = [](auto name) {
+    return rally<v1::HealthRequest>(Kind::kHealth, "run: 'a' node: '" + name + "'");
+  };
+  for (const Filler& filler : {add_node, Filler([](auto) { return enlarge_config(); })}) {
+    Replica::operator=(Replica());
+    must(set_quota("/rallypoint/jobs/a", "bytes: 40000"));
+    must(join("a", "n"));
+    must(move_job("a", "CANCELLED"));
+    EXPECT_THAT(fill(filler), HasSubstr("is exceeded"));
+  }
+}
+
+TEST_F(SpaceRulesTest, CausesAndKeptErrorsQuoteLittleOfARequest) {
+  must(join("a", "n"));
+  must(second_agent(100'000, "take_over: true"));
+  EXPECT_LT(machine->rally().jobs().find("a")->history({}).ByteSizeLong(), 5000U);
+  pb::Command leave = rally<v1::LeaveRequest>(Kind::kLeave, "run: 'a' node: " + text_of_size(100'000));
+  leave.mutable_rally_write()->set_idempotency_key("k");
+  EXPECT_EQ(write(leave).code(), Code::kNotFound);
+  const Status kept = write(leave);
+  EXPECT_EQ(kept.code(), Code::kNotFound);
+  EXPECT_LT(kept.message().size(), 5000U);
+}
+
+TEST_F(SpaceRulesTest, AKeptAnswerCountsTheRunThatItShows) {
+  must(join("a", "n"));
+  for (int i = 0; i < 250; ++i) must(enlarge_config());
+  pb::Command close = rally<v1::CloseRequest>(Kind::kClose, "run: 'a'");
+  for (int i = 0; i < 80; ++i) {
+    close.mutable_rally_write()->set_idempotency_key(std::to_string(i));
+    must(close);
+  }
+  EXPECT_LT(machine->v3().kept_answers().size(), 70U) << "each has 1 MB";
+}
+
+TEST_F(SpaceRulesTest, TheQuotaWithTheMostEndedJobsLosesItsOwn) {
+  using Limits = rendezvous::JobBook::Limits;
+  for (const Limits& limits : {Limits{.ended_max = 10}, Limits{.ended_bytes_max = 90'000}}) {
+    StateSettings settings;
+    settings.jobs = limits;
+    Replica::operator=(Replica(settings));
+    for (const char* prefix : {"/rallypoint/jobs/a", "/rallypoint/jobs/ab", "/rallypoint/jobs/b"})
+      must(set_quota(prefix, "jobs: 1"));
+    const auto run_job = [&](const std::string& id) {
+      must(join(id, "n"));
+      must(move_job(id, "CANCELLED"));
+    };
+    const std::vector<std::string> others = {"ab1", "b1", "b2", "c1"};
+    for (const std::string& id : others) run_job(id);
+    for (int i = 10; i < 50; ++i) {
+      run_job("ax" + std::to_string(i));
+      if (i == 30) reopen();
+    }
+    const rendezvous::JobBook& jobs = machine->rally().jobs();
+    for (const std::string& id : others) EXPECT_NE(jobs.find(id), nullptr) << id;
+    EXPECT_EQ(jobs.find("ax35"), nullptr);
+    EXPECT_NE(jobs.find("ax49"), nullptr);
+  }
 }
 
 TEST_F(SpaceRulesTest, OnlyRootSetsQuotas) {

@@ -22,6 +22,7 @@ const kClusterResources: Record<string, string> = {
   runs: "Runs",
   store_bytes: "Data of worker stores",
   stores: "Worker stores",
+  run_tokens: "Tokens of jobs",
   ended_job_bytes: "Data of ended jobs",
   ended_jobs: "Ended jobs",
   lighthouse_bytes: "Quorums of torchft",
