@@ -100,20 +100,20 @@ def _uncaught(worker: Worker, chain: Chain) -> Chain:
 
 def has_lost_peers(worker: Worker) -> bool:
     """Returns whether the worker is about to fail because of another rank."""
-    chain = (worker.record() or {}).get("chain") or (worker.answer or {}).get("exception", [])
+    chain = (worker.record() or {}).get("chain", []) + (worker.answer or {}).get("exception", [])
     since = time.monotonic() - _CLEAN_UP_SECONDS
     return any(raised_at > since and _CONSEQUENCE.search(text) for text, raised_at, _ in chain)
 
 
 def failure_of(worker: Worker, exit_code: int | None, chain: Chain) -> Failure:
     now = time.monotonic()
-    if not chain:
+    if not any(text for text, _, _ in chain):  # Before sys.exit(1), the script may have printed an exception.
         error = _recorded_error(worker.error_file)
         if not error and exit_code is not None and (exit_code > 0 or exit_code == -signal.SIGABRT):
             error = printed_error(worker.error_output)
         has_waited = bool(worker.last_answer) and now - worker.moved_at >= _WATCHDOG_SECONDS
         is_consequence = bool(_CONSEQUENCE.search(error)) if error else exit_code == -signal.SIGABRT and has_waited
-        return Failure(worker, exit_code, now, error, "", is_consequence)
+        return Failure(worker, exit_code, chain[-1][1] if chain else now, error, "", is_consequence)
     links = [link for link in _uncaught(worker, chain) if link[0]] or chain[:1]
     remote = [bool(_CONSEQUENCE.search(text)) for text, _, _ in links]
     if any(remote) and not remote[-1]:  # It communicated while it handled an error that it might have survived.
@@ -214,6 +214,9 @@ class Failures:
         if membership.newcomers or membership.has_left or (failure is not None and failure is self._reported):
             return
         if membership.end_cause is not None and (failure is None or failure.is_consequence):
+            return
+        # The cluster makes the cause final without waiting for the reporting node. Torch's poll reports later.
+        if not patiently and failure is not None and failure.is_consequence and self._cleaning_up(self._workers):
             return
         request: Message = {"run": membership.run, "node": membership.name, "round": self._round}
         request["reason"] = failure.describe() if failure else "its workers failed"

@@ -32,6 +32,10 @@ _SAMPLE_SECONDS = 0.3  # A worker moves if it makes progress within this time.
 _HOLD_SECONDS = 300.0
 _UNIMPLEMENTED = 12  # gRPC's code
 _UPGRADE_SECONDS = 60.0  # An older cluster is asked again after this time.
+_EXPLANATION = (
+    "run %s: slow work looks like a hang, so only stall_timeout or hang_timeout ends a round for it; "
+    "'rallypoint job show' has the stacks"
+)
 _environment_lock = threading.Lock()  # Agents in threads of one process share os.environ.
 
 
@@ -39,10 +43,6 @@ def _is_python(entry_point: object) -> bool:
     if not isinstance(entry_point, str):  # a function
         return True
     return entry_point == sys.executable or bool(re.fullmatch(r"python[\d.]*t?", os.path.basename(entry_point)))
-_EXPLANATION = (
-    "run %s: slow work looks like a hang, so only stall_timeout or hang_timeout ends a round for it; "
-    "'rallypoint job show' has the stacks"
-)
 
 
 class Diagnosis(WorkerHooks):

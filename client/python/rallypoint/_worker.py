@@ -97,6 +97,10 @@ class Worker:
         """Returns a connection to each probe in the worker's processes."""
         if not self.folder or not self.is_alive():
             return []
+        known = self.last_answer
+        # A probe that ends removes only its socket, so a worker that hangs in its exit stays visible.
+        if known and not any(os.path.exists(f"{self.folder}/{known['pid']}.{end}") for end in ("socket", "stacks")):
+            self.last_answer = None  # Somebody has emptied /tmp. The silence of this worker is no hang.
         armed = [pid for pid in descendants(self.pid) if os.path.exists(f"{self.folder}/{pid}.socket")]
         connections = []
         for pid in armed[:_PROBES_MAX]:
@@ -112,7 +116,6 @@ class Worker:
                 connections.append((pid, connection))
             except OSError as error:
                 connection.close()
-                known = self.last_answer
                 if isinstance(error, ConnectionRefusedError) and known and known["pid"] == pid:
                     self.last_answer = None  # It has executed another program, which has no probe.
         return connections

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import pathlib
+import shutil
 import signal
 import subprocess
 import sys
@@ -12,6 +13,7 @@ import threading
 import types
 from collections.abc import Callable, Iterator
 from typing import Any
+from unittest import mock
 
 import pytest
 from cluster import wait_for
@@ -23,6 +25,8 @@ from rallypoint._worker import Worker, ask, observe
 from rallypoint.errors import InvalidArgument
 
 RESET = "RuntimeError: [./gloo/transport/tcp/pair.cc:598] Connection closed by peer [127.0.0.1]:18067"
+# C modules print a failed import like this and go on, such as those that were built for another NumPy.
+PRINT_IN_C = "import ctypes; ctypes.pythonapi.PyRun_SimpleString(b'import absent')"
 Started = tuple[Worker, "subprocess.Popen[str]"]
 Start = Callable[..., Started]
 
@@ -118,7 +122,7 @@ def test_the_probe_holds_no_frame_while_it_is_in_torch(start: Start, calls_befor
     worker, process = start(f"""
         import threading, types, weakref
         class Thing:
-            size = lambda self: 2
+            pass
         in_torch, returned = threading.Event(), threading.Event()
         def dump(*_):
             if calls and calls.pop() == {calls_before}:
@@ -216,6 +220,29 @@ def test_nothing_is_claimed_about_a_worker_that_has_executed_another_program(sta
     assert (*process.communicate("alive"), process.returncode) == ("alive", "", 0)
 
 
+def test_nothing_is_claimed_about_a_worker_whose_folder_was_deleted(start: Start) -> None:
+    worker, _ = start("input()")
+    evidence_when(worker, lambda found: found["state"] == "STILL")
+    shutil.rmtree(worker.folder)
+    observe([worker])
+    assert not worker.is_visible
+
+
+def test_the_probe_does_not_ask_a_group_for_its_size(start: Start) -> None:
+    worker, process = start("""
+        import threading, types
+        class ManagedGroup:  # Those of torchft wait for a quorum.
+            size = threading.Event().wait
+        group = ManagedGroup()
+        c10d = types.SimpleNamespace(_pg_names={group: "0"}, _pg_group_ranks={group: {0: 0, 3: 1}})
+        sys.modules["torch"] = types.SimpleNamespace(_C=types.SimpleNamespace(_distributed_c10d=None))
+        sys.modules["torch.distributed.distributed_c10d"] = c10d
+        input("\\n")
+    """)
+    process.stdout.readline()
+    assert wait_for("an answer", lambda: ask([worker])[0], 30)["has_peers"]
+
+
 def test_a_worker_lives_until_torch_can_see_its_exit_code(start: Start) -> None:
     worker, process = start("""
         import ctypes, threading
@@ -248,14 +275,58 @@ def test_a_worker_without_a_process_group_moves_while_it_computes(start: Start) 
         (f"raise RuntimeError({RESET[14:]!r})", f"1: {RESET}", True),
         (f"raise ValueError('step') from RuntimeError({RESET[14:]!r})", "1: ValueError: step", True),
         (f"try: 1 / 0\nfinally: raise RuntimeError({RESET[14:]!r})", "1: ZeroDivisionError", False),
+        ("def f(:", "1: SyntaxError", False),
+        (f"{PRINT_IN_C}\nraise RuntimeError({RESET[14:]!r})", f"1: {RESET}", True),
+        (f"{PRINT_IN_C}\nsys.exit('no data')", "1: no data", False),
+        ("try: 1 / 0\nexcept Exception: sys.excepthook(*sys.exc_info())\n{}['lr']", "1: KeyError: 'lr'", False),
+        ("try: 1 / 0\nexcept Exception: sys.excepthook(*sys.exc_info()); os._exit(4)", "4: ZeroDivisionError", False),
     ],
 )
 def test_a_failure_has_the_exception(start: Start, code: str, reason: str, is_consequence: bool) -> None:
     worker, process = start(code)
+    failure = failure_at_exit(worker, process)
+    assert failure.describe().startswith(f"rank 3 ended with exit code {reason}")
+    assert failure.is_consequence == is_consequence
+
+
+def failure_at_exit(worker: Worker, process: "subprocess.Popen[str]") -> _failures.Failure:
     failures = _failures.Failures(types.SimpleNamespace(round=types.SimpleNamespace(number=1)), [worker])
     failures.note_exit(worker, process.wait(60))
-    assert failures.first.describe().startswith(f"rank 3 ended with exit code {reason}")
-    assert failures.first.is_consequence == is_consequence
+    return failures.first
+
+
+def test_a_worker_that_has_only_printed_an_exception_is_not_failing(start: Start) -> None:
+    worker, _ = start(f"{PRINT_IN_C}\ninput()")
+    evidence_when(worker, lambda found: found.get("location") == "train.py:3 in <module>")
+    assert (worker.answer["exception"], worker.record()) == ([], None)
+
+
+def test_a_consequence_is_not_reported_while_another_worker_of_the_node_cleans_up(start: Start) -> None:
+    worker, process = start("try: 1 / 0\nfinally: input()")
+    evidence_when(worker, lambda found: found.get("location") == "train.py:3 in <module>")
+    membership = mock.Mock(newcomers=0, has_left=False, end_cause=None)
+    failures = _failures.Failures(membership, [worker])
+    failures._note(_failures.failure_of(Worker(2, 0), 1, [(RESET, 1.0, [])]))
+    failures.report(patiently=False)
+    process.communicate("\n")
+    failures.note_exit(worker, process.returncode)
+    failures.report(patiently=False)
+    assert [call.args[1]["failure"]["rank"] for call in membership.call.call_args_list] == [3]
+
+
+def test_a_module_has_its_exception_too(start: Start) -> None:
+    worker, process = start("{}['lr']", shell='cd "${1%/*}"; exec "$0" -m train')
+    assert failure_at_exit(worker, process).error == "KeyError: 'lr'"
+
+
+def test_an_exception_that_the_script_prints_itself_comes_from_the_error_output(
+    start: Start, tmp_path: pathlib.Path
+) -> None:
+    code = f"import traceback\ntry: raise RuntimeError({RESET[14:]!r})\nexcept: traceback.print_exc()\nsys.exit(1)"
+    worker, process = start(code, shell='exec "$0" "$1" 2>"$1.log"')
+    worker.error_output = str(tmp_path / "train.py.log")
+    failure = failure_at_exit(worker, process)
+    assert (failure.error, failure.is_consequence) == (RESET, True)
 
 
 def test_an_exception_after_which_training_went_on_is_no_cause() -> None:

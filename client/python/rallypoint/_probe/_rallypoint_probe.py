@@ -42,6 +42,7 @@ _FRAMES_MAX = 100  # The outer frames of a deeper stack are left out.
 _CHAIN_MAX = 8  # Older exceptions of a chain are left out.
 _TEXT_CHARACTERS_MAX = 2000
 _C10D = "torch.distributed.distributed_c10d"
+_OUTERMOST_FRAMES = (("__main__", "<module>"), ("runpy", "_run_module_as_main"))  # of a script, and of python -m
 
 
 def arm() -> None:
@@ -86,6 +87,19 @@ def _chain(error: BaseException | None) -> list[BaseException]:
     return chain
 
 
+def _fatal_exception() -> BaseException | None:
+    """Returns the exception that has ended the script.
+
+    C modules also set sys.last_value and call sys.excepthook when they print an error and go on (PyErr_Print).
+    """
+    error, entry = getattr(sys, "last_value", None), getattr(sys, "last_traceback", None)
+    if entry is None:
+        return error if isinstance(error, SyntaxError) else None
+    frame, caller = entry.tb_frame, entry.tb_frame.f_back
+    is_script = (frame.f_globals.get("__name__"), frame.f_code.co_name) in _OUTERMOST_FRAMES
+    return error if is_script and (caller is None or caller.f_code.co_filename.endswith("/_warm_worker.py")) else None
+
+
 def _traceback(error: BaseException) -> list[tuple[str, int, str]]:
     lines, entry = [], error.__traceback__
     while entry is not None:
@@ -109,6 +123,11 @@ def _groups() -> list[tuple[Any, str]]:
     c10d = sys.modules.get(_C10D)
     names = getattr(getattr(c10d, "_world", None), "pg_names", None) or getattr(c10d, "_pg_names", {})
     return list(names.items())
+
+
+def _ranks(group: Any) -> list[int]:
+    """Returns global ranks, in the order of the group's own. group.size() can block or raise, as in torchft."""
+    return list(getattr(sys.modules.get(_C10D), "_pg_group_ranks", {}).get(group, ()))
 
 
 def _operations_begun(group: Any) -> int:
@@ -195,7 +214,9 @@ class _Probe:
         print_exception, exit_ = sys.excepthook, sys.exit
 
         def excepthook(kind: type[BaseException], error: BaseException, traceback: Any) -> None:
-            self._record(error)
+            is_fatal = error is _fatal_exception()
+            if is_fatal or error is sys.exc_info()[1]:  # A script that calls this hook itself may go on.
+                self._record(error, is_final=is_fatal)
             print_exception(kind, error, traceback)
 
         def exit(status: Any = None, /) -> NoReturn:
@@ -234,7 +255,7 @@ class _Probe:
         found = _of_other_threads(getattr(sys, "_current_exceptions", dict)).get(self._main)  # since Python 3.10
         error: BaseException | None = found[1] if isinstance(found, tuple) else found
         is_failure = isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code not in (None, 0))
-        return error if is_failure else getattr(sys, "last_value", None)
+        return error if is_failure else _fatal_exception()
 
     def _sample(self) -> None:
         chain, now = _chain(self._handled_exception()), monotonic()
@@ -245,7 +266,7 @@ class _Probe:
             return
         self._is_closed = True
         self._busy.acquire(timeout=_CALL_SECONDS)
-        if (error := getattr(sys, "last_value", None)) is not None:  # The script may have its own excepthook.
+        if (error := _fatal_exception()) is not None:  # The script may have its own excepthook.
             self._record(error)
         try:
             os.unlink(self._path + ".socket")
@@ -293,7 +314,7 @@ class _Probe:
         Frames and exceptions come last, here and in _details(), because torch's calls release the GIL. If a function
         returned while this thread has its frame, its files would stay open and its tensors allocated.
         """
-        has_peers = any(group.size() > 1 for group, _ in _groups())
+        has_peers = any(len(_ranks(group)) > 1 for group, _ in _groups())
         progress = hash((*(_operations_begun(group) for group, _ in _groups()), *_recorders(with_entries=False)))
         error = self._handled_exception()
         frames = _frames(_of_other_threads(sys._current_frames).get(self._main))
@@ -308,9 +329,7 @@ class _Probe:
         }
 
     def _details(self) -> dict[str, Any]:
-        ranks = getattr(sys.modules.get(_C10D), "_pg_group_ranks", {})
-        # The ranks of a group are global, and in the order of its own ranks.
-        groups = [(name, list(ranks.get(group, ())), _operations_begun(group)) for group, name in _groups()]
+        groups = [(name, _ranks(group), _operations_begun(group)) for group, name in _groups()]
         recorders = _recorders(with_entries=True)
         threads = _of_other_threads(sys._current_frames)
         main = _frames(threads.pop(self._main, None))
