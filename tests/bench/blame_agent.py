@@ -6,12 +6,14 @@ it shall have from FOLDER/order.
 """
 
 import atexit
+import contextlib
 import ctypes
 import gc
 import json
 import os
 import pathlib
 import signal
+import socket
 import sys
 import time
 from typing import Any, NoReturn
@@ -80,6 +82,11 @@ def slow_exit(_: Order) -> None:
         raise ValueError("loss is nan")
     finally:
         dist.destroy_process_group()
+        # The model still refers to the group, whose connections would stay open until the exit.
+        for descriptor in os.listdir("/proc/self/fd"):
+            with contextlib.suppress(OSError), socket.socket(fileno=os.dup(int(descriptor))) as connection:
+                if connection.family != socket.AF_UNIX and connection.getpeername():
+                    connection.shutdown(socket.SHUT_RDWR)
         time.sleep(1.5)
 
 
