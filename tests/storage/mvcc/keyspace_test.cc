@@ -311,7 +311,10 @@ TEST_F(KeyspaceTest, ARangeInSlicesSaysWhatItSaysAtOnce) {
         std::string pairs;
         size_t slices = 1;
         while (cursor->next(100'000, pairs).value()) ++slices;
-        EXPECT_GT(slices, 1u) << "none of them may hold the loop for as long as all take";
+        if (option == 4 || (option == 1 && target == RangeRequest::KEY && order != RangeRequest::DESCEND))
+          EXPECT_EQ(slices, 1u) << "keys that are only counted are not visited";
+        else
+          EXPECT_GT(slices, 1u) << "none of them may hold the loop for as long as all take";
         RangeResponse whole = get(request), sliced;
         ASSERT_TRUE(sliced.ParseFromString(pairs));
         sliced.set_count(cursor->count());
