@@ -209,7 +209,9 @@ std::vector<std::string> Lifecycle::urls_to_check() const {
   if (is_running_ || is_only_voter || is_asked_to_recover() || own_.progress().last_index() == 0)
     for (const pb::ClusterInfo::Member& member : own_.info().members())
       if (member.id() != own_.self().id()) add(member);
-  if (is_running_ ? own_.info().members_size() == 1 : is_only_voter) {
+  // All peers that the log names may have been replaced while this member was stopped.
+  const bool lacks_peers = own_.info().members_size() == 1 || own_.leader() == 0;
+  if (is_running_ ? lacks_peers : is_only_voter || is_asked_to_recover()) {
     for (const Url& url : options_.join) urls.insert(url.to_string());
     for (const InitialMember& member : options_.initial_cluster)
       if (member.name != options_.name) add(listed_as(member.name, member.peer_urls));
@@ -243,10 +245,8 @@ std::optional<Questions> Lifecycle::questions(Instant now) {
 Verdict Lifecycle::judge(const Survey& survey, Instant now) {
   ++surveys_;
   surveyed_at_ = now;
-  if (enrollment_ && !options_.restore_from.empty()) {
-    const Result<bool> has_backup = fs_.exists(options_.restore_from);
-    enrollment_->set_has_backup(has_backup.is_ok() && *has_backup);
-  }
+  if (enrollment_ && !options_.restore_from.empty())
+    enrollment_->set_has_backup(has_backup_at(fs_, options_.restore_from));
   if (enrollment_) return enroll(enrollment_->decide(survey, now));
   callers_.clear();
   for (const PeerAnswer& one : survey)
@@ -328,8 +328,7 @@ Status Lifecycle::take_identity(const Enrollment::Decision& decision) {
     pb::WayBack way;
     way.set_cluster_id(decision.cluster_id);
     *way.mutable_info() = cluster_info_of(decision.membership);
-    RALLY_RETURN_IF_ERROR(
-        leave_quarantine_note(fs_, dir_, "the member had left its cluster, and joins anew", way));
+    RALLY_RETURN_IF_ERROR(leave_quarantine_note(fs_, dir_, kJoinsAnewReason, way));
     RALLY_RETURN_IF_ERROR(put_aside_if_noted(fs_, dir_));
   }
   auto node = create_member(fs_, dir_, identity_of(file_), decision.membership, tools_.storage);
@@ -373,8 +372,7 @@ Verdict Lifecycle::update(const pb::ClusterAnswer& report, const NodeNews& news,
 
   if (news.removal) return act_on({Finding::Kind::kRemoved, *news.removal});
   if (news.is_rolled_back) {
-    const std::string reason =
-        "the data directory is an older copy: it lacks entries that this member has acknowledged";
+    const std::string reason = kOlderCopyReason;
     log_error(reason + "; this member sets it aside and returns as a learner");
     const Status noted = leave_quarantine_note(fs_, dir_, reason, way_back_from_here());
     return noted.is_ok() ? restart_after(nullptr) : failure(noted);

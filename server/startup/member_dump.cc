@@ -7,6 +7,7 @@
 #include "server/startup/bootstrap.h"
 #include "server/startup/crash_guard.h"
 #include "server/startup/data_directory.h"
+#include "server/startup/quarantine.h"
 #include "server/startup/refounding.h"
 #include "server/threads/snapshot_point.h"
 #include "storage/engine/rocks_engine.h"
@@ -32,7 +33,7 @@ Result<storage::SnapshotInfo> dump_stopped_member(storage::FileSystem& fs, const
                                                   const std::string& work_dir) {
   const auto member = open_stopped_member(fs, data_dir);
   if (!member.is_ok()) return member.status();
-  const auto has_diverged = fs.exists(data_dir + "/DIVERGED");
+  const auto has_diverged = was_found_to_differ(fs, data_dir);
   if (!has_diverged.is_ok()) return has_diverged.status();
   if (*has_diverged)
     return Status::failed_precondition(

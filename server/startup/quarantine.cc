@@ -48,8 +48,20 @@ Result<std::vector<uint64_t>> copies_in(storage::FileSystem& fs, const std::stri
   return numbers;
 }
 
+/// Empty if the note can't be read.
+std::string reason_noted_in(storage::FileSystem& fs, const std::string& directory) {
+  const auto note = fs.open(note_of(directory), storage::FileSystem::Mode::kRead);
+  if (!note.is_ok()) return "";
+  const auto text = (*note)->read_at(0, kReasonBytesMax);
+  return text.is_ok() ? text->substr(0, text->find('\n')) : "";
+}
+
+bool means_difference(const std::string& reason) {
+  return reason != kOlderCopyReason && reason != kJoinsAnewReason;
+}
+
 void log_put_aside(const PutAside& done) {
-  const std::string cause = done.reason.starts_with("this member's state")
+  const std::string cause = means_difference(done.reason)
                                 ? "the state here was found to differ from the cluster's"
                                 : "the data here cannot be used any more";
   if (done.now_in.empty())
@@ -67,6 +79,12 @@ void log_put_aside(const PutAside& done) {
 }
 
 }  // namespace
+
+Result<bool> was_found_to_differ(storage::FileSystem& fs, const std::string& directory) {
+  const auto noted = fs.exists(note_of(directory));
+  if (!noted.is_ok()) return noted.status();
+  return *noted && means_difference(reason_noted_in(fs, directory));
+}
 
 Status leave_quarantine_note(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason,
                              const pb::WayBack& cluster) {
@@ -105,9 +123,7 @@ Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, c
   auto space = fs.space(data_dir);
   if (!space.is_ok()) return space.status();
   done.free_bytes = space->free_bytes;
-  if (auto note = fs.open(note_of(data_dir), storage::FileSystem::Mode::kRead); note.is_ok())
-    if (auto text = (*note)->read_at(0, kReasonBytesMax); text.is_ok())
-      done.reason = text->substr(0, text->find('\n'));
+  done.reason = reason_noted_in(fs, data_dir);
 
   // The identity first: without it nothing here counts. The note last: until then this begins again.
   constexpr std::array kContent = {kIdentityFile,  "wal",      "state",      kLeftOutFile,

@@ -21,6 +21,12 @@
 
 namespace rallypoint::server {
 
+// With these two reasons, the data is outdated but sound.
+inline constexpr const char* kOlderCopyReason = "the data directory is an older copy: it lacks entries that this member has acknowledged";
+inline constexpr const char* kJoinsAnewReason = "the member had left its cluster, and joins anew";
+/// True if the directory, which may be one that was put aside, has a note with any other reason.
+Result<bool> was_found_to_differ(storage::FileSystem& fs, const std::string& directory);
+
 /// Leaves the note; durable when it returns OK. `cluster`: where this member belongs.
 Status leave_quarantine_note(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason, const pb::WayBack& cluster);
 struct PutAside {

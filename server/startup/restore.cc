@@ -215,15 +215,16 @@ Result<Restored> restore_locked(const Options& options, storage::FileSystem& fs,
   return restored;
 }
 
-/// Returns the newest scheduled backup if `path` is a directory of such, and otherwise `path`.
+/// Returns `path` for a file or a data directory, ours or etcd's. Of another directory it returns the newest scheduled backup, or NotFound.
 Result<std::string> choose_scheduled_backup(storage::FileSystem& fs, const std::string& path) {
   const auto texts = fs.list(path);
-  if (!texts.is_ok() || std::ranges::count(*texts, kIdentityFile) != 0) return path;
+  const auto marks_data_directory = [](const std::string& name) { return name == kIdentityFile || name == "member"; };
+  if (!texts.is_ok() || std::ranges::any_of(*texts, marks_data_directory)) return path;
   std::map<uint64_t, BackupName> newest;
   for (const std::string& text : *texts)
     if (const auto name = BackupName::parse(text); name && name->writer == 0)
       newest[name->cluster_id] = std::max(newest[name->cluster_id], *name);
-  if (newest.empty()) return path;
+  if (newest.empty()) return Status::not_found("the directory " + path + " has no scheduled backup");
   if (newest.size() == 1) return path + "/" + newest.begin()->second.text();
   // The very newest may be that of an empty cluster, which was founded after the data was lost.
   std::string names;
@@ -239,6 +240,11 @@ Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& f
   if (!lock.is_ok()) return lock.status();
   // A script may try to restore a backup that does not exist yet, and then start the member.
   return restore_locked(options, fs, snapshot, snapshot == "-" || ::access(snapshot.c_str(), F_OK) == 0);
+}
+
+bool has_backup_at(storage::FileSystem& fs, const std::string& path) {
+  const Result<bool> exists = fs.exists(path);
+  return exists.is_ok() && *exists && choose_scheduled_backup(fs, path).status().code() != Code::kNotFound;
 }
 
 Status restore_at_start(const Options& options, storage::FileSystem& fs) {

@@ -36,5 +36,7 @@ Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& f
 
 /// The same for --restore-from. The caller holds the directory's lock. It logs the result.
 Status restore_at_start(const Options& options, storage::FileSystem& file_system);
+/// Whether --restore-from names anything to restore. A directory without backups, such as a new volume, does not count.
+bool has_backup_at(storage::FileSystem& file_system, const std::string& path);
 
 }  // namespace rallypoint::server

@@ -197,6 +197,11 @@ def test_a_rolled_back_follower_returns_as_a_learner(cluster: Cluster) -> None:
     node.start().wait_logged("older copy")
     assert_one_cluster(cluster.nodes, "newer")
 
+    aside = node.data_dir / "diverged-1"
+    cli_of(node).ok("snapshot", "restore", str(aside), f"--data-dir={copy}.outdated")
+    (aside / "DIVERGED").write_text("this member's state is not the cluster's\n")
+    assert "found to differ" in cli_of(node)("snapshot", "restore", str(aside), f"--data-dir={copy}.different")[2]
+
 
 def test_a_rolled_back_member_does_not_help_a_lagging_one_to_lose_writes(cluster: Cluster) -> None:
     """The proof survives the leader and a restart of the only member that has it."""

@@ -69,11 +69,13 @@ def test_the_option_stays_through_restarts_a_lost_disk_and_the_loss_of_all(
     assert values(cluster) == {"saved"} and restores(cluster) == [2, 0, 0]
 
 
-@pytest.mark.parametrize("others", ["no option", "no file"])
+@pytest.mark.parametrize("others", ["no option", "no file", "empty directory"])
 def test_one_founder_with_the_file_is_enough(make_cluster: MakeCluster, backup: Path, others: str) -> None:
     cluster = make_cluster(3, start=False)
     for node in cluster.nodes:
         node.more_arguments = [] if others == "no option" else ["--restore-from", f"{backup}.missing"]
+    if others == "empty directory":
+        Path(f"{backup}.missing").mkdir()
     cluster.nodes[2].more_arguments = ["--restore-from", str(backup)]
     cluster.start()
     assert values(cluster) == {"saved"} and restores(cluster) == [0, 0, 1]

@@ -5,10 +5,11 @@ import shutil
 from collections.abc import Callable
 
 import pytest
-from cluster import Cluster, wait_for
+from cluster import Cluster, Node, wait_for
 from command_line import Cli
 from load import KeyWriter, write_until_done
 from self_managed import SelfManaged, cluster_id_at, join_option, names_at, own_options, wait_for_reason
+from shared_name import SharedName
 
 MakeCluster = Callable[..., Cluster]
 # A member counts as gone after five election timeouts.
@@ -35,6 +36,18 @@ def test_several_members_join_at_once_and_restart_with_the_same_command(make_clu
     write_until_done(others[0], "/without-the-first")
     assert others[1].read("/k").value == "v"
     assert names_at(others[1]) == {"n1", "n2", "n3"}
+
+
+@pytest.mark.parametrize("fault", ["frozen", "silent"])
+def test_joining_passes_over_the_bad_addresses_of_a_name(make_cluster: MakeCluster, fault: str) -> None:
+    name = SharedName(make_cluster(1, start=False))
+    first, second = make_cluster(2, start=False).nodes
+    good = name.address(second)  # Nothing listens there yet.
+    first.start([*own_options(first), f"--listen-peer-urls=http://{good}:{name.port}", "--allow-join"]).wait_healthy()
+    with name.bad_addresses(fault) as bad:
+        name.resolve_to(*bad, good)
+        second.start(name.command(*own_options(second), f"--join={name.endpoint}")).wait_healthy(30)
+    assert names_at(first) == {"n1", "n2"}
 
 
 def test_a_refusal_to_join_names_the_option(make_cluster: MakeCluster, tmp_path: pathlib.Path) -> None:
@@ -122,7 +135,30 @@ def test_surplus_members_wait_and_return_when_they_are_wanted_again(make_cluster
     managed.start(third)
     managed.wait_for_members(*managed.nodes)
     assert third.read("/meanwhile", quorum="false").value == "x"
-    assert (third.data_dir / "diverged-1" / "identity").exists()
+    cli.ok("snapshot", "restore", str(third.data_dir / "diverged-1"), f"--data-dir={third.data_dir}.saved")
+
+
+def test_a_removed_member_returns_although_all_its_peers_were_replaced(make_cluster: MakeCluster) -> None:
+    old = make_cluster(3, "--allow-join")
+    away, *peers = old.nodes
+    away.put("/k", "v")
+    away.terminate()
+
+    def remove(name: str, at: Node) -> None:
+        cli = Cli(old.binary, at.client_url)
+        wait_for(f"{name} is removed", lambda: "not found" in cli("member", "remove", ids[name])[2], 60)
+
+    ids = {member["name"]: member["id"] for member in peers[0].get("/v2/members").json["members"]}
+    remove(away.name, peers[0])
+    new = old.prepare_node()
+    new.start([*own_options(new), join_option(*peers)]).wait_healthy(30)
+    for node in peers:
+        remove(node.name, new)
+        node.wait_ended_by_itself(30)
+    # Without a wanted size, a member stops when it learns of its removal, and joins at its next start.
+    assert away.start([*own_options(away), join_option(new)]).wait_ended_by_itself(30) == 0
+    away.start([*own_options(away), join_option(new)]).wait_healthy(30)
+    assert names_at(away) == {away.name, new.name} and away.read("/k").value == "v"
 
 
 def test_stopping_a_member_changes_nothing_although_a_spare_waits(make_cluster: MakeCluster) -> None:
