@@ -127,13 +127,20 @@ bool is_confirmed() {
   return word == "yes" || word == "y";
 }
 
+/// Only root can give a file away. Others share it with the group, through which a member reads its data
+/// after its user id has changed, as on a volume with Kubernetes' fsGroup.
+bool share_with_owner(const std::string& path, const struct stat& owner) {
+  if (owner.st_uid == ::geteuid()) return true;
+  if (::geteuid() == 0) return ::lchown(path.c_str(), owner.st_uid, owner.st_gid) == 0;
+  return ::lchown(path.c_str(), ::geteuid(), owner.st_gid) == 0 && ::chmod(path.c_str(), 0640) == 0;
+}
+
 /// The member must be able to read the file as soon as it appears, also if root runs this command.
 Status leave_request(storage::FileSystem& fs, const std::string& dir, uint64_t cluster_id) {
   const std::string name = std::string(kRecoverFile) + ".new";
   RALLY_RETURN_IF_ERROR(write_checked_file(fs, dir, name, recovery_request(cluster_id, std::time(nullptr))));
   struct stat owner = {};
-  if (::stat((dir + "/" + kIdentityFile).c_str(), &owner) != 0 ||
-      (owner.st_uid != ::geteuid() && ::lchown((dir + "/" + name).c_str(), owner.st_uid, owner.st_gid) != 0))
+  if (::stat((dir + "/" + kIdentityFile).c_str(), &owner) != 0 || !share_with_owner(dir + "/" + name, owner))
     return Status::failed_precondition("run the command as root, or as the owner of " + dir);
   RALLY_RETURN_IF_ERROR(fs.rename(dir + "/" + name, dir + "/" + kRecoverFile));
   return fs.sync_directory(dir);
