@@ -13,7 +13,8 @@ from node_programs import fetch_helm
 EVERYTHING = (
     f"{SECURED},tls.requireClientCertificates=true,auth.metricsPasswordKey=m,joinSecret.existingSecret=j,"
     "backup.enabled=true,restore.existingClaim=old,restore.bumpRevision=1000000000,"
-    "serviceMonitor.enabled=true,prometheusRule.enabled=true,dashboard.enabled=true"
+    "serviceMonitor.enabled=true,prometheusRule.enabled=true,dashboard.enabled=true,"
+    "options.quota-backend-bytes=8589934592,options.enable-v2=true"
 )
 Objects = dict[tuple[str, str], dict[str, Any]]
 
@@ -94,7 +95,8 @@ def test_the_server_accepts_every_option(values: str, binary: str, tmp_path: Pat
         for name, value in variables_of(render(values)).items()
     }
     assert variables["RALLYPOINT_CORS"] == "none" and variables["RALLYPOINT_AUTO_COMPACTION_RETENTION"] == "1h"
-    done = subprocess.run([binary, "--check-config"], env=variables, capture_output=True, text=True, check=False)
+    command = [binary, "--check-config", *pod_of(render(values))["containers"][0].get("args", [])]
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0 and "environment variable" not in done.stdout + done.stderr, done.stdout + done.stderr
 
 
@@ -112,6 +114,8 @@ def test_values_keep_their_meaning_however_they_are_typed(tmp_path: Path) -> Non
     assert {
         "RALLYPOINT_RESTORE_BUMP_REVISION": "1000000000",
         "RALLYPOINT_AUTO_COMPACTION_RETENTION": "0",
+        "RALLYPOINT_DATA_DIR": "/var/lib/rallypoint/old",  # `recover` in the pod does not get the arguments.
+        "RALLYPOINT_QUOTA_BACKEND_BYTES": "8589934592",
         "RALLYPOINT_CORS": "https://a.example,http://b.example:8080",
     }.items() <= variables_of(objects).items()
     pod = pod_of(objects)
@@ -120,7 +124,6 @@ def test_values_keep_their_meaning_however_they_are_typed(tmp_path: Path) -> Non
         "--data-dir=/var/lib/rallypoint/old",
         "--quota-backend-bytes=8589934592",
     ]
-    assert "RALLYPOINT_DATA_DIR" not in variables_of(objects)
     assert pod["containers"][0]["image"] == "localhost/rallypoint:20261224" and pod["nodeSelector"] == {
         "dedicated": "true"
     }

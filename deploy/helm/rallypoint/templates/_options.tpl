@@ -63,7 +63,7 @@ restore-bump-revision: {{ int64 . | quote }}
 
 {{- define "rallypoint.env" -}}
 {{- $options := include "rallypoint.options" . | fromYaml -}}
-{{- range $name, $_ := .Values.options }}{{ $_ := unset $options (trimPrefix "--" $name) }}{{ end -}}
+{{- range $name, $value := .Values.options }}{{ $_ := set $options (trimPrefix "--" $name) $value }}{{ end -}}
 - name: POD_NAME
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
 {{- range $name, $value := $options }}

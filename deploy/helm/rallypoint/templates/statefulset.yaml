@@ -79,7 +79,7 @@ spec:
           {{- end }}
           command: [/rallypoint]  # This drops the image's arguments, which would override the variables.
           {{- with .Values.options }}
-          # A misspelled argument stops the member, whereas a variable would be ignored.
+          # These are variables too, but only a misspelled argument stops the member.
           args:
             {{- range $key, $value := . }}
             - {{ printf "--%s=%s" (trimPrefix "--" $key) (include "rallypoint.text" $value) | quote }}
