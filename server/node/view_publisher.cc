@@ -187,10 +187,14 @@ const char* ViewPublisher::unhealthy_reason() const {
   const raft::Membership& membership = replica_.machine->applied().membership;
   if (replica_.machine->founding() == 0 && membership.voters.size() > 1)
     return "the first start waits until all members of --initial-cluster run";
-  if (requests_.incarnation() == 0) return "not registered with a leader yet";
-  if (!names_our_directory(membership, replica_.settings.raft) || will_vote(membership, replica_.id()))
-    return "catching up with the leader; this member does not vote yet";
-  return "";
+  const bool awaits_vote =
+      !names_our_directory(membership, replica_.settings.raft) || will_vote(membership, replica_.id());
+  // Without a leader, `status` must know who can elect one.
+  if (requests_.incarnation() == 0)
+    return awaits_vote && replica_.soft.leader.value() == 0 && !membership.voters.empty()
+               ? "not registered with a leader yet; this member does not vote yet"
+               : "not registered with a leader yet";
+  return awaits_vote ? "catching up with the leader; this member does not vote yet" : "";
 }
 
 void ViewPublisher::add_raft_state(ClusterView& view) const {

@@ -98,11 +98,15 @@ Remains find_remains(const pb::ClusterAnswer& known, const Survey& survey) {
       remains.without_data.push_back(describe(member));
     } else {
       const pb::ClusterAnswer::Progress& progress = answer->progress();
-      remains.survivors.push_back(
-          {member, {Term(progress.last_term()), Index(progress.last_index())}, progress.committed()});
       const bool is_other_directory = voter != newest.voters().end() && answer->directory() != 0 &&
                                       voter->directory() != answer->directory();
-      if (is_voter && !is_other_directory) ++remains.surviving_voters;
+      // Among equal logs a voter is the best, because the others have only a copy of a voter's log.
+      const size_t place =
+          is_voter && !is_other_directory ? remains.surviving_voters++ : remains.survivors.size();
+      remains.survivors.insert(
+          remains.survivors.begin() + static_cast<ptrdiff_t>(place),
+          Remains::Survivor{
+              member, {Term(progress.last_term()), Index(progress.last_index())}, progress.committed()});
       remains.has_leader |= answer->leader() != 0;
     }
   }

@@ -469,3 +469,20 @@ def test_status_does_not_count_the_lost_members_of_a_recovered_cluster_as_voters
     wait_for("no majority", lambda: "no majority" in cli_of(survivor)("status")[2], 10)
     wait_for("the recovery", lambda: recover(survivor)[0] == 0, 20)
     assert "has a majority all the same" in cli_of(survivor.wait_healthy(30)).ok("status")
+
+
+def test_status_does_not_count_a_refilled_member_that_has_no_vote(make_cluster: MakeCluster) -> None:
+    # The leader must outlast the restart of the others, so that it sends the data to one of them.
+    cluster = make_cluster(3, "--election-timeout=3000")
+    survivor = cluster.leader()
+    survivor.put("/k", "v")
+    lost = [node for node in cluster.nodes if node is not survivor]
+    wipe(*lost)
+    for node in lost:
+        node.start()
+    for node in cluster.nodes:
+        wait_for_reason(node, f"The quorum is lost, run 'rallypoint recover' on {survivor.name}")
+    code, out, err = cli_of(*cluster.nodes)("status")
+    print(out, err)
+    assert code == 1 and "1 of 3 voting members answer;" in out
+    assert "no majority" in err and f"survivors: {survivor.name}." in out + err
