@@ -7,6 +7,8 @@
 #include "server/doctor/examinations.h"
 #include "server/doctor/own_report.h"
 
+#include "server/config/cluster_options.h"
+
 namespace rallypoint::server {
 namespace {
 
@@ -88,7 +90,8 @@ void Doctor::run() {
              send_(NodeId(to), Bytes(message.SerializeAsString()));
            },
        .describe = [&](const ClusterView& view,
-                       bool bundle) { return own_report(sources_, view, syncs_before_last_period, bundle); }},
+                       bool bundle) { return own_report(sources_, view, syncs_before_last_period, bundle); },
+       .wanted_size = [&] { return read_wanted_size(sources_.options); }},
       static_cast<uint64_t>(clock.wall_unix_ns()));
   while (true) {
     const Duration wait = examinations.is_busy() ? kExaminationPoll : period_end - clock.monotonic();

@@ -59,7 +59,7 @@ void Examinations::receive(uint64_t from, const pb::DoctorMessage& message) {
       if (measurements_.size() < kMeasurementsMax) measure(from, message);
       return;
     case pb::DoctorMessage::REPORT:
-      return on_report(from, message.id(), message.report());
+      return on_report(from, message);
     case pb::DoctorMessage::PING: {
       pb::DoctorMessage pong = doctor_message(pb::DoctorMessage::PONG, message.id());
       pong.set_commit_index(host_.view().commit_index);
@@ -105,9 +105,9 @@ void Examinations::on_pong(uint64_t from, const pb::DoctorMessage& pong) {
   }
 }
 
-void Examinations::on_report(uint64_t from, uint64_t id, const v1::MemberReport& report) {
+void Examinations::on_report(uint64_t from, const pb::DoctorMessage& report) {
   for (OpenCall& call : calls_)
-    if (call.id == id) call.reports[from] = report;
+    if (call.id == report.id()) call.reports[from] = report;
 }
 
 void Examinations::advance() {
@@ -143,13 +143,18 @@ void Examinations::report(const Measurement& measurement, const ClusterView& vie
     peer.set_id(id);
     peer.set_is_connected(peer.has_answered() || view.is_connected_to(id));
   }
+  if (const Result<unsigned> size = host_.wanted_size(); size.is_ok())
+    message.set_wanted_size(*size);
+  else
+    message.set_wanted_size_error(printable_text(size.status().message()));
   if (measurement.asked_by) return host_.send(*measurement.asked_by, message);
-  on_report(view.member_id, measurement.question_id, report);
+  on_report(view.member_id, message);
 }
 
 void Examinations::answer(OpenCall& call, const ClusterView& view) {
   std::vector<Member> members = view.members;
   if (view.find(view.member_id) == nullptr) members.push_back({.id = view.member_id});  // It is joining.
+  std::vector<SizeFile> sizes;
   v1::ExamineResponse response;
   response.set_examined_by(view.member_id);
   for (const Member& member : members) {
@@ -159,9 +164,12 @@ void Examinations::answer(OpenCall& call, const ClusterView& view) {
     examined.set_is_voter(member.is_voter);
     const auto report = call.reports.find(member.id);
     examined.set_is_connected(report != call.reports.end() || view.is_connected_to(member.id));
-    if (report != call.reports.end()) *examined.mutable_report() = std::move(report->second);
+    if (report == call.reports.end()) continue;
+    *examined.mutable_report() = std::move(*report->second.mutable_report());
+    sizes.push_back({member.id, report->second.wanted_size(), report->second.wanted_size_error()});
   }
   add_findings(call.request, response);
+  add_size_findings(sizes, response);
   call.done(std::move(response));
 }
 

@@ -36,6 +36,8 @@ class Examinations {
     std::function<void(uint64_t to, const pb::DoctorMessage&)> send;
     /// Returns this member's report without its peers and its lag.
     std::function<v1::MemberReport(const ClusterView&, bool bundle)> describe;
+    /// Reads --wanted-size-file. Returns 0 without that option.
+    std::function<Result<unsigned>()> wanted_size = [] { return Result<unsigned>(0U); };
   };
   using Done = std::function<void(Result<v1::ExamineResponse>)>;
 
@@ -73,7 +75,7 @@ class Examinations {
     v1::ExamineRequest request;
     Done done;
     Instant deadline;
-    std::map<uint64_t, v1::MemberReport> reports;
+    std::map<uint64_t, pb::DoctorMessage> reports;
   };
   struct Probe {
     uint64_t ping_id = 0;
@@ -102,7 +104,7 @@ class Examinations {
   void measure(std::optional<uint64_t> asked_by, const pb::DoctorMessage& question);
   void ping(uint64_t peer, Probe& probe);
   void on_pong(uint64_t from, const pb::DoctorMessage& pong);
-  void on_report(uint64_t from, uint64_t id, const v1::MemberReport& report);
+  void on_report(uint64_t from, const pb::DoctorMessage& report);
   void report(const Measurement& measurement, const ClusterView& view);
   static void answer(OpenCall& call, const ClusterView& view);
 

@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <boost/locale/encoding_utf.hpp>
+#include <set>
 
 #include "raft/base/cluster_version.h"
 #include "server/doctor/check.h"
@@ -111,6 +112,26 @@ void add_findings(const v1::ExamineRequest& request, v1::ExamineResponse& respon
     const std::string summary = run(check);
     if (response.findings_size() == before) check.add(v1::Finding::OK, summary, "");
   }
+}
+
+void add_size_findings(const std::vector<SizeFile>& files, v1::ExamineResponse& response) {
+  doctor::Check check("size", v1::ExamineRequest::default_instance(), response);
+  const int before = response.findings_size();
+  std::set<unsigned> sizes;
+  std::vector<std::string> texts;
+  for (const SizeFile& file : files) {
+    if (!file.error.empty())
+      check.add(v1::Finding::WARNING, *check.find(file.member_id), file.error + ".",
+                "Correct the file. The member cannot start again with it.");
+    if (file.size == 0) continue;
+    sizes.insert(file.size);
+    texts.push_back(fmt::format("{} has {}", check.name_of(file.member_id), file.size));
+  }
+  if (sizes.size() > 1)
+    check.add(v1::Finding::WARNING, fmt::format("The wanted sizes differ: {}.", fmt::join(texts, ", ")),
+              "Write the same number into each --wanted-size-file. A new leader follows its own file.");
+  if (!sizes.empty() && response.findings_size() == before)
+    check.add(v1::Finding::OK, fmt::format("The wanted size is {}.", *sizes.begin()), "");
 }
 
 std::string printable_text(std::string_view bytes) {

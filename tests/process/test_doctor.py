@@ -276,3 +276,16 @@ def test_the_bundle_has_every_member_and_no_keys_values_or_secrets(make_cluster:
     for expected in ("--auth-token=(hidden)", "--bcrypt-cost=4", "ready to serve", "\netcd_server_has_leader "):
         assert text.count(expected) == 2, expected
     assert cli("doctor", "--bundle=-", "--user=root:root-password")[1].startswith("== findings\nRESULT")
+
+
+def test_wanted_sizes_that_differ_or_are_no_numbers(make_cluster: MakeCluster, tmp_path: pathlib.Path) -> None:
+    nodes = make_cluster(3, start=False).nodes
+    for node in nodes:
+        (tmp_path / f"{node.name}.size").write_text("3")
+        node.start([*node.arguments(), f"--wanted-size-file={tmp_path}/{node.name}.size"])
+    cli = client(nodes[0].wait_healthy())
+    wait_for_line(cli, "^ok size The wanted size is 3")
+    (tmp_path / "n2.size").write_text("5")
+    wait_for_line(cli, "^warning size The wanted sizes differ: .*n2 has 5")
+    (tmp_path / "n2.size").write_text("five")
+    wait_for_line(cli, "^warning size n2: --wanted-size-file")
