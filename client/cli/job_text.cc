@@ -45,7 +45,8 @@ std::string goodput_text(const v1::JobSummary& job) {
 }
 
 std::string lost_text(const v1::LostTime& lost) {
-  if (lost.gaps_only()) return rough_time(lost.total_us()) + " between rounds; job.report(step=...) in the workers shows the rest";
+  if (lost.gaps_only())
+    return rough_time(lost.total_us()) + (lost.detection_us() != 0 ? " in hangs and" : "") + " between rounds; job.report(step=...) in the workers shows the rest";
   return fmt::format("{} (detection {}, rendezvous {}, start-up {}, repeated steps {})", rough_time(lost.total_us()), rough_time(lost.detection_us()),
                      rough_time(lost.rendezvous_us()), rough_time(lost.startup_us()), rough_time(lost.repeated_us()));
 }

@@ -17,7 +17,11 @@ int64_t end_or_now(const v1::RoundRecord& round, int64_t now_us) {
 }
 
 int64_t own_unreported_us(const v1::RoundRecord& round, int64_t now_us) {
-  return round.first_report_us() != 0 ? 0 : end_or_now(round, now_us) - round.began_us();
+  if (round.first_report_us() != 0) return 0;
+  // A stall that has ended the round counts as detection.
+  const int64_t until_us =
+      round.last_progress_us() != 0 ? round.last_progress_us() : end_or_now(round, now_us);
+  return until_us - round.began_us();
 }
 
 /// The start-up and the repeated steps of a round with reports.
@@ -35,7 +39,7 @@ Lost lost_at_start(const v1::RoundRecord& round, const Present& present) {
 Lost lost_at_end(const v1::RoundRecord& round, const Present& present, int64_t until_us) {
   Lost lost;
   if (round.ended_us() != 0) lost.rendezvous_us = accounted_until_us(round, until_us) - round.ended_us();
-  if (round.first_report_us() == 0 || round.end() == v1::RoundRecord::FINISHED) return lost;
+  if (round.last_progress_us() == 0 || round.end() == v1::RoundRecord::FINISHED) return lost;
   const int64_t idle_us = end_or_now(round, present.now_us) - round.last_progress_us();
   // A job that is cancelled between two steps has lost nothing.
   const bool was_healthy = round.end() == v1::RoundRecord::CLOSED && idle_us < stall_limit_us(round);

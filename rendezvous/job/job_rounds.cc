@@ -73,6 +73,12 @@ void set_round_ended(v1::RoundRecord& record, const Moment& moment) {
   record.set_ended_wall_us(moment.wall_us);
 }
 
+/// True if stall_ms has ended the round, in the words of Job::conclude_inquiry(). Then at least that time was
+/// lost, even if no report shows it.
+bool has_reached_stall_limit(const v1::RoundRecord& record) {
+  return record.hung() && record.cause().find("no progress for ") != std::string::npos;
+}
+
 /// The agent's text in a cause that Run::fail() has worded.
 std::string_view worker_error_in(const v1::Run& run) {
   const bool has_reporter = !run.ended_reporter().empty();
@@ -174,6 +180,9 @@ void JobRounds::follow_end(const v1::Run& run, const Moment& moment) {
     return;
   }
   if (record.ended_us() == 0) set_round_ended(record, moment);
+  if (record.last_progress_us() == 0 && has_reached_stall_limit(record))
+    record.set_last_progress_us(
+        std::max(record.began_us(), record.ended_us() - int64_t{run.config().stall_ms()} * 1000));
   write(record);
 }
 

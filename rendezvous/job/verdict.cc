@@ -322,7 +322,10 @@ class HangJudge {
   static std::string collective_text(const Group& group, uint64_t sequence) {
     // Agents invent this group for the start of a round.
     if (group.members->name() == "init") return std::string(group.waits.at(sequence)) + "()";
-    return std::string(group.waits.at(sequence)) + " #" + std::to_string(sequence) + group_text(group);
+    // PyTorch 1.13 counts from a random number below 2^31, which tells the reader nothing.
+    constexpr uint64_t kShownSequenceMax = 10'000'000;
+    const std::string number = sequence <= kShownSequenceMax ? " #" + std::to_string(sequence) : "";
+    return std::string(group.waits.at(sequence)) + number + group_text(group);
   }
   [[nodiscard]] std::string missing_text() const {
     const bool has_exited = ranks_[unseen_.front()].state() == WorkerFacts::EXITED && unseen_.size() == 1;

@@ -1,10 +1,13 @@
 """What the command line says about hangs and failures whose evidence a test has scripted."""
 
+import contextlib
 import json
+import re
 from collections.abc import Callable
 
-from cluster import Cluster
+from cluster import Cluster, wait_for
 from command_line import Cli
+from rally import RallyError
 from scripted_hang import HangingJob
 
 LINE = "data.py:41 in load"
@@ -35,3 +38,22 @@ def test_the_verdict_and_the_stacks_are_shown(make_cluster: Callable[..., Cluste
     assert "verdict on round 2: rank 0 on node a, at train.py:7 in main" in cli.ok("job", "show", "train")
     for command in (["job", "rounds", "train"], ["job", "incidents", "a"]):
         assert "rank 0: KeyError: 'x', at train.py:7 in main" in cli.ok(*command)
+
+
+def test_a_stall_without_reports_is_lost_time(make_cluster: Callable[..., Cluster], binary: str) -> None:
+    node = make_cluster(1).nodes[0]
+    cli = Cli(binary, node.client_url)
+    job = HangingJob(node, "train", workers=4, min_nodes=2, stall_ms=2000)
+    job.meet("a", "b")
+
+    def has_ended() -> bool:
+        with contextlib.suppress(RallyError):  # The attempt is over.
+            job.hang(6, LINE, sequence=1804289390, still_ms=60_000)  # PyTorch 1.13 counts from a random number.
+            return False
+        return True
+
+    wait_for("the end of the round", has_ended, 60)
+    job.meet("a", "b")
+    page = cli.ok("job", "show", "train")
+    assert "all_reduce of group 0" in page and re.search(r"lost [1-9].* in hangs and between rounds", page)
+    assert '"detection_us":"2000000"' in cli.ok("job", "rounds", "train", "-w", "json").replace(" ", "")

@@ -23,7 +23,7 @@ class HangingJob(ScriptedJob):
     def send(self, agent: str, **what: Any) -> None:
         call(self.node, "/jobs/evidence", {"job": self.name, "attempt": self.attempt, "node": agent, **what})
 
-    def hang(self, late_rank: int, location: str) -> None:
+    def hang(self, late_rank: int, location: str, sequence: int = 12, still_ms: int = 10) -> None:
         """Answers the cluster's inquiries until the verdict names the rank."""
 
         def is_named() -> bool:
@@ -33,7 +33,10 @@ class HangingJob(ScriptedJob):
                 evidence = {
                     "groups": [{"name": "0", "ranks": [{"count": len(self.first_ranks) * self.workers}]}],
                     "stacks": [WAITING_STACK, f"{location}\ntrain.py:88 in main"],
-                    "workers": [_worker(rank, late_rank, location) for rank in range(first, first + self.workers)],
+                    "workers": [
+                        {**_worker(rank, late_rank, location, sequence), "still_ms": still_ms}
+                        for rank in range(first, first + self.workers)
+                    ],
                 }
                 self.send(agent, inquiry=number, evidence=evidence)
             return bool(self.inquiry().get("verdict", {}).get("rank") == late_rank)
@@ -45,8 +48,8 @@ class HangingJob(ScriptedJob):
         call(self.node, "/rendezvous/fail", {**request, "failure": {"has_exception": True, **failure}})
 
 
-def _worker(rank: int, late_rank: int, location: str) -> dict[str, Any]:
-    worker = {"rank": rank, "state": "STILL", "still_ms": 10, "knows_operations": True}
+def _worker(rank: int, late_rank: int, location: str, sequence: int) -> dict[str, Any]:
+    worker = {"rank": rank, "state": "STILL", "knows_operations": True}
     if rank == late_rank:
         return {**worker, "location": location, "stack": 1, "cpu_percent": 0}
-    return {**worker, "stack": 0, "operations": [{"sequence": 12, "name": "all_reduce"}]}
+    return {**worker, "stack": 0, "operations": [{"sequence": sequence, "name": "all_reduce"}]}
