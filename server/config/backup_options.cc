@@ -1,5 +1,6 @@
 #include "server/config/backup_options.h"
 
+#include <filesystem>
 #include <optional>
 
 #include "raft/base/option_text.h"
@@ -19,6 +20,16 @@ std::optional<Duration> parse_backup_interval(const std::string& text) {
   return Duration::seconds(static_cast<int64_t>(*days) * kSecondsOfADay);
 }
 
+bool has_backups_in_data_dir(const Options& options) {
+  std::error_code ignored;
+  const auto resolved = [&](const std::string& name) {
+    return std::filesystem::weakly_canonical(std::filesystem::absolute(name, ignored), ignored);
+  };
+  const std::string data_dir = options.data_dir.empty() ? default_data_dir(options.name) : options.data_dir;
+  const auto relative = resolved(options.backup_dir).lexically_relative(resolved(data_dir));
+  return !relative.empty() && *relative.begin() != "..";
+}
+
 }  // namespace
 
 void take_backup_options(const OptionValues& values, Options& options, OptionError& mistake,
@@ -27,6 +38,10 @@ void take_backup_options(const OptionValues& values, Options& options, OptionErr
   if (options.backup_dir.find("://") != std::string::npos)
     mistake.set("--backup-dir: \"" + options.backup_dir +
                 "\" is a URL; mount the storage, and give its path");
+  if (!options.backup_dir.empty() && has_backups_in_data_dir(options))
+    warnings.push_back("--backup-dir " + options.backup_dir +
+                       " lies within the data directory, so the backups are lost when that is emptied; "
+                       "give a directory on another disk");
   if (const std::string text = text_value(values, "backup-interval"); !text.empty()) {
     options.backup_interval = parse_backup_interval(text).value_or(Duration());
     if (options.backup_interval < Duration::seconds(1) ||

@@ -44,8 +44,10 @@ void take_millis(const OptionValues& values, const char* name, uint64_t low, uin
   if (found == values.end()) return;
   const auto time = option_text::parse_duration(found->second);
   if (!time)
-    return mistake.set("--" + std::string(name) + ": \"" + found->second + "\" is not a time of at least " +
-                       std::to_string(low) + "ms such as 5s, 100ms or 1m30s");
+    return mistake.set(
+        "--" + std::string(name) + ": \"" + found->second + "\" is not a time of at least " +
+        std::to_string(low) + "ms such as 5s, 100ms or 1m30s" +
+        (found->second.ends_with('d') ? "; there is no unit for days, so write 24h for 1d" : ""));
   out = time->us <= 0 ? 0 : std::clamp<uint64_t>(time->us / 1000, low, kCenturyMs);
 }
 

@@ -130,7 +130,9 @@ class VariableReader {
   void note_unknown(std::string_view prefix, const std::string& name, const std::string& value) {
     if (const std::string intended = intended_name(name); option_of_variable(prefix, intended) != nullptr)
       return warn("\"" + name + "\"", "is ignored; write its name as " + intended);
-    if (name.starts_with(prefix) && name != kExitWithParent && !is_service_variable(name, value))
+    // The Python package finds its programs with the last two, and the servers that it starts inherit them.
+    if (name == kExitWithParent || name == "RALLYPOINT_BINARY" || name == "RALLYPOINT_C_LIBRARY") return;
+    if (name.starts_with(prefix) && !is_service_variable(name, value))
       warn(name, "names no option and is ignored");
   }
 

@@ -51,6 +51,18 @@ class ConfigCheck {
     add(read_wanted_size(options_).status());
   }
 
+  void check_ports() {
+    const auto covers = [](const Url& one, const Url& other) {
+      return one.host == other.host || (one.host == "0.0.0.0" && other.host.find(':') == std::string::npos);
+    };
+    for (const Url& client : options_.listen_client_urls)
+      for (const Url& peer : options_.listen_peer_urls)
+        if (client.is_unix() == peer.is_unix() && client.port == peer.port &&
+            (peer.port != 0 || peer.is_unix()) && (covers(client, peer) || covers(peer, client)))
+          errors.push_back("--listen-client-urls " + client.to_string() + " and --listen-peer-urls " +
+                           peer.to_string() + " use the same port; give each its own");
+  }
+
   /// A member starts without these two.
   void check_backup_paths() {
     if (!options_.backup_dir.empty())
@@ -123,6 +135,7 @@ int run_config_check(const Options& options, std::vector<std::string> warnings, 
   ConfigCheck check(options, std::move(warnings));
   check.check_data_directory();
   check.check_files();
+  check.check_ports();
   check.check_backup_paths();
   check.check_tls();
   for (const std::string& warning : check.warnings) out << "warning: " << warning << '\n';

@@ -79,3 +79,28 @@ def test_it_finds_certificates_that_others_would_refuse(binary: str, tmp_path: p
     code, out = check(binary, tmp_path, f"--cert-file={expired}", f"--key-file={key}")
     assert code == 1 and "error: the certificate of the client port has expired" in out
     assert check(binary, tmp_path, f"--cert-file={cert}", f"--key-file={other.pair()[1]}")[0] == 1
+
+
+@pytest.mark.parametrize(
+    ("data", "backups", "warns"),
+    [("d", "d", True), ("d/", "./d/b", True), ("", "n.rallypoint/b", True), ("d", "d2", False), ("", "b", False)],
+)
+def test_backups_among_the_data(binary: str, tmp_path: pathlib.Path, data: str, backups: str, warns: bool) -> None:
+    code, out = check(binary, tmp_path, "--name=n", f"--backup-dir={backups}", *(["--data-dir", data] if data else []))
+    assert code == 0 and ("lies within the data directory" in out) == warns
+
+
+@pytest.mark.parametrize(("host", "clashes"), [("127.0.0.1", True), ("0.0.0.0", True), ("127.0.0.2", False)])
+def test_clients_and_peers_need_different_ports(binary: str, tmp_path: pathlib.Path, host: str, clashes: bool) -> None:
+    urls = f"--listen-client-urls=http://{host}:7", "--listen-peer-urls=http://127.0.0.1:7"
+    code, out = check(binary, tmp_path, *urls)
+    assert (code, "use the same port" in out) == (int(clashes), clashes)
+
+
+def test_days_are_explained(binary: str, tmp_path: pathlib.Path) -> None:
+    assert "write 24h for 1d" in check(binary, tmp_path, "--auto-compaction-retention=1d")[1]
+
+
+def test_variables_of_the_python_package_cause_no_warning(binary: str, tmp_path: pathlib.Path) -> None:
+    out = check(binary, tmp_path, RALLYPOINT_BINARY="x", RALLYPOINT_C_LIBRARY="x", RALLYPOINT_OTHER="x")[1]
+    assert "_OTHER" in out and "_BINARY" not in out and "_C_LIBRARY" not in out
