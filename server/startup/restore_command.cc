@@ -1,5 +1,8 @@
 #include "server/startup/restore_command.h"
 
+#include <sys/stat.h>
+#include <unistd.h>
+
 #include <algorithm>
 #include <cctype>
 #include <cinttypes>
@@ -140,13 +143,34 @@ void print_summary(const Restored& restored) {
         restored.revision);
 }
 
+bool is_backup_directory(storage::FileSystem& fs, const std::string& path) {
+  const auto has = [&](const char* name) { return ::access((path + "/" + name).c_str(), F_OK) == 0; };
+  return has(".") && !has("identity") && !has("member") && has_backup_at(fs, path);
+}
+
+/// This is no error, because scripts restore as root and change the owner afterwards.
+void warn_of_other_owner(const std::string& directory) {
+  struct stat found {};
+  if (::stat(directory.c_str(), &found) != 0 || found.st_uid == ::geteuid() || found.st_uid == 0) return;
+  std::fflush(stdout);
+  std::fprintf(stderr,
+               "warning: %s belongs to another user, who can't open the restored files; "
+               "before that user starts the member, run: chown -R %u:%u %s\n",
+               directory.c_str(), found.st_uid, found.st_gid, directory.c_str());
+}
+
 int restore_and_report(const Options& options, const std::string& file) {
   close_early_listeners();
   raise_descriptor_limit();
   storage::PosixFileSystem file_system;
   const auto restored = restore_snapshot(options, file_system, file);
   if (!restored.is_ok()) {
-    std::fprintf(stderr, "can't restore: %s\n", restored.status().message().c_str());
+    const std::string cause = is_backup_directory(file_system, file)
+                                  ? file +
+                                        " is a directory of scheduled backups; name one of its files. The "
+                                        "highest number is the newest"
+                                  : restored.status().message();
+    std::fprintf(stderr, "can't restore: %s\n", cause.c_str());
     return 1;
   }
   std::printf("restored %s into %s: %llu rows, up to log index %llu\n", file.c_str(),
@@ -155,12 +179,14 @@ int restore_and_report(const Options& options, const std::string& file) {
   print_summary(*restored);
   std::printf("Start it with: rallypoint --data-dir %s --name %s ... (the same options); %s.\n",
               options.data_dir.c_str(), options.name.c_str(),
-              options.initial_cluster.size() == 1 ? "then add members" : "it waits for the other members");
+              options.initial_cluster.size() == 1 ? "then add members, unless its options name them"
+                                                  : "it waits for the other members");
   if (options.initial_cluster.size() == 1)
     std::puts(
         "If you restore this file on several members, start each with the --initial-cluster that names them "
-        "all. "
-        "Without it, each becomes a cluster of its own.");
+        "all, or with --join and --wanted-size-file. A member that names no peers becomes a cluster of its "
+        "own.");
+  warn_of_other_owner(options.data_dir);
   return 0;
 }
 

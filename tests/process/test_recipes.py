@@ -67,6 +67,9 @@ class Machines:
         )
 
     def execute(self, text: str, node: Node) -> None:
+        if text.endswith("&& systemctl start rallypoint"):
+            first, text = text.rsplit("&& ", 1)
+            self.execute(first, node)
         if text == "systemctl start rallypoint":
             text = commands_of(START)[1][0]
             text = text if self.has_size else text.split("--wanted-size-file")[0]
