@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import re
 from pathlib import Path
 
 from downloads import REPOSITORY
@@ -10,10 +12,41 @@ from .archives import File, compress, make_tar, with_folders
 from .binary import Binary
 from .libraries import read_licenses
 
+LOCAL_LINK = re.compile(r"!?\[(?P<text>[^\]]*)\]\((?P<path>[\w./-]+)(?P<anchor>#[^)]*)?\)")
+README = b"""# Rallypoint
+
+A replicated key-value store that replaces etcd, and a rendezvous service for torchrun.
+
+`./rallypoint` starts one member on this machine, and `./rallypoint --help` lists the options.
+[Install a cluster](manual/INSTALL.md), and then [operate it](manual/OPERATIONS.md).
+"""
+
+
+def read_manuals() -> dict[str, bytes]:
+    """Returns the manuals of deploy/ and the files that they link to. A link to any other file becomes plain text."""
+    root = REPOSITORY.resolve()
+    places = {path: f"manual/{path.name}" for path in root.glob("deploy/*.md")}
+    for manual in list(places):
+        for link in LOCAL_LINK.finditer(manual.read_text("utf-8")):
+            target = (manual.parent / link["path"]).resolve()
+            if target.is_file():
+                places.setdefault(target, f"manual/reference/{target.relative_to(root)}")
+
+    def read(path: Path) -> bytes:
+        def relink(link: re.Match[str]) -> str:
+            place = places.get((path.parent / link["path"]).resolve())
+            if place is None:
+                return link["text"]
+            return f"[{link['text']}]({os.path.relpath(place, os.path.dirname(places[path]))}{link['anchor'] or ''})"
+
+        return LOCAL_LINK.sub(relink, path.read_text("utf-8")).encode() if path.suffix == ".md" else path.read_bytes()
+
+    return {place: read(path) for path, place in places.items()}
+
 
 def read_documents(library_list: str) -> dict[str, File]:
-    """Returns the files that the Debian package has too. The manuals link to each other, so they share a folder."""
-    manuals = {f"manual/{path.name}": path.read_bytes() for path in REPOSITORY.glob("deploy/*.md")}
+    """Returns the files that the Debian package has too."""
+    manuals = read_manuals()
     licenses = {f"licenses/{name}": text for name, text in read_licenses().items()}
     return {path: File(text) for path, text in {**manuals, **licenses, "libraries.txt": library_list.encode()}.items()}
 
@@ -22,6 +55,7 @@ def make_tarball(binary: Binary, library_list: str, time: int) -> bytes:
     files = {
         "rallypoint": File(binary.path.read_bytes(), 0o755),
         "rallypoint.service": File((REPOSITORY / "deploy" / "rallypoint.service").read_bytes()),
+        "README.md": File(README),
         "LICENSE": File((REPOSITORY / "LICENSE").read_bytes()),
         "completions/rallypoint.bash": File(binary.completion("bash")),
         "completions/_rallypoint": File(binary.completion("zsh")),

@@ -26,6 +26,9 @@ def test_archive_has_a_stripped_program_whose_symbols_are_apart(packed: Packed, 
     assert (folder / "completions/rallypoint.bash").read_text() == output(binary, "completion", "bash")
     assert {"libssl", "librocksdb", "libc6", "Apache-2.0"} <= set(os.listdir(folder / "licenses"))
     assert (folder / "LICENSE").is_file() and (folder / "manual/INSTALL.md").is_file()
+    for page in [folder / "README.md", *folder.glob("manual/**/*.md")]:
+        for link in re.findall(r"\]\(([^):#]+)[)#]", page.read_text()):
+            assert (page.parent / link).is_file(), page
 
     output("tar", "-xf", packed("tar", "*.debug.tar.gz"), "-C", tmp_path)
     assert "Found separate debug info file" in output("readelf", "--debug-dump=links,follow-links", program)
