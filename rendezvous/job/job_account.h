@@ -5,7 +5,7 @@
 //
 // The account of a launch begins with the first report of its first round, or with the start of that round if
 // it has no report. A round without reports counts as start-up if another round of the launch has reports,
-// and as useful otherwise.
+// and as useful otherwise. A stall that has ended it counts as detection.
 //
 // Pure. The records carry sums that these functions compute, so lost_until() is a replicated rule.
 #pragma once

@@ -26,7 +26,7 @@ export function LostTimePanel({ job, lost }: { job: JobSummary; lost: LostTime }
           </tbody>
         </table>
         {lost.gaps_only && (
-          <p className="muted">No worker reports steps, so this counts only the gaps between the rounds.</p>
+          <p className="muted">No worker reports steps, so this counts only stalls and gaps between rounds.</p>
         )}
       </div>
     </Panel>

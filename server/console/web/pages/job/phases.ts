@@ -35,9 +35,9 @@ function phasesOfRound(round: Round, next: Round | undefined, now: Now): Phase[]
   const hasBroken = !["NOT_ENDED", "FINISHED", "CLOSED"].includes(round.end);
   const launchHasReports = round.ended_us === 0 ? round.step_to_reach > 0 : !round.cost.gaps_only;
 
-  const unreportedUs = launchHasReports ? endUs : round.began_wall_us;
-  const firstReportUs = hasReports ? fromStart(round.first_report_us) : unreportedUs;
   const lastProgressUs = round.cost.detection_us > 0 ? fromEnd(round.last_progress_us) : endUs;
+  const unreportedUs = launchHasReports ? lastProgressUs : round.began_wall_us;
+  const firstReportUs = hasReports ? fromStart(round.first_report_us) : unreportedUs;
   const repeatedUs = round.caught_up_us ? fromStart(round.caught_up_us) : lastProgressUs;
   const nextUs = round.job_ended_us ? fromEnd(round.job_ended_us) : (next?.began_wall_us ?? now.wall_us);
   const ends: [Phase["kind"], number, number][] = [

@@ -40,7 +40,7 @@ function nodeList(names: string[] = [], total = 0) {
 
 function costText({ cost }: Round): string {
   if (cost.total_us === 0) return "";
-  if (cost.gaps_only) return `${lostText(cost)}. Without reports, only the gap between the rounds is known.`;
+  if (cost.gaps_only) return `${lostText(cost)}. Without reports, only stalls and gaps are known.`;
   return `${lostText(cost)}: ${kLostParts.map((part) => `${part.title.toLowerCase()} ${duration(cost[part.field] / 1000)}`).join(", ")}`;
 }
 
