@@ -126,12 +126,16 @@ Status Quotas::set(const v1::SetQuotaRequest& request, const QuotaSources& sourc
 void Quotas::clear() {
   for (const auto& [prefix, quota] : quotas_) rows_.erase(quota_row_key(prefix));
   quotas_.clear();
+  link_nested();
 }
 
 void Quotas::link_nested() {
+  last_found_ = nullptr;
   Quota* previous = nullptr;
   for (auto& [prefix, quota] : quotas_) {
     while (previous != nullptr && !prefix.starts_with(previous->prefix)) previous = previous->outer;
+    quota.has_inner = false;
+    if (previous != nullptr) previous->has_inner = true;
     quota.outer = std::exchange(previous, &quota);
   }
 }
@@ -145,11 +149,13 @@ uint64_t Quotas::digest() const {
 
 /// Every prefix of the key also begins the last quota that is not behind the key.
 Quota* Quotas::of_key(std::string_view key) const {
+  if (last_found_ != nullptr && !last_found_->has_inner && key.starts_with(last_found_->prefix))
+    return last_found_;
   const auto behind = quotas_.upper_bound(key);
   if (behind == quotas_.begin()) return nullptr;
   auto* quota = const_cast<Quota*>(&std::prev(behind)->second);
   while (quota != nullptr && !key.starts_with(quota->prefix)) quota = quota->outer;
-  return quota;
+  return last_found_ = quota;
 }
 
 Quota* Quotas::of_path(std::string_view path) const {

@@ -67,6 +67,7 @@ struct Quota {
   /// These are apart, because a tombstone is freed one revision later than the version before it.
   OldBytes old_puts, tombstones;
   Quota* outer = nullptr;  ///< the nearest quota whose prefix begins this one's
+  bool has_inner = false;  ///< it is the `outer` of another one
 
   [[nodiscard]] int64_t old_bytes() const { return old_puts.bytes() + tombstones.bytes(); }
 };
@@ -132,6 +133,7 @@ class Quotas {
   void link_nested();
 
   ByPrefix quotas_;
+  mutable Quota* last_found_ = nullptr;  ///< by of_key(), which each put calls twice; null after a change
   storage::WriteBatch rows_;
 };
 
