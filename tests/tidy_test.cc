@@ -120,7 +120,6 @@ const std::vector<std::string_view> kPure = {
 const std::vector<std::string_view> kNotPure = {
     "raft/base/check.cc",                  // prints a message before it aborts
     "server/requests/job_log.cc",          // logs the events of jobs
-    "server/requests/output_budget.cc",    // shares counters with the net loops
     "server/requests/published_policy.h",  // shares the policy with the net loops
     "server/requests/store_replies.cc",    // logs refused requests
 };

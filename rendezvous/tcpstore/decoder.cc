@@ -105,6 +105,8 @@ Decoder::Got Decoder::text(std::vector<std::string>& out, uint64_t bytes_max, co
   if (buffered() < length_) return Got::kMore;
   out.emplace_back(rest().substr(0, length_));
   used_ += length_;
+  // An idle connection does not keep the buffer of a large value.
+  if (length_ > std::max<size_t>(64 << 10, buffered())) input_.erase(0, std::exchange(used_, 0)).shrink_to_fit();
   length_known_ = false;
   return Got::kMessage;
 }

@@ -74,6 +74,8 @@ class Decoder {
   [[nodiscard]] bool in_message() const { return fields_ != nullptr || buffered() != 0; }
   /// Bytes that have been put and not been used.
   [[nodiscard]] size_t buffered() const { return input_.size() - used_; }
+  /// The same with the fields of the message that is being read.
+  [[nodiscard]] size_t held_bytes() const { return buffered() + (fields_ == nullptr ? 0 : bytes_ - (length_known_ ? length_ : 0)); }
   /// As it is known by now; kAuto = not yet.
   [[nodiscard]] Dialect dialect() const { return dialect_; }
   [[nodiscard]] const std::string& error() const { return error_; }

@@ -57,7 +57,7 @@ Call WriteFollower::follow(Call call, std::shared_ptr<AuditedRequest> request) {
   const std::lock_guard sink_lock(sink.mutex);
   if (sink.writes.size() >= kWritesMax) return call;
   sink.writes[call.token] = std::move(request);
-  return {&sink, call.token, call.caller};
+  return {&sink, call.token, call.caller, call.account};
 }
 
 void WriteFollower::give_up() {

@@ -8,7 +8,6 @@
 // The server owns the gate. It must be destroyed before the net loops, because its worker delivers to them.
 #pragma once
 
-#include <atomic>
 #include <memory>
 #include <string>
 
@@ -39,9 +38,6 @@ class Gate {
   class GuardedRpc;
   class GuardedRoute;
   class WaitingRequest;
-  /// While the messages of all RPCs that wait for admission, and the lines of watches that wait for their
-  /// answer, are this large, more get "too many requests".
-  static constexpr size_t kWaitingBytesMax = 64 << 20;
 
   Gate(const Options& options, const Backend& backend, std::optional<JwtKey> jwt);
   /// Null without an audit log.
@@ -51,8 +47,6 @@ class Gate {
   Authenticator authenticator_;
   std::shared_ptr<AuditLog> audit_log_;
   const std::shared_ptr<WriteFollower> writes_ = std::make_shared<WriteFollower>();
-  /// Shared with the waiting RPCs, which the net loops destroy.
-  const std::shared_ptr<std::atomic<size_t>> waiting_bytes_ = std::make_shared<std::atomic<size_t>>(0);
 };
 
 }  // namespace rallypoint::server

@@ -129,15 +129,13 @@ class Gate::GuardedRpc final : public RpcHandler {
         make_(make),
         rpc_(rpc),
         admission_(std::move(admission)),
-        audited_(gate.begin_audit(rpc, method.path)),
-        all_waiting_bytes_(gate.waiting_bytes_) {
+        audited_(gate.begin_audit(rpc, method.path)) {
     // The transports destroy a finished handler only after its functions have returned.
     rpc.observe_result([this](int code) {
       is_finished_ = true;
       if (audited_) std::exchange(audited_, nullptr)->record.result = code_name(static_cast<Code>(code));
     });
   }
-  ~GuardedRpc() override { *all_waiting_bytes_ -= waiting_bytes_; }
 
   void on_message(std::string_view message) override {
     if (!has_begun_) {
@@ -179,8 +177,8 @@ class Gate::GuardedRpc final : public RpcHandler {
 
   /// Returns false if too much waits.
   bool count_waiting(std::string_view text) {
-    waiting_bytes_ += text.size() + sizeof(std::string);
-    return (*all_waiting_bytes_ += text.size() + sizeof(std::string)) <= kWaitingBytesMax;
+    if (method_.client_streams) charge_.add(text.size() + sizeof(std::string));
+    return rpc_.account().admits(Pool::kWaiting, text.size());
   }
 
   void begin() {
@@ -197,7 +195,7 @@ class Gate::GuardedRpc final : public RpcHandler {
     if (!decision.is_ok() && !node_refuses) return rpc_.finish(decision);
     is_admitted_ = decision.is_ok() && method_.permission != Permission::kOpen;
     handler_ = make_(rpc_);
-    *all_waiting_bytes_ -= std::exchange(waiting_bytes_, 0);
+    charge_.set(0);
     for (const std::string& message : std::exchange(waiting_, {}))
       if (!is_finished_) pass_on(message);
     if (is_half_closed_ && !is_finished_) handler_->on_half_close();
@@ -240,8 +238,7 @@ class Gate::GuardedRpc final : public RpcHandler {
       AuditRecord record = line_of_stream(code_name(*result));
       record.objects = std::move(unanswered_watches_.front());
       unanswered_watches_.pop_front();
-      waiting_bytes_ -= record.objects.size() + sizeof(std::string);
-      *all_waiting_bytes_ -= record.objects.size() + sizeof(std::string);
+      charge_.set(charge_.bytes() - record.objects.size() - sizeof(std::string));
       gate_.audit_log_->add(record);
     }
   }
@@ -254,8 +251,8 @@ class Gate::GuardedRpc final : public RpcHandler {
   std::shared_ptr<AuditedRequest> audited_;
   std::unique_ptr<RpcHandler> handler_;  ///< Null until the RPC is admitted.
   std::vector<std::string> waiting_;     ///< The messages until then.
-  size_t waiting_bytes_ = 0;
-  const std::shared_ptr<std::atomic<size_t>> all_waiting_bytes_;
+  /// Of a stream's messages and watches that wait. The transport charges the request of any other call.
+  Charge charge_{rpc_.account(), Pool::kWaiting};
   std::list<std::string> unanswered_watches_;  ///< The objects of each, in the order of the requests.
   bool has_begun_ = false;
   bool is_admitted_ = false;

@@ -92,6 +92,23 @@ void append_network(MetricsPage& page, const ClusterView& view, const HttpCounte
   page.gauge("etcd_network_active_peers", double(active), "Other members that answer on this member's links.");
 }
 
+void append_memory(MetricsPage& page, const MemoryPools& pools) {
+  const MemoryPlan& plan = pools.plan;
+  page.describe("rallypoint_memory_bytes", "gauge", "The parts of --memory-bytes, and how much of the pools clients use.");
+  const auto add = [&](const char* part, const char* kind, size_t bytes) {
+    page.value("rallypoint_memory_bytes", double(bytes), "{" + metric_label("kind", kind) + "," + metric_label("part", part) + "}");
+  };
+  const auto add_pool = [&](const char* part, auto... pool) {
+    add(part, "limit", (plan[pool].bytes + ...));
+    add(part, "used", (pools.used(pool) + ...));
+  };
+  add_pool("receiving", Pool::kReceiving);
+  add_pool("waiting", Pool::kWaiting);
+  add_pool("answers", Pool::kAnswers, Pool::kBuilding);
+  add("caches", "limit", 2 * plan.cache_bytes + plan.log_bytes);
+  add("state", "limit", plan.state_bytes());
+}
+
 void append_store(MetricsPage& page, const ClusterView& view) {
   const StoreView& store = view.store;
   // Etcd's quota is on the database's size, and the alerts compare the two; ours is on what the keys need, whatever the disk holds.
@@ -189,6 +206,7 @@ void append_metrics(std::string& out, const ClusterView& view, const HttpCounter
   page.counter("etcd_disk_wal_write_bytes_total", double(view.wal_bytes_written), "Bytes written to the WAL.");
   append_store(page, view);
   append_network(page, view, counters);
+  if (view.memory) append_memory(page, *view.memory);
   append_rpcs(page, rpcs);
   append_v2_counts(page, view.v2, view.v2_watchers);
 

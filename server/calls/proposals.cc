@@ -16,9 +16,8 @@ constexpr uint32_t kRetryPeriodsMax = 8;
 }  // namespace
 
 uint64_t Proposals::add(Call call, Kind kind, std::string body, Instant deadline) {
-  const size_t bytes = body.size() + kWriteOverhead;
-  bytes_ += bytes;
-  return writes_.add({call, kind, Bytes(std::move(body)), bytes, deadline, now_});
+  Charge charge(call.account, Pool::kWaiting, body.size() + kWriteOverhead);
+  return writes_.add({call, kind, Bytes(std::move(body)), std::move(charge), deadline, now_});
 }
 
 void Proposals::add_once(std::string body) {
@@ -27,9 +26,8 @@ void Proposals::add_once(std::string body) {
 
 Proposals::Waiter Proposals::end(WaitingCalls<Write>::Iterator it) {
   const Write write = writes_.take(it);
-  bytes_ -= write.bytes;
   if (write.kind != Kind::kInternal) durations_.add(now_ - write.added);
-  if (write.proposed && write.is_bulk()) proposed_bulk_bytes_ -= write.bytes;
+  if (write.proposed && write.is_bulk()) proposed_bulk_bytes_ -= write.charge.bytes();
   return {write.call, write.kind};
 }
 
@@ -39,7 +37,7 @@ std::vector<Bytes> Proposals::take(Instant now) {
   const auto propose = [&](WaitingCalls<Write>::Iterator it) {
     Write& write = it->second;
     if (!std::exchange(write.proposed, true)) {
-      if (write.is_bulk()) proposed_bulk_bytes_ += write.bytes;
+      if (write.is_bulk()) proposed_bulk_bytes_ += write.charge.bytes();
       // Protobuf messages concatenate: the origin is put before the body.
       pb::Command origin;
       origin.set_node(self_.value());
@@ -96,7 +94,8 @@ void Proposals::retry(Instant now, Duration retry_after, const std::function<boo
     const auto it = writes_.find(to_check_.front().second);
     if (it == writes_.end() || is_logged(it->first)) continue;
     const uint32_t times = ++it->second.times_missing;
-    if (it->second.bytes < kLargeCommandBytes || std::has_single_bit(times) || times % kRetryPeriodsMax == 0)
+    if (it->second.charge.bytes() < kLargeCommandBytes || std::has_single_bit(times) ||
+        times % kRetryPeriodsMax == 0)
       lost_.push_back(it->first);
     else
       to_check_.emplace_back(now, it->first);

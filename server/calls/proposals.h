@@ -81,13 +81,6 @@ class Proposals {
     return it != writes_.end() && it->second.kind == kind;
   }
   [[nodiscard]] size_t waiting() const { return writes_.size(); }
-  /// They would fill the memory, as when there is no majority and callers wait for long: a write of this size
-  /// must be refused.
-  [[nodiscard]] bool is_full(size_t write_bytes) const {
-    return bytes_ > (write_bytes < kBulkWriteBytes ? kBytesMax : kBytesMax - kReserveBytes);
-  }
-  static constexpr size_t kBytesMax = 256 << 20;
-  static constexpr size_t kReserveBytes = 32 << 20;  ///< for writes below kBulkWriteBytes
   static constexpr size_t kBulkWriteBytes = 64 << 10;
   /// Of the bulk writes that are proposed and not applied. Later ones wait, for at most half of their time.
   static constexpr size_t kProposedBulkBytesMax = 8 << 20;
@@ -97,14 +90,14 @@ class Proposals {
     Call call;
     Kind kind = Kind::kInternal;
     Bytes command;  ///< without its origin until it is first proposed
-    size_t bytes = 0;
+    Charge charge;
     Instant deadline;
     Instant added;
     bool proposed = false;
     bool once = false;           ///< see add_once()
     uint32_t times_missing = 0;  ///< how often retry() has not found it in the log of the present leader
 
-    [[nodiscard]] bool is_bulk() const { return bytes >= kBulkWriteBytes && kind == Kind::kV3; }
+    [[nodiscard]] bool is_bulk() const { return charge.bytes() >= kBulkWriteBytes && kind == Kind::kV3; }
   };
   static constexpr Instant kNever{std::numeric_limits<int64_t>::max()};
   Waiter end(WaitingCalls<Write>::Iterator it);
@@ -114,7 +107,6 @@ class Proposals {
   Instant now_;
   Histogram::Picture durations_;
   WaitingCalls<Write> writes_;  ///< by sequence; the first one is the low water
-  size_t bytes_ = 0;            ///< that writes_ takes in memory
   uint64_t propose_from_ = 1;   ///< the present leader has not been given the writes from this sequence on
   std::vector<uint64_t> lost_;  ///< earlier ones that it must be given again
   /// Earlier bulk writes that were never proposed, and until when they may wait.

@@ -19,6 +19,9 @@ class Replies {
  public:
   void add(Call call, Reply reply) {
     reply.token = call.token;
+    const auto* message = std::get_if<Bytes>(&reply.body);
+    if (const size_t bytes = (message != nullptr ? *message : reply.encoded).size(); bytes >= MemoryPlan::kSmallAnswerBytes)
+      reply.charge = Charge(call.account, Pool::kAnswers, bytes);
     waiting_[call.sink].push_back(std::move(reply));
   }
   /// The whole answer, or a part of it if not `final`.

@@ -17,6 +17,7 @@
 #include "server/config/security_options.h"
 #include "server/config/variables.h"
 #include "server/system/cores.h"
+#include "server/system/memory.h"
 
 namespace rallypoint::server {
 namespace {
@@ -266,6 +267,8 @@ void take_timing_and_limits(const OptionValues& values, Options& options, Option
   take_millis(values, "experimental-watch-progress-notify-interval", 100, options.watch_progress_notify_ms, mistake);
   take_millis(values, "watch-progress-notify-interval", 100, options.watch_progress_notify_ms, mistake);
   if (options.watch_progress_notify_ms == 0) options.watch_progress_notify_ms = Options().watch_progress_notify_ms;
+  options.memory_bytes = usable_memory_bytes();
+  take_number(values, "memory-bytes", 64 << 20, INT64_MAX, options.memory_bytes, mistake);
   take_number(values, "threads", 1, 8192, options.threads, mistake);
   take_number(values, "max-client-connections", 1, 1'000'000, options.max_client_connections, mistake);
   if (signed_value(values, "max-concurrent-streams") != 0) take_number(values, "max-concurrent-streams", 1, UINT32_MAX, options.max_concurrent_streams, mistake);

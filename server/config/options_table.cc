@@ -167,6 +167,9 @@ constexpr OptionRow kSupportedOptions[] = {
     {"max-txn-ops", "N", kLimitsGroup, "The most operations in each list of a transaction. [128]"},
     {"watch-progress-notify-interval", "TIME", kLimitsGroup,
      "The time between progress notifications of an idle watch, such as 5s. [10m]"},
+    {"memory-bytes", "BYTES", kLimitsGroup,
+     "The memory of this member, at least 64 MiB. Caches, requests and answers get shares of it. It does not "
+     "limit the stored data. [the limit of the cgroup, or the memory of the machine]"},
     {"threads", "N", kLimitsGroup,
      "The number of threads that may be busy at once. With 1 or 2, one thread serves clients, peers and "
      "Raft. With more, peers and Raft each get a thread, and clients get N - 1, at most 8. Disk writes and "

@@ -327,7 +327,7 @@ void LighthouseLeader::propose(const std::string& job, Formed& formed, Instant n
   pb::Command command;
   command.mutable_rally_write()->set_kind(static_cast<uint32_t>(rendezvous::Kind::kQuorumRecord));
   command.mutable_rally_write()->set_request(record.SerializeAsString());
-  if (!proposals_.is_full(0)) proposals_.add_once(command.SerializeAsString());
+  proposals_.add_once(command.SerializeAsString());
   formed.proposed_at = now;
 }
 

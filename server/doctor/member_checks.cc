@@ -5,6 +5,7 @@
 #include <set>
 
 #include "server/doctor/check.h"
+#include "server/protocol/memory_plan.h"
 
 namespace rallypoint::server::doctor {
 namespace {
@@ -80,6 +81,12 @@ std::string check_memory(Check& check) {
   uint64_t least = UINT64_MAX;
   for (const Examined* member : check.reporters()) {
     const Report& report = member->report();
+    // Few clusters come near their limits, so this is no warning before the free memory is low.
+    if (report.state_allowed_bytes() > report.state_room_bytes())
+      check.add(v1::Finding::NOTE, *member,
+                fmt::format("it has memory for {} of data, but the cluster accepts {}.",
+                            bytes_text(report.state_room_bytes()), bytes_text(report.state_allowed_bytes())),
+                kStateMemoryRemedy);
     if (report.memory_bytes() == 0) continue;
     least = std::min(least, report.memory_free_bytes());
     if (report.memory_free_bytes() < std::min(report.memory_bytes() / 10, kAmpleMemoryBytes))

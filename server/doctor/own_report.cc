@@ -62,6 +62,10 @@ void report_store(const ClusterView& view, v1::MemberReport& report) {
   report.set_quota_bytes(static_cast<uint64_t>(view.quota_bytes));
   report.set_quota_used_bytes(view.db_bytes_in_use);
   if (view.limits != nullptr) doctor::report_limits(*view.limits, report);
+  if (view.limits != nullptr && view.memory != nullptr) {
+    report.set_state_room_bytes(view.memory->plan.state_bytes());
+    report.set_state_allowed_bytes(allowed_state_bytes(view.quota_bytes, *view.limits));
+  }
   report.set_keys(view.store.keys);
   report.set_revision(view.store.revision);
   report.set_compacted_revision(view.store.compacted);

@@ -9,6 +9,7 @@
 #include "raft/base/descriptor_shares.h"
 #include "server/coordination/cluster_info.h"
 #include "server/startup/quarantine.h"
+#include "server/state/limit_list.h"
 #include "server/state/state_check.h"
 
 namespace rallypoint::server {
@@ -36,6 +37,10 @@ NodeSettings settings_from(const Options& options, const Identity& identity, con
   settings.tick = kTick;
   settings.compact_entries = options.snapshot_count;
   settings.keep_entries = std::max<uint64_t>(1, options.snapshot_count / 2);
+  const MemoryPlan plan{options.memory_bytes};
+  settings.compact_bytes = plan.log_bytes;
+  settings.raft.held_log_bytes_max = plan.held_log_bytes;
+  settings.state.v3.keyspace.cache_bytes_max = plan.cache_bytes;
   settings.auto_compaction = options.auto_compaction;
   settings.name = identity.name;
   settings.state.cluster_id = cluster_id;
@@ -70,12 +75,21 @@ ClusterFacts facts_of(const StateMachine& machine) {
   return facts;
 }
 
+void warn_of_little_memory(const MemoryPlan& plan, const StateMachine& machine, int64_t quota_bytes) {
+  static_assert(rendezvous::WorkerStore::Limits().bytes_max == MemoryPlan::kWorkerStoreBytes);
+  if (const size_t allowed = allowed_state_bytes(quota_bytes, list_limits(machine, quota_bytes)); allowed > plan.state_bytes())
+    log_warning("the cluster accepts more data than this member has memory for",
+                {{"allowed_bytes", allowed}, {"room_bytes", plan.state_bytes()}, {"advice", kStateMemoryRemedy}});
+}
+
 }  // namespace
 
 Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrapped bootstrapped, SharedLoop* shared, NodeSurroundings surroundings)
     : options_(options), cluster_id_(bootstrapped.cluster_id), shared_(shared), surroundings_(std::move(surroundings)) {
   const Identity& identity = bootstrapped.identity;
   first_facts_ = facts_of(*bootstrapped.machine);
+  memory = std::make_shared<MemoryPools>(MemoryPlan{options.memory_bytes});
+  warn_of_little_memory(memory->plan, *bootstrapped.machine, static_cast<int64_t>(options.quota_backend_bytes));
   backups_ = std::make_unique<BackupThread>(options_, file_system, *this, clock_);
 
   TransportOptions transport;
@@ -111,7 +125,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
                                if (machine.is_ok()) loop_->mailbox().post(SnapshotInstalled{std::move(*machine), meta});
                                return machine.status();
                              },
-                             fatal, storage::open_rocks_engine, checked_view});
+                             fatal, storage::rocks_engine_opener(memory->plan.cache_bytes), checked_view});
   loop_ = std::make_unique<NodeLoop>(
       settings_from(options, identity, cluster_id_, surroundings_.wanted_size, crash_guard_.get()), std::move(bootstrapped.restored), std::move(bootstrapped.machine),
       NodeLoop::Callbacks{
@@ -202,6 +216,7 @@ bool Node::examine(const Call& call, const Bytes& request) {
 ClusterView Node::cluster_view() const {
   ClusterView view = loop_->view();
   backups_->describe(view);
+  view.memory = memory;
   const std::lock_guard lock(mutex_);
   if (view.cluster_id == 0 && !surroundings_.advice.empty()) view.unhealthy_reason = surroundings_.advice;
   else if (!view.has_leader() || !surroundings_.advice.starts_with(kNoLeaderAdvice)) view.advice = surroundings_.advice;

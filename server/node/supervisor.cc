@@ -19,14 +19,18 @@ namespace {
 /// The longest time between two reads of --wanted-size-file.
 constexpr Duration kSizeFilePeriod = Duration::millis(250);
 
-Lifecycle::Tools real_tools(storage::FileSystem& fs, const std::string& data_dir, std::string join_secret) {
-  const auto open_guard = [&fs, data_dir]() -> Result<std::unique_ptr<ApplyGuard>> {
+Lifecycle::Tools real_tools(storage::FileSystem& fs, const Options& options, std::string join_secret) {
+  const MemoryPlan plan{options.memory_bytes};
+  Storage kept{storage::rocks_engine_opener(plan.cache_bytes)};
+  kept.state.v3.keyspace.cache_bytes_max = plan.cache_bytes;
+  const auto open_guard = [&fs, data_dir = options.data_dir]() -> Result<std::unique_ptr<ApplyGuard>> {
     auto guard = CrashGuard::open(fs, data_dir);
     if (!guard.is_ok()) return guard.status();
     return std::unique_ptr<ApplyGuard>(std::move(*guard));
   };
-  return {{storage::open_rocks_engine},     random_id, leads_to_same_port, open_guard, std::move(join_secret),
-          [] { return std::time(nullptr); }};
+  return {std::move(kept),        random_id,
+          leads_to_same_port,     open_guard,
+          std::move(join_secret), [] { return std::time(nullptr); }};
 }
 
 }  // namespace
@@ -36,7 +40,7 @@ Supervisor::Supervisor(const Options& options, storage::FileSystem& fs, const Me
     : options_(options),
       tls_(tls),
       join_secret_(std::move(join_secret)),
-      lifecycle_(options, fs, real_tools(fs, options.data_dir, join_secret_)),
+      lifecycle_(options, fs, real_tools(fs, options, join_secret_)),
       signals_(::signalfd(-1, &stop_signals, SFD_CLOEXEC | SFD_NONBLOCK)),
       wakeups_(::eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
       wanted_size_(wanted_size) {

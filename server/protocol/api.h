@@ -27,6 +27,7 @@
 #include "raft/base/units.h"
 #include "rendezvous/kinds.h"
 #include "server/obs/histogram.h"
+#include "server/protocol/memory_account.h"
 #include "server/state/v3_kinds.h"
 #include "storage/auth/caller.h"
 #include "storage/v2/v2_stats.h"
@@ -44,6 +45,7 @@ struct Call {
   uint64_t token = 0;
   /// The node checks its rights when the request executes, and answers with Policy::refusal() as a Status if they do not suffice.
   auth::Caller caller = auth::Caller::kAnonymous;
+  Account account = {};  ///< of its connection
 };
 
 // ---- requests: net loop -> node -----------------------------------------------------------------------------
@@ -91,6 +93,7 @@ struct V3Write {
   KeySession session = {};
   std::string secret = {};  ///< of kAuth and kRunToken: auth::kSecretBytes random bytes
   std::string client_address = {};  ///< of kLeaseGrant
+  Charge charge = {};  ///< see hand_over()
 };
 
 /// Reads the state. The message is one of RangeRequest, TxnRequest (only ranges inside), LeaseTimeToLiveRequest,
@@ -131,6 +134,7 @@ struct RallyCall {
   /// Its caller knows other members and asks one of them if this one answers Unavailable.
   bool movable = false;
   KeySession session = {};
+  bool has_waited_for_memory = false;  ///< so the node does not refuse it for its size
 };
 
 /// The next part of a kRangeStream or V3Snapshot answer (Reply::final false) may come.
@@ -150,6 +154,11 @@ struct CancelCall {
 
 using Request = std::variant<V2Write, V2Read, V2Watch, CancelWatch, ChangeMember, V3Write, V3Read, V3KeepAlive, V3WatchMessage, V3WatchFlow,
                              V3More, V3Snapshot, V3MoveLeader, V3Defragment, RallyCall, CancelCall>;
+
+/// A transport charges a request until its call ends. A write may outlive its call, so it takes the charge along, unless its handler keeps a key.
+inline void hand_over(Charge& charge, Request& request) {
+  if (auto* write = std::get_if<V3Write>(&request); write != nullptr && write->temporary_key.empty()) write->charge = std::move(charge);
+}
 
 // ---- what a handler may see of the cluster ------------------------------------------------------------------
 
@@ -236,6 +245,7 @@ struct ClusterView {
   uint64_t db_bytes_in_use = 0;      ///< live bytes of the v3 keyspace: what the quota counts
   int64_t quota_bytes = 0;           ///< 0 = none
   std::shared_ptr<const std::vector<LimitUse>> limits;  ///< quotas and limits of the cluster; may be null
+  std::shared_ptr<const MemoryPools> memory;            ///< may be null
   struct Alarm { uint64_t member_id = 0; int type = 0; };  ///< an etcdserverpb::AlarmType
   std::vector<Alarm> alarms;
   std::vector<FollowerView> followers;
@@ -293,6 +303,9 @@ class Backend {
   [[nodiscard]] virtual bool is_catching_up() const { return false; }
   /// Starts Doctor.Examine without the node loop. One Reply follows, with Bytes or a Status. False if the backend has no doctor.
   virtual bool examine(const Call& /*call*/, const Bytes& /*request*/) { return false; }
+
+  /// It may be replaced only before clients connect.
+  std::shared_ptr<MemoryPools> memory = std::make_shared<MemoryPools>();
 };
 
 // ---- answers: node -> net loop ------------------------------------------------------------------------------
@@ -322,6 +335,7 @@ struct Reply {
   bool final = true;        ///< nothing follows for this token
   /// The event's JSON line if somebody has already encoded it (shared between watchers); empty = not encoded yet.
   Bytes encoded;
+  Charge charge;  ///< of a large answer, until its connection has queued it
 };
 
 /// A net loop's mailbox.

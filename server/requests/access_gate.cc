@@ -48,17 +48,8 @@ bool is_watch_before_founding(const Request& request, const StateMachine& machin
          (std::holds_alternative<V2Watch>(request) || std::holds_alternative<V3WatchMessage>(request));
 }
 
-template <class AnyRequest>
-size_t estimated_bytes(const AnyRequest& request) {
-  size_t bytes = 1024;  // the queue entries and small fields
-  if constexpr (requires { request.message.size(); }) bytes += request.message.size();
-  if constexpr (requires { request.message->ByteSizeLong(); })
-    bytes += request.message ? request.message->ByteSizeLong() : 0;
-  if constexpr (requires { request.request.path; }) bytes += request.request.path.size();
-  if constexpr (requires { request.request.value; })
-    bytes += request.request.value.size() + request.request.prev_value.value_or("").size();
-  return bytes;
-}
+/// What a waiting request takes in memory besides its message.
+constexpr size_t kGatedRequestOverhead = 1024;
 
 template <class AnyRequest>
 Duration client_timeout_of(const AnyRequest& request) {
@@ -102,10 +93,13 @@ bool AccessGate::waits_for_readiness(const Request& request) const {
 
 void AccessGate::wait(Request&& request, const RequestContext& context) {
   const Call call = std::visit([](const auto& any) { return any.call; }, request);
-  if (bytes_ > kBytesMax || RALLY_SERVER_BUG(kStaleRefusal)) {
+  // The transport charges all messages but those of a stream.
+  const auto* watch = std::get_if<V3WatchMessage>(&request);
+  const size_t bytes = kGatedRequestOverhead + (watch != nullptr ? watch->message->ByteSizeLong() : 0);
+  if (!call.account.admits(Pool::kWaiting, bytes) || RALLY_SERVER_BUG(kStaleRefusal)) {
     Status status = check_access(request, context.machine);
     // Other allowed requests still wait. The limit on open calls bounds them.
-    if (status.is_ok() && std::holds_alternative<V3WatchMessage>(request))
+    if (status.is_ok() && watch != nullptr)
       status = Status::resource_exhausted("etcdserver: too many requests");
     if (!status.is_ok()) {
       cancel(call);
@@ -116,9 +110,8 @@ void AccessGate::wait(Request&& request, const RequestContext& context) {
   Instant deadline = std::min(v3_.deadline(timeout, context.now), v3_.deadline({}, context.now));
   if (waits_for_readiness(request) && readiness_.state() == Readiness::State::kWithoutData)
     deadline = std::min(deadline, context.now + kDataWaitMax);
-  const size_t bytes = std::visit([](const auto& any) { return estimated_bytes(any); }, request);
-  bytes_ += bytes;
-  const uint64_t id = waiting_.add({call, deadline, context.now, bytes, std::move(request)});
+  const uint64_t id =
+      waiting_.add({call, deadline, context.now, {call.account, Pool::kWaiting, bytes}, std::move(request)});
   queues_.reads.add({call, WaitingRead::GatedRequestId{id}, deadline});
 }
 
@@ -131,7 +124,7 @@ std::optional<Request> AccessGate::execute_read(uint64_t id, const RequestContex
                       /*is_poll=*/true);
     return std::nullopt;
   }
-  Waiting waiting = remove(it);
+  Waiting waiting = waiting_.take(it);
   if (answer_here(waiting, context)) return std::nullopt;
   std::visit([&](auto& any) { account_for_wait(any, waited); }, waiting.request);
   return std::move(waiting.request);
@@ -157,10 +150,6 @@ bool AccessGate::answer_here(const Waiting& waiting, const RequestContext& conte
   return true;
 }
 
-void AccessGate::cancel(const Call& call) {
-  for (auto it = waiting_.find_call(call); it != waiting_.end(); it = waiting_.find_call(call)) remove(it);
-}
-
 void AccessGate::time_out(uint64_t id, const RaftPosition& at) {
   const auto it = waiting_.find(id);
   if (it == waiting_.end()) return;  // An earlier message of the stream has timed out.
@@ -170,11 +159,6 @@ void AccessGate::time_out(uint64_t id, const RaftPosition& at) {
                       : Status::unavailable("etcdserver: request timed out");
   cancel(call);
   queues_.replies.fail(call, std::move(status), at);
-}
-
-AccessGate::Waiting AccessGate::remove(WaitingCalls<Waiting>::Iterator it) {
-  bytes_ -= it->second.bytes;
-  return waiting_.take(it);
 }
 
 }  // namespace rallypoint::server

@@ -29,8 +29,6 @@ namespace rallypoint::server {
 
 class AccessGate {
  public:
-  /// While the waiting requests take more memory, refusals are final at once.
-  static constexpr size_t kBytesMax = 64 << 20;
   /// Then an auth command fails, because some member runs an older release or is down.
   static constexpr Duration kVersionWaitMax = Duration::seconds(3);
   /// A member without data may need minutes to get it, so its clients soon ask another one.
@@ -44,7 +42,7 @@ class AccessGate {
   /// Decides a waiting request at its read index. Returns it if it may go on.
   std::optional<Request> execute_read(uint64_t id, const RequestContext& context);
   /// Drops the call's requests without a reply.
-  void cancel(const Call& call);
+  void cancel(const Call& call) { waiting_.cancel(call); }
   /// Fails the call of a request whose read index has not come in time.
   void time_out(uint64_t id, const RaftPosition& at);
 
@@ -53,14 +51,13 @@ class AccessGate {
     Call call;
     Instant deadline;
     Instant arrived;
-    size_t bytes = 0;
+    Charge charge;
     Request request;
   };
 
   [[nodiscard]] bool must_wait(const Request& request, const StateMachine& machine);
   [[nodiscard]] bool waits_for_readiness(const Request& request) const;
   void wait(Request&& request, const RequestContext& context);
-  Waiting remove(WaitingCalls<Waiting>::Iterator it);
   /// Answers the request and returns true if it must not go on.
   bool answer_here(const Waiting& waiting, const RequestContext& context);
 
@@ -68,7 +65,6 @@ class AccessGate {
   V3Requests& v3_;
   const Readiness& readiness_;
   WaitingCalls<Waiting> waiting_;
-  size_t bytes_ = 0;
 };
 
 }  // namespace rallypoint::server

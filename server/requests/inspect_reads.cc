@@ -68,7 +68,7 @@ Status check_inspection(const google::protobuf::Message& request, auth::Caller c
 void inspect(const V3Read& read, const ReadContext& context, RequestQueues& queues, DirectoryCounts& counts) {
   if (read.kind == V3Read::Kind::kInspect)
     return queues.long_reads.add(read.call, make_inspect_list(*read.message, read.call.caller, counts),
-                                 read.message->ByteSizeLong(), context.at);
+                                 context.at);
   if (inspection_as<v1::InspectClusterRequest>(*read.message) != nullptr)
     return queues.replies.add(read.call,
                               Bytes(own_part_of_cluster_view(read.call.caller, context).SerializeAsString()));

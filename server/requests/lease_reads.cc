@@ -94,7 +94,7 @@ void read_leases(const V3Read& read, const ReadContext& context, RequestQueues& 
   LongReads& long_reads = queues.long_reads;
   if (read.kind == V3Read::Kind::kLeaseLeases) {
     if (!long_reads.admit_at_once(read.call, lessor.size(), 0))
-      return long_reads.add(read.call, std::make_unique<LongLeaseList>(read.call.caller), 0, context.at);
+      return long_reads.add(read.call, std::make_unique<LongLeaseList>(read.call.caller), context.at);
     return queues.replies.add(read.call,
                               Bytes(encode_lease_list_header(context) +
                                     encode_lease_list(lessor.leases(), read.call.caller, context.machine)));
@@ -103,10 +103,8 @@ void read_leases(const V3Read& read, const ReadContext& context, RequestQueues& 
   const auto size = request.keys() ? lessor.keys_size(request.id(), long_reads.limits().at_once_keys_max)
                                    : lease::Lessor::KeysSize();
   if (!long_reads.admit_at_once(read.call, size.keys, size.bytes))
-    return long_reads.add(read.call, std::make_unique<LongLeaseKeys>(request, read.call.caller),
-                          request.ByteSizeLong(), context.at);
-  queues.replies.add(read.call, long_reads.unsent().count(
-                                    read.call, encode_time_to_live(request.id(), request.keys(), context)));
+    return long_reads.add(read.call, std::make_unique<LongLeaseKeys>(request, read.call.caller), context.at);
+  queues.replies.add(read.call, encode_time_to_live(request.id(), request.keys(), context));
 }
 
 }  // namespace rallypoint::server

@@ -21,28 +21,27 @@ constexpr size_t kJoinBytesPerSlice = size_t{128} << 10;
 constexpr size_t kJobOverhead = 512;
 /// Protobuf can't parse a larger message.
 constexpr size_t kLongReadBytesMax = INT32_MAX;
+constexpr const char* kAnswerExceedsMemory =
+    "rallypoint: the answer is too large for this member (option memory-bytes); read fewer keys at a time";
 
 }  // namespace
 
 bool LongReads::admit_at_once(const Call& call, size_t keys, size_t bytes) {
   if (keys > limits_.at_once_keys_max) return false;
-  const bool is_counted = bytes >= OutputBudget::kCountedBytesMin;
-  if (keys <= kSmallReadKeys && !is_counted) {
+  if (keys <= kSmallReadKeys && bytes < MemoryPlan::kSmallAnswerBytes) {
     ++small_reads_;
     return true;
   }
   const size_t cost = bytes + keys * kBytesPerKey;
-  if (turn_bytes_ + cost > kAtOnceBytesPerTurn || (is_counted && !unsent_.has_room(call))) return false;
+  if (turn_bytes_ + cost > kAtOnceBytesPerTurn || !call.account.has_room(Pool::kAnswers, bytes)) return false;
   // A connection that floods the member must leave the allowance to the others.
-  const auto client = clients_.find(connection_of(call));
-  if (client != clients_.end() && client->second.queue.size() > kRunningMax) return false;
+  if (queue_.size_of(call.account) > kRunningMax) return false;
   turn_bytes_ += cost;
   return true;
 }
 
-void LongReads::add(const Call& call, std::unique_ptr<LongRead> read, size_t request_bytes,
-                    const RaftPosition& at) {
-  if (add_job(call, std::move(read), request_bytes) == nullptr)
+void LongReads::add(const Call& call, std::unique_ptr<LongRead> read, const RaftPosition& at) {
+  if (add_job(call, std::move(read), 0) == nullptr)
     replies_.fail(call, Status::resource_exhausted("etcdserver: too many requests"), at);
 }
 
@@ -55,26 +54,21 @@ void LongReads::add_write_answer(const Call& call, std::shared_ptr<mvcc::Reader>
   job->begun = begun_.insert(begun_.end(), job);  // it already refers to the state and pins a revision
 }
 
-LongReads::Job* LongReads::add_job(const Call& call, std::unique_ptr<LongRead> read, size_t request_bytes) {
+LongReads::Job* LongReads::add_job(const Call& call, std::unique_ptr<LongRead> read, size_t held_bytes) {
   cancel(call);
-  if (request_bytes_ >= limits_.request_bytes_max ||
-      clients_[connection_of(call)].request_bytes >= limits_.connection_request_bytes_max)
-    return nullptr;
+  if (!call.account.admits(Pool::kWaiting, held_bytes)) return nullptr;
   Job& job = jobs_[call_key(call)];
   job.call = call;
   job.read = std::move(read);
-  job.request_bytes = request_bytes + kJobOverhead;
-  request_bytes_ += job.request_bytes;
-  clients_.at(connection_of(call)).request_bytes += job.request_bytes;
+  job.waiting = Charge(call.account, Pool::kWaiting, held_bytes + kJobOverhead);
+  job.building = Charge(call.account, Pool::kBuilding);
   enqueue(job);
   return &job;
 }
 
 void LongReads::enqueue(Job& job) {
-  Client& client = clients_.at(connection_of(job.call));
-  job.queued = client.queue.insert(client.queue.end(), &job);
+  job.queued = queue_.push(job.call.account, &job);
   job.parked_since.reset();
-  if (!std::exchange(client.is_scheduled, true)) ready_.push_back(connection_of(job.call));
 }
 
 void LongReads::resume(const Call& call) {
@@ -95,24 +89,16 @@ void LongReads::cancel(const Call& call) {
 }
 
 void LongReads::run_slice(const ReadContext& context, Instant now) {
-  const ConnectionKey connection = ready_.front();
-  ready_.pop_front();
-  Client& client = clients_.at(connection);
-  std::list<Job*>& queue = client.queue;
-  if (!queue.empty()) {
-    const auto running_end =
-        std::next(queue.begin(), static_cast<ptrdiff_t>(std::min(queue.size(), kRunningMax)));
-    const auto job = std::find_if(queue.begin(), running_end, [&](const Job* next) {
-      return !is_in_step_pause(*next, now) && claim_memory(*next);
-    });
-    if (job == running_end) return pause(connection, now, context.at);
-    queue.splice(running_end, queue, job);
-    advance(**job, context);
-  }
-  client.paused_since.reset();
-  if (!queue.empty()) return ready_.push_back(connection);
-  client.is_scheduled = false;
-  if (client.request_bytes == 0) clients_.erase(connection);
+  std::list<Job*>& line = queue_.next_line();
+  const auto running_end =
+      std::next(line.begin(), static_cast<ptrdiff_t>(std::min(line.size(), kRunningMax)));
+  const auto job = std::find_if(line.begin(), running_end, [&](Job* next) {
+    return !is_in_step_pause(*next, now) && claim_memory(*next);
+  });
+  if (job == running_end) return pause(line, now, context.at);
+  line.front()->paused_since.reset();
+  line.splice(running_end, line, job);
+  advance(**job, context);
 }
 
 void LongReads::on_slice_ended(Instant from, Instant to) {
@@ -122,33 +108,25 @@ void LongReads::on_slice_ended(Instant from, Instant to) {
 
 bool LongReads::is_in_step_pause(const Job& job, Instant now) const {
   if (!job.read->builds_in_one_step()) return false;
-  const auto it = step_pauses_.find(connection_of(job.call));
+  const auto it = step_pauses_.find(job.call.account);
   return it != step_pauses_.end() && now < it->second;
 }
 
-void LongReads::pause(const ConnectionKey& connection, Instant now, const RaftPosition& at) {
-  paused_.push_back(connection);
-  Client& client = clients_.at(connection);
-  if (!client.paused_since) client.paused_since = now;
-  if (now - *client.paused_since < kPausedMax) return;
-  client.paused_since.reset();
+void LongReads::pause(std::list<Job*>& line, Instant now, const RaftPosition& at) {
+  queue_.pause_line();
+  std::optional<Instant>& since = line.front()->paused_since;
+  if (!since) since = now;
+  if (now - *since < kPausedMax) return;
   const Status status = Status::resource_exhausted(
       "rallypoint: the read has waited 60 s for memory because clients have not read their large answers; "
       "try again or use another member");
-  while (!client.queue.empty()) fail(*client.queue.front(), status, at);
+  for (Job* job : std::list(line)) fail(*job, status, at);
 }
 
-bool LongReads::claim_memory(const Job& job) {
-  if (&job == over_limit_) return true;
-  if (!unsent_.has_room(job.call, job.bytes)) return false;
-  const bool is_light = job.bytes < limits_.unsent.light_connection_bytes;
-  // However large that one answer is, it must not stop the light ones.
-  const size_t of_others = building_bytes_ - (over_limit_ != nullptr ? over_limit_->bytes : 0);
-  if (is_light ? of_others < 2 * limits_.building_bytes_max : building_bytes_ < limits_.building_bytes_max)
-    return true;
-  if (over_limit_ != nullptr) return false;
-  over_limit_ = &job;
-  return true;
+bool LongReads::claim_memory(Job& job) {
+  const size_t bytes = std::max(job.building.bytes(), Account::kUnknownBytes);
+  return job.building.exceeds_pool() ||
+         (job.call.account.has_room(Pool::kAnswers, bytes) && job.building.may_grow());
 }
 
 void LongReads::advance(Job& job, const ReadContext& context) {
@@ -162,11 +140,11 @@ void LongReads::advance(Job& job, const ReadContext& context) {
                   Status::resource_exhausted(
                       "rallypoint: the answer is larger than 2 GiB; read fewer keys at a time"),
                   context.at);
+    if (!job.call.account.can_hold_answer(job.pieces.size()))
+      return fail(job, Status::resource_exhausted(kAnswerExceedsMemory), context.at);
     job.progress = *progress;
-    building_bytes_ -= job.bytes;
-    job.bytes = job.pieces.size() + job.read->bytes_held();
-    building_bytes_ += job.bytes;
-    if (is_one_step && job.bytes > kAtOnceBytesPerTurn) long_step_of_ = connection_of(job.call);
+    job.building.set(job.pieces.size() + job.read->bytes_held());
+    if (is_one_step && job.building.bytes() > kAtOnceBytesPerTurn) long_step_of_ = job.call.account;
   }
   if (job.progress != LongRead::Progress::kIncomplete && job.pieces.join(kJoinBytesPerSlice))
     send(job, context.at);
@@ -179,29 +157,21 @@ void LongReads::send(Job& job, const RaftPosition& at) {
   reply.final = is_done;
   reply.raft_index = at.applied.value();
   reply.raft_term = at.term.value();
-  job.read->fill(reply, unsent_.count(job.call, Bytes(job.pieces.take())));
+  job.read->fill(reply, Bytes(job.pieces.take()));
   replies_.add(job.call, std::move(reply));
   is_done ? remove(job) : dequeue(job);
 }
 
 void LongReads::dequeue(Job& job) {
-  if (job.queued) clients_.at(connection_of(job.call)).queue.erase(*std::exchange(job.queued, std::nullopt));
-  building_bytes_ -= std::exchange(job.bytes, 0);
-  if (over_limit_ != &job) return;
-  over_limit_ = nullptr;
-  // The connection that has waited longest is the next to exceed the limit.
-  if (paused_.empty()) return;
-  ready_.push_front(paused_.front());
-  paused_.pop_front();
+  if (job.queued) queue_.erase(job.call.account, *std::exchange(job.queued, std::nullopt));
+  // The connection that has waited longest is the next to exceed the pool.
+  if (job.building.exceeds_pool() && queue_.has_paused()) queue_.resume_first();
+  job.building.set(0);
 }
 
 void LongReads::remove(Job& job) {
   dequeue(job);
   if (job.begun) begun_.erase(*job.begun);
-  const auto client = clients_.find(connection_of(job.call));
-  request_bytes_ -= job.request_bytes;
-  client->second.request_bytes -= job.request_bytes;
-  if (client->second.request_bytes == 0 && !client->second.is_scheduled) clients_.erase(client);
   jobs_.erase(call_key(job.call));
 }
 
@@ -211,11 +181,6 @@ void LongReads::fail(Job& job, Status status, const RaftPosition& at) {
   if (job.answers_write) status = mvcc::answer_lost(status.message());
   replies_.fail(job.call, std::move(status), at);
   remove(job);
-}
-
-void LongReads::retry_paused() {
-  ready_.insert(ready_.end(), paused_.begin(), paused_.end());
-  paused_.clear();
 }
 
 void LongReads::expire(int64_t compacted, Instant now, const RaftPosition& at) {

@@ -168,15 +168,20 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
     request.message = Bytes(watch.SerializeAsString());
   }
   if (is_listing(request.kind)) return move_to_long_reads(open, context);
-  if (request.kind == rendezvous::Kind::kStoreCall && !is_woken && !store_replies_.has_room(request.call) &&
-      may_have_large_answer(request))
+  const bool may_pause = request.kind == rendezvous::Kind::kStoreCall && !is_woken;
+  if (may_pause && !store_replies_.has_room(request.call) && may_have_large_answer(request))
     return pause(open);
   Answer answer = request.kind == rendezvous::Kind::kListQuotas
                       ? list_quotas(machine, request.call.caller, settings_.quota_bytes)
                       : ask_as_caller(request, machine);
-  if (is_lookup(request.kind) && answer.response.size() >= OutputBudget::kCountedBytesMin &&
-      !queues_.long_reads.unsent().has_room(request.call))
-    return move_to_long_reads(open, context);
+  if (!request.call.account.has_room(Pool::kAnswers, answer.response.size())) {
+    if (is_lookup(request.kind)) return move_to_long_reads(open, context);
+    if (may_pause && may_have_large_answer(request)) {
+      open.answer_bytes = answer.response.size();
+      store_replies_.count(request.call, open.answer_bytes);
+      return pause(open);
+    }
+  }
   switch (answer.what) {
     case Answer::What::kDone:
       return reply(open, std::move(answer), context);
@@ -201,7 +206,7 @@ void RallyRequests::move_to_long_reads(OpenCall& open, const RequestContext& con
   auto read = rendezvous::is_job_status(open.request.kind)
                   ? make_job_status_read(open.request, cluster_now(context.machine, context.now), job_scans_)
                   : make_long_read(std::move(evaluate));
-  queues_.long_reads.add(open.request.call, std::move(read), open.request.message.size(), context.at);
+  queues_.long_reads.add(open.request.call, std::move(read), context.at);
   close(open, context.now, AgentLiveness::End::kAnswered);
 }
 
@@ -244,7 +249,7 @@ void RallyRequests::pause(OpenCall& open) {
 
 void RallyRequests::set_state(OpenCall& open, State state) {
   if (std::exchange(open.state, state) == State::kParked) {
-    if (open.wake_keys.empty()) paused_.erase({connection_of(open.request.call), open.id});
+    if (open.wake_keys.empty()) paused_.erase(open.request.call.account, open.paused_at);
     for (const std::string& key : open.wake_keys) {
       const auto it = parked_by_key_.find(key);
       if (it == parked_by_key_.end()) continue;  // the key is listed twice
@@ -254,7 +259,7 @@ void RallyRequests::set_state(OpenCall& open, State state) {
     if (open.deadline != kNever) parked_by_deadline_.erase({open.deadline, open.id});
   }
   if (state == State::kParked) {
-    if (open.wake_keys.empty()) paused_.emplace(connection_of(open.request.call), open.id);
+    if (open.wake_keys.empty()) open.paused_at = paused_.push(open.request.call.account, open.id);
     for (const std::string& key : open.wake_keys) parked_by_key_[key].insert(open.id);
     if (open.deadline != kNever) parked_by_deadline_.emplace(open.deadline, open.id);
   }
@@ -293,18 +298,18 @@ void RallyRequests::entries_applied(const Effects& effects, const RequestContext
 
 void RallyRequests::retry_paused(const RequestContext& context) {
   is_retry_due_ = false;
-  for (auto it = paused_.begin(); it != paused_.end();) {
-    yield_point();
-    const auto [connection, id] = *it;
-    const bool has_room = store_replies_.has_room(calls_.at(id).request.call);
-    if (has_room) execute_read(id, context);
-    it = paused_.upper_bound({connection, has_room ? id : UINT64_MAX});
+  for (paused_.resume_all(); paused_.has_ready(); yield_point()) {
+    const OpenCall& open = calls_.at(paused_.next_line().front());
+    const Call& call = open.request.call;
+    const bool has_room =
+        store_replies_.has_room(call) && call.account.has_room(Pool::kAnswers, open.answer_bytes);
+    has_room ? execute_read(open.id, context) : paused_.pause_line();
   }
 }
 
 void RallyRequests::end_turn() {
   const bool has_used_up_turn = store_replies_.end_turn();
-  is_retry_due_ |= has_used_up_turn && !paused_.empty();
+  is_retry_due_ |= has_used_up_turn && (paused_.has_ready() || paused_.has_paused());
 }
 
 void RallyRequests::state_replaced(const RequestContext& context) {
@@ -335,10 +340,8 @@ void RallyRequests::reply(OpenCall& open, Answer answer, const RequestContext& c
     store_replies_.notice_revocations(context.machine.rally().store(), context.now);
     store_replies_.add(request, std::move(answer), context.now, context.at);
   } else if (answer.status.is_ok()) {
-    Bytes response = with_long_grace(request.kind, std::move(answer.response), context.machine);
-    if (is_lookup(request.kind))
-      response = queues_.long_reads.unsent().count(request.call, std::move(response));
-    queues_.replies.add(request.call, std::move(response));
+    queues_.replies.add(request.call,
+                        with_long_grace(request.kind, std::move(answer.response), context.machine));
   } else {
     queues_.replies.fail(request.call, std::move(answer.status), context.at);
   }

@@ -37,10 +37,7 @@ class RallyRequests {
     int64_t quota_bytes = INT64_MAX;          ///< of the jobs that have not ended
   };
   RallyRequests(const Settings& settings, RequestQueues& queues, AgentLiveness& agents)
-      : settings_(settings),
-        queues_(queues),
-        agents_(agents),
-        store_replies_(queues.replies, queues.long_reads.limits().unsent.connection_bytes_max) {}
+      : settings_(settings), queues_(queues), agents_(agents), store_replies_(queues.replies) {}
 
   void admit(RallyCall&& request, const RequestContext& context);
   /// Evaluates the call on the present state, and then answers, proposes or parks it. Ignores a call that has
@@ -92,6 +89,8 @@ class RallyRequests {
     std::string waits_for;               ///< in kParked: the text for the timeout error
     std::string agent;                   ///< the agent that this call keeps alive, or empty
     bool long_grace = false;             ///< WatchRequest.long_grace
+    FairQueue<uint64_t>::Position paused_at;
+    size_t answer_bytes = 0;  ///< for which it was paused, if that is known
   };
 
   /// Changes the state, and keeps parked_by_key_, paused_ and parked_by_deadline_ up to date.
@@ -127,7 +126,7 @@ class RallyRequests {
   std::unordered_map<uint64_t, OpenCall> calls_;
   std::map<CallKey, uint64_t> id_of_call_;
   std::unordered_map<std::string, std::set<uint64_t>> parked_by_key_;
-  std::set<std::pair<ConnectionKey, uint64_t>> paused_;
+  FairQueue<uint64_t> paused_;
   bool is_retry_due_ = false;
   std::set<std::pair<Instant, uint64_t>> parked_by_deadline_;  ///< without those at kNever
 };

@@ -19,6 +19,19 @@ struct ByRequestKind : Handlers... {
 template <class... Handlers>
 ByRequestKind(Handlers...) -> ByRequestKind<Handlers...>;
 
+template <class AnyRequest>
+size_t message_bytes_of(const AnyRequest& request) {
+  size_t bytes = 0;
+  if constexpr (requires { request.message.size(); }) bytes += request.message.size();
+  if constexpr (std::is_same_v<AnyRequest, V3Read>)
+    bytes += request.message ? request.message->ByteSizeLong() : 0;
+  if constexpr (requires { request.request.path; }) bytes += request.request.path.size();
+  if constexpr (requires { request.request.value; })
+    bytes +=
+        request.request.value.size() + (request.request.prev_value ? request.request.prev_value->size() : 0);
+  return bytes;
+}
+
 }  // namespace
 
 Requests::Requests(NodeId self, const Limits& limits)
@@ -43,6 +56,7 @@ void Requests::take(std::vector<Request>&& batch, StateMachine& machine, Instant
   const RequestContext context{machine, now, at};
   for (Request& request : batch) {
     yield_point();
+    if (refuse_for_memory(request, at)) continue;
     if (gate_.admit(request, context)) admit(std::move(request), context, clock);
   }
   renewals_.tick(now);
@@ -50,7 +64,6 @@ void Requests::take(std::vector<Request>&& batch, StateMachine& machine, Instant
 
 void Requests::admit(Request&& request, const RequestContext& context, const v2::Clock& clock) {
   if (interceptor_ && interceptor_(request)) return;
-  if (queues_.proposals.is_full(SIZE_MAX) && refuse_write(request, context.at)) return;
   const ByRequestKind handlers{
       [&](V2Write& write) {
         if (RALLY_SERVER_BUG(kV2CompareUnconfirmed))
@@ -87,22 +100,22 @@ void Requests::admit(Request&& request, const RequestContext& context, const v2:
   std::visit(handlers, request);
 }
 
-bool Requests::refuse_write(const Request& request, const RaftPosition& at) {
-  const auto refuse = [&](Call call, size_t bytes, Status status) {
-    if (!queues_.proposals.is_full(bytes)) return false;
-    queues_.replies.fail(call, std::move(status), at);
-    return true;
-  };
-  const Status too_many = Status::resource_exhausted("etcdserver: too many requests");
-  if (const auto* write = std::get_if<V2Write>(&request))
-    return refuse(write->call, write->request.path.size() + write->request.value.size(), too_many);
-  if (const auto* write = std::get_if<V3Write>(&request))
-    return refuse(write->call, write->message.size(), too_many);
+bool Requests::refuse_for_memory(const Request& request, const RaftPosition& at) {
+  const Call call = std::visit([](const auto& any) { return any.call; }, request);
+  if (!call.account.is_above_share(Pool::kWaiting) && call.account.excess(Pool::kWaiting) == 0) return false;
+  const auto* rally = std::get_if<RallyCall>(&request);
+  const size_t bytes = std::visit([](const auto& any) { return message_bytes_of(any); }, request);
+  if (call.account.admits(Pool::kWaiting, bytes) || (rally && rally->has_waited_for_memory)) return false;
+  // The number of open calls bounds small reads. Writes stay when their calls end.
+  const bool is_write =
+      rally ? rally->logged
+            : std::holds_alternative<V2Write>(request) || std::holds_alternative<V3Write>(request);
+  if (!is_write && bytes < MemoryPlan::kSmallRequestBytes) return false;
   // Agents and workers retry after Unavailable, and exit after any other code.
-  if (const auto* call = std::get_if<RallyCall>(&request); call != nullptr && call->logged)
-    return refuse(call->call, call->message.size(),
-                  Status::unavailable("too many writes wait for a majority"));
-  return false;
+  const Status status = rally ? Status::unavailable("too many writes wait for a majority")
+                              : Status::resource_exhausted("etcdserver: too many requests");
+  queues_.replies.fail(call, status, at);
+  return true;
 }
 
 void Requests::cancel(const CancelCall& request, Instant now) {

@@ -137,8 +137,8 @@ class Requests {
 
  private:
   void admit(Request&& request, const RequestContext& context, const v2::Clock& clock);
-  /// Fails the request if it is a write, and returns whether it was one.
-  bool refuse_write(const Request& request, const RaftPosition& at);
+  /// Fails the request and returns true if the waiting pool has no room for it.
+  bool refuse_for_memory(const Request& request, const RaftPosition& at);
   void cancel(const CancelCall& request, Instant now);
   void write_applied(const Proposals::Waiter& waiter, Effects::Answer& answer, const RequestContext& context);
   void write_applied_by_snapshot(const Proposals::Waiter& waiter, const RequestContext& context);

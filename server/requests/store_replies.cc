@@ -15,8 +15,9 @@ constexpr Duration kFullStoreWarningInterval = Duration::seconds(10);
 }  // namespace
 
 bool StoreReplies::has_room(const Call& call) const {
-  const auto used = turn_bytes_.find(connection_of(call));
-  return (used == turn_bytes_.end() || used->second < kConnectionBytesPerTurn) && unsent_.has_room(call);
+  const auto used = turn_bytes_.find(call.account);
+  return (used == turn_bytes_.end() || used->second < kConnectionBytesPerTurn) &&
+         !call.account.is_above_share(Pool::kAnswers);
 }
 
 bool StoreReplies::end_turn() {
@@ -38,9 +39,12 @@ void StoreReplies::add(const RallyCall& call, rendezvous::Answer answer, Instant
     warned_at_ = now;
     log_warning("the worker store refused a request", {{"why", tcpstore::explain_refusal(answer.status)}});
   }
-  Result<Bytes> response = share_and_count(call.call, std::move(answer));
+  const size_t bytes = answer.response.size();
+  count(call.call, bytes);
+  Result<Bytes> response = share(std::move(answer));
   if (Delay* delay = find_delay(call))
-    delay->replies.emplace_back(call.call, std::move(response));
+    delay->replies.emplace_back(call.call, std::move(response),
+                                Charge(call.call.account, Pool::kAnswers, bytes));
   else
     send(call.call, std::move(response), at);
 }
@@ -61,17 +65,15 @@ void StoreReplies::expire(Instant now, const RaftPosition& at) {
   for (Delay& delay : delays_)
     if (!delay.until && delay.noticed < now) delay.until = now + tcpstore::kRevocationDelay;
   while (!delays_.empty() && delays_.front().until && *delays_.front().until <= now) {
-    for (auto& [call, answer] : delays_.front().replies) send(call, std::move(answer), at);
+    for (auto& [call, answer, charge] : delays_.front().replies) send(call, std::move(answer), at);
     delays_.pop_front();
   }
 }
 
-Result<Bytes> StoreReplies::share_and_count(const Call& call, rendezvous::Answer answer) {
+Result<Bytes> StoreReplies::share(rendezvous::Answer answer) {
   RALLY_RETURN_IF_ERROR(answer.status);
-  if (answer.response.size() >= OutputBudget::kCountedBytesMin)
-    turn_bytes_[connection_of(call)] += answer.response.size();
   if (last_response_.view() != answer.response) last_response_ = Bytes(std::move(answer.response));
-  return unsent_.count(call, last_response_);
+  return last_response_;
 }
 
 void StoreReplies::send(Call call, Result<Bytes> response, const RaftPosition& at) {

@@ -12,30 +12,28 @@
 #include <map>
 #include <optional>
 #include <string>
-#include <utility>
+#include <tuple>
 #include <vector>
 
 #include "rendezvous/store/worker_store.h"
 #include "server/calls/replies.h"
 #include "server/protocol/api.h"
-#include "server/requests/output_budget.h"
 
 namespace rallypoint::server {
 
 class StoreReplies {
  public:
-  /// The limit is only per connection, so that no client can stop the workers of others.
-  StoreReplies(Replies& replies, size_t connection_bytes_max)
-      : replies_(replies),
-        unsent_(
-            {.connection_bytes_max = connection_bytes_max, .total_bytes_max = SIZE_MAX, .reserve_bytes = 0}) {
-  }
+  explicit StoreReplies(Replies& replies) : replies_(replies) {}
 
   /// Copying this much takes about 0.3 ms. Beyond it, a connection has no room until the next turn.
   static constexpr size_t kConnectionBytesPerTurn = size_t{512} << 10;
 
   /// False while the connection has too many bytes in replies that are delayed, unread or of this turn.
   [[nodiscard]] bool has_room(const Call& call) const;
+  /// An answer of this size was built in this turn.
+  void count(const Call& call, size_t bytes) {
+    if (bytes >= MemoryPlan::kSmallAnswerBytes) turn_bytes_[call.account] += bytes;
+  }
   /// Returns true if a connection has reached kConnectionBytesPerTurn in this turn.
   bool end_turn();
 
@@ -56,16 +54,15 @@ class StoreReplies {
     Instant noticed;
     /// Set at the first later reading of the clock, because `noticed` may have been read before the commit.
     std::optional<Instant> until;
-    std::vector<std::pair<Call, Result<Bytes>>> replies;
+    std::vector<std::tuple<Call, Result<Bytes>, Charge>> replies;
   };
 
   Delay* find_delay(const RallyCall& call);
-  Result<Bytes> share_and_count(const Call& call, rendezvous::Answer answer);
+  Result<Bytes> share(rendezvous::Answer answer);
   void send(Call call, Result<Bytes> response, const RaftPosition& at);
 
   Replies& replies_;
-  OutputBudget unsent_;
-  std::map<ConnectionKey, size_t> turn_bytes_;  ///< without small replies
+  std::map<Account, size_t> turn_bytes_;  ///< without small replies
   uint64_t revocations_seen_ = 0;
   std::deque<Delay> delays_;  ///< oldest first
   Bytes last_response_;       ///< until the next expire(); ranks that read one large value share its memory

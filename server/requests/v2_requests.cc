@@ -60,7 +60,7 @@ void V2Requests::execute_read(const V2Read& read, const RequestContext& context,
   const auto cost = tree.cost_of(read.request, settings_.at_once_nodes_max);
   if (queues_.long_reads.admit_at_once(read.call, cost.nodes, cost.bytes))
     return reply(read.call, tree.read(read.request, clock), context);
-  queues_.long_reads.add(read.call, make_long_read(read.request), read.request.path.size(), context.at);
+  queues_.long_reads.add(read.call, make_long_read(read.request), context.at);
 }
 
 void V2Requests::execute_read(const V2Write& write, Instant deadline, const RequestContext& context) {

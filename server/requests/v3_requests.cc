@@ -24,7 +24,7 @@ V3Requests::V3Requests(NodeId self, const Settings& settings, RequestQueues& que
       lease_coordinator_(lease_coordinator),
       renewals_(renewals),
       writes_(self, {settings.timeout, settings.quota_bytes}, queues),
-      watches_(settings.watch, settings.unsent_events),
+      watches_(settings.watch),
       snapshots_(queues.replies) {}
 
 void V3Requests::admit(V3Write&& write, const RequestContext& context) {
@@ -111,14 +111,12 @@ void V3Requests::read_keys(V3Read&& read, const RequestContext& context) {
         at);
   }
   if (!outcome->status.is_ok()) return queues_.replies.fail(read.call, std::move(outcome->status), at);
-  queues_.replies.add(read.call,
-                      queues_.long_reads.unsent().count(read.call, Bytes(std::move(outcome->response))));
+  queues_.replies.add(read.call, Bytes(std::move(outcome->response)));
 }
 
 void V3Requests::read_in_slices(V3Read&& read, const RaftPosition& at) {
   const Call call = read.call;
-  const size_t request_bytes = read.message ? read.message->ByteSizeLong() : 0;
-  queues_.long_reads.add(call, make_long_read(std::move(read), settings_.part_bytes), request_bytes, at);
+  queues_.long_reads.add(call, make_long_read(std::move(read), settings_.part_bytes), at);
 }
 
 void V3Requests::read_alarms(const V3Read& read, const RequestContext& context) {

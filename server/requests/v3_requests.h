@@ -27,7 +27,6 @@ class V3Requests {
     int64_t quota_bytes = int64_t{2} << 30;   ///< of live bytes; beyond it nothing is stored
     size_t part_bytes = 512 << 10;            ///< of one message of a RangeStream
     watch::WatchHub::Settings watch;
-    OutputBudget::Limits unsent_events;
     LongReads::Limits reads;
   };
   V3Requests(NodeId self, const Settings& settings, RequestQueues& queues,

@@ -58,10 +58,11 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
   if (is_physical_compaction(write)) physical_compactions_.insert(call_key(write.call));
   if (!write.temporary_key.empty()) temporary_keys_[call_key(write.call)] = std::move(write.temporary_key);
   if (write.session.answered_below != 0) deadline = std::min(deadline, context.now + kSessionWriteTimeoutMax);
+  write.charge.set(0);  // The command takes its place.
   if (!is_wide)
     queues_.proposals.add(write.call, Proposals::Kind::kV3, command.SerializeAsString(), deadline);
-  else if (!queues_.wide_writes.add(write.call, command.SerializeAsString(), deadline, context.now))
-    fail_write(write.call, Status::resource_exhausted("etcdserver: too many requests"), context.at);
+  else
+    queues_.wide_writes.add(write.call, command.SerializeAsString(), deadline, context.now);
 }
 
 void V3Writes::write_applied(Call call, mvcc::Outcome outcome, const RequestContext& context) {
@@ -83,8 +84,7 @@ void V3Writes::write_applied(Call call, mvcc::Outcome outcome, const RequestCont
     return;
   }
   Bytes response(std::move(outcome.response));
-  if (physical_compactions_.erase(call_key(call)) == 0)
-    return queues_.replies.add(call, queues_.long_reads.unsent().count(call, std::move(response)));
+  if (physical_compactions_.erase(call_key(call)) == 0) return queues_.replies.add(call, std::move(response));
   compaction_answers_.emplace(call_key(call), std::move(response));
   answer_physical_compactions(context.machine);
 }

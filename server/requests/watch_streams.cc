@@ -33,16 +33,18 @@ void WatchStreams::flush(Replies& replies) {
     Reply reply;
     reply.body = std::move(parts);
     reply.final = false;
+    if (auto charge = charges_.extract(output.stream)) reply.charge = std::move(charge.mapped());
     replies.add(it->second, std::move(reply));
   }
+  charges_.clear();
 }
 
 bool WatchStreams::has_room(watch::StreamId stream) const {
-  return unsent_.has_room(call_of_stream_.at(stream));
+  return call_of_stream_.at(stream).account.has_room(Pool::kAnswers);
 }
 
-Bytes WatchStreams::count(watch::StreamId stream, Bytes response) {
-  return unsent_.count(call_of_stream_.at(stream), std::move(response));
+void WatchStreams::count(watch::StreamId stream, size_t bytes) {
+  charges_.try_emplace(stream, call_of_stream_.at(stream).account, Pool::kAnswers).first->second.add(bytes);
 }
 
 }  // namespace rallypoint::server

@@ -9,15 +9,13 @@
 
 #include "server/calls/replies.h"
 #include "server/calls/waiting_calls.h"
-#include "server/requests/output_budget.h"
 #include "storage/watch/watch_hub.h"
 
 namespace rallypoint::server {
 
 class WatchStreams final : private watch::OutputMeter {
  public:
-  WatchStreams(const watch::WatchHub::Settings& settings, const OutputBudget::Limits& limits)
-      : hub_(settings, this), unsent_(limits) {}
+  explicit WatchStreams(const watch::WatchHub::Settings& settings) : hub_(settings, this) {}
 
   /// Returns the stream of the call, which is new at the call's first message.
   watch::StreamId open(Call call);
@@ -33,10 +31,10 @@ class WatchStreams final : private watch::OutputMeter {
 
  private:
   [[nodiscard]] bool has_room(watch::StreamId stream) const override;
-  Bytes count(watch::StreamId stream, Bytes response) override;
+  void count(watch::StreamId stream, size_t bytes) override;
 
   watch::WatchHub hub_;
-  OutputBudget unsent_;
+  std::map<watch::StreamId, Charge> charges_;  ///< of the output that the hub has until flush()
   watch::StreamId next_stream_ = 1;
   std::map<CallKey, watch::StreamId> stream_of_call_;
   std::unordered_map<watch::StreamId, Call> call_of_stream_;

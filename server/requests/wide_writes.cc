@@ -61,24 +61,15 @@ bool WideWrites::is_wide(const V3Write& write, const mvcc::Keyspace& keyspace) {
   return width.is_wide();
 }
 
-bool WideWrites::add(const Call& call, std::string command, Instant deadline, Instant now) {
-  if (bytes_ >= kBytesMax) return false;
-  Client& client = clients_[connection_of(call)];
-  if (client.bytes >= kConnectionBytesMax) return false;
-  client.bytes += command.size() + kWideWriteOverhead;
-  bytes_ += command.size() + kWideWriteOverhead;
+void WideWrites::add(const Call& call, std::string command, Instant deadline, Instant now) {
+  Charge charge(call.account, Pool::kWaiting, command.size() + kWideWriteOverhead);
   const Instant urgent_at = now + Duration::micros((deadline - now).us / 2);
-  client.numbers.insert(writes_.add({call, std::move(command), urgent_at, deadline}));
-  return true;
+  const auto queued = queue_.push(call.account, writes_.next_number());
+  writes_.add({call, std::move(command), urgent_at, deadline, std::move(charge), queued});
 }
 
 WideWrites::Write WideWrites::remove(WaitingCalls<Write>::Iterator it) {
-  const auto client = clients_.find(connection_of(it->second.call));
-  const size_t bytes = it->second.command.size() + kWideWriteOverhead;
-  bytes_ -= bytes;
-  client->second.bytes -= bytes;
-  client->second.numbers.erase(it->first);
-  if (client->second.numbers.empty()) clients_.erase(client);
+  queue_.erase(it->second.call.account, it->second.queued);
   if (it->second.is_urgent) --urgent_writes_;
   return writes_.take(it);
 }
@@ -107,10 +98,7 @@ bool WideWrites::is_due(Instant now) {
 
 void WideWrites::propose_if_due(Instant now) {
   if (!is_due(now)) return;
-  auto client = clients_.upper_bound(last_served_);
-  if (client == clients_.end()) client = clients_.begin();
-  last_served_ = client->first;
-  Write write = remove(writes_.find(*client->second.numbers.begin()));
+  Write write = remove(writes_.find(queue_.next_line().front()));
   proposed_ = write.call;
   proposals_.add(write.call, Proposals::Kind::kV3, std::move(write.command), write.fails_at);
 }

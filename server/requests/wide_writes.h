@@ -9,14 +9,12 @@
 #pragma once
 
 #include <cstdint>
-#include <map>
 #include <optional>
-#include <set>
 #include <string>
 #include <vector>
 
+#include "server/calls/fair_queue.h"
 #include "server/calls/proposals.h"
-#include "server/requests/output_budget.h"
 #include "storage/mvcc/keyspace.h"
 
 namespace rallypoint::server {
@@ -26,17 +24,13 @@ class WideWrites {
   /// A write is wide if it visits more keys, or compares more bytes of stored values.
   static constexpr size_t kNarrowKeysMax = 1024;
   static constexpr size_t kNarrowBytesMax = size_t{4} << 20;
-  /// Of the writes that wait here. Beyond: add() refuses.
-  static constexpr size_t kConnectionBytesMax = size_t{16} << 20;
-  static constexpr size_t kBytesMax = size_t{128} << 20;
 
   /// An estimate by the present state. It counts both branches of a transaction.
   [[nodiscard]] static bool is_wide(const V3Write& write, const mvcc::Keyspace& keyspace);
 
   explicit WideWrites(Proposals& proposals) : proposals_(proposals) {}
 
-  /// Returns false if too many writes wait.
-  [[nodiscard]] bool add(const Call& call, std::string command, Instant deadline, Instant now);
+  void add(const Call& call, std::string command, Instant deadline, Instant now);
   /// Drops the write unless it has been proposed. Unknown calls are ignored.
   void cancel(const Call& call);
   /// Removes the writes whose deadline has passed. They have not been proposed.
@@ -54,21 +48,17 @@ class WideWrites {
     std::string command;
     Instant deadline;  ///< when it becomes urgent, and after that `fails_at`
     Instant fails_at;
+    Charge charge;
+    FairQueue<uint64_t>::Position queued;
     bool is_urgent = false;
-  };
-  struct Client {
-    std::set<uint64_t> numbers;  ///< in writes_; never empty
-    size_t bytes = 0;
   };
   Write remove(WaitingCalls<Write>::Iterator it);
 
   Proposals& proposals_;
   WaitingCalls<Write> writes_;
-  std::map<ConnectionKey, Client> clients_;
-  ConnectionKey last_served_;
+  FairQueue<uint64_t> queue_;     ///< of the numbers in writes_
   std::optional<Call> proposed_;  ///< until it has been applied
   Instant paused_until_;
-  size_t bytes_ = 0;
   size_t urgent_writes_ = 0;
 };
 

@@ -19,6 +19,7 @@
 #include "server/protocol/api.h"
 #include "server/rpc/client_peer.h"
 #include "server/rpc/ready_sockets.h"
+#include "server/rpc/stall_detector.h"
 
 namespace rallypoint::server {
 
@@ -26,7 +27,7 @@ class NetLoop;
 
 class Connection : public std::enable_shared_from_this<Connection> {
  public:
-  explicit Connection(NetLoop& loop) : loop_(loop) {}
+  explicit Connection(NetLoop& loop);
   virtual ~Connection() = default;
   Connection(const Connection&) = delete;
   Connection& operator=(const Connection&) = delete;
@@ -68,7 +69,13 @@ class Connection : public std::enable_shared_from_this<Connection> {
     };
   }
 
+  [[nodiscard]] bool receives_much() const { return account_->used(Pool::kReceiving) > Account::kFreeBytes; }
+  /// True if the client has stopped in a large request while others need the memory. Call it at each tick.
+  [[nodiscard]] bool must_give_up_input();
+
   NetLoop& loop_;
+  const std::shared_ptr<const Account> account_;
+  StallDetector input_stall_;
 
  private:
   friend class NetLoop;

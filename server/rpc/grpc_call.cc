@@ -10,7 +10,6 @@ void GrpcCall::send(const Bytes& message, std::string_view own_part) {
   const size_t size = message.size() + own_part.size();
   out_.tail().push_back('\0');
   append_big_endian(out_.tail(), static_cast<uint32_t>(size));
-  core_.unsent_of(*this) += 5;
   if (method_->server_streams) method_->counts->sent.fetch_add(1, std::memory_order_relaxed);
   meter_.flush(peer(), caller(), size);
   queue(message, own_part);
@@ -19,8 +18,8 @@ void GrpcCall::send(const Bytes& message, std::string_view own_part) {
 void GrpcCall::queue(const Bytes& shared, std::string_view own_part) {
   out_.append(shared);
   out_.tail().append(own_part);
-  core_.unsent_of(*this) += shared.size() + own_part.size();
-  if (method_->server_streams && queued_bytes() > core_.high_water()) backed_up_ = true;
+  out_charge_.set(out_.memory_bytes());
+  if (method_->server_streams && queued_bytes() > stream_high_water(account())) backed_up_ = true;
   if (!responded_) core_.respond(*this);
   else if (deferred_) deferred_ = false, nghttp2_session_resume_data(core_.session_, stream_);
 }
@@ -38,16 +37,21 @@ void GrpcCall::finish(Status status) {
   else if (deferred_) deferred_ = false, nghttp2_session_resume_data(core_.session_, stream_);
 }
 
-Call GrpcCall::call() { return token_ == 0 ? new_call() : Call{core_.host_.sink(), token_, caller()}; }
+Call GrpcCall::call() { return token_ == 0 ? new_call() : Call{core_.host_.sink(), token_, caller(), account()}; }
 
 Call GrpcCall::new_call() {
   if (token_ != 0) core_.by_token_.erase(token_);
   token_ = core_.host_.make_token();
   core_.by_token_[token_] = this;
-  return {core_.host_.sink(), token_, caller()};
+  return {core_.host_.sink(), token_, caller(), account()};
 }
 
-void GrpcCall::submit(Request&& request) { core_.host_.submit(std::move(request)); }
+void GrpcCall::submit(Request&& request) {
+  hand_over(request_charge_, request);
+  core_.host_.submit(std::move(request));
+}
+
+Account GrpcCall::account() const { return core_.account_; }
 
 std::string_view GrpcCall::metadata(std::string_view name) const {
   for (const auto& [key, value] : metadata_)

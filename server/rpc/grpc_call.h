@@ -11,7 +11,7 @@
 
 #include "server/rpc/output_queue.h"
 #include "server/rpc/rpc.h"
-#include "server/rpc/unsent_bytes.h"
+#include "server/rpc/stall_detector.h"
 
 namespace rallypoint::server {
 
@@ -33,6 +33,7 @@ class GrpcCall final : public Rpc {
   void wake_after(Duration delay) override;
   Backend& backend() override;
   [[nodiscard]] const ClientPeer& peer() const override;
+  [[nodiscard]] Account account() const override;
   [[nodiscard]] bool is_from_foreign_page() const override { return is_from_foreign_page_; }
 
  private:
@@ -53,8 +54,9 @@ class GrpcCall final : public Rpc {
   std::string path_;
   std::vector<std::pair<std::string, std::string>> metadata_;
   size_t header_bytes_ = 0;  ///< that came
-  size_t request_bytes_ = 0;  ///< of a unary call, once its message is complete
-  size_t kept_bytes_ = 0;    ///< of them, that are here
+  Charge header_charge_{account(), Pool::kReceiving};
+  Charge in_charge_{account(), Pool::kReceiving};
+  Charge request_charge_{account(), Pool::kWaiting};  ///< of its only message, once that is complete
   bool is_post_ = false;
   bool is_grpc_ = false;
   bool is_http_ = false;  ///< its handler is an Http2Request
@@ -71,6 +73,7 @@ class GrpcCall final : public Rpc {
 
   // the answer: messages with their prefixes
   OutputQueue out_;
+  Charge out_charge_{account(), Pool::kAnswers};
   StallDetector stall_;
   bool responded_ = false;  ///< the response head is submitted
   bool deferred_ = false;   ///< the connection waits for data

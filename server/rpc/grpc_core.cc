@@ -113,8 +113,8 @@ struct GrpcCallbacks {
   }
 };
 
-GrpcCore::GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits, const HttpSite* site)
-    : host_(host), table_(table), limits_(limits), site_(site), second_began_(host.now()) {
+GrpcCore::GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits, Account account, const HttpSite* site)
+    : host_(host), table_(table), limits_(limits), account_(account), site_(site), second_began_(host.now()) {
   nghttp2_option* option = nullptr;
   RALLY_CHECK(nghttp2_option_new(&option) == 0);
   nghttp2_option_set_max_send_header_block_length(option, 64 << 10);
@@ -234,10 +234,9 @@ int GrpcCore::header(int32_t stream, std::string_view name, std::string_view val
 
 /// A header that is one byte on the wire, by the connection's table, is kilobytes here: all calls together have a bound.
 bool GrpcCore::keep(GrpcCall& call, size_t bytes) {
-  if (kept_bytes_ + bytes > limits_.kept_headers_bytes_max) return false;
-  kept_bytes_ += bytes;
-  call.kept_bytes_ += bytes;
-  return true;
+  if (call.header_bytes_ < MemoryPlan::kSmallRequestBytes) return true;
+  call.header_charge_.add(bytes);
+  return account_.has_room(Pool::kReceiving, call.header_bytes_);
 }
 
 int GrpcCore::data(int32_t stream, std::string_view bytes) {
@@ -251,20 +250,28 @@ int GrpcCore::data(int32_t stream, std::string_view bytes) {
     if (!call->half_closed_) http_of(*call).take_body(bytes);
     return 0;
   }
-  receiving_bytes_ += bytes.size();
   call->in_.append(bytes);
   // A stream waits only for its own reader, so that unread watches delay no other call.
   const bool is_stream = call->method_->server_streams;
-  if (call->held_ || (is_stream ? call->backed_up_ && unsent_bytes() >= limits_.pause_early_bytes : must_wait(*call))) {
+  if (call->held_ || (is_stream ? call->backed_up_ && stream_high_water(account_) == kRpcStreamEarlyHighWater : must_wait(*call))) {
     // The client hears nothing of a larger window either, so what is held has a bound.
     call->unconsumed_ += bytes.size();
     if (!std::exchange(call->held_, true) && !is_stream) held_.push_back(stream);
-    return 0;
+  } else {
+    nghttp2_session_consume(session_, stream, bytes.size());
+    take_messages(*call);
   }
-  nghttp2_session_consume(session_, stream, bytes.size());
-  take_messages(*call);
-  if (receiving_bytes_ > limits_.receiving_bytes_max && call->in_.size() > limits_.small_message_bytes) refuse(*call);
+  charge_input(*call);
   return 0;
+}
+
+void GrpcCore::charge_input(GrpcCall& call) {
+  const size_t bytes = call.in_.size();
+  call.in_charge_.set(bytes);
+  if (bytes < MemoryPlan::kSmallRequestBytes) return;
+  // It cannot wait for the connection's other messages, because they may need its part of the window. One alone may exceed the share.
+  const bool others_fill_share = !call.held_ && account_.used(Pool::kReceiving) >= account_.share(Pool::kReceiving) + bytes;
+  if (others_fill_share || !account_.admits(Pool::kReceiving, bytes)) refuse(call);
 }
 
 /// Clients send concurrent messages in turns, so an honest one can get here. Its other calls must go on.
@@ -323,14 +330,14 @@ void GrpcCore::take_messages(GrpcCall& call) {
     call.message_seen_ = true;
     call.meter_.add_request(size);
     if (call.method_->client_streams) call.method_->counts->received.fetch_add(1, std::memory_order_relaxed);
-    if (!call.method_->client_streams && !call.method_->server_streams) request_bytes_ += call.request_bytes_ = size;
+    else call.request_charge_.set(size);
     const std::string_view message(call.in_.data() + at + 5, size);
     at += 5 + size;
     call.handler_->on_message(message);
   }
   if (call.finished_) at = call.in_.size();
-  receiving_bytes_ -= std::min(receiving_bytes_, at);
   call.in_.erase(0, at);
+  call.in_charge_.set(call.in_.size());
   if (call.in_.empty() && call.in_.capacity() > kKeptInputBytes) call.in_.shrink_to_fit();
 }
 
@@ -364,11 +371,6 @@ void GrpcCore::stream_closed(int32_t stream) {
     retire(call);
   }
   if (call.unconsumed_ != 0) nghttp2_session_consume_connection(session_, call.unconsumed_);
-  kept_bytes_ -= call.kept_bytes_;
-  request_bytes_ -= call.request_bytes_;
-  receiving_bytes_ -= std::min(receiving_bytes_, call.in_.size());
-  if (call.queued_bytes() != 0) unsent_of(call) -= call.queued_bytes();
-  retained_bytes_ -= call.out_.retained();
   calls_.erase(it);
 }
 
@@ -393,6 +395,7 @@ void GrpcCore::cancel(GrpcCall& call) {
 void GrpcCore::retire(GrpcCall& call) {
   if (call.token_ != 0) by_token_.erase(call.token_);
   call.token_ = 0;
+  call.request_charge_.set(0);
   if (call.method_ != nullptr && call.method_->held) --held_calls_;
   if (call.handler_ != nullptr) retired_.push_back(std::move(call.handler_));
 }
@@ -433,6 +436,7 @@ void GrpcCore::on_time(Instant now) {
 
 void GrpcCore::lost() {
   for (auto& [stream, call] : calls_) {
+    for (Charge* charge : {&call->header_charge_, &call->in_charge_, &call->out_charge_}) charge->set(0);
     if (call->finished_) continue;
     call->finished_ = true;
     call->counted_.end(Code::kCancelled);

@@ -59,12 +59,10 @@ class GrpcCore {
     virtual Instant now() const = 0;
     /// on_time() is due then; an earlier one that was armed still stands.
     virtual void arm(Instant at) = 0;
-    /// Whether the member as a whole has so much unsent output that streams must pause early.
-    [[nodiscard]] virtual bool pauses_streams() const { return false; }
   };
 
   /// Without a `site`, only gRPC is served.
-  GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits, const HttpSite* site = nullptr);
+  GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits, Account account = {}, const HttpSite* site = nullptr);
   ~GrpcCore();
   GrpcCore(const GrpcCore&) = delete;
   GrpcCore& operator=(const GrpcCore&) = delete;
@@ -96,17 +94,12 @@ class GrpcCore {
   /// True after pause_input(), or if the client cancels calls too fast. Its input must then wait until a later
   /// on_time() ends the pause.
   bool pause_if_too_fast();
-  /// Resets calls whose answers the client has stopped reading, the largest first, until `member_excess` bytes are freed
-  /// and the streams are within GrpcLimits::stream_bytes_max.
-  void reset_stalled_calls(Instant now, size_t member_excess);
+  /// Resets calls whose answers the client has stopped reading, the largest first, until the pool has no excess. Streams are
+  /// also reset near the connection's share, so that its other calls go on.
+  void reset_stalled_calls(Instant now);
 
   [[nodiscard]] size_t timers() const { return timers_.size(); }
-  /// Of its calls' headers, half received messages and unsent answers.
-  [[nodiscard]] size_t held_bytes() const { return kept_bytes_ + receiving_bytes_ + output_memory(); }
-  [[nodiscard]] size_t receiving_bytes() const { return receiving_bytes_; }
-  [[nodiscard]] size_t unsent_bytes() const { return waiting_bytes_ + stream_bytes_; }
-  /// The same with the sent parts of messages that are still in memory.
-  [[nodiscard]] size_t output_memory() const { return unsent_bytes() + retained_bytes_; }
+  [[nodiscard]] bool waits_for_memory() const { return !held_.empty(); }
   /// See GrpcLimits::queued_frames_max.
   [[nodiscard]] bool has_too_many_queued_frames() const { return nghttp2_session_get_outbound_queue_size(session_) > limits_.queued_frames_max; }
   /// Whether a call is open that waits for what others do (RpcMethod::held).
@@ -143,6 +136,8 @@ class GrpcCore {
   bool keep(GrpcCall& call, size_t bytes);
   void take_messages(GrpcCall& call);
   void request_ended(GrpcCall& call);
+  /// Charges the half-received message, and refuses the call if there is no room for it.
+  void charge_input(GrpcCall& call);
   /// Ends a call whose half-received message takes too much memory.
   void refuse(GrpcCall& call);
   /// Ends a call without an answer.
@@ -151,14 +146,10 @@ class GrpcCore {
   /// window updates that let the answers go are among them.
   [[nodiscard]] bool must_wait(const GrpcCall& call) const {
     if (call.is_http_ && short_http_requests_ >= limits_.short_http_requests_max) return true;
-    return waiting_bytes_ >= limits_.waiting_bytes_max || (request_bytes_ >= limits_.request_bytes_max && call.in_.size() > limits_.small_message_bytes);
+    return account_.is_overdrawn(Pool::kAnswers) || (call.in_.size() >= MemoryPlan::kSmallRequestBytes && account_.is_above_share(Pool::kWaiting));
   }
   void release_held();
   void release(GrpcCall& call);
-  /// The sum that counts this call's unsent bytes.
-  size_t& unsent_of(const GrpcCall& call) { return call.method_->server_streams ? stream_bytes_ : waiting_bytes_; }
-  /// The unsent bytes at which a stream pauses. It goes on at a quarter of them.
-  [[nodiscard]] size_t high_water() const;
   void refuse_non_grpc(GrpcCall& call);
   void respond(GrpcCall& call);
   void submit_head(GrpcCall& call, std::span<const nghttp2_nv> fields, bool has_body);
@@ -171,6 +162,7 @@ class GrpcCore {
   Host& host_;
   const RpcTable& table_;
   const GrpcLimits limits_;
+  const Account account_;
   const HttpSite* const site_;
   Http2Head head_;
   nghttp2_session* session_ = nullptr;
@@ -189,12 +181,6 @@ class GrpcCore {
   std::string* out_ = nullptr;      ///< where produce() puts bytes
   std::vector<int32_t> drained_;    ///< streams that were backed up and may go on
   std::deque<int32_t> held_;        ///< streams whose messages wait until the client has read
-  size_t receiving_bytes_ = 0;
-  size_t request_bytes_ = 0;        ///< of open unary calls
-  size_t kept_bytes_ = 0;           ///< of open calls' headers
-  size_t waiting_bytes_ = 0;        ///< unsent answers of unary calls
-  size_t stream_bytes_ = 0;         ///< unsent output of watches and other streams
-  size_t retained_bytes_ = 0;       ///< the sum of OutputQueue::retained()
   StallDetector stall_;             ///< of all calls together
   size_t held_calls_ = 0;           ///< unfinished calls of held methods
   size_t short_http_requests_ = 0;  ///< see GrpcLimits::short_http_requests_max

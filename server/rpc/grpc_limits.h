@@ -1,4 +1,4 @@
-// Every bound of a gRPC connection, with its reason.
+// Every bound of a gRPC connection, with its reason. Memory has its own rule (server/protocol/memory_account.h).
 #pragma once
 
 #include <cstddef>
@@ -15,23 +15,9 @@ struct GrpcLimits {
   uint32_t streams_max = 10'000;
   /// Names and values of one request's headers together. Ours are below 1 KiB; more is an attack. Beyond: the stream is reset.
   size_t header_bytes_max = 64 << 10;
-  /// The same of all open RPCs together, as far as they are kept. Beyond: the next stream is reset.
-  size_t kept_headers_bytes_max = 16 << 20;
-  /// Half received messages of all streams together. Beyond: a stream that adds to them is reset.
-  size_t receiving_bytes_max = 64 << 20;
-  /// Requests of all open unary calls together. Beyond: the client's next unary call waits.
-  size_t request_bytes_max = 64 << 20;
   /// Requests other than gRPC that are served at a time, without watches and others that wait for clients. The size of their
   /// answers is not known before. Beyond: the next one waits.
   size_t short_http_requests_max = 128;
-  /// Messages up to this size are exempt from the two limits on requests' bytes.
-  size_t small_message_bytes = 4 << 10;
-  /// Unread answers of all unary calls together. Beyond: the client's next unary call waits.
-  size_t waiting_bytes_max = 32 << 20;
-  /// All unread output. Beyond: a stream pauses at kRpcStreamEarlyHighWater, and its client's messages wait with it.
-  size_t pause_early_bytes = 8 << 20;
-  /// Unread output of all streams together. Beyond: stalled streams are reset, so that the node serves the others again.
-  size_t stream_bytes_max = 24 << 20;
   /// Bytes handed to the socket at a time: what a new small answer may have to wait behind.
   size_t output_bytes_max = 256 << 10;
   /// Headers and resets that wait for a full socket. No window limits them (CVE-2019-9514). Beyond: the client's input is not read.

@@ -104,28 +104,21 @@ void GrpcCore::submit_trailers(GrpcCall& call) {
 int GrpcCore::send_data(GrpcCall& call, const uint8_t* frame_head, size_t length) {
   if (out_->size() >= limits_.output_bytes_max) return NGHTTP2_ERR_WOULDBLOCK;
   out_->append(reinterpret_cast<const char*>(frame_head), 9);
-  retained_bytes_ -= call.out_.retained();
   for (size_t left = length; left != 0;) {
     const std::string_view piece = call.out_.front().substr(0, left);
     out_->append(piece);
     left -= piece.size();
     call.out_.consume(piece.size());
   }
-  retained_bytes_ += call.out_.retained();
-  unsent_of(call) -= length;
-  stall_.on_sent(length, unsent_bytes());
+  call.out_charge_.set(call.out_.memory_bytes());
+  stall_.on_sent(length, account_.used(Pool::kAnswers));
   ping_is_due_ = true;
   call.stall_.on_sent(length, call.queued_bytes());
-  if (call.backed_up_ && call.queued_bytes() < high_water() / 4) {
+  if (call.backed_up_ && call.queued_bytes() < stream_high_water(account_) / 4) {
     call.backed_up_ = false;
     drained_.push_back(call.stream_);
   }
   return 0;
-}
-
-size_t GrpcCore::high_water() const {
-  const bool is_scarce = unsent_bytes() > limits_.pause_early_bytes || host_.pauses_streams();
-  return is_scarce ? kRpcStreamEarlyHighWater : kRpcStreamHighWater;
 }
 
 void GrpcCore::produce(std::string& out) {
@@ -143,9 +136,9 @@ void GrpcCore::produce(std::string& out) {
   retired_.clear();
 }
 
-void GrpcCore::reset_stalled_calls(Instant now, size_t member_excess) {
-  const size_t of_streams = stream_bytes_ + retained_bytes_;
-  size_t bytes = std::max(member_excess, of_streams - std::min(of_streams, limits_.stream_bytes_max));
+void GrpcCore::reset_stalled_calls(Instant now) {
+  const size_t member_excess = account_.excess(Pool::kAnswers), unread = account_.used(Pool::kAnswers);
+  size_t bytes = std::max(member_excess, unread - std::min(unread, account_.share(Pool::kAnswers) / 4 * 3));
   if (bytes == 0) return;
   const bool connection_stalled = stall_.is_stalled(now);
   std::vector<GrpcCall*> stalled;
@@ -160,7 +153,7 @@ void GrpcCore::reset_stalled_calls(Instant now, size_t member_excess) {
             [](const GrpcCall* a, const GrpcCall* b) { return a->queued_bytes() > b->queued_bytes(); });
   for (const GrpcCall* call : stalled) {
     if (bytes == 0) break;
-    bytes -= std::min(bytes, call->queued_bytes() + call->out_.retained());
+    bytes -= std::min(bytes, call->out_.memory_bytes());
     // Clients see REFUSED_STREAM as Unavailable and resume their watches. It also says that nothing was
     // executed, which would be false for a write.
     const uint32_t code =

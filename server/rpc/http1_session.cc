@@ -21,8 +21,7 @@ constexpr size_t kTurnOutputBytes = 256 << 10, kTurnRequests = 4;
 }  // namespace
 
 Http1Session::Http1Session(NetLoop& loop, net::Stream&& stream, const Router& router)
-    : Connection(loop), router_(router), stream_(std::move(stream)),
-      partial_(loop.counters().partial_request_bytes, loop.limits().partial_request_bytes_max), unsent_(loop.counters().unsent_bytes) {}
+    : Connection(loop), router_(router), stream_(std::move(stream)) {}
 
 void Http1Session::start() {
   error_code ignored;
@@ -50,7 +49,7 @@ void Http1Session::read() {
   reading_ = true;
   // Room is made when there is something to read: parse() may have emptied the buffer by then, and its room lies elsewhere.
   stream_.async_wait_readable(while_open([this](error_code error) {
-    const size_t room = std::max(partial_.is_counted() ? kLargeBodyReadBytes : kReadBytesMin, input_.capacity() - input_.size());
+    const size_t room = std::max(receives_much() ? kLargeBodyReadBytes : kReadBytesMin, input_.capacity() - input_.size());
     size_t bytes = 0;
     if (!error) bytes = stream_.read_some(input_.prepare(std::min<size_t>(room, 64 << 10)), error);
     on_read(error, bytes);
@@ -81,7 +80,7 @@ void Http1Session::on_read(error_code error, size_t bytes) {
     }
   }
   // A large body gets at most one read per turn of the loop.
-  if (partial_.is_counted()) resume_later();
+  if (receives_much()) resume_later();
   else resume();
 }
 
@@ -126,7 +125,7 @@ void Http1Session::resume_later() {
     resume_posted_ = false;
     resume();
   });
-  partial_.is_counted() ? loop_.post_large_read(std::move(step)) : loop_.post(std::move(step));
+  receives_much() ? loop_.post_large_read(std::move(step)) : loop_.post(std::move(step));
 }
 
 void Http1Session::parse() {
@@ -143,7 +142,9 @@ void Http1Session::parse() {
     const size_t used = parser_->take(input_.data(), error);
     input_.consume(used);
     if (error && error != http::error::need_more) return on_parse_error(error);
-    if (!partial_.set(parser_->is_done() ? 0 : request_.body.size())) return refuse_partial_request();
+    body_charge_ = Charge(*account_, parser_->is_done() ? Pool::kWaiting : Pool::kReceiving, request_.body.size());
+    input_stall_.on_sent(used, account_->used(Pool::kReceiving));
+    if (!parser_->is_done() && !account_->admits(Pool::kReceiving, request_.body.size())) return refuse_partial_request();
     if (parser_->is_done()) {
       ++requests;
       dispatch();
@@ -193,10 +194,9 @@ void Http1Session::refuse(int status, std::string_view text) {
   keep_alive_ = false;
   respond_text(*this, status, text);
   request_.clear();
-  partial_.set(0);
 }
 
-void Http1Session::refuse_partial_request() { refuse(503, std::string("503 Service Unavailable: ") + PartialRequests::kRefusal + "\n"); }
+void Http1Session::refuse_partial_request() { refuse(503, std::string("503 Service Unavailable: ") + kReceivingPoolIsFull + "\n"); }
 
 // ---- the handler's side -------------------------------------------------------------------------------------
 
@@ -205,7 +205,7 @@ Call Http1Session::await(const Handler& handler, bool is_watch) {
   handler_ = &handler;
   token_ = loop_.make_token(*this);
   watching_ = is_watch;
-  return {&loop_, token_, caller()};
+  return {&loop_, token_, caller(), *account_};
 }
 
 void Http1Session::keep(std::unique_ptr<Exchange> exchange) {
@@ -222,14 +222,17 @@ bool Http1Session::is_from_foreign_page() const { return !request_.origin.empty(
 
 Call Http1Session::new_call() {
   token_ = loop_.make_token(*this);
-  return {&loop_, token_, caller()};
+  return {&loop_, token_, caller(), *account_};
 }
 
 void Http1Session::wake_after(Duration delay) { wake_tick_ = loop_.tick_after(std::chrono::milliseconds((delay.us + 999) / 1000)); }
 
 void Http1Session::run_aside(std::function<void()> work, bool is_very_long) { loop_.run_aside(std::move(work), is_very_long); }
 
-void Http1Session::submit(Request&& request) { loop_.submit(std::move(request)); }
+void Http1Session::submit(Request&& request) {
+  hand_over(body_charge_, request);
+  loop_.submit(std::move(request));
+}
 
 std::string& Http1Session::scratch() { return loop_.scratch(); }
 
@@ -265,13 +268,13 @@ void Http1Session::begin_stream(const ResponseHead& head) {
 bool Http1Session::begin_part(size_t bytes) {
   RALLY_CHECK(streaming_);
   if (bytes == 0 || is_closed()) return false;  // an empty chunk would end the body
-  if (exchange_ && queued_bytes() > loop_.limits().exchange_bytes_max) return close(), false;
+  if (exchange_ && queued_bytes() > 2 * account_->share(Pool::kAnswers)) return close(), false;
   if (!exchange_ && queued_bytes() > loop_.limits().stream_bytes_max) {
     // The client gets what is queued, so that it can resume further on even if its history alone is too large.
     keep_alive_ = false;
     return end_stream(), false;
   }
-  full_ |= exchange_ && queued_bytes() + bytes >= high_water();
+  full_ |= exchange_ && queued_bytes() + bytes >= stream_high_water(*account_);
   count_response(bytes);
   if (http10_) return true;
   char size[20];
@@ -306,6 +309,8 @@ void Http1Session::finish_request() {
   finished_exchange_ = std::move(exchange_);
   token_ = wake_tick_ = 0;
   parser_.reset();
+  body_charge_.set(0);
+  output_charge_.set(output_.memory_bytes());
   if (!keep_alive_) closing_ = true;
   set_deadline(closing_ || write_waiting_ ? loop_.limits().write_timeout : loop_.limits().idle_timeout);
 }
@@ -358,7 +363,7 @@ bool Http1Session::is_stalled() {
 void Http1Session::flush() {
   if (!write_waiting_) write();
   if (is_closed()) return;
-  unsent_.set(output_.size() + output_.retained());
+  output_charge_.set(output_.memory_bytes());
   if (!output_.empty() && !write_waiting_) resume_later();
   if (output_.empty() && closing_ && !lingering_) linger();
   offer_room();
@@ -377,16 +382,14 @@ void Http1Session::wait_until_writable() {
   }));
 }
 
-size_t Http1Session::high_water() const { return unsent_.pauses_streams() ? kRpcStreamEarlyHighWater : kRpcStreamHighWater; }
-
 bool Http1Session::has_room() {
-  if (queued_bytes() < high_water()) return true;
+  if (queued_bytes() < stream_high_water(*account_)) return true;
   if (!write_waiting_) resume_later();
   return false;
 }
 
 void Http1Session::offer_room() {
-  if (!exchange_ || !full_ || queued_bytes() >= high_water() / 4) return;
+  if (!exchange_ || !full_ || queued_bytes() >= stream_high_water(*account_) / 4) return;
   full_ = false;
   exchange_->on_writable();
 }
@@ -407,11 +410,8 @@ void Http1Session::linger() {
 void Http1Session::set_deadline(std::chrono::milliseconds time) { deadline_tick_ = loop_.tick_after(time); }
 
 void Http1Session::on_tick(uint64_t tick) {
-  if (unsent_.excess() != 0 && is_stalled()) {
-    unsent_.set(0);
-    return close();
-  }
-  if (partial_.must_evict(loop_.tick_time())) {
+  if (account_->excess(Pool::kAnswers) != 0 && is_stalled()) return close();
+  if (must_give_up_input()) {
     refuse_partial_request();
     return flush();
   }
@@ -435,6 +435,7 @@ void Http1Session::cancel_watch() {
 }
 
 void Http1Session::on_close() {
+  output_charge_.set(0);
   if (token_ != 0 && !exchange_) loop_.submit(CancelWatch{{&loop_, token_}});  // ends a waiting read, too
   if (exchange_) exchange_->on_gone();
   exchange_.reset();

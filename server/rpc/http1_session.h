@@ -19,8 +19,6 @@
 #include "server/rpc/exchange.h"
 #include "server/rpc/http1_parser.h"
 #include "server/rpc/output_queue.h"
-#include "server/rpc/partial_requests.h"
-#include "server/rpc/unsent_bytes.h"
 
 namespace rallypoint::server {
 
@@ -53,6 +51,7 @@ class Http1Session final : public Connection, public Responder {
   std::unique_ptr<Exchange> release() override;
   Call new_call() override;
   [[nodiscard]] const ClientPeer& peer() const override { return Connection::peer(); }
+  [[nodiscard]] Account account() const override { return *account_; }
   [[nodiscard]] bool is_from_foreign_page() const override;
   [[nodiscard]] size_t queued_bytes() const override { return output_.size(); }
   [[nodiscard]] bool is_backed_up() const override { return full_; }
@@ -85,8 +84,6 @@ class Http1Session final : public Connection, public Responder {
   void wait_until_writable();
   /// Goes on after the other connections have had their turn.
   void resume_later();
-  /// The unsent bytes at which a stream pauses and the next request waits.
-  [[nodiscard]] size_t high_water() const;
   /// Writes what precedes a part of a stream. Returns false if the part must be dropped.
   bool begin_part(size_t bytes);
   void finish_request();
@@ -107,10 +104,10 @@ class Http1Session final : public Connection, public Responder {
   boost::beast::flat_buffer input_;
   Http1Request request_;
   std::optional<Http1Parser> parser_;  // of the request that is received or served
-  PartialRequests partial_;
+  Charge body_charge_;                 // in the receiving pool, and then in the waiting pool
 
   OutputQueue output_;
-  UnsentBytes unsent_;
+  Charge output_charge_{*account_, Pool::kAnswers};
   StallDetector stall_;
   size_t lingered_bytes_ = 0;  // read and thrown away since the refusal
 

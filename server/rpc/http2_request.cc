@@ -98,20 +98,15 @@ std::string_view Http2Request::take_fields(const Http2Head& head) {
 void Http2Request::take_body(std::string_view part) {
   if (!body_limit_.add(part)) return refuse(body_limit_.refusal());
   call_.in_.append(part);
-  core_.receiving_bytes_ += part.size();
-  // One body alone may be as large as its route allows.
-  const bool others_hold_too_much =
-      core_.receiving_bytes_ - call_.in_.size() > core_.limits_.receiving_bytes_max;
-  if (others_hold_too_much && call_.in_.size() > core_.limits_.small_message_bytes) core_.refuse(call_);
+  core_.charge_input(call_);
 }
 
 void Http2Request::serve() {
   // A proxy may end a stream early, and a part of a form would still be a valid request.
   if (content_length_.value_or(call_.in_.size()) != call_.in_.size())
     return refuse({400, "400 Bad Request: the body does not have the size that Content-Length states\n"});
-  core_.receiving_bytes_ -= call_.in_.size();
-  call_.request_bytes_ = call_.in_.size();
-  core_.request_bytes_ += call_.request_bytes_;
+  call_.in_charge_.set(0);
+  call_.request_charge_.set(call_.in_.size());
   request_.body = std::exchange(call_.in_, {});
   call_.wake_at_ = Instant();
   state_ = State::kServing;
@@ -251,14 +246,14 @@ bool Http2Request::begin_part(size_t bytes) {
   RALLY_CHECK(is_streaming());
   if (is_reset_) return false;
   const HttpLimits& limits = site_.loop.limits();
-  if (exchange_ && queued_bytes() > limits.exchange_bytes_max) {
+  if (exchange_ && queued_bytes() > 2 * account().share(Pool::kAnswers)) {
     // The exchange is on the stack, so it hears of its end only when the stream closes.
     nghttp2_submit_rst_stream(core_.session_, NGHTTP2_FLAG_NONE, call_.stream_, NGHTTP2_INTERNAL_ERROR);
     is_reset_ = true;
     return false;
   }
   // A v2 watch can't pause, and one connection may have thousands of them.
-  const bool is_connection_full = core_.unsent_bytes() > limits.exchange_bytes_max;
+  const bool is_connection_full = account().is_overdrawn(Pool::kAnswers);
   if (!exchange_ &&
       queued_bytes() > (is_connection_full ? kRpcStreamEarlyHighWater : limits.stream_bytes_max)) {
     end_stream();  // The client gets what is queued, and resumes from there.

@@ -52,6 +52,7 @@ class Http2Request final : public RpcHandler, public Responder {
   Call new_call() override;
   void submit(Request&& request) override { call_.submit(std::move(request)); }
   [[nodiscard]] const ClientPeer& peer() const override { return call_.peer(); }
+  [[nodiscard]] Account account() const override { return call_.account(); }
   [[nodiscard]] bool is_from_foreign_page() const override;
   [[nodiscard]] size_t queued_bytes() const override { return call_.queued_bytes(); }
   [[nodiscard]] bool is_backed_up() const override { return call_.is_backed_up(); }

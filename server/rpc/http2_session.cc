@@ -41,9 +41,8 @@ GrpcLimits limits_for(const HttpLimits& limits) {
 
 Http2Session::Http2Session(NetLoop& loop, net::Stream&& stream, std::string&& received, const Router& router)
     : Connection(loop), tls_(stream.release_tls()), socket_(stream.socket().release()), received_(std::move(received)),
-      partial_(loop.counters().partial_request_bytes, loop.limits().partial_request_bytes_max), unsent_(loop.counters().unsent_bytes),
       timer_(loop.context()), site_{loop, router, tls_ != nullptr, &router == &loop.router()},
-      core_(*this, loop.rpcs(), limits_for(loop.limits()), &site_) {}
+      core_(*this, loop.rpcs(), limits_for(loop.limits()), *account_, &site_) {}
 
 Http2Session::~Http2Session() {
   if (socket_ >= 0) ::close(socket_);
@@ -69,7 +68,7 @@ void Http2Session::on_ready(ReadySockets::Ready ready) {
     if (std::exchange(read_waiting_, false)) read_later();
   }
   if (!ready.input || is_closed()) return;
-  if (flush_posted_ || partial_.is_counted()) read_later();
+  if (flush_posted_ || receives_much()) read_later();
   else read();
 }
 
@@ -80,7 +79,7 @@ void Http2Session::read_later() {
     read_posted_ = false;
     read();
   });
-  partial_.is_counted() ? loop_.post_large_read(std::move(step)) : loop_.post(std::move(step));
+  receives_much() ? loop_.post_large_read(std::move(step)) : loop_.post(std::move(step));
 }
 
 void Http2Session::read() {
@@ -157,8 +156,7 @@ std::string_view Http2Session::parse(std::string_view bytes) {
 void Http2Session::take(std::string_view bytes) {
   const uint64_t pings = core_.pings();
   received_ = parse(bytes);
-  if (!partial_.set(core_.receiving_bytes())) return refuse(PartialRequests::kRefusal);
-  if (partial_.is_counted()) loop_.rest_until(*this, 0);
+  input_stall_.on_sent(bytes.size() - received_.size(), account_->used(Pool::kReceiving));
   // gRPC pings along with large answers too, and waits for that.
   const bool only_pings = core_.pings() != pings && core_.requests() == counted_requests_ && core_.holds();
   if (only_pings) loop_.took_ping();
@@ -184,23 +182,21 @@ void Http2Session::resume() { flush(); }
 void Http2Session::flush() {
   if (lingering_) return;
   write();
-  const size_t unsent = core_.output_memory() + output_.size() - written_;
-  unsent_.set(unsent);
-  if (unsent != 0) loop_.rest_until(*this, 0);
+  output_charge_.set(output_.size());
+  if (needs_ticks()) loop_.rest_until(*this, 0);
 }
 
 void Http2Session::evict_if_stalled() {
-  const size_t excess = unsent_.excess();
   // While the socket is full, a reset would not leave, and no single call is at fault.
   if (write_waiting_) {
-    if (excess == 0 || !stall_.is_stalled(loop_.tick_time())) return;
+    if (account_->excess(Pool::kAnswers) == 0 || !stall_.is_stalled(loop_.tick_time())) return;
     // The kernel reports room only when a third of its buffer is free, so a slow reader shows in a write alone.
     on_ready({.output = true});
     if (write_waiting_ && stall_.is_stalled(loop_.tick_time())) drop();
     return;
   }
-  if (core_.unsent_bytes() == 0) return;
-  core_.reset_stalled_calls(loop_.tick_time(), excess);
+  if (!needs_ticks()) return;
+  core_.reset_stalled_calls(loop_.tick_time());
   flush();
 }
 
@@ -259,15 +255,14 @@ void Http2Session::set_deadline(HttpLimits::Millis time) {
 void Http2Session::on_tick(uint64_t tick) {
   if (deadline_tick_ != 0 && deadline_tick_ <= tick) return drop();
   if (lingering_) return;
-  partial_.set(core_.receiving_bytes());  // Calls may have ended without input.
-  if (partial_.must_evict(loop_.tick_time())) return refuse(PartialRequests::kRefusal);
+  if (must_give_up_input()) return refuse(kReceivingPoolIsFull);
   evict_if_stalled();
   if (output_.empty() && output_.capacity() > kKeptBytes) output_.shrink_to_fit();
   const HttpLimits& limits = loop_.limits();
   const auto quiet = limits.tick * (tick - quiet_since_tick_);
   const auto soonest = limits.keepalive_interval.count() == 0 ? limits.held_interval : std::min(limits.held_interval, limits.keepalive_interval);
   if (quiet < soonest) {
-    if (deadline_tick_ == 0 && core_.unsent_bytes() == 0 && !partial_.is_counted()) loop_.rest_until(*this, quiet_since_tick_ + soonest / limits.tick);
+    if (deadline_tick_ == 0 && !needs_ticks()) loop_.rest_until(*this, quiet_since_tick_ + soonest / limits.tick);
     return;
   }
   auto interval = limits.keepalive_interval, timeout = limits.keepalive_timeout;
@@ -293,12 +288,11 @@ void Http2Session::on_tick(uint64_t tick) {
 void Http2Session::drop(bool client_ended) {
   if (is_closed()) return;  // the first reason counts
   gives_up_ = !client_ended;
-  unsent_.set(0);
-  partial_.set(0);
   close();
 }
 
 void Http2Session::on_close() {
+  output_charge_.set(0);
   core_.lost();
   timer_.cancel();
   if (tls_) tls_->send_close_notify();

@@ -13,7 +13,6 @@
 #include "server/rpc/grpc_core.h"
 #include "server/rpc/input_pacer.h"
 #include "server/rpc/limits.h"
-#include "server/rpc/partial_requests.h"
 #include "server/rpc/submit_window.h"
 
 namespace rallypoint::server {
@@ -44,7 +43,6 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   [[nodiscard]] const ClientPeer& peer() const override { return Connection::peer(); }
   Instant now() const override;
   void arm(Instant at) override;
-  bool pauses_streams() const override { return unsent_.pauses_streams(); }
 
   /// Works like send(2), through TLS if the connection has it.
   ssize_t send(const char* data, size_t size);
@@ -59,6 +57,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   void flush();
   void write();
   void evict_if_stalled();
+  [[nodiscard]] bool needs_ticks() const { return receives_much() || account_->used(Pool::kAnswers) != 0 || core_.waits_for_memory(); }
   void post_flush();
   void write_later();
   void linger();
@@ -89,8 +88,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   Instant write_resumes_at_;  ///< the end of the newest pause of write_later()
   InputPacer pacer_;
   SubmitWindow window_;
-  PartialRequests partial_;
-  UnsentBytes unsent_;
+  Charge output_charge_{*account_, Pool::kAnswers};
   StallDetector stall_;
   boost::asio::steady_timer timer_;
   const HttpSite site_;

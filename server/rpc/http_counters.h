@@ -16,8 +16,6 @@ struct HttpCounters {
   std::atomic<uint64_t> bytes_sent{0};
   std::atomic<uint64_t> grpc_bytes_received{0};  ///< of these
   std::atomic<uint64_t> grpc_bytes_sent{0};
-  std::atomic<uint64_t> unsent_bytes{0};           ///< now (server/rpc/unsent_bytes.h)
-  std::atomic<uint64_t> partial_request_bytes{0};  ///< now (server/rpc/partial_requests.h)
   std::atomic<uint64_t> healthy{0}, unhealthy{0};  ///< answers of /health
 };
 

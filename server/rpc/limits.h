@@ -16,6 +16,8 @@ namespace rallypoint::server {
 /// Whether a request's target is a method of the JSON gateway (server/api/services.cc).
 inline bool is_gateway(std::string_view target) { return target.starts_with("/v3") || target.starts_with("/rallypoint/"); }
 
+inline constexpr const char* kReceivingPoolIsFull = "too many large requests are being received; try again later";
+
 struct HttpLimits {
   using Millis = std::chrono::milliseconds;
 
@@ -27,15 +29,11 @@ struct HttpLimits {
   uint64_t body_bytes_max = 3 << 19;
   /// The same of the JSON gateway: a request of that size in JSON, whose base64 takes a third more. Beyond: 413.
   uint64_t gateway_body_bytes_max = 4 << 20;
-  /// Half-received requests of all connections together. Beyond: see server/rpc/partial_requests.h.
-  size_t partial_request_bytes_max = 512 << 20;
   /// Bytes that a client may send ahead of the answer (pipelining). Beyond: not read until it is answered.
   size_t ahead_bytes_max = 64 << 10;
   /// Bytes of a streaming watch that wait for a slow client. Beyond: the stream ends after them; the client comes back
   /// with the index it has seen last.
   size_t stream_bytes_max = 8 << 20;
-  /// The same for a stream that goes at the client's pace: what may come between the word to stop and its taking effect.
-  size_t exchange_bytes_max = 64 << 20;
   /// Calls and requests at a time on one HTTP/2 connection. Beyond: the client waits, as the protocol has it.
   uint32_t streams_max = 10'000;
   /// Silence of a gRPC client after which it is pinged (0 = never), and how long its answer may take.

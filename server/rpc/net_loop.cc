@@ -76,6 +76,7 @@ void NetLoop::drain() {
   for (Reply& reply : replies) {
     Connection* const connection = open_at(reply.token & kSlotMask);
     if (connection == nullptr) continue;  // the client has gone
+    const Charge until_queued = std::move(reply.charge);
     connection->on_reply(std::move(reply));
     if (!std::exchange(connection->resume_pending_, true)) to_resume_.push_back(connection);
   }
@@ -174,6 +175,10 @@ Connection* NetLoop::open_at(uint64_t slot) const {
   return connection != nullptr && !connection->is_closed() ? connection : nullptr;
 }
 
+Connection::Connection(NetLoop& loop) : loop_(loop), account_(loop.backend().memory->open_account()) {}
+
+bool Connection::must_give_up_input() { return receives_much() && input_stall_.is_stalled(loop_.tick_time()) && account_->excess(Pool::kReceiving) != 0; }
+
 void Connection::close() {
   if (!std::exchange(closed_, true)) loop_.closed(*this);
 }
@@ -212,6 +217,7 @@ void NetLoop::on_tick() {
   for (size_t slot = 0; slot < slots_.size(); ++slot) {
     if (tick_ < rest_until_[slot]) continue;
     if (Connection* connection = open_at(slot)) connection->on_tick(tick_);
+    if (!closed_.empty()) drop_closed();  // Its memory may spare the next stalled connection.
   }
   if (const uint64_t count = net::revoked_connection_count(); std::exchange(revocations_seen_, count) != count)
     for (size_t slot = 0; slot < slots_.size(); ++slot)

@@ -22,8 +22,8 @@ class OutputQueue {
 
   [[nodiscard]] size_t size() const { return pieces_bytes_ + tail_.size() - consumed_; }
   [[nodiscard]] bool empty() const { return size() == 0; }
-  /// Bytes that are consumed but still in memory, because the rest of their piece is not.
-  [[nodiscard]] size_t retained() const { return consumed_; }
+  /// A piece stays in memory until all of it is consumed.
+  [[nodiscard]] size_t memory_bytes() const { return pieces_bytes_ + tail_.size(); }
 
   /// The end of the queue. The caller may only append to it.
   std::string& tail() {

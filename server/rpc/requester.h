@@ -40,6 +40,7 @@ class RequestAudit {
 class Requester {
  public:
   [[nodiscard]] virtual const ClientPeer& peer() const { return kUnknownPeer; }
+  [[nodiscard]] virtual Account account() const { return {}; }
   /// True if a browser sent the request for a page that is neither ours nor named by the option cors.
   /// Browsers add saved passwords and certificates to such requests without asking.
   [[nodiscard]] virtual bool is_from_foreign_page() const { return false; }

@@ -26,6 +26,10 @@ namespace rallypoint::server {
 /// The unsent bytes at which a stream pauses: usually, and when its connection or its member has much unsent output.
 inline constexpr size_t kRpcStreamHighWater = 1 << 20;
 inline constexpr size_t kRpcStreamEarlyHighWater = 16 << 10;
+inline size_t stream_high_water(Account account) {
+  const bool is_scarce = account.used(Pool::kAnswers) > account.share(Pool::kAnswers) / 4 || account.excess(Pool::kAnswers) != 0;
+  return is_scarce ? kRpcStreamEarlyHighWater : kRpcStreamHighWater;
+}
 
 /// Where an RPC's answers go, and what a handler may ask of its transport. Lives longer than the handler.
 class Rpc : public Requester {

@@ -1,5 +1,7 @@
 #include "server/system/memory.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <fstream>
 #include <sstream>
@@ -20,9 +22,14 @@ uint64_t read_labelled_number(const std::string& path, const std::string& label)
   return 0;
 }
 
-MemoryLimit read_cgroup_memory(const CgroupDirectory& group) {
-  uint64_t limit = 0, used = 0;  // The limit "max" reads as 0.
+uint64_t read_cgroup_limit(const CgroupDirectory& group) {
+  uint64_t limit = 0;  // The limit "max" reads as 0.
   std::ifstream(group.path + (group.is_v2 ? "/memory.max" : "/memory.limit_in_bytes")) >> limit;
+  return limit;
+}
+
+MemoryLimit read_cgroup_memory(const CgroupDirectory& group) {
+  uint64_t limit = read_cgroup_limit(group), used = 0;
   std::ifstream(group.path + (group.is_v2 ? "/memory.current" : "/memory.usage_in_bytes")) >> used;
   for (const std::string cache : {"active_file", "inactive_file"})
     used -= std::min(
@@ -41,6 +48,13 @@ MemoryLimit tightest_memory_limit(const std::string& root) {
         limit.bytes != 0 && limit.free_bytes < tightest.free_bytes)
       tightest = limit;
   return tightest;
+}
+
+uint64_t usable_memory_bytes(const std::string& root) {
+  auto lowest = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES) * ::sysconf(_SC_PAGESIZE));
+  for (const CgroupDirectory& group : cgroup_directories("memory", root))
+    if (const uint64_t limit = read_cgroup_limit(group)) lowest = std::min(lowest, limit);
+  return lowest;
 }
 
 }  // namespace rallypoint::server

@@ -27,6 +27,7 @@ constexpr uint64_t kRetriesMax = 20;
 /// Received and not served, or made and not sent: nothing more is read until it is less.
 constexpr size_t kAheadBytesMax = 1 << 20;
 constexpr size_t kKeptOutputBytes = 64 << 10;
+constexpr Duration kMemoryPause = Duration::millis(20);
 constexpr Duration kComplaintInterval = Duration::seconds(10);
 
 Instant now() {
@@ -85,6 +86,8 @@ void TcpStoreSession::read() {
   reading_ = true;
   // Ready first, and then read into the loop's own buffer: ten thousand silent connections hold none.
   stream_.async_wait_readable(while_open([this](error_code error) {
+    reading_ = false;
+    if (!error && pause_for_memory()) return;
     size_t bytes = 0;
     if (!error) bytes = stream_.read_some(asio::buffer(loop_.read_buffer().data(), loop_.read_buffer().size()), error);
     on_read(error, bytes);
@@ -92,7 +95,6 @@ void TcpStoreSession::read() {
 }
 
 void TcpStoreSession::on_read(error_code error, size_t bytes) {
-  reading_ = false;
   if (error == asio::error::would_block) return read();
   if (error == asio::error::eof) {
     input_ended_ = true;
@@ -106,6 +108,7 @@ void TcpStoreSession::on_read(error_code error, size_t bytes) {
     return lingered_bytes_ > loop_.limits().linger_bytes_max ? close() : read();
   }
   window_.count_input(bytes);
+  input_stall_.on_sent(bytes, decoder_.held_bytes());
   decoder_.put(std::string_view(loop_.read_buffer().data(), bytes));
   resume();
 }
@@ -113,6 +116,8 @@ void TcpStoreSession::on_read(error_code error, size_t bytes) {
 void TcpStoreSession::resume() {
   serve();
   flush();
+  input_charge_.set(decoder_.held_bytes());
+  output_charge_.set(output_.size());
   read();
 }
 
@@ -123,6 +128,7 @@ void TcpStoreSession::serve() {
       case Decoder::Got::kMessage:
         message_tick_ = 0;
         undecided_waiting_ = false;
+        input_charge_.set(0);
         take(std::move(message));
         break;
       case Decoder::Got::kBroken:
@@ -152,13 +158,26 @@ void TcpStoreSession::serve() {
 bool TcpStoreSession::pause_for_node() {
   // A wait that the next message has ended stays in the node's queue of reads until its turn, so their rate is limited too.
   paused_ = loop_.limits().clock_ticks && (std::exchange(ended_wait_, false) || window_.is_full(loop_));
-  if (!paused_) return false;
+  if (paused_) resume_after(SubmitWindow::kPause);
+  return paused_;
+}
+
+bool TcpStoreSession::pause_for_memory() {
+  if (!receives_much()) return false;
+  // Only the message that is served next may exceed the pool.
+  const bool is_next = message_tick_ != 0;
+  if (account_->admits(Pool::kWaiting, input_charge_.bytes()) && (is_next ? input_charge_.may_grow() : account_->has_room(Pool::kReceiving))) return false;
+  input_stall_ = {};
+  resume_after(kMemoryPause);
+  return true;
+}
+
+void TcpStoreSession::resume_after(Duration pause) {
   undecided_waiting_ = false;
-  timer_.expires_after(std::chrono::microseconds(SubmitWindow::kPause.us));
+  timer_.expires_after(std::chrono::microseconds(pause.us));
   timer_.async_wait(while_open([this](error_code stopped) {
     if (!stopped) resume();
   }));
-  return true;
 }
 
 void TcpStoreSession::take(Message&& message) {
@@ -175,6 +194,7 @@ void TcpStoreSession::take(Message&& message) {
   if (waited_.answers(message, now(), output_)) return;
   request_ = tcpstore::to_request(std::move(message));
   waited_.asked(request_);
+  request_charge_.set(request_.ByteSizeLong());
   retries_ = 0;
   waiting_ = attempt_known_ && (op_ == Op::kWait || op_ == Op::kBarrier);
   call();
@@ -220,7 +240,8 @@ void TcpStoreSession::submit(v1::StoreRequest&& request) {
   token_ = loop_.make_token(*this);
   // A question may be asked again if no leader answers; what changes something is tried by the node as long as it may be.
   const bool logged = rendezvous::must_log(request);
-  loop_.submit(RallyCall{{&loop_, token_, caller_}, rendezvous::Kind::kStoreCall, Bytes(request.SerializeAsString()), logged, {}, {}, op_ == Op::kCheck});
+  loop_.submit(RallyCall{.call = {&loop_, token_, caller_, *account_}, .kind = rendezvous::Kind::kStoreCall, .message = Bytes(request.SerializeAsString()),
+                         .logged = logged, .patient = op_ == Op::kCheck, .has_waited_for_memory = request_charge_.bytes() > Account::kFreeBytes});
   request_ = std::move(request);
 }
 
@@ -266,11 +287,18 @@ void TcpStoreSession::answered(const Bytes& bytes) {
   }
   waited_.answered(op_, response, now());
   tcpstore::append_answer(output_, op_, response);
+  request_ = {};
+  request_charge_.set(0);
 }
 
 void TcpStoreSession::on_tick(uint64_t tick) {
   if (linger_tick_ != 0 && linger_tick_ <= tick) return close();
   if (message_tick_ != 0 && message_tick_ <= tick && !ending_) return end("the rest of a message has not come within 60 s");
+  if (message_tick_ != 0 && must_give_up_input()) return end(kReceivingPoolIsFull);
+  if (write_waiting_ && output_stall_.is_stalled(loop_.tick_time()) && account_->excess(Pool::kAnswers) != 0) {
+    end("the client reads no answers, and others need their memory");
+    return close();
+  }
   if (ending_ || !admit()) return;
   renew_port();
   if (retry_tick_ != 0 && retry_tick_ <= tick) {
@@ -302,6 +330,7 @@ void TcpStoreSession::flush() {
     }
     if (error) return close();
     written_ += bytes;
+    output_stall_.on_sent(bytes, output_.size() - written_);
     loop_.counters().bytes_sent.fetch_add(bytes, std::memory_order_relaxed);
   }
   output_.clear();
@@ -322,6 +351,8 @@ void TcpStoreSession::end(const std::string& why) {
       log_warning("a TCPStore connection was ended", {{"run", port_->run}, {"peer", peer().address}, {"why", why}, {"so_far", count}});
     }
   }
+  std::exchange(decoder_, Decoder(port_->dialect));  // An assignment would keep its buffer.
+  input_charge_.set(0);
   flush();
 }
 

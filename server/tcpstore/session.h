@@ -46,6 +46,9 @@ class TcpStoreSession final : public Connection {
   void serve();
   /// Returns true, and resumes later, if requests come faster than the node may get them.
   bool pause_for_node();
+  /// The same if the rest of a large message has no room. The protocol cannot refuse it.
+  bool pause_for_memory();
+  void resume_after(Duration pause);
   void take(tcpstore::Message&& message);
   /// Gives the node `request_`; before the first one it is asked for the attempt.
   void call();
@@ -69,8 +72,10 @@ class TcpStoreSession final : public Connection {
   net::Stream stream_;
   const std::shared_ptr<tcpstore::Port> port_;
   tcpstore::Decoder decoder_;
-  boost::asio::steady_timer timer_;  ///< for the one message whose end only silence tells, and for pause_for_node()
+  boost::asio::steady_timer timer_;  ///< for the one message whose end only silence tells, and for pauses
   SubmitWindow window_;
+  Charge input_charge_{*account_, Pool::kReceiving}, request_charge_{*account_, Pool::kWaiting}, output_charge_{*account_, Pool::kAnswers};
+  StallDetector output_stall_;
 
   auth::Caller caller_ = auth::Caller::kAnonymous;
   std::optional<uint64_t> admitted_serial_;  ///< of the policy that admitted it last

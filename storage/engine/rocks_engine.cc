@@ -366,9 +366,15 @@ uint64_t RocksEngine::bytes_used() const {
 }
 
 Result<std::shared_ptr<Engine>> open_rocks_engine(const std::string& directory) {
-  auto engine = RocksEngine::open(directory, {.history_prefix = 'k'});  // storage/mvcc/row.h
-  if (!engine.is_ok()) return engine.status();
-  return std::shared_ptr<Engine>(std::move(*engine));
+  return rocks_engine_opener(RocksOptions().block_cache_bytes)(directory);
+}
+
+std::function<Result<std::shared_ptr<Engine>>(const std::string&)> rocks_engine_opener(size_t cache_bytes) {
+  return [cache_bytes](const std::string& directory) -> Result<std::shared_ptr<Engine>> {
+    auto engine = RocksEngine::open(directory, {.block_cache_bytes = cache_bytes, .history_prefix = 'k'});  // storage/mvcc/row.h
+    if (!engine.is_ok()) return engine.status();
+    return std::shared_ptr<Engine>(std::move(*engine));
+  };
 }
 
 }  // namespace rallypoint::storage

@@ -80,5 +80,7 @@ class RocksEngine final : public Engine {
 
 /// As an EngineOpener.
 Result<std::shared_ptr<Engine>> open_rocks_engine(const std::string& directory);
+/// The same with a block cache of this size.
+std::function<Result<std::shared_ptr<Engine>>(const std::string&)> rocks_engine_opener(size_t cache_bytes);
 
 }  // namespace rallypoint::storage

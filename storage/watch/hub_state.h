@@ -169,7 +169,7 @@ struct WatchHub::State {
     }
     stream.output_bytes += response.size();
     output_bytes += response.size();
-    if (meter != nullptr && response.size() >= OutputMeter::kLargeBytes) response = meter->count(stream.id, std::move(response));
+    if (meter != nullptr && response.size() >= OutputMeter::kLargeBytes) meter->count(stream.id, response.size());
     stream.output.push_back({watch_id, std::move(response)});
   }
   void send(Watcher& watcher, const Bytes& response, Instant now) {

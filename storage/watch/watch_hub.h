@@ -44,8 +44,7 @@ class OutputMeter {
   /// The hub neither counts smaller responses nor asks for room for them.
   static constexpr size_t kLargeBytes = 16 << 10;
   [[nodiscard]] virtual bool has_room(StreamId stream) const = 0;
-  /// Returns the same bytes, which count until they are destroyed.
-  virtual Bytes count(StreamId stream, Bytes response) = 0;
+  virtual void count(StreamId stream, size_t bytes) = 0;
 
  protected:
   ~OutputMeter() = default;

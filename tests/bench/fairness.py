@@ -3,6 +3,7 @@
 
     tests/bench/fairness.py                          # all kinds, about 4 minutes
     tests/bench/fairness.py --scale 0.1 large-ranges # a tenth of the data and of the abusive calls
+    tests/bench/fairness.py --together 512           # all kinds at once, against a leader with 512 MiB (needs root)
 
 The ordinary clients put, watch, get, list 50 keys and renew a lease, 200 times a second; four agents rest in a round.
 A stall counts for every call that was due during it. Periods without and with the abusive client alternate. Each pair
@@ -19,6 +20,7 @@ the cause. To measure without the disk, set TMPDIR=/dev/shm. "work" counts what 
 
 import argparse
 import collections
+import contextlib
 import ctypes
 import gc
 import multiprocessing
@@ -27,12 +29,14 @@ import pathlib
 import re
 import socket
 import statistics
+import struct
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
+import grpc_client
 from abusive_clients import DATA, KINDS, PUT, RANGE, RENEW, STORE, TXN, WATCH, WITHOUT_QUORUM, Frames, Target, prefix
 from cluster import Cluster, Node, find_release
 from grpc_client import GrpcConnection, field
@@ -121,10 +125,45 @@ class OrdinaryClients:
         return sorted(times)
 
 
-def abuse(kind: str, target: Target, done: ctypes.c_long) -> None:
-    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+def abuse(kind: str, target: Target, done: ctypes.c_long, is_idle: bool = True) -> None:
+    if is_idle:
+        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     for _ in KINDS[kind](target):
         done.value += 1
+
+
+def keep_abusing(kind: str, target: Target, done: ctypes.c_long) -> None:
+    while True:
+        with contextlib.suppress(OSError, AssertionError, struct.error):  # The member may refuse or end it.
+            abuse(kind, target, done, is_idle=False)
+        time.sleep(0.5)
+
+
+@contextlib.contextmanager
+def memory_cgroup(mebibytes: int) -> Iterator[pathlib.Path]:
+    """A child of this process's cgroup. With cgroup v2, that one must pass the memory controller on."""
+    own = dict(line.split(":", 2)[1:] for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines())
+    is_v1 = "memory" in own
+    group = pathlib.Path("/sys/fs/cgroup" + ("/memory" + own["memory"] if is_v1 else own[""]), f"bench-{os.getpid()}")
+    group.mkdir()
+    try:
+        (group / ("memory.limit_in_bytes" if is_v1 else "memory.max")).write_text(str(mebibytes << 20))
+        with contextlib.suppress(OSError):  # The kernel may have no swap.
+            (group / ("memory.swappiness" if is_v1 else "memory.swap.max")).write_text("0")
+        yield group
+    finally:
+        group.rmdir()
+
+
+def restart_leader_in(cluster: Cluster, group: pathlib.Path) -> None:
+    node = cluster.others(cluster.leader())[0]
+    node.terminate()
+    node.start(["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(group / "cgroup.procs"), *node.arguments()])
+    node.wait_healthy()
+    status = GrpcConnection(node.client_port).unary("/etcdserverpb.Maintenance/Status", b"")
+    member = field(1, grpc_client.first(grpc_client.first(status, 1), 2))
+    GrpcConnection(cluster.leader().client_port).unary("/etcdserverpb.Maintenance/MoveLeader", member)
+    assert cluster.leader() is node
 
 
 def take_peak_mib(node: Node) -> int:
@@ -215,6 +254,24 @@ class Bench:
         remarks = {remark for remark, happened in faults.items() if happened}
         return Pair(alone, beside, 1000 * self.probe.slowest_s.value, growth, cpu, done.value, remarks)
 
+    def run_together(self, kinds: list[str]) -> bool:
+        """The leader must survive, and every ordinary call must succeed."""
+        work = {kind: multiprocessing.RawValue(ctypes.c_long) for kind in kinds}
+        abusers = [multiprocessing.Process(target=keep_abusing, args=(kind, self.target, work[kind])) for kind in kinds]
+        take_peak_mib(self.leader)
+        before = take_peak_mib(self.leader)
+        for abuser in abusers:
+            abuser.start()
+        try:
+            times = self.clients.measure(self.seconds)
+        finally:
+            for abuser in abusers:
+                abuser.kill()
+                abuser.join()
+        print(f"{len(kinds)} kinds: {before} MiB before, at most {take_peak_mib(self.leader)}; p99 {p99(times):.0f} ms")
+        print("work:", *(f"{kind} {done.value}," for kind, done in work.items()), flush=True)
+        return self.leader.alive()
+
     def run(self, kinds: list[str], pairs: int) -> bool:
         results = collections.defaultdict(list)
         for kind in kinds * pairs:
@@ -230,13 +287,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("kinds", nargs="*", default=list(KINDS), help=", ".join(KINDS))
     parser.add_argument("--scale", type=float, default=1, help="of the data and the abusive calls; at most 1")
-    parser.add_argument("--seconds", type=float, default=1.5, help="of a period with an abusive client")
+    parser.add_argument("--seconds", type=float, help="of a period with abusive clients: 1.5, or 30 together")
+    parser.add_argument("--together", type=int, metavar="MIB", help="run all kinds at once, with this memory limit")
     parser.add_argument("--pairs", type=int, default=3, help="of periods, for each kind")
     options = parser.parse_args()
     if unknown := set(options.kinds) - set(KINDS):
         parser.error(f"unknown kinds: {', '.join(unknown)}")
     gc.disable()
-    with Cluster(3, binary=find_release()) as cluster:
+    options.seconds = options.seconds or (30 if options.together else 1.5)
+    limited = memory_cgroup(options.together) if options.together else contextlib.nullcontext()
+    with limited as group, Cluster(3, binary=find_release()) as cluster:
+        if group:
+            restart_leader_in(cluster, group)
         leader = cluster.leader()
         target = fill(leader, options.scale)
         os.sync()  # Otherwise the kernel writes the data back during the measurement.
@@ -247,7 +309,7 @@ def main() -> None:
             clients = OrdinaryClients(leader)
             kinds = [kind for kind in options.kinds if kind not in WITHOUT_QUORUM]
             bench = Bench(clients, leader, target, StallProbe(cluster.base), options.seconds)
-            passed = bench.run(kinds, options.pairs)
+            passed = bench.run_together(kinds) if group else bench.run(kinds, options.pairs)
             stopped = sum(bool(agent.told("lost") or agent.told("broken")) for agent in agents)
             print("agents that were stopped:", stopped)
         finally:
@@ -257,7 +319,7 @@ def main() -> None:
             follower.pause()
         clients.has_quorum = False
         kinds = [kind for kind in options.kinds if kind in WITHOUT_QUORUM]
-        passed &= bench.run(kinds, options.pairs)
+        passed &= bench.run_together(options.kinds) if group else bench.run(kinds, options.pairs)
     sys.exit(0 if passed and not stopped else 1)
 
 

@@ -41,7 +41,7 @@ const RpcTable& table() {
 
 class Connection final : public GrpcCore::Host, public Backend {
  public:
-  explicit Connection(Choose& choose) : choose_(choose), core_(*this, table(), limits()) {
+  explicit Connection(Choose& choose) : choose_(choose), core_(*this, table(), limits(), *account_) {
     receive("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(kSettings, 0, 0, choose_.often() ? "" : std::string("\0\x04", 2) + number32(static_cast<uint32_t>(choose_.number()))));
   }
   ~Connection() override {
@@ -52,7 +52,8 @@ class Connection final : public GrpcCore::Host, public Backend {
   void run() {
     for (int steps = 0; choose_.more() && steps < 500; ++steps) {
       step();
-      RALLY_CHECK(core_.calls() != 0 || core_.held_bytes() == 0, "bytes kept for nobody", core_.held_bytes());
+      for (const Pool pool : {Pool::kReceiving, Pool::kWaiting, Pool::kAnswers})
+        RALLY_CHECK(core_.calls() != 0 || account_->used(pool) == 0, "bytes kept for nobody", account_->used(pool));
       RALLY_CHECK(core_.timers() <= 64 + 3 * (core_.calls() + 64), "timers", core_.timers());
     }
     for (int i = 0; i < 3; ++i) produce();
@@ -64,9 +65,6 @@ class Connection final : public GrpcCore::Host, public Backend {
     small.message_bytes_max = 4000;
     small.streams_max = 20;
     small.header_bytes_max = 2000;
-    small.kept_headers_bytes_max = 5000;
-    small.receiving_bytes_max = 20'000;
-    small.waiting_bytes_max = 30'000;
     small.output_bytes_max = 10'000;
     return small;
   }
@@ -190,6 +188,7 @@ class Connection final : public GrpcCore::Host, public Backend {
   uint32_t next_stream_ = 1;
   std::string out_;
   bool over_ = false;
+  const std::shared_ptr<const Account> account_ = std::make_shared<MemoryPools>(MemoryPlan{400'000})->open_account();
   GrpcCore core_;
 };
 

@@ -40,6 +40,8 @@ class HttpServerTest : public testing::Test {
   ~HttpServerTest() override;
 
   void start() { server = std::make_unique<TestServer>(options, backend, limits); }
+  void set_memory(size_t bytes) { backend.memory = std::make_shared<MemoryPools>(MemoryPlan{bytes}); }
+  size_t unsent_bytes() const { return backend.memory->used(Pool::kAnswers); }
   RawClient connect() { return RawClient(server->port()); }
 
   /// For what the server does by itself. False if it does not within ten seconds, which only a test that fails waits for.

@@ -14,6 +14,7 @@
 #include "server/coordination/cluster_info.h"
 #include "server/node/node_loop.h"
 #include "tests/support/memory_engine.h"
+#include "tests/support/test_accounts.h"
 
 namespace rallypoint::server {
 
@@ -124,6 +125,7 @@ class TestNode {
   template <class T>
   uint64_t ask(T request) {
     request.call = {&answers, ++tokens};
+    request.call.account = accounts[tokens % kConnections];
     std::vector<Request> batch;
     batch.emplace_back(std::move(request));
     post(std::move(batch));
@@ -156,7 +158,9 @@ class TestNode {
     return status.is_ok() ? "OK" : status.to_string();
   }
 
+  static constexpr uint64_t kConnections = 128;  ///< calls use them in turn
   const NodeId id;
+  TestAccounts accounts;
   NodeSettings settings;
   std::shared_ptr<storage::MemoryEngine> engine = std::make_shared<storage::MemoryEngine>();
   raft::RestoredState log;        ///< as far as it is durable

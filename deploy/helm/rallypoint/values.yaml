@@ -19,6 +19,7 @@ storage:
   className: ""  # by default the cluster's default class
   claimPrefix: data  # the claims are named PREFIX-POD
 
+# A member divides limits.memory among its caches and clients. Without that limit, it plans with the node's memory.
 resources:
   requests: {cpu: 200m, memory: 512Mi}
 

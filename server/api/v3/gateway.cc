@@ -81,7 +81,7 @@ class GatewayCall final : public Exchange, public Rpc {
       }
     }
     const bool is_long = ParseJob::is_long(request_.body);
-    if (is_long && job_queue(request_.body.size())->is_full()) return fail(kTooManyRequests);
+    if (is_long && !account().admits(Pool::kWaiting, request_.body.size())) return fail(kTooManyRequests);
     parsing_ = std::make_shared<ParseJob>();
     parsing_->type = method_.request;
     parsing_->is_stream = method_.client_streams;
@@ -104,7 +104,6 @@ class GatewayCall final : public Exchange, public Rpc {
   }
   void on_writable() override {
     if (over_ || is_backed_up()) return;
-    unsent_.clear();
     handler_->on_writable();
   }
   void on_wake() override {
@@ -133,7 +132,7 @@ class GatewayCall final : public Exchange, public Rpc {
     job->is_stream = method_.server_streams;
     job->message = message;
     job->own_part = own_part;
-    printing_bytes_ += message.size();
+    printing_charge_.add(message.size());
     if (job->is_long()) return run_aside(job, message.size());
     job->run();
     write_printed();
@@ -146,9 +145,9 @@ class GatewayCall final : public Exchange, public Rpc {
     status_ = std::move(status);
     write_printed();
   }
-  size_t queued_bytes() const override { return responder_.queued_bytes() + printing_bytes_; }
-  bool is_backed_up() const override { return printing_bytes_ > kRpcStreamHighWater || responder_.is_backed_up(); }
-  Call call() override { return call_.token == 0 ? new_call() : Call{call_.sink, call_.token, caller()}; }
+  size_t queued_bytes() const override { return responder_.queued_bytes() + printing_charge_.bytes(); }
+  bool is_backed_up() const override { return printing_charge_.bytes() > kRpcStreamHighWater || responder_.is_backed_up(); }
+  Call call() override { return call_.token == 0 ? new_call() : Call{call_.sink, call_.token, caller(), account()}; }
   Call new_call() override {
     call_ = responder_.new_call();
     call_.caller = caller();
@@ -161,6 +160,7 @@ class GatewayCall final : public Exchange, public Rpc {
   void submit(Request&& request) override { responder_.submit(std::move(request)); }
   std::string_view metadata(std::string_view name) const override { return request_.field(name); }
   const ClientPeer& peer() const override { return responder_.peer(); }
+  Account account() const override { return responder_.account(); }
   bool is_from_foreign_page() const override { return responder_.is_from_foreign_page(); }
   Duration time_left() const override { return time_left_; }
   Backend& backend() override { return backend_; }
@@ -198,21 +198,19 @@ class GatewayCall final : public Exchange, public Rpc {
       handler_->on_half_close();
     }
   }
-  /// Writes the messages that are ready, in order, and then the end. The node counts a large message until it is destroyed
-  /// (server/requests/output_budget.h), so the message is kept while its JSON is unsent.
+  /// Writes the messages that are ready, in order, and then the end.
   void write_printed() {
     for (; !printing_.empty() && printing_.front()->is_done; printing_.pop_front()) {
       const std::shared_ptr<PrintJob>& job = printing_.front();
-      printing_bytes_ -= job->message.size();
+      printing_charge_.set(printing_charge_.bytes() - job->message.size());
       meter_.flush(peer(), caller(), job->json.size());
       if (job->json.empty()) {
         unreadable_ = true;
       } else if (!method_.server_streams) {
-        answer_ = Bytes::sharing(job, job->json);
+        answer_ = Bytes(std::move(job->json));
       } else {
         if (!responder_.is_streaming()) responder_.begin_stream(ResponseHead(200, kJson));
         responder_.stream_part(job->json);
-        if (responder_.is_backed_up()) unsent_.push_back(job->message);
       }
     }
     if (printing_.empty() && status_) write_end(*std::exchange(status_, std::nullopt));
@@ -259,8 +257,7 @@ class GatewayCall final : public Exchange, public Rpc {
   std::shared_ptr<std::atomic<uint64_t>> token_for_jobs_;  // of call_, once a job has run aside
   std::shared_ptr<ParseJob> parsing_;
   std::list<std::shared_ptr<PrintJob>> printing_;  // not written yet
-  size_t printing_bytes_ = 0;
-  std::vector<Bytes> unsent_;
+  Charge printing_charge_{account(), Pool::kAnswers};
   std::optional<Status> status_;  // the end, while it waits for printing_
   const std::unique_ptr<RpcHandler> handler_;  // the last to be made: it knows us
 };

@@ -71,14 +71,12 @@ void PrintJob::run() {
 void JobQueue::add(size_t bytes, std::function<void()> work) {
   const std::lock_guard lock(mutex_);
   waiting_.emplace(progress_ + bytes, Waiting{bytes, std::move(work)});
-  waiting_bytes_ += bytes;
 }
 
 void JobQueue::run_next() {
   std::unique_lock lock(mutex_);
   const Waiting next = std::move(waiting_.extract(waiting_.begin()).mapped());
   progress_ += next.bytes / (waiting_.size() + 1);
-  waiting_bytes_ -= next.bytes;
   lock.unlock();
   next.work();
 }

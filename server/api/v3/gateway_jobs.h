@@ -53,15 +53,12 @@ struct PrintJob {
 /// cannot starve them. Thread safe.
 class JobQueue {
  public:
-  /// While this much waits, large requests are refused with ResourceExhausted.
-  static constexpr size_t kBytesMax = size_t{128} << 20;
   /// Such jobs have their own queue and thread, because nothing overtakes a job that already runs.
   static bool is_very_long(size_t bytes) { return bytes > size_t{1} << 20; }
 
   void add(size_t bytes, std::function<void()> work);
   /// Must be called once for each add().
   void run_next();
-  [[nodiscard]] bool is_full() const { return waiting_bytes_ >= kBytesMax; }
 
  private:
   struct Waiting {
@@ -71,7 +68,6 @@ class JobQueue {
   std::mutex mutex_;
   std::multimap<uint64_t, Waiting> waiting_;  ///< by progress_ at arrival plus size
   uint64_t progress_ = 0;                     ///< bytes run per waiting job, as in fair queueing
-  std::atomic<size_t> waiting_bytes_{0};
 };
 
 }  // namespace rallypoint::server::v3

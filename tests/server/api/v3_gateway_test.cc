@@ -173,7 +173,7 @@ TEST_F(V3GatewayHttp, AClientThatDoesNotReadHoldsItsWatchBack) {
 }
 
 TEST_F(V3GatewayHttp, OneThatIsCutOffGetsNothingMore) {
-  limits.exchange_bytes_max = 1 << 20;
+  set_memory(16 << 20);
   start();
   RawClient client = connect();
   client.send(post("/v3/watch", R"({"create_request":{"key":"YQ=="}})"));

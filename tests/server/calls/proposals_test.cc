@@ -20,12 +20,11 @@ TEST(Proposals, WritesThatHaveEndedAreNotKeptBehindAnOpenOne) {
   EXPECT_EQ(proposals.waiting(), 1U);
 }
 
-TEST(Proposals, SmallWritesOvertakeBulkWritesAndHaveRoomWhenThoseHaveNone) {
+TEST(Proposals, SmallWritesOvertakeBulkWrites) {
   Proposals proposals{NodeId(1)};
   proposals.set_incarnation(1);
   const std::string bulk(1 << 20, 'b');
-  while (!proposals.is_full(bulk.size())) proposals.add({}, Proposals::Kind::kV3, bulk, Instant{100});
-  EXPECT_FALSE(proposals.is_full(100));
+  for (int i = 0; i < 20; ++i) proposals.add({}, Proposals::Kind::kV3, bulk, Instant{100});
   EXPECT_EQ(proposals.take({}).size(), 8U);
   proposals.add({}, Proposals::Kind::kV3, "small", Instant{100});
   EXPECT_EQ(proposals.take({}).size(), 1U);

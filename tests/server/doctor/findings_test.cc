@@ -157,6 +157,7 @@ TEST(Findings, OneMemberCausesEach) {
        }},
       {"WARNING descriptors: b: it has 800 open descriptors", [](Report& r) { r.set_descriptors(800); }},
       {"ERROR descriptors: b: it has 1000 open connections", [](Report& r) { r.set_connections(1000); }},
+      {"NOTE memory: b: it has memory for", [](Report& r) { r.set_state_allowed_bytes(1); }},
       {"WARNING memory: b: only 300.0 MB of 4.0 GB", [](Report& r) { r.set_memory_free_bytes(300'000'000); }},
       {"", [](Report& r) { r.set_memory_bytes(1'000'000'000'000), r.set_memory_free_bytes(9'000'000'000); }},
       {"", [](Report& r) { r.clear_memory_bytes(), r.clear_memory_free_bytes(); }},

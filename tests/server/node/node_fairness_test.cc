@@ -16,16 +16,16 @@ namespace {
 
 class NodeFairness : public testing::Test {
  protected:
-  static constexpr size_t kValueBytes = 20'000;
-  static constexpr size_t kTotalBytes = 600'000;
+  static constexpr size_t kValueBytes = 40'000;
+  static constexpr size_t kTotalBytes = 1'200'000;
 
   NodeFairness() {
-    const OutputBudget::Limits unsent{kTotalBytes / 3, kTotalBytes, 2 * kValueBytes, 4 * kValueBytes};
-    V3Requests::Settings& v3 = node.settings.requests.v3;
-    v3.reads.unsent = v3.unsent_events = unsent;
-    v3.reads.building_bytes_max = kTotalBytes / 3;
-    v3.reads.connection_request_bytes_max = 100'000;
-    v3.part_bytes = kValueBytes;
+    MemoryPlan plan;
+    plan.pools.fill({kTotalBytes / 3 * 4 - 20'000, kTotalBytes / 3, MemoryPlan::kSmallAnswerBytes});
+    plan.pools[static_cast<size_t>(Pool::kWaiting)] = {1 << 30, 50'000, MemoryPlan::kSmallRequestBytes};
+    plan.pools[static_cast<size_t>(Pool::kBuilding)].bytes = kTotalBytes / 3;
+    node.accounts = TestAccounts(plan);
+    node.settings.requests.v3.part_bytes = kValueBytes;
     node.settings.slices_per_turn_max = 1;
     restart();
   }
@@ -71,7 +71,7 @@ class NodeFairness : public testing::Test {
   uint64_t call(rendezvous::Kind kind, const google::protobuf::Message& message, bool is_write = false) {
     return node.ask(RallyCall{{}, kind, Bytes(message.SerializeAsString()), is_write, {}});
   }
-  void use_same_connection() { node.tokens += (1 << 20) - 1; }
+  void use_same_connection() { node.tokens += TestNode::kConnections - 1; }
   template <class T>
   void tell(uint64_t token) {
     std::vector<Request> batch;
@@ -255,9 +255,29 @@ TEST_F(NodeFairness, GetsOfTheWorkerStoreWaitUntilTheirOwnClientHasRead) {
   EXPECT_EQ(read_all_expecting_at_most(kTotalBytes / 3 + 2 * kValueBytes), 51U);
 }
 
+TEST_F(NodeFairness, OnlyLargeGetsOfTheWorkerStoreWaitForAFullPool) {
+  const auto set_and_get = [&](const std::string& key, size_t bytes) {
+    v1::StoreRequest request;
+    request.set_run("job");
+    request.set_operation(v1::STORE_SET);
+    request.add_keys(key);
+    request.add_values(std::string(bytes, 'v'));
+    wait_for(call(rendezvous::Kind::kStoreCall, request, true));
+    request.set_operation(v1::STORE_GET);
+    request.clear_values();
+    return call(rendezvous::Kind::kStoreCall, request);
+  };
+  std::vector<Charge> unread;
+  for (int i = 0; i < 5; ++i) unread.emplace_back(node.accounts[1000 + i], Pool::kAnswers, kTotalBytes);
+  const uint64_t large = set_and_get("large", 100'000);
+  wait_for(set_and_get("small", 100));
+  EXPECT_FALSE(node.answered(large));
+  unread.clear();
+  wait_for(large);
+}
+
 TEST_F(NodeFairness, LargeGetsOfTheWorkerStoreAreSpreadOverTurnsWithoutAWait) {
-  node.settings.requests.v3.reads.unsent = {};
-  restart();
+  node.accounts = TestAccounts();
   v1::StoreRequest request;
   request.set_run("job");
   request.set_operation(v1::STORE_SET);
@@ -386,23 +406,12 @@ TEST_F(WideWritesOfANode, WritesThatEndWhileTheyWaitAreNotExecuted) {
   EXPECT_EQ(node.loop->machine().v3().keyspace().counts().deletes, 2U);
 }
 
-TEST(WideWrites, AConnectionThatHasFilledItsQueueDoesNotKeepOthersOut) {
-  Proposals proposals{NodeId(1)};
-  WideWrites writes(proposals);
-  const Call first{nullptr, 1}, same_connection{nullptr, 1 + (1 << 20)}, other{nullptr, 2};
-  EXPECT_TRUE(writes.add(first, std::string(WideWrites::kConnectionBytesMax, 'w'), {}, {}));
-  EXPECT_FALSE(writes.add(same_connection, "w", {}, {}));
-  EXPECT_TRUE(writes.add(other, "w", {}, {}));
-  writes.cancel(first);
-  EXPECT_TRUE(writes.add(same_connection, "w", {}, {}));
-}
-
 TEST(WideWrites, CheapWritesPauseOnlyAfterTheyHaveUsedTheirShareOfATick) {
   Proposals proposals{NodeId(1)};
   WideWrites writes(proposals);
   const Instant deadline{9'000'000};
   Instant now{1'000'000};
-  for (uint64_t call = 1; call <= 50; ++call) ASSERT_TRUE(writes.add({nullptr, call}, "w", deadline, now));
+  for (uint64_t call = 1; call <= 50; ++call) writes.add({nullptr, call}, "w", deadline, now);
   while (writes.is_due(now)) {
     writes.propose_if_due(now);
     proposals.expire(deadline, [](const Proposals::Waiter&, bool) { return false; });

@@ -143,14 +143,14 @@ TEST_F(AccessGateTest, EnablingEndsAnonymousStreams) {
 
 TEST_F(AccessGateTest, WaitingRequestsAreBoundedAndTimeOut) {
   enable();
-  const Bytes large(std::string(AccessGate::kBytesMax / 8, '\0'));
+  const std::string large(accounts[0].share(Pool::kWaiting) / 4, 'k');
   for (int repetition = 0; repetition < 2; ++repetition) {
-    for (int i = 0; i < 10; ++i) take(V3Write{ann(), V3WriteKind::kCompact, large});
+    for (int i = 0; i < 11; ++i) watch(ann(), large);
     expect_failures(2, Code::kPermissionDenied);
     take(CancelCall{{&sink, token - 9}});
     now = now + Duration::seconds(60);
     requests.expire(now, at());
-    expect_failures(7, Code::kUnavailable);
+    expect_failures(8, Code::kUnavailable);
   }
 }
 

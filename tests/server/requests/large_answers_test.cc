@@ -227,8 +227,7 @@ TEST_F(LargeAnswers, TheListOfLeasesIsThatOfTheFirstSlice) {
 TEST_F(LargeAnswers, ParametersWaitUntilTheClientHasReadItsEarlierAnswers) {
   const auto call = [&](rendezvous::Kind kind, auto request, bool logged) {
     request.set_job("j");
-    take(RallyCall{
-        {&sink, ++token << 20}, kind, Bytes(request.SerializeAsString()), logged, {}});  // one connection
+    take(RallyCall{{&sink, ++token}, kind, Bytes(request.SerializeAsString()), logged, {}});
     commit(requests.take_proposals(now));
     requests.confirm_read_batch(requests.start_read_batch(now), at().applied);
     requests.serve_reads(*machine, now, {}, at());

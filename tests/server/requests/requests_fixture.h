@@ -3,6 +3,7 @@
 
 #include "server/requests/requests.h"
 #include "tests/server/state/support.h"
+#include "tests/support/test_accounts.h"
 
 namespace rallypoint::server {
 
@@ -29,6 +30,7 @@ class RequestsTest : public testing::Test {
   }
   RaftPosition at() const { return {machine->applied().index, Term(1)}; }
   void take(Request request) {
+    std::visit([&](auto& any) { any.call.account = accounts[connection]; }, request);
     std::vector<Request> batch;
     batch.push_back(std::move(request));
     requests.take(std::move(batch), *machine, now, {}, at());
@@ -53,6 +55,8 @@ class RequestsTest : public testing::Test {
     requests.flush();
   }
 
+  TestAccounts accounts{{1 << 30}};  ///< Pools of 128 MiB, and shares of 32.
+  uint64_t connection = 0;           ///< Of the next requests.
   std::unique_ptr<StateMachine> machine = open_machine(std::make_shared<storage::MemoryEngine>());
   Requests requests{kSelf, {}};
   Sink sink;

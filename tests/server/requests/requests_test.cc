@@ -89,21 +89,28 @@ TEST_F(RequestsTest, NoMoreWritesWaitThanMemoryHasRoomFor) {
     V3Write request;
     request.call = {&sink, ++token};
     request.message = large;
+    ++connection;
     request.timeout = Duration::seconds(3600);
     take(std::move(request));
     requests.flush();
   }
-  EXPECT_EQ(taken, 15u) << "224 MiB, and the one that was refused";
+  EXPECT_EQ(taken, 7u) << "96 MiB, and the one that was refused";
   ASSERT_EQ(sink.replies.size(), 1u);
   EXPECT_EQ(std::get<Status>(sink.replies[0].body),
             Status::resource_exhausted("etcdserver: too many requests"));
-  const std::string below_bulk(60 << 10, 'v');
-  for (taken = 0; sink.replies.size() == 1 && taken < 1000; ++taken) {
+  const std::string below_bulk(3 << 10, 'v');
+  for (taken = 0; sink.replies.size() == 1 && taken < 20000; ++taken) {
+    connection = 100 + taken % 2;
     write(put_request("/k", below_bulk));
     requests.flush();
   }
-  EXPECT_NEAR(static_cast<double>(taken * below_bulk.size()), 32 << 20, 1 << 20) << "the reserve for small writes";
+  EXPECT_NEAR(static_cast<double>(taken * below_bulk.size()), 30 << 20, 2 << 20) << "the reserve for small writes";
+  connection = 200;
+  write(put_request("/k", "v"));
+  requests.flush();
+  EXPECT_EQ(sink.replies.size(), 2u) << "a connection that holds little always passes";
   requests.expire(now + Duration::seconds(3600), at());
+  EXPECT_EQ(accounts.pools->used(Pool::kWaiting), 0u);
   write(put_request("/k", "v"));
   EXPECT_EQ(requests.writes_waiting(), 1u);
 }

@@ -181,7 +181,7 @@ TEST_F(Http1Session, KeepsTheConnectionAfterALargeAnswerAndFinishesOneAfterAHalf
     auto read = backend.next<V2Read>();
     ASSERT_TRUE(read);
     FakeBackend::answer(read->call, FakeBackend::event(v2::Action::kGet, "/big", std::string(11 << 20, 'x'), 9));
-    ASSERT_TRUE(wait_until([&] { return server->counters().unsent_bytes != 0; }));
+    ASSERT_TRUE(wait_until([&] { return unsent_bytes() != 0; }));
     if (half_closes) client.end_sending();
     EXPECT_GT(client.read_answer().size(), 11u << 20);
     server->pass(limits.write_timeout * 2);
@@ -193,7 +193,7 @@ TEST_F(Http1Session, BeginsNoPipelinedRequestWhileMuchIsUnread) {
   RawClient client = connect();
   ASSERT_TRUE(client.send(get("/v2/keys/big") + get("/v2/keys/big")));
   FakeBackend::answer(backend.next<V2Read>()->call, FakeBackend::event(v2::Action::kGet, "/big", std::string(20 << 20, 'x'), 9));
-  ASSERT_TRUE(wait_until([&] { return server->counters().unsent_bytes != 0; }));
+  ASSERT_TRUE(wait_until([&] { return unsent_bytes() != 0; }));
   EXPECT_THAT(connect().ask(get("/version")), HasSubstr("200 OK"));
   EXPECT_TRUE(backend.idle());
   EXPECT_GT(client.read_answer().size(), 20u << 20);

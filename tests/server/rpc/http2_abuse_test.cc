@@ -58,27 +58,28 @@ TEST_F(Http2Abuse, AClientThatOnlySaysThePrefaceIsCutOff) {
 
 TEST_F(Http2Abuse, HalfSentRequestsOfAllConnectionsHaveALimit) {
   limits.clock_ticks = false;
-  limits.partial_request_bytes_max = 250'000;
+  set_memory(8 * 330'000);
   start();
   const std::string value(200'000, 'x');
   const std::string half_message = h2::message(value).substr(0, 100'000);
   const std::string half_form = HttpServerTest::put("/v2/keys/a", "value=" + value).substr(0, 100'000);
-  const auto counted = [&] { return server->counters().partial_request_bytes.load(); };
+  const auto counted = [&] { return backend.memory->used(Pool::kReceiving); };
   RawH2Client first(server->port()), third(server->port());
   RawClient second = connect();
   first.greet();
   first.write_bytes(first.open(kPutPath), half_message, false);
   second.send(half_form);
-  ASSERT_TRUE(wait_until([&] { return counted() > 199'000; }));
+  ASSERT_TRUE(wait_until([&] { return counted() > 195'000; }));
 
   third.greet();
-  third.write_bytes(third.open(kPutPath), half_message, false);
-  EXPECT_TRUE(third.wait_closed());
+  const int32_t refused = third.open(kPutPath);
+  third.write_bytes(refused, half_message, false);
+  EXPECT_EQ(third.wait(refused).reset, uint32_t{NGHTTP2_REFUSED_STREAM});
   EXPECT_THAT(connect().ask(half_form), StartsWith("HTTP/1.1 503 "));
   expect_healthy();
 
   server->pass(HttpLimits::Millis(7000));
-  EXPECT_NEAR(counted(), 100'000, 1000) << "stalled clients are ended until half of the limit is free";
+  EXPECT_NEAR(counted(), 100'000, 4096) << "stalled clients are ended until half of the limit is free";
 }
 
 TEST_F(Http2Abuse, FramesThatBreakTheRulesEndTheConnection) {
@@ -159,6 +160,7 @@ TEST_F(Http2Abuse, AContinuationFloodEndsTheConnection) {
 }
 
 TEST_F(Http2Abuse, AHeaderBombIsBounded) {
+  set_memory(512 << 20);
   start();
   RawH2Client client(server->port());
   client.greet();

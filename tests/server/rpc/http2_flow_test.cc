@@ -1,6 +1,5 @@
 // Flow control: clients that read slowly, or not at all, or only some of their streams, and how much they can make the
 // server keep for them.
-#include "server/rpc/unsent_bytes.h"
 #include "tests/support/http2_fixture.h"
 
 namespace rallypoint::server {
@@ -121,12 +120,13 @@ TEST_F(Http2Flow, StalledStreamsAreResetOnlyWhileTheirConnectionHasTooMuchUnsent
   EXPECT_EQ(client.streams[stalled].reset, uint32_t{NGHTTP2_REFUSED_STREAM});
   EXPECT_FALSE(client.streams[slow].reset);
   EXPECT_FALSE(client.streams[small].reset);
-  EXPECT_LT(server->counters().unsent_bytes, 24u << 20);
+  EXPECT_LT(unsent_bytes(), 24u << 20);
   client.disconnect();
-  EXPECT_TRUE(wait_until([&] { return server->counters().unsent_bytes == 0; }));
+  EXPECT_TRUE(wait_until([&] { return unsent_bytes() == 0; }));
 }
 
 TEST_F(Http2Flow, HalfReadAnswersCountWholeAndOneIsGivenUpWhenTheMemberHasTooMany) {
+  set_memory(1 << 30);
   limits.clock_ticks = false;
   start();
   const Bytes large(std::string(22 << 20, 'x'));
@@ -140,7 +140,7 @@ TEST_F(Http2Flow, HalfReadAnswersCountWholeAndOneIsGivenUpWhenTheMemberHasTooMan
     server->pass(std::chrono::seconds(10));
     EXPECT_EQ(std::ranges::count_if(clients, [&](const auto& each) { return each->alive() && each->streams[stream].reset; }), resets);
   }
-  EXPECT_LT(server->counters().unsent_bytes, UnsentBytes::kEvictBytes);
+  EXPECT_LT(unsent_bytes(), 64u << 20);
 }
 
 TEST_F(Http2Flow, OfTooManyLargePutsThatAreSentInTurnsSomeAreRefusedAndTheOthersSucceed) {
@@ -204,6 +204,7 @@ TEST_F(Http2Flow, AStreamOfPartsWaitsForItsReader) {
 }
 
 TEST_F(Http2Flow, AClientThatAsksForMoreThanItReadsIsHeldAndNotLost) {
+  set_memory(512 << 20);
   start();
   RawH2Client client(server->port());
   client.greet(0);
@@ -240,6 +241,7 @@ TEST_F(Http2Flow, AClientThatAsksForMoreThanItReadsIsHeldAndNotLost) {
 }
 
 TEST_F(Http2Flow, WhatIsHeldHasABoundAndAResetFreesIt) {
+  set_memory(512 << 20);
   start();
   RawH2Client client(server->port());
   client.greet(0);

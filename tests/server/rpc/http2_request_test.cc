@@ -89,6 +89,7 @@ TEST_F(Http2Requests, ResettingALongPollFreesItsWatch) {
 }
 
 TEST_F(Http2Requests, AClientThatDoesNotReadGetsABoundedNumberOfAnswers) {
+  set_memory(512 << 20);
   constexpr size_t kServed = 128, kSent = 150;
   start();
   RawH2Client client(server->port());

@@ -1,6 +1,7 @@
 #include "tests/sim/node/client_port.h"
 
 #include "tests/sim/node/node.h"
+#include "tests/support/test_accounts.h"
 
 namespace rallypoint::node_sim {
 namespace {
@@ -20,6 +21,12 @@ Duration patience_of(const server::Request& request) {
 template <class... Kinds>
 bool is_one_of(const server::Request& request) {
   return (std::holds_alternative<Kinds>(request) || ...);
+}
+
+/// Calls share a few connections. All charges of a run end with it.
+server::Account account_of(uint64_t token) {
+  thread_local server::TestAccounts accounts;
+  return accounts[token % 16];
 }
 
 }  // namespace
@@ -86,7 +93,7 @@ uint64_t ClientPort::call(size_t index, const Make& make, Handler handler) {
     return token;
   }
   Open& open = calls_[token] = {index, node.life(), std::move(handler), false};
-  server::Request request = make({&node.sink(), token, caller_});
+  server::Request request = make({&node.sink(), token, caller_, account_of(token)});
   open.is_v2 = is_one_of<server::V2Write, server::V2Read, server::V2Watch>(request);
   open.is_watch_stream = is_one_of<server::V3WatchMessage>(request);
   if (!world_.calm && world_.random.chance(world_.profile.vanish_in_100, 100)) vanish_later(token);
@@ -100,7 +107,7 @@ void ClientPort::more(uint64_t token, const Make& make) {
   auto it = calls_.find(token);
   if (it == calls_.end() || it->second.ended) return;
   SimNode& node = world_.node(it->second.node);
-  if (node.is_up() && node.life() == it->second.life) send(it->second, make({&node.sink(), token, caller_}));
+  if (node.is_up() && node.life() == it->second.life) send(it->second, make({&node.sink(), token, caller_, account_of(token)}));
 }
 
 void ClientPort::hang_up(uint64_t token) {

@@ -296,14 +296,12 @@ TEST_F(V3Gateway, ASnapshotGoesOnAfterAHalfClose) {
 TEST_F(V3Gateway, SmallJobsOvertakeALargeOneWithoutStarvingIt) {
   v3::JobQueue queue;
   std::string order;
-  queue.add(v3::JobQueue::kBytesMax, [&] { order += 'L'; });
-  EXPECT_TRUE(queue.is_full());
+  queue.add(1024, [&] { order += 'L'; });
   for (int i = 0; i < 8; ++i) {
-    queue.add(v3::JobQueue::kBytesMax / 4, [&] { order += 's'; });
+    queue.add(256, [&] { order += 's'; });
     queue.run_next();
   }
   EXPECT_EQ(order, "ssssssLs");
-  EXPECT_FALSE(queue.is_full());
 }
 
 }  // namespace
