@@ -26,8 +26,8 @@ class MemoryPools : public std::enable_shared_from_this<MemoryPools> {
  public:
   explicit MemoryPools(const MemoryPlan& sizes = {}) : plan(sizes) {}
 
-  /// When the result is dropped, the next connection gets the account with the charges that remain. So a
-  /// client that leaves writes behind gains nothing by reconnecting.
+  /// When the result is dropped, a later connection gets the account with the charges that remain, so that
+  /// reconnecting gives no new kFreeBytes. An account with half a share of waiting writes is not handed out.
   std::shared_ptr<const Account> open_account();
   [[nodiscard]] size_t used(Pool pool) const { return within_shares_.at(pool) + above_shares_.at(pool); }
 
@@ -67,6 +67,8 @@ class Account {
   [[nodiscard]] size_t used(Pool pool) const { return balance_ ? balance_->bytes.at(pool) : 0; }
   [[nodiscard]] size_t share(Pool pool) const { return balance_ ? plan()[pool].share_bytes : SIZE_MAX / 2; }
   [[nodiscard]] bool is_above_share(Pool pool) const { return used(pool) >= share(pool); }
+  /// True if a connection that holds this much may use the last quarter of the pool.
+  [[nodiscard]] bool is_little(Pool pool, size_t bytes) const { return bytes < share(pool) / 16; }
   /// Then even small messages wait.
   [[nodiscard]] bool is_overdrawn(Pool pool) const { return used(pool) >= 2 * share(pool); }
 
@@ -75,7 +77,7 @@ class Account {
     const size_t held = std::max(used(pool), bytes);
     if (held <= kFreeBytes || balance_ == nullptr) return true;
     const MemoryPlan::PoolSize& size = plan()[pool];
-    const bool is_light = bytes < size.small_bytes || held < size.share_bytes / 16;
+    const bool is_light = bytes < size.small_bytes || is_little(pool, held);
     return held - bytes < 2 * size.share_bytes && total(pool) < (is_light ? size.bytes : size.bytes / 4 * 3);
   }
   /// False if a message must wait.
@@ -85,7 +87,11 @@ class Account {
   /// How many bytes stalled connections must give up.
   [[nodiscard]] size_t excess(Pool pool) const {
     const size_t half = balance_ ? plan()[pool].bytes / 2 : 0;
-    return std::max(total(pool), half) - half;
+    const size_t of_pool = std::max(total(pool), half) - half;
+    if (!is_above_share(pool)) return of_pool;
+    // Otherwise one unread answer could make can_hold_answer() false for ever.
+    const size_t quarter = plan().total_bytes / 4;
+    return of_pool + std::max(balance_->pools->above_shares_.at(pool), quarter) - quarter;
   }
   /// One answer may exceed its pool, but all such answers get at most half of the member's memory.
   [[nodiscard]] bool can_hold_answer(size_t bytes) const {
@@ -160,7 +166,13 @@ class Charge {
 
 inline std::shared_ptr<const Account> MemoryPools::open_account() {
   const std::lock_guard lock(mutex_);
-  if (unused_.empty()) unused_.emplace_back(&balances_.emplace_back())->pools = this;
+  const auto usable = std::find_if(unused_.rbegin(), unused_.rend(), [this](const Balance* balance) {
+    return balance->bytes.at(Pool::kWaiting) < plan[Pool::kWaiting].share_bytes / 2;
+  });
+  if (usable == unused_.rend())
+    unused_.emplace_back(&balances_.emplace_back())->pools = this;
+  else
+    std::swap(*usable, unused_.back());
   auto* account = new Account;
   account->balance_ = unused_.back();
   unused_.pop_back();

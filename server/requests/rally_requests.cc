@@ -21,6 +21,10 @@ namespace {
 /// waits, so that a long wait does not make the outcome unknown. Clients send whole milliseconds.
 constexpr Duration kSentJustBefore = Duration::micros(1);
 
+/// After this time, gets of worker stores pass a full pool one by one, if their own client reads its answers.
+/// So slow readers cannot stop the workers of other jobs.
+constexpr Duration kPoolWaitMax = Duration::seconds(5);
+
 /// True if every member that can become the leader waits liveness::grace() for a silent agent.
 bool has_long_grace(const StateMachine& machine) {
   return machine.cluster_version() >= ClusterVersion::k3;
@@ -168,7 +172,7 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
     request.message = Bytes(watch.SerializeAsString());
   }
   if (is_listing(request.kind)) return move_to_long_reads(open, context);
-  const bool may_pause = request.kind == rendezvous::Kind::kStoreCall && !is_woken;
+  const bool may_pause = request.kind == rendezvous::Kind::kStoreCall && !is_woken && !open.exceeds_pool;
   if (may_pause && !store_replies_.has_room(request.call) && may_have_large_answer(request))
     return pause(open);
   Answer answer = request.kind == rendezvous::Kind::kListQuotas
@@ -298,12 +302,16 @@ void RallyRequests::entries_applied(const Effects& effects, const RequestContext
 
 void RallyRequests::retry_paused(const RequestContext& context) {
   is_retry_due_ = false;
+  bool may_exceed_pool = true;
   for (paused_.resume_all(); paused_.has_ready(); yield_point()) {
-    const OpenCall& open = calls_.at(paused_.next_line().front());
+    OpenCall& open = calls_.at(paused_.next_line().front());
     const Call& call = open.request.call;
     const bool has_room =
         store_replies_.has_room(call) && call.account.has_room(Pool::kAnswers, open.answer_bytes);
-    has_room ? execute_read(open.id, context) : paused_.pause_line();
+    open.exceeds_pool = !has_room && context.now - open.admitted >= kPoolWaitMax &&
+                        call.account.used(Pool::kAnswers) <= Account::kFreeBytes &&
+                        std::exchange(may_exceed_pool, false);
+    has_room || open.exceeds_pool ? execute_read(open.id, context) : paused_.pause_line();
   }
 }
 

@@ -90,7 +90,8 @@ class RallyRequests {
     std::string agent;                   ///< the agent that this call keeps alive, or empty
     bool long_grace = false;             ///< WatchRequest.long_grace
     FairQueue<uint64_t>::Position paused_at;
-    size_t answer_bytes = 0;  ///< for which it was paused, if that is known
+    size_t answer_bytes = 0;    ///< for which it was paused, if that is known
+    bool exceeds_pool = false;  ///< It has waited too long for the memory that other clients hold.
   };
 
   /// Changes the state, and keeps parked_by_key_, paused_ and parked_by_deadline_ up to date.

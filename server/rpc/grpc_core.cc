@@ -234,9 +234,10 @@ int GrpcCore::header(int32_t stream, std::string_view name, std::string_view val
 
 /// A header that is one byte on the wire, by the connection's table, is kilobytes here: all calls together have a bound.
 bool GrpcCore::keep(GrpcCall& call, size_t bytes) {
-  if (call.header_bytes_ < MemoryPlan::kSmallRequestBytes) return true;
+  constexpr size_t kUsualHeaderBytes = 1 << 10;
+  if (call.header_bytes_ < kUsualHeaderBytes) return true;
   call.header_charge_.add(bytes);
-  return account_.has_room(Pool::kReceiving, call.header_bytes_);
+  return account_.admits(Pool::kReceiving, bytes) && account_.has_room(Pool::kReceiving, call.header_bytes_);
 }
 
 int GrpcCore::data(int32_t stream, std::string_view bytes) {

@@ -168,6 +168,7 @@ bool TcpStoreSession::pause_for_memory() {
   const bool is_next = message_tick_ != 0;
   if (account_->admits(Pool::kWaiting, input_charge_.bytes()) && (is_next ? input_charge_.may_grow() : account_->has_room(Pool::kReceiving))) return false;
   input_stall_ = {};
+  if (is_next) message_tick_ = loop_.tick_after(kMessageTimeout);  // The client is not to blame for this time.
   resume_after(kMemoryPause);
   return true;
 }
@@ -194,7 +195,9 @@ void TcpStoreSession::take(Message&& message) {
   if (waited_.answers(message, now(), output_)) return;
   request_ = tcpstore::to_request(std::move(message));
   waited_.asked(request_);
-  request_charge_.set(request_.ByteSizeLong());
+  // The waits of many ranks must not fill the pool, because it would then refuse the write that they wait for.
+  const size_t bytes = request_.ByteSizeLong();
+  request_charge_.set(rendezvous::must_log(request_) || !account_->is_little(Pool::kWaiting, bytes) ? bytes : 0);
   retries_ = 0;
   waiting_ = attempt_known_ && (op_ == Op::kWait || op_ == Op::kBarrier);
   call();
@@ -241,7 +244,7 @@ void TcpStoreSession::submit(v1::StoreRequest&& request) {
   // A question may be asked again if no leader answers; what changes something is tried by the node as long as it may be.
   const bool logged = rendezvous::must_log(request);
   loop_.submit(RallyCall{.call = {&loop_, token_, caller_, *account_}, .kind = rendezvous::Kind::kStoreCall, .message = Bytes(request.SerializeAsString()),
-                         .logged = logged, .patient = op_ == Op::kCheck, .has_waited_for_memory = request_charge_.bytes() > Account::kFreeBytes});
+                         .logged = logged, .patient = op_ == Op::kCheck, .has_waited_for_memory = request.ByteSizeLong() > Account::kFreeBytes});
   request_ = std::move(request);
 }
 
@@ -295,7 +298,7 @@ void TcpStoreSession::on_tick(uint64_t tick) {
   if (linger_tick_ != 0 && linger_tick_ <= tick) return close();
   if (message_tick_ != 0 && message_tick_ <= tick && !ending_) return end("the rest of a message has not come within 60 s");
   if (message_tick_ != 0 && must_give_up_input()) return end(kReceivingPoolIsFull);
-  if (write_waiting_ && output_stall_.is_stalled(loop_.tick_time()) && account_->excess(Pool::kAnswers) != 0) {
+  if (write_waiting_ && has_stopped_reading() && account_->excess(Pool::kAnswers) != 0) {
     end("the client reads no answers, and others need their memory");
     return close();
   }
@@ -312,6 +315,17 @@ void TcpStoreSession::on_tick(uint64_t tick) {
 bool TcpStoreSession::has_room() {
   if (output_.size() - written_ >= kAheadBytesMax) flush();
   return output_.size() - written_ < kAheadBytesMax;
+}
+
+bool TcpStoreSession::has_stopped_reading() {
+  if (written_ == output_.size() || !output_stall_.is_stalled(loop_.tick_time())) return false;
+  // The kernel reports room only when a third of its buffer is free, so a slow reader shows in a write alone.
+  error_code ignored;  // flush() gets the same error.
+  const size_t bytes = stream_.write_some(asio::buffer(output_.data() + written_, output_.size() - written_), ignored);
+  written_ += bytes;
+  output_stall_.on_sent(bytes, output_.size() - written_);
+  loop_.counters().bytes_sent.fetch_add(bytes, std::memory_order_relaxed);
+  return output_stall_.is_stalled(loop_.tick_time());
 }
 
 void TcpStoreSession::flush() {

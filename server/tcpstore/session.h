@@ -61,6 +61,7 @@ class TcpStoreSession final : public Connection {
   void answered(const Bytes& response);
   void cancel_call();
   void flush();
+  bool has_stopped_reading();
   /// Serves no more: what is written goes out, then the connection is closed without a reset.
   void end(const std::string& why);
   void linger();

@@ -272,8 +272,14 @@ TEST_F(NodeFairness, OnlyLargeGetsOfTheWorkerStoreWaitForAFullPool) {
   const uint64_t large = set_and_get("large", 100'000);
   wait_for(set_and_get("small", 100));
   EXPECT_FALSE(node.answered(large));
+  cluster.run(Duration::seconds(6));
+  EXPECT_TRUE(node.answered(large)) << "other clients must not stop it for ever";
+  const uint64_t next = set_and_get("large", 100'000);
+  cluster.run(Duration::seconds(1));
+  EXPECT_FALSE(node.answered(next));
   unread.clear();
-  wait_for(large);
+  cluster.run(Duration::seconds(1));
+  EXPECT_TRUE(node.answered(next));
 }
 
 TEST_F(NodeFairness, LargeGetsOfTheWorkerStoreAreSpreadOverTurnsWithoutAWait) {

@@ -36,7 +36,8 @@ TEST_F(MemoryAccount, AConnectionAboveItsShareStopsOnlyItsOwnLargeMessages) {
   EXPECT_FALSE(own.has_room(kPool, kMiB));
   EXPECT_TRUE(own.has_room(kPool, 100));
   EXPECT_TRUE(accounts[1].has_room(kPool, 10 * kMiB));
-  EXPECT_EQ(own.excess(kPool), 0U);
+  EXPECT_EQ(accounts[1].excess(kPool), 0U);
+  EXPECT_GT(own.excess(kPool), 0U) << "it must give way if it stalls";
   EXPECT_TRUE(accounts[1].can_hold_answer(50 * kMiB));
   EXPECT_FALSE(accounts[1].can_hold_answer(100 * kMiB));
 }
@@ -53,9 +54,15 @@ TEST_F(MemoryAccount, AFillingPoolStopsHeavyConnectionsThenLightOnesAndNeverAnAg
 }
 
 TEST_F(MemoryAccount, ReconnectingDoesNotClearAPileOfSmallMessages) {
-  const Charge pile(own, kPool, 33 * kMiB);
+  const Charge pile(own, Pool::kWaiting, kMiB);
   accounts.open.clear();
-  EXPECT_FALSE(accounts[1].admits(kPool, 100));
+  EXPECT_EQ(accounts[1].used(Pool::kWaiting), kMiB);
+}
+
+TEST_F(MemoryAccount, ANewConnectionDoesNotWaitForTheWritesThatAnotherLeftBehind) {
+  const Charge pile(own, Pool::kWaiting, 33 * kMiB);
+  accounts.open.clear();
+  EXPECT_TRUE(accounts[1].has_room(Pool::kWaiting, kMiB));
 }
 
 TEST_F(MemoryAccount, OneUnfinishedMessageAtATimeExceedsAFullPool) {

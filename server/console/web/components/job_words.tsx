@@ -72,7 +72,7 @@ export const kLostParts = [
   { phase: "repeated", field: "repeated_us", title: "Repeated steps", meaning: "until the old step is reached again" },
 ] as const;
 
-/** Without reports only the gaps between rounds are known, so the true cost is at least that. */
+/** Without reports only stalls and gaps are known, so the true cost is at least that. */
 export function lostText(lost: LostTime | undefined): string {
   if (!lost || lost.total_us === 0) return kNone;
   return `${lost.gaps_only ? "≥\u00a0" : ""}${duration(lost.total_us / 1000)}`;
