@@ -62,7 +62,7 @@ endfunction()
 
 # These have a private name in common with a neighbour, so they are compiled alone in any case.
 set_source_files_properties(rendezvous/store/worker_store_model_test.cc rendezvous/store/worker_store_test.cc server/transport/stranger_test.cc
-  storage/snapshot/snapshot_test.cc server/api/v3/json_test.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+  storage/snapshot/snapshot_test.cc server/api/v2_parse_test.cc server/api/v3/json_test.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 # tests/fuzz/*.cc: one libFuzzer program each.
 if(RALLY_FUZZ)
