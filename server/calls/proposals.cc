@@ -1,5 +1,6 @@
 #include "server/calls/proposals.h"
 
+#include <algorithm>
 #include <bit>
 #include <utility>
 
@@ -13,6 +14,22 @@ constexpr size_t kWriteOverhead = 320;
 /// is repeated after 1, 2, 4 and then every kRetryPeriodsMax periods.
 constexpr size_t kLargeCommandBytes = 16 << 10;
 constexpr uint32_t kRetryPeriodsMax = 8;
+constexpr Duration kLateProposal = Duration::millis(100);
+
+/// While the first try of a write waited here, its client may have repeated it at another member, and that
+/// answer may have been dropped since. The state checks this only for writes that were sent before.
+void mark_as_sent_before(Bytes& encoded, Duration waited) {
+  const auto mark = [waited](auto& write) {
+    if (write.answered_below() == 0 || write.first_sent_us() != 0) return false;
+    write.set_first_sent_us(static_cast<uint64_t>(std::max<int64_t>(waited.us, 1)));
+    return true;
+  };
+  pb::Command command;
+  if (!command.ParseFromArray(encoded.data(), static_cast<int>(encoded.size()))) return;
+  if ((command.has_v3_write() && mark(*command.mutable_v3_write())) ||
+      (command.has_rally_write() && mark(*command.mutable_rally_write())))
+    encoded = Bytes(command.SerializeAsString());
+}
 }  // namespace
 
 uint64_t Proposals::add(Call call, Kind kind, std::string body, Instant deadline) {
@@ -36,6 +53,9 @@ std::vector<Bytes> Proposals::take(Instant now) {
   if (incarnation_ == 0) return commands;
   const auto propose = [&](WaitingCalls<Write>::Iterator it) {
     Write& write = it->second;
+    // A bulk write that has not been proposed is withdrawn when its client goes.
+    if (write.proposed || (!write.is_bulk() && now - write.added >= kLateProposal))
+      mark_as_sent_before(write.command, now - write.added);
     if (!std::exchange(write.proposed, true)) {
       if (write.is_bulk()) proposed_bulk_bytes_ += write.charge.bytes();
       // Protobuf messages concatenate: the origin is put before the body.

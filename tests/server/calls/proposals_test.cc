@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "server/state/command.pb.h"
 #include "tests/support/node_loop_support.h"
 
 namespace rallypoint::server {
@@ -18,6 +19,25 @@ TEST(Proposals, WritesThatHaveEndedAreNotKeptBehindAnOpenOne) {
   for (int i = 0; i < 1000; ++i) proposals.add({}, Proposals::Kind::kV3, "late", Instant{1});
   proposals.expire(Instant{1}, [](const Proposals::Waiter&, bool) { return false; });
   EXPECT_EQ(proposals.waiting(), 1U);
+}
+
+TEST(Proposals, AFirstTryThatIsRepeatedOrLateCountsAsSentBefore) {
+  Proposals proposals{NodeId(1)};
+  proposals.set_incarnation(1);
+  pb::Command write;
+  write.mutable_v3_write()->set_idempotency_key("client/5");
+  write.mutable_v3_write()->set_answered_below(5);
+  const auto first_sent_us_at = [&](int64_t us) {
+    pb::Command proposed;
+    EXPECT_TRUE(proposed.ParseFromString(proposals.take(Instant{us}).at(0).to_string()));
+    return proposed.v3_write().first_sent_us();
+  };
+  proposals.add({}, Proposals::Kind::kV3, write.SerializeAsString(), Instant{9'000'000});
+  EXPECT_EQ(first_sent_us_at(10), 0U);
+  proposals.again();
+  EXPECT_EQ(first_sent_us_at(500), 500U);
+  proposals.add({}, Proposals::Kind::kV3, write.SerializeAsString(), Instant{9'000'000});
+  EXPECT_EQ(first_sent_us_at(800'000), 800'000U);
 }
 
 TEST(Proposals, SmallWritesOvertakeBulkWrites) {
