@@ -222,8 +222,14 @@ void WatchClient::canceled(Watcher& watcher, const WatchResponse& response) {
 }
 
 bool WatchClient::is_up_to(int64_t revision) const {
-  for (const auto& [id, watcher] : watchers_)
-    if (watcher.is_canceling || watcher.next <= revision) return false;
+  // As in etcd, a stream gets no progress note while one of its watchers waits for a future revision. Then only events are due.
+  const bool gets_notes = std::none_of(watchers_.begin(), watchers_.end(), [&](const auto& one) { return one.second.request.start_revision() > revision; });
+  for (const auto& [id, watcher] : watchers_) {
+    if (watcher.is_canceling || (watcher.next <= revision && (gets_notes || !watcher.created))) return false;
+    for (int64_t r = watcher.next; r <= revision; ++r)
+      for (const Change& change : world_.history->at(r))
+        if (concerns(watcher, change)) return false;
+  }
   return true;
 }
 
