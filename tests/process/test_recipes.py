@@ -203,4 +203,5 @@ def test_freeing_a_full_quota(machines: Machines) -> None:
             V3(first).put(f"unneeded/{number}", "x" * 500_000)
     machines.run("Free a full quota")
     machines.check("abc")
+    wait_for("the end of the alarm", lambda: not V3(first).post("/maintenance/alarm").get("alarms"), 30)
     V3(first).put("again", "x" * 500_000)
