@@ -25,6 +25,7 @@ _CAUSE_BYTES_MAX = 2000  # Longer texts are cut, so that the cluster accepts the
 _CLEAN_UP_SECONDS = 10.0  # After this time a worker that cleans up is stopped like the others.
 _LAST_OPERATION_SECONDS = 2.0  # Operations may finish this long after an exception. Later ones show that it was caught.
 _WATCHDOG_SECONDS = 10.0  # NCCL's watchdog aborts a worker that has waited. No timeout of it is shorter.
+_TRUE_CAUSE_SECONDS = 1.0  # A failure that another rank has caused ends the round only after this time.
 _OUTPUT_BYTES_MAX = 65536  # Only the end of the error output is read.
 # These errors say that another rank went away or did not come in time.
 _CONSEQUENCE = re.compile(
@@ -208,8 +209,18 @@ class Failures:
             return ended.get("kind") == "WORKER_FAILED" and not ended.get("hung")
         return False
 
+    def _wait_for_true_cause(self) -> None:
+        """A killed agent's sockets may close after its workers'. If the end of the round answered its call in between,
+        the cluster would not see that call break, and would wait for the whole heartbeat timeout.
+        """
+        while (failure := self.first) and failure.is_consequence and self._membership.end_cause is None:
+            if time.monotonic() >= failure.time + _TRUE_CAUSE_SECONDS:
+                return
+            time.sleep(0.01)
+
     def report(self, patiently: bool) -> None:
         """Ends the round for all nodes. If it is over already, the failure may still become its cause."""
+        self._wait_for_true_cause()
         membership, failure = self._membership, self.first
         if membership.newcomers or membership.has_left or (failure is not None and failure is self._reported):
             return

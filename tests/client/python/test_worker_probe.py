@@ -314,6 +314,16 @@ def test_a_consequence_is_not_reported_while_another_worker_of_the_node_cleans_u
     assert [call.args[1]["failure"]["rank"] for call in membership.call.call_args_list] == [3]
 
 
+def test_a_consequence_lets_its_true_cause_end_the_round() -> None:
+    membership = mock.Mock(newcomers=0, has_left=False, end_cause=None)
+    failures = _failures.Failures(membership, [])
+    failures._note(_failures.failure_of(Worker(2, 0), 1, [(RESET, 1.0, [])]))
+    clock = mock.Mock(monotonic=lambda: 1.0, sleep=lambda _: setattr(membership, "end_cause", "node c was lost"))
+    with mock.patch.object(_failures, "time", clock):
+        failures.report(patiently=False)
+    membership.call.assert_not_called()
+
+
 def test_a_module_has_its_exception_too(start: Start) -> None:
     worker, process = start("{}['lr']", shell='cd "${1%/*}"; exec "$0" -m train')
     assert failure_at_exit(worker, process).error == "KeyError: 'lr'"
