@@ -123,10 +123,10 @@ def test_a_member_without_the_others_keeps_no_stream(cluster):
 
 def test_a_lease_outlives_a_member_that_hangs(cluster):
     with rallypoint.Client([f"127.0.0.1:{node.client_port}" for node in cluster.followers()]) as client:
-        lease = client.lease(4)
+        lease = client.lease(6)
         client.put("leased", "v", lease=lease)
         cluster.node_with_port(int(client._native.endpoint().rsplit(":", 1)[1])).pause()  # its connection lives for 7 s
-        time.sleep(6)
+        time.sleep(7)
         assert not lease.lost and client.get("leased") == b"v"
 
 
