@@ -388,6 +388,17 @@ TEST(Tidy, AClassHasOneDefinition) {
   EXPECT_TRUE(findings.empty()) << text_of(findings);
 }
 
+/// In any other file, a planted bug could never be switched on.
+TEST(Tidy, TheSimulationCompilesEveryFileWithAPlantedBug) {
+  std::string listed = text_of(files().at("CMakeLists.txt"));
+  listed.erase(0, listed.find("set(RALLY_SERVER_BUG_SOURCES"));
+  listed.erase(listed.find(')'));
+  for (const auto& [path, lines] : files()) {
+    if (!path.ends_with(".cc") || path.starts_with("tests/") || text_of(lines).find("RALLY_SERVER_BUG(") == std::string::npos) continue;
+    EXPECT_THAT(listed, HasSubstr(path));
+  }
+}
+
 TEST(Tidy, TextsNameNobodysMachine) {
   Findings findings;
   for (const auto& [path, lines] : files())

@@ -32,6 +32,11 @@ size_t message_bytes_of(const AnyRequest& request) {
   return bytes;
 }
 
+V3Requests::Settings with_planted_bug(V3Requests::Settings settings) {
+  if (RALLY_SERVER_BUG(kQuotaUnchecked)) settings.quota_bytes = INT64_MAX;
+  return settings;
+}
+
 }  // namespace
 
 Requests::Requests(NodeId self, const Limits& limits)
@@ -42,7 +47,7 @@ Requests::Requests(NodeId self, const Limits& limits)
       renewals_(self, limits.v3.cluster_id, queues_.proposals, queues_.replies),
       agents_(self, limits.session),
       v2_({limits.request_timeout, limits.v3.reads.at_once_keys_max, limits.memory_quota_bytes}, queues_),
-      v3_(self, limits.v3, queues_, lease_coordinator_, renewals_),
+      v3_(self, with_planted_bug(limits.v3), queues_, lease_coordinator_, renewals_),
       rally_({limits.v3.timeout, limits.memory_quota_bytes}, queues_, agents_) {}
 
 void Requests::start(const raft::Config& config, const raft::Core& core, const RequestContext& context) {

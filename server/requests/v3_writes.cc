@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "raft/base/server_bug.h"
 #include "server/state/command.pb.h"
 #include "server/state/space_rules.h"
 
@@ -45,7 +44,7 @@ void drop_wide_final_ranges(V3Write& write, const mvcc::Keyspace& keyspace) {
 void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& context) {
   if (!write.temporary_key.empty()) drop_wide_final_ranges(write, context.machine.v3().keyspace());
   pb::Command command;
-  if (!RALLY_SERVER_BUG(kQuotaUnchecked)) command.set_bytes_max(settings_.quota_bytes);
+  command.set_bytes_max(settings_.quota_bytes);
   auto* body = command.mutable_v3_write();
   body->set_kind(static_cast<uint32_t>(write.kind));
   body->set_request(write.message.data(), write.message.size());
@@ -137,8 +136,7 @@ void V3Writes::delete_temporary_key(const std::string& key, std::string_view txn
 }
 
 bool V3Writes::exceeds_quota(const V3Write& write, const V3State& state) const {
-  if (state.keyspace().has_room(static_cast<int64_t>(write.message.size()), settings_.quota_bytes) ||
-      RALLY_SERVER_BUG(kQuotaUnchecked))
+  if (state.keyspace().has_room(static_cast<int64_t>(write.message.size()), settings_.quota_bytes))
     return false;
   if (write.kind != V3WriteKind::kTxn)
     return write.kind == V3WriteKind::kPut || write.kind == V3WriteKind::kLeaseGrant;
