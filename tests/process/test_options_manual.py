@@ -1,12 +1,12 @@
-"""server/OPTIONS.md is generated from the option table."""
+"""`--help-markdown` prints the manual of all options."""
 
+import re
 import subprocess
 
-from cluster import REPOSITORY
 
-
-def test_manual_matches_the_option_table(binary: str) -> None:
-    generated = subprocess.check_output([binary, "--help-markdown"], text=True)
-    assert "| `--max-txn-ops N` | 128 |" in generated
-    written = (REPOSITORY / "server" / "OPTIONS.md").read_text()
-    assert written == generated, "run: rallypoint --help-markdown > server/OPTIONS.md"
+def test_manual_has_the_supported_refused_and_ignored_options(binary: str) -> None:
+    manual = subprocess.check_output([binary, "--help-markdown"], text=True)
+    assert "| `--max-txn-ops N` | 128 |" in manual
+    usage = subprocess.check_output([binary, "--help"], text=True).split("\nMember:\n")[1]
+    options = {*re.findall(r"(?m)^  (--[\w-]+)", usage), "--force-new-cluster", "--wal-dir"}
+    assert options <= set(re.findall(r"`(--[\w-]+)", manual))
