@@ -1,4 +1,5 @@
-// Package failover measures what clients see when the leader of three members fails. FAILOVER.md has the method.
+// Package failover measures what clients see when the leader of three members fails.
+// tests/bench/README.md has the method.
 package failover
 
 import (
