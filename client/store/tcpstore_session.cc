@@ -1,6 +1,5 @@
 #include "client/store/tcpstore_session.h"
 
-#include <boost/asio/write.hpp>
 #include <vector>
 
 namespace rallypoint::client {
@@ -12,14 +11,8 @@ using tcpstore::Message;
 using tcpstore::Op;
 
 namespace {
-/// Of a message whose rest does not come. Torch's own test pauses for a second in the middle of one.
-constexpr Duration kMessageTimeout = Duration::seconds(60);
-/// A client of 2.1 sends an APPEND's value along with its key, but perhaps in another packet.
-constexpr Duration kUndecided = Duration::millis(50);
 /// For the client to take what was written and to go.
 constexpr Duration kLinger = Duration::seconds(2);
-/// Received and not served, or answered and not sent: nothing more is read until it is less.
-constexpr size_t kAheadBytesMax = 1 << 20;
 constexpr Duration kHandshakeTimeout = Duration::seconds(10);
 constexpr char kTlsHandshakeRecord = 0x16;
 /// PyTorch's client explains the problem if it gets this number as the reply to its first PING.
@@ -32,7 +25,7 @@ bool has_no_reply(Op op) { return op == Op::kSet || op == Op::kMultiSet || op ==
 }  // namespace
 
 TcpStoreSession::TcpStoreSession(asio::ip::tcp::socket socket, std::shared_ptr<StoreCaller> store, tcpstore::Dialect dialect, const tcpstore::DecoderLimits& limits, Hooks hooks)
-    : socket_(std::move(socket)), store_(std::move(store)), decoder_(dialect, limits), hooks_(std::move(hooks)), timer_(store_->channel().make_timer()) {}
+    : Session(dialect, limits), socket_(std::move(socket)), store_(std::move(store)), hooks_(std::move(hooks)), timer_(store_->channel().make_timer()) {}
 
 void TcpStoreSession::start(const std::shared_ptr<net::TlsContext>& tls) {
   error_code ignored;
@@ -41,7 +34,7 @@ void TcpStoreSession::start(const std::shared_ptr<net::TlsContext>& tls) {
   socket_.socket().non_blocking(true, ignored);
   if (!tls) return read();
   heard_ = true;  // No PyTorch that has TLS opens a silent connection.
-  timer_->set(store_->channel().now() + kHandshakeTimeout, [self = shared_from_this()] { self->finish(); });
+  timer_->set(now() + kHandshakeTimeout, [self = shared_from_this()] { self->finish(); });
   accept_tls(tls);
 }
 
@@ -70,7 +63,7 @@ void TcpStoreSession::on_handshake(error_code error) {
 // ---- input ----
 
 void TcpStoreSession::read() {
-  if (reading_ || closed_ || input_ended_ || (!ending_ && busy() && decoder_.buffered() >= kAheadBytesMax)) return;
+  if (reading_ || closed_ || input_ended_ || (!ending_ && (busy() || is_output_full()) && decoder_.buffered() >= kAheadBytesMax)) return;
   reading_ = true;
   // Ready first, and then read: silent connections, of which old clients have one each, hold no buffer.
   socket_.async_wait_readable([self = shared_from_this()](error_code error) {
@@ -95,56 +88,34 @@ void TcpStoreSession::on_read(error_code error, std::string_view bytes) {
   resume();
 }
 
-bool TcpStoreSession::busy() const { return (calling_ && !waiting_) || output_.size() >= kAheadBytesMax; }
-
 void TcpStoreSession::resume() {
   if (closed_) return;
-  if (output_.size() >= kAheadBytesMax) write();
   serve();
   prepare_later_writes();
-  if (input_ended_ && !busy()) end("");  // a wait, and half a message, go with their client
-  write();
+  if (!closed_) flush();
   read();
 }
 
-void TcpStoreSession::serve() {
-  while (!busy() && !ending_ && !closed_) {
-    if (serve_list_read()) return;
-    list_arrived_.reset();
-    Message message;
-    const Decoder::Got got = next(message);
-    if (got == Decoder::Got::kMessage) {
-      if (std::exchange(half_, false)) timer_->cancel();
-      take(std::move(message));
-      if (output_.size() >= kAheadBytesMax) write();
-      continue;
-    }
-    if (got == Decoder::Got::kUndecided && input_ended_) {
-      decoder_.settle();
-      continue;
-    }
-    if (got == Decoder::Got::kBroken) {
-      output_ += decoder_.error_reply();
-      end(decoder_.error());
-    } else if (got == Decoder::Got::kUndecided || (decoder_.in_message() && !half_)) {
-      half_ = true;
-      timer_->set(store_->channel().now() + (got == Decoder::Got::kUndecided ? kUndecided : kMessageTimeout), [self = shared_from_this(), got] {
-        self->half_ = false;
-        if (got == Decoder::Got::kUndecided) self->decoder_.settle();
-        else self->end("the rest of a message has not come within 60 s");
-        self->resume();
-      });
-    }
-    break;
-  }
+std::optional<Decoder::Got> TcpStoreSession::next(Message& message) {
+  if (closed_ || serve_list_read()) return std::nullopt;
+  list_arrived_.reset();
+  return decode(message);
+}
+
+void TcpStoreSession::set_input_timer() {
+  if (expected_ == Expected::kNothing) return timer_->cancel();
+  timer_->set(now() + (expected_ == Expected::kValue ? kValueTimeout : kRestTimeout), [self = shared_from_this()] {
+    self->on_input_timeout();
+    self->resume();
+  });
 }
 
 bool TcpStoreSession::serve_list_read() {
   thread_local tcpstore::ReadView list;
-  if (peeked_ || bare_keys_ || input_ended_ || half_ || !decoder_.peek_list_read(list)) return false;
+  if (peeked_ || bare_keys_ || input_ended_ || expected_ != Expected::kNothing || !decoder_.peek_list_read(list)) return false;
   if (calling_) return list_arrived_.has_value();
-  const Instant now = store_->channel().now();
-  if (store_->try_answer(list, list_arrived_.value_or(now), output_)) {
+  const Instant arrived = list_arrived_.value_or(now());
+  if (store_->try_answer(list, arrived, output_)) {
     decoder_.skip_peeked();
     list_arrived_.reset();
     waited_ = {};
@@ -155,7 +126,7 @@ bool TcpStoreSession::serve_list_read() {
   v1::StoreRequest request = tcpstore::to_request({Op::kGet, {*key}, {}, 0});
   tcpstore::forget_restarts(request);
   if (request.keys(0) != *key) return false;
-  list_arrived_ = now;
+  list_arrived_ = arrived;
   op_ = list.op;
   calling_ = waiting_ = true;  // so that a CANCEL_WAIT behind the list is served at once
   call_ = store_->call(std::move(request), [weak = weak_from_this()](const Result<v1::StoreResponse>&) {
@@ -167,7 +138,7 @@ bool TcpStoreSession::serve_list_read() {
   return true;
 }
 
-Decoder::Got TcpStoreSession::next(Message& message) {
+Decoder::Got TcpStoreSession::decode(Message& message) {
   if (peeked_) {
     message = *std::exchange(peeked_, std::nullopt);
     return Decoder::Got::kMessage;
@@ -184,7 +155,7 @@ void TcpStoreSession::prepare_later_writes() {
   if (later_writes_.empty()) later_bytes_ = 0;
   while (calling_ && has_no_reply(op_) && !peeked_ && later_writes_.size() < kLaterWritesMax && later_bytes_ < kAheadBytesMax) {
     Message message;
-    if (next(message) != Decoder::Got::kMessage) return;
+    if (decode(message) != Decoder::Got::kMessage) return;
     if (!has_no_reply(message.op) || message.keys.empty()) {
       peeked_ = std::move(message);
       return;
@@ -195,18 +166,8 @@ void TcpStoreSession::prepare_later_writes() {
   }
 }
 
-void TcpStoreSession::take(Message&& message) {
-  cancel_call();  // only a wait can be under way
-  op_ = message.op;
-  if (op_ == Op::kCancelWait) return output_.push_back('\1');
-  if (op_ == Op::kPing) return tcpstore::append_number(output_, static_cast<uint64_t>(message.number), 4);
-  if (op_ == Op::kMultiSet && message.keys.empty()) return;  // nothing to store
-  if (waited_.answers(message, store_->channel().now(), output_) || store_->try_answer(message, output_)) return;
-  waiting_ = op_ == Op::kWait || op_ == Op::kBarrier;
-  calling_ = true;
-  v1::StoreRequest request = tcpstore::to_request(std::move(message));
-  waited_.asked(request);
-  call_ = store_->call(std::move(request), on_answer());
+void TcpStoreSession::ask_store(Message&& message) {
+  if (!store_->try_answer(message, output_)) call_ = store_->call(begin_call(std::move(message)), on_answer());
 }
 
 StoreCaller::Done TcpStoreSession::on_answer() {
@@ -222,55 +183,42 @@ void TcpStoreSession::answered(Result<v1::StoreResponse> answer) {
     store_->start(call_);
     return resume();
   }
-  calling_ = waiting_ = false;
   call_ = 0;
   if (answer.is_ok() && bare_keys_ && op_ == Op::kListKeys)
     for (std::string& key : *answer->mutable_values()) key.insert(0, 1, '/');
-  if (answer.is_ok()) waited_.answered(op_, *answer, store_->channel().now()), tcpstore::append_answer(output_, op_, *answer);
+  if (answer.is_ok()) finish_call(*answer);
   else end(tcpstore::explain_refusal(answer.status()));
   resume();
 }
 
-void TcpStoreSession::cancel_call() {
+void TcpStoreSession::cancel_in_store() {
   for (const CallId id : later_writes_) store_->cancel(id);
   later_writes_.clear();
   if (call_ != 0) store_->cancel(call_);
   call_ = 0;
-  calling_ = waiting_ = false;
 }
 
 // ---- output, end ----
 
-void TcpStoreSession::write() {
-  if (closed_ || !writing_.empty()) return;
-  if (output_.empty()) {
-    if (!ending_) return;
-    if (input_ended_) return finish();
-    // A reset would abort old clients' processes, so: our half is closed, and theirs read to its end.
-    socket_.shutdown_send();
-    return;
-  }
-  writing_.swap(output_);
-  // Nearly always it goes at once.
+size_t TcpStoreSession::send(std::string_view bytes) {
   error_code error;
-  const size_t sent = socket_.write_some(asio::buffer(writing_), error);
-  if (error && error != asio::error::would_block) return finish();
-  if (sent == writing_.size()) return writing_.clear(), write();
-  asio::async_write(socket_, asio::buffer(writing_.data() + sent, writing_.size() - sent), [self = shared_from_this()](error_code failed, size_t) {
-    if (self->closed_) return;
-    if (failed) return self->finish();
-    self->writing_.clear();
-    self->resume();
+  const size_t sent = socket_.write_some(asio::buffer(bytes), error);
+  write_waiting_ = error == asio::error::would_block;
+  if (error && !write_waiting_) finish();
+  if (!write_waiting_) return sent;
+  socket_.socket().async_wait(asio::socket_base::wait_write, [self = shared_from_this()](error_code failed) {
+    self->write_waiting_ = false;
+    return failed ? self->finish() : self->resume();
   });
+  return 0;
 }
 
-void TcpStoreSession::end(const std::string& why) {
-  if (ending_ || closed_) return;
-  cancel_call();
-  ending_ = true;
-  half_ = false;
+void TcpStoreSession::linger() { return input_ended_ ? finish() : socket_.shutdown_send(); }
+
+void TcpStoreSession::on_end(const std::string& why) {
+  if (closed_) return;
   if (!why.empty() && hooks_.on_refused) hooks_.on_refused(why);
-  timer_->set(store_->channel().now() + kLinger, [self = shared_from_this()] { self->finish(); });
+  timer_->set(now() + kLinger, [self = shared_from_this()] { self->finish(); });
 }
 
 void TcpStoreSession::finish() {

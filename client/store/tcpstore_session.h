@@ -1,7 +1,4 @@
-// TcpStoreSession: one worker's connection to the TCPStore proxy. Its messages are served one after the other, each once the
-// one before has been answered: a SET has no answer of its own, but what follows it must see it. A wait never ends here by
-// time; whatever a client sends while it waits ends its wait, for old clients give up silently (as server/tcpstore/session.h).
-// What has come whole is done even if the client has gone: it may set a key and close at once.
+// TcpStoreSession: one worker's connection to the TCPStore proxy. rendezvous/tcpstore/session.h has the rules.
 //
 // It keeps itself alive while a socket operation or a call is pending; close() ends it. The loop's thread only.
 #pragma once
@@ -15,12 +12,11 @@
 
 #include "client/net/stream.h"
 #include "client/store/store_caller.h"
-#include "rendezvous/tcpstore/decoder.h"
-#include "rendezvous/tcpstore/translate.h"
+#include "rendezvous/tcpstore/session.h"
 
 namespace rallypoint::client {
 
-class TcpStoreSession : public std::enable_shared_from_this<TcpStoreSession> {
+class TcpStoreSession : public std::enable_shared_from_this<TcpStoreSession>, private tcpstore::Session {
  public:
   struct Hooks {
     std::function<void(TcpStoreSession& session)> on_closed;    ///< once, the last of all; not from close()
@@ -38,37 +34,35 @@ class TcpStoreSession : public std::enable_shared_from_this<TcpStoreSession> {
   [[nodiscard]] bool silent() const { return !heard_; }
 
  private:
+  [[nodiscard]] Instant now() const override { return store_->channel().now(); }
+  std::optional<tcpstore::Decoder::Got> next(tcpstore::Message& message) override;
+  void set_input_timer() override;
+  void ask_store(tcpstore::Message&& message) override;
+  void cancel_in_store() override;
+  size_t send(std::string_view bytes) override;
+  void on_end(const std::string& why) override;
+  void linger() override;
+
   void accept_tls(const std::shared_ptr<net::TlsContext>& tls);
   void on_handshake(boost::system::error_code error);
   void read();
   void on_read(boost::system::error_code error, std::string_view bytes);
   void resume();
-  void serve();
   /// Serves gloo's long lists from the cache without copying their keys, which would take most of the agent's time. If the
   /// cache is not ready, one short read refreshes it. False: the next message must be decoded and taken.
   bool serve_list_read();
   /// Returns the next message, with its keys as the store has them.
-  tcpstore::Decoder::Got next(tcpstore::Message& message);
+  tcpstore::Decoder::Got decode(tcpstore::Message& message);
   /// Prepares the writes without a reply that follow the open one, so that other workers' reads wait for them too.
   void prepare_later_writes();
   StoreCaller::Done on_answer();
-  void take(tcpstore::Message&& message);
   void answered(Result<v1::StoreResponse> answer);
-  void cancel_call();
-  void write();
-  void end(const std::string& why);
   void finish();
-  /// True while the next message must wait, for an answer or for the client to read.
-  [[nodiscard]] bool busy() const;
 
   net::Stream socket_;
   std::shared_ptr<StoreCaller> store_;
-  tcpstore::Decoder decoder_;
   Hooks hooks_;
   const std::unique_ptr<Timer> timer_;  ///< of half a message, of the one whose end only silence tells, and of the end
-  std::string output_, writing_;
-  tcpstore::Op op_ = tcpstore::Op::kPing;
-  tcpstore::WaitedValue waited_;
   CallId call_ = 0;
   std::list<CallId> later_writes_;  ///< prepared; each starts when the one before is answered
   size_t later_bytes_ = 0;          ///< of all that were prepared since there was none
@@ -76,12 +70,7 @@ class TcpStoreSession : public std::enable_shared_from_this<TcpStoreSession> {
   std::optional<Instant> list_arrived_;  ///< of the list read for which the cache was refreshed
   bool bare_keys_ = false;
   bool heard_ = false;
-  bool calling_ = false;   ///< a call is out
-  bool waiting_ = false;   ///< ... that the client's next message ends
   bool reading_ = false;
-  bool half_ = false;      ///< the timer runs for the rest of a message
-  bool input_ended_ = false;
-  bool ending_ = false;    ///< what is written goes out, then it is over
   bool closed_ = false;
 };
 

@@ -6,7 +6,6 @@
 #include "server/auth/authenticator.h"
 #include "server/obs/logging.h"
 #include "server/rpc/net_loop.h"
-#include "rendezvous/tcpstore/translate.h"
 
 namespace rallypoint::server {
 
@@ -18,26 +17,20 @@ using tcpstore::Op;
 
 namespace {
 
-/// Of a message whose rest does not come. Torch's own test pauses for a second in the middle of one.
-constexpr std::chrono::seconds kMessageTimeout{60};
-/// A client of 2.1 sends an APPEND's value along with its key, but perhaps in another packet.
-constexpr std::chrono::milliseconds kUndecided{50};
 /// What the node could not do for want of a leader is asked for again; torch's own time-outs are minutes. One try is 7 s.
 constexpr uint64_t kRetriesMax = 20;
-/// Received and not served, or made and not sent: nothing more is read until it is less.
-constexpr size_t kAheadBytesMax = 1 << 20;
 constexpr size_t kKeptOutputBytes = 64 << 10;
 constexpr Duration kMemoryPause = Duration::millis(20);
 constexpr Duration kComplaintInterval = Duration::seconds(10);
 
-Instant now() {
+}  // namespace
+
+Instant TcpStoreSession::now() const {
   return {std::chrono::duration_cast<std::chrono::microseconds>(std::chrono::steady_clock::now().time_since_epoch()).count()};
 }
 
-}  // namespace
-
 TcpStoreSession::TcpStoreSession(NetLoop& loop, net::Stream&& stream, std::shared_ptr<tcpstore::Port> port)
-    : Connection(loop), stream_(std::move(stream)), port_(std::move(port)), decoder_(port_->dialect, port_->limits), timer_(loop.context()) {}
+    : Connection(loop), Session(port->dialect, port->limits), stream_(std::move(stream)), port_(std::move(port)), timer_(loop.context()) {}
 
 void TcpStoreSession::start() {
   if (!admit()) return;
@@ -82,7 +75,7 @@ void TcpStoreSession::audit(const auth::Policy& policy, Code result) const {
 
 void TcpStoreSession::read() {
   if (reading_ || input_ended_) return;
-  if (!lingering_ && (ending_ || ((busy() || paused_) && decoder_.buffered() >= kAheadBytesMax) || output_.size() - written_ >= kAheadBytesMax)) return;
+  if (!lingering_ && (ending_ || ((busy() || paused_) && decoder_.buffered() >= kAheadBytesMax) || is_output_full())) return;
   reading_ = true;
   // Ready first, and then read into the loop's own buffer: ten thousand silent connections hold none.
   stream_.async_wait_readable(while_open([this](error_code error) {
@@ -98,7 +91,6 @@ void TcpStoreSession::on_read(error_code error, size_t bytes) {
   if (error == asio::error::would_block) return read();
   if (error == asio::error::eof) {
     input_ended_ = true;
-    // What has come whole is still answered; a wait, and half a message, go with their client.
     return lingering_ ? close() : resume();
   }
   if (error) return close();
@@ -117,42 +109,31 @@ void TcpStoreSession::resume() {
   serve();
   flush();
   input_charge_.set(decoder_.held_bytes());
+  if (output_.empty() && output_.capacity() > kKeptOutputBytes) output_.shrink_to_fit();
   output_charge_.set(output_.size());
   read();
 }
 
-void TcpStoreSession::serve() {
-  while (!busy() && !ending_ && !is_closed() && has_room() && !pause_for_node()) {
-    Message message;
-    switch (decoder_.next(message)) {
-      case Decoder::Got::kMessage:
-        message_tick_ = 0;
-        undecided_waiting_ = false;
-        input_charge_.set(0);
-        take(std::move(message));
-        break;
-      case Decoder::Got::kBroken:
-        output_ += decoder_.error_reply();
-        return end(decoder_.error());
-      case Decoder::Got::kUndecided:
-        if (input_ended_) {
-          decoder_.settle();
-          break;
-        }
-        undecided_waiting_ = true;
-        timer_.expires_after(kUndecided);
-        timer_.async_wait(while_open([this](error_code stopped) {
-          if (stopped || !undecided_waiting_) return;
-          decoder_.settle();
-          resume();
-        }));
-        return;
-      case Decoder::Got::kMore:
-        if (input_ended_) return end("");
-        message_tick_ = !decoder_.in_message() ? 0 : message_tick_ != 0 ? message_tick_ : loop_.tick_after(kMessageTimeout);
-        return;
-    }
-  }
+std::optional<Decoder::Got> TcpStoreSession::next(Message& message) {
+  if (is_closed() || pause_for_node()) return std::nullopt;
+  if (const Decoder::Got got = decoder_.next(message); got != Decoder::Got::kMessage) return got;
+  input_charge_.set(0);
+  loop_.counters().requests.fetch_add(1, std::memory_order_relaxed);
+  if (!admit()) return std::nullopt;
+  ended_wait_ = waiting_;
+  if (!attempt_known_) renew_port();
+  return Decoder::Got::kMessage;
+}
+
+void TcpStoreSession::set_input_timer() {
+  message_tick_ = expected_ == Expected::kRest ? loop_.tick_after(std::chrono::milliseconds(kRestTimeout.us / 1000)) : 0;
+  if (expected_ != Expected::kValue) return;
+  timer_.expires_after(std::chrono::microseconds(kValueTimeout.us));
+  timer_.async_wait(while_open([this](error_code stopped) {
+    if (stopped || expected_ != Expected::kValue) return;
+    on_input_timeout();
+    resume();
+  }));
 }
 
 bool TcpStoreSession::pause_for_node() {
@@ -168,42 +149,30 @@ bool TcpStoreSession::pause_for_memory() {
   const bool is_next = message_tick_ != 0;
   if (account_->admits(Pool::kWaiting, input_charge_.bytes()) && (is_next ? input_charge_.may_grow() : account_->has_room(Pool::kReceiving))) return false;
   input_stall_ = {};
-  if (is_next) message_tick_ = loop_.tick_after(kMessageTimeout);  // The client is not to blame for this time.
+  if (is_next) set_input_timer();  // The client is not to blame for this time.
   resume_after(kMemoryPause);
   return true;
 }
 
 void TcpStoreSession::resume_after(Duration pause) {
-  undecided_waiting_ = false;
+  if (expected_ == Expected::kValue) expected_ = Expected::kNothing;  // The pause takes its timer.
   timer_.expires_after(std::chrono::microseconds(pause.us));
   timer_.async_wait(while_open([this](error_code stopped) {
     if (!stopped) resume();
   }));
 }
 
-void TcpStoreSession::take(Message&& message) {
-  loop_.counters().requests.fetch_add(1, std::memory_order_relaxed);
-  if (!admit()) return;
-  ended_wait_ = waiting_;
-  cancel_call();  // only a wait can be under way
-  if (!attempt_known_) renew_port();
-  op_ = message.op;
-  if (op_ == Op::kCancelWait) return output_.push_back('\1');
-  if (op_ == Op::kPing) return tcpstore::append_number(output_, static_cast<uint64_t>(message.number), 4);
-  // Nothing to look at, or to store.
-  if (op_ == Op::kMultiSet && message.keys.empty()) return;
-  if (waited_.answers(message, now(), output_)) return;
-  request_ = tcpstore::to_request(std::move(message));
-  waited_.asked(request_);
+void TcpStoreSession::ask_store(Message&& message) {
+  request_ = begin_call(std::move(message));
   // The waits of many ranks must not fill the pool, because it would then refuse the write that they wait for.
   const size_t bytes = request_.ByteSizeLong();
   request_charge_.set(rendezvous::must_log(request_) || !account_->is_little(Pool::kWaiting, bytes) ? bytes : 0);
   retries_ = 0;
-  waiting_ = attempt_known_ && (op_ == Op::kWait || op_ == Op::kBarrier);
   call();
 }
 
 void TcpStoreSession::call() {
+  waiting_ = attempt_known_ && is_wait();
   if (attempt_known_) return submit(std::move(request_));
   token_ = report_port(v1::STORE_ATTACH);
 }
@@ -248,10 +217,9 @@ void TcpStoreSession::submit(v1::StoreRequest&& request) {
   request_ = std::move(request);
 }
 
-void TcpStoreSession::cancel_call() {
+void TcpStoreSession::cancel_in_store() {
   if (token_ != 0) loop_.submit(CancelCall{{&loop_, token_}});
   token_ = 0;
-  waiting_ = false;
   retry_tick_ = 0;
 }
 
@@ -278,25 +246,22 @@ void TcpStoreSession::on_status(const Status& status) {
 
 void TcpStoreSession::answered(const Bytes& bytes) {
   token_ = 0;
-  waiting_ = false;
   v1::StoreResponse response;
   RALLY_CHECK(response.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())), "bytes", bytes.size());
   if (!attempt_known_) {
     if (!admit()) return;  // A new or wiped member has the cluster's users only now.
     attempt_known_ = true;
     attempt_ = static_cast<uint64_t>(response.number());
-    waiting_ = op_ == Op::kWait || op_ == Op::kBarrier;
-    return submit(std::move(request_));
+    return call();
   }
-  waited_.answered(op_, response, now());
-  tcpstore::append_answer(output_, op_, response);
+  finish_call(response);
   request_ = {};
   request_charge_.set(0);
 }
 
 void TcpStoreSession::on_tick(uint64_t tick) {
   if (linger_tick_ != 0 && linger_tick_ <= tick) return close();
-  if (message_tick_ != 0 && message_tick_ <= tick && !ending_) return end("the rest of a message has not come within 60 s");
+  if (message_tick_ != 0 && message_tick_ <= tick) return on_input_timeout();
   if (message_tick_ != 0 && must_give_up_input()) return end(kReceivingPoolIsFull);
   if (write_waiting_ && has_stopped_reading() && account_->excess(Pool::kAnswers) != 0) {
     end("the client reads no answers, and others need their memory");
@@ -312,52 +277,36 @@ void TcpStoreSession::on_tick(uint64_t tick) {
 
 // ---- output, end --------------------------------------------------------------------------------------------
 
-bool TcpStoreSession::has_room() {
-  if (output_.size() - written_ >= kAheadBytesMax) flush();
-  return output_.size() - written_ < kAheadBytesMax;
+size_t TcpStoreSession::write_some(std::string_view bytes, error_code& error) {
+  const size_t sent = stream_.write_some(asio::buffer(bytes), error);
+  if (error) return 0;
+  output_stall_.on_sent(sent, bytes.size() - sent);
+  loop_.counters().bytes_sent.fetch_add(sent, std::memory_order_relaxed);
+  return sent;
 }
 
 bool TcpStoreSession::has_stopped_reading() {
-  if (written_ == output_.size() || !output_stall_.is_stalled(loop_.tick_time())) return false;
+  if (unsent().empty() || !output_stall_.is_stalled(loop_.tick_time())) return false;
   // The kernel reports room only when a third of its buffer is free, so a slow reader shows in a write alone.
-  error_code ignored;  // flush() gets the same error.
-  const size_t bytes = stream_.write_some(asio::buffer(output_.data() + written_, output_.size() - written_), ignored);
-  written_ += bytes;
-  output_stall_.on_sent(bytes, output_.size() - written_);
-  loop_.counters().bytes_sent.fetch_add(bytes, std::memory_order_relaxed);
+  error_code ignored;  // send() gets the same error.
+  written_ += write_some(unsent(), ignored);
   return output_stall_.is_stalled(loop_.tick_time());
 }
 
-void TcpStoreSession::flush() {
-  if (write_waiting_) return;
-  while (written_ < output_.size()) {
-    error_code error;
-    const size_t bytes = stream_.write_some(asio::buffer(output_.data() + written_, output_.size() - written_), error);
-    if (error == asio::error::would_block) {
-      write_waiting_ = true;
-      stream_.socket().async_wait(asio::ip::tcp::socket::wait_write, while_open([this](error_code failed) {
-        write_waiting_ = false;
-        if (failed) return close();
-        resume();
-      }));
-      return;
-    }
-    if (error) return close();
-    written_ += bytes;
-    output_stall_.on_sent(bytes, output_.size() - written_);
-    loop_.counters().bytes_sent.fetch_add(bytes, std::memory_order_relaxed);
-  }
-  output_.clear();
-  written_ = 0;
-  if (output_.capacity() > kKeptOutputBytes) output_.shrink_to_fit();
-  if (ending_ && !lingering_) linger();
+size_t TcpStoreSession::send(std::string_view bytes) {
+  error_code error;
+  const size_t sent = write_some(bytes, error);
+  write_waiting_ = error == asio::error::would_block;
+  if (error && !write_waiting_) close();
+  if (!write_waiting_) return sent;
+  stream_.socket().async_wait(asio::socket_base::wait_write, while_open([this](error_code failed) {
+    write_waiting_ = false;
+    return failed ? close() : resume();
+  }));
+  return 0;
 }
 
-void TcpStoreSession::end(const std::string& why) {
-  if (ending_) return;
-  cancel_call();
-  ending_ = true;
-  message_tick_ = 0;
+void TcpStoreSession::on_end(const std::string& why) {
   if (!why.empty()) {
     loop_.counters().bad_requests.fetch_add(1, std::memory_order_relaxed);
     if (const uint64_t count = ++port_->complaints; count <= 10 || count % 1000 == 0 || now().us >= port_->next_complaint_us) {
@@ -370,9 +319,7 @@ void TcpStoreSession::end(const std::string& why) {
   flush();
 }
 
-/// A reset would abort old clients' processes, so: our half is closed, and theirs read to its end.
 void TcpStoreSession::linger() {
-  lingering_ = true;
   stream_.shutdown_send();
   if (input_ended_) return close();
   linger_tick_ = loop_.tick_after(loop_.limits().linger_timeout);

@@ -4,6 +4,8 @@ import datetime
 import gc
 import os
 import socket
+import ssl
+import struct
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -100,6 +102,24 @@ def test_the_agent_logs_why_its_port_closed_a_connection(handler_of: Any, caplog
         connection.sendall(b"\x16\x03\x01\x00\x04\x01\x00\x00\x00")
         wait_for("the reason", lambda: "the store closed a connection" in caplog.text, 10)
     assert "TLS" in caplog.text
+
+
+def test_a_worker_with_tls_gets_more_replies_than_its_socket_holds(
+    handler_of: Any, make_cluster: Any, monkeypatch: Any
+) -> None:
+    certificates = make_cluster(1, tls=True).certificates
+    cert, key = certificates.pair("n1")
+    for name, path in {"CERT": cert, "KEY": key, "CA": certificates.ca}.items():
+        monkeypatch.setenv(f"TORCH_TCPSTORE_TLS_{name}", path)
+    monkeypatch.setattr(_torch_versions, "has_store_tls", lambda: True)
+    context = ssl.create_default_context(cafile=certificates.ca)
+    context.load_cert_chain(cert, key)
+    address = masters(handler_of("a", 1, 1, store="local"))[0]
+    k, value = (struct.pack("<Q", len(text)) + text for text in (b"/k", os.urandom(5_000_000)))
+    with context.wrap_socket(socket.create_connection(address, 20), server_hostname=address[0]) as worker:
+        worker.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
+        worker.sendall(b"\0" + k + value + (b"\2" + k) * 4 + b"\xff")  # SET, four GETs, and an unknown operation
+        assert worker.makefile("rb").read() == value * 4
 
 
 def test_conflicting_tls_settings_for_the_store_are_refused_at_the_start(handler_of: Any, monkeypatch: Any) -> None:
