@@ -15,19 +15,12 @@ std::string queue_key(std::string_view name, int64_t lease) {
   return std::string(name) + "/" + std::string(hex, end);
 }
 
-Result<v3electionpb::LeaderKey> wait_until_elected(KeptLease& lease, std::string_view election, std::string_view value, Duration timeout) {
-  RALLY_RETURN_IF_ERROR(lease.status());
-  v3electionpb::CampaignRequest request;
-  request.set_name(std::string(election));
-  request.set_lease(lease.id());
-  request.set_value(std::string(value));
-  CallOptions options;
-  options.timeout = timeout.us > 0 ? timeout : Duration::micros(-1);
-  options.held = true;
-  const auto answer = lease.client().call(kCampaign, request, options);
-  RALLY_RETURN_IF_ERROR(answer.status());
-  if (lease.is_lost()) return Status(Code::kAborted, "the lease was lost during the campaign; try again with a new lease");
-  return answer->leader();
+Result<v3electionpb::LeaderKey> wait_in_queue(KeptLease& lease, std::string_view name, std::optional<std::string_view> value, Duration timeout) {
+  const QueueDeadline deadline(lease.client(), timeout);
+  const Duration wait = timeout.us > 0 ? timeout : Duration::micros(-1);
+  return wait_until_first(lease, name, value, [&](const auto& method, const auto& request, bool is_wait) {
+    return lease.client().call(method, request, {.timeout = is_wait ? wait : deadline.for_short_call(), .held = is_wait});
+  });
 }
 
 void leave_queue(KeptLease& lease, std::string_view name) {

@@ -1,6 +1,7 @@
 // The place of a lease in the queue of a lock or an election: its key, as etcd and its clients name it.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -29,8 +30,43 @@ class QueueDeadline {
 
 std::string queue_key(std::string_view name, int64_t lease);
 
-/// Enters the queue of an election. A timeout of 0 means none. After an error, the caller must leave the queue or revoke the lease.
-Result<v3electionpb::LeaderKey> wait_until_elected(KeptLease& lease, std::string_view election, std::string_view value, Duration timeout);
+/// Waits until `lease` is first in the queue of an election or, without a value, of a lock. Returns Aborted if the lease or
+/// the key is lost by then. After an error, the caller must leave the queue or revoke the lease.
+/// `call(method, request, is_wait)` returns the response. `is_wait` marks the call that waits for other holders.
+template <class Lease, class Call>
+Result<v3electionpb::LeaderKey> wait_until_first(const Lease& lease, std::string_view name, std::optional<std::string_view> value, Call call) {
+  RALLY_RETURN_IF_ERROR(lease.status());
+  const auto enter = [&](const auto& method, auto request) {
+    request.set_name(std::string(name));
+    request.set_lease(lease.id());
+    return call(method, request, true);
+  };
+  v3electionpb::LeaderKey place;
+  if (value) {
+    v3electionpb::CampaignRequest request;
+    request.set_value(std::string(*value));
+    const auto won = enter(kCampaign, std::move(request));
+    RALLY_RETURN_IF_ERROR(won.status());
+    place = won->leader();
+  } else {
+    const auto locked = enter(kLock, v3lockpb::LockRequest());
+    RALLY_RETURN_IF_ERROR(locked.status());
+    // The fencing token is the key's create revision. The revision in the header can exceed the next holder's token.
+    const auto stored = call(kRange, range_request(locked->key()), false);
+    RALLY_RETURN_IF_ERROR(stored.status());
+    place.set_key(locked->key());
+    if (!stored->kvs().empty()) place.set_rev(stored->kvs(0).create_revision());
+  }
+  if (place.rev() != 0 && lease.status().is_ok()) return place;
+  return Status(Code::kAborted, value ? "the lease was lost during the campaign; try again with a new lease"
+                                      : "the lease was lost while the lock was taken; try again");
+}
+
+/// wait_until_first() through the lease's client. A timeout of 0 means none.
+Result<v3electionpb::LeaderKey> wait_in_queue(KeptLease& lease, std::string_view name, std::optional<std::string_view> value, Duration timeout);
+inline Result<v3electionpb::LeaderKey> wait_until_elected(KeptLease& lease, std::string_view election, std::string_view value, Duration timeout) {
+  return wait_in_queue(lease, election, value, timeout);
+}
 
 /// For who gives up: the member that waited for us may be gone, and our key still be in the queue, where it would hold up
 /// everybody as long as the lease is kept. Tries once, shortly; a cluster that cannot be reached is not asked again.

@@ -8,7 +8,7 @@
 #include "client/cli/options.h"
 #include "client/cli/text.h"
 #include "client/election.h"
-#include "client/lease.h"
+#include "client/queue_place.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -41,28 +41,19 @@ class Lease {
   /// Releases the lock or the leadership.
   Status revoke() {
     etcdserverpb::LeaseRevokeRequest request;
-    request.set_id(id);
+    request.set_id(id_);
     return session_.call(kLeaseRevoke, request).status();
   }
   [[nodiscard]] const Status& status() const { return keeper_.session().status(); }
-
-  const int64_t id;
+  [[nodiscard]] int64_t id() const { return id_; }
 
  private:
   Lease(Session& session, int64_t id, Duration ttl, Instant granted_at)
-      : id(id), session_(session), keeper_(session.channel(), id, ttl, granted_at, {}) {}
+      : id_(id), session_(session), keeper_(session.channel(), id, ttl, granted_at, {}) {}
+  const int64_t id_;
   Session& session_;
   LeaseKeeper keeper_;
 };
-
-/// Waits for the response as long as the lease lives. Fails with Cancelled after a signal.
-template <class M>
-Result<typename M::Response> held_call(Session& session, const Lease& lease, const M& method,
-                                       const typename M::Request& request) {
-  auto answer = session.call_unless([&] { return !lease.status().is_ok(); }, method, request, held());
-  if (!answer.is_ok() && !lease.status().is_ok()) return lease.status();
-  return answer;
-}
 
 Outcome session_expired(const std::string& error = "session expired") {
   return {kExitError, error,
@@ -70,27 +61,11 @@ Outcome session_expired(const std::string& error = "session expired") {
           "--ttl tolerates longer outages."};
 }
 
-/// Runs `work` with a new lease, which is revoked afterwards.
-Outcome with_lease(Context& c, int64_t ttl, const std::function<Outcome(const Lease&)>& work) {
-  c.session().catch_signals();
-  auto lease = Lease::make(c.session(), ttl);
-  if (!lease.is_ok()) return c.failed(lease.status());
-  Outcome outcome = work(**lease);
-  c.session().forget_signal();
-  if ((*lease)->status().is_ok()) (void)(*lease)->revoke();
-  return outcome;
-}
-
-Result<pb::RangeResponse> read_key(Context& c, const std::string& key) {
-  pb::RangeRequest request;
-  request.set_key(key);
-  return c.session().call(kRange, request);
-}
-
 /// Prints the key and waits for a signal. Returns `lost` if the lease ends first.
 Outcome hold_key(Context& c, const Lease& lease, const std::string& key, const Outcome& lost) {
-  auto response = read_key(c, key);
+  auto response = c.session().call(kRange, range_request(key));
   if (!response.is_ok()) return c.failed(response.status());
+  if (response->kvs().empty() || !lease.status().is_ok()) return lost;
   if (Outcome outcome = printed(c.printer.get(*response)); outcome.code != kExitOk) return outcome;
   c.out.flush();
   c.session().run_until([&] { return !lease.status().is_ok(); });
@@ -107,15 +82,11 @@ void wait_or_kill(Session& session, ProcessTree& tree, Duration grace) {
   }
 }
 
-Outcome run_while_locked(Context& c, const Lease& lease, const std::string& key, Duration kill_after) {
-  // The fencing token is the key's create_revision, as in the libraries. The revision in the response's
-  // header can be larger than the token of the next holder.
-  const auto stored = read_key(c, key);
-  if (!stored.is_ok()) return c.failed(stored.status());
-  if (stored->kvs().empty() || !lease.status().is_ok()) return session_expired();
+Outcome run_while_locked(Context& c, const Lease& lease, const v3electionpb::LeaderKey& place,
+                         Duration kill_after) {
   Words environment = c.environment;
-  environment.push_back("ETCD_LOCK_KEY=" + key);
-  environment.push_back(fmt::format("ETCD_LOCK_REV={}", stored->kvs(0).create_revision()));
+  environment.push_back("ETCD_LOCK_KEY=" + place.key());
+  environment.push_back(fmt::format("ETCD_LOCK_REV={}", place.rev()));
 
   Session& session = c.session();
   boost::asio::signal_set child_ended(session.loop(), SIGCHLD);
@@ -143,6 +114,37 @@ Outcome run_while_locked(Context& c, const Lease& lease, const std::string& key,
   return lease.status().is_ok() ? Outcome{tree.poll().value_or(kExitInterrupted), {}, {}} : session_expired();
 }
 
+/// Wins an election or, without a proposal, takes a lock, and holds it.
+Outcome take_and_hold(Context& c, const Lease& lease, std::optional<std::string_view> proposal,
+                      Duration kill_after) {
+  const auto is_lost = [&] { return !lease.status().is_ok(); };
+  const auto call = [&](const auto& method, const auto& request, bool is_wait) {
+    if (!is_wait) return c.session().call(method, request);
+    auto answer = c.session().call_unless(is_lost, method, request, held());
+    if (!answer.is_ok() && is_lost()) answer = lease.status();
+    return answer;
+  };
+  const auto place = wait_until_first(lease, c.arguments[0], proposal, call);
+  const Outcome lost = proposal ? session_expired("elect: session expired") : session_expired();
+  const std::string goal = proposal ? "to be elected" : "for the lock";
+  if (place.status().code() == Code::kCancelled)
+    return {kExitError, "interrupted while it waited " + goal, {}};
+  if (!place.is_ok()) return place.status().code() == Code::kAborted ? lost : c.failed(place.status());
+  if (proposal || c.arguments.size() == 1) return hold_key(c, lease, place->key(), lost);
+  return run_while_locked(c, lease, *place, kill_after);
+}
+
+/// The same with a new lease, which is revoked afterwards.
+Outcome queue_up(Context& c, const LockOptions& options, std::optional<std::string_view> proposal) {
+  c.session().catch_signals();
+  auto lease = Lease::make(c.session(), options.ttl);
+  if (!lease.is_ok()) return c.failed(lease.status());
+  Outcome outcome = take_and_hold(c, **lease, proposal, options.kill_after);
+  c.session().forget_signal();
+  if ((*lease)->status().is_ok()) (void)(*lease)->revoke();
+  return outcome;
+}
+
 Run declare_lock(CLI::App& app) {
   const auto options = std::make_shared<LockOptions>();
   add_number(app, "--ttl", options->ttl, "Seconds until the lock is released if this process dies. [10]", 1);
@@ -151,17 +153,7 @@ Run declare_lock(CLI::App& app) {
   return [options](Context& c) -> Outcome {
     if (c.arguments.empty())
       return Outcome::bad_arguments("lock takes a lock name argument and an optional command to execute");
-    return with_lease(c, options->ttl, [&](const Lease& lease) -> Outcome {
-      v3lockpb::LockRequest request;
-      request.set_name(c.arguments[0]);
-      request.set_lease(lease.id);
-      const auto lock = held_call(c.session(), lease, kLock, request);
-      if (lock.status().code() == Code::kCancelled)
-        return {kExitError, "interrupted while it waited for the lock", {}};
-      if (!lock.is_ok()) return c.failed(lock.status());
-      if (c.arguments.size() == 1) return hold_key(c, lease, lock->key(), session_expired());
-      return run_while_locked(c, lease, lock->key(), options->kill_after);
-    });
+    return queue_up(c, *options, std::nullopt);
   };
 }
 
@@ -202,17 +194,7 @@ Run declare_elect(CLI::App& app) {
       return observe(c);
     }
     if (*listen) return Outcome::bad_arguments("-l only observes the election and takes no proposal");
-    return with_lease(c, *ttl, [&](const Lease& lease) -> Outcome {
-      v3electionpb::CampaignRequest request;
-      request.set_name(c.arguments[0]);
-      request.set_value(c.arguments[1]);
-      request.set_lease(lease.id);
-      const auto won = held_call(c.session(), lease, kCampaign, request);
-      if (won.status().code() == Code::kCancelled)
-        return {kExitError, "interrupted while it waited to be elected", {}};
-      if (!won.is_ok()) return c.failed(won.status());
-      return hold_key(c, lease, won->leader().key(), session_expired("elect: session expired"));
-    });
+    return queue_up(c, {.ttl = *ttl}, c.arguments[1]);
   };
 }
 

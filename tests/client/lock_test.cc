@@ -4,6 +4,7 @@
 #include <gmock/gmock.h>
 
 #include "client/election.h"
+#include "client/queue_place.h"
 #include "tests/client/support/member.h"
 #include "tests/client/support/timeless_member.h"
 
@@ -208,6 +209,27 @@ TEST_F(LockRequests, WhoCannotReadItsTokenLeavesTheQueue) {
   answer(next<server::V3Read>().call, key());
   expect_txn(Txn().when(mod_revision("door/5") == 8).then(del("door/5")));
   EXPECT_EQ(taken.get(), Status::internal("no"));
+}
+
+TEST_F(LockRequests, AKeyThatIsLostAsTheLockIsGrantedGivesNoLock) {
+  auto taken = std::async(std::launch::async, [&] { return HeldLock::take(*lease, "door").status(); });
+  hand_out();
+  answer(next<server::V3Read>().call, pb::RangeResponse());
+  answer(next<server::V3Read>().call, pb::RangeResponse());
+  EXPECT_EQ(taken.get().code(), Code::kAborted);
+}
+
+TEST_F(Locks, ALeaseThatIsLostInTheQueueWinsNeitherALockNorAnElection) {
+  for (const auto value : {std::optional<std::string_view>(), std::optional<std::string_view>("me")}) {
+    auto lease = KeptLease::grant(client, kTtl);
+    ASSERT_TRUE(lease.is_ok()) << lease.status();
+    const auto place = wait_until_first(**lease, "door", value, [&](const auto& method, const auto& request, bool is_wait) {
+      auto response = client.call(method, request);
+      if (value || !is_wait) (void)(*lease)->revoke();  // The last response is already on its way.
+      return response;
+    });
+    EXPECT_EQ(place.status().code(), Code::kAborted);
+  }
 }
 
 TEST_F(LockRequests, WhatMustNotBeDoneLateOnceMoreCarriesAKey) {

@@ -172,6 +172,19 @@ def test_a_lock_is_held_until_the_command_is_stopped_and_then_the_next_ones(ours
                 process.kill()
 
 
+@pytest.mark.parametrize("command", ["lock l", "lock l echo ran", "elect l me"])
+def test_a_waiter_that_lost_its_lease_never_becomes_the_holder(ours, command):
+    ours.ok("put", "l/holder", "v")
+    waiter = ours.start(*command.split())
+    try:
+        wait_for("two wait", lambda: ours.ok("get", "--prefix", "l/", "--count-only") == "2\n", 10)
+        ours.ok("lease", "revoke", ours.ok("lease", "list").split()[-1])
+        ours.ok("del", "l/holder")
+        assert waiter.communicate(timeout=20)[0] == "" and waiter.returncode == 1
+    finally:
+        waiter.kill()
+
+
 def test_the_exit_code_of_a_command_under_a_lock_is_ours(ours):
     assert ours("lock", "l", "--", "sh", "-c", "exit 3")[0] == 3
     code, _, err = ours("lock", "l", "no-such-program")

@@ -64,8 +64,7 @@ class Lock(_Queue):
         run(self._aio.release())
 
     def __enter__(self) -> Self:
-        while not self.acquire():
-            pass  # The lease ended just when it got the lock.
+        self.acquire()
         return self
 
 

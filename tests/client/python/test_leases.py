@@ -52,6 +52,18 @@ def test_an_election_campaigns_again_after_a_loss(shared: Client, prefix: str, i
         assert election.campaign("second") and election.fence > fence and election.leader() == b"second"
 
 
+def test_a_lock_that_is_lost_as_it_is_granted_queues_again(shared: Client, prefix: str, monkeypatch: Any) -> None:
+    async def revoke_first(*arguments: Any) -> Any:
+        monkeypatch.undo()
+        revoke_holder(shared, prefix)
+        return await aio.Lock._place_of(*arguments)
+
+    monkeypatch.setattr(aio.Lock, "_place_of", revoke_first)
+    lock = Lock(shared, prefix)
+    assert lock.acquire() and shared.txn(rallypoint.Txn().when(lock.is_ours()))
+    lock.release()
+
+
 def test_an_async_on_lost_is_awaited_on_its_loop(shared: Client, prefix: str) -> None:
     async def main() -> None:
         called = asyncio.get_running_loop().create_future()

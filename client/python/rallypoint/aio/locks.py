@@ -29,7 +29,7 @@ class _Place:
 
 
 class _LostInQueue(Exception):
-    """The lease was lost before it came first, for example in a long outage."""
+    """The lease or its key was lost before it came first, for example in a long outage."""
 
 
 class _Queue(Ready):
@@ -147,8 +147,7 @@ class Lock(_Queue):
         await self._leave()
 
     async def __aenter__(self) -> Self:
-        while not await self.acquire():
-            pass  # The lease ended just when it got the lock.
+        await self.acquire()
         return self
 
     async def __aexit__(self, kind: object, error: object, trace: object) -> None:
@@ -165,10 +164,12 @@ class Lock(_Queue):
         if not is_held:
             raise LockLost(f"lock {self.name} was lost inside its block; another holder may have run meanwhile")
 
-    async def _wait(self, lease: Lease, deadline: Deadline) -> _Place | None:
+    async def _wait(self, lease: Lease, deadline: Deadline) -> _Place:
         request = {"name": encode_key(self.name), "lease": lease.id}
         answer = await self._native.request("/v3lockpb.Lock/Lock", request, deadline.call_timeout, repeatable=True)
-        return await self._place_of(decode(answer["key"]), self._step_timeout(deadline))
+        if (place := await self._place_of(decode(answer["key"]), self._step_timeout(deadline))) is None:
+            raise _LostInQueue
+        return place
 
     async def _place_of(self, key: Text, timeout: float | None = None) -> _Place | None:
         found = await self._read(txn.get(key), timeout)
