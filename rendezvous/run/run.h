@@ -1,4 +1,4 @@
-// Run: the state machine of one training run. rendezvous/README.md explains the terms and the rules.
+// Run: the state machine of one training run. ARCHITECTURE.md has the terms, and rendezvous/README.md the rules.
 //
 //                 start_round()
 //       FORMING -----------------> RUNNING

@@ -14,7 +14,7 @@ class Violation : public std::runtime_error {
  public:
   Violation(std::string property, const std::string& details)
       : std::runtime_error(property + ": " + details), property_(std::move(property)) {}
-  /// One of the short names below and in planted_bugs.md, e.g. "election safety".
+  /// One of the short names below or in node/world.h, e.g. "election safety".
   [[nodiscard]] const std::string& property() const { return property_; }
 
  private:
