@@ -19,12 +19,24 @@ namespace {
 
 constexpr size_t kReadBytes = 64 << 10;
 constexpr size_t kWriteBytes = 256 << 10;   ///< packed into one write at most, about
+constexpr size_t kMessagePrefixBytes = 5;
 constexpr int32_t kStreamWindow = 4 << 20;
 constexpr int32_t kConnectionWindow = 64 << 20;
 constexpr int32_t kLastStream = 0x3fffffff;  ///< then another connection: ids are used once
 
-nghttp2_nv field(std::string_view name, std::string_view value) {
-  return {reinterpret_cast<uint8_t*>(const_cast<char*>(name.data())), reinterpret_cast<uint8_t*>(const_cast<char*>(value.data())), name.size(), value.size(), NGHTTP2_NV_FLAG_NONE};
+nghttp2_nv field(std::string_view name, std::string_view value, uint8_t flags = NGHTTP2_NV_FLAG_NONE) {
+  return {reinterpret_cast<uint8_t*>(const_cast<char*>(name.data())), reinterpret_cast<uint8_t*>(const_cast<char*>(value.data())), name.size(), value.size(), flags};
+}
+
+/// For string literals, which nghttp2 need not copy.
+nghttp2_nv fixed_field(std::string_view name, std::string_view value) {
+  return field(name, value, NGHTTP2_NV_FLAG_NO_COPY_NAME | NGHTTP2_NV_FLAG_NO_COPY_VALUE);
+}
+
+/// Long timeouts are rounded up to milliseconds. Then calls repeat the same value, which HPACK sends as one byte.
+std::string timeout_field_value(Duration timeout) {
+  if (timeout.us < 100'000) return std::to_string(timeout.us) + "u";
+  return std::to_string(std::min<int64_t>((timeout.us - 1) / 1000 + 1, 99'999'999)) + "m";
 }
 
 }  // namespace
@@ -214,9 +226,11 @@ void Connection::start_session() {
 int32_t Connection::open(std::string_view method, const Metadata& metadata, Duration timeout, std::string_view first, bool ends, StreamSink& sink) {
   if (!is_open()) return 0;
   const std::string authority = endpoint_.authority();
-  const std::string timeout_text = timeout.us > 0 ? (timeout.us < 100'000'000 ? std::to_string(timeout.us) + "u" : std::to_string(std::min<int64_t>(timeout.us / 1000, 99'999'999)) + "m") : "";
-  std::vector<nghttp2_nv> fields = {field(":method", "POST"), field(":scheme", tls_ ? "https" : "http"), field(":path", method), field(":authority", authority),
-                                    field("te", "trailers"), field("content-type", "application/grpc"), field("user-agent", "rallypoint-client")};
+  const std::string timeout_text = timeout.us > 0 ? timeout_field_value(timeout) : "";
+  std::vector<nghttp2_nv> fields;
+  fields.reserve(8 + metadata.size());
+  fields.assign({fixed_field(":method", "POST"), fixed_field(":scheme", tls_ ? "https" : "http"), field(":path", method), field(":authority", authority),
+                 fixed_field("te", "trailers"), fixed_field("content-type", "application/grpc"), fixed_field("user-agent", "rallypoint-client")});
   if (!timeout_text.empty()) fields.push_back(field("grpc-timeout", timeout_text));
   for (const auto& [name, value] : metadata) fields.push_back(field(name, value));
   nghttp2_data_provider provider{};
@@ -312,6 +326,7 @@ void Connection::take_data(OpenStream& stream, std::string_view bytes) {
     stream.in += bytes;
     bytes = stream.in;
   }
+  size_t incomplete_bytes = 0;
   while (true) {
     const auto message = next_grpc_message(bytes);
     if (message.size_known && message.size > options_.message_bytes_max) {
@@ -320,12 +335,16 @@ void Connection::take_data(OpenStream& stream, std::string_view bytes) {
       nghttp2_submit_rst_stream(session_, NGHTTP2_FLAG_NONE, stream.id, NGHTTP2_CANCEL);
       return;
     }
-    if (!message.complete) break;
+    if (!message.complete) {
+      if (message.size_known) incomplete_bytes = kMessagePrefixBytes + message.size;
+      break;
+    }
     stream.sink->on_message(message.body);
     if (closed_ || stream.sink == nullptr) return;
   }
   if (is_begun) stream.in.erase(0, stream.in.size() - bytes.size());  // a large message comes in thousands of pieces
   else stream.in = bytes;
+  stream.in.reserve(std::min<size_t>(incomplete_bytes, kStreamWindow));
 }
 
 void Connection::end_stream(int32_t id, StreamSink::End end) {
@@ -435,7 +454,9 @@ void Connection::flush() {
     return;
   }
   write_pending_ = true;
-  asio::async_write(socket_, asio::buffer(writing_), [self = shared_from_this()](error_code error, size_t) {
+  // By default, Asio passes only 64 KiB to each system call.
+  const auto all_at_once = [size = writing_.size()](const error_code& error, size_t) { return error ? size_t{0} : size; };
+  asio::async_write(socket_, asio::buffer(writing_), all_at_once, [self = shared_from_this()](error_code error, size_t) {
     self->write_pending_ = false;
     if (self->closed_) return;
     if (error && !self->ready_) return;  // The pending read fails too, and it finds the cause in the member's TLS alert.
