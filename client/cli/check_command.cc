@@ -1,4 +1,4 @@
-// The command `check perf`. Its loads, limits and output are etcdctl's.
+// The command `check perf`. Its loads, limits and output are etcdctl's, except for the load `max`.
 #include <fmt/format.h>
 #include <fmt/ostream.h>
 
@@ -19,15 +19,19 @@ namespace {
 
 struct PerfLoad {
   std::string_view name, long_name;
-  int64_t writes_per_second;
+  int64_t writes_per_second;  ///< 0 means no limit.
   int64_t in_flight_max;
 };
-constexpr std::array<PerfLoad, 4> kPerfLoads = {{{"s", "small", 150, 50},
+constexpr std::array<PerfLoad, 5> kPerfLoads = {{{"s", "small", 150, 50},
                                                  {"m", "medium", 1000, 200},
                                                  {"l", "large", 8000, 500},
-                                                 {"xl", "xLarge", 15000, 1000}}};
+                                                 {"xl", "xLarge", 15000, 1000},
+                                                 {"max", "unlimited", 0, 500}}};
 constexpr size_t kPerfKeyBytes = 256;
 constexpr size_t kPerfValueBytes = 1024;
+/// A load without a rate limit would fill the quota in seconds. It ends after this many writes, or when it
+/// has used a quarter of the free quota.
+constexpr int64_t kUnlimitedWritesMax = 250'000;
 constexpr double kThroughputShareMin = 0.9;
 constexpr double kSlowestSecondsMax = 0.5;
 constexpr double kStddevSecondsMax = 0.1;
@@ -62,8 +66,20 @@ struct PerfResult {
   bool was_interrupted = false;
 };
 
-/// Writes at the load's rate until the time is over or a signal arrives, then waits for all responses.
-PerfResult write_load(Session& session, const PerfLoad& load, const PerfOptions& options) {
+int64_t unlimited_writes_max(const pb::StatusResponse& status, const PerfOptions& options) {
+  constexpr int64_t kDefaultQuotaBytes = int64_t{2} << 30;  // Older servers do not report their quota.
+  const int64_t quota = status.dbsizequota() > 0 ? status.dbsizequota() : kDefaultQuotaBytes;
+  // The deletion stores each key a second time.
+  const auto write_bytes =
+      static_cast<int64_t>(2 * (options.prefix.size() + kPerfKeyBytes) + kPerfValueBytes);
+  const int64_t used = std::max({int64_t{0}, status.dbsize(), status.dbsizeinuse()});
+  return std::clamp<int64_t>((quota - used) / 4 / write_bytes, 0, kUnlimitedWritesMax);
+}
+
+/// Writes at the load's rate until the time is over, `writes_max` is reached or a signal arrives. Then it
+/// waits for all responses.
+PerfResult write_load(Session& session, const PerfLoad& load, const PerfOptions& options,
+                      int64_t writes_max) {
   Channel& channel = session.channel();
   PerfResult result;
   std::mt19937_64 random(std::random_device{}());
@@ -72,8 +88,10 @@ PerfResult write_load(Session& session, const PerfLoad& load, const PerfOptions&
   int64_t sent = 0, in_flight = 0;
   session.catch_signals();
   const Instant start = channel.now();
-  while (channel.now() - start < options.duration && !session.interrupted()) {
-    const int64_t due = (channel.now() - start).us * load.writes_per_second / 1'000'000;
+  while (channel.now() - start < options.duration && sent < writes_max && !session.interrupted()) {
+    const int64_t due = load.writes_per_second == 0
+                            ? writes_max - 1
+                            : (channel.now() - start).us * load.writes_per_second / 1'000'000;
     for (; sent <= due && in_flight < load.in_flight_max; ++sent, ++in_flight) {
       request.set_key(fmt::format("{}{:_<{}x}", options.prefix, random(), kPerfKeyBytes));
       client::call(channel, kPut, request, {},
@@ -85,7 +103,10 @@ PerfResult write_load(Session& session, const PerfLoad& load, const PerfOptions&
                        ++result.errors[response.status().message()];
                    });
     }
-    session.pause(Duration::millis(1));
+    if (load.writes_per_second == 0)
+      session.run_until([&] { return in_flight < load.in_flight_max; });
+    else
+      session.pause(Duration::millis(1));
   }
   result.was_interrupted = session.interrupted();
   session.forget_signal();
@@ -151,7 +172,7 @@ Outcome check_perf(Context& c, const PerfOptions& options) {
     return one.name == options.load || one.long_name == options.load;
   });
   if (load == kPerfLoads.end())
-    return {kExitBadFeature, "unknown load option " + options.load, "Use s, m, l or xl."};
+    return {kExitBadFeature, "unknown load option " + options.load, "Use s, m, l, xl or max."};
   if (!c.arguments.empty()) return Outcome::bad_arguments("check perf takes no arguments");
   if (options.prefix.empty())
     return Outcome::bad_arguments("--prefix must not be empty, because all keys under it are deleted");
@@ -166,9 +187,20 @@ Outcome check_perf(Context& c, const PerfOptions& options) {
     return {kExitInvalidInput, "prefix " + go_quoted(options.prefix) + " has keys",
             "The check would delete them. Choose another --prefix, or delete them first."};
 
-  fmt::print(c.err, "Writing {} keys per second for {}.\n", load->writes_per_second,
-             rough_time(options.duration.us));
-  const PerfResult result = write_load(c.session(), *load, options);
+  int64_t writes_max = INT64_MAX;
+  if (load->writes_per_second == 0) {
+    const auto status = c.session().call(kStatus, pb::StatusRequest());
+    if (!status.is_ok()) return c.failed(status.status());
+    writes_max = unlimited_writes_max(status.value(), options);
+    if (writes_max == 0)
+      return {kExitError, "the storage quota has no room for the check", "Compact and defragment first."};
+    fmt::print(c.err, "Writing {} keys without a rate limit, for at most {}.\n", writes_max,
+               rough_time(options.duration.us));
+  } else {
+    fmt::print(c.err, "Writing {} keys per second for {}.\n", load->writes_per_second,
+               rough_time(options.duration.us));
+  }
+  const PerfResult result = write_load(c.session(), *load, options, writes_max);
   Outcome cleanup = remove_perf_keys(c, options);
   const bool passed = !result.was_interrupted && print_perf_result(c, *load, result);
   if (cleanup.code != kExitOk) return cleanup;
@@ -178,7 +210,8 @@ Outcome check_perf(Context& c, const PerfOptions& options) {
 
 Run declare_check_perf(CLI::App& app) {
   const auto options = std::make_shared<PerfOptions>();
-  add_text(app, "--load", options->load, "150, 1000, 8000 or 15000 writes per second. [s]", "s|m|l|xl");
+  add_text(app, "--load", options->load, "150, 1000, 8000 or 15000 writes per second, or no limit. [s]",
+           "s|m|l|xl|max");
   add_text(app, "--prefix", options->prefix, "The prefix of the keys. [/etcdctl-check-perf/]");
   add_duration(app, "--duration", options->duration, "How long to write. [60s]");
   app.add_flag("--auto-compact", options->compact, "Compact the history of all keys afterwards.");
@@ -192,9 +225,12 @@ std::vector<Command> check_commands() {
   return {{"check perf", "", "Checks that the cluster sustains a write load.",
            "Writes values of 1 KiB and deletes them afterwards. The check passes if no write fails, the rate "
            "is above 90 % of the load, no write takes more than 0.5 s and the standard deviation is at most "
-           "0.1 s. Otherwise the exit code is 1.",
-           "rallypoint check perf\nrallypoint check perf --load=l --duration=10s", declare_check_perf,
-           "Cluster"}};
+           "0.1 s. Otherwise the exit code is 1. The load max measures the highest rate with 500 writes in "
+           "flight, which slows other clients. It ends early after 250000 writes or a quarter of the free "
+           "storage quota. Deleted keys use the quota until the next compaction.",
+           "rallypoint check perf\nrallypoint check perf --load=l --duration=10s\nrallypoint check perf "
+           "--load=max",
+           declare_check_perf, "Cluster"}};
 }
 
 }  // namespace rallypoint::client::cli

@@ -184,6 +184,16 @@ def test_check_perf_judges_the_cluster_and_deletes_only_its_keys(
     assert code == 1 and "too large" in out and out.endswith("\nFAIL\n")
 
 
+def test_check_perf_without_a_rate_limit_ends_before_the_quota_is_full(make_cluster: MakeCluster, binary: str) -> None:
+    quota = 16 << 20
+    cli = Cli(binary, make_cluster(1, f"--quota-backend-bytes={quota}").nodes[0].client_url)
+    _, out, err = cli("check", "perf", "--load=max", "--duration=1h", "--prefix=perf/", "-w", "json")
+    result = json.loads(out)
+    assert f"Writing {result['writes']} keys without a rate limit" in err and not result["errors"]
+    assert 1000 < result["writes"] < quota / 4 / 1024
+    assert not keys(cli, "perf/") and not cli.ok("alarm", "list")
+
+
 def test_version_needs_no_password(cli: Cli) -> None:
     released_lines = f"rallypoint version: {cli.ok('--version').split()[-1]}\nAPI version: 3.5\n"
     assert cli.ok("version", "--user=root").startswith(released_lines)
