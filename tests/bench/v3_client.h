@@ -1,6 +1,6 @@
 // How the v3 load talks to a server: calls and streams over a few connections, from one thread. The works
-// (v3_works.h) are written once against this and run with a stock gRPC client (v3_stock_client.h) on every server and
-// with our own client library (v3_own_client.h) on ours.
+// (v3_works.h) are written once against this and run with a stock gRPC client (v3_stock_client.h) or with our own client
+// library (v3_own_client.h), both on every v3 server. v3_peer_client.h translates for other servers.
 #pragma once
 
 #include <google/protobuf/message_lite.h>

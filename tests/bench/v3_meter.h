@@ -9,6 +9,7 @@
 
 #include <chrono>
 #include <cstdint>
+#include <map>
 #include <string>
 #include <vector>
 
@@ -21,7 +22,7 @@ uint64_t resident_bytes(pid_t pid);
 
 class Meter {
  public:
-  /// `pids`: of all servers.
+  /// `pids`: of all servers. The threads of the first are also reported one by one.
   explicit Meter(std::vector<pid_t> pids) : pids_(std::move(pids)) {}
 
   void open();
@@ -30,6 +31,7 @@ class Meter {
 
   /// One operation ended; `events` of them count, if the work counts something else than operations.
   void done(Clock::time_point began, Clock::time_point now, uint64_t events = 1) {
+    total_ += events;
     if (!open_) return;
     latencies_us_.push_back(static_cast<uint32_t>(std::chrono::duration_cast<std::chrono::microseconds>(now - began).count()));
     count_ += events;
@@ -38,7 +40,10 @@ class Meter {
   void failed(const std::string& why);
   [[nodiscard]] uint64_t failures() const { return failures_; }
 
-  /// One line for v3_table.py: FIGURES and a JSON object.
+  /// Adds a figure that only one work has.
+  void note(const std::string& name, double value) { notes_[name] = value; }
+
+  /// One line for peers.py: FIGURES and a JSON object.
   void print() const;
 
  private:
@@ -47,6 +52,9 @@ class Meter {
   std::vector<pid_t> pids_;
   std::vector<uint32_t> latencies_us_;
   uint64_t count_ = 0;
+  uint64_t total_ = 0;  ///< also counts operations outside the window
+  std::map<std::string, double> notes_;
+  std::map<std::string, double> thread_seconds_;  ///< by "name/id"; while the window is open, the times at its start
   uint64_t failures_ = 0;
   bool open_ = false;
   Clock::time_point opened_;

@@ -18,14 +18,16 @@ class OwnStream final : public Stream {
 
 class OwnClient final : public Client {
  public:
-  OwnClient(const std::vector<std::string>& endpoints, size_t connections, client::ChannelOptions options) {
+  OwnClient(const std::vector<std::string>& endpoints, size_t connections, client::ChannelOptions options, bool once) : once_(once) {
+    // A server that stalls is measured, and not left.
+    options.call_timeout = options.keepalive = options.keepalive_timeout = Duration::seconds(60);
     for (size_t i = 0; i < connections; ++i) {
       options.endpoints = {endpoints[i % endpoints.size()]};
       channels_.push_back(std::make_unique<client::Channel>(loop_, options));
     }
   }
   void call(size_t connection, const std::string& path, const google::protobuf::MessageLite& request, Receiver& receiver) override {
-    channels_[connection % channels_.size()]->call(path, request.SerializeAsString(), {}, [&receiver](const Status& status, const std::string& response) {
+    channels_[connection % channels_.size()]->call(path, request.SerializeAsString(), {.once = once_}, [&receiver](const Status& status, const std::string& response) {
       if (status.is_ok()) receiver.on_message(response);
       else receiver.on_failure(status.message());
     });
@@ -42,6 +44,7 @@ class OwnClient final : public Client {
   }
 
  private:
+  const bool once_;
   boost::asio::io_context loop_{1};
   std::vector<std::unique_ptr<client::Channel>> channels_;
 };
@@ -49,8 +52,8 @@ class OwnClient final : public Client {
 }  // namespace
 
 std::unique_ptr<Client> make_own_client(const std::vector<std::string>& endpoints, size_t connections,
-                                        const client::TlsOptions& tls, const client::Credentials& credentials) {
-  return std::make_unique<OwnClient>(endpoints, connections, client::ChannelOptions{.tls = tls, .credentials = credentials});
+                                        const client::TlsOptions& tls, const client::Credentials& credentials, bool once) {
+  return std::make_unique<OwnClient>(endpoints, connections, client::ChannelOptions{.tls = tls, .credentials = credentials}, once);
 }
 
 }  // namespace rallypoint::bench

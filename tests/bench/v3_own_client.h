@@ -10,8 +10,9 @@
 
 namespace rallypoint::bench {
 
-/// Connection i goes to endpoints[i % size]. Endpoints are "host:port".
+/// Connection i goes to endpoints[i % size]. Endpoints are "host:port". With `once`, calls carry idempotency keys,
+/// as the writes of the typed API do.
 std::unique_ptr<Client> make_own_client(const std::vector<std::string>& endpoints, size_t connections,
-                                        const client::TlsOptions& tls, const client::Credentials& credentials);
+                                        const client::TlsOptions& tls, const client::Credentials& credentials, bool once);
 
 }  // namespace rallypoint::bench

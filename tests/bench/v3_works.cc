@@ -6,13 +6,14 @@
 #include <deque>
 #include <functional>
 #include <memory>
-#include <random>
 #include <set>
+#include <thread>
 #include <vector>
 
 #include "raft/base/check.h"
 #include "storage/etcd_api/kv.pb.h"
 #include "storage/etcd_api/rpc.pb.h"
+#include "tests/bench/v3_data.h"
 
 namespace rallypoint::bench {
 namespace {
@@ -33,15 +34,10 @@ void wait_until(Client& client, const std::function<bool()>& condition, const ch
   }
 }
 
-std::string key_at(uint64_t number) {  // 16 bytes
-  char key[32];
-  std::snprintf(key, sizeof key, "bench/%010lu", number);
-  return key;
-}
-
+/// Parses into a message that is used again, which saves its allocations.
 template <typename Message>
-Message parsed(std::string_view bytes) {
-  Message message;
+const Message& parsed(std::string_view bytes) {
+  static Message message;
   if (!message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) give_up("an answer that is no " + message.GetTypeName());
   return message;
 }
@@ -50,7 +46,7 @@ Message parsed(std::string_view bytes) {
 
 class UnaryWork {
  public:
-  explicit UnaryWork(const Plan& plan) : plan_(plan), random_(plan.seed), value_(plan.value_bytes, 'x') {}
+  explicit UnaryWork(const Plan& plan) : plan_(plan), data_(plan) {}
   virtual ~UnaryWork() = default;
   virtual std::string path() const = 0;
   /// The slot's next request; null = there is no more to do.
@@ -59,19 +55,20 @@ class UnaryWork {
   virtual std::string check(size_t slot, std::string_view answer) = 0;
 
  protected:
-  std::string random_key() { return key_at(random_() % plan_.keys); }
+  void set_put(etcdserverpb::PutRequest& put, const std::string& key) {
+    put.set_key(key);
+    put.mutable_value()->assign(data_.value());
+  }
   const Plan& plan_;
-  std::mt19937_64 random_;
-  std::string value_;
+  Data data_;
 };
 
 class PutWork : public UnaryWork {
  public:
-  explicit PutWork(const Plan& plan, bool fill) : UnaryWork(plan), fill_(fill) { request_.set_value(value_); }
+  using UnaryWork::UnaryWork;
   std::string path() const override { return "/etcdserverpb.KV/Put"; }
   const google::protobuf::MessageLite* next(size_t) override {
-    if (fill_ && number_ == plan_.keys) return nullptr;
-    request_.set_key(fill_ ? key_at(number_++) : random_key());
+    set_put(request_, data_.random_key());
     return &request_;
   }
   std::string check(size_t, std::string_view answer) override {
@@ -79,25 +76,48 @@ class PutWork : public UnaryWork {
   }
 
  private:
-  const bool fill_;
-  uint64_t number_ = 0;
   etcdserverpb::PutRequest request_;
+};
+
+class FillWork : public UnaryWork {
+ public:
+  using UnaryWork::UnaryWork;
+  std::string path() const override { return plan_.batch == 1 ? "/etcdserverpb.KV/Put" : "/etcdserverpb.KV/Txn"; }
+  const google::protobuf::MessageLite* next(size_t) override {
+    const uint64_t count = plan_.keys - plan_.first_key;
+    if (number_ == count) return nullptr;
+    request_.Clear();
+    for (size_t i = 0; i < plan_.batch && i * plan_.value_bytes < kBatchBytesMax && number_ < count; ++i)
+      set_put(*request_.add_success()->mutable_request_put(), data_.key(plan_.first_key + number_++ * kPrime % count));
+    if (plan_.batch == 1) return &request_.success(0).request_put();
+    return &request_;
+  }
+  std::string check(size_t, std::string_view) override { return ""; }
+
+ private:
+  static constexpr size_t kBatchBytesMax = 32 << 10;  // etcd keeps thousands of entries in memory, whatever their size.
+  static constexpr uint64_t kPrime = 2'654'435'761;   // Its multiples visit each key once.
+  uint64_t number_ = 0;
+  etcdserverpb::TxnRequest request_;
 };
 
 class RangeWork : public UnaryWork {
  public:
-  RangeWork(const Plan& plan, bool serializable) : UnaryWork(plan) { request_.set_serializable(serializable); }
+  RangeWork(const Plan& plan, bool serializable, uint64_t width) : UnaryWork(plan), width_(width) { request_.set_serializable(serializable); }
   std::string path() const override { return "/etcdserverpb.KV/Range"; }
   const google::protobuf::MessageLite* next(size_t) override {
-    request_.set_key(random_key());
+    const uint64_t first = data_.below(plan_.keys - width_ + 1);
+    request_.set_key(data_.key(first));
+    if (width_ > 1) request_.set_range_end(data_.key(first + width_));
     return &request_;
   }
   std::string check(size_t, std::string_view answer) override {
-    const auto range = parsed<etcdserverpb::RangeResponse>(answer);
-    return range.kvs_size() == 1 && range.kvs(0).value().size() == plan_.value_bytes ? "" : "a range without its key";
+    const auto& range = parsed<etcdserverpb::RangeResponse>(answer);
+    return range.kvs_size() == static_cast<int>(width_) && range.kvs(0).value().size() == plan_.value_bytes ? "" : "a range without its keys";
   }
 
  private:
+  const uint64_t width_;
   etcdserverpb::RangeRequest request_;
 };
 
@@ -108,7 +128,7 @@ class TxnWork : public UnaryWork {
     auto* compare = request_.add_compare();
     compare->set_target(etcdserverpb::Compare::MOD);
     compare->set_result(etcdserverpb::Compare::EQUAL);
-    request_.add_success()->mutable_request_put()->set_value(value_);
+    request_.add_success()->mutable_request_put()->mutable_value()->assign(data_.value());
     request_.add_failure()->mutable_request_range();
   }
   std::string path() const override { return "/etcdserverpb.KV/Txn"; }
@@ -122,7 +142,7 @@ class TxnWork : public UnaryWork {
     return &request_;
   }
   std::string check(size_t slot, std::string_view answer) override {
-    const auto txn = parsed<etcdserverpb::TxnResponse>(answer);
+    const auto& txn = parsed<etcdserverpb::TxnResponse>(answer);
     if (txn.succeeded()) {
       revisions_[slot] = txn.header().revision();
       return "";
@@ -204,21 +224,31 @@ class UnaryLoop {
   Clock::time_point now_{};
 };
 
-/// One call, and its answer parsed.
+/// One call, and its answer parsed. The answer is valid until the next one of its type.
 template <typename Answer>
-Answer call_once(Client& client, const std::string& path, const google::protobuf::MessageLite& request) {
-  struct Once final : Receiver {
-    void on_message(std::string_view message) override {
-      answer = parsed<Answer>(message);
-      done = true;
-    }
-    void on_failure(const std::string& why) override { give_up("failed: " + why); }
-    Answer answer;
-    bool done = false;
-  } once;
+struct Once final : Receiver {
+  void on_message(std::string_view message) override { answer = &parsed<Answer>(message); }
+  void on_failure(const std::string& why) override { error = "failed: " + why; }
+  [[nodiscard]] bool has_ended() const { return answer != nullptr || !error.empty(); }
+  const Answer* answer = nullptr;
+  std::string error;
+};
+
+template <typename Answer>
+const Answer& call_once(Client& client, const std::string& path, const google::protobuf::MessageLite& request) {
+  Once<Answer> once;
   client.call(0, path, request, once);
-  wait_until(client, [&once] { return once.done; }, "one answer");
-  return once.answer;
+  wait_until(client, [&once] { return once.has_ended(); }, "one answer");
+  if (once.answer == nullptr) give_up(once.error);
+  return *once.answer;
+}
+
+/// Returns the put's revision.
+int64_t put_once(Client& client, const std::string& key, std::string_view value) {
+  etcdserverpb::PutRequest put;
+  put.set_key(key);
+  put.mutable_value()->assign(value);
+  return call_once<etcdserverpb::PutResponse>(client, "/etcdserverpb.KV/Put", put).header().revision();
 }
 
 // ---- watches ----------------------------------------------------------------------------------------------------
@@ -307,8 +337,10 @@ class KeepaliveStream final : public Receiver {
 
 bool run_unary(std::string_view name, Client& client, const Plan& plan, Meter& meter) {
   std::unique_ptr<UnaryWork> work;
-  if (name == "put" || name == "fill") work = std::make_unique<PutWork>(plan, name == "fill");
-  if (name == "range" || name == "range-serializable") work = std::make_unique<RangeWork>(plan, name == "range-serializable");
+  if (name == "put") work = std::make_unique<PutWork>(plan);
+  if (name == "fill") work = std::make_unique<FillWork>(plan);
+  if (name == "range" || name == "range-serializable") work = std::make_unique<RangeWork>(plan, name == "range-serializable", 1);
+  if (name == "large-range") work = std::make_unique<RangeWork>(plan, false, std::min(plan.page_keys, plan.keys));
   if (name == "txn") work = std::make_unique<TxnWork>(plan);
   if (!work) return false;
   UnaryLoop loop(*work, client, plan, meter);
@@ -316,18 +348,80 @@ bool run_unary(std::string_view name, Client& client, const Plan& plan, Meter& m
   return true;
 }
 
+void run_list(Client& client, const Plan& plan, Meter& meter) {
+  Data data(plan);
+  etcdserverpb::RangeRequest request;
+  request.set_range_end(data.key(plan.keys));
+  request.set_limit(static_cast<int64_t>(plan.page_keys));
+  const auto read_page = [&](uint64_t page) {
+    const uint64_t first = page * plan.page_keys;
+    request.set_key(page == 0 ? plan.prefix : data.key(first - 1) + '\0');
+    const auto began = Clock::now();
+    const auto& range = call_once<etcdserverpb::RangeResponse>(client, "/etcdserverpb.KV/Range", request);
+    const auto left = static_cast<int64_t>(plan.keys - first);
+    if (range.count() != left || range.kvs_size() != std::min(left, request.limit()) || range.kvs(0).key() != data.key(first))
+      give_up("page " + std::to_string(page) + " has the wrong keys or count");
+    meter.done(began, Clock::now());
+    return Clock::now() - began;
+  };
+  // A page's cost is at most linear in the number of later keys, so the middle page has the mean cost.
+  const uint64_t pages = (plan.keys + plan.page_keys - 1) / plan.page_keys;
+  const auto page_time = std::min(read_page(pages / 2), read_page(pages / 2));
+  const uint64_t samples = std::clamp<uint64_t>(plan.limit / page_time, 1, pages);
+  meter.note("stride", static_cast<double>(pages) / static_cast<double>(samples));
+  meter.open();
+  const auto end = Clock::now() + plan.length;
+  do {
+    request.set_revision(put_once(client, data.random_key(), data.value()) - 1);
+    for (uint64_t i = 0; i < samples; ++i) read_page((2 * i + 1) * pages / (2 * samples));
+  } while (samples == pages && Clock::now() < end);
+  meter.close();
+}
+
+void run_delete(Client& client, const Plan& plan, Meter& meter) {
+  Data data(plan);
+  etcdserverpb::RangeRequest get;
+  get.set_key(plan.prefix + "kept");
+  get.set_serializable(true);
+  put_once(client, get.key(), data.value());
+  etcdserverpb::DeleteRangeRequest request;
+  request.set_key(data.key(0));
+  request.set_range_end(data.key(plan.keys));
+  const auto get_once = [&] {
+    const auto sent = Clock::now();
+    if (call_once<etcdserverpb::RangeResponse>(client, "/etcdserverpb.KV/Range", get).kvs_size() != 1) give_up("a range without its key");
+    meter.done(sent, Clock::now());
+    std::this_thread::sleep_for(1ms);
+  };
+  meter.open();
+  const auto began = Clock::now();
+  // etcd reports a timeout for a long deletion and goes on with it. The next try then ends after it.
+  for (bool is_first = true;; is_first = false) {
+    Once<etcdserverpb::DeleteRangeResponse> deletion;
+    client.call(1, "/etcdserverpb.KV/DeleteRange", request, deletion);
+    while (!deletion.has_ended() && Clock::now() - began < plan.limit) get_once();
+    if (deletion.answer != nullptr) {
+      if (is_first && deletion.answer->deleted() != static_cast<int64_t>(plan.keys)) give_up("the deletion missed keys");
+      break;
+    }
+    if (Clock::now() - began >= plan.limit) give_up("the deletion exceeded the limit " + deletion.error);
+  }
+  meter.note("delete_seconds", std::chrono::duration<double>(Clock::now() - began).count());
+  // Work that the server has deferred counts too.
+  for (const auto end = Clock::now() + plan.length; Clock::now() < end;) get_once();
+  meter.close();
+}
+
 void run_watch(Client& client, const Plan& plan, Meter& meter) {
   Watchers watchers(client, plan);
-  watchers.open([](size_t) { return key_at(0); });
-  etcdserverpb::PutRequest put;
-  put.set_key(key_at(0));
-  put.set_value(std::string(plan.value_bytes, 'x'));
+  Data data(plan);
+  watchers.open([&data](size_t) { return data.key(0); });
   uint64_t expected = 0;
   const auto run_for = [&](std::chrono::milliseconds time) {
     for (const auto end = Clock::now() + time; Clock::now() < end;) {
       const auto began = Clock::now();
       expected += plan.watchers;
-      call_once<etcdserverpb::PutResponse>(client, "/etcdserverpb.KV/Put", put);
+      put_once(client, data.key(0), data.value());
       wait_until(client, [&] { return watchers.events() >= expected; }, "events");
       meter.done(began, Clock::now(), plan.watchers);
     }
