@@ -1,11 +1,12 @@
 // What the rows of ended jobs and closed runs count against JobBook::Limits::ended_bytes_max.
 //
 // The counts decide which jobs are forgotten, so they are replicated rules of cluster version 5. They follow
-// from the rows alone. Texts for people, such as causes, are part of the fixed amounts, because builds may
-// word them differently (rendezvous/row_hash.h). The fixed amounts are about what a member needs in memory.
+// from the rows alone. Texts for people count as fixed amounts, because builds may word them differently
+// (rendezvous/row_hash.h). The fixed amounts are about what a member needs in memory.
 #pragma once
 
 #include <cstdint>
+#include <string_view>
 
 #include "rendezvous/job.pb.h"
 #include "rendezvous/job_status.pb.h"
@@ -23,6 +24,18 @@ inline constexpr uint64_t kRoundRowBytes = 1024;
 inline constexpr uint64_t kListedNameBytes = 48;
 /// Of a run or a job.
 inline constexpr uint64_t kMainRowBytes = 2048;
+
+/// A cause may quote a client, so it counts as the longest text that a client can send.
+inline uint64_t counted_cause_bytes(std::string_view cause) {
+  return cause.empty() ? 0 : 4096;
+}
+
+/// The two frequent events count less. The cause of a checkpoint is the client's text alone, and an event
+/// about a straggler quotes no text.
+inline uint64_t counted_cause_bytes(const v1::JobEvent& event) {
+  if (event.from() == event.to() && event.attempt() != 0 && event.to() != v1::JOB_RESTARTING) return 0;
+  return event.to() == v1::JOB_CHECKPOINTING ? event.cause().size() : counted_cause_bytes(event.cause());
+}
 
 inline uint64_t counted_bytes(const v1::Run& run) {
   return kMainRowBytes + run.id().size() + run.job_key().size() + run.dialect().size() +

@@ -5,6 +5,7 @@
 
 #include <initializer_list>
 
+#include "rendezvous/counted_bytes.h"
 #include "rendezvous/job.pb.h"
 #include "rendezvous/job_status.pb.h"
 #include "rendezvous/rendezvous.pb.h"
@@ -37,7 +38,29 @@ uint64_t text_fields(std::string_view table) {
   return 0;
 }
 
+template <class Row>
+Row row_with_texts(std::string_view value) {
+  Row row;
+  row.ParseFromArray(value.data(), static_cast<int>(value.size()));  // Its book reports a malformed row.
+  return row;
+}
+
+uint64_t counted_diagnosis_bytes(const v1::Diagnosis& diagnosis) {
+  uint64_t bytes = diagnosis.has_verdict() ? kMainRowBytes : 0;
+  for (const v1::StackGroup& stack : diagnosis.stacks()) bytes += stack.text().size();
+  return bytes;
+}
+
 }  // namespace
+
+uint64_t counted_text_bytes(std::string_view key, std::string_view value) {
+  const std::string_view table = key.substr(0, 2);
+  if (table == "je") return counted_cause_bytes(row_with_texts<v1::JobEvent>(value));
+  if (table == "jr") return 3 * kRoundRowBytes;  // for its cause, error and verdict
+  if (table == "jd") return counted_diagnosis_bytes(row_with_texts<v1::Diagnosis>(value));
+  if (table == "ji") return counted_diagnosis_bytes(row_with_texts<v1::InquiryState>(value).suspicion());
+  return 0;
+}
 
 std::string without_texts(std::string_view key, std::string_view value) {
   const uint64_t texts = text_fields(key.substr(0, 2));

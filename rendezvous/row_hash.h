@@ -30,6 +30,8 @@ inline uint64_t row_hash(std::string_view key, std::string_view value) {
 
 /// The row of a run, a member, a round, a job or an event, without the fields that hold texts for people. Other rows have none.
 std::string without_texts(std::string_view key, std::string_view value);
+/// What those fields count in a row of a job. It does not depend on their wording.
+uint64_t counted_text_bytes(std::string_view key, std::string_view value);
 
 inline uint64_t row_hash(std::string_view key, std::string_view value, ClusterVersion version) {
   return version >= ClusterVersion::k2 ? row_hash(key, without_texts(key, value)) : row_hash(key, value);

@@ -1,7 +1,7 @@
 // Rows: the rows of a part of the state, on their way to the engine, with the digest of all of them.
 //
 // A key is two bytes for the table, the id of a job, and perhaps a zero and more. The rows of each job are
-// counted for quotas, without the texts for people (rendezvous/counted_bytes.h).
+// counted for quotas, with fixed amounts for the texts for people (rendezvous/counted_bytes.h).
 //
 // Pure. Remembers two numbers per row.
 #pragma once
@@ -58,7 +58,7 @@ class Rows {
   };
   void note(const std::string& key, std::string_view value) {
     const std::string data = version_ >= ClusterVersion::k2 ? without_texts(key, value) : std::string(value);
-    const Note now{row_hash(key, data), kSmallRowBytes + key.size() + data.size()};
+    const Note now{row_hash(key, data), kSmallRowBytes + key.size() + data.size() + counted_text_bytes(key, value)};
     const Note old = std::exchange(notes_[key], now);
     digest_ += now.hash - old.hash;
     count(key, now.bytes - old.bytes);

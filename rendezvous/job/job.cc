@@ -399,7 +399,7 @@ uint64_t Job::ended_bytes() const {
   if (!is_final(row_.state())) return 0;
   uint64_t bytes = counted_bytes(row_) + workers_bytes_ + params_bytes_ + barriers_.bytes() + rounds_.bytes() + diagnosis_.bytes();
   for (const auto& [name, param] : params_) bytes += name.size();
-  for (const v1::JobEvent& event : events_) bytes += event.culprit().size();
+  for (const v1::JobEvent& event : events_) bytes += event.culprit().size() + counted_cause_bytes(event);
   return bytes + (events_.size() + params_.size()) * (kSmallRowBytes + row_.id().size());
 }
 

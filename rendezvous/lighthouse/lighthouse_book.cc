@@ -79,7 +79,9 @@ Answer LighthouseBook::apply(Kind kind, std::string_view request, const Moment& 
   rows_.put(std::string(kQuorumRows) + job, record.SerializeAsString());
   remove(job);
   add(std::move(record));
-  forget_surplus(job);
+  if (const std::string_view team = team_of_ ? team_of_(job) : ""; !team.empty())
+    forget_surplus(job, team, kTeamBytesMax);
+  forget_surplus(job, "", kBytesMax);
   return Answer::done({});
 }
 
@@ -121,11 +123,16 @@ void LighthouseBook::remove(const std::string& job) {
   records_.erase(it);
 }
 
-void LighthouseBook::forget_surplus(const std::string& newest) {
-  while (bytes_ > kBytesMax && records_.size() > 1) {
-    auto oldest = by_change_.begin();
-    if (oldest->second == newest) ++oldest;
-    const std::string job = oldest->second;
+void LighthouseBook::forget_surplus(const std::string& newest, std::string_view prefix, size_t bytes_max) {
+  if (bytes_ <= bytes_max) return;
+  size_t bytes = prefix.empty() ? bytes_ : 0;
+  if (!prefix.empty())
+    for (auto it = records_.lower_bound(prefix); it != records_.end() && it->first.starts_with(prefix); ++it)
+      bytes += counted_size_of(it->second);
+  for (auto it = by_change_.begin(); it != by_change_.end() && bytes > bytes_max;) {
+    const std::string job = (it++)->second;
+    if (job == newest || !job.starts_with(prefix)) continue;
+    bytes -= bytes_of(job);
     floors_.set_forgotten(std::max(floors_.forgotten(), find(job)->quorum_id()));
     save_floors();
     rows_.erase(std::string(kQuorumRows) + job);

@@ -29,8 +29,14 @@ class LighthouseBook final : public Part {
   /// Beyond this, the Lighthouse whose quorum has not changed for longest is forgotten. If it is still in
   /// use, its next quorum gets a new id.
   static constexpr size_t kBytesMax = 16 << 20;
+  /// The same for the Lighthouses of one team, so that it displaces only its own.
+  static constexpr size_t kTeamBytesMax = kBytesMax / 4;
   /// A restore adds this row, with an empty value.
   static constexpr std::string_view kRestoredRow = "tr";
+
+  /// Returns the prefix of the names of a job's team, which is empty if it has none.
+  using TeamOf = std::function<std::string_view(std::string_view job)>;
+  void set_teams(TeamOf team_of) { team_of_ = std::move(team_of); }
 
   Status load(const storage::EngineView& view) override;
   /// Applies a v1.QuorumRecord, which gets a new id.
@@ -51,9 +57,10 @@ class LighthouseBook final : public Part {
  private:
   void add(v1::QuorumRecord record);
   void remove(const std::string& job);
-  void forget_surplus(const std::string& newest);
+  void forget_surplus(const std::string& newest, std::string_view prefix, size_t bytes_max);
   void save_floors();
 
+  TeamOf team_of_;
   Rows rows_;
   std::map<std::string, v1::QuorumRecord, std::less<>> records_;
   std::set<std::pair<int64_t, std::string>> by_change_;  ///< of records_, by changed_us

@@ -85,7 +85,11 @@ int64_t Run::next_deadline() const {
 // ---- Rows
 
 uint64_t Run::bytes() const {
-  return counted_bytes(row_) + round_bytes_ + counts().bytes;
+  // A failure is never refused, so an open run pays in advance for its two causes and that of its job. The
+  // limit for the number of ended jobs bounds those of closed runs.
+  constexpr uint64_t kCausesBytes = 3 * 4096;
+  const uint64_t causes = row_.state() == v1::CLOSED ? 0 : kCausesBytes;
+  return counted_bytes(row_) + causes + round_bytes_ + counts().bytes;
 }
 
 std::string Run::row_key(std::string_view id) {

@@ -369,7 +369,8 @@ void Run::mark_absent(NodeRecord& record, Code code, const std::string& reason) 
     row.set_state(v1::MEMBER_STATE_UNSPECIFIED);
     row.clear_survivor();
     row.clear_announce_us();
-    row.set_gone_reason(reason);
+    // It must fit into the fixed amount of a node. The cause of the round has the whole text.
+    row.set_gone_reason(world_.version >= ClusterVersion::k5 ? shortened(reason, kNodeRowBytes / 2) : reason);
     row.set_gone_code(static_cast<int>(code));
     clear_promise(row);
   });

@@ -27,6 +27,13 @@ std::string separate_name(uint64_t owner, std::string_view name) { return (std::
 
 /// A write may be sent again after authentication was switched on or off.
 bool is_same_owner(uint64_t a, uint64_t b) { return a == b || a == 0 || b == 0; }
+
+/// Null if the owner has nothing in this KeptAnswers::ByOwner.
+template <class Map>
+typename Map::mapped_type oldest_of_owner(const Map& items, uint64_t owner) {
+  const auto it = items.lower_bound({owner, 0});
+  return it != items.end() && it->first.first == owner ? it->second : nullptr;
+}
 }  // namespace
 
 size_t KeptAnswers::response_bytes(const Kept& kept) const {
@@ -71,7 +78,7 @@ void KeptAnswers::set_version(ClusterVersion version, Instant now) {
   if (is_raised) {
     // Nobody has noted what was dropped. In a list that is half empty, only what was older than the window.
     const bool is_half_empty = order_.empty() || (plain_.answers < settings_.answers_max / 2 && plain_.bytes < settings_.bytes_max / 2);
-    dropped_at_ = is_half_empty ? now - settings_.window : by_key_.at(order_.front()).at;
+    dropped_at_ = is_half_empty ? now - settings_.window : order_.begin()->second->second.at;
     raised_at_ = now;
     is_dropped_at_unwritten_ = true;
   }
@@ -83,20 +90,18 @@ void KeptAnswers::set_version(ClusterVersion version, Instant now) {
   large_.clear();
   digest_ = 0;
   for (Answers::value_type& answer : by_key_) count(answer, true);
+  owned_sessions_.clear();
+  for (auto& session : sessions_) index_by_owner(session);
   limit_plain();
 }
 
 /// Their answers are like all others from now on, in rows that release 0.1.0 reads.
 void KeptAnswers::dissolve_sessions() {
-  std::vector<std::pair<uint64_t, std::string>> keys;
   for (auto& answer : by_key_) {
-    keys.emplace_back(answer.second.serial, answer.first);
+    order_.emplace(answer.second.serial, &answer);
     const bool was_in_session = std::exchange(answer.second.session, nullptr) != nullptr;
     if (std::exchange(answer.second.counts_as, 0) != 0 || was_in_session) write(answer);
   }
-  std::sort(keys.begin(), keys.end());
-  order_.clear();
-  for (auto& [serial, key] : keys) order_.push_back(std::move(key));
   sessions_.clear();
   by_use_.clear();
   is_dropped_at_unwritten_ = false;
@@ -157,7 +162,10 @@ bool KeptAnswers::is_lost(const WriteKey& key, Instant now) const {
     if (session != nullptr && place->sequence < session->floor) return true;
   const Session* newest = separate != nullptr ? separate : named;
   if (newest != nullptr && newest->began < first_sent) return false;  // it has all from its floor on
-  return key.first_sent.us != 0 && first_sent <= dropped_at_;
+  if (key.first_sent.us == 0 || first_sent > dropped_at_) return false;
+  // The sessions of one owner end in the order of their use. If an older one is still here, only others have lost answers.
+  const auto* oldest = version_ >= ClusterVersion::k5 ? oldest_of_owner(owned_sessions_, key.owner) : nullptr;
+  return oldest == nullptr || oldest->second.used >= first_sent;
 }
 
 bool KeptAnswers::has_answer(const std::string& key, uint64_t owner) const {
@@ -173,7 +181,7 @@ void KeptAnswers::keep(const WriteKey& key, uint64_t request_hash, const mvcc::O
   write(*it);
   if (const auto place = place_of({it->first, key.answered_below, {}})) return keep_in_session(*place, key.answered_below, *it);
   count(*it, true);
-  order_.push_back(it->first);
+  order_.emplace_hint(order_.end(), it->second.serial, &*it);
   limit_plain();
 }
 
@@ -182,6 +190,7 @@ void KeptAnswers::keep_in_session(const Place& place, uint64_t answered_below, A
   Session& session = it->second;
   if (is_new) session.began = answer.second.at;
   else by_use_.erase(session.used_serial);
+  if (session.owner != 0) owned_sessions_.erase({session.owner, session.used_serial});
   session.used = answer.second.at;
   session.used_serial = answer.second.serial;
   by_use_.emplace(session.used_serial, &*it);
@@ -196,7 +205,27 @@ void KeptAnswers::keep_in_session(const Place& place, uint64_t answered_below, A
     drop(*session.answers.begin()->second);
     session.answers.erase(session.answers.begin());
   }
+  index_by_owner(*it);
   limit(session);
+}
+
+void KeptAnswers::index_by_owner(Sessions::value_type& session) {
+  const uint64_t owner = session.second.owner = session.second.answers.rbegin()->second->second.owner;
+  if (owner != 0) owned_sessions_.emplace(std::pair(owner, session.second.used_serial), &session);
+}
+
+bool KeptAnswers::is_over_limit(const Share& share) const { return share.answers > settings_.answers_max || share.bytes > settings_.bytes_max; }
+
+uint64_t KeptAnswers::largest_owner(const Total& total) const {
+  if (version_ < ClusterVersion::k5) return 0;
+  const auto amount = total.bytes > settings_.bytes_max ? &Share::bytes : &Share::answers;
+  size_t without_owner = total.*amount;
+  std::pair<size_t, uint64_t> most;
+  for (const auto& [owner, share] : total.owners) {
+    without_owner -= share.*amount;
+    if (share.*amount > most.first) most = {share.*amount, owner};
+  }
+  return most.first > without_owner ? most.second : 0;
 }
 
 void KeptAnswers::limit(Session& session) {
@@ -207,9 +236,16 @@ void KeptAnswers::limit(Session& session) {
     session.answers.erase(lowest);
   }
   write(*session.answers.rbegin()->second);  // it tells of the session
+  while (is_over_limit(in_sessions_)) {
+    const uint64_t owner = largest_owner(in_sessions_);
+    auto* large = in_sessions_.bytes > settings_.bytes_max ? oldest_of_owner(in_sessions_.droppable, owner) : nullptr;
+    auto* oldest = oldest_of_owner(owned_sessions_, owner);
+    if (large != nullptr) forget_response(*large);
+    else if (oldest != nullptr && &oldest->second != &session) end_session(*oldest);
+    else break;
+  }
   while (large_.size() > 1 && in_sessions_.bytes > settings_.bytes_max) forget_response(*large_.begin()->second);
-  while (by_use_.size() > 1 && (in_sessions_.answers > settings_.answers_max || in_sessions_.bytes > settings_.bytes_max))
-    end_session(*by_use_.begin()->second);
+  while (by_use_.size() > 1 && is_over_limit(in_sessions_)) end_session(*by_use_.begin()->second);
 }
 
 /// Whoever asks for it learns that the write was sent before, and it is not executed again.
@@ -222,7 +258,10 @@ void KeptAnswers::forget_response(Answers::value_type& answer) {
 }
 
 void KeptAnswers::limit_plain() {
-  while (plain_.answers > settings_.answers_max || plain_.bytes > settings_.bytes_max) drop_oldest();
+  while (is_over_limit(plain_)) {
+    auto* oldest = oldest_of_owner(plain_.droppable, largest_owner(plain_));
+    drop_plain(oldest != nullptr ? *oldest : *order_.begin()->second);
+  }
 }
 
 void KeptAnswers::replace(std::string_view key, const mvcc::Outcome& outcome, uint64_t owner) {
@@ -238,7 +277,7 @@ void KeptAnswers::replace(std::string_view key, const mvcc::Outcome& outcome, ui
 }
 
 void KeptAnswers::expire(Instant now) {
-  while (!order_.empty() && by_key_.at(order_.front()).at + settings_.window < now) drop_oldest();
+  while (!order_.empty() && order_.begin()->second->second.at + settings_.window < now) drop_plain(*order_.begin()->second);
   while (!by_use_.empty() && by_use_.begin()->second->second.used + settings_.window < now) end_session(*by_use_.begin()->second);
 }
 
@@ -246,14 +285,14 @@ void KeptAnswers::end_session(Sessions::value_type& session) {
   note_dropped(session.second.used);
   for (const auto& [sequence, answer] : session.second.answers) drop(*answer);
   by_use_.erase(session.second.used_serial);
+  owned_sessions_.erase({session.second.owner, session.second.used_serial});
   sessions_.erase(sessions_.find(session.first));
 }
 
-void KeptAnswers::drop_oldest() {
-  Answers::value_type& oldest = *by_key_.find(order_.front());
-  if (version_ >= ClusterVersion::k2 && oldest.second.at <= raised_at_ && parse(oldest.first)) note_dropped(oldest.second.at);
-  drop(oldest);
-  order_.pop_front();
+void KeptAnswers::drop_plain(Answers::value_type& answer) {
+  if (version_ >= ClusterVersion::k2 && answer.second.at <= raised_at_ && parse(answer.first)) note_dropped(answer.second.at);
+  order_.erase(answer.second.serial);
+  drop(answer);
 }
 
 void KeptAnswers::drop(Answers::value_type& answer) {
@@ -271,10 +310,21 @@ void KeptAnswers::note_dropped(Instant at) {
 void KeptAnswers::count(Answers::value_type& answer, bool in) {
   const Kept& kept = answer.second;
   const size_t bytes = bytes_of(answer);
-  Share& share = kept.session != nullptr ? in_sessions_ : plain_;
+  Total& total = kept.session != nullptr ? in_sessions_ : plain_;
   // Unsigned numbers: taking out is adding the complement.
-  share.answers += in ? 1 : -size_t{1};
-  share.bytes += in ? bytes : -bytes;
+  const auto add_to = [&](Share& share) {
+    share.answers += in ? 1 : -size_t{1};
+    share.bytes += in ? bytes : -bytes;
+  };
+  add_to(total);
+  if (kept.owner != 0) {
+    const auto owned = total.owners.try_emplace(kept.owner).first;
+    add_to(owned->second);
+    if (owned->second.answers == 0) total.owners.erase(owned);
+    const std::pair place(kept.owner, kept.serial);
+    if (!in) total.droppable.erase(place);
+    else if (kept.session == nullptr || response_bytes(kept) > kSmallResponse) total.droppable.emplace(place, &answer);
+  }
   if (kept.session != nullptr && response_bytes(kept) > kSmallResponse) {
     if (in) large_.emplace(kept.serial, &answer);
     else large_.erase(kept.serial);
@@ -349,12 +399,15 @@ Status KeptAnswers::load(const storage::EngineView& view) {
       answer.second.session = &session;
       answer.second.sequence = place->sequence;
     } else {
-      order_.push_back(row.key());
+      order_.emplace(kept.serial, &answer);
     }
     count(answer, true);
     return true;
   }));
-  for (auto& session : sessions_) by_use_.emplace(session.second.used_serial, &session);
+  for (auto& session : sessions_) {
+    by_use_.emplace(session.second.used_serial, &session);
+    index_by_owner(session);
+  }
   return damage;
 }
 

@@ -16,18 +16,19 @@
 //
 // From cluster version 5 on a session belongs to its owner. Another owner who uses the same name gets a session of its own, whose name
 // in memory and in the rows begins with the owner and a line feed. No client can send that. A downgrade ends such sessions.
+// From that version on, the owner who holds the most loses its answers first at each limit.
 //
 // Part of the replicated state, pure; owned by the state machine.
 #pragma once
 
 #include <algorithm>
 #include <cstdint>
-#include <deque>
 #include <map>
 #include <optional>
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <utility>
 #include <vector>
 
 #include "raft/base/cluster_version.h"
@@ -70,6 +71,9 @@ class KeptAnswers {
     /// A write may wait for so long between the member that took it and the log, and clocks differ by a hundredth at most.
     Duration first_sent_margin = Duration::seconds(30);
   };
+  struct Share {
+    size_t answers = 0, bytes = 0;
+  };
   KeptAnswers() : KeptAnswers(Settings()) {}
   explicit KeptAnswers(const Settings& settings) : settings_(settings) {}
   KeptAnswers(const KeptAnswers&) = delete;  // sessions point to answers
@@ -97,6 +101,9 @@ class KeptAnswers {
   Status load(const storage::EngineView& view);
   [[nodiscard]] size_t size() const { return by_key_.size(); }
   [[nodiscard]] size_t sessions() const { return sessions_.size(); }
+  [[nodiscard]] const Share& plain() const { return plain_; }
+  [[nodiscard]] const Share& in_sessions() const { return in_sessions_; }
+  [[nodiscard]] const Settings& settings() const { return settings_; }
   [[nodiscard]] uint64_t digest() const { return digest_; }
 
   static uint64_t hash_of(std::string_view request);
@@ -119,6 +126,7 @@ class KeptAnswers {
     uint64_t floor = 1;      ///< lower sequences are not executed
     Instant began, used;     ///< cluster time of the first and the last answer that was kept
     uint64_t used_serial = 0;  ///< of the last one
+    uint64_t owner = 0;        ///< of the answer with the highest sequence
     std::map<uint64_t, Answers::value_type*> answers;  ///< by sequence, never empty
   };
   using Sessions = std::unordered_map<std::string, Session>;
@@ -126,8 +134,13 @@ class KeptAnswers {
     std::string session;
     uint64_t sequence = 0;
   };
-  struct Share {
-    size_t answers = 0, bytes = 0;
+  /// By owner and serial. Owner 0 is left out, so that these cost nothing without authentication.
+  template <class Item>
+  using ByOwner = std::map<std::pair<uint64_t, uint64_t>, Item*>;
+  /// The answers that share a limit.
+  struct Total : Share {
+    std::map<uint64_t, Share> owners;        ///< without owner 0
+    ByOwner<Answers::value_type> droppable;  ///< those that can go alone: all plain ones, and the large ones of sessions
   };
 
   [[nodiscard]] static std::optional<Place> parse(std::string_view text);
@@ -143,10 +156,14 @@ class KeptAnswers {
   void keep_in_session(const Place& place, uint64_t answered_below, Answers::value_type& answer);
   void limit(Session& session);
   void limit_plain();
+  [[nodiscard]] bool is_over_limit(const Share& share) const;
+  /// The owner who holds the most of what is over its limit; 0 = the oldest of all goes. Takes O(owners).
+  [[nodiscard]] uint64_t largest_owner(const Total& total) const;
+  void index_by_owner(Sessions::value_type& session);
   void forget_response(Answers::value_type& answer);
   void end_session(Sessions::value_type& session);
   void dissolve_sessions();
-  void drop_oldest();
+  void drop_plain(Answers::value_type& answer);
   void drop(Answers::value_type& answer);
   void write(Answers::value_type& answer);
   void note_dropped(Instant at);
@@ -158,11 +175,12 @@ class KeptAnswers {
 
   const Settings settings_;
   Answers by_key_;
-  std::deque<std::string> order_;  ///< keys of the clients' choice by serial, oldest first
+  std::map<uint64_t, Answers::value_type*> order_;  ///< with keys of the clients' choice; by serial
   Sessions sessions_;
   std::map<uint64_t, Sessions::value_type*> by_use_;  ///< by Session::used_serial
   std::map<uint64_t, Answers::value_type*> large_;   ///< of sessions, with a large response; by serial
-  Share plain_, in_sessions_;
+  ByOwner<Sessions::value_type> owned_sessions_;     ///< with Session::used_serial
+  Total plain_, in_sessions_;
   Instant dropped_at_;  ///< of the newest answer that was dropped with its session, or may have been before the version was raised
   Instant raised_at_;   ///< to version 2; keys of sessions that were kept before are in order_
   bool is_dropped_at_unwritten_ = false;

@@ -1,5 +1,7 @@
 #include "server/state/limit_list.h"
 
+#include <algorithm>
+#include <map>
 #include <string>
 
 #include "rendezvous/quota.pb.h"
@@ -13,10 +15,14 @@ std::optional<int64_t> shown_limit(int64_t limit) {
 }
 
 void add_quota_limits(const Quota& quota, std::vector<LimitUse>& limits) {
-  for (const QuotaResource& resource : kQuotaResources)
-    limits.push_back({std::string(quota.prefix), resource.name, quota.use.*resource.amount,
-                      shown_limit(quota.limit.*resource.amount),
-                      resource.amount == &SpaceUse::bytes ? quota.old_bytes() : 0});
+  for (const QuotaResource& resource : kQuotaResources) {
+    LimitUse& limit = limits.emplace_back();
+    limit.prefix.emplace(quota.prefix);
+    limit.resource = resource.name;
+    limit.used = quota.use.*resource.amount;
+    limit.limit = shown_limit(quota.limit.*resource.amount);
+    if (resource.amount == &SpaceUse::bytes) limit.old_bytes = quota.old_bytes();
+  }
 }
 
 void add_cluster_limits(const StateMachine& machine, int64_t bytes_max, std::vector<LimitUse>& limits) {
@@ -44,6 +50,26 @@ void add_cluster_limits(const StateMachine& machine, int64_t bytes_max, std::vec
   add("lighthouse_bytes", rally.lighthouses().bytes(), rendezvous::LighthouseBook::kBytesMax).drops_oldest =
       true;
   add("v2_history_bytes", machine.tree().history().bytes(), kV2HistoryBytesMax).drops_oldest = true;
+  const KeptAnswers& kept = machine.v3().kept_answers();
+  add("kept_answers", kept.plain().answers, kept.settings().answers_max).drops_oldest = true;
+  add("kept_answer_bytes", kept.plain().bytes, kept.settings().bytes_max).drops_oldest = true;
+  add("sequence_answers", kept.in_sessions().answers, kept.settings().answers_max).drops_oldest = true;
+  add("sequence_answer_bytes", kept.in_sessions().bytes, kept.settings().bytes_max).drops_oldest = true;
+}
+
+/// Each shows the user who holds the most. This visits all users and tokens, so it runs only on request.
+void add_user_limits(const StateMachine& machine, std::vector<LimitUse>& limits) {
+  if (!machine.auth().policy().enabled || machine.cluster_version() < ClusterVersion::k5) return;
+  int64_t leases = 0, tokens = 0;
+  for (const auto& [name, user] : machine.auth().policy().users)
+    if (!user->rights->is_root)
+      leases = std::max<int64_t>(leases, machine.v3().lessor().count_of(static_cast<uint64_t>(user->id)));
+  std::map<auth::Caller, int64_t> tokens_by_user;
+  for (const auto& [id, lifetime] : machine.auth().lifetimes())
+    tokens = std::max(tokens, ++tokens_by_user[lifetime.user]);
+  limits.push_back({std::nullopt, "leases_per_user", leases, machine.v3().leases_max() / kLeaseShareDivisor});
+  limits.push_back(
+      {std::nullopt, "run_tokens_per_user", tokens, int64_t{auth::AuthStore::kRunPrincipalsPerUserMax}});
 }
 
 rendezvous::Answer answer_with_limits(const std::vector<LimitUse>& limits) {
@@ -68,6 +94,8 @@ rendezvous::Answer answer_with_limits(const std::vector<LimitUse>& limits) {
 
 std::vector<LimitUse> list_limits(const StateMachine& machine, int64_t bytes_max) {
   std::vector<LimitUse> limits;
+  constexpr size_t kRoomForClusterLimits = 32;
+  limits.reserve(kQuotaResources.size() * machine.quotas().all().size() + kRoomForClusterLimits);
   for (const auto& [prefix, quota] : machine.quotas().all()) add_quota_limits(quota, limits);
   add_cluster_limits(machine, bytes_max, limits);
   return limits;
@@ -87,6 +115,7 @@ bool may_see_limit(const auth::Policy& policy, auth::Caller caller, const LimitU
 
 rendezvous::Answer list_quotas(const StateMachine& machine, auth::Caller caller, int64_t bytes_max) {
   std::vector<LimitUse> limits = list_limits(machine, bytes_max);
+  add_user_limits(machine, limits);
   std::erase_if(
       limits, [&](const LimitUse& limit) { return !may_see_limit(machine.auth().policy(), caller, limit); });
   return answer_with_limits(limits);

@@ -167,6 +167,14 @@ Quota* Quotas::of_run(std::string_view run) const {
   return quotas_.empty() ? nullptr : of_key(std::string(auth::kJobsPrefix).append(run));
 }
 
+std::string_view Quotas::team_of_run(std::string_view run) const {
+  std::string_view team;
+  for (const Quota* quota = of_run(run); quota != nullptr; quota = quota->outer)
+    if (quota->prefix.size() > auth::kJobsPrefix.size())
+      team = quota->prefix.substr(auth::kJobsPrefix.size());
+  return team;
+}
+
 RunFilter Quotas::choose_ended_jobs(int64_t SpaceUse::*amount, int64_t total) const {
   std::map<std::string_view, SpaceUse> held;
   int64_t most = total;  // After the first loop, it is what no quota covers.

@@ -124,6 +124,8 @@ class Quotas {
   [[nodiscard]] Quota* of_path(std::string_view path) const;
   [[nodiscard]] Quota* of_run(std::string_view run) const;
   [[nodiscard]] const ByPrefix& all() const { return quotas_; }
+  /// The start of the names under the run's outermost quota, apart from those for all jobs. Empty = none.
+  [[nodiscard]] std::string_view team_of_run(std::string_view run) const;
   /// An EndedJobChooser. It selects the quota that holds the most, unless more is under no quota. Here a job
   /// belongs only to its innermost quota, and the last one of a quota is spared.
   [[nodiscard]] RunFilter choose_ended_jobs(int64_t SpaceUse::*amount, int64_t total) const;

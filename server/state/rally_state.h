@@ -34,6 +34,7 @@ class RallyState {
       if (part != nullptr) part->set_meter(meter);
   }
   void set_chooser(EndedJobChooser chooser) { jobs_.set_chooser(std::move(chooser)); }
+  void set_teams(rendezvous::LighthouseBook::TeamOf team_of) { lighthouses_.set_teams(std::move(team_of)); }
   void set_time(Instant now) { runs_.set_time(now); }
   Status load(const storage::EngineView& view);
   /// A request of a kind that nobody knows is an answer, too: Unimplemented.

@@ -91,6 +91,14 @@ int64_t row_bytes_of_put(const etcdserverpb::PutRequest& put, const mvcc::KeyInd
   return static_cast<int64_t>(contents + kTagsAndNumbers);
 }
 
+/// True if the put fits even as a new key, so that the key need not be looked up.
+bool fits_as_new_key(const Quota* quota, std::string_view key, int64_t row_bytes) {
+  const int64_t bytes = row_bytes + Quotas::tombstone_bytes_max(key);
+  for (; quota != nullptr; quota = quota->outer)
+    if (bytes > quota->limit.bytes - quota->use.bytes || quota->use.keys >= quota->limit.keys) return false;
+  return true;
+}
+
 bool is_in_reserve(int64_t used, int64_t limit) {
   return used >= limit - limit / kReserveDivisor;
 }
@@ -148,7 +156,7 @@ Status SpaceRules::check_puts(std::span<const etcdserverpb::PutRequest* const> p
     const int64_t row_bytes = row_bytes_of_put(*put, keyspace.index());
     bytes += row_bytes;
     const Quota* quota = machine_.quotas().of_key(put->key());
-    if (quota == nullptr) continue;
+    if (quota == nullptr || (puts.size() == 1 && fits_as_new_key(quota, put->key(), row_bytes))) continue;
     const mvcc::KeyEntry* old = keyspace.index().find(put->key());
     const int64_t keys = old == nullptr || !old->exists() ? 1 : 0;
     growth.add(quota, {.bytes = row_bytes + keys * Quotas::tombstone_bytes_max(put->key()), .keys = keys});
@@ -167,9 +175,14 @@ Status SpaceRules::check_grant() const {
   if (used >= limit)
     return Status::resource_exhausted("rallypoint: this cluster has " + std::to_string(used) +
                                       " leases, which is the most; " + remedy);
-  const auth::User* user = is_in_reserve(used, limit) ? restricted_user() : nullptr;
-  if (user == nullptr || lessor.count_of(static_cast<uint64_t>(user->id)) < limit / kFewDivisor)
-    return Status::ok();
+  const auth::User* user = restricted_user();
+  if (user == nullptr) return Status::ok();
+  const int64_t held = lessor.count_of(static_cast<uint64_t>(user->id));
+  if (held >= limit / kLeaseShareDivisor)
+    return Status::resource_exhausted("rallypoint: the user '" + user->name + "' has " +
+                                      std::to_string(held) + " leases, which is the most for one user; " +
+                                      remedy);
+  if (!is_in_reserve(used, limit) || held < limit / kFewDivisor) return Status::ok();
   return reserve_refusal("leases", used, limit, remedy);
 }
 

@@ -21,6 +21,8 @@ namespace rallypoint::server {
 inline constexpr std::string_view kNoSpaceMessage = "etcdserver: mvcc: database space exceeded";
 /// The oldest events of the v2 history go while it is larger. Since cluster version 5.
 inline constexpr int64_t kV2HistoryBytesMax = 64 << 20;
+/// A user other than root may hold one in so many of the leases of the cluster.
+inline constexpr int64_t kLeaseShareDivisor = 2;
 
 class SpaceRules {
  public:

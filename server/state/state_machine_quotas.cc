@@ -13,6 +13,7 @@ void StateMachine::connect_meters() {
       [this](std::string_view path, const SpaceUse& change) { quotas_.count_path(path, change); });
   rally_.set_meter([this](std::string_view run, const SpaceUse& change) { quotas_.count_run(run, change); });
   rally_.set_chooser(std::bind_front(&Quotas::choose_ended_jobs, &quotas_));
+  rally_.set_teams(std::bind_front(&Quotas::team_of_run, &quotas_));
 }
 
 void StateMachine::take_v3_events(Effects& effects) {

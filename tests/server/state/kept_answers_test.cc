@@ -57,6 +57,36 @@ WriteKey again(std::string_view key, uint64_t answered_below, Duration first_sen
 
 constexpr uint64_t kAnn = 16, kBob = 18;
 
+TEST(KeptAnswers, FromVersion5OnTheOwnerWhoHoldsTheMostLosesItsOwn) {
+  using Settings = KeptAnswers::Settings;
+  for (const ClusterVersion version : {ClusterVersion::k4, ClusterVersion::k5})
+    for (const Settings& settings : {Settings{.answers_max = 10}, Settings{.bytes_max = 8000}})
+      for (const uint64_t answered_below : {0U, 1U})
+        for (const size_t flood_bytes : {1U, 300U}) {
+          Keeper keeper(settings, version);
+          const std::string own = std::string(300, 'a') + "/1";
+          ASSERT_TRUE(keeper.executes({own, answered_below, {}, kAnn}));
+          for (int i = 0; i < 100; ++i) {
+            const std::string key = std::string(flood_bytes, 'b') + std::to_string(i) + "/1";
+            ASSERT_TRUE(keeper.executes({key, answered_below, {}, kBob}));
+            if (i == 50) keeper.restart(version);
+          }
+          EXPECT_LT(keeper.kept->size(), 50U);
+          const auto answer = keeper.write({own, answered_below, {}, kAnn});
+          EXPECT_EQ(answer && answer->response == own, version == ClusterVersion::k5);
+        }
+}
+
+TEST(KeptAnswers, TheLostAnswersOfOneOwnerDoNotStopTheRetriesOfAnother) {
+  Keeper keeper({.answers_max = 10}, ClusterVersion::k5);
+  ASSERT_TRUE(keeper.executes({"ann/1", 1, {}, kAnn}));
+  ASSERT_TRUE(keeper.executes({"bob/1", 1, {}, kBob}));
+  keeper.now = keeper.now + Duration::seconds(60);
+  for (int i = 0; i < 20; ++i) ASSERT_TRUE(keeper.executes({std::to_string(i) + "/1", 1, {}, kBob}));
+  EXPECT_TRUE(keeper.executes({"new/1", 1, Duration::seconds(1), kAnn}));
+  EXPECT_EQ(keeper.code_of({"0/1", 1, Duration::seconds(1), kBob}), Code::kDeadlineExceeded);
+}
+
 TEST(KeptAnswers, FromVersion5OnNobodyEndsAnotherOwnersSession) {
   Keeper keeper({}, ClusterVersion::k4);
   EXPECT_TRUE(keeper.executes({"old/9", 9, {}, kBob}));

@@ -219,6 +219,51 @@ TEST_F(SpaceRulesTest, CausesAndKeptErrorsQuoteLittleOfARequest) {
   EXPECT_LT(kept.message().size(), 5000U);
 }
 
+TEST_F(SpaceRulesTest, LongCausesTakeNoMoreThanTheyCount) {
+  const std::string text = text_of_size(4096);
+  const Filler checkpoint = [&](auto number) {
+    return move_job("a", (std::stoi(number) % 2 == 0 ? "CHECKPOINTING cause: " : "RUNNING cause: ") + text);
+  };
+  const Filler fail = [&](auto number) {
+    if (std::stoi(number) % 2 == 1) return join("a", "n", round("a"));
+    return rally<v1::FailRequest>(
+        Kind::kFail, "run: 'a' node: 'n' round: " + std::to_string(round("a")) + " reason: " + text);
+  };
+  const Filler leave = [&](auto number) {
+    const std::string node = std::to_string(std::stoi(number) / 2);
+    if (std::stoi(number) % 2 == 0) return join("a", node);
+    return rally<v1::LeaveRequest>(Kind::kLeave,
+                                   "run: 'a' incarnation: 7 node: '" + node + "' reason: " + text);
+  };
+  for (const Filler& filler : {checkpoint, fail, leave}) {
+    Replica::operator=(Replica());
+    must(set_quota("", "bytes: 100000"));
+    must(join("a", "n"));
+    EXPECT_THAT(fill(filler), HasSubstr("is exceeded"));
+    const SpaceUse counted = use("");
+    reopen();
+    EXPECT_EQ(use(""), counted);
+    int64_t stored = 0;
+    for (const auto& [key, value] : engine->rows()) stored += std::ssize(key) + std::ssize(value);
+    EXPECT_LE(stored, counted.bytes);
+  }
+}
+
+TEST_F(SpaceRulesTest, TheLighthousesOfATeamDisplaceOnlyItsOwn) {
+  must(set_quota("/rallypoint/jobs/a", "jobs: 1"));
+  const auto record = [&](const std::string& job) {
+    now = now + Duration::millis(1);
+    must(rally<v1::QuorumRecord>(Kind::kQuorumRecord,
+                                 "job: '" + job + "' term: 1 replica_ids: " + text_of_size(1 << 20)));
+  };
+  record("b");
+  for (int i = 0; i < 17; ++i) record("a" + std::to_string(i));
+  const rendezvous::LighthouseBook& book = machine->rally().lighthouses();
+  EXPECT_NE(book.find("b"), nullptr);
+  EXPECT_EQ(book.find("a13"), nullptr);
+  EXPECT_NE(book.find("a14"), nullptr);
+}
+
 TEST_F(SpaceRulesTest, AKeptAnswerCountsTheRunThatItShows) {
   must(join("a", "n"));
   for (int i = 0; i < 250; ++i) must(enlarge_config());
@@ -276,16 +321,18 @@ TEST_F(SpaceRulesTest, TheLastThousandStoresAreForUsersWhoHoldFew) {
   must(store_set("other", "k", 1));
 }
 
-TEST_F(SpaceRulesTest, TheLastLeasesAreForUsersWhoHoldFew) {
+TEST_F(SpaceRulesTest, AUserGetsHalfOfTheLeasesAndTheLastAreForThoseWhoHoldFew) {
   StateSettings settings;
   settings.v3.leases_max = 400;
   Replica::operator=(Replica(settings));
   add_teams();
   log_in("vision");
   EXPECT_THAT(fill([](auto id) { return grant(1000 + std::stoul(id)); }),
-              HasSubstr("has 380 of at most 400"));
+              HasSubstr("the user 'vision' has 200 leases"));
   reopen();
   refusal(grant(1));
+  log_in("root");
+  for (uint64_t id = 1; id <= 180; ++id) must(grant(id));
   log_in("speech");
   EXPECT_THAT(fill([](auto id) { return grant(2000 + std::stoul(id)); }),
               HasSubstr("has 382 of at most 400"));

@@ -27,6 +27,12 @@ const kClusterResources: Record<string, string> = {
   ended_jobs: "Ended jobs",
   lighthouse_bytes: "Quorums of torchft",
   v2_history_bytes: "History of v2 keys",
+  kept_answers: "Answers for idempotency keys",
+  kept_answer_bytes: "Data of answers for idempotency keys",
+  sequence_answers: "Answers for write sequences",
+  sequence_answer_bytes: "Data of answers for write sequences",
+  leases_per_user: "Leases of one user",
+  run_tokens_per_user: "Tokens of one user",
 };
 
 type Row = Use & { name: string };
