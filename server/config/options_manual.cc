@@ -1,4 +1,4 @@
-// Writes server/OPTIONS.md from the option table.
+// Writes the text of --help-markdown from the option table.
 #include <algorithm>
 #include <map>
 #include <string>
@@ -9,8 +9,6 @@ namespace rallypoint::server {
 namespace {
 
 constexpr std::string_view kManualIntro = R"(# Server options
-
-<!-- This file is generated: rallypoint --help-markdown > server/OPTIONS.md -->
 
 The options have etcd's names. Write `--name value` or `--name=value`, and separate the items of a list with commas.
 Each option is also an environment variable: `--data-dir` is `RALLYPOINT_DATA_DIR` or `ETCD_DATA_DIR`. The command line

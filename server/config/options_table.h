@@ -27,7 +27,7 @@ const std::vector<OptionRow>& option_table();
 const OptionRow* find_option(std::string_view name);
 std::string_view help_intro();
 std::string_view help_examples();
-/// Returns the text of server/OPTIONS.md.
+/// Returns the text of --help-markdown.
 std::string options_manual();
 
 }  // namespace rallypoint::server
