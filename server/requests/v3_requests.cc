@@ -102,6 +102,11 @@ void V3Requests::read_keys(V3Read&& read, const RequestContext& context) {
                            : keyspace.cost_of(as<RangeRequest>(read.message), keys_max);
   if (!queues_.long_reads.admit_at_once(read.call, cost.keys, cost.bytes))
     return read_in_slices(std::move(read), at);
+  if (!cost.is_cached && settings_.reads.has_workers) {
+    const Call call = read.call;
+    return queues_.long_reads.start_now(call, make_long_read(std::move(read), settings_.part_bytes),
+                                        {context.machine, {}, at, header(at)});
+  }
   auto outcome = is_txn ? keyspace.read_txn(as<TxnRequest>(read.message), header(at))
                         : keyspace.range(as<RangeRequest>(read.message), header(at));
   if (!outcome.is_ok()) {

@@ -51,6 +51,21 @@ class RangeWalk {
     }
     return false;
   }
+  /// The same, but whole rows are neither copied nor read from the engine.
+  Result<bool> next(size_t bytes_max, Pieces& out) {
+    std::string keys;
+    rows_.emplace();
+    rows_bytes_ = 0;
+    const Result<bool> more = next(bytes_max, kSliceWork, keys);
+    out.add(std::move(keys));
+    // Separate passes let the cache misses of many rows overlap.
+    for (const Pieces::Row& row : *rows_)
+      if (const Bytes* cached = state_.cache.find(row.revision, row.place)) prefetch_row(*cached, 0);
+    for (Pieces::Row& row : *rows_)
+      if (const Bytes* cached = state_.cache.find(row.revision, row.place)) row.bytes = *cached;
+    out.add(pairs_field_, std::move(*rows_), state_.engine);
+    return more;
+  }
   /// Valid at the end.
   [[nodiscard]] int64_t count() const { return count_; }
   [[nodiscard]] bool more() const { return matched_ > limit_; }
@@ -70,7 +85,7 @@ class RangeWalk {
     size_t position = 0;  ///< equal ones stay in order of key
   };
 
-  [[nodiscard]] bool is_enough(const std::string& out) const { return work_left_ == 0 || out.size() >= bytes_end_; }
+  [[nodiscard]] bool is_enough(const std::string& out) const { return work_left_ == 0 || out.size() + rows_bytes_ >= bytes_end_; }
   /// A range in an answer that cannot be deferred has no slices, so it must let the node answer the other members.
   void work(size_t cost) {
     yield_point();
@@ -175,6 +190,14 @@ class RangeWalk {
   }
   Status append(const Version& version, std::string& out) {
     if (!request_.keys_only()) {
+      if (rows_) {
+        if (is_sorted_) work(kCachedRowWork);
+        if (rows_->size() == 8) rows_->reserve(std::min(kSliceWork, bytes_end_ / version.row_bytes + 1));
+        state_.cache.prefetch(version.place);
+        rows_->push_back({version.revision(), static_cast<uint32_t>(version.row_bytes - kRowKeyBytes), version.row_crc, version.place});
+        rows_bytes_ += version.row_bytes;
+        return Status::ok();
+      }
       work(kCachedRowWork);
       if (const Bytes* cached = state_.cache.find(version.revision(), version.place)) {  // spares the atomic count of a copy
         wire::append_message(out, pairs_field_, cached->view());
@@ -194,7 +217,7 @@ class RangeWalk {
   }
   void append_key(Pair pair, std::string& out) const {
     pair.value = {};
-    wire::append_message(out, pairs_field_, encode_pair(pair));
+    wire::append_message(out, pairs_field_, make_row(pair).view());
   }
 
   const Keyspace::State& state_;
@@ -205,6 +228,8 @@ class RangeWalk {
   const bool is_sorted_;
   const bool asks_for_numbers_;  ///< when a pair was made and how often written: of older versions only their rows know
   size_t bytes_end_ = 0, work_left_ = 0;
+  std::optional<std::vector<Pieces::Row>> rows_;  ///< of this slice, if it goes into pieces
+  size_t rows_bytes_ = 0;
   size_t bytes_held_ = 0;  ///< by runs_, at most
   bool has_seen_all_ = false;
   std::string next_key_;
@@ -243,7 +268,7 @@ class RangeCursor final : public Keyspace::Cursor {
   RangeCursor(const Keyspace::State& state, const RangeRequest& request, Revision view, uint32_t pairs_field)
       : pin_(state, request.revision() <= 0 ? view.main : request.revision()), request_(request), walk_(state, request_, view, pairs_field) {}
 
-  Result<bool> next(size_t bytes_max, std::string& response) override { return walk_.next(bytes_max, kSliceWork, response); }
+  Result<bool> next(size_t bytes_max, Pieces& out) override { return walk_.next(bytes_max, out); }
   [[nodiscard]] int64_t count() const override { return walk_.count(); }
   [[nodiscard]] bool more() const override { return walk_.more(); }
   [[nodiscard]] int64_t pinned_revision() const override { return pin_.revision(); }
@@ -269,9 +294,11 @@ std::unique_ptr<Keyspace::Cursor> make_cursor(const Keyspace::State& state, cons
   return std::make_unique<RangeCursor>(state, request, view, pairs_field);
 }
 
-void Keyspace::Cursor::append_totals(std::string& response) const {
+std::string Keyspace::Cursor::totals() const {
+  std::string response;
   wire::append_bool(response, 3, more());
   wire::append_number(response, 4, count());
+  return response;
 }
 
 }  // namespace rallypoint::mvcc

@@ -27,8 +27,10 @@ struct CostEstimate {
     const size_t before = cost.keys;
     if (before > keys_max) return;
     state.index.visit(key, range_end, [&](std::string_view, const KeyEntry& entry) {
-      if (const Version* version = reads_rows ? entry.at(revision) : nullptr)
+      if (const Version* version = reads_rows ? entry.at(revision) : nullptr) {
         cost.bytes += version->row_bytes;
+        cost.is_cached = cost.is_cached && state.cache.has(version->revision(), version->place);
+      }
       return ++cost.keys <= keys_max;
     });
     cost.keys = std::max(cost.keys, before + 1);
@@ -172,12 +174,10 @@ class TxnReader final : public Reader {
   }
 
   Status read_range(Pieces& out) {
-    std::string piece;
-    const auto more = range_->next(Keyspace::kSliceBytes, piece);
+    const auto more = range_->next(Keyspace::kSliceBytes, out);
     if (!more.is_ok()) return more.status();
-    if (!*more) range_->append_totals(piece);
-    out.add(std::move(piece));
     if (!*more) {
+      out.add(range_->totals());
       range_.reset();
       end_operation(ResponseOp::kResponseRangeFieldNumber, out);
     }

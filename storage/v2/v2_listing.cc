@@ -13,6 +13,22 @@ int64_t seconds_left(const std::optional<Instant>& deadline, const Clock& now) {
   return left_us <= 0 ? 0 : (left_us + 999'999) / 1'000'000;
 }
 
+/// Each child lies in several blocks of memory. This lets the cache misses of many children overlap.
+template <class Iterator>
+void prefetch_children(Iterator first, Iterator end, size_t count) {
+  Iterator last = first;
+  for (; last != end && count > 0; ++last, --count) {
+    __builtin_prefetch(&last->second->path);
+    __builtin_prefetch(&last->second->created_index);
+    __builtin_prefetch(&last->second->expiration_unix_ns);
+  }
+  for (; first != last; ++first) {
+    __builtin_prefetch(first->second->path.data());
+    __builtin_prefetch(first->first.data() + first->first.size());
+    __builtin_prefetch(first->second->value.data());
+  }
+}
+
 }  // namespace
 
 NodeView view_of(const Node& node, const Clock& now) {
@@ -88,6 +104,7 @@ void Listing::visit_children(size_t& nodes_left, Visitor& visitor) {
   const auto& children = (directory != nullptr ? *directory : kDeleted).children;
   const auto& saved = former_->saved_;
   auto child = children.upper_bound(name);
+  if (!request_.recursive) prefetch_children(child, children.end(), nodes_left);
   auto changed = saved.upper_bound({path, name, UINT64_MAX});
   while (nodes_left > 0) {
     const bool has_changed = changed != saved.end() && std::get<0>(changed->first) == path;

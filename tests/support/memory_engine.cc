@@ -54,7 +54,7 @@ Status MemoryEngine::write(const WriteBatch& batch) {
   for (const auto& operation : batch.operations()) {
     switch (operation.kind) {
       case WriteBatch::Operation::Kind::kPut:
-        (*rows_)[operation.key] = operation.value;
+        (*rows_)[operation.key] = operation.content();
         break;
       case WriteBatch::Operation::Kind::kErase:
         rows_->erase(operation.key);
