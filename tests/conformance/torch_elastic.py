@@ -12,6 +12,7 @@ import json
 import os
 import pathlib
 import subprocess
+import signal
 import sys
 import time
 
@@ -188,10 +189,14 @@ def test_one_node_restarted_under_a_job(make_cluster, start_job, figure):
     job = start_job(cluster, launcher=["--monitor_interval=5"])  # The default was 5 s in PyTorch 1.13, and is 0.1 s in 2.6.
     job.wait_steps_after(0, 2, 60)
     node = cluster.nodes[0]
+    for agent in job.agents:  # Otherwise chance would decide whether their next request comes too early. The workers go on.
+        agent.send_signal(signal.SIGSTOP)
     took = node.terminate()
     moment = time.time()
     node.start().wait_healthy()
     back = time.time() - moment
+    for agent in job.agents:
+        agent.send_signal(signal.SIGCONT)
     job.wait_steps_after(moment, 2, 30)
     time.sleep(6)  # at least one keep-alive
     job.finish(workers=2, starts=2)
