@@ -158,6 +158,7 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
     const KeptAnswers& kept = machine.v3().kept_answers();
     WriteKey key = write_key(open, context.now);
     key.owner = machine.auth().policy().owner_of(request.call.caller);
+    key.user = machine.auth().policy().user_id_of(request.call.caller);
     if (kept.has_answer(request.idempotency_key, key.owner)) return propose(open, context.now);
     const bool is_lost = kept.is_lost(key, machine.cluster_time());
     if (!kept.has(request.idempotency_key, key.owner) && is_uncertain_pop(request, is_lost))

@@ -28,11 +28,11 @@ std::string separate_name(uint64_t owner, std::string_view name) { return (std::
 /// A write may be sent again after authentication was switched on or off.
 bool is_same_owner(uint64_t a, uint64_t b) { return a == b || a == 0 || b == 0; }
 
-/// Null if the owner has nothing in this KeptAnswers::ByOwner.
+/// Null if the user has nothing in this KeptAnswers::ByUser.
 template <class Map>
-typename Map::mapped_type oldest_of_owner(const Map& items, uint64_t owner) {
-  const auto it = items.lower_bound({owner, 0});
-  return it != items.end() && it->first.first == owner ? it->second : nullptr;
+typename Map::mapped_type oldest_of_user(const Map& items, uint64_t user) {
+  const auto it = items.lower_bound({user, 0});
+  return it != items.end() && it->first.first == user ? it->second : nullptr;
 }
 }  // namespace
 
@@ -85,13 +85,16 @@ void KeptAnswers::set_version(ClusterVersion version, Instant now) {
   if (version < ClusterVersion::k4)
     for (Answers::value_type& answer : by_key_)
       if (std::exchange(answer.second.owner, 0) != 0) write(answer);
+  if (version < ClusterVersion::k5)
+    for (Answers::value_type& answer : by_key_)
+      if (std::exchange(answer.second.user, 0) != 0) write(answer);
   version_ = version;
   plain_ = in_sessions_ = {};
   large_.clear();
   digest_ = 0;
   for (Answers::value_type& answer : by_key_) count(answer, true);
-  owned_sessions_.clear();
-  for (auto& session : sessions_) index_by_owner(session);
+  user_sessions_.clear();
+  for (auto& session : sessions_) index_by_user(session);
   limit_plain();
 }
 
@@ -164,9 +167,10 @@ bool KeptAnswers::is_lost(const WriteKey& key, Instant now) const {
   const Session* newest = separate != nullptr ? separate : named;
   if (newest != nullptr && newest->began < first_sent) return false;  // it has all from its floor on
   if (key.first_sent.us == 0 || first_sent > dropped_at_) return false;
-  // The sessions of one owner end in the order of their use. If an older one is still here, only others have lost answers.
-  const auto* oldest = version_ >= ClusterVersion::k5 ? oldest_of_owner(owned_sessions_, key.owner) : nullptr;
-  return oldest == nullptr || oldest->second.used >= first_sent;
+  // The sessions of one user end in the order of their use. If an older one is still here, only others have lost answers.
+  const auto* oldest = oldest_of_user(user_sessions_, key.user);
+  // A new run token may come from another user than that of the first try, so the session must be its own.
+  return oldest == nullptr || oldest->second.used >= first_sent || oldest->second.answers.rbegin()->second->second.owner != key.owner;
 }
 
 bool KeptAnswers::has_answer(const std::string& key, uint64_t owner) const {
@@ -177,7 +181,8 @@ bool KeptAnswers::has_answer(const std::string& key, uint64_t owner) const {
 
 void KeptAnswers::keep(const WriteKey& key, uint64_t request_hash, const mvcc::Outcome& outcome, Instant now, size_t counts_as) {
   if (version_ < ClusterVersion::k2) counts_as = 0;
-  const auto [it, is_new] = by_key_.emplace(stored_key(key), Kept{next_serial_++, request_hash, with_bounded_text(outcome, version_), now, counts_as, key.owner});
+  const uint64_t user = version_ >= ClusterVersion::k5 ? key.user : 0;
+  const auto [it, is_new] = by_key_.emplace(stored_key(key), Kept{next_serial_++, request_hash, with_bounded_text(outcome, version_), now, counts_as, key.owner, user});
   RALLY_CHECK(is_new);
   write(*it);
   if (const auto place = place_of({it->first, key.answered_below, {}})) return keep_in_session(*place, key.answered_below, *it);
@@ -191,7 +196,7 @@ void KeptAnswers::keep_in_session(const Place& place, uint64_t answered_below, A
   Session& session = it->second;
   if (is_new) session.began = answer.second.at;
   else by_use_.erase(session.used_serial);
-  if (session.owner != 0) owned_sessions_.erase({session.owner, session.used_serial});
+  if (session.user != 0) user_sessions_.erase({session.user, session.used_serial});
   session.used = answer.second.at;
   session.used_serial = answer.second.serial;
   by_use_.emplace(session.used_serial, &*it);
@@ -206,27 +211,26 @@ void KeptAnswers::keep_in_session(const Place& place, uint64_t answered_below, A
     drop(*session.answers.begin()->second);
     session.answers.erase(session.answers.begin());
   }
-  index_by_owner(*it);
+  index_by_user(*it);
   limit(session);
 }
 
-void KeptAnswers::index_by_owner(Sessions::value_type& session) {
-  const uint64_t owner = session.second.owner = session.second.answers.rbegin()->second->second.owner;
-  if (owner != 0) owned_sessions_.emplace(std::pair(owner, session.second.used_serial), &session);
+void KeptAnswers::index_by_user(Sessions::value_type& session) {
+  const uint64_t user = session.second.user = session.second.answers.rbegin()->second->second.user;
+  if (user != 0) user_sessions_.emplace(std::pair(user, session.second.used_serial), &session);
 }
 
 bool KeptAnswers::is_over_limit(const Share& share) const { return share.answers > settings_.answers_max || share.bytes > settings_.bytes_max; }
 
-uint64_t KeptAnswers::largest_owner(const Total& total) const {
-  if (version_ < ClusterVersion::k5) return 0;
+uint64_t KeptAnswers::largest_user(const Total& total) const {
   const auto amount = total.bytes > settings_.bytes_max ? &Share::bytes : &Share::answers;
-  size_t without_owner = total.*amount;
+  size_t without_user = total.*amount;
   std::pair<size_t, uint64_t> most;
-  for (const auto& [owner, share] : total.owners) {
-    without_owner -= share.*amount;
-    if (share.*amount > most.first) most = {share.*amount, owner};
+  for (const auto& [user, share] : total.users) {
+    without_user -= share.*amount;
+    if (share.*amount > most.first) most = {share.*amount, user};
   }
-  return most.first > without_owner ? most.second : 0;
+  return most.first > without_user ? most.second : 0;
 }
 
 void KeptAnswers::limit(Session& session) {
@@ -238,9 +242,9 @@ void KeptAnswers::limit(Session& session) {
   }
   write(*session.answers.rbegin()->second);  // it tells of the session
   while (is_over_limit(in_sessions_)) {
-    const uint64_t owner = largest_owner(in_sessions_);
-    auto* large = in_sessions_.bytes > settings_.bytes_max ? oldest_of_owner(in_sessions_.droppable, owner) : nullptr;
-    auto* oldest = oldest_of_owner(owned_sessions_, owner);
+    const uint64_t user = largest_user(in_sessions_);
+    auto* large = in_sessions_.bytes > settings_.bytes_max ? oldest_of_user(in_sessions_.droppable, user) : nullptr;
+    auto* oldest = oldest_of_user(user_sessions_, user);
     if (large != nullptr) forget_response(*large);
     else if (oldest != nullptr && &oldest->second != &session) end_session(*oldest);
     else break;
@@ -260,7 +264,7 @@ void KeptAnswers::forget_response(Answers::value_type& answer) {
 
 void KeptAnswers::limit_plain() {
   while (is_over_limit(plain_)) {
-    auto* oldest = oldest_of_owner(plain_.droppable, largest_owner(plain_));
+    auto* oldest = oldest_of_user(plain_.droppable, largest_user(plain_));
     drop_plain(oldest != nullptr ? *oldest : *order_.begin()->second);
   }
 }
@@ -286,7 +290,7 @@ void KeptAnswers::end_session(Sessions::value_type& session) {
   note_dropped(session.second.used);
   for (const auto& [sequence, answer] : session.second.answers) drop(*answer);
   by_use_.erase(session.second.used_serial);
-  owned_sessions_.erase({session.second.owner, session.second.used_serial});
+  user_sessions_.erase({session.second.user, session.second.used_serial});
   sessions_.erase(sessions_.find(session.first));
 }
 
@@ -318,11 +322,11 @@ void KeptAnswers::count(Answers::value_type& answer, bool in) {
     share.bytes += in ? bytes : -bytes;
   };
   add_to(total);
-  if (kept.owner != 0) {
-    const auto owned = total.owners.try_emplace(kept.owner).first;
+  if (kept.user != 0) {
+    const auto owned = total.users.try_emplace(kept.user).first;
     add_to(owned->second);
-    if (owned->second.answers == 0) total.owners.erase(owned);
-    const std::pair place(kept.owner, kept.serial);
+    if (owned->second.answers == 0) total.users.erase(owned);
+    const std::pair place(kept.user, kept.serial);
     if (!in) total.droppable.erase(place);
     else if (kept.session == nullptr || response_bytes(kept) > kSmallResponse) total.droppable.emplace(place, &answer);
   }
@@ -352,6 +356,7 @@ void KeptAnswers::collect_changes(storage::WriteBatch& batch) {
     row.set_cluster_time_us(kept.at.us);
     row.set_counts_as(kept.counts_as);
     row.set_owner(kept.owner);
+    row.set_user(kept.user);
     if (kept.session != nullptr) {
       row.set_session_floor(kept.session->floor);
       row.set_session_began_us(kept.session->began.us);
@@ -386,7 +391,7 @@ Status KeptAnswers::load(const storage::EngineView& view) {
       damage = Status::data_loss("a kept answer in the state is malformed");
       return false;
     }
-    const Kept kept{rows::number_of(key), row.request_hash(), {Status(static_cast<Code>(row.code()), row.text()), row.response()}, {row.cluster_time_us()}, row.counts_as(), row.owner()};
+    const Kept kept{rows::number_of(key), row.request_hash(), {Status(static_cast<Code>(row.code()), row.text()), row.response()}, {row.cluster_time_us()}, row.counts_as(), row.owner(), row.user()};
     next_serial_ = std::max({next_serial_, kept.serial + 1, row.session_used() + 1});
     Answers::value_type& answer = *by_key_.emplace(row.key(), kept).first;
     if (const auto place = parse(row.key()); place && row.session_floor() != 0) {
@@ -408,7 +413,7 @@ Status KeptAnswers::load(const storage::EngineView& view) {
   }));
   for (auto& session : sessions_) {
     by_use_.emplace(session.second.used_serial, &session);
-    index_by_owner(session);
+    index_by_user(session);
   }
   stored_below_ = next_serial_;
   return damage;

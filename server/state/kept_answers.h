@@ -16,7 +16,7 @@
 //
 // From cluster version 5 on a session belongs to its owner. Another owner who uses the same name gets a session of its own, whose name
 // in memory and in the rows begins with the owner and a line feed. No client can send that. A downgrade ends such sessions.
-// From that version on, the owner who holds the most loses its answers first at each limit.
+// From that version on, the user who holds the most loses its answers first at each limit. Those of its run tokens count as its own.
 //
 // Part of the replicated state, pure; owned by the state machine.
 #pragma once
@@ -39,12 +39,19 @@
 
 namespace rallypoint::server {
 
+/// Who has sent a write. Both are 0 while authentication is off.
+struct Author {
+  uint64_t owner = 0;  ///< auth::Policy::owner_of
+  uint64_t user = 0;   ///< auth::Policy::user_id_of
+};
+
 /// What a write says of itself, so that it is executed once: the fields of pb::V3Write and pb::RallyWrite.
 struct WriteKey {
   std::string_view text;        ///< the idempotency key; empty = none
   uint64_t answered_below = 0;  ///< 0 = the key belongs to no session
   Duration first_sent;          ///< how long before its proposal it was sent for the first time; 0 = it was not sent before
-  uint64_t owner = 0;           ///< no other owner gets its answer; 0 = authentication is off (StateMachine::owner_of)
+  uint64_t owner = 0;           ///< no other owner gets its answer; 0 = authentication is off
+  uint64_t user = owner;        ///< its answer counts against the share of this user
 
   template <class Write>
   void put_into(Write& write) const {
@@ -54,9 +61,9 @@ struct WriteKey {
     write.set_first_sent_us(static_cast<uint64_t>(first_sent.us));
   }
   template <class Write>
-  static WriteKey of(const Write& write, uint64_t owner = 0) {
+  static WriteKey of(const Write& write, Author author = {}) {
     constexpr uint64_t kLongest = uint64_t{1} << 53;  // 285 years
-    return {write.idempotency_key(), write.answered_below(), Duration::micros(static_cast<int64_t>(std::min(write.first_sent_us(), kLongest))), owner};
+    return {write.idempotency_key(), write.answered_below(), Duration::micros(static_cast<int64_t>(std::min(write.first_sent_us(), kLongest))), author.owner, author.user};
   }
 };
 
@@ -117,6 +124,7 @@ class KeptAnswers {
     Instant at;
     size_t counts_as = 0;
     uint64_t owner = 0;
+    uint64_t user = 0;           ///< 0 before cluster version 5
     Session* session = nullptr;  ///< null = the key is of the client's own choice
     uint64_t sequence = 0;
     bool is_unwritten = false;
@@ -126,7 +134,7 @@ class KeptAnswers {
     uint64_t floor = 1;      ///< lower sequences are not executed
     Instant began, used;     ///< cluster time of the first and the last answer that was kept
     uint64_t used_serial = 0;  ///< of the last one
-    uint64_t owner = 0;        ///< of the answer with the highest sequence
+    uint64_t user = 0;         ///< of the answer with the highest sequence
     std::map<uint64_t, Answers::value_type*> answers;  ///< by sequence, never empty
   };
   using Sessions = std::unordered_map<std::string, Session>;
@@ -134,13 +142,13 @@ class KeptAnswers {
     std::string session;
     uint64_t sequence = 0;
   };
-  /// By owner and serial. Owner 0 is left out, so that these cost nothing without authentication.
+  /// By user and serial. User 0 is left out, so that these cost nothing without authentication.
   template <class Item>
-  using ByOwner = std::map<std::pair<uint64_t, uint64_t>, Item*>;
+  using ByUser = std::map<std::pair<uint64_t, uint64_t>, Item*>;
   /// The answers that share a limit.
   struct Total : Share {
-    std::map<uint64_t, Share> owners;        ///< without owner 0
-    ByOwner<Answers::value_type> droppable;  ///< those that can go alone: all plain ones, and the large ones of sessions
+    std::map<uint64_t, Share> users;        ///< without user 0
+    ByUser<Answers::value_type> droppable;  ///< those that can go alone: all plain ones, and the large ones of sessions
   };
 
   [[nodiscard]] static std::optional<Place> parse(std::string_view text);
@@ -157,9 +165,9 @@ class KeptAnswers {
   void limit(Session& session);
   void limit_plain();
   [[nodiscard]] bool is_over_limit(const Share& share) const;
-  /// The owner who holds the most of what is over its limit; 0 = the oldest of all goes. Takes O(owners).
-  [[nodiscard]] uint64_t largest_owner(const Total& total) const;
-  void index_by_owner(Sessions::value_type& session);
+  /// The user who holds the most of what is over its limit; 0 = the oldest of all goes. Takes O(users).
+  [[nodiscard]] uint64_t largest_user(const Total& total) const;
+  void index_by_user(Sessions::value_type& session);
   void forget_response(Answers::value_type& answer);
   void end_session(Sessions::value_type& session);
   void dissolve_sessions();
@@ -179,7 +187,7 @@ class KeptAnswers {
   Sessions sessions_;
   std::map<uint64_t, Sessions::value_type*> by_use_;  ///< by Session::used_serial
   std::map<uint64_t, Answers::value_type*> large_;   ///< of sessions, with a large response; by serial
-  ByOwner<Sessions::value_type> owned_sessions_;     ///< with Session::used_serial
+  ByUser<Sessions::value_type> user_sessions_;      ///< with Session::used_serial
   Total plain_, in_sessions_;
   Instant dropped_at_;  ///< of the newest answer that was dropped with its session, or may have been before the version was raised
   Instant raised_at_;   ///< to version 2; keys of sessions that were kept before are in order_

@@ -200,7 +200,7 @@ Status StateMachine::apply_command(std::string_view bytes, const raft::Entry& en
   if (is_left_out) return Status::ok();  // nobody waits for an answer: the process that did has crashed
   if (auth_.policy().enabled && !authorize(command, effects)) return Status::ok();
   if (command.body_case() == pb::Command::kRallyWrite) {
-    rendezvous::Answer answer = apply_rally(command.rally_write(), owner_of(command), entry, SpaceRules(*this, command), effects);
+    rendezvous::Answer answer = apply_rally(command.rally_write(), author_of(command), entry, SpaceRules(*this, command), effects);
     update_run_principals();
     for (rendezvous::AgentId& agent : rally_.take_entered()) effects.agents_entered.push_back(std::move(agent));
     effects.answers.push_back({node, command.incarnation(), command.sequence(), std::move(answer)});
@@ -233,7 +233,7 @@ Status StateMachine::apply_v3(const pb::Command& command, const raft::Entry& ent
     const bool wanted = local_ == std::pair(node, command.incarnation());
     const int64_t compacted = v3_->keyspace().compacted();
     const SpaceRules space(*this, command);
-    auto outcome = v3_->apply(write, {settings_.cluster_id, node.value(), entry.term.value()}, wanted, time_.cluster_time, owner_of(command), &space);
+    auto outcome = v3_->apply(write, {settings_.cluster_id, node.value(), entry.term.value()}, wanted, time_.cluster_time, author_of(command), &space);
     if (!outcome.is_ok()) return outcome.status();
     answer = std::move(*outcome);
     if (v3_->keyspace().compacted() != compacted) quotas_.count_compaction(effects.compacted = v3_->keyspace().compacted());
@@ -279,9 +279,9 @@ mvcc::Outcome StateMachine::apply_downgrade(const pb::V3Write& write, const raft
 
 /// With an idempotency key it is executed once: later ones get the first one's answer. Of one that had to wait is noted that
 /// it was executed, and whoever sends it again waits for the same.
-rendezvous::Answer StateMachine::apply_rally(const pb::RallyWrite& write, uint64_t owner, const raft::Entry& entry, const SpaceRules& space, Effects& effects) {
+rendezvous::Answer StateMachine::apply_rally(const pb::RallyWrite& write, Author author, const raft::Entry& entry, const SpaceRules& space, Effects& effects) {
   using rendezvous::Answer;
-  const WriteKey key = WriteKey::of(write, owner);
+  const WriteKey key = WriteKey::of(write, author);
   const auto kind = static_cast<rendezvous::Kind>(write.kind());
   // A join is known by its agent's incarnation, and its answer may be large.
   const bool is_known = version_ >= ClusterVersion::k2 && kind == rendezvous::Kind::kJoin;

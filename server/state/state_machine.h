@@ -157,7 +157,7 @@ class StateMachine {
   /// Between two entries.
   Status change_version(ClusterVersion version);
   mvcc::Outcome apply_downgrade(const pb::V3Write& write, const raft::Entry& entry);
-  rendezvous::Answer apply_rally(const pb::RallyWrite& write, uint64_t owner, const raft::Entry& entry, const SpaceRules& space, Effects& effects);
+  rendezvous::Answer apply_rally(const pb::RallyWrite& write, Author author, const raft::Entry& entry, const SpaceRules& space, Effects& effects);
   [[nodiscard]] rendezvous::Moment moment(const raft::Entry& entry) const;
 
   // state_machine_quotas.cc
@@ -169,8 +169,7 @@ class StateMachine {
   // state_machine_auth.cc
   /// Adds a refusal to the answers and returns false if the command's caller lacks a permission.
   bool authorize(const pb::Command& command, Effects& effects) const;
-  /// Who owns the leases and kept answers that a command creates: its user, or the principal of its run. 0 while authentication is off.
-  [[nodiscard]] uint64_t owner_of(const pb::Command& command) const;
+  [[nodiscard]] Author author_of(const pb::Command& command) const;
   mvcc::Outcome apply_auth(const pb::Command& command, const raft::Entry& entry);
   mvcc::Outcome apply_run_token(const pb::Command& command);
   void update_run_principals();

@@ -46,8 +46,9 @@ bool StateMachine::authorize(const pb::Command& command, Effects& effects) const
   return false;
 }
 
-uint64_t StateMachine::owner_of(const pb::Command& command) const {
-  return auth_.policy().owner_of(auth::Caller{command.caller()});
+Author StateMachine::author_of(const pb::Command& command) const {
+  const auth::Caller caller{command.caller()};
+  return {auth_.policy().owner_of(caller), auth_.policy().user_id_of(caller)};
 }
 
 mvcc::Outcome StateMachine::apply_auth(const pb::Command& command, const raft::Entry& entry) {
@@ -57,7 +58,7 @@ mvcc::Outcome StateMachine::apply_auth(const pb::Command& command, const raft::E
   pb::AuthCommand changes;
   if (!changes.ParseFromString(write.request())) return malformed_auth_command();
 
-  const WriteKey key = WriteKey::of(write, owner_of(command));
+  const WriteKey key = WriteKey::of(write, author_of(command));
   const uint64_t hash = hash_without_passwords(changes);
   KeptAnswers& kept = v3_->kept_answers();
   if (const mvcc::Outcome* earlier = kept.find(key, hash, time_.cluster_time)) return *earlier;
@@ -73,7 +74,7 @@ mvcc::Outcome StateMachine::apply_auth(const pb::Command& command, const raft::E
 mvcc::Outcome StateMachine::apply_run_token(const pb::Command& command) {
   v1::TokenRequest request;
   if (!request.ParseFromString(command.v3_write().request())) return malformed_auth_command();
-  if (owner_of(command) == 0) return {};  // authentication is off
+  if (author_of(command).owner == 0) return {};  // authentication is off
   const auto id = auth_.issue_run_principal(auth::Caller{command.caller()}, request.run(),
                                             is_run_open(rally_, request.run()), command.v3_write().secret(),
                                             time_.cluster_time);

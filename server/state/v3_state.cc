@@ -62,20 +62,20 @@ void V3State::set_version(ClusterVersion version, Instant now) {
   kept_answers_.set_version(version, now);
 }
 
-Result<Outcome> V3State::apply(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now, uint64_t owner, const SpaceRules* space) {
-  auto outcome = execute_once(write, header, wanted, now, owner, space);
+Result<Outcome> V3State::apply(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now, Author author, const SpaceRules* space) {
+  auto outcome = execute_once(write, header, wanted, now, author, space);
   if (!outcome.is_ok() || !outcome->is_deferred()) return outcome;
   if (!wanted) return Outcome{};
   const auto open = [&](auto request) { return parse(request, write.request()) ? keyspace_->open_answer(request, *outcome, header) : Outcome{malformed(), {}}; };
   return static_cast<V3WriteKind>(write.kind()) == V3WriteKind::kTxn ? open(etcdserverpb::TxnRequest()) : open(etcdserverpb::DeleteRangeRequest());
 }
 
-Result<Outcome> V3State::execute_once(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now, uint64_t owner, const SpaceRules* space) {
-  const WriteKey key = WriteKey::of(write, owner);
-  if (key.text.empty()) return execute(write, wanted ? &header : nullptr, now, owner, space);
+Result<Outcome> V3State::execute_once(const pb::V3Write& write, const HeaderInfo& header, bool wanted, Instant now, Author author, const SpaceRules* space) {
+  const WriteKey key = WriteKey::of(write, author);
+  if (key.text.empty()) return execute(write, wanted ? &header : nullptr, now, author.owner, space);
   const uint64_t hash = KeptAnswers::hash_of(write.request()) + write.kind();
   if (const Outcome* kept = kept_answers_.find(key, hash, now)) return *kept;
-  auto outcome = execute(write, &header, now, owner, space);
+  auto outcome = execute(write, &header, now, author.owner, space);
   if (outcome.is_ok()) kept_answers_.keep(key, hash, *outcome, now);
   return outcome;
 }

@@ -40,8 +40,8 @@ class V3State {
   void set_version(ClusterVersion version, Instant now);
 
   /// `header` of whoever answers; its revision comes from the keyspace. `wanted` = somebody waits for the answer here.
-  /// `owner`: see StateMachine::owner_of. A large answer comes as Outcome::reader. `space` null = everything fits.
-  Result<mvcc::Outcome> apply(const pb::V3Write& write, const mvcc::HeaderInfo& header, bool wanted, Instant now, uint64_t owner = 0,
+  /// A large answer comes as Outcome::reader. `space` null = everything fits.
+  Result<mvcc::Outcome> apply(const pb::V3Write& write, const mvcc::HeaderInfo& header, bool wanted, Instant now, Author author = {},
                               const SpaceRules* space = nullptr);
   Status apply(const pb::LeaseExpiry& expiry, uint64_t entry_term);
   void apply(const pb::LeaseCheckpoints& checkpoints, uint64_t entry_term);
@@ -77,7 +77,7 @@ class V3State {
  private:
   explicit V3State(const Settings& settings) : leases_max_(settings.leases_max), lessor_(settings.lessor), kept_answers_(settings.answers) {}
   /// Returns the kept answer if the write was executed before.
-  Result<mvcc::Outcome> execute_once(const pb::V3Write& write, const mvcc::HeaderInfo& header, bool wanted, Instant now, uint64_t owner, const SpaceRules* space);
+  Result<mvcc::Outcome> execute_once(const pb::V3Write& write, const mvcc::HeaderInfo& header, bool wanted, Instant now, Author author, const SpaceRules* space);
   Result<mvcc::Outcome> execute(const pb::V3Write& write, const mvcc::HeaderInfo* header, Instant now, uint64_t owner, const SpaceRules* space);
   Result<mvcc::Outcome> grant(const pb::V3Write& write, const mvcc::HeaderInfo* header, Instant now, uint64_t owner);
   Result<mvcc::Outcome> revoke(std::string_view bytes, const mvcc::HeaderInfo* header);

@@ -52,6 +52,13 @@ uint64_t Policy::owner_of(Caller caller) const {
   return static_cast<uint64_t>(principal->run.empty() ? principal->user->id : caller);
 }
 
+uint64_t Policy::user_id_of(Caller caller) const {
+  const Principal* principal = enabled ? find(caller) : nullptr;
+  // Root may make tokens for the runs of several teams.
+  if (principal == nullptr || principal->user->rights->is_root) return owner_of(caller);
+  return static_cast<uint64_t>(principal->user->id);
+}
+
 std::string Policy::signing_key(Caller caller) const {
   const Principal* principal = find(caller);
   if (!enabled || principal == nullptr || principal->secret.empty()) return {};

@@ -86,6 +86,8 @@ struct Policy {
   /// Who owns the caller's leases and kept answers: its user, or the principal of its run. 0 while
   /// authentication is off.
   [[nodiscard]] uint64_t owner_of(Caller caller) const;
+  /// The same, but the principal of a run counts as the user who made it, unless that is root.
+  [[nodiscard]] uint64_t user_id_of(Caller caller) const;
   /// The key that signs this principal's tokens. Empty if it has no valid tokens.
   [[nodiscard]] std::string signing_key(Caller caller) const;
 

@@ -77,6 +77,18 @@ TEST(KeptAnswers, FromVersion5OnTheOwnerWhoHoldsTheMostLosesItsOwn) {
         }
 }
 
+TEST(KeptAnswers, TheRunTokensOfAUserShareItsPart) {
+  for (const uint64_t answered_below : {0U, 1U}) {
+    Keeper keeper({.answers_max = 10}, ClusterVersion::k5);
+    for (const char* key : {"a/1", "b/1"}) ASSERT_TRUE(keeper.executes({key, answered_below, {}, kAnn}));
+    for (uint64_t token = 100; token < 200; ++token) {
+      ASSERT_TRUE(keeper.executes({std::to_string(token) + "/1", answered_below, {}, token, kBob}));
+      keeper.restart(ClusterVersion::k5);
+    }
+    for (const char* key : {"a/1", "b/1"}) EXPECT_TRUE(keeper.kept->has(key, kAnn));
+  }
+}
+
 TEST(KeptAnswers, TheLostAnswersOfOneOwnerDoNotStopTheRetriesOfAnother) {
   Keeper keeper({.answers_max = 10}, ClusterVersion::k5);
   ASSERT_TRUE(keeper.executes({"ann/1", 1, {}, kAnn}));
@@ -85,6 +97,7 @@ TEST(KeptAnswers, TheLostAnswersOfOneOwnerDoNotStopTheRetriesOfAnother) {
   for (int i = 0; i < 20; ++i) ASSERT_TRUE(keeper.executes({std::to_string(i) + "/1", 1, {}, kBob}));
   EXPECT_TRUE(keeper.executes({"new/1", 1, Duration::seconds(1), kAnn}));
   EXPECT_EQ(keeper.code_of({"0/1", 1, Duration::seconds(1), kBob}), Code::kDeadlineExceeded);
+  EXPECT_EQ(keeper.code_of({"0/1", 1, Duration::seconds(1), /*owner=*/100, kAnn}), Code::kDeadlineExceeded);
 }
 
 TEST(KeptAnswers, FromVersion5OnNobodyEndsAnotherOwnersSession) {
