@@ -42,6 +42,7 @@ NodeSettings settings_from(const Options& options, const Identity& identity, con
   settings.raft.held_log_bytes_max = plan.held_log_bytes;
   settings.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
   settings.requests.v3.reads.has_workers = true;
+  settings.requests.v3.watch.prefetch_bytes = 1 << 20;
   settings.requests.v3.reads.has_spare_cores = !SharedLoop::pays_off(planned_threads(options));
   settings.auto_compaction = options.auto_compaction;
   settings.name = identity.name;
@@ -165,9 +166,9 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
           .flush = [this] { shared_->executor().run_posted(); },
           .check_state = [this](auto engine, bool is_urgent) { engine_worker_->check(std::move(engine), is_urgent); },
           .defragment = [this](auto engine) { engine_worker_->defragment(std::move(engine)); },
-          .join_answer = [this](AnswerJoin join) {
-            const bool is_long = join.is_long();
-            read_workers_.post([this, join = std::move(join)]() mutable { join.run(), loop_->mailbox().post(std::move(join)); }, is_long);
+          .run_read_task = [this](ReadTask task) {
+            const bool is_long = task.is_long();
+            read_workers_.post([this, task = std::move(task)]() mutable { task.run(), loop_->mailbox().post(std::move(task)); }, is_long);
           },
           .log_stats = &log_->stats(),
           .peer_stats = &transport_->stats()},

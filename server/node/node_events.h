@@ -82,7 +82,7 @@ struct Shutdown {};
 using NodeEvent =
     std::variant<std::vector<Request>, std::vector<raft::Message>, PeerApp, PeerLost, PeerRemovedUs,
                  raft::Persisted, SnapshotInstalled, raft::SnapshotReady, raft::SnapshotBytes, SnapshotPart,
-                 SnapshotFailed, StateChecked, Defragmented, JoinRequested, WantedSize, AnswerJoin, Shutdown>;
+                 SnapshotFailed, StateChecked, Defragmented, JoinRequested, WantedSize, ReadTask, Shutdown>;
 
 /// All are called on the loop's thread. Unless a comment says otherwise, they must be set and must not block.
 struct NodeCallbacks {
@@ -120,7 +120,7 @@ struct NodeCallbacks {
   std::function<void(std::shared_ptr<storage::Engine>)> defragment = nullptr;
   /// Runs it on another thread, and sends it back as an event. Only needed with
   /// LongReads::Limits::has_workers.
-  std::function<void(AnswerJoin)> join_answer = nullptr;
+  std::function<void(ReadTask)> run_read_task = nullptr;
   const LogStats* log_stats = nullptr;         ///< for the view; may be null
   const TransportStats* peer_stats = nullptr;  ///< for the view; may be null
 };

@@ -105,7 +105,7 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   send_replies();
   // 6. Long reads and watchers that catch up come last, so that they delay no reply of this turn.
   run_slices();
-  start_joins();
+  start_read_tasks();
 
   time_keeper_.observe_log(replica_);
   if (is_done()) store_commit();
@@ -253,9 +253,9 @@ void NodeLoop::run_slices() {
   requests_.flush();
 }
 
-void NodeLoop::start_joins() {
-  for (AnswerJoin& join : requests_.long_reads().take_joins())
-    replica_.callbacks.join_answer(std::move(join));
+void NodeLoop::start_read_tasks() {
+  for (ReadTask& task : requests_.long_reads().take_tasks())
+    replica_.callbacks.run_read_task(std::move(task));
 }
 
 void NodeLoop::take_sample() {

@@ -89,7 +89,7 @@ class NodeLoop {
   void serve_reads();
   void send_replies();
   void run_slices();
-  void start_joins();
+  void start_read_tasks();
   void store_commit();
   void take_sample();
   void plan_next_turn();
@@ -116,8 +116,8 @@ class NodeLoop {
   void handle(Defragmented& defragmented) { maintenance_.on_defragmented(defragmented.status); }
   void handle(JoinRequested& join);
   void handle(WantedSize& size) { membership_.size_keeper().set_wanted_size(size.members); }
-  void handle(AnswerJoin& join) {
-    requests_.long_reads().on_joined(std::move(join), machine().v3().keyspace(), replica_.position());
+  void handle(ReadTask& task) {
+    requests_.long_reads().on_task_done(std::move(task), {machine(), {}, replica_.position(), {}});
   }
   void handle(Shutdown&);
   /// Requests offers each permitted request here first. Returns false if Requests must serve it.

@@ -53,8 +53,8 @@ void NodeLoop::serve_serializable_ranges(Instant now) {
     return std::holds_alternative<std::vector<Request>>(event);
   });
   for (NodeEvent& event : std::exchange(next_events_, {})) {
-    if (auto* join = std::get_if<AnswerJoin>(&event)) {
-      handle(*join);
+    if (auto* task = std::get_if<ReadTask>(&event)) {
+      handle(*task);
       continue;
     }
     if (auto* batch = std::get_if<std::vector<Request>>(&event)) {
@@ -72,7 +72,7 @@ void NodeLoop::serve_serializable_ranges(Instant now) {
   }
   view_.count_requests(ranges);
   requests_.take_reads(std::move(ranges), {*replica_.machine, now, replica_.position()}, ttl_clock());
-  start_joins();
+  start_read_tasks();
 }
 
 /// All other events stay, in their order.

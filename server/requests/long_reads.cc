@@ -58,10 +58,7 @@ void LongReads::start_now(const Call& call, std::unique_ptr<LongRead> read, cons
   Job& job = add_job(call, std::move(read), 0);
   job.is_short = true;
   job.building = Charge(call.account, Pool::kAnswers);  // admit_at_once() looks at this pool.
-  while (job.progress == LongRead::Progress::kIncomplete)
-    if (Status status = build_slice(job, context); !status.is_ok())
-      return fail(job, std::move(status), context.at);
-  join(job, context);
+  advance(job, context);
 }
 
 void LongReads::add_write_answer(const Call& call, std::shared_ptr<mvcc::Reader> reader,
@@ -97,7 +94,7 @@ void LongReads::enqueue(Job& job) {
 
 void LongReads::resume(const Call& call) {
   if (const auto it = jobs_.find(call_key(call));
-      it != jobs_.end() && !it->second.queued && it->second.join == 0)
+      it != jobs_.end() && !it->second.queued && it->second.task == 0)
     enqueue(it->second);
 }
 
@@ -118,7 +115,7 @@ void LongReads::run_slice(const ReadContext& context, Instant now) {
   const auto running_end =
       std::next(line.begin(), static_cast<ptrdiff_t>(std::min(line.size(), kRunningMax)));
   const auto job = std::find_if(line.begin(), running_end, [&](Job* next) {
-    return !is_in_step_pause(*next, now) && claim_memory(*next);
+    return next->task == 0 && !is_in_step_pause(*next, now) && claim_memory(*next);
   });
   if (job == running_end) return pause(line, now, context.at);
   line.front()->paused_since.reset();
@@ -155,10 +152,18 @@ bool LongReads::claim_memory(Job& job) {
 }
 
 void LongReads::advance(Job& job, const ReadContext& context) {
-  if (job.progress == LongRead::Progress::kIncomplete)
+  while (job.progress == LongRead::Progress::kIncomplete) {
     if (Status status = build_slice(job, context); !status.is_ok())
       return fail(job, std::move(status), context.at);
-  if (job.progress != LongRead::Progress::kIncomplete) join(job, context);
+    mvcc::Pieces needed = job.pieces.take_needed();
+    if (job.progress != LongRead::Progress::kIncomplete) break;
+    if (needed.reads_engine() && limits_.has_workers) {
+      job.task = ++tasks_started_;
+      return tasks_.push_back({call_key(job.call), job.task, std::move(needed), {}, job.read, job.state});
+    }
+    if (!job.is_short) return;
+  }
+  join(job, context);
 }
 
 Status LongReads::build_slice(Job& job, const ReadContext& context) {
@@ -180,8 +185,8 @@ Status LongReads::build_slice(Job& job, const ReadContext& context) {
 void LongReads::join(Job& job, const ReadContext& context) {
   const bool is_large = job.pieces.size() > mvcc::Keyspace::kSliceBytes;
   if (limits_.has_workers && (job.pieces.reads_engine() || (is_large && limits_.has_spare_cores))) {
-    job.join = ++joins_started_;
-    joins_.push_back({call_key(job.call), job.join, std::exchange(job.pieces, {}),
+    job.task = ++tasks_started_;
+    tasks_.push_back({call_key(job.call), job.task, std::exchange(job.pieces, {}),
                       std::exchange(job.building, {}), job.read, job.state});
     return dequeue(job);
   }
@@ -191,21 +196,29 @@ void LongReads::join(Job& job, const ReadContext& context) {
   if (*is_complete) send(job, context.at);
 }
 
-void AnswerJoin::run() {
+void LongReads::prefetch(std::shared_ptr<mvcc::HistoryPrefetch> history) {
+  tasks_.push_back({.state = state_, .history = std::move(history)});
+}
+
+void ReadTask::run() {
+  if (history) return history->run();
   is_complete = pieces.join(kWorkerJoinBytes);
 }
 
-void LongReads::on_joined(AnswerJoin join, const mvcc::Keyspace& keyspace, const RaftPosition& at) {
-  const auto it = jobs_.find(join.call);
-  if (it == jobs_.end() || it->second.join != join.number) return;
+void LongReads::on_task_done(ReadTask task, const ReadContext& context) {
+  if (task.history) return task.history->finish();
+  const auto it = jobs_.find(task.call);
+  if (it == jobs_.end() || it->second.task != task.number) return;
   Job& job = it->second;
-  if (!join.is_complete.is_ok()) return fail(job, join.is_complete.status(), at);
-  cache_loaded_rows(join.pieces, job.progress, keyspace);
-  if (!*join.is_complete) return joins_.push_back(std::move(join));
-  job.join = 0;
-  job.pieces = std::move(join.pieces);
-  job.building = std::move(join.charge);
-  send(job, at);
+  if (!task.is_complete.is_ok()) return fail(job, task.is_complete.status(), context.at);
+  cache_loaded_rows(task.pieces, job.progress, context.machine.v3().keyspace());
+  if (!*task.is_complete) return tasks_.push_back(std::move(task));
+  job.task = 0;
+  if (job.progress == LongRead::Progress::kIncomplete)  // The task has only loaded rows.
+    return job.is_short ? advance(job, context) : queue_.resume(job.call.account);
+  job.pieces = std::move(task.pieces);
+  job.building = std::move(task.charge);
+  send(job, context.at);
 }
 
 void LongReads::send(Job& job, const RaftPosition& at) {
@@ -245,7 +258,7 @@ void LongReads::expire(int64_t compacted, Instant now, const RaftPosition& at) {
   std::erase_if(step_pauses_, [&](const auto& entry) { return entry.second <= now; });
   for (auto it = begun_.begin(); it != begun_.end();) {
     Job& job = **it++;
-    if (!job.queued && job.join == 0 && !job.parked_since) job.parked_since = now;
+    if (!job.queued && job.task == 0 && !job.parked_since) job.parked_since = now;
     if (job.read->pinned_revision() < compacted && !job.delays_compaction_since)
       job.delays_compaction_since = now;
     if (now - job.kept_since.value_or(now) >= kFormerStateMax)

@@ -6,6 +6,7 @@
 //     +---- V3More ---- parked <-+  (a part of a stream was sent)
 //
 // A read worker joins the pieces if that needs the disk, or if they are large and a core is free for it.
+// It also loads the rows that a running read must look at, such as values to sort or compare.
 //
 // The size of an answer is not known beforehand. So a read pauses while there is no room to build it or to
 // send it (server/protocol/memory_account.h).
@@ -23,18 +24,20 @@
 #include "server/calls/replies.h"
 #include "server/calls/waiting_calls.h"
 #include "server/requests/long_read.h"
+#include "storage/mvcc/history_prefetch.h"
 
 namespace rallypoint::server {
 
-/// A part of the joining of one answer. It owns all that it uses, so any thread may run it.
+/// The part of a read that a worker does. It owns all that it uses, so any thread may run it.
 /// Only the node loop may destroy it.
-struct AnswerJoin {
+struct ReadTask {
   CallKey call;
-  uint64_t number = 0;  ///< tells it from a join of an earlier read of the call
+  uint64_t number = 0;  ///< tells it from a task of an earlier read of the call
   mvcc::Pieces pieces;
   Charge charge;
   std::shared_ptr<const LongRead> read;  ///< It pins the rows, also after the call is cancelled.
   std::shared_ptr<void> state;           ///< See LongReads::keep_ranges().
+  std::shared_ptr<mvcc::HistoryPrefetch> history = nullptr;  ///< Instead of a call and its pieces.
   Result<bool> is_complete = false;
 
   [[nodiscard]] bool is_long() const { return pieces.size() > mvcc::Keyspace::kSliceBytes; }
@@ -46,7 +49,7 @@ class LongReads {
   struct Limits {
     /// A read that visits more keys is never answered at once.
     size_t at_once_keys_max = 128;
-    bool has_workers = false;  ///< The owner runs the joins of take_joins().
+    bool has_workers = false;  ///< The owner runs the results of take_tasks().
     bool has_spare_cores = false;
   };
   /// A read fails when it has kept compaction from deleting rows for this long.
@@ -85,9 +88,11 @@ class LongReads {
   /// Reports the time of the last slice. If it built a large answer in one step, the next such read of its
   /// connection waits (server/requests/step_pause.h).
   void on_slice_ended(Instant from, Instant to);
-  /// Each must be run and then given to on_joined().
-  std::vector<AnswerJoin> take_joins() { return std::exchange(joins_, {}); }
-  void on_joined(AnswerJoin join, const mvcc::Keyspace& keyspace, const RaftPosition& at);
+  /// Each must be run and then given to on_task_done().
+  std::vector<ReadTask> take_tasks() { return std::exchange(tasks_, {}); }
+  void on_task_done(ReadTask task, const ReadContext& context);
+  /// Makes a task of it.
+  void prefetch(std::shared_ptr<mvcc::HistoryPrefetch> history);
   [[nodiscard]] bool waits_for_memory() const { return queue_.has_paused(); }
   /// Lets the reads that wait for memory try again.
   void retry_paused() { queue_.resume_all(); }
@@ -109,12 +114,12 @@ class LongReads {
     Charge waiting, building;
     bool answers_write = false;
     bool is_short = false;        ///< from start_now()
-    uint64_t join = 0;            ///< the number of the join that has its pieces and their charge; 0 = none
+    uint64_t task = 0;            ///< the number of the task for which it waits; 0 = none
     std::shared_ptr<void> state;  ///< state_ when it began
     mvcc::Pieces pieces;
     LongRead::Progress progress = LongRead::Progress::kIncomplete;
     std::optional<FairQueue<Job*>::Position>
-        queued;  ///< in its connection's queue, unless parked or at a worker
+        queued;  ///< in its connection's queue, unless it is parked or a worker has its pieces
     std::optional<std::list<Job*>::iterator> begun;  ///< in begun_
     std::optional<Instant> parked_since, delays_compaction_since, kept_since;
     std::optional<Instant> paused_since;  ///< only of the first job of a line
@@ -144,8 +149,8 @@ class LongReads {
   /// The connection for which the last slice built a large answer in one step.
   std::optional<Account> long_step_of_;
   std::map<Account, Instant> step_pauses_;  ///< their ends; expire() removes those that have passed
-  std::vector<AnswerJoin> joins_;
-  uint64_t joins_started_ = 0;
+  std::vector<ReadTask> tasks_;
+  uint64_t tasks_started_ = 0;
   std::shared_ptr<void> state_ = std::make_shared<char>();  ///< It counts the readers of the present state.
   size_t turn_bytes_ = 0;
   uint64_t small_reads_ = 0;

@@ -253,7 +253,11 @@ Status V3Requests::run_slice(const StateMachine& machine, Instant now, const v2:
                              const RaftPosition& at) {
   const bool is_read = queues_.long_reads.has_work() && (next_slice_is_read_ || !hub().has_work());
   next_slice_is_read_ = !is_read;
-  if (!is_read) return watches_.hub().catch_up(machine.v3().keyspace(), header(at), now).status();
+  if (!is_read) {
+    const Result<bool> more = watches_.hub().catch_up(machine.v3().keyspace(), header(at), now);
+    if (auto history = watches_.hub().take_prefetch()) queues_.long_reads.prefetch(std::move(history));
+    return more.status();
+  }
   queues_.long_reads.run_slice({machine, clock, at, header(at)}, now);
   return Status::ok();
 }

@@ -2,6 +2,7 @@
 
 #include "raft/base/byte_order.h"
 #include "raft/base/crc32c.h"
+#include "raft/base/damaged_data.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
 
@@ -51,6 +52,43 @@ Revision pair_before(const KeyEntry& entry, int64_t main) {
   const Version* version = entry.before({main, 0});
   return version != nullptr && !version->is_tombstone ? version->revision() : Revision{};
 }
+
+/// Compares rows of the history with the index, which a quick start has built without them. It cannot tell whether the last rows
+/// of a transaction are missing; only the background check finds that.
+class HistoryCheck {
+ public:
+  HistoryCheck(const Keyspace::State& state, const Revision& from) : state_(state), expected_(std::max(from, kFirstWrite)) {}
+
+  Status add(const Revision& at, std::string_view key, std::string_view row) {
+    if (!state_.has_unread_rows) return Status::ok();
+    RALLY_RETURN_IF_ERROR(reach(at));
+    expected_ = {at.main, at.sub + 1};
+    const KeyEntry* entry = state_.index.find(key);
+    const Version* version = entry != nullptr ? entry->written_at(at) : nullptr;
+    return version == nullptr || version->row_crc == crc32c(0, row) ? Status::ok() : damage(at);
+  }
+  /// Fails if a row before this one was left out. A restore can leave a true gap, so the index decides.
+  Status reach(const Revision& at) const {
+    if (!state_.has_unread_rows || at <= expected_ || (expected_.sub != 0 && at == Revision{expected_.main + 1, 0})) return Status::ok();
+    if (at.main <= state_.compacted + 1) return Status::ok();
+    for (const auto& item : state_.index.map()) {
+      yield_point();
+      const Version* version = item.second.before(at);
+      if (version != nullptr && expected_ <= version->revision()) return damage(version->revision());
+    }
+    return Status::ok();
+  }
+
+ private:
+  static constexpr Revision kFirstWrite{2, 0};
+  Status damage(const Revision& at) const {
+    state_.engine->report_damage();
+    return Status::data_loss("the row of revision " + std::to_string(at.main) + " is missing or wrong; " + kDamagedDataAdvice);
+  }
+
+  const Keyspace::State& state_;
+  Revision expected_;
+};
 }  // namespace
 
 RowSummary summary_of(const Pair& pair, std::string_view row, const RowName& name) {
@@ -185,12 +223,17 @@ Result<std::optional<Bytes>> Keyspace::pair_at(std::string_view key, const Revis
   return std::optional<Bytes>(std::move(*row));
 }
 
+std::shared_ptr<HistoryPrefetch> Keyspace::prefetch_history(const Revision& from, size_t bytes_max) const {
+  return std::make_shared<HistoryPrefetch>(state_->engine, from, bytes_max);
+}
+
 Result<Revision> Keyspace::history(Revision from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max) const {
   const State& state = *state_;
   RALLY_CHECK(from.main >= state.compacted, "from", from.main, "compacted", state.compacted);
   Status damage;
   Revision next{to + 1, 0};
   size_t bytes = 0, events = 0;
+  HistoryCheck check(state, from);
   const auto take = [&](std::string_view key, std::string_view value) {
     const auto name = parse_row_key(key);
     if (!name) return damage = Status::data_loss("a row of the keyspace is malformed"), false;
@@ -204,6 +247,7 @@ Result<Revision> Keyspace::history(Revision from, int64_t to, size_t bytes_max, 
     Bytes row = Bytes::copy_of(value);
     const auto pair = parse_pair(row.view());
     if (!pair) return damage = Status::data_loss("a row of the keyspace is malformed"), false;
+    if (damage = check.add(name->revision, pair->key, value); !damage.is_ok()) return false;
     Event event{name->revision, row.slice(static_cast<size_t>(pair->key.data() - row.data()), pair->key.size()), row, name->is_delete,
                 !name->is_delete && pair->version == 1, {}};
     if (const KeyEntry* entry = event.is_create ? nullptr : state.index.find(pair->key)) event.previous = pair_before(*entry, name->revision.main);
@@ -216,6 +260,7 @@ Result<Revision> Keyspace::history(Revision from, int64_t to, size_t bytes_max, 
   for (const auto& unwritten : state.rows.operations())
     if (goes_on && !unwritten.shared.empty() && first <= unwritten.key && unwritten.key < end) goes_on = take(unwritten.key, unwritten.content());
   RALLY_RETURN_IF_ERROR(damage);
+  RALLY_RETURN_IF_ERROR(check.reach(next));
   return next;
 }
 

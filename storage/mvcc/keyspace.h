@@ -24,6 +24,7 @@
 #include "storage/engine/engine.h"
 #include "storage/etcd_api/kv.pb.h"
 #include "storage/mvcc/event.h"
+#include "storage/mvcc/history_prefetch.h"
 #include "storage/mvcc/lease_book.h"
 #include "storage/mvcc/reader.h"
 #include "storage/mvcc/row_tally.h"
@@ -149,6 +150,7 @@ class Keyspace {
   /// Visits the events from `from` to the end of revision `to` in order, and stops when it has reached `bytes_max` or `events_max`.
   /// Returns where to continue; `sub` is 0 unless that is inside a revision. `from.main` must be at least compacted().
   Result<Revision> history(Revision from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max = SIZE_MAX) const;
+  [[nodiscard]] std::shared_ptr<HistoryPrefetch> prefetch_history(const Revision& from, size_t bytes_max) const;
   /// The encoded pair written to `key` at `revision`; nullopt if it is compacted away.
   Result<std::optional<Bytes>> pair_at(std::string_view key, const Revision& revision) const;
 

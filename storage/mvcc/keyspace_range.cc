@@ -4,6 +4,7 @@
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
+#include "storage/mvcc/row_lookahead.h"
 
 namespace rallypoint::mvcc {
 namespace {
@@ -31,7 +32,7 @@ class RangeWalk {
         limit_(request.limit() > 0 ? request.limit() : INT64_MAX),
         is_sorted_(request.sort_target() != RangeRequest::KEY || request.sort_order() == RangeRequest::DESCEND),
         asks_for_numbers_(request.min_create_revision() != 0 || request.max_create_revision() != 0 || request.sort_target() == RangeRequest::VERSION ||
-                          request.sort_target() == RangeRequest::CREATE || (request.keys_only() && !is_sorted_)) {}
+                          request.sort_target() == RangeRequest::CREATE || request.keys_only()) {}
 
   /// Appends pairs until so many bytes were added or so much was done; false = that was the end.
   Result<bool> next(size_t bytes_max, size_t work_max, std::string& out) {
@@ -45,7 +46,7 @@ class RangeWalk {
       if (is_enough(out)) return true;
       std::pop_heap(runs_.begin(), runs_.end(), Later{*this});
       Run& run = runs_.back();
-      RALLY_RETURN_IF_ERROR(append(run.matches[run.next].version, out));
+      RALLY_RETURN_IF_ERROR(append(run.matches[run.next], out));
       if (++run.next == run.matches.size()) runs_.pop_back();
       else std::push_heap(runs_.begin(), runs_.end(), Later{*this});
     }
@@ -54,6 +55,7 @@ class RangeWalk {
   /// The same, but whole rows are neither copied nor read from the engine.
   Result<bool> next(size_t bytes_max, Pieces& out) {
     std::string keys;
+    pieces_ = &out;
     rows_.emplace();
     rows_bytes_ = 0;
     const Result<bool> more = next(bytes_max, kSliceWork, keys);
@@ -78,6 +80,7 @@ class RangeWalk {
     std::string_view text;  ///< the key, which the index has as long as the revision can be read; or a part of `row`
     Version version;
     Bytes row;
+    std::string_view key;
   };
   struct Run {
     std::vector<Match> matches;
@@ -112,8 +115,9 @@ class RangeWalk {
     std::vector<Match> run;
     has_seen_all_ = true;
     const std::string from = std::exchange(next_key_, {});
+    const RowLookahead::Rows inspected = inspected_rows();
     state_.index.visit(from.empty() ? request_.key() : from, request_.range_end(), [&](std::string_view key, const KeyEntry& entry) {
-      if (is_enough(out) || only_counts_rest()) {
+      if (is_enough(out) || only_counts_rest() || (pieces_ != nullptr && lookahead_.asks(inspected, key, entry, request_.range_end(), *pieces_))) {
         next_key_ = key;
         return has_seen_all_ = false;
       }
@@ -133,6 +137,12 @@ class RangeWalk {
     }
     if (has_seen_all_) std::make_heap(runs_.begin(), runs_.end(), Later{*this});
     return status;
+  }
+
+  [[nodiscard]] RowLookahead::Rows inspected_rows() const {
+    if (request_.count_only()) return RowLookahead::Rows::kNone;
+    if (request_.sort_target() == RangeRequest::VALUE) return RowLookahead::Rows::kAll;
+    return asks_for_numbers_ ? RowLookahead::Rows::kOlder : RowLookahead::Rows::kNone;
   }
 
   /// True if no further key of a range can be in the answer.
@@ -166,7 +176,7 @@ class RangeWalk {
       append_key(pair, out);
       return Status::ok();
     }
-    Match match{0, {}, version, {}};
+    Match match{0, {}, version, {}, key};
     switch (request_.sort_target()) {
       case RangeRequest::VERSION: match.number = pair.version; break;
       case RangeRequest::CREATE: match.number = pair.create_revision; break;
@@ -189,29 +199,32 @@ class RangeWalk {
     return Status::ok();
   }
   Status append(const Version& version, std::string& out) {
-    if (!request_.keys_only()) {
-      if (rows_) {
-        if (is_sorted_) work(kCachedRowWork);
-        if (rows_->size() == 8) rows_->reserve(std::min(kSliceWork, bytes_end_ / version.row_bytes + 1));
-        state_.cache.prefetch(version.place);
-        rows_->push_back({version.revision(), static_cast<uint32_t>(version.row_bytes - kRowKeyBytes), version.row_crc, version.place});
-        rows_bytes_ += version.row_bytes;
-        return Status::ok();
-      }
-      work(kCachedRowWork);
-      if (const Bytes* cached = state_.cache.find(version.revision(), version.place)) {  // spares the atomic count of a copy
-        wire::append_message(out, pairs_field_, cached->view());
-        return Status::ok();
-      }
-      work(row_work(version));
-      auto row = state_.row(version);
-      if (!row.is_ok()) return row.status();
-      wire::append_message(out, pairs_field_, row->view());
+    if (rows_) {
+      if (is_sorted_) work(kCachedRowWork);
+      if (rows_->size() == 8) rows_->reserve(std::min(kSliceWork, bytes_end_ / version.row_bytes + 1));
+      state_.cache.prefetch(version.place);
+      rows_->push_back(reference_to(version));
+      rows_bytes_ += version.row_bytes;
       return Status::ok();
     }
+    work(kCachedRowWork);
+    if (const Bytes* cached = state_.cache.find(version.revision(), version.place)) {  // spares the atomic count of a copy
+      wire::append_message(out, pairs_field_, cached->view());
+      return Status::ok();
+    }
+    work(row_work(version));
+    auto row = state_.row(version);
+    if (!row.is_ok()) return row.status();
+    wire::append_message(out, pairs_field_, row->view());
+    return Status::ok();
+  }
+  Status append(const Match& match, std::string& out) {
+    if (!request_.keys_only()) return append(match.version, out);
+    work(kCachedRowWork);
+    const KeyEntry& entry = *state_.index.find(match.key);
+    Pair pair{match.key, entry.create_revision, match.version.main, entry.version, {}, entry.lease};
     Bytes row;
-    Pair pair;
-    RALLY_RETURN_IF_ERROR(read(version, row, pair));
+    if (entry.newest.revision() != match.version.revision()) RALLY_RETURN_IF_ERROR(read(match.version, row, pair));
     append_key(pair, out);
     return Status::ok();
   }
@@ -230,6 +243,8 @@ class RangeWalk {
   size_t bytes_end_ = 0, work_left_ = 0;
   std::optional<std::vector<Pieces::Row>> rows_;  ///< of this slice, if it goes into pieces
   size_t rows_bytes_ = 0;
+  Pieces* pieces_ = nullptr;  ///< of this slice
+  RowLookahead lookahead_{state_, view_};
   size_t bytes_held_ = 0;  ///< by runs_, at most
   bool has_seen_all_ = false;
   std::string next_key_;

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "storage/mvcc/keyspace_state.h"
+#include "storage/mvcc/row_lookahead.h"
 
 namespace rallypoint::mvcc {
 namespace {
@@ -115,19 +116,21 @@ class TxnReader final : public Reader {
       return Status::ok();
     }
     Status engine;
-    if (!compare_slice(request.compare(level.next_compare), engine)) level.branch = &request.failure();
+    if (!compare_slice(request.compare(level.next_compare), out, engine)) level.branch = &request.failure();
     if (next_key_.empty()) ++level.next_compare;
     return engine;
   }
 
   /// Returns false if the compare fails. Sets next_key_ if it has more keys to visit.
-  bool compare_slice(const Compare& compare, Status& engine) {
+  bool compare_slice(const Compare& compare, Pieces& out, Status& engine) {
     const std::string from = std::exchange(next_key_, {});
     if (from.empty()) has_compared_ = false;
     size_t work = 0;
     bool holds = true;
+    const auto inspected =
+        compare.target() == Compare::VALUE ? RowLookahead::Rows::kAll : RowLookahead::Rows::kOlder;
     const auto visit = [&](std::string_view key, const KeyEntry& entry) {
-      if (work++ >= kSliceWork) {
+      if (work++ >= kSliceWork || lookahead_.asks(inspected, key, entry, compare.range_end(), out)) {
         next_key_ = key;
         return false;
       }
@@ -191,6 +194,7 @@ class TxnReader final : public Reader {
   const Keyspace::State& state_;
   const int64_t revision_, compacted_;  ///< when the reader was opened
   const RevisionPin pin_;
+  RowLookahead lookahead_{state_, end_of_revision(revision_)};
   std::vector<Level> levels_;  ///< the innermost last
   std::string header_;         ///< of the answer or operation that the next slice begins
   std::unique_ptr<Keyspace::Cursor> range_;

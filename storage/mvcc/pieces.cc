@@ -28,6 +28,11 @@ void Pieces::add(uint32_t field, std::vector<Row> rows, const std::shared_ptr<st
   pieces_.push_back({{}, field, std::move(rows)});
 }
 
+void Pieces::set_needed(std::vector<Row> rows, const std::shared_ptr<storage::Engine>& engine) {
+  needed_ = std::make_shared<Pieces>();
+  needed_->add(/*field=*/1, std::move(rows), engine);
+}
+
 size_t Pieces::add_gap() {
   pieces_.emplace_back();
   return pieces_.size() - 1;

@@ -33,6 +33,10 @@ class Pieces {
   /// Leaves room for bytes that depend on what follows, such as a length. Returns the argument for fill().
   size_t add_gap();
   void fill(size_t gap, std::string piece);
+  /// Names rows that the next slice must look at. It reads them itself unless they are cached by then.
+  void set_needed(std::vector<Row> rows, const std::shared_ptr<storage::Engine>& engine);
+  /// Returns pieces of their own, whose join() loads these rows.
+  Pieces take_needed() { return needed_ ? std::move(*std::exchange(needed_, nullptr)) : Pieces(); }
   /// Of the whole answer.
   [[nodiscard]] size_t size() const { return size_; }
   [[nodiscard]] size_t memory_bytes() const { return size_ + rows_ * sizeof(Row); }
@@ -63,6 +67,7 @@ class Pieces {
   size_t missing_rows_ = 0;
   std::shared_ptr<storage::Engine> engine_;  ///< only while rows are missing
   std::vector<Row> loaded_;
+  std::shared_ptr<Pieces> needed_;
 };
 
 }  // namespace rallypoint::mvcc

@@ -40,10 +40,12 @@ MemoryEngine::MemoryEngine(uint64_t seed, Rows persisted)
       random_flushes_(seed != 0) {}
 
 Result<std::optional<std::string>> MemoryEngine::get(std::string_view key) const {
+  on_read();
   return find(*rows_, key);
 }
 
 Status MemoryEngine::scan(std::string_view from, std::string_view to, const Visitor& visit) const {
+  on_read();
   return scan_rows(*rows_, from, to, visit);
 }
 

@@ -12,10 +12,11 @@ class NodeReads : public testing::Test {
 
   NodeReads() {
     node.settings.requests.v3.reads.has_workers = true;
+    node.settings.requests.v3.watch.prefetch_bytes = 64 << 10;
     node.settings.slices_per_turn_max = 1;
     node.settings.yield_interval = {};
     node.adjust_callbacks = [this](NodeLoop::Callbacks& callbacks) {
-      callbacks.join_answer = [this](AnswerJoin join) { joins.push_back(std::move(join)); };
+      callbacks.run_read_task = [this](ReadTask task) { tasks.push_back(std::move(task)); };
       callbacks.retire_state = [this](auto) { ++retired; };
     };
     EXPECT_TRUE(cluster.settle());
@@ -29,6 +30,7 @@ class NodeReads : public testing::Test {
     EXPECT_TRUE(node.engine->flush().is_ok());
     node.restart();  // The cache is empty now.
     EXPECT_TRUE(cluster.settle());
+    node.engine->on_read = [this] { ++reads_of_loop; };
   }
   void run() { cluster.run(Duration::millis(300)); }
   uint64_t write(V3WriteKind kind, const google::protobuf::Message& message) {
@@ -40,30 +42,35 @@ class NodeReads : public testing::Test {
     request.set_range_end("l");
     return write(V3WriteKind::kDeleteRange, request);
   }
-  uint64_t read(const std::string& key, const std::string& end = "") {
-    auto request = std::make_unique<etcdserverpb::RangeRequest>();
+  uint64_t read(const std::string& key, const std::string& end = "",
+                const etcdserverpb::RangeRequest& options = {}) {
+    auto request = std::make_unique<etcdserverpb::RangeRequest>(options);
     request->set_key(key);
     request->set_range_end(end);
     return node.ask(V3Read{{}, V3Read::Kind::kRange, std::move(request), false, {}});
   }
   void run_workers() {
-    for (AnswerJoin& join : std::exchange(joins, {})) {
-      join.run();
-      node.post(std::move(join));
+    for (ReadTask& task : std::exchange(tasks, {})) {
+      const int before = reads_of_loop;
+      task.run();
+      reads_of_loop = before;
+      node.post(std::move(task));
     }
   }
-  int pairs_of(uint64_t token) {
+  template <class Response>
+  Response answer_to(uint64_t token) {
     EXPECT_TRUE(cluster.run_until([&] { return run_workers(), node.answered(token); }));
-    etcdserverpb::RangeResponse response;
+    Response response;
     EXPECT_TRUE(
         response.ParseFromString(std::get<Bytes>(node.answers.by_token.at(token)[0].body).to_string()));
-    return response.kvs_size();
+    return response;
   }
+  int pairs_of(uint64_t token) { return answer_to<etcdserverpb::RangeResponse>(token).kvs_size(); }
 
   TestNodes cluster{{1}};
   TestNode& node = cluster.node(1);
-  std::vector<AnswerJoin> joins;
-  int retired = 0;
+  std::vector<ReadTask> tasks;
+  int retired = 0, reads_of_loop = 0;
 };
 
 TEST_F(NodeReads, OnlyAWorkerReadsTheEngineAndThenTheRowIsCached) {
@@ -76,10 +83,56 @@ TEST_F(NodeReads, OnlyAWorkerReadsTheEngineAndThenTheRowIsCached) {
   EXPECT_TRUE(node.answered(second));
 }
 
+TEST_F(NodeReads, AWorkerLoadsTheRowsThatARangeSortsOrFilters) {
+  etcdserverpb::RangeRequest by_value, names;
+  by_value.set_sort_target(etcdserverpb::RangeRequest::VALUE);
+  EXPECT_EQ(pairs_of(read("k1", "k2", by_value)), 1111);
+  EXPECT_EQ(pairs_of(read("k20", "k21", by_value)), 11);
+  names.set_keys_only(true);
+  names.set_sort_order(etcdserverpb::RangeRequest::DESCEND);
+  EXPECT_EQ(pairs_of(read("k", "l", names)), kKeys);
+  delete_all();
+  run();
+  names.set_revision(kKeys + 1);
+  EXPECT_EQ(pairs_of(read("k", "l", names)), kKeys);
+  EXPECT_EQ(reads_of_loop, 0);
+}
+
+TEST_F(NodeReads, AWorkerLoadsTheValuesThatAReadOnlyTransactionCompares) {
+  for (const char* end : {"", "l"}) {
+    auto request = std::make_unique<etcdserverpb::TxnRequest>();
+    etcdserverpb::Compare& compare = *request->add_compare();
+    compare.set_key("k0");
+    compare.set_range_end(end);
+    compare.set_target(etcdserverpb::Compare::VALUE);
+    compare.set_value("v");
+    const uint64_t txn = node.ask(V3Read{{}, V3Read::Kind::kTxn, std::move(request), false, {}});
+    EXPECT_TRUE(answer_to<etcdserverpb::TxnResponse>(txn).succeeded());
+  }
+  EXPECT_EQ(reads_of_loop, 0);
+}
+
+TEST_F(NodeReads, AWatcherGetsOnlyHistoryThatAWorkerHasPrefetched) {
+  auto request = std::make_unique<etcdserverpb::WatchRequest>();
+  request->mutable_create_request()->set_key("k" + std::to_string(kKeys - 1));
+  request->mutable_create_request()->set_start_revision(1);
+  const uint64_t watch = node.ask(V3WatchMessage{{}, std::move(request)});
+  run();
+  EXPECT_EQ(reads_of_loop, 0);
+  int prefetches = 0;
+  for (; !tasks.empty() && prefetches < kKeys; ++prefetches) {
+    EXPECT_EQ(node.answers.by_token.at(watch).size(), 1U);
+    run_workers();
+    run();
+  }
+  EXPECT_NEAR(prefetches, 9, 1);
+  EXPECT_EQ(node.answers.by_token.at(watch).size(), 2U) << "the creation and the event";
+}
+
 TEST_F(NodeReads, ARangeAtAWorkerSurvivesACompaction) {
   const uint64_t range = read("k", "l");
   run();
-  ASSERT_EQ(joins.size(), 1U);
+  ASSERT_EQ(tasks.size(), 1U);
   delete_all();
   run();
   etcdserverpb::CompactionRequest compaction;
@@ -94,7 +147,7 @@ TEST_F(NodeReads, ARangeKeepsTheStateThatASnapshotReplaces) {
   run();
   const uint64_t range = read("k", "l");
   cluster.step();
-  ASSERT_TRUE(joins.empty()) << "it has not seen all keys yet";
+  ASSERT_TRUE(tasks.empty()) << "it has not seen all keys yet";
   auto machine = StateMachine::open(node.engine, {}, node.settings.state).value();
   const raft::SnapshotMeta meta = machine->applied();
   node.post(SnapshotInstalled{std::move(machine), meta});

@@ -48,6 +48,13 @@ TEST_F(Summaries, ARowThatTheStartHasNotReadIsAnErrorIfItIsMissingOrChanged) {
   EXPECT_EQ(keyspace->keys(), 600U);
   for (const char* key : {"k0", "k1"})
     EXPECT_EQ(keyspace->range(range_of(key), kHeader).status().code(), Code::kDataLoss);
+  erase_row(row_key({500, 0}, false));
+  const auto history = [&](int64_t from, int64_t to) {
+    return keyspace->history({from, 0}, to, SIZE_MAX, [](Event&&) {}).status();
+  };
+  EXPECT_TRUE(history(4, 499).is_ok());
+  for (const auto& [from, to] : {std::pair(1, 2), {3, 3}, {4, 500}, {4, 601}})
+    EXPECT_EQ(history(from, to).code(), Code::kDataLoss) << from << " to " << to;
 }
 
 TEST_F(Summaries, AreUsedAtAnyPointOfACompaction) {
