@@ -46,9 +46,8 @@ void sort_by_key(std::vector<std::unique_ptr<KeyTree::Item>>& items) {
     const auto [group, offset] = groups.back();
     groups.pop_back();
     for (size_t i = 0; i < group.size(); ++i) {
-      if (i + 16 < group.size()) __builtin_prefetch(group[i + 16].item);
-      if (i + 8 < group.size())
-        __builtin_prefetch(std::string_view(group[i + 8].item->first).data() + offset);
+      if (i + 16 < group.size()) prefetch_memory(group[i + 16].item);
+      if (i + 8 < group.size()) prefetch_memory(std::string_view(group[i + 8].item->first).data() + offset);
       group[i].read_key_at(offset);
     }
     boost::sort::spreadsort::integer_sort(group.begin(), group.end());

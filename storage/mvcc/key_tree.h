@@ -18,6 +18,7 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/prefetch.h"
 #include "storage/mvcc/key_entry.h"
 
 namespace rallypoint::mvcc {
@@ -97,8 +98,8 @@ class KeyTree {
 
  private:
   static void prefetch(const Item& item) {
-    __builtin_prefetch(&item.first);
-    __builtin_prefetch(&item.second.create_revision);
+    prefetch_memory(&item.first);
+    prefetch_memory(&item.second.create_revision);
   }
   Node* fill(Node& node, std::span<std::unique_ptr<Item>> items, size_t child_items_max, Node* previous_leaf);
   struct Counter;

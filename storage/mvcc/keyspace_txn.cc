@@ -2,6 +2,7 @@
 // all of them can be executed; then the writes, so that nothing half-applies.
 #include <utility>
 
+#include "raft/base/prefetch.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
 #include "storage/mvcc/write_trace.h"
@@ -232,7 +233,7 @@ class Execution {
     if (keys.size() > state_.events.capacity()) state_.events.reserve(state_.events.size() + keys.size());
     state_.rows.reserve_more(keys.size());
     for (const std::string_view& key : keys) {
-      if (&keys.back() - &key >= 8) __builtin_prefetch((&key)[8].data());
+      if (&keys.back() - &key >= 8) prefetch_memory((&key)[8].data());
       if (request.prev_kv() && wanted_) {
         auto row = state_.row(state_.index.find(key)->newest);
         if (!row.is_ok()) return engine = row.status(), std::string();

@@ -14,6 +14,7 @@
 #include <string_view>
 
 #include "raft/base/byte_order.h"
+#include "raft/base/prefetch.h"
 #include "storage/engine/engine.h"
 #include "storage/mvcc/event.h"
 #include "storage/mvcc/wire.h"
@@ -67,8 +68,8 @@ inline std::string encode_pair(const Pair& pair) { return make_row(pair).to_stri
 Result<Bytes> read_row(const storage::Engine& engine, const Revision& at, uint32_t crc);
 /// Starts to load the first bytes of such a row, and its reference count, which libstdc++ keeps behind them.
 inline void prefetch_row(const Bytes& row, size_t bytes_max) {
-  for (size_t at = 0; at < row.size() && at < bytes_max; at += 64) __builtin_prefetch(row.data() + at);
-  if (!row.empty()) __builtin_prefetch(row.data() + row.size() + 12, 1);
+  for (size_t at = 0; at < row.size() && at < bytes_max; at += 64) prefetch_memory(row.data() + at);
+  if (!row.empty()) prefetch_memory(row.data() + row.size() + 12);
 }
 /// nullopt = malformed.
 std::optional<Pair> parse_pair(std::string_view row);

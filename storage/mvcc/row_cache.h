@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "raft/base/bytes.h"
+#include "raft/base/prefetch.h"
 #include "storage/mvcc/event.h"
 
 namespace rallypoint::mvcc {
@@ -47,7 +48,7 @@ class RowCache {
     return &entry.row;
   }
   [[nodiscard]] bool has(const Revision& revision, uint32_t place) { return at(place).revision == revision; }
-  void prefetch(uint32_t place) { __builtin_prefetch(&at(place)); }
+  void prefetch(uint32_t place) { prefetch_memory(&at(place)); }
   /// Drops a row that nobody can read any more.
   void remove(const Revision& revision, uint32_t place) {
     if (has(revision, place)) drop(place);
