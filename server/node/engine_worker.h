@@ -23,8 +23,6 @@ class EngineWorker {
  public:
   /// A check of 2 GiB takes four to nine minutes at this rate, and leaves the disk to the log.
   static constexpr uint64_t kCheckBytesPerSecond = 8 << 20;
-  /// An urgent check reads this many times as fast.
-  static constexpr uint64_t kUrgentSpeed = 16;
 
   /// `report` is called on the worker's thread, once for each check and each defragmentation.
   explicit EngineWorker(std::function<void(NodeEvent)> report,
@@ -35,7 +33,7 @@ class EngineWorker {
   EngineWorker& operator=(const EngineWorker&) = delete;
 
   /// Reads all rows, compares them with the stored tally, and verifies the files. Reports StateChecked.
-  void check(std::shared_ptr<storage::Engine> engine, bool is_urgent = false);
+  void check(std::shared_ptr<storage::Engine> engine);
   /// Reports Defragmented.
   void defragment(std::shared_ptr<storage::Engine> engine);
   /// Calls `then` on the worker's thread when no earlier job uses its engine any more.
@@ -47,7 +45,7 @@ class EngineWorker {
   void run();
   [[nodiscard]] bool is_cancelled(uint64_t job) const { return job != newest_job_; }
   /// Sleeps as long as reading `bytes` may take. Returns false if the job is cancelled.
-  bool pace(uint64_t job, uint64_t bytes, bool is_urgent);
+  bool pace(uint64_t job, uint64_t bytes);
 
   const std::function<void(NodeEvent)> report_;
   const uint64_t check_bytes_per_second_;

@@ -1,7 +1,5 @@
 #include "server/threads/log_loop.h"
 
-#include <pthread.h>
-
 #include <chrono>
 
 #include "raft/base/server_bug.h"
@@ -30,7 +28,6 @@ LogLoop::~LogLoop() { stop(); }
 
 void LogLoop::start() {
   thread_ = std::thread([this] { run(); });
-  ::pthread_setname_np(thread_.native_handle(), "log");
 }
 
 void LogLoop::stop() {

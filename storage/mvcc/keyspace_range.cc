@@ -4,7 +4,6 @@
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
-#include "storage/mvcc/row_lookahead.h"
 
 namespace rallypoint::mvcc {
 namespace {
@@ -32,7 +31,7 @@ class RangeWalk {
         limit_(request.limit() > 0 ? request.limit() : INT64_MAX),
         is_sorted_(request.sort_target() != RangeRequest::KEY || request.sort_order() == RangeRequest::DESCEND),
         asks_for_numbers_(request.min_create_revision() != 0 || request.max_create_revision() != 0 || request.sort_target() == RangeRequest::VERSION ||
-                          request.sort_target() == RangeRequest::CREATE || request.keys_only()) {}
+                          request.sort_target() == RangeRequest::CREATE || (request.keys_only() && !is_sorted_)) {}
 
   /// Appends pairs until so many bytes were added or so much was done; false = that was the end.
   Result<bool> next(size_t bytes_max, size_t work_max, std::string& out) {
@@ -46,27 +45,11 @@ class RangeWalk {
       if (is_enough(out)) return true;
       std::pop_heap(runs_.begin(), runs_.end(), Later{*this});
       Run& run = runs_.back();
-      RALLY_RETURN_IF_ERROR(append(run.matches[run.next], out));
+      RALLY_RETURN_IF_ERROR(append(run.matches[run.next].version, out));
       if (++run.next == run.matches.size()) runs_.pop_back();
       else std::push_heap(runs_.begin(), runs_.end(), Later{*this});
     }
     return false;
-  }
-  /// The same, but whole rows are neither copied nor read from the engine.
-  Result<bool> next(size_t bytes_max, Pieces& out) {
-    std::string keys;
-    pieces_ = &out;
-    rows_.emplace();
-    rows_bytes_ = 0;
-    const Result<bool> more = next(bytes_max, kSliceWork, keys);
-    out.add(std::move(keys));
-    // Separate passes let the cache misses of many rows overlap.
-    for (const Pieces::Row& row : *rows_)
-      if (const Bytes* cached = state_.cache.find(row.revision, row.place)) prefetch_row(*cached, 0);
-    for (Pieces::Row& row : *rows_)
-      if (const Bytes* cached = state_.cache.find(row.revision, row.place)) row.bytes = *cached;
-    out.add(pairs_field_, std::move(*rows_), state_.engine);
-    return more;
   }
   /// Valid at the end.
   [[nodiscard]] int64_t count() const { return count_; }
@@ -80,7 +63,6 @@ class RangeWalk {
     std::string_view text;  ///< the key, which the index has as long as the revision can be read; or a part of `row`
     Version version;
     Bytes row;
-    std::string_view key;
   };
   struct Run {
     std::vector<Match> matches;
@@ -88,7 +70,7 @@ class RangeWalk {
     size_t position = 0;  ///< equal ones stay in order of key
   };
 
-  [[nodiscard]] bool is_enough(const std::string& out) const { return work_left_ == 0 || out.size() + rows_bytes_ >= bytes_end_; }
+  [[nodiscard]] bool is_enough(const std::string& out) const { return work_left_ == 0 || out.size() >= bytes_end_; }
   /// A range in an answer that cannot be deferred has no slices, so it must let the node answer the other members.
   void work(size_t cost) {
     yield_point();
@@ -115,9 +97,8 @@ class RangeWalk {
     std::vector<Match> run;
     has_seen_all_ = true;
     const std::string from = std::exchange(next_key_, {});
-    const RowLookahead::Rows inspected = inspected_rows();
     state_.index.visit(from.empty() ? request_.key() : from, request_.range_end(), [&](std::string_view key, const KeyEntry& entry) {
-      if (is_enough(out) || only_counts_rest() || (pieces_ != nullptr && lookahead_.asks(inspected, key, entry, request_.range_end(), *pieces_))) {
+      if (is_enough(out) || only_counts_rest()) {
         next_key_ = key;
         return has_seen_all_ = false;
       }
@@ -137,12 +118,6 @@ class RangeWalk {
     }
     if (has_seen_all_) std::make_heap(runs_.begin(), runs_.end(), Later{*this});
     return status;
-  }
-
-  [[nodiscard]] RowLookahead::Rows inspected_rows() const {
-    if (request_.count_only()) return RowLookahead::Rows::kNone;
-    if (request_.sort_target() == RangeRequest::VALUE) return RowLookahead::Rows::kAll;
-    return asks_for_numbers_ ? RowLookahead::Rows::kOlder : RowLookahead::Rows::kNone;
   }
 
   /// True if no further key of a range can be in the answer.
@@ -176,7 +151,7 @@ class RangeWalk {
       append_key(pair, out);
       return Status::ok();
     }
-    Match match{0, {}, version, {}, key};
+    Match match{0, {}, version, {}};
     switch (request_.sort_target()) {
       case RangeRequest::VERSION: match.number = pair.version; break;
       case RangeRequest::CREATE: match.number = pair.create_revision; break;
@@ -199,38 +174,27 @@ class RangeWalk {
     return Status::ok();
   }
   Status append(const Version& version, std::string& out) {
-    if (rows_) {
-      if (is_sorted_) work(kCachedRowWork);
-      if (rows_->size() == 8) rows_->reserve(std::min(kSliceWork, bytes_end_ / version.row_bytes + 1));
-      state_.cache.prefetch(version.place);
-      rows_->push_back(reference_to(version));
-      rows_bytes_ += version.row_bytes;
+    if (!request_.keys_only()) {
+      work(kCachedRowWork);
+      if (const Bytes* cached = state_.cache.find(version.revision(), version.place)) {  // spares the atomic count of a copy
+        wire::append_message(out, pairs_field_, cached->view());
+        return Status::ok();
+      }
+      work(row_work(version));
+      auto row = state_.row(version);
+      if (!row.is_ok()) return row.status();
+      wire::append_message(out, pairs_field_, row->view());
       return Status::ok();
     }
-    work(kCachedRowWork);
-    if (const Bytes* cached = state_.cache.find(version.revision(), version.place)) {  // spares the atomic count of a copy
-      wire::append_message(out, pairs_field_, cached->view());
-      return Status::ok();
-    }
-    work(row_work(version));
-    auto row = state_.row(version);
-    if (!row.is_ok()) return row.status();
-    wire::append_message(out, pairs_field_, row->view());
-    return Status::ok();
-  }
-  Status append(const Match& match, std::string& out) {
-    if (!request_.keys_only()) return append(match.version, out);
-    work(kCachedRowWork);
-    const KeyEntry& entry = *state_.index.find(match.key);
-    Pair pair{match.key, entry.create_revision, match.version.main, entry.version, {}, entry.lease};
     Bytes row;
-    if (entry.newest.revision() != match.version.revision()) RALLY_RETURN_IF_ERROR(read(match.version, row, pair));
+    Pair pair;
+    RALLY_RETURN_IF_ERROR(read(version, row, pair));
     append_key(pair, out);
     return Status::ok();
   }
   void append_key(Pair pair, std::string& out) const {
     pair.value = {};
-    wire::append_message(out, pairs_field_, make_row(pair).view());
+    wire::append_message(out, pairs_field_, encode_pair(pair));
   }
 
   const Keyspace::State& state_;
@@ -241,10 +205,6 @@ class RangeWalk {
   const bool is_sorted_;
   const bool asks_for_numbers_;  ///< when a pair was made and how often written: of older versions only their rows know
   size_t bytes_end_ = 0, work_left_ = 0;
-  std::optional<std::vector<Pieces::Row>> rows_;  ///< of this slice, if it goes into pieces
-  size_t rows_bytes_ = 0;
-  Pieces* pieces_ = nullptr;  ///< of this slice
-  RowLookahead lookahead_{state_, view_};
   size_t bytes_held_ = 0;  ///< by runs_, at most
   bool has_seen_all_ = false;
   std::string next_key_;
@@ -283,7 +243,7 @@ class RangeCursor final : public Keyspace::Cursor {
   RangeCursor(const Keyspace::State& state, const RangeRequest& request, Revision view, uint32_t pairs_field)
       : pin_(state, request.revision() <= 0 ? view.main : request.revision()), request_(request), walk_(state, request_, view, pairs_field) {}
 
-  Result<bool> next(size_t bytes_max, Pieces& out) override { return walk_.next(bytes_max, out); }
+  Result<bool> next(size_t bytes_max, std::string& response) override { return walk_.next(bytes_max, kSliceWork, response); }
   [[nodiscard]] int64_t count() const override { return walk_.count(); }
   [[nodiscard]] bool more() const override { return walk_.more(); }
   [[nodiscard]] int64_t pinned_revision() const override { return pin_.revision(); }
@@ -309,11 +269,9 @@ std::unique_ptr<Keyspace::Cursor> make_cursor(const Keyspace::State& state, cons
   return std::make_unique<RangeCursor>(state, request, view, pairs_field);
 }
 
-std::string Keyspace::Cursor::totals() const {
-  std::string response;
+void Keyspace::Cursor::append_totals(std::string& response) const {
   wire::append_bool(response, 3, more());
   wire::append_number(response, 4, count());
-  return response;
 }
 
 }  // namespace rallypoint::mvcc
