@@ -170,6 +170,9 @@ endif()
 rally_library(rally_fs SOURCES storage/fs/*.cc LINKS rally_base)
 rally_library(rally_wal SOURCES storage/wal/*.cc LINKS rally_fs rally_raft)
 rally_library(rally_engine SOURCES storage/engine/*.cc LINKS rally_base rally_rocksdb)
+if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+  target_link_options(rally_engine INTERFACE -Wl,--wrap=_ZN7rocksdb6crc32c6ExtendEjPKcm)  # storage/engine/rocks_engine.cc
+endif()
 rally_library(rally_v2 SOURCES storage/v2/*.cc LINKS rally_base)
 rally_library(rally_etcd_api SOURCES storage/etcd_api/*.cc PROTOS storage/etcd_api/mvcc.proto storage/etcd_api/kv.proto storage/etcd_api/auth.proto
   storage/etcd_api/rpc.proto storage/etcd_api/lock.proto storage/etcd_api/election.proto storage/etcd_api/health.proto storage/etcd_api/reflection.proto LINKS rally_protobuf)

@@ -208,6 +208,10 @@ void Core::store_commit() {
   if (has_unstored_commit(*state_)) state_->hard_state_dirty = true;
 }
 
+void Core::campaign() {
+  election::campaign(*state_);
+}
+
 Output Core::take_output() {
   CoreState& state = *state_;
   if (state.role == Role::kLeader) replication::flush(state);

@@ -195,6 +195,8 @@ class Core {
   void tick();
   /// Has the commit index written with the next output, instead of when the disk is idle.
   void store_commit();
+  /// Starts a pre-vote now, unless a leader is known or an election is under way.
+  void campaign();
   /// Everything that happened since the last call. Cheap if nothing did.
   [[nodiscard]] Output take_output();
 

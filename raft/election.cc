@@ -292,6 +292,10 @@ void on_tick(CoreState& state) {
   reset_timer(state);
 }
 
+void campaign(CoreState& state) {
+  if (state.leader.is_zero() && state.role != Role::kCandidate && may_campaign(state)) start_pre_vote(state, ElectionReason::kLeaderGone);
+}
+
 void on_leader_gone(CoreState& state, const LeaderGone& event) {
   if (state.role != Role::kFollower || event.node != state.leader || event.term != state.term ||
       event.node == state.config.id || event.node.is_zero())

@@ -26,6 +26,7 @@ void reset_timer(CoreState& state);
 void start(CoreState& state);
 /// A node that does not lead counts a tick.
 void on_tick(CoreState& state);
+void campaign(CoreState& state);
 void on_leader_gone(CoreState& state, const LeaderGone& event);
 /// Comes before the term rules: it has its own (a refused candidate's term is not taken over).
 void on_vote_request(CoreState& state, const Message& message, const VoteRequest& request);

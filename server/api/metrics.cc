@@ -105,7 +105,7 @@ void append_memory(MetricsPage& page, const MemoryPools& pools) {
   add_pool("receiving", Pool::kReceiving);
   add_pool("waiting", Pool::kWaiting);
   add_pool("answers", Pool::kAnswers, Pool::kBuilding);
-  add("caches", "limit", 2 * plan.cache_bytes + plan.log_bytes);
+  add("caches", "limit", plan.block_cache_bytes + plan.row_cache_bytes + plan.log_bytes);
   add("state", "limit", plan.state_bytes());
 }
 

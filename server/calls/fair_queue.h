@@ -6,6 +6,7 @@
 
 #include <list>
 #include <map>
+#include <utility>
 
 #include "server/protocol/memory_account.h"
 
@@ -37,6 +38,11 @@ class FairQueue {
   void pause_line() {
     ready_.back().is_paused = true;
     paused_.splice(paused_.end(), ready_, std::prev(ready_.end()));
+  }
+  /// Requires that the connection has an item.
+  void resume(Account account) {
+    const auto line = lines_.at(account);
+    if (std::exchange(line->is_paused, false)) ready_.splice(ready_.end(), paused_, line);
   }
   void resume_all() {
     for (Line& line : paused_) line.is_paused = false;

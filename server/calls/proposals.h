@@ -49,6 +49,8 @@ class Proposals {
 
   /// Commands to hand to the leader now. Empty before the registration.
   std::vector<Bytes> take(Instant now);
+  /// True if commands were added since the last take().
+  [[nodiscard]] bool has_new() const { return propose_from_ < writes_.next_number() || can_release_bulk(); }
   /// True if take() would propose a bulk write that it has held back.
   [[nodiscard]] bool can_release_bulk() const {
     return !held_.empty() && proposed_bulk_bytes_ < kProposedBulkBytesMax;

@@ -172,7 +172,7 @@ constexpr OptionRow kSupportedOptions[] = {
      "limit the stored data. [the limit of the cgroup, or the memory of the machine]"},
     {"threads", "N", kLimitsGroup,
      "The number of threads that may be busy at once. With 1 or 2, one thread serves clients, peers and "
-     "Raft. With more, peers and Raft each get a thread, and clients get N - 1, at most 8. Disk writes and "
+     "Raft. With more, clients get N - 1 threads, at most 8, and large reads N, at most 16. The disk and "
      "other slow work always have further threads. [the cores that the CPU affinity and quota allow]"},
     {"max-client-connections", "N", kLimitsGroup,
      "The most open client connections. Further ones are refused. [20000]"},

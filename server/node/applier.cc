@@ -4,6 +4,7 @@
 #include <iterator>
 #include <utility>
 
+#include "raft/base/yield.h"
 #include "server/coordination/cluster_info.h"
 #include "server/obs/logging.h"
 
@@ -12,6 +13,9 @@ namespace {
 
 /// A longer lag means that the log's disk hangs or that a snapshot is on its way.
 constexpr Duration kApplyLagMax = Duration::seconds(2);
+
+/// Changes of this size go to the engine at once. Each entry and changed key counts as kChangeBytes more.
+constexpr size_t kUnwrittenBytesMax = 512 << 10, kChangeBytes = 128;
 
 void log_version_changes(ClusterVersion before, ClusterVersion after, const Effects& effects) {
   const auto number = static_cast<uint32_t>(after);
@@ -34,6 +38,7 @@ void Applier::apply() {
   const ClusterVersion version_before = machine.cluster_version();
   const std::vector<raft::Entry> entries = std::exchange(queue_, {});
   const Instant began = replica_.time.monotonic();
+  is_applying_ = true;
   Effects effects = execute(entries);
   lagging_since_.reset();
   // An older release cannot read a state from before the version was lowered.
@@ -48,6 +53,8 @@ void Applier::apply() {
   update_leader_timers();
 
   observers_.requests.applied(effects, machine, replica_.now, replica_.position());
+  for (; !effects.v3_events.empty(); effects.v3_events.pop_back()) yield_point();  // There may be millions.
+  is_applying_ = false;
   observers_.requests.wide_writes().on_applied(began, replica_.time.monotonic());
   for (const Effects::DigestMark& mark : effects.digest_marks)
     if (const Status same = observers_.digests.applied(mark); !same.is_ok())
@@ -62,14 +69,22 @@ Effects Applier::execute(const std::vector<raft::Entry>& entries) {
   for (const raft::Entry& entry : entries) {
     replica_.stop_on_error(replica_.machine->apply(entry, effects));
     observers_.log_compactor.on_applied(entry);
+    unwritten_bytes_ += entry.payload.size() + kChangeBytes;
   }
-  const Instant executed = replica_.time.monotonic();
-  replica_.stop_on_error(replica_.machine->write_batch());
+  unwritten_bytes_ += effects.v3_events.size() * kChangeBytes;
+  if (unwritten_bytes_ >= kUnwrittenBytesMax) write_changes();
   const Instant written = replica_.time.monotonic();
   observers_.requests.proposals().set_time(written);
-  observers_.view.count_apply(written - began, written - executed);
+  observers_.view.count_apply(written - began);
   observers_.time_keeper.on_applied(replica_, written);
   return effects;
+}
+
+void Applier::write_changes() {
+  if (std::exchange(unwritten_bytes_, 0) == 0) return;
+  const Instant began = replica_.time.monotonic();
+  replica_.stop_on_error(replica_.machine->write_batch());
+  observers_.view.count_engine_write(replica_.time.monotonic() - began);
 }
 
 /// Once the registration of this process is applied, it may propose commands.
@@ -89,14 +104,21 @@ void Applier::install(SnapshotInstalled& snapshot) {
         Status::data_loss("the installed snapshot's state is at index " + std::to_string(index.value()) +
                           ", but it was sent as " + std::to_string(snapshot.meta.index.value())));
   std::erase_if(queue_, [&](const raft::Entry& entry) { return entry.index <= index; });
-  replica_.callbacks.retire_state(std::exchange(replica_.machine, std::move(snapshot.machine)));
+  former_states_.push_back({std::exchange(replica_.machine, std::move(snapshot.machine)),
+                            observers_.requests.long_reads().keep_ranges(replica_.now)});
   replica_.machine->set_local(replica_.id(), observers_.requests.incarnation());
   replica_.machine->set_guard(replica_.settings.guard);
   lagging_since_.reset();
   observers_.log_compactor.on_snapshot_installed(index);
   observers_.time_keeper.on_applied(replica_, replica_.now);
   observers_.requests.state_replaced(*replica_.machine, replica_.now, replica_.position());
+  retire_former_states();
   on_members_changed();
+}
+
+void Applier::retire_former_states() {
+  for (; !former_states_.empty() && former_states_.front().readers.expired(); former_states_.pop_front())
+    replica_.callbacks.retire_state(std::move(former_states_.front().machine));
 }
 
 void Applier::update_leader_timers() {

@@ -8,6 +8,8 @@
 // Owned by the node loop, single-threaded.
 #pragma once
 
+#include <deque>
+#include <memory>
 #include <optional>
 #include <string>
 #include <vector>
@@ -38,10 +40,16 @@ class Applier {
   [[nodiscard]] bool has_queued_entry_of(Term term) const {
     return !queue_.empty() && queue_.back().term == term;
   }
-  /// Applies all queued entries as one batch of the engine. Requires can_apply().
+  /// Applies all queued entries. Requires can_apply().
   void apply();
+  [[nodiscard]] bool is_applying() const { return is_applying_; }
+  /// Small changes wait in memory, because each write to the engine costs as much as several puts. Call this
+  /// at each tick, and before anything scans the engine.
+  void write_changes();
   /// Replaces the state, and drops the queued entries that the snapshot contains.
   void install(SnapshotInstalled& snapshot);
+  /// Closes replaced states whose last read has ended. Call this at each tick.
+  void retire_former_states();
 
   /// Starts or stops the timers of agents and leases, which only an established leader runs.
   void update_leader_timers();
@@ -56,6 +64,11 @@ class Applier {
   void check_lag();
 
  private:
+  struct FormerState {
+    std::unique_ptr<StateMachine> machine;
+    std::weak_ptr<void> readers;
+  };
+
   Effects execute(const std::vector<raft::Entry>& entries);
   void adopt_registration();
   void on_members_changed();
@@ -63,7 +76,10 @@ class Applier {
   Replica& replica_;
   const Observers observers_;
   std::vector<raft::Entry> queue_;  ///< empty between turns, unless a snapshot is being loaded
+  std::deque<FormerState> former_states_;
   std::optional<Instant> lagging_since_;
+  size_t unwritten_bytes_ = 0;  ///< an estimate; 0 only if the engine has all changes
+  bool is_applying_ = false;
   bool removed_ = false;
 };
 

@@ -23,6 +23,8 @@ class EngineWorker {
  public:
   /// A check of 2 GiB takes four to nine minutes at this rate, and leaves the disk to the log.
   static constexpr uint64_t kCheckBytesPerSecond = 8 << 20;
+  /// An urgent check reads this many times as fast.
+  static constexpr uint64_t kUrgentSpeed = 16;
 
   /// `report` is called on the worker's thread, once for each check and each defragmentation.
   explicit EngineWorker(std::function<void(NodeEvent)> report,
@@ -33,7 +35,7 @@ class EngineWorker {
   EngineWorker& operator=(const EngineWorker&) = delete;
 
   /// Reads all rows, compares them with the stored tally, and verifies the files. Reports StateChecked.
-  void check(std::shared_ptr<storage::Engine> engine);
+  void check(std::shared_ptr<storage::Engine> engine, bool is_urgent = false);
   /// Reports Defragmented.
   void defragment(std::shared_ptr<storage::Engine> engine);
   /// Calls `then` on the worker's thread when no earlier job uses its engine any more.
@@ -45,7 +47,7 @@ class EngineWorker {
   void run();
   [[nodiscard]] bool is_cancelled(uint64_t job) const { return job != newest_job_; }
   /// Sleeps as long as reading `bytes` may take. Returns false if the job is cancelled.
-  bool pace(uint64_t job, uint64_t bytes);
+  bool pace(uint64_t job, uint64_t bytes, bool is_urgent);
 
   const std::function<void(NodeEvent)> report_;
   const uint64_t check_bytes_per_second_;

@@ -23,7 +23,16 @@ void LogCompactor::step() {
     return replica_.stop_on_error(machine.engine()->start_flush());
   }
   flush_started_ = false;
-  const auto persisted = machine.persisted_index();
+  discard_flushed();
+}
+
+void LogCompactor::limit_memory() {
+  // A leader leaves its followers more time, because those that lag would need a snapshot.
+  if (!replica_.is_leader() && bytes_ >= replica_.settings.compact_bytes) discard_flushed();
+}
+
+void LogCompactor::discard_flushed() {
+  const auto persisted = replica_.machine->persisted_index();
   if (!persisted.is_ok()) return replica_.callbacks.fatal(persisted.status());
   const Index to = std::min(*persisted, std::max(last_unneeded(), required_));
   if (to <= compacted_) return;

@@ -33,6 +33,9 @@ class LogCompactor {
   }
   /// Called once a second.
   void step();
+  /// Called ten times a second. Large writes fill the log within a second, and make the engine flush by
+  /// itself.
+  void limit_memory();
 
   /// True while a downgrade waits for the removal of entries that the older release cannot read.
   [[nodiscard]] bool delays_downgrade() const;
@@ -45,6 +48,7 @@ class LogCompactor {
     size_t bytes;
   };
 
+  void discard_flushed();
   [[nodiscard]] bool is_due() const;
   /// The last entry that need not be kept for followers that lag.
   [[nodiscard]] Index last_unneeded() const;

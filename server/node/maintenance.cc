@@ -71,7 +71,8 @@ void Maintenance::advance_defragmentation() {
     return true;
   });
   if (!wants_defragmentation_ || is_defragmenting_ || replica_.is_loading()) return;
-  if (replica_.machine->v3().keyspace().has_rows_to_delete()) return;
+  const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
+  if (keyspace.has_rows_to_delete() || keyspace.has_stale_summaries()) return;
   wants_defragmentation_ = false;
   is_defragmenting_ = true;
   for (DefragmentCall& waiting : defragment_calls_) waiting.is_started = true;
@@ -81,7 +82,7 @@ void Maintenance::advance_defragmentation() {
 
 void Maintenance::on_defragmented(const Status& status) {
   is_defragmenting_ = false;
-  if (status.code() == Code::kDataLoss) return replica_.callbacks.fatal(status);
+  if (status.code() == Code::kDataLoss) return stop_for_damage(status);
   if (status.code() == Code::kCancelled) {
     wants_defragmentation_ = true;
     return;
@@ -112,21 +113,32 @@ void Maintenance::shut_down() {
 
 void Maintenance::check_state_if_due() {
   // A read that meets damage fails only its own call. The check tells whether the damage lasts.
-  if (replica_.machine->engine()->take_damage_seen()) request_state_check();
+  if (replica_.machine->engine()->take_damage_seen()) {
+    is_check_urgent_ = true;
+    request_state_check();
+  }
   if (replica_.now < state_check_due_ || !replica_.callbacks.check_state) return;
   if (is_checking_state_ || is_defragmenting_) return;
   is_checking_state_ = true;
   state_check_due_ = replica_.now + kStateCheckPeriod;
-  replica_.callbacks.check_state(replica_.machine->engine());
+  replica_.callbacks.check_state(replica_.machine->engine(), is_check_urgent_);
 }
 
 void Maintenance::on_state_checked(const Status& status) {
   is_checking_state_ = false;
-  if (status.is_ok()) return view_.count_state_check();
-  if (status.code() == Code::kDataLoss) return replica_.callbacks.fatal(status);
+  if (status.is_ok()) {
+    is_check_urgent_ = false;
+    return view_.count_state_check();
+  }
+  if (status.code() == Code::kDataLoss) return stop_for_damage(status);
   if (status.code() != Code::kCancelled)
     log_warning("the stored data could not be checked, will try again", {{"error", status}});
   state_check_due_ = std::min(state_check_due_, replica_.now + kStateCheckRetry);
+}
+
+void Maintenance::stop_for_damage(const Status& status) {
+  replica_.machine->engine()->report_damage();
+  replica_.callbacks.fatal(status);
 }
 
 void Maintenance::propose_auto_compaction() {

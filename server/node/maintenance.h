@@ -16,6 +16,8 @@ namespace rallypoint::server {
 class Maintenance {
  public:
   static constexpr Duration kStateCheckPeriod = Duration::seconds(24 * 3600);
+  /// The values that the start has not read are checked after the election.
+  static constexpr Duration kFirstCheckDelay = Duration::seconds(1);
   /// After a check that could not finish, for example for lack of file descriptors.
   static constexpr Duration kStateCheckRetry = Duration::seconds(600);
 
@@ -24,7 +26,8 @@ class Maintenance {
         requests_(requests),
         view_(view),
         auto_compactor_(replica.settings.auto_compaction),
-        state_check_due_(replica.now + kStateCheckPeriod) {}
+        is_check_urgent_(replica.machine->is_unchecked()),
+        state_check_due_(replica.now + (is_check_urgent_ ? kFirstCheckDelay : kStateCheckPeriod)) {}
 
   /// Starts a leadership transfer. The call is answered when another member leads, or when the transfer
   /// fails.
@@ -42,6 +45,8 @@ class Maintenance {
   void request_state_check() { state_check_due_ = replica_.now; }
   /// Stops the member if the data is damaged.
   void on_state_checked(const Status& status);
+  /// Stops the member, and makes its next start check all data first.
+  void stop_for_damage(const Status& status);
 
   // The loop calls these at every tick.
   void propose_auto_compaction();
@@ -79,6 +84,7 @@ class Maintenance {
   bool wants_defragmentation_ = false;  ///< a call has come since the last one began
   bool is_defragmenting_ = false;
   bool is_checking_state_ = false;
+  bool is_check_urgent_;  ///< The start has not read the values, or a read has met damage.
   Instant state_check_due_;
 };
 

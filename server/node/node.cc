@@ -40,7 +40,10 @@ NodeSettings settings_from(const Options& options, const Identity& identity, con
   const MemoryPlan plan{options.memory_bytes};
   settings.compact_bytes = plan.log_bytes;
   settings.raft.held_log_bytes_max = plan.held_log_bytes;
-  settings.state.v3.keyspace.cache_bytes_max = plan.cache_bytes;
+  settings.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
+  settings.requests.v3.reads.has_workers = true;
+  settings.requests.v3.watch.prefetch_bytes = 1 << 20;
+  settings.requests.v3.reads.has_spare_cores = !SharedLoop::pays_off(planned_threads(options));
   settings.auto_compaction = options.auto_compaction;
   settings.name = identity.name;
   settings.state.cluster_id = cluster_id;
@@ -85,7 +88,8 @@ void warn_of_little_memory(const MemoryPlan& plan, const StateMachine& machine, 
 }  // namespace
 
 Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrapped bootstrapped, SharedLoop* shared, NodeSurroundings surroundings)
-    : options_(options), cluster_id_(bootstrapped.cluster_id), shared_(shared), surroundings_(std::move(surroundings)) {
+    : options_(options), cluster_id_(bootstrapped.cluster_id), own_loop_(shared ? nullptr : std::make_unique<SharedLoop>(/*has_net_loop=*/false)),
+      shared_(shared ? shared : own_loop_.get()), surroundings_(std::move(surroundings)) {
   const Identity& identity = bootstrapped.identity;
   first_facts_ = facts_of(*bootstrapped.machine);
   memory = std::make_shared<MemoryPools>(MemoryPlan{options.memory_bytes});
@@ -100,7 +104,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   transport.directory = identity.directory;
   for (const Url& url : options.listen_peer_urls) transport.listen.push_back(url.host_port());
   if (rlimit files{}; getrlimit(RLIMIT_NOFILE, &files) == 0) transport.inbound_connections_max = share_descriptors(files.rlim_cur).inbound_peers;
-  transport_ = std::make_unique<Transport>(std::move(transport), *this, shared_ ? &shared_->executor() : nullptr);
+  transport_ = std::make_unique<Transport>(std::move(transport), *this, &shared_->executor());
 
   auto guard = CrashGuard::open(file_system, bootstrapped.directory);
   if (!guard.is_ok()) fatal(guard.status());
@@ -125,13 +129,13 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
                                if (machine.is_ok()) loop_->mailbox().post(SnapshotInstalled{std::move(*machine), meta});
                                return machine.status();
                              },
-                             fatal, storage::rocks_engine_opener(memory->plan.cache_bytes), checked_view});
+                             fatal, storage::rocks_engine_opener(memory->plan.block_cache_bytes), checked_view});
   loop_ = std::make_unique<NodeLoop>(
       settings_from(options, identity, cluster_id_, surroundings_.wanted_size, crash_guard_.get()), std::move(bootstrapped.restored), std::move(bootstrapped.machine),
       NodeLoop::Callbacks{
           .write =
               [this](std::vector<raft::Write>&& writes, bool may_wait) {
-                if (shared_ != nullptr && may_wait && log_->write_now(writes)) return true;
+                if (own_loop_ == nullptr && may_wait && log_->write_now(writes)) return true;
                 log_->submit(std::move(writes));
                 return false;
               },
@@ -158,15 +162,23 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
             fatal(Status::data_loss(status.message() + "; restart this member: it then sets its data aside and gets the leader's"));
           },
           .fatal = fatal,
-          .serve = shared == nullptr ? std::function<void()>() : [shared] { shared->serve_sockets(); },
-          .check_state = [this](auto engine) { engine_worker_->check(std::move(engine)); },
+          .serve = [this] { shared_->serve_sockets(); },
+          .flush = [this] { shared_->executor().run_posted(); },
+          .check_state = [this](auto engine, bool is_urgent) { engine_worker_->check(std::move(engine), is_urgent); },
           .defragment = [this](auto engine) { engine_worker_->defragment(std::move(engine)); },
+          .run_read_task = [this](ReadTask task) {
+            const bool is_long = task.is_long();
+            read_workers_.post([this, task = std::move(task)]() mutable { task.run(), loop_->mailbox().post(std::move(task)); }, is_long);
+          },
           .log_stats = &log_->stats(),
           .peer_stats = &transport_->stats()},
       clock_);
 }
 
-Node::~Node() { stop(); }
+Node::~Node() {
+  stop();
+  if (own_loop_) own_loop_->executor().discard_work();
+}
 
 Status Node::listen() {
   Status status = transport_->listen();
@@ -184,20 +196,18 @@ void Node::start() {
   if (cluster_id_ != 0) transport_->set_cluster(first_facts_);
   transport_->start();
   doctor_.start();
-  if (shared_) shared_->start(*loop_);
-  else thread_ = std::thread([this] { loop_->run(); });
+  shared_->start(*loop_);
   backups_->start();
 }
 
 void Node::stop() {
-  const bool on_shared = shared_ && shared_->is_running();
-  if (!on_shared && !thread_.joinable()) return;
+  if (!shared_->is_running()) return;
   doctor_.stop();
   loop_->mailbox().post(Shutdown{});
-  if (on_shared) shared_->join();
-  else thread_.join();
+  shared_->join();
   transport_->stop();
   log_->stop();
+  read_workers_.stop();
   engine_worker_.reset();
   snapshotter_->stop();
   backups_->stop();  // last, because its directory may hang

@@ -1,14 +1,13 @@
 // Node: a whole member of the cluster in one process. Owns the loops and their threads, wires them together, and is
 // the Backend of the client port. Which loop runs on which thread is decided here and nowhere else:
-//   node loop 1 · log loop 1 · snapshotter 1 · engine worker 1 · doctor 1 · peer loop 1 (transport) · net loops N (HttpServer)
-// or, on few cores, node, peer and net loop together 1 (SharedLoop) · log loop 1 · snapshotter 1 · engine worker 1 · doctor 1
+//   node and peer loop 1 (SharedLoop) · log loop 1 · snapshotter 1 · engine worker 1 · doctor 1 · read workers N
+// The net loops have threads of their own (HttpServer). On few cores there is one, on the thread of the node loop.
 #pragma once
 
 #include <atomic>
 #include <functional>
 #include <memory>
 #include <mutex>
-#include <thread>
 
 #include "server/protocol/api.h"
 #include "server/backups/backup_thread.h"
@@ -20,6 +19,7 @@
 #include "server/startup/bootstrap.h"
 #include "server/startup/crash_guard.h"
 #include "server/startup/lifecycle.h"
+#include "server/threads/read_workers.h"
 #include "server/threads/snapshotter.h"
 #include "server/transport/transport.h"
 
@@ -37,7 +37,7 @@ struct NodeSurroundings {
 
 class Node final : public Backend, public TransportHandler {
  public:
-  /// `shared`: run node and peer loop there; must outlive the node. null = on threads of their own.
+  /// `shared`: run node and peer loop there; must outlive the node. null = on a thread without a net loop.
   Node(const Options& options, storage::FileSystem& file_system, Bootstrapped bootstrapped, SharedLoop* shared = nullptr,
        NodeSurroundings surroundings = {});
   ~Node() override;
@@ -91,15 +91,16 @@ class Node final : public Backend, public TransportHandler {
   const SystemClock clock_;
   std::unique_ptr<CrashGuard> crash_guard_;
   const ClusterId cluster_id_;
+  const std::unique_ptr<SharedLoop> own_loop_;
+  SharedLoop* const shared_;
   std::unique_ptr<LogLoop> log_;
   std::unique_ptr<Snapshotter> snapshotter_;
   std::unique_ptr<Transport> transport_;
   std::unique_ptr<NodeLoop> loop_;
+  ReadWorkers read_workers_{std::clamp(planned_threads(options_), 2U, 16U)};
   std::unique_ptr<EngineWorker> engine_worker_;  ///< from start() to stop()
   std::unique_ptr<BackupThread> backups_;
   std::atomic<uint64_t> batches_submitted_ = 0;
-  SharedLoop* const shared_;
-  std::thread thread_;
   ClusterFacts first_facts_;
   pb::ClusterAnswer::Progress progress_at_start_;
   mutable std::mutex mutex_;

@@ -12,6 +12,7 @@
 #include "raft/core.h"
 #include "server/coordination/cluster_info.pb.h"
 #include "server/protocol/api.h"
+#include "server/requests/long_reads.h"
 #include "server/requests/snapshot_streams.h"
 #include "server/state/state_machine.h"
 #include "server/threads/log_loop.h"
@@ -33,6 +34,7 @@ enum PeerAppType : uint8_t {
   kDoctorMessage = 9,   ///< Node gives these to the Doctor, and not to the node loop
   kLighthouseQuestions = 10,
   kLighthouseAnswers = 11,
+  kRestartNotice = 12,
 };
 
 struct PeerApp {
@@ -80,7 +82,7 @@ struct Shutdown {};
 using NodeEvent =
     std::variant<std::vector<Request>, std::vector<raft::Message>, PeerApp, PeerLost, PeerRemovedUs,
                  raft::Persisted, SnapshotInstalled, raft::SnapshotReady, raft::SnapshotBytes, SnapshotPart,
-                 SnapshotFailed, StateChecked, Defragmented, JoinRequested, WantedSize, Shutdown>;
+                 SnapshotFailed, StateChecked, Defragmented, JoinRequested, WantedSize, ReadTask, Shutdown>;
 
 /// All are called on the loop's thread. Unless a comment says otherwise, they must be set and must not block.
 struct NodeCallbacks {
@@ -108,12 +110,17 @@ struct NodeCallbacks {
   std::function<void(const Status&)> diverged;
   /// This member must stop at once.
   std::function<void(const Status&)> fatal;
-  /// Reads and writes the sockets in the middle of a turn. Null if other threads own the sockets.
+  /// Reads and writes the sockets in the middle of a turn. May be null.
   std::function<void()> serve = nullptr;
+  /// Writes what was sent so far to the sockets. Otherwise it leaves after the turn.
+  std::function<void()> flush = [] {};
   /// These two start background work, which ends with StateChecked and Defragmented. Starting one, or
   /// retiring the state, cancels the work that runs. Both are null if the engine has no files.
-  std::function<void(std::shared_ptr<storage::Engine>)> check_state = nullptr;
+  std::function<void(std::shared_ptr<storage::Engine>, bool is_urgent)> check_state = nullptr;
   std::function<void(std::shared_ptr<storage::Engine>)> defragment = nullptr;
+  /// Runs it on another thread, and sends it back as an event. Only needed with
+  /// LongReads::Limits::has_workers.
+  std::function<void(ReadTask)> run_read_task = nullptr;
   const LogStats* log_stats = nullptr;         ///< for the view; may be null
   const TransportStats* peer_stats = nullptr;  ///< for the view; may be null
 };

@@ -1,7 +1,6 @@
 #include "server/node/node_loop.h"
 
 #include <algorithm>
-#include <chrono>
 #include <iterator>
 #include <utility>
 
@@ -16,8 +15,6 @@ constexpr uint64_t kTenthOfSecondTicks = 10;
 constexpr uint64_t kSecondTicks = 100;
 /// How long a leader that shuts down waits for a successor. The whole exit should take at most 100 ms.
 constexpr Duration kShutdownTransferTimeout = Duration::millis(60);
-/// A turn of this length extends the deadlines of leases and agents.
-constexpr Duration kLongTurn = Duration::millis(200);
 
 Status crashing_request_error() {
   return Status(Code::kInternal,
@@ -69,15 +66,9 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
   view_.publish();
 }
 
-void NodeLoop::run() {
-  while (!is_done()) {
-    const std::chrono::steady_clock::time_point due(std::chrono::microseconds(next_tick().us));
-    turn(busy_ ? mailbox_.try_take() : mailbox_.take_until(due));
-  }
-}
-
 Instant NodeLoop::next_tick() const {
-  return has_slices() ? std::min(ticks_.next(), pacer_.paused_until()) : ticks_.next();
+  const Instant next = std::min(ticks_.next(), proposer_.held_until().value_or(ticks_.next()));
+  return has_slices() ? std::min(next, pacer_.paused_until()) : next;
 }
 
 Duration NodeLoop::idle_time_left(Duration quiet) const {
@@ -114,6 +105,7 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   send_replies();
   // 6. Long reads and watchers that catch up come last, so that they delay no reply of this turn.
   run_slices();
+  start_read_tasks();
 
   time_keeper_.observe_log(replica_);
   if (is_done()) store_commit();
@@ -154,6 +146,8 @@ void NodeLoop::tick(Instant last_active) {
   if (replica_.has_leader()) leader_seen_at_ = now;
   const TickPlanner::Elapsed elapsed = ticks_.take(now);
   for (Ticks i = 0; i < elapsed.for_core; ++i) replica_.core.tick();
+  if (last_leader_.is_zero()) peers_.elect_after_restart();
+  applier_.write_changes();
 
   requests_.expire(now, replica_.position());
   if (elapsed.every(kTenthOfSecondTicks)) {
@@ -183,9 +177,11 @@ void NodeLoop::tick(Instant last_active) {
   maintenance_.advance_defragmentation();
   maintenance_.check_state_if_due();
   if (elapsed.every(kSecondTicks)) log_compactor_.step();
+  if (elapsed.every(kTenthOfSecondTicks)) log_compactor_.limit_memory();
 }
 
 void NodeLoop::tick_snapshots(const TickPlanner::Elapsed& elapsed) {
+  applier_.retire_former_states();
   // After an empty result, the core asks again if a follower still needs a snapshot.
   if (!replica_.is_loading() && snapshot_retry_.take_due(replica_.now))
     replica_.core.step(raft::SnapshotReady{});
@@ -227,8 +223,10 @@ void NodeLoop::send_replies() {
   peers_.send_lease_answers();
   peers_.serve_lighthouses();  // Steps 2 and 4 may have committed or confirmed a quorum.
   requests_.v3().answer_progress(machine, replica_.position());
-  for (const SnapshotJob& job : requests_.v3().snapshots().take_jobs(replica_.applied()))
+  for (const SnapshotJob& job : requests_.v3().snapshots().take_jobs(replica_.applied())) {
+    applier_.write_changes();
     replica_.callbacks.save_snapshot(job, machine.engine(), machine.applied());
+  }
   requests_.flush();
   // The clients that wait for a commit hear of it before the followers do.
   if (!commit_notices_.empty()) replica_.callbacks.send(std::exchange(commit_notices_, {}));
@@ -240,6 +238,7 @@ void NodeLoop::run_slices() {
   const Instant served = replica_.time.monotonic();
   if (served < pacer_.paused_until()) return;
   if (replica_.callbacks.serve) replica_.callbacks.serve();  // The replies of this turn leave first.
+  applier_.write_changes();
   const Instant began = replica_.time.monotonic();
   const Instant until = began + pacer_.budget(began, served - replica_.now);
   Instant now = began;
@@ -250,8 +249,13 @@ void NodeLoop::run_slices() {
     const Instant slice_began = std::exchange(now, replica_.time.monotonic());
     requests_.long_reads().on_slice_ended(slice_began, now);
   }
-  pacer_.ran(began, now);
+  if (!requests_.long_reads().limits().has_spare_cores) pacer_.ran(began, now);
   requests_.flush();
+}
+
+void NodeLoop::start_read_tasks() {
+  for (ReadTask& task : requests_.long_reads().take_tasks())
+    replica_.callbacks.run_read_task(std::move(task));
 }
 
 void NodeLoop::take_sample() {
@@ -262,59 +266,11 @@ void NodeLoop::take_sample() {
 
 void NodeLoop::plan_next_turn() {
   busy_ = requests_.has_ready_reads() || !next_events_.empty() || !deferred_output_.empty() ||
-          (replica_.has_leader() &&
+          (replica_.has_leader() && !proposer_.held_until() &&
            (requests_.wide_writes().is_due(replica_.now) || requests_.proposals().can_release_bulk()));
   const bool idle = replica_.has_leader() && !busy_ && !shutdown_deadline_ && maintenance_.is_idle() &&
                     requests_.is_calm(ticks_.next_if_idle());
   ticks_.plan(idle);
-}
-
-// ---- Long turns
-
-/// Keeps Raft running during long work on the state, such as deleting a million keys. A silent leader would
-/// be replaced by one that has to do the same work. The state is half changed, so nothing here may touch it.
-void NodeLoop::on_yield() {
-  const Instant now = replica_.time.monotonic();
-  if (now - active_at_ < replica_.settings.yield_interval) return;
-  active_at_ = now;
-  view_.set_active_at(now);
-  const Callbacks& callbacks = replica_.callbacks;
-  ApplyGuard* const guard = replica_.settings.guard;
-  if (guard != nullptr) guard->pause();
-  if (callbacks.serve) callbacks.serve();
-
-  for (NodeEvent& event : mailbox_.try_take()) next_events_.push_back(std::move(event));
-  handle_raft_events_only(events_);
-  handle_raft_events_only(next_events_);
-  for (Ticks left = ticks_.take_in_yield(now); left > 0; --left) replica_.core.tick();
-  raft::Output output = replica_.core.take_output();
-  if (!output.writes.empty()) callbacks.write(std::exchange(output.writes, {}), /*may_wait=*/false);
-  if (!output.messages.empty()) callbacks.send(std::exchange(output.messages, {}));
-  deferred_output_.append(std::move(output));
-
-  if (callbacks.serve) callbacks.serve();
-  if (guard != nullptr) guard->go_on();
-}
-
-/// All other events stay, in their order.
-void NodeLoop::handle_raft_events_only(std::deque<NodeEvent>& events) {
-  for (NodeEvent& event : std::exchange(events, {})) {
-    if (auto* lost = std::get_if<PeerLost>(&event); lost != nullptr && lost->heard_in.is_zero())
-      lost->heard_in = replica_.core.soft_state().term;
-    if (auto* messages = std::get_if<std::vector<raft::Message>>(&event))
-      handle(*messages);
-    else if (auto* persisted = std::get_if<raft::Persisted>(&event))
-      handle(*persisted);
-    else
-      events.push_back(std::move(event));
-  }
-}
-
-/// Lease renewals and reports about agents were not handled while the loop was blocked.
-void NodeLoop::extend_deadlines(Duration blocked) {
-  if (blocked < kLongTurn) return;
-  replica_.machine->v3().lessor().put_off(blocked);
-  requests_.agent_liveness().put_off(blocked);
 }
 
 // ---- Events
@@ -390,7 +346,7 @@ void NodeLoop::handle(SnapshotFailed& failure) {
   // A member with damaged data stops at once if another voter has a copy. The only voter first checks its
   // state, because the damage may be in the dump alone.
   if (failure.status.code() == Code::kDataLoss && !replica_.has_single_voter())
-    return replica_.callbacks.fatal(failure.status);
+    return maintenance_.stop_for_damage(failure.status);
   if (failure.status.code() == Code::kDataLoss) maintenance_.request_state_check();
   log_error("no snapshot could be made for a follower, will try again; free disk space if it is full",
             {{"error", failure.status}});
@@ -412,12 +368,13 @@ void NodeLoop::process_output() {
   for (;;) {
     raft::Output output =
         deferred_output_.empty() ? replica_.core.take_output() : std::exchange(deferred_output_, {});
-    if (!output.empty())
+    if (!output.empty()) {
       dispatch(output);
-    else if (applier_.can_apply())
-      applier_.apply();
-    else
-      return;
+      continue;
+    }
+    if (!applier_.can_apply()) return;
+    replica_.callbacks.flush();
+    applier_.apply();
   }
 }
 
@@ -489,6 +446,7 @@ void NodeLoop::on_soft_state(const raft::SoftState& state) {
 void NodeLoop::make_snapshot() {
   if (applier_.can_apply()) applier_.apply();
   if (replica_.is_loading()) return snapshot_retry_.postponed(replica_.now);
+  applier_.write_changes();
   snapshot_retry_.began(replica_.now);
   replica_.callbacks.make_snapshot(replica_.machine->engine(), replica_.machine->applied());
 }

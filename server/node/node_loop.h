@@ -45,14 +45,12 @@ class NodeLoop {
   NodeLoop(const NodeSettings& settings, raft::RestoredState restored, std::unique_ptr<StateMachine> machine,
            Callbacks callbacks, const Clock& time);
 
-  /// Runs turns on the calling thread until is_done().
-  void run();
-  /// Runs one turn. SharedLoop and the simulation call this instead of run(), whenever wants_turn().
+  /// Runs one turn. SharedLoop and the simulation call this whenever wants_turn().
   void turn() { turn(mailbox_.try_take()); }
   [[nodiscard]] bool wants_turn() const {
     return busy_ || !mailbox_.is_empty() || next_tick() <= replica_.time.monotonic();
   }
-  /// When the next turn is due if no event arrives: for a tick or for a slice of long work.
+  /// When the next turn is due if no event arrives: for a tick, held commands or a slice of long work.
   [[nodiscard]] Instant next_tick() const;
   [[nodiscard]] bool has_slices() const { return requests_.v3().has_slices(); }
   /// True once a Shutdown event has been carried out.
@@ -91,12 +89,14 @@ class NodeLoop {
   void serve_reads();
   void send_replies();
   void run_slices();
+  void start_read_tasks();
   void store_commit();
   void take_sample();
   void plan_next_turn();
 
   // Long turns (raft/base/yield.h).
   void on_yield();
+  void serve_serializable_ranges(Instant now);
   void handle_raft_events_only(std::deque<NodeEvent>& events);
   void extend_deadlines(Duration blocked);
 
@@ -116,6 +116,9 @@ class NodeLoop {
   void handle(Defragmented& defragmented) { maintenance_.on_defragmented(defragmented.status); }
   void handle(JoinRequested& join);
   void handle(WantedSize& size) { membership_.size_keeper().set_wanted_size(size.members); }
+  void handle(ReadTask& task) {
+    requests_.long_reads().on_task_done(std::move(task), {machine(), {}, replica_.position(), {}});
+  }
   void handle(Shutdown&);
   /// Requests offers each permitted request here first. Returns false if Requests must serve it.
   bool try_handle(const Request& request);

@@ -31,8 +31,9 @@ struct NodeSettings {
   AutoCompaction auto_compaction;
   Duration digest_period = DigestChecker::kPeriod;
 
-  /// During long work on the state, the loop answers the other members at this interval.
-  Duration yield_interval = Duration::millis(50);
+  /// During long work on the state, the loop answers the other members and serializable ranges at this
+  /// interval.
+  Duration yield_interval = Duration::millis(10);
   /// It reads the clock once in this many calls of yield_point().
   uint32_t yield_steps = 256;
   /// Bounds a turn under a simulated clock. With a real clock, SlicePacer ends the slices sooner.

@@ -9,6 +9,8 @@ void PeerMessages::receive(const PeerApp& message) {
     case kLeaseAnswers:
       return requests_.lease_coordinator().on_answers(message.payload, *replica_.machine,
                                                       replica_.position());
+    case kRestartNotice:
+      return restart_.on_notice(message.from, message.payload, replica_.now);
     case kAgentReportAll:
       return requests_.agent_liveness().report_all();
     case kLighthouseAnswers:
@@ -41,6 +43,18 @@ void PeerMessages::receive_as_leader(const PeerApp& message) {
     default:
       return;  // A newer release may send other types.
   }
+}
+
+void PeerMessages::elect_after_restart() {
+  const raft::Membership& membership = replica_.core.membership();
+  const raft::EntryId last = replica_.core.last_id();
+  if (last.index.is_zero() || !raft::is_voter(membership, replica_.id())) return;
+  if (restart_.take_notice_due()) {
+    for (const raft::Member& voter : membership.voters)
+      if (voter.id != replica_.id())
+        replica_.callbacks.send_app(voter.id, kRestartNotice, RestartElection::notice_of(last));
+  }
+  if (restart_.take_turn(replica_.id(), last, membership, replica_.now)) replica_.core.campaign();
 }
 
 void PeerMessages::send_member_changes() {

@@ -1,6 +1,6 @@
 // PeerMessages: carries the messages that members exchange outside of Raft (PeerAppType) between the
-// transport and the classes of server/coordination/. Each exchange is between a member and the leader. On the
-// leader, its own messages take a short cut. Messages may be lost, and their senders repeat them.
+// transport and the classes of server/coordination/. Most exchanges are between a member and the leader. On
+// the leader, its own messages take a short cut. Messages may be lost, and their senders repeat them.
 //
 // Owned by the node loop, single-threaded.
 #pragma once
@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "server/coordination/membership_coordinator.h"
+#include "server/coordination/restart_election.h"
 #include "server/node/proposer.h"
 #include "server/node/replica.h"
 
@@ -38,6 +39,8 @@ class PeerMessages {
   void serve_lighthouses();
   /// Reports this member's digest. The leader also compares the reports.
   void exchange_digests();
+  /// Call this at each tick until the process has seen a leader.
+  void elect_after_restart();
 
  private:
   void receive_as_leader(const PeerApp& message);
@@ -53,6 +56,7 @@ class PeerMessages {
   MembershipCoordinator& membership_;
   DigestChecker& digests_;
   const std::function<void()> process_output_;
+  RestartElection restart_;
   bool difference_logged_ = false;
 };
 

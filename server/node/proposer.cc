@@ -12,6 +12,10 @@ namespace {
 
 constexpr Duration kRegistrationRetry = Duration::millis(500);
 
+/// New commands wait this long at most for the commit of the last entry. A member syncs one batch at a time
+/// anyway, and fewer entries save messages and syncs. Distant members still get several entries at once.
+constexpr Duration kHoldMax = Duration::millis(1);
+
 /// Calls `take` with as many commands at a time as one entry, or one frame to the leader, should hold.
 template <class Take>
 void in_parts(std::vector<Bytes>&& commands, const Take& take) {
@@ -51,10 +55,16 @@ void Proposer::on_forwarded(NodeId from, const Bytes& payload) {
 }
 
 void Proposer::propose() {
+  held_until_.reset();
   if (!replica_.has_leader()) return;
   // The term may have changed in a yield. The clock of the old term must not stamp new entries.
   if (replica_.core.soft_state().term != replica_.soft.term) return;
   register_if_due();
+  if (replica_.is_leader() && replica_.core.commit() < replica_.core.last_index() &&
+      replica_.now < appended_at_ + kHoldMax) {
+    if (!forwarded_.empty() || requests_.proposals().has_new()) held_until_ = appended_at_ + kHoldMax;
+    return;
+  }
   std::vector<Bytes> commands = requests_.take_proposals(replica_.now);
   if (replica_.is_leader()) return append(std::move(commands));
   forwarded_.clear();  // Their senders repeat them to the new leader.
@@ -69,6 +79,7 @@ void Proposer::append(std::vector<Bytes> commands) {
   forwarded_.clear();
   time_keeper_.propose_if_due(replica_);
   if (commands.empty()) return;
+  appended_at_ = replica_.now;
   raft::Propose proposal;
   const EntryTime time = time_keeper_.stamp(replica_);
   in_parts(std::move(commands), [&](const std::vector<Bytes>& part) {

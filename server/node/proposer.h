@@ -27,6 +27,9 @@ class Proposer {
   /// Queues all unanswered commands again, because the new leader may lack them.
   void on_new_leader();
 
+  /// Set if the last propose() has held commands back. It must be called again by then.
+  [[nodiscard]] std::optional<Instant> held_until() const { return held_until_; }
+
  private:
   void register_if_due();
   void append(std::vector<Bytes> commands);
@@ -36,6 +39,8 @@ class Proposer {
   TimeKeeper& time_keeper_;
   LoggedCommands logged_;
   std::vector<Bytes> forwarded_;
+  Instant appended_at_;
+  std::optional<Instant> held_until_;
   Instant registered_at_;  ///< when the registration was last proposed
 };
 

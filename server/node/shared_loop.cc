@@ -53,6 +53,7 @@ void SharedLoop::join() {
 
 void SharedLoop::run(NodeLoop& node) {
   ::prctl(PR_SET_TIMERSLACK, kTimerSlackNs);
+  ::prctl(PR_SET_NAME, "node");
   executor_.attach_thread();
   boost::asio::steady_timer slice_timer(executor_.context());
   while (!node.is_done()) {
@@ -78,7 +79,7 @@ void SharedLoop::run(NodeLoop& node) {
 void SharedLoop::sleep_for_larger_batch(NodeLoop& node) {
   const LoadMeter::Counts requests = node.take_request_counts();
   const uint64_t pings = executor_.take_ping_count();
-  if (requests.polls != 0 && requests.rally_calls + requests.others == 0) {
+  if (has_net_loop_ && requests.polls != 0 && requests.rally_calls + requests.others == 0) {
     std::this_thread::sleep_for(kPollSleep);
   } else if (requests.others >= kBusyRequests) {
     std::this_thread::sleep_for(kBusySleep);

@@ -1,7 +1,5 @@
-// SharedLoop: runs the peer loop, the node loop and the net loop on one thread, for machines with few cores.
-// There, each hand-over between threads costs a system call, a context switch and a wait for a core. Without
-// them, a put through three members takes a third less CPU time. With more cores, each loop has its own
-// thread.
+// SharedLoop: runs the node loop and the peer loop on one thread, and on few cores the net loop too. Each
+// hand-over between threads costs a system call, a context switch and a wait for a core.
 //
 // Each iteration reads the sockets that are ready, runs one turn of the node loop for all that they brought,
 // and writes each socket once. So batches grow with the load, as they do between threads.
@@ -20,11 +18,11 @@ class NodeLoop;
 
 class SharedLoop {
  public:
-  SharedLoop() = default;
+  explicit SharedLoop(bool has_net_loop = true) : has_net_loop_(has_net_loop) {}
   SharedLoop(const SharedLoop&) = delete;
   ~SharedLoop();
 
-  /// True if so few threads may be busy at once (--threads) that one thread is faster than three.
+  /// True if so few threads may be busy at once (--threads) that the net loop should run here too.
   static bool pays_off(unsigned threads);
 
   /// For the transport and the net loop. They close their sockets after join().
@@ -41,6 +39,7 @@ class SharedLoop {
   void run(NodeLoop& node);
   void sleep_for_larger_batch(NodeLoop& node);
 
+  const bool has_net_loop_;
   LoopExecutor executor_;
   boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_{
       executor_.context().get_executor()};

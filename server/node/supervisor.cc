@@ -21,8 +21,8 @@ constexpr Duration kSizeFilePeriod = Duration::millis(250);
 
 Lifecycle::Tools real_tools(storage::FileSystem& fs, const Options& options, std::string join_secret) {
   const MemoryPlan plan{options.memory_bytes};
-  Storage kept{storage::rocks_engine_opener(plan.cache_bytes)};
-  kept.state.v3.keyspace.cache_bytes_max = plan.cache_bytes;
+  Storage kept{storage::rocks_engine_opener(plan.block_cache_bytes)};
+  kept.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
   const auto open_guard = [&fs, data_dir = options.data_dir]() -> Result<std::unique_ptr<ApplyGuard>> {
     auto guard = CrashGuard::open(fs, data_dir);
     if (!guard.is_ok()) return guard.status();

@@ -141,9 +141,8 @@ void ViewPublisher::count_sent(const raft::Message& message) {
   followers_.sent(message, replica_.now);
 }
 
-void ViewPublisher::count_apply(Duration total, Duration engine_write) {
-  counted_.commits.add(engine_write);
-  if (total > kSlowApply) ++counted_.slow_applies;
+void ViewPublisher::count_apply(Duration took) {
+  if (took > kSlowApply) ++counted_.slow_applies;
 }
 
 void ViewPublisher::count_state_check() {

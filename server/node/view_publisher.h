@@ -37,8 +37,8 @@ class ViewPublisher {
   void count_requests(const std::vector<Request>& batch);
   void count_received(const raft::Message& message);
   void count_sent(const raft::Message& message);
-  /// A batch of entries took `total` to apply, of which `engine_write` went into writing it to the engine.
-  void count_apply(Duration total, Duration engine_write);
+  void count_apply(Duration took);
+  void count_engine_write(Duration took) { counted_.commits.add(took); }
   void count_late_heartbeat() { ++counted_.late_heartbeats; }
   void count_new_leader();
   void count_state_check();

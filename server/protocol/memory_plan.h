@@ -33,7 +33,9 @@ struct MemoryPlan {
                                     {part(8, 2048), part(32, 64), kSmallRequestBytes},
                                     {part(8, 256), part(32, 32), kSmallAnswerBytes},
                                     {part(16, 64), part(32, 32), kSmallAnswerBytes}}};
-  size_t cache_bytes = part(32, 32);  ///< Of the keyspace's rows, and as much of the engine's blocks.
+  size_t block_cache_bytes = part(32, 32);
+  /// A small member needs its memory for the pools, so only what it has above 1 GiB enlarges this cache.
+  size_t row_cache_bytes = part(32, 32) + part(8, 8192) - part(8, 128);
   size_t log_bytes = part(16, 64);
   size_t held_log_bytes = part(4, 512);  ///< While a follower gets a snapshot.
 
@@ -42,7 +44,7 @@ struct MemoryPlan {
   }
   [[nodiscard]] const PoolSize& operator[](Pool pool) const { return pools[static_cast<size_t>(pool)]; }
   [[nodiscard]] size_t state_bytes() const {
-    size_t rest = total_bytes - 2 * cache_bytes - log_bytes;
+    size_t rest = total_bytes - block_cache_bytes - row_cache_bytes - log_bytes;
     for (const PoolSize& pool : pools) rest -= pool.bytes;
     return rest;
   }

@@ -179,7 +179,11 @@ void ListingEncoder::leave(const v2::NodeView& node) {
   if (--depth_ == 0) out_ += "}\n";
 }
 
-std::string ListingEncoder::take() { return std::exchange(out_, {}); }
+std::string ListingEncoder::take() {
+  std::string slice = out_;  // The buffer keeps its size for the next slice.
+  out_.clear();
+  return slice;
+}
 
 std::string encode_write_answer(const v2::Event& event) {
   // Etcd ignores the wish for deletes.

@@ -21,15 +21,11 @@ class LongRange final : public LongRead {
     if (cursor_ == nullptr) RALLY_RETURN_IF_ERROR(open(context));
     const bool is_stream = request_.kind == V3Read::Kind::kRangeStream;
     if (is_stream && !gap_) gap_ = out.add_gap();
-    std::string piece;
-    const auto more = cursor_->next(Keyspace::kSliceBytes, piece);
+    // A slice copies no values, so it may be larger.
+    const auto more = cursor_->next(Keyspace::kSliceBytes * (is_stream ? 1 : 8), out);
     if (!more.is_ok()) return more.status();
-    out.add(std::move(piece));
     if (*more && (!is_stream || out.size() < part_bytes_)) return Progress::kIncomplete;
-    if (!*more) {
-      cursor_->append_totals(header_);
-      out.add(header_);
-    }
+    if (!*more) out.add(header_ + cursor_->totals());
     if (is_stream) {
       out.fill(*std::exchange(gap_, std::nullopt),
                mvcc::wire::message_prefix(etcdserverpb::RangeStreamResponse::kRangeResponseFieldNumber,
@@ -41,6 +37,7 @@ class LongRange final : public LongRead {
     return cursor_ ? cursor_->pinned_revision() : INT64_MAX;
   }
   [[nodiscard]] size_t bytes_held() const override { return cursor_ ? cursor_->bytes_held() : 0; }
+  [[nodiscard]] bool keeps_its_state() const override { return true; }
 
  private:
   Status open(const ReadContext& context) {
@@ -70,6 +67,7 @@ class LongTxn final : public LongReader {
     if (reader_ == nullptr) reader_ = context.machine.v3().keyspace().open_txn(txn, context.header);
     return LongReader::next(context, out);
   }
+  [[nodiscard]] bool keeps_its_state() const override { return true; }
 
  private:
   const V3Read request_;

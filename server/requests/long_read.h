@@ -45,6 +45,8 @@ class LongRead {
   /// True if permissions were checked before the read had its state. Then it must end when its caller may
   /// have lost one.
   [[nodiscard]] virtual bool ends_with_policy_change() const { return true; }
+  /// True if only its first slice looks at the context, so that it can go on after a snapshot is installed.
+  [[nodiscard]] virtual bool keeps_its_state() const { return false; }
   /// True if the next slice may take time in proportion to the whole answer.
   [[nodiscard]] virtual bool builds_in_one_step() const { return false; }
 };

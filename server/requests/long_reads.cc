@@ -17,12 +17,20 @@ constexpr size_t kBytesPerKey = 512;
 /// Reads of one connection that take turns. Later ones wait, and hold neither memory nor a revision.
 constexpr size_t kRunningMax = 8;
 constexpr size_t kJoinBytesPerSlice = size_t{128} << 10;
+/// After this much a worker lets other reads take their turn, and the cache gets the rows that it has read.
+constexpr size_t kWorkerJoinBytes = size_t{4} << 20;
 /// What a waiting read takes in memory besides its request.
 constexpr size_t kJobOverhead = 512;
 /// Protobuf can't parse a larger message.
 constexpr size_t kLongReadBytesMax = INT32_MAX;
+constexpr const char* kStateWasReplaced = "etcdserver: the state was replaced by a snapshot; try again";
 constexpr const char* kAnswerExceedsMemory =
     "rallypoint: the answer is too large for this member (option memory-bytes); read fewer keys at a time";
+
+/// Streams are for bulk reads, which would only push other rows out of the cache.
+void cache_loaded_rows(mvcc::Pieces& pieces, LongRead::Progress progress, const mvcc::Keyspace& keyspace) {
+  if (progress != LongRead::Progress::kPart) keyspace.cache_rows(pieces.take_loaded());
+}
 
 }  // namespace
 
@@ -41,29 +49,42 @@ bool LongReads::admit_at_once(const Call& call, size_t keys, size_t bytes) {
 }
 
 void LongReads::add(const Call& call, std::unique_ptr<LongRead> read, const RaftPosition& at) {
-  if (add_job(call, std::move(read), 0) == nullptr)
-    replies_.fail(call, Status::resource_exhausted("etcdserver: too many requests"), at);
+  if (!call.account.admits(Pool::kWaiting, 0))
+    return replies_.fail(call, Status::resource_exhausted("etcdserver: too many requests"), at);
+  enqueue(add_job(call, std::move(read), 0));
+}
+
+void LongReads::start_now(const Call& call, std::unique_ptr<LongRead> read, const ReadContext& context) {
+  Job& job = add_job(call, std::move(read), 0);
+  job.is_short = true;
+  job.building = Charge(call.account, Pool::kAnswers);  // admit_at_once() looks at this pool.
+  advance(job, context);
 }
 
 void LongReads::add_write_answer(const Call& call, std::shared_ptr<mvcc::Reader> reader,
                                  const RaftPosition& at) {
   const size_t bytes = reader->bytes_held();
-  Job* job = add_job(call, std::make_unique<LongReader>(std::move(reader)), bytes);
-  if (job == nullptr) return replies_.fail(call, mvcc::answer_lost("too many large answers wait"), at);
-  job->answers_write = true;
-  job->begun = begun_.insert(begun_.end(), job);  // it already refers to the state and pins a revision
+  if (!call.account.admits(Pool::kWaiting, bytes))
+    return replies_.fail(call, mvcc::answer_lost("too many large answers wait"), at);
+  Job& job = add_job(call, std::make_unique<LongReader>(std::move(reader)), bytes);
+  job.answers_write = true;
+  begin(job);  // it already refers to the state and pins a revision
+  enqueue(job);
 }
 
-LongReads::Job* LongReads::add_job(const Call& call, std::unique_ptr<LongRead> read, size_t held_bytes) {
+LongReads::Job& LongReads::add_job(const Call& call, std::unique_ptr<LongRead> read, size_t held_bytes) {
   cancel(call);
-  if (!call.account.admits(Pool::kWaiting, held_bytes)) return nullptr;
   Job& job = jobs_[call_key(call)];
   job.call = call;
   job.read = std::move(read);
   job.waiting = Charge(call.account, Pool::kWaiting, held_bytes + kJobOverhead);
   job.building = Charge(call.account, Pool::kBuilding);
-  enqueue(job);
-  return &job;
+  return job;
+}
+
+void LongReads::begin(Job& job) {
+  job.begun = begun_.insert(begun_.end(), &job);
+  job.state = state_;
 }
 
 void LongReads::enqueue(Job& job) {
@@ -72,7 +93,8 @@ void LongReads::enqueue(Job& job) {
 }
 
 void LongReads::resume(const Call& call) {
-  if (const auto it = jobs_.find(call_key(call)); it != jobs_.end() && !it->second.queued)
+  if (const auto it = jobs_.find(call_key(call));
+      it != jobs_.end() && !it->second.queued && it->second.task == 0)
     enqueue(it->second);
 }
 
@@ -80,7 +102,7 @@ std::vector<Call> LongReads::revocable_calls() const {
   std::vector<Call> calls;
   calls.reserve(jobs_.size());
   for (const auto& [key, job] : jobs_)
-    if (!job.answers_write && job.read->ends_with_policy_change()) calls.push_back(job.call);
+    if (!job.answers_write && !job.is_short && job.read->ends_with_policy_change()) calls.push_back(job.call);
   return calls;
 }
 
@@ -93,7 +115,7 @@ void LongReads::run_slice(const ReadContext& context, Instant now) {
   const auto running_end =
       std::next(line.begin(), static_cast<ptrdiff_t>(std::min(line.size(), kRunningMax)));
   const auto job = std::find_if(line.begin(), running_end, [&](Job* next) {
-    return !is_in_step_pause(*next, now) && claim_memory(*next);
+    return next->task == 0 && !is_in_step_pause(*next, now) && claim_memory(*next);
   });
   if (job == running_end) return pause(line, now, context.at);
   line.front()->paused_since.reset();
@@ -130,24 +152,73 @@ bool LongReads::claim_memory(Job& job) {
 }
 
 void LongReads::advance(Job& job, const ReadContext& context) {
-  if (!job.begun) job.begun = begun_.insert(begun_.end(), &job);
-  if (job.progress == LongRead::Progress::kIncomplete) {
-    const bool is_one_step = job.read->builds_in_one_step();
-    const auto progress = job.read->next(context, job.pieces);
-    if (!progress.is_ok()) return fail(job, progress.status(), context.at);
-    if (job.pieces.size() > kLongReadBytesMax)
-      return fail(job,
-                  Status::resource_exhausted(
-                      "rallypoint: the answer is larger than 2 GiB; read fewer keys at a time"),
-                  context.at);
-    if (!job.call.account.can_hold_answer(job.pieces.size()))
-      return fail(job, Status::resource_exhausted(kAnswerExceedsMemory), context.at);
-    job.progress = *progress;
-    job.building.set(job.pieces.size() + job.read->bytes_held());
-    if (is_one_step && job.building.bytes() > kAtOnceBytesPerTurn) long_step_of_ = job.call.account;
+  while (job.progress == LongRead::Progress::kIncomplete) {
+    if (Status status = build_slice(job, context); !status.is_ok())
+      return fail(job, std::move(status), context.at);
+    mvcc::Pieces needed = job.pieces.take_needed();
+    if (job.progress != LongRead::Progress::kIncomplete) break;
+    if (needed.reads_engine() && limits_.has_workers) {
+      job.task = ++tasks_started_;
+      return tasks_.push_back({call_key(job.call), job.task, std::move(needed), {}, job.read, job.state});
+    }
+    if (!job.is_short) return;
   }
-  if (job.progress != LongRead::Progress::kIncomplete && job.pieces.join(kJoinBytesPerSlice))
-    send(job, context.at);
+  join(job, context);
+}
+
+Status LongReads::build_slice(Job& job, const ReadContext& context) {
+  if (!job.begun) begin(job);
+  const bool is_one_step = job.read->builds_in_one_step();
+  const auto progress = job.read->next(context, job.pieces);
+  if (!progress.is_ok()) return progress.status();
+  if (job.pieces.size() > kLongReadBytesMax)
+    return Status::resource_exhausted(
+        "rallypoint: the answer is larger than 2 GiB; read fewer keys at a time");
+  if (!job.call.account.can_hold_answer(job.pieces.memory_bytes()))
+    return Status::resource_exhausted(kAnswerExceedsMemory);
+  job.progress = *progress;
+  job.building.set(job.pieces.memory_bytes() + job.read->bytes_held());
+  if (is_one_step && job.building.bytes() > kAtOnceBytesPerTurn) long_step_of_ = job.call.account;
+  return Status::ok();
+}
+
+void LongReads::join(Job& job, const ReadContext& context) {
+  const bool is_large = job.pieces.size() > mvcc::Keyspace::kSliceBytes;
+  if (limits_.has_workers && (job.pieces.reads_engine() || (is_large && limits_.has_spare_cores))) {
+    job.task = ++tasks_started_;
+    tasks_.push_back({call_key(job.call), job.task, std::exchange(job.pieces, {}),
+                      std::exchange(job.building, {}), job.read, job.state});
+    return dequeue(job);
+  }
+  const Result<bool> is_complete = job.pieces.join(job.is_short ? SIZE_MAX : kJoinBytesPerSlice);
+  if (!is_complete.is_ok()) return fail(job, is_complete.status(), context.at);
+  cache_loaded_rows(job.pieces, job.progress, context.machine.v3().keyspace());
+  if (*is_complete) send(job, context.at);
+}
+
+void LongReads::prefetch(std::shared_ptr<mvcc::HistoryPrefetch> history) {
+  tasks_.push_back({.state = state_, .history = std::move(history)});
+}
+
+void ReadTask::run() {
+  if (history) return history->run();
+  is_complete = pieces.join(kWorkerJoinBytes);
+}
+
+void LongReads::on_task_done(ReadTask task, const ReadContext& context) {
+  if (task.history) return task.history->finish();
+  const auto it = jobs_.find(task.call);
+  if (it == jobs_.end() || it->second.task != task.number) return;
+  Job& job = it->second;
+  if (!task.is_complete.is_ok()) return fail(job, task.is_complete.status(), context.at);
+  cache_loaded_rows(task.pieces, job.progress, context.machine.v3().keyspace());
+  if (!*task.is_complete) return tasks_.push_back(std::move(task));
+  job.task = 0;
+  if (job.progress == LongRead::Progress::kIncomplete)  // The task has only loaded rows.
+    return job.is_short ? advance(job, context) : queue_.resume(job.call.account);
+  job.pieces = std::move(task.pieces);
+  job.building = std::move(task.charge);
+  send(job, context.at);
 }
 
 void LongReads::send(Job& job, const RaftPosition& at) {
@@ -187,10 +258,12 @@ void LongReads::expire(int64_t compacted, Instant now, const RaftPosition& at) {
   std::erase_if(step_pauses_, [&](const auto& entry) { return entry.second <= now; });
   for (auto it = begun_.begin(); it != begun_.end();) {
     Job& job = **it++;
-    if (!job.queued && !job.parked_since) job.parked_since = now;
+    if (!job.queued && job.task == 0 && !job.parked_since) job.parked_since = now;
     if (job.read->pinned_revision() < compacted && !job.delays_compaction_since)
       job.delays_compaction_since = now;
-    if (now - job.delays_compaction_since.value_or(now) >= kCompactionDelayMax)
+    if (now - job.kept_since.value_or(now) >= kFormerStateMax)
+      fail(job, Status::unavailable(kStateWasReplaced), at);
+    else if (now - job.delays_compaction_since.value_or(now) >= kCompactionDelayMax)
       fail(job, {Code::kOutOfRange, "etcdserver: mvcc: required revision has been compacted"}, at);
     else if (now - job.parked_since.value_or(now) >= kParkedMax)
       fail(job,
@@ -199,10 +272,15 @@ void LongReads::expire(int64_t compacted, Instant now, const RaftPosition& at) {
   }
 }
 
+std::weak_ptr<void> LongReads::keep_ranges(Instant now) {
+  for (Job* job : begun_)
+    if (job->read->keeps_its_state()) job->kept_since = job->kept_since.value_or(now);
+  return std::exchange(state_, std::make_shared<char>());
+}
+
 void LongReads::state_replaced(const RaftPosition& at) {
-  while (!begun_.empty())
-    fail(*begun_.front(), Status::unavailable("etcdserver: the state was replaced by a snapshot; try again"),
-         at);
+  for (Job* job : std::list(begun_))
+    if (!job->kept_since) fail(*job, Status::unavailable(kStateWasReplaced), at);
 }
 
 }  // namespace rallypoint::server

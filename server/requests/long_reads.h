@@ -5,6 +5,9 @@
 //     ^                          |
 //     +---- V3More ---- parked <-+  (a part of a stream was sent)
 //
+// A read worker joins the pieces if that needs the disk, or if they are large and a core is free for it.
+// It also loads the rows that a running read must look at, such as values to sort or compare.
+//
 // The size of an answer is not known beforehand. So a read pauses while there is no room to build it or to
 // send it (server/protocol/memory_account.h).
 //
@@ -21,17 +24,38 @@
 #include "server/calls/replies.h"
 #include "server/calls/waiting_calls.h"
 #include "server/requests/long_read.h"
+#include "storage/mvcc/history_prefetch.h"
 
 namespace rallypoint::server {
+
+/// The part of a read that a worker does. It owns all that it uses, so any thread may run it.
+/// Only the node loop may destroy it.
+struct ReadTask {
+  CallKey call;
+  uint64_t number = 0;  ///< tells it from a task of an earlier read of the call
+  mvcc::Pieces pieces;
+  Charge charge;
+  std::shared_ptr<const LongRead> read;  ///< It pins the rows, also after the call is cancelled.
+  std::shared_ptr<void> state;           ///< See LongReads::keep_ranges().
+  std::shared_ptr<mvcc::HistoryPrefetch> history = nullptr;  ///< Instead of a call and its pieces.
+  Result<bool> is_complete = false;
+
+  [[nodiscard]] bool is_long() const { return pieces.size() > mvcc::Keyspace::kSliceBytes; }
+  void run();
+};
 
 class LongReads {
  public:
   struct Limits {
     /// A read that visits more keys is never answered at once.
     size_t at_once_keys_max = 128;
+    bool has_workers = false;  ///< The owner runs the results of take_tasks().
+    bool has_spare_cores = false;
   };
   /// A read fails when it has kept compaction from deleting rows for this long.
   static constexpr Duration kCompactionDelayMax = Duration::seconds(60);
+  /// A read fails when it has kept a replaced state in memory and on disk for this long.
+  static constexpr Duration kFormerStateMax = Duration::seconds(10);
   /// The reads of a connection fail when all of them have waited for memory for this long.
   static constexpr Duration kPausedMax = Duration::seconds(60);
   /// A stream fails when its client has not taken a part for this long.
@@ -46,6 +70,8 @@ class LongReads {
 
   /// The call gets its answer or an error, unless it is cancelled.
   void add(const Call& call, std::unique_ptr<LongRead> read, const RaftPosition& at);
+  /// The same for a read that was admitted at once but needs the disk. It waits for no other read.
+  void start_now(const Call& call, std::unique_ptr<LongRead> read, const ReadContext& context);
   /// The same for the answer of a write that was applied. Every error says that the write was executed.
   void add_write_answer(const Call& call, std::shared_ptr<mvcc::Reader> reader, const RaftPosition& at);
   /// The client of a stream is ready for the next part. Unknown calls are ignored, also by cancel().
@@ -62,12 +88,20 @@ class LongReads {
   /// Reports the time of the last slice. If it built a large answer in one step, the next such read of its
   /// connection waits (server/requests/step_pause.h).
   void on_slice_ended(Instant from, Instant to);
+  /// Each must be run and then given to on_task_done().
+  std::vector<ReadTask> take_tasks() { return std::exchange(tasks_, {}); }
+  void on_task_done(ReadTask task, const ReadContext& context);
+  /// Makes a task of it.
+  void prefetch(std::shared_ptr<mvcc::HistoryPrefetch> history);
   [[nodiscard]] bool waits_for_memory() const { return queue_.has_paused(); }
   /// Lets the reads that wait for memory try again.
   void retry_paused() { queue_.resume_all(); }
   /// Ends the reads that have passed kCompactionDelayMax or kParkedMax.
   void expire(int64_t compacted, Instant now, const RaftPosition& at);
-  /// Ends the reads that have begun on the former state.
+  /// Lets the ranges that have begun go on for kFormerStateMax, although their state is being replaced.
+  /// The caller must keep that state until the result has expired.
+  std::weak_ptr<void> keep_ranges(Instant now);
+  /// Ends all other reads that have begun on the former state.
   void state_replaced(const RaftPosition& at);
 
   /// How many reads of a few keys were admitted since the start.
@@ -76,25 +110,31 @@ class LongReads {
  private:
   struct Job {
     Call call;
-    std::unique_ptr<LongRead> read;
+    std::shared_ptr<LongRead> read;
     Charge waiting, building;
     bool answers_write = false;
+    bool is_short = false;        ///< from start_now()
+    uint64_t task = 0;            ///< the number of the task for which it waits; 0 = none
+    std::shared_ptr<void> state;  ///< state_ when it began
     mvcc::Pieces pieces;
     LongRead::Progress progress = LongRead::Progress::kIncomplete;
-    std::optional<FairQueue<Job*>::Position> queued;  ///< in its connection's queue, unless it is parked
-    std::optional<std::list<Job*>::iterator> begun;   ///< in begun_
-    std::optional<Instant> parked_since, delays_compaction_since;
+    std::optional<FairQueue<Job*>::Position>
+        queued;  ///< in its connection's queue, unless it is parked or a worker has its pieces
+    std::optional<std::list<Job*>::iterator> begun;  ///< in begun_
+    std::optional<Instant> parked_since, delays_compaction_since, kept_since;
     std::optional<Instant> paused_since;  ///< only of the first job of a line
   };
 
-  /// Returns null if too many requests wait.
-  Job* add_job(const Call& call, std::unique_ptr<LongRead> read, size_t held_bytes);
+  Job& add_job(const Call& call, std::unique_ptr<LongRead> read, size_t held_bytes);
+  void begin(Job& job);
   void enqueue(Job& job);
   [[nodiscard]] bool is_in_step_pause(const Job& job, Instant now) const;
   /// May make the job the one that exceeds the limit.
   static bool claim_memory(Job& job);
   void pause(std::list<Job*>& line, Instant now, const RaftPosition& at);
   void advance(Job& job, const ReadContext& context);
+  Status build_slice(Job& job, const ReadContext& context);
+  void join(Job& job, const ReadContext& context);
   void send(Job& job, const RaftPosition& at);
   /// Takes the job out of its queue, and releases its share of the memory.
   void dequeue(Job& job);
@@ -109,6 +149,9 @@ class LongReads {
   /// The connection for which the last slice built a large answer in one step.
   std::optional<Account> long_step_of_;
   std::map<Account, Instant> step_pauses_;  ///< their ends; expire() removes those that have passed
+  std::vector<ReadTask> tasks_;
+  uint64_t tasks_started_ = 0;
+  std::shared_ptr<void> state_ = std::make_shared<char>();  ///< It counts the readers of the present state.
   size_t turn_bytes_ = 0;
   uint64_t small_reads_ = 0;
 };

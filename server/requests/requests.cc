@@ -67,6 +67,15 @@ void Requests::take(std::vector<Request>&& batch, StateMachine& machine, Instant
   renewals_.tick(now);
 }
 
+void Requests::take_reads(std::vector<Request>&& reads, const RequestContext& context,
+                          const v2::Clock& clock) {
+  for (Request& read : reads)
+    if (!refuse_for_memory(read, context.at) && gate_.admit(read, context))
+      admit(std::move(read), context, clock);
+  queues_.long_reads.end_turn();
+  queues_.replies.flush();
+}
+
 void Requests::admit(Request&& request, const RequestContext& context, const v2::Clock& clock) {
   if (interceptor_ && interceptor_(request)) return;
   const ByRequestKind handlers{

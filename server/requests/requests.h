@@ -70,6 +70,9 @@ class Requests {
   void take(std::vector<Request>&& batch, StateMachine& machine, Instant now, const v2::Clock& clock,
             const RaftPosition& at);
 
+  /// Admits serializable ranges while an entry is being applied, and delivers the answers of the short ones.
+  void take_reads(std::vector<Request>&& reads, const RequestContext& context, const v2::Clock& clock);
+
   /// Returns the commands to send to the leader now. They stay in the queue until they are applied.
   std::vector<Bytes> take_proposals(Instant now) {
     queues_.wide_writes.propose_if_due(now);

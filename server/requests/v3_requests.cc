@@ -102,6 +102,11 @@ void V3Requests::read_keys(V3Read&& read, const RequestContext& context) {
                            : keyspace.cost_of(as<RangeRequest>(read.message), keys_max);
   if (!queues_.long_reads.admit_at_once(read.call, cost.keys, cost.bytes))
     return read_in_slices(std::move(read), at);
+  if (!cost.is_cached && settings_.reads.has_workers) {
+    const Call call = read.call;
+    return queues_.long_reads.start_now(call, make_long_read(std::move(read), settings_.part_bytes),
+                                        {context.machine, {}, at, header(at)});
+  }
   auto outcome = is_txn ? keyspace.read_txn(as<TxnRequest>(read.message), header(at))
                         : keyspace.range(as<RangeRequest>(read.message), header(at));
   if (!outcome.is_ok()) {
@@ -248,7 +253,11 @@ Status V3Requests::run_slice(const StateMachine& machine, Instant now, const v2:
                              const RaftPosition& at) {
   const bool is_read = queues_.long_reads.has_work() && (next_slice_is_read_ || !hub().has_work());
   next_slice_is_read_ = !is_read;
-  if (!is_read) return watches_.hub().catch_up(machine.v3().keyspace(), header(at), now).status();
+  if (!is_read) {
+    const Result<bool> more = watches_.hub().catch_up(machine.v3().keyspace(), header(at), now);
+    if (auto history = watches_.hub().take_prefetch()) queues_.long_reads.prefetch(std::move(history));
+    return more.status();
+  }
   queues_.long_reads.run_slice({machine, clock, at, header(at)}, now);
   return Status::ok();
 }

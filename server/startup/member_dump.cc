@@ -9,6 +9,7 @@
 #include "server/startup/data_directory.h"
 #include "server/startup/quarantine.h"
 #include "server/startup/refounding.h"
+#include "server/state/state_check.h"
 #include "server/threads/snapshot_point.h"
 #include "storage/engine/rocks_engine.h"
 
@@ -58,7 +59,7 @@ Result<storage::SnapshotInfo> dump_stopped_member(storage::FileSystem& fs, const
     return Status::failed_precondition(
         "the member of " + data_dir +
         " had not received the cluster's data; restore another member or a backup");
-  return storage::write_snapshot(fs, work_dir, point_of(machine.applied()), *machine.engine());
+  return storage::write_snapshot(fs, work_dir, point_of(machine.applied()), *checked_view(*machine.engine()));
 }
 
 }  // namespace rallypoint::server

@@ -144,6 +144,7 @@ const mvcc::Outcome* KeptAnswers::find(const WriteKey& key, uint64_t request_has
     static const mvcc::Outcome kLineFeed{Status::invalid_argument("rallypoint: an idempotency key must not contain a line feed"), {}};
     return &kLineFeed;
   }
+  if (key.owner == 0 && !by_key_.contains(std::string(key.text)) && !is_lost(key, now)) return nullptr;  // the usual case
   if (const Answers::value_type* own = find_own(key.text, key.owner))
     return own->second.request_hash == request_hash ? &own->second.outcome : &other_request_;
   if (const auto foreign = by_key_.find(std::string(key.text)); foreign != by_key_.end()) {
@@ -301,7 +302,7 @@ void KeptAnswers::drop_plain(Answers::value_type& answer) {
 
 void KeptAnswers::drop(Answers::value_type& answer) {
   count(answer, false);
-  changes_.erase(rows::numbered(rows::kKeptAnswer, answer.second.serial));
+  if (answer.second.serial < stored_below_) changes_.erase(rows::numbered(rows::kKeptAnswer, answer.second.serial));
   by_key_.erase(by_key_.find(answer.first));
 }
 
@@ -365,6 +366,7 @@ void KeptAnswers::collect_changes(storage::WriteBatch& batch) {
     batch.put(rows::numbered(rows::kKeptAnswer, kept.serial), row.SerializeAsString());
   }
   unwritten_.clear();
+  stored_below_ = next_serial_;
   for (const auto& operation : changes_.operations()) batch.erase(operation.key);
   changes_.clear();
   if (!std::exchange(is_dropped_at_unwritten_, false)) return;
@@ -413,6 +415,7 @@ Status KeptAnswers::load(const storage::EngineView& view) {
     by_use_.emplace(session.second.used_serial, &session);
     index_by_user(session);
   }
+  stored_below_ = next_serial_;
   return damage;
 }
 

@@ -193,6 +193,7 @@ class KeptAnswers {
   Instant raised_at_;   ///< to version 2; keys of sessions that were kept before are in order_
   bool is_dropped_at_unwritten_ = false;
   uint64_t next_serial_ = 1;
+  uint64_t stored_below_ = 1;  ///< answers with higher serials have no rows yet
   ClusterVersion version_ = ClusterVersion::k1;  ///< the rules in force
   uint64_t digest_ = 0;
   storage::WriteBatch changes_;

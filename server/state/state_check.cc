@@ -7,6 +7,7 @@
 #include "raft/base/damaged_data.h"
 #include "server/state/rows.h"
 #include "storage/mvcc/row.h"
+#include "storage/mvcc/row_summaries.h"
 #include "storage/mvcc/tally_difference.h"
 
 namespace rallypoint::server {
@@ -31,7 +32,7 @@ class CheckedView final : public storage::EngineView {
       if (const auto name = mvcc::parse_row_key(key))
         found.add(name->revision, name->is_delete, crc32c(0, value));
       has_found_meta |= key == rows::kMeta;
-      goes_on = visit(key, value);
+      goes_on = key.starts_with(mvcc::kSummaryPrefix) || visit(key, value);
       return goes_on;
     }));
     if (!goes_on) return Status::ok();
@@ -48,9 +49,13 @@ class CheckedView final : public storage::EngineView {
 
 }  // namespace
 
+std::optional<mvcc::RowTally> stored_tally(const pb::StateMeta& meta) {
+  if (!meta.has_keyspace()) return std::nullopt;
+  return mvcc::RowTally{meta.keyspace().rows(), meta.keyspace().hash()};
+}
+
 Status compare_tally(const pb::StateMeta& meta, const mvcc::RowTally& found) {
-  if (!meta.has_keyspace()) return Status::ok();
-  const mvcc::RowTally stored{meta.keyspace().rows(), meta.keyspace().hash()};
+  const mvcc::RowTally stored = stored_tally(meta).value_or(found);
   return found == stored ? Status::ok() : damaged_state(mvcc::describe_difference(stored, found));
 }
 

@@ -14,11 +14,12 @@
 
 namespace rallypoint::server {
 
+std::optional<mvcc::RowTally> stored_tally(const pb::StateMeta& meta);
 /// DataLoss if `meta` has a tally that differs from `found`.
 Status compare_tally(const pb::StateMeta& meta, const mvcc::RowTally& found);
 
 /// Like Engine::snapshot(). A scan of everything that runs to its end fails with DataLoss if the rows differ
-/// from the stored tally.
+/// from the stored tally. It leaves out the summaries, so that whoever loads a dump reads all its rows.
 std::unique_ptr<storage::EngineView> checked_view(const storage::Engine& engine);
 
 }  // namespace rallypoint::server

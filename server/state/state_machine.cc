@@ -15,6 +15,8 @@
 
 namespace rallypoint::server {
 namespace {
+/// A keyspace of this size is read in a few hundredths of a second.
+constexpr int64_t kCheckedAtStartBytesMax = 8 << 20;
 /// Keeps requests of our API apart from v3's under one idempotency key.
 constexpr uint64_t kRallyHash = 0x52414C4C59;
 
@@ -72,12 +74,18 @@ Status StateMachine::load(const raft::Membership& bootstrap) {
       return Status::failed_precondition("the state has format " + std::to_string(meta.version()) + "; this build knows 1 to " +
                                          std::to_string(static_cast<uint32_t>(settings_.newest)) + ": use the release that wrote it");
   }
-  // Older data has no tally, and loading reads no filter block.
-  RALLY_RETURN_IF_ERROR(engine_->verify_files([](uint64_t) { return true; }));
-  auto v3 = V3State::open(engine_, settings_.v3, version_);
+  auto v3 = V3State::open(engine_, settings_.v3, version_, stored_tally(meta));
   if (!v3.is_ok()) return v3.status();
   v3_ = std::move(*v3);
   RALLY_RETURN_IF_ERROR(compare_tally(meta, v3_->keyspace().tally()));
+  const bool has_unread_rows = v3_->keyspace().has_unread_rows();
+  is_unchecked_ = has_unread_rows && v3_->keyspace().live_bytes() > kCheckedAtStartBytesMax && !engine_->has_met_damage();
+  if (!is_unchecked_) {
+    if (has_unread_rows) RALLY_RETURN_IF_ERROR(checked_view(*engine_)->scan("", "", [](auto, auto) { return true; }));
+    // Older data has no tally, and loading reads no filter block.
+    RALLY_RETURN_IF_ERROR(engine_->verify_files([](uint64_t) { return true; }));
+    engine_->forget_damage();
+  }
   rally_.set_version(version_);
   if (!row->has_value()) {
     applied_ = {Term(), Index(), bootstrap};

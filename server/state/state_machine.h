@@ -85,6 +85,9 @@ class StateMachine {
   static Result<std::unique_ptr<StateMachine>> open(std::shared_ptr<storage::Engine> engine, const raft::Membership& bootstrap,
                                                      const Settings& settings = {});
 
+  /// True if open() has not read all values. Then the owner must have the state checked soon.
+  [[nodiscard]] bool is_unchecked() const { return is_unchecked_; }
+
   /// Whose clients wait here: answers are made for commands of this node and incarnation only.
   void set_local(NodeId node, uint64_t incarnation) { local_ = {node, incarnation}; }
 
@@ -191,6 +194,7 @@ class StateMachine {
   ClusterVersion version_ = ClusterVersion::k1;
   std::optional<Downgrade> downgrade_;
   bool dirty_ = false;
+  bool is_unchecked_ = false;
 };
 
 }  // namespace rallypoint::server

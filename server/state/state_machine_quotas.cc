@@ -19,6 +19,7 @@ void StateMachine::connect_meters() {
 void StateMachine::take_v3_events(Effects& effects) {
   std::vector<mvcc::Event> events = v3_->keyspace().take_events();
   quotas_.count_events(events, v3_->keyspace());
+  if (effects.v3_events.empty()) return effects.v3_events.swap(events);
   for (mvcc::Event& event : events) effects.v3_events.push_back(std::move(event));
 }
 

@@ -37,11 +37,12 @@ void fill_header(etcdserverpb::ResponseHeader& out, const HeaderInfo& info, int6
   out.set_revision(revision);
 }
 
-Result<std::unique_ptr<V3State>> V3State::open(std::shared_ptr<storage::Engine> engine, const Settings& settings, ClusterVersion version) {
+Result<std::unique_ptr<V3State>> V3State::open(std::shared_ptr<storage::Engine> engine, const Settings& settings, ClusterVersion version,
+                                               const std::optional<mvcc::RowTally>& stored) {
   std::unique_ptr<V3State> state(new V3State(settings));
   state->set_version(version, {});
   RALLY_RETURN_IF_ERROR(state->lessor_.load(*engine));
-  auto keyspace = mvcc::Keyspace::open(engine, settings.keyspace, state->lessor_);
+  auto keyspace = mvcc::Keyspace::open(engine, settings.keyspace, state->lessor_, stored);
   if (!keyspace.is_ok()) return keyspace.status();
   state->keyspace_ = std::move(*keyspace);
   RALLY_RETURN_IF_ERROR(state->kept_answers_.load(*engine));

@@ -34,7 +34,8 @@ class V3State {
   };
   using Alarm = std::pair<uint64_t, int>;  ///< member, etcdserverpb::AlarmType
 
-  static Result<std::unique_ptr<V3State>> open(std::shared_ptr<storage::Engine> engine, const Settings& settings, ClusterVersion version);
+  static Result<std::unique_ptr<V3State>> open(std::shared_ptr<storage::Engine> engine, const Settings& settings, ClusterVersion version,
+                                               const std::optional<mvcc::RowTally>& stored = std::nullopt);
   /// The rules by which everything is applied from now on.
   void set_version(ClusterVersion version, Instant now);
 

@@ -1,5 +1,7 @@
 #include "server/threads/log_loop.h"
 
+#include <pthread.h>
+
 #include <chrono>
 
 #include "raft/base/server_bug.h"
@@ -28,6 +30,7 @@ LogLoop::~LogLoop() { stop(); }
 
 void LogLoop::start() {
   thread_ = std::thread([this] { run(); });
+  ::pthread_setname_np(thread_.native_handle(), "log");
 }
 
 void LogLoop::stop() {

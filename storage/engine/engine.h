@@ -3,19 +3,21 @@
 // last flush). All of one apply batch goes in with one write(), applied index included, so that state and index can
 // never part.
 //
-// Single writer (the node loop); snapshots may be read from any thread.
+// Single writer (the node loop); any thread may call get() and read snapshots.
 #pragma once
 
 #include <cstdint>
 #include <functional>
-#include <iterator>
 #include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
+#include "raft/base/bytes.h"
 #include "raft/base/status.h"
+#include "raft/base/yield.h"
 
 namespace rallypoint::storage {
 
@@ -26,9 +28,15 @@ class WriteBatch {
     enum class Kind : uint8_t { kPut, kErase, kEraseRange } kind;
     std::string key;    ///< kEraseRange: first key
     std::string value;  ///< kEraseRange: end, exclusive
+    Bytes shared = {};  ///< instead of `value`
+    [[nodiscard]] std::string_view content() const { return shared.empty() ? value : shared.view(); }
   };
   void put(std::string key, std::string value) {
     operations_.push_back({Operation::Kind::kPut, std::move(key), std::move(value)});
+  }
+  /// Saves a copy of the value.
+  void put_shared(std::string key, Bytes value) {
+    operations_.push_back({Operation::Kind::kPut, std::move(key), {}, std::move(value)});
   }
   void erase(std::string key) { operations_.push_back({Operation::Kind::kErase, std::move(key), {}}); }
   void erase_range(std::string from, std::string to) {
@@ -37,11 +45,17 @@ class WriteBatch {
   [[nodiscard]] const std::vector<Operation>& operations() const { return operations_; }
   [[nodiscard]] bool empty() const { return operations_.empty(); }
   void clear() { operations_.clear(); }
+  /// Makes room for so many more. Growing later would move them all in one step.
+  void reserve_more(size_t count) {
+    if (operations_.size() + count > operations_.capacity()) operations_.reserve(2 * (operations_.size() + count));
+  }
   /// All of `other`, behind what is here.
   void append(WriteBatch&& other) {
-    if (operations_.empty()) operations_ = std::move(other.operations_);
-    else std::move(other.operations_.begin(), other.operations_.end(), std::back_inserter(operations_));
-    other.operations_.clear();
+    reserve_more(other.operations_.size());
+    for (Operation& operation : std::exchange(other.operations_, {})) {
+      yield_point();
+      operations_.push_back(std::move(operation));
+    }
   }
 
  private:
@@ -83,6 +97,11 @@ class Engine : public EngineView {
 
   /// True if a read has failed with DataLoss since the last call.
   virtual bool take_damage_seen() { return false; }
+  /// Counts as such a read, for damage that only the caller can see. Any thread may call it.
+  virtual void report_damage() const {}
+  /// True if this process or an earlier one has met damage, and nobody has called forget_damage() since.
+  [[nodiscard]] virtual bool has_met_damage() const { return false; }
+  virtual void forget_damage() {}
   /// Space that it takes, for display: files, and what waits in memory to become files.
   [[nodiscard]] virtual uint64_t bytes_used() const { return 0; }
 };

@@ -5,10 +5,12 @@
 #include <rocksdb/db.h>
 #include <rocksdb/env.h>
 #include <rocksdb/filter_policy.h>
+#include <rocksdb/sst_partitioner.h>
 #include <rocksdb/table.h>
 #include <rocksdb/write_batch.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
@@ -22,12 +24,18 @@
 #include <thread>
 
 #include "raft/base/check.h"
+#include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
 #include "raft/base/descriptor_shares.h"
 #include "raft/base/yield.h"
 #include "storage/engine/rocks_private_files.h"
 #include "storage/engine/rocks_scan.h"
 #include "storage/engine/rocks_version.h"
+
+// Debian's RocksDB computes the checksums of large values in software. The linker sends its calls here (CMakeLists.txt).
+extern "C" uint32_t __wrap__ZN7rocksdb6crc32c6ExtendEjPKcm(uint32_t before, const char* data, size_t size) {
+  return rallypoint::crc32c(before, {data, size});
+}
 
 namespace rallypoint::storage {
 namespace {
@@ -36,7 +44,9 @@ namespace {
 constexpr size_t kLongBatch = 50'000;
 /// Values from this size on are in files of their own, and compaction does not write them again: on a slow disk its writes would take
 /// the log's time.
-constexpr uint64_t kLargeValueBytes = 16 << 10;
+constexpr uint64_t kLargeValueBytes = 2 << 10;
+/// Compaction copies large values out of old files only while more than this much of their files is unused.
+constexpr uint64_t kUnusedBlobBytesMin = 16 << 20;
 /// Flush and compaction have one piece of this size on its way to the disk: a sync of the log waits for that, and not for a table.
 constexpr uint64_t kSyncedPieceBytes = 256 << 10;
 /// A defragmentation looks this often whether it must end.
@@ -45,6 +55,9 @@ constexpr std::chrono::milliseconds kDefragmentPoll{5};
 constexpr uint64_t kDefragmentKeptBytes = 256 << 20;
 /// It copies the large values only if more than one part in so many of their files is unused.
 constexpr uint64_t kUnusedBlobShare = 50;
+
+/// An empty file beside the tables, because RocksDB takes no writes after it has met damage itself.
+constexpr const char* kDamageNote = "/DAMAGE_SEEN";
 
 Status defragment_cancelled() { return {Code::kCancelled, "the defragmentation was cancelled"}; }
 
@@ -94,6 +107,36 @@ class WarningFile final : public rocksdb::Logger {
   std::mutex mutex_;
 };
 
+/// Makes compaction begin a new table where the history begins and ends.
+class HistoryTables final : public rocksdb::SstPartitionerFactory {
+ public:
+  explicit HistoryTables(char prefix) : prefix_(prefix) {}
+  const char* Name() const override { return "HistoryTables"; }
+  std::unique_ptr<rocksdb::SstPartitioner> CreatePartitioner(const rocksdb::SstPartitioner::Context&) const override {
+    return std::make_unique<Partitioner>(prefix_);
+  }
+
+ private:
+  struct Partitioner final : rocksdb::SstPartitioner {
+    explicit Partitioner(char history) : prefix(history) {}
+    const char* Name() const override { return "HistoryTables"; }
+    rocksdb::PartitionerResult ShouldPartition(const rocksdb::PartitionerRequest& request) override {
+      return CanDoTrivialMove(*request.prev_user_key, *request.current_user_key) ? rocksdb::kNotRequired : rocksdb::kRequired;
+    }
+    bool CanDoTrivialMove(const rocksdb::Slice& first, const rocksdb::Slice& last) override { return side_of(first) == side_of(last); }
+    std::strong_ordering side_of(const rocksdb::Slice& key) const { return uint8_t(key.empty() ? 0 : key[0]) <=> uint8_t(prefix); }
+    char prefix;
+  };
+  char prefix_;
+};
+
+/// Runs work that may wait for the disk, while this thread sees to its other duties.
+rocksdb::Status with_yields(const std::function<rocksdb::Status()>& work) {
+  std::future<rocksdb::Status> done = std::async(std::launch::async, work);
+  while (done.wait_for(std::chrono::microseconds(100)) != std::future_status::ready) yield_point();
+  return done.get();
+}
+
 rocksdb::Options make_options(const std::string& directory, const RocksOptions& options) {
   rocksdb::Options rocks;
   rocks.env = private_files_environment();
@@ -104,6 +147,11 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   rocks.max_background_jobs = 3;
   // Small memtables make small files; merging twice as many at once halves what compaction writes.
   rocks.level0_file_num_compaction_trigger = 8;
+  // Each new table has meta rows and the newest history, so it overlaps all of level 1. That level is small, and the history has
+  // tables of its own there, which move down without being written again.
+  rocks.max_bytes_for_level_base = 8 * options.memtable_bytes;
+  rocks.target_file_size_base = 16 * options.memtable_bytes;
+  if (options.history_prefix) rocks.sst_partitioner_factory = std::make_shared<HistoryTables>(*options.history_prefix);
   // Newer versions of RocksDB have another default, with which they rearrange the levels of existing data at the start.
   rocks.level_compaction_dynamic_level_bytes = false;
   rocks.bytes_per_sync = kSyncedPieceBytes;
@@ -111,7 +159,6 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   rocks.writable_file_max_buffer_size = kSyncedPieceBytes;
   rocks.enable_blob_files = true;
   rocks.min_blob_size = kLargeValueBytes;
-  rocks.enable_blob_garbage_collection = true;
   rocks.blob_garbage_collection_force_threshold = 0.5;
   rocks.paranoid_checks = true;
   rocks.compression = rocksdb::kNoCompression;
@@ -199,8 +246,19 @@ Result<std::unique_ptr<RocksEngine>> RocksEngine::open(const std::string& direct
 }
 
 Status RocksEngine::note_damage(Status status) const {
-  if (status.code() == Code::kDataLoss) is_damage_seen_ = true;
+  if (status.code() == Code::kDataLoss) report_damage();
   return status;
+}
+
+/// If the disk refuses the note or loses it, the check after the next start finds the damage again.
+void RocksEngine::report_damage() const {
+  is_damage_seen_ = true;
+  ::mknod((directory_ + kDamageNote).c_str(), S_IFREG | 0600, 0);
+}
+
+bool RocksEngine::has_met_damage() const { return ::access((directory_ + kDamageNote).c_str(), F_OK) == 0; }
+void RocksEngine::forget_damage() {
+  if (has_met_damage()) ::unlink((directory_ + kDamageNote).c_str());
 }
 
 Result<std::optional<std::string>> RocksEngine::get_with(const rocksdb::ReadOptions& options, std::string_view key) const {
@@ -224,12 +282,15 @@ Status RocksEngine::scan(std::string_view from, std::string_view to, const Visit
 }
 
 Status RocksEngine::write(const WriteBatch& batch) {
-  rocksdb::WriteBatch rocks;
+  size_t bytes = 16;
+  for (const auto& operation : batch.operations()) bytes += operation.key.size() + operation.content().size() + 8;
+  if ((bytes_since_adjustment_ += bytes) >= options_.memtable_bytes) RALLY_RETURN_IF_ERROR(adjust_garbage_collection());
+  rocksdb::WriteBatch rocks(bytes);
   for (const auto& operation : batch.operations()) {
     yield_point();
     switch (operation.kind) {
       case WriteBatch::Operation::Kind::kPut:
-        rocks.Put(operation.key, operation.value);
+        rocks.Put(operation.key, operation.content());
         break;
       case WriteBatch::Operation::Kind::kErase:
         rocks.Delete(operation.key);
@@ -250,21 +311,35 @@ Status RocksEngine::write(const WriteBatch& batch) {
   if (batch.operations().size() < kLongBatch) {
     options.no_slowdown = true;
     const rocksdb::Status status = db_->Write(options, &rocks);
-    if (!status.IsIncomplete()) return from_rocks(status, directory_);
+    if (!status.IsIncomplete()) return note_damage(from_rocks(status, directory_));
     options.no_slowdown = false;
   }
-  // A batch that takes a second or more, or one that must wait for a slow disk to take what came before: this thread may have duties
-  // meanwhile.
-  std::future<rocksdb::Status> written = std::async(std::launch::async, [&] { return db_->Write(options, &rocks); });
-  while (written.wait_for(std::chrono::microseconds(100)) != std::future_status::ready) yield_point();
-  return from_rocks(written.get(), directory_);
+  // A batch that takes a second or more, or one that must wait for a slow disk to take what came before.
+  return note_damage(from_rocks(with_yields([&] { return db_->Write(options, &rocks); }), directory_));
 }
 
 std::unique_ptr<EngineView> RocksEngine::snapshot() const {
   return std::make_unique<View>(*this);
 }
 
+/// RocksDB's collection copies the oldest part of all large values in each compaction, even if all of them are in use. So that part is
+/// set to the unused share. From one half on it reaches unused values wherever they are.
+Status RocksEngine::adjust_garbage_collection() {
+  bytes_since_adjustment_ = 0;
+  uint64_t all = 0, unused = 0;
+  db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileSize, &all);
+  db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileGarbageSize, &unused);
+  const uint64_t quarters = unused < kUnusedBlobBytesMin ? 0 : 4 * unused / std::max(all, unused);
+  if (std::exchange(collected_quarters_, quarters) == quarters) return Status::ok();
+  const auto set = [&] {
+    return db_->SetOptions({{"enable_blob_garbage_collection", quarters != 0 ? "true" : "false"},
+                            {"blob_garbage_collection_age_cutoff", std::to_string(static_cast<double>(quarters) / 4)}});
+  };
+  return from_rocks(with_yields(set), directory_);
+}
+
 Status RocksEngine::start_flush() {
+  RALLY_RETURN_IF_ERROR(adjust_garbage_collection());
   rocksdb::FlushOptions options;
   options.wait = false;
   options.allow_write_stall = true;

@@ -2,7 +2,7 @@
 // crash takes from the memtable is applied again from there. One column family, so that one flush covers
 // everything.
 //
-// write(), start_flush() and flush() belong to the node loop; snapshots and get_persisted() may be used from
+// write(), start_flush() and flush() belong to the node loop; snapshots, get() and get_persisted() may be used from
 // any thread. A background error (full disk, damaged table) comes back from every later write(); the node
 // must stop then, or, for a full disk, may be started again once there is room. One other thread
 // may run defragment() or verify_files().
@@ -55,6 +55,9 @@ class RocksEngine final : public Engine {
   Status defragment(const std::function<bool()>& is_cancelled) override;
   Status verify_files(const std::function<bool(uint64_t bytes)>& goes_on) const override;
   bool take_damage_seen() override { return is_damage_seen_.exchange(false); }
+  void report_damage() const override;
+  [[nodiscard]] bool has_met_damage() const override;
+  void forget_damage() override;
   [[nodiscard]] uint64_t bytes_used() const override;
 
  private:
@@ -67,11 +70,13 @@ class RocksEngine final : public Engine {
   /// Waits until the views that exist now are gone.
   Status wait_for_views(const std::function<bool()>& is_cancelled);
   Status compact_all(bool moves_large_values, const std::function<bool()>& is_cancelled);
+  Status adjust_garbage_collection();
   [[nodiscard]] uint64_t free_bytes() const;
 
   std::string directory_;
   RocksOptions options_;
   std::unique_ptr<rocksdb::DB> db_;
+  uint64_t collected_quarters_ = 0, bytes_since_adjustment_ = 0;
   mutable std::atomic<bool> is_damage_seen_{false};
   mutable std::mutex views_mutex_;
   mutable uint64_t next_view_ = 0;

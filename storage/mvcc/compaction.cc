@@ -27,19 +27,36 @@ Result<Outcome> Keyspace::compact(const etcdserverpb::CompactionRequest& request
   return outcome;
 }
 
-Result<bool> Keyspace::compact_slice(size_t rows_max) {
-  State& state = *state_;
-  const int64_t limit = state.pins->empty() ? state.compacted : std::min(state.compacted, *state.pins->begin());
-  for (size_t i = 0; i < rows_max; ++i) {
-    const auto dead = state.index.take_dead(limit);
-    if (!dead) return i > 0;
-    state.rows.erase(row_key(dead->revision, dead->is_tombstone));
-    state.live_bytes -= dead->row_bytes;
-    state.tally.remove(dead->revision, dead->is_tombstone, dead->row_crc);
-  }
-  return true;
+std::optional<KeyIndex::Dead> Keyspace::State::remove_dead(int64_t limit) {
+  const auto dead = index.take_dead(limit);
+  if (!dead) return dead;
+  live_bytes -= dead->row_bytes;
+  tally.remove(dead->revision, dead->is_tombstone, dead->row_crc);
+  cache.remove(dead->revision, dead->place);
+  summaries.on_removed(dead->revision);
+  return dead;
 }
 
+Result<bool> Keyspace::compact_slice(size_t rows_max) {
+  constexpr int kCleanedBlocksPerSlice = 4;
+  State& state = *state_;
+  const int64_t limit = state.pins->empty() ? state.compacted : std::min(state.compacted, *state.pins->begin());
+  if (state.index.has_dead(limit)) {
+    if (!state.summaries.prepare_removal(limit)) return true;
+    for (size_t i = 0; i < rows_max; ++i) {
+      const auto dead = state.remove_dead(limit);
+      if (!dead) break;
+      state.rows.erase(row_key(dead->revision, dead->is_tombstone));
+    }
+    return true;
+  }
+  if (!state.rows.empty()) return false;
+  for (int i = 0; i < kCleanedBlocksPerSlice && state.summaries.is_stale(); ++i)
+    RALLY_RETURN_IF_ERROR(state.summaries.clean_block(*state.engine, state.index, state.rows));
+  return !state.rows.empty() || state.summaries.has_changes();
+}
+
+bool Keyspace::has_stale_summaries() const { return state_->summaries.is_stale(); }
 bool Keyspace::has_rows_to_delete() const { return state_->index.has_dead(state_->compacted); }
 
 Status Keyspace::check_hash_revision(int64_t revision) const {

@@ -122,12 +122,9 @@ class DeferredAnswer final : public Reader {
   Result<bool> next(Pieces& out) override {
     if (cursor_ == nullptr) begin_response(out);
     if (cursor_ != nullptr) {
-      std::string piece;
-      const auto more = cursor_->next(Keyspace::kSliceBytes, piece);
+      const auto more = cursor_->next(Keyspace::kSliceBytes, out);
       if (!more.is_ok()) return more.status();
-      if (!*more && plan_[current_].kind == ResponseOp::kResponseRangeFieldNumber)
-        cursor_->append_totals(piece);
-      out.add(std::move(piece));
+      if (!*more && plan_[current_].kind == ResponseOp::kResponseRangeFieldNumber) out.add(cursor_->totals());
       if (*more) return true;
       cursor_.reset();
     }

@@ -14,10 +14,11 @@ const KeyEntry* KeyIndex::find(std::string_view key) const {
 KeyIndex::Item KeyIndex::add_version(std::string_view key, const Version& version) {
   if (const auto known = by_name_.find(key)) {
     supersede(*known, version.main);
-    map_.set_newest(**known, version);
+    if (loading_) (*known)->second.newest = version;
+    else map_.set_newest(**known, version);
     return *known;
   }
-  const Item added = &map_.insert(key, version);
+  const Item added = loading_ ? loading_->emplace_back(std::make_unique<KeyTree::Item>(key, KeyEntry{.newest = version})).get() : &map_.insert(key, version);
   by_name_.add(added);
   return added;
 }
@@ -55,12 +56,14 @@ void KeyIndex::remove(std::string_view key, const Version& tombstone) {
   enqueue(tombstones_, tombstone.main + 1, tombstone, it);
 }
 
-void KeyIndex::drop_older(KeyEntry& entry, const Revision& revision) {
+uint32_t KeyIndex::drop_older(KeyEntry& entry, const Revision& revision) {
   RALLY_CHECK(entry.older != nullptr, "revision", revision.main);
   auto it = entry.older->from(revision);
   RALLY_CHECK(it != entry.older->end() && it->revision() == revision, "revision", revision.main);
+  const uint32_t place = it->place;
   entry.older->erase(it);
   if (entry.older->empty()) entry.older.reset();
+  return place;
 }
 
 std::optional<KeyIndex::Dead> KeyIndex::take_dead(int64_t compacted) {
@@ -74,8 +77,8 @@ std::optional<KeyIndex::Dead> KeyIndex::take_dead(int64_t compacted) {
 KeyIndex::Dead KeyIndex::take_superseded() {
   const Superseded dead = superseded_.front();
   superseded_.pop_front();
-  drop_older(dead.entry->second, dead.version.revision());
-  return {dead.version.revision(), false, dead.version.row_bytes, dead.version.row_crc};
+  const uint32_t place = drop_older(dead.entry->second, dead.version.revision());
+  return {dead.version.revision(), false, dead.version.row_bytes, dead.version.row_crc, place};
 }
 
 KeyIndex::Dead KeyIndex::take_tombstone() {

@@ -31,7 +31,10 @@ class KeyIndex {
       return;
     }
     const bool is_open = range_end == std::string_view("\0", 1);
-    for (auto it = map_.lower_bound(key); it != map_.end() && (is_open || it->first < range_end); ++it)
+    if (!is_open && range_end <= key) return;
+    // Comparing each key with the end would cost a cache miss if the keys are long.
+    const auto end = is_open ? map_.end() : map_.lower_bound(range_end);
+    for (auto it = map_.lower_bound(key); it != end; ++it)
       if (!visit(it->first, it->second)) return;
   }
   [[nodiscard]] const Map& map() const { return map_; }
@@ -45,6 +48,13 @@ class KeyIndex {
   /// The rows of the versions that take_dead() would return.
   [[nodiscard]] int64_t dead_bytes(int64_t compacted) const;
 
+  /// Between these two, an index that was empty takes only put() and remove(). It sorts its keys once, at the end.
+  void begin_loading(size_t expected_keys) {
+    loading_.emplace();
+    by_name_.reserve(expected_keys);
+  }
+  void end_loading() { map_.assign(*std::exchange(loading_, std::nullopt)); }
+
   /// A new version of the key; the former newest one becomes an older one. Returns the entry.
   KeyEntry& put(std::string_view key, const Version& version, int64_t create_revision, int64_t number, int64_t lease);
   void remove(std::string_view key, const Version& tombstone);
@@ -56,6 +66,7 @@ class KeyIndex {
     bool is_tombstone = false;
     uint32_t row_bytes = 0;
     uint32_t row_crc = 0;
+    uint32_t place = 0;  ///< in the row cache
   };
   std::optional<Dead> take_dead(int64_t compacted);
   [[nodiscard]] bool has_dead(int64_t compacted) const;
@@ -73,9 +84,11 @@ class KeyIndex {
   Dead take_tombstone();
   Item add_version(std::string_view key, const Version& version);
   void supersede(Item it, int64_t at);
-  static void drop_older(KeyEntry& entry, const Revision& revision);
+  /// Returns the place of its row in the cache.
+  static uint32_t drop_older(KeyEntry& entry, const Revision& revision);
 
   Map map_;
+  std::optional<std::vector<std::unique_ptr<KeyTree::Item>>> loading_;
   NameTable<Item> by_name_;  ///< all of map_
   uint64_t newest_bytes_ = 0;
   LockQueues locks_;  ///< its keys are views into map_

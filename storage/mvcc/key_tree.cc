@@ -1,8 +1,10 @@
 #include "storage/mvcc/key_tree.h"
 
 #include <algorithm>
+#include <boost/sort/spreadsort/integer_sort.hpp>
 #include <iterator>
 
+#include "raft/base/byte_order.h"
 #include "raft/base/check.h"
 
 namespace rallypoint::mvcc {
@@ -18,6 +20,44 @@ template <class T>
 void move_tail(std::vector<T>& from, size_t first, std::vector<T>& to) {
   std::move(iterator_at(from, first), from.end(), std::back_inserter(to));
   from.resize(first);
+}
+
+/// Sorting compares a few bytes of each key at a time, as a number. That spares it most cache misses.
+struct SortedItem {
+  static constexpr size_t kBytes = 7;
+  uint64_t bytes = 0;  ///< the last is the number of those that the key has
+  KeyTree::Item* item = nullptr;
+
+  void read_key_at(size_t offset) {
+    char part[kBytes + 1] = {};
+    part[kBytes] = static_cast<char>(std::string_view(item->first).copy(part, kBytes, offset));
+    bytes = big_endian_at<uint64_t>({part, sizeof part});
+  }
+  bool operator<(const SortedItem& other) const { return bytes < other.bytes; }
+  uint64_t operator>>(unsigned bits) const { return bytes >> bits; }
+};
+
+void sort_by_key(std::vector<std::unique_ptr<KeyTree::Item>>& items) {
+  std::vector<SortedItem> order(items.size());
+  for (size_t i = 0; i < items.size(); ++i) order[i].item = items[i].release();
+  // The keys of a group are equal up to the offset.
+  std::vector<std::pair<std::span<SortedItem>, size_t>> groups = {{order, 0}};
+  while (!groups.empty()) {
+    const auto [group, offset] = groups.back();
+    groups.pop_back();
+    for (size_t i = 0; i < group.size(); ++i) {
+      if (i + 16 < group.size()) prefetch_memory(group[i + 16].item);
+      if (i + 8 < group.size()) prefetch_memory(std::string_view(group[i + 8].item->first).data() + offset);
+      group[i].read_key_at(offset);
+    }
+    boost::sort::spreadsort::integer_sort(group.begin(), group.end());
+    for (size_t first = 0, end = 0; first < group.size(); first = end) {
+      while (end < group.size() && group[end].bytes == group[first].bytes) ++end;
+      if (end - first > 1)
+        groups.emplace_back(group.subspan(first, end - first), offset + SortedItem::kBytes);
+    }
+  }
+  for (size_t i = 0; i < items.size(); ++i) items[i].reset(order[i].item);
 }
 
 }  // namespace
@@ -121,6 +161,36 @@ KeyTree::Count KeyTree::count(std::string_view from, std::optional<std::string_v
   Counter counter{.view = view, .work_max = work_max};
   counter.add(*root_, from, end);
   return counter.result;
+}
+
+void KeyTree::assign(std::vector<std::unique_ptr<Item>> items) {
+  RALLY_CHECK(root_->size() == 0, "size", root_->size());
+  sort_by_key(items);
+  size_t child_items_max = 1;
+  while (child_items_max * node_size_max_ < items.size()) child_items_max *= node_size_max_;
+  fill(*root_, items, child_items_max, nullptr);
+}
+
+/// Divides the items evenly among as few children as possible. Returns the last leaf.
+KeyTree::Node* KeyTree::fill(Node& node, std::span<std::unique_ptr<Item>> items, size_t child_items_max,
+                             Node* previous_leaf) {
+  if (child_items_max == 1) {
+    node.items.assign(std::make_move_iterator(items.begin()), std::make_move_iterator(items.end()));
+    for (const auto& item : node.items) prefetch(*item);
+    for (const auto& item : node.items)
+      node.record(item->second.exists() ? 1 : 0, item->second.newest.revision());
+    if (previous_leaf != nullptr) previous_leaf->next_leaf = &node;
+    return &node;
+  }
+  for (size_t left = (items.size() + child_items_max - 1) / child_items_max; left > 0; --left) {
+    const size_t count = items.size() / left;
+    if (!node.children.empty()) node.separators.emplace_back(std::string_view(items.front()->first));
+    Node& child = *node.children.emplace_back(std::make_unique<Node>());
+    previous_leaf = fill(child, items.first(count), child_items_max / node_size_max_, previous_leaf);
+    node.record(child.existing, child.changed);
+    items = items.subspan(count);
+  }
+  return previous_leaf;
 }
 
 KeyTree::Item& KeyTree::insert(std::string_view key, const Version& newest) {

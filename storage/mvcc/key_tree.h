@@ -12,11 +12,13 @@
 #include <cstdint>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
+#include "raft/base/prefetch.h"
 #include "storage/mvcc/key_entry.h"
 
 namespace rallypoint::mvcc {
@@ -48,7 +50,13 @@ class KeyTree {
    public:
     const Item& operator*() const { return *leaf_->items[index_]; }
     const Item* operator->() const { return &**this; }
-    Iterator& operator++() { return *this = Iterator(leaf_, index_ + 1); }
+    Iterator& operator++() {
+      // Items lie in the order of their creation, so each would be a cache miss.
+      const Iterator ahead(leaf_, index_ + 8);
+      const size_t index = ahead.leaf_ == leaf_ ? ahead.index_ : index_ + 8 - leaf_->items.size();
+      if (ahead.leaf_ != nullptr && index < ahead.leaf_->items.size()) prefetch(*ahead.leaf_->items[index]);
+      return *this = Iterator(leaf_, index_ + 1);
+    }
     bool operator==(const Iterator&) const = default;
 
    private:
@@ -79,6 +87,8 @@ class KeyTree {
   [[nodiscard]] Count count(std::string_view from, std::optional<std::string_view> end, const Revision& view,
                             size_t work_max) const;
 
+  /// Fills an empty tree, much faster than insert(). The keys must differ, and may be in any order.
+  void assign(std::vector<std::unique_ptr<Item>> items);
   /// Adds a key that is not in the tree.
   Item& insert(std::string_view key, const Version& newest);
   /// Nothing else may change an item's newest version, or the counts would be wrong.
@@ -87,6 +97,11 @@ class KeyTree {
   void erase(const Item& item);
 
  private:
+  static void prefetch(const Item& item) {
+    prefetch_memory(&item.first);
+    prefetch_memory(&item.second.create_revision);
+  }
+  Node* fill(Node& node, std::span<std::unique_ptr<Item>> items, size_t child_items_max, Node* previous_leaf);
   struct Counter;
   void erase_below(Node& node, const Item& item);
 

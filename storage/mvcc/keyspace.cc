@@ -2,6 +2,8 @@
 
 #include "raft/base/byte_order.h"
 #include "raft/base/crc32c.h"
+#include "raft/base/damaged_data.h"
+#include "raft/base/prefetch.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
 
@@ -31,13 +33,18 @@ Result<Bytes> Keyspace::State::row(const Version& version) const {
   yield_point();
   const Revision at = version.revision();
   if (const Bytes* cached = cache.find(at, version.place)) return *cached;
-  auto value = engine->get(row_key(at, false));
-  if (!value.is_ok()) return value.status();
-  if (!value->has_value())
-    return Status::data_loss("the keyspace has no row for revision " + std::to_string(at.main) + "." + std::to_string(at.sub) + ", which its index names");
-  Bytes bytes(std::move(**value));
-  version.place = cache.add(at, bytes);
+  Result<Bytes> bytes = read_row(*engine, at, version.row_crc);
+  if (bytes.is_ok()) version.place = cache.add(RowCache::kRead, at, *bytes);
   return bytes;
+}
+
+void Keyspace::cache_rows(std::vector<Pieces::Row> rows) const {
+  for (Pieces::Row& row : rows) {
+    const KeyEntry* entry = state_->index.find(parse_pair(row.bytes.view()).value_or(Pair{}).key);
+    const Version* version = entry != nullptr ? entry->written_at(row.revision) : nullptr;
+    if (version != nullptr && !state_->cache.has(row.revision, version->place))
+      version->place = state_->cache.add(RowCache::kRead, row.revision, std::move(row.bytes));
+  }
 }
 
 namespace {
@@ -46,85 +53,89 @@ Revision pair_before(const KeyEntry& entry, int64_t main) {
   const Version* version = entry.before({main, 0});
   return version != nullptr && !version->is_tombstone ? version->revision() : Revision{};
 }
+
+/// Compares rows of the history with the index, which a quick start has built without them. It cannot tell whether the last rows
+/// of a transaction are missing; only the background check finds that.
+class HistoryCheck {
+ public:
+  HistoryCheck(const Keyspace::State& state, const Revision& from) : state_(state), expected_(std::max(from, kFirstWrite)) {}
+
+  Status add(const Revision& at, std::string_view key, std::string_view row) {
+    if (!state_.has_unread_rows) return Status::ok();
+    RALLY_RETURN_IF_ERROR(reach(at));
+    expected_ = {at.main, at.sub + 1};
+    const KeyEntry* entry = state_.index.find(key);
+    const Version* version = entry != nullptr ? entry->written_at(at) : nullptr;
+    return version == nullptr || version->row_crc == crc32c(0, row) ? Status::ok() : damage(at);
+  }
+  /// Fails if a row before this one was left out. A restore can leave a true gap, so the index decides.
+  Status reach(const Revision& at) const {
+    if (!state_.has_unread_rows || at <= expected_ || (expected_.sub != 0 && at == Revision{expected_.main + 1, 0})) return Status::ok();
+    if (at.main <= state_.compacted + 1) return Status::ok();
+    for (const auto& item : state_.index.map()) {
+      yield_point();
+      const Version* version = item.second.before(at);
+      if (version != nullptr && expected_ <= version->revision()) return damage(version->revision());
+    }
+    return Status::ok();
+  }
+
+ private:
+  static constexpr Revision kFirstWrite{2, 0};
+  Status damage(const Revision& at) const {
+    state_.engine->report_damage();
+    return Status::data_loss("the row of revision " + std::to_string(at.main) + " is missing or wrong; " + kDamagedDataAdvice);
+  }
+
+  const Keyspace::State& state_;
+  Revision expected_;
+};
 }  // namespace
 
-void Keyspace::State::store(std::string_view key, std::string_view value, int64_t lease, const Revision& at) {
-  const KeyEntry* old = index.find(key);
-  const bool is_create = old == nullptr || !old->exists();
-  const int64_t create = is_create ? at.main : old->create_revision;
-  const int64_t version = is_create ? 1 : old->version + 1;
-  const Revision previous = is_create ? Revision{} : pair_before(*old, at.main);
-  if (!is_create && old->lease != 0) leases.detach(old->lease, key);
-  if (lease != 0) leases.attach(lease, key);
-  Bytes bytes(encode_pair({key, create, at.main, version, value, lease}));
-  const uint32_t crc = crc32c(0, bytes.view());
-  const uint32_t row_bytes = static_cast<uint32_t>(bytes.size() + kRowKeyBytes);
-  index.put(key, {at.main, static_cast<uint32_t>(at.sub), row_bytes, crc, false, cache.add(at, bytes)}, create, version, lease);
-  live_bytes += row_bytes;
-  tally.add(at, false, crc);
-  digest = digest * 0x100000001b3u ^ crc;
-  rows.put(row_key(at, false), bytes.to_string());
-  // The key's bytes are the first field of the row, right behind a tag and its length.
-  const size_t offset = static_cast<size_t>(parse_pair(bytes.view())->key.data() - bytes.data());
-  events.push_back({at, bytes.slice(offset, key.size()), bytes, false, is_create, previous});
+RowSummary summary_of(const Pair& pair, std::string_view row, const RowName& name) {
+  const Version version{name.revision.main, static_cast<uint32_t>(name.revision.sub), static_cast<uint32_t>(row.size() + kRowKeyBytes), crc32c(0, row),
+                        name.is_delete};
+  return {pair.key, version, pair.create_revision, pair.version, pair.lease};
 }
 
-void Keyspace::State::erase(const std::string& key, const Revision& at) {
+void Keyspace::State::add_to_index(const RowSummary& row) {
+  if (row.version.is_tombstone) index.remove(row.key, row.version);
+  else index.put(row.key, row.version, row.create_revision, row.number, row.lease);
+  live_bytes += row.version.row_bytes;
+  tally.add(row.version.revision(), row.version.is_tombstone, row.version.row_crc);
+}
+
+void Keyspace::State::add_row(const Pair& pair, const RowName& name, const Revision& previous) {
+  Bytes bytes = make_row(pair);
+  const RowSummary row = summary_of(pair, bytes.view(), name);
+  if (!name.is_delete) row.version.place = cache.add(RowCache::kWritten, name.revision, bytes);
+  add_to_index(row);
+  summaries.add(row);
+  digest = digest * 0x100000001b3u ^ (name.is_delete ? ~row.version.row_crc : row.version.row_crc);
+  rows.put_shared(row_key(name.revision, name.is_delete), bytes);
+  // The key's bytes are the first field of the row, right behind a tag and its length.
+  Bytes key = bytes.slice(1 + wire::varint_size(pair.key.size()), pair.key.size());
+  events.push_back({name.revision, std::move(key), std::move(bytes), name.is_delete, pair.version == 1, previous});
+}
+
+void Keyspace::State::store(const KeyEntry* old, std::string_view key, std::string_view value, int64_t lease, const Revision& at) {
+  const bool is_create = old == nullptr || !old->exists();
+  if (old != nullptr) prefetch_memory(old->older.get());
+  if (!is_create && old->lease != 0) leases.detach(old->lease, key);
+  if (lease != 0) leases.attach(lease, key);
+  if (is_create) add_row({key, at.main, at.main, 1, value, lease}, {at, false}, {});
+  else add_row({key, old->create_revision, at.main, old->version + 1, value, lease}, {at, false}, pair_before(*old, at.main));
+}
+
+void Keyspace::State::erase(std::string_view key, const Revision& at) {
   yield_point();
   const KeyEntry* old = index.find(key);
-  const Revision previous = pair_before(*old, at.main);
   if (old->lease != 0) leases.detach(old->lease, key);
-  Bytes bytes(encode_pair({key, 0, at.main, 0, {}, 0}));
-  const uint32_t crc = crc32c(0, bytes.view());
-  const uint32_t row_bytes = static_cast<uint32_t>(bytes.size() + kRowKeyBytes);
-  index.remove(key, {at.main, static_cast<uint32_t>(at.sub), row_bytes, crc, true});
-  live_bytes += row_bytes;
-  tally.add(at, true, crc);
-  digest = digest * 0x100000001b3u ^ ~crc;
-  rows.put(row_key(at, true), bytes.to_string());
-  const size_t offset = static_cast<size_t>(parse_pair(bytes.view())->key.data() - bytes.data());
-  events.push_back({at, bytes.slice(offset, key.size()), bytes, true, false, previous});
+  add_row({key, 0, at.main, 0, {}, 0}, {at, true}, pair_before(*old, at.main));
 }
 
 Keyspace::Keyspace(std::unique_ptr<State> state) : state_(std::move(state)) {}
 Keyspace::~Keyspace() = default;
-
-Result<std::unique_ptr<Keyspace>> Keyspace::open(std::shared_ptr<storage::Engine> engine, Settings settings, LeaseBook& leases) {
-  auto state = std::make_unique<State>(engine, settings, leases);
-  auto meta = engine->get(kMetaRow);
-  if (!meta.is_ok()) return meta.status();
-  if (meta->has_value()) {
-    if ((*meta)->size() != 24) return Status::data_loss("the keyspace's meta row is malformed");
-    state->revision = big_endian_at<int64_t>(**meta);
-    state->compacted = big_endian_at<int64_t>(**meta, 8);
-    state->digest = big_endian_at<uint64_t>(**meta, 16);
-  }
-  Status damage;
-  const auto load = [&](std::string_view key, std::string_view value) {
-    const auto name = parse_row_key(key);
-    const auto pair = parse_pair(value);
-    if (!name || !pair || name->revision.main > state->revision) {
-      damage = Status::data_loss("a row of the keyspace is malformed");
-      return false;
-    }
-    const Version version{name->revision.main, static_cast<uint32_t>(name->revision.sub), static_cast<uint32_t>(value.size() + kRowKeyBytes),
-                          crc32c(0, value), name->is_delete};
-    if (name->is_delete) state->index.remove(pair->key, version);
-    else state->index.put(pair->key, version, pair->create_revision, pair->version, pair->lease);
-    state->live_bytes += version.row_bytes;
-    state->tally.add(name->revision, name->is_delete, version.row_crc);
-    return true;
-  };
-  RALLY_RETURN_IF_ERROR(engine->scan(std::string(1, kRowPrefix), std::string(1, kRowPrefix + 1), load));
-  RALLY_RETURN_IF_ERROR(damage);
-  for (const auto& [key, entry] : state->index.map()) {
-    if (entry.lease == 0) continue;
-    if (!leases.exists(entry.lease)) return Status::data_loss("a key of the keyspace hangs on a lease that does not exist");
-    leases.attach(entry.lease, key);
-  }
-  state->cache.written(state->revision);
-  return std::unique_ptr<Keyspace>(new Keyspace(std::move(state)));
-}
 
 Result<Outcome> Keyspace::put(const etcdserverpb::PutRequest& request, const HeaderInfo* header) {
   // A put is a transaction of one; this form of it saves the copies.
@@ -145,11 +156,12 @@ Result<Outcome> Keyspace::put(const etcdserverpb::PutRequest& request, const Hea
   std::string_view value = request.value();
   if (request.ignore_value()) value = parse_pair(before.view())->value;
   ++state.counts.puts;
-  state.store(request.key(), value, request.ignore_lease() ? old->lease : request.lease(), {state.revision + 1, 0});
+  state.store(old, request.key(), value, request.ignore_lease() ? old->lease : request.lease(), {state.revision + 1, 0});
   ++state.revision;
   state.meta_changed = true;
   if (header == nullptr) return Outcome{};
   Outcome outcome;
+  outcome.response.reserve(47 + before.size());
   append_header(outcome.response, *header, state.revision);
   if (request.prev_kv() && exists) wire::append_message(outcome.response, 2, before.view());
   return outcome;
@@ -181,6 +193,7 @@ void Keyspace::collect_changes(storage::WriteBatch& batch) {
     batch.put(std::string(kMetaRow), std::move(meta));
     state.meta_changed = false;
   }
+  state.summaries.collect_changes(batch);
   batch.append(std::move(state.rows));
   state.rows.clear();
   state.collected = state.revision;
@@ -198,6 +211,7 @@ bool Keyspace::has_room(int64_t bytes, int64_t limit) const {
   const int64_t excess = state_->live_bytes + bytes - limit;
   return excess <= 0 || excess <= state_->index.dead_bytes(state_->compacted);
 }
+bool Keyspace::has_unread_rows() const { return state_->has_unread_rows; }
 RowTally Keyspace::tally() const { return state_->tally; }
 size_t Keyspace::keys() const { return state_->index.live(); }
 uint64_t Keyspace::digest() const { return state_->digest * 31 + static_cast<uint64_t>(state_->revision) * 7 + static_cast<uint64_t>(state_->compacted); }
@@ -211,14 +225,18 @@ Result<std::optional<Bytes>> Keyspace::pair_at(std::string_view key, const Revis
   return std::optional<Bytes>(std::move(*row));
 }
 
+std::shared_ptr<HistoryPrefetch> Keyspace::prefetch_history(const Revision& from, size_t bytes_max) const {
+  return std::make_shared<HistoryPrefetch>(state_->engine, from, bytes_max);
+}
+
 Result<Revision> Keyspace::history(Revision from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max) const {
   const State& state = *state_;
   RALLY_CHECK(from.main >= state.compacted, "from", from.main, "compacted", state.compacted);
-  RALLY_CHECK(state.rows.empty(), "revision", state.revision);  // read between batches only: all rows are in the engine
   Status damage;
   Revision next{to + 1, 0};
   size_t bytes = 0, events = 0;
-  const Status scanned = state.engine->scan(rows_from(from.main, from.sub), rows_from(to + 1), [&](std::string_view key, std::string_view value) {
+  HistoryCheck check(state, from);
+  const auto take = [&](std::string_view key, std::string_view value) {
     const auto name = parse_row_key(key);
     if (!name) return damage = Status::data_loss("a row of the keyspace is malformed"), false;
     if (events != 0 && (bytes >= bytes_max || events >= events_max)) {
@@ -231,14 +249,20 @@ Result<Revision> Keyspace::history(Revision from, int64_t to, size_t bytes_max, 
     Bytes row = Bytes::copy_of(value);
     const auto pair = parse_pair(row.view());
     if (!pair) return damage = Status::data_loss("a row of the keyspace is malformed"), false;
+    if (damage = check.add(name->revision, pair->key, value); !damage.is_ok()) return false;
     Event event{name->revision, row.slice(static_cast<size_t>(pair->key.data() - row.data()), pair->key.size()), row, name->is_delete,
                 !name->is_delete && pair->version == 1, {}};
     if (const KeyEntry* entry = event.is_create ? nullptr : state.index.find(pair->key)) event.previous = pair_before(*entry, name->revision.main);
     visit(std::move(event));
     return true;
-  });
-  RALLY_RETURN_IF_ERROR(scanned);
+  };
+  const std::string first = rows_from(from.main, from.sub), end = rows_from(to + 1);
+  bool goes_on = true;
+  RALLY_RETURN_IF_ERROR(state.engine->scan(first, end, [&](auto key, auto value) { return goes_on = take(key, value); }));
+  for (const auto& unwritten : state.rows.operations())
+    if (goes_on && !unwritten.shared.empty() && first <= unwritten.key && unwritten.key < end) goes_on = take(unwritten.key, unwritten.content());
   RALLY_RETURN_IF_ERROR(damage);
+  RALLY_RETURN_IF_ERROR(check.reach(next));
   return next;
 }
 

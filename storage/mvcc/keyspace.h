@@ -24,6 +24,7 @@
 #include "storage/engine/engine.h"
 #include "storage/etcd_api/kv.pb.h"
 #include "storage/mvcc/event.h"
+#include "storage/mvcc/history_prefetch.h"
 #include "storage/mvcc/lease_book.h"
 #include "storage/mvcc/reader.h"
 #include "storage/mvcc/row_tally.h"
@@ -76,7 +77,11 @@ class Keyspace {
   };
 
   /// Loads the index from the rows of `engine`, which must outlive the keyspace; tells `leases` of every attached key.
-  static Result<std::unique_ptr<Keyspace>> open(std::shared_ptr<storage::Engine> engine, Settings settings, LeaseBook& leases);
+  /// With the tally that was `stored` with them, it may read their summaries instead (row_summaries.h).
+  static Result<std::unique_ptr<Keyspace>> open(const std::shared_ptr<storage::Engine>& engine, Settings settings, LeaseBook& leases,
+                                                const std::optional<RowTally>& stored = std::nullopt);
+  /// True if open() has done so. Then damage in the rows has not been noticed yet.
+  [[nodiscard]] bool has_unread_rows() const;
   ~Keyspace();
 
   // ---- writes, called by the state machine only; requests may be anything that parses ----
@@ -114,17 +119,20 @@ class Keyspace {
     virtual ~Cursor() = default;
     /// Appends pairs, as a RangeResponse has them on the wire, until `bytes_max` is passed or it has worked for about 0.1 ms
     /// (then there may be none); false = that was the end.
-    virtual Result<bool> next(size_t bytes_max, std::string& response) = 0;
+    virtual Result<bool> next(size_t bytes_max, Pieces& out) = 0;
     /// Keys in the whole range, and whether the limit cut it. Valid at the end.
     [[nodiscard]] virtual int64_t count() const = 0;
     [[nodiscard]] virtual bool more() const = 0;
-    /// Appends these two as fields of a RangeResponse.
-    void append_totals(std::string& response) const;
+    /// These two as fields of a RangeResponse.
+    [[nodiscard]] std::string totals() const;
     [[nodiscard]] virtual int64_t pinned_revision() const = 0;
     /// The memory that it uses for sorting.
     [[nodiscard]] virtual size_t bytes_held() const = 0;
   };
   Result<std::unique_ptr<Cursor>> open_cursor(const etcdserverpb::RangeRequest& request) const;
+
+  /// Takes rows that were read outside of the keyspace. Those that it no longer has are ignored.
+  void cache_rows(std::vector<Pieces::Row> rows) const;
 
   /// Copying this much takes about as long as a slice should.
   static constexpr size_t kSliceBytes = 64 << 10;
@@ -135,13 +143,14 @@ class Keyspace {
   [[nodiscard]] std::unique_ptr<Reader> open_txn(const etcdserverpb::TxnRequest& request, const HeaderInfo& header) const;
 
   /// Upper bounds of the keys that a read visits and of the bytes of the rows that it reads. Counting stops above `keys_max`.
-  struct Cost { size_t keys = 0, bytes = 0; };
+  struct Cost { size_t keys = 0, bytes = 0; bool is_cached = true; };
   [[nodiscard]] Cost cost_of(const etcdserverpb::RangeRequest& request, size_t keys_max) const;
   [[nodiscard]] Cost cost_of(const etcdserverpb::TxnRequest& request, size_t keys_max) const;
 
   /// Visits the events from `from` to the end of revision `to` in order, and stops when it has reached `bytes_max` or `events_max`.
   /// Returns where to continue; `sub` is 0 unless that is inside a revision. `from.main` must be at least compacted().
   Result<Revision> history(Revision from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max = SIZE_MAX) const;
+  [[nodiscard]] std::shared_ptr<HistoryPrefetch> prefetch_history(const Revision& from, size_t bytes_max) const;
   /// The encoded pair written to `key` at `revision`; nullopt if it is compacted away.
   Result<std::optional<Bytes>> pair_at(std::string_view key, const Revision& revision) const;
 
@@ -178,6 +187,8 @@ class Keyspace {
   Result<bool> compact_slice(size_t rows_max);
   /// Whether rows below compacted() are still there, an open reader's included.
   [[nodiscard]] bool has_rows_to_delete() const;
+  /// Whether deleted rows still take some space, which later slices free.
+  [[nodiscard]] bool has_stale_summaries() const;
 
   /// What this object was asked for, operations of transactions included. Not part of the state.
   struct Counts { uint64_t puts = 0, deletes = 0, ranges = 0, txns = 0; };

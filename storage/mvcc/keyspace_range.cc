@@ -4,6 +4,7 @@
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
+#include "storage/mvcc/row_lookahead.h"
 
 namespace rallypoint::mvcc {
 namespace {
@@ -31,7 +32,7 @@ class RangeWalk {
         limit_(request.limit() > 0 ? request.limit() : INT64_MAX),
         is_sorted_(request.sort_target() != RangeRequest::KEY || request.sort_order() == RangeRequest::DESCEND),
         asks_for_numbers_(request.min_create_revision() != 0 || request.max_create_revision() != 0 || request.sort_target() == RangeRequest::VERSION ||
-                          request.sort_target() == RangeRequest::CREATE || (request.keys_only() && !is_sorted_)) {}
+                          request.sort_target() == RangeRequest::CREATE || request.keys_only()) {}
 
   /// Appends pairs until so many bytes were added or so much was done; false = that was the end.
   Result<bool> next(size_t bytes_max, size_t work_max, std::string& out) {
@@ -45,11 +46,27 @@ class RangeWalk {
       if (is_enough(out)) return true;
       std::pop_heap(runs_.begin(), runs_.end(), Later{*this});
       Run& run = runs_.back();
-      RALLY_RETURN_IF_ERROR(append(run.matches[run.next].version, out));
+      RALLY_RETURN_IF_ERROR(append(run.matches[run.next], out));
       if (++run.next == run.matches.size()) runs_.pop_back();
       else std::push_heap(runs_.begin(), runs_.end(), Later{*this});
     }
     return false;
+  }
+  /// The same, but whole rows are neither copied nor read from the engine.
+  Result<bool> next(size_t bytes_max, Pieces& out) {
+    std::string keys;
+    pieces_ = &out;
+    rows_.emplace();
+    rows_bytes_ = 0;
+    const Result<bool> more = next(bytes_max, kSliceWork, keys);
+    out.add(std::move(keys));
+    // Separate passes let the cache misses of many rows overlap.
+    for (const Pieces::Row& row : *rows_)
+      if (const Bytes* cached = state_.cache.find(row.revision, row.place)) prefetch_row(*cached, 0);
+    for (Pieces::Row& row : *rows_)
+      if (const Bytes* cached = state_.cache.find(row.revision, row.place)) row.bytes = *cached;
+    out.add(pairs_field_, std::move(*rows_), state_.engine);
+    return more;
   }
   /// Valid at the end.
   [[nodiscard]] int64_t count() const { return count_; }
@@ -63,6 +80,7 @@ class RangeWalk {
     std::string_view text;  ///< the key, which the index has as long as the revision can be read; or a part of `row`
     Version version;
     Bytes row;
+    std::string_view key;
   };
   struct Run {
     std::vector<Match> matches;
@@ -70,7 +88,7 @@ class RangeWalk {
     size_t position = 0;  ///< equal ones stay in order of key
   };
 
-  [[nodiscard]] bool is_enough(const std::string& out) const { return work_left_ == 0 || out.size() >= bytes_end_; }
+  [[nodiscard]] bool is_enough(const std::string& out) const { return work_left_ == 0 || out.size() + rows_bytes_ >= bytes_end_; }
   /// A range in an answer that cannot be deferred has no slices, so it must let the node answer the other members.
   void work(size_t cost) {
     yield_point();
@@ -97,8 +115,9 @@ class RangeWalk {
     std::vector<Match> run;
     has_seen_all_ = true;
     const std::string from = std::exchange(next_key_, {});
+    const RowLookahead::Rows inspected = inspected_rows();
     state_.index.visit(from.empty() ? request_.key() : from, request_.range_end(), [&](std::string_view key, const KeyEntry& entry) {
-      if (is_enough(out) || only_counts_rest()) {
+      if (is_enough(out) || only_counts_rest() || (pieces_ != nullptr && lookahead_.asks(inspected, key, entry, request_.range_end(), *pieces_))) {
         next_key_ = key;
         return has_seen_all_ = false;
       }
@@ -118,6 +137,12 @@ class RangeWalk {
     }
     if (has_seen_all_) std::make_heap(runs_.begin(), runs_.end(), Later{*this});
     return status;
+  }
+
+  [[nodiscard]] RowLookahead::Rows inspected_rows() const {
+    if (request_.count_only()) return RowLookahead::Rows::kNone;
+    if (request_.sort_target() == RangeRequest::VALUE) return RowLookahead::Rows::kAll;
+    return asks_for_numbers_ ? RowLookahead::Rows::kOlder : RowLookahead::Rows::kNone;
   }
 
   /// True if no further key of a range can be in the answer.
@@ -151,7 +176,7 @@ class RangeWalk {
       append_key(pair, out);
       return Status::ok();
     }
-    Match match{0, {}, version, {}};
+    Match match{0, {}, version, {}, key};
     switch (request_.sort_target()) {
       case RangeRequest::VERSION: match.number = pair.version; break;
       case RangeRequest::CREATE: match.number = pair.create_revision; break;
@@ -174,27 +199,38 @@ class RangeWalk {
     return Status::ok();
   }
   Status append(const Version& version, std::string& out) {
-    if (!request_.keys_only()) {
-      work(kCachedRowWork);
-      if (const Bytes* cached = state_.cache.find(version.revision(), version.place)) {  // spares the atomic count of a copy
-        wire::append_message(out, pairs_field_, cached->view());
-        return Status::ok();
-      }
-      work(row_work(version));
-      auto row = state_.row(version);
-      if (!row.is_ok()) return row.status();
-      wire::append_message(out, pairs_field_, row->view());
+    if (rows_) {
+      if (is_sorted_) work(kCachedRowWork);
+      if (rows_->size() == 8) rows_->reserve(std::min(kSliceWork, bytes_end_ / version.row_bytes + 1));
+      state_.cache.prefetch(version.place);
+      rows_->push_back(reference_to(version));
+      rows_bytes_ += version.row_bytes;
       return Status::ok();
     }
+    work(kCachedRowWork);
+    if (const Bytes* cached = state_.cache.find(version.revision(), version.place)) {  // spares the atomic count of a copy
+      wire::append_message(out, pairs_field_, cached->view());
+      return Status::ok();
+    }
+    work(row_work(version));
+    auto row = state_.row(version);
+    if (!row.is_ok()) return row.status();
+    wire::append_message(out, pairs_field_, row->view());
+    return Status::ok();
+  }
+  Status append(const Match& match, std::string& out) {
+    if (!request_.keys_only()) return append(match.version, out);
+    work(kCachedRowWork);
+    const KeyEntry& entry = *state_.index.find(match.key);
+    Pair pair{match.key, entry.create_revision, match.version.main, entry.version, {}, entry.lease};
     Bytes row;
-    Pair pair;
-    RALLY_RETURN_IF_ERROR(read(version, row, pair));
+    if (entry.newest.revision() != match.version.revision()) RALLY_RETURN_IF_ERROR(read(match.version, row, pair));
     append_key(pair, out);
     return Status::ok();
   }
   void append_key(Pair pair, std::string& out) const {
     pair.value = {};
-    wire::append_message(out, pairs_field_, encode_pair(pair));
+    wire::append_message(out, pairs_field_, make_row(pair).view());
   }
 
   const Keyspace::State& state_;
@@ -205,6 +241,10 @@ class RangeWalk {
   const bool is_sorted_;
   const bool asks_for_numbers_;  ///< when a pair was made and how often written: of older versions only their rows know
   size_t bytes_end_ = 0, work_left_ = 0;
+  std::optional<std::vector<Pieces::Row>> rows_;  ///< of this slice, if it goes into pieces
+  size_t rows_bytes_ = 0;
+  Pieces* pieces_ = nullptr;  ///< of this slice
+  RowLookahead lookahead_{state_, view_};
   size_t bytes_held_ = 0;  ///< by runs_, at most
   bool has_seen_all_ = false;
   std::string next_key_;
@@ -243,7 +283,7 @@ class RangeCursor final : public Keyspace::Cursor {
   RangeCursor(const Keyspace::State& state, const RangeRequest& request, Revision view, uint32_t pairs_field)
       : pin_(state, request.revision() <= 0 ? view.main : request.revision()), request_(request), walk_(state, request_, view, pairs_field) {}
 
-  Result<bool> next(size_t bytes_max, std::string& response) override { return walk_.next(bytes_max, kSliceWork, response); }
+  Result<bool> next(size_t bytes_max, Pieces& out) override { return walk_.next(bytes_max, out); }
   [[nodiscard]] int64_t count() const override { return walk_.count(); }
   [[nodiscard]] bool more() const override { return walk_.more(); }
   [[nodiscard]] int64_t pinned_revision() const override { return pin_.revision(); }
@@ -269,9 +309,11 @@ std::unique_ptr<Keyspace::Cursor> make_cursor(const Keyspace::State& state, cons
   return std::make_unique<RangeCursor>(state, request, view, pairs_field);
 }
 
-void Keyspace::Cursor::append_totals(std::string& response) const {
+std::string Keyspace::Cursor::totals() const {
+  std::string response;
   wire::append_bool(response, 3, more());
   wire::append_number(response, 4, count());
+  return response;
 }
 
 }  // namespace rallypoint::mvcc

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "storage/mvcc/keyspace_state.h"
+#include "storage/mvcc/row_lookahead.h"
 
 namespace rallypoint::mvcc {
 namespace {
@@ -27,8 +28,10 @@ struct CostEstimate {
     const size_t before = cost.keys;
     if (before > keys_max) return;
     state.index.visit(key, range_end, [&](std::string_view, const KeyEntry& entry) {
-      if (const Version* version = reads_rows ? entry.at(revision) : nullptr)
+      if (const Version* version = reads_rows ? entry.at(revision) : nullptr) {
         cost.bytes += version->row_bytes;
+        cost.is_cached = cost.is_cached && state.cache.has(version->revision(), version->place);
+      }
       return ++cost.keys <= keys_max;
     });
     cost.keys = std::max(cost.keys, before + 1);
@@ -113,19 +116,21 @@ class TxnReader final : public Reader {
       return Status::ok();
     }
     Status engine;
-    if (!compare_slice(request.compare(level.next_compare), engine)) level.branch = &request.failure();
+    if (!compare_slice(request.compare(level.next_compare), out, engine)) level.branch = &request.failure();
     if (next_key_.empty()) ++level.next_compare;
     return engine;
   }
 
   /// Returns false if the compare fails. Sets next_key_ if it has more keys to visit.
-  bool compare_slice(const Compare& compare, Status& engine) {
+  bool compare_slice(const Compare& compare, Pieces& out, Status& engine) {
     const std::string from = std::exchange(next_key_, {});
     if (from.empty()) has_compared_ = false;
     size_t work = 0;
     bool holds = true;
+    const auto inspected =
+        compare.target() == Compare::VALUE ? RowLookahead::Rows::kAll : RowLookahead::Rows::kOlder;
     const auto visit = [&](std::string_view key, const KeyEntry& entry) {
-      if (work++ >= kSliceWork) {
+      if (work++ >= kSliceWork || lookahead_.asks(inspected, key, entry, compare.range_end(), out)) {
         next_key_ = key;
         return false;
       }
@@ -172,12 +177,10 @@ class TxnReader final : public Reader {
   }
 
   Status read_range(Pieces& out) {
-    std::string piece;
-    const auto more = range_->next(Keyspace::kSliceBytes, piece);
+    const auto more = range_->next(Keyspace::kSliceBytes, out);
     if (!more.is_ok()) return more.status();
-    if (!*more) range_->append_totals(piece);
-    out.add(std::move(piece));
     if (!*more) {
+      out.add(range_->totals());
       range_.reset();
       end_operation(ResponseOp::kResponseRangeFieldNumber, out);
     }
@@ -191,6 +194,7 @@ class TxnReader final : public Reader {
   const Keyspace::State& state_;
   const int64_t revision_, compacted_;  ///< when the reader was opened
   const RevisionPin pin_;
+  RowLookahead lookahead_{state_, end_of_revision(revision_)};
   std::vector<Level> levels_;  ///< the innermost last
   std::string header_;         ///< of the answer or operation that the next slice begins
   std::unique_ptr<Keyspace::Cursor> range_;

@@ -8,6 +8,7 @@
 #include "storage/mvcc/keyspace.h"
 #include "storage/mvcc/row.h"
 #include "storage/mvcc/row_cache.h"
+#include "storage/mvcc/row_summaries.h"
 
 namespace rallypoint::mvcc {
 
@@ -18,6 +19,8 @@ struct Keyspace::State {
   Settings settings;
   LeaseBook& leases;
   KeyIndex index;
+  RowSummaries summaries;
+  bool has_unread_rows = false;
   mutable RowCache cache;
   mutable Counts counts;
 
@@ -39,8 +42,14 @@ struct Keyspace::State {
   Result<Bytes> row(const Version& version) const;
 
   // One change, at revision `at`. The caller raises `revision` when the request is through.
-  void store(std::string_view key, std::string_view value, int64_t lease, const Revision& at);
-  void erase(const std::string& key, const Revision& at);
+  /// `old` is the key's entry, if it has one.
+  void store(const KeyEntry* old, std::string_view key, std::string_view value, int64_t lease, const Revision& at);
+  void erase(std::string_view key, const Revision& at);
+  void add_row(const Pair& pair, const RowName& name, const Revision& previous);
+
+  // These two keep the index, the tally and the live bytes in step.
+  void add_to_index(const RowSummary& row);
+  std::optional<KeyIndex::Dead> remove_dead(int64_t limit);
 
   /// InvalidArgument and OutOfRange as etcd has them.
   [[nodiscard]] Status check_revision(int64_t wanted) const;
@@ -60,6 +69,8 @@ class RevisionPin {
   std::shared_ptr<std::multiset<int64_t>> pins_;
   std::multiset<int64_t>::iterator pin_;
 };
+
+RowSummary summary_of(const Pair& pair, std::string_view row, const RowName& name);
 
 /// What a slice may cost, in keys visited: about 0.1 ms.
 inline constexpr size_t kSliceWork = 512;

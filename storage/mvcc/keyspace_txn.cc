@@ -2,6 +2,7 @@
 // all of them can be executed; then the writes, so that nothing half-applies.
 #include <utility>
 
+#include "raft/base/prefetch.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
 #include "storage/mvcc/write_trace.h"
@@ -219,7 +220,7 @@ class Execution {
   std::string erase(const DeleteRangeRequest& request, bool with_header = true) {
     ++state_.counts.deletes;
     std::string out;
-    std::vector<std::string> keys;
+    std::vector<std::string_view> keys;  // Only compaction removes their entries.
     state_.index.visit(request.key(), request.range_end(), [&](std::string_view key, const KeyEntry& entry) {
       yield_point();
       if (entry.exists()) keys.emplace_back(key);
@@ -228,7 +229,11 @@ class Execution {
     trace_.add(keys.size());
     if (request.prev_kv()) defer_if_large(request.key(), request.range_end(), revision(), true);
     std::string before;
-    for (const std::string& key : keys) {
+    // Growing step by step would move a million events without a yield.
+    if (keys.size() > state_.events.capacity()) state_.events.reserve(state_.events.size() + keys.size());
+    state_.rows.reserve_more(keys.size());
+    for (const std::string_view& key : keys) {
+      if (&keys.back() - &key >= 8) prefetch_memory((&key)[8].data());
       if (request.prev_kv() && wanted_) {
         auto row = state_.row(state_.index.find(key)->newest);
         if (!row.is_ok()) return engine = row.status(), std::string();
@@ -284,7 +289,7 @@ class Execution {
     const std::string_view value = request.ignore_value() ? (exists ? parse_pair(before.view())->value : std::string_view()) : std::string_view(request.value());
     const int64_t lease = request.ignore_lease() ? (exists ? old->lease : 0) : request.lease();
     ++state_.counts.puts;
-    state_.store(request.key(), value, lease, {state_.revision + 1, sub_++});
+    state_.store(old, request.key(), value, lease, {state_.revision + 1, sub_++});
     if (!wanted_) return out;
     append_header(out);
     if (request.prev_kv() && exists) wire::append_message(out, 2, before.view());

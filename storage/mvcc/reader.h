@@ -27,7 +27,7 @@ class Reader {
     Result<bool> more = true;
     while (more.is_ok() && *more) more = next(pieces);
     if (!more.is_ok()) return more.status();
-    pieces.join(SIZE_MAX);
+    RALLY_RETURN_IF_ERROR(pieces.join(SIZE_MAX).status());
     return pieces.take();
   }
 };

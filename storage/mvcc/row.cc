@@ -1,28 +1,56 @@
 #include "storage/mvcc/row.h"
 
+#include <algorithm>
+#include <memory>
+
+#include "raft/base/crc32c.h"
+
 namespace rallypoint::mvcc {
 namespace {
 
-bool take_varint(std::string_view& bytes, uint64_t& number) {
-  number = 0;
-  for (int shift = 0; shift < 64; shift += 7) {
-    if (bytes.empty()) return false;
-    const auto byte = static_cast<uint8_t>(bytes.front());
-    bytes.remove_prefix(1);
-    number |= static_cast<uint64_t>(byte & 0x7f) << shift;
-    if (byte < 0x80) return true;
-  }
-  return false;
+/// One block of memory holds the row and its reference count.
+Bytes joined_row(std::initializer_list<std::string_view> parts) {
+  size_t size = 0;
+  for (const std::string_view part : parts) size += part.size();
+  auto block = std::make_shared_for_overwrite<char[]>(size);
+  char* end = block.get();
+  for (const std::string_view part : parts) end = std::copy(part.begin(), part.end(), end);
+  return Bytes::sharing(std::move(block), {end - size, size});
 }
 
 }  // namespace
+
+Bytes make_row(const Pair& pair) {
+  char numbers[6 * (1 + wire::kVarintBytesMax)];
+  char* end = numbers;
+  const auto add = [&](char tag, auto number) {
+    if (number == 0) return end;
+    *end++ = tag;
+    return end = wire::write_varint(end, static_cast<uint64_t>(number));
+  };
+  char* const key_at = add(1 << 3 | 2, pair.key.size());
+  add(2 << 3, pair.create_revision);
+  add(3 << 3, pair.mod_revision);
+  add(4 << 3, pair.version);
+  char* const value_at = add(5 << 3 | 2, pair.value.size());
+  add(6 << 3, pair.lease);
+  return joined_row({{numbers, key_at}, pair.key, {key_at, value_at}, pair.value, {value_at, end}});
+}
+
+Result<Bytes> read_row(const storage::Engine& engine, const Revision& at, uint32_t crc) {
+  const auto value = engine.get(row_key(at, false));
+  if (!value.is_ok()) return value.status();
+  if (value->has_value() && crc32c(0, **value) == crc) return joined_row({**value});
+  engine.report_damage();
+  return Status::data_loss("the keyspace has no row for revision " + std::to_string(at.main) + "." + std::to_string(at.sub) + ", which its index names");
+}
 
 std::optional<Pair> parse_pair(std::string_view row) {
   Pair pair;
   while (!row.empty()) {
     uint64_t tag = 0;
     uint64_t number = 0;
-    if (!take_varint(row, tag) || !take_varint(row, number)) return std::nullopt;
+    if (!wire::take_varint(row, tag) || !wire::take_varint(row, number)) return std::nullopt;
     if ((tag & 7) == 2) {
       if (number > row.size()) return std::nullopt;
       const std::string_view bytes = row.substr(0, number);

@@ -2,6 +2,7 @@
 //
 //   'k' main:be64 sub:be32 kind:'p'|'d' -> encoded mvccpb.KeyValue (of a delete: key and mod_revision only)
 //   "Kmeta"                             -> revision:be64 compacted:be64 digest:be64
+//   "Ks" ...                            -> see row_summaries.h
 //
 // Rows lie in order of revision, so history is one scan. Worked example: the second change of revision 7, a put, lies at
 // 6b 0000000000000007 00000001 70. They are erased one by one, never by range: the engine relies on that (rocks_engine.h).
@@ -13,6 +14,8 @@
 #include <string_view>
 
 #include "raft/base/byte_order.h"
+#include "raft/base/prefetch.h"
+#include "storage/engine/engine.h"
 #include "storage/mvcc/event.h"
 #include "storage/mvcc/wire.h"
 
@@ -59,16 +62,14 @@ struct Pair {
   int64_t lease = 0;
 };
 
-inline std::string encode_pair(const Pair& pair) {
-  std::string out;
-  out.reserve(pair.key.size() + pair.value.size() + 48);
-  wire::append_bytes(out, 1, pair.key);
-  wire::append_number(out, 2, pair.create_revision);
-  wire::append_number(out, 3, pair.mod_revision);
-  wire::append_number(out, 4, pair.version);
-  wire::append_bytes(out, 5, pair.value);
-  wire::append_number(out, 6, pair.lease);
-  return out;
+Bytes make_row(const Pair& pair);
+inline std::string encode_pair(const Pair& pair) { return make_row(pair).to_string(); }
+/// The row of a put. DataLoss if the engine has none with that checksum.
+Result<Bytes> read_row(const storage::Engine& engine, const Revision& at, uint32_t crc);
+/// Starts to load the first bytes of such a row, and its reference count, which libstdc++ keeps behind them.
+inline void prefetch_row(const Bytes& row, size_t bytes_max) {
+  for (size_t at = 0; at < row.size() && at < bytes_max; at += 64) prefetch_memory(row.data() + at);
+  if (!row.empty()) prefetch_memory(row.data() + row.size() + 12);
 }
 /// nullopt = malformed.
 std::optional<Pair> parse_pair(std::string_view row);

@@ -2,22 +2,41 @@
 // encoding them again (protobuf's encoding guide: varints, tags, length-delimited fields).
 #pragma once
 
+#include <bit>
 #include <cstdint>
 #include <string>
 #include <string_view>
 
 namespace rallypoint::mvcc::wire {
 
-inline void append_varint(std::string& out, uint64_t number) {
-  char bytes[10];
-  size_t count = 0;
-  while (number >= 0x80) {
-    bytes[count++] = static_cast<char>(number | 0x80);
-    number >>= 7;
-  }
-  bytes[count++] = static_cast<char>(number);
-  out.append(bytes, count);
+inline constexpr size_t kVarintBytesMax = 10;
+
+/// Returns the end of what it has written.
+inline char* write_varint(char* out, uint64_t number) {
+  for (; number >= 0x80; number >>= 7) *out++ = static_cast<char>(number | 0x80);
+  *out++ = static_cast<char>(number);
+  return out;
 }
+inline void append_varint(std::string& out, uint64_t number) {
+  for (; number >= 0x80; number >>= 7) out.push_back(static_cast<char>(number | 0x80));
+  out.push_back(static_cast<char>(number));
+}
+/// Removes a varint from the front of `bytes`. False = there is none.
+inline bool take_varint(std::string_view& bytes, uint64_t& number) {
+  uint64_t sum = 0;
+  for (size_t i = 0; i < kVarintBytesMax && i < bytes.size(); ++i) {
+    const auto byte = static_cast<uint8_t>(bytes[i]);
+    sum |= static_cast<uint64_t>(byte & 0x7f) << 7 * i;
+    if (byte >= 0x80) continue;
+    bytes.remove_prefix(i + 1);
+    number = sum;
+    return true;
+  }
+  return false;
+}
+inline size_t varint_size(uint64_t number) { return (static_cast<size_t>(std::bit_width(number | 1)) + 6) / 7; }
+/// Of a message field with its tag and length.
+inline size_t message_size(uint32_t field, size_t size) { return varint_size(field << 3) + varint_size(size) + size; }
 /// A varint field; zero is the default and is left out, as proto3 has it.
 inline void append_number(std::string& out, uint32_t field, int64_t number) {
   if (number == 0) return;

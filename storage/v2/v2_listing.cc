@@ -2,6 +2,8 @@
 
 #include <utility>
 
+#include "raft/base/prefetch.h"
+
 namespace rallypoint::v2 {
 namespace {
 
@@ -13,17 +15,40 @@ int64_t seconds_left(const std::optional<Instant>& deadline, const Clock& now) {
   return left_us <= 0 ? 0 : (left_us + 999'999) / 1'000'000;
 }
 
+/// Each child lies in several blocks of memory. This lets the cache misses of many children overlap.
+template <class Iterator>
+void prefetch_children(Iterator first, Iterator end, size_t count) {
+  Iterator last = first;
+  for (; last != end && count > 0; ++last, --count) {
+    prefetch_memory(&last->second->path);
+    prefetch_memory(&last->second->created_index);
+    prefetch_memory(&last->second->expiration_unix_ns);
+  }
+  for (; first != last; ++first) {
+    prefetch_memory(first->second->path.data());
+    prefetch_memory(first->first.data() + first->first.size());
+    prefetch_memory(first->second->value.data());
+    prefetch_memory(first->second->value.data() + first->second->value.size());
+  }
+}
+
+/// Reuses the memory of `view`, and only borrows the value.
+void fill_view(const Node& node, const Clock& now, NodeView& view) {
+  if (node.parent != nullptr) view.key = node.path;
+  view.dir = node.dir;
+  view.value = node.dir ? std::nullopt : std::optional(Bytes::sharing(nullptr, node.value.view()));
+  view.ttl_s = seconds_left(node.deadline, now);
+  view.expiration_unix_ns = node.deadline ? node.expiration_unix_ns : 0;
+  view.modified_index = node.modified_index;
+  view.created_index = node.created_index;
+}
+
 }  // namespace
 
 NodeView view_of(const Node& node, const Clock& now) {
   NodeView view;
-  if (node.parent != nullptr) view.key = node.path;
-  view.dir = node.dir;
+  fill_view(node, now, view);
   if (!node.dir) view.value = node.value;
-  view.ttl_s = seconds_left(node.deadline, now);
-  if (node.deadline) view.expiration_unix_ns = node.expiration_unix_ns;
-  view.modified_index = node.modified_index;
-  view.created_index = node.created_index;
   return view;
 }
 
@@ -88,7 +113,9 @@ void Listing::visit_children(size_t& nodes_left, Visitor& visitor) {
   const auto& children = (directory != nullptr ? *directory : kDeleted).children;
   const auto& saved = former_->saved_;
   auto child = children.upper_bound(name);
+  if (!request_.recursive) prefetch_children(child, children.end(), nodes_left);
   auto changed = saved.upper_bound({path, name, UINT64_MAX});
+  std::optional<NodeView> view;
   while (nodes_left > 0) {
     const bool has_changed = changed != saved.end() && std::get<0>(changed->first) == path;
     if (child == children.end() && !has_changed) {
@@ -100,8 +127,10 @@ void Listing::visit_children(size_t& nodes_left, Visitor& visitor) {
     const bool is_changed =
         has_changed && (child == children.end() || std::get<1>(changed->first) <= child->first);
     name = is_changed ? std::string_view(std::get<1>(changed->first)) : child->first;
-    std::optional<NodeView> view;
-    if (child != children.end() && child->first == name) view = view_of(*(child++)->second, now_);
+    if (child != children.end() && (!is_changed || child->first == name))
+      fill_view(*(child++)->second, now_, view ? *view : view.emplace());
+    else
+      view.reset();
     if (is_changed) {
       changed = saved.upper_bound({path, name, UINT64_MAX});
       if (const auto first = saved.upper_bound({path, name, index_}); first != changed) {

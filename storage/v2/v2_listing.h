@@ -56,7 +56,7 @@ class Listing {
  public:
   class Visitor {
    public:
-    /// Called for each node before its children. Returns false to end the slice.
+    /// Called for each node before its children. Returns false to end the slice. The value is borrowed.
     virtual bool enter(const NodeView& node) = 0;
     /// Called for each node after its children.
     virtual void leave(const NodeView& node) = 0;

@@ -34,6 +34,8 @@ constexpr uint64_t kSliceStarts = 3;
 constexpr size_t kWatchersPerSlice = 512;
 constexpr size_t kEventsPerSlice = 128;
 constexpr size_t kEncodedBytesPerSlice = 512 << 10;
+/// Prefetched rows count as being in memory for at most this long.
+constexpr Duration kPrefetchedFor = Duration::seconds(5);
 
 }  // namespace
 
@@ -199,12 +201,34 @@ ReadHistory WatchHub::State::choose_slice() {
   return {from, {from, 0}, sweeps, {}};
 }
 
+std::optional<int64_t> WatchHub::State::prefetched_to(const mvcc::Revision& from, const Keyspace& keyspace, Instant now) {
+  if (settings.prefetch_bytes == 0) return published;
+  if (now - prefetched_since >= kPrefetchedFor) {
+    prefetched.clear();
+    prefetched_since = now;
+  }
+  if (const auto done = std::exchange(prefetch, nullptr)) prefetched[done->from()] = done->last();
+  if (auto it = prefetched.upper_bound(from); it != prefetched.begin() && from <= (--it)->second)
+    return std::min(it->second.main, published);
+  untaken_prefetch = prefetch = keyspace.prefetch_history(from, settings.prefetch_bytes);
+  return std::nullopt;
+}
+
+std::shared_ptr<mvcc::HistoryPrefetch> WatchHub::take_prefetch() {
+  return std::exchange(state_->untaken_prefetch, nullptr);
+}
+
 Status WatchHub::State::serve_slice(const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
   const bool continues = unfinished && unfinished->from >= keyspace.compacted();
   ReadHistory read = continues ? std::move(*unfinished) : choose_slice();
   unfinished.reset();
+  const std::optional<int64_t> last = prefetched_to(read.end, keyspace, now);
+  if (!last) {
+    unfinished = std::move(read);
+    return Status::ok();
+  }
   const auto stopped = keyspace.history(
-      read.end, continues ? read.end.main : published, settings.catch_up_bytes,
+      read.end, read.end.sub != 0 ? read.end.main : *last, settings.catch_up_bytes,
       [&](Event&& event) { read.events.push_back(std::move(event)); }, kEventsPerSlice);
   if (!stopped.is_ok()) return stopped.status();
   read.end = *stopped;
@@ -229,14 +253,14 @@ Status WatchHub::State::serve_slice(const Keyspace& keyspace, const HeaderInfo& 
 Result<bool> WatchHub::catch_up(const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
   State& state = *state_;
   state.resume_stalled();
-  if (state.cancel_compacted(keyspace, header) && !state.behind.empty())
+  if (state.cancel_compacted(keyspace, header) && state.can_serve())
     RALLY_RETURN_IF_ERROR(state.serve_slice(keyspace, header, now));
   state.answer_progress(keyspace, header);
   return has_work();
 }
 
 bool WatchHub::has_work() const {
-  return !state_->behind.empty() || !state_->resuming.empty();
+  return state_->can_serve() || !state_->resuming.empty();
 }
 
 }  // namespace rallypoint::watch

@@ -147,7 +147,10 @@ struct WatchHub::State {
   int64_t sweep_at = 0;                      ///< see catch_up.cc
   int64_t rotation_at = 0;
   uint64_t slices = 0;                       ///< since nobody was behind
-  std::optional<ReadHistory> unfinished;     ///< it ends inside a revision
+  std::optional<ReadHistory> unfinished;     ///< it ends inside a revision, or waits for `prefetch`
+  std::shared_ptr<mvcc::HistoryPrefetch> prefetch, untaken_prefetch;
+  std::map<mvcc::Revision, mvcc::Revision> prefetched;  ///< from the first row to the last
+  Instant prefetched_since;
   std::map<int64_t, WatcherQueue> future;    ///< by their first revision
   // These four may name streams that were closed since.
   std::vector<StreamId> with_output;
@@ -212,6 +215,9 @@ struct WatchHub::State {
   /// Cancels watchers whose next revision is compacted. Returns true if none is left.
   bool cancel_compacted(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
   ReadHistory choose_slice();
+  [[nodiscard]] bool can_serve() const { return !behind.empty() && (!prefetch || prefetch->is_finished()); }
+  /// Up to which revision the history from there on is in memory. nullopt = a prefetch has begun.
+  std::optional<int64_t> prefetched_to(const mvcc::Revision& from, const mvcc::Keyspace& keyspace, Instant now);
   Status serve_slice(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
 };
 

@@ -60,6 +60,7 @@ class WatchHub {
     size_t output_bytes_max = 32 << 20;           ///< the same for all streams together, but each may get OutputMeter::kLargeBytes
     size_t watchers_per_stream_max = 100'000;     ///< more: canceled with a reason
     size_t long_range_bytes_max = 64 << 20;       ///< of all keys above 1 KiB that are watched; beyond, such watchers are canceled
+    size_t prefetch_bytes = 0;                    ///< see take_prefetch(); 0 = catch_up() itself waits for the disk
   };
   /// `meter` must outlive the hub; null = there is always room.
   explicit WatchHub(Settings settings, OutputMeter* meter = nullptr);
@@ -87,6 +88,8 @@ class WatchHub {
   void state_replaced(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
   /// One slice of history for those who are behind. Returns has_work(). An engine error stops the node.
   Result<bool> catch_up(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
+  /// History that catch_up() needs next; null = none. It serves nobody until the caller has run and finished that.
+  std::shared_ptr<mvcc::HistoryPrefetch> take_prefetch();
   /// True if catch_up() has something to do. take_output() may make it so.
   [[nodiscard]] bool has_work() const;
   /// True if the meter has had no room for some streams. They get no events until retry_paused() finds room.

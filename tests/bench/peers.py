@@ -193,6 +193,8 @@ class Comparison:
         work, *rest = row.work.split()
         common = ["--keys", server.keys, "--value-bytes", row.value_bytes, "--seed", seed]
         common += ["--seconds", seconds, "--warm-up", seconds / 4, "--limit", self.options.limit]
+        if work in ("list", "large-range") and seed == 1:
+            self.read_once(server, name)
         cpu_before, written_before = server.cpu_seconds(), sum(server.counters("io", "write_bytes"))
         raw = server.run(work, *common, *rest)
         count = raw["count"]
@@ -212,6 +214,14 @@ class Comparison:
             result["written"] = written / server.members / raw["total"] / 1000
             result["cpu"] = (server.cpu_seconds() - cpu_before) / raw["total"] * 1e6
         return result
+
+    def read_once(self, server: Server, name: str) -> None:
+        """Fills our cache, which writes do not do. etcd has only the page cache, which the load has filled."""
+        if server.kind == "rallypoint":
+            size = ["--keys", server.keys, "--value-bytes", ROWS[name].value_bytes]
+            raw = server.run("list", "--client", "own", *size, "--warm-up", 0, "--seconds", 0.001, "--limit", 60)
+            cost = raw["cpu"] / raw["count"] * 1e6
+            self.note(name, f"A first list filled the cache of {server.name}, for {cost:,.0f} µs of CPU per page.")
 
     @contextlib.contextmanager
     def attempt(self, name: str, server: Server, working: list[Server]) -> Iterator[None]:

@@ -15,7 +15,7 @@ from test_restore import alone, restore
 from v3 import V3, V3Error
 
 ADVICE = "move the data directory away"
-IN_TABLES, IN_BLOB_FILES = 12_000, 60_000  # sizes of values
+IN_TABLES, IN_BLOB_FILES = 1_500, 60_000  # sizes of values
 
 
 @pytest.fixture
@@ -76,7 +76,7 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
         node.terminate()
         node.start().wait_healthy()
     node.process.may_end = True
-    (path,) = data_files(node, suffix)
+    path = max(data_files(node, suffix), key=lambda one: one.stat().st_size)
     with path.open("r+b") as file:
         # The first block may be in the cache, because it holds the meta row.
         offset = file.read().index(b"x" * size, 5 * size) + size // 2
@@ -93,6 +93,21 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
     node.log_path.unlink()
     assert node.start().wait_ended_by_itself(60) != 0
     assert ADVICE in node.log_tail()
+
+
+def test_damage_that_a_quick_start_has_not_read_stops_the_member_soon_and_for_good(node: Node) -> None:
+    client = V3(node)
+    for number in range(30):
+        client.put(f"key{number}", ("z" if number == 3 else "x") * 500_000)
+    assert command(node, "defrag").returncode == 0
+    node.terminate()
+    for path in data_files(node, ".blob"):
+        path.write_bytes(path.read_bytes().replace(b"z" * 100, b"y" + b"z" * 99, 1))
+    for opens_its_ports in (True, False):
+        node.log_path.unlink()
+        assert node.start().wait_ended_by_itself(60) != 0
+        assert ADVICE in node.log_tail()
+        assert ("ready to serve" in node.log_path.read_text()) == opens_its_ports
 
 
 def crc32c(data: bytes) -> bytes:

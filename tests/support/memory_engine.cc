@@ -40,10 +40,12 @@ MemoryEngine::MemoryEngine(uint64_t seed, Rows persisted)
       random_flushes_(seed != 0) {}
 
 Result<std::optional<std::string>> MemoryEngine::get(std::string_view key) const {
+  on_read();
   return find(*rows_, key);
 }
 
 Status MemoryEngine::scan(std::string_view from, std::string_view to, const Visitor& visit) const {
+  on_read();
   return scan_rows(*rows_, from, to, visit);
 }
 
@@ -54,7 +56,7 @@ Status MemoryEngine::write(const WriteBatch& batch) {
   for (const auto& operation : batch.operations()) {
     switch (operation.kind) {
       case WriteBatch::Operation::Kind::kPut:
-        (*rows_)[operation.key] = operation.value;
+        (*rows_)[operation.key] = operation.content();
         break;
       case WriteBatch::Operation::Kind::kErase:
         rows_->erase(operation.key);

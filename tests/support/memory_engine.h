@@ -40,6 +40,8 @@ class MemoryEngine final : public Engine {
   /// verify_files() returns `status` from now on.
   void damage_files(Status status) { file_damage_ = std::move(status); }
 
+  std::function<void()> on_read = [] {};  ///< Each get() and scan() calls it.
+
  private:
   using Shared = std::shared_ptr<const Rows>;
   void maybe_flush();

@@ -14,7 +14,7 @@ class MaintenanceTest : public testing::Test {
  protected:
   MaintenanceTest() {
     node_.adjust_callbacks = [this](NodeLoop::Callbacks& callbacks) {
-      callbacks.check_state = [this](const auto&) { ++checks_; };
+      callbacks.check_state = [this](const auto&, bool) { ++checks_; };
       callbacks.defragment = [this](const auto&) {
         EXPECT_FALSE(node_.loop->machine().v3().keyspace().has_rows_to_delete());
         ++defragmentations_;
@@ -147,6 +147,7 @@ TEST_F(MaintenanceTest, ADumpThatFindsDamageStartsACheck) {
 
 TEST_F(MaintenanceTest, TheWorkerFindsALostRowAndADamagedFile) {
   put_keys(10);
+  skip(Duration::seconds(1));  // The engine gets the rows at the next tick.
   Mailbox<NodeEvent> reports;
   EngineWorker worker([&](NodeEvent event) { reports.post(std::move(event)); });
   const auto check = [&](const std::shared_ptr<storage::Engine>& engine) {

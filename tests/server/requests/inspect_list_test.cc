@@ -41,7 +41,7 @@ class InspectLists : public testing::Test {
     for (slices = 1;
          *list->next({*machine, {{}, now.us * 1000}, {}, {}}, pieces) != LongRead::Progress::kDone; ++slices)
       between_slices();
-    pieces.join(SIZE_MAX);
+    EXPECT_TRUE(*pieces.join(SIZE_MAX));
     Response response;
     EXPECT_TRUE(response.ParseFromString(pieces.take()));
     return response;

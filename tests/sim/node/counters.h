@@ -80,6 +80,7 @@ class Counters {
       {"wall clock jumps", 0},
       // members
       {"messages taken in the middle of work", 0},
+      {"answers joined by workers", 0},
       {"snapshots installed", 0},
       // keys
       {"answers forgotten", 0},

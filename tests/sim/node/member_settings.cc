@@ -14,6 +14,8 @@ server::StateSettings state_settings(const Profile& profile) {
   settings.cluster_id = kClusterId;
   settings.v3.answers.answers_max = profile.answers_max;
   settings.v3.answers.first_sent_margin = Duration::seconds(10);  // no call waits for longer
+  if (profile.mode != Mode::kSteady)
+    settings.v3.keyspace.cache_bytes_max = 1 << 10;  // so that reads need workers
   if (profile.deferred_answers) settings.v3.keyspace.answer_keys_max = 2;
   return settings;
 }

@@ -42,6 +42,7 @@ struct SimNode::Process {
   std::unique_ptr<server::LogLoop> log;
   std::unique_ptr<server::Snapshotter> snapshotter;
   std::unique_ptr<server::NodeLoop> loop;
+  std::list<server::ReadTask> read_tasks;
   pb::ClusterInfo cluster;  ///< as applied
   bool has_chunk = false;   ///< a part of a snapshot waits for the log loop
 };
@@ -128,6 +129,8 @@ void SimNode::start() {
   process_->log = std::make_unique<server::LogLoop>(files, std::move(booted->wal), booted->state_directory->snapshots(), log_callbacks(), clock_);
   process_->snapshotter = std::make_unique<server::Snapshotter>(files, std::move(*booted->state_directory), snapshotter_callbacks());
   server::NodeSettings settings = loop_settings(world_);
+  settings.requests.v3.reads.has_workers = true;
+  settings.requests.v3.watch.prefetch_bytes = 16 << 10;
   settings.raft.id = id();
   settings.raft.directory = directory_;
   settings.nonce = server::registration_nonce(directory_, settings.nonce);
@@ -235,6 +238,15 @@ server::NodeLoop::Callbacks SimNode::callbacks() {
       .serve = [this] {
         if (!socket_.empty()) world_.counters.add("messages taken in the middle of work");
         read_socket();
+      },
+      .run_read_task = [this](server::ReadTask task) {
+        const auto at = process_->read_tasks.insert(process_->read_tasks.end(), std::move(task));
+        later(world_.between({}, Duration::millis(5)), [this, at] {
+          world_.counters.add("answers joined by workers");
+          at->run();
+          post(std::move(*at));
+          process_->read_tasks.erase(at);
+        });
       },
       .log_stats = nullptr,
   };

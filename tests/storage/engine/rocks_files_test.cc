@@ -7,6 +7,7 @@
 #include <fstream>
 #include <map>
 #include <set>
+#include <thread>
 
 #include "raft/base/random.h"
 #include "storage/engine/rocks_engine.h"
@@ -192,6 +193,28 @@ TEST_F(RocksFiles, DefragmentingFreesTablesAndBlobFiles) {
   ASSERT_TRUE(engine->write(rest).is_ok());
   ASSERT_TRUE(engine->defragment(never).is_ok());
   EXPECT_EQ(bytes_on_disk(), 0U);
+}
+
+TEST_F(RocksFiles, LargeValuesAreCopiedOnlyWhenMuchOfTheirFilesIsUnused) {
+  const auto engine = *open_rocks_engine(directory_);
+  // Eight tables start a compaction.
+  const auto write_tables = [&](const std::function<void(WriteBatch&, int)>& change) {
+    for (int table = 0; table < 8; ++table) {
+      WriteBatch batch;
+      batch.put("0meta", "m");
+      batch.put("k9", "last");
+      for (int row = 0; row < 4; ++row) change(batch, 4 * table + row);
+      ASSERT_TRUE(engine->write(batch).is_ok() && engine->flush().is_ok());
+    }
+    while (files({".sst"}).size() > 2) std::this_thread::sleep_for(std::chrono::milliseconds(1));
+    ASSERT_TRUE(engine->start_flush().is_ok());
+  };
+  write_tables([](WriteBatch& batch, int row) { batch.put(key_of('k', row), std::string(1 << 20, 'v')); });
+  const auto first = files({".blob"});
+  write_tables([](WriteBatch& batch, int row) { batch.erase(key_of(row % 4 == 0 ? 'j' : 'k', row)); });
+  EXPECT_EQ(files({".blob"}), first);
+  write_tables([](WriteBatch&, int) {});
+  EXPECT_NE(files({".blob"}), first);
 }
 
 TEST_F(RocksFiles, DefragmentingWaitsForAViewOfTheDeletedRows) {

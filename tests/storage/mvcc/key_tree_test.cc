@@ -85,6 +85,30 @@ TEST(KeyTree, OrdersAndCountsLikeAMapWhileItGrowsAndShrinks) {
   }
 }
 
+TEST(KeyTree, ATreeThatIsFilledAtOnceBehavesTheSame) {
+  Random random(1);
+  for (const size_t size : {0, 1, 8, 9, 64, 65, 513, 5000}) {
+    TreeWithModel keys(8);
+    std::vector<std::unique_ptr<KeyTree::Item>> items;
+    while (items.size() < size) {
+      std::string key(7 * random.below(5), 'p');
+      for (uint64_t left = random.below(10); left > 0; --left)
+        key += static_cast<char>(127 * random.below(3));
+      if (keys.model.contains(key)) continue;
+      const Version version{.main = 1, .is_tombstone = random.chance(1, 3)};
+      items.push_back(std::make_unique<KeyTree::Item>(key, KeyEntry{.newest = version}));
+      keys.model[key] = items.back().get();
+    }
+    keys.tree.assign(std::move(items));
+    keys.changes = 3;
+    for (const auto& [key, item] : keys.model) ASSERT_EQ(&*keys.tree.lower_bound(key), item);
+    for (const auto& [key, item] : keys.model) keys.write(key, random.chance(9, 10));
+    for (const int64_t main : {1, 2, 9999}) ASSERT_NO_FATAL_FAILURE(keys.check("", "q", {main, 0}, 20));
+    keys.compact();
+    ASSERT_NO_FATAL_FAILURE(keys.check("", std::nullopt, {9999, 0}, 20));
+  }
+}
+
 TEST(KeyTree, ACountVisitsOnlyTheNeighboursOfKeysThatCameOrWent) {
   TreeWithModel keys(64);
   for (int i = 100'000; i < 150'000; ++i) keys.write(std::to_string(i), false);

@@ -269,7 +269,7 @@ TEST_F(KeyspaceTest, ALongRangeComesInPiecesOfOneRevision) {
   write();
   auto cursor = keyspace->open_cursor(range_of("k", "l"));
   ASSERT_TRUE(cursor.is_ok());
-  std::string pairs;
+  Pieces pairs;
   ASSERT_TRUE((*cursor)->next(500, pairs).value());
   EXPECT_LT(pairs.size(), 700u);
   for (int i = 0; i < 50; i += 2) erase("k" + std::to_string(100 + i));
@@ -281,7 +281,7 @@ TEST_F(KeyspaceTest, ALongRangeComesInPiecesOfOneRevision) {
   }
   EXPECT_EQ((*cursor)->count(), 50);
   etcdserverpb::RangeResponse response;
-  ASSERT_TRUE(response.ParseFromString(pairs));
+  ASSERT_TRUE(*pairs.join(SIZE_MAX) && response.ParseFromString(pairs.take()));
   ASSERT_EQ(response.kvs_size(), 50);
   EXPECT_EQ(response.kvs(49).value(), std::string(100, 'v'));
   cursor->reset();
@@ -308,7 +308,7 @@ TEST_F(KeyspaceTest, ARangeInSlicesSaysWhatItSaysAtOnce) {
         if (option == 3) request.set_min_mod_revision(middle / 2), request.set_keys_only(true);
         if (option == 4) request.set_max_create_revision(middle / 2), request.set_count_only(true);
         auto cursor = keyspace->open_cursor(request).value();
-        std::string pairs;
+        Pieces pairs;
         size_t slices = 1;
         while (cursor->next(100'000, pairs).value()) ++slices;
         if (option == 4 || (option == 1 && target == RangeRequest::KEY && order != RangeRequest::DESCEND))
@@ -316,7 +316,7 @@ TEST_F(KeyspaceTest, ARangeInSlicesSaysWhatItSaysAtOnce) {
         else
           EXPECT_GT(slices, 1u) << "none of them may hold the loop for as long as all take";
         RangeResponse whole = get(request), sliced;
-        ASSERT_TRUE(sliced.ParseFromString(pairs));
+        ASSERT_TRUE(*pairs.join(SIZE_MAX) && sliced.ParseFromString(pairs.take()));
         sliced.set_count(cursor->count());
         sliced.set_more(cursor->more());
         whole.clear_header();
@@ -388,7 +388,7 @@ TEST_F(KeyspaceTest, ATransactionInSlicesSeesNeitherLaterWritesNorCompactions) {
       more = reader->next(pieces);
     }
     ASSERT_EQ(more.status(), expected.status) << round;
-    while (!pieces.join(100)) continue;
+    while (!*pieces.join(100)) continue;
     ASSERT_TRUE(!more.is_ok() || pieces.take() == expected.response) << round;
   }
 }

@@ -44,7 +44,7 @@ class KeyspaceTest : public testing::Test {
   void reopen() {
     for (auto& [id, keys] : book.leases) keys.clear();
     keyspace.reset();
-    auto opened = Keyspace::open(engine, settings, book);
+    auto opened = Keyspace::open(engine, settings, book, stored);
     ASSERT_TRUE(opened.is_ok()) << opened.status();
     keyspace = std::move(*opened);
   }
@@ -54,6 +54,7 @@ class KeyspaceTest : public testing::Test {
     keyspace->collect_changes(batch);
     ASSERT_TRUE(engine->write(batch).is_ok());
     keyspace->changes_written();
+    stored = keyspace->tally();
   }
   template <class Response>
   Response parsed(const Outcome& outcome) {
@@ -104,6 +105,7 @@ class KeyspaceTest : public testing::Test {
 
   std::shared_ptr<storage::MemoryEngine> engine = std::make_shared<storage::MemoryEngine>();
   Keyspace::Settings settings;
+  std::optional<RowTally> stored;
   Book book;
   std::unique_ptr<Keyspace> keyspace;
 };

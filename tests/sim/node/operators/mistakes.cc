@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "server/state/state_check.h"
 #include "tests/sim/node/network.h"
 
 namespace rallypoint::node_sim::operators {
@@ -238,10 +239,13 @@ void Mistakes::save_backup() {
   if (machine.cluster_id() == 0 || machine.member()->state().applied().index.is_zero()) return;
   const server::StateMachine& state = machine.member()->state();
   Backup& backup = backups_.emplace_back(Backup{{state.applied().term, state.applied().index}, {}});
-  (void)state.engine()->scan("", "", [&](std::string_view key, std::string_view value) {
-    backup.rows.put(std::string(key), std::string(value));
-    return true;
-  });
+  // The node loop does the same before a backup.
+  if (!const_cast<server::StateMachine&>(state).write_batch().is_ok()) return backups_.pop_back();
+  (void)server::checked_view(*state.engine())
+      ->scan("", "", [&](std::string_view key, std::string_view value) {
+        backup.rows.put(std::string(key), std::string(value));
+        return true;
+      });
 }
 
 void Mistakes::restore() {

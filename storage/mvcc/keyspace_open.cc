@@ -1,0 +1,85 @@
+// Builds the index of a keyspace from the engine: from the summaries if they are right, or from all rows.
+#include <algorithm>
+#include <memory>
+#include <utility>
+
+#include "storage/mvcc/keyspace_state.h"
+
+namespace rallypoint::mvcc {
+namespace {
+
+/// The stored number of rows is not confirmed yet, and many rows may be versions of one key.
+constexpr uint64_t kReservedKeysMax = 12'000'000;
+
+Status load_meta_row(Keyspace::State& state) {
+  const auto row = state.engine->get(kMetaRow);
+  if (!row.is_ok()) return row.status();
+  const std::optional<std::string>& meta = *row;
+  if (!meta) return Status::ok();
+  if (meta->size() != 24) return Status::data_loss("the keyspace's meta row is malformed");
+  state.revision = big_endian_at<int64_t>(*meta);
+  state.compacted = big_endian_at<int64_t>(*meta, 8);
+  state.digest = big_endian_at<uint64_t>(*meta, 16);
+  return Status::ok();
+}
+
+Status load_rows(Keyspace::State& state, std::string_view from) {
+  Status damage;
+  const auto load = [&](std::string_view key, std::string_view value) {
+    const auto name = parse_row_key(key);
+    const auto pair = parse_pair(value);
+    if (!name || !pair || name->revision.main > state.revision) {
+      damage = Status::data_loss("a row of the keyspace is malformed");
+      return false;
+    }
+    const RowSummary row = summary_of(*pair, value, *name);
+    state.add_to_index(row);
+    state.summaries.add(row);
+    return true;
+  };
+  RALLY_RETURN_IF_ERROR(state.engine->scan(from, std::string(1, kRowPrefix + 1), load));
+  state.index.end_loading();
+  return damage;
+}
+
+/// Returns false if the result must not be used.
+bool load_from_summaries(Keyspace::State& state, const RowTally& stored) {
+  Revision last;
+  const Status status = state.summaries.load(*state.engine, [&](const RowSummary& row) {
+    state.add_to_index(row);
+    last = row.version.revision();
+  });
+  state.has_unread_rows = last.main != 0;
+  if (!status.is_ok() || !load_rows(state, rows_from(last.main, last.sub + 1)).is_ok()) return false;
+  while (state.tally.rows > stored.rows && state.remove_dead(state.compacted)) continue;
+  return state.tally == stored;
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Keyspace>> Keyspace::open(const std::shared_ptr<storage::Engine>& engine,
+                                                 Settings settings, LeaseBook& leases,
+                                                 const std::optional<RowTally>& stored) {
+  std::unique_ptr<State> state;
+  const auto begin = [&] {
+    state = std::make_unique<State>(engine, settings, leases);
+    state->index.begin_loading(std::min(stored.value_or(RowTally{}).rows, kReservedKeysMax));
+    return load_meta_row(*state);
+  };
+  RALLY_RETURN_IF_ERROR(begin());
+  if (!stored || !load_from_summaries(*state, *stored)) {
+    RALLY_RETURN_IF_ERROR(begin());
+    RALLY_RETURN_IF_ERROR(state->summaries.discard(*engine));
+    RALLY_RETURN_IF_ERROR(load_rows(*state, std::string(1, kRowPrefix)));
+  }
+  for (const auto& [key, entry] : state->index.map()) {
+    if (entry.lease == 0) continue;
+    if (!leases.exists(entry.lease))
+      return Status::data_loss("a key of the keyspace hangs on a lease that does not exist");
+    leases.attach(entry.lease, key);
+  }
+  state->cache.written(state->revision);
+  return std::unique_ptr<Keyspace>(new Keyspace(std::move(state)));
+}
+
+}  // namespace rallypoint::mvcc

@@ -1,0 +1,115 @@
+// A start builds the same index from the summaries as from the rows, and never trusts wrong summaries.
+#include "storage/mvcc/row_summaries.h"
+
+#include "raft/base/random.h"
+#include "storage/mvcc/row.h"
+#include "tests/storage/mvcc/support.h"
+
+namespace rallypoint::mvcc {
+namespace {
+
+class Summaries : public KeyspaceTest {
+ protected:
+  void fill(int keys) {
+    for (int i = 0; i < keys; ++i) put("k" + std::to_string(i), "v");
+    write();
+  }
+  std::vector<std::string> block_keys() {
+    std::vector<std::string> keys;
+    const auto add = [&](std::string_view key, std::string_view) { return !keys.emplace_back(key).empty(); };
+    EXPECT_TRUE(engine->scan("Ks", "Kt", add).is_ok());
+    return keys;
+  }
+  void erase_row(const std::string& key) {
+    storage::WriteBatch batch;
+    batch.erase(key);
+    ASSERT_TRUE(engine->write(batch).is_ok());
+  }
+  void replace_row(const std::string& key, const std::string& value) {
+    storage::WriteBatch batch;
+    batch.put(key, value);
+    ASSERT_TRUE(engine->write(batch).is_ok());
+  }
+  /// All that comes from the index alone.
+  std::string index_contents() {
+    RangeRequest all = range_of("k", "l");
+    all.set_keys_only(true);
+    return ask(all).response + std::to_string(keyspace->hash_kv(0)->hash) + " " +
+           std::to_string(keyspace->live_bytes());
+  }
+};
+
+TEST_F(Summaries, ARowThatTheStartHasNotReadIsAnErrorIfItIsMissingOrChanged) {
+  fill(600);
+  erase_row(row_key({2, 0}, false));
+  replace_row(row_key({3, 0}, false), encode_pair({"k1", 3, 3, 1, "w"}));
+  reopen();
+  EXPECT_TRUE(keyspace->has_unread_rows());
+  EXPECT_EQ(keyspace->keys(), 600U);
+  for (const char* key : {"k0", "k1"})
+    EXPECT_EQ(keyspace->range(range_of(key), kHeader).status().code(), Code::kDataLoss);
+  erase_row(row_key({500, 0}, false));
+  const auto history = [&](int64_t from, int64_t to) {
+    return keyspace->history({from, 0}, to, SIZE_MAX, [](Event&&) {}).status();
+  };
+  EXPECT_TRUE(history(4, 499).is_ok());
+  for (const auto& [from, to] : {std::pair(1, 2), {3, 3}, {4, 500}, {4, 601}})
+    EXPECT_EQ(history(from, to).code(), Code::kDataLoss) << from << " to " << to;
+}
+
+TEST_F(Summaries, AreUsedAtAnyPointOfACompaction) {
+  Random random(1);
+  book.leases[-5];
+  put("kept", "v");
+  fill(600);
+  for (int round = 0; round < 150; ++round) {
+    for (uint64_t left = random.below(60); left > 0; --left) {
+      const std::string key = "k" + std::to_string(random.below(100));
+      if (random.chance(1, 4))
+        erase(key, key + "2");
+      else
+        put(key, "w", random.chance(1, 2) ? -5 : 0);
+    }
+    if (random.chance(1, 4)) (void)compact(keyspace->revision() - static_cast<int64_t>(random.below(20)));
+    write();
+    for (uint64_t left = random.below(5); left > 0 && *keyspace->compact_slice(50); --left) write();
+    if (random.chance(1, 2)) continue;
+    const std::string before = index_contents();
+    const auto leases = book.leases;
+    reopen();
+    ASSERT_TRUE(keyspace->has_unread_rows()) << round;
+    ASSERT_TRUE(index_contents() == before && book.leases == leases) << round;
+  }
+}
+
+TEST_F(Summaries, AreMadeAnewIfTheyCannotBeTrusted) {
+  fill(9000);
+  compact_all();
+  const std::string before = index_contents();
+  const std::vector<std::function<void()>> causes = {
+      [&] { stored.reset(); },  // An older release has written to the state.
+      [&] { erase_row(block_keys().at(3)); }, [&] { replace_row(block_keys().at(3), "malformed"); }};
+  for (const auto& cause : causes) {
+    cause();
+    reopen();
+    EXPECT_FALSE(keyspace->has_unread_rows());
+    compact_all();
+    EXPECT_EQ(block_keys().size(), 9000U / 512);
+    reopen();
+    EXPECT_TRUE(keyspace->has_unread_rows());
+    EXPECT_TRUE(index_contents() == before);
+  }
+}
+
+TEST_F(Summaries, GoWithTheirRows) {
+  fill(1500);
+  erase("k", "l");
+  put("last", "v");
+  ASSERT_TRUE(compact(keyspace->revision()).is_ok());
+  compact_all();
+  ASSERT_EQ(block_keys().size(), 1U);
+  EXPECT_LT(engine->get(block_keys()[0])->value_or("").size(), 30U);
+}
+
+}  // namespace
+}  // namespace rallypoint::mvcc
