@@ -14,6 +14,13 @@ with a line for each test that was skipped, was flaky or failed, and one with th
     flaky   tests/process/test_x.py::test_name: the first line of its error (RALLYPOINT_THREADS=1)
     failed  tests/process/test_x.py::test_name: the first line of its error (RALLYPOINT_THREADS=4)
     207 passed, 1 failed, 1 skipped, 1 flaky
+
+Rules for writing such a test:
+
+- A test fails if a member stops by itself, unless the test calls `Node.wait_ended_by_itself()`.
+- Put checks of acknowledged data inside `with about_data():`, where a timeout earns no second run.
+- Times are reported with the fixture `figure`, not asserted. A limit only separates what works from what hangs.
+- Take ports from `free_ports()`, because tests run in parallel.
 """
 
 import argparse
