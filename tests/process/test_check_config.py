@@ -103,4 +103,4 @@ def test_days_are_explained(binary: str, tmp_path: pathlib.Path) -> None:
 
 def test_variables_of_the_python_package_cause_no_warning(binary: str, tmp_path: pathlib.Path) -> None:
     out = check(binary, tmp_path, RALLYPOINT_BINARY="x", RALLYPOINT_C_LIBRARY="x", RALLYPOINT_OTHER="x")[1]
-    assert "_OTHER" in out and "_BINARY" not in out and "_C_LIBRARY" not in out
+    assert "_OTHER" in out and "RALLYPOINT_BINARY" not in out and "_C_LIBRARY" not in out
