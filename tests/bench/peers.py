@@ -65,7 +65,7 @@ ROWS = {
     "list": LIST,
     "restart": RESTART,
     "list-1m": dataclasses.replace(LIST, keys=1_000_000),
-    "memory": Row("keys", "largest member with {keys} keys", "memory", "", "memory", 1_000_000),
+    "memory": Row("keys", "largest member with {keys} keys", "memory", "zookeeper redis", "memory", 1_000_000),
     "restart-1m": dataclasses.replace(RESTART, keys=1_000_000),
     "delete": Row("keys", "serializable get while {deleted} keys are deleted", "delete", "", "wait delete", 1_000_000),
     "range": Row(
@@ -195,7 +195,7 @@ class Comparison:
         common += ["--seconds", seconds, "--warm-up", seconds / 4, "--limit", self.options.limit]
         if work in ("list", "large-range") and seed == 1:
             self.read_once(server, name)
-        cpu_before, written_before = server.cpu_seconds(), sum(server.counters("io", "write_bytes"))
+        cpu_before, written_before = (server.cpu_seconds(), sum(server.counters("io", "write_bytes")))
         raw = server.run(work, *common, *rest)
         count = raw["count"]
         if work == "idle-watchers":

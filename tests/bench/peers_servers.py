@@ -232,20 +232,22 @@ class ZooKeeper(Server):
             default="",
         )
 
-    def start(self) -> None:
+    def command(self, node) -> list[str]:
         names = "zookeeper zookeeper-jute slf4j-api slf4j-simple metrics-core snappy-java commons-io"
         names += " netty-handler netty-common netty-buffer netty-transport"
         jars = ":".join(str(pathlib.Path(self.binary).with_name(f"{name}.jar")) for name in names.split())
+        java = ["java", "-Xmx1g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", jars]
+        return [*java, "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(node.data_dir / "zoo.cfg")]
+
+    def start(self) -> None:
         common = ["tickTime=2000", "initLimit=10", "syncLimit=5", "maxClientCnxns=0", "admin.enableServer=false"]
         common += [f"server.{node.number}=127.0.0.1:{node.peer_port}:{free_ports(1)[0]}" for node in self.nodes]
         for node in self.nodes:
-            node.data_dir.mkdir()
+            node.data_dir.mkdir(exist_ok=True)
             (node.data_dir / "myid").write_text(str(node.number))
             own = [f"dataDir={node.data_dir}", "clientPortAddress=127.0.0.1", f"clientPort={node.client_port}"]
-            configuration = node.data_dir / "zoo.cfg"
-            configuration.write_text("\n".join(common + own))
-            java = ["java", "-Xmx1g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", jars]
-            node.start([*java, "org.apache.zookeeper.server.quorum.QuorumPeerMain", configuration])
+            (node.data_dir / "zoo.cfg").write_text("\n".join(common + own))
+        super().start()
 
     def is_leader(self, node) -> bool:
         return b"Mode: leader" in ask(node.client_port, b"srvr")
