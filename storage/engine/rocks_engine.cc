@@ -67,7 +67,8 @@ Status from_rocks(const rocksdb::Status& status, const std::string& directory) {
   if (status.IsNoSpace() || status.subcode() == rocksdb::Status::kNoSpace) {
     return Status::resource_exhausted(message + "; free space on this disk, then start the node again");
   }
-  if (status.IsCorruption()) {
+  // RocksDB reports a missing table as corruption, but not a missing file of large values.
+  if (status.IsCorruption() || (status.IsPathNotFound() && message.find(".blob: ") != std::string::npos)) {
     return Status::data_loss(message + "; " + kDamagedDataAdvice);
   }
   // RocksDB keeps only the text of errno.

@@ -110,6 +110,17 @@ def test_damage_that_a_quick_start_has_not_read_stops_the_member_soon_and_for_go
         assert ("ready to serve" in node.log_path.read_text()) == opens_its_ports
 
 
+@pytest.mark.parametrize("suffix", [".sst", ".blob"])
+def test_a_missing_file_stops_the_start_with_advice(node: Node, suffix: str) -> None:
+    V3(node).put("key", "x" * IN_BLOB_FILES)
+    assert command(node, "defrag").returncode == 0
+    node.terminate()
+    for path in data_files(node, suffix):
+        path.unlink()
+    assert node.start().wait_ended_by_itself(60) != 0
+    assert ADVICE in node.log_tail()
+
+
 def crc32c(data: bytes) -> bytes:
     return struct.pack("<I", frames.crc32c(data))
 
