@@ -66,12 +66,17 @@ struct PerfResult {
   bool was_interrupted = false;
 };
 
-int64_t unlimited_writes_max(const pb::StatusResponse& status, const PerfOptions& options) {
+/// Leaves a part of the free quota, because a full one would stop the puts of all clients.
+int64_t perf_writes_max(const pb::StatusResponse& status, const PerfLoad& load, const PerfOptions& options) {
   constexpr int64_t kDefaultQuotaBytes = int64_t{2} << 30;  // Older servers do not report their quota.
   const int64_t quota = status.dbsizequota() > 0 ? status.dbsizequota() : kDefaultQuotaBytes;
   // The deletion stores each key a second time.
   const auto write_bytes =
       static_cast<int64_t>(2 * (options.prefix.size() + kPerfKeyBytes) + kPerfValueBytes);
+  if (load.writes_per_second > 0) {
+    if (status.dbsizequota() <= 0) return INT64_MAX;
+    return (quota - std::clamp<int64_t>(status.dbsizeinuse(), 0, quota)) / 4 * 3 / write_bytes;
+  }
   const int64_t used = std::max({int64_t{0}, status.dbsize(), status.dbsizeinuse()});
   return std::clamp<int64_t>((quota - used) / 4 / write_bytes, 0, kUnlimitedWritesMax);
 }
@@ -92,7 +97,7 @@ PerfResult write_load(Session& session, const PerfLoad& load, const PerfOptions&
     const int64_t due = load.writes_per_second == 0
                             ? writes_max - 1
                             : (channel.now() - start).us * load.writes_per_second / 1'000'000;
-    for (; sent <= due && in_flight < load.in_flight_max; ++sent, ++in_flight) {
+    for (; sent <= due && sent < writes_max && in_flight < load.in_flight_max; ++sent, ++in_flight) {
       request.set_key(fmt::format("{}{:_<{}x}", options.prefix, random(), kPerfKeyBytes));
       client::call(channel, kPut, request, {},
                    [&, sent_at = channel.now()](const Result<pb::PutResponse>& response) {
@@ -167,15 +172,14 @@ Outcome remove_perf_keys(Context& c, const PerfOptions& options) {
   return options.defragment ? defragment(c, c.global.endpoints) : Outcome{};
 }
 
-Outcome check_perf(Context& c, const PerfOptions& options) {
+Outcome check_perf(Context& c, PerfOptions options) {
   const auto* load = std::find_if(kPerfLoads.begin(), kPerfLoads.end(), [&](const PerfLoad& one) {
     return one.name == options.load || one.long_name == options.load;
   });
   if (load == kPerfLoads.end())
     return {kExitBadFeature, "unknown load option " + options.load, "Use s, m, l, xl or max."};
   if (!c.arguments.empty()) return Outcome::bad_arguments("check perf takes no arguments");
-  if (options.prefix.empty())
-    return Outcome::bad_arguments("--prefix must not be empty, because all keys under it are deleted");
+  if (options.prefix.empty()) return Outcome::bad_arguments("--prefix must not be empty");
   if (options.duration.us == 0) return Outcome::bad_arguments("--duration must be longer than 0s");
   pb::RangeRequest request;
   request.set_key(options.prefix);
@@ -185,15 +189,17 @@ Outcome check_perf(Context& c, const PerfOptions& options) {
   if (!existing.is_ok()) return c.failed(existing.status());
   if (existing->count() > 0)
     return {kExitInvalidInput, "prefix " + go_quoted(options.prefix) + " has keys",
-            "The check would delete them. Choose another --prefix, or delete them first."};
+            "Choose another --prefix. If an earlier check left them, delete them with 'del --prefix'."};
+  // The cleanup must not delete what other clients write under the prefix meanwhile.
+  options.prefix += fmt::format("{:08x}/", std::random_device{}());
 
-  int64_t writes_max = INT64_MAX;
+  // As in etcdctl, a fixed load needs no right to read the status.
+  const auto status = c.session().call(kStatus, pb::StatusRequest());
+  if (!status.is_ok() && load->writes_per_second == 0) return c.failed(status.status());
+  const int64_t writes_max = status.is_ok() ? perf_writes_max(status.value(), *load, options) : INT64_MAX;
+  if (writes_max == 0)
+    return {kExitError, "the storage quota has no room for the check", "Compact and defragment first."};
   if (load->writes_per_second == 0) {
-    const auto status = c.session().call(kStatus, pb::StatusRequest());
-    if (!status.is_ok()) return c.failed(status.status());
-    writes_max = unlimited_writes_max(status.value(), options);
-    if (writes_max == 0)
-      return {kExitError, "the storage quota has no room for the check", "Compact and defragment first."};
     fmt::print(c.err, "Writing {} keys without a rate limit, for at most {}.\n", writes_max,
                rough_time(options.duration.us));
   } else {
@@ -201,6 +207,8 @@ Outcome check_perf(Context& c, const PerfOptions& options) {
                rough_time(options.duration.us));
   }
   const PerfResult result = write_load(c.session(), *load, options, writes_max);
+  if (load->writes_per_second > 0 && result.writes >= static_cast<double>(writes_max))
+    fmt::print(c.err, "The check ends early, because more writes could fill the storage quota.\n");
   Outcome cleanup = remove_perf_keys(c, options);
   const bool passed = !result.was_interrupted && print_perf_result(c, *load, result);
   if (cleanup.code != kExitOk) return cleanup;

@@ -175,9 +175,9 @@ def test_check_perf_judges_the_cluster_and_deletes_only_its_keys(
     assert 0 < result["writes"] <= 50 and not result["errors"] and result["passed"] == (code == 0)
     check = start(cli, "check", "perf", "--prefix=perf/")
     wait_for("the first write", lambda: keys(cli, "perf/"), 20)
-    check.send_signal(signal.SIGINT)
-    assert check.wait(20) == 5 and not keys(cli, "perf/")
     cli.ok("put", "perf/mine", "v")
+    check.send_signal(signal.SIGINT)
+    assert check.wait(20) == 5 and cli.ok("get", "--prefix", "perf/") == "perf/mine\nv\n"
     assert cli("check", "perf", "--prefix=perf/")[0] == 3 and keys(cli, "perf/")
     limited = Cli(cli.program, make_cluster(1, "--max-request-bytes=1024").nodes[0].client_url)
     code, out, _ = limited("check", "perf", "--duration=100ms")
@@ -192,6 +192,13 @@ def test_check_perf_without_a_rate_limit_ends_before_the_quota_is_full(make_clus
     assert f"Writing {result['writes']} keys without a rate limit" in err and not result["errors"]
     assert 1000 < result["writes"] < quota / 4 / 1024
     assert not keys(cli, "perf/") and not cli.ok("alarm", "list")
+
+
+def test_check_perf_with_a_fixed_load_ends_before_the_quota_is_full(make_cluster: MakeCluster, binary: str) -> None:
+    cli = Cli(binary, make_cluster(1, "--quota-backend-bytes=1000000").nodes[0].client_url)
+    _, out, err = cli("check", "perf", "--load=l", "--duration=1h", "-w", "json")
+    assert "ends early" in err and not json.loads(out)["errors"]
+    cli.ok("put", "key", "value")
 
 
 def test_version_needs_no_password(cli: Cli) -> None:
