@@ -173,6 +173,10 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
           .log_stats = &log_->stats(),
           .peer_stats = &transport_->stats()},
       clock_);
+  // Net loops post even before start(). An event from the loop's own thread needs no wake-up, because a turn follows anyway.
+  loop_->mailbox().set_waker([&executor = shared_->executor()] {
+    if (!executor.is_attached_thread()) executor.post([] {});
+  });
 }
 
 Node::~Node() {

@@ -40,10 +40,6 @@ bool SharedLoop::pays_off(unsigned threads) {
 }
 
 void SharedLoop::start(NodeLoop& node) {
-  // An event from this thread needs no wake-up, because a turn follows anyway.
-  node.mailbox().set_waker([this] {
-    if (!executor_.is_attached_thread()) executor_.post([] {});
-  });
   thread_ = std::thread([this, &node] { run(node); });
 }
 
