@@ -95,7 +95,7 @@ def test_idle_clients_do_not_take_the_descriptors_that_the_data_needs(make_clust
     figure(
         f"{FILES} descriptors: {len(idle) - refused} clients were taken, {refused} refused, {len(os.listdir(f'/proc/{node.process.pid}/fd'))} open"
     )
-    assert FILES // 3 < len(idle) - refused < FILES - 50
+    assert FILES // 4 < len(idle) - refused < FILES - 50  # With --threads 8, the loops take about 25 more.
     log = node.log_path.read_text()
     assert log.count("too many client connections") == 1 and "ulimit -n" in log, node.log_tail()
     for connection in idle:
