@@ -18,7 +18,8 @@ NO_USER = "etcdserver: user name is empty"
 BAD_TOKEN = "etcdserver: invalid auth token"
 BAD_PASSWORD = "etcdserver: authentication failed, invalid user ID or password"
 DENIED = "etcdserver: permission denied"
-message_class = message_factory.MessageFactory().GetPrototype
+# Debian 12 has only the older function, and the protobuf of a current PyTorch environment only the newer.
+message_class = getattr(message_factory, "GetMessageClass", None) or message_factory.MessageFactory().GetPrototype
 
 
 @functools.cache
