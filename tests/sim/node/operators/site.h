@@ -36,7 +36,7 @@ inline bool mentions(const std::string& text, std::string_view part) {
 struct Site {
   World& world;
   Checker* checker = nullptr;
-  std::vector<std::unique_ptr<Machine>> machines = {};
+  std::vector<std::unique_ptr<Machine>> machines;
   std::vector<std::weak_ptr<Links>> ports{kMachines};  ///< by machine; empty while its peer port is closed
   std::function<void(size_t machine)> on_vote = [](size_t) {};  ///< before it is sent
 
