@@ -179,7 +179,8 @@ Outcome check_perf(Context& c, PerfOptions options) {
   if (load == kPerfLoads.end())
     return {kExitBadFeature, "unknown load option " + options.load, "Use s, m, l, xl or max."};
   if (!c.arguments.empty()) return Outcome::bad_arguments("check perf takes no arguments");
-  if (options.prefix.empty()) return Outcome::bad_arguments("--prefix must not be empty");
+  if (options.prefix.empty())
+    return Outcome::bad_arguments("--prefix must not be empty, because all keys under it are deleted");
   if (options.duration.us == 0) return Outcome::bad_arguments("--duration must be longer than 0s");
   pb::RangeRequest request;
   request.set_key(options.prefix);
@@ -189,7 +190,7 @@ Outcome check_perf(Context& c, PerfOptions options) {
   if (!existing.is_ok()) return c.failed(existing.status());
   if (existing->count() > 0)
     return {kExitInvalidInput, "prefix " + go_quoted(options.prefix) + " has keys",
-            "Choose another --prefix. If an earlier check left them, delete them with 'del --prefix'."};
+            "The check would delete them. Choose another --prefix, or delete them first."};
   // The cleanup must not delete what other clients write under the prefix meanwhile.
   options.prefix += fmt::format("{:08x}/", std::random_device{}());
 
