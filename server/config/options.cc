@@ -323,6 +323,7 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   }
   take_urls(values, "listen-metrics-urls", options.listen_metrics_urls, mistake);
   take_tcpstore_urls(values, options.listen_tcpstore_urls, mistake);
+  take_flag(values, "keep-store-keys", options.keep_store_keys, mistake);
   take_urls(values, "listen-client-urls", options.listen_client_urls, mistake);
   take_urls(values, "listen-client-http-urls", options.listen_client_http_urls, mistake);
   const auto address = [](const Url& url) { return url.host == "localhost" ? "127.0.0.1" : url.host; };

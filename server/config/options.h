@@ -99,6 +99,7 @@ struct Options {
   bool extensive_metrics = false;            ///< besides, how long each RPC takes
   std::vector<Url> listen_metrics_urls;      ///< besides listen_client_urls; default: none
   std::vector<TcpStoreUrl> listen_tcpstore_urls;  ///< default: none
+  bool keep_store_keys = false;              ///< keys in the worker store of attempt 0 last until they are cleared
   std::vector<std::string> cors;             ///< origins whose pages may call from a browser; empty = all
   std::vector<std::string> host_whitelist;   ///< further names under which plain HTTP is served; empty = all
   uint64_t max_concurrent_streams = 10'000;  ///< gRPC calls at a time on one connection

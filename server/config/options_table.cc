@@ -49,6 +49,9 @@ constexpr OptionRow kSupportedOptions[] = {
     {"host-whitelist", "NAMES", kMemberGroup,
      "The host names under which this member serves HTTP without TLS. IP addresses, localhost, the "
      "machine's name and the names in the member's client URLs are always served. [*]"},
+    flag_row("keep-store-keys", kMemberGroup,
+             "This member writes keep into each command for the worker store of attempt 0, so that those "
+             "keys last until they are cleared, as in release 0.1.0."),
     flag_row("enable-v2", kMemberGroup, "Has no effect, because the v2 API is always on."),
 
     {"initial-advertise-peer-urls", "URLS", kClusterGroup,

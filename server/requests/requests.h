@@ -44,6 +44,7 @@ class Requests {
     V3Requests::Settings v3;
     int64_t memory_quota_bytes = int64_t{2} << 30;  ///< of the v2 tree, and of the jobs that have not ended
     uint64_t session = 0;                           ///< random per process
+    bool keeps_store_keys = false;                  ///< --keep-store-keys
   };
   Requests(NodeId self, const Limits& limits);
 

@@ -137,6 +137,11 @@ TEST(Options, NameTheOriginsOfPagesThatMayCall) {
   for (const char* all : {"--cors=*", "--cors=", "--cors=http://a,*"}) EXPECT_THAT(good({all}).cors, testing::IsEmpty()) << all;
 }
 
+TEST(Options, KeepStoreKeysOnlyOnRequest) {
+  EXPECT_FALSE(good({}).keep_store_keys);
+  EXPECT_TRUE(good({"--keep-store-keys"}).keep_store_keys);
+}
+
 TEST(Options, CanEndWithTheParentByAVariableOnly) {
   EXPECT_TRUE(good({}, {"RALLYPOINT_EXIT_WITH_PARENT=1"}).exit_with_parent);
   EXPECT_FALSE(good({}, {"RALLYPOINT_EXIT_WITH_PARENT=0"}).exit_with_parent);
