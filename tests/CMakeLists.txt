@@ -104,6 +104,8 @@ rally_tests(server_test SOURCES server/*/*_test.cc WITHOUT "/tests/server/(auth|
 # These measure memory, so they get a process of their own.
 add_test(NAME memory_test COMMAND server_test --gtest_filter=Http2Abuse.* WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
 set_property(TEST memory_test PROPERTY LABELS fast unit threads)
+# Every method against a whole member in memory.
+rally_tests(methods_test SOURCES server/*_test.cc LINKS rally_server)
 rally_tests(obs_test SOURCES server/obs/*_test.cc LINKS rally_server)
 rally_tests(doctor_test SOURCES server/doctor/*_test.cc LINKS rally_server)
 rally_tests(transport_test SOURCES server/transport/*_test.cc LINKS rally_server)

@@ -1,4 +1,4 @@
-// A state machine under cluster version 5, and writes of all protocols in a short form.
+// A state machine, by default of cluster version 5, and writes of all protocols in a short form.
 #pragma once
 
 #include <gmock/gmock.h>
@@ -121,10 +121,11 @@ inline pb::Command store_set(const std::string& run, const std::string& key, siz
 
 class Replica {
  public:
-  explicit Replica(const StateSettings& settings = {}) : settings_(settings) {
+  explicit Replica(const StateSettings& settings = {}, ClusterVersion version = ClusterVersion::k5)
+      : settings_(settings) {
     reopen();
     apply({registration(NodeId(1), 9)});
-    apply({}, ClusterVersion::k5);
+    apply({}, version);
   }
 
   Effects apply(const std::vector<Bytes>& commands, ClusterVersion raise_to = ClusterVersion::k1) {
