@@ -1,6 +1,6 @@
 // Part: one piece of the replicated state behind the services rallypoint.v1 (runs, the worker store, jobs).
-// The state machine holds a list of them and knows nothing else of them; a new service is a new part, its
-// kinds (rendezvous/kinds.h), and rows in the service table (server/api/rally/services.cc).
+// The state machine holds a list of them and knows nothing else of them; a new service is a new part, with
+// its rows in rendezvous/methods.h.
 //
 // How a request travels. A net loop says whether it changes something (then it goes through the log, and
 // apply() answers on every replica) or only asks (then ask() answers at the member that took it, on a state
@@ -24,7 +24,7 @@
 #include "raft/base/space_use.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
-#include "rendezvous/kinds.h"
+#include "rendezvous/methods.h"
 #include "storage/engine/engine.h"
 
 namespace rallypoint::rendezvous {

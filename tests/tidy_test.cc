@@ -64,7 +64,7 @@ const std::vector<Arrow>& arrows() {
       {"server/config/", {"server/system/", "client/net/resolver.h", "client/net/tls_settings.h", "raft/base/"}},
       // The types and formats that the protocols share with the node loop.
       {"server/protocol/", {"server/obs/histogram.h", "server/state/v3_kinds.h", "storage/auth/",
-        "storage/v2/v2_types.h", "storage/v2/v2_stats.h", "rendezvous/kinds.h", "raft/base/"}},
+        "storage/v2/v2_types.h", "storage/v2/v2_stats.h", "rendezvous/method.h", "raft/base/"}},
       // Threads and connections.
       {"server/threads/", {"server/obs/", "server/system/", "storage/engine/", "storage/fs/", "storage/snapshot/",
         "storage/backup/backup.h", "storage/wal/", "raft/"}},

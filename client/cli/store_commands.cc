@@ -80,8 +80,8 @@ Outcome clear_worker_store(Context& context) {
 
 std::vector<Command> store_commands() {
   return {{"store list", "", "Lists the worker stores with their size and age.",
-           "A store of attempt 0 ends with its job. Kept keys, and stores without a job, stay until they are "
-           "cleared.",
+           "The keys that a job leaves in its store of attempt 0 end when it is launched again or forgotten. "
+           "Kept keys, and stores without a job, stay until they are cleared.",
            "rallypoint store list\nrallypoint store list -w json",
            [](CLI::App&) -> Run { return list_worker_stores; }, "Jobs"},
           {"store clear", "<run>", "Empties the worker store of attempt 0 of a run.",

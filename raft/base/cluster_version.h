@@ -22,10 +22,11 @@ enum class ClusterVersion : uint32_t {
   k2 = 2,  ///< lease renewals in the log, answers kept per client, digests without texts
   k3 = 3,  ///< rules for runs, jobs and worker stores that keep healthy jobs running
   k4 = 4,  ///< users, roles and permissions
-  k5 = 5,  ///< limits on what is kept of finished runs, jobs and worker stores
+  k5 = 5,  ///< quotas, limits on what is kept, verdicts, Lighthouses, backups in etcd's format
+  k6 = 6,  ///< rows without unknown fields, a limit for the nodes of a run, keys that outlast their job
 };
 
-inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k5;
+inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k6;
 /// Of any release: members name sets of versions by bits.
 inline constexpr uint32_t kClusterVersionsMax = 31;
 

@@ -15,9 +15,10 @@ struct SpaceUse {
   int64_t keys = 0;    ///< v3 keys, v2 files and directories, and keys and queue items of worker stores
   int64_t jobs = 0;    ///< that have not ended
   int64_t stores = 0;  ///< of attempt 0; the store of a round belongs to its job
-  // Quotas do not limit these two. They decide whose ended jobs a full cluster forgets first.
+  // Quotas do not limit these three. They decide whose ended jobs give way first in a full cluster.
   int64_t ended_jobs = 0;
-  int64_t ended_bytes = 0;  ///< of ended jobs and closed runs
+  int64_t ended_bytes = 0;     ///< of ended jobs and closed runs
+  int64_t leftover_bytes = 0;  ///< of what ended jobs have left in worker stores
 
   SpaceUse& operator+=(const SpaceUse& other) {
     bytes += other.bytes;
@@ -26,6 +27,7 @@ struct SpaceUse {
     stores += other.stores;
     ended_jobs += other.ended_jobs;
     ended_bytes += other.ended_bytes;
+    leftover_bytes += other.leftover_bytes;
     return *this;
   }
   friend SpaceUse operator-(const SpaceUse& a, const SpaceUse& b) {
@@ -34,7 +36,8 @@ struct SpaceUse {
             a.jobs - b.jobs,
             a.stores - b.stores,
             a.ended_jobs - b.ended_jobs,
-            a.ended_bytes - b.ended_bytes};
+            a.ended_bytes - b.ended_bytes,
+            a.leftover_bytes - b.leftover_bytes};
   }
   friend bool operator==(const SpaceUse&, const SpaceUse&) = default;
 };

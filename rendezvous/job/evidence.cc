@@ -7,8 +7,8 @@
 #include <tuple>
 
 #include "raft/base/yield.h"
-#include "rendezvous/job/job_request.h"
 #include "rendezvous/job_words.h"
+#include "rendezvous/methods.h"
 
 namespace rallypoint::rendezvous {
 namespace {

@@ -16,9 +16,6 @@ namespace rallypoint::rendezvous {
 /// Longer locations, names and shapes are cut.
 inline constexpr size_t kLocationBytesMax = 200;
 
-/// InvalidArgument names the field, what it has and what is allowed.
-Status validate(const v1::InquiryRequest& request);
-Status validate(const v1::EvidenceRequest& request);
 /// Fails unless each worker has a rank of the seat, and no rank comes twice.
 Status check_ranks(const v1::NodeEvidence& evidence, const v1::Seat& seat);
 

@@ -239,7 +239,7 @@ Status Job::move(const v1::MoveRequest& request, const Moment& moment) {
   }
 }
 
-Result<v1::Param> Job::set_param(const v1::SetParamRequest& request) {
+Result<v1::ParamResponse> Job::apply(const v1::SetParamRequest& request, const Moment&) {
   const auto it = params_.find(request.name());
   const bool there = it != params_.end() && !it->second->erased();
   const uint64_t version = it == params_.end() ? 0 : it->second->version();
@@ -263,7 +263,9 @@ Result<v1::Param> Job::set_param(const v1::SetParamRequest& request) {
   const std::string key = param_key(row_.id(), param.name());
   world_.rows.put(key, param.SerializeAsString());
   world_.touched->push_back(key);
-  return param;
+  v1::ParamResponse response;
+  *response.mutable_param() = param;
+  return response;
 }
 
 Status Job::check_attempt(uint64_t attempt) const {
@@ -275,13 +277,13 @@ Status Job::check_attempt(uint64_t attempt) const {
                                                                  : "has not begun: attempt " + std::to_string(row_.attempt()) + " is under way"));
 }
 
-Status Job::report(const v1::ReportRequest& request, const Moment& moment) {
+Result<v1::ReportResponse> Job::apply(const v1::ReportRequest& request, const Moment& moment) {
   RALLY_RETURN_IF_ERROR(check_attempt(request.attempt()));
   const uint32_t rank = request.worker().rank();
   const bool knows_numbers = moment.version >= ClusterVersion::k2;
   if (const auto known = workers_.find(rank); knows_numbers && request.number() != 0 && known != workers_.end() && known->second->attempt() == request.attempt() &&
                                               known->second->reporter() == request.reporter() && known->second->number() >= request.number())
-    return Status::ok();
+    return v1::ReportResponse();
   const Progress::Worker* before = progress_.find(rank);
   const bool moved = before == nullptr || before->step != request.worker().step();
   const int64_t median = progress_.median();
@@ -306,7 +308,7 @@ Status Job::report(const v1::ReportRequest& request, const Moment& moment) {
   if (moved) dismiss_suspicion(moment);
   if (count_straggler(worker, 1) == 0 && was_behind) note_recovery(worker, moment);
   if (row_.straggler_steps() != 0) note_stragglers(moment);
-  return Status::ok();
+  return v1::ReportResponse();
 }
 
 void Job::write(const v1::Worker& worker) { world_.rows.put(worker_key(row_.id(), worker.rank()), worker.SerializeAsString()); }

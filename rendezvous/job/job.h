@@ -84,8 +84,9 @@ class Job {
   void follow(const v1::Run& run, uint32_t seats, const Moment& moment);
   Status submit(const v1::SubmitRequest& request, const Moment& moment);
   Status move(const v1::MoveRequest& request, const Moment& moment);
-  Result<v1::Param> set_param(const v1::SetParamRequest& request);
-  Status report(const v1::ReportRequest& request, const Moment& moment);
+  /// The writes of rendezvous/methods.h that need nothing but an existing job.
+  Result<v1::ParamResponse> apply(const v1::SetParamRequest& request, const Moment& moment);
+  Result<v1::ReportResponse> apply(const v1::ReportRequest& request, const Moment& moment);
   /// OK = the party has arrived; ask_barrier() tells whether all have.
   Status arrive(const v1::BarrierRequest& request, const Moment& moment);
   /// A worker that has stopped making steps. It counts as a failure of its node (v1.Rendezvous/Fail).

@@ -2,8 +2,7 @@
 
 #include "raft/base/byte_order.h"
 #include "raft/base/yield.h"
-#include "rendezvous/job/evidence.h"
-#include "rendezvous/job/job_request.h"
+#include "rendezvous/dispatch.h"
 #include "rendezvous/run/run_book.h"
 
 namespace rallypoint::rendezvous {
@@ -25,16 +24,9 @@ template <class Request>
 bool parse(Request& request, std::string_view bytes) {
   return request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
 }
-Answer malformed() { return Answer::failed(Status::invalid_argument("malformed request")); }
+constexpr const char* kMalformedJobRequest = "malformed request";
+Answer malformed() { return Answer::failed(Status::invalid_argument(kMalformedJobRequest)); }
 
-/// Parses, validates, and gives it to `then`.
-template <class Request, class Then>
-Answer with(std::string_view bytes, Then&& then) {
-  Request request;
-  if (!parse(request, bytes)) return malformed();
-  if (Status status = validate(request); !status.is_ok()) return Answer::failed(std::move(status));
-  return then(request);
-}
 template <class Message>
 Answer answer_of(const Message& message) {
   return Answer::done(message.SerializeAsString());
@@ -138,13 +130,19 @@ void JobBook::forget(Jobs::iterator it) {
   jobs_.erase(it);
 }
 
-JobBook::Jobs::iterator JobBook::next_to_forget(int64_t SpaceUse::*amount, uint64_t total) {
-  if (const RunFilter is_chosen = chooser_ ? chooser_(amount, static_cast<int64_t>(total)) : nullptr)
+std::string_view JobBook::oldest_ended(int64_t SpaceUse::*amount, uint64_t total, const RunFilter& is_candidate) const {
+  for (const RunFilter& is_chosen : {chooser_ ? chooser_(amount, static_cast<int64_t>(total)) : nullptr, RunFilter([](auto) { return true; })}) {
+    if (!is_chosen) continue;
     for (const auto& [ended_us, id] : ended_) {
       yield_point();
-      if (is_chosen(id)) return jobs_.find(id);
+      if (is_chosen(id) && is_candidate(id)) return id;
     }
-  return jobs_.find(ended_.begin()->second);
+  }
+  return {};
+}
+
+JobBook::Jobs::iterator JobBook::next_to_forget(int64_t SpaceUse::*amount, uint64_t total) {
+  return jobs_.find(oldest_ended(amount, total, [](auto) { return true; }));
 }
 
 void JobBook::forget_surplus() {
@@ -188,104 +186,81 @@ void JobBook::follow(const v1::Run& run, uint32_t seats, const Moment& moment, T
   forget_surplus();
 }
 
-Answer JobBook::submit(std::string_view bytes, const Moment& moment) {
-  return with<v1::SubmitRequest>(bytes, [&](const v1::SubmitRequest& request) {
-    auto found = find_or_add(request.job(), moment, NewJob::kQueued);
-    if (!found.is_ok()) return Answer::failed(found.status());
-    Job& job = *(*found)->second.job;
-    if (Status status = job.submit(request, moment); !status.is_ok()) return Answer::failed(std::move(status));
-    used(*found, moment);
-    return answer_of(job);
-  });
+Answer JobBook::write(const v1::SubmitRequest& request, const Moment& moment) {
+  auto found = find_or_add(request.job(), moment, NewJob::kQueued);
+  if (!found.is_ok()) return Answer::failed(found.status());
+  Job& job = *(*found)->second.job;
+  if (Status status = job.submit(request, moment); !status.is_ok()) return Answer::failed(std::move(status));
+  used(*found, moment);
+  return answer_of(job);
 }
 
-Answer JobBook::barrier(std::string_view bytes, const Moment& moment) {
-  return with<v1::BarrierRequest>(bytes, [&](const v1::BarrierRequest& request) {
-    const auto it = jobs_.find(request.job());
-    if (it == jobs_.end()) return none(request.job());
-    if (Status status = it->second.job->arrive(request, moment); !status.is_ok()) return Answer::failed(std::move(status));
-    used(it, moment);
-    return it->second.job->ask_barrier(request);
-  });
+template <class Request>
+Answer JobBook::write(const Request& request, const Moment& moment) {
+  const auto it = jobs_.find(request.job());
+  return it == jobs_.end() ? none(request.job()) : write_to(it, request, moment);
+}
+
+Answer JobBook::write_to(Jobs::iterator it, const v1::MoveRequest& request, const Moment& moment) {
+  if (Status status = it->second.job->move(request, moment); !status.is_ok()) return Answer::failed(std::move(status));
+  changed(it);
+  const Answer answer = answer_of(*it->second.job);
+  forget_surplus();
+  return answer;
+}
+
+Answer JobBook::write_to(Jobs::iterator it, const v1::BarrierRequest& request, const Moment& moment) {
+  if (Status status = it->second.job->arrive(request, moment); !status.is_ok()) return Answer::failed(std::move(status));
+  used(it, moment);
+  return it->second.job->ask_barrier(request);
+}
+
+Answer JobBook::write_to(Jobs::iterator it, const v1::EvidenceRequest& request, const Moment& moment) {
+  Answer answer = it->second.job->take_evidence(request, moment);
+  changed(it);
+  return answer;
+}
+
+template <class Request>
+Answer JobBook::write_to(Jobs::iterator it, const Request& request, const Moment& moment) {
+  const auto response = it->second.job->apply(request, moment);
+  if (!response.is_ok()) return Answer::failed(response.status());
+  used(it, moment);
+  return answer_of(*response);
 }
 
 Answer JobBook::apply(Kind kind, std::string_view bytes, const Moment& moment, Touched& touched) {
   world_.touched = &touched;
-  switch (kind) {
-    case Kind::kSubmit: return submit(bytes, moment);
-    case Kind::kBarrier: return barrier(bytes, moment);
-    case Kind::kMoveJob:
-      return with<v1::MoveRequest>(bytes, [&](const v1::MoveRequest& request) {
-        const auto it = jobs_.find(request.job());
-        if (it == jobs_.end()) return none(request.job());
-        if (Status status = it->second.job->move(request, moment); !status.is_ok()) return Answer::failed(std::move(status));
-        changed(it);
-        const Answer answer = answer_of(*it->second.job);
-        forget_surplus();
-        return answer;
-      });
-    case Kind::kSetParam:
-      return with<v1::SetParamRequest>(bytes, [&](const v1::SetParamRequest& request) {
-        const auto it = jobs_.find(request.job());
-        if (it == jobs_.end()) return none(request.job());
-        auto param = it->second.job->set_param(request);
-        if (!param.is_ok()) return Answer::failed(param.status());
-        used(it, moment);
-        v1::ParamResponse response;
-        *response.mutable_param() = std::move(*param);
-        return answer_of(response);
-      });
-    case Kind::kReport:
-      return with<v1::ReportRequest>(bytes, [&](const v1::ReportRequest& request) {
-        const auto it = jobs_.find(request.job());
-        if (it == jobs_.end()) return none(request.job());
-        if (Status status = it->second.job->report(request, moment); !status.is_ok()) return Answer::failed(std::move(status));
-        used(it, moment);
-        return answer_of(v1::ReportResponse());
-      });
-    case Kind::kEvidence:
-      if (world_.version < ClusterVersion::k5) return malformed();  // as older releases answer
-      return with<v1::EvidenceRequest>(bytes, [&](const v1::EvidenceRequest& request) {
-        const auto it = jobs_.find(request.job());
-        if (it == jobs_.end()) return none(request.job());
-        Answer answer = it->second.job->take_evidence(request, moment);
-        changed(it);
-        return answer;
-      });
-    default: {
-      // A question that went through the log is answered all the same; there is nothing in it to be logged.
-      Answer answer = ask(kind, bytes);
-      return answer.what == Answer::What::kLog ? malformed() : answer;
-    }
-  }
+  auto answer = dispatch<Handler::kJobs>(kind, bytes, world_.version, kMalformedJobRequest, [&]<class Row>(Row, const auto& request) {
+    if constexpr (Row::kRow.logged == Logged::kNever) return ask(kind, bytes);  // a question that came through the log
+    else return write(request, moment);
+  });
+  return answer ? std::move(*answer) : malformed();
 }
 
 Answer JobBook::ask(Kind kind, std::string_view bytes) const {
-  const auto of_job = [&](const std::string& id, auto&& then) {
-    const Job* job = find(id);
-    return job == nullptr ? none(id) : then(*job);
-  };
-  switch (kind) {
-    case Kind::kListJobs: return with<v1::ListJobsRequest>(bytes, [&](const auto& request) { return list(request, [](std::string_view) { return true; }); });
-    case Kind::kWaitJob: return with<v1::WaitJobRequest>(bytes, [&](const auto& request) { return wait(request); });
-    case Kind::kGetParam: return with<v1::GetParamRequest>(bytes, [&](const auto& request) { return get_param(request); });
-    case Kind::kShowJob:
-      return with<v1::ShowRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [&](const Job& job) { return show(job); }); });
-    case Kind::kJobHistory:
-      return with<v1::HistoryRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [&](const Job& job) { return answer_of(job.history(request)); }); });
-    case Kind::kListParams:
-    case Kind::kWorkers: {
-      auto listing = list_rows(kind, bytes);
-      return listing.is_ok() ? Answer::done(listing->take()) : Answer::failed(listing.status());
-    }
-    case Kind::kBarrier:
-      return with<v1::BarrierRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [&](const Job& job) { return job.ask_barrier(request); }); });
-    case Kind::kInquiry:
-      return with<v1::InquiryRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [&](const Job& job) { return job.ask_inquiry(request); }); });
-    case Kind::kEvidence:
-      return with<v1::EvidenceRequest>(bytes, [&](const auto& request) { return of_job(request.job(), [&](const Job& job) { return job.ask_evidence(request); }); });
-    default: return malformed();
-  }
+  const Overloads read_job{
+      [&](const Job& job, const v1::ShowRequest&) { return show(job); },
+      [](const Job& job, const v1::HistoryRequest& request) { return answer_of(job.history(request)); },
+      [](const Job& job, const v1::GetParamRequest& request) { return get_param(job, request); },
+      [](const Job& job, const v1::ListParamsRequest&) { return Answer::done(job.params().take()); },
+      [](const Job& job, const v1::WorkersRequest&) { return Answer::done(job.workers().take()); },
+      [](const Job& job, const v1::BarrierRequest& request) { return job.ask_barrier(request); },
+      [](const Job& job, const v1::InquiryRequest& request) { return job.ask_inquiry(request); },
+      [](const Job& job, const v1::EvidenceRequest& request) { return job.ask_evidence(request); }};
+  const Overloads read{
+      [&](auto, const v1::ListJobsRequest& request) { return list(request, [](std::string_view) { return true; }); },
+      [&](auto, const v1::WaitJobRequest& request) { return wait(request); },
+      [&]<class Row>(Row, const auto& request) {
+        if constexpr (Row::kRow.is_only_applied()) {
+          return Answer::log();
+        } else {
+          const Job* job = find(request.job());
+          return job == nullptr ? none(request.job()) : read_job(*job, request);
+        }
+      }};
+  auto answer = dispatch<Handler::kJobs>(kind, bytes, kNewestClusterVersion, kMalformedJobRequest, read);
+  return answer ? std::move(*answer) : malformed();
 }
 
 Result<Listing> JobBook::list_rows(Kind kind, std::string_view bytes) const {
@@ -342,10 +317,8 @@ Answer JobBook::wait(const v1::WaitJobRequest& request) const {
   return Answer::wait({key}, "job '" + request.job() + "', which is " + name_of(job->row().state()));
 }
 
-Answer JobBook::get_param(const v1::GetParamRequest& request) const {
-  const Job* job = find(request.job());
-  if (job == nullptr) return none(request.job());
-  const v1::Param* param = job->find_param(request.name());
+Answer JobBook::get_param(const Job& job, const v1::GetParamRequest& request) {
+  const v1::Param* param = job.find_param(request.name());
   v1::ParamResponse response;
   if (request.has_after_version()) {
     if (param == nullptr || param->version() <= request.after_version())

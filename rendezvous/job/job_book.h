@@ -72,6 +72,9 @@ class JobBook final : public Part {
   std::vector<std::string> take_forgotten() { return std::exchange(forgotten_, {}); }
   /// Jobs that ended since the last call. They may be forgotten already.
   std::vector<std::string> take_ended() { return std::exchange(just_ended_, {}); }
+  /// The ended job that must give way because `amount` is at its limit (see EndedJobChooser): the oldest that passes the
+  /// filter. Empty if there is none.
+  [[nodiscard]] std::string_view oldest_ended(int64_t SpaceUse::*amount, uint64_t total, const RunFilter& is_candidate) const;
   /// A client has written to the worker store of the job, if there is such a job. See Job::extend_queue_time().
   void store_used(std::string_view job, const Moment& moment, Touched& touched);
   /// See Job::excuse().
@@ -125,14 +128,21 @@ class JobBook final : public Part {
 
   Status read_rows(const storage::EngineView& view);
   Result<Jobs::iterator> find_or_add(const std::string& job, const Moment& moment, NewJob kind);
-  Answer submit(std::string_view bytes, const Moment& moment);
-  Answer barrier(std::string_view bytes, const Moment& moment);
+  Answer write(const v1::SubmitRequest& request, const Moment& moment);
+  /// Looks the job up, for one of the four functions below.
+  template <class Request>
+  Answer write(const Request& request, const Moment& moment);
+  Answer write_to(Jobs::iterator it, const v1::MoveRequest& request, const Moment& moment);
+  Answer write_to(Jobs::iterator it, const v1::BarrierRequest& request, const Moment& moment);
+  Answer write_to(Jobs::iterator it, const v1::EvidenceRequest& request, const Moment& moment);
+  template <class Request>
+  Answer write_to(Jobs::iterator it, const Request& request, const Moment& moment);
   void changed(Jobs::iterator it);
   void count_as(Entry& entry, v1::JobState state);
   /// A client has changed it.
   void used(Jobs::iterator it, const Moment& moment);
   void forget(Jobs::iterator it);
-  /// See EndedJobChooser. There must be an ended job.
+  /// There must be an ended job.
   Jobs::iterator next_to_forget(int64_t SpaceUse::*amount, uint64_t total);
   /// The oldest ended ones, while there are too many.
   void forget_surplus();
@@ -144,7 +154,7 @@ class JobBook final : public Part {
   [[nodiscard]] v1::Job view_of(const Job& job) const;
   [[nodiscard]] Answer show(const Job& job) const;
   [[nodiscard]] Answer wait(const v1::WaitJobRequest& request) const;
-  [[nodiscard]] Answer get_param(const v1::GetParamRequest& request) const;
+  [[nodiscard]] static Answer get_param(const Job& job, const v1::GetParamRequest& request);
 
   Limits limits_;
   EndedJobChooser chooser_;

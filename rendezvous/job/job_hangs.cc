@@ -13,11 +13,6 @@ bool is_time(int64_t at_us, const Moment& moment) {
   return at_us != 0 && at_us <= moment.now.us;
 }
 
-/// Requires that the node has a seat in the run's newest round.
-uint32_t group_rank_of(const Run& run, const std::string& node) {
-  return run.nodes().find(node)->second.row.last_rank();
-}
-
 }  // namespace
 
 const Run* Job::diagnosed_run() const {
@@ -65,13 +60,13 @@ Result<bool> Job::is_news(const v1::EvidenceRequest& request) const {
   const auto found = run_of_attempt(request.attempt());
   if (!found.is_ok()) return found.status();
   const Run& run = **found;
-  const auto node = run.nodes().find(request.node());
-  if (node == run.nodes().end() || node->second.row.last_round() != row_.round())
+  const std::optional<SeatInRound> place = run.find_seat(request.node(), row_.round());
+  if (!place)
     return Status::failed_precondition("that node has no seat in round " + std::to_string(row_.round()) +
                                        " of job '" + row_.id() + "'");
   if (request.suspects()) return diagnosis_.accepts_suspicion() && !is_paused(run);
-  const uint32_t seat = group_rank_of(run, request.node());
-  RALLY_RETURN_IF_ERROR(check_ranks(request.evidence(), run.round()->seats(static_cast<int>(seat))));
+  const uint32_t seat = place->seat.group_rank();
+  RALLY_RETURN_IF_ERROR(check_ranks(request.evidence(), place->seat));
   if (request.inquiry() != diagnosis_.number()) return false;
   return request.moved() ? diagnosis_.has_evidence(seat)
                          : diagnosis_.wants_evidence(seat, request.evidence().ByteSizeLong());
@@ -99,7 +94,8 @@ Answer Job::take_evidence(const v1::EvidenceRequest& request, const Moment& mome
     diagnosis_.dismiss(run, moment.now);
   } else {
     // A worker that moves without making a step must not put off hang_ms. Its node's evidence becomes empty.
-    diagnosis_.add_evidence(run, group_rank_of(run, request.node()), request.evidence(), moment.now);
+    const uint32_t seat = run.find_seat(request.node(), row_.round()).value().seat.group_rank();
+    diagnosis_.add_evidence(run, seat, request.evidence(), moment.now);
   }
   return evidence_answer(changes);
 }

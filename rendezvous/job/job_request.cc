@@ -1,5 +1,4 @@
-#include "rendezvous/job/job_request.h"
-
+// What may be asked of the jobs: the rules of each request, the same for the service and for the log.
 #include <string>
 
 #include "rendezvous/job/job.h"

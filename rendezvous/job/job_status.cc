@@ -3,8 +3,8 @@
 
 #include <algorithm>
 
+#include "rendezvous/dispatch.h"
 #include "rendezvous/job/job_page.h"
-#include "rendezvous/job/job_request.h"
 #include "rendezvous/job/job_summary.h"
 #include "rendezvous/job_words.h"
 #include "rendezvous/run/run.h"
@@ -227,30 +227,12 @@ size_t JobStatusCall::bytes_held() const {
 
 SlicedAnswer JobStatusCall::step(const JobsView& view, JobScans& shared) {
   ScanContext context(view, shared, scans_);
-  switch (kind_) {
-    case Kind::kJobSummaries:
-      return parse_and_answer<v1::JobSummariesRequest>(request_, context);
-    case Kind::kJobDetail:
-      return parse_and_answer<v1::JobDetailRequest>(request_, context);
-    case Kind::kJobRounds:
-      return parse_and_answer<v1::JobRoundsRequest>(request_, context);
-    case Kind::kJobNodes:
-      return parse_and_answer<v1::JobNodesRequest>(request_, context);
-    case Kind::kJobMap:
-      return parse_and_answer<v1::JobMapRequest>(request_, context);
-    case Kind::kJobRanks:
-      return parse_and_answer<v1::JobRanksRequest>(request_, context);
-    case Kind::kJobBarriers:
-      return parse_and_answer<v1::JobBarriersRequest>(request_, context);
-    case Kind::kJobParams:
-      return parse_and_answer<v1::JobParamsRequest>(request_, context);
-    case Kind::kBlamedNodes:
-      return parse_and_answer<v1::BlamedNodesRequest>(request_, context);
-    case Kind::kIncidents:
-      return parse_and_answer<v1::IncidentsRequest>(request_, context);
-    default:
-      return Status::internal("this is no call of JobStatus");
-  }
+  SlicedAnswer answer = Status::internal("this is no call of JobStatus");
+  for_each_method([&]<class Row>(Row) {
+    if constexpr (Row::kRow.handler == Handler::kJobStatus)
+      if (kind_ == Row::kRow.kind) answer = parse_and_answer<typename Row::Request>(request_, context);
+  });
+  return answer;
 }
 
 }  // namespace rallypoint::rendezvous

@@ -8,13 +8,13 @@
 #include <utility>
 
 #include "rendezvous/job/job_scans.h"
-#include "rendezvous/kinds.h"
+#include "rendezvous/methods.h"
 
 namespace rallypoint::rendezvous {
 
 class JobStatusCall {
  public:
-  /// Requires is_job_status(kind).
+  /// Requires a kind of Handler::kJobStatus.
   JobStatusCall(Kind kind, std::string request) : kind_(kind), request_(std::move(request)) {}
   /// Does one slice of the work. Call it until it returns a response or an error.
   SlicedAnswer step(const JobsView& view, JobScans& shared);

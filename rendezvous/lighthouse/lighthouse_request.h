@@ -5,7 +5,7 @@
 
 #include "raft/base/status.h"
 #include "raft/base/units.h"
-#include "rendezvous/lighthouse.pb.h"
+#include "rendezvous/methods.h"
 
 namespace rallypoint::rendezvous {
 
@@ -28,9 +28,5 @@ struct QuorumSettings {
   /// Requires valid settings.
   static QuorumSettings of(const v1::LighthouseSettings& settings);
 };
-
-Status validate(const v1::QuorumRequest& request);
-Status validate(const v1::HeartbeatRequest& request);
-Status validate(const v1::ShowLighthouseRequest& request);
 
 }  // namespace rallypoint::rendezvous

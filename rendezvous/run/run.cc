@@ -18,6 +18,14 @@ uint64_t known_nodes_max(const v1::RunConfig& config) {
 }
 /// A node that had no seat in this many rounds is forgotten, with its rank.
 constexpr uint64_t kRoundsRemembered = 8;
+/// A round has all its nodes in one row, and a snapshot takes rows of up to 1 GiB. So from cluster version 6
+/// on, a run refuses new names when its nodes have the first size, and known ones at the second.
+constexpr uint64_t kNewNodeBytesMax = 512 << 20;
+constexpr uint64_t kKnownNodeBytesMax = 768 << 20;
+
+bool has_unknown_fields(const google::protobuf::Message& message) {
+  return !message.GetReflection()->GetUnknownFields(message).empty();
+}
 
 }  // namespace
 
@@ -42,7 +50,13 @@ void Run::wake_all() {
 }
 
 Result<NodeRecord*> Run::find_or_add(const std::string& node) {
-  if (NodeRecord* record = roster_.find(node)) return record;
+  NodeRecord* const known = roster_.find(node);
+  if (world_.version >= ClusterVersion::k6 &&
+      counts().bytes >= (known != nullptr ? kKnownNodeBytesMax : kNewNodeBytesMax))
+    return Status::resource_exhausted("the nodes of run \"" + row_.id() + "\" take " +
+                                      std::to_string(counts().bytes) + " of " + std::to_string(kNewNodeBytesMax) +
+                                      " bytes; give them a shorter address, topology and data, and another run id");
+  if (known != nullptr) return known;
   if (roster_.size() >= known_nodes_max(row_.config())) {
     forget_absent_nodes(/*also_never_seated=*/true);
     if (roster_.size() >= known_nodes_max(row_.config()))
@@ -64,6 +78,14 @@ Result<NodeRecord*> Run::find_agent(std::string_view node, uint64_t incarnation)
     return Status::failed_precondition("node \"" + std::string(node) + "\" of run \"" + row_.id() +
                                        "\" is another agent by now, at " + record->row.node().address());
   return record;
+}
+
+std::optional<SeatInRound> Run::find_seat(std::string_view node, uint64_t round) const {
+  const NodeRecord* record = roster_.find(node);
+  if (record == nullptr || round_ == nullptr || round_->number() != round || record->row.last_round() != round ||
+      record->row.last_rank() >= static_cast<uint32_t>(round_->seats_size()))
+    return std::nullopt;
+  return SeatInRound{*round_, round_->seats(static_cast<int>(record->row.last_rank()))};
 }
 
 /// Nodes with a health report, a cool-down or a recent failure are kept, so that these still count.
@@ -142,6 +164,31 @@ bool Run::drop_version_5_fields() {
   }
   compared_facts_.reset();
   return has_changed;
+}
+
+bool Run::drop_unknown_fields() {
+  if (world_.version < ClusterVersion::k6) return false;
+  bool has_changed = has_unknown_fields(row_.config());
+  if (has_changed) {
+    row_.mutable_config()->DiscardUnknownFields();
+    row_changed_ = true;
+  }
+  for (auto& [name, record] : roster_) {
+    const v1::Member& node = record.row;
+    if (!has_unknown_fields(node.node()) && !has_unknown_fields(node.challenger()) &&
+        !has_unknown_fields(node.wanted()))
+      continue;
+    has_changed = true;
+    roster_.edit(record, [](v1::Member& row) { row.DiscardUnknownFields(); });
+  }
+  const auto has_unknown_node = [](const v1::Seat& seat) { return has_unknown_fields(seat.node()); };
+  if (round_ == nullptr || std::ranges::none_of(round_->seats(), has_unknown_node)) return has_changed;
+  const auto round = std::make_shared<v1::Round>(*round_);
+  round->DiscardUnknownFields();
+  round_ = round;
+  round_changed_ = true;
+  encode_round();
+  return true;
 }
 
 bool Run::drop_newer_fields() {

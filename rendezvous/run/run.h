@@ -17,6 +17,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <set>
@@ -50,6 +51,14 @@ struct RunWorld {
   std::vector<AttemptChange> attempt_changes;
   std::vector<AgentId> entered;
   Touched* touched = nullptr;
+  /// The verdict on a hang that is suspected in the running round of a run; null = none is.
+  std::function<const v1::Verdict*(std::string_view run)> find_suspicion = [](auto) { return nullptr; };
+};
+
+/// The place of a node in a round. It is valid until the next round begins.
+struct SeatInRound {
+  const v1::Round& round;
+  const v1::Seat& seat;
 };
 
 class Run {
@@ -58,19 +67,18 @@ class Run {
   Run(const Run&) = delete;
   Run& operator=(const Run&) = delete;
 
-  // Events from the log. An error is the answer to the caller.
-  Status join(const v1::JoinRequest& request, const Moment& moment);
-  Status leave(const v1::LeaveRequest& request, const Moment& moment);
-  Status close(const v1::CloseRequest& request, const Moment& moment);
-  Status reopen(const v1::ReopenRequest& request, const Moment& moment);
-  Status configure(const v1::ConfigureRequest& request, const Moment& moment);
-  /// `suspicion` is the verdict on a hang that is suspected in the running round; it may be null.
-  Status fail(const v1::FailRequest& request, const Moment& moment, const v1::Verdict* suspicion);
+  // Events from the log, one for each write of rendezvous/methods.h. An error is the answer to the caller.
+  Status apply(const v1::JoinRequest& request, const Moment& moment);
+  Status apply(const v1::LeaveRequest& request, const Moment& moment);
+  Status apply(const v1::CloseRequest& request, const Moment& moment);
+  Status apply(const v1::ReopenRequest& request, const Moment& moment);
+  Status apply(const v1::ConfigureRequest& request, const Moment& moment);
+  Status apply(const v1::FailRequest& request, const Moment& moment);
+  Status apply(const v1::PromiseRequest& request, const Moment& moment);
+  Status apply(const v1::HealthRequest& request, const Moment& moment);
+  void apply(const v1::Lost& lost, const Moment& moment);
   /// Breaks the round if it is still running. `reason` says which limit has passed.
   void hang(uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment);
-  Status promise(const v1::PromiseRequest& request, const Moment& moment);
-  Status health(const v1::HealthRequest& request, const Moment& moment);
-  void lost(const v1::Lost& lost, const Moment& moment);
   /// Handles all deadlines up to the moment, in order.
   void expire(const Moment& moment);
   /// Cluster time; 0 = none.
@@ -81,6 +89,9 @@ class Run {
   [[nodiscard]] Answer ask_watch(const v1::WatchRequest& request) const;
   /// `now` is the cluster time of the last applied entry.
   [[nodiscard]] Answer describe(const v1::DescribeRequest& request, Instant now) const;
+  /// The one way from a name and a number in a request to a round and a seat. Nothing unless `round` is the
+  /// newest one and the node had a seat in it.
+  [[nodiscard]] std::optional<SeatInRound> find_seat(std::string_view node, uint64_t round) const;
   /// True if the run is open and has no agent.
   [[nodiscard]] bool is_empty() const { return row_.state() == v1::FORMING && nodes_present() == 0; }
   /// True if the workers of the node have ended well in the running round.
@@ -130,6 +141,9 @@ class Run {
   bool drop_newer_fields();
   /// The part of that which a downgrade to version 3 or 4 needs. It may be called between any two events.
   bool drop_version_5_fields();
+  /// From cluster version 6 on, removes the unknown fields that earlier versions have stored with a node or a
+  /// config. It may be called between any two events. True if a row changed.
+  bool drop_unknown_fields();
   /// Adds what has changed since the last call to the batch, and to the digest.
   void collect(storage::WriteBatch& batch, uint64_t& digest);
   /// Deletes all rows of the run. Call collect() first.
@@ -146,7 +160,7 @@ class Run {
   /// Has the waiting calls of this node, or of the whole run, evaluated again.
   void wake(const NodeRecord& record);
   void wake_all();
-  /// May forget other nodes to make room.
+  /// For a request that stores something with the node. May forget other nodes to make room.
   Result<NodeRecord*> find_or_add(const std::string& node);
   /// Fails unless the node has an agent of that incarnation; 0 = any.
   Result<NodeRecord*> find_agent(std::string_view node, uint64_t incarnation);
@@ -240,7 +254,7 @@ class Run {
   /// The node whose agent waits for the final cause, because the failure may count against its restarts.
   [[nodiscard]] const std::string& charged_node() const;
   [[nodiscard]] bool is_better_cause(const v1::FailRequest& request, int64_t raised_us) const;
-  void weigh_failure(NodeRecord& record, const v1::FailRequest& request, const v1::Verdict* suspicion);
+  void weigh_failure(NodeRecord& record, const SeatInRound& place, const v1::FailRequest& request);
   void end_hang(const v1::Verdict& verdict, const std::string& reason);
 
   // run_answers.cc

@@ -124,11 +124,10 @@ Answer Run::ask_join(const v1::JoinRequest& request) const {
 }
 
 Answer Run::seat_answer(const v1::Member& row, const v1::JoinRequest& request) const {
-  RALLY_CHECK(round_ != nullptr && round_->number() == row.last_round() &&
-                  static_cast<int>(row.last_rank()) < round_->seats_size(),
-              "run", row_.id());
+  const std::optional<SeatInRound> place = find_seat(row.node().name(), row.last_round());
+  RALLY_CHECK(place.has_value(), "run", row_.id());
   v1::JoinResponse own;
-  *own.mutable_seat() = round_->seats(static_cast<int>(row.last_rank()));
+  *own.mutable_seat() = place->seat;
   own.set_reason(row.decision());
   own.set_differences(compare_facts().text());
   if (request.after_round() != 0 && row_.ended_round() + 1 == round_->number())

@@ -1,7 +1,10 @@
 #include "rendezvous/run/run_book.h"
 
+#include <google/protobuf/io/coded_stream.h>
+
 #include "raft/base/check.h"
 #include "raft/base/yield.h"
+#include "rendezvous/dispatch.h"
 #include "rendezvous/row_hash.h"
 #include "rendezvous/run/run_config.h"
 #include "rendezvous/run/run_request.h"
@@ -10,19 +13,20 @@ namespace rallypoint::rendezvous {
 namespace {
 
 constexpr std::string_view kCountersRow = "r#";
-template <class Request>
-bool parse(Request& request, std::string_view bytes) {
-  return request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));
-}
-Status malformed() {
-  return Status::invalid_argument("the request is malformed");
+constexpr const char* kMalformedRunRequest = "the request is malformed";
+
+/// Below cluster version 6 a row keeps the unknown fields of a node. They may be nested as deeply as protobuf
+/// allows in a request, and a round has them one level deeper.
+bool parse_run_row(google::protobuf::Message& row, std::string_view bytes) {
+  using google::protobuf::io::CodedInputStream;
+  CodedInputStream input(reinterpret_cast<const uint8_t*>(bytes.data()), static_cast<int>(bytes.size()));
+  input.SetRecursionLimit(CodedInputStream::GetDefaultRecursionLimit() + 1);
+  return row.ParseFromCodedStream(&input) && input.ConsumedEntireMessage();
 }
 
-template <class Request>
-Status validated(std::string_view bytes) {
-  Request request;
-  if (!parse(request, bytes)) return malformed();
-  return validate(request);
+Answer unknown_run_kind(Kind kind) {
+  return Answer::failed(Status::unimplemented("kind " + std::to_string(static_cast<uint32_t>(kind)) +
+                                              " is none of v1.Rendezvous"));
 }
 
 Status no_run(const std::string& run) {
@@ -31,69 +35,36 @@ Status no_run(const std::string& run) {
 
 }  // namespace
 
-Status RunBook::validate(Kind kind, std::string_view request) {
-  switch (kind) {
-    case Kind::kJoin:
-      return validated<v1::JoinRequest>(request);
-    case Kind::kWatch:
-      return validated<v1::WatchRequest>(request);
-    case Kind::kLeave:
-      return validated<v1::LeaveRequest>(request);
-    case Kind::kClose:
-      return validated<v1::CloseRequest>(request);
-    case Kind::kReopen:
-      return validated<v1::ReopenRequest>(request);
-    case Kind::kConfigure:
-      return validated<v1::ConfigureRequest>(request);
-    case Kind::kFail:
-      return validated<v1::FailRequest>(request);
-    case Kind::kPromise:
-      return validated<v1::PromiseRequest>(request);
-    case Kind::kHealth:
-      return validated<v1::HealthRequest>(request);
-    case Kind::kDescribe:
-      return validated<v1::DescribeRequest>(request);
-    default:
-      return Status::unimplemented("kind " + std::to_string(static_cast<uint32_t>(kind)) +
-                                   " is none of v1.Rendezvous");
-  }
+template <class Request>
+Answer RunBook::write(const Request& request, const Moment& moment) {
+  const auto it = runs_.find(request.run());
+  if (it == runs_.end()) return Answer::failed(no_run(request.run()));
+  Status status = it->second.run->apply(request, moment);
+  changed(*it);
+  if (!status.is_ok()) return Answer::failed(std::move(status));
+  v1::RunResponse response;
+  *response.mutable_run() = it->second.run->row();
+  return Answer::done(response.SerializeAsString());
 }
 
-Answer RunBook::apply(Kind kind, std::string_view request, const Moment& moment, Touched& touched) {
+Answer RunBook::apply(Kind kind, std::string_view bytes, const Moment& moment, Touched& touched) {
   world_.touched = &touched;
-  if (kind != Kind::kLost)
-    if (Status wrong = validate(kind, request); !wrong.is_ok()) return Answer::failed(std::move(wrong));
-  switch (kind) {
-    case Kind::kJoin:
-      return join(request, moment);
-    case Kind::kLeave:
-      return change<v1::LeaveRequest>(request, moment, &Run::leave);
-    case Kind::kClose:
-      return change<v1::CloseRequest>(request, moment, &Run::close);
-    case Kind::kReopen:
-      return change<v1::ReopenRequest>(request, moment, &Run::reopen);
-    case Kind::kConfigure:
-      return change<v1::ConfigureRequest>(request, moment, &Run::configure);
-    case Kind::kFail:
-      return change<v1::FailRequest>(request, moment, [&](Run& run, const auto& failure, const Moment& at) {
-        return run.fail(failure, at, find_suspicion_ ? find_suspicion_(failure.run()) : nullptr);
-      });
-    case Kind::kPromise:
-      return change<v1::PromiseRequest>(request, moment, &Run::promise);
-    case Kind::kHealth:
-      return health(request, moment);
-    case Kind::kLost: {
-      v1::Lost lost;
-      if (!parse(lost, request)) return Answer::failed(malformed());
-      const auto it = runs_.find(lost.run());
-      if (it == runs_.end() || lost.term() != moment.term) return Answer::done({});
-      it->second.run->lost(lost, moment);
-      changed(*it);
-      return Answer::done({});
-    }
-    default:
-      return ask(kind, request);  // a question that came through the log
-  }
+  auto answer = dispatch<Handler::kRuns>(kind, bytes, world_.version, kMalformedRunRequest,
+                                         [&]<class Row>(Row, const auto& request) {
+                                           if constexpr (Row::kRow.logged == Logged::kNever)
+                                             return ask(kind, bytes);  // a question that came through the log
+                                           else
+                                             return write(request, moment);
+                                         });
+  return answer ? std::move(*answer) : unknown_run_kind(kind);
+}
+
+Answer RunBook::write(const v1::Lost& lost, const Moment& moment) {
+  const auto it = runs_.find(lost.run());
+  if (it == runs_.end() || lost.term() != moment.term) return Answer::done({});
+  it->second.run->apply(lost, moment);
+  changed(*it);
+  return Answer::done({});
 }
 
 Status RunBook::too_many_runs() const {
@@ -112,9 +83,7 @@ RunBook::Runs::iterator RunBook::create(const std::string& id, const std::string
 }
 
 /// A node that fails its check reports that before it joins, and it may be the first of its run.
-Answer RunBook::health(std::string_view bytes, const Moment& moment) {
-  v1::HealthRequest request;
-  if (!parse(request, bytes)) return Answer::failed(malformed());
+Answer RunBook::write(const v1::HealthRequest& request, const Moment& moment) {
   if (world_.version >= ClusterVersion::k5 && request.has_create_for_job_key() && !runs_.contains(request.run())) {
     if (Status wrong = validate_text("create_for_job_key", request.create_for_job_key()); !wrong.is_ok())
       return Answer::failed(std::move(wrong));
@@ -123,12 +92,10 @@ Answer RunBook::health(std::string_view bytes, const Moment& moment) {
     create(request.run(), request.create_for_job_key(), {}, moment)->second.run->expire(moment);
     world_.touched->push_back(Run::row_key(request.run()));
   }
-  return change<v1::HealthRequest>(bytes, moment, &Run::health);
+  return write<v1::HealthRequest>(request, moment);
 }
 
-Answer RunBook::join(std::string_view bytes, const Moment& moment) {
-  v1::JoinRequest request;
-  if (!parse(request, bytes)) return Answer::failed(malformed());
+Answer RunBook::write(const v1::JoinRequest& request, const Moment& moment) {
   auto it = runs_.find(request.run());
   if (it == runs_.end()) {
     if (runs_.size() >= kRunsMax) return Answer::failed(too_many_runs());
@@ -138,7 +105,7 @@ Answer RunBook::join(std::string_view bytes, const Moment& moment) {
                                                      request.run() + "\" is new"));
     it = create(request.run(), request.job_key(), request.config(), moment);
   }
-  Status joined = it->second.run->join(request, moment);
+  Status joined = it->second.run->apply(request, moment);
   changed(*it);
   return joined.is_ok() ? it->second.run->ask_join(request) : Answer::failed(std::move(joined));
 }
@@ -149,20 +116,6 @@ void RunBook::hang(std::string_view run, uint64_t round, const v1::Verdict& verd
   if (it == runs_.end()) return;
   it->second.run->hang(round, verdict, reason, moment);
   changed(*it);
-}
-
-template <class Request, class Event>
-Answer RunBook::change(std::string_view bytes, const Moment& moment, Event event) {
-  Request request;
-  if (!parse(request, bytes)) return Answer::failed(malformed());
-  const auto it = runs_.find(request.run());
-  if (it == runs_.end()) return Answer::failed(no_run(request.run()));
-  Status status = std::invoke(event, *it->second.run, request, moment);
-  changed(*it);
-  if (!status.is_ok()) return Answer::failed(std::move(status));
-  v1::RunResponse response;
-  *response.mutable_run() = it->second.run->row();
-  return Answer::done(response.SerializeAsString());
 }
 
 void RunBook::changed(Runs::value_type& named) {
@@ -212,32 +165,20 @@ uint64_t RunBook::closed_bytes(std::string_view run) const {
 }
 
 Answer RunBook::ask(Kind kind, std::string_view bytes) const {
-  const auto with = [&](auto request, auto answer) {
-    if (!parse(request, bytes)) return Answer::failed(malformed());
-    const Run* run = find(request.run());
-    return run == nullptr ? Answer::failed(no_run(request.run())) : answer(*run, request);
-  };
-  switch (kind) {
-    case Kind::kJoin:
-      return with(v1::JoinRequest(),
-                  [](const Run& run, const auto& request) { return run.ask_join(request); });
-    case Kind::kWatch:
-      return with(v1::WatchRequest(),
-                  [](const Run& run, const auto& request) { return run.ask_watch(request); });
-    case Kind::kDescribe:
-      return with(v1::DescribeRequest(), [&](const Run& run, const auto& request) { return run.describe(request, now_); });
-    case Kind::kLeave:
-    case Kind::kClose:
-    case Kind::kReopen:
-    case Kind::kConfigure:
-    case Kind::kFail:
-    case Kind::kPromise:
-    case Kind::kHealth:
-      return Answer::log();
-    default:
-      return Answer::failed(Status::unimplemented("kind " + std::to_string(static_cast<uint32_t>(kind)) +
-                                                  " is none of v1.Rendezvous"));
-  }
+  const Overloads read{
+      [](const Run& run, const v1::JoinRequest& request) { return run.ask_join(request); },
+      [](const Run& run, const v1::WatchRequest& request) { return run.ask_watch(request); },
+      [&](const Run& run, const v1::DescribeRequest& request) { return run.describe(request, now_); }};
+  auto answer = dispatch<Handler::kRuns>(
+      kind, bytes, kNewestClusterVersion, kMalformedRunRequest, [&]<class Row>(Row, const auto& request) {
+        if constexpr (Row::kRow.is_only_applied()) {
+          return Answer::log();
+        } else {
+          const Run* run = find(request.run());
+          return run == nullptr ? Answer::failed(no_run(request.run())) : read(*run, request);
+        }
+      });
+  return answer ? std::move(*answer) : unknown_run_kind(kind);
 }
 
 void RunBook::advance(const Moment& moment, Touched& touched) {
@@ -265,7 +206,7 @@ void RunBook::drop_due(const Moment& moment, Touched& touched) {
       forget(id, touched);
       continue;
     }
-    (void)named.second.run->close(request, moment);
+    (void)named.second.run->apply(request, moment);
     changed(named);
   }
 }
@@ -316,6 +257,7 @@ Status RunBook::load(const storage::EngineView& view) {
     for (auto& named : runs_) {
       yield_point();
       if (named.second.run->drop_version_5_fields()) changed(named);
+      if (named.second.run->drop_unknown_fields()) changed(named);
     }
     return Status::ok();
   }
@@ -325,8 +267,7 @@ Status RunBook::load(const storage::EngineView& view) {
   deadlines_.clear();
   changed_.clear();
   rows_.clear();
-  world_ = RunWorld();
-  world_.version = version_;
+  world_ = {.version = version_, .find_suspicion = std::move(world_.find_suspicion)};
   digest_ = counters_hash_ = 0;
   counters_changed_ = false;
   Status damage;
@@ -336,7 +277,7 @@ Status RunBook::load(const storage::EngineView& view) {
     RALLY_RETURN_IF_ERROR(view.scan(prefix, end, [&](std::string_view key, std::string_view value) {
       yield_point();
       message.Clear();
-      if (!parse(message, value))
+      if (!parse_run_row(message, value))
         damage = Status::data_loss("a row \"" + std::string(prefix) + "\" of the state is malformed");
       else
         damage = use(key, message);
@@ -371,6 +312,7 @@ Status RunBook::load(const storage::EngineView& view) {
     yield_point();
     index(named);
     if (named.second.run->drop_newer_fields()) changed(named);
+    if (named.second.run->drop_unknown_fields()) changed(named);
   }
   return Status::ok();
 }

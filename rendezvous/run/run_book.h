@@ -29,9 +29,9 @@
 namespace rallypoint::rendezvous {
 
 /// True if a change between these versions need not read the rows of runs and jobs again, which would take seconds for a
-/// large state. Versions 3 to 5 have the same digests and keep the same things in memory.
+/// large state. Versions 3 to 6 have the same digests and keep the same things in memory.
 inline bool can_change_in_place(ClusterVersion from, ClusterVersion to) {
-  return from != to && std::min(from, to) >= ClusterVersion::k3 && std::max(from, to) <= ClusterVersion::k5;
+  return from != to && std::min(from, to) >= ClusterVersion::k3 && std::max(from, to) <= ClusterVersion::k6;
 }
 
 class RunBook final : public Part {
@@ -61,16 +61,13 @@ class RunBook final : public Part {
   /// Sets the time of the newest applied entry, from which Describe counts remaining times.
   void set_time(Instant now) { now_ = now; }
   /// Fail asks `find` for the verdict on a hang that is suspected in a run. It returns null if none is.
-  void set_suspicions(std::function<const v1::Verdict*(std::string_view run)> find) { find_suspicion_ = std::move(find); }
+  void set_suspicions(std::function<const v1::Verdict*(std::string_view run)> find) { world_.find_suspicion = std::move(find); }
   /// See Run::hang().
   void hang(std::string_view run, uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment, Touched& touched);
   /// Deletes a closed run with all its rows, because its job was forgotten. Does nothing if the run is open.
   void forget(std::string_view run, Touched& touched);
   /// In place of advance(), which can't process them: closes the runs that have a due deadline, and forgets closed ones.
   void drop_due(const Moment& moment, Touched& touched);
-
-  /// InvalidArgument if the request is wrong whatever the state; apply() looks again.
-  static Status validate(Kind kind, std::string_view request);
 
   [[nodiscard]] const Run* find(std::string_view run) const;
   /// Whether workers of the attempt may still write.
@@ -98,11 +95,12 @@ class RunBook final : public Part {
   [[nodiscard]] Status too_many_runs() const;
   Runs::iterator create(const std::string& id, const std::string& job_key, const v1::RunConfig& config,
                         const Moment& moment);
-  Answer join(std::string_view bytes, const Moment& moment);
-  Answer health(std::string_view bytes, const Moment& moment);
-  /// `event` is called like a method of Run with the request and the moment.
-  template <class Request, class Event>
-  Answer change(std::string_view bytes, const Moment& moment, Event event);
+  Answer write(const v1::JoinRequest& request, const Moment& moment);
+  Answer write(const v1::HealthRequest& request, const Moment& moment);
+  Answer write(const v1::Lost& lost, const Moment& moment);
+  /// Any other write: it needs an existing run, and answers with its row.
+  template <class Request>
+  Answer write(const Request& request, const Moment& moment);
   void changed(Runs::value_type& named);
   /// Brings deadlines_, open_ and the sums of bytes up to date with the run.
   void index(Runs::value_type& named);
@@ -111,7 +109,6 @@ class RunBook final : public Part {
   Runs runs_;
   RunWorld world_;
   Instant now_;
-  std::function<const v1::Verdict*(std::string_view)> find_suspicion_;
   std::set<std::pair<int64_t, std::string_view>> deadlines_;  ///< of runs; views of their ids
   std::set<std::string_view> open_;
   uint64_t closed_bytes_ = 0;

@@ -43,7 +43,7 @@ Status Run::take_event(const Moment& moment, Change&& change) {
   return next.status();
 }
 
-Status Run::join(const v1::JoinRequest& request, const Moment& moment) {
+Status Run::apply(const v1::JoinRequest& request, const Moment& moment) {
   const v1::Node& node = request.node();
   std::optional<v1::RunConfig> wanted;  // the config that a new agent asks for, unless the run has it
   bool has_replaced = false;
@@ -224,7 +224,7 @@ bool Run::withdraw_challenge(std::string_view node, uint64_t incarnation) {
   return true;
 }
 
-Status Run::leave(const v1::LeaveRequest& request, const Moment& moment) {
+Status Run::apply(const v1::LeaveRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
     if (withdraw_challenge(request.node(), request.incarnation())) return Next::kNothing;
     auto found = find_agent(request.node(), request.incarnation());
@@ -247,7 +247,7 @@ Status Run::leave(const v1::LeaveRequest& request, const Moment& moment) {
   });
 }
 
-void Run::lost(const v1::Lost& lost, const Moment& moment) {
+void Run::apply(const v1::Lost& lost, const Moment& moment) {
   (void)take_event(moment, [&]() -> Result<Next> {
     if (withdraw_challenge(lost.node(), lost.incarnation())) return Next::kNothing;
     NodeRecord* record = roster_.find(lost.node());
@@ -259,7 +259,7 @@ void Run::lost(const v1::Lost& lost, const Moment& moment) {
   });
 }
 
-Status Run::fail(const v1::FailRequest& request, const Moment& moment, const v1::Verdict* suspicion) {
+Status Run::apply(const v1::FailRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
     if (request.round() > row_.last_round())
       return Status::invalid_argument("round " + std::to_string(request.round()) + " of run \"" + row_.id() +
@@ -272,17 +272,20 @@ Status Run::fail(const v1::FailRequest& request, const Moment& moment, const v1:
     auto found = find_agent(request.node(), 0);
     if (!found.is_ok()) return found.status();
     NodeRecord& record = **found;
-    if (record.row.last_round() != request.round())
+    const bool has_verdicts = world_.version >= ClusterVersion::k5;
+    const bool is_weighed = has_verdicts && request.has_failure();
+    const std::optional<SeatInRound> place = find_seat(request.node(), request.round());
+    // Before the first round, a report without `failure` has always been accepted. It changes nothing.
+    if (!place && (request.round() != 0 || is_weighed))
       return Status::failed_precondition("node \"" + request.node() + "\" had no seat in round " +
                                          std::to_string(request.round()));
     const std::string reason = "a worker on node " + request.node() + " failed" +
                                (request.reason().empty() ? "" : ": " + request.reason());
-    const bool has_verdicts = world_.version >= ClusterVersion::k5;
     // Without `failure`, the first report is the root cause, and later ones are its consequences.
     if (is_resizing()) {  // the first node that stops its workers makes those of the others fail
       break_round(resize_cause() + "; meanwhile " + reason, "", v1::RoundEnd::RESIZED);
-    } else if (has_verdicts && request.has_failure()) {
-      weigh_failure(record, request, suspicion);
+    } else if (is_weighed) {
+      weigh_failure(record, *place, request);
     } else if (row_.state() == v1::RUNNING) {
       break_round(reason, request.node(), v1::RoundEnd::WORKER_FAILED);
       mark_cause_provisional(kWorkerFailed, record);
@@ -307,7 +310,7 @@ void Run::hang(uint64_t round, const v1::Verdict& verdict, const std::string& re
   });
 }
 
-Status Run::promise(const v1::PromiseRequest& request, const Moment& moment) {
+Status Run::apply(const v1::PromiseRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
     if (request.for_ms() < 0 || request.for_ms() > kPromiseMsMax)
       return Status::invalid_argument("for_ms is " + std::to_string(request.for_ms()) +
@@ -328,7 +331,7 @@ Status Run::promise(const v1::PromiseRequest& request, const Moment& moment) {
   });
 }
 
-Status Run::health(const v1::HealthRequest& request, const Moment& moment) {
+Status Run::apply(const v1::HealthRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
     if (request.valid_ms() < 0 || request.valid_ms() > 30 * kPromiseMsMax)
       return Status::invalid_argument("valid_ms is " + std::to_string(request.valid_ms()) +
@@ -353,7 +356,7 @@ Status Run::health(const v1::HealthRequest& request, const Moment& moment) {
   });
 }
 
-Status Run::close(const v1::CloseRequest& request, const Moment& moment) {
+Status Run::apply(const v1::CloseRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
     if (row_.state() == v1::CLOSED) return Next::kNothing;
     close_run(request.by(), request.reason(), request.succeeded());
@@ -361,7 +364,7 @@ Status Run::close(const v1::CloseRequest& request, const Moment& moment) {
   });
 }
 
-Status Run::reopen(const v1::ReopenRequest& request, const Moment& moment) {
+Status Run::apply(const v1::ReopenRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
     if (row_.state() != v1::CLOSED) {
       if (request.job_key().empty() || request.job_key() == row_.job_key()) return Next::kNothing;
@@ -391,7 +394,7 @@ Status Run::reopen(const v1::ReopenRequest& request, const Moment& moment) {
   });
 }
 
-Status Run::configure(const v1::ConfigureRequest& request, const Moment& moment) {
+Status Run::apply(const v1::ConfigureRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
     auto config = merged_config(row_.config(), request.config());
     if (!config.is_ok()) return config.status();

@@ -9,23 +9,18 @@
 #include <string_view>
 
 #include "raft/base/status.h"
-#include "rendezvous/kinds.h"
+#include "rendezvous/methods.h"
 #include "rendezvous/rendezvous.pb.h"
 
 namespace rallypoint::rendezvous {
 
-// InvalidArgument names the field, what it has and what is allowed.
-Status validate(const v1::JoinRequest& request);
-Status validate(const v1::WatchRequest& request);
-Status validate(const v1::LeaveRequest& request);
-Status validate(const v1::CloseRequest& request);
-Status validate(const v1::ReopenRequest& request);
-Status validate(const v1::ConfigureRequest& request);
-Status validate(const v1::FailRequest& request);
-Status validate(const v1::PromiseRequest& request);
-Status validate(const v1::HealthRequest& request);
-Status validate(const v1::DescribeRequest& request);
+/// The limit of a text in a request. rendezvous/methods.h declares the checks of whole requests.
 Status validate_text(const char* name, const std::string& text);
+
+/// True if the right to read the run is enough for it. The watch of an agent is also its heartbeat.
+inline bool only_reads(const v1::WatchRequest& request) {
+  return request.node().empty();
+}
 
 /// One agent: a node of a run, as long as its process lives.
 struct AgentId {

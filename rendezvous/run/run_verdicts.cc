@@ -74,18 +74,19 @@ bool Run::is_better_cause(const v1::FailRequest& request, int64_t raised_us) con
   return failure.has_exception() || raised_us <= row_.ended_raised_us() + kExitNoticedUs;
 }
 
-void Run::weigh_failure(NodeRecord& record, const v1::FailRequest& request, const v1::Verdict* suspicion) {
+void Run::weigh_failure(NodeRecord& record, const SeatInRound& place, const v1::FailRequest& request) {
   const v1::WorkerFailure& failure = request.failure();
   const int64_t raised_us =
-      now_us() - std::clamp<int64_t>(failure.age_us(), 0, now_us() - round_->began_us());
+      now_us() - std::clamp<int64_t>(failure.age_us(), 0, now_us() - place.round.began_us());
   const bool breaks = row_.state() == v1::RUNNING;
   if (!breaks && !is_better_cause(request, raised_us)) return;
 
   v1::Verdict verdict;
   std::string cause = failure_text(request);
   if (!failure.is_consequence()) {
-    verdict = verdict_on_failure(request, round_->seats(static_cast<int>(record.row.last_rank())));
-  } else if (suspicion != nullptr) {  // PyTorch's own timeout has ended a hang.
+    verdict = verdict_on_failure(request, place.seat);
+  } else if (const v1::Verdict* suspicion = world_.find_suspicion(row_.id())) {
+    // PyTorch's own timeout has ended a hang.
     verdict = *suspicion;
     cause = hang_text(verdict, "") + "; then " + cause;
   } else {

@@ -113,4 +113,24 @@ bool must_log(const v1::StoreRequest& request) {
   }
 }
 
+bool may_be_held(const v1::StoreRequest& request) {
+  return request.operation() == v1::STORE_QUEUE_POP || request.operation() == v1::STORE_BARRIER;
+}
+
+bool only_reads(const v1::StoreRequest& request) {
+  switch (request.operation()) {
+    case v1::STORE_GET:
+    case v1::STORE_WAIT:
+    case v1::STORE_CHECK:
+    case v1::STORE_COUNT:
+    case v1::STORE_QUEUE_LENGTH:
+    case v1::STORE_LIST:
+    case v1::STORE_ATTEMPT:
+    case v1::STORE_FETCH:
+      return true;
+    default:
+      return false;
+  }
+}
+
 }  // namespace rallypoint::rendezvous

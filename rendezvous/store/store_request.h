@@ -8,7 +8,7 @@
 #include <string_view>
 
 #include "raft/base/status.h"
-#include "rendezvous/store.pb.h"
+#include "rendezvous/methods.h"
 
 namespace rallypoint::rendezvous {
 
@@ -32,11 +32,13 @@ inline bool is_port_operation(v1::StoreOperation operation) {
 /// The answer of every release to an operation of a later one.
 Status unknown_operation(v1::StoreOperation operation);
 
-/// InvalidArgument names the field, what it has and what is allowed.
-Status validate(const v1::StoreRequest& request);
 /// Whether it changes something for certain. What is not known before it is looked at (the operand 0, a queue
 /// that may be empty) begins as a question.
 bool must_log(const v1::StoreRequest& request);
+/// True if it is a write that may wait for other clients.
+bool may_be_held(const v1::StoreRequest& request);
+/// True if the right to read the run is enough for it.
+bool only_reads(const v1::StoreRequest& request);
 /// A key as text for a message: what is not printable escaped, the rest of a long one left out.
 std::string printable(std::string_view key);
 

@@ -74,12 +74,14 @@ size_t StoreTable::queue_length(std::string_view name) const {
 Status StoreTable::room_for(size_t entries, uint64_t bytes, const Limits& limits) const {
   const std::string table =
       "the worker store of run '" + run_ + "', attempt " + std::to_string(attempt_) + ", is full: ";
-  if (keys_.size() + items_ + entries > limits.entries_max)
-    return Status::resource_exhausted(table + std::to_string(keys_.size() + items_) +
+  Size used{keys_.size() + items_, bytes_};
+  used.remove(leftovers_);
+  if (used.entries + entries > limits.entries_max)
+    return Status::resource_exhausted(table + std::to_string(used.entries) +
                                       " keys and queue items of at most " +
                                       std::to_string(limits.entries_max));
-  if (bytes_ + bytes > limits.bytes_max)
-    return Status::resource_exhausted(table + std::to_string(bytes_) + " bytes of at most " +
+  if (used.bytes + bytes > limits.bytes_max)
+    return Status::resource_exhausted(table + std::to_string(used.bytes) + " bytes of at most " +
                                       std::to_string(limits.bytes_max));
   return Status::ok();
 }
@@ -89,6 +91,7 @@ void StoreTable::set(std::string_view key, std::string_view value, storage::Writ
   const auto it = keys_.find(key);
   if (it != keys_.end()) {
     if (it->second.bytes != value) revoke_pattern_of(key, rows);
+    set_leftover(key, it->second, false, rows);
     digest_ -= row_hash(row, it->second.bytes);
     bytes_ -= it->second.bytes.size();
     it->second.bytes = value;
@@ -107,6 +110,7 @@ bool StoreTable::erase(std::string_view key, storage::WriteBatch& rows) {
   revoke_pattern_of(key, rows);
   std::string row = key_row(key);
   set_kept(it->second.is_kept, false, 'k', key, rows);
+  set_leftover(key, it->second, false, rows);
   digest_ -= row_hash(row, it->second.bytes);
   bytes_ -= it->first.size() + it->second.bytes.size();
   keys_.erase(it);
@@ -137,6 +141,8 @@ std::string StoreTable::pop(std::string_view name, storage::WriteBatch& rows) {
   bytes_ -= name.size() + item.size();
   digest_ -= row_hash(row, item);
   rows.erase(std::move(row));
+  if (queue.leftovers_end != 0) leftovers_.remove({1, name.size() + item.size()});
+  if (queue.leftovers_end == queue.first) set_leftovers_end(name, queue, 0, rows);
   // An empty queue is forgotten, its places are used again: nobody can tell.
   if (queue.items.empty()) {
     set_kept(queue.is_kept, false, 'q', name, rows);
@@ -260,6 +266,7 @@ void StoreTable::erase_all(storage::WriteBatch& rows) {
   ports_.clear();
   created_wall_us_.reset();
   items_ = kept_ = revoked_patterns_ = 0;
+  leftovers_ = {};
   bytes_ = digest_ = 0;
 }
 
@@ -310,6 +317,8 @@ bool StoreTable::load(std::string_view row, std::string_view value) {
   } else if (kind == 't' && rest.empty() && value.size() == 8) {
     std::string_view fields = value;
     created_wall_us_ = static_cast<int64_t>(*cut_number<uint64_t>(fields));
+  } else if (kind == 'y') {
+    if (!load_leftover(rest, value)) return false;
   } else if (kind != 'x' || !value.empty() || !load_kept(rest)) {
     return false;
   }

@@ -10,6 +10,9 @@
 //   "w" run_length:u16 run attempt:u64 't'                                -> created_wall_us:u64
 //   "w" run_length:u16 run attempt:u64 'x' 'k' key                        -> -, the key is kept
 //   "w" run_length:u16 run attempt:u64 'x' 'q' name                       -> -, the queue is kept
+// From cluster version 6 on:
+//   "w" run_length:u16 run attempt:u64 'y' 'k' key                        -> -, the key is a leftover
+//   "w" run_length:u16 run attempt:u64 'y' 'q' name                       -> place:u64 behind its leftovers
 //
 // Pure; owned by the worker store. Every change goes to the rows at once, in order: a batch may hold a row
 // twice.
@@ -49,6 +52,13 @@ class StoreTable {
     int64_t period = 0;
     Instant renewed;
   };
+  /// Of some keys and queue items.
+  struct Size {
+    size_t entries = 0;
+    uint64_t bytes = 0;
+    void add(const Size& more) { entries += more.entries, bytes += more.bytes; }
+    void remove(const Size& less) { entries -= less.entries, bytes -= less.bytes; }
+  };
   StoreTable(std::string run, uint64_t attempt);
   static std::string prefix_of(std::string_view run, uint64_t attempt);
 
@@ -68,7 +78,7 @@ class StoreTable {
   [[nodiscard]] const auto& all() const { return keys_; }
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
   [[nodiscard]] uint64_t digest() const { return digest_; }
-  /// ResourceExhausted if so much more would not fit.
+  /// ResourceExhausted if so much more would not fit. Leftovers do not count.
   [[nodiscard]] Status room_for(size_t entries, uint64_t bytes, const Limits& limits) const;
 
   void set(std::string_view key, std::string_view value, storage::WriteBatch& rows);
@@ -90,6 +100,20 @@ class StoreTable {
   [[nodiscard]] size_t kept() const { return kept_; }
   /// Like clear(), except for what is kept.
   void erase_unkept(storage::WriteBatch& rows);
+
+  // A leftover is a key or queue item that was there, and not kept, when the job ended. A key stops being one
+  // when it is written.
+  /// What mark_leftovers() would mark. O(n).
+  [[nodiscard]] Size unkept() const;
+  /// They replace any earlier ones.
+  void mark_leftovers(storage::WriteBatch& rows);
+  void erase_leftovers(storage::WriteBatch& rows);
+  [[nodiscard]] const Size& leftovers() const { return leftovers_; }
+  [[nodiscard]] bool is_leftover(std::string_view key) const;
+  /// True if the table has leftovers, and would be empty without them.
+  [[nodiscard]] bool has_only_leftovers() const {
+    return leftovers_.entries != 0 && leftovers_.entries == keys_.size() + items_ && ports_.empty();
+  }
 
   /// nullopt = the table has no such row. clear() and erase_all() remove it.
   [[nodiscard]] std::optional<int64_t> created_wall_us() const { return created_wall_us_; }
@@ -117,10 +141,12 @@ class StoreTable {
   struct Value {
     std::string bytes;
     bool is_kept = false;
+    bool is_leftover = false;
   };
   struct Queue {
     std::deque<std::string> items;
     uint64_t first = 1;  ///< place of the oldest
+    uint64_t leftovers_end = 0;  ///< the items before this place are leftovers; 0 = none is
     bool is_kept = false;
   };
   [[nodiscard]] std::string key_row(std::string_view key) const { return wait_key(key); }
@@ -130,6 +156,14 @@ class StoreTable {
   void set_kept(bool& flag, bool is_kept, char kind, std::string_view name, storage::WriteBatch& rows);
   /// Takes what follows the 'x' of a row. False = it names no key or queue.
   bool load_kept(std::string_view name);
+  /// Changes the mark, its row and leftovers_.
+  void set_leftover(std::string_view key, Value& value, bool is_leftover, storage::WriteBatch& rows);
+  /// Changes the mark and its row.
+  void set_leftovers_end(std::string_view name, Queue& queue, uint64_t end, storage::WriteBatch& rows);
+  /// Of the first `items` of the queue.
+  static Size size_of(std::string_view name, const Queue& queue, size_t items);
+  /// Takes what follows the 'y' of a row. False = it does not fit the keys and queues.
+  bool load_leftover(std::string_view name, std::string_view value);
 
   std::string run_;
   uint64_t attempt_;
@@ -142,6 +176,7 @@ class StoreTable {
   std::optional<int64_t> created_wall_us_;
   size_t items_ = 0;
   size_t kept_ = 0;
+  Size leftovers_;
   uint64_t bytes_ = 0;
   uint64_t digest_ = 0;
 };

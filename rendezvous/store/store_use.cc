@@ -1,4 +1,4 @@
-// What worker stores count against quotas. These are replicated rules of cluster version 5.
+// What worker stores count against quotas. These are replicated rules from cluster version 5 on.
 #include <algorithm>
 
 #include "rendezvous/store/store_request.h"
@@ -15,10 +15,13 @@ constexpr size_t kCountedPatternBytes = 512;
 /// Of a 64-bit number in text.
 constexpr size_t kCounterBytesMax = 20;
 
+/// Without its leftovers.
 SpaceUse use_of_table(const StoreTable* table) {
-  if (table == nullptr) return {};
-  const auto entries = static_cast<int64_t>(table->keys() + table->queue_items());
-  const uint64_t contents = table->bytes() + table->patterns().size() * kCountedPatternBytes +
+  if (table == nullptr || table->has_only_leftovers()) return {};
+  const auto entries =
+      static_cast<int64_t>(table->keys() + table->queue_items() - table->leftovers().entries);
+  const uint64_t contents = table->bytes() - table->leftovers().bytes +
+                            table->patterns().size() * kCountedPatternBytes +
                             table->ports().size() * StoreRequestLimits::kPortNameBytesMax;
   return {.bytes = kStoreTableBytes + entries * kStoreEntryBytes + static_cast<int64_t>(contents),
           .keys = entries,
@@ -32,7 +35,7 @@ SpaceUse use_of_entry(std::string_view name, size_t value_bytes) {
 /// A value that shrinks gives no credit, because a request may name its key many times.
 SpaceUse growth_of_key(const StoreTable& table, std::string_view key, size_t value_bytes) {
   const std::string* old = table.find(key);
-  if (old == nullptr) return use_of_entry(key, value_bytes);
+  if (old == nullptr || table.is_leftover(key)) return use_of_entry(key, value_bytes);
   return {.bytes = static_cast<int64_t>(value_bytes - std::min(value_bytes, old->size()))};
 }
 
@@ -46,7 +49,8 @@ SpaceUse growth_of_table(const StoreTable& table, const v1::StoreRequest& reques
       return growth;
     case v1::STORE_ADD:
     case v1::STORE_BARRIER:
-      return old == nullptr ? use_of_entry(request.keys(0), kCounterBytesMax) : growth;
+      if (old != nullptr && !table.is_leftover(request.keys(0))) return growth;
+      return use_of_entry(request.keys(0), kCounterBytesMax);
     case v1::STORE_COMPARE_SET:
       if (old != nullptr ? *old != request.values(0) : !request.values(0).empty()) return growth;
       return growth_of_key(table, request.keys(0), request.values(1).size());
@@ -70,22 +74,28 @@ SpaceUse growth_of_table(const StoreTable& table, const v1::StoreRequest& reques
 SpaceUse WorkerStore::growth_of(const v1::StoreRequest& request) const {
   const auto table = find(request);
   if (!table.is_ok()) return {};
-  if (*table != nullptr) {
-    // While an attempt is under way, a port does not attach to the table of attempt 0.
-    if (is_port_operation(request.operation()) && !changes_ports(**table, request)) return {};
-    return growth_of_table(**table, request);
-  }
+  // While an attempt is under way, a port does not attach to the table of attempt 0.
+  const auto growth_in = [&](const StoreTable& present) {
+    const bool is_void = is_port_operation(request.operation()) && !changes_ports(present, request);
+    return is_void ? SpaceUse() : growth_of_table(present, request);
+  };
+  if (*table != nullptr && !(*table)->has_only_leftovers()) return growth_in(**table);
   const StoreTable empty(request.run(), 0);
-  if (is_port_operation(request.operation()) && !changes_ports(empty, request)) return {};
-  SpaceUse growth = growth_of_table(empty, request);
+  SpaceUse growth = growth_in(*table != nullptr ? **table : empty);
   if (growth != SpaceUse()) growth += use_of_table(&empty);
   return growth;
+}
+
+int64_t WorkerStore::counted_leftover_bytes(const StoreTable::Size& size) {
+  if (size.entries == 0) return 0;
+  return kStoreTableBytes + static_cast<int64_t>(size.entries * kStoreEntryBytes + size.bytes);
 }
 
 void WorkerStore::measure(Runs::value_type& named) {
   Run& run = named.second;
   SpaceUse use = use_of_table(run.table.get());
   use += use_of_table(run.loose.get());
+  if (run.loose) use.leftover_bytes = counted_leftover_bytes(run.loose->leftovers());
   const SpaceUse change = use - std::exchange(run.measured, use);
   use_ += change;
   report_use(named.first, change);

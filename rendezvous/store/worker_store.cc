@@ -87,35 +87,6 @@ void WorkerStore::end_attempt(const std::string& name, uint64_t attempt, Touched
   if (!it->second.loose) runs_.erase(it);
 }
 
-void WorkerStore::end_job(std::string_view name, Instant now) {
-  const auto run = runs_.find(name);
-  if (version_ < ClusterVersion::k5 || run == runs_.end() || !run->second.loose) return;
-  StoreTable& table = *run->second.loose;
-  const uint64_t bytes_before = table.bytes(), digest_before = table.digest();
-  const auto created = table.created_wall_us();
-  table.erase_unkept(rows_);
-  detach_silent_ports(table, now, rows_);
-  if (!table.created_wall_us()) table.set_created(created, rows_);
-  bytes_ += table.bytes() - bytes_before;
-  tables_digest_ += table.digest() - digest_before;
-  settle_loose(run);
-}
-
-void WorkerStore::settle_loose(Runs::iterator it) {
-  Run& run = it->second;
-  if (run.loose->is_empty()) {
-    // An empty table has no rows, so a member that restarts would not have it either.
-    tables_digest_ -= run.loose->digest();
-    run.loose->set_created(std::nullopt, rows_);
-    run.loose.reset();
-  }
-  inherited_ -= run.is_inherited ? 1 : 0;
-  run.is_inherited = run.loose && run.loose->created_wall_us() == 0;
-  inherited_ += run.is_inherited ? 1 : 0;
-  measure(*it);
-  if (!run.loose && run.attempt == 0) runs_.erase(it);
-}
-
 /// Deletes the run's attempt and its table, and wakes the calls that wait for its keys.
 void WorkerStore::drop(Run& run, Touched& touched) {
   if (run.attempt == 0) return;
@@ -151,12 +122,13 @@ Result<const StoreTable*> WorkerStore::find(const v1::StoreRequest& request) con
 Result<StoreTable*> WorkerStore::table_for(const v1::StoreRequest& request) {
   auto found = find(request);
   if (!found.is_ok()) return found.status();
-  if (*found != nullptr) return const_cast<StoreTable*>(*found);
-  if (counted_stores() >= stores_max())
+  const bool is_new = *found == nullptr || ((*found)->has_only_leftovers() && growth_of(request).stores != 0);
+  if (is_new && counted_stores() >= stores_max())
     return Status::resource_exhausted(
         "there are " + std::to_string(runs_.size()) +
         " runs with a worker store already" +
         (version_ >= ClusterVersion::k5 ? kHowToFreeStores : "; clear one that is not needed any more"));
+  if (*found != nullptr) return const_cast<StoreTable*>(*found);
   Run& run = runs_[request.run()];
   run.loose = std::make_unique<StoreTable>(request.run(), 0);
   return run.loose.get();
@@ -227,7 +199,7 @@ Status WorkerStore::room_for(const StoreTable& table, const v1::StoreRequest& re
   for (const std::string& key : request.keys()) bytes += key.size();
   for (const std::string& value : request.values())
     bytes += value.size() + (request.operation() == v1::STORE_QUEUE_PUSH ? request.keys(0).size() : 0);
-  if (bytes_ + bytes > limits.bytes_max)
+  if (bytes_ + bytes > limits.bytes_max + static_cast<uint64_t>(use_.leftover_bytes))
     return Status::resource_exhausted(
         "the worker stores of this cluster are full: " + std::to_string(bytes_) + " bytes of at most " +
         std::to_string(limits.bytes_max) + (version_ >= ClusterVersion::k5 ? kHowToFreeStores : ""));
@@ -450,6 +422,16 @@ void WorkerStore::migrate(StoreTable& table) {
 }
 
 Status WorkerStore::load(const storage::EngineView& view) {
+  // Versions 5 and 6 have the same rows but for the leftovers. Both have quotas, which count what is reported.
+  const ClusterVersion before = std::exchange(loaded_version_, version_);
+  if (before == version_ || std::min(before, version_) < ClusterVersion::k5)
+    RALLY_RETURN_IF_ERROR(read_rows(view));
+  if (version_ < ClusterVersion::k6)
+    for (auto it = runs_.begin(); it != runs_.end();) erase_leftovers((it++)->first);
+  return Status::ok();
+}
+
+Status WorkerStore::read_rows(const storage::EngineView& view) {
   runs_.clear();
   rows_.clear();
   bytes_ = attempts_digest_ = tables_digest_ = 0;

@@ -11,6 +11,10 @@
 // to store them until they are cleared, and the rows of versions 2 to 4 do not say which version wrote a key.
 // The exception is a table that those versions were about to remove with the last client of a port.
 //
+// From cluster version 6 on, the keys that would end with the job stay as leftovers, so that its driver can
+// read the result. They count against no quota and no other limit, and the owner removes them
+// (erase_leftovers). Whatever is written after the end is no leftover, and reaches the next launch.
+//
 // Pure; see rendezvous/part.h.
 #pragma once
 
@@ -37,6 +41,7 @@ class WorkerStore final : public Part {
     StoreTable::Limits table;
     size_t runs_max = 20'000;                ///< see counted_stores()
     uint64_t bytes_max = uint64_t{8} << 30;  ///< of all tables; they are in memory
+    int64_t leftover_bytes_max = 256 << 20;  ///< of SpaceUse::leftover_bytes; the owner keeps to it
   };
   static constexpr char kAttemptRowPrefix = 'a';  ///< + run: its attempt, u64 big-endian
 
@@ -50,9 +55,11 @@ class WorkerStore final : public Part {
   void end_attempt(const std::string& run, uint64_t attempt, Touched& touched);
   /// 0 = none.
   [[nodiscard]] uint64_t attempt_of(std::string_view run) const;
-  /// The job of the run has ended. Removes what is not kept from the table of attempt 0.
-  /// Does nothing before cluster version 5.
+  /// The job of the run has ended. What is not kept in the table of attempt 0 becomes leftovers. It is removed
+  /// in cluster version 5, and if it exceeds leftover_bytes_max() by itself. Does nothing before version 5.
   void end_job(std::string_view run, Instant now);
+  [[nodiscard]] bool has_leftovers(std::string_view run) const;
+  void erase_leftovers(std::string_view run);
   /// The run whose table of attempt 0 has accepted a request from the log since the last call; empty = none.
   std::string take_used_run() { return std::exchange(used_run_, {}); }
 
@@ -84,6 +91,7 @@ class WorkerStore final : public Part {
   }
   [[nodiscard]] int64_t stores_max() const { return static_cast<int64_t>(limits_.runs_max); }
   [[nodiscard]] int64_t bytes_max() const { return static_cast<int64_t>(limits_.bytes_max); }
+  [[nodiscard]] int64_t leftover_bytes_max() const { return limits_.leftover_bytes_max; }
 
   /// Grows whenever a cached key may have changed (rendezvous/tcpstore/cache_rules.h). It is not replicated.
   [[nodiscard]] uint64_t revocations() const { return revocations_; }
@@ -117,12 +125,17 @@ class WorkerStore final : public Part {
   Answer pop(StoreTable& table, const v1::StoreRequest& request);
   Answer update_port(StoreTable& table, const v1::StoreRequest& request, Instant now);
   void set_and_wake(StoreTable& table, std::string_view key, std::string_view value, Touched& touched);
+  Status read_rows(const storage::EngineView& view);
   /// False if the row is malformed.
   bool load_table_row(std::string_view key, std::string_view value);
   [[nodiscard]] bool changes_ports(const StoreTable& table, const v1::StoreRequest& request) const;
   /// Answers without changing the table, or says that the request must wait or go through the log.
   [[nodiscard]] Answer read(const StoreTable& table, const v1::StoreRequest& request) const;
   void drop(Run& run, Touched& touched);
+  /// Calls `change` with the run's table of attempt 0, if it has one. The table keeps its time of creation.
+  void change_loose(std::string_view run, const std::function<void(StoreTable&)>& change);
+  /// What these keys and items would count as leftovers.
+  static int64_t counted_leftover_bytes(const StoreTable::Size& size);
   /// Call this after each change of `loose`. It deletes an empty table, and with it a run without an attempt.
   void settle_loose(Runs::iterator run);
   /// Call this after each change of a run's tables, and before the run is erased.
@@ -131,6 +144,7 @@ class WorkerStore final : public Part {
   void migrate(StoreTable& table);
 
   Limits limits_;
+  ClusterVersion loaded_version_ = ClusterVersion::k1;  ///< of the last load()
   Runs runs_;
   /// The runs with is_inherited. They do not count for runs_max, because earlier versions have left tables
   /// behind until they reached it.

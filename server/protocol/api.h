@@ -25,7 +25,7 @@
 #include "raft/base/space_use.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
-#include "rendezvous/kinds.h"
+#include "rendezvous/method.h"
 #include "server/obs/histogram.h"
 #include "server/protocol/memory_account.h"
 #include "server/state/v3_kinds.h"
@@ -124,7 +124,7 @@ struct V3WatchFlow { Call call; bool open = true; };
 /// It may be held until there is something to answer (rendezvous/part.h): with no `timeout`, as long as its client stays.
 struct RallyCall {
   Call call;
-  rendezvous::Kind kind = rendezvous::Kind::kNone;
+  rendezvous::Kind kind = {};
   Bytes message;
   bool logged = false;  ///< it changes something: through the log at once; else it is a linearizable question
   Duration timeout;

@@ -2,16 +2,12 @@
 
 #include <algorithm>
 
+#include "rendezvous/dispatch.h"
 #include "server/requests/inspect_list.h"
 #include "server/requests/inspect_tokens.h"
 
 namespace rallypoint::server {
 namespace {
-
-template <class Request>
-const Request* inspection_as(const google::protobuf::Message& message) {
-  return message.GetDescriptor() == Request::descriptor() ? static_cast<const Request*>(&message) : nullptr;
-}
 
 v1::InspectClusterResponse own_part_of_cluster_view(auth::Caller caller, const ReadContext& context) {
   const StateMachine& machine = context.machine;
@@ -40,28 +36,28 @@ v1::InspectClusterResponse own_part_of_cluster_view(auth::Caller caller, const R
 
 std::unique_ptr<LongRead> make_inspect_list(const google::protobuf::Message& message, auth::Caller caller,
                                             DirectoryCounts& counts) {
-  if (const auto* request = inspection_as<v1::InspectKeysRequest>(message))
-    return list_keys(*request, caller, counts);
-  if (const auto* request = inspection_as<v1::InspectSpaceRequest>(message))
-    return list_space(*request, caller);
-  if (const auto* request = inspection_as<v1::InspectLeasesRequest>(message))
-    return list_leases(*request, caller);
-  if (const auto* request = inspection_as<v1::InspectLocksRequest>(message))
-    return list_locks(*request, caller);
-  if (const auto* request = inspection_as<v1::ListTokensRequest>(message))
-    return list_run_tokens(*request, caller);
-  const auto* request = inspection_as<v1::InspectTorchRunsRequest>(message);
-  RALLY_CHECK(request != nullptr, "request", message.GetTypeName());
-  return list_torch_runs(*request, caller);
+  const rendezvous::Overloads make{
+      [&](const v1::InspectKeysRequest& request) { return list_keys(request, caller, counts); },
+      [&](const v1::InspectSpaceRequest& request) { return list_space(request, caller); },
+      [&](const v1::InspectLeasesRequest& request) { return list_leases(request, caller); },
+      [&](const v1::InspectLocksRequest& request) { return list_locks(request, caller); },
+      [&](const v1::InspectTorchRunsRequest& request) { return list_torch_runs(request, caller); },
+      [&](const v1::ListTokensRequest& request) { return list_run_tokens(request, caller); }};
+  std::unique_ptr<LongRead> list;
+  rendezvous::for_each_method([&]<class Row>(Row) {
+    if constexpr (Row::kRow.handler == rendezvous::Handler::kInspect)
+      if (message.GetDescriptor() == Row::Request::descriptor())
+        list = make(static_cast<const typename Row::Request&>(message));
+  });
+  RALLY_CHECK(list != nullptr, "request", message.GetTypeName());
+  return list;
 }
 
 }  // namespace
 
 Status check_inspection(const google::protobuf::Message& request, auth::Caller caller,
                         const auth::Policy& policy) {
-  const bool needs_root = inspection_as<v1::InspectSpaceRequest>(request) != nullptr ||
-                          inspection_as<v1::ListTokensRequest>(request) != nullptr ||
-                          inspection_as<v1::InspectClientsRequest>(request) != nullptr;
+  const bool needs_root = rendezvous::method_of(request).rights == rendezvous::Rights::kRoot;
   return needs_root ? policy.check_root(caller) : policy.check_user(caller);
 }
 
@@ -69,7 +65,7 @@ void inspect(const V3Read& read, const ReadContext& context, RequestQueues& queu
   if (read.kind == V3Read::Kind::kInspect)
     return queues.long_reads.add(read.call, make_inspect_list(*read.message, read.call.caller, counts),
                                  context.at);
-  if (inspection_as<v1::InspectClusterRequest>(*read.message) != nullptr)
+  if (read.message->GetDescriptor() == v1::InspectClusterRequest::descriptor())
     return queues.replies.add(read.call,
                               Bytes(own_part_of_cluster_view(read.call.caller, context).SerializeAsString()));
   v1::InspectClientsResponse response;

@@ -5,6 +5,7 @@
 #include "raft/base/liveness.h"
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
+#include "rendezvous/dispatch.h"
 #include "server/requests/access_checks.h"
 #include "server/requests/job_status_read.h"
 #include "server/state/access_rules.h"
@@ -41,13 +42,6 @@ Bytes with_long_grace(rendezvous::Kind kind, std::string response, const StateMa
   return Bytes(std::move(response));
 }
 
-v1::WatchRequest watch_request_of(const RallyCall& call) {
-  v1::WatchRequest request;
-  if (call.kind == rendezvous::Kind::kWatch)
-    request.ParseFromArray(call.message.data(), static_cast<int>(call.message.size()));
-  return request;
-}
-
 Status check_rally_access(const RallyCall& call, const StateMachine& machine) {
   return AccessRules(machine, call.call.caller).check_rally(call.kind, call.message.view());
 }
@@ -66,37 +60,36 @@ Answer ask_as_caller(const RallyCall& call, const StateMachine& machine) {
   return machine.rally().jobs().list(request, may_read);
 }
 
-/// Refuses quotas and StoreRequest.keep while the cluster would ignore them, and a change of
-/// RunConfig.stall_ms while older members would store that field twice.
+/// The call's request, or an empty one if it is of another kind.
+template <class Request>
+Request request_of(const RallyCall& call, rendezvous::Kind kind) {
+  Request request;
+  if (call.kind == kind) request.ParseFromArray(call.message.data(), static_cast<int>(call.message.size()));
+  return request;
+}
+
+/// Refuses a write or a field that members of an earlier release would ignore or mishandle.
 Status check_version(const RallyCall& call, const StateMachine& machine) {
-  if (call.kind == rendezvous::Kind::kConfigure && machine.cluster_version() < ClusterVersion::k5)
-    if (v1::ConfigureRequest change;
-        change.ParseFromString(call.message.to_string()) && change.config().has_stall_ms())
-      return Status::failed_precondition("stall_ms needs cluster version 5.0, and this cluster has " +
-                                         text_of(machine.cluster_version()) + "; upgrade all members");
-  if (call.kind == rendezvous::Kind::kSetQuota && machine.cluster_version() < ClusterVersion::k5)
-    return Status::failed_precondition("quotas need cluster version 5.0, and this cluster has " +
-                                       text_of(machine.cluster_version()) + "; upgrade all members");
-  if (call.kind != rendezvous::Kind::kStoreCall || machine.cluster_version() >= ClusterVersion::k5)
-    return Status::ok();
-  v1::StoreRequest request;
-  if (!request.ParseFromArray(call.message.data(), static_cast<int>(call.message.size())) || !request.keep())
-    return Status::ok();
-  return Status::failed_precondition("keep needs cluster version 5.0, and this cluster has " +
-                                     text_of(machine.cluster_version()) + "; upgrade all members");
-}
-
-/// Reads that never park, and whose answers can have many megabytes.
-bool is_listing(rendezvous::Kind kind) {
   using enum rendezvous::Kind;
-  return kind == kListJobs || kind == kJobHistory || kind == kListParams || kind == kWorkers ||
-         kind == kListStores || rendezvous::is_job_status(kind);
-}
-
-/// Reads of one job, parameter or run. Unlike the calls that keep a run going, they may wait for memory.
-bool is_lookup(rendezvous::Kind kind) {
-  using enum rendezvous::Kind;
-  return kind == kShowJob || kind == kWaitJob || kind == kGetParam || kind == kDescribe;
+  const ClusterVersion version = machine.cluster_version();
+  const auto needs = [&](std::string_view what, ClusterVersion since) {
+    return Status::failed_precondition(std::string(what) + " needs cluster version " + text_of(since) +
+                                       ", and this cluster has " + text_of(version) +
+                                       "; upgrade all members");
+  };
+  if (const rendezvous::Method& method = rendezvous::method_of(call.kind);
+      method.logged == rendezvous::Logged::kAlways && version < method.since)
+    return needs(method.path, method.since);
+  if (version >= ClusterVersion::k6) return Status::ok();
+  // The state machine refuses this one too, but members of cluster version 5 would crash on it.
+  if (const auto fail = request_of<v1::FailRequest>(call, kFail); fail.has_failure() && fail.round() == 0)
+    return Status::failed_precondition(
+        "round is 0, but the failure of a worker needs the number of its round");
+  if (version >= ClusterVersion::k5) return Status::ok();
+  if (request_of<v1::ConfigureRequest>(call, kConfigure).config().has_stall_ms())
+    return needs("stall_ms", ClusterVersion::k5);  // They would store that field twice.
+  return request_of<v1::StoreRequest>(call, kStoreCall).keep() ? needs("keep", ClusterVersion::k5)
+                                                               : Status::ok();
 }
 
 /// True for a repeated pop to which an empty queue is no answer. An earlier try may have taken an item whose
@@ -130,7 +123,7 @@ void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
   id_of_call_[call_key(open.request.call)] = open.id;
   if (const auto agent = rendezvous::agent_of(open.request.kind, open.request.message.view())) {
     open.agent = agent->key();
-    open.long_grace = watch_request_of(open.request).long_grace();
+    open.long_grace = request_of<v1::WatchRequest>(open.request, rendezvous::Kind::kWatch).long_grace();
     agents_.held(open.agent, now);
   }
   // This member may not have applied the raise of the version yet, so a refusal waits for a read index.
@@ -168,11 +161,12 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   }
   if (open.long_grace && !has_long_grace(machine)) {
     // After a downgrade the agent must shorten its fence. A watch without `seen` is answered at once.
-    v1::WatchRequest watch = watch_request_of(request);
+    auto watch = request_of<v1::WatchRequest>(request, rendezvous::Kind::kWatch);
     watch.clear_seen();
     request.message = Bytes(watch.SerializeAsString());
   }
-  if (is_listing(request.kind)) return move_to_long_reads(open, context);
+  const rendezvous::Answered answered = rendezvous::method_of(request.kind).answered;
+  if (answered == rendezvous::Answered::kListing) return move_to_long_reads(open, context);
   const bool may_pause = request.kind == rendezvous::Kind::kStoreCall && !is_woken && !open.exceeds_pool;
   if (may_pause && !store_replies_.has_room(request.call) && may_have_large_answer(request))
     return pause(open);
@@ -180,7 +174,7 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
                       ? list_quotas(machine, request.call.caller, settings_.quota_bytes)
                       : ask_as_caller(request, machine);
   if (!request.call.account.has_room(Pool::kAnswers, answer.response.size())) {
-    if (is_lookup(request.kind)) return move_to_long_reads(open, context);
+    if (answered == rendezvous::Answered::kLookup) return move_to_long_reads(open, context);
     if (may_pause && may_have_large_answer(request)) {
       open.answer_bytes = answer.response.size();
       store_replies_.count(request.call, open.answer_bytes);
@@ -208,7 +202,7 @@ void RallyRequests::move_to_long_reads(OpenCall& open, const RequestContext& con
     RALLY_RETURN_IF_ERROR(answer.status);
     return rendezvous::Listing(std::move(answer.response));
   };
-  auto read = rendezvous::is_job_status(open.request.kind)
+  auto read = rendezvous::method_of(open.request.kind).handler == rendezvous::Handler::kJobStatus
                   ? make_job_status_read(open.request, cluster_now(context.machine, context.now), job_scans_)
                   : make_long_read(std::move(evaluate));
   queues_.long_reads.add(open.request.call, std::move(read), context.at);
@@ -222,6 +216,7 @@ void RallyRequests::propose(OpenCall& open, Instant now) {
   auto* write = command.mutable_rally_write();
   write->set_kind(static_cast<uint32_t>(open.request.kind));
   write->set_request(open.request.message.data(), open.request.message.size());
+  write->set_keep(settings_.keeps_store_keys && open.request.kind == rendezvous::Kind::kStoreCall);
   if (open.request.kind < rendezvous::Kind::kSubmit || !RALLY_SERVER_BUG(kJobWritesRepeat))
     write_key(open, now).put_into(*write);
   queues_.proposals.add(open.request.call, Proposals::Kind::kRally, command.SerializeAsString(),

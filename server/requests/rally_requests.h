@@ -35,6 +35,7 @@ class RallyRequests {
   struct Settings {
     Duration timeout = Duration::seconds(7);  ///< of the states kConfirming and kProposed
     int64_t quota_bytes = INT64_MAX;          ///< of the jobs that have not ended
+    bool keeps_store_keys = false;            ///< --keep-store-keys
   };
   RallyRequests(const Settings& settings, RequestQueues& queues, AgentLiveness& agents)
       : settings_(settings), queues_(queues), agents_(agents), store_replies_(queues.replies) {}

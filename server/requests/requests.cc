@@ -6,6 +6,7 @@
 
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
+#include "rendezvous/dispatch.h"
 #include "server/requests/access_checks.h"
 
 namespace rallypoint::server {
@@ -48,7 +49,7 @@ Requests::Requests(NodeId self, const Limits& limits)
       agents_(self, limits.session),
       v2_({limits.request_timeout, limits.v3.reads.at_once_keys_max, limits.memory_quota_bytes}, queues_),
       v3_(self, with_planted_bug(limits.v3), queues_, lease_coordinator_, renewals_),
-      rally_({limits.v3.timeout, limits.memory_quota_bytes}, queues_, agents_) {}
+      rally_({limits.v3.timeout, limits.memory_quota_bytes, limits.keeps_store_keys}, queues_, agents_) {}
 
 void Requests::start(const raft::Config& config, const raft::Core& core, const RequestContext& context) {
   follow_policy(context);
@@ -104,7 +105,7 @@ void Requests::admit(Request&& request, const RequestContext& context, const v2:
       [&](V3WatchFlow& flow) { v3_.set_flow(flow); },
       [&](V3More& more) { v3_.resume(more.call); },
       [&](RallyCall& call) {
-        if (rendezvous::is_lighthouse_call(call.kind))
+        if (rendezvous::method_of(call.kind).handler == rendezvous::Handler::kLighthouse)
           return lighthouse_calls_.admit(std::move(call), context.now);
         rally_.admit(std::move(call), context);
       },

@@ -84,6 +84,7 @@ struct RpcMethod {
   bool client_streams = false;
   bool server_streams = false;
   bool held = false;  ///< one answer, but it may wait for what others do: a client that is gone must not keep its place
+  bool is_finite = false;  ///< of a server stream: it has one answer in parts, and ends by itself
   size_t message_bytes_max = 0;  ///< of a request, if the method takes more than GrpcLimits::message_bytes_max
   Permission permission;  ///< it has no default, so a method without one does not compile
   std::vector<std::string_view> gateway_paths;  ///< "/kv/put": below the prefix of its API; empty = not in the gateway

@@ -4,8 +4,9 @@
 #include <google/protobuf/wire_format_lite.h>
 
 #include "raft/base/server_bug.h"
+#include "rendezvous/dispatch.h"
 #include "rendezvous/run/run_request.h"
-#include "rendezvous/store.pb.h"
+#include "rendezvous/store/store_request.h"
 #include "server/state/v2_command.h"
 
 namespace rallypoint::server {
@@ -26,43 +27,17 @@ std::string run_named_by(std::string_view request) {
 
 namespace {
 
-bool only_reads_store(std::string_view bytes) {
-  v1::StoreRequest request;
-  if (!request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return false;
-  switch (request.operation()) {
-    case v1::STORE_GET:
-    case v1::STORE_WAIT:
-    case v1::STORE_CHECK:
-    case v1::STORE_COUNT:
-    case v1::STORE_QUEUE_LENGTH:
-    case v1::STORE_LIST:
-    case v1::STORE_ATTEMPT:
-    case v1::STORE_FETCH:
-      return true;
-    default:
-      return false;
-  }
-}
-
-bool only_reads_run(rendezvous::Kind kind, std::string_view request) {
-  using enum rendezvous::Kind;
-  switch (kind) {
-    case kDescribe:
-    case kShowJob:
-    case kWaitJob:
-    case kJobHistory:
-    case kGetParam:
-    case kListParams:
-    case kWorkers:
-    case kShowLighthouse:
-      return true;
-    case kWatch:
-      return !rendezvous::agent_of(kind, request);  // an agent's watch is its heartbeat
-    case kStoreCall:
-      return only_reads_store(request);
-    default:
-      return rendezvous::is_job_status(kind);
-  }
+bool only_reads_run(rendezvous::Kind kind, std::string_view bytes) {
+  bool only_reads = rendezvous::method_of(kind).rights == rendezvous::Rights::kReadRun;
+  rendezvous::for_each_method([&]<class Row>(Row) {
+    if constexpr (Row::kRow.rights == rendezvous::Rights::kByRequest) {
+      if (kind != Row::kRow.kind) return;
+      typename Row::Request request;
+      only_reads = request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())) &&
+                   rendezvous::only_reads(request);
+    }
+  });
+  return only_reads;
 }
 
 }  // namespace
@@ -197,7 +172,8 @@ Status AccessRules::check_path(auth::Access access, const std::string& path, boo
 
 Status AccessRules::check_rally(rendezvous::Kind kind, std::string_view request) const {
   if (policy_.allows_everything(caller_)) return Status::ok();
-  if (rendezvous::spans_runs(kind)) return policy_.check_authenticated(caller_);
+  if (rendezvous::method_of(kind).rights == rendezvous::Rights::kReadableRuns)
+    return policy_.check_authenticated(caller_);
   Status as_write = check_rally_write(kind, request);
   if (as_write.is_ok() || !only_reads_run(kind, request)) return as_write;
   return policy_.check_run(caller_, auth::Access::kRead, run_named_by(request));
@@ -205,14 +181,10 @@ Status AccessRules::check_rally(rendezvous::Kind kind, std::string_view request)
 
 Status AccessRules::check_rally_write(rendezvous::Kind kind, std::string_view request) const {
   const bool outlives_run = kind == rendezvous::Kind::kReopen && machine_.auth().is_ending(caller_);
-  // Below version 5 the kind is unknown, and released members check it like any other.
-  const bool sets_quota =
-      kind == rendezvous::Kind::kSetQuota && machine_.cluster_version() >= ClusterVersion::k5;
-  const bool is_leaders =
-      kind == rendezvous::Kind::kQuorumRecord && machine_.cluster_version() >= ClusterVersion::k5;
-  if (outlives_run || sets_quota || is_leaders || kind == rendezvous::Kind::kLost ||
-      kind == rendezvous::Kind::kListJobs)
-    return policy_.check_root(caller_);
+  const bool needs_root =
+      rendezvous::method_of(kind, machine_.cluster_version()).rights == rendezvous::Rights::kRoot;
+  // In the log, nothing filters a list of jobs.
+  if (outlives_run || needs_root || kind == rendezvous::Kind::kListJobs) return policy_.check_root(caller_);
   return policy_.check_run(caller_, auth::Access::kReadWrite, run_named_by(request));
 }
 

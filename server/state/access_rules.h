@@ -10,7 +10,7 @@
 #include <string>
 #include <string_view>
 
-#include "rendezvous/kinds.h"
+#include "rendezvous/methods.h"
 #include "server/state/state_machine.h"
 #include "server/state/v3_kinds.h"
 

@@ -47,6 +47,9 @@ void add_cluster_limits(const StateMachine& machine, int64_t bytes_max, std::vec
   add("run_tokens", machine.auth().lifetimes().size(), auth::AuthStore::kRunPrincipalsMax);
   add("ended_job_bytes", jobs.ended_bytes(), jobs.limits().ended_bytes_max).drops_oldest = true;
   add("ended_jobs", jobs.size() - jobs.unfinished().size(), jobs.limits().ended_max).drops_oldest = true;
+  if (machine.cluster_version() >= ClusterVersion::k6)
+    add("leftover_bytes", rally.store().use().leftover_bytes, rally.store().leftover_bytes_max())
+        .drops_oldest = true;
   add("lighthouse_bytes", rally.lighthouses().bytes(), rendezvous::LighthouseBook::kBytesMax).drops_oldest =
       true;
   add("v2_history_bytes", machine.tree().history().bytes(), kV2HistoryBytesMax).drops_oldest = true;

@@ -8,6 +8,18 @@ using rendezvous::Answer;
 using rendezvous::Kind;
 using rendezvous::Part;
 
+namespace {
+
+/// Sets StoreRequest.keep. A field that is appended to an encoded message becomes part of it.
+std::string with_keep(std::string request) {
+  v1::StoreRequest field;
+  field.set_keep(true);
+  field.AppendToString(&request);
+  return request;
+}
+
+}  // namespace
+
 RallyState::RallyState(const rendezvous::JobBook::Limits& job_limits) : jobs_(runs_, job_limits) {
   runs_.set_suspicions([this](std::string_view run) { return jobs_.suspected_verdict(run); });
 }
@@ -36,7 +48,9 @@ Answer RallyState::apply(const pb::RallyWrite& write, const rendezvous::Moment& 
     return Answer::failed(Status::unimplemented("a request of kind " + std::to_string(write.kind()) +
                                                 " is of a later release"));
   const size_t first = touched.size();
-  Answer answer = part->apply(kind, write.request(), moment, touched);
+  const bool adds_keep = write.keep() && kind == Kind::kStoreCall && moment.version >= ClusterVersion::k6;
+  Answer answer = adds_keep ? part->apply(kind, with_keep(write.request()), moment, touched)
+                            : part->apply(kind, write.request(), moment, touched);
   if (kind == Kind::kMoveJob && answer.status.is_ok()) close_cancelled(write, moment, touched);
   if (const std::string run = store_.take_used_run(); !run.empty()) jobs_.store_used(run, moment, touched);
   follow_runs(moment, touched, first);
@@ -105,10 +119,23 @@ void RallyState::follow_runs(const rendezvous::Moment& moment, rendezvous::Touch
     if (run == nullptr) continue;
     const auto seats = run->round() != nullptr ? static_cast<uint32_t>(run->round()->seats_size()) : 0;
     jobs_.follow(run->row(), seats, moment, touched);
+    if (run->row().state() != v1::CLOSED) store_.erase_leftovers(last);  // It is launched again.
   }
-  // Forgetting a job does not end its store: what was written since its end belongs to another program.
   for (const std::string& job : jobs_.take_ended()) store_.end_job(ended_jobs_.emplace_back(job), moment.now);
-  for (const std::string& job : jobs_.take_forgotten()) runs_.forget(job, touched);
+  for (const std::string& job : jobs_.take_forgotten()) {
+    runs_.forget(job, touched);
+    store_.erase_leftovers(job);  // What was written since its end belongs to another program.
+  }
+  limit_leftovers();
+}
+
+void RallyState::limit_leftovers() {
+  const auto has_leftovers = [this](std::string_view job) { return store_.has_leftovers(job); };
+  while (store_.use().leftover_bytes > store_.leftover_bytes_max()) {
+    const std::string_view job = jobs_.oldest_ended(&SpaceUse::leftover_bytes, store_.use().leftover_bytes, has_leftovers);
+    if (job.empty()) return;
+    store_.erase_leftovers(job);
+  }
 }
 
 void RallyState::fail_hanging(const rendezvous::Moment& moment, rendezvous::Touched& touched) {

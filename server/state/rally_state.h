@@ -70,6 +70,8 @@ class RallyState {
   /// The worker store's tables come and go with the runs' attempts; jobs are what their runs have become. Runs that changed
   /// are those whose keys were touched, from the `first` on.
   void follow_runs(const rendezvous::Moment& moment, rendezvous::Touched& touched, size_t first);
+  /// Removes the leftovers of the oldest ended jobs from the worker store, while there are too many.
+  void limit_leftovers();
   /// A worker that hangs is a failure of its node, unless a node of the run has promised to be silent.
   void fail_hanging(const rendezvous::Moment& moment, rendezvous::Touched& touched);
   /// A job that was cancelled takes its run with it.

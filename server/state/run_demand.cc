@@ -1,6 +1,7 @@
 #include "server/state/run_demand.h"
 
 #include "rendezvous/counted_bytes.h"
+#include "rendezvous/dispatch.h"
 #include "rendezvous/store/store_request.h"
 #include "server/state/rally_state.h"
 
@@ -61,7 +62,7 @@ RunDemand demand_of_write(const v1::HealthRequest& request, const RallyState& ra
   return {growth, true};
 }
 
-/// A run keeps the fields of a config that this release does not know, and each request can add more.
+/// Below cluster version 6, a run keeps the unknown fields of a config, and each request can add more.
 RunDemand demand_of_write(const v1::ConfigureRequest& request, const RallyState& rally) {
   return {use_if_ended(request.run(), rally), true};
 }
@@ -113,46 +114,20 @@ RunDemand demand_of_write(const v1::StoreRequest& request, const RallyState& ral
   return {rally.store().growth_of(request), request.operation() == v1::STORE_CACHE};
 }
 
-template <class Request>
-RunDemand demand_of_encoded(std::string_view bytes, const RallyState& rally) {
-  Request request;
-  if (!request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return {};
-  return demand_of_write(request, rally);
-}
-
 }  // namespace
 
-RunDemand demand_of(rendezvous::Kind kind, std::string_view request, const RallyState& rally) {
-  using enum rendezvous::Kind;
-  switch (kind) {
-    case kLeave:
-    case kClose:
-    case kFail:
-    case kLost:
-      return {};
-    case kJoin:
-      return demand_of_encoded<v1::JoinRequest>(request, rally);
-    case kHealth:
-      return demand_of_encoded<v1::HealthRequest>(request, rally);
-    case kConfigure:
-      return demand_of_encoded<v1::ConfigureRequest>(request, rally);
-    case kReopen:
-      return demand_of_encoded<v1::ReopenRequest>(request, rally);
-    case kSubmit:
-      return demand_of_encoded<v1::SubmitRequest>(request, rally);
-    case kMoveJob:
-      return demand_of_encoded<v1::MoveRequest>(request, rally);
-    case kSetParam:
-      return demand_of_encoded<v1::SetParamRequest>(request, rally);
-    case kReport:
-      return demand_of_encoded<v1::ReportRequest>(request, rally);
-    case kBarrier:
-      return demand_of_encoded<v1::BarrierRequest>(request, rally);
-    case kStoreCall:
-      return demand_of_encoded<v1::StoreRequest>(request, rally);
-    default:
-      return kOnlyHistory;
-  }
+RunDemand demand_of(rendezvous::Kind kind, std::string_view bytes, const RallyState& rally) {
+  using rendezvous::Demand;
+  RunDemand demand = rendezvous::method_of(kind).demand == Demand::kHistory ? kOnlyHistory : RunDemand();
+  rendezvous::for_each_method([&]<class Row>(Row) {
+    if constexpr (Row::kRow.demand == Demand::kEstimated) {
+      if (kind != Row::kRow.kind) return;
+      typename Row::Request request;
+      if (request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
+        demand = demand_of_write(request, rally);
+    }
+  });
+  return demand;
 }
 
 }  // namespace rallypoint::server

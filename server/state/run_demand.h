@@ -5,7 +5,7 @@
 #include <string_view>
 
 #include "raft/base/space_use.h"
-#include "rendezvous/kinds.h"
+#include "rendezvous/methods.h"
 
 namespace rallypoint::server {
 
@@ -18,7 +18,8 @@ struct RunDemand {
   bool adds_history = false;
 };
 
-/// The demand is empty for a write that ends or deletes something, and for one that is malformed.
-RunDemand demand_of(rendezvous::Kind kind, std::string_view request, const RallyState& rally);
+/// The demand is empty for a write that ends or deletes something, and for one that is malformed. Pass
+/// Kind::kNone for a kind that the cluster version does not have yet.
+RunDemand demand_of(rendezvous::Kind kind, std::string_view bytes, const RallyState& rally);
 
 }  // namespace rallypoint::server

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "raft/base/yield.h"
+#include "rendezvous/dispatch.h"
 #include "server/state/access_rules.h"
 #include "server/state/run_demand.h"
 #include "storage/mvcc/key_index.h"
@@ -221,7 +222,8 @@ Status SpaceRules::check_rally(rendezvous::Kind kind, std::string_view request) 
                                        exceeds_limit(job_bytes, growth_max, bytes_max_);
   if (innermost == nullptr && !is_near_limit) return Status::ok();
 
-  const RunDemand demand = demand_of(kind, request, rally);
+  const RunDemand demand =
+      demand_of(rendezvous::method_of(kind, machine_.cluster_version()).kind, request, rally);
   QuotaGrowth growth;
   growth.add(innermost, demand.growth);
   RALLY_RETURN_IF_ERROR(growth.check());

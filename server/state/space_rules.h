@@ -12,7 +12,7 @@
 #include <span>
 #include <string_view>
 
-#include "rendezvous/kinds.h"
+#include "rendezvous/methods.h"
 #include "server/state/state_machine.h"
 
 namespace rallypoint::server {

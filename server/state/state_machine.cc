@@ -5,7 +5,7 @@
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
 #include "rendezvous/counted_bytes.h"
-#include "rendezvous/job.pb.h"
+#include "rendezvous/dispatch.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
 #include "server/state/space_rules.h"
@@ -23,31 +23,22 @@ constexpr uint64_t kRallyHash = 0x52414C4C59;
 /// Of a response with texts for people: the size of the rest, about. 0 = it has none.
 size_t counted_bytes(rendezvous::Kind kind, const std::string& response, ClusterVersion version) {
   constexpr size_t kWithoutData = 1000;
-  switch (kind) {
-    case rendezvous::Kind::kStoreCall:
-    case rendezvous::Kind::kSetParam:
-    case rendezvous::Kind::kReport:
-    case rendezvous::Kind::kBarrier:
+  switch (rendezvous::method_of(kind, version).kept) {
+    case rendezvous::Kept::kOwnSize:
       return 0;
-    case rendezvous::Kind::kSubmit:
-    case rendezvous::Kind::kMoveJob: {
+    case rendezvous::Kept::kJob: {
       v1::JobResponse job;
       return kWithoutData + (job.ParseFromString(response) ? job.job().data().size() : 0);
     }
-    case rendezvous::Kind::kLeave:
-    case rendezvous::Kind::kClose:
-    case rendezvous::Kind::kReopen:
-    case rendezvous::Kind::kConfigure:
-    case rendezvous::Kind::kFail:
-    case rendezvous::Kind::kPromise:
-    case rendezvous::Kind::kHealth: {
+    case rendezvous::Kept::kRun: {
       v1::RunResponse run;
       if (version < ClusterVersion::k5 || !run.ParseFromString(response)) return kWithoutData;
       return kWithoutData + rendezvous::counted_bytes(run.run()) - rendezvous::kMainRowBytes;
     }
-    default:
-      return kWithoutData;
+    case rendezvous::Kept::kFlat:
+      break;
   }
+  return kWithoutData;
 }
 
 std::optional<Instant> earlier(std::optional<Instant> a, std::optional<Instant> b) { return a && b ? std::min(a, b) : a ? a : b; }

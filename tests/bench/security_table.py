@@ -26,7 +26,7 @@ from collections.abc import Iterator
 from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
-from cluster import REPOSITORY, Cluster, find_release, free_ports, wait_for
+from cluster import REPOSITORY, Cluster, find_release, free_ports, wait_for, wait_for_newest_version
 from load import Session
 from rally import call
 from v3 import V3, encode
@@ -56,7 +56,7 @@ def enable_authentication(node: Any) -> list[str]:
 
 
 def set_quotas(node: Any) -> list[str]:
-    wait_for("cluster version 5", lambda: b"\nrallypoint_cluster_version 5\n" in node.get("/metrics").body, 60)
+    wait_for_newest_version(node)
     for prefix in ["bench/", *(f"/team-{number}/" for number in range(99))]:
         call(node, "/quotas/set", {"prefix": prefix, "bytes": 1 << 40, "keys": 1 << 40})
     return []

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from auth_clients import Http, gateway_paths
-from cluster import REPOSITORY, Cluster, free_ports, request, wait_for
+from cluster import REPOSITORY, Cluster, free_ports, request, wait_for, wait_for_newest_version
 from reporting_jobs import ALL_JOBS, HOSTILE_ID, ReportingJob, join_request
 
 FILES = REPOSITORY / "deploy/helm/rallypoint/files"
@@ -150,7 +150,7 @@ def run_prometheus(folder: Path, cluster: Cluster) -> Iterator[Prometheus]:
 def test_every_query_returns_data(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     cluster = make_cluster(3, f"--backup-dir={tmp_path}/backups")
     root = Http(cluster.nodes[0].client_port)
-    wait_for("version 5", lambda: b"\nrallypoint_cluster_version 5\n" in cluster.nodes[0].get("/metrics").body, 60)
+    wait_for_newest_version(cluster.nodes[0])
     root.add_user("metrics", ALL_JOBS)
     root.enable_auth()
     root.call("Quotas/Set", {"prefix": "/vision/", "keys": 10})

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from auth_clients import Grpc, Http, basic, error_of
-from cluster import Cluster, Node, request, wait_for
+from cluster import NEWEST_VERSION, Cluster, Node, request, wait_for
 from command_line import Cli
 
 MakeCluster = Callable[..., Cluster]
@@ -44,7 +44,7 @@ def rows(client: Http, name: str, field: str, **body: Any) -> list[Json]:
 def start(make_cluster: MakeCluster, size: int = 1, *options: str) -> list[Node]:
     cluster = make_cluster(size, "--bcrypt-cost=4", *options)
     for node in cluster.nodes:
-        wait_for_version(node, "5")
+        wait_for_version(node, str(NEWEST_VERSION))
     return list(cluster.nodes)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from auth_clients import Http, basic, error_of
-from cluster import Cluster, Node, wait_for
+from cluster import Cluster, Node, wait_for, wait_for_newest_version
 from command_line import Cli
 from rally import encode
 
@@ -18,7 +18,7 @@ def cli_of(node: Node, **variables: str) -> Cli:
 
 
 def wait_for_quotas(node: Node) -> None:
-    wait_for("cluster version 5", lambda: b"\nrallypoint_cluster_version 5\n" in node.get("/metrics").body, 60)
+    wait_for_newest_version(node)
 
 
 def put_error(client: Http, key: str, size: int = 1) -> str:

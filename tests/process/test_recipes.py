@@ -12,7 +12,7 @@ import subprocess
 from collections.abc import Callable
 
 import pytest
-from cluster import ETCD, REPOSITORY, Cluster, Node, wait_for
+from cluster import ETCD, REPOSITORY, Cluster, Node, wait_for, wait_for_newest_version
 from real_etcd import require_server
 from self_managed import SelfManaged, cluster_id_at, names_at, wait_for_reason
 from v3 import V3, V3Error
@@ -186,7 +186,7 @@ def test_moving_from_etcd_and_back(machines: Machines) -> None:
     machines.run("Move from etcd", slice(1, None))
     machines.check("abc")
     V3(nodes[0]).put("k", "changed")
-    wait_for("cluster version 5", lambda: b"rallypoint_cluster_version 5" in nodes[0].get("/metrics").body, 30)
+    wait_for_newest_version(nodes[0])
     machines.run("Move back to etcd", slice(1))
     for node in nodes:
         node.kill()

@@ -29,7 +29,7 @@ def test_the_list_shows_all_stores_with_size_and_age(make_cluster: Callable[...,
     with ThreadPoolExecutor(16) as pool:
         list(pool.map(lambda run: store(node, "SET", ["k"], ["v"], run=run), runs))
     call(node, "/jobs/move", {"job": "job", "to": "JOB_CANCELLED"})
-    assert [one["run"] for one in json.loads(store_list(cluster, "-w", "json"))["stores"]] == runs
+    assert [one["run"] for one in json.loads(store_list(cluster, "-w", "json"))["stores"]] == ["job", *runs]
 
 
 def test_a_user_sees_only_the_stores_that_it_may_read(make_cluster: Callable[..., Cluster]) -> None:

@@ -395,3 +395,12 @@ def established_connections():
                     port = int(fields[2].rsplit(":", 1)[1], 16)
                     counts[port] = counts.get(port, 0) + 1
     return counts
+
+
+NEWEST_VERSION = 6
+
+
+def wait_for_newest_version(node):
+    """A new cluster raises its version just after its start."""
+    line = f"\nrallypoint_cluster_version {NEWEST_VERSION}\n".encode()
+    wait_for("the newest cluster version", lambda: line in node.get("/metrics").body, 60)

@@ -243,8 +243,9 @@ class _SubclassBase(_Operations, dist.Store):
 class Store(_Operations, dist.TCPStore, metaclass=_StoreType):
     """The keys of one attempt of a run. Attempt 0 has those of the run itself.
 
-    They end with the job of that name, or with the last client of a member's TCPStore port. With `keep`, what this store writes
-    stays until it is deleted or cleared; a cluster that can't promise that raises FailedPrecondition.
+    When the job of that name has ended, they can be read until it is launched again or forgotten. They also end with the last
+    client of a member's TCPStore port. With `keep`, what this store writes stays until it is deleted or cleared; a cluster that
+    can't promise that raises FailedPrecondition.
 
     For torch's C++ code it is a real TCPStore, connected to a loopback port of this process. A subclass is a plain dist.Store
     instead, so that torch calls its Python methods.

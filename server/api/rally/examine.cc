@@ -1,6 +1,5 @@
-#include "server/api/rally/examine.h"
-
-#include "rendezvous/doctor.pb.h"
+// Doctor.Examine. Its request goes to Backend::examine(), and not to the node loop.
+#include "server/api/rally/handlers.h"
 #include "storage/auth/policy.h"
 
 namespace rallypoint::server {
@@ -39,14 +38,8 @@ Status check_knows_users(const Backend& backend) {
       backend.cluster_view().unhealthy_reason);
 }
 
-RpcMethod examine_method(Permission permission) {
-  RpcMethod method(permission);
-  method.path = "/rallypoint.v1.Doctor/Examine";
-  method.gateway_paths = {"/doctor/examine"};
-  method.request = v1::ExamineRequest::descriptor();
-  method.response = v1::ExamineResponse::descriptor();
-  method.make = [](Rpc& rpc) { return std::make_unique<ExamineHandler>(rpc); };
-  return method;
+std::unique_ptr<RpcHandler> make_handler(For<v1::ExamineRequest>, Rpc& rpc, const RallySettings&) {
+  return std::make_unique<ExamineHandler>(rpc);
 }
 
 }  // namespace rallypoint::server

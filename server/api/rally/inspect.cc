@@ -1,14 +1,13 @@
 // Each call goes to the node loop, which checks the caller and reads the state. The cluster view then goes on
 // to the doctor, and the busiest clients come from the tables of the net loops.
-#include "server/api/rally/inspect.h"
-
 #include <algorithm>
 #include <optional>
 
 #include "rendezvous/inspect.pb.h"
 #include "rendezvous/inspect_page.h"
 #include "server/api/rally/cluster_view.h"
-#include "server/api/rally/examine.h"
+#include "server/api/rally/handlers.h"
+#include "server/rpc/client_table.h"
 #include "storage/auth/policy.h"
 
 namespace rallypoint::server {
@@ -151,42 +150,19 @@ class BusiestClientsHandler final : public InspectHandler {
   v1::InspectClientsRequest request_;
 };
 
-template <class Request, class Response>
-void add_inspect_method(RpcTable& table, std::string_view path, std::string_view gateway_path,
-                        Permission permission, RpcMethod::Make make = nullptr) {
-  RpcMethod method(permission);
-  method.path = path;
-  method.gateway_paths = {gateway_path};
-  method.request = Request::descriptor();
-  method.response = Response::descriptor();
-  method.make = std::move(make);
-  if (!method.make)
-    method.make = [](Rpc& rpc) {
-      return std::make_unique<InspectHandler>(rpc, Request::default_instance(), V3Read::Kind::kInspect);
-    };
-  table.add(std::move(method));
-}
-
 }  // namespace
 
-void add_inspect_methods(RpcTable& table, const ClientTables* clients) {
-  using enum Permission;
-  add_inspect_method<v1::InspectClusterRequest, v1::InspectClusterResponse>(
-      table, "/rallypoint.v1.Inspect/Cluster", "/inspect/cluster", kUser,
-      [](Rpc& rpc) { return std::make_unique<ClusterViewHandler>(rpc); });
-  add_inspect_method<v1::InspectKeysRequest, v1::InspectKeysResponse>(table, "/rallypoint.v1.Inspect/Keys",
-                                                                      "/inspect/keys", kKeys);
-  add_inspect_method<v1::InspectSpaceRequest, v1::InspectSpaceResponse>(table, "/rallypoint.v1.Inspect/Space",
-                                                                        "/inspect/space", kRoot);
-  add_inspect_method<v1::InspectLeasesRequest, v1::InspectLeasesResponse>(
-      table, "/rallypoint.v1.Inspect/Leases", "/inspect/leases", kKeys);
-  add_inspect_method<v1::InspectLocksRequest, v1::InspectLocksResponse>(table, "/rallypoint.v1.Inspect/Locks",
-                                                                        "/inspect/locks", kKeys);
-  add_inspect_method<v1::InspectTorchRunsRequest, v1::InspectTorchRunsResponse>(
-      table, "/rallypoint.v1.Inspect/TorchRuns", "/inspect/torchruns", kKeys);
-  add_inspect_method<v1::InspectClientsRequest, v1::InspectClientsResponse>(
-      table, "/rallypoint.v1.Inspect/Clients", "/inspect/clients", kRoot,
-      [clients](Rpc& rpc) { return std::make_unique<BusiestClientsHandler>(rpc, clients); });
+std::unique_ptr<RpcHandler> make_inspect_handler(const Message& prototype, Rpc& rpc) {
+  return std::make_unique<InspectHandler>(rpc, prototype, V3Read::Kind::kInspect);
+}
+
+std::unique_ptr<RpcHandler> make_handler(For<v1::InspectClusterRequest>, Rpc& rpc, const RallySettings&) {
+  return std::make_unique<ClusterViewHandler>(rpc);
+}
+
+std::unique_ptr<RpcHandler> make_handler(For<v1::InspectClientsRequest>, Rpc& rpc,
+                                         const RallySettings& settings) {
+  return std::make_unique<BusiestClientsHandler>(rpc, settings.clients);
 }
 
 }  // namespace rallypoint::server

@@ -1,7 +1,6 @@
-#include "server/api/rally/run_token.h"
-
-#include "rendezvous/run/run_request.h"
-#include "rendezvous/tokens.pb.h"
+// Rendezvous.Token and the service Tokens. The node makes a principal for the caller and the run, and the
+// member signs its id.
+#include "server/api/rally/handlers.h"
 #include "server/api/v3/handler.h"
 #include "server/auth/authenticator.h"
 #include "server/auth/crypto.h"
@@ -76,34 +75,18 @@ class RevokeTokensHandler final : public v3::UnaryHandler {
   }
 };
 
-template <class Handler, class Request, class Response>
-RpcMethod root_token_method(std::string_view path, std::string_view gateway_path) {
-  RpcMethod method(Permission::kRoot);
-  method.path = path;
-  method.gateway_paths = {gateway_path};
-  method.request = Request::descriptor();
-  method.response = Response::descriptor();
-  method.make = [](Rpc& rpc) { return std::make_unique<Handler>(rpc); };
-  return method;
-}
-
 }  // namespace
 
-void add_token_methods(RpcTable& table) {
-  table.add(root_token_method<ListTokensHandler, v1::ListTokensRequest, v1::ListTokensResponse>(
-      "/rallypoint.v1.Tokens/List", "/tokens/list"));
-  table.add(root_token_method<RevokeTokensHandler, v1::RevokeTokensRequest, v1::RevokeTokensResponse>(
-      "/rallypoint.v1.Tokens/Revoke", "/tokens/revoke"));
+std::unique_ptr<RpcHandler> make_handler(For<v1::TokenRequest>, Rpc& rpc, const RallySettings& settings) {
+  return std::make_unique<RunTokenHandler>(rpc, settings.tokens);
 }
 
-RpcMethod run_token_method(Permission permission, const Tokens* tokens) {
-  RpcMethod method(permission);
-  method.path = "/rallypoint.v1.Rendezvous/Token";
-  method.gateway_paths = {"/rendezvous/token"};
-  method.request = v1::TokenRequest::descriptor();
-  method.response = v1::TokenResponse::descriptor();
-  method.make = [tokens](Rpc& rpc) { return std::make_unique<RunTokenHandler>(rpc, tokens); };
-  return method;
+std::unique_ptr<RpcHandler> make_handler(For<v1::ListTokensRequest>, Rpc& rpc, const RallySettings&) {
+  return std::make_unique<ListTokensHandler>(rpc);
+}
+
+std::unique_ptr<RpcHandler> make_handler(For<v1::RevokeTokensRequest>, Rpc& rpc, const RallySettings&) {
+  return std::make_unique<RevokeTokensHandler>(rpc);
 }
 
 }  // namespace rallypoint::server

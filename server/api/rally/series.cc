@@ -1,6 +1,5 @@
-#include "server/api/rally/series.h"
-
-#include "rendezvous/series.pb.h"
+// Series.Read. The member answers from its own memory, without the node loop.
+#include "server/api/rally/handlers.h"
 
 namespace rallypoint::server {
 namespace {
@@ -23,14 +22,8 @@ class SeriesHandler final : public RpcHandler {
 
 }  // namespace
 
-RpcMethod series_method(Permission permission) {
-  RpcMethod method(permission);
-  method.path = "/rallypoint.v1.Series/Read";
-  method.gateway_paths = {"/series/read"};
-  method.request = v1::SeriesRequest::descriptor();
-  method.response = v1::SeriesResponse::descriptor();
-  method.make = [](Rpc& rpc) { return std::make_unique<SeriesHandler>(rpc); };
-  return method;
+std::unique_ptr<RpcHandler> make_handler(For<v1::SeriesRequest>, Rpc& rpc, const RallySettings&) {
+  return std::make_unique<SeriesHandler>(rpc);
 }
 
 }  // namespace rallypoint::server

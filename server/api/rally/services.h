@@ -20,7 +20,7 @@ struct RallySettings {
 /// Where the JSON gateway has them; RpcMethod::gateway_paths are below it.
 inline constexpr const char* kRallyGatewayPrefix = "/rallypoint/v1";
 
-/// Adds every method. Only what is built is in the table: health and the gateway show what is in it.
+/// Adds every method of rendezvous/methods.h.
 void register_rally_services(RpcTable& table, const RallySettings& settings);
 
 }  // namespace rallypoint::server

@@ -119,10 +119,7 @@ class GatewayCall final : public Exchange, public Rpc {
     meter_.flush(peer(), caller());
     handler_->on_cancel();
   }
-  bool lasts() const override {
-    const bool ends_by_itself = method_.path == "/etcdserverpb.Maintenance/Snapshot" || method_.path == "/etcdserverpb.KV/RangeStream";
-    return (method_.server_streams && !ends_by_itself) || method_.held;
-  }
+  bool lasts() const override { return (method_.server_streams && !method_.is_finite) || method_.held; }
 
   // ---- what the handler tells ----
   void send(const Bytes& message, std::string_view own_part) override {

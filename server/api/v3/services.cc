@@ -17,7 +17,8 @@ namespace etcd = etcdserverpb;
 using v3::Made;
 using enum Permission;
 
-enum class Streams { kNone, kServer, kBoth };
+/// kHeld has one answer, for which it may wait. kParts is one answer as a stream.
+enum class Streams { kNone, kHeld, kParts, kServer, kBoth };
 
 class Table {
  public:
@@ -48,8 +49,9 @@ class Table {
     RpcMethod method(permission);
     method.path = path;
     method.client_streams = streams == Streams::kBoth;
-    method.server_streams = streams != Streams::kNone;
-    method.held = path == "/v3lockpb.Lock/Lock" || path == "/v3electionpb.Election/Campaign";
+    method.server_streams = streams != Streams::kNone && streams != Streams::kHeld;
+    method.is_finite = streams == Streams::kParts;
+    method.held = streams == Streams::kHeld;
     method.gateway_paths = std::move(gateway_paths);
     method.request = Request::descriptor();
     method.response = Response::descriptor();
@@ -68,7 +70,7 @@ void register_v3_services(RpcTable& table, const V3Settings& settings) {
   Table t(table, settings);
 
   t.add<etcd::RangeRequest, etcd::RangeResponse>("/etcdserverpb.KV/Range", kNone, kKeys, {"/kv/range"}, v3::make_range);
-  t.add<etcd::RangeRequest, etcd::RangeStreamResponse>("/etcdserverpb.KV/RangeStream", kServer, kKeys, {}, v3::make_range_stream);
+  t.add<etcd::RangeRequest, etcd::RangeStreamResponse>("/etcdserverpb.KV/RangeStream", kParts, kKeys, {}, v3::make_range_stream);
   t.add<etcd::PutRequest, etcd::PutResponse>("/etcdserverpb.KV/Put", kNone, kKeys, {"/kv/put"}, v3::make_put);
   t.add<etcd::DeleteRangeRequest, etcd::DeleteRangeResponse>("/etcdserverpb.KV/DeleteRange", kNone, kKeys, {"/kv/deleterange"}, v3::make_delete_range);
   t.add<etcd::TxnRequest, etcd::TxnResponse>("/etcdserverpb.KV/Txn", kNone, kKeys, {"/kv/txn"}, v3::make_txn);
@@ -94,7 +96,7 @@ void register_v3_services(RpcTable& table, const V3Settings& settings) {
   t.add<etcd::DefragmentRequest, etcd::DefragmentResponse>("/etcdserverpb.Maintenance/Defragment", kNone, kRoot, {"/maintenance/defragment"}, v3::make_defragment);
   t.add<etcd::HashRequest, etcd::HashResponse>("/etcdserverpb.Maintenance/Hash", kNone, kRoot, {"/maintenance/hash"}, v3::make_hash);
   t.add<etcd::HashKVRequest, etcd::HashKVResponse>("/etcdserverpb.Maintenance/HashKV", kNone, kRoot, {"/maintenance/hashkv"}, v3::make_hash_kv);
-  t.add<etcd::SnapshotRequest, etcd::SnapshotResponse>("/etcdserverpb.Maintenance/Snapshot", kServer, kRoot, {"/maintenance/snapshot"}, v3::make_snapshot);
+  t.add<etcd::SnapshotRequest, etcd::SnapshotResponse>("/etcdserverpb.Maintenance/Snapshot", kParts, kRoot, {"/maintenance/snapshot"}, v3::make_snapshot);
   t.add<etcd::MoveLeaderRequest, etcd::MoveLeaderResponse>("/etcdserverpb.Maintenance/MoveLeader", kNone, kRoot, {"/maintenance/transfer-leadership"}, v3::make_move_leader);
   t.add<etcd::DowngradeRequest, etcd::DowngradeResponse>("/etcdserverpb.Maintenance/Downgrade", kNone, kRoot, {"/maintenance/downgrade"}, v3::make_downgrade);
 
@@ -116,11 +118,11 @@ void register_v3_services(RpcTable& table, const V3Settings& settings) {
   t.add_auth_change<etcd::AuthRoleGrantPermissionRequest, etcd::AuthRoleGrantPermissionResponse>("/etcdserverpb.Auth/RoleGrantPermission", kRoot, "/auth/role/grant");
   t.add_auth_change<etcd::AuthRoleRevokePermissionRequest, etcd::AuthRoleRevokePermissionResponse>("/etcdserverpb.Auth/RoleRevokePermission", kRoot, "/auth/role/revoke");
 
-  t.add<v3lockpb::LockRequest, v3lockpb::LockResponse>("/v3lockpb.Lock/Lock", kNone, kKeys, {"/lock/lock"}, v3::make_lock);
+  t.add<v3lockpb::LockRequest, v3lockpb::LockResponse>("/v3lockpb.Lock/Lock", kHeld, kKeys, {"/lock/lock"}, v3::make_lock);
   t.add<v3lockpb::UnlockRequest, v3lockpb::UnlockResponse>("/v3lockpb.Lock/Unlock", kNone, kKeys, {"/lock/unlock"}, v3::make_unlock);
 
   namespace elect = v3electionpb;
-  t.add<elect::CampaignRequest, elect::CampaignResponse>("/v3electionpb.Election/Campaign", kNone, kKeys, {"/election/campaign"}, v3::make_campaign);
+  t.add<elect::CampaignRequest, elect::CampaignResponse>("/v3electionpb.Election/Campaign", kHeld, kKeys, {"/election/campaign"}, v3::make_campaign);
   t.add<elect::ProclaimRequest, elect::ProclaimResponse>("/v3electionpb.Election/Proclaim", kNone, kKeys, {"/election/proclaim"}, v3::make_proclaim);
   t.add<elect::LeaderRequest, elect::LeaderResponse>("/v3electionpb.Election/Leader", kNone, kKeys, {"/election/leader"}, v3::make_leader);
   t.add<elect::LeaderRequest, elect::LeaderResponse>("/v3electionpb.Election/Observe", kServer, kKeys, {"/election/observe"}, v3::make_observe);

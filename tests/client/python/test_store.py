@@ -111,7 +111,7 @@ dist.barrier()
     assert "set" in output_of([sys.executable, "-c", program], env=variables).split()
 
 
-def test_only_kept_keys_outlive_the_job(shared: Client, prefix: str) -> None:
+def test_keys_outlive_the_job_and_only_kept_ones_reach_its_next_launch(shared: Client, prefix: str) -> None:
     job = rallypoint.Job(shared, prefix)
     job.submit()
     plain, kept = Store(shared, prefix), Store(shared, prefix, keep=True)
@@ -119,6 +119,9 @@ def test_only_kept_keys_outlive_the_job(shared: Client, prefix: str) -> None:
         store.set(name, "v")
         assert dist.PrefixStore("torch", store).add(name, 1) == 1
     job.cancel()
+    assert plain.get("plain") == b"v"
+    node = {"name": "a", "incarnation": 1, "local_world_size": 1}
+    shared.call("/rallypoint.v1.Rendezvous/Join", {"run": prefix, "node": node})
     assert plain.list_keys() == ["clone", "kept", "torch/clone", "torch/kept"]
     with pytest.raises(rallypoint.InvalidArgument, match="attempt 0"):
         Store(shared, prefix, 3, keep=True)

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from auth_clients import Grpc, Http, basic, error_of
-from cluster import Cluster, Node, free_ports, wait_for
+from cluster import Cluster, Node, free_ports, wait_for, wait_for_newest_version
 from grpc_client import field
 from lighthouse_clients import member
 from rally import encode
@@ -195,7 +195,7 @@ def flood_port_of_agent(node: Node) -> None:
 
 
 def add_teams(node: Node) -> Http:
-    wait_for("cluster version 5", lambda: b"\nrallypoint_cluster_version 5\n" in node.get("/metrics").body, 60)
+    wait_for_newest_version(node)
     root = Http(node.client_port).enable_auth()
     for team in ("vision", "speech"):
         jobs = f"/rallypoint/jobs/{team}"

@@ -10,7 +10,7 @@
 #include <functional>
 
 #include "raft/base/check.h"
-#include "rendezvous/kinds.h"
+#include "rendezvous/methods.h"
 #include "storage/fs/posix_file_system.h"
 #include "tests/server/state/support.h"
 

@@ -8,7 +8,7 @@
 
 #include "raft/base/random.h"
 #include "rendezvous/job.pb.h"
-#include "rendezvous/kinds.h"
+#include "rendezvous/methods.h"
 #include "rendezvous/rendezvous.pb.h"
 #include "rendezvous/store.pb.h"
 

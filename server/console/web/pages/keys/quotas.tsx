@@ -25,6 +25,7 @@ const kClusterResources: Record<string, string> = {
   run_tokens: "Tokens of jobs",
   ended_job_bytes: "Data of ended jobs",
   ended_jobs: "Ended jobs",
+  leftover_bytes: "Keys that ended jobs have left",
   lighthouse_bytes: "Quorums of torchft",
   v2_history_bytes: "History of v2 keys",
   kept_answers: "Answers for idempotency keys",
