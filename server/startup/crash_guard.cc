@@ -13,6 +13,7 @@
 #include <new>
 #include <system_error>
 
+#include "raft/base/file_modes.h"
 #include "server/obs/logging.h"
 #include "server/state/command.pb.h"
 
@@ -108,9 +109,10 @@ Result<std::unique_ptr<CrashGuard>> CrashGuard::open(storage::FileSystem& fs, co
         {{"step", step}, {"command", "rallypoint leave-out " + step + " OPTIONS-OF-THE-MEMBER"}});
   }
   // The member makes both files, so that they belong to its user.
-  ::close(::open((data_dir + "/" + kLeftOutFile).c_str(), O_RDONLY | O_CREAT | O_CLOEXEC, 0600));
+  ::close(::open((data_dir + "/" + kLeftOutFile).c_str(), O_RDONLY | O_CREAT | O_CLOEXEC,
+                 file_modes::for_file()));
   const std::string path = data_dir + "/" + kLastCrashFile;
-  const int file = ::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+  const int file = ::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, file_modes::for_file());
   if (file < 0) {
     const std::string error = "can't open " + path + ": " + std::strerror(errno);
     if (notes->last_crash) return Status::unavailable(error);

@@ -11,6 +11,7 @@
 
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
+#include "raft/base/file_modes.h"
 #include "server/startup/crash_notes.h"
 #include "server/system/checked_file.h"
 #include "server/system/private_files.h"
@@ -95,7 +96,7 @@ std::optional<pb::ClusterAnswer> read_peers_file(storage::FileSystem& fs, const 
 Result<std::unique_ptr<DirectoryLock>> DirectoryLock::acquire(const std::string& directory,
                                                               const std::string& advice) {
   const std::string path = directory + "/LOCK";
-  const int fd = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+  const int fd = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, file_modes::for_file());
   if (fd < 0)
     return Status::failed_precondition("can't open " + path + ": " + std::strerror(errno) +
                                        "; check the rights of --data-dir");

@@ -9,9 +9,13 @@
 
 namespace rallypoint::server {
 
-/// Changes the entries whose names pass `is_ours`, with everything below them. It changes the directory
-/// itself only if it has no other entries, because it may be a home directory or be shared with other
-/// programs.
+/// For --group-access: from now on the group may read the files that this process creates or passes to
+/// make_private(). Call it before any thread creates files.
+void grant_group_access();
+
+/// Logs if the group loses its access. Changes the entries whose names pass `is_ours`, with everything below
+/// them. It changes the directory itself only if it has no other entries, because it may be a home directory
+/// or be shared with other programs.
 ///
 /// What belongs to another user stays as it is, such as the top of a Kubernetes volume. So does a file system
 /// without modes.

@@ -27,6 +27,7 @@
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
 #include "raft/base/descriptor_shares.h"
+#include "raft/base/file_modes.h"
 #include "raft/base/yield.h"
 #include "storage/engine/rocks_private_files.h"
 #include "storage/engine/rocks_scan.h"
@@ -92,7 +93,7 @@ class WarningFile final : public rocksdb::Logger {
     if (std::filesystem::file_size(path_, error) >= kBytesMax && !error) std::filesystem::rename(path_, path_ + ".old.1", error);
     std::FILE* file = std::fopen(path_.c_str(), "ae");
     if (file == nullptr) return;
-    ::fchmod(::fileno(file), 0600);
+    ::fchmod(::fileno(file), file_modes::for_file());
     const std::time_t now = std::time(nullptr);
     std::tm parts{};
     char time[32];
@@ -254,7 +255,7 @@ Status RocksEngine::note_damage(Status status) const {
 /// If the disk refuses the note or loses it, the check after the next start finds the damage again.
 void RocksEngine::report_damage() const {
   is_damage_seen_ = true;
-  ::mknod((directory_ + kDamageNote).c_str(), S_IFREG | 0600, 0);
+  ::mknod((directory_ + kDamageNote).c_str(), S_IFREG | file_modes::for_file(), 0);
 }
 
 bool RocksEngine::has_met_damage() const { return ::access((directory_ + kDamageNote).c_str(), F_OK) == 0; }

@@ -6,6 +6,8 @@
 #include <memory>
 #include <string>
 
+#include "raft/base/file_modes.h"
+
 namespace rallypoint::storage {
 namespace {
 
@@ -27,7 +29,8 @@ class PrivateRocksFiles final : public rocksdb::FileSystemWrapper {
 
  private:
   static rocksdb::IOStatus made_private(const std::string& path, rocksdb::IOStatus status) {
-    if (status.ok()) ::chmod(path.c_str(), 0600);  // It fails on a file system without modes.
+    if (status.ok())
+      ::chmod(path.c_str(), file_modes::for_file());  // It fails on a file system without modes.
     return status;
   }
 };

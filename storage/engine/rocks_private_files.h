@@ -6,7 +6,7 @@
 
 namespace rallypoint::storage {
 
-/// The default environment, except that new files have the mode 0600. It is never destroyed.
+/// The default environment, except that new files have the mode of file_modes.h. It is never destroyed.
 rocksdb::Env* private_files_environment();
 
 }  // namespace rallypoint::storage

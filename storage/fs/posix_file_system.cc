@@ -15,6 +15,8 @@
 #include <new>
 #include <system_error>
 
+#include "raft/base/file_modes.h"
+
 namespace rallypoint::storage {
 namespace {
 
@@ -253,14 +255,15 @@ Result<std::unique_ptr<File>> PosixFileSystem::open_appended(const std::string& 
 }
 
 Result<std::unique_ptr<File>> PosixFileSystem::open(const std::string& path, Mode mode) {
-  const int descriptor = retrying([&] { return ::open(path.c_str(), flags_of(mode), 0600); });
+  const int descriptor =
+      retrying([&] { return ::open(path.c_str(), flags_of(mode), file_modes::for_file()); });
   if (descriptor < 0) return error_status(errno, "open", path);
   return std::unique_ptr<File>(std::make_unique<PosixFile>(descriptor, path));
 }
 
 Status PosixFileSystem::create_directories(const std::string& path) {
   if (path.empty()) return Status::ok();
-  if (::mkdir(path.c_str(), 0700) == 0)
+  if (::mkdir(path.c_str(), file_modes::for_directory()) == 0)
     return sync_directory(std::filesystem::path(path).parent_path().string());
   if (errno == EEXIST) {
     struct stat status {};
@@ -272,7 +275,7 @@ Status PosixFileSystem::create_directories(const std::string& path) {
   if (parent.empty() || parent.string() == path) return error_status(ENOENT, "mkdir", path);
   RALLY_RETURN_IF_ERROR(create_directories(parent.string()));
   // "a/b/" has the parent "a/b", which by now exists.
-  if (::mkdir(path.c_str(), 0700) < 0 && errno != EEXIST) return error_status(errno, "mkdir", path);
+  if (::mkdir(path.c_str(), file_modes::for_directory()) < 0 && errno != EEXIST) return error_status(errno, "mkdir", path);
   return sync_directory(parent.string());
 }
 
