@@ -8,6 +8,7 @@
 
 #include "client/cli/command.h"
 #include "client/cli/terminal.h"
+#include "raft/base/saved_text.h"
 #include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
@@ -72,15 +73,32 @@ constexpr std::pair<std::string_view, std::string_view> kRemedies[] = {
     {"too many operations", "Split the transaction, or start the members with a larger --max-txn-ops."},
 };
 
-Result<std::string> read_password_file(const std::string& path, std::ostream& err) {
-  std::ifstream file(path);
+bool is_wrong_password(const GlobalOptions& global, const std::string& password) {
+  constexpr Method<etcdserverpb::AuthenticateRequest, etcdserverpb::AuthenticateResponse> kLogin{"/etcdserverpb.Auth/Authenticate"};
+  ChannelOptions options = channel_options(global, global.endpoints);
+  options.credentials = {};
+  etcdserverpb::AuthenticateRequest request;
+  request.set_name(global.user);
+  request.set_password(password);
+  return Session(std::move(options)).call(kLogin, request).status().message().starts_with("etcdserver: authentication failed");
+}
+
+/// Reads the file as a member does. Earlier releases took its first line as it is, so a user may have that password.
+Result<std::string> read_password_file(const GlobalOptions& global) {
+  const std::string& path = global.password_file;
+  std::ifstream file(path, std::ios::binary);
   if (!file)
     return Status::invalid_argument(
         fmt::format("can't read the password file {}: {}", path, std::strerror(errno)));
-  auto password = read_password("", file, err);
-  if (!password.is_ok())
-    return Status::invalid_argument("the first line of " + path + " contains no password");
-  return password;
+  std::string content(size_t{64} << 10, '\0');
+  file.read(content.data(), static_cast<std::streamsize>(content.size()));
+  content.resize(static_cast<size_t>(file.gcount()));
+  const Result<std::string> meant = saved_text::find_password(content);
+  const std::string literal = saved_text::literal_first_line(content);
+  const bool may_be_literal = !literal.empty() && literal.find('\0') == std::string::npos;
+  if (meant.is_ok()) return may_be_literal && *meant != literal && is_wrong_password(global, *meant) ? literal : *meant;
+  if (may_be_literal) return literal;
+  return Status::invalid_argument(path + ": " + meant.status().message());
 }
 
 }  // namespace
@@ -106,7 +124,7 @@ Outcome Context::prepare_credentials() {
   auto password =
       global.password_file.empty()
           ? read_password(option_prefix == "--" ? "Password: " : "Destination password: ", in, err)
-          : read_password_file(global.password_file, err);
+          : read_password_file(global);
   if (!password.is_ok())
     return {kExitError, password.status().message(),
             fmt::format("User {} needs a password. The command's --help shows the ways to give it.",

@@ -52,7 +52,7 @@ constexpr std::array<GlobalRow, 16> kGlobals = {{
      "Accept any server certificate. For tests only."},
     {"user", &GlobalOptions::user, "NAME[:PASSWORD]", "Log in as this user. Asks for a missing password."},
     {"password-file", &GlobalOptions::password_file, "FILE",
-     "Read the password from the first line of a file."},
+     "Read the password from a file."},
     {"password", &GlobalOptions::password, "TEXT",
      "The password. It is visible in the process list, unlike RALLYPOINT_PASSWORD."},
     {"token", &GlobalOptions::token, "TEXT", "Send this token instead of logging in."},
