@@ -14,6 +14,7 @@
 
 #include "raft/base/base64.h"
 #include "raft/base/option_text.h"
+#include "raft/base/saved_text.h"
 #include "server/auth/crypto.h"
 
 namespace rallypoint::server {
@@ -181,6 +182,8 @@ std::string JwtKey::weakness() const {
            std::to_string(kRsaBitsMin) + risk + "genrsa " + std::to_string(kRsaBitsMin);
   }
   const size_t bytes_min = signature_of("").size();
+  if (saved_text::has_only_comments(secret_))
+    return "--auth-token: the secret is only a comment" + risk + "rand " + std::to_string(bytes_min);
   if (secret_.size() >= bytes_min) return "";
   return "--auth-token: the secret has " + std::to_string(secret_.size()) + " bytes and " + name + " needs " +
          std::to_string(bytes_min) + risk + "rand " + std::to_string(bytes_min);

@@ -23,6 +23,9 @@ constexpr size_t kTokenSignatureBytes = 17;
 constexpr size_t kTokenBytesMax = 8 << 10;
 constexpr int64_t kMicrosPerSecond = 1'000'000;
 
+/// Further refusals with the same cause are not reported within this time.
+constexpr Duration kRefusalReportPeriod = Duration::seconds(60);
+
 /// A thread trusts its cache for this long, and then records the use of the token again.
 constexpr Duration kTokenCachedFor = Duration::millis(250);
 /// A token replaces the one that has the same slot.
@@ -128,14 +131,46 @@ Tokens::Verified Tokens::read_jwt(const auth::Policy& policy, std::string_view t
   const boost::json::object& claims = parsed.get_object();
   const std::optional<Instant> expires = time_claim(claims, "exp");
   const std::optional<Instant> begins = claims.contains("nbf") ? time_claim(claims, "nbf") : Instant();
-  if (!expires || !begins || now < *begins) return {};
-  if (const std::string_view login = text_claim(claims, "login"); !login.empty())
-    return {read_signed(policy, Kind::kInJwt, login).caller, *expires};
+  const auto refused = [](Refusal refusal) {
+    return Verified{auth::Caller::kBadToken, {}, false, 0, refusal};
+  };
+  if (!expires) return refused(Refusal::kNoEnd);
+  if (!begins || now < *begins) return refused(Refusal::kNotYetValid);
+  if (const std::string_view login = text_claim(claims, "login"); !login.empty()) {
+    const auth::Caller caller = read_signed(policy, Kind::kInJwt, login).caller;
+    return {caller, *expires, false, 0,
+            now < *expires && caller == auth::Caller::kBadToken ? Refusal::kNone : Refusal::kLoginExpired};
+  }
+  if (!is_for_audience(claims, jwt_->audience())) return refused(Refusal::kAudience);
+  if (now >= *expires) return refused(Refusal::kExpired);
   // Another service has issued it. As in etcd, it ends with the next change of users or roles.
   const auth::User* user = policy.find_user(text_claim(claims, "username"));
   if (user == nullptr || number_claim(claims, "revision").value_or(0) < static_cast<double>(policy.revision))
     return {};
-  return is_for_audience(claims, jwt_->audience()) ? Verified{user->id, *expires} : Verified();
+  return {user->id, *expires, false, 0, Refusal::kExpired};
+}
+
+void Tokens::report(Refusal refusal, Instant now) {
+  Instant& last = reported_at_[static_cast<size_t>(refusal)];
+  if (refusal == Refusal::kNone || !report_ || (now >= last && now - last < kRefusalReportPeriod)) return;
+  last = now;
+  std::string text = "refused a JWT, because ";
+  if (refusal == Refusal::kNoEnd)
+    text +=
+        "its claim exp is not a time before the year 3000; let its issuer write the end in seconds since "
+        "1970";
+  else if (refusal == Refusal::kNotYetValid)
+    text += "the time in its claim nbf has not come; compare the clocks of its issuer and this member";
+  else if (refusal != Refusal::kAudience)
+    text +=
+        "the time in its claim exp has passed; the client needs a new token. If it was new, compare the "
+        "clocks";
+  else if (jwt_->audience().empty())
+    text += "it has the claim aud and this member has no audience; add audience=NAME to --auth-token";
+  else
+    text += "its claim aud lacks " + jwt_->audience() +
+            "; let its issuer add that, or correct audience= in --auth-token";
+  report_(text, refusal == Refusal::kLoginExpired);
 }
 
 Tokens::Verified Tokens::read(const auth::Policy& policy, std::string_view token, Instant now) const {
@@ -156,7 +191,10 @@ Tokens::Verified Tokens::use(const auth::Policy& policy, std::string_view token,
     verified.expires = std::max(verified.expires, renewed_until);
     verified.serial = policy.serial;
   }
-  if (verified.caller == auth::Caller::kBadToken || now >= verified.expires) return {};
+  if (verified.caller == auth::Caller::kBadToken || now >= verified.expires) {
+    report(verified.refusal, now);
+    return {};
+  }
   if (verified.is_renewed_by_use) verified.expires = now + simple_ttl_ + kTokenCachedFor;
   return in_use_[key] = verified;
 }

@@ -10,7 +10,9 @@
 // Thread safe. A token that the calling thread has verified recently costs neither a lock nor a signature.
 #pragma once
 
+#include <array>
 #include <cstdint>
+#include <functional>
 #include <mutex>
 #include <optional>
 #include <string>
@@ -36,13 +38,20 @@ class Tokens {
   /// Returns the token's principal, or kBadToken.
   auth::Caller verify(const auth::Policy& policy, std::string_view token, Instant now);
 
+  /// Gets the cause and the remedy when a correctly signed JWT is refused for its time or audience, once a
+  /// minute for each cause. The text has nothing of the token. Set it before clients connect.
+  using RefusalReport = std::function<void(std::string_view text, bool is_routine)>;
+  void report_refusals_to(RefusalReport report) { report_ = std::move(report); }
+
  private:
+  enum class Refusal : uint8_t { kNone, kNoEnd, kNotYetValid, kExpired, kLoginExpired, kAudience, kCount };
   enum class Kind : char { kSimple = 's', kRun = 'r', kInJwt = 'j' };
   struct Verified {
     auth::Caller caller = auth::Caller::kBadToken;
     Instant expires;
     bool is_renewed_by_use = false;
-    uint64_t serial = 0;  ///< Of the policy that it was verified with.
+    uint64_t serial = 0;               ///< Of the policy that it was verified with.
+    Refusal refusal = Refusal::kNone;  ///< Why it is refused, or will be when it expires.
   };
   struct IssuedJwt {
     std::string claims;
@@ -59,12 +68,16 @@ class Tokens {
   [[nodiscard]] Verified read_jwt(const auth::Policy& policy, std::string_view token, Instant now) const;
   /// Verifies the token unless that was done with this policy, and records its use.
   Verified use(const auth::Policy& policy, std::string_view token, Instant now);
+  /// Requires mutex_.
+  void report(Refusal refusal, Instant now);
 
   const uint64_t instance_;  ///< Tells this object's entries in a thread's cache from those of others.
   const ClusterId cluster_id_;
   const Duration simple_ttl_;
   const std::optional<JwtKey> jwt_;
+  RefusalReport report_;
   std::mutex mutex_;
+  std::array<Instant, static_cast<size_t>(Refusal::kCount)> reported_at_{};
   RecentMap<Verified> in_use_{kTokensMax};            ///< By the hash of the token.
   RecentMap<IssuedJwt> issued_jwts_{kIssuedJwtsMax};  ///< By user.
 };
