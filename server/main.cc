@@ -32,6 +32,7 @@
 #include "server/system/build_info.h"
 #include "server/system/cores.h"
 #include "server/system/descriptors.h"
+#include "server/system/private_files.h"
 #include "server/system/systemd.h"
 #include "server/tcpstore/listen.h"
 #include "server/tls/certificate_checks.h"
@@ -87,6 +88,11 @@ client::cli::ProgramInfo program_info() {
   ::_exit(exit_code);
 }
 
+[[noreturn]] void stop_member(const Status& error) {
+  log_error("this member stops", {{"error", error}});
+  exit_at_once(1);
+}
+
 /// Runs one node with its ports. It returns nothing if the data directory has changed its identity, so that another node follows.
 std::optional<int> run_node(const Options& options, storage::FileSystem& file_system, const MemberTls& tls, const std::vector<UserFromFile>& users,
                             Supervisor& supervisor) {
@@ -116,7 +122,7 @@ std::optional<int> run_node(const Options& options, storage::FileSystem& file_sy
   node.doctor().set_client_port(http.counters(), http.rpcs());
   http.start();
   node.start();
-  PasswordFiles password_files(users, static_cast<int>(options.bcrypt_cost), node, http.audit_log());
+  PasswordFiles password_files(users, static_cast<int>(options.bcrypt_cost), node, http.audit_log(), stop_member);
   password_files.start();
   log_info("ready to serve client requests", {{"urls", joined(options.listen_client_urls)}, {"peer_urls", joined(options.listen_peer_urls)}});
   // This does not wait for a leader: members that are started one after the other would wait for each other.
@@ -124,10 +130,7 @@ std::optional<int> run_node(const Options& options, storage::FileSystem& file_sy
 
   using Kind = Lifecycle::Verdict::Kind;
   const Lifecycle::Verdict verdict = supervisor.watch(node);
-  if (verdict.kind == Kind::kFail) {
-    log_error("this member stops", {{"error", verdict.error}});
-    exit_at_once(1);
-  }
+  if (verdict.kind == Kind::kFail) stop_member(verdict.error);
   if (verdict.kind == Kind::kLeave) {
     log_info("stopping", {{"signal", supervisor.signal_number()}});
     notify_systemd("STOPPING=1");
@@ -179,11 +182,14 @@ int main(int argc, char** argv) {
   set_check_failure_hook(log_and_abort);
   for (const std::string& warning : parsed.warnings) log_warning(warning);
 
+  if (options.group_access) grant_group_access();
   const Result<MemberTls> tls = load_member_tls(options);
   if (!tls.is_ok()) return fail(tls.status());
   if (const auto warning = open_peer_port_warning(*tls)) log_warning(*warning);
   const RevocationWatcher revocations(*tls);
-  const Result<std::string> join_secret = read_join_secret(options);
+  std::vector<std::string> secret_warnings;
+  const Result<std::string> join_secret = read_join_secret(options, secret_warnings);
+  for (const std::string& warning : secret_warnings) log_warning(warning);
   if (!join_secret.is_ok()) return fail(join_secret.status());
   const Result<unsigned> wanted_size = read_wanted_size(options);
   if (!wanted_size.is_ok()) return fail(wanted_size.status());

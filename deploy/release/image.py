@@ -18,12 +18,12 @@ USER = 65532
 DATA = "/var/lib/rallypoint"
 MEDIA_TYPE = "application/vnd.oci.image."
 
-# The defaults are arguments, which a user's own replace. Variables would stay, and conflict with them.
+# A user's own arguments replace --image-defaults, and a user's variables take precedence over what it sets.
 CONFIGURATION = {
     "User": f"{USER}:{USER}",
     "Env": ["PATH=/"],
     "Entrypoint": ["/rallypoint"],
-    "Cmd": ["--listen-client-urls=http://0.0.0.0:2379", "--auto-compaction-retention=1h", "--cors=none"],
+    "Cmd": ["--image-defaults"],
     "WorkingDir": DATA,
     "Volumes": {DATA: {}},
     "ExposedPorts": {"2379/tcp": {}, "2380/tcp": {}},

@@ -14,7 +14,10 @@ Gate::Gate(const Options& options, const Backend& backend, std::optional<JwtKey>
       authenticator_(backend.shared_cluster_id(),
                      Duration::seconds(static_cast<int64_t>(options.auth_token_ttl)), std::move(jwt),
                      static_cast<int>(options.bcrypt_cost)) {
-  authenticator_.is_required = !options.root_password_file.empty();
+  authenticator_.is_required = options.requires_authentication();
+  authenticator_.tokens.report_refusals_to([](std::string_view text, bool is_routine) {
+    log(is_routine ? LogLevel::kInfo : LogLevel::kWarning, text);
+  });
 }
 
 Result<std::unique_ptr<Gate>> Gate::make(const Options& options, const Backend& backend) {

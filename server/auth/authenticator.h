@@ -22,7 +22,8 @@ struct Authenticator {
   [[nodiscard]] Status check_disable() const {
     if (!is_required) return Status::ok();
     return Status::failed_precondition(
-        "rallypoint: --root-password-file keeps authentication on; restart all members without it first");
+        "rallypoint: --root-password-file or a ROOT_PASSWORD variable keeps authentication on; "
+        "restart all members without it first");
   }
 
   Tokens tokens;
@@ -31,7 +32,8 @@ struct Authenticator {
 };
 
 inline constexpr const char* kAuthenticationPending =
-    "this member serves no client until it has enabled authentication, as --root-password-file asks";
+    "this member serves no client until it has enabled authentication, as --root-password-file or a "
+    "ROOT_PASSWORD variable asks";
 
 /// The users and roles that this member has applied. It takes no lock unless they have changed.
 /// The reference is valid until the thread's next call.

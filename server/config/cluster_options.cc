@@ -9,7 +9,9 @@
 
 #include "client/net/resolver.h"
 #include "raft/base/option_text.h"
+#include "raft/base/saved_text.h"
 #include "raft/base/url_text.h"
+#include "server/config/file_options.h"
 
 namespace rallypoint::server {
 namespace {
@@ -91,12 +93,18 @@ Result<unsigned> read_wanted_size(const Options& options) {
   return static_cast<unsigned>(*size);
 }
 
-Result<std::string> read_join_secret(const Options& options) {
+Result<std::string> read_join_secret(const Options& options, std::vector<std::string>& warnings) {
   if (options.join_secret_file.empty()) return std::string();
   Result<std::string> secret = read_small_file("--join-secret-file", options.join_secret_file);
   if (secret.is_ok() && secret->empty())
     return Status::invalid_argument("--join-secret-file: " + options.join_secret_file +
                                     " is empty; write a random text into it");
+  if (!secret.is_ok() || !saved_text::has_only_comments(*secret)) return secret;
+  // The whole text is the secret, so a member that has run with it must keep it.
+  const std::string problem = "--join-secret-file: " + options.join_secret_file +
+                              " has only a comment, which others can guess; write a random text into it";
+  if (!has_member_data(options.data_dir)) return Status::invalid_argument(problem);
+  warnings.push_back(problem);
   return secret;
 }
 

@@ -16,7 +16,7 @@ void take_join_options(const OptionValues& values, Options& options, OptionError
 
 /// These return 0 and an empty text if their option is not set. An error names the option and the file.
 Result<unsigned> read_wanted_size(const Options& options);
-Result<std::string> read_join_secret(const Options& options);
+Result<std::string> read_join_secret(const Options& options, std::vector<std::string>& warnings);
 
 /// True for 0.0.0.0 and ::, on which one can listen, but which name no machine.
 bool is_wildcard(const Url& url);

@@ -5,17 +5,18 @@
 #include <algorithm>
 #include <boost/json/parse.hpp>
 #include <boost/json/serialize.hpp>
-#include <boost/locale/encoding_utf.hpp>
 #include <cerrno>
 #include <cmath>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
 #include <optional>
+#include <set>
 #include <span>
 #include <utility>
 
 #include "raft/base/option_text.h"
+#include "raft/base/saved_text.h"
 #include "server/config/options_table.h"
 
 namespace rallypoint::server {
@@ -25,17 +26,10 @@ namespace {
 constexpr size_t kConfigBytesMax = 1 << 20;
 /// A file with more keys is refused. This also ends aliases that contain themselves.
 constexpr size_t kConfigKeysMax = 1000;
-
-/// Converts UTF-16 with a byte order mark, which PowerShell writes. Other text stays as it is.
-std::string convert_to_utf8(std::string_view text) {
-  if (!text.starts_with("\xff\xfe") && !text.starts_with("\xfe\xff")) return std::string(text);
-  const size_t high = text[0] == '\xff' ? 1 : 0;
-  std::u16string units;
-  for (size_t at = 0; at + 1 < text.size(); at += 2)
-    units += static_cast<char16_t>(static_cast<uint8_t>(text[at + high]) << 8 |
-                                   static_cast<uint8_t>(text[at + 1 - high]));
-  return boost::locale::conv::utf_to_utf<char>(units);
-}
+/// Deeper levels below an unknown key are not searched for misplaced options.
+constexpr size_t kUnknownDepthMax = 16;
+/// How a flag writes a list without items. An empty text would ask for the default.
+constexpr const char* kEmptyList = ",";
 
 /// A tab counts as one level, which is as wide as the first indentation with spaces.
 size_t indentation_width(std::string_view text) {
@@ -126,6 +120,11 @@ std::string flag_of_key(const std::string& key) {
   return key;
 }
 
+/// The default of these options allows everything, which is the opposite of an empty list.
+bool lists_the_allowed(const OptionRow& row) {
+  return row.value_name == "ORIGINS" || row.value_name == "NAMES" || row.value_name == "HOSTS";
+}
+
 /// Converts the forms of numbers that only a file has.
 std::string to_flag_value(const OptionRow& row, std::string text) {
   const bool is_time = row.value_name == "TIME";
@@ -150,7 +149,19 @@ class ConfigDocument {
   ConfigDocument(yaml_document_t& document, std::vector<ConfigSetting>& settings)
       : document_(document), settings_(settings) {}
 
-  Status read_mapping(const yaml_node_t& mapping, const std::string& prefix) {
+  Status read(const yaml_node_t& root) {
+    RALLY_RETURN_IF_ERROR(read_mapping(root, "", /*is_merged=*/false));
+    // Only now is it known which unknown keys merely hold an anchor.
+    for (const auto& [index, value] : unknown_) {
+      const ConfigSetting setting = settings_[index];
+      if (!used_.contains(value)) settings_[index].value = read_unknown(setting, *value, 0);
+    }
+    return Status::ok();
+  }
+
+ private:
+  Status read_mapping(const yaml_node_t& mapping, const std::string& prefix, bool is_merged) {
+    used_.insert(&mapping);
     if (is_empty_scalar(mapping)) return Status::ok();
     if (mapping.type != YAML_MAPPING_NODE)
       return config_error(mapping.start_mark,
@@ -166,14 +177,34 @@ class ConfigDocument {
         if (++keys_ > kConfigKeysMax) return config_error(key.start_mark, "the file has too many keys");
         const std::string lower = option_text::to_lower(*name);
         const std::optional<std::string> section = merges ? prefix : section_prefix(lower);
-        RALLY_RETURN_IF_ERROR(section ? read_mapping(node(pair.value), *section)
-                                      : read_setting(flag_of_key(prefix + lower), key, node(pair.value)));
+        const yaml_node_t& value = node(pair.value);
+        RALLY_RETURN_IF_ERROR(section ? read_mapping(value, *section, is_merged || merges)
+                                      : read_setting(flag_of_key(prefix + lower), key, value, is_merged));
       }
     }
     return Status::ok();
   }
 
- private:
+  /// Returns the text of an unknown key's value, and adds the keys below it.
+  std::string read_unknown(const ConfigSetting& parent, const yaml_node_t& value, size_t depth) {
+    if (value.type == YAML_SCALAR_NODE) return scalar_text(value);
+    if (depth == kUnknownDepthMax || !used_.insert(&value).second) return "";
+    if (value.type == YAML_SEQUENCE_NODE) {
+      for (const int index : std::span(value.data.sequence.items.start, value.data.sequence.items.top))
+        read_unknown(parent, node(index), depth + 1);
+      return kEmptyList;
+    }
+    for (const yaml_node_pair_t& pair :
+         std::span(value.data.mapping.pairs.start, value.data.mapping.pairs.top)) {
+      const yaml_node_t& key = node(pair.key);
+      if (key.type != YAML_SCALAR_NODE || ++keys_ > kConfigKeysMax) continue;
+      ConfigSetting setting{parent.option + "." + scalar_text(key), "", key.start_mark.line + 1};
+      setting.value = read_unknown(setting, node(pair.value), depth + 1);
+      settings_.push_back(std::move(setting));
+    }
+    return "";
+  }
+
   const yaml_node_t& node(int index) { return *yaml_document_get_node(&document_, index); }
 
   static Result<std::string> read_scalar(const yaml_node_t& scalar, const std::string& what) {
@@ -199,12 +230,17 @@ class ConfigDocument {
     return list;
   }
 
-  Status read_setting(const std::string& option, const yaml_node_t& key, const yaml_node_t& value) {
-    ConfigSetting setting{option, "", key.start_mark.line + 1};
+  Status read_setting(const std::string& option, const yaml_node_t& key, const yaml_node_t& value,
+                      bool is_merged) {
+    ConfigSetting setting{option, "", key.start_mark.line + 1, is_merged};
     if (const OptionRow* row = find_option(option)) {
+      used_.insert(&value);
       const Result<std::string> text = read_value(value, option);
       if (!text.is_ok()) return text.status();
-      setting.value = to_flag_value(*row, *text);
+      const bool is_empty_list = value.type == YAML_SEQUENCE_NODE && text->empty();
+      setting.value = is_empty_list && lists_the_allowed(*row) ? kEmptyList : to_flag_value(*row, *text);
+    } else {
+      unknown_.emplace_back(settings_.size(), &value);
     }
     settings_.push_back(std::move(setting));
     return Status::ok();
@@ -212,6 +248,8 @@ class ConfigDocument {
 
   yaml_document_t& document_;
   std::vector<ConfigSetting>& settings_;
+  std::vector<std::pair<size_t, const yaml_node_t*>> unknown_;  ///< positions in settings_, and their values
+  std::set<const yaml_node_t*> used_;
   size_t keys_ = 0;
 };
 
@@ -225,7 +263,7 @@ Result<std::vector<ConfigSetting>> read_yaml_documents(yaml_parser_t& parser) {
     Status status;
     if (!is_last && !is_empty_scalar(*root))
       status = settings.empty()
-                   ? ConfigDocument(document, settings).read_mapping(*root, "")
+                   ? ConfigDocument(document, settings).read(*root)
                    : config_error(root->start_mark, "a second document begins; remove the --- before it");
     yaml_document_delete(&document);
     if (!status.is_ok()) return status;
@@ -256,7 +294,7 @@ std::optional<boost::json::value> read_config_json(const std::string& text, bool
 }  // namespace
 
 Result<std::vector<ConfigSetting>> parse_config(std::string_view text) {
-  const std::string normalized = normalize_config(convert_to_utf8(text));
+  const std::string normalized = normalize_config(saved_text::to_utf8(text));
   auto settings = parse_yaml(normalized);
   // Some JSON is not YAML, such as an escaped surrogate pair, and YAML takes a comment for a part of the next
   // key. Boost.JSON rewrites both, but loses the line numbers.

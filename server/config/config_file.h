@@ -15,9 +15,10 @@
 namespace rallypoint::server {
 
 struct ConfigSetting {
-  std::string option;  ///< The name of the flag, which may be unknown.
-  std::string value;   ///< It is empty if the file asks for the default.
-  size_t line = 0;     ///< It is 0 if the line is not known.
+  std::string option;      ///< The name of the flag, which may be unknown. Below an unknown key it is a.b.c.
+  std::string value;       ///< It is empty if the file asks for the default.
+  size_t line = 0;         ///< It is 0 if the line is not known.
+  bool is_merged = false;  ///< It comes from <<.
 };
 
 /// Returns the settings in the order of the text. InvalidArgument names the line and the cause.

@@ -12,7 +12,7 @@
 #include "raft/base/url_text.h"
 #include "server/config/backup_options.h"
 #include "server/config/cluster_options.h"
-#include "server/config/config_file.h"
+#include "server/config/file_options.h"
 #include "server/config/options_table.h"
 #include "server/config/security_options.h"
 #include "server/config/variables.h"
@@ -21,41 +21,6 @@
 
 namespace rallypoint::server {
 namespace {
-
-/// It also covers a key that lacks its ending "-file".
-constexpr size_t kMisspelledCharactersMax = 5;
-
-size_t edit_distance(std::string_view a, std::string_view b) {
-  std::vector<size_t> row(b.size() + 1);
-  for (size_t j = 0; j <= b.size(); ++j) row[j] = j;
-  for (size_t i = 1; i <= a.size(); ++i) {
-    size_t diagonal = row[0];
-    row[0] = i;
-    for (size_t j = 1; j <= b.size(); ++j) {
-      const size_t replaced = diagonal + (a[i - 1] != b[j - 1]);
-      diagonal = row[j];
-      row[j] = std::min({replaced, row[j] + 1, row[j - 1] + 1});
-    }
-  }
-  return row[b.size()];
-}
-
-/// "; did you mean --data-dir?" or nothing.
-std::string suggestion(std::string_view unknown) {
-  std::vector<std::pair<size_t, std::string_view>> near;
-  for (const OptionRow& row : option_table()) {
-    const size_t distance = edit_distance(unknown, row.name);
-    if (distance <= 2 + unknown.size() / 5 || (unknown.size() >= 4 && row.name.find(unknown) != std::string_view::npos))
-      near.emplace_back(distance, row.name);
-  }
-  std::sort(near.begin(), near.end());
-  std::string out;
-  for (size_t i = 0; i < std::min<size_t>(near.size(), 3); ++i) {
-    out += (i == 0 ? "; did you mean --" : " or --");
-    out += near[i].second;
-  }
-  return out + (out.empty() ? "" : "?");
-}
 
 /// Go accepts one dash or two; CLI11 takes one for short names.
 std::vector<std::string> double_dashes(const std::vector<std::string>& args) {
@@ -67,34 +32,6 @@ std::vector<std::string> double_dashes(const std::vector<std::string>& args) {
     if (arg.starts_with('-') && arg.find('=') == arg.size() - 1) out.back().pop_back(), out.emplace_back();
   }
   return out;
-}
-
-bool has_member_data(const std::string& directory) { return ::access((directory + "/identity").c_str(), F_OK) == 0; }
-
-/// Replaces `values` with the settings of the file, as etcd does.
-Status read_config(const std::string& path, const OptionVariables& variables, OptionValues& values, std::vector<std::string>& warnings) {
-  const auto settings = read_config_file(path);
-  if (!settings.is_ok()) return settings.status();
-  for (const auto& [name, value] : values)
-    if (const std::string text = "--" + name + " from the command line or the environment is ignored; set it in " + path; name != "config-file")
-      warnings.push_back(variables.contains(name) ? text + ", and remove " + variables.at(name) : text);
-  const std::string ignored_directory = values["data-dir"];
-  values.clear();
-  for (const auto& [name, value, line] : *settings) {
-    const std::string key = path + (line == 0 ? "" : ", line " + std::to_string(line)) + ": " + name;
-    // Unknown keys are ignored, as in etcd. With this one misspelled, the member would serve everybody.
-    if (find_option(name) == nullptr && edit_distance(name, "root-password-file") <= kMisspelledCharactersMax)
-      return Status::invalid_argument("line " + std::to_string(line) + ": " + name + " is not an option; write root-password-file");
-    if (find_option(name) == nullptr)
-      warnings.push_back(key + (name.starts_with("experimental-") ? " has no effect here" : " is not an option and is ignored" + suggestion(name)));
-    if (values.erase(name) != 0) warnings.push_back(key + " replaces an earlier value");
-    if (!value.empty()) values[name] = value;
-  }
-  // The member would start empty in the default directory, and its clients would see their keys disappear.
-  if (!values.contains("data-dir") && !ignored_directory.empty() && has_member_data(ignored_directory))
-    return Status::invalid_argument("the file replaces --data-dir, which holds a member's data; add \"data-dir: " + ignored_directory + "\" to the file");
-  if (values.empty()) warnings.push_back(path + " sets no option, so all have their defaults");
-  return Status::ok();
 }
 
 // ---- texts to values: each message names the option, the value, what is allowed ------------------------------
@@ -311,10 +248,7 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
     if (options.log_outputs.empty())
       mistake.set("--log-outputs: nothing given; write stderr, stdout or a file's path, several with commas");
   }
-  for (const auto& [name, list] : {std::pair{"cors", &options.cors}, std::pair{"host-whitelist", &options.host_whitelist}}) {
-    if (const auto found = values.find(name); found != values.end()) *list = option_text::split_list(found->second);
-    if (std::find(list->begin(), list->end(), "*") != list->end()) list->clear();
-  }
+  take_flag(values, "group-access", options.group_access, mistake);
   take_timing_and_limits(values, options, mistake);
   take_auto_compaction(values, options.auto_compaction, mistake);
   if (const auto found = values.find("metrics"); found != values.end()) {
@@ -360,6 +294,25 @@ void add_table_options(CLI::App& app, OptionValues& values) {
   }
 }
 
+/// Adds what the container image sets where no flag or variable does.
+void add_image_defaults(OptionValues& values, OptionError& dropped) {
+  const bool has_certificate = values.contains("cert-file") || asks_for_security("auto-tls", text_value(values, "auto-tls"));
+  const bool advertises_tls = option_text::to_lower(text_value(values, "advertise-client-urls")).find("https:") != std::string::npos;
+  if (advertises_tls && !has_certificate && !values.contains("listen-client-urls"))
+    dropped.set("--advertise-client-urls: https needs --cert-file and --key-file. If a proxy ends TLS, set --listen-client-urls");
+  values.emplace("listen-client-urls", has_certificate ? "https://0.0.0.0:2379" : "http://0.0.0.0:2379");
+  values.emplace("cors", "none");
+  if (text_value(values, "auto-compaction-mode") != "revision") values.emplace("auto-compaction-retention", "1h");
+}
+
+/// Returns why a member with these options would be more open than it was asked to be, or an empty text.
+std::string find_dropped_security(const Options& options, const OptionValues& values, OptionFindings& findings) {
+  for (const NearMiss& miss : findings.near_misses)
+    if (!miss.is_covered_by(values)) return miss.error;
+  check_security_has_effect(values, options, findings.dropped);
+  return findings.dropped.text;
+}
+
 ParsedOptions fail(std::string message) {
   ParsedOptions parsed;
   parsed.exit_code = 2;
@@ -369,16 +322,19 @@ ParsedOptions fail(std::string message) {
 
 }  // namespace
 
-ParsedOptions parse_options(const std::vector<std::string>& args, const std::vector<std::string>& environment) {
+ParsedOptions parse_options(const std::vector<std::string>& args, const std::vector<std::string>& environment, OptionUse use) {
   CLI::App app{std::string(help_intro()), "rallypoint"};
   app.set_help_flag();  // ours below, so that nothing is printed from inside
   app.allow_extras();
   app.footer(std::string(help_examples()));
   app.get_formatter()->column_width(44);
-  bool help = false, manual = false, version = false, only_checks = false;
+  bool help = false, manual = false, version = false, only_checks = false, has_image_defaults = false;
   app.add_flag("-h,--help", help, "Print this and exit.")->group("About");
   app.add_flag("--help-markdown", manual, "Print the manual of all options and exit.")->group("About");
   app.add_flag("--check-config", only_checks, "Check the options, files and certificates, and exit without a start.")->group("About");
+  app.add_flag("--image-defaults", has_image_defaults,
+               "The container image's argument: unless a flag, a variable or --config-file is given for it, listen on 0.0.0.0:2379, "
+               "keep 1h of history and set --cors=none.")->group("About");
   app.add_flag("--version", version, "Print the version and exit.")->group("About");
 
   OptionValues values;
@@ -400,6 +356,7 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
     parsed.out = "etcd Version: " + std::string(kEtcdVersion) + "\nrallypoint Version: " + kRallypointVersion + "\n";
     return parsed;
   }
+  OptionFindings findings;
   const std::vector<std::string> extras = app.remaining();
   for (size_t i = 0; i < extras.size(); ++i) {
     const std::string& extra = extras[i];
@@ -407,9 +364,11 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
     if (!extra.starts_with('-') || extra.find_first_not_of('-') == std::string::npos)
       return fail("\"" + extra + "\" is not an option; values are given as --option=value");
     const std::string name = extra.substr(extra.find_first_not_of('-'), extra.find('=') - extra.find_first_not_of('-'));
-    if (!name.starts_with("experimental-")) return fail("unknown option --" + name + suggestion(name));
+    if (!name.starts_with("experimental-")) return fail("unknown option --" + name + suggest_options(name));
     // These come and go with etcd's versions, and clients see nothing of them.
-    parsed.warnings.push_back("--" + name + " has no effect here");
+    findings.warnings.push_back("--" + name + " has no effect here");
+    if (const auto option = resembled_security_option(name, NameSource::kShared))
+      findings.near_misses.push_back({name, *option, "unknown option --" + name + "; write --" + *option + ", or remove it"});
     const bool has_value = extra.find('=') == std::string::npos && i + 1 < extras.size() && !extras[i + 1].starts_with('-');
     if (has_value) ++i;
   }
@@ -418,15 +377,22 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   options.listen_client_urls = {{"http", "127.0.0.1", 2379}};
   options.listen_peer_urls = {{"http", "localhost", 2380}};
   OptionError mistake;
-  const OptionVariables variables = read_variables(environment, values, parsed.warnings);
-  options.exit_with_parent = read_exit_with_parent(environment, parsed.warnings);
+  const OptionVariables variables = read_variables(environment, values, findings);
+  options.exit_with_parent = read_exit_with_parent(environment, findings.warnings);
   std::string source;
   if (const std::string path = values["config-file"]; !path.empty() && path != "false") {
     source = "--config-file " + path + ": ";
-    if (Status status = read_config(path, variables, values, parsed.warnings); !status.is_ok()) return fail(source + status.message());
+    if (Status status = apply_config_file(path, variables, values, findings); !status.is_ok()) return fail(source + status.message());
+  } else if (has_image_defaults) {
+    add_image_defaults(values, findings.dropped);
   }
-  interpret(values, options, mistake, parsed.warnings);
-  if (!mistake.text.empty()) return fail(source + mistake.text + (source.empty() ? name_variables_in(mistake.text, variables) : ""));
+  interpret(values, options, mistake, findings.warnings);
+  read_root_password(environment, options, findings);
+  const auto with_variables = [&](const std::string& error) { return error + (source.empty() ? name_variables_in(error, variables) : ""); };
+  if (!mistake.text.empty()) return fail(source + with_variables(mistake.text));
+  if (use == OptionUse::kStart)
+    if (const std::string error = find_dropped_security(options, values, findings); !error.empty()) return fail(with_variables(error));
+  parsed.warnings = std::move(findings.warnings);
   options.given = std::move(values);
   parsed.only_checks = only_checks;
   parsed.options = std::move(options);

@@ -4,7 +4,7 @@
 // parse_options() prints nothing and never exits: it returns what to print and with which code to end, so that main
 // decides and a test can look. Rules of the names: etcd's flags, single or double dash, `--flag value` or
 // `--flag=value`, bare booleans; ETCD_* and RALLYPOINT_* in the environment, of which the command line wins.
-// With --config-file, the file replaces both, as in etcd.
+// With --config-file, the file replaces both, as in etcd. A security option that would be lost stops the start.
 #pragma once
 
 #include <cstdint>
@@ -70,6 +70,7 @@ struct PortTls {
 struct Options {
   std::string name = "default";
   std::string data_dir;                      ///< default: ./<name>.rallypoint
+  bool group_access = false;                 ///< the group may read data_dir and backup_dir
   std::vector<Url> listen_client_urls;       ///< default: http://127.0.0.1:2379 (if the option is absent)
   std::vector<Url> listen_client_http_urls;  ///< served like those, but not advertised; without those that they cover
   std::vector<Url> advertise_client_urls;    ///< default: what is listened on
@@ -124,11 +125,14 @@ struct Options {
   uint64_t auth_token_ttl = 300;             ///< seconds
   uint64_t bcrypt_cost = 10;                 ///< 4 .. 31
   std::string root_password_file;            ///< if set, clients are served only while authentication is on
+  std::string root_password_variable;        ///< the same, but it is used only for a cluster without data
+  std::string founding_root_password;        ///< the value of that variable; it is not in `given`
   std::string metrics_password_file;         ///< empty = no such user is made
   std::string audit_log;                     ///< a path; empty = none
   OptionValues given;                        ///< the texts that all this was read from, for bug reports
   /// The node is alone by its options: no peer has to be reached, and the peer port is not worth failing for.
   [[nodiscard]] bool is_single_node() const { return initial_cluster.size() <= 1 && initial_cluster_is_new && !asks_to_join() && !allow_join; }
+  [[nodiscard]] bool requires_authentication() const { return !root_password_file.empty() || !root_password_variable.empty(); }
   /// If the cluster does not list this member, it asks the leader to add it.
   [[nodiscard]] bool asks_to_join() const { return !join.empty() || !wanted_size_file.empty(); }
 };
@@ -146,8 +150,11 @@ struct ParsedOptions {
 /// Where a member of this name keeps its data if it is told nothing else.
 [[nodiscard]] inline std::string default_data_dir(const std::string& name) { return "./" + name + ".rallypoint"; }
 
+/// A command such as `recover` takes a member's options but serves nobody, so a lost security option does not stop it.
+enum class OptionUse : uint8_t { kStart, kCommand };
+
 /// `args` without the program's name; `environment` as "KEY=value".
-ParsedOptions parse_options(const std::vector<std::string>& args, const std::vector<std::string>& environment);
+ParsedOptions parse_options(const std::vector<std::string>& args, const std::vector<std::string>& environment, OptionUse use = OptionUse::kStart);
 /// Returns ::environ in that form.
 std::vector<std::string> process_environment();
 /// Parses main's arguments and ::environ.

@@ -13,6 +13,7 @@ constexpr std::string_view kManualIntro = R"(# Server options
 The options have etcd's names. Write `--name value` or `--name=value`, and separate the items of a list with commas.
 Each option is also an environment variable: `--data-dir` is `RALLYPOINT_DATA_DIR` or `ETCD_DATA_DIR`. The command line
 takes precedence, then `RALLYPOINT_*`. With `RALLYPOINT_EXIT_WITH_PARENT=1`, the member ends when its parent process does.
+`RALLYPOINT_ROOT_PASSWORD` or `ETCD_ROOT_PASSWORD` founds a cluster with authentication.
 )";
 
 std::string table_cell(std::string_view text) {

@@ -22,10 +22,13 @@ constexpr OptionRow flag_row(std::string_view name, std::string_view group, std:
 constexpr OptionRow kSupportedOptions[] = {
     {"config-file", "FILE", kMemberGroup,
      "Reads the options from a YAML or JSON file. As in etcd, all other options and their environment "
-     "variables are then ignored."},
+     "variables are then ignored. A security option among them stops the start."},
     {"name", "NAME", kMemberGroup, "The name of this member. It must be unique in the cluster. [default]"},
     {"data-dir", "PATH", kMemberGroup,
      "The directory for this member's data. No other member may ever use it. [./NAME.rallypoint]"},
+    flag_row("group-access", kMemberGroup,
+             "Lets the group of data-dir and backup-dir read them, as a backup program may need. They hold "
+             "password hashes and the keys that sign tokens."),
     {"listen-client-urls", "URLS", kMemberGroup,
      "The URLs on which clients are served: http, https, unix or unixs. localhost means both IPv4 and IPv6. "
      "An address that is given with both http and https serves both. [http://127.0.0.1:2379]"},
@@ -144,8 +147,7 @@ constexpr OptionRow kSupportedOptions[] = {
     {"bcrypt-cost", "N", kAuthGroup,
      "The cost of password hashes, from 4 to 31. Each step doubles the time of a login. [10]"},
     {"root-password-file", "FILE", kAuthGroup,
-     "Gives the user root the password in this file's first line, at each start and when the file changes, "
-     "and "
+     "Gives the user root the password in this file, at each start and when the file changes, and "
      "enables authentication. The member serves no client before that. Give it to all members."},
     {"metrics-password-file", "FILE", kAuthGroup,
      "The same for the user metrics, but it does not enable authentication. That user is created with the "
@@ -258,10 +260,21 @@ constexpr const char* kIgnoredOptions[] = {"wal-dir",
                                            "discovery-keepalive-time",
                                            "discovery-keepalive-timeout"};
 
+bool is_security_option(const OptionRow& row) {
+  for (const char* name : {"cors", "host-whitelist", "join-secret-file"})
+    if (row.name == name) return true;
+  // A member without these is not more open.
+  for (const char* name : {"peer-skip-client-san-verification", "self-signed-cert-validity", "bcrypt-cost"})
+    if (row.name == name) return false;
+  return row.group == kClientTlsGroup || row.group == kPeerTlsGroup || row.group == kAllTlsGroup ||
+         row.group == kAuthGroup;
+}
+
 /// Adds etcd's other options, so that a start script for etcd either works or is told why it does not.
 std::vector<OptionRow> make_table() {
   using Kind = OptionRow::Kind;
   std::vector<OptionRow> table(std::begin(kSupportedOptions), std::end(kSupportedOptions));
+  for (OptionRow& row : table) row.is_security = is_security_option(row);
   for (const char* name : kIgnoredFlags) table.push_back({name, "", "", "", Kind::kIgnored, true});
   for (const char* name : kIgnoredOptions) table.push_back({name, "VALUE", "", "", Kind::kIgnored, false});
   table.push_back({"force-new-cluster", "", "", "run 'rallypoint recover' on a surviving member instead",
@@ -301,6 +314,7 @@ std::string_view help_intro() {
          "Each option is also an environment variable: --data-dir is ETCD_DATA_DIR or RALLYPOINT_DATA_DIR\n"
          "(the command line wins). RALLYPOINT_EXIT_WITH_PARENT=1 ends the node with the process that started "
          "it.\n"
+         "RALLYPOINT_ROOT_PASSWORD or ETCD_ROOT_PASSWORD founds a cluster with authentication.\n"
          "With a command it is a client (rallypoint put greeting hello): rallypoint help lists the commands.";
 }
 

@@ -20,6 +20,7 @@ struct OptionRow {
   std::string_view help;   ///< It may end with the default in brackets.
   Kind kind = Kind::kTaken;
   bool is_flag = false;
+  bool is_security = false;  ///< A member never starts without it, if it was asked for.
 };
 
 const std::vector<OptionRow>& option_table();

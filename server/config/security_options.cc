@@ -1,5 +1,7 @@
 #include "server/config/security_options.h"
 
+#include <algorithm>
+
 #include "raft/base/option_text.h"
 
 namespace rallypoint::server {
@@ -61,7 +63,20 @@ class SecurityOptionReader {
     if (!bad_cost.text.empty()) warnings_.push_back(bad_cost.text + "; the default is used");
   }
 
+  void take_web_rules(Options& options) {
+    options.cors = read_allow_list("cors", "none");
+    options.host_whitelist = read_allow_list("host-whitelist", "localhost");
+  }
+
  private:
+  /// The result is empty if all are allowed. So a list without items becomes one that allows nothing more.
+  [[nodiscard]] std::vector<std::string> read_allow_list(const std::string& name, const char* nothing) const {
+    std::vector<std::string> list = option_text::split_list(text(name));
+    if (list.empty() && !text(name).empty()) return {nothing};
+    if (std::ranges::count(list, "*") != 0) list.clear();
+    return list;
+  }
+
   [[nodiscard]] std::string text(const std::string& name) const { return text_value(values_, name); }
 
   void require(const std::string& given, const std::string& needed) {
@@ -109,10 +124,10 @@ class SecurityOptionReader {
     require_pair(prefix);
     if (tls.client_cert_auth) require(prefix + "client-cert-auth", ca_option);
     require(side + "crl-file", ca_option);
-    require(side + "cert-allowed-hostname", ca_option);
+    if (!settings.allowed_hosts.empty()) require(side + "cert-allowed-hostname", ca_option);
     if (prefix.empty() && !tls.has_certificate())
       warn_unused("client-cert-allowed-cn");  // Existing plain deployments set it.
-    else
+    else if (!settings.allowed_common_names.empty())
       require(side + "cert-allowed-cn", ca_option);
 
     if (!tls.has_certificate() && settings.ca_file.empty()) return tls;
@@ -151,13 +166,61 @@ class SecurityOptionReader {
   std::vector<std::string>& warnings_;
 };
 
+bool is_only_local(const Url& url) {
+  return url.is_unix() || url.host == "localhost" || url.host == "::1" || url.host.starts_with("127.");
+}
+
+/// A certificate without a listener loses nothing while no traffic leaves the machine. A CA always does.
+void check_tls_is_served(const PortTls& tls, const std::vector<Url>& urls, const TlsOptionNames& names,
+                         OptionError& dropped) {
+  if (std::ranges::any_of(urls, &Url::is_tls)) return;
+  // A member without a certificate can still verify the peers that it calls.
+  const bool verifies = !tls.settings.ca_file.empty() && (names.prefix.empty() || tls.has_certificate());
+  const bool encrypts = tls.has_certificate() && !std::ranges::all_of(urls, is_only_local);
+  if (!tls.client_cert_auth && !verifies && !encrypts) return;
+  const char* option = tls.client_cert_auth ? "client-cert-auth"
+                       : verifies           ? "trusted-ca-file"
+                       : tls.is_automatic   ? "auto-tls"
+                                            : "cert-file";
+  dropped.set("--" + names.prefix + option + ": it protects nothing, because --listen-" + names.side +
+              "urls has no TLS; write https:// there, or remove the TLS options");
+}
+
 }  // namespace
+
+void check_security_has_effect(const OptionValues& values, const Options& options, OptionError& dropped) {
+  if (values.contains("root-password-file") && !options.requires_authentication())
+    dropped.set("--root-password-file: it is empty, so everybody would be served; give a path, or remove it");
+  for (const auto& [side, tls] :
+       {std::pair{"client", &options.client_tls}, std::pair{"peer", &options.peer_tls}})
+    for (const std::string& name :
+         {side + std::string("-cert-allowed-cn"), side + std::string("-cert-allowed-hostname")})
+      if (const std::string list = text_value(values, name);
+          !tls->settings.ca_file.empty() && !list.empty() && option_text::split_list(list).empty())
+        dropped.set("--" + name +
+                    ": the list is empty; name the allowed certificates, or remove it to accept all");
+
+  std::vector<Url> urls = options.listen_client_urls;
+  urls.insert(urls.end(), options.listen_client_http_urls.begin(), options.listen_client_http_urls.end());
+  for (const Url& url : options.listen_metrics_urls)
+    if (url.is_tls()) urls.push_back(url);
+  for (const TcpStoreUrl& entry : options.listen_tcpstore_urls)
+    if (entry.url.is_tls() && options.tcpstore_psk_file.empty()) urls.push_back(entry.url);
+  check_tls_is_served(options.client_tls, urls, {"", "client-"}, dropped);
+  check_tls_is_served(options.peer_tls, options.listen_peer_urls, {"peer-", "peer-"}, dropped);
+  if (!options.tcpstore_psk_file.empty() && !options.listen_tcpstore_urls.empty() &&
+      std::ranges::none_of(options.listen_tcpstore_urls, &Url::is_tls, &TcpStoreUrl::url))
+    dropped.set(
+        "--tcpstore-psk-file: it protects nothing, because --listen-tcpstore-urls has no TLS; write tls:// "
+        "there");
+}
 
 void take_security_options(const OptionValues& values, Options& options, OptionError& mistake,
                            std::vector<std::string>& warnings) {
   SecurityOptionReader reader(values, mistake, warnings);
   reader.take_tls(options);
   reader.take_authentication(options);
+  reader.take_web_rules(options);
 }
 
 }  // namespace rallypoint::server

@@ -13,4 +13,7 @@ namespace rallypoint::server {
 void take_security_options(const OptionValues& values, Options& options, OptionError& mistake,
                            std::vector<std::string>& warnings);
 
+/// Reports a security option that is valid, but would protect nothing with the other options.
+void check_security_has_effect(const OptionValues& values, const Options& options, OptionError& dropped);
+
 }  // namespace rallypoint::server

@@ -7,13 +7,16 @@
 #include <optional>
 
 #include "raft/base/option_text.h"
-#include "server/config/options.h"
 #include "server/config/options_table.h"
 
 namespace rallypoint::server {
 namespace {
 
 constexpr std::string_view kExitWithParent = "RALLYPOINT_EXIT_WITH_PARENT";
+constexpr std::string_view kVariablePrefixes[] = {"RALLYPOINT_", "ETCD_"};
+constexpr std::string_view kRootPassword = "ROOT_PASSWORD";
+/// Clients read these, after one of the prefixes. A member often shares its environment with them.
+constexpr std::string_view kClientVariables[] = {"CACERT", "CA_CERT", "CACERT_FILE", "CA_CERT_FILE"};
 
 std::string variable_name(std::string_view prefix, std::string_view option) {
   std::string name(prefix);
@@ -85,12 +88,12 @@ const char* reason_to_keep_padding(const std::string& option, const std::string&
 
 class VariableReader {
  public:
-  VariableReader(OptionValues& values, std::vector<std::string>& warnings)
-      : values_(values), warnings_(warnings) {}
+  VariableReader(OptionValues& values, OptionFindings& findings) : values_(values), findings_(findings) {}
 
   void read(std::string_view prefix, const std::string& name, const std::string& value) {
     const OptionRow* row = option_of_variable(prefix, name);
     if (row == nullptr) return note_unknown(prefix, name, value);
+    if (value.empty() && row->name == "root-password-file") warn(name, "is empty and is ignored");
     if (value.empty()) return;
     const std::string option(row->name);
     const auto [present, is_new] = values_.emplace(option, value);
@@ -124,10 +127,35 @@ class VariableReader {
 
  private:
   void warn(const std::string& name, const std::string& text) {
-    warnings_.push_back("the environment variable " + name + " " + text);
+    findings_.warnings.push_back("the environment variable " + name + " " + text);
+  }
+
+  void note_near_miss(std::string_view prefix, const std::string& name, const std::string& value) {
+    const std::string intended = intended_name(name);
+    const size_t prefix_bytes = intended.find('_') + 1;  // It is 0 without an underscore.
+    const std::string rest = intended.substr(prefix_bytes);
+    const size_t typos = edit_distance(intended.substr(0, prefix_bytes), prefix);
+    const std::string corrected = std::string(prefix) + rest;
+    if (typos > 1 ||
+        (typos == 1 && rest != kRootPassword && option_of_variable(prefix, corrected) == nullptr))
+      return;
+    // Docker's links copy the variables of another container to NAME_ENV_*.
+    if (is_service_variable(name, value) || rest.starts_with("ENV_") ||
+        std::ranges::count(kClientVariables, rest) != 0)
+      return;
+    const auto option = resembled_security_option(rest, NameSource::kShared);
+    if (!option || !asks_for_security(*option, without_padding(value))) return;
+    const std::string meant = *option == "root-password-file" && rest.find("FIL") == std::string::npos
+                                  ? std::string(prefix).append(kRootPassword)
+                                  : variable_name(prefix, *option);
+    findings_.near_misses.push_back(
+        {rest, *option,
+         "the environment variable \"" + name + "\" names no option; write " + meant + ", or remove it"});
   }
 
   void note_unknown(std::string_view prefix, const std::string& name, const std::string& value) {
+    if (name == std::string(prefix).append(kRootPassword)) return;
+    note_near_miss(prefix, name, value);
     if (const std::string intended = intended_name(name); option_of_variable(prefix, intended) != nullptr)
       return warn("\"" + name + "\"", "is ignored; write its name as " + intended);
     // The Python package finds its programs with the last two, and the servers that it starts inherit them.
@@ -137,20 +165,50 @@ class VariableReader {
   }
 
   OptionValues& values_;
-  std::vector<std::string>& warnings_;
+  OptionFindings& findings_;
   OptionVariables variables_;
 };
 
 }  // namespace
 
 OptionVariables read_variables(const std::vector<std::string>& environment, OptionValues& values,
-                               std::vector<std::string>& warnings) {
-  VariableReader reader(values, warnings);
-  for (const std::string_view prefix : {"RALLYPOINT_", "ETCD_"})
+                               OptionFindings& findings) {
+  VariableReader reader(values, findings);
+  for (const std::string_view prefix : kVariablePrefixes)
     for (const std::string& entry : environment)
       if (const size_t equals = entry.find('='); equals != std::string::npos)
         reader.read(prefix, entry.substr(0, equals), entry.substr(equals + 1));
   return reader.finish();
+}
+
+void read_root_password(const std::vector<std::string>& environment, Options& options,
+                        OptionFindings& findings) {
+  for (const std::string_view prefix : kVariablePrefixes) {
+    const std::string name = std::string(prefix).append(kRootPassword);
+    const auto entry = std::ranges::find_if(
+        environment, [&](const std::string& any) { return any.starts_with(name + "="); });
+    if (entry == environment.end()) continue;
+    const auto warn = [&](const std::string& text) {
+      findings.warnings.push_back("the environment variable " + name + " " + text);
+    };
+    std::string password = entry->substr(name.size() + 1);
+    password.erase(password.find_last_not_of("\r\n") + 1);  // Env files and Kubernetes Secrets leave these.
+    if (options.requires_authentication()) {
+      if (password != options.founding_root_password)
+        warn("is ignored, because " +
+             (options.root_password_file.empty() ? options.root_password_variable : "--root-password-file") +
+             " is set too");
+    } else if (password.empty()) {
+      // Bitnami's image and its charts set ETCD_ROOT_PASSWORD to an empty text for a cluster without users.
+      if (prefix == "RALLYPOINT_") findings.dropped.set(name + " is empty; give it a password, or remove it");
+      warn("is empty, so it does not enable authentication");
+    } else {
+      if (without_padding(password) != password)
+        warn("has quotes or spaces around its value; they are a part of the password");
+      options.root_password_variable = name;
+      options.founding_root_password = std::move(password);
+    }
+  }
 }
 
 bool read_exit_with_parent(const std::vector<std::string>& environment, std::vector<std::string>& warnings) {

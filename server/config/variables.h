@@ -11,7 +11,9 @@
 #include <string>
 #include <vector>
 
+#include "server/config/near_misses.h"
 #include "server/config/option_values.h"
+#include "server/config/options.h"
 
 namespace rallypoint::server {
 
@@ -20,7 +22,12 @@ using OptionVariables = std::map<std::string, std::string>;
 
 /// Adds to `values`, which has the options of the command line. `environment` has entries "NAME=value".
 OptionVariables read_variables(const std::vector<std::string>& environment, OptionValues& values,
-                               std::vector<std::string>& warnings);
+                               OptionFindings& findings);
+
+/// Reads RALLYPOINT_ROOT_PASSWORD or ETCD_ROOT_PASSWORD. They have no flag, which the process list would
+/// show. Requires `options.root_password_file`, which wins.
+void read_root_password(const std::vector<std::string>& environment, Options& options,
+                        OptionFindings& findings);
 
 /// Reads RALLYPOINT_EXIT_WITH_PARENT, which has no flag.
 bool read_exit_with_parent(const std::vector<std::string>& environment, std::vector<std::string>& warnings);

@@ -235,7 +235,7 @@ ClusterView Node::cluster_view() const {
   const std::lock_guard lock(mutex_);
   if (view.cluster_id == 0 && !surroundings_.advice.empty()) view.unhealthy_reason = surroundings_.advice;
   else if (!view.has_leader() || !surroundings_.advice.starts_with(kNoLeaderAdvice)) view.advice = surroundings_.advice;
-  if (!options_.root_password_file.empty() && view.has_leader() && view.unhealthy_reason.empty())
+  if (options_.requires_authentication() && view.has_leader() && view.unhealthy_reason.empty())
     if (const auto policy = auth_policy(); policy == nullptr || !policy->enabled) view.unhealthy_reason = kAuthenticationPending;
   return view;
 }

@@ -5,6 +5,7 @@
 
 #include "server/coordination/cluster_info.h"
 #include "server/node/alarm_log.h"
+#include "server/startup/stored_users.h"
 #include "server/state/limit_list.h"
 #include "server/transport/transport.h"
 
@@ -109,6 +110,7 @@ void ViewPublisher::publish_with_same_members() {
   add_raft_state(counted_);
   add_traffic(counted_);
   add_store(counted_);
+  ++counted_.serial;
   log_alarm_changes(published_.alarms, counted_);  // Only this thread writes published_.
   const std::lock_guard lock(mutex_);
   published_ = counted_;
@@ -262,6 +264,7 @@ void ViewPublisher::add_store(ClusterView& view) const {
   for (const auto& [alarm, by_quota] : machine.v3().alarms())
     view.alarms.push_back({alarm.first, alarm.second});
   view.v2 = machine.tree().stats();
+  view.has_client_data = holds_client_data(machine);
   view.v2_watchers = requests_.watchers();
 }
 

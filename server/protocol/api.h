@@ -251,6 +251,8 @@ struct ClusterView {
   std::vector<FollowerView> followers;
   v2::StoreStats v2;
   uint64_t v2_watchers = 0;
+  bool has_client_data = false;      ///< a client has written something since the founding
+  uint64_t serial = 0;               ///< grows with each new picture
   /// Empty = healthy. Otherwise why this member can't serve, e.g. "data directory is damaged".
   std::string unhealthy_reason;
   /// Empty, or how this member's state differs from that of members of another release.

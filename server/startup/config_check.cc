@@ -8,9 +8,11 @@
 
 #include "server/auth/jwt.h"
 #include "server/config/cluster_options.h"
+#include "server/config/file_options.h"
 #include "server/obs/logging.h"
 #include "server/startup/data_directory.h"
 #include "server/startup/password_files.h"
+#include "server/startup/stored_users.h"
 #include "server/tls/certificate_checks.h"
 #include "storage/fs/posix_file_system.h"
 
@@ -46,9 +48,26 @@ class ConfigCheck {
       add(key.status());
       if (key.is_ok() && !key->weakness().empty()) warnings.push_back(key->weakness());
     }
-    add(read_users_from_files(options_).status());
-    add(read_join_secret(options_).status());
+    add(read_join_secret(options_, warnings).status());
     add(read_wanted_size(options_).status());
+  }
+
+  void check_passwords() {
+    const Result<std::vector<UserFromFile>> users = read_users_from_files(options_);
+    if (!users.is_ok()) return add(users.status());
+    std::optional<Result<StoredUsers>> stored;
+    for (const UserFromFile& user : *users) {
+      if (!user.path.empty() && user.file.literal.empty()) continue;  // The data makes no difference.
+      if (!stored)
+        stored = has_member_data(options_.data_dir) ? read_stored_users(options_.data_dir) : StoredUsers();
+      if (!stored->is_ok())
+        return warnings.push_back(user.option + " may still stop the start, because the users in " +
+                                  options_.data_dir + " can't be read now: " + stored->status().message());
+      const Result<PasswordChoice> choice =
+          choose_password(user, (*stored)->policy, (*stored)->has_client_data);
+      add(choice.status());
+      if (choice.is_ok() && !choice->warning.empty()) warnings.push_back(choice->warning);
+    }
   }
 
   void check_ports() {
@@ -135,6 +154,7 @@ int run_config_check(const Options& options, std::vector<std::string> warnings, 
   ConfigCheck check(options, std::move(warnings));
   check.check_data_directory();
   check.check_files();
+  check.check_passwords();
   check.check_ports();
   check.check_backup_paths();
   check.check_tls();

@@ -1,6 +1,6 @@
 // `rallypoint --check-config`: finds what would stop a start, without starting anything.
 //
-// It opens no port, contacts no member and writes no file, so it may run beside the member that it checks. It
+// It opens no port, contacts no member and leaves no file, so it may run beside the member that it checks. It
 // judges permissions for the user who runs it. Only main calls it, in place of a start.
 #pragma once
 

@@ -143,7 +143,7 @@ std::optional<int> run_leave_out_command(const std::vector<std::string>& argumen
     std::fputs(kLeaveOutUsage, stderr);
     return 2;
   }
-  const ParsedOptions parsed = parse_options(member_options, process_environment());
+  const ParsedOptions parsed = parse_options(member_options, process_environment(), OptionUse::kCommand);
   std::fputs(parsed.out.c_str(), stdout);
   std::fputs(parsed.error.c_str(), stderr);
   if (!parsed.options) return parsed.exit_code;

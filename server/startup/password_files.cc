@@ -9,8 +9,10 @@
 #include <cstring>
 #include <utility>
 
+#include "raft/base/saved_text.h"
 #include "server/auth/authenticator.h"
 #include "server/auth/crypto.h"
+#include "server/config/file_options.h"
 #include "server/obs/logging.h"
 #include "storage/auth/auth_command.pb.h"
 
@@ -18,8 +20,9 @@ namespace rallypoint::server {
 namespace {
 
 constexpr std::string_view kMetricsUser = "metrics";
-/// It is far more than a valid password has, so a longer line is refused too.
-constexpr size_t kPasswordLineBytesMax = 4096;
+/// The rest of a longer file is not read.
+constexpr size_t kPasswordFileBytesMax = 64 << 10;
+constexpr std::chrono::milliseconds kViewPollPeriod{10};
 constexpr std::chrono::milliseconds kPasswordFilePeriod{1000};
 constexpr std::chrono::milliseconds kUserRetryPeriod{100};
 /// A failure is logged only after so many attempts, because the members of a new cluster race to add the same
@@ -71,20 +74,52 @@ void add_user_changes(const UserFromFile& wanted, const auth::Policy& policy, in
 
 }  // namespace
 
-Result<std::string> read_password_file(const std::string& path) {
-  constexpr std::string_view kUtf8Mark = "\xEF\xBB\xBF";
-  std::string text(kPasswordLineBytesMax, '\0');
+PasswordInFile read_password_file(const std::string& path) {
+  std::string text(kPasswordFileBytesMax, '\0');
   const int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK);
   const ssize_t size = file < 0 ? -1 : ::read(file, text.data(), text.size());
   const int error = errno;
   if (file >= 0) ::close(file);
-  if (size < 0) return Status::invalid_argument("can't read " + path + ": " + std::strerror(error));
-  text.resize(std::min(static_cast<size_t>(size), text.find('\n')));
-  if (text.starts_with(kUtf8Mark)) text.erase(0, kUtf8Mark.size());
-  if (text.ends_with('\r')) text.pop_back();
-  if (const Status status = validate_password(text); !status.is_ok())
-    return Status::invalid_argument(path + ": " + status.message());
-  return text;
+  if (size < 0) return {Status::invalid_argument("can't read " + path + ": " + std::strerror(error)), ""};
+  text.resize(static_cast<size_t>(size));
+  PasswordInFile found{saved_text::find_password(text), saved_text::literal_first_line(text)};
+  const Status status = found.meant.is_ok() ? validate_password(*found.meant) : found.meant.status();
+  if (!status.is_ok()) found.meant = Status::invalid_argument(path + ": " + status.message());
+  if (!validate_password(found.literal).is_ok() || (status.is_ok() && found.literal == *found.meant))
+    found.literal.clear();
+  return found;
+}
+
+Result<PasswordChoice> choose_password(const UserFromFile& user, const auth::Policy& policy,
+                                       bool has_client_data) {
+  const auth::User* current = policy.find_user(user.name);
+  const auto is_current = [&](const std::string& password) {
+    return current != nullptr && !password.empty() && !current->password_hash.empty() &&
+           crypto::bcrypt_matches(password, current->password_hash);
+  };
+  const auto& [meant, literal] = user.file;
+  if (user.path.empty() && policy.enabled)
+    return PasswordChoice{
+        "",
+        is_current(*meant)
+            ? ""
+            : user.option +
+                  " is not the password of root, and never changes it; use 'rallypoint user passwd root'"};
+  if (user.path.empty() && (has_client_data || current != nullptr))
+    return Status::failed_precondition(
+        user.option +
+        " asks for authentication, but the cluster already has data without it. To enable it now, give the "
+        "password with --root-password-file. To serve everybody, remove the variable");
+  if (is_current(literal))
+    return PasswordChoice{literal, user.option + ": the password of " + user.name +
+                                       " stays the whole first line of " + user.path +
+                                       ", although that is a comment or has spaces around it. To change it, "
+                                       "leave only the password in the file"};
+  if (!meant.is_ok()) return Status::invalid_argument(user.option + ": " + meant.status().message());
+  return PasswordChoice{
+      *meant, literal.empty() ? ""
+                              : user.option + ": the password is read without the comments and spaces in " +
+                                    user.path + "; other programs may need a file with only the password"};
 }
 
 void audit_password_file(AuditLog* log, std::string action, std::string_view user, const Status& result) {
@@ -102,9 +137,17 @@ Result<std::vector<UserFromFile>> read_users_from_files(const Options& options) 
                                    std::pair{kMetricsUser, options.metrics_password_file}}) {
     if (path.empty()) continue;
     const std::string option = "--" + std::string(name) + "-password-file";
-    const Result<std::string> password = read_password_file(path);
-    if (!password.is_ok()) return Status::invalid_argument(option + ": " + password.status().message());
-    users.push_back({std::string(name), option, path, *password, false, {}, {}});
+    PasswordInFile file = read_password_file(path);
+    // Only the cluster can tell whether an earlier release has made the first line its password.
+    if (!file.meant.is_ok() && (file.literal.empty() || !has_member_data(options.data_dir)))
+      return Status::invalid_argument(option + ": " + file.meant.status().message());
+    users.push_back({std::string(name), option, path, std::move(file), "", false, {}, {}});
+  }
+  if (const std::string& variable = options.root_password_variable; !variable.empty()) {
+    if (const Status status = validate_password(options.founding_root_password); !status.is_ok())
+      return Status::invalid_argument(variable + ": " + status.message());
+    users.push_back(
+        {std::string(auth::kRoot), variable, "", {options.founding_root_password, ""}, "", false, {}, {}});
   }
   return users;
 }
@@ -144,11 +187,13 @@ void PasswordFiles::run() {
 /// A file is often empty for a moment while it is written. The last good password stays in force.
 void PasswordFiles::read_files() {
   for (UserFromFile& user : users_) {
-    const Result<std::string> password = read_password_file(user.path);
-    if (std::exchange(user.read_error, password.status()) != password.status() && !password.is_ok())
-      log_warning("the password stays as it is", {{"option", user.option}, {"error", password.status()}});
-    if (!password.is_ok() || *password == user.password) continue;
-    user.password = *password;
+    if (user.path.empty()) continue;
+    PasswordInFile file = read_password_file(user.path);
+    const Status error = file.is_same_as(user.file) ? Status::ok() : file.meant.status();
+    if (std::exchange(user.read_error, error) != error && !error.is_ok())
+      log_warning("the password stays as it is", {{"option", user.option}, {"error", error}});
+    if (!error.is_ok() || file.is_same_as(user.file)) continue;
+    user.file = std::move(file);
     user.is_set = false;
   }
 }
@@ -156,6 +201,7 @@ void PasswordFiles::read_files() {
 void PasswordFiles::warn_of_replaced_passwords() {
   const std::shared_ptr<const auth::Policy> policy = backend_.auth_policy();
   for (UserFromFile& user : users_) {
+    if (user.path.empty()) continue;
     const auth::User* current = user.is_set && policy != nullptr ? policy->find_user(user.name) : nullptr;
     if (current == nullptr ||
         std::exchange(user.checked_hash, current->password_hash) == current->password_hash)
@@ -178,16 +224,38 @@ bool PasswordFiles::has_work() const {
   });
 }
 
+Result<bool> PasswordFiles::cluster_has_client_data() {
+  const uint64_t serial = backend_.cluster_view().serial;
+  for (;;) {
+    if (const ClusterView view = backend_.cluster_view(); view.serial != serial) return view.has_client_data;
+    std::unique_lock lock(mutex_);
+    if (changed_.wait_for(lock, kViewPollPeriod, [this] { return is_stopping_; }))
+      return Status(Code::kCancelled, "the member stops");
+  }
+}
+
 Status PasswordFiles::update_cluster() {
   RALLY_RETURN_IF_ERROR(ask(policy_barrier(next_call(), {})));
+  // The policy is read later than this, so data that came after another member's `auth enable` does not
+  // count.
+  const bool has_variable =
+      std::ranges::any_of(users_, [](const UserFromFile& user) { return user.path.empty(); });
+  const Result<bool> has_data = has_variable ? cluster_has_client_data() : false;
+  RALLY_RETURN_IF_ERROR(has_data.status());
   const std::shared_ptr<const auth::Policy> published = backend_.auth_policy();
   const auth::Policy policy = published != nullptr ? *published : auth::Policy();
   pb::AuthCommand command;
   command.set_is_from_file(true);
   std::vector<const UserFromFile*> changed;
-  for (const UserFromFile& user : users_) {
+  std::vector<std::string> warnings;
+  for (UserFromFile& user : users_) {
+    if (user.is_set && policy.enabled) continue;
+    const Result<PasswordChoice> choice = choose_password(user, policy, *has_data);
+    if (!choice.is_ok()) stop_member_(choice.status());
+    if (!choice->warning.empty()) warnings.push_back(choice->warning);
+    user.password = choice->password;
     const int changes_before = command.changes_size();
-    if (!user.is_set || !policy.enabled) add_user_changes(user, policy, bcrypt_cost_, command);
+    if (!user.password.empty()) add_user_changes(user, policy, bcrypt_cost_, command);
     if (command.changes_size() != changes_before) changed.push_back(&user);
   }
   if (!command.changes().empty()) {
@@ -199,6 +267,7 @@ Status PasswordFiles::update_cluster() {
     if (!status.is_ok()) return status;
     log_info("the users were set from their password files");
   }
+  for (const std::string& warning : warnings) log_warning(warning);
   for (UserFromFile& user : users_) user.is_set = true;
   return Status::ok();
 }

@@ -196,7 +196,7 @@ std::optional<int> run_recover_command(const std::vector<std::string>& arguments
   }
   const bool asks =
       std::erase_if(member_options, [](const auto& word) { return word == "--yes" || word == "-y"; }) == 0;
-  const ParsedOptions parsed = parse_options(member_options, process_environment());
+  const ParsedOptions parsed = parse_options(member_options, process_environment(), OptionUse::kCommand);
   std::fputs(parsed.out.c_str(), stdout);
   std::fputs(parsed.error.c_str(), stderr);
   if (!parsed.options) return parsed.exit_code;

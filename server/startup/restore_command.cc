@@ -205,7 +205,8 @@ std::optional<int> run_restore_command(const std::vector<std::string>& arguments
     std::fprintf(stderr, "rallypoint: %s\n", bump.status().message().c_str());
     return 2;
   }
-  ParsedOptions parsed = parse_options(given.member_options, variables_of_restore(given));
+  ParsedOptions parsed =
+      parse_options(given.member_options, variables_of_restore(given), OptionUse::kCommand);
   std::fputs(parsed.out.c_str(), stdout);
   std::fputs(parsed.error.c_str(), stderr);
   if (!parsed.options) return parsed.exit_code;

@@ -23,7 +23,7 @@ Status RootPasswordReset::submit_if_requested(const Options& options, Backend& b
   const std::string path = options.data_dir + "/new-root-password";
   std::error_code error;
   if (!std::filesystem::exists(path, error)) return Status::ok();
-  const Result<std::string> password = read_password_file(path);
+  const Result<std::string> password = read_password_file(path).meant;
   if (!password.is_ok()) return password.status();
   // A file that stayed would undo later password changes at every start.
   if (!std::filesystem::remove(path, error))

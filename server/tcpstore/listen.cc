@@ -29,7 +29,7 @@ Status listen(HttpServer& server, const Options& options) {
     port->name = member + " " + std::to_string(index++);
     port->process = process;
     port->audit_log = server.audit_log();
-    port->requires_authentication = !options.root_password_file.empty();
+    port->requires_authentication = options.requires_authentication();
     port->dialect = dialect_of(entry.dialect);
     RALLY_RETURN_IF_ERROR(server.listen_for(entry.url, "listen-tcpstore-urls", [port](NetLoop& loop, net::Stream&& stream) -> std::shared_ptr<Connection> {
       return std::make_shared<TcpStoreSession>(loop, std::move(stream), port);

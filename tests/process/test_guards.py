@@ -119,7 +119,10 @@ def test_a_jwt_needs_an_end_and_our_audience(make_cluster: Any, tmp_path: pathli
     assert [end for end in (None, 0, "never", 1e18, 253402300799) if is_accepted(exp=end)] == []
     assert [other for other in ("other", ["other"], [], "", 1) if is_accepted(aud=other)] == []
     assert is_accepted(aud=["other", "store"]) == bool(audience) != is_accepted(aud=None)
-    assert "--auth-token" not in node.log_path.read_text()
+    node.wait_logged("claim aud")
+    log = node.log_path.read_text()
+    assert [log.count(cause) for cause in ("claim exp is not a time", "claim exp has passed", "claim aud")] == [1, 1, 1]
+    assert "--auth-token:" not in log and "eyJ" not in log
 
 
 def test_weak_signing_keys_get_a_warning(make_cluster: Any, tmp_path: pathlib.Path) -> None:
@@ -173,3 +176,16 @@ def test_data_and_backups_are_private(make_cluster: Any, binary: str, tmp_path: 
     node.start().wait_healthy().terminate()
     assert open_to_others(node.data_dir, backups) == [backups, backups / "notes"]
     assert stat.S_IMODE(node.data_dir.stat().st_mode) == 0o2700
+    assert "start with --group-access" in node.log_path.read_text()
+
+
+def test_the_group_may_read_old_and_new_files_on_request(make_cluster: Any, tmp_path: pathlib.Path) -> None:
+    node = make_cluster(1).nodes[0]
+    node.terminate()
+    backups = tmp_path / "backups"
+    node.more_arguments = ["--group-access", f"--backup-dir={backups}"]
+    node.start(umask=0o077).wait_healthy().put("/k", "v")
+    wait_for("a backup", lambda: next(backups.glob("*.db"), None), 60)
+    node.terminate()
+    for path in (node.data_dir, *node.data_dir.rglob("*"), backups, *backups.rglob("*")):
+        assert stat.S_IMODE(path.stat().st_mode) == (0o750 if path.is_dir() else 0o640), path

@@ -118,7 +118,7 @@ def test_a_running_cluster_gets_users_and_the_metrics_user_reads_only_jobs(
     assert "permission denied" in log_in(node, "metrics:again")("get", "/rallypoint/jobs/any")[2]
 
 
-@pytest.mark.parametrize("content", [None, "\nword", "x" * 73])
+@pytest.mark.parametrize("content", [None, "\n", "# a comment\n", "#word\nword", "word # note", "x" * 73])
 @pytest.mark.parametrize("checks_only", [False, True])
 def test_a_bad_file_stops_the_start(
     make_cluster: MakeCluster, password: Path, content: str | None, checks_only: bool

@@ -109,8 +109,8 @@ TEST_F(Configuration, FileReplacesFlagsAndEnvironmentWithAWarning) {
       parse_options({"--name=flag"}, {"ETCD_CONFIG_FILE=" + path, "ETCD_DATA_DIR=y"});
   EXPECT_EQ(accepted(parsed).data_dir, "./file.rallypoint");
   EXPECT_THAT(parsed.warnings,
-              ElementsAre(HasSubstr("--data-dir from"), HasSubstr("--name from"),
-                          HasSubstr("line 2: name replaces"), HasSubstr("did you mean --data-dir")));
+              ElementsAre(HasSubstr("line 2: name replaces"), HasSubstr("did you mean --data-dir"),
+                          HasSubstr("--data-dir from"), HasSubstr("--name from")));
 }
 
 TEST_F(Configuration, BadFileIsRefusedWithItsCause) {

@@ -77,7 +77,7 @@ spec:
           image: {{ printf "%s%s" .repository (ternary (print "@" .digest) (print ":" $tag) (not (empty .digest))) | quote }}
           imagePullPolicy: {{ .pullPolicy }}
           {{- end }}
-          command: [/rallypoint]  # This drops the image's arguments, which would override the variables.
+          command: [/rallypoint]  # This drops the image's arguments.
           {{- with .Values.options }}
           # These are variables too, but only a misspelled argument stops the member.
           args:
