@@ -8,9 +8,11 @@
 #include <string>
 #include <vector>
 
+#include "storage/backup/backup.h"
+
 namespace rallypoint::client::cli {
 
-/// What `version` and the shell completion need to know about the server in the same binary.
+/// What the commands need from the server in the same binary.
 struct ProgramInfo {
   std::string version;
   std::string etcd_version;
@@ -18,6 +20,7 @@ struct ProgramInfo {
   std::string commit;
   std::string openssl_version;
   std::string rocksdb_version;
+  storage::BackupCheck check_backup = nullptr;  ///< Without it, no backup counts as verified.
 };
 
 /// True if the first argument after the global options is a word, not an option of the server.

@@ -69,6 +69,34 @@ class Progress {
   std::chrono::steady_clock::time_point last_ = std::chrono::steady_clock::now();
 };
 
+/// FailedPrecondition: this program can't tell whether the file can be restored.
+Result<storage::BackupInfo> check_backup(const Context& c, const std::string& path, const std::function<bool()>& is_cancelled) {
+  if (c.program.check_backup == nullptr) return Status::failed_precondition("this program can't decode a state");
+  storage::PosixFileSystem files;
+  return c.program.check_backup(files, path, is_cancelled);
+}
+
+/// For the file that `snapshot save` has just received. A signal ends the check.
+Status check_received(Context& c, const std::string& path) {
+  constexpr uint64_t kStepsPerPoll = 256;
+  uint64_t steps = 0;
+  const auto is_interrupted = [&] {
+    if (++steps % kStepsPerPoll == 0) c.session().loop().poll();
+    return c.session().interrupted();
+  };
+  const Status status = check_backup(c, path, is_interrupted).status();
+  // A backup of etcd serves etcd, even if we can't import it.
+  storage::PosixFileSystem files;
+  const auto head = storage::identify_backup(files, path);
+  const bool is_etcds = head.is_ok() && head->format == storage::BackupFormat::kSavedByEtcd;
+  return is_etcds && status.code() == Code::kDataLoss ? Status::failed_precondition(status.message()) : status;
+}
+
+Words temporary_folders(const Context& c, Words usual) {
+  if (const std::string named = c.variable("TMPDIR"); !named.empty()) usual.insert(usual.begin(), named);
+  return usual;
+}
+
 /// Where one attempt puts the bytes of a snapshot. They are not a backup until finish() has succeeded.
 class SaveTarget {
  public:
@@ -80,6 +108,8 @@ class SaveTarget {
   [[nodiscard]] virtual bool can_start_again() const { return true; }
   /// Reads the head of what was written. FailedPrecondition: that is not possible.
   virtual Result<storage::BackupHead> identify() = 0;
+  /// Decodes what was written. DataLoss: it can't be restored. FailedPrecondition: that is not known.
+  virtual Status verify() = 0;
   virtual Outcome finish(uint64_t bytes) = 0;
 };
 
@@ -98,6 +128,7 @@ class FileTarget final : public SaveTarget {
     storage::PosixFileSystem files;
     return storage::identify_backup(files, file_.temporary_path());
   }
+  Status verify() override { return check_received(c_, file_.temporary_path()); }
   Outcome finish(uint64_t bytes) override {
     if (!file_.finish().is_ok()) return *failure();
     if (c_.printer.is_json())
@@ -113,12 +144,13 @@ class FileTarget final : public SaveTarget {
   storage::ReplacedFile file_;
 };
 
-/// It needs no temporary file, because an image may have no place for one. It holds the last bytes back, so
-/// that the output of a failed command is never a complete backup.
+/// It verifies a temporary copy, but works without one, because an image may have no place for it. It holds
+/// the last bytes back, so that the output of a failed command is never a complete backup.
 class OutputTarget final : public SaveTarget {
  public:
-  explicit OutputTarget(Context& c) : c_(c) {}
+  explicit OutputTarget(Context& c) : c_(c), copy_(storage::BackupInput::create("the backup", temporary_folders(c, {"/tmp"}))) {}
   void write(std::string_view bytes) override {
+    add_to_copy(bytes);
     held_ += bytes;
     if (held_.size() <= 2 * kHeldBytes) return;
     const size_t count = held_.size() - kHeldBytes;
@@ -140,6 +172,9 @@ class OutputTarget final : public SaveTarget {
     RALLY_RETURN_IF_ERROR(file.is_ok() ? (*file)->write_at(0, held_) : file.status());
     return storage::identify_backup(files, "/held/backup");
   }
+  Status verify() override {
+    return copy_.is_ok() ? (*copy_)->with_users_name(check_received(c_, (*copy_)->path())) : copy_.status();
+  }
   Outcome finish(uint64_t bytes) override {
     raw(c_.out) << held_ << std::flush;
     if (failure()) return *failure();
@@ -148,10 +183,22 @@ class OutputTarget final : public SaveTarget {
   }
 
  private:
+  void add_to_copy(std::string_view bytes) {
+    if (!copy_.is_ok()) return;
+    copied_bytes_ += bytes.size();
+    const Status added = copied_bytes_ <= kCopiedBytesMax ? (*copy_)->append(bytes)
+                                                         : Status::failed_precondition("it is too large for a temporary copy");
+    if (!added.is_ok()) copy_ = added;
+  }
+
+  /// A larger backup is not verified. The command often runs in a member's container, whose /tmp may count as its memory.
+  static constexpr uint64_t kCopiedBytesMax = 128 << 20;
   /// The snapshot of a member without data is smaller, so it can still be refused. It is no multiple of a page,
   /// because a database that ends with a page is restored without its SHA-256.
   static constexpr size_t kHeldBytes = (16 << 10) + 1000;
   Context& c_;
+  Result<std::unique_ptr<storage::BackupInput>> copy_;
+  uint64_t copied_bytes_ = 0;
   std::string held_;
   bool has_written_ = false;
 };
@@ -203,6 +250,19 @@ struct Download {
   std::string member = {};  ///< The endpoint that sent them.
 };
 
+Outcome verify_and_finish(Context& c, const Download& download) {
+  const Status verified = download.target->verify();
+  if (verified.code() == Code::kCancelled) return c.failed(Status(Code::kCancelled, "interrupted; nothing was saved"));
+  if (verified.code() == Code::kDataLoss)
+    return {kExitIo, "no backup was saved: " + verified.message(),
+            "Keep the earlier backups, and try another member. If that fails too, the state can't be loaded: restart no "
+            "member, and report the error. `etcdctl snapshot save` stores the file unverified."};
+  Outcome outcome = download.target->finish(download.bytes);
+  if (outcome.code == kExitOk && !verified.is_ok())
+    c.err << "Warning: the backup is not verified: " << verified.message() << ". Check the saved file with `snapshot status`.\n";
+  return outcome;
+}
+
 /// A transfer that breaks starts again from its first byte. After this many restarts the command fails.
 constexpr int kDownloadRestartsMax = 3;
 
@@ -226,7 +286,7 @@ Outcome save_snapshot(Context& c) {
     const Status status = download.receive(c);
     if (const auto failure = download.target->failure()) return *failure;
     const Status checked = status.is_ok() ? download.check() : status;
-    if (checked.is_ok()) return download.target->finish(download.bytes);
+    if (checked.is_ok()) return verify_and_finish(c, download);
     if (!download.target->can_start_again())
       return {kExitIo, "the backup on the standard output is incomplete: " + checked.message(),
               "Discard it, and run the command again."};
@@ -255,16 +315,20 @@ Run declare_status(CLI::App&) {
     if (c.arguments.size() != 1)
       return Outcome::bad_arguments("snapshot status requires exactly one argument",
                                     "Name the file, e.g.: rallypoint snapshot status backup.db");
-    Words folders = {"/tmp", ".", "/dev/shm"};  // A container may have only the last.
-    if (const std::string named = c.variable("TMPDIR"); !named.empty()) folders.insert(folders.begin(), named);
-    const auto input = storage::BackupInput::open(c.arguments[0], folders);
+    // A container may have only the last.
+    const auto input = storage::BackupInput::open(c.arguments[0], temporary_folders(c, {"/tmp", ".", "/dev/shm"}));
     if (!input.is_ok()) return {kExitError, input.status().message(), {}};
     storage::PosixFileSystem files;
-    if (const auto head = storage::identify_backup(files, (*input)->path());
-        head.is_ok() && head->is_of_member_without_data())
+    const auto head = storage::identify_backup(files, (*input)->path());
+    if (head.is_ok() && head->is_of_member_without_data())
       return {kExitError, c.arguments[0] + " is not a backup: it was saved from a member that had no data",
               "Use an earlier backup, or save a new one from a member that has caught up."};
-    const auto info = storage::verify_backup(files, (*input)->path());
+    auto info = check_backup(c, (*input)->path(), nullptr);
+    // etcd may still use its file, or have more in its log. Such a file is described all the same.
+    if (head.is_ok() && head->format == storage::BackupFormat::kSavedByEtcd && info.status().code() == Code::kFailedPrecondition) {
+      c.err << "Warning: the backup is not verified: " << (*input)->with_users_name(info.status()).message() << ".\n";
+      info = storage::verify_backup(files, (*input)->path());
+    }
     if (!info.is_ok()) return {kExitError, (*input)->with_users_name(info.status()).message(), {}};
     return printed(c.printer.snapshot_status(
         {info->hash, info->revision, static_cast<int64_t>(info->rows), static_cast<int64_t>(info->bytes)}));
@@ -275,12 +339,12 @@ Run declare_status(CLI::App&) {
 
 std::vector<Command> snapshot_commands() {
   return {{"snapshot save", "<file>", "Saves a backup of the cluster to a file.",
-           "The file appears only when it is complete and its SHA-256 is correct. If the member fails, the "
+           "The file appears only when it is complete and the code of a restore has decoded it. If the member fails, the "
            "transfer starts again. A symbolic link to a file is followed. Devices, pipes and directories are "
            "refused. The name - means the standard output, where a broken transfer fails.",
            "rallypoint snapshot save backup.db\nrallypoint snapshot save - | gzip > backup.db.gz", without_options<save_snapshot>, "Cluster"},
           {"snapshot status", "<file>", "Verifies a backup and describes it.",
-           "It also reads backups of etcd, and files compressed with gzip or zstd. The name - means the standard "
+           "It decodes the state as a restore does. It also reads backups of etcd, and files compressed with gzip or zstd. The name - means the standard "
            "input. Columns: hash, revision, number of rows, size.",
            "rallypoint snapshot status backup.db -w table",
            declare_status, "Cluster", Reach::kLocal},

@@ -10,7 +10,6 @@
 #include "raft/base/cluster_id.h"
 #include "server/obs/logging.h"
 #include "server/system/gradual_release.h"
-#include "storage/backup/backup.h"
 #include "storage/snapshot/dump_file.h"
 
 namespace rallypoint::server {
@@ -46,8 +45,12 @@ std::optional<BackupName> BackupName::parse(const std::string& text) {
 }
 
 BackupDirectory::BackupDirectory(storage::FileSystem& fs, std::string path, uint64_t cluster_id,
-                                 std::function<bool()> is_cancelled)
-    : fs_(fs), path_(std::move(path)), cluster_id_(cluster_id), is_cancelled_(std::move(is_cancelled)) {}
+                                 storage::BackupCheck check, std::function<bool()> is_cancelled)
+    : fs_(fs),
+      path_(std::move(path)),
+      cluster_id_(cluster_id),
+      check_(check),
+      is_cancelled_(std::move(is_cancelled)) {}
 
 Result<std::vector<BackupName>> BackupDirectory::list() {
   RALLY_RETURN_IF_ERROR(fs_.create_directories(path_));
@@ -76,7 +79,7 @@ bool BackupDirectory::is_good(const BackupName& name, Instant now) {
   if (const auto known = verdicts_.find(name);
       known != verdicts_.end() && known->second.stamp == stamp && now < known->second.valid_until)
     return known->second.is_good;
-  const Status status = storage::verify_backup(fs_, path_of(name), is_cancelled_).status();
+  const Status status = check_(fs_, path_of(name), is_cancelled_).status();
   if (status.code() == Code::kCancelled) return false;
   const bool is_certain = status.is_ok() || status.code() == Code::kDataLoss;
   verdicts_[name] = {status.is_ok(), stamp, now + (is_certain ? kVerifiedFor : kUnreadableFor)};
@@ -112,7 +115,7 @@ Result<BackupName> BackupDirectory::save(const BackupName& unfinished, const Bac
   BackupName name = unfinished;
   name.writer = 0;
   Status status = write(path_of(unfinished), source);
-  if (status.is_ok()) status = storage::verify_backup(fs_, path_of(unfinished), is_cancelled_).status();
+  if (status.is_ok()) status = check_(fs_, path_of(unfinished), is_cancelled_).status();
   // Another member may have taken this name. Its file is as new and as good, so replacing it loses nothing.
   if (status.is_ok()) status = fs_.rename(path_of(unfinished), path_of(name));
   if (!status.is_ok()) {

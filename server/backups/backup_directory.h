@@ -1,6 +1,6 @@
 // BackupDirectory: the scheduled backups of one cluster in a directory that others may use too.
 //
-//   backup-20260131T020000Z-<cluster id>-17.db                    complete, and read back
+//   backup-20260131T020000Z-<cluster id>-17.db                    complete and verified
 //   backup-20260131T030000Z-<cluster id>-18.db.<member id>.part   being written, or left by a crash
 //
 // The number orders the files, because a wall clock can jump. Files with any other name, such as those of
@@ -19,6 +19,7 @@
 
 #include "raft/base/status.h"
 #include "raft/base/units.h"
+#include "storage/backup/backup.h"
 #include "storage/fs/file_system.h"
 
 namespace rallypoint::server {
@@ -43,8 +44,8 @@ class BackupDirectory {
   /// A file that does not seem to have changed is read again after this time.
   static constexpr Duration kVerifiedFor = Duration::seconds(24 * 3600);
 
-  /// `is_cancelled` is asked very often, so it can also pace the work.
-  BackupDirectory(storage::FileSystem& fs, std::string path, uint64_t cluster_id,
+  /// A file is good if it passes `check`. `is_cancelled` is asked very often, so it can also pace the work.
+  BackupDirectory(storage::FileSystem& fs, std::string path, uint64_t cluster_id, storage::BackupCheck check,
                   std::function<bool()> is_cancelled);
 
   /// Returns the cluster's files, also unfinished ones, the newest first. It creates the directory.
@@ -53,7 +54,7 @@ class BackupDirectory {
   bool is_good(const BackupName& name, Instant now);
   /// For a complete file that its writer has just verified.
   void note_good(const BackupName& name, Instant now);
-  /// Writes the file `unfinished`, reads it back, and gives it its final name. A failure leaves nothing.
+  /// Writes the file `unfinished`, verifies it, and gives it its final name. A failure leaves nothing.
   Result<BackupName> save(const BackupName& unfinished, const BackupSource& source, Instant now);
   /// Removes the complete files that are older than the newest `keep` good ones.
   Status keep_only(uint64_t keep, Instant now);
@@ -73,6 +74,7 @@ class BackupDirectory {
   storage::FileSystem& fs_;
   const std::string path_;
   const uint64_t cluster_id_;
+  const storage::BackupCheck check_;
   const std::function<bool()> is_cancelled_;
   std::map<BackupName, Verdict> verdicts_;  ///< only of files that exist
 };

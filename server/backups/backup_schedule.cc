@@ -17,6 +17,13 @@ constexpr Duration kWriterPatienceMax = Duration::seconds(600);
 constexpr Duration kBackupRetryMin = Duration::seconds(1);
 constexpr Duration kBackupRetryMax = Duration::seconds(600);
 
+std::string remedy_for_backup(Code code) {
+  if (code == Code::kResourceExhausted) return "free space on the disk that the error names";
+  if (code != Code::kDataLoss) return "check --backup-dir";
+  return "check the disks of --backup-dir and --data-dir. If they are good, the state can't be loaded: "
+         "restart no member, and report the error";
+}
+
 }  // namespace
 
 BackupSchedule::BackupSchedule(const Settings& settings, BackupDirectory& directory, const Clock& clock,
@@ -36,12 +43,9 @@ Instant BackupSchedule::run(std::optional<Turn> turn) {
   }
   retry_pause_ = std::min(
       {std::max(Duration{2 * retry_pause_.us}, kBackupRetryMin), kBackupRetryMax, settings_.interval});
-  const bool is_full = due.status().code() == Code::kResourceExhausted;
   if (due.status().code() != Code::kCancelled)
-    log_error(is_full ? "a scheduled backup has failed, and the earlier ones are kept; free space on the "
-                        "disk that the error names. This member tries again by itself"
-                      : "a scheduled backup has failed, and the earlier ones are kept; check --backup-dir. "
-                        "This member tries again by itself",
+    log_error("a scheduled backup has failed, and the earlier ones are kept; " +
+                  remedy_for_backup(due.status().code()) + ". This member tries again by itself",
               {{"error", due.status()}, {"retry_in_s", retry_pause_.us / 1'000'000}});
   return now + retry_pause_;
 }

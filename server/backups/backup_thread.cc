@@ -74,7 +74,7 @@ void BackupThread::run() {
   // Nobody waits for this backup, so it is paced as if clients were always active.
   std::atomic<uint64_t> steps = 0;
   const BackgroundPacer pacer(steps);
-  BackupDirectory directory(fs_, options_.backup_dir, view.cluster_id, [&] {
+  BackupDirectory directory(fs_, options_.backup_dir, view.cluster_id, check_, [&] {
     steps.fetch_add(1, std::memory_order_relaxed);
     BackgroundPacer::step();
     return is_stopping_.load();

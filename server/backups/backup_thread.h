@@ -24,8 +24,9 @@ namespace rallypoint::server {
 class BackupThread final : public ReplySink {
  public:
   /// All arguments must outlive it.
-  BackupThread(const Options& options, storage::FileSystem& fs, Backend& backend, const Clock& clock)
-      : options_(options), fs_(fs), backend_(backend), clock_(clock) {}
+  BackupThread(const Options& options, storage::FileSystem& fs, Backend& backend, const Clock& clock,
+               storage::BackupCheck check)
+      : options_(options), fs_(fs), backend_(backend), clock_(clock), check_(check) {}
   ~BackupThread() override { stop(); }
 
   /// Does nothing without --backup-dir.
@@ -50,6 +51,7 @@ class BackupThread final : public ReplySink {
   storage::FileSystem& fs_;
   Backend& backend_;
   const Clock& clock_;
+  const storage::BackupCheck check_;
   uint64_t token_ = 0;
   std::atomic<bool> is_stopping_ = false;
   mutable std::mutex mutex_;

@@ -60,12 +60,18 @@ Result<BackupHead> identify_backup(FileSystem& file_system, const std::string& p
 
 /// Reads the whole file and checks its SHA-256, its structure and the keyspace's tally. It fails like
 /// identify_backup(), and with FailedPrecondition for the file of a member without data. `is_cancelled` is
-/// asked for every row and each 64 KiB, and may be null.
+/// asked for every row and each 64 KiB, and may be null. It does not decode the state; see BackupCheck.
 Result<BackupInfo> verify_backup(FileSystem& file_system, const std::string& path,
                                  const std::function<bool()>& is_cancelled = nullptr);
 
+/// Does what verify_backup() does, and decodes the state. Only that makes a backup verified. It needs the
+/// state machine, so server/startup/restore_check.h has the function, and lower layers get it as an argument.
+using BackupCheck = Result<BackupInfo> (*)(FileSystem& file_system, const std::string& path,
+                                           const std::function<bool()>& is_cancelled);
+
 /// Checks the file like verify_backup(), writes its rows into the empty `engine`, and flushes that. After an
 /// error the engine must be thrown away. FailedPrecondition also for kSavedByEtcd.
-Result<BackupInfo> load_backup(FileSystem& file_system, const std::string& path, Engine& engine);
+Result<BackupInfo> load_backup(FileSystem& file_system, const std::string& path, Engine& engine,
+                               const std::function<bool()>& is_cancelled = nullptr);
 
 }  // namespace rallypoint::storage

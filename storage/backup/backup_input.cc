@@ -2,6 +2,7 @@
 
 #include <fcntl.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 #include <zlib.h>
 #include <zstd.h>
@@ -201,6 +202,23 @@ Result<std::unique_ptr<BackupInput>> BackupInput::open(const std::string& name,
   ::close(input);
   if (!status.is_ok()) return status;
   return backup;
+}
+
+Result<std::unique_ptr<BackupInput>> BackupInput::create(const std::string& name,
+                                                         const std::vector<std::string>& folders) {
+  std::unique_ptr<BackupInput> backup(new BackupInput(name));
+  RALLY_RETURN_IF_ERROR(backup->create_temporary(folders));
+  return backup;
+}
+
+Status BackupInput::append(std::string_view bytes) {
+  const auto written = static_cast<uint64_t>(::lseek(temporary_, 0, SEEK_CUR));
+  struct statvfs disk {};
+  const bool has_room =
+      ::fstatvfs(temporary_, &disk) != 0 || disk.f_bavail * disk.f_frsize >= written + 2 * bytes.size();
+  if (has_room && write_whole(temporary_, bytes)) return Status::ok();
+  return Status::failed_precondition("can't write a temporary copy of " + name_ + ": " +
+                                     (has_room ? errno_text() : "the disk has too little room"));
 }
 
 Status BackupInput::unpack(int input, const std::vector<std::string>& folders) {

@@ -7,6 +7,7 @@
 
 #include <memory>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "raft/base/status.h"
@@ -19,9 +20,16 @@ class BackupInput {
   /// can't be read or unpacked. DataLoss: its compression is damaged.
   static Result<std::unique_ptr<BackupInput>> open(const std::string& name,
                                                    const std::vector<std::string>& folders);
+  /// Makes an empty temporary file for the copy of a backup that passes through this process.
+  static Result<std::unique_ptr<BackupInput>> create(const std::string& name,
+                                                     const std::vector<std::string>& folders);
   BackupInput(const BackupInput&) = delete;
   BackupInput& operator=(const BackupInput&) = delete;
   ~BackupInput();
+
+  /// Requires create(). FailedPrecondition also if the copy would take more than half of the free space,
+  /// because a member may need that disk.
+  Status append(std::string_view bytes);
 
   /// It can be opened as long as this object lives.
   [[nodiscard]] const std::string& path() const { return path_; }

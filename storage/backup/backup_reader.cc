@@ -193,14 +193,15 @@ Result<BackupInfo> verify_backup(FileSystem& file_system, const std::string& pat
   return BackupReader(path, *backup, nullptr, is_cancelled).read(file_system);
 }
 
-Result<BackupInfo> load_backup(FileSystem& file_system, const std::string& path, Engine& engine) {
+Result<BackupInfo> load_backup(FileSystem& file_system, const std::string& path, Engine& engine,
+                               const std::function<bool()>& is_cancelled) {
   const auto backup = open_backup(file_system, path);
   if (!backup.is_ok()) return backup.status();
   if (backup->head.format == BackupFormat::kSavedByEtcd)
     return Status::failed_precondition(path + " was saved by etcd, so it must be imported");
   RowLoader loader(engine);
   const auto add = [&](std::string_view key, std::string_view value) { return loader.add(key, value); };
-  auto info = BackupReader(path, *backup, add, nullptr).read(file_system);
+  auto info = BackupReader(path, *backup, add, is_cancelled).read(file_system);
   if (info.is_ok()) RALLY_RETURN_IF_ERROR(loader.finish());
   return info;
 }

@@ -2,11 +2,10 @@
 
 import hashlib
 import pathlib
-import struct
 import subprocess
 from collections.abc import Callable
 
-import frames
+import dumps
 import pytest
 import real_etcd
 from cluster import Cluster, Node, wait_for
@@ -121,26 +120,9 @@ def test_a_missing_file_stops_the_start_with_advice(node: Node, suffix: str) -> 
     assert ADVICE in node.log_tail()
 
 
-def crc32c(data: bytes) -> bytes:
-    return struct.pack("<I", frames.crc32c(data))
-
-
 def without_row(saved: bytes, text: bytes) -> bytes:
-    """A well-formed copy of a backup of one block (storage/snapshot/snapshot_file.h) that lacks one row."""
-    head = saved[: 36 + struct.unpack_from("<I", saved, 12)[0]]
-    rows, at = [], len(head) + 12
-    for _ in range(struct.unpack_from("<I", saved, len(head) + 4)[0]):
-        end = at + 8 + sum(struct.unpack_from("<II", saved, at))
-        if text not in saved[at:end]:
-            rows.append(saved[at:end])
-        at = end
-    body = b"".join(rows)
-    counts = struct.pack("<II", len(body), len(rows))
-    dump = head + counts + crc32c(counts + body) + body
-    foot = struct.pack("<IQQ", 0, len(rows), len(dump)) + crc32c(crc32c(counts + body))
-    dump += foot + crc32c(foot) + b"RALLYEND"
-    dump += bytes(-len(dump) % 512)
-    return dump + hashlib.sha256(dump).digest()
+    """A well-formed copy of a dump that lacks one row."""
+    return dumps.with_rows(saved, {key: row for key, row in dumps.rows_of(saved).items() if text not in key + row})
 
 
 def without_last_pair(saved: bytes, text: bytes) -> bytes:

@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <memory>
 
+#include "server/startup/restore_check.h"
 #include "storage/backup/backup.h"
 #include "storage/fs/memory_file_system.h"
 #include "tests/support/memory_engine.h"
@@ -26,11 +27,13 @@ class SettableClock final : public Clock {
   Duration wall_offset = Duration::seconds(1'700'000'000 - 3600);  ///< It begins on 2023-11-14 at 22:13:20.
 };
 
-std::string bytes_of_a_backup() {
+/// No part of the state reads the default row.
+std::string bytes_of_a_backup(const std::string& row = "z") {
   storage::MemoryFileSystem fs;
   storage::MemoryEngine engine;
   storage::WriteBatch batch;
-  batch.put("row", std::string(100'000, 'x'));
+  batch.put("0meta", "\x08\x01");  // cluster version 1
+  batch.put(row, std::string(100'000, 'x'));
   EXPECT_TRUE(engine.write(batch).is_ok());
   const auto path = storage::write_backup(fs, "/dump", {Term(1), Index(1), {}}, *engine.snapshot());
   std::string bytes = *(*fs.open(*path, storage::FileSystem::Mode::kRead))->read_at(0, 1 << 20);
@@ -46,7 +49,7 @@ class ScheduledBackups : public testing::Test {
   struct Saver {
     Saver(ScheduledBackups& test, uint64_t cluster, size_t place, const std::string& path, uint64_t keep)
         : turn({place, test.members_}),
-          directory(test.fs_, path, cluster, [this] { return ++steps < 0; }),
+          directory(test.fs_, path, cluster, check_restorable, [this] { return ++steps < 0; }),
           schedule(
               {cluster, place + 1, kBackupHour, keep}, directory, test.clock_,
               [this, &test](const auto& write) {
@@ -74,7 +77,7 @@ class ScheduledBackups : public testing::Test {
         if (saver->next <= clock_.now) saver->next = saver->schedule.run(saver->turn);
   }
   std::vector<BackupName> names(const std::string& path = "/b", uint64_t cluster = kBackedUpCluster) {
-    return *BackupDirectory(fs_, path, cluster, nullptr).list();
+    return *BackupDirectory(fs_, path, cluster, nullptr, nullptr).list();
   }
   /// Of the files that are complete and good, the newest first.
   std::vector<uint64_t> numbers(const std::string& path = "/b", uint64_t cluster = kBackedUpCluster) {
@@ -98,6 +101,18 @@ class ScheduledBackups : public testing::Test {
 };
 
 using Numbers = std::vector<uint64_t>;
+
+TEST_F(ScheduledBackups, AStateThatCannotBeDecodedPushesNoBackupOut) {
+  const Saver& saver = start();
+  pass_minutes(150);
+  const auto newest = saver.newest;
+  content_ = bytes_of_a_backup("rrtrain");  // The row of a run is garbage, and all checksums are right.
+  pass_minutes(300);
+  EXPECT_GT(saver.attempts, 6);
+  EXPECT_EQ(numbers(), (Numbers{3, 2, 1}));
+  EXPECT_EQ(names().size(), 3U);
+  EXPECT_EQ(saver.newest, newest);
+}
 
 TEST_F(ScheduledBackups, SavesOncePerIntervalAndKeepsTheNewest) {
   const Saver& saver = start();
