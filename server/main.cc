@@ -27,6 +27,7 @@
 #include "server/startup/leave_out_command.h"
 #include "server/startup/password_files.h"
 #include "server/startup/recover_command.h"
+#include "server/startup/restore_check.h"
 #include "server/startup/restore_command.h"
 #include "server/startup/root_password_reset.h"
 #include "server/system/build_info.h"
@@ -70,6 +71,7 @@ bool begins_with_command_option(const std::vector<std::string>& arguments) {
 
 client::cli::ProgramInfo program_info() {
   client::cli::ProgramInfo info{kRallypointVersion, kEtcdVersion, {}, build_commit(), linked_openssl_version(), linked_rocksdb_version()};
+  info.check_backup = check_restorable;
   for (const OptionRow& row : option_table())
     if (row.kind == OptionRow::Kind::kTaken) info.server_options.emplace_back(row.name);
   return info;

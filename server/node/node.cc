@@ -9,6 +9,7 @@
 #include "raft/base/descriptor_shares.h"
 #include "server/coordination/cluster_info.h"
 #include "server/startup/quarantine.h"
+#include "server/startup/restore_check.h"
 #include "server/state/limit_list.h"
 #include "server/state/state_check.h"
 
@@ -95,7 +96,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   first_facts_ = facts_of(*bootstrapped.machine);
   memory = std::make_shared<MemoryPools>(MemoryPlan{options.memory_bytes});
   warn_of_little_memory(memory->plan, *bootstrapped.machine, static_cast<int64_t>(options.quota_backend_bytes));
-  backups_ = std::make_unique<BackupThread>(options_, file_system, *this, clock_);
+  backups_ = std::make_unique<BackupThread>(options_, file_system, *this, clock_, check_restorable);
 
   TransportOptions transport;
   transport.cluster_id = cluster_id_;
