@@ -14,6 +14,7 @@
 
 #include "client/channel.h"
 #include "raft/base/status.h"
+#include "raft/base/txn_nesting.h"
 
 namespace rallypoint::client {
 
@@ -57,7 +58,7 @@ CallId call(Channel& channel, const M& method, const typename M::Request& reques
   return channel.call(method.path, request.SerializeAsString(), std::move(options), [done = std::move(done)](Status status, std::string bytes) {
     if (!status.is_ok()) return done(std::move(status));
     typename M::Response response;
-    if (!response.ParseFromString(bytes)) return done(Status::internal("the answer is malformed: " + response.GetTypeName()));
+    if (!parse_answer(bytes, response)) return done(Status::internal("the answer is malformed: " + response.GetTypeName()));
     done(std::move(response));
   });
 }

@@ -8,6 +8,7 @@
 
 #include "client/c/fork_safety.h"
 #include "raft/base/json_string.h"
+#include "raft/base/txn_nesting.h"
 
 namespace rallypoint::client::binding {
 namespace {
@@ -116,7 +117,7 @@ Result<std::string> encode(const google::protobuf::Message& prototype, std::stri
 Result<std::string> decode(const google::protobuf::Message& prototype, const std::string& bytes) {
   const ForkGuard guard;
   const std::unique_ptr<google::protobuf::Message> message(prototype.New());
-  if (!message->ParseFromString(bytes))
+  if (!parse_answer(bytes, *message))
     return Status::internal("the answer is malformed: " + message->GetTypeName());
   return to_json(*message);
 }

@@ -18,6 +18,16 @@ namespace {
 [[maybe_unused]] const void* const kLinked[] = {etcdserverpb::RangeRequest::descriptor(), v3lockpb::LockRequest::descriptor(), v3electionpb::LeaderRequest::descriptor(),
                                                 grpc::health::v1::HealthCheckRequest::descriptor(), v1::JoinRequest::descriptor(), v1::SubmitRequest::descriptor(), v1::StoreRequest::descriptor()};
 
+/// Protobuf prints only 64 levels of messages, so this prints each nested transaction by itself.
+std::string txn_to_json(const etcdserverpb::TxnResponse& txn) {
+  std::string text = R"({"header":)" + to_json(txn.header()) + R"(,"succeeded":)" + (txn.succeeded() ? "true" : "false") + R"(,"responses":[)";
+  for (const etcdserverpb::ResponseOp& part : txn.responses()) {
+    if (!text.ends_with('[')) text += ',';
+    text += part.has_response_txn() ? R"({"response_txn":)" + txn_to_json(part.response_txn()) + "}" : to_json(part);
+  }
+  return text + "]}";
+}
+
 }  // namespace
 
 Result<MethodTypes> find_method(std::string_view path) {
@@ -41,7 +51,9 @@ std::string to_json(const google::protobuf::Message& message) {
   options.always_print_primitive_fields = true;
   std::string text;
   const auto status = google::protobuf::util::MessageToJsonString(message, &text, options);
-  return status.ok() ? text : "{}";  // a message with text that is no UTF-8, which protobuf does not accept
+  if (status.ok()) return text;
+  if (message.GetDescriptor() == etcdserverpb::TxnResponse::descriptor()) return txn_to_json(static_cast<const etcdserverpb::TxnResponse&>(message));
+  return "{}";  // a message with text that is no UTF-8, which protobuf does not accept
 }
 
 }  // namespace rallypoint::client

@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "raft/base/txn_nesting.h"
 #include "server/api/v3/json.h"
 
 namespace rallypoint::server::v3 {
@@ -57,9 +58,8 @@ bool PrintJob::is_long() const {
 void PrintJob::run() {
   google::protobuf::Arena arena;
   auto* response = new_message(type, arena);
-  const bool is_readable = own_part.empty()
-                               ? response->ParseFromArray(message.data(), static_cast<int>(message.size()))
-                               : response->ParseFromString(message.to_string().append(own_part));
+  const bool is_readable = own_part.empty() ? parse_answer(message.view(), *response)
+                                            : parse_answer(message.to_string().append(own_part), *response);
   if (is_readable) {
     if (is_stream) json = R"({"result":)";
     append_json(json, *response);

@@ -13,6 +13,7 @@
 #include "raft/base/json_string.h"
 #include "server/protocol/v2_json.h"
 #include "server/threads/background_pacer.h"
+#include "raft/base/txn_nesting.h"
 
 namespace rallypoint::server::v3 {
 namespace {
@@ -206,6 +207,8 @@ Status parse_json(std::string_view text, Message& message) {
     BackgroundPacer::step();
   }
   if (!error && !parser.done()) parser.finish(error);
+  if (error == json::error::too_deep)
+    return Status::invalid_argument("json: " + error.message() + "; transactions may be nested " + std::to_string(kTxnLevelsMax) + " levels deep");
   if (error) return Status::invalid_argument("json: " + error.message());
   const json::value value = parser.release();
   const auto* object = value.if_object();

@@ -8,6 +8,7 @@
 #include "server/api/v3/handler.h"
 #include "server/api/v3/make.h"
 #include "server/api/v3/validate.h"
+#include "raft/base/txn_nesting.h"
 
 namespace rallypoint::server::v3 {
 namespace {
@@ -68,7 +69,8 @@ class TxnHandler final : public UnaryHandler {
     if (message.size() > kQuicklyParsedBytes && has_too_many_operations(message, settings_.txn_operations_max)) return fail(kTooManyOps);
     auto request = std::make_unique<pb::TxnRequest>();
     if (!request->ParseFromArray(message.data(), static_cast<int>(message.size()))) {
-      if (nested_too_deep(message)) return fail(kTooManyOps);
+      if (nested_too_deep(message))
+        return fail(has_too_many_operations(message, settings_.txn_operations_max) ? Status(kTooManyOps) : too_deeply_nested());
       parse(message, *request);  // says what is wrong
       return;
     }
@@ -79,6 +81,11 @@ class TxnHandler final : public UnaryHandler {
     }
     const bool linearizable = !is_serializable(*request);
     submit_read(V3Read::Kind::kTxn, std::move(request), linearizable);
+  }
+
+  static Status too_deeply_nested() {
+    return Status::invalid_argument(std::string(kTooManyOps.text) + ": transactions may be nested " + std::to_string(kTxnLevelsMax) +
+                                    " levels deep; flatten this one, or send several");
   }
 
   /// protobuf gives up on deep nesting as on any malformed message; a client should hear what is wrong with it.

@@ -92,6 +92,22 @@ def test_transactions_compare_each_field_and_return_each_result(shared: Client, 
             misuse()
 
 
+def test_each_depth_of_a_transaction_is_answered_or_has_no_effect(shared: Client, prefix: str) -> None:
+    for levels in (30, 33, 48, 49, 50, 51):
+        shared.put(prefix, "old")
+        request = rallypoint.Txn().then(rallypoint.txn.put(prefix, "new", prev_kv=True))
+        for _ in range(levels - 1):
+            request = rallypoint.Txn().then(request)
+        try:
+            result = shared.txn(request)
+        except rallypoint.InvalidArgument:
+            assert levels > 49 and shared.get(prefix) == b"old"
+            continue
+        for _ in range(levels - 1):
+            result = result.nested[0]
+        assert result.results[0][0].value == b"old" and shared.get(prefix) == b"new"
+
+
 def test_increments_of_several_threads_all_count(shared: Client, prefix: str) -> None:
     with concurrent.futures.ThreadPoolExecutor(4) as pool:
         assert sorted(pool.map(shared.increment, [prefix] * 20)) == list(range(1, 21))
