@@ -6,7 +6,10 @@
 //   'a\tb'      A word in single quotes has no escapes. It ends at its closing quote.
 //
 // etcdctl drops a quote that is not closed, and replaces bytes in double quotes that are not UTF-8. Both are
-// errors here. Pure.
+// errors here.
+//
+// Scripts for our earlier releases also quote parts of a word, as in a shell. etcdctl refuses such an option,
+// and splits such a key into a range. Here they are one word: --lease="7b", "app/"old, app/"my key". Pure.
 #pragma once
 
 #include <CLI/CLI.hpp>
@@ -23,7 +26,14 @@ std::string_view trimmed_line(std::string_view text);
 /// Removes a Go string literal from the front of `rest`, which must begin with " or `, and returns its value.
 Result<std::string> take_literal(std::string_view& rest);
 
-Result<Words> request_words(std::string_view line);
+enum class QuotedParts : uint8_t {
+  kJoined,
+  kAsInEtcdctl,  ///< Only the parts of an option are joined.
+};
+Result<Words> request_words(std::string_view line, QuotedParts parts = QuotedParts::kJoined);
+
+/// True if a word begins with a quote such as U+201C, which editors put in place of " and '.
+bool has_typographic_quote(std::string_view line);
 
 struct RequestArguments {
   Words before_dashes;  ///< Without the options.

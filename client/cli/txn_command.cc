@@ -12,6 +12,9 @@ namespace {
 Status read_part(Context& c, const std::function<Status(const std::string&)>& take) {
   for (std::string line; std::getline(c.in, line) && !c.in.eof();) {
     if (trimmed_line(line).empty()) return Status::ok();
+    if (has_typographic_quote(line))
+      c.err << "Warning: typographic quotes are a part of the key or value in " << trimmed_line(line)
+            << "; write \" for a quote, or put the whole word in \" if they are meant.\n";
     RALLY_RETURN_IF_ERROR(take(line));
   }
   return Status(Code::kOutOfRange, "EOF");
@@ -59,7 +62,8 @@ std::vector<Command> txn_commands() {
            "  2. The get, put and del requests to run if all comparisons are true.\n"
            "  3. The requests to run otherwise.\n"
            "A word that begins with a double quote is a Go string, and one in single quotes has no escapes. "
-           "Other words are taken as they are.\n"
+           "Other words are taken as they are, so JSON keeps its quotes. But an option, a word that goes on after its "
+           "closing quote, and quotes that hold white space are read as in a shell: --lease=\"7b\", \"app/\"old, app/\"a b\".\n"
            "The requests are applied atomically. Prints SUCCESS or FAILURE and each response.",
            "# Create the key unless it exists.\n"
            "printf 'create(\"lock\") = \"0\"\\n\\nput lock me\\n\\nget lock\\n\\n' | rallypoint txn\n"

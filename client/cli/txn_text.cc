@@ -41,6 +41,31 @@ auto with_options(const Words& words, Make make) -> decltype(make(Options{}, wor
   return make(options, arguments);
 }
 
+Result<etcdserverpb::RequestOp> parse_request_with(std::string_view line, QuotedParts parts) {
+  const auto words = request_words(line, parts);
+  const auto wrong = [&](const std::string& why) { return Status::invalid_argument("invalid txn request: " + std::string(line) + ": " + why); };
+  if (!words.is_ok()) return wrong(words.status().message());
+  if (words->empty()) return wrong("the line is empty");
+  etcdserverpb::RequestOp op;
+  const std::string& kind = words->front();
+  if (kind == "put") {
+    auto request = with_options<PutOptions>(*words, put_request);
+    if (!request.is_ok()) return wrong(request.status().message());
+    *op.mutable_request_put() = std::move(*request);
+  } else if (kind == "get") {
+    auto request = with_options<GetOptions>(*words, get_request);
+    if (!request.is_ok()) return wrong(request.status().message());
+    *op.mutable_request_range() = std::move(*request);
+  } else if (kind == "del") {
+    auto request = with_options<DelOptions>(*words, del_request);
+    if (!request.is_ok()) return wrong(request.status().message());
+    *op.mutable_request_delete_range() = std::move(*request);
+  } else {
+    return wrong("\"" + kind + "\" is not one of get, put and del");
+  }
+  return op;
+}
+
 }  // namespace
 
 Result<Compare> parse_compare(std::string_view line) {
@@ -86,28 +111,10 @@ Result<Compare> parse_compare(std::string_view line) {
 
 Result<etcdserverpb::RequestOp> parse_request(std::string_view line) {
   line = trimmed_line(line);
-  const auto words = request_words(line);
-  const auto wrong = [&](const std::string& why) { return Status::invalid_argument("invalid txn request: " + std::string(line) + ": " + why); };
-  if (!words.is_ok()) return wrong(words.status().message());
-  if (words->empty()) return wrong("the line is empty");
-  etcdserverpb::RequestOp op;
-  const std::string& kind = words->front();
-  if (kind == "put") {
-    auto request = with_options<PutOptions>(*words, put_request);
-    if (!request.is_ok()) return wrong(request.status().message());
-    *op.mutable_request_put() = std::move(*request);
-  } else if (kind == "get") {
-    auto request = with_options<GetOptions>(*words, get_request);
-    if (!request.is_ok()) return wrong(request.status().message());
-    *op.mutable_request_range() = std::move(*request);
-  } else if (kind == "del") {
-    auto request = with_options<DelOptions>(*words, del_request);
-    if (!request.is_ok()) return wrong(request.status().message());
-    *op.mutable_request_delete_range() = std::move(*request);
-  } else {
-    return wrong("\"" + kind + "\" is not one of get, put and del");
-  }
-  return op;
+  // A put has a fixed number of words, so it can keep etcdctl's meaning: `put "k"v` sets k.
+  auto put = parse_request_with(line, QuotedParts::kAsInEtcdctl);
+  if (put.is_ok() && put->has_request_put()) return put;
+  return parse_request_with(line, QuotedParts::kJoined);
 }
 
 }  // namespace rallypoint::client::cli

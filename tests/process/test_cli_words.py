@@ -24,6 +24,8 @@ BLANKS = [b" ", b"  ", b"\t", b"\f", b"\r"]
 ANYTHING = PLAIN + ESCAPES + BAD_ESCAPES + BLANKS + [b'"', b"'", b" '", b' "', b"\xff", b"-", b" -- "]
 # etcdctl accepts such lines, but drops or changes a part of them.
 OWN_REFUSALS = re.compile(rb"a quote is not closed|needs 1 argument|is not UTF-8|text follows the value|\\ud800")
+# If such a put has too many words for etcdctl, it drops the rest. We join the parts.
+QUOTE_WITHIN_A_WORD = re.compile(rb"""[^ \t\f\r]["'][^ \t\f\r]""")
 
 Result = tuple[bytes | None, dict[bytes, bytes]]
 
@@ -87,10 +89,25 @@ def test_only_a_quote_at_the_start_of_a_word_is_syntax(member: Member, binary: s
 
 def test_a_line_that_would_lose_text_runs_no_branch(member: Member, binary: str) -> None:
     compares = [b"value(\"k\") = 'v'", b'value("k") = "v" or more', b'value("\xff") = "v"']
-    requests = [b'put k "v', b"put k 'v", b"put k two words", b'put k "a"b', b'put k "\xff"']
+    requests = [b'put k "v', b"put k 'v", b"put k two words", b'put k "\xff"']
     texts = [line + b"\n\nput then 1\n\nput else 1\n\n" for line in compares]
     for text in texts + [b"\n" + line + b"\n\n\n" for line in requests] + [b"\nput k v\n\n "]:
         assert member.txn(binary, text) == (None, {}), text
+
+
+def test_quoted_parts_are_one_word(member: Member, binary: str) -> None:
+    member.api.grant(600, lease=0x7B)
+    for key in ("app/old", "app/my key", "app/new"):
+        member.api.put(key, "v")
+    text = b'\ndel "app/"old\ndel app/"my key"\nput k {"a":"b"} --lease="7b"\n\n\n'
+    assert member.txn(binary, text)[1] == {b"app/new": b"v", b"k": b'{"a":"b"}'}, member.errors
+
+
+def test_typographic_quotes_get_a_warning(member: Member, binary: str) -> None:
+    assert member.txn(binary, 'value("k") = \u201cv\u201d\n\n\n\n'.encode())[0] == b"FAILURE\n"
+    assert b"Warning: typographic quotes" in member.errors
+    member.txn(binary, 'value("k") = "a \u201cv\u201d"\n\nput k it\u2019s\n\n\n'.encode())
+    assert member.errors == b""
 
 
 @needs_etcdctl
@@ -138,7 +155,8 @@ def test_any_request_does_what_it_does_in_etcdctl_or_nothing(member: Member, bin
             continue
         theirs, ours = (member.txn(program, b"\n" + line + b"\n\n\n") for program in (ETCDCTL, binary))
         accepted += ours[0] is not None
-        assert ours == theirs or (ours == (None, {}) and OWN_REFUSALS.search(member.errors)), line
+        is_joined = ours[0] is not None and QUOTE_WITHIN_A_WORD.search(line)
+        assert ours == theirs or is_joined or (ours == (None, {}) and OWN_REFUSALS.search(member.errors)), line
     assert accepted >= LINES // 10
 
 

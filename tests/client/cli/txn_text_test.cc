@@ -69,6 +69,27 @@ TEST(CliTxnText, AQuotedWordEndsAtItsClosingQuote) {
   EXPECT_EQ(put.value(), "c\"d\"");
 }
 
+TEST(CliTxnText, AKeyWithQuotedPartsIsNoRange) {
+  for (const char* line : {R"(del "app/"my" key")", R"(del 'app/'"my key")", R"(del app/"my key")", R"(del app/'my k'ey)"}) {
+    const auto del = parse_request(line)->request_delete_range();
+    EXPECT_EQ(del.key(), "app/my key") << line;
+    EXPECT_EQ(del.range_end(), "") << line;
+  }
+  EXPECT_EQ(parse_request(R"(get "app/"old)")->request_range().key(), "app/old");
+  EXPECT_EQ(parse_request(R"(put "app/"old "a"b)")->request_put().value(), "ab");
+  EXPECT_THAT(parse_request(R"(del "app/"it's)").status().message(), HasSubstr("quote is not closed"));
+  EXPECT_THAT(parse_request(R"(del {"a":"b c"})").status().message(), HasSubstr("single quotes"));
+}
+
+TEST(CliTxnText, AnOptionLosesItsQuotesAndJsonKeepsThem) {
+  for (const char* line : {R"(put k {"a":"b"} --lease="7b")", R"(put "k" --lease='7b' {"a":"b"})", R"(put "app/"k {"a":"b"} --lease "7b")"}) {
+    const auto put = parse_request(line)->request_put();
+    EXPECT_EQ(put.value(), R"({"a":"b"})") << line;
+    EXPECT_EQ(put.lease(), 0x7b) << line;
+  }
+  EXPECT_EQ(parse_request(R"(put k -- -"a")")->request_put().value(), R"(-"a")");
+}
+
 TEST(CliTxnText, AnEmptyOptionDoesNotTakeTheNextWord) { EXPECT_EQ(parse_request("get a --order= b")->request_range().range_end(), "b"); }
 
 TEST(CliTxnText, WhatIsWrongWithARequestIsSaid) {
