@@ -5,9 +5,11 @@ rows; the gradients are summed with a gloo all_reduce. Every worker also replays
 wrong sum, a lost step or a silent restart shows as a difference in the weights.
 
     torchrun ... quickstart_train.py --steps 200                # so many steps
-    torchrun ... quickstart_train.py --until FILE --log DIR     # until FILE exists; the workers agree on the last step
+    torchrun ... quickstart_train.py --until FILE               # until FILE exists; the workers agree on the last step
 
---log DIR: one file of JSON lines per worker process, which is how a driver sees starts, restarts and worlds.
+--log-events DIR: one file of JSON lines per worker process, which is how a driver sees starts, restarts and worlds.
+
+No option may be a prefix of torchrun's options, because torchrun refuses it as ambiguous even behind the script's name.
 """
 import argparse
 import json
@@ -37,7 +39,7 @@ def main():
     options.add_argument("--steps", type=int, help="number of steps; default: until --until exists")
     options.add_argument("--until", type=pathlib.Path)
     options.add_argument("--pause", type=float, default=0.05, help="seconds between steps")
-    options.add_argument("--log", type=pathlib.Path)
+    options.add_argument("--log-events", dest="log", metavar="DIR", type=pathlib.Path)
     options = options.parse_args()
 
     restart = int(os.environ.get("TORCHELASTIC_RESTART_COUNT", "0"))

@@ -69,7 +69,7 @@ class Job:
                    f"--rdzv_backend={self.backend}", f"--rdzv_endpoint={endpoint or self.endpoint}",
                    f"--rdzv_id={self.run_id}", "-r", "1", "-t", "1", "--log_dir", str(self.directory / f"agent{number}"),
                    *([f"--rdzv_conf={self.configuration}"] if self.configuration else []), *self.launcher,
-                   str(TRAIN), "--until", str(self.stop_file), "--log", str(self.directory)]
+                   str(TRAIN), "--until", str(self.stop_file), "--log-events", str(self.directory)]
         with open(self.directory / f"agent{number}.log", "wb") as log:
             agent = Process(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
                             env=dict(os.environ, OMP_NUM_THREADS="1", **(package_environment() if own else stock_backend_environment())))

@@ -1,0 +1,35 @@
+"""torchrun starts our scripts with each of their options.
+
+Its parser takes abbreviations. So with most versions of Python it refuses an option that is a prefix of several of its
+own, even behind the name of the script.
+"""
+
+import re
+import subprocess
+
+from cluster import REPOSITORY
+from torch_job import PACKAGE, PYTHON, TRAIN
+
+#: PyTorch 2 has these, and Debian's 1.13 lacks them. With them, the test guards both in a run with either.
+NEWER_OPTIONS = ["--log-dir", "--logs-specs", "--log-line-prefix-template", "--local-addr", "--local-ranks-filter"]
+PRINT_OPTIONS = "from torch.distributed.run import get_args_parser as get; print(*get()._option_string_actions)"
+
+
+def options_for_scripts() -> set[str]:
+    """Those that our scripts declare, and those behind a script in the torchrun commands of the manuals."""
+    found = set()
+    for script in (TRAIN, *(PACKAGE / "examples").glob("*.py")):
+        found.update(re.findall(r'add_argument\(\s*"(--[\w-]+)"', script.read_text()))
+    manuals = [path for folder in ("client", "deploy") for path in (REPOSITORY / folder).rglob("*.md")]
+    for path in (REPOSITORY / "README.md", REPOSITORY / "deploy" / "quickstart", *manuals):
+        text = path.read_text().replace("\\\n", " ")
+        for arguments in re.findall(r"(?:torchrun|torch\.distributed\.run) [^`\n]*?\.py\b([^`\n]*)", text):
+            found.update(re.findall(r" (--[\w-]+)", arguments))
+    return found
+
+
+def test_no_option_of_a_script_abbreviates_one_of_torchrun() -> None:
+    theirs = [*subprocess.check_output([PYTHON, "-c", PRINT_OPTIONS], text=True).split(), *NEWER_OPTIONS]
+    ours = options_for_scripts()
+    assert {"--steps", "--checkpoint"} <= ours and "--nnodes" in theirs
+    assert not {(one, other) for one in ours for other in theirs if other.startswith(one) and other != one}
