@@ -4,12 +4,15 @@ write() fills a member of one; ask() puts the questions and returns the answers 
 process. Answers of one release to the same data are compared with those of another.
 """
 
+import contextlib
 import json
 import threading
 from typing import Any
 
-from cluster import Node, request
+import lighthouse_clients
+from cluster import Node, request, wait_for
 from rally import RallyError, call, store
+from scripted_hang import HangingJob
 from v3 import V3, V3Error, encode, post_json
 
 DAY_MS = 24 * 3600 * 1000
@@ -160,10 +163,51 @@ def write_rally(node: Node) -> None:
     call(node, "/jobs/submit", {"job": "queued", "keep_ms": "5000"})
 
 
-def write(node: Node) -> None:
+def write_version_5(node: Node) -> None:
+    """Users and run tokens are in a data set of their own (make_special.py), because they need a login."""
+    call(node, "/quotas/set", {"prefix": "team/", "keys": 2, "bytes": 1 << 20})
+    call(node, "/quotas/set", {"prefix": "/rallypoint/jobs/team-", "jobs": 1, "stores": 5})
+    for key in ("team/a", "team/b"):
+        V3(node).put(key, "counted")
+    call(node, "/jobs/submit", {"job": "team-1"})
+
+    patient = {name: int(value) for name, value in PATIENT.items()}
+    hung = HangingJob(node, "hung", workers=2, min_nodes=2, stall_ms=2000, **patient)
+    hung.meet("h1", "h2")
+
+    def has_ended() -> bool:
+        with contextlib.suppress(RallyError):  # The attempt is over.
+            hung.hang(3, "loader.py:20 in read", still_ms=60_000)
+            return False
+        return True
+
+    wait_for("the hang to end the round", has_ended, 60)
+    hung.meet("h1", "h2")
+    raised = HangingJob(node, "raised", min_nodes=2, **patient)
+    raised.meet("r1", "r2")
+    raised.raise_error("r2", "ValueError: the loss is not a number")
+    raised.meet("r1", "r2")
+
+    for run in ("train", "results"):
+        about = {"run": run, "values": [encode("step-900")], "keep": True}
+        call(node, "/store/call", {**about, "operation": "STORE_SET", "keys": [encode("kept")]})
+        call(node, "/store/call", {**about, "operation": "STORE_QUEUE_PUSH", "keys": [encode("kept queue")]})
+    store(node, "SET", ["ends with the job"], ["x"], run="results")
+    meet(node, "results", "k", {"min_nodes": 1})
+    call(node, "/rendezvous/leave", {"run": "results", "node": "k", "finished": True})
+
+    with contextlib.ExitStack() as stack:
+        replicas = lighthouse_clients.serve(stack, lighthouse_clients.cli_for([node]), "ft", "--min-replicas=1")
+        replicas.quorum(lighthouse_clients.member("replica"))
+
+
+def write(node: Node, version: int) -> None:
+    """`version` is the member's cluster version."""
     write_v2(node)
     write_v3(node)
     write_rally(node)
+    if version >= 5:
+        write_version_5(node)
     # Last, since nothing more can be put: an alarm that somebody raised.
     V3(node).post("/maintenance/alarm", {"action": "ACTIVATE", "memberID": "1", "alarm": "NOSPACE"})
 
@@ -202,6 +246,21 @@ class Questions:
         except RallyError as error:
             answer = {"code": error.code, "message": str(error)}
         self.file(f"{path} {json.dumps(body)}", answer)
+
+
+def ask_version_5(ask: Questions) -> None:
+    ask.file("quotas", call(ask.node, "/quotas/list", {})["quotas"])
+    for job in ("hung", "raised", "results"):
+        ask.rally("/jobs/show", job=job)
+        ask.rally("/jobs/history", job=job)
+        detail = call(ask.node, "/jobs/detail", {"job": job})
+        ask.file(f"diagnosis of {job}", detail.get("diagnosis"))
+    ask.file("blamed", sorted(row["name"] for row in call(ask.node, "/nodes/blamed", {}).get("nodes", [])))
+    ask.rally("/store/list")
+    ask.rally("/store/call", run="results", operation="STORE_LIST")
+    ask.rally("/store/call", run="results", operation="STORE_QUEUE_POP", keys=[encode("kept queue")])
+    ask.v3("/kv/put", {"key": encode("team/c"), "value": encode("beyond the quota")})
+    ask.rally("/jobs/submit", job="team-2")
 
 
 def ask(node: Node) -> dict[str, Any]:
@@ -252,6 +311,8 @@ def ask(node: Node) -> dict[str, Any]:
 
     # What is written next goes on from there: indices, revisions, attempts.
     ask.v3("/maintenance/alarm", {"action": "DEACTIVATE"})
+    if V3(node).get("team/a") is not None:
+        ask_version_5(ask)
     ask.v3("/kv/put", {"key": encode("next"), "value": encode("x")})
     ask.file("next v2 index", node.put("/next", "x").json)
     ask.file("next attempt", meet(node, "next", "n", {"min_nodes": 1})["attempt"])

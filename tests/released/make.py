@@ -24,6 +24,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE), str(HERE.parent / "support")]
 import content
 from cluster import Cluster, Node
+from upgrade import cluster_version
 
 MARK_SECONDS = 10.5  # the leader logs the digest of the state every 10 s
 
@@ -94,7 +95,8 @@ def main() -> None:
     node = cluster.nodes[0]
     try:
         node.start().wait_healthy()
-        content.write(node)
+        time.sleep(2)  # A new cluster raises its version just after its start.
+        content.write(node, cluster_version(node))
         for number in range(
             7
         ):  # a mark tells the digest at the one before it, and leases get checkpoints after a minute

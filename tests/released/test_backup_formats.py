@@ -27,7 +27,7 @@ def test_a_restored_member_answers_like_its_origin(
 ) -> None:
     node = make_cluster(1).nodes[0]
     real_etcd.wait_for_etcds_format(node)
-    content.write(node)
+    content.write(node, real_etcd.cluster_version(node))
     Cli(node.cluster.binary, node.client_url).ok("snapshot", "save", str(tmp_path / "saved"))
     real_etcd.etcdutl().ok("snapshot", "status", str(tmp_path / "saved"))
     (tmp_path / "snapshot.xz").write_bytes(lzma.compress((tmp_path / "saved").read_bytes()))

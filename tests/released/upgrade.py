@@ -101,6 +101,14 @@ def cluster_version(node: Node) -> int:
     return 1
 
 
+def newest_version(binary: str) -> int:
+    """The version to which a cluster of this build rises."""
+    with Cluster(1, binary=binary) as cluster:
+        node = cluster.leader()
+        wait_for("the cluster version to rise", lambda: cluster_version(node) > 1, 20)
+        return cluster_version(node)
+
+
 class Upgrade:
     def __init__(self, cluster: Cluster, old: str, new: str) -> None:
         self.cluster, self.old, self.new = cluster, old, new
@@ -165,6 +173,7 @@ def main() -> None:
     options = parser.parse_args()
     new = options.new or find_binary()
     os.environ.setdefault("RALLYPOINT_C_LIBRARY", find_c_library())
+    new_version = newest_version(new)
 
     with Cluster(3, binary=options.old, arguments=["--snapshot-count", "2000"]) as cluster:
         upgrade = Upgrade(cluster, options.old, new)
@@ -187,16 +196,18 @@ def main() -> None:
         old_version = cluster_version(cluster.leader())
         stage(f"three members of the old release, cluster version {old_version}")
         upgrade.replace(new, upgrade.compare_states)
-        upgrade.wait_for_version(5)
-        stage("all members are of the new release, cluster version 5")
+        upgrade.wait_for_version(new_version)
+        stage(f"all members are of the new release, cluster version {new_version}")
         upgrade.compare_states()
-        upgrade.refuse_old_member()
-        stage("a member of the old release was refused")
-        upgrade.compare_states()
-        if not options.one_way:
-            upgrade.downgrade(old_version)
-            stage(f"cluster version {old_version} again")
+        if new_version > old_version:
+            upgrade.refuse_old_member()
+            stage("a member of the old release was refused")
             upgrade.compare_states()
+        if not options.one_way:
+            if new_version > old_version:
+                upgrade.downgrade(old_version)
+                stage(f"cluster version {old_version} again")
+                upgrade.compare_states()
             upgrade.replace(options.old, upgrade.compare_states)
             stage("all members are of the old release again")
 
