@@ -33,7 +33,7 @@ std::string bytes_of_a_backup(const std::string& row = "z") {
   storage::MemoryEngine engine;
   storage::WriteBatch batch;
   batch.put("0meta", "\x08\x01");  // cluster version 1
-  batch.put(row, std::string(100'000, 'x'));
+  batch.put(row, std::string(100'000, '\xff'));
   EXPECT_TRUE(engine.write(batch).is_ok());
   const auto path = storage::write_backup(fs, "/dump", {Term(1), Index(1), {}}, *engine.snapshot());
   std::string bytes = *(*fs.open(*path, storage::FileSystem::Mode::kRead))->read_at(0, 1 << 20);
