@@ -1,5 +1,5 @@
 # Rallypoint. One library target per folder; a target links only what its arrow (ARCHITECTURE.md) allows, so a
-# forbidden include fails to link or to find its header. Presets: dev, release, asan, tsan (CMakePresets.json).
+# forbidden include fails to link or to find its header. CMakePresets.json has the presets.
 cmake_minimum_required(VERSION 3.25)
 project(rallypoint VERSION 0.2.0 LANGUAGES CXX)
 
@@ -18,7 +18,7 @@ endif()
 
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 set(RALLY_SANITIZE "" CACHE STRING "comma-separated sanitizers, e.g. address,undefined")
-option(RALLY_FUZZ "instrument the server for libFuzzer, and build its targets too (needs clang)" OFF)
+option(RALLY_FUZZ "instrument the code for libFuzzer, and build its targets too (needs clang)" OFF)
 option(RALLY_UNITY "compile several files at a time: a third of the work for a whole build, more for a small change" OFF)
 
 # For code that need not be fast: under sanitizers -O0 takes half of the time to compile.
@@ -43,10 +43,13 @@ if(NOT CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
   # Members on different architectures must compute the same state, so all follow x86-64.
   target_compile_options(rally_flags INTERFACE -fsigned-char -ffp-contract=off)
 endif()
-if(RALLY_FUZZ)
-  # g++ defines this name itself, clang 16 does not.
-  target_compile_options(rally_flags INTERFACE -D__SANITIZE_ADDRESS__=1)
+if(RALLY_SANITIZE MATCHES "address")
+  # g++ defines the first name itself, clang 16 does not. The second finds what the sanitizers cannot see: the value of an
+  # empty optional, or an index behind a view but inside its buffer.
+  target_compile_options(rally_flags INTERFACE -D__SANITIZE_ADDRESS__=1 -D_GLIBCXX_ASSERTIONS)
 endif()
+# In unoptimized code, UBSan's checks of every pointer cost much time, and AddressSanitizer finds most of the same faults.
+set(without_pointer_checks -fno-sanitize=alignment,null,vptr,object-size)
 if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")
   target_compile_options(rally_flags INTERFACE -fpch-instantiate-templates)
 else()
@@ -90,6 +93,22 @@ rally_static(rally_crypt crypt)
 # Debian has no static spdlog and fmt; header-only they are.
 add_library(rally_spdlog INTERFACE)
 target_compile_definitions(rally_spdlog INTERFACE SPDLOG_FMT_EXTERNAL FMT_HEADER_ONLY)
+
+# CI compiles the preset asan from nothing, so that build is made cheap: it is not optimized, and it reads the headers of
+# the libraries once. rally_instrument(target) prepares a target of it for libFuzzer.
+if(RALLY_FUZZ)
+  # Without the timestamp, the compiler cache knows a precompiled header again.
+  target_compile_options(rally_flags INTERFACE ${without_pointer_checks} "SHELL:-Xclang -fno-pch-timestamp")
+  file(CONFIGURE OUTPUT generated/empty.cc CONTENT "")
+  add_library(rally_precompiled OBJECT ${CMAKE_BINARY_DIR}/generated/empty.cc)
+  target_link_libraries(rally_precompiled PRIVATE rally_flags)
+  target_compile_options(rally_precompiled PRIVATE -fsanitize=fuzzer-no-link)
+  target_precompile_headers(rally_precompiled PRIVATE tests/support/precompiled.h)
+endif()
+function(rally_instrument name)
+  target_compile_options(${name} PRIVATE -fsanitize=fuzzer-no-link)
+  target_precompile_headers(${name} REUSE_FROM rally_precompiled)
+endfunction()
 
 # All headers that are generated from protos: what tests/lint needs of a build.
 add_custom_target(generated_headers)
@@ -138,8 +157,8 @@ function(rally_library name)
     target_link_libraries(${name} PUBLIC rally_flags ${ARG_LINKS})
     target_compile_definitions(${name} PUBLIC ${ARG_DEFINES})
     set_target_properties(${name} PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 10)
-    if(RALLY_FUZZ AND NOT ARG_SOURCES MATCHES "^client/")  # no fuzz target runs the client
-      target_compile_options(${name} PRIVATE -fsanitize=fuzzer-no-link)
+    if(RALLY_FUZZ)
+      rally_instrument(${name})
     endif()
   else()
     add_library(${name} INTERFACE)
