@@ -276,6 +276,16 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   if (mistake.text.empty()) complete(values, options, mistake, warnings);
 }
 
+/// CLI11 converts the value of a flag later, and lets an exception of the standard library escape if it cannot.
+std::string check_flag_value(const std::string& text) {
+  try {
+    CLI::detail::to_flag_value(text);
+    return "";
+  } catch (const std::logic_error&) {
+    return "\"" + text + "\" is not one of true, false";
+  }
+}
+
 void add_table_options(CLI::App& app, OptionValues& values) {
   for (const OptionRow& row : option_table()) {
     const std::string name = "--" + std::string(row.name);
@@ -285,6 +295,7 @@ void add_table_options(CLI::App& app, OptionValues& values) {
       option = app.add_flag_function(
           name, [&values, &row](int64_t count) { values[std::string(row.name)] = count > 0 ? "true" : "false"; },
           std::string(row.help));
+      option->check(check_flag_value);
     } else {
       option = app.add_option_function<std::string>(
           name, [&values, &row](const std::string& text) { values[std::string(row.name)] = text; }, std::string(row.help));

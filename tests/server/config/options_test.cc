@@ -167,6 +167,12 @@ TEST(Options, MayHaveAnEmptyValue) {
   EXPECT_THAT(parse({"--name="}).error, HasSubstr("--name"));
 }
 
+TEST(Options, NameAFlagWhoseValueIsNoBoolean) {
+  for (const std::string value : {"a", "flase", "99999999999999999999"})
+    EXPECT_THAT(parse({"--client-cert-auth=" + value}).error, HasSubstr("--client-cert-auth: \"" + value + "\" is not one of true, false"));
+  EXPECT_THAT(parse({"--client-cert-auth=False", "--pre-vote=on", "--pre-vote=1"}).error, IsEmpty());
+}
+
 TEST(Options, AcceptEveryExperimentOfEtcdWithItsValue) {
   const ParsedOptions parsed = parse({"--experimental-enable-lease-checkpoint", "--experimental-compaction-batch-limit", "1000",
                                       "--experimental-corrupt-check-time=1h", "--name=n1"});
