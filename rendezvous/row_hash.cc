@@ -70,7 +70,8 @@ std::string without_texts(std::string_view key, std::string_view value) {
   std::string data;
   for (int begin = 0; const uint32_t tag = fields.ReadTag(); begin = fields.CurrentPosition()) {
     WireFormatLite::SkipField(&fields, tag);
-    if ((texts >> WireFormatLite::GetTagFieldNumber(tag) & 1) == 0)
+    // Processors take the count of a shift modulo 64, and the hashes of earlier releases depend on that.
+    if ((texts >> (WireFormatLite::GetTagFieldNumber(tag) % 64) & 1) == 0)
       data += value.substr(static_cast<size_t>(begin), static_cast<size_t>(fields.CurrentPosition() - begin));
   }
   return data;

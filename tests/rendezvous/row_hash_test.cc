@@ -70,5 +70,10 @@ TEST(RowHash, OtherRowsCountWhole) {
         << key;
 }
 
+TEST(RowHash, KeepsAnUnknownFieldWithALargeNumber) {
+  const std::string field_64 = "\x80\x04\x01";
+  EXPECT_EQ(without_texts("rr", field_64), field_64);
+}
+
 }  // namespace
 }  // namespace rallypoint::rendezvous
