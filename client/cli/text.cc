@@ -97,6 +97,8 @@ std::optional<int64_t> to_int64(std::string_view text) { return to_number<int64_
 std::optional<uint64_t> to_uint64(std::string_view text, int base) { return to_number<uint64_t>(text, base); }
 std::optional<int64_t> to_lease_id(std::string_view text) {
   if (text.starts_with("0x")) text.remove_prefix(2);
+  // lease_id() writes a negative id without a sign.
+  if (const auto bits = to_number<uint64_t>(text, 16)) return static_cast<int64_t>(*bits);
   return to_number<int64_t>(text, 16);
 }
 std::string lease_id(int64_t id) { return fmt::format("{:016x}", static_cast<uint64_t>(id)); }

@@ -71,6 +71,8 @@ TEST(CliText, NumbersMustBeWholeAndInRange) {
   EXPECT_EQ(to_int64("1x"), std::nullopt);
   EXPECT_THAT(to_lease_id("32695410dcc0ca06"), Optional(int64_t{0x32695410dcc0ca06}));
   EXPECT_EQ(lease_id(0x1234), "0000000000001234");
+  EXPECT_THAT(to_lease_id(lease_id(-2)), Optional(int64_t{-2}));
+  EXPECT_THAT(to_lease_id("-2"), Optional(int64_t{-2}));
   EXPECT_THAT(to_uint64("a0a15245dfa70b07", 16), Optional(uint64_t{0xa0a15245dfa70b07}));
 }
 
