@@ -6,10 +6,13 @@
 #include <vector>
 
 #include "raft/base/check.h"
+#include "raft/base/crc32c.h"
 #include "raft/membership.h"
 #include "raft/wire.h"
 #include "server/state/entry.h"
 #include "server/transport/frame.h"
+#include "server/transport/frame_reader.h"
+#include "tests/fuzz/parsers.h"
 
 using namespace rallypoint;
 
@@ -46,11 +49,38 @@ void greeting(const Bytes& bytes) {
   if (bytes.size() >= 12) (void)server::get_frame_head(bytes.view().substr(0, 12), 1 << 20);
 }
 
+void entry(const Bytes& bytes) { (void)server::decode_entry(bytes); }
+
+/// The first part is the size of the reads. Each further one becomes a sound frame, except for the last, which follows as it is.
+void frames(const Bytes& bytes) {
+  const auto parts = fuzz::parts_of(bytes.view(), 2);
+  std::string stream;
+  for (size_t i = 1; i + 1 < parts.size(); ++i) {
+    const auto length = static_cast<uint32_t>(parts[i].size());
+    server::put_frame_head({length, crc32c(server::frame_crc_seed(server::FrameType::kRaft, length), parts[i]), server::FrameType::kRaft}, stream);
+    stream += parts[i];
+  }
+  stream += parts.back();
+  server::FrameReader reader(1 << 20);
+  std::vector<Bytes> bodies;
+  bool is_broken = false;
+  for (std::string_view rest = stream; !rest.empty() && !is_broken; reader.settle()) {
+    const std::span<char> space = reader.space();
+    const size_t count = rest.copy(space.data(), std::min(space.size(), 1 + parts[0].size()));
+    rest.remove_prefix(count);
+    reader.received(count);
+    auto frame = reader.next();
+    for (; frame.is_ok() && *frame; frame = reader.next()) bodies.push_back((*frame)->body);
+    is_broken = !frame.is_ok();
+  }
+  for (size_t i = 1; i + 1 < parts.size(); ++i) RALLY_CHECK(bodies.at(i - 1).view() == parts[i]);
+}
+
 }  // namespace
 
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   if (size == 0) return 0;
-  constexpr void (*kDecoders[])(const Bytes&) = {raft_message, membership, forwarded_commands, greeting};
+  constexpr void (*kDecoders[])(const Bytes&) = {raft_message, membership, forwarded_commands, greeting, entry, frames};
   kDecoders[data[0] % std::size(kDecoders)](Bytes::copy_of({reinterpret_cast<const char*>(data) + 1, size - 1}));
   return 0;
 }
