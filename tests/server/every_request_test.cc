@@ -81,7 +81,8 @@ class EveryRequest : public testing::TestWithParam<ClusterVersion> {
     for (const std::string& response : outcome.responses)
       EXPECT_TRUE(!must_be_readable || variations::new_message(*method.response)->ParseFromString(response))
           << present_request;
-    if (member_.machine().applied().index == before) return;
+    // Failed logins would delay the next ones in real time.
+    if (member_.machine().applied().index == before && !method.path.ends_with("/Authenticate")) return;
     ++reloaded_;
     EXPECT_EQ(member_.check_saved_state(), Status::ok()) << present_request;
     member_.restore(image_);

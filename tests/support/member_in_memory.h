@@ -66,6 +66,7 @@ class MemberInMemory final : public Backend {
     member.start();
     authenticator_.emplace(kClusterId, kTokenTtl, std::nullopt, kBcryptCost);
     RALLY_CHECK(nodes_->run_until([&] { return !member.loop->is_catching_up(); }));
+    pass(Duration::millis(120));  // for the entries that a new leader makes by itself
   }
   /// In steps that are too short to count as a pause of the process.
   void pass(Duration time) {

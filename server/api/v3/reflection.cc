@@ -72,6 +72,7 @@ class ReflectionHandler final : public V3Handler {
       case Request::kAllExtensionNumbersOfType: extensions(request.all_extension_numbers_of_type(), response); break;
       case Request::MESSAGE_REQUEST_NOT_SET: refuse(Code::kInvalidArgument, "the request asks for nothing", response); break;
     }
+    request.DiscardUnknownFields();  // The answer has them one level deeper, where a client may be unable to read them.
     response.mutable_original_request()->Swap(&request);
     rpc_.send(Bytes(response.SerializeAsString()));
   }
