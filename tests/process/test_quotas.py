@@ -17,17 +17,13 @@ def cli_of(node: Node, **variables: str) -> Cli:
     return Cli(node.cluster.binary, endpoint, ETCDCTL_COMMAND_TIMEOUT="30s", ETCDCTL_DIAL_TIMEOUT="30s", **variables)
 
 
-def wait_for_quotas(node: Node) -> None:
-    wait_for_newest_version(node)
-
-
 def put_error(client: Http, key: str, size: int = 1) -> str:
     return error_of(client, "KV/Put", {"key": encode(key), "value": encode("x" * size)})
 
 
 def test_quotas_are_set_listed_and_removed(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).nodes[0]
-    wait_for_quotas(node)
+    wait_for_newest_version(node)
     cli = cli_of(node)
     cli.ok("put", "/a/x", "1")
     cli.ok("quota", "set", "/a/", "--bytes", "1.5 MB", "--keys=1")
@@ -51,7 +47,7 @@ def test_quotas_are_set_listed_and_removed(make_cluster: MakeCluster) -> None:
 
 def test_a_quota_that_misses_its_purpose_gets_a_warning(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).nodes[0]
-    wait_for_quotas(node)
+    wait_for_newest_version(node)
     cli = cli_of(node)
     for prefix, limit, warning in (
         ("a-", "--jobs=1", "no effect"),
@@ -68,7 +64,7 @@ def test_a_quota_that_misses_its_purpose_gets_a_warning(make_cluster: MakeCluste
 
 def test_a_health_report_needs_room_for_its_job_and_its_node(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).nodes[0]
-    wait_for_quotas(node)
+    wait_for_newest_version(node)
     client = Http(node.client_port)
 
     def report(run: str, name: str) -> str:
@@ -87,7 +83,7 @@ def test_a_health_report_needs_room_for_its_job_and_its_node(make_cluster: MakeC
 
 def test_the_lighthouses_of_a_team_leave_room_for_others(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).nodes[0]
-    wait_for_quotas(node)
+    wait_for_newest_version(node)
     client = Http(node.client_port)
     client.call("Quotas/Set", {"prefix": "/rallypoint/jobs/a-", "jobs": 5})
     # A QuorumMember with the replica id "r" and an address of 60,000 bytes.
@@ -104,7 +100,7 @@ def test_the_lighthouses_of_a_team_leave_room_for_others(make_cluster: MakeClust
 
 def test_users_see_only_their_own_quotas(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, "--bcrypt-cost=4").nodes[0]
-    wait_for_quotas(node)
+    wait_for_newest_version(node)
     root = Http(node.client_port).enable_auth()
     root.add_user("ann", ("READWRITE", "/a/b/", "/a/b0"))
     root.add_user("metrics", ("READ", "/rallypoint/jobs/", "/rallypoint/jobs0"))
@@ -126,7 +122,7 @@ def test_users_see_only_their_own_quotas(make_cluster: MakeCluster) -> None:
 
 def test_a_restored_backup_has_the_quotas_and_their_use(make_cluster: MakeCluster, tmp_path: Path) -> None:
     node = make_cluster(1).nodes[0]
-    wait_for_quotas(node)
+    wait_for_newest_version(node)
     cli = cli_of(node)
     cli.ok("quota", "set", "/a/", "--bytes=2500")
     assert [bool(put_error(Http(node.client_port), "/a/x", 1000)) for _ in range(3)] == [False, False, True]
@@ -144,7 +140,7 @@ def test_a_restored_backup_has_the_quotas_and_their_use(make_cluster: MakeCluste
 
 def test_v2_keys_and_job_parameters_meet_the_limit_of_the_member(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, "--quota-backend-bytes=200000").nodes[0]
-    wait_for_quotas(node)
+    wait_for_newest_version(node)
     assert [node.put(f"/{number}", "x" * 90_000).status for number in range(3)] == [201, 201, 403]
     client = Http(node.client_port)
     client.call("Jobs/Submit", {"job": "a"})

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 import real_etcd
 from auth_clients import DENIED, Http, basic, error_of
-from cluster import Cluster, Node
+from cluster import Cluster, Node, wait_for_newest_version
 from command_line import Cli
 from make import archives, unpack
 from make_special import FATAL, WITH_USERS
@@ -54,6 +54,7 @@ def test_data_with_a_fatal_request_opens_and_stays_usable(
     node = start_on(FATAL / name, make_cluster)
     assert V3(node).get("before") == "kept"
     assert V3(node).get("after") == ("kept" if name.startswith("deep-join") else None)
+    wait_for_newest_version(node)  # It removes the unknown field, which no client can read.
     assert call(node, "/rendezvous/describe", {"run": "r"})["run"]
     V3(node).put("new", "written")
 

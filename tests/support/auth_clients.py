@@ -38,8 +38,8 @@ def methods() -> dict[str, Any]:
 def gateway_paths() -> dict[str, str]:
     """The first gateway path of each RPC, from the service tables."""
     paths = {}
-    for folder, root in (("v3", "/v3"), ("rally", "/rallypoint/v1")):
-        source = "".join(path.read_text() for path in (REPOSITORY / "server/api" / folder).glob("*.cc"))
+    for table, root in (("server/api/v3/services.cc", "/v3"), ("rendezvous/methods.h", "/rallypoint/v1")):
+        source = (REPOSITORY / table).read_text()
         paths.update({name: root + path for name, path in re.findall(r'\.(\w+/\w+)"[^"]*"(/[a-z/-]+)"', source)})
     return paths
 
