@@ -54,7 +54,7 @@ TEST_F(Leftovers, WhatADriverWritesAfterTheEndReachesTheNextLaunch) {
   for (const char* item : {"old 1", "old 2"}) push(item);
   run_to_end();
   for (const char* key : {"input", "same value"}) write(key);
-  EXPECT_EQ(rendezvous::text_of(send(store_request(v1::STORE_ADD, {"launches"}, {}, 1))), "2#2");
+  EXPECT_EQ(rendezvous::text_of(send(store_request(v1::STORE_ADD, {"launches"}, {}, 1))), "2,#2");
   push("new");
   EXPECT_THAT(pop(), testing::HasSubstr("old 1"));
   restart();
@@ -174,10 +174,11 @@ TEST(LeftoversModel, AChangeOfVersionCountsEachStoreOnceAndADowngradeRemovesThem
       replica.reopen();
       EXPECT_EQ(replica.machine->digest(), digest);
     };
-    for (const auto& command : {set_quota("", "keys: 9"), submit("job"), store_set("job", "result", 1)})
+    for (const auto& command :
+         {set_quota("/rallypoint/", "keys: 9"), submit("job"), store_set("job", "result", 1)})
       EXPECT_EQ(replica.write(command), Status::ok());
     replica.apply({}, ClusterVersion::k6);
-    EXPECT_EQ(replica.use("").keys, 1);
+    EXPECT_EQ(replica.use("/rallypoint/").keys, 1);
     expect_same_after_restart();
     const auto downgrade = v3<etcdserverpb::DowngradeRequest>(
         V3WriteKind::kDowngrade, std::string("action: ENABLE version: '") + to + "'");
