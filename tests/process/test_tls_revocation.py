@@ -138,6 +138,7 @@ def test_a_peer_port_that_admits_clients_gets_a_warning(
     Certificates(binary, tmp_path / "other")
     arguments = [word for word in Certificates(binary, tmp_path).member_arguments("default") if "allowed-cn" not in word]
     arguments += options[1:] if options else ["--peer-cert-allowed-cn=rallypoint-member"]
+    arguments += ["--listen-client-urls=https://127.0.0.1:2379", "--listen-peer-urls=https://127.0.0.1:2380"]
     command = [binary, "--check-config", "--data-dir=data", *arguments]
     said = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
     assert warning in said if warning else "peer port" not in said
