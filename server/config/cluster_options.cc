@@ -93,6 +93,11 @@ Result<unsigned> read_wanted_size(const Options& options) {
   return static_cast<unsigned>(*size);
 }
 
+bool may_have_cluster(const Options& options) {
+  return has_member_data(options.data_dir) || options.asks_to_join() || !options.initial_cluster_is_new ||
+         !options.restore_from.empty();
+}
+
 Result<std::string> read_join_secret(const Options& options, std::vector<std::string>& warnings) {
   if (options.join_secret_file.empty()) return std::string();
   Result<std::string> secret = read_small_file("--join-secret-file", options.join_secret_file);
@@ -100,10 +105,9 @@ Result<std::string> read_join_secret(const Options& options, std::vector<std::st
     return Status::invalid_argument("--join-secret-file: " + options.join_secret_file +
                                     " is empty; write a random text into it");
   if (!secret.is_ok() || !saved_text::has_only_comments(*secret)) return secret;
-  // The whole text is the secret, so a member that has run with it must keep it.
   const std::string problem = "--join-secret-file: " + options.join_secret_file +
                               " has only a comment, which others can guess; write a random text into it";
-  if (!has_member_data(options.data_dir)) return Status::invalid_argument(problem);
+  if (!may_have_cluster(options)) return Status::invalid_argument(problem);
   warnings.push_back(problem);
   return secret;
 }

@@ -14,6 +14,10 @@ namespace rallypoint::server {
 void take_join_options(const OptionValues& values, Options& options, OptionError& mistake,
                        std::vector<std::string>& warnings);
 
+/// False if the member is sure to found a new cluster. Otherwise its cluster may use a secret as an earlier
+/// release has read it, and a stricter reading would lock the member out.
+bool may_have_cluster(const Options& options);
+
 /// These return 0 and an empty text if their option is not set. An error names the option and the file.
 Result<unsigned> read_wanted_size(const Options& options);
 Result<std::string> read_join_secret(const Options& options, std::vector<std::string>& warnings);

@@ -75,7 +75,10 @@ void replace_outer_option(const std::string& path, const std::string& name, cons
                           const std::string& variable, OptionValues& file, OptionFindings& findings) {
   // Our systemd unit sets this variable as a default, so it must not stop a member that has a file.
   const bool is_units_default = variable == "RALLYPOINT_CORS" && value == "none";
-  if (is_units_default && file.emplace(name, value).second) return;
+  if (is_units_default && file.emplace(name, value).second) {
+    findings.warnings.push_back("RALLYPOINT_CORS=none applies, because " + path + " does not set cors");
+    return;
+  }
   const std::string in_file = text_value(file, name);
   const bool loses_tls = name.starts_with("listen-") && has_tls_url(value) && !has_tls_url(in_file);
   const bool loses_option = find_option(name)->is_security && asks_for_security(name, value) &&

@@ -12,7 +12,7 @@
 #include "raft/base/saved_text.h"
 #include "server/auth/authenticator.h"
 #include "server/auth/crypto.h"
-#include "server/config/file_options.h"
+#include "server/config/cluster_options.h"
 #include "server/obs/logging.h"
 #include "storage/auth/auth_command.pb.h"
 
@@ -139,9 +139,7 @@ Result<std::vector<UserFromFile>> read_users_from_files(const Options& options) 
     const std::string option = "--" + std::string(name) + "-password-file";
     PasswordInFile file = read_password_file(path);
     // Only the cluster can tell whether an earlier release has made the first line its password.
-    const bool may_have_cluster = has_member_data(options.data_dir) || options.asks_to_join() ||
-                                  !options.initial_cluster_is_new || !options.restore_from.empty();
-    if (!file.meant.is_ok() && (file.literal.empty() || !may_have_cluster))
+    if (!file.meant.is_ok() && (file.literal.empty() || !may_have_cluster(options)))
       return Status::invalid_argument(option + ": " + file.meant.status().message());
     users.push_back({std::string(name), option, path, std::move(file), "", false, {}, {}});
   }

@@ -58,7 +58,9 @@ void small_files(std::string_view content) {
   options.root_password_file = options.join_secret_file;
   if (const auto size = server::read_wanted_size(options); size.is_ok())
     RALLY_CHECK(*size >= 1 && *size <= 9);
-  if (const auto secret = server::read_join_secret(options); secret.is_ok()) RALLY_CHECK(!secret->empty());
+  std::vector<std::string> warnings;
+  if (const auto secret = server::read_join_secret(options, warnings); secret.is_ok())
+    RALLY_CHECK(!secret->empty());
   (void)server::read_users_from_files(options);
 }
 

@@ -196,3 +196,10 @@ def test_a_comment_is_no_join_secret(binary: str, tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("# put the secret here\n")
     code, said = check(binary, tmp_path, "--join-secret-file=secret", "")
     assert code == 1 and "has only a comment" in said
+    code, said = check(binary, tmp_path, "--join-secret-file=secret --initial-cluster-state=existing", "")
+    assert code == 0 and "has only a comment" in said, "its cluster may use that text"
+
+
+def test_the_units_default_for_cors_applies_beside_a_file_without_one(binary: str, tmp_path: Path) -> None:
+    code, said = check(binary, tmp_path, "RALLYPOINT_CORS=none", "name: a")
+    assert code == 0 and "RALLYPOINT_CORS=none applies" in said

@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "rendezvous/job/evidence.h"
+#include "rendezvous/methods.h"
 #include "tests/rendezvous/job/evidence_support.h"
 
 namespace rallypoint::rendezvous {
