@@ -95,7 +95,7 @@ Result<unsigned> read_wanted_size(const Options& options) {
 
 bool may_have_cluster(const Options& options) {
   return has_member_data(options.data_dir) || options.asks_to_join() || !options.initial_cluster_is_new ||
-         !options.restore_from.empty();
+         !options.restore_from.empty() || options.initial_cluster.size() > 1;
 }
 
 Result<std::string> read_join_secret(const Options& options, std::vector<std::string>& warnings) {

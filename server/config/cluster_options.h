@@ -14,8 +14,9 @@ namespace rallypoint::server {
 void take_join_options(const OptionValues& values, Options& options, OptionError& mistake,
                        std::vector<std::string>& warnings);
 
-/// False if the member is sure to found a new cluster. Otherwise its cluster may use a secret as an earlier
-/// release has read it, and a stricter reading would lock the member out.
+/// False if the member is sure to found a new cluster, which it is only when it is alone. Otherwise its
+/// cluster may use a secret as an earlier release has read it, and a stricter reading would lock the member
+/// out.
 bool may_have_cluster(const Options& options);
 
 /// These return 0 and an empty text if their option is not set. An error names the option and the file.

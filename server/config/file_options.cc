@@ -14,6 +14,8 @@
 namespace rallypoint::server {
 namespace {
 
+constexpr size_t kMisspelledCharactersMax = 5;
+
 bool has_tls_url(const std::string& urls) {
   const std::string text = option_text::to_lower(urls);
   return std::ranges::any_of(std::initializer_list<const char*>{"https:", "unixs:", "tls:"},
@@ -35,6 +37,10 @@ void note_unknown_key(const std::string& path, const ConfigSetting& setting, Opt
                                      : " is not an option and is ignored" + suggest_options(name)));
   // etcd's discovery has credentials of its own, under names like those of our options.
   if (name.starts_with("discovery-") && name.find("-file") == std::string::npos) return;
+  // With this key misspelled, the member would serve everybody, so its value makes no difference.
+  if (edit_distance(name, "root-password-file") <= kMisspelledCharactersMax)
+    findings.dropped.set("--config-file " + path + ": " + place_of(setting) +
+                         " is not an option; write root-password-file");
   auto option = resembled_security_option(name, NameSource::kOnlyOurs);
   if (!option) option = resembled_security_option(last, NameSource::kOnlyOurs);
   if (!option || !asks_for_security(*option, setting.value)) return;

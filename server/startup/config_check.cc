@@ -65,7 +65,11 @@ class ConfigCheck {
                                   options_.data_dir + " can't be read now: " + stored->status().message());
       const Result<PasswordChoice> choice =
           choose_password(user, (*stored)->policy, (*stored)->has_client_data);
-      add(choice.status());
+      if (!choice.is_ok() && user.is_of_new_member)
+        warnings.push_back(choice.status().message() +
+                           "; this works only if the cluster has that line as its password");
+      else
+        add(choice.status());
       if (choice.is_ok() && !choice->warning.empty()) warnings.push_back(choice->warning);
     }
   }

@@ -13,6 +13,7 @@
 #include "server/auth/authenticator.h"
 #include "server/auth/crypto.h"
 #include "server/config/cluster_options.h"
+#include "server/config/file_options.h"
 #include "server/obs/logging.h"
 #include "storage/auth/auth_command.pb.h"
 
@@ -48,6 +49,13 @@ void grant_metrics_role(const auth::Policy& policy, pb::AuthCommand& command) {
   grant.set_role(name);
 }
 
+void add_enable(pb::AuthCommand& command) {
+  auto& grant = *command.add_changes()->mutable_user_grant_role();
+  grant.set_user(std::string(auth::kRoot));
+  grant.set_role(std::string(auth::kRoot));
+  command.add_changes()->mutable_enable();
+}
+
 /// Adds what is missing for this user. It takes the time of up to two password hashes.
 void add_user_changes(const UserFromFile& wanted, const auth::Policy& policy, int bcrypt_cost,
                       pb::AuthCommand& command) {
@@ -65,11 +73,7 @@ void add_user_changes(const UserFromFile& wanted, const auth::Policy& policy, in
     change.set_name(wanted.name);
     change.set_hashedpassword(crypto::bcrypt_hash(wanted.password, bcrypt_cost));
   }
-  if (wanted.name != auth::kRoot || policy.enabled) return;
-  auto& grant = *command.add_changes()->mutable_user_grant_role();
-  grant.set_user(wanted.name);
-  grant.set_role(wanted.name);
-  command.add_changes()->mutable_enable();
+  if (wanted.name == auth::kRoot && !policy.enabled) add_enable(command);
 }
 
 }  // namespace
@@ -149,6 +153,7 @@ Result<std::vector<UserFromFile>> read_users_from_files(const Options& options) 
     users.push_back(
         {std::string(auth::kRoot), variable, "", {options.founding_root_password, ""}, "", false, {}, {}});
   }
+  for (UserFromFile& user : users) user.is_of_new_member = !has_member_data(options.data_dir);
   return users;
 }
 
@@ -250,7 +255,16 @@ Status PasswordFiles::update_cluster() {
   std::vector<std::string> warnings;
   for (UserFromFile& user : users_) {
     if (user.is_set && policy.enabled) continue;
+    // A member without the variable has disabled authentication. Root keeps its password.
+    if (user.is_set && user.path.empty() && policy.find_user(user.name) != nullptr) {
+      add_enable(command);
+      changed.push_back(&user);
+      continue;
+    }
     const Result<PasswordChoice> choice = choose_password(user, policy, *has_data);
+    // The others may just have made a new member a voter. If it stopped, they could lose their quorum.
+    if (!choice.is_ok() && user.is_of_new_member && backend_.cluster_view().members.size() > 1)
+      return choice.status();
     if (!choice.is_ok()) stop_member_(choice.status());
     if (!choice->warning.empty()) warnings.push_back(choice->warning);
     user.password = choice->password;

@@ -47,7 +47,8 @@ struct UserFromFile {
   std::string password;  ///< the reading of `file` that is in force, once `is_set`
   bool is_set = false;   ///< the cluster has had this password since the start
   Status read_error;
-  std::string checked_hash;  ///< the cluster's hash that was last compared with the password
+  std::string checked_hash;       ///< the cluster's hash that was last compared with the password
+  bool is_of_new_member = false;  ///< the member had no data at its start
 };
 
 /// The users that the options ask for. An error names the option.
@@ -57,7 +58,8 @@ struct PasswordChoice {
   std::string password;  ///< empty = the user stays as it is
   std::string warning;
 };
-/// Decides which password the user gets in a cluster with this state. An error stops the member.
+/// Decides which password the user gets in a cluster with this state. An error says why the member can't
+/// serve.
 Result<PasswordChoice> choose_password(const UserFromFile& user, const auth::Policy& policy,
                                        bool has_client_data);
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from auth_clients import Http
-from cluster import Cluster, Node
+from cluster import Cluster, Node, wait_for
 from command_line import Cli
 
 MakeCluster = Callable[..., Cluster]
@@ -47,6 +47,8 @@ def logs_in(node: Node, password: str) -> bool:
         ("", "security:\n  - rootPassword: x", "line 2: security.rootPassword"),
         ("", "client_transport_security: {client-cert-auth: true}", "write client-cert-auth"),
         ("", TLS + "trusted-ca-file: x\nperr-transport-security: {trusted-ca-file: x}", "perr-"),
+        ("", "admin-password-file: x", "write root-password-file"),
+        ("", "root-password: 'no'", "write root-password-file"),
         ("", "cros: []", "write cors"),
         ("", "root-password-file:", "is empty"),
         ("", "audit-log: x\naudit-log:", "switches off"),
@@ -154,6 +156,44 @@ def test_a_variable_stops_a_member_with_open_data(make_cluster: MakeCluster, tmp
     for code, said in results:
         assert code == 1 and "ETCD_ROOT_PASSWORD asks for authentication" in said, said
     assert node.start().wait_healthy().put("/other", "v").status == 201
+
+
+def test_a_new_member_with_a_variable_keeps_voting_in_an_open_cluster(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, CHEAP, start=False)
+    first, second, late = cluster.nodes
+    first.start()
+    second.start()
+    assert first.wait_healthy().put("/k", "v").status == 201
+    cluster.environment["ETCD_ROOT_PASSWORD"] = "canary"
+    late.start().wait_logged("ETCD_ROOT_PASSWORD asks for authentication")
+    assert not late.healthy() and late.get("/v2/keys/k").status != 200
+    second.kill()
+    wait_for("a write with the new member's vote", lambda: first.put("/k", "w").status == 200, 30)
+
+
+def test_members_with_a_variable_undo_an_auth_disable(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, CHEAP, start=False)
+    cluster.environment["ETCD_ROOT_PASSWORD"] = "founding"
+    first, second, without = cluster.nodes
+    first.start()
+    second.start()
+    del cluster.environment["ETCD_ROOT_PASSWORD"]
+    for node in (first, second, without.start()):
+        node.wait_healthy()
+    Cli(cluster.binary, first.client_url, RALLYPOINT_USER="root:founding").ok(
+        "user", "passwd", "root", "--interactive=false", stdin="changed"
+    )
+    Cli(cluster.binary, without.client_url, RALLYPOINT_USER="root:changed").ok("auth", "disable")
+    wait_for("authentication", lambda: without.get("/v2/keys", quorum="true").status == 401, 30)
+    assert first.alive() and second.alive() and logs_in(first, "changed") and not logs_in(first, "founding")
+
+
+def test_a_member_with_a_new_disk_may_have_an_unclear_password_file(binary: str, tmp_path: Path) -> None:
+    (tmp_path / "pw").write_text("correct # horse\n")
+    words = "--root-password-file=pw --name=a --initial-advertise-peer-urls=http://127.0.0.1:1"
+    code, said = check(binary, tmp_path, f"{words} --initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2", "")
+    assert code == 0 and "may end with a comment" in said, said
+    assert check(binary, tmp_path, words, "")[0] == 1
 
 
 @pytest.mark.parametrize(
