@@ -2,6 +2,7 @@
 
 #include <map>
 #include <memory>
+#include <new>
 #include <optional>
 #include <unordered_map>
 #include <utility>
@@ -133,8 +134,14 @@ Result<storage::BackupInfo> restore_on_trial(storage::FileSystem& fs, const std:
 Result<storage::BackupInfo> check_restorable(storage::FileSystem& fs, const std::string& path,
                                              const std::function<bool()>& is_cancelled) {
   Result<storage::BackupInfo> info = storage::BackupInfo{};
-  if (const auto failure = run_catching_checks([&] { info = restore_on_trial(fs, path, is_cancelled); }))
-    info = Status::data_loss(*failure);
+  const auto failure = run_catching_checks([&] {
+    try {
+      info = restore_on_trial(fs, path, is_cancelled);
+    } catch (const std::bad_alloc&) {
+      info = Status::failed_precondition("there is not enough memory to verify " + path);
+    }
+  });
+  if (failure) info = Status::data_loss(*failure);
   if (info.is_ok()) return info;
   return not_restorable(path, info.status());
 }
