@@ -24,6 +24,13 @@ Result<int64_t> number_in(std::string_view key, const std::string* value) {
                                      "', which is no 64-bit number");
 }
 
+const std::string* value_to_change(const StoreTable& table, const v1::StoreRequest& request) {
+  const bool is_read = request.operation() == v1::STORE_ADD && request.amount() == 0;
+  const bool expects_value = request.operation() == v1::STORE_COMPARE_SET && !request.values(0).empty();
+  return table.is_leftover(request.keys(0)) && !is_read && !expects_value ? nullptr
+                                                                          : table.find(request.keys(0));
+}
+
 Answer answer_of(const v1::StoreResponse& response) {
   return Answer::done(response.SerializeAsString());
 }

@@ -14,6 +14,10 @@ namespace rallypoint::rendezvous {
 
 /// Parses the start of the value as strtoll does, like PyTorch's server. A missing value counts as 0.
 Result<int64_t> number_in(std::string_view key, const std::string* value);
+
+/// The value on which a write to the request's first key builds, or null. A leftover counts as absent, so
+/// that nothing of the last launch gets into the inputs of the next one.
+const std::string* value_to_change(const StoreTable& table, const v1::StoreRequest& request);
 Answer answer_of(const v1::StoreResponse& response);
 /// A response that has only `number`.
 Answer number_answer(uint64_t number);

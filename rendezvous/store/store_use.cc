@@ -1,6 +1,7 @@
 // What worker stores count against quotas. These are replicated rules from cluster version 5 on.
 #include <algorithm>
 
+#include "rendezvous/store/store_reads.h"
 #include "rendezvous/store/store_request.h"
 #include "rendezvous/store/worker_store.h"
 
@@ -41,7 +42,7 @@ SpaceUse growth_of_key(const StoreTable& table, std::string_view key, size_t val
 
 SpaceUse growth_of_table(const StoreTable& table, const v1::StoreRequest& request) {
   SpaceUse growth;
-  const std::string* old = request.keys().empty() ? nullptr : table.find(request.keys(0));
+  const std::string* old = request.keys().empty() ? nullptr : value_to_change(table, request);
   switch (request.operation()) {
     case v1::STORE_SET:
       for (int i = 0; i < request.keys_size(); ++i)

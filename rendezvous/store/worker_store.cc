@@ -219,7 +219,8 @@ Answer WorkerStore::add(StoreTable& table, const v1::StoreRequest& request, Touc
   v1::StoreResponse response;
   const std::string& first = request.keys(0);
   const bool barrier = request.operation() == v1::STORE_BARRIER;
-  auto number = number_in(first, table.find(first));
+  const std::string* value = value_to_change(table, request);
+  auto number = number_in(first, value);
   if (!number.is_ok()) return Answer::failed(number.status());
   if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
   // Wraps on overflow, as torch's own server does.
@@ -227,7 +228,7 @@ Answer WorkerStore::add(StoreTable& table, const v1::StoreRequest& request, Touc
                                         static_cast<uint64_t>(barrier ? 1 : request.amount()));
   // A barrier wakes the waiting calls only when its key is created and when it is complete. Waking them at
   // each arrival would cost fifty million evaluations for ten thousand ranks.
-  const bool wakes = !barrier || table.find(first) == nullptr || sum >= request.amount();
+  const bool wakes = !barrier || value == nullptr || sum >= request.amount();
   table.set(first, std::to_string(sum), rows_);
   if (wakes) touched.push_back(table.wait_key(first));
   if (barrier) return await_barrier(table, request);
@@ -251,7 +252,7 @@ Answer WorkerStore::set(StoreTable& table, const v1::StoreRequest& request, Touc
 
 Answer WorkerStore::compare_set(StoreTable& table, const v1::StoreRequest& request, Touched& touched) {
   const std::string& expected = request.values(0);
-  const std::string* value = table.find(request.keys(0));
+  const std::string* value = value_to_change(table, request);
   const bool matches = value != nullptr ? *value == expected : expected.empty();
   v1::StoreResponse response;
   if (!matches) {
@@ -269,7 +270,7 @@ Answer WorkerStore::compare_set(StoreTable& table, const v1::StoreRequest& reque
 
 Answer WorkerStore::append(StoreTable& table, const v1::StoreRequest& request, Touched& touched) {
   const std::string& key = request.keys(0);
-  const std::string* value = table.find(key);
+  const std::string* value = value_to_change(table, request);
   if (value != nullptr && value->size() + request.values(0).size() > StoreRequestLimits::kValueBytesMax)
     return Answer::failed(Status::resource_exhausted(
         "key '" + printable(key) + "' holds " + std::to_string(value->size()) + " bytes; a value may have " +

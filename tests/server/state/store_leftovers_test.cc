@@ -54,7 +54,8 @@ TEST_F(Leftovers, WhatADriverWritesAfterTheEndReachesTheNextLaunch) {
   for (const char* item : {"old 1", "old 2"}) push(item);
   run_to_end();
   for (const char* key : {"input", "same value"}) write(key);
-  EXPECT_EQ(rendezvous::text_of(send(store_request(v1::STORE_ADD, {"launches"}, {}, 1))), "2,#2");
+  EXPECT_EQ(rendezvous::text_of(send(store_request(v1::STORE_ADD, {"launches"}, {}, 0))), "1,#1");
+  EXPECT_EQ(rendezvous::text_of(send(store_request(v1::STORE_ADD, {"launches"}, {}, 5))), "5,#5");
   push("new");
   EXPECT_THAT(pop(), testing::HasSubstr("old 1"));
   restart();
@@ -115,7 +116,7 @@ TEST_F(Leftovers, TheMembersOptionKeepsKeysFromVersion6On) {
   }
 }
 
-/// The same log runs in versions 5 and 6. It has no write whose result depends on the value before.
+/// The same log runs in versions 5 and 6.
 TEST(LeftoversModel, ALaunchFindsWhatItWouldInVersion5AndQuotasCountTheSame) {
   using namespace quota_test;  // NOLINT: for the short forms of writes
   const std::string prefix = "/rallypoint/jobs/";
@@ -125,7 +126,8 @@ TEST(LeftoversModel, ALaunchFindsWhatItWouldInVersion5AndQuotasCountTheSame) {
   };
   const auto contents = [](const Replica& replica) {
     std::string text;
-    for (const char* read : {"operation: STORE_LIST", "operation: STORE_QUEUE_LENGTH keys: 'q'"})
+    for (const char* read : {"operation: STORE_LIST", "operation: STORE_QUEUE_LENGTH keys: 'q'",
+                             "operation: STORE_GET no_wait: true keys: ['a', 'b', 'c', 'd', 'e']"})
       text += replica.machine->rally()
                   .ask(Kind::kStoreCall, encoded<v1::StoreRequest>(std::string("run: 'job' ") + read))
                   .response;
@@ -137,7 +139,14 @@ TEST(LeftoversModel, ALaunchFindsWhatItWouldInVersion5AndQuotasCountTheSame) {
   for (int step = 0; step < 2000 && !HasFailure(); ++step) {
     const std::string key(1, static_cast<char>('a' + random.below(5)));
     const uint64_t choice = random.below(20);
-    if (choice < 8) {
+    if (choice >= 4 && choice < 8) {
+      constexpr std::pair<const char*, const char*> kChanges[] = {{"ADD", "amount: 2"},
+                                                                  {"BARRIER", "amount: 1"},
+                                                                  {"APPEND", "values: '1'"},
+                                                                  {"COMPARE_SET", "values: ['', '7']"}};
+      const auto [operation, rest] = kChanges[choice - 4];
+      write(store("job", operation, "keys: '" + key + "' " + rest));
+    } else if (choice < 4) {
       write(store("job", "SET", "keys: '" + key + "' values: 'v' keep: " + (choice == 0 ? "true" : "false")));
     } else if (choice < 10) {
       write(store("job", "QUEUE_PUSH", "keys: 'q' values: 'v'"));
