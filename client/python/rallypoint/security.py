@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import re
+import warnings
 from collections.abc import Mapping
 from typing import Any, Union
 
@@ -15,6 +17,9 @@ Path = Union[str, "os.PathLike[str]"]
 TLS_SETTINGS = ("cacert", "cert", "key", "server_name", "insecure_skip_tls_verify")
 LOGIN_SETTINGS = ("user", "password", "password_file", "token")
 _PASSWORD_BYTES_MAX = 4096
+# These follow the members' rules for password files, in raft/base/saved_text.cc.
+_SPACES = " \t\u00a0\u200b\ufeff"
+_COMMENT = re.compile(r"(#|//|;)(.*[ \t].*|[-#/;=]*)")
 
 
 def _read(what: str, path: Path, size: int) -> bytes:
@@ -36,12 +41,19 @@ class EtcdClientCredentials:
 
     @classmethod
     def from_file(cls, username: str, password_file: Path) -> EtcdClientCredentials:
-        """Reads the password from a file with one line. The line ending and a byte order mark are ignored."""
+        """Reads the password from a file with one line, apart from blank lines and comments such as `# text`."""
         content = _read("password_file", password_file, _PASSWORD_BYTES_MAX + 1)
         encoding = "utf-16" if content[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"
         password = content.decode(encoding, "replace").rstrip("\r\n")
+        subject = f"password_file: {os.fspath(password_file)}"
+        if "\n" in password:
+            lines = (line.strip(_SPACES) for line in re.split("[\r\n]", password))
+            password = "\n".join(line for line in lines if line and not _COMMENT.fullmatch(line))
         if not password or "\n" in password or "\ufffd" in password or len(content) > _PASSWORD_BYTES_MAX:
-            raise InvalidArgument(f"password_file: {os.fspath(password_file)} must have one line of UTF-8 text")
+            raise InvalidArgument(f"{subject} must have one line of UTF-8 text")
+        # A user may have such a password, so the spaces must stay.
+        if password != password.strip(_SPACES):
+            warnings.warn(f"{subject} has spaces around the password; remove them if the login fails", stacklevel=2)
         return cls(username, password)
 
 

@@ -121,6 +121,11 @@ def test_a_password_file_may_come_from_any_editor(tmp_path: pathlib.Path) -> Non
     for ending, encoding in (("", "utf-8"), ("\n", "utf-8"), ("\r\n", "utf-8-sig"), ("\r\n", "utf-16")):
         file.write_bytes((PASSWORD + ending).encode(encoding))
         assert EtcdClientCredentials.from_file("alice", file) == ALICE
+    file.write_text(f"# the password of alice\n\n {PASSWORD} \n####\n")
+    assert EtcdClientCredentials.from_file("alice", file) == ALICE
+    file.write_text("#word \n")
+    with pytest.warns(UserWarning, match="spaces around the password"):
+        assert EtcdClientCredentials.from_file("alice", file).password == "#word "
     for content in (b"", b"a\nb", b"\xe4", b"a" * 5000):
         file.write_bytes(content)
         with pytest.raises(rallypoint.InvalidArgument, match="one line"):
