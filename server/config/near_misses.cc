@@ -65,6 +65,12 @@ bool is_part_of_option(const NameWords& words, std::string_view option) {
                              [&](const std::string& word) { return std::ranges::count(all, word) != 0; });
 }
 
+/// True for guesses such as `auth.enabled` and `require-authentication`.
+bool switches_on_authentication(NameWords words) {
+  for (const char* filler : {"enable", "enabled", "require", "required", "use"}) std::erase(words, filler);
+  return words == NameWords{"auth"} || words == NameWords{"authentication"};
+}
+
 /// Compares `spelling` with all runs of adjacent words. Returns 0 if none is near, and more for a better
 /// match.
 size_t spelling_score(const NameWords& words, std::string_view spelling) {
@@ -133,6 +139,7 @@ bool NearMiss::is_covered_by(const OptionValues& values) const {
 
 std::optional<std::string> resembled_security_option(std::string_view name, NameSource source) {
   const NameWords words = words_of_name(name);
+  if (source == NameSource::kOnlyOurs && switches_on_authentication(words)) return "root-password-file";
   std::string option = best_spelled_option(words);
   if (option.empty() && source == NameSource::kOnlyOurs &&
       std::ranges::find_first_of(words, kSecurityWords) != words.end()) {

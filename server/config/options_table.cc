@@ -148,7 +148,7 @@ constexpr OptionRow kSupportedOptions[] = {
      "The cost of password hashes, from 4 to 31. Each step doubles the time of a login. [10]"},
     {"root-password-file", "FILE", kAuthGroup,
      "Gives the user root the password in this file, at each start and when the file changes, and "
-     "enables authentication. The member serves no client before that. Give it to all members."},
+     "enables authentication. While that is off, it serves no client. Give it to all members."},
     {"metrics-password-file", "FILE", kAuthGroup,
      "The same for the user metrics, but it does not enable authentication. That user is created with the "
      "role metrics, which can read the training jobs and no other keys."},

@@ -93,8 +93,7 @@ class VariableReader {
   void read(std::string_view prefix, const std::string& name, const std::string& value) {
     const OptionRow* row = option_of_variable(prefix, name);
     if (row == nullptr) return note_unknown(prefix, name, value);
-    if (without_padding(value).empty() && row->name == "root-password-file")
-      warn(name, "is empty and is ignored");
+    if (row->is_security && without_padding(value).empty()) warn(name, "is empty and is ignored");
     if (value.empty()) return;
     const std::string option(row->name);
     const auto [present, is_new] = values_.emplace(option, value);

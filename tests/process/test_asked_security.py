@@ -49,6 +49,8 @@ def logs_in(node: Node, password: str) -> bool:
         ("", TLS + "trusted-ca-file: x\nperr-transport-security: {trusted-ca-file: x}", "perr-"),
         ("", "admin-password-file: x", "write root-password-file"),
         ("", "root-password: 'no'", "write root-password-file"),
+        ("", "auth:\n  enabled: true", "write root-password-file"),
+        ("", "authentication: true", "write root-password-file"),
         ("", "cros: []", "write cors"),
         ("", "root-password-file:", "is empty"),
         ("", "audit-log: x\naudit-log:", "switches off"),
@@ -230,6 +232,11 @@ def test_a_cluster_keeps_a_password_that_is_the_whole_first_line(
     node.start().wait_healthy().wait_logged("stays the whole first line")
     assert logs_in(node, first_line) and not logs_in(node, "word")
     Cli(cluster.binary, node.client_url).ok("--user=root", f"--password-file={tmp_path}/pw", "put", "k", "v")
+
+
+def test_an_empty_security_variable_is_named(binary: str, tmp_path: Path) -> None:
+    code, said = check(binary, tmp_path, "--image-defaults ETCD_CERT_FILE= ETCD_KEY_FILE=", "")
+    assert code == 0 and "ETCD_CERT_FILE is empty and is ignored" in said
 
 
 def test_a_comment_is_no_join_secret(binary: str, tmp_path: Path) -> None:
