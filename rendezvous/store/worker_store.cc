@@ -229,7 +229,8 @@ Answer WorkerStore::add(StoreTable& table, const v1::StoreRequest& request, Touc
   // A barrier wakes the waiting calls only when its key is created and when it is complete. Waking them at
   // each arrival would cost fifty million evaluations for ten thousand ranks.
   const bool wakes = !barrier || value == nullptr || sum >= request.amount();
-  table.set(first, std::to_string(sum), rows_);
+  const bool reads_leftover = value != nullptr && table.is_leftover(first);
+  if (!reads_leftover) table.set(first, std::to_string(sum), rows_);
   if (wakes) touched.push_back(table.wait_key(first));
   if (barrier) return await_barrier(table, request);
   response.set_number(sum);
