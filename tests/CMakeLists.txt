@@ -23,12 +23,19 @@ add_library(test_engine STATIC support/memory_engine.cc)
 target_link_libraries(test_engine PUBLIC rally_base)
 link_libraries(test_engine)
 
-# rally_tests(name SOURCES globs [WITHOUT regex] LINKS targets [LABEL fast|slow] [ONE_THREAD]): one executable, one ctest entry.
+set(long_tests "")
+if(RALLY_FUZZ)
+  set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS long_under_sanitizers.txt)
+  file(STRINGS long_under_sanitizers.txt long_tests REGEX "^[^#]")
+  list(JOIN long_tests ":" long_tests)
+endif()
+
+# rally_tests(name SOURCES globs [WITHOUT regex] LINKS targets [LABEL fast|slow] [SKIP tests] [ONE_THREAD]): one executable, one ctest entry.
 # ONE_THREAD says that neither the tests nor the code that they call start a thread.
 add_custom_target(unit_tests)
 add_custom_target(threaded_tests)
 function(rally_tests name)
-  cmake_parse_arguments(ARG "ONE_THREAD" "LABEL;WITHOUT" "SOURCES;LINKS;ARGS" ${ARGN})
+  cmake_parse_arguments(ARG "ONE_THREAD" "LABEL;WITHOUT;SKIP" "SOURCES;LINKS" ${ARGN})
   file(GLOB sources CONFIGURE_DEPENDS ${ARG_SOURCES})
   if(ARG_WITHOUT)
     list(FILTER sources EXCLUDE REGEX ${ARG_WITHOUT})
@@ -53,7 +60,7 @@ function(rally_tests name)
   else()
     target_precompile_headers(${name} REUSE_FROM base_test)
   endif()
-  add_test(NAME ${name} COMMAND ${name} ${ARG_ARGS} WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
+  add_test(NAME ${name} COMMAND ${name} --gtest_filter=-${ARG_SKIP}:${long_tests} WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
   set_property(TEST ${name} PROPERTY LABELS ${ARG_LABEL} unit)
   add_dependencies(unit_tests ${name})
   if(NOT ARG_ONE_THREAD)
@@ -102,7 +109,7 @@ add_library(test_server STATIC support/fake_backend.cc support/http_server_fixtu
 target_link_libraries(test_server PUBLIC rally_server GTest::gtest)
 set_target_properties(test_server PROPERTIES UNITY_BUILD ${RALLY_UNITY})
 rally_tests(server_test SOURCES server/*/*_test.cc WITHOUT "/tests/server/(auth|doctor|obs|protocol|requests|state|transport|api/v2_parse)"
-  LINKS test_server ARGS --gtest_filter=-Http2Abuse.*)
+  LINKS test_server SKIP Http2Abuse.*)
 # These measure memory, so they get a process of their own.
 add_test(NAME memory_test COMMAND server_test --gtest_filter=Http2Abuse.* WORKING_DIRECTORY ${CMAKE_SOURCE_DIR})
 set_property(TEST memory_test PROPERTY LABELS fast unit threads)
