@@ -1,6 +1,7 @@
 """A security setting is honoured or stops the start, and --check-config agrees."""
 
 import shlex
+import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -161,11 +162,11 @@ def test_a_variable_stops_a_member_with_open_data(make_cluster: MakeCluster, tmp
 
 
 def test_a_new_member_with_a_variable_keeps_voting_in_an_open_cluster(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3, CHEAP, start=False)
+    cluster = make_cluster(3, CHEAP)
     first, second, late = cluster.nodes
-    first.start()
-    second.start()
-    assert first.wait_healthy().put("/k", "v").status == 201
+    assert first.put("/k", "v").status == 201
+    late.kill()
+    shutil.rmtree(late.data_dir)
     cluster.environment["ETCD_ROOT_PASSWORD"] = "canary"
     late.start().wait_logged("ETCD_ROOT_PASSWORD asks for authentication")
     assert not late.healthy() and late.get("/v2/keys/k").status != 200
