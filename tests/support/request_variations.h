@@ -71,11 +71,12 @@ inline std::optional<std::string> typical_value(const Field& field, const Facts&
       {"AuthenticateRequest.password", "b"}, {"RevokeTokensRequest.user", "root"},
       {"hashedPassword", to_base64url("$2b$04$" + std::string(53, 'a'))}};
   // clang-format on
-  const std::string name(field.name());
+  const std::string_view name = field.name();
   if (name.ends_with("round")) return std::to_string(facts.round);
   if (name == "attempt") return std::to_string(facts.attempt);
   if (name == "inquiry") return std::to_string(facts.inquiry);
-  for (const std::string& key : {std::string(field.containing_type()->name()) + "." + name, name})
+  const std::string full_name = std::string(field.containing_type()->name()).append(".").append(name);
+  for (const std::string& key : {full_name, std::string(name)})
     if (const auto it = kValues.find(key); it != kValues.end()) return it->second;
   return std::nullopt;
 }
