@@ -158,7 +158,7 @@ TEST(LeftoversModel, ALaunchFindsWhatItWouldInVersion5AndQuotasCountTheSame) {
     } else if (choice < 16) {
       launches_with_leftovers += now.machine->rally().store().has_leftovers("job") ? 1 : 0;
       write(rally<v1::ReopenRequest>(Kind::kReopen, "run: 'job'"));
-      write(join("job", "a"));
+      write(quota_test::join("job", "a"));
       EXPECT_EQ(contents(now), contents(old)) << "step " << step;
     } else if (choice < 19) {
       write(move_job("job", "CANCELLED"));
