@@ -147,6 +147,7 @@ Outcome defragment(Context& c, const Words& endpoints);
 std::vector<Command> kv_commands();
 std::vector<Command> txn_commands();
 std::vector<Command> watch_commands();
+std::vector<Command> undo_commands();
 std::vector<Command> lease_commands();
 std::vector<Command> lock_commands();
 std::vector<Command> member_commands();

@@ -25,7 +25,7 @@ const std::vector<Command>& commands() {
           status_commands(),     endpoint_commands(), doctor_commands(),  check_commands(),
           downgrade_commands(),  snapshot_commands(), job_commands(),     store_commands(),
           lighthouse_commands(), top_commands(),      auth_commands(),    help_commands(),
-          completion_commands(), quota_commands()})
+          completion_commands(), quota_commands(),    undo_commands()})
       rows.insert(rows.end(), some.begin(), some.end());
     return rows;
   }();

@@ -2,11 +2,13 @@
 // does everything, streams that were opened included: they go on while a call is waited for, and in run_until.
 #pragma once
 
+#include <boost/asio/executor_work_guard.hpp>
 #include <boost/asio/io_context.hpp>
 #include <boost/asio/signal_set.hpp>
 #include <functional>
 #include <memory>
 #include <optional>
+#include <vector>
 
 #include "client/channel.h"
 #include "client/rally_methods.h"
@@ -32,6 +34,22 @@ class Session {
     if (answer->has_value()) return std::move(**answer);
     channel_.cancel(id);
     return Status(Code::kCancelled, "interrupted");
+  }
+
+  /// Sends the requests together and returns their answers in the same order. A caught signal does not end the
+  /// wait, so that the caller learns which of them were executed.
+  template <class M>
+  std::vector<Result<typename M::Response>> call_all(const M& method, const std::vector<typename M::Request>& requests) {
+    std::vector<Result<typename M::Response>> answers(requests.size(), Status::internal("no answer"));
+    size_t open = requests.size();
+    for (size_t i = 0; i < requests.size(); ++i)
+      client::call(channel_, method, requests[i], {}, Answered<M>([&, i](Result<typename M::Response> answer) {
+        answers[i] = std::move(answer);
+        --open;
+      }));
+    const auto work = boost::asio::make_work_guard(loop_);
+    while (open > 0) loop_.run_one();
+    return answers;
   }
 
   /// From here on SIGINT and SIGTERM are an end that the command sees.

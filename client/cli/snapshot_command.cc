@@ -4,12 +4,12 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <chrono>
 #include <csignal>
 #include <memory>
 
 #include "client/cli/command.h"
 #include "client/cli/options.h"
+#include "client/cli/progress_line.h"
 #include "client/cli/text.h"
 #include "client/cli/visible_stream.h"
 #include "storage/backup/backup.h"
@@ -43,30 +43,6 @@ class TrailingDigest {
  private:
   std::unique_ptr<EVP_MD_CTX, void (*)(EVP_MD_CTX*)> digest_;
   std::string tail_;
-};
-
-/// On a terminal: a line that is written over; else a line every few seconds.
-class Progress {
- public:
-  explicit Progress(std::ostream& err) : err_(raw(err)), terminal_(::isatty(STDERR_FILENO) == 1) {}
-  void show(uint64_t done, uint64_t left) {
-    const auto now = std::chrono::steady_clock::now();
-    if (now - last_ < (terminal_ ? std::chrono::milliseconds(200) : std::chrono::milliseconds(5000))) return;
-    last_ = now;
-    const uint64_t all = std::max<uint64_t>(done + left, 1);
-    err_ << (terminal_ ? "\r" : "")
-         << fmt::format("{} of {} ({} %)", size_text(done), size_text(all), done * 100 / all)
-         << (terminal_ ? "   " : "\n") << std::flush;
-    shown_ = terminal_;
-  }
-  ~Progress() {
-    if (shown_) err_ << "\r\033[K" << std::flush;
-  }
-
- private:
-  std::ostream& err_;
-  bool terminal_, shown_ = false;
-  std::chrono::steady_clock::time_point last_ = std::chrono::steady_clock::now();
 };
 
 /// FailedPrecondition: this program can't tell whether the file can be restored.
@@ -214,7 +190,7 @@ bool names_standard_output(const std::string& path) {
 struct Download {
   /// Returns the status of the stream, or Cancelled after a signal or an error of the target.
   Status receive(Context& c) {
-    Progress progress(c.err);
+    ProgressLine progress(c.err);
     std::optional<Status> ended;
     const auto on_message = [&](std::string_view message) {
       etcdserverpb::SnapshotResponse part;
@@ -223,7 +199,8 @@ struct Download {
       target->write(part.blob());
       digest.add(part.blob());
       bytes += part.blob().size();
-      progress.show(bytes, part.remaining_bytes());
+      const uint64_t all = std::max<uint64_t>(bytes + part.remaining_bytes(), 1);
+      progress.show(fmt::format("{} of {} ({} %)", size_text(bytes), size_text(all), bytes * 100 / all));
     };
     const auto stream =
         c.session().channel().open("/etcdserverpb.Maintenance/Snapshot", {}, {},

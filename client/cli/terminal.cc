@@ -51,9 +51,13 @@ TerminalSize terminal_size(std::ostream& out) {
   return {size.ws_row, size.ws_col};
 }
 
+bool is_terminal(const std::istream& in) {
+  return &in == &std::cin && ::isatty(STDIN_FILENO) == 1;
+}
+
 Result<std::string> read_password(std::string_view prompt, std::istream& in, std::ostream& err) {
   std::string line;
-  if (&in == &std::cin && ::isatty(STDIN_FILENO) == 1) {
+  if (is_terminal(in)) {
     const HiddenInput hidden;
     err << prompt << std::flush;
     std::getline(in, line);

@@ -18,6 +18,9 @@ struct TerminalSize {
 /// Returns zeros unless `out` is the standard output and a terminal. An unknown size counts as 80 x 24.
 TerminalSize terminal_size(std::ostream& out);
 
+/// True if `in` is the standard input and a terminal.
+bool is_terminal(const std::istream& in);
+
 /// Reads one line without its line end. On a terminal it writes the prompt to `err` and hides the input.
 /// Fails with InvalidArgument if the line is empty or missing.
 Result<std::string> read_password(std::string_view prompt, std::istream& in, std::ostream& err);

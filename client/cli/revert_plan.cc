@@ -1,0 +1,375 @@
+#include "client/cli/revert_plan.h"
+
+#include <fmt/format.h>
+#include <openssl/sha.h>
+
+#include <algorithm>
+#include <map>
+#include <utility>
+
+#include "storage/backup/backup.h"
+#include "storage/backup/backup_keys.h"
+#include "storage/fs/posix_file_system.h"
+
+namespace rallypoint::client::cli {
+namespace {
+
+/// More values than this go into the temporary file.
+constexpr size_t kSpoolMemoryBytesMax = 32 << 20;
+/// A read can only limit its number of keys, so that number follows the size of the last page.
+constexpr int64_t kRevertPageKeysFirst = 16, kRevertPageKeysMax = 2048;
+constexpr int64_t kRevertPageBytes = 4 << 20;
+/// Differences wait until there are this many, or a page's bytes. Then their leases are looked up together.
+constexpr size_t kRevertUndecidedMax = 256;
+
+/// The keys of a range in their order.
+class KeyCursor {
+ public:
+  virtual ~KeyCursor() = default;
+  /// Returns null at the end. The caller may move from the pair, which is valid until the next call.
+  virtual Result<mvccpb::KeyValue*> next() = 0;
+  /// Compares the value of a pair that next() has returned.
+  [[nodiscard]] virtual bool has_value(const mvccpb::KeyValue& pair, const std::string& value) const {
+    return pair.value() == value;
+  }
+};
+
+class ClusterCursor final : public KeyCursor {
+ public:
+  /// With revision 0 it reads the current one, and moves on to a newer one only if that gets compacted.
+  ClusterCursor(Session& session, const RevertRequest& request, int64_t revision)
+      : session_(session), follows_compaction_(revision == 0) {
+    request_.set_key(request.key);
+    request_.set_range_end(request.range_end);
+    request_.set_revision(revision);
+    request_.set_limit(kRevertPageKeysFirst);
+    page_.set_more(true);
+  }
+
+  Result<mvccpb::KeyValue*> next() override {
+    if (position_ == page_.kvs_size() && page_.more()) RALLY_RETURN_IF_ERROR(read_page());
+    return position_ < page_.kvs_size() ? page_.mutable_kvs(position_++) : nullptr;
+  }
+  [[nodiscard]] int64_t revision() const { return request_.revision(); }
+
+ private:
+  Status read_page() {
+    auto page = session_.call(kRange, request_);
+    while (!page.is_ok() && adapt_to(page.status().code())) page = session_.call(kRange, request_);
+    if (!page.is_ok()) return page.status();
+    page_ = std::move(*page);
+    position_ = 0;
+    if (request_.revision() == 0) request_.set_revision(page_.header().revision());
+    if (page_.kvs().empty()) return Status::ok();
+    request_.set_key(page_.kvs().rbegin()->key() + '\0');
+    const int64_t fitting = kRevertPageBytes * page_.kvs_size() / static_cast<int64_t>(page_.ByteSizeLong());
+    request_.set_limit(std::clamp<int64_t>(fitting, 1, std::min(4 * request_.limit(), kRevertPageKeysMax)));
+    return Status::ok();
+  }
+
+  /// Returns true if the request was changed so that it may succeed. Each change is possible once per page.
+  bool adapt_to(Code error) {
+    if (error == Code::kOutOfRange && follows_compaction_ && request_.revision() != 0) {
+      request_.set_revision(0);
+      return true;
+    }
+    const bool may_be_too_large = error == Code::kResourceExhausted || error == Code::kDeadlineExceeded;
+    if (!may_be_too_large || request_.limit() <= kRevertPageKeysFirst) return false;
+    request_.set_limit(kRevertPageKeysFirst);
+    return true;
+  }
+
+  Session& session_;
+  const bool follows_compaction_;
+  pb::RangeRequest request_;
+  pb::RangeResponse page_;
+  int position_ = 0;
+};
+
+/// A backup is ordered by revision, so its keys are collected first. Its pairs have a digest in place of the
+/// value, and a second pass fetches only the values that the plan needs.
+class BackupCursor final : public KeyCursor {
+ public:
+  BackupCursor(const RevertRequest& request, std::string path, ProgressLine& progress)
+      : request_(request), path_(std::move(path)), progress_(progress) {}
+
+  /// Returns the revision of the keys.
+  Result<int64_t> load() {
+    auto info =
+        storage::verify_backup(files_, path_, [&] { return progress_.show("Verifying the backup"), false; });
+    if (!info.is_ok()) return info.status();
+    info_ = std::move(*info);
+    const auto compacted = storage::read_backup_changes(
+        files_, path_, info_,
+        [&](const mvccpb::KeyValue& pair, bool is_delete) { return see(pair, is_delete); });
+    if (!compacted.is_ok()) return compacted.status();
+    const int64_t last = std::max({info_.revision, *compacted, int64_t{1}});
+    if (request_.revision == 0) return last;
+    if (request_.revision >= *compacted && request_.revision <= last) return request_.revision;
+    return Status::failed_precondition(
+        fmt::format("{} has the revisions {} to {}, but not {}; choose one of them, or leave out --rev",
+                    path_, std::max<int64_t>(*compacted, 1), last, request_.revision));
+  }
+
+  Result<mvccpb::KeyValue*> next() override {
+    if (keys_.empty()) return nullptr;
+    auto first = keys_.extract(keys_.begin());
+    pair_.set_key(std::move(first.key()));
+    pair_.set_mod_revision(first.mapped().revision);
+    pair_.set_lease(first.mapped().lease);
+    pair_.set_value(std::string(view_of(first.mapped().digest)));
+    return &pair_;
+  }
+
+  [[nodiscard]] bool has_value(const mvccpb::KeyValue& pair, const std::string& value) const override {
+    return pair.value() == view_of(digest_of(value));
+  }
+
+  Status fetch_values(RevertPlan& plan) {
+    size_t missing = plan.of(KeyFate::kRestore).count + plan.of(KeyFate::kOverwrite).count;
+    if (missing == 0) return Status::ok();
+    const auto fetch = [&](const mvccpb::KeyValue& pair, bool is_delete) {
+      progress_.show("Reading the values from the backup");
+      const auto write = std::ranges::lower_bound(plan.writes, pair.key(), {}, &RevertWrite::key);
+      if (is_delete || write == plan.writes.end() || write->key != pair.key() ||
+          write->wanted_revision != pair.mod_revision())
+        return Status::ok();
+      const auto place = plan.values.add(pair.value());
+      if (place.is_ok()) write->value = *place;
+      --missing;
+      return place.status();
+    };
+    RALLY_RETURN_IF_ERROR(storage::read_backup_changes(files_, path_, info_, fetch).status());
+    return missing == 0 ? Status::ok()
+                        : Status::data_loss(path_ + " has changed while it was read; try again");
+  }
+
+ private:
+  using Digest = std::array<char, SHA256_DIGEST_LENGTH>;
+  struct Version {
+    int64_t revision = 0, lease = 0;
+    Digest digest = {};
+  };
+
+  static std::string_view view_of(const Digest& digest) { return {digest.data(), digest.size()}; }
+  static Digest digest_of(std::string_view value) {
+    Digest digest;
+    SHA256(reinterpret_cast<const unsigned char*>(value.data()), value.size(),
+           reinterpret_cast<unsigned char*>(digest.data()));
+    return digest;
+  }
+
+  [[nodiscard]] bool is_in_range(const std::string& key) const {
+    if (request_.range_end.empty()) return key == request_.key;
+    return key >= request_.key &&
+           (key < request_.range_end || request_.range_end == std::string_view("\0", 1));
+  }
+
+  Status see(const mvccpb::KeyValue& pair, bool is_delete) {
+    progress_.show("Reading the keys from the backup");
+    const bool is_later = request_.revision != 0 && pair.mod_revision() > request_.revision;
+    if (is_later || !is_in_range(pair.key())) return Status::ok();
+    if (is_delete)
+      keys_.erase(pair.key());
+    else
+      keys_[pair.key()] = {pair.mod_revision(), pair.lease(), digest_of(pair.value())};
+    return Status::ok();
+  }
+
+  const RevertRequest& request_;
+  const std::string path_;
+  ProgressLine& progress_;
+  storage::PosixFileSystem files_;
+  storage::BackupInfo info_;
+  std::map<std::string, Version> keys_;
+  mvccpb::KeyValue pair_;
+};
+
+/// Compares the wanted keys with those of the cluster, and adds the differences to the plan.
+class RevertPlanner {
+ public:
+  RevertPlanner(Session& session, const RevertRequest& request, RevertPlan& plan)
+      : session_(session), request_(request), plan_(plan) {}
+
+  Status compare(KeyCursor& wanted_keys, ProgressLine& progress) {
+    ClusterCursor seen_keys(session_, request_, 0);
+    auto wanted = wanted_keys.next();
+    if (!wanted.is_ok()) return wanted.status();
+    auto seen = seen_keys.next();
+    plan_.seen_revision = seen_keys.revision();
+    for (size_t count = 1; wanted.is_ok() && seen.is_ok() && (*wanted != nullptr || *seen != nullptr);
+         ++count) {
+      const int order = *wanted == nullptr ? 1
+                        : *seen == nullptr ? -1
+                                           : (*wanted)->key().compare((*seen)->key());
+      RALLY_RETURN_IF_ERROR(add(wanted_keys, order <= 0 ? *wanted : nullptr, order >= 0 ? *seen : nullptr));
+      if (order <= 0) wanted = wanted_keys.next();
+      if (order >= 0) seen = seen_keys.next();
+      if (count % kRevertPageKeysFirst == 0) progress.show(fmt::format("Compared {} keys", count));
+    }
+    RALLY_RETURN_IF_ERROR(wanted.status());
+    RALLY_RETURN_IF_ERROR(seen.status());
+    return decide_all();
+  }
+
+ private:
+  struct Difference {
+    RevertWrite write;
+    std::string value;
+    int64_t seen_lease = 0;
+    bool has_equal_value = false;
+  };
+
+  /// One of the pairs is null if the key exists only on the other side.
+  Status add(const KeyCursor& wanted_keys, mvccpb::KeyValue* wanted, const mvccpb::KeyValue* seen) {
+    Difference difference;
+    RevertWrite& write = difference.write;
+    write.fate = seen == nullptr     ? KeyFate::kRestore
+                 : wanted == nullptr ? KeyFate::kDelete
+                                     : KeyFate::kOverwrite;
+    if (seen != nullptr) {
+      difference.has_equal_value = wanted != nullptr && wanted_keys.has_value(*wanted, seen->value());
+      difference.seen_lease = seen->lease();
+      write.key = seen->key();
+      write.seen_revision = seen->mod_revision();
+    }
+    if (wanted != nullptr) {
+      write.key = std::move(*wanted->mutable_key());
+      write.wanted_revision = wanted->mod_revision();
+      write.lease = wanted->lease();
+      difference.value = std::move(*wanted->mutable_value());
+    }
+    if (difference.has_equal_value && write.lease == difference.seen_lease) {
+      ++plan_.equal;
+      return Status::ok();
+    }
+    undecided_bytes_ += std::ssize(difference.value);
+    undecided_.push_back(std::move(difference));
+    const bool is_full = undecided_.size() >= kRevertUndecidedMax || undecided_bytes_ >= kRevertPageBytes;
+    return is_full ? decide_all() : Status::ok();
+  }
+
+  Status decide_all() {
+    std::set<int64_t> unknown;
+    for (const Difference& difference : undecided_)
+      if (const int64_t lease = difference.write.lease; lease != 0 && !has_ended_.contains(lease))
+        unknown.insert(lease);
+    const auto ended = find_ended_leases(session_, unknown);
+    if (!ended.is_ok()) return ended.status();
+    for (const int64_t lease : unknown) has_ended_[lease] = ended->contains(lease);
+    for (Difference& difference : undecided_) RALLY_RETURN_IF_ERROR(decide(difference));
+    undecided_.clear();
+    undecided_bytes_ = 0;
+    return Status::ok();
+  }
+
+  [[nodiscard]] KeyFate fate_of(const Difference& difference, bool is_orphaned) const {
+    const RevertWrite& write = difference.write;
+    if (write.fate == KeyFate::kDelete && !request_.delete_newer) return KeyFate::kKeepNewer;
+    if (write.fate == KeyFate::kOverwrite && !request_.overwrite) return KeyFate::kKeepChanged;
+    if ((write.lease != 0 || difference.seen_lease != 0) && !request_.leased) return KeyFate::kKeepLeased;
+    return is_orphaned && !request_.orphaned ? KeyFate::kKeepOrphaned : write.fate;
+  }
+
+  Status decide(Difference& difference) {
+    RevertWrite& write = difference.write;
+    const bool is_orphaned = write.lease != 0 && has_ended_.at(write.lease);
+    if (is_orphaned) write.lease = 0;
+    if (difference.has_equal_value && write.lease == difference.seen_lease) {
+      ++plan_.equal;  // An earlier run has restored it without its lease.
+      return Status::ok();
+    }
+    const KeyFate fate = fate_of(difference, is_orphaned);
+    plan_.fates.at(static_cast<size_t>(fate)).add(write.key);
+    if (fate != write.fate) return Status::ok();
+    plan_.with_lease += write.lease != 0 ? 1 : 0;
+    plan_.without_lease += is_orphaned ? 1 : 0;
+    if (request_.backup.empty() && !request_.dry_run) {
+      const auto place = plan_.values.add(difference.value);
+      if (!place.is_ok()) return place.status();
+      write.value = *place;
+    }
+    plan_.writes.push_back(std::move(write));
+    return Status::ok();
+  }
+
+  Session& session_;
+  const RevertRequest& request_;
+  RevertPlan& plan_;
+  std::vector<Difference> undecided_;
+  int64_t undecided_bytes_ = 0;
+  std::map<int64_t, bool> has_ended_;  ///< By lease.
+};
+
+Status plan_from_backup(Session& session, const RevertRequest& request, const std::string& path,
+                        RevertPlan& plan, ProgressLine& progress) {
+  BackupCursor backup(request, path, progress);
+  const auto revision = backup.load();
+  if (!revision.is_ok()) return revision.status();
+  plan.wanted_revision = *revision;
+  RALLY_RETURN_IF_ERROR(RevertPlanner(session, request, plan).compare(backup, progress));
+  return request.dry_run ? Status::ok() : backup.fetch_values(plan);
+}
+
+}  // namespace
+
+Result<ValueSpool::Place> ValueSpool::add(std::string_view value) {
+  if (newest_.size() + value.size() > kSpoolMemoryBytesMax && !move_to_file().is_ok())
+    return Status::failed_precondition(fmt::format(
+        "the values need a temporary file of more than {} MiB, and none can be written in {}; set "
+        "TMPDIR to a folder with twice their size free, or revert fewer keys at a time",
+        (file_bytes_ + newest_.size()) >> 20, fmt::join(folders_, ", ")));
+  const Place place{file_bytes_ + newest_.size(), value.size()};
+  newest_ += value;
+  return place;
+}
+
+Status ValueSpool::move_to_file() {
+  if (file_ == nullptr) {
+    auto temporary = storage::BackupInput::create("the values", folders_);
+    if (!temporary.is_ok()) return temporary.status();
+    temporary_ = std::move(*temporary);
+    auto file = storage::PosixFileSystem().open(temporary_->path(), storage::FileSystem::Mode::kRead);
+    if (!file.is_ok()) return file.status();
+    file_ = std::move(*file);
+  }
+  RALLY_RETURN_IF_ERROR(temporary_->append(newest_));
+  file_bytes_ += newest_.size();
+  newest_.clear();
+  return Status::ok();
+}
+
+Result<std::string> ValueSpool::read(const Place& place) const {
+  if (place.offset >= file_bytes_) return newest_.substr(place.offset - file_bytes_, place.bytes);
+  auto value = file_->read_at(place.offset, place.bytes);
+  if (value.is_ok() && value->size() == place.bytes) return value;
+  return Status::failed_precondition("can't read the temporary file with the values");
+}
+
+Result<std::set<int64_t>> find_ended_leases(Session& session, const std::set<int64_t>& leases) {
+  std::vector<pb::LeaseTimeToLiveRequest> requests;
+  for (const int64_t lease : leases) requests.emplace_back().set_id(lease);
+  const auto answers = session.call_all(kLeaseTimeToLive, requests);
+  std::set<int64_t> ended;
+  for (size_t i = 0; i < answers.size(); ++i) {
+    if (!answers[i].is_ok()) return answers[i].status();
+    if (answers[i]->ttl() < 0) ended.insert(requests[i].id());
+  }
+  return ended;
+}
+
+Result<RevertPlan> plan_revert(Session& session, const RevertRequest& request, ProgressLine& progress) {
+  RevertPlan plan{ValueSpool(request.temporary_folders), request.revision};
+  if (request.backup.empty()) {
+    ClusterCursor history(session, request, request.revision);
+    RALLY_RETURN_IF_ERROR(RevertPlanner(session, request, plan).compare(history, progress));
+    return plan;
+  }
+  const auto input = storage::BackupInput::open(request.backup, request.temporary_folders);
+  if (!input.is_ok()) return input.status();
+  RALLY_RETURN_IF_ERROR(
+      (*input)->with_users_name(plan_from_backup(session, request, (*input)->path(), plan, progress)));
+  return plan;
+}
+
+}  // namespace rallypoint::client::cli
