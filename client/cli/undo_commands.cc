@@ -278,15 +278,14 @@ Outcome writing_outcome(const Context& c, const RevertRequest& request, const Re
                 : "Run the command again with --dry-run to see how they differ now."};
   }
   Outcome outcome = c.failed(result.status, "the revert is incomplete");
+  if (!outcome.hint.empty()) outcome.hint += '\n';
   // The usual remedy for a lack of space is a compaction, which would discard the very keys that are wanted.
   if (result.status.code() == Code::kResourceExhausted && request.backup.empty() &&
       !result.status.message().ends_with("too many requests"))
-    outcome.hint = fmt::format(
-        "Do not compact yet: that discards revision {}. Raise the quota. Or run `rallypoint snapshot save "
-        "FILE` "
-        "first, then make room, and add --from-backup=FILE to this command.",
-        request.revision);
-  outcome.hint += outcome.hint.empty() ? "" : "\n";
+    outcome.hint.insert(
+        0, fmt::format("Do not compact yet: that discards revision {}. Run `rallypoint snapshot save FILE` "
+                       "first, and add --from-backup=FILE to this command after the compaction.\n",
+                       request.revision));
   outcome.hint += "Run the command again to revert the remaining keys.";
   return outcome;
 }

@@ -300,6 +300,14 @@ def test_keys_come_back_from_a_backup(store: Store, tmp_path: Path, kind: str) -
     store.fill({"k/000001": "v1", "k/000002": "mine"})
 
     assert "damaged" in store.cli(*revert, f"--from-backup={tmp_path}/damaged")[2]
+    piped = subprocess.run(
+        [store.cli.program, *revert, "--from-backup=-", "--dry-run"],
+        input=content,
+        capture_output=True,
+        check=True,
+        env=store.cli.environment,
+    )
+    assert b"Bring back 149 keys" in piped.stdout
     report = store.json(*revert, f"--from-backup={tmp_path}/packed")
     assert (planned(report), report["plan"]["equal"]) == ({"restore": 149, "skip_changed": 1}, 1)
     assert store.pairs() == numbered(150) | {"k/000002": "mine", "k/changed": "last"}
@@ -310,20 +318,26 @@ def test_keys_come_back_from_a_backup(store: Store, tmp_path: Path, kind: str) -
         assert f"packed has the revisions {earlier} to {earlier + 2}" in err
 
 
-def test_the_advice_at_a_full_quota_loses_no_key(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    store = Store(make_cluster(1).nodes[0])
-    real_etcd.wait_for_etcds_format(store.node)
-    store.cli.ok("quota", "set", "k/", "--bytes=150kB")
-    pairs = numbered(100, "v" * 1000)
+@pytest.mark.parametrize("full", ["prefix", "cluster"])
+def test_the_advice_at_a_full_quota_loses_no_key(make_cluster: MakeCluster, tmp_path: Path, full: str) -> None:
+    store = Store(make_cluster(1, *(["--quota-backend-bytes=3000000"] if full == "cluster" else [])).nodes[0])
+    if full == "prefix":
+        real_etcd.wait_for_etcds_format(store.node)
+        store.cli.ok("quota", "set", "k/", "--bytes=3MB")
+    pairs = numbered(200, "v" * 10_000)
     store.fill(pairs)
-    revert = ("revert", "--prefix", "k/", f"--rev={store.clear()}", "--yes")
+    revision = store.clear()
+    revert = ("revert", "--prefix", "k/", f"--rev={revision}", "--yes")
     code, _, err = store.cli(*revert)
-    assert (code, "Do not compact yet" in err) == (1, True), err
+    assert (code, "Do not compact yet" in err, "rallypoint compact" in err) == (1, True, True), err
     store.cli.ok("snapshot", "save", str(tmp_path / "backup"))
-    store.api.compact(store.fill({"other": ""}))
+    store.cli.ok("compact", str(store.api.revision()), "--physical")
+    if full == "cluster":
+        store.cli.ok("defrag")
+        store.cli.ok("alarm", "disarm")
     assert "--from-backup" in store.cli(*revert)[2]
     store.cli.ok(*revert, f"--from-backup={tmp_path}/backup")
-    assert store.pairs() == pairs | {"other": ""}
+    assert store.pairs() == pairs
 
 
 def test_a_user_needs_only_the_rights_on_the_prefix(make_cluster: MakeCluster) -> None:
