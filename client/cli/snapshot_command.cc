@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include <csignal>
+#include <filesystem>
 #include <memory>
 
 #include "client/cli/command.h"
@@ -14,6 +15,7 @@
 #include "client/cli/visible_stream.h"
 #include "storage/backup/backup.h"
 #include "storage/backup/backup_input.h"
+#include "storage/fs/bucket.h"
 #include "storage/fs/memory_file_system.h"
 #include "storage/fs/posix_file_system.h"
 #include "storage/fs/replaced_file.h"
@@ -89,6 +91,14 @@ class SaveTarget {
   virtual Outcome finish(uint64_t bytes) = 0;
 };
 
+Outcome report_saved(Context& c, const std::string& path, uint64_t bytes) {
+  if (c.printer.is_json())
+    c.out << fmt::format("{{\"path\":{},\"bytes\":{}}}\n", go_quoted(path), bytes);
+  else
+    c.out << "Snapshot saved at " << path << '\n';
+  return {};
+}
+
 /// An incomplete file is removed with it.
 class FileTarget final : public SaveTarget {
  public:
@@ -101,17 +111,13 @@ class FileTarget final : public SaveTarget {
                    "The name - means the standard output."};
   }
   Result<storage::BackupHead> identify() override {
+    RALLY_RETURN_IF_ERROR(file_.seal());
     storage::PosixFileSystem files;
     return storage::identify_backup(files, file_.temporary_path());
   }
-  Status verify() override { return check_received(c_, file_.temporary_path()); }
+  Status verify() override { return file_.seal().is_ok() ? check_received(c_, file_.temporary_path()) : file_.status(); }
   Outcome finish(uint64_t bytes) override {
-    if (!file_.finish().is_ok()) return *failure();
-    if (c_.printer.is_json())
-      c_.out << fmt::format("{{\"path\":{},\"bytes\":{}}}\n", go_quoted(path_), bytes);
-    else
-      c_.out << "Snapshot saved at " << path_ << '\n';
-    return {};
+    return file_.finish().is_ok() ? report_saved(c_, path_, bytes) : *failure();
   }
 
  private:
@@ -119,6 +125,59 @@ class FileTarget final : public SaveTarget {
   std::string path_;
   storage::ReplacedFile file_;
 };
+
+/// For a bucket without a rename. It verifies a local copy, and then writes the file under its final name.
+class UploadTarget final : public SaveTarget {
+ public:
+  UploadTarget(Context& c, const std::string& path)
+      : c_(c), path_(path), copy_(storage::BackupInput::create("the backup", temporary_folders(c, {"/tmp", "/dev/shm"}))) {
+    if (::access(path.c_str(), F_OK) == 0)
+      failure_ = name_is_taken();
+    else
+      note_local(copy_.status());
+  }
+  void write(std::string_view bytes) override {
+    if (!failure_) note_local((*copy_)->append(bytes));
+  }
+  [[nodiscard]] std::optional<Outcome> failure() const override { return failure_; }
+  Result<storage::BackupHead> identify() override { return storage::identify_backup(files_, (*copy_)->path()); }
+  Status verify() override { return (*copy_)->with_users_name(check_received(c_, (*copy_)->path())); }
+  Outcome finish(uint64_t bytes) override {
+    const Status copied = storage::copy_to_new_file(files_, (*copy_)->path(), path_, [&] {
+      c_.session().loop().poll();
+      return c_.session().interrupted();
+    });
+    if (copied.is_ok()) return report_saved(c_, path_, bytes);
+    if (copied.code() == Code::kCancelled) return c_.failed(copied);
+    if (copied.code() == Code::kAlreadyExists) return name_is_taken();
+    return {kExitIo, "no backup was saved: " + copied.message(), "Check the bucket and its mount, and run the command again with a new name."};
+  }
+
+ private:
+  [[nodiscard]] Outcome name_is_taken() const {
+    return {kExitIo, path_ + " exists, and can't be replaced safely, because its file system has no rename",
+            "Choose a new name, such as one with the date."};
+  }
+  void note_local(const Status& status) {
+    if (!status.is_ok())
+      failure_ = Outcome{kExitIo, "the file system of " + path_ + " has no rename, so the backup is verified locally first: " + status.message(),
+                         "Set TMPDIR to a local directory with room for twice the backup."};
+  }
+
+  Context& c_;
+  std::string path_;
+  storage::PosixFileSystem files_;
+  Result<std::unique_ptr<storage::BackupInput>> copy_;
+  std::optional<Outcome> failure_;
+};
+
+std::unique_ptr<SaveTarget> target_for_file(Context& c, const std::string& path) {
+  storage::PosixFileSystem files;
+  const Result<std::string> file = storage::file_to_replace(path);
+  if (file.is_ok() && !storage::probe_directory(files, std::filesystem::path(*file).parent_path() / ".").can_rename)
+    return std::make_unique<UploadTarget>(c, path);
+  return std::make_unique<FileTarget>(c, path);
+}
 
 /// It verifies a temporary copy, but works without one, because an image may have no place for it. It holds
 /// the last bytes back, so that the output of a failed command is never a complete backup.
@@ -258,7 +317,7 @@ Outcome save_snapshot(Context& c) {
   Words endpoints = c.global.endpoints;
   for (int restarts = 0;; session.pause(kReopenPause)) {
     Download download{is_output ? std::unique_ptr<SaveTarget>(std::make_unique<OutputTarget>(c))
-                                : std::make_unique<FileTarget>(c, c.arguments[0])};
+                                : target_for_file(c, c.arguments[0])};
     if (const auto failure = download.target->failure()) return *failure;
     const Status status = download.receive(c);
     if (const auto failure = download.target->failure()) return *failure;
@@ -318,7 +377,7 @@ std::vector<Command> snapshot_commands() {
   return {{"snapshot save", "<file>", "Saves a backup of the cluster to a file.",
            "The file appears only when it is complete and the code of a restore has decoded it. If the member fails, the "
            "transfer starts again. A symbolic link to a file is followed. Devices, pipes and directories are "
-           "refused. The name - means the standard output, where a broken transfer fails.",
+           "refused. In a mounted bucket that can't rename, the name must be new. The name - means the standard output, where a broken transfer fails.",
            "rallypoint snapshot save backup.db\nrallypoint snapshot save - | gzip > backup.db.gz", without_options<save_snapshot>, "Cluster"},
           {"snapshot status", "<file>", "Verifies a backup and describes it.",
            "It decodes the state as a restore does. It also reads backups of etcd, and files compressed with gzip or zstd. The name - means the standard "

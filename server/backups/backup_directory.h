@@ -6,6 +6,10 @@
 // The number orders the files, because a wall clock can jump. Files with any other name, such as those of
 // another cluster, are never touched. A cluster that is founded anew or restored has a new id.
 //
+// A bucket may have no rename (storage/fs/bucket.h). A backup is then verified in a local file, and copied to
+// its final name, while an empty .part file tells the other members of the work. So a crash can leave a
+// partial file with a final name. Like a damaged file, it fails the check and does not count.
+//
 // It blocks. One thread owns it.
 #pragma once
 
@@ -45,8 +49,9 @@ class BackupDirectory {
   static constexpr Duration kVerifiedFor = Duration::seconds(24 * 3600);
 
   /// A file is good if it passes `check`. `is_cancelled` is asked very often, so it can also pace the work.
+  /// `local_file` is needed only if the directory has no rename. What a crash has left there is removed.
   BackupDirectory(storage::FileSystem& fs, std::string path, uint64_t cluster_id, storage::BackupCheck check,
-                  std::function<bool()> is_cancelled);
+                  std::function<bool()> is_cancelled, std::string local_file = {});
 
   /// Returns the cluster's files, also unfinished ones, the newest first. It creates the directory.
   Result<std::vector<BackupName>> list();
@@ -54,7 +59,8 @@ class BackupDirectory {
   bool is_good(const BackupName& name, Instant now);
   /// For a complete file that its writer has just verified.
   void note_good(const BackupName& name, Instant now);
-  /// Writes the file `unfinished`, verifies it, and gives it its final name. A failure leaves nothing.
+  /// Writes the file `unfinished`, verifies it, and gives it its final name. A failure leaves nothing
+  /// that can be removed.
   Result<BackupName> save(const BackupName& unfinished, const BackupSource& source, Instant now);
   /// Removes the complete files that are older than the newest `keep` good ones.
   Status keep_only(uint64_t keep, Instant now);
@@ -70,12 +76,18 @@ class BackupDirectory {
     Instant valid_until;
   };
   Status write(const std::string& path, const BackupSource& source);
+  Status check(const std::string& path);
+  Status save_and_rename(const BackupName& unfinished, const BackupName& name, const BackupSource& source);
+  Status save_and_copy(const BackupName& name, const BackupSource& source);
+  Status remove_file(const std::string& path);
 
   storage::FileSystem& fs_;
   const std::string path_;
   const uint64_t cluster_id_;
   const storage::BackupCheck check_;
   const std::function<bool()> is_cancelled_;
+  const std::string local_file_;
+  bool was_rename_refused_ = false;
   std::map<BackupName, Verdict> verdicts_;  ///< only of files that exist
 };
 

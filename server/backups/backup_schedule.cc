@@ -72,15 +72,24 @@ Result<Instant> BackupSchedule::save_if_due(std::optional<Turn> turn) {
 }
 
 void BackupSchedule::find_newest(const std::vector<BackupName>& names, Instant now) {
-  // The members that have watched a file being written need not all read it once more.
-  for (const auto& watched : unfinished_) {
-    BackupName complete = watched.first;
+  // The members that have watched a file being written need not all read it once more. An empty one proves
+  // nothing, because it may have announced a copy that was cut short.
+  for (const auto& [watched, file] : unfinished_) {
+    BackupName complete = watched;
     complete.writer = 0;
-    if (std::ranges::count(names, complete) != 0 && std::ranges::count(names, watched.first) == 0)
+    if (file.stamp.first != 0 && std::ranges::count(names, complete) != 0 &&
+        std::ranges::count(names, watched) == 0)
       directory_.note_good(complete, now);
   }
-  const auto found = std::ranges::find_if(
-      names, [&](const BackupName& name) { return name.writer == 0 && directory_.is_good(name, now); });
+  const auto is_being_copied = [&](const BackupName& name) {
+    return std::ranges::any_of(names, [&](const BackupName& other) {
+      return other.writer != 0 && other.writer != settings_.member_id && other.number == name.number &&
+             other.unix_s == name.unix_s;
+    });
+  };
+  const auto found = std::ranges::find_if(names, [&](const BackupName& name) {
+    return name.writer == 0 && !is_being_copied(name) && directory_.is_good(name, now);
+  });
   if (found == names.end()) {
     newest_.reset();
   } else if (!newest_ || newest_->name != *found) {

@@ -74,11 +74,13 @@ void BackupThread::run() {
   // Nobody waits for this backup, so it is paced as if clients were always active.
   std::atomic<uint64_t> steps = 0;
   const BackgroundPacer pacer(steps);
-  BackupDirectory directory(fs_, options_.backup_dir, view.cluster_id, check_, [&] {
+  const auto is_cancelled = [&] {
     steps.fetch_add(1, std::memory_order_relaxed);
     BackgroundPacer::step();
     return is_stopping_.load();
-  });
+  };
+  BackupDirectory directory(fs_, options_.backup_dir, view.cluster_id, check_, is_cancelled,
+                            options_.data_dir + "/backup.part");
   BackupSchedule schedule(
       {view.cluster_id, view.member_id, options_.backup_interval, options_.backup_keep}, directory, clock_,
       [this](const auto& write) { return fetch(write); },

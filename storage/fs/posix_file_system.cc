@@ -38,6 +38,10 @@ Status error_status(int error, const char* call, const std::string& path) {
       return {Code::kPermissionDenied, what + "; the node's user must own this path and be able to write it"};
     case EINVAL:
       return Status::invalid_argument(what);
+    case ENOSYS:
+    case EOPNOTSUPP:
+    case EXDEV:
+      return Status::unimplemented(what);
     case EMFILE:
     case ENFILE:
       return Status::resource_exhausted(what + "; raise the limit of open files (ulimit -n)");

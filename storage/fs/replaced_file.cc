@@ -11,6 +11,9 @@
 #include <system_error>
 #include <utility>
 
+#include "storage/fs/bucket.h"
+#include "storage/fs/posix_file_system.h"
+
 namespace rallypoint::storage {
 namespace {
 
@@ -33,7 +36,7 @@ Status not_regular(const std::string& path, mode_t mode) {
 
 /// Opens and locks a temporary file. Only the holder of the lock may remove or rename it.
 Result<int> lock_temporary(const std::string& path, int flags, mode_t mode) {
-  const int descriptor = ::open(path.c_str(), flags | O_WRONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC, mode);
+  const int descriptor = ::open(path.c_str(), flags | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC, mode);
   if (descriptor < 0) return failed_to("open", path);
   // Some network file systems have no locks. A single writer works there too.
   const bool is_locked_by_other = ::flock(descriptor, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK;
@@ -51,7 +54,7 @@ Status remove_stale_temporary(const std::string& path) {
   struct stat found {};
   if (::lstat(path.c_str(), &found) != 0) return Status::ok();
   if (!S_ISREG(found.st_mode)) return not_regular("the temporary file " + path, found.st_mode);
-  const Result<int> stale = lock_temporary(path, 0, 0);
+  const Result<int> stale = lock_temporary(path, O_WRONLY, 0);
   if (!stale.is_ok()) return stale.status();
   Status removed = ::unlink(path.c_str()) == 0 ? Status::ok() : failed_to("remove", path);
   ::close(*stale);
@@ -103,7 +106,7 @@ Status ReplacedFile::create(const std::string& path, mode_t mode) {
   path_ = *file;
   part_ = path_ + ".part";
   RALLY_RETURN_IF_ERROR(remove_stale_temporary(part_));
-  const Result<int> created = lock_temporary(part_, O_CREAT | O_EXCL, mode);
+  const Result<int> created = lock_temporary(part_, O_WRONLY | O_CREAT | O_EXCL, mode);
   if (created.is_ok()) descriptor_ = *created;
   return created.status();
 }
@@ -119,17 +122,40 @@ void ReplacedFile::write(std::string_view bytes) {
   }
 }
 
+Status ReplacedFile::seal() {
+  if (status_.is_ok() && !std::exchange(is_sealed_, true)) status_ = sync_and_reopen();
+  return status_;
+}
+
+Status ReplacedFile::sync_and_reopen() {
+  if (::fsync(descriptor_) != 0) return failed_to("sync", part_);
+  // Elsewhere the file stays open, because closing it gives up the lock for a moment.
+  if (!may_be_bucket(part_)) return Status::ok();
+  if (::close(std::exchange(descriptor_, -1)) != 0) {
+    Status failure = failed_to("close", part_);
+    ::unlink(part_.c_str());
+    return failure;
+  }
+  const Result<int> locked = lock_temporary(part_, O_RDONLY, 0);
+  if (locked.is_ok()) descriptor_ = *locked;
+  return locked.status();
+}
+
 Status ReplacedFile::finish() {
-  if (status_.is_ok()) status_ = rename_durably();
+  if (seal().is_ok()) status_ = rename_durably();
   return status_;
 }
 
 Status ReplacedFile::rename_durably() {
-  if (::fsync(descriptor_) != 0) return failed_to("sync", part_);
   // A download can take hours, in which something else may have got the name.
   if (struct stat found{}; ::lstat(path_.c_str(), &found) == 0 && !S_ISREG(found.st_mode))
     return not_regular(path_, found.st_mode);
-  if (std::rename(part_.c_str(), path_.c_str()) != 0) return failed_to("rename", part_);
+  if (std::rename(part_.c_str(), path_.c_str()) != 0) {
+    if (errno != ENOSYS && errno != EOPNOTSUPP) return failed_to("rename", part_);
+    PosixFileSystem files;
+    RALLY_RETURN_IF_ERROR(copy_to_new_file(files, part_, path_));
+    ::unlink(part_.c_str());
+  }
   ::close(std::exchange(descriptor_, -1));
   const std::filesystem::path parent = std::filesystem::path(path_).parent_path() / ".";
   // A user may be allowed to write to a directory but not to open it, and some file systems can't sync one.

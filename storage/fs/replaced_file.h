@@ -8,7 +8,8 @@
 //   anything else                 is refused
 //
 // A link must belong to this user or to root, or its owner could choose which file is overwritten. A lock on
-// the temporary file keeps two writers apart. It blocks, so no event loop of a member may use it.
+// the temporary file keeps two writers apart. Where there is no rename, the file is copied, and only to a new
+// name. It blocks, so no event loop of a member may use it.
 #pragma once
 
 #include <sys/types.h>
@@ -34,19 +35,22 @@ class ReplacedFile {
 
   /// Does nothing after an error.
   void write(std::string_view bytes);
+  /// Ends the writing. Call it before temporary_path() is read, which a bucket allows only then.
+  Status seal();
   /// Gives the file its name. Call it at most once.
   Status finish();
   /// The first error.
   [[nodiscard]] const Status& status() const { return status_; }
-  /// What was written so far can be read there.
   [[nodiscard]] const std::string& temporary_path() const { return part_; }
 
  private:
   Status create(const std::string& path, mode_t mode);
+  Status sync_and_reopen();
   Status rename_durably();
 
   std::string path_, part_;
   int descriptor_ = -1;  ///< While it is open, it holds the lock and `part_` is ours.
+  bool is_sealed_ = false;
   Status status_;
 };
 
