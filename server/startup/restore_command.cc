@@ -15,6 +15,8 @@
 #include "server/rpc/early_listen.h"
 #include "server/startup/restore.h"
 #include "server/system/descriptors.h"
+#include "server/system/directory_owner.h"
+#include "server/system/private_files.h"
 #include "storage/fs/posix_file_system.h"
 
 namespace rallypoint::server {
@@ -29,6 +31,7 @@ constexpr const char* kRestoreUsage =
     "FILE may be compressed with gzip or zstd. It may also be - for the standard input, or the data "
     "directory "
     "of a stopped member.\n"
+    "If root runs it, the files get the owner of --data-dir. With --group-access, its group may read them.\n"
     "  --bump-revision N --mark-compacted   Raise the revision by N and compact the history. Then no "
     "revision\n"
     "                                       or fencing token is used twice, and watchers read the keys "
@@ -148,22 +151,27 @@ bool is_backup_directory(storage::FileSystem& fs, const std::string& path) {
   return has(".") && !has("identity") && !has("member") && has_backup_at(fs, path);
 }
 
-/// This is no error, because scripts restore as root and change the owner afterwards.
-void warn_of_other_owner(const std::string& directory) {
+/// Nothing tells which user will run the member.
+void explain_files_of_root(const std::string& directory) {
   struct stat found {};
-  if (::stat(directory.c_str(), &found) != 0 || found.st_uid == ::geteuid() || found.st_uid == 0) return;
-  std::fflush(stdout);
-  std::fprintf(stderr,
-               "warning: %s belongs to another user, who can't open the restored files; "
-               "before that user starts the member, run: chown -R %u:%u %s\n",
-               directory.c_str(), found.st_uid, found.st_gid, directory.c_str());
+  if (::geteuid() == 0 && ::stat(directory.c_str(), &found) == 0 && found.st_uid == 0)
+    std::printf(
+        "The files belong to root. Our systemd unit takes them over. For another way to run as USER: chown "
+        "-R USER: %s/\n",
+        directory.c_str());
 }
 
 int restore_and_report(const Options& options, const std::string& file) {
   close_early_listeners();
   raise_descriptor_limit();
   storage::PosixFileSystem file_system;
-  const auto restored = restore_snapshot(options, file_system, file);
+  if (options.group_access) grant_group_access();
+  const DirectoryOwner owner(options.data_dir);
+  const Status links = owner.check_links();
+  const Result<Restored> restored = links.is_ok() ? restore_snapshot(options, file_system, file) : links;
+  // This is no error, because scripts may change the owner afterwards.
+  if (const Status given = owner.hand_over(); !given.is_ok())
+    std::fprintf(stderr, "warning: %s\n", given.message().c_str());
   if (!restored.is_ok()) {
     const std::string cause = is_backup_directory(file_system, file)
                                   ? file +
@@ -186,7 +194,7 @@ int restore_and_report(const Options& options, const std::string& file) {
         "If you restore this file on several members, start each with the --initial-cluster that names them "
         "all, or with --join and --wanted-size-file. A member that names no peers becomes a cluster of its "
         "own.");
-  warn_of_other_owner(options.data_dir);
+  explain_files_of_root(options.data_dir);
   return 0;
 }
 

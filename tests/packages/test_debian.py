@@ -151,6 +151,16 @@ def test_service_is_confined_and_follows_the_package(debian: Path, deb: Path, ne
     assert host.run("rallypoint", "get", "key") == "key\nvalue\n"
 
 
+def test_root_restores_for_the_service(debian: Path, deb: Path, network: Network, tmp_path: Path) -> None:
+    host = boot(network, 1, copy_system(debian, deb, tmp_path / "root"))
+    host.run("dpkg", "-i", deb.name)
+    shell(host, "systemctl start rallypoint; rallypoint put key value; rallypoint snapshot save backup.db")
+    for clear in ("rm -r /var/lib/rallypoint/*", "rm -r /var/lib/rallypoint"):
+        restore = "rallypoint snapshot restore backup.db --data-dir /var/lib/rallypoint && systemctl start rallypoint"
+        shell(host, f"systemctl stop rallypoint; {clear}; {restore}")
+        assert host.run("rallypoint", "get", "key") == "key\nvalue\n"
+
+
 def test_unit_of_the_archive_runs_with_variables(debian: Path, deb: Path, network: Network, tmp_path: Path) -> None:
     root = copy_system(debian, deb, tmp_path / "root")
     output("dpkg-deb", "--extract", deb, tmp_path / "files")

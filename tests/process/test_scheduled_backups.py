@@ -1,6 +1,5 @@
 """Real members save backups by themselves. tests/server/backups/backup_schedule_test.cc has the rules in detail."""
 
-import os
 import re
 import shutil
 from collections.abc import Callable
@@ -155,7 +154,7 @@ def test_a_rotated_backup_stays_whole_for_its_readers_and_hard_links(make_cluste
         assert ((tmp_path / "link").read_bytes(), reader.read()) == expected
 
 
-def test_a_restore_explains_a_directory_of_backups_and_another_owner(make_cluster: MakeCluster, tmp_path: Path) -> None:
+def test_a_restore_explains_a_directory_of_backups(make_cluster: MakeCluster, tmp_path: Path) -> None:
     folder = tmp_path / "backups"
     cluster = make_cluster(1, *often(folder))
     wait_for_more(folder, 1)
@@ -163,9 +162,5 @@ def test_a_restore_explains_a_directory_of_backups_and_another_owner(make_cluste
     node = alone(cluster, "restored")
     done = restore(cluster, folder, node)
     assert done.returncode == 1 and "is a directory of scheduled backups" in done.stderr
-    is_root = os.geteuid() == 0
-    if is_root:
-        os.chown(node.data_dir, 1234, 1234)
     done = restore(cluster, max(backups(folder).items())[1], node)
     assert done.returncode == 0 and "or with --join" in done.stdout
-    assert ("chown -R 1234:1234" in done.stderr) == is_root

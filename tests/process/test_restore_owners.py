@@ -1,0 +1,89 @@
+"""The owners and modes of the files that `snapshot restore` writes."""
+
+import os
+import shutil
+import stat
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from cluster import Cluster, Node
+from command_line import Cli
+from v3 import V3
+
+USER, GROUP = 1234, 4321
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can write for another user")
+
+
+@pytest.fixture
+def node(make_cluster: Callable[..., Cluster], own: bool) -> Node:
+    """A stopped member with an empty directory. Its backup lies beside that."""
+    if not own:
+        pytest.skip("etcd's binary has no sub-commands")
+    node: Node = make_cluster(1).nodes[0]
+    V3(node).put("k", "v")
+    Cli(node.cluster.binary, node.client_url).ok("snapshot", "save", str(node.cluster.base / "backup.db"))
+    node.kill()
+    shutil.rmtree(node.data_dir)
+    node.data_dir.mkdir()
+    return node
+
+
+def restore(node: Node, *options: str, file: str = "backup.db") -> tuple[int, str, str]:
+    cli = Cli(node.cluster.binary, node.client_url)
+    return cli("snapshot", "restore", str(node.cluster.base / file), f"--data-dir={node.data_dir}", *options)
+
+
+def owners_below(folder: Path) -> set[tuple[int, int]]:
+    return {(path.lstat().st_uid, path.lstat().st_gid) for path in folder.rglob("*")}
+
+
+def check_user_can_start(node: Node) -> None:
+    node.cluster.base.chmod(0o755)
+    program = shutil.copy(node.cluster.binary, node.cluster.base)  # The user may not reach the original.
+    node.start([program, *node.arguments()[1:]], user=USER, group=GROUP, extra_groups=[])
+    assert V3(node.wait_healthy()).get("k") == "v"
+
+
+@needs_root
+def test_root_restores_for_the_owner_of_the_directory(node: Node) -> None:
+    os.chown(node.data_dir, USER, GROUP)
+    (node.data_dir / "LOCK").touch()  # An earlier attempt has left it.
+    (node.cluster.base / "cut.db").write_bytes((node.cluster.base / "backup.db").read_bytes()[:-1])
+    assert restore(node, file="cut.db")[0] == 1 and owners_below(node.data_dir) == {(USER, GROUP)}
+    code, out, error = restore(node)
+    assert code == 0 and "chown" not in out + error and owners_below(node.data_dir) == {(USER, GROUP)}
+    check_user_can_start(node)
+
+
+@needs_root
+def test_a_directory_of_root_is_explained(node: Node) -> None:
+    node.data_dir.rmdir()
+    advice = restore(node)[1].splitlines()[-1].partition("USER: ")[2]
+    subprocess.run(advice.replace("USER:", f"{USER}:{GROUP}").split(), check=True)
+    check_user_can_start(node)
+
+
+@needs_root
+def test_links_and_other_files_keep_their_owner(node: Node, tmp_path: Path) -> None:
+    os.chown(node.data_dir, USER, GROUP)
+    precious = tmp_path / "precious"
+    precious.write_text("of root")
+    (node.data_dir / "notes").write_text("of root")
+    (node.data_dir / "elsewhere").symlink_to(tmp_path)
+    for name, link in (("LOCK", Path.symlink_to), ("identity.part", Path.symlink_to), ("LOCK", Path.hardlink_to)):
+        link(node.data_dir / name, precious)
+        code, _, error = restore(node)
+        assert code == 1 and "is a link in the directory of another user" in error
+        subprocess.run(error.split("`")[1].split(), check=True)
+    assert restore(node)[0] == 0
+    assert precious.read_text() == "of root"
+    assert [path.stat().st_uid for path in (precious, tmp_path, node.data_dir / "notes")] == [0, 0, 0]
+
+
+@pytest.mark.parametrize(("options", "modes"), [([], {0o700, 0o600}), (["--group-access"], {0o750, 0o640})])
+def test_the_group_reads_only_with_group_access(node: Node, options: list[str], modes: set[int]) -> None:
+    node.data_dir.rmdir()
+    assert restore(node, *options)[0] == 0
+    assert {stat.S_IMODE(path.stat().st_mode) for path in (node.data_dir, *node.data_dir.rglob("*"))} == modes
