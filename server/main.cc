@@ -24,6 +24,7 @@
 #include "server/rpc/early_listen.h"
 #include "server/client_port/http_server.h"
 #include "server/startup/config_check.h"
+#include "server/startup/etcdutl_import.h"
 #include "server/startup/leave_out_command.h"
 #include "server/startup/password_files.h"
 #include "server/startup/recover_command.h"
@@ -200,6 +201,7 @@ int main(int argc, char** argv) {
   storage::PosixFileSystem file_system;
   const auto lock = DirectoryLock::create(file_system, options.data_dir);
   if (!lock.is_ok()) return fail(lock.status());
+  if (Status status = import_from_etcdutl(options, file_system); !status.is_ok()) return fail(status);
   Supervisor supervisor(options, file_system, *tls, stop_signals, *join_secret, *wanted_size);
   for (;;)
     if (const auto exit_code = run_node(options, file_system, *tls, *users, supervisor)) return *exit_code;

@@ -11,6 +11,7 @@
 #include "server/config/file_options.h"
 #include "server/obs/logging.h"
 #include "server/startup/data_directory.h"
+#include "server/startup/etcdutl_import.h"
 #include "server/startup/password_files.h"
 #include "server/startup/stored_users.h"
 #include "server/tls/certificate_checks.h"
@@ -32,6 +33,9 @@ class ConfigCheck {
     if (const Status status = check_writable("data-dir", directory, Entry::kDirectory); !status.is_ok())
       return add(status);
     storage::PosixFileSystem file_system;
+    if (const Result<bool> imports = needs_etcdutl_import(options_, file_system);
+        !imports.is_ok() || *imports)
+      return add(imports.status());
     if (::access((directory + "/identity").c_str(), F_OK) == 0)
       return add(check_state_is_readable(file_system, directory));
     add(check_nothing_to_lose(file_system, directory));

@@ -5,6 +5,7 @@
 
 #include "raft/base/damaged_data.h"
 #include "server/startup/crash_notes.h"
+#include "server/startup/etcdutl_import.h"
 #include "server/startup/identity.h"
 #include "server/system/checked_file.h"
 #include "storage/engine/rocks_version.h"
@@ -75,7 +76,7 @@ bool is_ours_in_state(const std::string& name) {
 Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& dir) {
   auto below = is_etcds_member(fs, dir + "/member");
   if (!below.is_ok()) return below.status();
-  if (*below) return etcd_found(fs, dir + "/member");
+  if (*below && !is_taken_from_etcdutl(fs, dir, dir + "/member")) return etcd_found(fs, dir + "/member");
   auto database = fs.exists(dir + "/snap/db");
   if (!database.is_ok()) return database.status();
   if (*database) return etcd_found(fs, dir);
@@ -137,7 +138,8 @@ Status check_etcds_default(storage::FileSystem& fs, const std::string& name) {
   const std::string member = "./" + name + ".etcd/member";
   auto there = is_etcds_member(fs, member);
   if (!there.is_ok()) return there.status();
-  return *there ? etcd_found(fs, member) : Status::ok();
+  const bool is_unused = *there && !is_taken_from_etcdutl(fs, default_data_dir(name), member);
+  return is_unused ? etcd_found(fs, member) : Status::ok();
 }
 
 }  // namespace rallypoint::server

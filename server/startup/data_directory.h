@@ -11,7 +11,7 @@
 namespace rallypoint::server {
 
 /// For a directory without the file `identity`. FailedPrecondition says what is there, and what to do:
-///   - data of etcd, either below it or as its own content
+///   - data of etcd, either below it or as its own content, unless it was imported (etcdutl_import.h)
 ///   - a log that a member has written to, or a state with rows: the identity was lost, not the member
 ///   - files in wal/ or state/ that are not ours and would be deleted
 Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& data_dir);

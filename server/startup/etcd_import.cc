@@ -102,6 +102,13 @@ Status import_leases(const storage::EtcdDatabase& database, lease::Lessor& lease
 
 }  // namespace
 
+Status check_etcd_has_no_more(storage::FileSystem& fs, const std::string& path) {
+  if (!find_etcd_log(path)) return Status::ok();
+  RALLY_RETURN_IF_ERROR(check_unused(path));
+  const auto database = storage::EtcdDatabase::open(fs, path);
+  return database.is_ok() ? check_complete(fs, path, *database) : database.status();
+}
+
 Result<uint64_t> import_etcd(storage::FileSystem& fs, const std::string& path, storage::Engine& engine) {
   RALLY_RETURN_IF_ERROR(check_unused(path));
   auto database = storage::EtcdDatabase::open(fs, path);

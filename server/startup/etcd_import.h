@@ -17,6 +17,10 @@ namespace rallypoint::server {
 inline constexpr Index kImportIndex{1};
 inline constexpr Term kImportTerm{1};
 
+/// For a file that lies where etcd has its database. FailedPrecondition: etcd uses it, or has further writes
+/// in its log.
+Status check_etcd_has_no_more(storage::FileSystem& file_system, const std::string& path);
+
 /// Fills `engine`, which is empty, with what etcd's database file holds (storage/snapshot/etcd_database.h).
 /// Returns how many rows. FailedPrecondition: a running etcd uses the file. DataLoss: it is damaged.
 Result<uint64_t> import_etcd(storage::FileSystem& file_system, const std::string& path,

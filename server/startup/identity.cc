@@ -30,7 +30,7 @@ bool is_members_file(std::string_view name) {
       "LOCK",       "DIVERGED", "new-root-password", kIdentityFile,    kFirstStartFile, kStoppedFile,
       kRecoverFile, kPeersFile, kLastCrashFile,      kLeftOutFile};
   if (name.ends_with(".part") || name.ends_with(".new")) name = name.substr(0, name.rfind('.'));
-  return name.starts_with("diverged-") || std::ranges::count(kNames, name) != 0;
+  return name.starts_with("diverged-") || name == "etcdutl-import" || std::ranges::count(kNames, name) != 0;
 }
 
 /// The file is overwritten in place, so the rest of a longer one may follow the message.

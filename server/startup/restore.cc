@@ -17,6 +17,7 @@
 #include "server/startup/data_directory.h"
 #include "server/startup/enrollment.h"
 #include "server/startup/etcd_import.h"
+#include "server/startup/etcdutl_import.h"
 #include "server/startup/identity.h"
 #include "server/startup/member_dump.h"
 #include "server/startup/quarantine.h"
@@ -69,7 +70,8 @@ bool lies_within(const std::string& path, const std::string& directory) {
 }
 
 Result<Source> open_directory(storage::FileSystem& fs, const std::string& path, const std::string& work_dir) {
-  if (const Result<bool> is_etcds = fs.exists(path + "/member/snap/db"); is_etcds.is_ok() && *is_etcds)
+  if (const Result<bool> is_etcds = fs.exists(path + "/member/snap/db");
+      is_etcds.is_ok() && *is_etcds && !is_taken_from_etcdutl(fs, path, path + "/member"))
     return Status::failed_precondition(path + " is a data directory of etcd; restore its file " + path + "/member/snap/db");
   const auto dump = dump_stopped_member(fs, path, work_dir);
   if (!dump.is_ok()) return dump.status();
@@ -81,10 +83,14 @@ Result<Source> open_directory(storage::FileSystem& fs, const std::string& path, 
 }
 
 Result<Source> open_source(storage::FileSystem& fs, const std::string& path, const std::string& work_dir) {
+  // After an import, the member's own data in that directory is the newer.
+  if (is_fresh_from_etcdutl(fs, path + "/member") && !is_taken_from_etcdutl(fs, path, path + "/member"))
+    return open_source(fs, path + "/member/snap/db", work_dir);
   if (std::error_code error; std::filesystem::is_directory(path, error))
     return open_directory(fs, path, work_dir);
   const auto backup = storage::identify_backup(fs, path);
   if (!backup.is_ok()) return backup.status();
+  if (backup->format == storage::BackupFormat::kDatabase) RALLY_RETURN_IF_ERROR(check_etcd_has_no_more(fs, path));
   if (backup->format != storage::BackupFormat::kSavedByEtcd)
     return Source{backup->point.term, backup->point.index, [&fs, path](storage::Engine& engine) -> Result<uint64_t> {
                     const auto loaded = storage::load_backup(fs, path, engine);
@@ -240,6 +246,10 @@ Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& f
   if (!lock.is_ok()) return lock.status();
   // A script may try to restore a backup that does not exist yet, and then start the member.
   return restore_locked(options, fs, snapshot, snapshot == "-" || ::access(snapshot.c_str(), F_OK) == 0);
+}
+
+Result<Restored> restore_with_lock_held(const Options& options, storage::FileSystem& fs, const std::string& snapshot) {
+  return restore_locked(options, fs, snapshot, true);
 }
 
 bool has_backup_at(storage::FileSystem& fs, const std::string& path) {

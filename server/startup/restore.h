@@ -34,6 +34,9 @@ struct Restored {
 /// or the file can't be read. DataLoss: the file is not a snapshot, is cut, or differs from its checksums.
 Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& file_system, const std::string& snapshot);
 
+/// The same for a caller that holds the directory's lock.
+Result<Restored> restore_with_lock_held(const Options& options, storage::FileSystem& file_system, const std::string& snapshot);
+
 /// The same for --restore-from. The caller holds the directory's lock. It logs the result.
 Status restore_at_start(const Options& options, storage::FileSystem& file_system);
 /// Whether --restore-from names anything to restore. A directory without backups, such as a new volume, does not count.

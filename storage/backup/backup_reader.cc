@@ -7,6 +7,7 @@
 #include "storage/backup/backup.pb.h"
 #include "storage/backup/backup_reading.h"
 #include "storage/backup/etcd_schema.h"
+#include "storage/backup/etcdutl_copy.h"
 #include "storage/mvcc/tally_difference.h"
 #include "storage/snapshot/etcd_database.h"
 #include "storage/snapshot/etcd_database_writer.h"
@@ -26,6 +27,7 @@ struct OpenBackup {
   BackupHead head;
   std::optional<EtcdDatabase> database;  ///< unless it is a dump
   uint64_t checksum = 0;                 ///< of pb::BackupRecord
+  std::optional<EtcdutlCopy> copy = {};  ///< It has no SHA-256, and `checksum` was already compared.
 };
 
 Result<OpenBackup> open_dump(FileSystem& file_system, const std::string& path) {
@@ -48,7 +50,10 @@ Result<OpenBackup> open_backup(FileSystem& file_system, const std::string& path)
     return Status::ok();
   }));
   // etcd keeps our buckets without updating them, and its restore already is a transaction that writes.
-  if (!encoded || database->transaction() > EtcdDatabaseWriter::kTransaction)
+  const bool is_rewritten = encoded && database->transaction() > EtcdDatabaseWriter::kTransaction;
+  const auto copy = is_rewritten ? recognize_etcdutl_copy(*database, *encoded) : std::optional<EtcdutlCopy>();
+  if (!copy.is_ok()) return copy.status();
+  if (!encoded || (is_rewritten && !*copy))
     return OpenBackup{{BackupFormat::kSavedByEtcd, {}, encoded.has_value()}, std::move(*database)};
   pb::BackupRecord record;
   if (!record.ParseFromString(*encoded)) return damaged_backup(path, "its description is malformed");
@@ -57,7 +62,7 @@ Result<OpenBackup> open_backup(FileSystem& file_system, const std::string& path)
         path + " has backup format " + std::to_string(record.version()) + ", and this build knows " +
         std::to_string(etcd_schema::kRecordVersion) + "; use the release that saved it");
   const SnapshotPoint point{Term(record.term()), Index(record.index()), record.membership()};
-  return OpenBackup{{BackupFormat::kDatabase, point}, std::move(*database), record.checksum()};
+  return OpenBackup{{BackupFormat::kDatabase, point}, std::move(*database), record.checksum(), *copy};
 }
 
 /// Reads one backup from front to back.
@@ -92,12 +97,13 @@ class BackupReader {
     }
     if (info_.format == BackupFormat::kSavedByEtcd) return Status::ok();
     RALLY_RETURN_IF_ERROR(compare_with_tally());
+    if (backup_.copy) return see_bumped_revision(backup_.copy->bumped_revision);
     return checksum_ == backup_.checksum ? Status::ok() : damaged_backup(path_, "its checksum is wrong");
   }
 
  private:
   Status read_saved_database(FileSystem& file_system) {
-    const bool needs_digest = info_.format != BackupFormat::kSavedByEtcd;
+    const bool needs_digest = info_.format != BackupFormat::kSavedByEtcd && !backup_.copy;
     RALLY_RETURN_IF_ERROR(check_saved_database(file_system, path_, backup_.database->page_bytes(),
                                                needs_digest, is_cancelled_));
     return read_buckets();
@@ -130,7 +136,7 @@ class BackupReader {
       const auto name = etcd_schema::parse_revision(key);
       if (!name) return damaged_backup(path_, "a revision is malformed");
       info_.revision = name->revision.main;
-      const bool only_marks_revision = name->is_delete && value.empty();
+      const bool only_marks_revision = value.empty() && (name->is_delete || backup_.copy);
       if (!is_own || only_marks_revision) return Status::ok();
       return see_state_row(mvcc::row_key(name->revision, name->is_delete), value);
     }
@@ -150,7 +156,15 @@ class BackupReader {
       info_.revision = big_endian_at<int64_t>(value);
     else if (key == etcd_schema::kStateMetaRow && !meta_.ParseFromString(std::string(value)))
       return damaged_backup(path_, "its meta row is malformed");
+    if (key == mvcc::kMetaRow && value.size() == 24) keyspace_digest_ = big_endian_at<uint64_t>(value, 16);
     return row_seen_ ? row_seen_(key, value) : Status::ok();
+  }
+
+  /// Replaces the keyspace's meta row by one that is compacted up to `revision`.
+  Status see_bumped_revision(int64_t revision) {
+    if (revision == 0 || revision < info_.revision) return Status::ok();
+    const std::string raised = etcd_schema::encode_number(static_cast<uint64_t>(revision));
+    return see_state_row(mvcc::kMetaRow, raised + raised + etcd_schema::encode_number(keyspace_digest_));
   }
 
   /// Backups of earlier releases have no tally.
@@ -168,6 +182,7 @@ class BackupReader {
   pb::BackupStateMeta meta_;
   mvcc::RowTally tally_;
   uint64_t checksum_ = 0;
+  uint64_t keyspace_digest_ = 0;
 };
 
 }  // namespace
