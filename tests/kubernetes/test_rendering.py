@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 import yaml
-from kube import CHART, SECURED
+from kube import CHART, SECURED, read_block
 from node_programs import fetch_helm
 
 EVERYTHING = (
@@ -150,6 +150,18 @@ def test_a_claim_for_both_backups_and_the_restore_is_one_volume() -> None:
     pod = pod_of(render("backup.enabled=true,restore.existingClaim=backups-rp-rallypoint-0"))
     assert not [volume for volume in pod["volumes"] if "persistentVolumeClaim" in volume]
     assert {"name": "backups", "mountPath": "/restore", "readOnly": True} in pod["containers"][0]["volumeMounts"]
+
+
+def test_the_recipe_for_a_bucket_mounts_one_claim_and_can_name_an_identity() -> None:
+    values = read_block("deploy/KUBERNETES.md", "Keep backups off the site").split("$IMAGE,")[1].strip()
+    objects, plain = render(f"{values},serviceAccountName=writer"), render()
+    pod = pod_of(objects)
+    assert {"name": "backups", "persistentVolumeClaim": {"claimName": "bucket"}} in pod["volumes"]
+    assert variables_of(objects)["RALLYPOINT_BACKUP_DIR"] == "/backups"
+    assert pod["serviceAccountName"] == "writer" and "serviceAccountName" not in pod_of(plain)
+    # An upgrade cannot change the templates of the claims.
+    claims = [one["StatefulSet", "rp-rallypoint"]["spec"]["volumeClaimTemplates"] for one in (objects, plain)]
+    assert claims[0] == claims[1]
 
 
 def test_cert_manager_fills_the_secret_that_the_pods_mount() -> None:

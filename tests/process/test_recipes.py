@@ -1,4 +1,4 @@
-"""The recipes of deploy/OPERATIONS.md work as written, and each has at most three commands.
+"""The recipes of deploy/OPERATIONS.md and deploy/BACKUPS.md work as written, and each has at most three commands.
 
 Only addresses and paths are replaced, and this file plays the part of systemctl.
 """
@@ -18,7 +18,7 @@ from self_managed import SelfManaged, cluster_id_at, names_at, wait_for_reason
 from v3 import V3, V3Error
 
 MakeCluster = Callable[..., Cluster]
-MANUAL = (REPOSITORY / "deploy/OPERATIONS.md").read_text()
+MANUAL = "".join((REPOSITORY / f"deploy/{name}.md").read_text() for name in ("OPERATIONS", "BACKUPS"))
 RECIPES = dict(re.findall(r"^#+ ([^\n]+)\n(?:(?!^#).)*?```sh\n(.*?)```", MANUAL, re.DOTALL | re.MULTILINE))
 START = "Start a cluster that manages its members"
 
@@ -126,7 +126,7 @@ def machines(make_cluster: MakeCluster, own: bool) -> Machines:
 
 
 def test_each_recipe_has_at_most_three_commands_and_a_test() -> None:
-    source = pathlib.Path(__file__).read_text()
+    source = pathlib.Path(__file__).read_text() + (REPOSITORY / "tests/buckets/test_buckets.py").read_text()
     assert len(RECIPES) == MANUAL.count("```sh")
     for title in RECIPES:
         assert len(commands_of(title)) <= 3 and f'"{title}"' in source, title
@@ -171,6 +171,15 @@ def test_recovering_and_restoring(machines: Machines) -> None:
     machines.run("Restore a whole cluster")
     machines.check("abc")
     assert cluster_id_at(first) != recovered_id
+
+
+def test_restoring_with_etcdutl(machines: Machines) -> None:
+    machines.found()
+    wait_for_newest_version(machines.nodes["a"])
+    machines.run("Save a backup")
+    machines.erase("abc")
+    machines.run("Restore with etcdutl")
+    machines.check("abc")
 
 
 def test_moving_from_etcd_and_back(machines: Machines) -> None:

@@ -52,8 +52,8 @@ backup:
   enabled: false
   interval: 1h
   keep: 24
-  # A claim that all members share, so ReadWriteMany. Without it each member gets a second volume, backups-POD;
-  # that can be chosen only at the install.
+  # A claim that all members share, so ReadWriteMany, such as a bucket. Without it each member gets a second volume,
+  # backups-POD; that can be chosen only at the install.
   existingClaim: ""
   size: 64Gi
   className: ""
@@ -98,6 +98,7 @@ dashboard:
 # The time for which a stopping pod still serves, while Kubernetes takes it out of the Service.
 preStopSeconds: 5
 
+serviceAccountName: ""  # an existing one, for a bucket whose driver uses the identity of the pod
 priorityClassName: ""  # Choose a class above that of the training jobs, so that they cannot evict the members.
 nodeSelector: {}
 tolerations: []

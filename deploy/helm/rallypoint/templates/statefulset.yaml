@@ -25,6 +25,9 @@ spec:
       annotations: {{- include "rallypoint.texts" . | indent 8 }}
       {{- end }}
     spec:
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add .Values.preStopSeconds 30 }}
