@@ -179,6 +179,8 @@ int main(int argc, char** argv) {
   sigaddset(&stop_signals, SIGINT);
   pthread_sigmask(SIG_BLOCK, &stop_signals, nullptr);
   signal(SIGPIPE, SIG_IGN);
+  // Tools send it to ask for a reload or a new log file. The member notices changed files by itself.
+  signal(SIGHUP, SIG_IGN);
   if (options.exit_with_parent)
     if (Status status = end_with_parent(); !status.is_ok()) return fail(status);
   if (Status status = init_logging(options.log_level, options.log_outputs, options.name); !status.is_ok()) return fail(status);

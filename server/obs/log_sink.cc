@@ -1,6 +1,8 @@
 #include "server/obs/log_sink.h"
 
+#include <fcntl.h>
 #include <poll.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -13,7 +15,18 @@ DescriptorSink::~DescriptorSink() {
   if (owned_) ::close(descriptor_);
 }
 
+void DescriptorSink::reopen_if_rotated() {
+  struct stat opened {}, named {};
+  if (path_.empty() || ::fstat(descriptor_, &opened) != 0 || !S_ISREG(opened.st_mode)) return;
+  if (::stat(path_.c_str(), &named) == 0 && named.st_dev == opened.st_dev && named.st_ino == opened.st_ino) return;
+  const int file = ::open(path_.c_str(), O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NONBLOCK, 0644);
+  if (file < 0) return;  // The old file is better than none.
+  ::close(std::exchange(descriptor_, file));
+  is_inside_line_ = false;
+}
+
 void DescriptorSink::sink_it_(const spdlog::details::log_msg& message) {
+  reopen_if_rotated();
   // A line that was begun must be ended, or the next one would hang on to it.
   std::string text = is_inside_line_ ? "\n" : "";
   if (dropped_ != 0 && drop_note_) text += drop_note_(dropped_);

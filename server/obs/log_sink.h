@@ -22,6 +22,9 @@ class DescriptorSink final : public spdlog::sinks::base_sink<spdlog::details::nu
   DescriptorSink(int descriptor, bool owned, DropNote drop_note = {}) : descriptor_(descriptor), owned_(owned), drop_note_(std::move(drop_note)) {}
   ~DescriptorSink() override;
 
+  /// The owned descriptor is of this file. After the file was renamed or deleted, the next line opens the path again.
+  /// Call it before the first line.
+  void follow(std::string path) { path_ = std::move(path); }
   /// From now on: no waiting for room at all.
   void hurry() { wait_ms_ = 0; }
   /// Waits until flush_() has run for the `count`th time, for at most `limit_ms`.
@@ -34,10 +37,12 @@ class DescriptorSink final : public spdlog::sinks::base_sink<spdlog::details::nu
   void flush_() override;
 
  private:
+  void reopen_if_rotated();
   bool write_all(const char* data, size_t size);
 
   int descriptor_;
   bool owned_;
+  std::string path_;  ///< empty = the descriptor never changes
   DropNote drop_note_;
   uint64_t dropped_ = 0;  ///< since the last line that was written
   std::atomic<uint64_t> dropped_total_{0};

@@ -161,6 +161,7 @@ Status init_logging(std::string_view level, const std::vector<std::string>& outp
         return Status::invalid_argument("--log-outputs: can't open " + output + ": " + std::strerror(errno) +
                                         "; give stderr, stdout or a file that can be written");
       logging->sinks.push_back(std::make_shared<DescriptorSink>(file, true, drop_note));
+      logging->sinks.back()->follow(output);
     }
   }
   logging->node = node;
