@@ -111,6 +111,7 @@ struct Context : Process {
   /// Returns the endpoints, or with `all` the client URLs of all members.
   Result<Words> members(bool all);
   /// Describes a failed call with its cause and a remedy. `before` says what was attempted.
+  /// After a timeout or a refused certificate it asks the endpoints for the cause (client/cli/outage.h).
   [[nodiscard]] Outcome failed(const Status& status, std::string_view before = {}) const;
 
  private:

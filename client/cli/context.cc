@@ -7,6 +7,7 @@
 #include <fstream>
 
 #include "client/cli/command.h"
+#include "client/cli/outage.h"
 #include "client/cli/terminal.h"
 #include "raft/base/saved_text.h"
 #include "raft/base/visible_text.h"
@@ -182,7 +183,7 @@ Outcome Context::failed(const Status& status, std::string_view before) const {
     case Code::kUnavailable:
     case Code::kDeadlineExceeded:
       if (from_server) {
-        outcome.hint = "The cluster has no leader, or is too busy. See: rallypoint endpoint status --cluster";
+        outcome.hint = "The cluster may be too busy, or has just lost its leader. See `rallypoint doctor`.";
         break;
       }
       outcome.error = fmt::format("no answer from {}: {}", where, outcome.error);
@@ -203,6 +204,11 @@ Outcome Context::failed(const Status& status, std::string_view before) const {
     return status.message().find(row.first) != std::string::npos;
   });
   if (remedy != std::end(kRemedies)) outcome.hint = fmt::format(fmt::runtime(remedy->second), option_prefix);
+  const bool is_unanswered = status.code() == Code::kUnavailable || status.code() == Code::kDeadlineExceeded ||
+                             status.code() == Code::kOutcomeUnknown;
+  if (remedy == std::end(kRemedies) ? is_unanswered : remedy->first == "certificate")
+    if (std::string cause = explain_outage(*this); !cause.empty())
+      outcome = {outcome.code, visible(status.message()), std::move(cause)};
   if (status.message().starts_with("etcdserver: authentication failed")) outcome.code = kExitBadConnection;
   if (!before.empty()) outcome.error = fmt::format("{} ({})", before, outcome.error);
   return outcome;

@@ -8,6 +8,7 @@
 #include "client/cli/command.h"
 #include "client/cli/member_choice.h"
 #include "client/cli/options.h"
+#include "client/cli/outage.h"
 #include "client/cli/text.h"
 
 namespace rallypoint::client::cli {
@@ -40,7 +41,7 @@ std::shared_ptr<bool> add_cluster_flag(CLI::App& app) {
 
 Outcome some_failed(const Context& c, bool any) {
   if (!any) return {};
-  return {kExitError, {}, fmt::format("Some members failed; the reasons are above. `rallypoint status --endpoints={}` shows all members.", fmt::join(c.global.endpoints, ","))};
+  return with_outage(c, {kExitError, {}, fmt::format("Some members failed; the reasons are above. `rallypoint status --endpoints={}` shows all members.", fmt::join(c.global.endpoints, ","))});
 }
 
 Run declare_status_of_each(CLI::App& app) {
@@ -90,7 +91,7 @@ Run declare_health(CLI::App& app) {
     const Outcome outcome = printed(c.printer.health(all));
     const bool sick = std::any_of(all.begin(), all.end(), [](const EndpointHealth& one) { return !one.healthy; });
     if (outcome.code != kExitOk || !sick) return outcome;
-    return {kExitError, "unhealthy cluster", "An unhealthy member is down, refuses this client, has an alarm or cannot reach a majority. See `rallypoint doctor`."};
+    return with_outage(c, {kExitError, "unhealthy cluster", "An unhealthy member is down, refuses this client, has an alarm or cannot reach a majority. See `rallypoint doctor`."});
   };
 }
 
@@ -169,7 +170,7 @@ Run declare_move_leader(CLI::App&) {
       auto response = c.session_to((*endpoints)[i])->call(kMoveLeader, request);
       return response.is_ok() ? printed(c.printer.move_leader(answers[i].value().leader(), target.id, *response)) : target.failed(c, response.status());
     }
-    return {kExitError, "no leader answers", "`rallypoint status` shows which members are down."};
+    return with_outage(c, {kExitError, "no leader answers", "`rallypoint status` shows which members are down."});
   };
 }
 

@@ -6,6 +6,7 @@
 #include "client/cli/child.h"
 #include "client/cli/command.h"
 #include "client/cli/options.h"
+#include "client/cli/outage.h"
 #include "client/cli/text.h"
 #include "client/election.h"
 #include "client/queue_place.h"
@@ -142,7 +143,7 @@ Outcome queue_up(Context& c, const LockOptions& options, std::optional<std::stri
   Outcome outcome = take_and_hold(c, **lease, proposal, options.kill_after);
   c.session().forget_signal();
   if ((*lease)->status().is_ok()) (void)(*lease)->revoke();
-  return outcome;
+  return outcome.error.ends_with("session expired") ? with_outage(c, std::move(outcome)) : outcome;
 }
 
 Run declare_lock(CLI::App& app) {

@@ -79,7 +79,7 @@ Outcome show_cluster_status(Context& c) {
 std::vector<Command> status_commands() {
   return {{"status", "", "Shows the role and progress of every member.",
            "It asks all addresses of all endpoints, and all members that they list. The exit code is 1 "
-           "without a majority or a leader, and if it sees two "
+           "without a majority or a leader, and if it or a member sees two "
            "clusters or two leaders. With -w, it prints the same as `endpoint status --cluster`.",
            "rallypoint status", without_options<show_cluster_status>, "Cluster"}};
 }

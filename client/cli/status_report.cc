@@ -99,6 +99,7 @@ class StatusJudge {
                           : leaders_.size() == 1 ? leaders_[0] + " leads"
                                                  : fmt::format("{} lead", fmt::join(leaders_, " and ")));
     if (!find_split()) judge_quorum();
+    heed_members();
     return std::move(report_);
   }
 
@@ -294,6 +295,21 @@ class StatusJudge {
           "An election takes a few seconds. If this lasts, check that the members reach each other's peer "
           "URLs, and that this client reaches all client URLs.";
     }
+  }
+
+  /// The members know two causes that a client cannot see. The first text is kRivalAdvice of the server.
+  void heed_members() {
+    for (const Probe* server : servers_)
+      for (const std::string& error : server->status.errors()) {
+        if (error.starts_with("two clusters take writes: ")) {
+          if (report_.error.empty()) report_.error = "two clusters take writes";
+          report_.advice = fmt::format("{} reports: {}", name_and_place(*server), error);
+          return;
+        }
+        // Members that are only refused must not be given up with `recover`.
+        if (!report_.error.empty() && leaders_.empty() && error.starts_with("no leader: a certificate"))
+          report_.advice = fmt::format("{} reports: {}", name_and_place(*server), error);
+      }
   }
 
   [[nodiscard]] bool is_majority(size_t members) const { return members * 2 > voters_; }

@@ -5,6 +5,7 @@
 #include "raft/base/cluster_id.h"
 #include "raft/base/server_bug.h"
 #include "server/coordination/cluster_info.h"
+#include "server/startup/certificate_advice.h"
 
 namespace rallypoint::server {
 namespace {
@@ -64,6 +65,8 @@ Finding check_self(const pb::ClusterAnswer& own, bool founded_alone, const Surve
   const Remains remains = find_remains(own, with_self);
   if (own.info().members_size() > 1 && is_orphaned(own, remains, survey))
     return {Kind::kOrphaned, "no peer has the data of cluster " + id_text(own.cluster_id())};
+  if (std::string text = certificate_advice(survey); own.leader() == 0 && !text.empty())
+    return {Kind::kNone, std::move(text)};
   if (own.leader() == 0 && own.stage() == pb::ClusterAnswer::FOUNDING && remains.survivors.empty()) {
     const std::string text =
         std::string(kNoLeaderAdvice) + "the first election needs all founders; no answer from ";

@@ -55,6 +55,15 @@ TEST(StatusReport, OneMemberAtTwoUrlsIsOneLeader) {
   EXPECT_THAT(report.findings, ElementsAre());
 }
 
+TEST(StatusReport, ARivalThatOnlyAMemberSeesIsAnErrorThatEndsWithTheCommand) {
+  std::vector<Probe> probes = {healthy_probe(1), healthy_probe(2), healthy_probe(3)};
+  probes[1].status.add_errors("two clusters take writes: run rallypoint retire --data-dir /d");
+  const StatusReport report = judge_status(probes);
+  EXPECT_EQ(report.error, "two clusters take writes");
+  EXPECT_THAT(report.advice,
+              AllOf(HasSubstr("n2 at http://n2"), testing::EndsWith("rallypoint retire --data-dir /d")));
+}
+
 TEST(StatusReport, TwoLeadersOfOneTermAreAnErrorAndADeposedLeaderIsNone) {
   std::vector<Probe> probes = {healthy_probe(1), healthy_probe(2), healthy_probe(3)};
   probes[1].status.set_leader(0xa2);
