@@ -4,6 +4,9 @@
 #include <boost/url/parse.hpp>
 #include <boost/url/url_view.hpp>
 #include <chrono>
+#include <functional>
+#include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -44,12 +47,62 @@ struct Check {
   std::string_view name;
   std::string (*problem)(const ClusterView&);  ///< empty = none
   bool is_of_life = false;
+  bool reads = false;  ///< if the view shows no problem, a read decides
 };
 /// A member without a leader lives: a kubelet that killed it for that would help nobody.
 constexpr Check kChecks[] = {{"data_corruption", why_not_corrupt},
                              {"serializable_read", why_not_local, true},
-                             {"linearizable_read", why_not_healthy},
+                             {"linearizable_read", why_not_healthy, false, true},
                              {"non_learner", why_no_member}};
+
+/// The linearizable read of one probe.
+class ProbeRead final : public Exchange {
+ public:
+  /// Must answer the request. `problem` is empty if the read has succeeded.
+  using Done = std::function<void(const std::string& problem)>;
+
+  ProbeRead(Responder& responder, Done done) : responder_(responder), done_(std::move(done)) {}
+
+  static void start(Responder& responder, Done done) {
+    auto owned = std::make_unique<ProbeRead>(responder, std::move(done));
+    ProbeRead& read = *owned;
+    responder.keep(std::move(owned));
+    read.call_ = responder.new_call();
+    responder.submit(V3Read{read.call_, V3Read::Kind::kAuthBarrier, nullptr, true, kProbeReadTimeout});
+    responder.wake_after(kProbeReadTimeout);  // A blocked node loop does not time the read out.
+  }
+
+  void on_reply(Reply&& reply) override {
+    const auto* status = std::get_if<Status>(&reply.body);
+    done_(status == nullptr || status->is_ok() ? "" : "a read has failed (" + status->message() + "); check the links between this member and the others");
+  }
+  void on_wake() override {
+    on_gone();
+    done_("a read has got no answer from the node loop; check this member's disk and load");
+  }
+  void on_gone() override { responder_.submit(CancelCall{call_}); }
+
+ private:
+  Responder& responder_;
+  const Done done_;
+  Call call_;
+};
+
+struct CheckResult {
+  std::string_view name;
+  std::string problem;
+};
+
+void respond_with_checks(Responder& responder, const std::vector<CheckResult>& results, const std::string& advice, bool is_verbose) {
+  std::string lines;
+  bool all_ok = true;
+  for (const auto& [name, problem] : results) {
+    all_ok = all_ok && problem.empty();
+    lines += (problem.empty() ? "[+]" : "[-]") + std::string(name) + (problem.empty() ? " ok\n" : " failed: " + problem + "\n");
+  }
+  if (!all_ok) return respond_text(responder, 503, advice.empty() ? lines : lines + advice + "\n");
+  respond_text(responder, 200, is_verbose ? lines + "ok\n" : "ok\n");
+}
 
 }  // namespace
 
@@ -70,13 +123,18 @@ void HealthHandler::handle(const HttpRequest& request, Responder& responder) con
     const std::string& name = alarm_name(alarm.type);
     if (reason.empty() && std::find(excluded.begin(), excluded.end(), name) == excluded.end()) reason = "ALARM " + name;
   }
-  if (reason.empty()) reason = !serializable.empty() && serializable.front() == "true" ? why_not_local(view) : why_not_healthy(view);
-  (reason.empty() ? counters_.healthy : counters_.unhealthy).fetch_add(1, std::memory_order_relaxed);
-  std::string& body = responder.scratch();
-  body += reason.empty() ? R"({"health":"true","reason":)" : R"({"health":"false","reason":)";
-  append_json_string(body, reason);
-  body += '}';
-  responder.respond(ResponseHead(reason.empty() ? 200 : 503, "application/json"), body);
+  const bool is_local = !serializable.empty() && serializable.front() == "true";
+  if (reason.empty()) reason = is_local ? why_not_local(view) : why_not_healthy(view);
+  const auto answer = [this, &responder](const std::string& problem) {
+    (problem.empty() ? counters_.healthy : counters_.unhealthy).fetch_add(1, std::memory_order_relaxed);
+    std::string& body = responder.scratch();
+    body += problem.empty() ? R"({"health":"true","reason":)" : R"({"health":"false","reason":)";
+    append_json_string(body, problem);
+    body += '}';
+    responder.respond(ResponseHead(problem.empty() ? 200 : 503, "application/json"), body);
+  };
+  if (is_local || !reason.empty()) return answer(reason);
+  ProbeRead::start(responder, answer);
 }
 
 void ProbeHandler::handle(const HttpRequest& request, Responder& responder) const {
@@ -84,21 +142,24 @@ void ProbeHandler::handle(const HttpRequest& request, Responder& responder) cons
   const std::string_view wanted = request.path.size() > path_.size() ? request.path.substr(path_.size() + 1) : "";
   const ClusterView view = backend_.cluster_view();
   const std::vector<std::string> excluded = values_of(request, "exclude");
-  std::string lines;
-  bool all_ok = true, any = false;
+  std::vector<CheckResult> results;
+  std::optional<size_t> awaits_read;  // an index into `results`
   for (const Check& check : kChecks) {
     if (kind_ == Kind::kLive && !check.is_of_life) continue;
     if (wanted.empty() ? std::find(excluded.begin(), excluded.end(), check.name) != excluded.end() : check.name != wanted) continue;
-    any = true;
     std::string problem = check.problem(view);
     // Such a member lives, but it refuses serializable reads.
     if (problem.empty() && check.is_of_life && kind_ != Kind::kLive && backend_.is_catching_up()) problem = "this member is catching up";
-    all_ok = all_ok && problem.empty();
-    lines += (problem.empty() ? "[+]" : "[-]") + std::string(check.name) + (problem.empty() ? " ok\n" : " failed: " + problem + "\n");
+    if (problem.empty() && check.reads) awaits_read = results.size();
+    results.push_back({check.name, std::move(problem)});
   }
-  if (!wanted.empty() && !any) return respond_text(responder, 404, "404 page not found\n");
-  if (!all_ok) return respond_text(responder, 503, view.advice.empty() ? lines : lines + view.advice + "\n");
-  respond_text(responder, 200, values_of(request, "verbose").empty() ? "ok\n" : lines + "ok\n");
+  if (!wanted.empty() && results.empty()) return respond_text(responder, 404, "404 page not found\n");
+  const bool is_verbose = !values_of(request, "verbose").empty();
+  if (!awaits_read) return respond_with_checks(responder, results, view.advice, is_verbose);
+  ProbeRead::start(responder, [&responder, results = std::move(results), index = *awaits_read, advice = view.advice, is_verbose](const std::string& problem) mutable {
+    results[index].problem = problem;
+    respond_with_checks(responder, results, advice, is_verbose);
+  });
 }
 
 }  // namespace rallypoint::server

@@ -1,5 +1,8 @@
 // /health, /livez and /readyz, as etcd 3.6 has them: for load balancers, and for Kubernetes, whose probes name single checks
 // (/readyz/linearizable_read) or leave some out (?exclude=non_learner). Stateless; any net loop.
+//
+// A member can hear its leader and still serve nothing, for example behind a firewall that drops what it sends. So a probe that
+// finds no other fault makes a linearizable read. It reads no key, so it needs no rights, and concurrent probes share a read index.
 #pragma once
 
 #include <string>
@@ -10,6 +13,9 @@
 namespace rallypoint::server {
 
 struct HttpCounters;
+
+/// A probe fails if its read takes longer. It is below the timeout of the chart's readiness probe, so that the kubelet gets the reason.
+inline constexpr Duration kProbeReadTimeout = Duration::millis(1500);
 
 /// Can this member serve? JSON. ?serializable=true: with what it has itself, leader or not; ?exclude=NOSPACE: whatever that
 /// alarm says.
@@ -40,7 +46,7 @@ class ProbeHandler final : public Handler {
 
 /// "NOSPACE", of an etcdserverpb::AlarmType.
 const std::string& alarm_name(int type);
-/// Empty = this member can serve.
+/// Empty if the view shows no reason why this member could not serve.
 std::string why_not_healthy(const ClusterView& view);
 
 }  // namespace rallypoint::server

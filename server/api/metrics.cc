@@ -151,6 +151,25 @@ void append_store(MetricsPage& page, const ClusterView& view) {
   }
 }
 
+void append_files(MetricsPage& page, const FilesView& files) {
+  if (files.disk_bytes != 0) {
+    page.gauge("rallypoint_disk_size_bytes", double(files.disk_bytes), "Size of the file system of the data directory.");
+    page.gauge("rallypoint_disk_free_bytes", double(files.disk_free_bytes), "Space that is left for the data directory. It is 0 without free inodes.");
+  }
+  const char* const expiry = "rallypoint_certificate_expiry_timestamp_seconds";
+  page.describe(expiry, "gauge", "When a certificate that this member has loaded expires, by its use.");
+  for (const auto& [use, time] : files.certificates_expire_unix_s) page.value(expiry, double(time), "{" + metric_label("use", use) + "}");
+}
+
+void append_size(MetricsPage& page, const ClusterView& view) {
+  const auto voters = std::ranges::count_if(view.members, &Member::is_voter);
+  page.gauge("rallypoint_members", double(view.members.size()), "Members of the cluster, with learners.");
+  page.gauge("rallypoint_voters", double(voters), "Members that count for the quorum.");
+  // A spare process that waits to join knows no cluster whose size could be wrong.
+  if (view.wanted_size != 0 && view.cluster_id != 0 && voters != 0)
+    page.gauge("rallypoint_wanted_voters", view.wanted_size, "The size that this member's --wanted-size-file asks for.");
+}
+
 void append_v2_counts(MetricsPage& page, const v2::StoreStats& stats, uint64_t watchers) {
   const std::pair<const char*, const v2::StoreStats::Count*> writes[] = {
       {"set", &stats.sets},
@@ -212,7 +231,9 @@ void append_metrics(std::string& out, const ClusterView& view, const HttpCounter
 
   page.gauge("rallypoint_cluster_version", static_cast<double>(view.cluster_version), "The version of the replicated data, on which all members agreed.");
   page.gauge("rallypoint_state_differs", !view.difference.empty(), "Whether the data differs from that of members of another release.");
-  page.gauge("rallypoint_members", double(view.members.size()), "Members of the cluster, with learners.");
+  page.gauge("rallypoint_rival_cluster", view.advice.starts_with(kRivalAdvice), "Whether a cluster and its recovered successor both take writes.");
+  append_size(page, view);
+  if (view.files) append_files(page, *view.files);
   page.counter("rallypoint_requests_total", double(view.requests), "Requests of all protocols about keys, leases, jobs and members.");
   page.describe("rallypoint_write_duration_seconds", "histogram", "From the arrival of a write of any protocol until it is applied or times out.");
   page.histogram("rallypoint_write_duration_seconds", view.writes);

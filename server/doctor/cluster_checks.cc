@@ -8,6 +8,7 @@
 #include <set>
 
 #include "server/doctor/check.h"
+#include "server/protocol/api.h"
 
 namespace rallypoint::server::doctor {
 namespace {
@@ -36,6 +37,10 @@ std::string groups_text(const Groups& groups) {
 /// An advice has the form "cause; what to do".
 void add_advice(Check& check, const Examined& member) {
   const std::string& advice = member.report().advice();
+  // This one ends with a command, which must stay as it is.
+  if (advice.starts_with(kRivalAdvice))
+    return check.add(v1::Finding::ERROR, member, advice.substr(0, kRivalAdvice.size() - 1),
+                     advice.substr(kRivalAdvice.size()));
   const size_t separator = advice.find("; ");
   std::string remedy = separator == std::string::npos ? "check that all members run, and their peer URLs."
                                                       : advice.substr(separator + 2) + ".";

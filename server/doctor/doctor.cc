@@ -16,6 +16,8 @@ namespace {
 constexpr Duration kExaminationPoll = Duration::millis(10);
 /// Reports cover the syncs of the last one to two of these periods, so old syncs hide no slow disk.
 constexpr Duration kSyncPeriod = Duration::seconds(300);
+/// The metrics about the disk and the certificates are at most this old.
+constexpr Duration kFilesPeriod = Duration::seconds(3);
 
 void reply_to_examination(const Call& call, const Result<v1::ExamineResponse>& result) {
   std::vector<Reply> replies(1);
@@ -75,6 +77,17 @@ void Doctor::receive(NodeId from, Bytes message) {
   });
 }
 
+std::shared_ptr<const FilesView> Doctor::files() const {
+  const std::lock_guard lock(files_mutex_);
+  return files_;
+}
+
+void Doctor::update_files() {
+  auto files = std::make_shared<const FilesView>(look_at_files(sources_));
+  const std::lock_guard lock(files_mutex_);
+  files_ = std::move(files);
+}
+
 void Doctor::run() {
   const Clock& clock = sources_.clock;
   Histogram::Picture syncs_before_last_period, syncs_before_this_period;
@@ -93,8 +106,13 @@ void Doctor::run() {
                        bool bundle) { return own_report(sources_, view, syncs_before_last_period, bundle); },
        .wanted_size = [&] { return read_wanted_size(sources_.options); }},
       static_cast<uint64_t>(clock.wall_unix_ns()));
+  Instant files_due = clock.monotonic();
   while (true) {
-    const Duration wait = examinations.is_busy() ? kExaminationPoll : period_end - clock.monotonic();
+    if (files_due <= clock.monotonic()) {
+      update_files();
+      files_due = clock.monotonic() + kFilesPeriod;
+    }
+    const Duration wait = examinations.is_busy() ? kExaminationPoll : files_due - clock.monotonic();
     const auto until = std::chrono::steady_clock::now() + std::chrono::microseconds(wait.us);
     for (const Task& task : mailbox_.take_until(until)) {
       if (!task) return;

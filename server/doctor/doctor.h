@@ -1,14 +1,16 @@
 // Doctor: runs the examinations of one member (server/doctor/examinations.h) on its own thread.
 //
 // It reads /proc and the data directory's file system, which may block, and it must answer while the node
-// loop waits for a disk. So it uses only the published ClusterView and the links to the peers.
+// loop waits for a disk. So it uses only the published ClusterView and the links to the peers. For the same
+// reason it is this thread that looks at the disk and the certificates for the metrics.
 //
-// Node owns it. Any thread may call examine() and receive(); they never block.
+// Node owns it. Any thread may call examine(), receive() and files(); they never block.
 #pragma once
 
 #include <atomic>
 #include <functional>
 #include <memory>
+#include <mutex>
 #include <thread>
 
 #include "server/config/options.h"
@@ -49,6 +51,8 @@ class Doctor {
   /// Replies with the encoded ExamineResponse, or with a Status.
   void examine(const Call& call, Bytes request);
   void receive(NodeId from, Bytes message);
+  /// Null until shortly after start().
+  [[nodiscard]] std::shared_ptr<const FilesView> files() const;
 
  private:
   using Task = std::function<void(Examinations&)>;  ///< An empty one ends the thread.
@@ -57,11 +61,14 @@ class Doctor {
 
   bool post(Task task);
   void run();
+  void update_files();
 
   ReportSources sources_;
   const Send send_;
   Mailbox<Task> mailbox_;
   std::atomic<size_t> waiting_tasks_ = 0;
+  mutable std::mutex files_mutex_;
+  std::shared_ptr<const FilesView> files_;  ///< guarded by files_mutex_
   std::thread thread_;
 };
 

@@ -130,6 +130,15 @@ void add_size_findings(const std::vector<SizeFile>& files, v1::ExamineResponse& 
   if (sizes.size() > 1)
     check.add(v1::Finding::WARNING, fmt::format("The wanted sizes differ: {}.", fmt::join(texts, ", ")),
               "Write the same number into each --wanted-size-file. A new leader follows its own file.");
+  const auto voters = std::ranges::count_if(response.members(), &v1::ExaminedMember::is_voter);
+  // This is normal while a cluster grows or shrinks.
+  if (sizes.size() == 1 && voters != 0 && voters != *sizes.begin())
+    check.add(v1::Finding::NOTE,
+              fmt::format("The wanted size is {}, but the cluster has {}.", *sizes.begin(),
+                          doctor::count_text(voters, "voter")),
+              voters < *sizes.begin()
+                  ? "Start the missing members. If they run, their logs say why they wait."
+                  : "If this lasts, check that the members that stay run and reach each other.");
   if (!sizes.empty() && response.findings_size() == before)
     check.add(v1::Finding::OK, fmt::format("The wanted size is {}.", *sizes.begin()), "");
 }

@@ -96,16 +96,24 @@ void report_process(const ReportSources& sources, v1::MemberReport& report) {
   report.set_memory_free_bytes(memory.free_bytes);
 }
 
+FilesView look_at_disk(const std::string& path) {
+  FilesView files;
+  if (struct statvfs disk{}; ::statvfs(path.c_str(), &disk) == 0) {
+    files.disk_bytes = disk.f_blocks * disk.f_frsize;
+    const bool has_inodes = disk.f_files == 0 || disk.f_favail > 0;
+    files.disk_free_bytes = has_inodes ? disk.f_bavail * disk.f_frsize : 0;
+  }
+  return files;
+}
+
 void report_data_directory(const std::string& given, v1::MemberReport& report) {
   std::error_code error;
   const std::string path = std::filesystem::canonical(given, error);
   report.set_data_dir(printable_text(error ? given : path));
   if (error) return report.set_problem("its data directory " + report.data_dir() + " is not accessible");
-  if (struct statvfs disk{}; ::statvfs(path.c_str(), &disk) == 0) {
-    report.set_disk_bytes(disk.f_blocks * disk.f_frsize);
-    const bool has_inodes = disk.f_files == 0 || disk.f_favail > 0;
-    report.set_disk_free_bytes(has_inodes ? disk.f_bavail * disk.f_frsize : 0);
-  }
+  const FilesView files = look_at_disk(path);
+  report.set_disk_bytes(files.disk_bytes);
+  report.set_disk_free_bytes(files.disk_free_bytes);
   const std::optional<Mount> mount = mount_of(path);
   if (!mount) return;
   report.set_file_system(printable_text(mount->type));
@@ -155,6 +163,16 @@ void report_bundle(const ReportSources& sources, const ClusterView& view, v1::Me
 }
 
 }  // namespace
+
+FilesView look_at_files(const ReportSources& sources) {
+  FilesView files = look_at_disk(sources.options.data_dir);
+  // A chain may have several intermediate CAs. The first to expire counts.
+  for (const CertificateValidity& one : certificates_in_use(sources.tls)) {
+    int64_t& time = files.certificates_expire_unix_s.emplace(one.use, INT64_MAX).first->second;
+    time = std::min(time, one.expires_unix_seconds);
+  }
+  return files;
+}
 
 v1::MemberReport own_report(const ReportSources& sources, const ClusterView& view,
                             const Histogram::Picture& old_syncs, bool bundle) {

@@ -12,4 +12,7 @@ namespace rallypoint::server {
 v1::MemberReport own_report(const ReportSources& sources, const ClusterView& view,
                             const Histogram::Picture& old_syncs, bool bundle);
 
+/// It may block, and it reloads the TLS files that have changed.
+FilesView look_at_files(const ReportSources& sources);
+
 }  // namespace rallypoint::server

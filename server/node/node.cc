@@ -224,6 +224,12 @@ void Node::submit(std::vector<Request>&& requests) {
   loop_->mailbox().post(std::move(requests));
 }
 
+void Node::set_wanted_size(unsigned members) {
+  loop_->mailbox().post(WantedSize{members});
+  const std::lock_guard lock(mutex_);
+  surroundings_.wanted_size = members;
+}
+
 bool Node::examine(const Call& call, const Bytes& request) {
   doctor_.examine(call, request);
   return true;
@@ -233,7 +239,9 @@ ClusterView Node::cluster_view() const {
   ClusterView view = loop_->view();
   backups_->describe(view);
   view.memory = memory;
+  view.files = doctor_.files();
   const std::lock_guard lock(mutex_);
+  view.wanted_size = surroundings_.wanted_size;
   if (view.cluster_id == 0 && !surroundings_.advice.empty()) view.unhealthy_reason = surroundings_.advice;
   else if (!view.has_leader() || !surroundings_.advice.starts_with(kNoLeaderAdvice)) view.advice = surroundings_.advice;
   if (options_.requires_authentication() && view.has_leader() && view.unhealthy_reason.empty())

@@ -57,7 +57,7 @@ class Node final : public Backend, public TransportHandler {
   [[nodiscard]] bool must_stop() const;
   /// The first cluster id other than 0 makes a waiting founder a member.
   void describe(pb::ClusterAnswer description, std::string advice, uint64_t cluster_id);
-  void set_wanted_size(unsigned members) { loop_->mailbox().post(WantedSize{members}); }
+  void set_wanted_size(unsigned members);
 
   void submit(std::vector<Request>&& requests) override;
   [[nodiscard]] Batches batches() const override { return {batches_submitted_, loop_->batches_taken()}; }
@@ -104,7 +104,7 @@ class Node final : public Backend, public TransportHandler {
   ClusterFacts first_facts_;
   pb::ClusterAnswer::Progress progress_at_start_;
   mutable std::mutex mutex_;
-  NodeSurroundings surroundings_;  ///< mutex_ guards its description and advice
+  NodeSurroundings surroundings_;  ///< mutex_ guards its description, advice and wanted size
   NodeNews news_;                  ///< guarded by mutex_
   Doctor doctor_{{options_, *this, clock_, surroundings_.tls},
                  [this](NodeId to, Bytes message) { transport_->send_app(to, kDoctorMessage, std::move(message)); }};

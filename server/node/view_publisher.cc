@@ -129,7 +129,10 @@ void ViewPublisher::count_requests(const std::vector<Request>& batch) {
     const bool controls_a_call =
         std::holds_alternative<CancelCall>(request) || std::holds_alternative<CancelWatch>(request) ||
         std::holds_alternative<V3More>(request) || std::holds_alternative<V3WatchFlow>(request);
-    if (!controls_a_call) ++counted_.requests;
+    // Probes, logins and backups make these reads.
+    const auto* read = std::get_if<V3Read>(&request);
+    const bool is_barrier = read != nullptr && read->kind == V3Read::Kind::kAuthBarrier;
+    if (!controls_a_call && !is_barrier) ++counted_.requests;
   }
 }
 

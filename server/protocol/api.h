@@ -13,9 +13,11 @@
 #include <google/protobuf/message.h>
 
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <variant>
 #include <vector>
 
@@ -204,6 +206,15 @@ struct StoreView {
   uint64_t watchers = 0, slow_watchers = 0, watch_streams = 0, events = 0;  ///< sent to watchers
 };
 
+/// What only the member's files tell. It is up to a few seconds old.
+struct FilesView {
+  uint64_t disk_bytes = 0, disk_free_bytes = 0;  ///< of the data directory's file system; both 0 = unknown
+  std::map<std::string, int64_t> certificates_expire_unix_s;  ///< by use, such as "client port" or "peer CA"
+};
+
+/// ClusterView::advice begins with this while a cluster and its recovered successor both have a quorum.
+inline constexpr std::string_view kRivalAdvice = "two clusters take writes: ";
+
 /// A consistent picture of this member and the cluster, some 50 ms old at most.
 struct ClusterView {
   Instant active_at;            ///< when the node loop last read the monotonic clock; 0 = it has not begun
@@ -246,6 +257,8 @@ struct ClusterView {
   int64_t quota_bytes = 0;           ///< 0 = none
   std::shared_ptr<const std::vector<LimitUse>> limits;  ///< quotas and limits of the cluster; may be null
   std::shared_ptr<const MemoryPools> memory;            ///< may be null
+  std::shared_ptr<const FilesView> files;               ///< may be null
+  unsigned wanted_size = 0;                             ///< by this member's --wanted-size-file; 0 = none
   struct Alarm { uint64_t member_id = 0; int type = 0; };  ///< an etcdserverpb::AlarmType
   std::vector<Alarm> alarms;
   std::vector<FollowerView> followers;

@@ -1,6 +1,7 @@
 #include "server/tls/certificate_checks.h"
 
 #include <algorithm>
+#include <ctime>
 #include <optional>
 
 #include "client/net/tls_chain.h"
@@ -21,8 +22,10 @@ int64_t seconds_until(const ASN1_TIME* time) {
 }
 
 CertificateValidity validity_of(const X509& certificate, const std::string& use) {
+  std::tm end{};
+  ASN1_TIME_to_tm(X509_get0_notAfter(&certificate), &end);
   return {use, seconds_until(X509_get0_notBefore(&certificate)),
-          seconds_until(X509_get0_notAfter(&certificate))};
+          seconds_until(X509_get0_notAfter(&certificate)), ::timegm(&end)};
 }
 
 /// Returns the CAs of the file that have signed a certificate of the own chain.

@@ -1,4 +1,4 @@
-// Looks at the certificates that a member has loaded, for the doctor and for --check-config.
+// Looks at the certificates that a member has loaded, for the doctor, the metrics and --check-config.
 //
 // Any thread may call these functions, but they reload files that have changed, so no event loop should.
 #pragma once
@@ -12,11 +12,12 @@
 
 namespace rallypoint::server {
 
-/// The times are negative if they are in the past.
+/// The relative times are negative if they are in the past.
 struct CertificateValidity {
   std::string use;  ///< "client port", "peer CA"
   int64_t starts_in_seconds = 0;
   int64_t expires_in_seconds = 0;
+  int64_t expires_unix_seconds = 0;
 };
 
 /// Returns the validity of each own chain, and of the CA that each port depends on.

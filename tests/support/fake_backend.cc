@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "server/api/health_pages.h"
+
 namespace rallypoint::server {
 
 FakeBackend::FakeBackend() {
@@ -20,6 +22,14 @@ void FakeBackend::submit(std::vector<Request>&& requests) {
   std::lock_guard lock(mutex_);
   ++submit_count_;
   for (Request& request : requests) {
+    const auto* read = std::get_if<V3Read>(&request);
+    if (answers_probes && read != nullptr && read->kind == V3Read::Kind::kAuthBarrier &&
+        read->timeout == kProbeReadTimeout) {
+      Reply reply;
+      reply.body = Bytes();
+      answer(read->call, std::move(reply));
+      continue;
+    }
     if (answer_at_once && answer_simply(request)) continue;
     requests_.push_back(std::move(request));
   }

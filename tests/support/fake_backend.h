@@ -46,6 +46,7 @@ class FakeBackend final : public Backend {
   ClusterView view;             // set before the server starts
   bool answer_at_once = false;  // likewise
   bool joining = false;         // likewise
+  bool answers_probes = true;   // likewise
 
  private:
   bool answer_simply(Request& request);

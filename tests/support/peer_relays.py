@@ -13,6 +13,7 @@ class PeerRelays:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cut_ids: list[bytes] = []
+        self._spared_port = 0
         self._listeners = [socket.create_server(("127.0.0.1", 0)) for _ in cluster.nodes]
         for node, listener in zip(cluster.nodes, self._listeners):
             node.more_arguments += ["--listen-peer-urls", node.peer_url]
@@ -24,8 +25,13 @@ class PeerRelays:
         member_id = int(V3(node).status()["header"]["member_id"])
         self._cut_ids = [member_id.to_bytes(8, "little"), member_id.to_bytes(8, "big")]
 
+    def cut_outgoing(self, node: Node) -> None:
+        """Drops only the connections that the member has opened. It still hears its leader."""
+        self.cut_off(node)
+        self._spared_port = node.peer_port
+
     def heal(self) -> None:
-        self._cut_ids = []
+        self._cut_ids, self._spared_port = [], 0
 
     def close(self) -> None:
         for listener in self._listeners:
@@ -40,17 +46,18 @@ class PeerRelays:
     def _relay(self, caller: socket.socket, port: int) -> None:
         with contextlib.suppress(OSError), caller, socket.create_connection(("127.0.0.1", port)) as callee:
             hello = caller.recv(1 << 16, socket.MSG_PEEK)  # It has the ids of both members.
-            back = threading.Thread(target=self._copy, args=(callee, caller, hello), daemon=True)
+            back = threading.Thread(target=self._copy, args=(callee, caller, hello, port), daemon=True)
             back.start()
-            self._copy(caller, callee, hello)
+            self._copy(caller, callee, hello, port)
             back.join()
 
-    def _copy(self, source: socket.socket, target: socket.socket, hello: bytes) -> None:
+    def _copy(self, source: socket.socket, target: socket.socket, hello: bytes, port: int) -> None:
         has_dropped = False
         with contextlib.suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(1 << 16):
-                has_dropped = has_dropped or any(member_id in hello for member_id in self._cut_ids)
+                is_cut = port != self._spared_port and any(member_id in hello for member_id in self._cut_ids)
+                has_dropped = has_dropped or is_cut
                 if not has_dropped:
                     target.sendall(data)
         with contextlib.suppress(OSError):

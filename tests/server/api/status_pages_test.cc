@@ -54,6 +54,20 @@ TEST_F(SidePages, HealthTellsThatThereIsNoLeader) {
   EXPECT_THAT(ask(get("/v2/members/leader")), StartsWith("HTTP/1.1 503"));
 }
 
+TEST_F(SidePages, AProbeEndsAlthoughTheNodeDoesNotAnswerItsRead) {
+  backend.answers_probes = false;
+  EXPECT_THAT(ask(get("/readyz")), AllOf(StartsWith("HTTP/1.1 503"), HasSubstr("[-]linearizable_read failed: a read has got no answer")));
+  EXPECT_TRUE(backend.next<V3Read>().has_value());
+  EXPECT_TRUE(backend.next<CancelCall>().has_value());
+}
+
+TEST_F(SidePages, ARivalClusterShowsInTheMetricsButTheMemberStaysReady) {
+  backend.view.advice = std::string(kRivalAdvice) + "retire one";
+  EXPECT_THAT(ask(get("/metrics")), HasSubstr("\nrallypoint_rival_cluster 1\n"));
+  EXPECT_THAT(ask(get("/readyz")), StartsWith("HTTP/1.1 200"));
+  EXPECT_THAT(ask(get("/health")), StartsWith("HTTP/1.1 200"));
+}
+
 TEST_F(SidePages, HealthTellsAlarms) {
   backend.view.alarms = {{backend.view.member_id, etcdserverpb::NOSPACE}};
   EXPECT_THAT(ask(get("/health")), AllOf(StartsWith("HTTP/1.1 503"), HasSubstr(R"("reason":"ALARM NOSPACE")")));

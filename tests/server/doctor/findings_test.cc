@@ -126,6 +126,8 @@ TEST(Findings, OneMemberCausesEach) {
       {"", [](Report&) {}},
       {"ERROR cluster: b: a stranger answers.",
        [](Report& r) { r.set_advice("a stranger answers; stop it"); }},
+      {"ERROR cluster: b: two clusters take writes:",
+       [](Report& r) { r.set_advice("two clusters take writes: run rallypoint retire --data-dir /d"); }},
       {"ERROR cluster: b: it belongs to no cluster", [](Report& r) { r.set_cluster_id(0); }},
       {"ERROR cluster: b: the data differs", [](Report& r) { r.set_difference("the data differs"); }},
       {"ERROR leader: The members disagree: a leads (a, c); b leads (b)",
