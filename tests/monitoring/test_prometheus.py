@@ -18,18 +18,31 @@ ALERTS = re.findall(r"- alert: (\w+)", (FILES / "alerts.yaml").read_text())
 DASHBOARD = json.loads((FILES / "dashboard.json").read_text())
 MANUAL = (REPOSITORY / "deploy/MONITORING.md").read_text()
 FSYNC = "etcd_disk_wal_fsync_duration_seconds_bucket"
+EXPIRY = 'rallypoint_certificate_expiry_timestamp_seconds{use="peer CA"}'
+DAY = 86400
 
 # For each alert: series with their values for 90 minutes, first such that it fires, then such that it never does.
 CASES: dict[str, dict[str, tuple[str, str]]] = {
     "NoLeader": {"etcd_server_has_leader": ("0x90", "1x88 0 1")},
+    "TwoClusters": {"rallypoint_rival_cluster": ("1x90", "0x90")},
     "ScrapeFails": {"up": ("0x90", "1x80 0x3 1x5")},
     "MemberUnreachable": {"rallypoint_members": ("3x90", "3x90"), "etcd_network_active_peers": ("1x90", "2x90")},
+    "SizeDiffers": {"rallypoint_wanted_voters": ("3x90", "3x40 5x49"), "rallypoint_voters": ("5x90", "3x50 5x39")},
     "FrequentElections": {"etcd_server_leader_changes_seen_total": ("0+1x90", "1x70 2 3 4x17")},
     "WritesFail": {"etcd_server_proposals_failed_total": ("0+1x90", "0x70 500x19")},
     "SlowDisk": {
         FSYNC + '{le="0.0512"}': ("0+900x90", "0+995x90"),
         FSYNC + '{le="0.4096"}': ("0+1000x90", "0+1000x90"),
         FSYNC + '{le="+Inf"}': ("0+1000x90", "0+1000x90"),
+    },
+    "DiskSpaceLow": {
+        "rallypoint_disk_free_bytes": ("19x90", "21x90"),
+        "rallypoint_disk_size_bytes": ("100x90", "100x90"),
+    },
+    "DiskAlmostFull": {
+        "rallypoint_disk_free_bytes": ("3000000000x90", "3100000000x90"),
+        "rallypoint_disk_size_bytes": ("10000000000x90", "10000000000x90"),
+        "rallypoint_db_bytes": ("1000000000x90", "1000000000x90"),
     },
     "QuotaAlmostFull": {
         "etcd_mvcc_db_total_size_in_use_in_bytes": ("81x90", "79x90"),
@@ -48,6 +61,8 @@ CASES: dict[str, dict[str, tuple[str, str]]] = {
     "ReleasesDisagree": {"rallypoint_state_differs": ("1x90", "0x90")},
     "ConnectionsRefused": {"rallypoint_http_connections_refused_total": ("0+1x90", "7x90")},
     "TlsHandshakesFail": {"rallypoint_tls_failures_total": ("0+1x90", "0x70 9x19")},
+    "CertificateExpiresSoon": {EXPIRY: (f"{20 * DAY}x90", f"{22 * DAY}x90")},
+    "CertificateExpiresNow": {EXPIRY: (f"{DAY}x90", f"{22 * DAY}x90")},
     "DataCheckLate": {"rallypoint_state_checked_timestamp_seconds": ("-170000+0x90", "-160000+0x90")},
     "BackupLate": {
         "rallypoint_backup_age_seconds": ("3600+60x90", "0+60x90"),
@@ -64,6 +79,7 @@ CASES: dict[str, dict[str, tuple[str, str]]] = {
     "JobLowGoodput": {'rallypoint_job_goodput_ratio{run="a"}': ("0.7x90", "0.1x30 0.9x59")},
 }
 ALERTS_OF_EACH_MEMBER = "NoLeader ScrapeFails WritesFail SlowDisk ConnectionsRefused TlsHandshakesFail DataCheckLate"
+ALERTS_OF_EACH_MEMBER += " DiskSpaceLow DiskAlmostFull CertificateExpiresSoon CertificateExpiresNow"
 
 
 def program(name: str) -> Path:
@@ -92,13 +108,16 @@ def test_each_alert_fires_only_when_it_should(tmp_path: Path, fires: bool) -> No
         for selector, values in case.items():
             metric, _, labels = selector.rstrip("}").partition("{")
             for job, instance in (("rallypoint", "n1"), ("rallypoint", "n2"), ("etcd", "e1")):
-                target = f'job="{job}",cluster="{job}",instance="{instance}"'
+                target = f'job="{job}",cluster="{job}",namespace="team",instance="{instance}"'
                 series.append({"series": f"{metric}{{{target},{labels}}}", "values": values[not fires]})
         count = 2 if name in ALERTS_OF_EACH_MEMBER.split() else 1
+        fired = [name, "CertificateExpiresSoon"] if name == "CertificateExpiresNow" else [name]
+        kept = 'cluster="rallypoint",namespace="team"'
+        samples = [{"labels": f'{{alertname="Rallypoint{one}",{kept}}}', "value": count} for one in fired]
         check = {
-            "expr": 'count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[2h]))',
+            "expr": 'count by (alertname, cluster, namespace) (max_over_time(ALERTS{alertstate="firing"}[2h]))',
             "eval_time": "90m",
-            "exp_samples": [{"labels": f'{{alertname="Rallypoint{name}"}}', "value": count}] if fires else [],
+            "exp_samples": samples if fires else [],
         }
         tests.append({"name": name, "interval": "1m", "input_series": series, "promql_expr_test": [check]})
     (tmp_path / "cases.json").write_text(json.dumps({"rule_files": [str(FILES / "alerts.yaml")], "tests": tests}))
@@ -148,7 +167,9 @@ def run_prometheus(folder: Path, cluster: Cluster) -> Iterator[Prometheus]:
 
 
 def test_every_query_returns_data(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
-    cluster = make_cluster(3, f"--backup-dir={tmp_path}/backups")
+    (tmp_path / "size").write_text("3")
+    options = [f"--backup-dir={tmp_path}/backups", f"--wanted-size-file={tmp_path}/size", "--allow-join", "--auto-tls"]
+    cluster = make_cluster(3, *options)
     root = Http(cluster.nodes[0].client_port)
     wait_for_newest_version(cluster.nodes[0])
     root.add_user("metrics", ALL_JOBS)

@@ -2,6 +2,7 @@
 # job="rallypoint", and with a label `cluster` if there are several clusters.
 #
 # Each expression ends with its threshold. All members export the same series about jobs, so no rule adds them up.
+# Each aggregation keeps the label `namespace`, by which Alertmanager routes on Kubernetes.
 groups:
   - name: rallypoint-cluster
     rules:
@@ -13,6 +14,13 @@ groups:
           summary: "Member {{ $labels.instance }} has no leader."
           description: Check the other members and the peer port. `rallypoint doctor` works without a leader.
 
+      - alert: RallypointTwoClusters
+        expr: max by (cluster, namespace) (rallypoint_rival_cluster{job="rallypoint"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: A cluster and its recovered successor both take writes.
+          description: Each gets writes that the other lacks. Run `rallypoint status`, which shows the command that retires one.
+
       - alert: RallypointScrapeFails
         expr: up{job="rallypoint"} == 0
         for: 5m
@@ -22,15 +30,23 @@ groups:
           description: Start the member. If it runs, check the user and the certificates of Prometheus.
 
       - alert: RallypointMemberUnreachable
-        expr: max by (cluster) (rallypoint_members{job="rallypoint"} - 1 - etcd_network_active_peers{job="rallypoint"}) > 0
+        expr: max by (cluster, namespace) (rallypoint_members{job="rallypoint"} - 1 - etcd_network_active_peers{job="rallypoint"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A member cannot reach {{ $value }} of the others."
           description: Run `rallypoint doctor`, which names them. Start or replace them before another one fails.
 
+      - alert: RallypointSizeDiffers
+        expr: max by (cluster, namespace) (abs(rallypoint_wanted_voters{job="rallypoint"} - rallypoint_voters{job="rallypoint"})) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The number of voters differs by {{ $value }} from the size that a member wants."
+          description: Run `rallypoint doctor`, which compares the members' size files. Start the members that are missing.
+
       - alert: RallypointFrequentElections
-        expr: max by (cluster) (increase(etcd_server_leader_changes_seen_total{job="rallypoint"}[15m])) > 5
+        expr: max by (cluster, namespace) (increase(etcd_server_leader_changes_seen_total{job="rallypoint"}[15m])) > 5
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -53,9 +69,29 @@ groups:
           summary: "One in a hundred syncs of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or longer."
           description: Move the data directory to a faster disk.
 
+      - alert: RallypointDiskSpaceLow
+        expr: rallypoint_disk_free_bytes{job="rallypoint"} / rallypoint_disk_size_bytes{job="rallypoint"} < 0.2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Only {{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free."
+          description: Free or add disk space.
+
+      # A member needs room for a snapshot that it receives, as a file and as a second database. The last term is
+      # larger than the reserve at which members refuse growth.
+      - alert: RallypointDiskAlmostFull
+        expr: >-
+          rallypoint_disk_free_bytes{job="rallypoint"} - 2 * rallypoint_db_bytes{job="rallypoint"}
+          - clamp_max(0.15 * rallypoint_disk_size_bytes{job="rallypoint"}, 2 ^ 30) < 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is almost full."
+          description: Free or add disk space now, before writes are refused.
+
       - alert: RallypointQuotaAlmostFull
         expr: >-
-          max by (cluster) (etcd_mvcc_db_total_size_in_use_in_bytes{job="rallypoint"}
+          max by (cluster, namespace) (etcd_mvcc_db_total_size_in_use_in_bytes{job="rallypoint"}
           / (etcd_server_quota_backend_bytes{job="rallypoint"} > 0)) > 0.8
         for: 5m
         labels: {severity: warning}
@@ -64,7 +100,7 @@ groups:
           description: Compact, delete keys, or raise --quota-backend-bytes. The console shows what takes the space.
 
       - alert: RallypointQuotaFull
-        expr: max by (cluster) (rallypoint_alarm{job="rallypoint", type="NOSPACE"}) == 1
+        expr: max by (cluster, namespace) (rallypoint_alarm{job="rallypoint", type="NOSPACE"}) == 1
         labels: {severity: critical}
         annotations:
           summary: The quota is full, so the cluster refuses puts.
@@ -72,7 +108,7 @@ groups:
 
       - alert: RallypointPrefixQuotaAlmostFull
         expr: >-
-          max by (cluster, prefix, resource) (rallypoint_quota_used{job="rallypoint"}
+          max by (cluster, namespace, prefix, resource) (rallypoint_quota_used{job="rallypoint"}
           / (rallypoint_quota_limit{job="rallypoint"} > 0)) > 0.8
         for: 5m
         labels: {severity: warning}
@@ -82,7 +118,7 @@ groups:
 
       - alert: RallypointCapacityAlmostFull
         expr: >-
-          max by (cluster, resource) (rallypoint_capacity_used{job="rallypoint", resource!="v3_bytes"}
+          max by (cluster, namespace, resource) (rallypoint_capacity_used{job="rallypoint", resource!="v3_bytes"}
           / rallypoint_capacity_limit{job="rallypoint"}) > 0.8
         for: 5m
         labels: {severity: warning}
@@ -91,14 +127,14 @@ groups:
           description: Run `rallypoint quota list`, and delete data. See QUOTAS.md.
 
       - alert: RallypointCorrupt
-        expr: max by (cluster) (rallypoint_alarm{job="rallypoint", type="CORRUPT"}) == 1
+        expr: max by (cluster, namespace) (rallypoint_alarm{job="rallypoint", type="CORRUPT"}) == 1
         labels: {severity: critical}
         annotations:
           summary: The members' states differ, and no majority agrees.
           description: Save a snapshot of each member and report the fault.
 
       - alert: RallypointReleasesDisagree
-        expr: max by (cluster) (rallypoint_state_differs{job="rallypoint"}) == 1
+        expr: max by (cluster, namespace) (rallypoint_state_differs{job="rallypoint"}) == 1
         labels: {severity: warning}
         annotations:
           summary: Members of different releases have different data.
@@ -119,6 +155,23 @@ groups:
           summary: "TLS handshakes with {{ $labels.instance }} fail."
           description: Check for expired certificates. The member's log has the cause.
 
+      # cert-manager renews a certificate of 90 days when 30 are left.
+      - alert: RallypointCertificateExpiresSoon
+        expr: (rallypoint_certificate_expiry_timestamp_seconds{job="rallypoint"} - time()) / 86400 < 21
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of the {{ $labels.use }} of {{ $labels.instance }} has less than 21 days left."
+          description: Replace the file with a renewed certificate. The member reloads it by itself. See TLS.md.
+
+      - alert: RallypointCertificateExpiresNow
+        expr: (rallypoint_certificate_expiry_timestamp_seconds{job="rallypoint"} - time()) / 86400 < 2
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The certificate of the {{ $labels.use }} of {{ $labels.instance }} expires within two days, or has expired."
+          description: Replace the file with a renewed certificate, because new connections fail without one. See TLS.md.
+
       - alert: RallypointDataCheckLate
         expr: (time() - rallypoint_state_checked_timestamp_seconds{job="rallypoint"}) / 86400 > 2
         labels: {severity: warning}
@@ -127,7 +180,7 @@ groups:
           description: The member's log says why.
 
       - alert: RallypointBackupLate
-        expr: min by (cluster) (rallypoint_backup_age_seconds{job="rallypoint"} / rallypoint_backup_interval_seconds{job="rallypoint"}) > 2
+        expr: min by (cluster, namespace) (rallypoint_backup_age_seconds{job="rallypoint"} / rallypoint_backup_interval_seconds{job="rallypoint"}) > 2
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -137,7 +190,7 @@ groups:
   - name: rallypoint-jobs
     rules:
       - alert: RallypointJobWaits
-        expr: max by (cluster, run) (rallypoint_job_state{job="rallypoint", state=~"forming|restarting"}) == 1
+        expr: max by (cluster, namespace, run) (rallypoint_job_state{job="rallypoint", state=~"forming|restarting"}) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -145,7 +198,7 @@ groups:
           description: The console and `rallypoint job show` say what it waits for.
 
       - alert: RallypointJobStalled
-        expr: min by (cluster, run) (rallypoint_job_stalled{job="rallypoint"}) == 1
+        expr: min by (cluster, namespace, run) (rallypoint_job_stalled{job="rallypoint"}) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -153,14 +206,14 @@ groups:
           description: The console and `rallypoint job show` name the workers that stand still.
 
       - alert: RallypointJobRestartsOften
-        expr: max by (cluster, run) (increase(rallypoint_job_restarts_total{job="rallypoint"}[1h])) > 3.5
+        expr: max by (cluster, namespace, run) (increase(rallypoint_job_restarts_total{job="rallypoint"}[1h])) > 3.5
         labels: {severity: warning}
         annotations:
           summary: "Job {{ $labels.run }} has restarted more than three times in an hour."
           description: The console names the cause of each restart, and the nodes that also broke other jobs.
 
       - alert: RallypointJobSlow
-        expr: max by (cluster, run) (rallypoint_job_slow{job="rallypoint"}) == 1
+        expr: max by (cluster, namespace, run) (rallypoint_job_slow{job="rallypoint"}) == 1
         for: 15m
         labels: {severity: info}
         annotations:
@@ -168,7 +221,7 @@ groups:
           description: The console and `rallypoint job show` name the slowest node.
 
       - alert: RallypointJobLowGoodput
-        expr: max by (cluster, run) (rallypoint_job_goodput_ratio{job="rallypoint"}) < 0.8
+        expr: max by (cluster, namespace, run) (rallypoint_job_goodput_ratio{job="rallypoint"}) < 0.8
         for: 1h
         labels: {severity: info}
         annotations:
