@@ -2,11 +2,14 @@
 #include <fmt/format.h>
 #include <fmt/ostream.h>
 
+#include <array>
 #include <chrono>
+#include <string>
 #include <thread>
 
 #include "client/cli/command.h"
 #include "client/cli/options.h"
+#include "raft/base/cluster_version.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -17,18 +20,80 @@ using etcdserverpb::DowngradeRequest;
 constexpr auto kReadyWithin = std::chrono::seconds(30);
 constexpr const char* kVersions =
     "The version is that of the cluster, as the metric rallypoint_cluster_version shows it: 1.0 for release "
-    "0.1.0.";
+    "0.1.0, and 5.0 for 0.2.0.";
 
-Outcome change(Context& c, DowngradeRequest::DowngradeAction action, const std::string& name) {
+/// What a cluster loses when its version falls below `since`.
+struct DowngradeLoss {
+  ClusterVersion since;
+  const char* text;
+};
+constexpr std::array<DowngradeLoss, 7> kDowngradeLosses{{
+    {ClusterVersion::k6, "the keys that ended jobs have left in worker stores"},
+    {ClusterVersion::k5, "the records of rounds, the diagnoses of jobs, and the facts and blames of nodes"},
+    {ClusterVersion::k5, "the quorums of Lighthouses, which their groups form again"},
+    {ClusterVersion::k5, "the marks of kept keys in worker stores, and the deadlines of queued jobs"},
+    {ClusterVersion::k5, "when leases and worker stores were made, and the client addresses of leases"},
+    {ClusterVersion::k4, "which user owns a lease"},
+    {ClusterVersion::k3, "the causes of ended rounds, old barriers, and cache patterns of worker stores"},
+}};
+
+/// It goes to stderr, because scripts read etcdctl's output.
+void print_downgrade_losses(Context& c, ClusterVersion from, ClusterVersion to) {
+  const auto falls_below = [&](ClusterVersion version) { return to < version && version <= from; };
+  std::string losses;
+  for (const DowngradeLoss& loss : kDowngradeLosses)
+    if (falls_below(loss.since)) losses += fmt::format("  - {}\n", loss.text);
+  if (falls_below(ClusterVersion::k5) && from < ClusterVersion::k6)
+    losses += "  - all quotas, which `rallypoint quota list` shows until then\n";
+  if (!losses.empty())
+    fmt::print(c.err,
+               "`downgrade enable {}` deletes these, and `downgrade cancel` does not bring them back:\n{}",
+               text_of(to), losses);
+  if (falls_below(ClusterVersion::k5) && from >= ClusterVersion::k6)
+    c.err << "The quotas do not apply meanwhile. They return when the cluster has version 6.0 again, after "
+             "`downgrade cancel` or the next upgrade.\n";
+}
+
+Result<etcdserverpb::DowngradeResponse> call_downgrade(Context& c, DowngradeRequest::DowngradeAction action,
+                                                       const std::string& version) {
   DowngradeRequest request;
   request.set_action(action);
+  request.set_version(version);
+  return c.session().call(kDowngrade, request);
+}
+
+/// The errors have etcd's texts, which name no version. But the answer for the lowest target does.
+Outcome downgrade_failed(Context& c, const Status& status) {
+  Outcome outcome = c.failed(status);
+  if (status.message().find("downgrade job in progress") != std::string::npos)
+    outcome.hint = "Run `rallypoint downgrade cancel` first.";
+  if (status.message().find("downgrade target version") == std::string::npos) return outcome;
+  const auto lowest = call_downgrade(c, DowngradeRequest::VALIDATE, text_of(ClusterVersion::k1));
+  if (!lowest.is_ok() && lowest.status().code() != Code::kInvalidArgument) return outcome;
+  const std::string current = lowest.is_ok() ? lowest->version() : text_of(ClusterVersion::k1);
+  std::string targets;
+  for (auto number = static_cast<uint32_t>(cluster_version_of(current).value_or(kNewestClusterVersion));
+       --number > 0;)
+    targets += (targets.empty() ? "" : ", ") + text_of(static_cast<ClusterVersion>(number));
+  outcome.hint = targets.empty() ? "The cluster has version 1.0, which is the lowest."
+                                 : fmt::format("The cluster has version {}, so the valid targets are {}. {}",
+                                               current, targets, kVersions);
+  return outcome;
+}
+
+Outcome change(Context& c, DowngradeRequest::DowngradeAction action, const std::string& name) {
   const size_t wanted = action == DowngradeRequest::CANCEL ? 0 : 1;
   if (c.arguments.size() != wanted)
     return Outcome::bad_arguments(wanted == 0 ? "too many arguments" : "TARGET_VERSION not provided",
                                   kVersions);
-  if (wanted != 0) request.set_version(c.arguments[0]);
-  auto response = c.session().call(kDowngrade, request);
-  if (!response.is_ok()) return c.failed(response.status());
+  const std::string target = wanted == 0 ? "" : c.arguments[0];
+  auto response = call_downgrade(c, wanted == 0 ? action : DowngradeRequest::VALIDATE, target);
+  if (!response.is_ok()) return downgrade_failed(c, response.status());
+  const auto from = cluster_version_of(response->version());
+  const auto to = cluster_version_of(target);
+  if (from && to) print_downgrade_losses(c, *from, *to);
+  if (action == DowngradeRequest::ENABLE) response = call_downgrade(c, action, target);
+  if (!response.is_ok()) return downgrade_failed(c, response.status());
   fmt::print(c.out, "Downgrade {} success, cluster version {}\n", name, response->version());
   return {};
 }
@@ -71,7 +136,7 @@ Run declare_downgrade_cancel(CLI::App&) {
 
 std::vector<Command> downgrade_commands() {
   return {
-      {"downgrade validate", "<version>", "Checks whether a downgrade is possible.", kVersions,
+      {"downgrade validate", "<version>", "Checks a downgrade, and lists what it would delete.", kVersions,
        "rallypoint downgrade validate 1.0", declare_downgrade_validate, "Cluster"},
       {"downgrade enable", "<version>", "Prepares the members for an older release.",
        "Waits until all members are ready. The newer version comes back when all members run the newer "

@@ -129,6 +129,26 @@ void Quotas::clear() {
   link_nested();
 }
 
+void Quotas::suspend() {
+  for (const auto& [prefix, quota] : quotas_)
+    rows_.put(std::string(rows::kSuspendedQuota) + prefix, encode_quota_limits(quota.limit));
+}
+
+Status Quotas::resume(const storage::EngineView& view, const QuotaSources& sources) {
+  bool is_intact = true;
+  RALLY_RETURN_IF_ERROR(
+      view.scan(rows::kSuspendedQuota, rows::end_of(rows::kSuspendedQuota), [&](auto key, auto value) {
+        v1::SetQuotaRequest request;
+        is_intact = request.ParseFromArray(value.data(), static_cast<int>(value.size()));
+        request.set_prefix(std::string(key.substr(rows::kSuspendedQuota.size())));
+        if (is_intact && !quotas_.contains(request.prefix()) && quotas_.size() < kQuotasMax)
+          is_intact = set(request, sources).is_ok();
+        rows_.erase(std::string(key));
+        return is_intact;
+      }));
+  return is_intact ? Status::ok() : Status::data_loss("a suspended quota of the state is malformed");
+}
+
 void Quotas::link_nested() {
   last_found_ = nullptr;
   Quota* previous = nullptr;

@@ -109,6 +109,10 @@ class Quotas {
   Status set(const v1::SetQuotaRequest& request, const QuotaSources& sources);
   /// Removes all, for a downgrade.
   void clear();
+  /// Call this before clear(). It copies the limits to rows that no older release reads or counts.
+  void suspend();
+  /// Sets the suspended quotas again, unless their prefix has got a new one. The sources must be loaded.
+  Status resume(const storage::EngineView& view, const QuotaSources& sources);
   void collect_changes(storage::WriteBatch& batch) { batch.append(std::move(rows_)); }
   /// 0 without quotas.
   [[nodiscard]] uint64_t digest() const;

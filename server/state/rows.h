@@ -18,6 +18,7 @@ inline constexpr std::string_view kSession = "1s";     ///< + id: pb::Session
 inline constexpr std::string_view kAlarm = "1a";       ///< + member id + type: "a" raised by the quota, "m" by hand
 inline constexpr std::string_view kKeptAnswer = "1i";  ///< + serial number: pb::KeptAnswer
 inline constexpr std::string_view kQuota = "1q";       ///< + prefix: v1::SetQuotaRequest; since cluster version 5
+inline constexpr std::string_view kSuspendedQuota = "1p";  ///< like kQuota, after a downgrade; releases below version 6 only carry it along
 inline constexpr std::string_view kDroppedAnswers = "1d";  ///< one row: pb::DroppedAnswers; since cluster version 2
 
 /// The prefix with a big-endian number behind it, so that rows lie in the order of the number.

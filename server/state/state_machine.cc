@@ -1,6 +1,7 @@
 #include "server/state/state_machine.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
@@ -301,11 +302,18 @@ rendezvous::Moment StateMachine::moment(const raft::Entry& entry) const {
 /// What stands in the engine is read again, so that a state is the same whether its member was restarted since or not.
 Status StateMachine::change_version(ClusterVersion version) {
   RALLY_RETURN_IF_ERROR(write_batch());
-  version_ = version;
+  // Only at version 6 do all members know suspended quotas. Others would apply this entry differently.
+  const bool was_at_6 = std::exchange(version_, version) >= ClusterVersion::k6;
+  if (was_at_6 && version < ClusterVersion::k5) {
+    quotas_.suspend();
+    dirty_ = true;  // The same entry may raise the version again.
+  }
   if (version < ClusterVersion::k5) quotas_.clear();
   v3_->set_version(version, time_.cluster_time);
   rally_.set_version(version);
-  return rally_.load(*engine_);
+  RALLY_RETURN_IF_ERROR(rally_.load(*engine_));
+  if (was_at_6 || version < ClusterVersion::k6) return Status::ok();
+  return quotas_.resume(*engine_, {v3_->keyspace(), tree_, rally_});
 }
 
 ClusterVersion StateMachine::version_of(NodeId node) const {

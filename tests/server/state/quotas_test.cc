@@ -215,7 +215,7 @@ TEST(Quotas, TheCountedUseEqualsARecountAndAllMembersDecideAlike) {
   EXPECT_LT(refusals, 3000);
 }
 
-TEST(Quotas, TheyAreInTheDigestAndADowngradeRemovesThem) {
+TEST(Quotas, TheyAreInTheDigestAndADowngradeFromVersion5RemovesThem) {
   Replica with, without;
   ASSERT_EQ(with.write(set_quota("/a/", "keys: 0")), Status::ok());
   ASSERT_EQ(without.write(set_quota("/a/", "remove: true")).code(), Code::kNotFound);
