@@ -54,8 +54,16 @@ constexpr uint64_t kSyncedPieceBytes = 256 << 10;
 constexpr std::chrono::milliseconds kDefragmentPoll{5};
 /// It ends when less than this is free, or less than half of what was free before it: the log must never find the disk full.
 constexpr uint64_t kDefragmentKeptBytes = 256 << 20;
+/// It compacts so much at a time that the free space would hold this many copies.
+constexpr uint64_t kPiecesPerFreeSpace = 8;
 /// It copies the large values only if more than one part in so many of their files is unused.
 constexpr uint64_t kUnusedBlobShare = 50;
+/// After so many passes over a part of them, it leaves the rest.
+constexpr int kBlobPassesMax = 64;
+
+/// On a small disk, a memtable or table is at most one part in so many of the disk, and a compaction takes a few of them. So the space
+/// that a member keeps free suffices for the next flush, and for the copies with which deleted rows are dropped.
+constexpr uint64_t kTablesPerDisk = 256, kTablesPerCompaction = 4, kTableBytesMin = 512 << 10;
 
 /// An empty file beside the tables, because RocksDB takes no writes after it has met damage itself.
 constexpr const char* kDamageNote = "/DAMAGE_SEEN";
@@ -139,6 +147,12 @@ rocksdb::Status with_yields(const std::function<rocksdb::Status()>& work) {
   return done.get();
 }
 
+uint64_t table_bytes_max(const std::string& directory) {
+  std::error_code unknown;  // Then the result is the largest number.
+  const uint64_t total = std::filesystem::space(std::filesystem::path(directory).parent_path(), unknown).capacity;
+  return std::max((total == 0 ? UINT64_MAX : total) / kTablesPerDisk, kTableBytesMin);
+}
+
 rocksdb::Options make_options(const std::string& directory, const RocksOptions& options) {
   rocksdb::Options rocks;
   rocks.env = private_files_environment();
@@ -152,7 +166,10 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   // Each new table has meta rows and the newest history, so it overlaps all of level 1. That level is small, and the history has
   // tables of its own there, which move down without being written again.
   rocks.max_bytes_for_level_base = 8 * options.memtable_bytes;
-  rocks.target_file_size_base = 16 * options.memtable_bytes;
+  const uint64_t table_bytes = table_bytes_max(directory);
+  rocks.target_file_size_base = std::min<uint64_t>(16 * options.memtable_bytes, table_bytes);
+  rocks.max_compaction_bytes = std::min(25 * rocks.target_file_size_base, kTablesPerCompaction * table_bytes);  // 25 is the default.
+  rocks.blob_file_size = std::min(rocks.blob_file_size, table_bytes);
   if (options.history_prefix) rocks.sst_partitioner_factory = std::make_shared<HistoryTables>(*options.history_prefix);
   // Newer versions of RocksDB have another default, with which they rearrange the levels of existing data at the start.
   rocks.level_compaction_dynamic_level_bytes = false;
@@ -194,6 +211,30 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   rocks.max_file_opening_threads = 1;  // It opens only a few tables at the start, and ThreadSanitizer misreads its 16 threads.
   rocks.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));
   return rocks;
+}
+
+/// A compaction deletes its inputs after it has reported its end, and one that was ended early leaves its outputs. No other call
+/// looks for both and waits until they are gone.
+rocksdb::Status delete_unused_files(rocksdb::DB& db) {
+  rocksdb::VectorLogPtr none;
+  return db.GetSortedWalFiles(none);
+}
+
+/// Given all keys at once, RocksDB may copy a whole level before it deletes a table.
+rocksdb::Status compact_in_pieces(rocksdb::DB& db, const rocksdb::CompactRangeOptions& options, uint64_t piece_bytes) {
+  std::vector<rocksdb::LiveFileMetaData> tables;
+  db.GetLiveFilesMetaData(&tables);
+  std::ranges::sort(tables, {}, &rocksdb::LiveFileMetaData::largestkey);
+  rocksdb::Slice from;
+  uint64_t bytes = 0;
+  for (const rocksdb::LiveFileMetaData& table : tables) {
+    if ((bytes += table.size) < piece_bytes) continue;
+    const rocksdb::Slice to(table.largestkey);
+    if (rocksdb::Status status = db.CompactRange(options, &from, &to); !status.ok()) return status;
+    from = to;
+    bytes = 0;
+  }
+  return db.CompactRange(options, from.empty() ? nullptr : &from, nullptr);
 }
 
 rocksdb::ReadOptions read_options(const rocksdb::Snapshot* snapshot = nullptr) {
@@ -361,15 +402,20 @@ Result<std::optional<std::string>> RocksEngine::get_persisted(std::string_view k
 Status RocksEngine::defragment(const std::function<bool()>& is_cancelled) {
   RALLY_RETURN_IF_ERROR(wait_for_views(is_cancelled));
   // Only this pass shows which large values are unused. It removes the files that hold no others.
-  RALLY_RETURN_IF_ERROR(compact_all(/*moves_large_values=*/false, is_cancelled));
-  uint64_t all = 0, unused = 0;
-  db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileSize, &all);
-  db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileGarbageSize, &unused);
-  if (unused > all / kUnusedBlobShare) RALLY_RETURN_IF_ERROR(compact_all(/*moves_large_values=*/true, is_cancelled));
+  RALLY_RETURN_IF_ERROR(compact_all(/*moved_share=*/0, is_cancelled));
+  for (int pass = 0; pass < kBlobPassesMax; ++pass) {
+    uint64_t all = 0, unused = 0;
+    db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileSize, &all);
+    db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileGarbageSize, &unused);
+    if (unused <= all / kUnusedBlobShare) break;
+    // If the disk has no room for a copy of all large values, each pass moves only those in the oldest files.
+    const uint64_t free = free_bytes(), room = free - std::min(kDefragmentKeptBytes, free / 3 * 2);
+    const bool fits = all - unused <= room;
+    RALLY_RETURN_IF_ERROR(compact_all(fits ? 1 : static_cast<double>(room) / static_cast<double>(all), is_cancelled));
+    if (fits) break;
+  }
   RALLY_RETURN_IF_ERROR(wait_for_views(is_cancelled));  // A scan keeps the files with which it began.
-  // A compaction deletes its inputs after it has reported its end. No other call waits for that.
-  rocksdb::VectorLogPtr none;
-  return from_rocks(db_->GetSortedWalFiles(none), directory_);
+  return from_rocks(delete_unused_files(*db_), directory_);
 }
 
 Status RocksEngine::wait_for_views(const std::function<bool()>& is_cancelled) {
@@ -382,13 +428,13 @@ Status RocksEngine::wait_for_views(const std::function<bool()>& is_cancelled) {
   return Status::ok();
 }
 
-Status RocksEngine::compact_all(bool moves_large_values, const std::function<bool()>& is_cancelled) {
+Status RocksEngine::compact_all(double moved_share, const std::function<bool()>& is_cancelled) {
   rocksdb::CompactRangeOptions options;
   options.exclusive_manual_compaction = false;
   options.bottommost_level_compaction = rocksdb::BottommostLevelCompaction::kForceOptimized;
   options.blob_garbage_collection_policy =
-      moves_large_values ? rocksdb::BlobGarbageCollectionPolicy::kForce : rocksdb::BlobGarbageCollectionPolicy::kDisable;
-  options.blob_garbage_collection_age_cutoff = 1;
+      moved_share > 0 ? rocksdb::BlobGarbageCollectionPolicy::kForce : rocksdb::BlobGarbageCollectionPolicy::kDisable;
+  options.blob_garbage_collection_age_cutoff = moved_share;
   const uint64_t free_before = free_bytes();
   const auto reason_to_end = [&] {
     if (is_cancelled()) return defragment_cancelled();
@@ -397,13 +443,14 @@ Status RocksEngine::compact_all(bool moves_large_values, const std::function<boo
                                       " MiB that are free in " + directory_ + " are not enough; free space on this disk, or delete and compact more keys");
   };
   RALLY_RETURN_IF_ERROR(reason_to_end());
-  std::future<rocksdb::Status> compacted = std::async(std::launch::async, [&] { return db_->CompactRange(options, nullptr, nullptr); });
+  std::future<rocksdb::Status> compacted = std::async(std::launch::async, [&] { return compact_in_pieces(*db_, options, free_before / kPiecesPerFreeSpace); });
   do {
     const Status reason = reason_to_end();
     if (reason.is_ok()) continue;
     db_->DisableManualCompaction();
     compacted.wait();
     db_->EnableManualCompaction();
+    (void)delete_unused_files(*db_);
     return reason;
   } while (compacted.wait_for(kDefragmentPoll) != std::future_status::ready);
   return from_rocks(compacted.get(), directory_);
@@ -448,7 +495,8 @@ Result<std::shared_ptr<Engine>> open_rocks_engine(const std::string& directory) 
 
 std::function<Result<std::shared_ptr<Engine>>(const std::string&)> rocks_engine_opener(size_t cache_bytes) {
   return [cache_bytes](const std::string& directory) -> Result<std::shared_ptr<Engine>> {
-    auto engine = RocksEngine::open(directory, {.block_cache_bytes = cache_bytes, .history_prefix = 'k'});  // storage/mvcc/row.h
+    const size_t memtable_bytes = std::min<uint64_t>(RocksOptions().memtable_bytes, table_bytes_max(directory));
+    auto engine = RocksEngine::open(directory, {.memtable_bytes = memtable_bytes, .block_cache_bytes = cache_bytes, .history_prefix = 'k'});  // storage/mvcc/row.h
     if (!engine.is_ok()) return engine.status();
     return std::shared_ptr<Engine>(std::move(*engine));
   };

@@ -69,7 +69,8 @@ class RocksEngine final : public Engine {
   Status scan_with(const rocksdb::ReadOptions& options, std::string_view from, std::string_view to, const Visitor& visit) const;
   /// Waits until the views that exist now are gone.
   Status wait_for_views(const std::function<bool()>& is_cancelled);
-  Status compact_all(bool moves_large_values, const std::function<bool()>& is_cancelled);
+  /// It also copies the large values out of the oldest `moved_share` of their files.
+  Status compact_all(double moved_share, const std::function<bool()>& is_cancelled);
   Status adjust_garbage_collection();
   [[nodiscard]] uint64_t free_bytes() const;
 
