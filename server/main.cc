@@ -196,15 +196,13 @@ int main(int argc, char** argv) {
   const Result<std::string> join_secret = read_join_secret(options, secret_warnings);
   for (const std::string& warning : secret_warnings) log_warning(warning);
   if (!join_secret.is_ok()) return fail(join_secret.status());
-  const Result<unsigned> wanted_size = read_wanted_size(options);
-  if (!wanted_size.is_ok()) return fail(wanted_size.status());
   const auto users = read_users_from_files(options);
   if (!users.is_ok()) return fail(users.status());
   storage::PosixFileSystem file_system;
   const auto lock = DirectoryLock::create(file_system, options.data_dir);
   if (!lock.is_ok()) return fail(lock.status());
   if (Status status = import_from_etcdutl(options, file_system); !status.is_ok()) return fail(status);
-  Supervisor supervisor(options, file_system, *tls, stop_signals, *join_secret, *wanted_size);
+  Supervisor supervisor(options, file_system, *tls, stop_signals, *join_secret);
   for (;;)
     if (const auto exit_code = run_node(options, file_system, *tls, *users, supervisor)) return *exit_code;
 }

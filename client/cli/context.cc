@@ -64,6 +64,7 @@ constexpr std::pair<std::string_view, std::string_view> kRemedies[] = {
      "{0}cacert must name the CA of the members. If they require a client certificate, add {0}cert and "
      "{0}key."},
     {"space exceeded",
+     "The quota is full, or the disks that `rallypoint status` names. "
      "Delete unneeded keys, then run: rallypoint compact <revision>; rallypoint defrag; rallypoint alarm "
      "disarm"},
     {"has been compacted", "The history of that revision was discarded. Use a newer revision."},

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <utility>
 
 #include "raft/base/cluster_id.h"
 #include "raft/base/server_bug.h"
@@ -38,6 +39,20 @@ bool has_only_local_urls(const ListedMember& member) {
 
 size_t count_without_learners_by_choice(const raft::Membership& membership) {
   return membership.voters.size() + membership.returning.size();
+}
+
+bool is_displaced(const pb::ClusterInfo& info, const std::string& name) {
+  return std::ranges::find(info.displaced(), name) != info.displaced().end();
+}
+
+/// Edits the ClusterInfo that takes effect with the change.
+template <class Edit>
+raft::ChangeMembership with_edited_info(raft::ChangeMembership change, const Edit& edit) {
+  pb::ClusterInfo info;
+  RALLY_CHECK(info.ParseFromString(change.context.to_string()), "bytes", change.context.size());
+  edit(info);
+  change.context = encode(info);
+  return change;
 }
 
 }  // namespace
@@ -81,6 +96,12 @@ Status check_join_request(const pb::JoinRequest& request, bool is_tls, const Joi
   return Status::ok();
 }
 
+void SizeKeeper::set_own_size(unsigned size) {
+  has_size_file_ = true;
+  own_size_ = size;
+  wanted_ = 0;
+}
+
 void SizeKeeper::on_heard(NodeId member, Instant now) {
   contacts_[member] = {now, true};
 }
@@ -92,6 +113,7 @@ void SizeKeeper::on_elected(NodeId former, Instant now) {
       contact = {now, false};
   removal_planned_at_.reset();
   too_large_since_.reset();
+  wanted_ = 0;
 }
 
 void SizeKeeper::on_request(pb::JoinRequest request, Instant now) {
@@ -102,8 +124,9 @@ void SizeKeeper::on_request(pb::JoinRequest request, Instant now) {
 }
 
 Status SizeKeeper::check_addition(const raft::Membership& membership) const {
-  if (wanted_ == 0 || count_without_learners_by_choice(membership) < wanted_) return Status::ok();
-  return Status::failed_precondition("the cluster has its wanted size of " + std::to_string(wanted_) +
+  const unsigned size = std::max(own_size_, wanted_);
+  if (size == 0 || count_without_learners_by_choice(membership) < size) return Status::ok();
+  return Status::failed_precondition("the cluster has its wanted size of " + std::to_string(size) +
                                      "; raise the number in --wanted-size-file, or remove a member first");
 }
 
@@ -122,7 +145,21 @@ bool SizeKeeper::is_gone(NodeId member, Instant now) const {
   return member != self_ && now - contacts_.at(member).last >= election_timeouts(kGoneElectionTimeouts);
 }
 
-std::optional<SizeKeeper::Step> SizeKeeper::next_step(const StateMachine& machine, Instant now) {
+bool SizeKeeper::is_silent(NodeId member, Instant now) const {
+  const auto contact = contacts_.find(member);
+  return member != self_ &&
+         (contact == contacts_.end() || now - contact->second.last >= election_timeouts(2));
+}
+
+/// A replacement changes the number of members for a while. That must not change the size, also if the own
+/// file is stale or no majority reports one.
+void SizeKeeper::choose_size(unsigned members, unsigned size_of_majority) {
+  const unsigned allowed = size_of_majority != 0 ? size_of_majority : wanted_ != 0 ? wanted_ : members;
+  wanted_ = std::max(own_size_, std::min(allowed, std::max(members, wanted_)));
+}
+
+std::optional<SizeKeeper::Step> SizeKeeper::next_step(const StateMachine& machine, unsigned size_of_majority,
+                                                      Instant now) {
   const raft::Membership& membership = machine.applied().membership;
   const pb::ClusterInfo info = named_cluster_info_of(machine);
   std::erase_if(contacts_,
@@ -142,6 +179,7 @@ std::optional<SizeKeeper::Step> SizeKeeper::next_step(const StateMachine& machin
     if (!is_learner_by_choice(membership, NodeId(member.id()))) counted.push_back(&member);
   }
   std::ranges::stable_sort(counted, comes_before, &ListedMember::name);
+  if (has_size_file_) choose_size(static_cast<unsigned>(counted.size()), size_of_majority);
 
   const std::optional<Instant> planned_before = removal_planned_at_;
   std::optional<Step> step;
@@ -178,7 +216,7 @@ std::optional<SizeKeeper::Step> SizeKeeper::remove_surplus(const raft::Membershi
       2 * present > wanted_ || now - *too_large_since_ >= election_timeouts(kRescalingElectionTimeouts);
   for (auto member = kept.rbegin(); member != kept.rend() && may_choose_others; ++member)
     if (is_gone(id_of(*member), now))
-      return remove(membership, **member, reason + ", and it does not answer", now);
+      return remove(membership, **member, reason + ", and it does not answer", now, /*is_wanted=*/true);
   // A member that stays may be restarting or catching up. Until it votes, the others are needed.
   for (const ListedMember* member : kept)
     if (!is_present(id_of(member), now) || will_vote(membership, id_of(member))) return std::nullopt;
@@ -193,7 +231,7 @@ std::optional<SizeKeeper::Step> SizeKeeper::remove_surplus(const raft::Membershi
 /// Waits until a majority of the remaining voters has been heard since the removal was planned.
 std::optional<SizeKeeper::Step> SizeKeeper::remove(const raft::Membership& membership,
                                                    const ListedMember& member, const std::string& reason,
-                                                   Instant now) {
+                                                   Instant now, bool is_wanted) {
   if (!removal_planned_at_) removal_planned_at_ = now;
   size_t remaining = 0;
   size_t answering = 0;
@@ -203,7 +241,12 @@ std::optional<SizeKeeper::Step> SizeKeeper::remove(const raft::Membership& membe
     if (is_heard_since(voter.id, *removal_planned_at_)) ++answering;
   }
   if (2 * answering <= remaining) return std::nullopt;
-  return Step{plan_removal(membership, NodeId(member.id())),
+  const auto note_displaced = [&](pb::ClusterInfo& info) {
+    if (is_wanted && info.replaced() != member.id() && !is_displaced(info, member.name()) &&
+        std::cmp_less(info.displaced_size(), kMembersMax))
+      info.add_displaced(member.name());
+  };
+  return Step{with_edited_info(plan_removal(membership, NodeId(member.id())), note_displaced),
               "removes " + describe(member) + ", because " + reason};
 }
 
@@ -244,8 +287,14 @@ std::optional<SizeKeeper::Step> SizeKeeper::admit(const StateMachine& machine, c
   const auto is_replaceable = [&](const ListedMember* member) {
     return may_replace(applicant, *member, member == counted.back(), now);
   };
-  if (wanted_ != 0 && counted.size() >= wanted_ &&
-      (counted.size() > wanted_ || std::ranges::none_of(counted, is_replaceable)))
+  const bool is_full = wanted_ != 0 && counted.size() >= wanted_;
+  const auto replaced =
+      is_full ? std::find_if(counted.rbegin(), counted.rend(), is_replaceable) : counted.rend();
+  const bool was_displaced = is_displaced(info, joining.name());
+  // The last member is removed only when this one votes, so the exchange costs no quorum.
+  const bool gets_place_back =
+      is_full && was_displaced && comes_before(joining.name(), counted.back()->name());
+  if (is_full && (counted.size() > wanted_ || (replaced == counted.rend() && !gets_place_back)))
     return refuse(
         "the cluster has its wanted size of " + std::to_string(wanted_) +
         "; raise the number in --wanted-size-file of its members. To replace a member, stop that one "
@@ -259,7 +308,14 @@ std::optional<SizeKeeper::Step> SizeKeeper::admit(const StateMachine& machine, c
   added.set_id(id.value());
   added.set_name(joining.name());
   *added.mutable_peer_urls() = joining.peer_urls();
-  Step step{plan_addition(membership, added), "adds " + describe(added) + ", which asked to join"};
+  const auto note_addition = [&](pb::ClusterInfo& next) {
+    next.set_replaced(replaced == counted.rend() || gets_place_back ? 0 : (*replaced)->id());
+    next.clear_displaced();
+    for (const std::string& name : info.displaced())
+      if (was_displaced && name != joining.name()) next.add_displaced(name);
+  };
+  Step step{with_edited_info(plan_addition(membership, added), note_addition),
+            "adds " + describe(added) + ", which asked to join"};
   applicants_.erase(applicant.request.process());
   return step;
 }

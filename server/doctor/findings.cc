@@ -122,14 +122,16 @@ void add_size_findings(const std::vector<SizeFile>& files, v1::ExamineResponse& 
   for (const SizeFile& file : files) {
     if (!file.error.empty())
       check.add(v1::Finding::WARNING, *check.find(file.member_id), file.error + ".",
-                "Correct the file. The member cannot start again with it.");
+                "Correct the file. Until then, this member does not follow a new size.");
     if (file.size == 0) continue;
     sizes.insert(file.size);
     texts.push_back(fmt::format("{} has {}", check.name_of(file.member_id), file.size));
   }
   if (sizes.size() > 1)
-    check.add(v1::Finding::WARNING, fmt::format("The wanted sizes differ: {}.", fmt::join(texts, ", ")),
-              "Write the same number into each --wanted-size-file. A new leader follows its own file.");
+    check.add(
+        v1::Finding::WARNING, fmt::format("The wanted sizes differ: {}.", fmt::join(texts, ", ")),
+        "Write the same number into each --wanted-size-file. The cluster shrinks only if the leader and a "
+        "majority agree.");
   const auto voters = std::ranges::count_if(response.members(), &v1::ExaminedMember::is_voter);
   // This is normal while a cluster grows or shrinks.
   if (sizes.size() == 1 && voters != 0 && voters != *sizes.begin())

@@ -112,7 +112,7 @@ std::string check_disk(Check& check) {
                 *member,
                 fmt::format("only {} are free in {}, and it should have {}.",
                             bytes_text(report.disk_free_bytes()), report.data_dir(), bytes_text(needed)),
-                "Free or add disk space. A member stops when its disk is full.");
+                "Free or add disk space. Without room on a majority, writes that add data fail.");
   }
   return least == UINT64_MAX
              ? "The free disk space is not known."

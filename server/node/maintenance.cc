@@ -96,6 +96,7 @@ void Maintenance::on_defragmented(const Status& status) {
       fail(waiting.call, status);
     return true;
   });
+  if (!status.is_ok()) defragmentation_failed_at_ = replica_.now;
   if (!status.is_ok()) return log_warning("the defragmentation failed", {{"error", status}});
   log_info("defragmented", {{"bytes", replica_.machine->engine()->bytes_used()}});
   request_state_check();  // All data was written anew.

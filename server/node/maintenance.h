@@ -36,6 +36,15 @@ class Maintenance {
   /// Answers when the space of all that was deleted and compacted before the call is free. Only the client's
   /// own deadline applies, and the work goes on after it. Calls that wait together share one defragmentation.
   void defragment(const V3Defragment& request);
+  /// The same without a caller.
+  void request_defragmentation() {
+    wants_defragmentation_ = true;
+    defragmentation_failed_at_.reset();
+  }
+  /// Empty unless one has failed since the last request_defragmentation().
+  [[nodiscard]] std::optional<Instant> defragmentation_failed_at() const {
+    return defragmentation_failed_at_;
+  }
   void on_defragmented(const Status& status);
   void cancel(Call call);
   /// Fails the calls that wait for a defragmentation.
@@ -81,8 +90,9 @@ class Maintenance {
   bool has_rows_to_delete_ = false;
   std::vector<LeaderMove> moves_;
   std::vector<DefragmentCall> defragment_calls_;
-  bool wants_defragmentation_ = false;  ///< a call has come since the last one began
+  bool wants_defragmentation_ = false;  ///< a request has come since the last one began
   bool is_defragmenting_ = false;
+  std::optional<Instant> defragmentation_failed_at_;
   bool is_checking_state_ = false;
   bool is_check_urgent_;  ///< The start has not read the values, or a read has met damage.
   Instant state_check_due_;

@@ -12,6 +12,7 @@
 #include "server/startup/restore_check.h"
 #include "server/state/limit_list.h"
 #include "server/state/state_check.h"
+#include "server/system/disk_plan.h"
 
 namespace rallypoint::server {
 namespace {
@@ -25,6 +26,7 @@ constexpr size_t kCallersInNewsMax = 16;
 NodeSettings settings_from(const Options& options, const Identity& identity, const ClusterId& cluster_id, unsigned wanted_size, ApplyGuard* guard) {
   NodeSettings settings;
   settings.wanted_size = wanted_size;
+  settings.has_size_file = !options.wanted_size_file.empty();
   settings.guard = guard;
   settings.raft.id = identity.member;
   settings.raft.directory = identity.directory;
@@ -39,7 +41,7 @@ NodeSettings settings_from(const Options& options, const Identity& identity, con
   settings.compact_entries = options.snapshot_count;
   settings.keep_entries = std::max<uint64_t>(1, options.snapshot_count / 2);
   const MemoryPlan plan{options.memory_bytes};
-  settings.compact_bytes = plan.log_bytes;
+  settings.compact_bytes = std::min<uint64_t>(plan.log_bytes, DiskPlan::of(options.data_dir).log_bytes_max());
   settings.raft.held_log_bytes_max = plan.held_log_bytes;
   settings.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
   settings.requests.v3.reads.has_workers = true;
@@ -179,10 +181,12 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   loop_->mailbox().set_waker([&executor = shared_->executor()] {
     if (!executor.is_attached_thread()) executor.post([] {});
   });
+  disk_watcher_ = std::make_unique<DiskWatcher>(options_.data_dir, [this](DiskChanged disk) { loop_->mailbox().post(disk); });
 }
 
 Node::~Node() {
   stop();
+  disk_watcher_.reset();
   if (own_loop_) own_loop_->executor().discard_work();
 }
 
@@ -244,6 +248,7 @@ ClusterView Node::cluster_view() const {
   view.wanted_size = surroundings_.wanted_size;
   if (view.cluster_id == 0 && !surroundings_.advice.empty()) view.unhealthy_reason = surroundings_.advice;
   else if (!view.has_leader() || !surroundings_.advice.starts_with(kNoLeaderAdvice)) view.advice = surroundings_.advice;
+  if (view.advice.empty()) view.advice = disk_watcher_->advice();
   if (options_.requires_authentication() && view.has_leader() && view.unhealthy_reason.empty())
     if (const auto policy = auth_policy(); policy == nullptr || !policy->enabled) view.unhealthy_reason = kAuthenticationPending;
   return view;

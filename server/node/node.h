@@ -12,6 +12,7 @@
 #include "server/protocol/api.h"
 #include "server/backups/backup_thread.h"
 #include "server/doctor/doctor.h"
+#include "server/node/disk_watcher.h"
 #include "server/node/engine_worker.h"
 #include "server/node/node_loop.h"
 #include "server/node/shared_loop.h"
@@ -100,6 +101,7 @@ class Node final : public Backend, public TransportHandler {
   ReadWorkers read_workers_{std::clamp(planned_threads(options_), 2U, 16U)};
   std::unique_ptr<EngineWorker> engine_worker_;  ///< from start() to stop()
   std::unique_ptr<BackupThread> backups_;
+  std::unique_ptr<DiskWatcher> disk_watcher_;  ///< after loop_, to which it posts
   std::atomic<uint64_t> batches_submitted_ = 0;
   ClusterFacts first_facts_;
   pb::ClusterAnswer::Progress progress_at_start_;

@@ -35,6 +35,7 @@ enum PeerAppType : uint8_t {
   kLighthouseQuestions = 10,
   kLighthouseAnswers = 11,
   kRestartNotice = 12,
+  kMemberCondition = 13,
 };
 
 struct PeerApp {
@@ -59,6 +60,14 @@ struct JoinRequested {
 struct WantedSize {
   unsigned members = 0;
 };
+/// The free space of the data disk has crossed a limit (server/system/disk_plan.h).
+struct DiskChanged {
+  bool is_full = false;          ///< less than the reserve is free
+  bool has_room_to_work = true;  ///< enough is free for a defragmentation to begin
+  uint64_t free_bytes = 0;       ///< only of a full disk, in whole MiB
+
+  bool operator==(const DiskChanged&) const = default;
+};
 /// The snapshotter has loaded a snapshot from the leader. The log already begins after it.
 struct SnapshotInstalled {
   std::unique_ptr<StateMachine> machine;
@@ -79,10 +88,10 @@ struct Defragmented {
 /// Ends the loop. A leader first tries to transfer leadership.
 struct Shutdown {};
 
-using NodeEvent =
-    std::variant<std::vector<Request>, std::vector<raft::Message>, PeerApp, PeerLost, PeerRemovedUs,
-                 raft::Persisted, SnapshotInstalled, raft::SnapshotReady, raft::SnapshotBytes, SnapshotPart,
-                 SnapshotFailed, StateChecked, Defragmented, JoinRequested, WantedSize, ReadTask, Shutdown>;
+using NodeEvent = std::variant<std::vector<Request>, std::vector<raft::Message>, PeerApp, PeerLost,
+                               PeerRemovedUs, raft::Persisted, SnapshotInstalled, raft::SnapshotReady,
+                               raft::SnapshotBytes, SnapshotPart, SnapshotFailed, StateChecked, Defragmented,
+                               JoinRequested, WantedSize, DiskChanged, ReadTask, Shutdown>;
 
 /// All are called on the loop's thread. Unless a comment says otherwise, they must be set and must not block.
 struct NodeCallbacks {

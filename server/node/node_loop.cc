@@ -55,12 +55,13 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
       view_(replica_, requests_, digests_, log_compactor_, membership_.size_keeper()),
       proposer_(replica_, requests_, time_keeper_),
       applier_(replica_, {requests_, membership_.requests(), digests_, time_keeper_, log_compactor_, view_}),
-      peers_(replica_, requests_, proposer_, membership_, digests_, [this] { process_output(); }),
+      peers_(replica_, requests_, proposer_, membership_, conditions_, digests_,
+             [this] { process_output(); }),
       maintenance_(replica_, requests_, view_),
       ticks_(settings.tick, settings.raft.heartbeat_ticks, replica_.now),
       leader_seen_at_(replica_.now) {
   replica_.machine->set_guard(settings.guard);
-  membership_.size_keeper().set_wanted_size(settings.wanted_size);
+  if (settings.has_size_file || settings.wanted_size != 0) set_wanted_size(settings.wanted_size);
   requests_.set_interceptor([this](const Request& request) { return try_handle(request); });
   requests_.start(settings.raft, replica_.core, {*replica_.machine, replica_.now, replica_.position()});
   view_.publish();
@@ -159,6 +160,9 @@ void NodeLoop::tick(Instant last_active) {
   }
   membership_.requests().tick(now);
   peers_.exchange_digests();
+  disk_guard_.tick();
+  peers_.send_condition();
+  if (elapsed.every(kSecondTicks)) peers_.compare_sizes();
   maintenance_.propose_auto_compaction();
   if (replica_.is_established_leader()) {
     // Only at cluster version 1 does the lessor count time by itself.
@@ -168,7 +172,8 @@ void NodeLoop::tick(Instant last_active) {
     requests_.lease_coordinator().tick(machine, now, replica_.soft.term);
     requests_.agent_liveness().tick(machine.rally().runs(), requests_.proposals(), now,
                                     time_keeper_.cluster_time(now), replica_.soft.term);
-    if (elapsed.every(kTenthOfSecondTicks)) requests_.v3().clear_quota_alarm(machine, now);
+    if (elapsed.every(kTenthOfSecondTicks) && !disk_guard_.stops_growth())
+      requests_.v3().clear_quota_alarm(machine, now);
     if (elapsed.every(kTenthOfSecondTicks)) keep_size();
   }
   tick_snapshots(elapsed);
@@ -192,11 +197,17 @@ void NodeLoop::tick_snapshots(const TickPlanner::Elapsed& elapsed) {
     replica_.core.step(raft::TransferLeadership{NodeId()});
 }
 
+void NodeLoop::set_wanted_size(unsigned size) {
+  conditions_.own().set_wanted_size(size);
+  membership_.size_keeper().set_own_size(size);
+}
+
 void NodeLoop::keep_size() {
   SizeKeeper& keeper = membership_.size_keeper();
   const bool is_changing = replica_.core.membership() != replica_.machine->applied().membership;
   if (keeper.is_idle() || is_changing || shutdown_deadline_) return;
-  std::optional<SizeKeeper::Step> step = keeper.next_step(*replica_.machine, replica_.now);
+  const unsigned size = conditions_.size_of_majority(replica_.core.membership(), replica_.now);
+  std::optional<SizeKeeper::Step> step = keeper.next_step(*replica_.machine, size, replica_.now);
   if (!step) return;
   log_info("the leader " + step->text);
   replica_.core.step(std::move(step->event));
@@ -295,7 +306,7 @@ bool NodeLoop::try_handle(const Request& request) {
     requests_.replies().fail(call->call, crashing_request_error(), replica_.position());
   } else {
     if (const auto* cancellation = std::get_if<CancelCall>(&request)) maintenance_.cancel(cancellation->call);
-    return false;
+    return disk_guard_.refuse_growth(request);
   }
   return true;
 }
@@ -436,6 +447,7 @@ void NodeLoop::on_soft_state(const raft::SoftState& state) {
     view_.count_new_leader();
     time_keeper_.on_new_leader(replica_);
     digests_.leader_changed();
+    conditions_.send_again();
     proposer_.on_new_leader();
     membership_.requests().send_again();
     proposer_.propose();

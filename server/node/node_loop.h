@@ -21,6 +21,7 @@
 #include <vector>
 
 #include "server/node/applier.h"
+#include "server/node/disk_guard.h"
 #include "server/node/load_meter.h"
 #include "server/node/log_compactor.h"
 #include "server/node/maintenance.h"
@@ -84,6 +85,7 @@ class NodeLoop {
   void handle_events(std::vector<NodeEvent> events);
   void tick(Instant last_active);
   void tick_snapshots(const TickPlanner::Elapsed& elapsed);
+  void set_wanted_size(unsigned size);
   void keep_size();
   void replicate();
   void serve_reads();
@@ -115,7 +117,8 @@ class NodeLoop {
   void handle(StateChecked& checked) { maintenance_.on_state_checked(checked.status); }
   void handle(Defragmented& defragmented) { maintenance_.on_defragmented(defragmented.status); }
   void handle(JoinRequested& join);
-  void handle(WantedSize& size) { membership_.size_keeper().set_wanted_size(size.members); }
+  void handle(WantedSize& size) { set_wanted_size(size.members); }
+  void handle(DiskChanged& disk) { disk_guard_.on_disk_changed(disk); }
   void handle(ReadTask& task) {
     requests_.long_reads().on_task_done(std::move(task), {machine(), {}, replica_.position(), {}});
   }
@@ -140,6 +143,7 @@ class NodeLoop {
   Replica replica_;
   Requests requests_;
   MembershipCoordinator membership_;
+  MemberConditions conditions_{id(), replica_.settings.election_timeout()};
   DigestChecker digests_;
   LogCompactor log_compactor_;
   ViewPublisher view_;
@@ -147,6 +151,7 @@ class NodeLoop {
   Applier applier_;
   PeerMessages peers_;
   Maintenance maintenance_;
+  DiskGuard disk_guard_{replica_, requests_, conditions_, membership_.size_keeper(), maintenance_};
   TickPlanner ticks_;
   SlicePacer pacer_;
   LoadMeter load_;

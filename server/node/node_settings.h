@@ -17,9 +17,10 @@ namespace rallypoint::server {
 
 struct NodeSettings {
   raft::Config raft;
-  uint64_t seed = 0;          ///< seeds the election jitter
-  ClusterId cluster_id = {};  ///< 0 while the process has no identity
-  unsigned wanted_size = 0;   ///< until a WantedSize event; 0 = none
+  uint64_t seed = 0;           ///< seeds the election jitter
+  ClusterId cluster_id = {};   ///< 0 while the process has no identity
+  unsigned wanted_size = 0;    ///< until a WantedSize event; 0 = none
+  bool has_size_file = false;  ///< It matters only without a size: then the file is damaged.
   Duration tick = Duration::millis(10);
 
   /// The log is compacted after this many entries (--snapshot-count).

@@ -3,6 +3,12 @@
 #include "server/obs/logging.h"
 
 namespace rallypoint::server {
+namespace {
+
+/// The size files differ for a moment whenever an operator changes them.
+constexpr uint64_t kSizeWarningDelaySeconds = 2;
+
+}  // namespace
 
 void PeerMessages::receive(const PeerApp& message) {
   switch (message.type) {
@@ -11,6 +17,8 @@ void PeerMessages::receive(const PeerApp& message) {
                                                       replica_.position());
     case kRestartNotice:
       return restart_.on_notice(message.from, message.payload, replica_.now);
+    case kMemberCondition:
+      return conditions_.on_report(message.from, message.payload, replica_.now);
     case kAgentReportAll:
       return requests_.agent_liveness().report_all();
     case kLighthouseAnswers:
@@ -134,6 +142,27 @@ void PeerMessages::serve_lighthouses() {
     else
       replica_.callbacks.send_app(to, kLighthouseAnswers, std::move(answers));
   }
+}
+
+void PeerMessages::send_condition() {
+  const std::optional<Bytes> report = conditions_.take_due(replica_.now);
+  if (!report) return;
+  const raft::Membership& membership = replica_.core.membership();
+  for (const auto* members : {&membership.voters, &membership.learners})
+    for (const raft::Member& member : *members)
+      if (member.id != replica_.id()) replica_.callbacks.send_app(member.id, kMemberCondition, *report);
+}
+
+void PeerMessages::compare_sizes() {
+  const std::string text =
+      replica_.has_leader() ? conditions_.describe_disagreement(*replica_.machine, replica_.now) : "";
+  if (std::exchange(disagreement_, text) != text) disagreement_seconds_ = 0;
+  if (text.empty() || disagreement_seconds_++ != kSizeWarningDelaySeconds) return;
+  log_warning(
+      "the wanted sizes differ, and the cluster shrinks only if the leader and a majority agree; write the "
+      "same "
+      "number into each --wanted-size-file, and start or upgrade members that report none",
+      {{"sizes", text}});
 }
 
 void PeerMessages::exchange_digests() {

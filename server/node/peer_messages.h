@@ -6,8 +6,10 @@
 #pragma once
 
 #include <functional>
+#include <string>
 #include <utility>
 
+#include "server/coordination/member_conditions.h"
 #include "server/coordination/membership_coordinator.h"
 #include "server/coordination/restart_election.h"
 #include "server/node/proposer.h"
@@ -19,11 +21,12 @@ class PeerMessages {
  public:
   /// `process_output` must handle all pending output of the core.
   PeerMessages(Replica& replica, Requests& requests, Proposer& proposer, MembershipCoordinator& membership,
-               DigestChecker& digests, std::function<void()> process_output)
+               MemberConditions& conditions, DigestChecker& digests, std::function<void()> process_output)
       : replica_(replica),
         requests_(requests),
         proposer_(proposer),
         membership_(membership),
+        conditions_(conditions),
         digests_(digests),
         process_output_(std::move(process_output)) {}
 
@@ -39,6 +42,10 @@ class PeerMessages {
   void serve_lighthouses();
   /// Reports this member's digest. The leader also compares the reports.
   void exchange_digests();
+  /// Tells all members of this one's size file and disk.
+  void send_condition();
+  /// Logs a disagreement of the size files that lasts. Call this once a second.
+  void compare_sizes();
   /// Call this at each tick until the process has seen a leader.
   void elect_after_restart();
 
@@ -54,10 +61,13 @@ class PeerMessages {
   Requests& requests_;
   Proposer& proposer_;
   MembershipCoordinator& membership_;
+  MemberConditions& conditions_;
   DigestChecker& digests_;
   const std::function<void()> process_output_;
   RestartElection restart_;
   bool difference_logged_ = false;
+  std::string disagreement_;
+  uint64_t disagreement_seconds_ = 0;
 };
 
 }  // namespace rallypoint::server

@@ -10,7 +10,9 @@
 #include <utility>
 
 #include "server/config/cluster_options.h"
+#include "server/node/disk_watcher.h"
 #include "server/startup/peer_questions.h"
+#include "server/system/disk_plan.h"
 #include "storage/engine/rocks_engine.h"
 
 namespace rallypoint::server {
@@ -23,6 +25,8 @@ Lifecycle::Tools real_tools(storage::FileSystem& fs, const Options& options, std
   const MemoryPlan plan{options.memory_bytes};
   Storage kept{storage::rocks_engine_opener(plan.block_cache_bytes)};
   kept.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
+  kept.log.segment_bytes =
+      std::min(kept.log.segment_bytes, DiskPlan::of(options.data_dir).log_segment_bytes_max());
   const auto open_guard = [&fs, data_dir = options.data_dir]() -> Result<std::unique_ptr<ApplyGuard>> {
     auto guard = CrashGuard::open(fs, data_dir);
     if (!guard.is_ok()) return guard.status();
@@ -36,16 +40,16 @@ Lifecycle::Tools real_tools(storage::FileSystem& fs, const Options& options, std
 }  // namespace
 
 Supervisor::Supervisor(const Options& options, storage::FileSystem& fs, const MemberTls& tls,
-                       const sigset_t& stop_signals, std::string join_secret, unsigned wanted_size)
+                       const sigset_t& stop_signals, std::string join_secret)
     : options_(options),
       tls_(tls),
       join_secret_(std::move(join_secret)),
       lifecycle_(options, fs, real_tools(fs, options, join_secret_)),
       signals_(::signalfd(-1, &stop_signals, SFD_CLOEXEC | SFD_NONBLOCK)),
-      wakeups_(::eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
-      wanted_size_(wanted_size) {
+      wakeups_(::eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)) {
   RALLY_CHECK(signals_ >= 0 && wakeups_ >= 0, "errno", errno);
-  lifecycle_.set_wanted_size(wanted_size);
+  release_spare_file_if_needed(options.data_dir);
+  read_size();
 }
 
 Supervisor::~Supervisor() {
@@ -78,9 +82,11 @@ bool Supervisor::sleep(Duration time) {
 bool Supervisor::read_size() {
   const Result<unsigned> size = read_wanted_size(options_);
   if (std::exchange(size_error_, size.status()) != size.status() && !size.is_ok())
-    log_warning("the wanted size stays as it is", {{"size", wanted_size_}, {"error", size.status()}});
+    log_warning(wanted_size_ != 0 ? "the wanted size stays as it is"
+                                  : "this member has no wanted size until its file is corrected",
+                {{"size", wanted_size_}, {"error", size.status()}});
   if (!size.is_ok() || *size == wanted_size_) return false;
-  log_info("the wanted size has changed", {{"size", *size}});
+  log_info(wanted_size_ != 0 ? "the wanted size has changed" : "the wanted size is known", {{"size", *size}});
   lifecycle_.set_wanted_size(wanted_size_ = *size);
   return true;
 }
@@ -108,6 +114,7 @@ Result<Bootstrapped> Supervisor::prepare_node() {
     for (Duration pause; verdict.kind == Kind::kGoOn && lifecycle_.asks_first(clock_.monotonic());
          pause = lifecycle_.pause(clock_.monotonic())) {
       if (sleep(pause)) return Status(Code::kCancelled, "a signal has stopped the start");
+      read_size();
       verdict = ask_peers();
     }
     if (verdict.kind == Kind::kGoOn) return lifecycle_.take_node();
@@ -130,7 +137,7 @@ Lifecycle::Verdict Supervisor::watch(Node& node) {
     if (verdict.kind == Kind::kGoOn)
       node.describe(lifecycle_.description(), lifecycle_.advice(), lifecycle_.cluster_id());
     pause = node.has_news() ? Duration() : lifecycle_.pause(clock_.monotonic());
-    if (wanted_size_ != 0) pause = std::min(pause, kSizeFilePeriod);
+    if (!options_.wanted_size_file.empty()) pause = std::min(pause, kSizeFilePeriod);
   }
   node_ = nullptr;
   return verdict;

@@ -16,7 +16,7 @@ class Supervisor {
  public:
   /// All arguments must outlive it. The signals must be blocked in all threads.
   Supervisor(const Options& options, storage::FileSystem& fs, const MemberTls& tls,
-             const sigset_t& stop_signals, std::string join_secret, unsigned wanted_size);
+             const sigset_t& stop_signals, std::string join_secret);
   Supervisor(const Supervisor&) = delete;
   ~Supervisor();
 
@@ -46,7 +46,7 @@ class Supervisor {
   const int signals_;
   const int wakeups_;
   int signal_number_ = 0;
-  unsigned wanted_size_;
+  unsigned wanted_size_ = 0;  ///< 0 until the file has been read
   Status size_error_;
   Node* node_ = nullptr;  ///< during watch()
 };

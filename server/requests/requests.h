@@ -112,6 +112,7 @@ class Requests {
   /// Delivers the replies of this turn, in one batch for each net loop.
   void flush();
 
+  V2Requests& v2() { return v2_; }
   V3Requests& v3() { return v3_; }
   [[nodiscard]] const V3Requests& v3() const { return v3_; }
   RallyRequests& rally() { return rally_; }

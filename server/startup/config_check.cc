@@ -53,7 +53,11 @@ class ConfigCheck {
       if (key.is_ok() && !key->weakness().empty()) warnings.push_back(key->weakness());
     }
     add(read_join_secret(options_, warnings).status());
-    add(read_wanted_size(options_).status());
+    const Status size = read_wanted_size(options_).status();
+    if (!size.is_ok() && has_member_data(options_.data_dir))
+      warnings.push_back(size.message());  // Only an empty member needs the size to serve.
+    else
+      add(size);
   }
 
   void check_passwords() {

@@ -129,6 +129,7 @@ void Checker::on_received(Record& record, const raft::Message& message) {
 
 void Checker::check_election(Record& record, Term term) {
   record.elected_at = world_.now();
+  record.size_before_removal = 0;
   site_.say(record.machine, "leads in term ", term);
   Cluster& cluster = clusters_.at(record.cluster);
   const auto is_unproven = [&](const ForgetfulVote& vote) {
@@ -165,7 +166,7 @@ void Checker::on_join_request(Record& record, const pb::JoinRequest& request) {
   since = std::max(since, world_.now() - Duration::millis(static_cast<int64_t>(request.waited_ms())));
 }
 
-void Checker::check_change(const Record& record, const raft::Membership& after) {
+void Checker::check_change(Record& record, const raft::Membership& after) {
   const raft::Membership& before = record.membership();
   site_.say(record.machine, "changes the members to", names_of(after));
   const pb::ClusterInfo listed_before = server::cluster_info_of(before);
@@ -180,6 +181,9 @@ void Checker::check_change(const Record& record, const raft::Membership& after) 
       continue;
     }
     const bool is_requested = requested_removals_.contains(id);
+    if (is_requested)
+      record.size_before_removal =
+          std::max<unsigned>(record.size_before_removal, listed_before.members_size());
     world_.counters.add(is_requested ? "members removed on request" : "members removed for the wanted size");
     NODE_REQUIRE(is_requested || (record.wanted_size != 0 &&
                                   std::cmp_greater(listed_before.members_size(), record.wanted_size)),
@@ -204,6 +208,9 @@ void Checker::check_addition(const Record& record, const std::string& name) {
   NODE_REQUIRE(record.asking_since.contains(name), rule::kChanges, name, "is added, but has not asked");
   const pb::ClusterInfo listed = server::cluster_info_of(record.membership());
   if (record.wanted_size == 0 || std::cmp_less(listed.members_size(), record.wanted_size)) return;
+  if (std::cmp_less(listed.members_size(), record.size_before_removal)) return;
+  if (std::ranges::count(listed.displaced(), name) != 0)
+    return;  // A shrink had removed it while it was down.
   world_.counters.add("members replaced");
   size_t last = 0;
   for (const auto& member : listed.members()) last = std::max(last, machine_of(member.peer_urls(0)));

@@ -44,6 +44,7 @@ struct Record {
   const server::Identity identity;
   const ClusterId cluster;
   unsigned wanted_size;
+  unsigned size_before_removal = 0;  ///< on request; a leader whose file has less may fill that place again
   raft::EntryId last;
   raft::MembershipHistory memberships;
   Index applied;
@@ -109,7 +110,7 @@ class Checker {
   Extent& extent_of(const Record& record) { return extents_[record.identity.directory]; }
   void check_founding(const Record& record, const server::StateMachine& state, Cluster& cluster);
   void check_election(Record& record, Term term);
-  void check_change(const Record& record, const raft::Membership& after);
+  void check_change(Record& record, const raft::Membership& after);
   void check_addition(const Record& record, const std::string& name);
   /// Runs checks of the cluster's history, to which the exemption applies.
   void check_history(const Record& record, const std::function<void(Cluster&)>& checks);

@@ -1,0 +1,180 @@
+"""Members whose disks fill. Each has a small tmpfs in a mount namespace of the test."""
+
+import contextlib
+import os
+import pathlib
+import subprocess
+from collections.abc import Callable, Iterator
+
+import pytest
+from cluster import Cluster, Node, wait_for
+from command_line import Cli
+from rally import RallyError, call, store
+from v3 import V3, V3Error, encode
+
+MakeCluster = Callable[..., Cluster]
+MIB = 1 << 20
+LARGE = "x" * 500_000
+
+
+def is_written(node: Node, key: str) -> bool:
+    """A log that has not been compacted yet can fill a disk for a moment."""
+    with contextlib.suppress(V3Error):
+        V3(node).put(key, LARGE)
+        return True
+    return False
+
+
+class Disks:
+    """The mounts last as long as `holder`, and only processes that enter its namespace see them."""
+
+    def __init__(self, cluster: Cluster, holder: int) -> None:
+        self.cluster, self.nodes = cluster, cluster.nodes
+        self.enter = ["nsenter", f"--target={holder}", "--user", "--mount", "--preserve-credentials"]
+        self.root = f"/proc/{holder}/root"
+        self.cli = Cli(cluster.binary, ",".join(node.client_url for node in self.nodes))
+
+    def mount(self, node: Node, options: str) -> None:
+        node.data_dir.mkdir(exist_ok=True)
+        subprocess.run([*self.enter, "mount", "-t", "tmpfs", "-o", options, "tmpfs", str(node.data_dir)], check=True)
+
+    def start(self, *nodes: Node) -> None:
+        for node in nodes:
+            node.start([*self.enter, *node.arguments()])
+
+    def path(self, node: Node, name: str = "") -> pathlib.Path:
+        return pathlib.Path(self.root + str(node.data_dir), name)
+
+    def free_bytes(self, node: Node) -> int:
+        disk = os.statvfs(self.path(node))
+        return disk.f_bavail * disk.f_frsize
+
+    def log_bytes(self, node: Node) -> int:
+        with contextlib.suppress(FileNotFoundError):
+            return sum(segment.stat().st_size for segment in self.path(node, "wal").iterdir())
+        return self.log_bytes(node)
+
+    def fill(self, node: Node, left: int = 0) -> None:
+        """As another program does."""
+        with open(self.path(node, "other"), "ab", buffering=0) as other, contextlib.suppress(OSError):
+            while self.free_bytes(node) > left:
+                other.write(bytes(MIB))
+
+    def put_until_refused(self, put: Callable[[int], object]) -> int:
+        with pytest.raises(V3Error, match=r"etcdserver: mvcc: database space exceeded \(code 8"):
+            for count in range(1000):
+                put(count)
+        return count
+
+    def follow_advice(self, *prefixes: str) -> None:
+        for prefix in prefixes:
+            self.cli.ok("del", "--prefix", prefix, "--command-timeout=30s")
+        self.cli.ok("compact", str(V3(self.nodes[0]).revision()), "--command-timeout=30s")
+
+    def wait_until_writable(self) -> None:
+        for node in self.nodes:
+            cli = Cli(self.cluster.binary, node.client_url)
+            wait_for(f"{node} takes writes", lambda cli=cli: cli("put", "again", "v")[0] == 0, 60)
+        wait_for("the end of the alarm", lambda: not V3(self.nodes[0]).alarms(), 30)
+
+
+@pytest.fixture
+def disks(make_cluster: MakeCluster, own: bool) -> Iterator[Disks]:
+    unshare = ["unshare", "--map-root-user", "--mount"]
+    if not own or subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode != 0:
+        pytest.skip("it needs Rallypoint and a mount namespace")
+    pipe = subprocess.PIPE
+    with subprocess.Popen([*unshare, "sh", "-c", "echo; exec cat"], stdin=pipe, stdout=pipe) as holder:
+        assert holder.stdout is not None and holder.stdout.readline()
+        disks = Disks(make_cluster(3, start=False), holder.pid)
+        for node in disks.nodes:
+            disks.mount(node, "size=100m")
+        disks.start(*disks.nodes)
+        for node in disks.nodes:
+            node.wait_healthy()
+        yield disks
+
+
+def test_growth_is_refused_and_deleting_frees_the_disks(disks: Disks) -> None:
+    first = disks.nodes[0]
+    assert first.put("/v2", "old").status == 201
+    # Half of each file of the engine is deleted later, so the other half must be copied.
+    count = disks.put_until_refused(lambda number: V3(first).put(f"{number % 2}/{number}", LARGE))
+    assert count > 50
+    for node in disks.nodes:
+        disks.fill(node, left=24 * MIB)  # Otherwise the next compaction of the log would make room.
+    wait_for("the alarm", lambda: "alarm:NOSPACE" in disks.cli("alarm", "list")[1], 30)
+    for node in disks.nodes:
+        node.wait_logged(f"the disk of {node.data_dir} is full")
+        assert f"the disk of {node.data_dir} is full" in "".join(disks.cli("status")[1:])
+        assert "disks of the members are full" in node.put("/v2", LARGE).body.decode()
+    with pytest.raises(RallyError, match="disks of the members are full"):
+        call(first, "/jobs/submit", {"job": "new"})
+    with pytest.raises(RallyError, match="disks of the members are full"):
+        store(first, "SET", ["k"], ["v"])
+    assert "`rallypoint status`" in disks.cli("lease", "grant", "60")[2]
+    assert first.put("/v2", "").status == 200
+
+    disks.follow_advice("0/")
+    disks.wait_until_writable()
+    wait_for("room on all disks", lambda: all(disks.free_bytes(node) > 36 * MIB for node in disks.nodes), 60)
+    assert [V3(node).get("1/1") for node in disks.nodes] == [LARGE] * 3
+
+
+def test_a_delete_that_would_fill_the_disks_is_made_in_parts(disks: Disks) -> None:
+    first, prefix = disks.nodes[0], "k" * 1000
+    for batch in range(150):
+        puts = [{"requestPut": {"key": encode(f"{prefix}/{batch % 5}/{batch}-{key}")}} for key in range(100)]
+        V3(first).post("/kv/txn", {"success": puts}, timeout=60)
+    for node in disks.nodes:
+        V3(node).post("/maintenance/defragment", timeout=60)
+        wait_for("a short log", lambda node=node: disks.log_bytes(node) < 10 * MIB, 60)
+    for node in disks.nodes:
+        node.pause()  # Otherwise it would defragment while the disk is filled.
+        disks.fill(node, left=8 * MIB)
+        node.resume()
+        node.wait_logged("is full")
+    first.wait_logged("the alarm NOSPACE is raised")
+    cli = Cli(disks.cluster.binary, first.client_url)
+    assert "keys with a longer prefix" in cli("del", "--prefix", prefix)[2]
+    disks.follow_advice(f"{prefix}/0/")
+
+
+def test_one_full_disk_stops_writes_only_if_its_member_is_needed(disks: Disks) -> None:
+    leader = disks.cluster.leader()
+    full, other = disks.cluster.others(leader)
+    disks.fill(full, left=16 * MIB)
+    full.wait_logged("is full")
+    for number in range(20):
+        V3(disks.nodes[number % 3]).put("k", "v")
+    other.kill()
+    wait_for("the alarm", lambda: "alarm:NOSPACE" in disks.cli("alarm", "list")[1], 30)
+    assert "database space exceeded" in disks.cli("put", "k", "v")[2]
+
+    disks.mount(full, "remount,size=150m")
+    full.wait_logged("the disk has room again")
+    wait_for("a write", lambda: disks.cli("put", "k", "v")[0] == 0, 30)
+
+
+@pytest.mark.parametrize("is_stopped", [True, False])
+def test_members_delete_although_another_program_took_all_space(disks: Disks, is_stopped: bool) -> None:
+    for number in range(80):
+        wait_for("a write", lambda key=f"unneeded/{number}": is_written(disks.nodes[0], key), 30)
+    for node in disks.nodes:
+        node.wait_healthy()
+        wait_for("the spare file", lambda node=node: disks.path(node, "state/.spare").exists(), 30)
+    for node in disks.nodes:
+        node.process.may_end = True  # Its engine may be writing.
+        if is_stopped:
+            node.kill()
+    for node in disks.nodes:
+        disks.fill(node)
+
+    def refuses(node: Node) -> bool:
+        disks.start(*(one for one in disks.nodes if not one.alive()))  # as systemd does
+        return "alarm:NOSPACE" in Cli(disks.cluster.binary, node.client_url)("alarm", "list")[1]
+
+    for node in disks.nodes:
+        wait_for(f"{node} has the alarm", lambda node=node: refuses(node), 60)
+    disks.follow_advice("unneeded/")
+    disks.wait_until_writable()
