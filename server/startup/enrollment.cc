@@ -143,7 +143,9 @@ std::vector<std::string> Enrollment::urls_to_ask() const {
 }
 
 Enrollment::List Enrollment::founders() const {
-  const bool only_joins = listed_.front().name().empty() && wanted_ == 0 && !inputs_.restored;
+  const bool is_size_unknown = wanted_ == 0 && !options_.wanted_size_file.empty();
+  const bool only_joins =
+      is_size_unknown || (listed_.front().name().empty() && wanted_ == 0 && !inputs_.restored);
   const size_t count = only_joins     ? 0
                        : wanted_ == 0 ? listed_.size()
                                       : std::min<size_t>(wanted_, listed_.size());
