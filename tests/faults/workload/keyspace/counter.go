@@ -51,7 +51,7 @@ func (n *counter) mayRepeat(id int) bool {
 func (n *counter) updateUnanswered() {
 	kept := n.unanswered[:0]
 	for _, id := range n.unanswered {
-		if len(n.history.Increments[id].Answers) == 0 && n.mayRepeat(id) {
+		if one := n.history.Increments[id]; len(one.Answers) == 0 && !one.FoundNoSpace && n.mayRepeat(id) {
 			kept = append(kept, id)
 		}
 	}
@@ -78,6 +78,9 @@ func (n *counter) send(ctx context.Context, endpoint workload.Endpoint, id int) 
 	response, err := pb.NewKVClient(endpoint.Conn).Put(ctx, &pb.PutRequest{Key: counterKeys.key(0), Value: encode(id), PrevKv: true})
 	if status.Code(err) == codes.InvalidArgument && strings.Contains(err.Error(), "idempotency") {
 		n.locked(func() { n.history.Increments[id].Refusal = err.Error() })
+	}
+	if status.Code(err) == codes.ResourceExhausted && strings.Contains(err.Error(), "database space exceeded") {
+		n.locked(func() { n.history.Increments[id].FoundNoSpace = true })
 	}
 	if err != nil {
 		return err

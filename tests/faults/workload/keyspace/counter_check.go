@@ -17,6 +17,8 @@ type increment struct {
 	Answers []counterAnswer
 	// Refusal is an error which says that the key belongs to another request.
 	Refusal string `json:",omitempty"`
+	// FoundNoSpace means that full disks have refused a call. The cluster keeps that answer like any other.
+	FoundNoSpace bool `json:",omitempty"`
 }
 
 type counterAnswer struct{ Count, Revision int64 }
