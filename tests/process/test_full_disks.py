@@ -1,6 +1,7 @@
 """Members whose disks fill. Each has a small tmpfs in a mount namespace of the test."""
 
 import contextlib
+import json
 import os
 import pathlib
 import subprocess
@@ -170,11 +171,22 @@ def test_members_delete_although_another_program_took_all_space(disks: Disks, is
     for node in disks.nodes:
         disks.fill(node)
 
-    def refuses(node: Node) -> bool:
-        disks.start(*(one for one in disks.nodes if not one.alive()))  # as systemd does
-        return "alarm:NOSPACE" in Cli(disks.cluster.binary, node.client_url)("alarm", "list")[1]
+    def run(cli: Cli, *words: str) -> str:
+        """The output of the first try that succeeds. Members that have ended are started, as systemd does."""
 
-    for node in disks.nodes:
-        wait_for(f"{node} has the alarm", lambda node=node: refuses(node), 60)
-    disks.follow_advice("unneeded/")
-    disks.wait_until_writable()
+        def attempt() -> list[str]:
+            disks.start(*(one for one in disks.nodes if not one.alive()))
+            code, out, errors = cli(*words)
+            # An earlier try may have lost only its answer.
+            return [out] if code == 0 or "has been compacted" in errors else []
+
+        return wait_for(" ".join(words), attempt, 90)[0]
+
+    each = [Cli(disks.cluster.binary, node.client_url) for node in disks.nodes]
+    for cli in each:
+        wait_for("the alarm", lambda cli=cli: "alarm:NOSPACE" in run(cli, "alarm", "list"), 60)
+    run(disks.cli, "del", "--prefix", "unneeded/")
+    run(disks.cli, "compact", str(json.loads(run(disks.cli, "get", "a", "-w", "json"))["header"]["revision"]))
+    for cli in each:
+        run(cli, "put", "again", "v")
+    wait_for("the end of the alarm", lambda: "NOSPACE" not in run(disks.cli, "alarm", "list"), 30)

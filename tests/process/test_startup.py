@@ -12,7 +12,7 @@ import time
 
 import pytest
 
-from cluster import UNKNOWN_OUTCOME, free_ports, slowness, wait_for
+from cluster import UNKNOWN_OUTCOME, free_ports, request, slowness, wait_for
 from load import KeyWriter
 
 
@@ -342,8 +342,9 @@ def test_a_saved_snapshot_leaves_the_log_its_room(make_cluster, small_disk, bina
     save = [binary, "snapshot", "save", str(tmp_path / "saved"), "--endpoints", node.client_url]
     refused = subprocess.run(save, capture_output=True, text=True, timeout=60)
     assert refused.returncode != 0 and "are kept for the log" in refused.stderr, refused
-    assert node.put("/after", "x").status == 201
+    assert request(node.client_port, "DELETE", "/v2/keys/much/0").status == 200  # The disk is too full to grow, but the log has room.
     (disk / "ballast").unlink()
+    wait_for("a write", lambda: node.put("/after", "x").status in (200, 201), 30)
     assert subprocess.run(save, capture_output=True, text=True, timeout=60).returncode == 0
 
 
