@@ -82,7 +82,7 @@ std::string explain_outage(const Context& c) {
       return explain_missing_leader(*found);
   for (const Probe& probe : probes)
     if (std::string text = explain_handshake(c, probe); !text.empty()) return text;
-  return {};
+  return explain_own_certificate(c);
 }
 
 Outcome with_outage(const Context& c, Outcome outcome) {

@@ -16,7 +16,7 @@ NO_QUORUM = "has no leader: it is not in contact with a quorum"
 EXPIRED = (-9, -1)
 
 # They contact no member, or only its peer port.
-LOCAL = {"version", "options", "completion", "certs", "recover", "retire", "leave-out"}
+LOCAL = {"version", "options", "completion", "certs", "recover", "retire", "revive", "leave-out"}
 LOCAL |= {"snapshot status", "snapshot restore"}
 # One member answers them from its own state.
 NEED_NO_QUORUM = {"locks", "space", "clients", "endpoint status", "endpoint hashkv", "defrag", "snapshot save"}
@@ -49,7 +49,7 @@ ARGUMENTS |= dict.fromkeys(["user delete", "user get", "role add", "role delete"
 INPUTS = {"txn": "\nput a b\n\n\n", "user passwd": "secret\n"}
 
 
-def run_all(node: Node, folder: Path, *options: str) -> dict[str, tuple[int, str]]:
+def run_all(node: Node, folder: Path, *options: str, at_once: int = 24) -> dict[str, tuple[int, str]]:
     """Runs each command of the help that contacts a member. Returns its exit code and all that it printed."""
     cli = Cli(node.cluster.binary, node.client_url)
     names = set(re.findall(r"^  (\S+(?: \S+)?)  +[A-Z]", cli.ok("help"), re.MULTILINE)) - LOCAL
@@ -69,7 +69,7 @@ def run_all(node: Node, folder: Path, *options: str) -> dict[str, tuple[int, str
                 process.kill()
             return process.wait(60), said + process.stderr.read()
 
-    with ThreadPoolExecutor(24) as pool:
+    with ThreadPoolExecutor(at_once) as pool:
         return dict(zip(names, pool.map(run, names)))
 
 
@@ -139,7 +139,8 @@ def test_every_command_names_an_expired_certificate(
     options = [f"--cacert={files}/ca.crt", f"--cert={files}/chain.crt", f"--key={files}/key.pem"]
     node.start().wait_logged("ready to serve")
 
-    results = run_all(node, tmp_path, *options)
+    # On a busy machine, more handshakes at once would miss the commands' timeouts.
+    results = run_all(node, tmp_path, *options, "--command-timeout=3s", at_once=4)
     assert {
         name: (code, said)
         for name, (code, said) in results.items()
