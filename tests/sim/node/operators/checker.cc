@@ -66,7 +66,10 @@ void Checker::on_identity(Record& record, const server::StateMachine& state) {
   const auto [cluster, is_new] = clusters_.try_emplace(record.cluster, world_);
   if (is_new) check_founding(record, state, cluster->second);
   cluster->second.history.started(record.machine);
-  if (past.member != member_of(record)) past.revision = 0;
+  if (past.member != member_of(record)) {
+    past.revision = 0;
+    past.had_data = false;
+  }
   past.cluster = record.cluster;
   past.member = member_of(record);
   past.name = record.identity.name;
@@ -74,16 +77,10 @@ void Checker::on_identity(Record& record, const server::StateMachine& state) {
 
 void Checker::check_founding(const Record& record, const server::StateMachine& state, Cluster& cluster) {
   const pb::ClusterInfo info = server::cluster_info_of(record.membership());
-  if (!info.predecessors().empty()) {
-    world_.counters.add("clusters recovered");
-    const uint64_t before = *info.predecessors().rbegin();
-    clusters_.at(before).is_replaced = true;
-    NODE_REQUIRE(record.past.cluster == before && record.past.revision <= state.v3().keyspace().revision(),
-                 rule::kRecovered, name_of(record.machine), "had revision", record.past.revision);
-    return;
-  }
-  cluster.is_empty_founding = record.last.index.is_zero();
-  world_.counters.add(cluster.is_empty_founding ? "clusters founded" : "clusters restored");
+  cluster.first_revision = state.v3().keyspace().revision();
+  if (record.past.is_drill) return world_.counters.add("drills");
+  if (!info.predecessors().empty()) return check_recovery(record, info);
+  world_.counters.add(record.last.index.is_zero() ? "clusters founded" : "clusters restored");
   NODE_REQUIRE(static_cast<size_t>(info.members_size()) >= record.past.founders_min, rule::kFounders,
                name_of(record.machine), "founds one with", names_of(record.membership()));
 }
@@ -247,8 +244,9 @@ void Checker::on_diverged(const Record& record, const Status& status) {
                 [&](Cluster&) { broken(property::kDigest, name_of(record.machine), "says", status); });
 }
 
-void Checker::after_turn(Record& record, const server::StateMachine& state) {
+void Checker::after_turn(Record& record, const server::StateMachine& state, bool is_leader) {
   if (record.cluster == 0) return;
+  if (is_leader) clusters_.at(record.cluster).led_at = world_.now();
   const auto receipt = record.receipts.find(member_of(record));
   NODE_REQUIRE(
       record.has_noticed_rollback || receipt == record.receipts.end() || receipt->second <= record.last,
@@ -258,6 +256,7 @@ void Checker::after_turn(Record& record, const server::StateMachine& state) {
   world_.trace.mix(record.machine, record.cluster, applied.index.value(), state.running_digest(),
                    world_.now().us);
   record.past.revision = state.v3().keyspace().revision();
+  record.past.had_data = std::ranges::count(state.applied().membership.voters, member_of(record)) != 0;
   std::erase_if(record.past.forgotten, [&](const auto& one) {
     return one.first == record.identity.directory && one.second.term <= applied.term &&
            one.second.index <= applied.index;

@@ -73,16 +73,20 @@ class Checker {
   void on_removal_requested(NodeId member) { requested_removals_.insert(member); }
   void on_rollback_noticed(Record& record);
   void on_diverged(const Record& record, const Status& status);
-  void after_turn(Record& record, const server::StateMachine& state);
+  void after_turn(Record& record, const server::StateMachine& state, bool is_leader);
   void on_acknowledged(const Record& record, const Put& put);
+
+  // From the machines (recovery_checks.cc).
+  void on_held(const Machine& machine, pb::WayBack::Cause cause, bool had_leader);
+  /// `cluster` is the one that it is in now, or 0.
+  void on_moved_aside(const Machine& machine, const std::string& folder, uint64_t cluster);
+  void on_restore_from(const Machine& machine, const Backup& backup);
+  void on_backup_named(size_t machine) { named_backups_.insert(machine); }
 
   [[nodiscard]] int64_t acknowledged_revision(uint64_t cluster) const;
   /// True if it has elected a leader once, `recover` has not replaced it, and a majority of its voters has
   /// directories that are in their places and have forgotten nothing.
   [[nodiscard]] bool must_survive(uint64_t cluster, std::optional<size_t> without_machine = {}) const;
-  [[nodiscard]] bool was_founded_empty(uint64_t cluster) const {
-    return clusters_.at(cluster).is_empty_founding;
-  }
   [[nodiscard]] std::vector<uint64_t> cluster_ids() const;
   /// Counts the acknowledged writes that the remaining cluster lacks.
   void count_losses(uint64_t remaining);
@@ -98,8 +102,12 @@ class Checker {
   struct Cluster {
     explicit Cluster(World& world) : history(world) {}
     History history;
-    bool is_empty_founding = false;
     bool is_replaced = false;
+    size_t recovered_by = 0;  ///< with `recovered_at`, of its newest successor
+    Instant recovered_at;
+    uint64_t predecessor = 0;
+    int64_t first_revision = 0;
+    std::optional<Instant> led_at;  ///< the last turn of a leader
     std::optional<Exemption> exemption;
     raft::EntryId applied;                                  ///< the newest on any member
     std::map<raft::EntryId, raft::Membership> memberships;  ///< the applied one, and those that may follow
@@ -109,6 +117,7 @@ class Checker {
 
   Extent& extent_of(const Record& record) { return extents_[record.identity.directory]; }
   void check_founding(const Record& record, const server::StateMachine& state, Cluster& cluster);
+  void check_recovery(const Record& record, const pb::ClusterInfo& info);
   void check_election(Record& record, Term term);
   void check_change(Record& record, const raft::Membership& after);
   void check_addition(const Record& record, const std::string& name);
@@ -123,6 +132,7 @@ class Checker {
   std::map<uint64_t, Cluster> clusters_;
   std::map<DirectoryId, Extent> extents_;
   std::set<NodeId> requested_removals_;
+  std::set<size_t> named_backups_;  ///< machines on which the operator has chosen a backup
 };
 
 }  // namespace rallypoint::node_sim::operators

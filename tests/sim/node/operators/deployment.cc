@@ -3,7 +3,6 @@
 #include <numeric>
 
 #include "server/coordination/cluster_info.h"
-#include "server/startup/refounding.h"
 #include "server/system/checked_file.h"
 
 namespace rallypoint::node_sim::operators {
@@ -33,12 +32,13 @@ Deployment::Deployment(Site& site)
 
 void Deployment::install(const Backup* backup) {
   is_as_installed = true;
+  has_restore_from_ = false;
   for (size_t i = 0; i < kServers; ++i) {
     machine(i).stop(Machine::Stop::kKill);
     machine(i).wipe();
     machine(i).write_size_file(wanted_size);
     give_first_options(i);
-    if (backup != nullptr && i < founders()) restore(i, *backup);
+    if (backup != nullptr && (i < founders() || (has_size_file && is_wanted(i)))) restore(i, *backup);
     if (is_wanted(i) || i < founders()) machine(i).start();
   }
 }
@@ -52,6 +52,7 @@ void Deployment::set_command_line(size_t index, const std::vector<std::string>& 
                                         "--listen-peer-urls=http://0.0.0.0:2380",
                                         "--initial-advertise-peer-urls=" + url_of(index), "--allow-join"};
   if (has_size_file) arguments.emplace_back("--wanted-size-file=size");
+  if (has_restore_from_) arguments.emplace_back("--restore-from=backups");
   arguments.insert(arguments.end(), own.begin(), own.end());
   site_.say(index, "gets the options ", own.back());
   machine(index).set_command_line(arguments);
@@ -82,14 +83,26 @@ void Deployment::restore(size_t index, const Backup& backup) {
   RALLY_CHECK(restored.is_ok(), "status", restored);
 }
 
-void Deployment::recover(size_t index) {
+void Deployment::request(size_t index, server::OperatorRequest::Kind kind, const std::string& file) {
   Volume& volume = machine(index).volume();
   const auto identity = server::read_member_identity(volume, kDataDir);
-  if (!identity.is_ok() || *volume.exists(std::string(kDataDir) + "/" + server::kStoppedFile)) return;
-  site_.say(index, "is asked to recover");
+  if (!identity.is_ok() && machine(index).member() == nullptr) return;
+  const server::OperatorRequest request{kind, identity.is_ok() ? identity->cluster_id : 0, 0, file};
+  site_.say(index, "gets ", request.command(), ": ", request.text());
   is_as_installed = false;
-  const std::string request = server::recovery_request(identity->cluster_id, 0);
-  (void)machine(index).survives(server::write_checked_file(volume, kDataDir, server::kRecoverFile, request));
+  if (!file.empty()) site_.checker->on_backup_named(index);
+  (void)machine(index).survives(
+      server::write_checked_file(volume, kDataDir, server::kRecoverFile, request.text()));
+}
+
+void Deployment::give_restore_from() {
+  has_restore_from_ = true;
+  is_as_installed = false;
+  for (size_t i = 0; i < kServers; ++i) {
+    server::Options options = machine(i).options();
+    options.restore_from = "backups";
+    machine(i).set_options(std::move(options));
+  }
 }
 
 bool Deployment::remove_surplus(Member& leader) const {

@@ -24,8 +24,10 @@ class Deployment {
   void give_existing_state(size_t machine);
   void give_join(size_t machine, const std::vector<size_t>& peers);
   void restore(size_t machine, const Backup& backup);
-  /// Leaves the file as `rallypoint recover --yes` does. The member makes its own checks.
-  void recover(size_t machine);
+  /// Leaves the file as `recover`, `retire` and `revive` do. The member makes its own checks.
+  void request(size_t machine, server::OperatorRequest::Kind kind, const std::string& file = {});
+  /// Adds --restore-from to all command lines, where it stays until install().
+  void give_restore_from();
   /// Asks the leader to remove one member that is not wanted. Returns false if there is none.
   bool remove_surplus(Member& leader) const;
 
@@ -45,7 +47,8 @@ class Deployment {
 
   Site& site_;
   const bool has_spares_;  ///< Machines beyond the wanted size run too.
-  const size_t listed_;    ///< so many machines are named in the first options
+  bool has_restore_from_ = false;
+  const size_t listed_;  ///< so many machines are named in the first options
 };
 
 }  // namespace rallypoint::node_sim::operators

@@ -1,6 +1,7 @@
 #include "tests/sim/node/operators/machine.h"
 
 #include <algorithm>
+#include <map>
 
 #include "tests/sim/node/member_settings.h"
 #include "tests/sim/node/network.h"
@@ -18,8 +19,7 @@ constexpr std::pair<const char*, const char*> kRefusals[] = {
     {"names none of its other members", "stops for another member's directory"},
     {"runs on a copy of its data directory", "stops of clones"},
     {"which is this member's peer URL", "stops of clones"},
-    {"founded the cluster a second time", "stops for a second founding"},
-    {"writes that the new cluster lacks", "stops with writes that a recovered cluster lacks"},
+    {"has no backup", "stops for a missing backup"},
     {"--join", "stops of members that are not listed"},
 };
 
@@ -71,15 +71,44 @@ void Machine::wipe() {
 
 void Machine::launch() {
   if (!is_started_) return;
-  process_ = std::make_unique<Process>(Process{options_});
+  process_ = std::make_unique<Process>(Process{options_, world_.now()});
   server::Lifecycle::Tools tools{
       {[this](const std::string& path) { return volume_->disk().open_engine(path); },
        log_settings(world_.profile), state_settings(world_.profile)},
       [this] { return world_.random.next() | 1; },
       std::equal_to<>()};
+  tools.find_backups = [this] { return find_backups(); };
+  tools.restore = [this](const std::string& file) { return restore(file); };
   process_->lifecycle = std::make_unique<server::Lifecycle>(process_->options, *volume_, std::move(tools));
   read_size_file();
   if (survives(volume_->create_directories(kDataDir))) prepare();
+}
+
+std::vector<pb::BackupOffer> Machine::find_backups() const {
+  std::map<uint64_t, const Backup*> newest;
+  for (const auto& backup : backups)
+    if (const Backup*& known = newest[backup->cluster];
+        known == nullptr || known->point.index < backup->point.index)
+      known = backup.get();
+  std::vector<pb::BackupOffer> offers;
+  offers.reserve(newest.size());
+  for (const auto& [cluster, backup] : newest) offers.push_back(backup->offer());
+  return offers;
+}
+
+Status Machine::restore(const std::string& file) {
+  const auto backup = std::ranges::find(backups, file, [](const auto& one) { return one->offer().file(); });
+  if (backup == backups.end()) return Status::failed_precondition("--restore-from has no backup");
+  site_.checker->on_restore_from(*this, **backup);
+  return volume_->restore(**backup, process_->options, DirectoryId(world_.random.next() | 1));
+}
+
+pb::ClusterAnswer Machine::description() const {
+  return process_ == nullptr ? pb::ClusterAnswer() : process_->lifecycle->description();
+}
+
+std::optional<Instant> Machine::running_since() const {
+  return process_ == nullptr ? std::nullopt : std::optional(process_->began);
 }
 
 bool Machine::survives(const Status& status) {
@@ -120,7 +149,16 @@ void Machine::prepare() {
   if (!world_.calm && world_.profile.crashes && world_.random.chance(1, 4))
     volume_->disk().halt(world_.random.between(1, 60), world_.random.chance(2, 3));
   server::Lifecycle& lifecycle = *process_->lifecycle;
-  if (survives(lifecycle.finish()) && survives(lifecycle.load(monotonic()))) ask_first({});
+  const std::set<std::string> copies = volume_->copies();
+  const bool had_identity = server::read_member_identity(*volume_, kDataDir).is_ok();
+  if (!survives(lifecycle.finish()) || !survives(lifecycle.load(monotonic()))) return;
+  for (const std::string& name : volume_->copies())
+    if (had_identity && !copies.contains(name))
+      site_.checker->on_moved_aside(*this, name, lifecycle.cluster_id());
+  if (const pb::ClusterAnswer own = lifecycle.description(); own.has_held())
+    site_.checker->on_held(*this, own.cause(), process_->had_leader);
+  process_->had_leader = false;
+  ask_first({});
 }
 
 void Machine::ask_first(Duration pause) {
@@ -177,6 +215,7 @@ Machine::Verdict Machine::update() {
 }
 
 void Machine::obey(const Verdict& verdict) {
+  process_->had_leader = member_->report().leader() != 0;
   if (verdict.kind == VerdictKind::kLeave && activity_ != Activity::kStoppingMember) {
     process_->is_leaving = true;
     is_started_ = false;
@@ -237,6 +276,7 @@ void Machine::send_questions(const server::Questions& questions,
   for (const std::string& url : questions.urls) {
     const size_t i = survey->size();
     const size_t to = machine_of(url);
+    NODE_REQUIRE(!volume_->past().is_drill, rule::kDrill, "it asks", url);
     survey->push_back({url, Status::unavailable(url + ": no answer in time"), {}});
     world_.network->send(index_, to, false, [this, i, to, take, question = questions.join_request] {
       const auto port = site_.ports[to].lock();

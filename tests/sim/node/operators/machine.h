@@ -32,6 +32,8 @@ class Machine final : private server::Clock {
   /// Kills the process, and returns the former volume. A new process follows if the machine was started.
   std::unique_ptr<Volume> change_volume(std::unique_ptr<Volume> volume);
   void wipe();
+  /// Its folder of scheduled backups is on another disk, which is never lost.
+  std::vector<std::shared_ptr<const Backup>> backups;
 
   [[nodiscard]] size_t index() const { return index_; }
   [[nodiscard]] const server::Options& options() const { return options_; }
@@ -42,6 +44,10 @@ class Machine final : private server::Clock {
   [[nodiscard]] Member* member() const { return member_.get(); }
   /// 0 unless it runs as a member.
   [[nodiscard]] uint64_t cluster_id() const { return member_ == nullptr ? 0 : member_->cluster_id(); }
+  /// What the process says about itself. It is empty while none runs.
+  [[nodiscard]] pb::ClusterAnswer description() const;
+  /// Empty while no process runs.
+  [[nodiscard]] std::optional<Instant> running_since() const;
   /// The newest advice or error that an operator can read. A member with a leader usually has none.
   [[nodiscard]] const std::string& message() const { return message_; }
   [[nodiscard]] const server::Clock& clock() const { return *this; }
@@ -58,9 +64,11 @@ class Machine final : private server::Clock {
   enum class Activity : uint8_t { kSleeping, kSurveying, kStoppingMember };
   struct Process {
     server::Options options;
+    Instant began;
     std::unique_ptr<server::Lifecycle> lifecycle = {};
     unsigned wanted_size = 0;
     bool is_leaving = false;
+    bool had_leader = false;  ///< when its last verdict came
   };
 
   [[nodiscard]] Instant monotonic() const override { return world_.now() + uptime_at_start_; }
@@ -70,6 +78,8 @@ class Machine final : private server::Clock {
   }
 
   void launch();
+  [[nodiscard]] std::vector<pb::BackupOffer> find_backups() const;
+  Status restore(const std::string& file);
   void prepare();
   void ask_first(Duration pause);
   void run_member();

@@ -163,7 +163,7 @@ void Member::on_app(NodeId from, uint8_t type, Bytes payload) {
 }
 
 void Member::on_stranger(const server::Hello& hello) {
-  news_.callers.push_back({hello.endpoints, hello.to == loop_->id() && hello.founding != 0});
+  news_.callers.insert(news_.callers.end(), hello.endpoints.begin(), hello.endpoints.end());
   machine_.on_news();
 }
 
@@ -177,8 +177,7 @@ std::string Member::answer(std::string_view question, bool) {
   pb::ClusterAnswer answer = loop_->report();
   answer.MergeFrom(description_);
   pb::JoinRequest request;
-  if (!question.empty() && answer.leader() == loop_->id().value() &&
-      request.ParseFromString(std::string(question))) {
+  if (request.ParseFromString(std::string(question)) && news_.take_query(request, answer)) {
     site_.checker->on_join_request(record_, request);
     post(server::JoinRequested{std::move(request)});
   }
@@ -260,7 +259,7 @@ bool Member::survives(const std::function<void()>& code) {
 
 void Member::turn() {
   if (!survives([this] { loop_->turn(); })) return;
-  site_.checker->after_turn(record_, state());
+  site_.checker->after_turn(record_, state(), is_leader());
   for (const Put& put : std::exchange(acknowledged_, {})) site_.checker->on_acknowledged(record_, put);
   if (loop_->is_done()) {
     if (survives([this] { log_->run_ready(); })) machine_.on_member_stopped();

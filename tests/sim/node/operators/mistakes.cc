@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "server/state/state_check.h"
+#include "server/threads/snapshot_point.h"
 #include "tests/sim/node/network.h"
 
 namespace rallypoint::node_sim::operators {
@@ -17,10 +18,12 @@ Mistakes::Mistakes(Site& site, Deployment& deployment)
   for (const auto kind : {&Mistakes::crash, &Mistakes::partition, &Mistakes::partition, &Mistakes::resize,
                           &Mistakes::resize, &Mistakes::wipe, &Mistakes::roll_back})
     if (random_.chance(1, 2)) kinds_.push_back(kind);
-  for (const auto kind : {&Mistakes::change_options, &Mistakes::clone, &Mistakes::swap})
+  for (const auto kind : {&Mistakes::change_options, &Mistakes::clone, &Mistakes::swap, &Mistakes::drill})
     if (random_.chance(1, 4)) kinds_.push_back(kind);
   for (const auto kind : {&Mistakes::restore, &Mistakes::recover})
     if (!is_careful_ && random_.chance(1, 2)) kinds_.push_back(kind);
+  for (const auto kind : {&Mistakes::roll_back_all, &Mistakes::lose_all})
+    if (!is_careful_ && random_.chance(1, 3)) kinds_.push_back(kind);
   if (random_.chance(1, 2)) site.on_vote = [this](size_t voter) { cut_off_voter(voter); };
 }
 
@@ -123,9 +126,11 @@ void Mistakes::cut_off_voter(size_t voter) {
 }
 
 void Mistakes::mend_later() {
+  site_.connected_since.reset();
   later(world_.between(Duration::millis(200), Duration::seconds(5)), [this] {
     world_.trace.say(NodeId(), "mends the network");
     world_.network->mend();
+    site_.connected_since = world_.now();
   });
 }
 
@@ -200,6 +205,37 @@ void Mistakes::roll_back() {
   });
 }
 
+/// The snapshots of the volumes lie up to seconds apart.
+void Mistakes::roll_back_all() {
+  for (size_t i = 0; i < kServers; ++i)
+    later(world_.between({}, Duration::seconds(2)),
+          [this, i] { copies_[i] = deployment_.machine(i).volume().copy(random_.next()); });
+  later(Duration::millis(2500), [this] {
+    if (swapped_) return;
+    world_.counters.add("rollbacks of all members");
+    world_.trace.say(NodeId(), "rolls all members back");
+    deployment_.is_as_installed = false;
+    for (size_t i = 0; i < kServers; ++i)
+      deployment_.machine(i).change_volume(copies_[i]->copy(random_.next()));
+  });
+}
+
+void Mistakes::drill() {
+  const Machine& original = pick();
+  if (original.cluster_id() == 0 || !original.volume().past().had_data) return;
+  Machine& copy = deployment_.machine(kCloneMachine);
+  copy.stop(Machine::Stop::kKill);
+  copy.change_volume(original.volume().copy(random_.next()));
+  copy.set_options(original.options());
+  copy.write_size_file(original.size_file());
+  if (!server::read_member_identity(copy.volume(), kDataDir).is_ok()) return copy.wipe();
+  copy.volume().past().is_drill = true;
+  const bool was_as_installed = deployment_.is_as_installed;
+  deployment_.request(kCloneMachine, server::OperatorRequest::Kind::kDrill);
+  deployment_.is_as_installed = was_as_installed;
+  copy.start();
+}
+
 void Mistakes::clone() {
   world_.counters.add("clones");
   const Machine& original = pick();
@@ -234,24 +270,43 @@ void Mistakes::swap_back() {
 
 // ---- Backups and lost quorums
 
-void Mistakes::save_backup() {
-  const Machine& machine = pick();
-  if (machine.cluster_id() == 0 || machine.member()->state().applied().index.is_zero()) return;
+std::shared_ptr<const Backup> Mistakes::save_backup(const Machine& machine) {
+  if (machine.cluster_id() == 0 || machine.member()->state().applied().index.is_zero()) return nullptr;
   const server::StateMachine& state = machine.member()->state();
-  Backup& backup = backups_.emplace_back(Backup{{state.applied().term, state.applied().index}, {}});
+  Backup backup{machine.cluster_id(), server::point_of(state.applied()), {}};
   // The node loop does the same before a backup.
-  if (!const_cast<server::StateMachine&>(state).write_batch().is_ok()) return backups_.pop_back();
+  if (!const_cast<server::StateMachine&>(state).write_batch().is_ok()) return nullptr;
   (void)server::checked_view(*state.engine())
       ->scan("", "", [&](std::string_view key, std::string_view value) {
         backup.rows.put(std::string(key), std::string(value));
         return true;
       });
+  return std::make_shared<const Backup>(std::move(backup));
+}
+
+/// Each machine saves its last backup at another time. Then most disks are lost, and the machines return one
+/// by one with --restore-from.
+void Mistakes::lose_all() {
+  for (size_t i = 0; i < kServers; ++i)
+    later(world_.between({}, Duration::seconds(2)), [this, i] {
+      if (auto backup = save_backup(deployment_.machine(i))) deployment_.machine(i).backups.push_back(backup);
+    });
+  later(Duration::millis(2100), [this] {
+    world_.counters.add("losses with --restore-from");
+    deployment_.give_restore_from();
+    for (size_t i = 0; i < kServers; ++i) {
+      Machine& machine = deployment_.machine(i);
+      if (!machine.is_started()) continue;
+      stop_for(machine, world_.between({}, Duration::seconds(random_.chance(1, 4) ? 5 : 1)));
+      if (!random_.chance(1, 8)) wipe_if_allowed(machine);
+    }
+  });
 }
 
 void Mistakes::restore() {
-  save_backup();
+  if (auto backup = save_backup(pick())) backups_.push_back(std::move(backup));
   if (backups_.size() < 2) return;
-  const auto any_backup = [&]() -> const Backup& { return backups_[random_.below(backups_.size())]; };
+  const auto any_backup = [&]() -> const Backup& { return *backups_[random_.below(backups_.size())]; };
   if (random_.chance(1, 3) && !swapped_) {
     world_.counters.add("restores by the manual");
     deployment_.machine(kCloneMachine).stop(Machine::Stop::kKill);
@@ -263,18 +318,22 @@ void Mistakes::restore() {
   deployment_.is_as_installed = false;
   for (size_t i = 0; i < kServers; ++i)
     if (is_on_all ? i < deployment_.founders() : random_.chance(1, 2))
-      deployment_.restore(i, is_one_file ? backups_.front() : any_backup());
+      deployment_.restore(i, is_one_file ? *backups_.front() : any_backup());
 }
 
-/// The operator takes the others for lost, although they may come back.
+/// The operator takes the others for lost, although they may come back. The command may go to two survivors.
 void Mistakes::recover() {
-  const size_t survivor = pick().index();
+  const std::set<size_t> survivors = {pick().index(), pick().index()};
   if (random_.chance(2, 3)) {
     for (size_t i = 0; i < kServers; ++i)
-      if (i != survivor && deployment_.machine(i).is_started())
-        stop_for(deployment_.machine(i), world_.between(Duration::seconds(1), Duration::seconds(6)));
+      if (!survivors.contains(i) && deployment_.machine(i).is_started())
+        stop_for(deployment_.machine(i), world_.between(Duration::seconds(2), Duration::seconds(8)));
   }
-  later(world_.between({}, Duration::seconds(2)), [this, survivor] { deployment_.recover(survivor); });
+  later(world_.between({}, Duration::seconds(2)), [this, survivors] {
+    if (survivors.size() > 1) world_.counters.add("recoveries asked of two members");
+    for (const size_t survivor : survivors)
+      deployment_.request(survivor, server::OperatorRequest::Kind::kRecover);
+  });
 }
 
 }  // namespace rallypoint::node_sim::operators

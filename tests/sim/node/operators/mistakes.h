@@ -20,7 +20,9 @@ class Mistakes {
   /// Ends the faults of disks and network, puts swapped directories back, and starts all servers.
   void heal();
   /// Null if none was saved.
-  [[nodiscard]] const Backup* newest_backup() const { return backups_.empty() ? nullptr : &backups_.back(); }
+  [[nodiscard]] const Backup* newest_backup() const {
+    return backups_.empty() ? nullptr : backups_.back().get();
+  }
 
  private:
   void crash();
@@ -33,12 +35,16 @@ class Mistakes {
   void swap();
   void restore();
   void recover();
+  void roll_back_all();
+  void lose_all();
+  void drill();
 
   void cut_off_voter(size_t voter);
   void mend_later();
   void wipe_if_allowed(Machine& machine);
   void save_copy(Machine& machine);
-  void save_backup();
+  /// Null if the machine has no data.
+  static std::shared_ptr<const Backup> save_backup(const Machine& machine);
   void swap_back();
   void stop_for(Machine& machine, Duration time);
   /// Runs the action unless the trouble has ended by then.
@@ -56,7 +62,7 @@ class Mistakes {
   const bool is_careful_;
   std::vector<void (Mistakes::*)()> kinds_;
   std::vector<std::unique_ptr<Volume>> copies_{kServers};  ///< by machine
-  std::vector<Backup> backups_;
+  std::vector<std::shared_ptr<const Backup>> backups_;
   std::optional<std::pair<size_t, size_t>> swapped_;
 };
 

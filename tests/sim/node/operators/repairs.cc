@@ -7,17 +7,18 @@
 namespace rallypoint::node_sim::operators {
 namespace {
 
-/// A member that has a leader checks its identity every 10 s.
-constexpr int kSettleSecondsMax = 20;
-constexpr int kLooksMax = 60;
+using RequestKind = server::OperatorRequest::Kind;
+
+/// A member that has a leader checks its identity every 10 s, and learns of a rival from that one's check.
+constexpr int kSettleSecondsMax = 30;
+constexpr int kLooksMax = 90;
 constexpr int kLooksBeforeActing = 3;
 constexpr int kLooksBeforeRecovery = 5;
 
 /// These messages tell the operator to empty the directory.
 bool advises_emptying(const std::string& message) {
-  constexpr const char* kAdvice[] = {
-      "another --data-dir", "an empty --data-dir",   "move data away",        "empty data and start again",
-      "empty data to join", "restore the same file", "give all the same list"};
+  constexpr const char* kAdvice[] = {"another --data-dir", "an empty --data-dir", "empty data to join",
+                                     "restore the same file", "give all the same list"};
   return std::ranges::any_of(kAdvice, [&](const char* part) { return mentions(message, part); });
 }
 
@@ -71,13 +72,9 @@ Machine* Repairs::leader_of(uint64_t cluster) const {
 // ---- What the members must do by themselves
 
 Repairs::Complaint Repairs::find_complaint() const {
-  for (const uint64_t cluster : site_.checker->cluster_ids()) {
-    const bool has_given_way = std::ranges::any_of(site_.machines, [&](const auto& machine) {
-      return machine->volume().past().cluster == cluster && mentions(machine->message(), "a second time");
-    });
-    if (site_.checker->must_survive(cluster) && !has_given_way && leader_of(cluster) == nullptr)
+  for (const uint64_t cluster : site_.checker->cluster_ids())
+    if (site_.checker->must_survive(cluster) && leader_of(cluster) == nullptr)
       return {rule::kSurvives, "cluster " + id_text(cluster) + " has no leader"};
-  }
   for (const auto& machine : site_.machines) {
     for (size_t other = 0; other < kServers && machine->cluster_id() != 0; ++other) {
       if (other == machine->index() || deployment_.machine(other).member() == nullptr) continue;
@@ -101,14 +98,17 @@ Repairs::Complaint Repairs::complaint_about(const Machine& machine, const Machin
       return {rule::kGivesWay, "the clone " + both};
     return {};
   }
-  if (lists(own.info(), other.index()) &&
-      std::ranges::count(theirs.info().predecessors(), own.cluster_id()) != 0)
+  if (!server::has_data(theirs) || theirs.cluster_id() == own.cluster_id()) return {};
+  if (own.leader() != 0 && theirs.leader() != 0 && lists(own.info(), other.index())) {
+    for (const Machine* one : {&machine, &other})
+      if (!one->message().starts_with(server::kRivalAdvice))
+        return {rule::kRivals, "without a word, " + both};
+    world_.counters.add("rivals reported");
+  }
+  const bool may_stay = own.leader() != 0 || !machine.description().kept_beside().empty() ||
+                        mentions(machine.message(), "writes that the new cluster lacks");
+  if (lists(own.info(), other.index()) && server::is_successor_of(theirs, own.cluster_id()) && !may_stay)
     return {rule::kGivesWay, "in a replaced cluster, " + both};
-  const bool was_always_alone = own.info().members_size() == 1 && own.info().removed().empty() &&
-                                site_.checker->was_founded_empty(own.cluster_id());
-  if (was_always_alone && theirs.cluster_id() != own.cluster_id() && server::has_data(theirs) &&
-      lists(theirs.info(), machine.index()))
-    return {rule::kGivesWay, "as a second founder, " + both};
   return {};
 }
 
@@ -148,6 +148,16 @@ void Repairs::bring_in(Machine& machine, const Machine& leader) {
   const std::string state = cluster == 0 ? machine.message() : id_text(cluster);
   if (seen.state != state) seen = {state};
   if (++seen.looks < kLooksBeforeActing || cluster == kept_) return;
+  const pb::ClusterAnswer own = machine.description();
+  const bool is_retired = own.cause() == pb::WayBack::RETIRED;
+  const bool holds_other =
+      own.has_held() && own.held().cluster_id() != kept_ && own.cause() != pb::WayBack::REMOVED;
+  if (is_retired ? !holds_other
+                 : holds_other || (is_in_other && mentions(machine.message(), "rallypoint retire"))) {
+    world_.counters.add("repairs by retire");
+    seen = {};
+    return deployment_.request(machine.index(), is_retired ? RequestKind::kRevive : RequestKind::kRetire);
+  }
   const bool must_be_emptied = is_in_other || advises_emptying(machine.message());
   const bool knows_a_member = std::ranges::any_of(site_.machines, [&](const auto& other) {
     return other->cluster_id() == kept_ && names(machine.options(), other->index());
@@ -163,19 +173,46 @@ void Repairs::bring_in(Machine& machine, const Machine& leader) {
   seen = {};
 }
 
+bool Repairs::follow_advice(const Machine& machine) {
+  const std::string& message = machine.message();
+  const auto after = [&](std::string_view words) {
+    return message.substr(message.find(words) + words.size());
+  };
+  const pb::ClusterAnswer own = machine.description();
+  const uint64_t cluster = own.has_held() ? own.held().cluster_id() : machine.cluster_id();
+  if (mentions(message, "'rallypoint recover' on ") && cluster != 0 &&
+      (kept_ != 0 || !site_.checker->must_survive(cluster))) {
+    world_.counters.add("repairs by recover");
+    deployment_.request(machine_of(after("'rallypoint recover' on ")), RequestKind::kRecover);
+  } else if (mentions(message, "'rallypoint revive'")) {
+    deployment_.request(machine.index(), RequestKind::kRevive);
+  } else if (mentions(message, "'rallypoint recover' here")) {
+    world_.counters.add("repairs by a choice of data");
+    deployment_.request(machine.index(), RequestKind::kRecover);
+  } else if (mentions(message, "'rallypoint recover --from FILE'")) {
+    world_.counters.add("repairs by a choice of data");
+    const size_t end = message.find(".db at ") + 3;
+    const size_t begin = message.rfind(' ', end - 1) + 1;
+    deployment_.request(machine_of(after(".db at ")), RequestKind::kRestore,
+                        message.substr(begin, end - begin));
+  } else {
+    return false;
+  }
+  return true;
+}
+
 /// No cluster has a leader.
 void Repairs::lead_out() {
-  constexpr std::string_view kAdvice = "'rallypoint recover' on ";
   bool is_data_left = false;
+  const size_t first = world_.random.below(kServers);
   for (size_t i = 0; i < kServers; ++i) {
-    const Machine& machine = deployment_.machine(i);
-    if (machine.cluster_id() == 0 || !server::has_data(machine.member()->report())) continue;
-    is_data_left = true;
-    const size_t advice = machine.message().find(kAdvice);
-    if (advice == std::string::npos || site_.checker->must_survive(machine.cluster_id())) continue;
-    world_.counters.add("repairs by recover");
+    const Machine& machine = deployment_.machine((first + i) % kServers);
+    if (machine.member() == nullptr) continue;
+    is_data_left |= server::has_data(machine.member()->report()) ||
+                    machine.description().cause() == pb::WayBack::OLDER_COPY;
+    if (!follow_advice(machine)) continue;
     looks_without_leader_ = 0;
-    return deployment_.recover(machine_of(machine.message().substr(advice + kAdvice.size())));
+    return;
   }
   if (is_data_left || deployment_.is_as_installed) return;
   world_.counters.add("repairs by a new installation");

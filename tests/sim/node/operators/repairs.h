@@ -36,6 +36,8 @@ class Repairs {
   [[nodiscard]] bool is_complete(const Machine& leader) const;
   void look();
   void lead_out();
+  /// Returns false if the message of the machine advises no command that leads to a cluster.
+  bool follow_advice(const Machine& machine);
   void bring_in(Machine& machine, const Machine& leader);
   void run_for(Duration time);
 

@@ -15,16 +15,18 @@ Counters make_counters() {
        "clones", "copies of running machines", "copies of stopped machines", "crashes",
        "crashes while the directory is opened or changed", "connections broken", "cuts",
        "directories swapped", "disks wiped", "faults", "options changed", "restores by the manual",
-       "restores of different backups", "restores of one backup", "rollbacks", "sizes changed",
+       "restores of different backups", "restores of one backup", "rollbacks", "sizes changed", "drills",
+       "losses with --restore-from", "recoveries asked of two members", "rollbacks of all members",
        // what the members do
        "clusters founded", "clusters recovered", "clusters restored", "hellos refused", "members joined",
        "members removed for the wanted size", "members removed on request", "members replaced",
-       "rollbacks proved", "snapshots installed", "stops for a second founding",
-       "stops for another member's directory", "stops of clones",
-       "stops with writes that a recovered cluster lacks", "stops of members that are not listed",
+       "rollbacks proved", "snapshots installed", "stops for a missing backup", "backups restored at a start",
+       "directories set aside", "directories kept as the last copy", "holds for a recovered cluster",
+       "rivals reported", "stops for another member's directory", "stops of clones",
+       "stops of members that are not listed",
        // after healing
        "repairs by --join", "repairs by a new installation", "repairs by emptying a directory",
-       "repairs by recover",
+       "repairs by recover", "repairs by retire", "repairs by a choice of data",
        // writes
        "calls", "elections with an unproven copy", "exemptions for a copy of the only voter",
        "exemptions for a copy of one of several voters", "revisions", "writes answered",

@@ -4,6 +4,7 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -39,6 +40,7 @@ struct Site {
   std::vector<std::unique_ptr<Machine>> machines;
   std::vector<std::weak_ptr<Links>> ports{kMachines};  ///< by machine; empty while its peer port is closed
   std::function<void(size_t machine)> on_vote = [](size_t) {};  ///< before it is sent
+  std::optional<Instant> connected_since = Instant();           ///< empty while the network is cut
 
   template <class... Parts>
   void say(size_t machine, const Parts&... parts) const {
@@ -55,8 +57,13 @@ inline constexpr const char* kProvenCopy =
 inline constexpr const char* kChanges = "the membership changes only for a request or the wanted size";
 inline constexpr const char* kQuorum = "no change of the membership costs the quorum";
 inline constexpr const char* kSurvives = "a cluster that has a quorum of its directories leads again";
-inline constexpr const char* kGivesWay =
-    "a clone, a second founding and a replaced cluster stop by themselves";
+inline constexpr const char* kGivesWay = "a clone and a replaced cluster without a leader stop by themselves";
+inline constexpr const char* kKeepsServing = "no other cluster stops a member that has a leader";
+inline constexpr const char* kRivals = "two clusters that take writes report each other";
+inline constexpr const char* kDrill = "a drill calls no former peer";
+inline constexpr const char* kAside = "data moves aside only for a leader, and the last copy is kept";
+inline constexpr const char* kOneRecovery = "of survivors that reach each other, only one recovers";
+inline constexpr const char* kNewestBackup = "no founder has a newer backup than the one that is restored";
 }  // namespace rule
 
 }  // namespace rallypoint::node_sim::operators

@@ -1,11 +1,28 @@
 #include "tests/sim/node/operators/volume.h"
 
 #include "server/coordination/cluster_info.h"
+#include "server/startup/backup_choice.h"
 #include "server/startup/data_directory.h"
 #include "server/startup/enrollment.h"
 #include "server/startup/refounding.h"
 
 namespace rallypoint::node_sim::operators {
+
+pb::BackupOffer Backup::offer() const {
+  pb::BackupOffer offer;
+  offer.set_file(id_text(cluster) + "-" + std::to_string(point.index.value()) + ".db");
+  offer.set_is_in_backup_dir(true);
+  server::describe_lineage(point, cluster, offer);
+  return offer;
+}
+
+std::set<std::string> Volume::copies() {
+  std::set<std::string> names;
+  if (const auto all = list(kDataDir); all.is_ok())
+    for (const std::string& name : *all)
+      if (name.starts_with("diverged-") || name.starts_with("retired-")) names.insert(name);
+  return names;
+}
 
 std::unique_ptr<Volume> Volume::copy(uint64_t seed) const {
   auto other = std::make_unique<Volume>(disk_->copy(kDataDir, seed));
@@ -16,7 +33,7 @@ std::unique_ptr<Volume> Volume::copy(uint64_t seed) const {
 
 Status Volume::restore(const Backup& backup, const server::Options& options, DirectoryId directory) {
   const std::string& dir = options.data_dir;
-  RALLY_RETURN_IF_ERROR(server::clear_for_new_member(*this, dir));
+  RALLY_RETURN_IF_ERROR(server::begin_restore(*this, dir, false));
   const storage::SnapshotPoint point{backup.point.term, backup.point.index, {}};
   auto state = storage::StateDirectory::open(*this, dir + "/state");
   if (!state.is_ok()) return state.status();
@@ -42,9 +59,11 @@ Status Volume::restore(const Backup& backup, const server::Options& options, Dir
   restored.set_term(point.term.value());
   restored.set_index(point.index.value());
   restored.set_token(options.initial_cluster_token);
+  *restored.mutable_origins() = server::origins_after(backup.offer());
   for (const server::InitialMember& member : options.initial_cluster)
     *restored.add_founders() = server::listed_as(member.name, member.peer_urls);
-  return server::write_identity(*this, dir, identity);
+  RALLY_RETURN_IF_ERROR(server::write_identity(*this, dir, identity));
+  return remove_all(dir + "/" + server::kFirstStartFile);
 }
 
 /// Only data that is set aside is renamed like this, and nobody opens it again.

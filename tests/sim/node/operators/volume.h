@@ -5,10 +5,13 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 
 #include "raft/types.h"
 #include "server/config/options.h"
+#include "server/coordination/cluster_info.pb.h"
+#include "storage/snapshot/snapshot_file.h"
 #include "tests/sim/node/disk.h"
 
 namespace rallypoint::node_sim::operators {
@@ -16,8 +19,11 @@ namespace rallypoint::node_sim::operators {
 inline constexpr const char* kDataDir = "data";
 
 struct Backup {
-  raft::EntryId point;
+  uint64_t cluster = 0;
+  storage::SnapshotPoint point;
   storage::WriteBatch rows;
+
+  [[nodiscard]] pb::BackupOffer offer() const;
 };
 
 /// The most that a directory has ever stored, in any of its copies.
@@ -30,6 +36,7 @@ struct Extent {
 /// The truth about a volume, whatever its files say.
 struct Past {
   bool is_copy = false;
+  bool is_drill = false;
   std::map<DirectoryId, uint64_t> writes;   ///< the Extent::writes that it has seen
   std::map<DirectoryId, Extent> forgotten;  ///< by a rollback, until it has caught up with that
   size_t founders_min = SIZE_MAX;           ///< the fewest that the options of its processes have named
@@ -38,6 +45,7 @@ struct Past {
   raft::Member member;
   std::string name;
   int64_t revision = 0;
+  bool had_data = false;  ///< It was a voter in what it had applied.
 };
 
 /// Adds two things that PosixFileSystem does to the disk's files: it renames directories, and remove_all() is
@@ -50,6 +58,8 @@ class Volume final : public storage::FileSystem {
   [[nodiscard]] std::unique_ptr<Volume> copy(uint64_t seed) const;
   /// Writes an empty volume as server::restore_snapshot() does, which needs RocksDB and a real lock.
   Status restore(const Backup& backup, const server::Options& options, DirectoryId directory);
+  /// The names of the folders to which data was moved.
+  [[nodiscard]] std::set<std::string> copies();
   [[nodiscard]] Disk& disk() const { return *disk_; }
   [[nodiscard]] Past& past() { return past_; }
 
