@@ -30,6 +30,7 @@
 #include "server/startup/recover_command.h"
 #include "server/startup/restore_check.h"
 #include "server/startup/restore_command.h"
+#include "server/startup/retire_command.h"
 #include "server/startup/root_password_reset.h"
 #include "server/system/build_info.h"
 #include "server/system/cores.h"
@@ -158,6 +159,7 @@ int main(int argc, char** argv) {
   if (const auto exit_code = run_certs_command(arguments)) return *exit_code;
   if (const auto exit_code = run_leave_out_command(arguments)) return *exit_code;
   if (const auto exit_code = run_recover_command(arguments)) return *exit_code;
+  if (const auto exit_code = run_retire_or_revive_command(arguments)) return *exit_code;
   if (const auto exit_code = run_restore_command(client::cli::without_global_options(arguments))) return *exit_code;
   if (client::cli::is_command(arguments) || begins_with_command_option(arguments)) {
     close_early_listeners();

@@ -113,7 +113,7 @@ const std::vector<std::string_view> kPure = {
     "storage/auth/",   "rendezvous/",   "server/state/",         "server/calls/",          "server/coordination/",
     "server/doctor/examinations.", "server/doctor/findings.", "server/doctor/cluster_checks.", "server/doctor/member_checks.",
     "server/obs/series_store.", "server/obs/time_track.", "server/obs/job_metrics.",
-    "server/startup/enrollment.", "server/startup/self_check.", "server/startup/survey.",
+    "server/startup/enrollment", "server/startup/backup_choice.", "server/startup/recovery_agreement.", "server/startup/self_check.", "server/startup/survey.",
     "server/requests/", "client/sessions/rendezvous_session.", "client/sessions/watch_session.", "client/sessions/lease_session.", "client/kv.", "client/txn.", "tests/support/memory_engine.", "storage/fs/memory_file_system.",
 };
 /// The exceptions within those folders.

@@ -1,4 +1,4 @@
-// member list, add, remove, update, promote, and the row of recover.
+// member list, add, remove, update, promote, and the rows of recover, retire and revive.
 #include <fmt/format.h>
 
 #include "client/cli/command.h"
@@ -114,8 +114,14 @@ std::vector<Command> member_commands() {
        "Cluster"},
       {"recover", "", "Makes this surviving member the start of a new cluster after the quorum is lost for good.",
        "--data-dir PATH is the survivor's data directory. The command names the members that it reached, the best survivor and what may be lost, and "
-       "asks before it changes anything. With --yes, it does not ask.",
+       "asks before it changes anything. With --yes, it does not ask. --drill makes the copy of a directory an unrelated cluster. "
+       "--from FILE chooses the backup for members that wait without data.",
        "rallypoint recover --data-dir /var/lib/rallypoint", nullptr, "Cluster", Reach::kLocal},
+      {"retire", "", "Makes this member leave its cluster and join another, when two exist.",
+       "--data-dir PATH is the member's data directory. Its data is kept. With --cluster ID, a member of any other cluster stays as it is.",
+       "rallypoint retire --cluster cdf818194e3a8c32 --data-dir /var/lib/rallypoint", nullptr, "Cluster", Reach::kLocal},
+      {"revive", "", "Makes this member vote in its old cluster again after a recover or a retire.", "--data-dir PATH is the member's data directory.",
+       "rallypoint revive --data-dir /var/lib/rallypoint", nullptr, "Cluster", Reach::kLocal},
   };
 }
 

@@ -68,13 +68,17 @@ constexpr ServerBugInfo kServerBugs[] = {
     {ServerBug::kServesWithoutData, "serves-without-data", "a wiped or joining member answers from its empty state"},
     {ServerBug::kFoundsWithoutPeers, "founds-without-peers", "a founder does not wait for the founders that are silent"},
     {ServerBug::kIdFromOptions, "id-from-options", "the id of a new cluster follows from the options"},
-    {ServerBug::kSecondFoundingGoesOn, "second-founding-goes-on", "a member that has founded its cluster again ignores its former peers"},
+    {ServerBug::kRivalUnreported, "rival-unreported", "a member says nothing of another cluster that takes writes in its place"},
     {ServerBug::kRollbackIgnored, "rollback-ignored", "an older copy ignores its receipts and trusts the heartbeat's commit index"},
     {ServerBug::kCloneGoesOn, "clone-goes-on", "a clone runs beside the member at the registered URL"},
     {ServerBug::kRestoredHashesIgnored, "restored-hashes-ignored", "members that have restored different backups found one cluster"},
     {ServerBug::kRestoredFoundsAlone, "restored-founds-alone", "a restored member ignores the other founders of its options"},
     {ServerBug::kOldClusterRevives, "old-cluster-revives", "a member stays in a cluster that `recover` has replaced"},
     {ServerBug::kSpareReplacesStopped, "spare-replaces-stopped", "a process that was waiting already takes the place of a stopped member"},
+    {ServerBug::kServingClusterYields, "serving-cluster-yields", "a member that has a leader stops voting for a recovered cluster"},
+    {ServerBug::kAsideWithoutLeader, "aside-without-leader", "an older copy is set aside before a leader offers other data"},
+    {ServerBug::kRecoversWithoutAgreement, "recovers-without-agreement", "each survivor that is asked to recover does so"},
+    {ServerBug::kFirstBackupWins, "first-backup-wins", "--restore-from takes the backup of the first member by name"},
 };
 }  // namespace
 

@@ -72,13 +72,17 @@ enum class ServerBug : int {
   // These need the operator as a fault.
   kFoundsWithoutPeers,
   kIdFromOptions,
-  kSecondFoundingGoesOn,
+  kRivalUnreported,
   kRollbackIgnored,
   kCloneGoesOn,
   kRestoredHashesIgnored,
   kRestoredFoundsAlone,
   kOldClusterRevives,
   kSpareReplacesStopped,
+  kServingClusterYields,
+  kAsideWithoutLeader,
+  kRecoversWithoutAgreement,
+  kFirstBackupWins,
   kCount,
 };
 

@@ -87,8 +87,9 @@ constexpr OptionRow kSupportedOptions[] = {
      "never deleted. [24]"},
     {"restore-from", "FILE", kBackupGroup,
      "Restores this backup if an empty cluster would otherwise be founded: this member's directory is empty, "
-     "and no other member has data. At all other starts it has no effect. A directory of scheduled backups "
-     "stands for its newest one."},
+     "and no other member has data. At all other starts it has no effect. Of directories of scheduled "
+     "backups, the members "
+     "take the newest that any of them has."},
     {"restore-bump-revision", "N", kBackupGroup,
      "Makes restore-from raise the revision by N and compact the history, so that no revision is used "
      "twice. [0]"},

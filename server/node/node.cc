@@ -163,7 +163,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
             *cluster.mutable_info() = cluster_info_of(loop_->machine().applied().membership);
             if (Status left = leave_quarantine_note(file_system, options_.data_dir, status.message(), cluster); !left.is_ok())
               log_error("can't mark the data directory as diverged; move it away before this member starts again", {{"error", left}});
-            fatal(Status::data_loss(status.message() + "; restart this member: it then sets its data aside and gets the leader's"));
+            fatal(Status::data_loss(status.message() + "; restart this member: it then sets its data aside when the leader offers its own"));
           },
           .fatal = fatal,
           .serve = [this] { shared_->serve_sockets(); },
@@ -265,27 +265,27 @@ void Node::on_peer_up(NodeId peer) { log_info("linked to a peer", {{"peer", id_t
 void Node::on_refused() { add_news([](NodeNews& news) { news.was_refused = true; }); }
 
 void Node::on_stranger(const Hello& hello) {
-  NodeNews::Caller caller{{}, hello.to == loop_->id() && hello.founding != 0};
-  for (const HostPort& endpoint : hello.endpoints) {
-    const Result<Url> url = Url::parse(endpoint.find("://") == std::string::npos ? "http://" + endpoint : endpoint);
-    if (url.is_ok()) caller.urls.push_back(url->to_string());
-  }
   add_news([&](NodeNews& news) {
-    if (news.callers.size() < kCallersInNewsMax) news.callers.push_back(std::move(caller));
+    for (const HostPort& endpoint : hello.endpoints) {
+      const Result<Url> url = Url::parse(endpoint.find("://") == std::string::npos ? "http://" + endpoint : endpoint);
+      if (url.is_ok() && news.callers.size() < kCallersInNewsMax) news.callers.push_back(url->to_string());
+    }
   });
 }
 
 std::string Node::answer(std::string_view question, bool is_tls) {
+  pb::JoinRequest request;
+  if (!request.ParseFromArray(question.data(), static_cast<int>(question.size()))) request.Clear();
   pb::ClusterAnswer answer;
+  bool asks_to_join = false;
   {
     const std::lock_guard lock(mutex_);  // so that both parts are from before the founding, or both from after it
     answer = loop_->report();
     answer.MergeFrom(surroundings_.description);
+    asks_to_join = news_.take_query(request, answer);
   }
   answer.mutable_progress()->MergeFrom(progress_at_start_);
-  pb::JoinRequest request;
-  if (question.empty() || answer.leader() != loop_->id().value() || !request.ParseFromArray(question.data(), static_cast<int>(question.size())))
-    return answer.SerializeAsString();
+  if (!asks_to_join) return answer.SerializeAsString();
   Status status = check_join_request(request, is_tls, surroundings_.join_policy);
   for (const std::string& text : request.member().peer_urls())
     if (const Result<Url> url = Url::parse(text); !url.is_ok()) status = url.status();

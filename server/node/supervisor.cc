@@ -11,7 +11,9 @@
 
 #include "server/config/cluster_options.h"
 #include "server/node/disk_watcher.h"
+#include "server/startup/backup_finder.h"
 #include "server/startup/peer_questions.h"
+#include "server/startup/restore.h"
 #include "server/system/disk_plan.h"
 #include "storage/engine/rocks_engine.h"
 
@@ -32,9 +34,14 @@ Lifecycle::Tools real_tools(storage::FileSystem& fs, const Options& options, std
     if (!guard.is_ok()) return guard.status();
     return std::unique_ptr<ApplyGuard>(std::move(*guard));
   };
-  return {std::move(kept),        random_id,
-          leads_to_same_port,     open_guard,
-          std::move(join_secret), [] { return std::time(nullptr); }};
+  return {std::move(kept),
+          random_id,
+          leads_to_same_port,
+          open_guard,
+          std::move(join_secret),
+          [] { return std::time(nullptr); },
+          [finder = std::make_shared<BackupFinder>(fs, options)] { return finder->find(); },
+          [&options, &fs](const std::string& file) { return restore_at_start(options, fs, file); }};
 }
 
 }  // namespace

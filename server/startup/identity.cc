@@ -28,9 +28,10 @@ bool is_members_file(std::string_view name) {
   constexpr std::string_view kNames[] = {
       "wal",        "state",    "fixtures",          "waiting-member", "restore",       "way-back",
       "LOCK",       "DIVERGED", "new-root-password", kIdentityFile,    kFirstStartFile, kStoppedFile,
-      kRecoverFile, kPeersFile, kLastCrashFile,      kLeftOutFile};
+      kRecoverFile, kPeersFile, kLastCrashFile,      kLeftOutFile,     kRefusalFile};
   if (name.ends_with(".part") || name.ends_with(".new")) name = name.substr(0, name.rfind('.'));
-  return name.starts_with("diverged-") || name == "etcdutl-import" || std::ranges::count(kNames, name) != 0;
+  return name.starts_with("diverged-") || name.starts_with("retired-") || name == "etcdutl-import" ||
+         std::ranges::count(kNames, name) != 0;
 }
 
 /// The file is overwritten in place, so the rest of a longer one may follow the message.

@@ -16,10 +16,12 @@ namespace rallypoint::server {
 inline constexpr const char* kIdentityFile = "identity";
 /// Without an identity, it says that the log and the state are empty, whatever their files look like.
 inline constexpr const char* kFirstStartFile = "first-start";
-/// A pb::WayBack. The data is not a member's any more, and stays until the member is added again.
+/// A pb::WayBack. The member keeps its data and does not vote (server/startup/hold.h).
 inline constexpr const char* kStoppedFile = "STOPPED";
-/// Holds the cluster's id and the Unix time. `rallypoint recover` writes it, and the member carries it out.
+/// A command has left it for the member (server/startup/operator_request.h).
 inline constexpr const char* kRecoverFile = "RECOVER";
+/// Why the member has not carried out the last one.
+inline constexpr const char* kRefusalFile = "last-refusal";
 /// The member's last answer to a query. It keeps the receipts over a restart.
 inline constexpr const char* kPeersFile = "known-peers";
 

@@ -1,7 +1,6 @@
 #include "server/startup/lifecycle.h"
 
 #include <algorithm>
-#include <set>
 #include <utility>
 
 #include "raft/base/server_bug.h"
@@ -11,7 +10,6 @@
 #include "server/startup/data_directory.h"
 #include "server/startup/quarantine.h"
 #include "server/startup/refounding.h"
-#include "server/startup/restore.h"
 #include "server/system/checked_file.h"
 
 namespace rallypoint::server {
@@ -24,6 +22,8 @@ constexpr const char* kWaitingDirectory = "/waiting-member";
 constexpr Duration kAskFirstFor = Duration::seconds(1);
 /// The start waits for the first answers. Later, every second survey gives slow peers and DNS more time.
 constexpr Duration kQuickTimeout = Duration::millis(300);
+/// A member that misses its successor at its start may revive the old cluster.
+constexpr Duration kMemberStartTimeout = Duration::seconds(1);
 constexpr Duration kPatientTimeout = Duration::seconds(2);
 /// A waiting process asks often at first, because the members of a cluster usually start together.
 constexpr Duration kEagerFor = Duration::seconds(3);
@@ -35,12 +35,18 @@ constexpr Duration kCheckPeriod = Duration::seconds(10);
 constexpr Duration kIdlePause = Duration::seconds(1);
 /// Further callers are asked when they call again.
 constexpr size_t kCallerUrlsMax = 16;
-
-Verdict failure(Status error) {
-  return {Verdict::Kind::kFail, std::move(error)};
-}
+/// A guest asks at least once in this time while it needs an answer.
+constexpr Duration kGuestFor = Duration::seconds(5);
 
 }  // namespace
+
+bool NodeNews::take_query(const pb::JoinRequest& query, const pb::ClusterAnswer& own) {
+  for (const std::string& url : query.guest_urls())
+    if (guests.size() < kCallerUrlsMax && std::ranges::count(guests, url) == 0 && Url::parse(url).is_ok())
+      guests.push_back(url);
+  return query.has_member() && own.leader() != 0 && own.leader() == own.self().id() &&
+         (query.cluster_id() == 0 || query.cluster_id() == own.cluster_id());
+}
 
 Lifecycle::Lifecycle(const Options& options, storage::FileSystem& fs, Tools tools)
     : options_(options),
@@ -58,19 +64,26 @@ void Lifecycle::set_wanted_size(unsigned size) {
 
 /// Leaves `file_` empty, or with a member's identity, or with restored data that waits for one.
 Status Lifecycle::complete_changes() {
-  RALLY_RETURN_IF_ERROR(put_aside_if_noted(fs_, dir_));
+  // The identity moves first. While it is there, a note only means a hold.
+  const Result<bool> has_identity = fs_.exists(dir_ + "/" + kIdentityFile);
+  if (!has_identity.is_ok()) return has_identity.status();
+  if (!*has_identity || RALLY_SERVER_BUG(kAsideWithoutLeader))
+    RALLY_RETURN_IF_ERROR(put_aside_if_noted(fs_, dir_));
   const auto file = read_identity(fs_, dir_);
   if (!file.is_ok()) return file.status();
   if (file->has_value()) RALLY_RETURN_IF_ERROR(fs_.remove_all(dir_ + kWaitingDirectory));
   file_ = file->value_or(pb::Identity());
+  if (is_members(file_)) RALLY_RETURN_IF_ERROR(accept_drill());
   if (file_.is_recovering()) {
+    RALLY_RETURN_IF_ERROR(fs_.remove_all(dir_ + "/" + kStoppedFile));
+    RALLY_RETURN_IF_ERROR(remove_quarantine_note(fs_, dir_));
     auto guard = tools_.open_guard ? tools_.open_guard() : std::unique_ptr<ApplyGuard>();
     if (!guard.is_ok()) return guard.status();
     auto survivor = open_member(fs_, dir_, identity_of(file_), tools_.storage);
     if (!survivor.is_ok()) return survivor.status();
     survivor->machine->set_guard(guard->get());
     const uint64_t cluster_id = tools_.random();
-    auto recovered = recover_state(std::move(*survivor), cluster_id, DirectoryId(tools_.random()));
+    auto recovered = recover_state(std::move(*survivor), file_, cluster_id, DirectoryId(tools_.random()));
     if (!recovered.is_ok()) return recovered.status();
     file_ = std::move(*recovered);
     RALLY_RETURN_IF_ERROR(write_identity(fs_, dir_, file_));
@@ -84,11 +97,14 @@ Status Lifecycle::complete_changes() {
 
 Status Lifecycle::load(Instant now) {
   enrollment_.reset();
+  hold_.reset();
   expected_.reset();
   callers_.clear();
+  rival_urls_.clear();
+  moved_urls_.clear();
   advice_.clear();
   own_.Clear();
-  is_running_ = is_in_doubt_ = false;
+  is_running_ = is_in_doubt_ = has_seen_leader_ = false;
   surveys_ = 0;
   leader_seen_at_ = surveyed_at_ = now;
   if (node_) return load_member(now);  // finish() has just made it.
@@ -101,11 +117,15 @@ Status Lifecycle::load(Instant now) {
       RALLY_RETURN_IF_ERROR(check_etcds_default(fs_, options_.name));
     RALLY_RETURN_IF_ERROR(fs_.remove_all(dir_ + "/" + kStoppedFile));
   }
-  auto way = is_members(file_) ? way_back(fs_, dir_, kStoppedFile) : way_back(fs_, dir_);
-  if (!way.is_ok()) return way.status();
-  if (!is_members(file_)) return begin_waiting(std::move(*way), now);
-  if (*way && !(*way)->may_return()) return Status::failed_precondition((*way)->reason());
-  if (*way) return begin_waiting(std::move(*way), now);
+  if (!is_members(file_)) return begin_waiting(now);
+  auto hold = read_hold(fs_, dir_, identity_of(file_), true);
+  if (!hold.is_ok()) return hold.status();
+  if (*hold) {
+    hold_ = std::move(*hold);
+    held_file_ = file_;
+    own_ = hold_->data;
+    return begin_waiting(now);
+  }
   auto node = open_member(fs_, dir_, identity_of(file_), tools_.storage);
   if (!node.is_ok()) return node.status();
   node_.emplace(std::move(*node));
@@ -119,7 +139,6 @@ Status Lifecycle::load_member(Instant now) {
   if (!own.is_ok()) return own.status();
   own_ = *own;
   own_.MergeFrom(description());
-  is_restored_ = node_->machine->founding() == founding_of_restored(node_->identity.directory);
   if (was_removed(own_.info(), node_->identity.member)) {
     node_.reset();
     RALLY_RETURN_IF_ERROR(act_on({Finding::Kind::kRemoved, "its removal was committed"}).error);
@@ -132,7 +151,9 @@ Status Lifecycle::load_member(Instant now) {
   return forget_way_back(fs_, dir_);
 }
 
-Status Lifecycle::begin_waiting(std::optional<pb::WayBack> way, Instant now) {
+Status Lifecycle::begin_waiting(Instant now) {
+  auto way = hold_ ? std::optional(hold_->way) : way_back(fs_, dir_);
+  if (!way.is_ok()) return way.status();
   // A directory that waits beside the data of its former member must not be taken for that one.
   if (!file_.has_restored()) {
     file_.Clear();
@@ -141,7 +162,8 @@ Status Lifecycle::begin_waiting(std::optional<pb::WayBack> way, Instant now) {
   Enrollment::Inputs inputs{.process = process_,
                             .directory = DirectoryId(file_.directory_id()),
                             .drawn_id = tools_.random(),
-                            .way_back = std::move(way),
+                            .way_back = std::move(*way),
+                            .hold = hold_,
                             .same_port = tools_.same_port};
   if (file_.has_restored()) inputs.restored = file_.restored();
   enrollment_.emplace(options_, std::move(inputs), now);
@@ -181,12 +203,17 @@ Result<Bootstrapped> Lifecycle::take_node() {
 // ---- Asking the others
 
 pb::ClusterAnswer Lifecycle::description() const {
-  pb::ClusterAnswer description;
+  pb::ClusterAnswer description = hold_ ? hold_->answer() : pb::ClusterAnswer();
   description.set_process(process_);
   description.set_directory(file_.directory_id());
   description.set_token(hash_of(options_.initial_cluster_token));
   description.set_first_membership(file_.first_membership());
   description.set_token_secret(file_.token_secret());
+  description.mutable_recovery()->set_by(agreement_.supported());
+  *description.mutable_kept_beside() = file_.kept_beside();
+  // After the first start, etcd's users often leave this option out.
+  for (const Url& url : options_.initial_advertise_peer_urls)
+    if (url.to_string() != kDefaultPeerUrl) description.add_advertised_urls(url.to_string());
   if (enrollment_) {
     *description.mutable_self() = enrollment_->self();
     *description.mutable_plan() = enrollment_->plan();
@@ -199,66 +226,57 @@ Duration Lifecycle::pause(Instant now) const {
   return own_.leader() == 0 || is_in_doubt_ ? kWaitingPause : kIdlePause;
 }
 
-std::vector<std::string> Lifecycle::urls_to_check() const {
-  std::set<std::string> urls(callers_.begin(), callers_.end());
-  const auto add = [&](const pb::ClusterInfo::Member& one) {
-    urls.insert(one.peer_urls().begin(), one.peer_urls().end());
-  };
-  // The only voter elects itself at once, so the others get no chance to object unless they are asked.
-  const bool is_only_voter = own_.voters_size() == 1 && own_.voters(0).member() == own_.self().id();
-  if (is_running_ || is_only_voter || is_asked_to_recover() || own_.progress().last_index() == 0)
-    for (const pb::ClusterInfo::Member& member : own_.info().members())
-      if (member.id() != own_.self().id()) add(member);
-  // All peers that the log names may have been replaced while this member was stopped.
-  const bool lacks_peers = own_.info().members_size() == 1 || own_.leader() == 0;
-  if (is_running_ ? lacks_peers : is_only_voter || is_asked_to_recover()) {
-    for (const Url& url : options_.join) urls.insert(url.to_string());
-    for (const InitialMember& member : options_.initial_cluster)
-      if (member.name != options_.name) add(listed_as(member.name, member.peer_urls));
+std::optional<Questions> Lifecycle::questions(Instant now) {
+  Duration period = kEagerPause;
+  Duration timeout = is_running_ && surveys_ % 2 == 0 ? kPatientTimeout : kQuickTimeout;
+  if (!enrollment_) {
+    period = now - leader_seen_at_ >= kDoubtPeriod || is_in_doubt_ ? kDoubtPeriod : kCheckPeriod;
+    timeout = is_running_ ? kPatientTimeout : kMemberStartTimeout;
   }
-  if (own_.info().members_size() > 1) add(own_.self());
-  return {urls.begin(), urls.end()};
+  // A short timeout would report a slow member as silent.
+  if (is_running_ && has_request()) timeout = kPatientTimeout;
+  if ((surveys_ != 0 || (is_running_ && !enrollment_)) && now - surveyed_at_ < period) return std::nullopt;
+  is_in_doubt_ = false;
+  std::vector<std::string> urls = enrollment_ ? enrollment_->urls_to_ask() : urls_to_check();
+  std::erase_if(guests_, [&](const auto& guest) { return now - guest.second >= kGuestFor; });
+  for (const auto& [url, asked_at] : guests_)
+    if (std::ranges::count(urls, url) == 0) urls.push_back(url);
+  return Questions{std::move(urls), query(now), timeout};
 }
 
-std::optional<Questions> Lifecycle::questions(Instant now) {
-  const Duration timeout = is_running_ && surveys_ % 2 == 0 ? kPatientTimeout : kQuickTimeout;
-  if (!enrollment_) {
-    const bool is_leaderless = now - leader_seen_at_ >= kDoubtPeriod;
-    if (is_running_ && now - surveyed_at_ < (is_leaderless || is_in_doubt_ ? kDoubtPeriod : kCheckPeriod))
-      return std::nullopt;
-    is_in_doubt_ = false;
-    // A short timeout would report a slow member as silent.
-    return Questions{
-        urls_to_check(), {}, is_running_ || is_asked_to_recover() ? kPatientTimeout : kQuickTimeout};
-  }
-  if (surveys_ != 0 && now - surveyed_at_ < kEagerPause) return std::nullopt;
+std::string Lifecycle::query(Instant now) const {
   pb::JoinRequest request;
-  if (options_.asks_to_join() && !file_.has_restored()) {
+  // Those that it asks may not know it: it is not among their founders, has moved, or is in another cluster.
+  if (enrollment_ || own_.leader() == 0 || !rival_urls_.empty()) {
+    *request.mutable_guest_urls() = description().advertised_urls();
+    if (request.guest_urls().empty())
+      *request.mutable_guest_urls() = (enrollment_ ? enrollment_->self() : own_.self()).peer_urls();
+  }
+  if (const auto cluster = enrollment_ ? enrollment_->cluster_to_ask() : std::nullopt) {
     request.set_process(process_);
+    request.set_cluster_id(*cluster);
     *request.mutable_member() = enrollment_->self();
     request.set_waited_ms(static_cast<uint64_t>(enrollment_->waited(now).us / 1000));
     if (!tools_.join_secret.empty()) request.set_proof(join_proof(tools_.join_secret, request.member()));
   }
-  return Questions{enrollment_->urls_to_ask(), request.SerializeAsString(), timeout};
+  return request.SerializeAsString();
 }
 
 Verdict Lifecycle::judge(const Survey& survey, Instant now) {
   ++surveys_;
   surveyed_at_ = now;
-  if (enrollment_ && !options_.restore_from.empty())
-    enrollment_->set_has_backup(has_backup_at(fs_, options_.restore_from));
-  if (enrollment_) return enroll(enrollment_->decide(survey, now));
-  callers_.clear();
-  for (const PeerAnswer& one : survey)
-    if (node_ && one.answer.cluster_id() == file_.cluster_id())
-      for (const auto& receipt : one.answer.receipts())
-        node_->restored.receipts.push_back(receipt_of(receipt));
-  const Finding finding = check_self(own_, founded_alone(), survey);
-  if (finding.kind != Finding::Kind::kNone) return act_on(finding);
-  if (is_asked_to_recover()) return recover(survey);
-  if (is_running_) set_advice(finding.text);
-  is_in_doubt_ |= !advice_.empty();
-  return {};
+  agreement_.observe(own_, survey, now);
+  return enrollment_ ? judge_waiting(survey, now) : judge_member(survey, now);
+}
+
+Verdict Lifecycle::update(const pb::ClusterAnswer& report, const NodeNews& news, Instant now) {
+  for (const std::string& url : news.callers) {
+    if (enrollment_) enrollment_->add_caller(url);
+    if (!enrollment_ && callers_.size() < kCallerUrlsMax) callers_.push_back(url);
+  }
+  for (const std::string& url : news.guests)
+    if (guests_.size() < kCallerUrlsMax || guests_.contains(url)) guests_[url] = now;
+  return enrollment_ ? Verdict() : update_member(report, news, now);
 }
 
 void Lifecycle::set_advice(std::string advice) {
@@ -280,13 +298,29 @@ Status Lifecycle::finish() {
   return change_ ? std::exchange(change_, nullptr)() : Status::ok();
 }
 
-// ---- WAITING
+// ---- WAITING and HELD
+
+Verdict Lifecycle::judge_waiting(const Survey& survey, Instant now) {
+  // Reading the backups takes long, and a process that can join needs none.
+  if (!options_.restore_from.empty() && !has_other_data_ &&
+      std::ranges::none_of(survey, has_data, &PeerAnswer::answer))
+    enrollment_->set_offers(tools_.find_backups());
+  Enrollment::Decision decision = enrollment_->decide(survey, now);
+  // A directory that is about to found a cluster or to restore has no use for a request.
+  if (hold_ || decision.kind == Enrollment::Decision::Kind::kWait)
+    if (Verdict verdict = take_request(survey, now); verdict.kind != Verdict::Kind::kGoOn) return verdict;
+  return enroll(std::move(decision));
+}
 
 Verdict Lifecycle::enroll(Enrollment::Decision decision) {
   using Kind = Enrollment::Decision::Kind;
   if (decision.kind == Kind::kRefuse) return failure(Status::failed_precondition(std::move(decision.text)));
   if (decision.kind == Kind::kRestore)
-    return restart_after([this] { return restore_at_start(options_, fs_); });
+    return restart_after([this, file = std::move(decision.text)] { return tools_.restore(file); });
+  if (decision.kind == Kind::kVoteAgain) {
+    log_warning("this member's cluster goes on beside its recovered successor, so this member votes again");
+    return restart_after([this] { return vote_again({hold_->way.successor()}); });
+  }
   if (decision.kind == Kind::kWait) {
     set_advice(std::move(decision.text));
     return {};
@@ -305,7 +339,6 @@ Verdict Lifecycle::enroll(Enrollment::Decision decision) {
     if (!written.is_ok()) return failure(std::move(written));
     enrollment_.reset();
     advice_.clear();
-    is_restored_ = false;
     leader_seen_at_ = surveyed_at_;
     return {};
   }
@@ -313,7 +346,7 @@ Verdict Lifecycle::enroll(Enrollment::Decision decision) {
 }
 
 Status Lifecycle::take_identity(const Enrollment::Decision& decision) {
-  if (file_.has_restored()) {
+  if (decision.kind == Enrollment::Decision::Kind::kFound && file_.has_restored()) {
     file_.set_first_membership(raft::encode_membership(decision.membership).to_string());
     std::string secret = decision.token_secret;
     while (secret.size() < auth::kSecretBytes) {
@@ -324,12 +357,18 @@ Status Lifecycle::take_identity(const Enrollment::Decision& decision) {
     return write_identity(fs_, dir_, file_);
   }
   RALLY_RETURN_IF_ERROR(fs_.remove_all(dir_ + kWaitingDirectory));
-  if (has_other_data_) {
+  if (hold_) {
     pb::WayBack way;
     way.set_cluster_id(decision.cluster_id);
     *way.mutable_info() = cluster_info_of(decision.membership);
-    RALLY_RETURN_IF_ERROR(leave_quarantine_note(fs_, dir_, kJoinsAnewReason, way));
-    RALLY_RETURN_IF_ERROR(put_aside_if_noted(fs_, dir_));
+    const auto reason = quarantine_reason(fs_, dir_);
+    if (!reason.is_ok()) return reason.status();
+    RALLY_RETURN_IF_ERROR(leave_quarantine_note(fs_, dir_, reason->value_or(kJoinsAnewReason), way));
+    RALLY_RETURN_IF_ERROR(put_aside_if_noted(fs_, dir_, decision.may_be_last_copy));
+  } else if (file_.has_restored()) {
+    // The cluster began with the same data.
+    file_.clear_restored();
+    RALLY_RETURN_IF_ERROR(give_up_identity());
   }
   auto node = create_member(fs_, dir_, identity_of(file_), decision.membership, tools_.storage);
   if (!node.is_ok()) return node.status();
@@ -338,158 +377,9 @@ Status Lifecycle::take_identity(const Enrollment::Decision& decision) {
   return Status::ok();
 }
 
-// ---- MEMBER
-
-bool Lifecycle::founded_alone() const {
-  if (RALLY_SERVER_BUG(kSecondFoundingGoesOn)) return false;
-  // An operator who restores means to begin another cluster. --restore-from does that after any loss of the
-  // disk.
-  const bool is_meant_to_be_new = is_restored_ && options_.restore_from.empty();
-  return own_.info().members_size() == 1 && own_.info().removed().empty() && !is_meant_to_be_new;
-}
-
-pb::WayBack Lifecycle::way_back_from_here() const {
-  pb::WayBack way;
-  way.set_cluster_id(file_.cluster_id());
-  way.set_member_id(file_.member_id());
-  *way.mutable_info() = own_.info();
-  return way;
-}
-
-Verdict Lifecycle::update(const pb::ClusterAnswer& report, const NodeNews& news, Instant now) {
-  for (const NodeNews::Caller& caller : news.callers) {
-    for (const std::string& url : caller.urls) {
-      if (enrollment_) enrollment_->add_caller(url);
-      if (!enrollment_ && callers_.size() < kCallerUrlsMax) callers_.push_back(url);
-    }
-  }
-  if (enrollment_) return {};
-  own_ = report;
-  own_.MergeFrom(description());
-  if (own_.leader() != 0) leader_seen_at_ = now;
-  if (own_.leader() != 0 && advice_.starts_with(kNoLeaderAdvice)) set_advice({});
-  is_in_doubt_ |= news.was_refused || !news.callers.empty() || is_asked_to_recover();
-
-  if (news.removal) return act_on({Finding::Kind::kRemoved, *news.removal});
-  if (news.is_rolled_back) {
-    const std::string reason = kOlderCopyReason;
-    log_error(reason + "; this member sets it aside and returns as a learner");
-    const Status noted = leave_quarantine_note(fs_, dir_, reason, way_back_from_here());
-    return noted.is_ok() ? restart_after(nullptr) : failure(noted);
-  }
-  for (const NodeNews::Caller& caller : news.callers)
-    if (caller.knows_this_member && founded_alone())
-      return act_on({Finding::Kind::kFoundedTwice,
-                     "the member at " + list_in_words(caller.urls) + " is in another cluster"});
-
-  pb::ClusterAnswer stored = own_;
-  stored.clear_refusals();
-  if (std::string bytes = stored.SerializeAsString();
-      own_.info().members_size() > 1 && bytes != stored_peers_) {
-    write_peers_file(fs_, dir_, stored);
-    stored_peers_ = std::move(bytes);
-  }
-  return {};
-}
-
-Status Lifecycle::write_stopped(pb::WayBack way, std::string reason, bool may_return) {
-  way.set_reason(std::move(reason));
-  way.set_may_return(may_return);
-  return write_checked_file(fs_, dir_, kStoppedFile, way.SerializeAsString());
-}
-
-Verdict Lifecycle::stop_for_good(const pb::WayBack& way, const std::string& reason) {
-  const std::string text = reason + " and delete " + dir_ + "/" + kStoppedFile;
-  const Status noted = write_stopped(way, text, false);
-  return failure(noted.is_ok() ? Status::failed_precondition(text) : noted);
-}
-
-Verdict Lifecycle::act_on(const Finding& finding) {
-  const auto restart_unless = [&](const Status& status) {
-    return status.is_ok() ? restart_after(nullptr) : failure(status);
-  };
-  const std::string how_to_return =
-      "To run it again, add it (member add) or give it --join; it then sets its data aside";
-  pb::WayBack way = way_back_from_here();
-  switch (finding.kind) {
-    case Finding::Kind::kNone:
-      return {};
-    case Finding::Kind::kClone:
-      return failure(Status::failed_precondition(
-          finding.text +
-          ", so this one runs on a copy of its data directory, or was replaced. To make it a member of "
-          "its own, empty " +
-          dir_ + " and give it another --name and peer URL"));
-    case Finding::Kind::kRemoved: {
-      way.mutable_info()->add_removed(file_.member_id());
-      const Status noted =
-          write_stopped(way, "this member was removed from the cluster. " + how_to_return, true);
-      // A member without entries may have got the id of the member that it replaces.
-      if (!is_running_ || wanted_ != 0 || own_.progress().last_index() == 0) {
-        log_warning("this member was removed from the cluster, and asks whether it is wanted again",
-                    {{"why", finding.text}});
-        return restart_unless(noted);
-      }
-      log_error("this member was removed from the cluster, so it stops; its data directory can be deleted. " +
-                    how_to_return,
-                {{"why", finding.text}});
-      return {Verdict::Kind::kLeave};
-    }
-    case Finding::Kind::kSuperseded: {
-      const pb::ClusterInfo& successor = finding.peers;
-      const bool has_more = *successor.predecessors().rbegin() != file_.cluster_id() ||
-                            std::pair(own_.progress().last_term(), own_.progress().last_index()) >
-                                std::pair(successor.recovered_term(), successor.recovered_index());
-      *way.mutable_info() = successor;
-      if (has_more && has_data(own_))
-        return stop_for_good(
-            way,
-            finding.text +
-                ". This member may have writes that the new cluster lacks; 'rallypoint snapshot restore " +
-                dir_ + "' can save them. To join the new cluster, empty " + dir_ +
-                " and start again. To keep the old one, stop all members of the new one");
-      log_error(finding.text + "; this member leaves the old cluster");
-      return restart_unless(write_stopped(way, finding.text + ". " + how_to_return, true));
-    }
-    case Finding::Kind::kFoundedTwice:
-      return stop_for_good(
-          way, finding.text +
-                   ", which knows this member but has other data. So this member has lost its data directory "
-                   "and founded the cluster a second time. To return to that cluster, move " +
-                   dir_ +
-                   " away and start with --join "
-                   "and that address. To keep this new cluster, stop the old members");
-    case Finding::Kind::kOrphaned:
-      log_warning(finding.text + "; this member has none either, and gives up its identity");
-      return restart_after([this] {
-        RALLY_RETURN_IF_ERROR(write_checked_file(fs_, dir_, kFirstStartFile, "\n"));
-        return fs_.remove(dir_ + "/" + kIdentityFile);
-      });
-  }
-  return {};
-}
-
-bool Lifecycle::is_asked_to_recover() const {
-  const Result<bool> exists = fs_.exists(dir_ + "/" + kRecoverFile);
-  return exists.is_ok() && *exists;
-}
-
-/// The command has made the same checks, but the member may have been started much later.
-Verdict Lifecycle::recover(const Survey& survey) {
-  Survey with_self = survey;
-  with_self.insert(with_self.begin(), {{}, Status::ok(), own_});
-  Status status =
-      check_recovery_request(fs_, dir_, file_.cluster_id(), tools_.unix_time ? tools_.unix_time() : 0);
-  if (status.is_ok()) status = find_remains(own_, with_self).check_recovery_by(own_.self().id());
-  if (!status.is_ok()) {
-    log_warning("'rallypoint recover' is not carried out", {{"why", status.message()}});
-    const Status removed = fs_.remove_all(dir_ + "/" + kRecoverFile);
-    return removed.is_ok() ? Verdict() : failure(removed);
-  }
-  log_warning("this member recovers the cluster from its own data, under a new cluster id",
-              {{"old_cluster", id_text(file_.cluster_id())}});
-  file_.set_is_recovering(true);
-  return restart_after([this] { return write_identity(fs_, dir_, file_); });
+Status Lifecycle::give_up_identity() {
+  RALLY_RETURN_IF_ERROR(write_checked_file(fs_, dir_, kFirstStartFile, "\n"));
+  return fs_.remove_all(dir_ + "/" + kIdentityFile);
 }
 
 }  // namespace rallypoint::server

@@ -4,22 +4,25 @@
 //      an empty or a restored directory
 //                    |
 //                    v        all founders agree, or a cluster lists its URL
-//      +------->  WAITING  ---------------------------------------------------->  MEMBER  <---+
-//      |             ^                                                           |  |  |      |
-//      |             |  rolled back, or differs: the data is set aside           |  |  +------+
-//      |             |  has no entry, and its cluster is gone                    |  |  `recover`: a new
-//      |             +-----------------------------------------------------------+  |  cluster id
-//      |                                                                            |
-//      |  the data stays until a cluster    removed, or its cluster was recovered   |
-//      +--- lists the member again ---  STOPPED  <----------------------------------+
+//      +------->  WAITING  ---------------------------------------------->  MEMBER  <---+
+//      |                                                                    |  |  ^     | `recover`: a
+//      +----------------- has no entry, and its cluster is gone ------------+  |  +-----+ new cluster id
+//                                                                              |  |
+//                 HELD  <--- rolled back, differs, removed, retired, ----------+  |
+//                   |        or its cluster was recovered                         |
+//                   +-------------------------------------------------------------+
+//                      a leader replaces its data, its cluster serves again, `revive`, or `recover`
 //
-// A member that may have writes which the other cluster lacks stays in STOPPED until an operator acts. So
-// does a lone founder whom a former peer has called.
+// Three rules hold in all states:
+//   1. A cluster that has a quorum keeps serving (server/startup/self_check.h).
+//   2. Data moves aside only when a leader offers a replacement (server/startup/hold.h).
+//   3. Members that reach each other never found two clusters, and the newest data among them wins
+//      (server/startup/enrollment.h, server/startup/recovery_agreement.h).
+// In doubt, a process waits and names the command that decides (server/startup/operator_request.h).
 //
-// A clone stops without a change. Stopping a process changes nothing. Enrollment has the rules of WAITING,
-// check_self() those of MEMBER, and raft/receipts.h notices a rollback. A waiting process runs a node without
-// data, so that probes and `status` work. --restore-from makes an empty directory a restored one while it
-// waits.
+// A clone stops without a change. Stopping a process changes nothing. raft/receipts.h notices a rollback. In
+// WAITING and HELD, a node without data runs, so that probes and `status` work. --restore-from makes an empty
+// directory a restored one while it waits.
 //
 // The owner drives it like this. It has no clock and no network, so the simulation can drive it too.
 //
@@ -32,6 +35,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -39,18 +43,19 @@
 
 #include "server/startup/bootstrap.h"
 #include "server/startup/enrollment.h"
+#include "server/startup/operator_request.h"
+#include "server/startup/recovery_agreement.h"
 #include "server/startup/self_check.h"
 
 namespace rallypoint::server {
 
 /// What a running node has noticed since it was last asked.
 struct NodeNews {
-  /// A member of another cluster that has dialled this process.
-  struct Caller {
-    std::vector<std::string> urls;
-    bool knows_this_member = false;  ///< It has data, and has asked for this member's id.
-  };
-  std::vector<Caller> callers;
+  /// Notes the guest of a query. Returns true if that also asks the leader of `own` to add it.
+  bool take_query(const pb::JoinRequest& query, const pb::ClusterAnswer& own);
+
+  std::vector<std::string> callers;  ///< the URLs of members of other clusters that have dialled this process
+  std::vector<std::string> guests;   ///< the URLs of processes that want to be asked; they wake nobody
   bool was_refused = false;
   bool is_rolled_back = false;
   std::optional<std::string> removal;  ///< who said so
@@ -67,6 +72,9 @@ class Lifecycle {
     std::string join_secret = {};
     std::function<int64_t()> unix_time =
         nullptr;  ///< in seconds; if it is null, a request to recover never ends
+    /// These two serve --restore-from (server/startup/backup_finder.h, server/startup/restore.h).
+    std::function<std::vector<pb::BackupOffer>()> find_backups = nullptr;
+    std::function<Status(const std::string& file)> restore = nullptr;
   };
   struct Verdict {
     enum class Kind : uint8_t {
@@ -110,23 +118,42 @@ class Lifecycle {
 
   Status complete_changes();
   Status load_member(Instant now);
-  Status begin_waiting(std::optional<pb::WayBack> way, Instant now);
+  Status begin_waiting(Instant now);
   Verdict restart_after(Change change);
+  static Verdict failure(Status error) { return {Verdict::Kind::kFail, std::move(error)}; }
   void set_advice(std::string advice);
+  [[nodiscard]] std::string query(Instant now) const;
 
-  // WAITING
+  // WAITING and HELD
+  Verdict judge_waiting(const Survey& survey, Instant now);
   Verdict enroll(Enrollment::Decision decision);
   Status take_identity(const Enrollment::Decision& decision);
+  /// Makes the directory count as empty.
+  Status give_up_identity();
 
-  // MEMBER
+  // MEMBER (lifecycle_member.cc)
+  Verdict update_member(const pb::ClusterAnswer& report, const NodeNews& news, Instant now);
+  Verdict judge_member(const Survey& survey, Instant now);
   Verdict act_on(const Finding& finding);
   [[nodiscard]] pb::WayBack way_back_from_here() const;
-  Status write_stopped(pb::WayBack way, std::string reason, bool may_return);
-  Verdict stop_for_good(const pb::WayBack& way, const std::string& reason);
-  [[nodiscard]] bool is_asked_to_recover() const;
-  Verdict recover(const Survey& survey);
-  [[nodiscard]] bool founded_alone() const;
+  Status write_stopped(pb::WayBack way, pb::WayBack::Cause cause, std::string reason, bool may_return);
+  Status keep_beside(const std::vector<uint64_t>& successors);
+  /// True if the member could act before a peer has had the chance to object.
+  [[nodiscard]] bool decides_alone() const;
   [[nodiscard]] std::vector<std::string> urls_to_check() const;
+
+  // The operator's requests (lifecycle_requests.cc). An error is a refusal.
+  [[nodiscard]] bool has_request() const;
+  Status accept_drill();
+  Verdict take_request(const Survey& survey, Instant now);
+  Result<Verdict> carry_out(const OperatorRequest& request, const Survey& survey, Instant now);
+  Result<Verdict> recover(const Survey& survey, Instant now);
+  Result<Verdict> retire(const Survey& survey);
+  Result<Verdict> revive(const Survey& survey);
+  Status vote_again(const std::vector<uint64_t>& successors);
+  Status end_request();
+  /// The identity of the data, also while it is held.
+  pb::Identity& member_file() { return hold_ ? held_file_ : file_; }
 
   const Options& options_;
   const std::string& dir_;
@@ -137,14 +164,20 @@ class Lifecycle {
 
   pb::Identity file_;                     ///< as on the disk, or as it will be
   bool has_other_data_ = false;           ///< while it waits: restored, or left from its time as a member
-  std::optional<Enrollment> enrollment_;  ///< exactly while it waits
+  std::optional<Enrollment> enrollment_;  ///< exactly in WAITING and HELD
+  std::optional<Hold> hold_;              ///< exactly in HELD
+  pb::Identity held_file_;
+  RecoveryAgreement agreement_;
   std::optional<Enrollment::Decision> expected_;  ///< The waiting node runs as this founder.
   std::optional<Bootstrapped> node_;              ///< until take_node()
   bool is_running_ = false;
-  bool is_restored_ = false;
-  pb::ClusterAnswer own_;
+  bool has_seen_leader_ = false;  ///< since load()
+  pb::ClusterAnswer own_;         ///< of the member, also in HELD
   std::string stored_peers_;
   std::vector<std::string> callers_;
+  std::map<std::string, Instant> guests_;  ///< their URLs, and when they last asked
+  std::vector<std::string> rival_urls_;    ///< Other clusters have answered there in the last survey.
+  std::vector<std::string> moved_urls_;
   Change change_;
   std::string advice_;
   std::string logged_advice_;

@@ -15,6 +15,7 @@ namespace rallypoint::server {
 namespace {
 constexpr const char* kWayBack = "way-back";
 constexpr std::string_view kCopyPrefix = "diverged-";
+constexpr std::string_view kKeptPrefix = "retired-";
 constexpr size_t kReasonBytesMax = 1000;
 
 /// What a disk must have free for the member to come back beside `copy_bytes` of old data. The cluster's
@@ -28,24 +29,35 @@ uint64_t room_needed(uint64_t copy_bytes, const storage::FileSystem::Space& disk
 std::string note_of(const std::string& directory) {
   return directory + "/DIVERGED";
 }
-std::string copy_path(const std::string& data_dir, uint64_t number) {
-  return data_dir + "/" + std::string(kCopyPrefix) + std::to_string(number);
-}
 
-/// Numbers of the copies that are there, the oldest first.
-Result<std::vector<uint64_t>> copies_in(storage::FileSystem& fs, const std::string& data_dir) {
+/// The copies with one prefix.
+struct Copies {
+  std::vector<std::string> whole;
+  std::string next;            ///< where the content goes
+  bool is_unfinished = false;  ///< A crash has cut the last try short, so `next` exists without its note.
+};
+
+Result<Copies> copies_in(storage::FileSystem& fs, const std::string& data_dir, std::string_view prefix) {
   auto names = fs.list(data_dir);
   if (!names.is_ok()) return names.status();
   std::vector<uint64_t> numbers;
   for (const std::string& name : *names) {
     uint64_t number = 0;
     const char* const end = name.data() + name.size();
-    if (name.starts_with(kCopyPrefix) &&
-        std::from_chars(name.data() + kCopyPrefix.size(), end, number).ptr == end)
+    if (name.starts_with(prefix) && std::from_chars(name.data() + prefix.size(), end, number).ptr == end)
       numbers.push_back(number);
   }
   std::sort(numbers.begin(), numbers.end());
-  return numbers;
+  const auto path = [&](uint64_t number) { return (data_dir + "/").append(prefix) + std::to_string(number); };
+  Copies copies{{}, path(1)};
+  if (numbers.empty()) return copies;
+  const auto is_whole = fs.exists(note_of(path(numbers.back())));
+  if (!is_whole.is_ok()) return is_whole.status();
+  copies.is_unfinished = !*is_whole;
+  copies.next = path(numbers.back() + (*is_whole ? 1 : 0));
+  if (copies.is_unfinished) numbers.pop_back();
+  for (const uint64_t number : numbers) copies.whole.push_back(path(number));
+  return copies;
 }
 
 /// Empty if the note can't be read.
@@ -61,6 +73,11 @@ bool means_difference(const std::string& reason) {
 }
 
 void log_put_aside(const PutAside& done) {
+  if (done.is_kept)
+    return log_warning(
+        "this member's data is of another cluster than the one that it joins, and was put aside; 'rallypoint "
+        "snapshot restore' can read it. Remove it when nobody needs it",
+        {{"now_in", done.now_in}, {"bytes", done.bytes}, {"free_bytes", done.free_bytes}});
   const std::string cause = means_difference(done.reason)
                                 ? "the state here was found to differ from the cluster's"
                                 : "the data here cannot be used any more";
@@ -80,41 +97,53 @@ void log_put_aside(const PutAside& done) {
 
 }  // namespace
 
-Result<bool> was_found_to_differ(storage::FileSystem& fs, const std::string& directory) {
+Result<std::optional<std::string>> quarantine_reason(storage::FileSystem& fs, const std::string& directory) {
   const auto noted = fs.exists(note_of(directory));
   if (!noted.is_ok()) return noted.status();
-  return *noted && means_difference(reason_noted_in(fs, directory));
+  return *noted ? std::optional(reason_noted_in(fs, directory)) : std::nullopt;
+}
+
+Status remove_quarantine_note(storage::FileSystem& fs, const std::string& data_dir) {
+  RALLY_RETURN_IF_ERROR(fs.remove_all(note_of(data_dir)));
+  return forget_way_back(fs, data_dir);
+}
+
+Result<bool> was_found_to_differ(storage::FileSystem& fs, const std::string& directory) {
+  const auto reason = quarantine_reason(fs, directory);
+  if (!reason.is_ok()) return reason.status();
+  return reason->has_value() && means_difference(**reason);
 }
 
 Status leave_quarantine_note(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason,
                              const pb::WayBack& cluster) {
   RALLY_RETURN_IF_ERROR(write_checked_file(fs, data_dir, kWayBack, cluster.SerializeAsString()));
-  auto file = fs.open(note_of(data_dir), storage::FileSystem::Mode::kCreateOrOpen);
+  // A note that a crash has left empty would mean that the state differs.
+  const std::string draft = note_of(data_dir) + ".new";
+  RALLY_RETURN_IF_ERROR(fs.remove_all(draft));
+  auto file = fs.open(draft, storage::FileSystem::Mode::kCreateOrOpen);
   if (!file.is_ok()) return file.status();
   RALLY_RETURN_IF_ERROR((*file)->write_at(0, reason + "\n"));
   RALLY_RETURN_IF_ERROR((*file)->sync());
+  RALLY_RETURN_IF_ERROR(fs.rename(draft, note_of(data_dir)));
   return fs.sync_directory(data_dir);
 }
 
-Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, const std::string& data_dir) {
+Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, const std::string& data_dir,
+                                                      bool may_be_last_copy) {
   auto noted = fs.exists(note_of(data_dir));
   if (!noted.is_ok()) return noted.status();
   if (!*noted) return std::optional<PutAside>();
 
-  auto copies = copies_in(fs, data_dir);
+  auto copies = copies_in(fs, data_dir, kKeptPrefix);
   if (!copies.is_ok()) return copies.status();
-  // The newest copy has no note if a crash cut the last try short: then this one goes on with it.
-  uint64_t number = copies->empty() ? 1 : copies->back();
-  if (!copies->empty()) {
-    auto is_whole = fs.exists(note_of(copy_path(data_dir, number)));
-    if (!is_whole.is_ok()) return is_whole.status();
-    if (*is_whole) ++number;
-  }
-  for (const uint64_t copy : *copies)
-    if (copy != number) RALLY_RETURN_IF_ERROR(fs.remove_all(copy_path(data_dir, copy)));
-
   PutAside done;
-  const std::string aside = copy_path(data_dir, number);
+  done.is_kept = may_be_last_copy || copies->is_unfinished;
+  if (!done.is_kept) {
+    copies = copies_in(fs, data_dir, kCopyPrefix);
+    if (!copies.is_ok()) return copies.status();
+    for (const std::string& older : copies->whole) RALLY_RETURN_IF_ERROR(fs.remove_all(older));
+  }
+  const std::string& aside = copies->next;
   for (const std::string& path : {data_dir + "/wal", data_dir + "/state", aside}) {
     auto bytes = fs.size_of_all(path);
     if (!bytes.is_ok()) return bytes.status();
@@ -128,7 +157,7 @@ Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, c
   // The identity first: without it nothing here counts. The note last: until then this begins again.
   constexpr std::array kContent = {kIdentityFile,  "wal",      "state",      kLeftOutFile,
                                    kLastCrashFile, kPeersFile, kStoppedFile, "DIVERGED"};
-  if (done.free_bytes < room_needed(done.bytes, *space)) {
+  if (!done.is_kept && done.free_bytes < room_needed(done.bytes, *space)) {
     RALLY_RETURN_IF_ERROR(fs.remove_all(aside));
     for (const char* name : kContent) RALLY_RETURN_IF_ERROR(fs.remove_all(data_dir + "/" + name));
     return std::optional(done);
@@ -146,8 +175,8 @@ Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, c
   return std::optional(done);
 }
 
-Status put_aside_if_noted(storage::FileSystem& fs, const std::string& dir) {
-  const auto done = put_quarantined_aside(fs, dir);
+Status put_aside_if_noted(storage::FileSystem& fs, const std::string& dir, bool may_be_last_copy) {
+  const auto done = put_quarantined_aside(fs, dir, may_be_last_copy);
   if (done.is_ok() && *done) log_put_aside(**done);
   return done.status();
 }

@@ -1,7 +1,6 @@
 // `rallypoint recover` leads out of a lost quorum. It runs on a surviving member's machine, asks the others,
-// says what may be lost, and leaves the file RECOVER. The member itself makes the change, at once if it runs
-// and otherwise at its next start (server/startup/lifecycle.h). So the right to recover is the right to write
-// the data directory, and all files keep their owner.
+// says what may be lost, and leaves a request for the member (server/startup/operator_request.h). It also
+// decides for a restore that waits, and makes a copy of a directory the cluster of a drill.
 #pragma once
 
 #include <optional>

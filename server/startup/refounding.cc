@@ -2,11 +2,11 @@
 
 #include <algorithm>
 
-#include "raft/base/option_text.h"
 #include "server/coordination/cluster_info.h"
+#include "server/startup/backup_choice.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
-#include "server/system/checked_file.h"
+#include "server/threads/snapshot_point.h"
 #include "storage/auth/auth_row_keys.h"
 #include "storage/auth/auth_rows.pb.h"
 
@@ -15,7 +15,6 @@ namespace {
 
 /// Members of still older clusters count as members of an unrelated one.
 constexpr int kPredecessorsMax = 16;
-constexpr int64_t kRecoveryRequestSecondsMax = 3600;
 
 Status replace_token_secret(storage::Engine& engine, const std::string& secret) {
   const auto row = engine.get(auth::kMetaRow);
@@ -27,6 +26,19 @@ Status replace_token_secret(storage::Engine& engine, const std::string& secret) 
   storage::WriteBatch batch;
   batch.put(std::string(auth::kMetaRow), meta.SerializeAsString());
   return engine.write(batch);
+}
+
+void note_predecessor(const pb::ClusterInfo& before, uint64_t cluster_id, const raft::SnapshotMeta& applied,
+                      pb::ClusterInfo& info) {
+  info.set_recovered_term(applied.term.value());
+  info.set_recovered_index(applied.index.value());
+  pb::BackupOffer lineage;
+  describe_lineage(point_of(applied), cluster_id, lineage);
+  *info.mutable_origins() = origins_after(lineage);
+  *info.mutable_predecessors() = before.predecessors();
+  if (info.predecessors_size() == kPredecessorsMax)
+    info.mutable_predecessors()->erase(info.predecessors().begin());
+  info.add_predecessors(cluster_id);
 }
 
 }  // namespace
@@ -62,25 +74,8 @@ Status apply_whole_log(StateMachine& machine, const std::vector<raft::Entry>& en
   return Status::ok();
 }
 
-std::string recovery_request(uint64_t cluster_id, int64_t unix_time) {
-  return id_text(cluster_id) + " " + std::to_string(unix_time);
-}
-
-Status check_recovery_request(storage::FileSystem& fs, const std::string& dir, uint64_t cluster_id,
-                              int64_t unix_time) {
-  const Result<std::string> text = read_checked_file(fs, dir, kRecoverFile);
-  if (!text.is_ok()) return text.status();
-  const size_t space = std::min(text->find(' '), text->size());
-  if (text->substr(0, space) != id_text(cluster_id))
-    return Status::failed_precondition("it was given for another cluster");
-  const int64_t given_at = option_text::parse_signed(option_text::trim(text->substr(space))).value_or(0);
-  if (std::abs(unix_time - given_at) > kRecoveryRequestSecondsMax)
-    return Status::failed_precondition(
-        "it was given more than an hour ago; run it again if it is still needed");
-  return Status::ok();
-}
-
-Result<pb::Identity> recover_state(Bootstrapped survivor, uint64_t cluster_id, DirectoryId directory) {
+Result<pb::Identity> recover_state(Bootstrapped survivor, const pb::Identity& request, uint64_t cluster_id,
+                                   DirectoryId directory) {
   StateMachine& machine = *survivor.machine;
   const NodeId self = survivor.identity.member;
   // The end of the log may remove this member.
@@ -90,26 +85,33 @@ Result<pb::Identity> recover_state(Bootstrapped survivor, uint64_t cluster_id, D
   RALLY_RETURN_IF_ERROR(apply_whole_log(machine, survivor.restored.entries));
   RALLY_RETURN_IF_ERROR(machine.engine()->flush());
 
-  const pb::ClusterInfo before = named_cluster_info_of(machine);
+  const auto at_new_urls = [&](pb::ClusterInfo::Member member) {
+    for (const pb::ClusterInfo::Member& moved : request.moved())
+      if (moved.id() == member.id()) *member.mutable_peer_urls() = moved.peer_urls();
+    return member;
+  };
+  const pb::ClusterInfo before = request.is_drill() ? pb::ClusterInfo() : named_cluster_info_of(machine);
   pb::ClusterInfo info;
   raft::Membership membership;
   membership.voters = {{self, directory}};
-  *info.add_members() = own->self();
-  for (const pb::ClusterInfo::Member& member : before.members()) {
-    const NodeId id(member.id());
-    if (id == self || share_a_url(member.peer_urls(), own->self().peer_urls())) continue;
+  *info.add_members() = at_new_urls(own->self());
+  for (const pb::ClusterInfo::Member& listed : before.members()) {
+    const NodeId id(listed.id());
+    const pb::ClusterInfo::Member member = at_new_urls(listed);
+    const auto has_its_url = [&](const pb::ClusterInfo::Member& other) {
+      return other.id() != member.id() && share_a_url(other.peer_urls(), member.peer_urls());
+    };
+    if (id == self || std::ranges::any_of(info.members(), has_its_url) ||
+        std::ranges::any_of(request.moved(), has_its_url))
+      continue;
     *info.add_members() = member;
     raft::put_in(membership.learners, {id, {}});
     if (!is_learner_by_choice(machine.applied().membership, id)) membership.returning.push_back(id);
   }
   for (const uint64_t removed : before.removed())
     if (removed != self.value()) info.add_removed(removed);
-  info.set_recovered_term(machine.applied().term.value());
-  info.set_recovered_index(machine.applied().index.value());
-  *info.mutable_predecessors() = before.predecessors();
-  if (info.predecessors_size() == kPredecessorsMax)
-    info.mutable_predecessors()->erase(info.predecessors().begin());
-  info.add_predecessors(survivor.identity.cluster_id);
+  if (!request.is_drill()) note_predecessor(before, survivor.identity.cluster_id, machine.applied(), info);
+  info.set_is_from_older_copy(request.is_older_copy());
   membership.context = encode(info);
 
   pb::Identity file;
@@ -117,6 +119,7 @@ Result<pb::Identity> recover_state(Bootstrapped survivor, uint64_t cluster_id, D
   file.set_member_id(self.value());
   file.set_directory_id(directory.value());
   file.set_name(survivor.identity.name);
+  file.set_is_drill(request.is_drill());
   file.mutable_restored()->set_term(machine.applied().term.value());
   file.mutable_restored()->set_index(machine.applied().index.value());
   file.set_first_membership(raft::encode_membership(membership).to_string());

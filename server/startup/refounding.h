@@ -20,15 +20,11 @@ Status replace_members(storage::Engine& engine, const raft::Membership& membersh
 /// Also applies the entries behind the commit index, because they may have been acknowledged.
 Status apply_whole_log(StateMachine& machine, const std::vector<raft::Entry>& entries);
 
-/// The content of the file RECOVER.
-std::string recovery_request(uint64_t cluster_id, int64_t unix_time);
-/// A request ends after an hour, because the operator may have repaired the cluster in another way since.
-Status check_recovery_request(storage::FileSystem& fs, const std::string& dir, uint64_t cluster_id,
-                              int64_t unix_time);
-
 /// Applies the survivor's whole log, and returns the identity with which begin_log() goes on. The other
-/// members stay in the cluster as learners, which vote when they have caught up.
-Result<pb::Identity> recover_state(Bootstrapped survivor, uint64_t cluster_id, DirectoryId directory);
+/// members stay in the cluster as learners, which vote when they have caught up. A drill forgets them, and
+/// the cluster that it was made from. `request` is the identity that says is_recovering.
+Result<pb::Identity> recover_state(Bootstrapped survivor, const pb::Identity& request, uint64_t cluster_id,
+                                   DirectoryId directory);
 
 /// Begins the log behind the state, and makes the directory a member's. `file` must have the restored data,
 /// the ids and the first membership.

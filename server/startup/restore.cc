@@ -7,13 +7,13 @@
 #include <algorithm>
 #include <filesystem>
 #include <functional>
-#include <map>
 #include <memory>
 
 #include "raft/base/byte_order.h"
 #include "raft/types.h"
-#include "server/backups/backup_directory.h"
 #include "server/obs/logging.h"
+#include "server/startup/backup_choice.h"
+#include "server/startup/backup_finder.h"
 #include "server/startup/data_directory.h"
 #include "server/startup/enrollment.h"
 #include "server/startup/etcd_import.h"
@@ -54,8 +54,7 @@ Result<std::string> hash_of_rows(storage::Engine& engine) {
 
 /// A file that was checked as far as possible before its rows are loaded.
 struct Source {
-  Term term;
-  Index index;
+  storage::SnapshotPoint point;
   std::function<Result<uint64_t>(storage::Engine&)> load;  ///< returns how many rows
   std::string left_out = "the former members and their alarms";
 };
@@ -75,7 +74,7 @@ Result<Source> open_directory(storage::FileSystem& fs, const std::string& path, 
     return Status::failed_precondition(path + " is a data directory of etcd; restore its file " + path + "/member/snap/db");
   const auto dump = dump_stopped_member(fs, path, work_dir);
   if (!dump.is_ok()) return dump.status();
-  return Source{dump->point.term, dump->point.index,
+  return Source{dump->point,
                 [&fs, file = dump->path](storage::Engine& engine) -> Result<uint64_t> {
                   auto loaded = storage::load_snapshot(fs, file, engine);
                   return loaded.is_ok() ? Result<uint64_t>(loaded->rows) : loaded.status();
@@ -92,11 +91,11 @@ Result<Source> open_source(storage::FileSystem& fs, const std::string& path, con
   if (!backup.is_ok()) return backup.status();
   if (backup->format == storage::BackupFormat::kDatabase) RALLY_RETURN_IF_ERROR(check_etcd_has_no_more(fs, path));
   if (backup->format != storage::BackupFormat::kSavedByEtcd)
-    return Source{backup->point.term, backup->point.index, [&fs, path](storage::Engine& engine) -> Result<uint64_t> {
+    return Source{backup->point, [&fs, path](storage::Engine& engine) -> Result<uint64_t> {
                     const auto loaded = storage::load_backup(fs, path, engine);
                     return loaded.is_ok() ? Result<uint64_t>(loaded->rows) : loaded.status();
                   }};
-  Source source{kImportTerm, kImportIndex, [&fs, path](storage::Engine& engine) { return import_etcd(fs, path, engine); }};
+  Source source{{kImportTerm, kImportIndex, {}}, [&fs, path](storage::Engine& engine) { return import_etcd(fs, path, engine); }};
   source.left_out += "; any v2 keys of etcd, which it does not keep in this file";
   if (backup->has_outdated_rows) source.left_out += "; the outdated v2 keys, runs, jobs and worker stores from before the move to etcd";
   return source;
@@ -147,13 +146,16 @@ Status describe_contents(const std::shared_ptr<storage::Engine>& engine, Restore
   return Status::ok();
 }
 
-pb::Identity restored_identity(const Options& options, const Source& source) {
+pb::Identity restored_identity(const Options& options, const Source& source, uint64_t cluster_id) {
   pb::Identity identity;
   identity.set_directory_id(random_id());
   identity.set_name(options.name);
   pb::Identity::Restored& restored = *identity.mutable_restored();
-  restored.set_term(source.term.value());
-  restored.set_index(source.index.value());
+  restored.set_term(source.point.term.value());
+  restored.set_index(source.point.index.value());
+  pb::BackupOffer lineage;
+  describe_lineage(source.point, cluster_id, lineage);
+  *restored.mutable_origins() = origins_after(lineage);
   restored.set_token(options.initial_cluster_token);
   for (const InitialMember& member : options.initial_cluster) *restored.add_founders() = listed_as(member.name, member.peer_urls);
   return identity;
@@ -167,8 +169,8 @@ Result<Restored> load_source(const Options& options, storage::FileSystem& fs, co
                                                                                        remove_work_dir);
   const auto source = open_source(fs, snapshot, work_dir);
   if (!source.is_ok()) return source.status();
-  const storage::SnapshotPoint point{source->term, source->index, {}};
-  pb::Identity identity = restored_identity(options, *source);
+  const storage::SnapshotPoint point{source->point.term, source->point.index, {}};
+  pb::Identity identity = restored_identity(options, *source, cluster_in_name_of(snapshot));
   Restored restored{.index = point.index, .left_out = source->left_out};
 
   auto state = storage::StateDirectory::open(fs, dir + "/state");
@@ -221,23 +223,6 @@ Result<Restored> restore_locked(const Options& options, storage::FileSystem& fs,
   return restored;
 }
 
-/// Returns `path` for a file or a data directory, ours or etcd's. Of another directory it returns the newest scheduled backup, or NotFound.
-Result<std::string> choose_scheduled_backup(storage::FileSystem& fs, const std::string& path) {
-  const auto texts = fs.list(path);
-  const auto marks_data_directory = [](const std::string& name) { return name == kIdentityFile || name == "member"; };
-  if (!texts.is_ok() || std::ranges::any_of(*texts, marks_data_directory)) return path;
-  std::map<uint64_t, BackupName> newest;
-  for (const std::string& text : *texts)
-    if (const auto name = BackupName::parse(text); name && name->writer == 0)
-      newest[name->cluster_id] = std::max(newest[name->cluster_id], *name);
-  if (newest.empty()) return Status::not_found("the directory " + path + " has no scheduled backup");
-  if (newest.size() == 1) return path + "/" + newest.begin()->second.text();
-  // The very newest may be that of an empty cluster, which was founded after the data was lost.
-  std::string names;
-  for (const auto& [cluster, name] : newest) names.append(names.empty() ? "" : ", ").append(name.text());
-  return Status::failed_precondition(path + " has backups of several clusters, whose newest are " + names);
-}
-
 }  // namespace
 
 Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& fs, const std::string& snapshot) {
@@ -252,17 +237,12 @@ Result<Restored> restore_with_lock_held(const Options& options, storage::FileSys
   return restore_locked(options, fs, snapshot, true);
 }
 
-bool has_backup_at(storage::FileSystem& fs, const std::string& path) {
-  const Result<bool> exists = fs.exists(path);
-  return exists.is_ok() && *exists && choose_scheduled_backup(fs, path).status().code() != Code::kNotFound;
-}
-
-Status restore_at_start(const Options& options, storage::FileSystem& fs) {
-  const Result<std::string> chosen = choose_scheduled_backup(fs, options.restore_from);
-  const std::string& file = chosen.is_ok() ? *chosen : options.restore_from;
+Status restore_at_start(const Options& options, storage::FileSystem& fs, const std::string& chosen) {
+  const std::string& file = chosen.empty() ? options.restore_from : chosen;
   log_info("no founder has data, so this member restores a backup", {{"file", file}});
   RALLY_RETURN_IF_ERROR(check_outside_of_source(options.data_dir, file));
-  const Result<Restored> restored = chosen.is_ok() ? restore_locked(options, fs, file, false) : chosen.status();
+  const Result<Restored> restored = is_directory_of_backups(fs, file) ? Status::not_found("the directory " + file + " has no scheduled backup that is good")
+                                                                      : restore_locked(options, fs, file, false);
   if (!restored.is_ok())
     return {restored.status().code(), "--restore-from: no founder has data, and the restore has failed: " + restored.status().message() +
                                           ". Name a good backup, or remove the option from all founders to begin with an empty cluster"};

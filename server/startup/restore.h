@@ -37,9 +37,7 @@ Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& f
 /// The same for a caller that holds the directory's lock.
 Result<Restored> restore_with_lock_held(const Options& options, storage::FileSystem& file_system, const std::string& snapshot);
 
-/// The same for --restore-from. The caller holds the directory's lock. It logs the result.
-Status restore_at_start(const Options& options, storage::FileSystem& file_system);
-/// Whether --restore-from names anything to restore. A directory without backups, such as a new volume, does not count.
-bool has_backup_at(storage::FileSystem& file_system, const std::string& path);
+/// The same for --restore-from. The caller holds the directory's lock. It logs the result. Without a `chosen` file, it says what is missing.
+Status restore_at_start(const Options& options, storage::FileSystem& file_system, const std::string& chosen);
 
 }  // namespace rallypoint::server

@@ -13,6 +13,7 @@
 #include "server/config/options.h"
 #include "server/config/options_table.h"
 #include "server/rpc/early_listen.h"
+#include "server/startup/backup_finder.h"
 #include "server/startup/restore.h"
 #include "server/system/descriptors.h"
 #include "server/system/directory_owner.h"
@@ -147,8 +148,9 @@ void print_summary(const Restored& restored) {
 }
 
 bool is_backup_directory(storage::FileSystem& fs, const std::string& path) {
-  const auto has = [&](const char* name) { return ::access((path + "/" + name).c_str(), F_OK) == 0; };
-  return has(".") && !has("identity") && !has("member") && has_backup_at(fs, path);
+  const auto names = fs.list(path);
+  return names.is_ok() && is_directory_of_backups(fs, path) &&
+         std::ranges::any_of(*names, cluster_in_name_of);
 }
 
 /// Nothing tells which user will run the member.

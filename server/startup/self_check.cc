@@ -5,18 +5,78 @@
 #include "raft/base/cluster_id.h"
 #include "raft/base/server_bug.h"
 #include "server/coordination/cluster_info.h"
+#include "server/protocol/api.h"
 #include "server/startup/certificate_advice.h"
 
 namespace rallypoint::server {
 namespace {
 
-/// Whoever gives a new cluster a token of its own means to found one, also at the address of an old member.
-bool is_former_peer(const pb::ClusterAnswer& own, const pb::ClusterAnswer& other) {
+/// A peer's name may lead to an address that a member of an unrelated cluster has got since.
+bool is_rival(const pb::ClusterAnswer& own, const pb::ClusterAnswer& other) {
   if (other.cluster_id() == own.cluster_id() || !has_data(other)) return false;
-  return std::ranges::any_of(other.info().members(), [&](const pb::ClusterInfo::Member& member) {
-    return member.id() == own.self().id() ||
-           (other.token() == own.token() && share_a_url(member.peer_urls(), own.self().peer_urls()));
-  });
+  const auto is_shared = [&](const pb::ClusterInfo::Member& theirs) {
+    return std::ranges::any_of(own.info().members(), [&](const pb::ClusterInfo::Member& ours) {
+      return share_a_url(ours.peer_urls(), theirs.peer_urls());
+    });
+  };
+  const auto is_ancestor = [&](uint64_t id) { return id == own.cluster_id() || is_successor_of(own, id); };
+  // Members that were meant to be one cluster may have started alone.
+  return own.info().members_size() == 1 || is_ancestor(other.cluster_id()) ||
+         std::ranges::any_of(other.info().predecessors(), is_ancestor) ||
+         std::ranges::any_of(other.info().members(), is_shared);
+}
+
+std::string cluster_in_words(const pb::ClusterAnswer& answer) {
+  return "cluster " + id_text(answer.cluster_id()) + " (" + members_in_words(answer.info().members()) + ")";
+}
+
+/// The members of both clusters say the same.
+std::string rival_advice(const pb::ClusterAnswer& own, const pb::ClusterAnswer& rival) {
+  const bool is_first = is_successor_of(rival, own.cluster_id()) ||
+                        (!is_successor_of(own, rival.cluster_id()) && own.cluster_id() < rival.cluster_id());
+  const pb::ClusterAnswer& first = is_first ? own : rival;
+  const pb::ClusterAnswer& second = is_first ? rival : own;
+  return std::string(kRivalAdvice) + cluster_in_words(first) + " and " +
+         (is_successor_of(second, first.cluster_id()) ? "its recovered successor, " : "") +
+         cluster_in_words(second) +
+         ". Choose the one to give up, and run its command on each of its members, with their --data-dir: " +
+         retire_command(first.cluster_id()) + " or " + retire_command(second.cluster_id());
+}
+
+std::string advice_with_leader(const pb::ClusterAnswer& own, const Survey& survey) {
+  std::string text;
+  for (const PeerAnswer& one : survey) {
+    if (!is_rival(own, one.answer) || RALLY_SERVER_BUG(kRivalUnreported)) continue;
+    if (one.answer.leader() != 0) return rival_advice(own, one.answer);
+    // The survivors of a recovery yield by themselves.
+    if (is_successor_of(own, one.answer.cluster_id()) && contains_log_of(own.info(), one.answer)) continue;
+    text = "another cluster answers at " + one.url +
+           ", and takes writes if it gets a leader; to give it up, run " +
+           retire_command(one.answer.cluster_id()) + " on its members";
+  }
+  return text;
+}
+
+std::string replacement_in_words(const pb::ClusterAnswer& own, const pb::ClusterAnswer& successor) {
+  const std::string text = "cluster " + id_text(own.cluster_id()) +
+                           " had lost its quorum, and 'rallypoint recover' has replaced it with cluster " +
+                           id_text(successor.cluster_id()) + ", as " + describe(successor.self()) +
+                           " reports. ";
+  const std::string other_way = ". To go on with the old cluster instead, run 'rallypoint revive'";
+  if (contains_log_of(successor.info(), own))
+    return text + "This member joins the new cluster when that has a leader" + other_way;
+  return text +
+         "This member may have writes that the new cluster lacks, so it keeps its data. To join the new " +
+         "cluster, run " + retire_command(own.cluster_id()) + other_way;
+}
+
+std::string advice_without_leader(const pb::ClusterAnswer& own, const Remains& remains,
+                                  const Survey& survey) {
+  if (std::string text = certificate_advice(survey); !text.empty()) return text;
+  if (own.stage() != pb::ClusterAnswer::FOUNDING || !remains.survivors.empty()) return remains.advice();
+  if (remains.silent.empty()) return {};
+  return std::string(kNoLeaderAdvice) + "the first election needs all founders; no answer from " +
+         list_in_words(remains.silent);
 }
 
 bool is_orphaned(const pb::ClusterAnswer& own, const Remains& remains, const Survey& survey) {
@@ -38,50 +98,46 @@ bool is_orphaned(const pb::ClusterAnswer& own, const Remains& remains, const Sur
 
 }  // namespace
 
-Finding check_self(const pb::ClusterAnswer& own, bool founded_alone, const Survey& survey) {
+Finding check_self(const pb::ClusterAnswer& own, bool has_seen_leader, const Survey& survey) {
   using Kind = Finding::Kind;
   // A cluster of one may be copied, for example for a test. The copy disturbs nobody.
   const PeerAnswer* other = find_process_in_place_of(own.self(), own.process(), survey);
   if (other != nullptr && own.info().members_size() > 1 && !RALLY_SERVER_BUG(kCloneGoesOn))
     return {Kind::kClone,
             "another process runs at " + other->url + ", the peer URL of member " + describe(own.self())};
-  for (const PeerAnswer& one : survey) {
-    const pb::ClusterAnswer& answer = one.answer;
-    const std::string who = answer.has_self() ? describe(answer.self()) : one.url;
-    if (is_successor_of(answer, own.cluster_id()) && !RALLY_SERVER_BUG(kOldClusterRevives))
-      return {Kind::kSuperseded,
-              "cluster " + id_text(own.cluster_id()) +
-                  " had lost its quorum, and 'rallypoint recover' has replaced " + "it with cluster " +
-                  id_text(answer.cluster_id()) + ", as " + who + " reports",
-              answer.info()};
-    if (answer.cluster_id() == own.cluster_id() && was_removed(answer.info(), NodeId(own.self().id())))
-      return {Kind::kRemoved, who + " reported the removal"};
-    if (founded_alone && is_former_peer(own, answer))
-      return {Kind::kFoundedTwice, who + " at " + one.url + " is in cluster " + id_text(answer.cluster_id())};
-  }
+  for (const PeerAnswer& one : survey)
+    if (one.answer.cluster_id() == own.cluster_id() &&
+        was_removed(one.answer.info(), NodeId(own.self().id())))
+      return {Kind::kRemoved,
+              (one.answer.has_self() ? describe(one.answer.self()) : one.url) + " reported the removal"};
 
-  Survey with_self = {{own.self().peer_urls().empty() ? "" : own.self().peer_urls(0), Status::ok(), own}};
+  Survey with_self = {{{}, Status::ok(), own}};
   with_self.insert(with_self.end(), survey.begin(), survey.end());
   const Remains remains = find_remains(own, with_self);
+  const bool serves = (own.leader() != 0 || remains.has_leader) && !RALLY_SERVER_BUG(kServingClusterYields);
+  Finding finding;
+  for (const pb::ClusterInfo::Member& member : remains.moved)
+    finding.moved_urls.insert(finding.moved_urls.end(), member.peer_urls().begin(), member.peer_urls().end());
+  for (const PeerAnswer& one : survey) {
+    const pb::ClusterAnswer& successor = one.answer;
+    if (!is_successor_of(successor, own.cluster_id()) || RALLY_SERVER_BUG(kOldClusterRevives)) continue;
+    if (is_kept_beside(own.cluster_id(), successor.cluster_id(), with_self) ||
+        (serves && remains.has_quorum())) {
+      finding.kept_beside.push_back(successor.cluster_id());
+    } else if (!serves) {
+      finding.text = replacement_in_words(own, successor);
+      if (!has_seen_leader || (!remains.has_quorum() && contains_log_of(successor.info(), own)) ||
+          RALLY_SERVER_BUG(kServingClusterYields))
+        return {Kind::kSuperseded, finding.text, &successor};
+      finding.text.insert(0, kNoLeaderAdvice);
+    }
+  }
   if (own.info().members_size() > 1 && is_orphaned(own, remains, survey))
     return {Kind::kOrphaned, "no peer has the data of cluster " + id_text(own.cluster_id())};
-  if (std::string text = certificate_advice(survey); own.leader() == 0 && !text.empty())
-    return {Kind::kNone, std::move(text)};
-  if (own.leader() == 0 && own.stage() == pb::ClusterAnswer::FOUNDING && remains.survivors.empty()) {
-    const std::string text =
-        std::string(kNoLeaderAdvice) + "the first election needs all founders; no answer from ";
-    return {Kind::kNone, remains.silent.empty() ? "" : text + list_in_words(remains.silent)};
-  }
-  if (own.leader() == 0) return {Kind::kNone, remains.advice()};
-  std::vector<std::string> others = remains.in_other_cluster;
-  for (const PeerAnswer& one : survey)
-    if (own.info().members_size() == 1 && has_data(one.answer) && one.answer.cluster_id() != own.cluster_id())
-      others.push_back(one.url);
-  if (others.empty()) return {};
-  return {Kind::kNone,
-          "another cluster answers in place of " + list_in_words(others) +
-              ", and both may take writes. Choose one of the two; stop the members of the other, "
-              "move their data directories away, and let them join"};
+  if (finding.text.empty())
+    finding.text =
+        own.leader() != 0 ? advice_with_leader(own, survey) : advice_without_leader(own, remains, survey);
+  return finding;
 }
 
 }  // namespace rallypoint::server

@@ -26,6 +26,10 @@ struct Questions {
 
 /// True if the process is a member that has its cluster's data.
 bool has_data(const pb::ClusterAnswer& answer);
+/// What a process says about its data, also if it only holds that (server/startup/hold.h).
+const pb::ClusterAnswer& data_of(const pb::ClusterAnswer& answer);
+/// The last entry of its log.
+raft::EntryId end_of_log(const pb::ClusterAnswer& answer);
 /// The answer of the process at one of the member's URLs, or of one that has such a URL. It may be null.
 const pb::ClusterAnswer* answer_of(const pb::ClusterInfo::Member& member, const Survey& survey);
 /// Why the member's URLs gave no answer.
@@ -38,13 +42,25 @@ const PeerAnswer* find_process_in_place_of(const pb::ClusterInfo::Member& self, 
                                            const Survey& survey);
 /// True if `recover` has made the cluster of `answer` from this one.
 bool is_successor_of(const pb::ClusterAnswer& answer, uint64_t cluster_id);
+/// True if `recover` has made `successor` from a log with all entries of `own` that may be committed.
+bool contains_log_of(const pb::ClusterInfo& successor, const pb::ClusterAnswer& own);
+/// The answer of the cluster's leader, if a quorum of its voters answers too. Otherwise null.
+const pb::ClusterAnswer* leader_with_quorum(uint64_t cluster_id, const Survey& survey);
+/// True if a member of the cluster says that this goes on beside the successor.
+bool is_kept_beside(uint64_t cluster_id, uint64_t successor, const Survey& survey);
+/// Fails if `recover` has made another cluster of this one, unless that goes on beside it.
+Status check_not_recovered(uint64_t cluster_id, const Survey& survey);
+/// The command, in quotes, that makes a member leave this cluster for another.
+std::string retire_command(uint64_t cluster_id);
+/// "a=http://a:2380 b=http://b:2380".
+std::string members_in_words(const google::protobuf::RepeatedPtrField<pb::ClusterInfo::Member>& members);
 /// "a", "a and b", "a, b and c".
 std::string list_in_words(const std::vector<std::string>& names);
 
 /// Remains::advice() begins with this.
 inline constexpr std::string_view kNoLeaderAdvice = "no leader: ";
 
-/// What is left of a cluster. Each member of it is in one of the four lists.
+/// What is left of a cluster. Each member of it is in one of the first five lists.
 struct Remains {
   struct Survivor {
     pb::ClusterInfo::Member member;
@@ -55,6 +71,11 @@ struct Remains {
   std::vector<std::string> without_data;
   std::vector<std::string> in_other_cluster;
   std::vector<std::string> silent;
+  std::vector<std::string> held;  ///< They keep data that the cluster cannot be recovered from.
+  // Survivors that cannot vote:
+  std::vector<std::string> older_copies;
+  std::vector<pb::ClusterInfo::Member> moved;  ///< with the URLs at which they answer now
+  uint64_t cluster_id = 0;
   size_t voters = 0;
   size_t surviving_voters = 0;
   size_t silent_voters = 0;

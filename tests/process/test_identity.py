@@ -9,9 +9,9 @@ from collections.abc import Callable
 import pytest
 from auth_clients import Http
 from cluster import Cluster, Node, wait_for
-from command_line import Cli
-from load import about_data, write_until_done
-from self_managed import cluster_id_at, join_option, names_at, own_options, wait_for_reason
+from disasters import assert_one_cluster, cli_of, copy_of, follow, recover, restore, roll_back, save, wait_for_status, wipe
+from load import write_until_done
+from self_managed import cluster_id_at, names_at, own_options, wait_for_reason
 from test_membership import add, change, remove
 
 MakeCluster = Callable[..., Cluster]
@@ -21,55 +21,6 @@ MakeCluster = Callable[..., Cluster]
 def only_own(own: bool) -> None:
     if not own:
         pytest.skip("a promise beyond etcd")
-
-
-def cli_of(*nodes: Node) -> Cli:
-    return Cli(nodes[0].cluster.binary, ",".join(node.client_url for node in nodes))
-
-
-def wipe(*nodes: Node) -> None:
-    for node in nodes:
-        node.kill()
-    for node in nodes:
-        shutil.rmtree(node.data_dir)
-
-
-def copy_of(node: Node) -> pathlib.Path:
-    """Restarts the member."""
-    node.terminate()
-    copy = shutil.copytree(node.data_dir, node.data_dir.with_suffix(".copy"))
-    node.start().wait_healthy()
-    return pathlib.Path(copy)
-
-
-def roll_back(node: Node, copy: pathlib.Path) -> None:
-    wipe(node)
-    shutil.copytree(copy, node.data_dir)
-
-
-def save(node: Node, value: str) -> str:
-    node.put("/k", value)
-    path = str(node.cluster.base / f"{value}.db")
-    cli_of(node).ok("snapshot", "save", path)
-    return path
-
-
-def restore(node: Node, path: str, *options: str) -> None:
-    own = ("--name", node.name, "--data-dir", str(node.data_dir), "--initial-advertise-peer-urls", node.peer_url)
-    cli_of(node).ok("snapshot", "restore", path, *own, *options)
-
-
-def recover(node: Node, answer: str = "yes\n") -> tuple[int, str, str]:
-    return cli_of(node)("recover", "--data-dir", str(node.data_dir), stdin=answer)
-
-
-def assert_one_cluster(nodes: list[Node], value: str) -> None:
-    for node in nodes:
-        node.wait_healthy(30)
-    nodes[0].put("/written", "once")
-    with about_data():
-        assert len({cluster_id_at(node) for node in nodes}) == 1
-        assert [(node.read("/k").value, node.read("/written").value) for node in nodes] == [(value, "once")] * len(nodes)
 
 
 # ---- Founding
@@ -146,7 +97,7 @@ def test_an_empty_member_of_a_grown_cluster_waits_for_its_peers(cluster: Cluster
 
 
 @pytest.mark.parametrize("is_restored", [False, True])
-def test_a_lone_founder_that_lost_its_disk_stops_for_good(make_cluster: MakeCluster, is_restored: bool) -> None:
+def test_a_lone_founder_that_lost_its_disk_serves_until_it_is_retired(make_cluster: MakeCluster, is_restored: bool) -> None:
     cluster = make_cluster(1)
     first = cluster.nodes[0]
     command = first.arguments()
@@ -160,15 +111,13 @@ def test_a_lone_founder_that_lost_its_disk_stops_for_good(make_cluster: MakeClus
     for node in others:
         node.pause()
     wipe(first)
-    assert cluster_id_at(first.start(command).wait_healthy()) != old_id
+    second_id = cluster_id_at(first.start(command).wait_healthy())
+    assert second_id != old_id
     for node in others:
         node.resume()
-    assert first.wait_ended_by_itself(20) == 1
-    assert "founded the cluster a second time" in first.log_tail()
-    for options in (command, [*command, "--initial-cluster-state=existing"]):
-        assert first.start(options).wait_ended_by_itself() == 1
-    wipe(first)
-    first.start([*own_options(first), join_option(*others)])
+    advice = wait_for_status(first, "two clusters take writes")
+    assert first.healthy()
+    follow(advice, f"retire --cluster {second_id}", first)
     assert_one_cluster(cluster.nodes, "v")
 
 
@@ -216,7 +165,7 @@ def test_a_rolled_back_member_does_not_help_a_lagging_one_to_lose_writes(cluster
     roll_back(rolled_back, copy)
     lagging.start()
     rolled_back.start()
-    wait_for_reason(lagging, f"no data at {rolled_back.name}")
+    wait_for_reason(lagging, f"only an older copy at {rolled_back.name}")
     leader.start()
     assert_one_cluster(cluster.nodes, "acknowledged")
 
@@ -365,14 +314,15 @@ def test_old_members_with_further_writes_neither_revive_the_old_cluster_nor_lose
     survivor.start().wait_healthy()
     for _ in range(2):
         for node in others:
-            node.start().process.may_end = True
-        for node in others:
-            assert node.wait_ended_by_itself(30) == 1
-            assert "may have writes that the new cluster lacks" in node.log_tail()
-    wipe(*others)
-    for node in others:
-        node.start()
+            node.kill()
+            node.start()
+        advice = [wait_for_reason(node, "may have writes that the new cluster lacks") for node in others][0]
+    follow(advice, "retire", *others)
     assert_one_cluster(cluster.nodes, "v")
+    saved = others[0].data_dir / "retired-1"
+    wipe(survivor)
+    restore(survivor, str(saved))
+    assert survivor.start(own_options(survivor)).wait_healthy().read("/k").value == "later"
 
 
 def test_a_request_to_recover_is_dropped_if_the_quorum_has_returned(cluster: Cluster) -> None:
@@ -460,7 +410,8 @@ def test_members_that_were_restored_and_started_alone_report_each_other(cluster:
         restore(node, backup)
         node.start(own_options(node)).wait_healthy()
     first.terminate()
-    first.start().wait_logged(f"another cluster answers in place of {second.peer_url}", 20)
+    first.start().wait_logged("two clusters take writes", 20)
+    second.wait_logged("two clusters take writes", 20)
 
 
 def test_status_does_not_count_the_lost_members_of_a_recovered_cluster_as_voters(cluster: Cluster) -> None:

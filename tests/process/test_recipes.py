@@ -1,4 +1,4 @@
-"""The recipes of deploy/OPERATIONS.md and deploy/BACKUPS.md work as written, and each has at most three commands.
+"""The recipes of OPERATIONS.md, BACKUPS.md and DISASTERS.md in deploy/ work as written, and each has at most three commands.
 
 Only addresses and paths are replaced, and this file plays the part of systemctl.
 """
@@ -14,11 +14,11 @@ from collections.abc import Callable
 import pytest
 from cluster import ETCD, REPOSITORY, Cluster, Node, wait_for, wait_for_newest_version
 from real_etcd import require_server
-from self_managed import SelfManaged, cluster_id_at, names_at, wait_for_reason
+from self_managed import SelfManaged, cluster_id_at, names_at, own_options, wait_for_reason
 from v3 import V3, V3Error
 
 MakeCluster = Callable[..., Cluster]
-MANUAL = "".join((REPOSITORY / f"deploy/{name}.md").read_text() for name in ("OPERATIONS", "BACKUPS"))
+MANUAL = "".join((REPOSITORY / f"deploy/{name}.md").read_text() for name in ("OPERATIONS", "BACKUPS", "DISASTERS"))
 RECIPES = dict(re.findall(r"^#+ ([^\n]+)\n(?:(?!^#).)*?```sh\n(.*?)```", MANUAL, re.DOTALL | re.MULTILINE))
 START = "Start a cluster that manages its members"
 
@@ -43,6 +43,7 @@ class Machines:
         (cluster.base / "rallypoint").symlink_to(cluster.binary)
         (cluster.base / "etcdutl").symlink_to(shutil.which("etcdutl") or "/usr/bin/etcdctl")
         self.has_size = True
+        self.variables: dict[str, str] = {}
 
     def __getitem__(self, names: str) -> list[Node]:
         return [self.nodes[name] for name in names]
@@ -81,7 +82,7 @@ class Machines:
             node.start([self.cluster.binary, *shlex.split(self.localize(text, node))[1:], *self.cluster.arguments])
         else:
             variables = {"PATH": f"{self.cluster.base}:{os.environ['PATH']}", "ETCDCTL_ENDPOINTS": node.client_url}
-            variables["TSAN_OPTIONS"] = os.environ.get("TSAN_OPTIONS", "")
+            variables |= {"TSAN_OPTIONS": os.environ.get("TSAN_OPTIONS", ""), **self.variables}
             command = ["bash", "-ec", self.localize(text, node)]
             subprocess.run(command, cwd=self.cluster.base, env=variables, input=b"yes\n", timeout=60, check=True)
 
@@ -163,14 +164,46 @@ def test_recovering_and_restoring(machines: Machines) -> None:
     first = machines.nodes["a"]
     machines.erase("bc")
     wait_for_reason(first, "rallypoint recover")
-    machines.run("Recover from a lost quorum")
+    machines.run("The quorum is lost")
     machines.check("abc")
     machines.run("Save a backup")
     recovered_id = cluster_id_at(first)
     machines.erase("abc")
+    machines.run("Grow", slice(1))
     machines.run("Restore a whole cluster")
-    machines.check("abc")
+    machines.check("abcde")
     assert cluster_id_at(first) != recovered_id
+
+
+def test_undoing_a_delete(machines: Machines) -> None:
+    machines.found()
+    first = machines.nodes["a"]
+    V3(first).put("config/k", "v")
+    machines.variables["REV"] = f"{V3(first).revision()} --yes"  # There is no terminal.
+    machines.execute("rallypoint del --prefix config/", first)
+    machines.run("Keys were deleted")
+    assert V3(first).get("config/k") == "v"
+
+
+def test_a_drill_and_then_a_second_cluster(machines: Machines) -> None:
+    machines.found()
+    first, drill = machines["ad"]
+    first.terminate()
+    shutil.copytree(first.data_dir, drill.data_dir, dirs_exist_ok=True)
+    machines.run("Run a drill", slice(2))
+    drill.wait_healthy()
+    machines.run("Run a drill", slice(2, None))
+    assert V3(drill).get("k") == "v" and names_at(drill) == {"d"}
+
+    machines.erase("a")
+    for node in machines["bc"]:
+        node.pause()
+    machines.variables["ID"] = cluster_id_at(first.start(own_options(first)).wait_healthy())
+    for node in machines["bc"]:
+        node.resume()
+    first.wait_logged("two clusters take writes", 30)
+    machines.run("Two clusters take writes")
+    machines.check("abc")
 
 
 def test_restoring_with_etcdutl(machines: Machines) -> None:
@@ -210,7 +243,7 @@ def test_freeing_a_full_quota(machines: Machines) -> None:
     with pytest.raises(V3Error, match="database space exceeded"):
         for number in range(20):
             V3(first).put(f"unneeded/{number}", "x" * 500_000)
-    machines.run("Free a full quota")
+    machines.run("The quota or the disks are full")
     machines.check("abc")
     wait_for("the end of the alarm", lambda: not V3(first).post("/maintenance/alarm").get("alarms"), 30)
     V3(first).put("again", "x" * 500_000)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from cluster import Cluster, Node, wait_for
 from command_line import Cli
+from disasters import wait_for_status
 from test_membership import add
 from v3 import V3
 
@@ -137,7 +138,7 @@ def test_founders_that_follow_a_wanted_size_restore_too(make_cluster: MakeCluste
     assert values(cluster) == {"saved"} and restores(cluster) == [1, 0, 0]
 
 
-def test_a_sole_founder_that_restored_beside_its_grown_cluster_stops(make_cluster: MakeCluster, backup: Path) -> None:
+def test_a_sole_founder_that_restored_beside_its_grown_cluster_says_so(make_cluster: MakeCluster, backup: Path) -> None:
     cluster = make_cluster(1, "--restore-from", str(backup))
     first = cluster.nodes[0]
     command = first.arguments()
@@ -148,10 +149,10 @@ def test_a_sole_founder_that_restored_beside_its_grown_cluster_stops(make_cluste
     first.start(command).wait_healthy()
     for node in others:
         node.resume()
-    assert first.wait_ended_by_itself(20) == 1
+    wait_for_status(first, "two clusters take writes")
 
 
-def test_a_directory_stands_for_its_newest_backup_unless_clusters_share_it(
+def test_a_directory_stands_for_its_newest_good_backup(
     make_cluster: MakeCluster, backup: Path, tmp_path: Path
 ) -> None:
     folder = tmp_path / "scheduled"
@@ -160,12 +161,7 @@ def test_a_directory_stands_for_its_newest_backup_unless_clusters_share_it(
     shutil.copy(backup, folder / newest)
     (folder / "backup-20260102T000000Z-aa-9.db").write_text("older")
     (folder / "backup-20260103T000000Z-aa-11.db.cc.part").write_text("unfinished")
+    (folder / "backup-20260104T000000Z-aa-12.db").write_bytes(backup.read_bytes()[:-5000])
     cluster = make_cluster(1, "--restore-from", str(folder))
     assert values(cluster) == {"saved"}
-
-    foreign = "backup-20260104T000000Z-bb-1.db"
-    shutil.copy(backup, folder / foreign)
-    node = cluster.nodes[0]
-    wipe(node)
-    assert node.start().wait_ended_by_itself(60) == 1
-    assert f"several clusters, whose newest are {newest}, {foreign}" in node.log_tail()
+    cluster.nodes[0].wait_logged("damaged or partial")

@@ -16,9 +16,6 @@ import (
 	"rallypoint/faults/workload"
 )
 
-// A former member stops with this advice if it may have writes that a recovery has lost.
-const newerDataMessage = "To join the new cluster, empty"
-
 func (c *Cluster) backupFile() string { return filepath.Join(c.Dir, "backup") }
 
 // AwaitClusterID returns the cluster id in the member's answer to a linearizable read.
@@ -34,16 +31,16 @@ func (m *Member) AwaitClusterID(ctx context.Context) (id uint64, err error) {
 }
 
 // AwaitCluster returns when all members are in the cluster with this id, and are healthy.
-// It empties the directory of a former member that asks for it.
-func (c *Cluster) AwaitCluster(ctx context.Context, id uint64) error {
+// It retires a member of the old cluster that advises this.
+func (c *Cluster) AwaitCluster(ctx context.Context, id, old uint64) error {
+	retire := fmt.Sprintf("retire --cluster %x", old)
 	return AwaitAll(ctx, c.Members, func(member *Member, ctx context.Context) error {
-		wasEmptied := false
 		return repeat(ctx, func() error {
-			if !wasEmptied && strings.Contains(lastLineOf(member.lastLogLines()), newerDataMessage) {
-				member.StartEmpty()
-				wasEmptied = true
-			}
 			found, err := member.readClusterID(ctx)
+			if logged, _ := os.ReadFile(member.path("log")); found != id && bytes.Contains(logged, []byte(retire)) {
+				// The next attempt repeats a command that has failed.
+				_ = member.runCommand(ctx, append(strings.Fields(retire), "--yes", "--data-dir="+member.path("mount/data")))
+			}
 			if err != nil {
 				return fmt.Errorf("%s serves no read: %w", member, err)
 			}

@@ -32,7 +32,7 @@ func (f *fault) refound(source *cluster.Member, procedure func() error) (err err
 		return err
 	}
 	f.describe("%s; cluster %x follows %x", f.detail, record.New, record.Old)
-	err = f.cluster.AwaitCluster(f.ctx, record.New)
+	err = f.cluster.AwaitCluster(f.ctx, record.New, record.Old)
 	record.End = f.env.Timeline.Now()
 	f.env.Timeline.AddRefounding(record)
 	return err
@@ -47,7 +47,7 @@ func recoverQuorum(f *fault) error {
 	returning := others[len(wiped):]
 	f.describe("at %s, after %v were wiped and %v stopped", survivor, wiped, returning)
 	for _, member := range returning {
-		defer member.ExpectExit()() // It stops if its log is newer than the survivor's.
+		defer member.ExpectExit()() // It cannot start while `retire` holds the lock of its directory.
 	}
 	return f.refound(survivor, func() error {
 		var restarts []func()

@@ -110,12 +110,15 @@ TEST_F(EnrollmentTest, ADirectoryThatWasSetAsideNeverFounds) {
   EXPECT_FALSE(enrollment_->plan().founds_empty());
 }
 
-TEST_F(EnrollmentTest, OfTwoClustersOnlyARecoveredOneIsChosen) {
+TEST_F(EnrollmentTest, OfTwoClustersOnlyTheSuccessorOfOneWithoutALeaderIsChosen) {
   start("a");
   PeerAnswer second = member("c", 8, {"c", "a"});
   EXPECT_THAT(decide({member("b", 7, {"a", "b"}), second}).text, testing::HasSubstr("different clusters"));
   second.answer.mutable_info()->add_predecessors(7);
-  const Enrollment::Decision decision = decide({member("b", 7, {"a", "b"}), second});
+  PeerAnswer first = member("b", 7, {"a", "b"});
+  EXPECT_THAT(decide({first, second}).text, testing::HasSubstr("different clusters"));
+  first.answer.set_leader(0);
+  const Enrollment::Decision decision = decide({first, second});
   EXPECT_EQ(decision.cluster_id, 8U);
   EXPECT_EQ(decision.member, NodeId(2));
   EXPECT_TRUE(decision.membership.voters.empty());

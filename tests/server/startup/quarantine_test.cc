@@ -119,6 +119,25 @@ TEST_F(Quarantine, WhatACrashLeftHalfDoneIsFinished) {
   EXPECT_EQ(read(dir_ / "diverged-1/wal/1"), "entries");
 }
 
+TEST_F(Quarantine, WhatMayBeTheLastCopyOutlastsAFullDiskAndLaterCopies) {
+  fs_.disk = storage::FileSystem::Space{};
+  ASSERT_TRUE(leave_note("x").is_ok());
+  ASSERT_TRUE(put_quarantined_aside(fs_, dir_.string(), true).is_ok());
+  write("wal/1", "later entries");
+  ASSERT_TRUE(leave_note("y").is_ok());
+  EXPECT_EQ(aside(), "");
+  EXPECT_EQ(read(dir_ / "retired-1/wal/1"), "entries");
+}
+
+TEST_F(Quarantine, TheLastCopyIsAlsoKeptAfterACrashInTheMiddle) {
+  fs_.disk = storage::FileSystem::Space{};
+  ASSERT_TRUE(leave_note("x").is_ok());
+  std::filesystem::create_directories(dir_ / "retired-1");
+  std::filesystem::rename(dir_ / "identity", dir_ / "retired-1/identity");
+  EXPECT_EQ(aside(), (dir_ / "retired-1").string());
+  EXPECT_EQ(read(dir_ / "retired-1/wal/1"), "entries");
+}
+
 TEST_F(Quarantine, TheMemberKnowsWhereItBelongsUntilItHasANewIdentity) {
   EXPECT_FALSE(way_back(fs_, dir_.string())->has_value());
   ASSERT_TRUE(leave_note("x").is_ok());

@@ -104,7 +104,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The quota is full, so the cluster refuses puts.
-          description: Compact, delete keys, or raise --quota-backend-bytes. See "Free a full quota" in OPERATIONS.md.
+          description: Compact, delete keys, or raise --quota-backend-bytes. See "The quota or the disks are full" in DISASTERS.md.
 
       - alert: RallypointPrefixQuotaAlmostFull
         expr: >-
