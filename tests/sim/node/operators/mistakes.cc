@@ -22,15 +22,17 @@ Mistakes::Mistakes(Site& site, Deployment& deployment)
     if (random_.chance(1, 4)) kinds_.push_back(kind);
   for (const auto kind : {&Mistakes::restore, &Mistakes::recover})
     if (!is_careful_ && random_.chance(1, 2)) kinds_.push_back(kind);
-  for (const auto kind : {&Mistakes::roll_back_all, &Mistakes::lose_all})
+  for (const auto kind : {&Mistakes::roll_back_all, &Mistakes::lose_all, &Mistakes::recover_behind_cut})
     if (!is_careful_ && random_.chance(1, 3)) kinds_.push_back(kind);
   if (random_.chance(1, 2)) site.on_vote = [this](size_t voter) { cut_off_voter(voter); };
 }
 
 void Mistakes::start() {
   later(world_.between(world_.profile.pause_min, world_.profile.pause_max), [this] {
-    world_.counters.add("faults");
-    std::invoke(kinds_[random_.below(kinds_.size())], this);
+    if (world_.now() >= quiet_until_) {
+      world_.counters.add("faults");
+      std::invoke(kinds_[random_.below(kinds_.size())], this);
+    }
     start();
   });
 }
@@ -333,6 +335,30 @@ void Mistakes::recover() {
     if (survivors.size() > 1) world_.counters.add("recoveries asked of two members");
     for (const size_t survivor : survivors)
       deployment_.request(survivor, server::OperatorRequest::Kind::kRecover);
+  });
+}
+
+/// Both sides then take writes. If all disks are lost after that, no backup has all of them.
+void Mistakes::recover_behind_cut() {
+  constexpr Duration kCutFor = Duration::seconds(10);
+  const Machine& machine = pick();
+  if (machine.cluster_id() == 0 || quiet_until_ != Instant()) return;
+  const pb::ClusterAnswer own = machine.member()->report();
+  if (own.leader() == 0 || own.voters_size() < 3) return;
+  const size_t survivor = machine.index();
+  site_.say(survivor, "is cut off, and taken for the last survivor");
+  for (size_t other = 0; other < kMachines; ++other) {
+    if (other == survivor) continue;
+    world_.network->cut(other, survivor);
+    world_.network->cut(survivor, other);
+  }
+  site_.connected_since.reset();
+  quiet_until_ = world_.now() + kCutFor + Duration::seconds(3);
+  later(Duration::millis(1500),
+        [this, survivor] { deployment_.request(survivor, server::OperatorRequest::Kind::kRecover); });
+  later(kCutFor, [this] {
+    if (random_.chance(1, 2)) lose_all();
+    mend_later();
   });
 }
 

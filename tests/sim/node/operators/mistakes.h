@@ -19,6 +19,8 @@ class Mistakes {
   void start();
   /// Ends the faults of disks and network, puts swapped directories back, and starts all servers.
   void heal();
+  /// The end of a fault that takes long, before which no further one begins.
+  [[nodiscard]] Instant quiet_until() const { return quiet_until_; }
   /// Null if none was saved.
   [[nodiscard]] const Backup* newest_backup() const {
     return backups_.empty() ? nullptr : backups_.back().get();
@@ -35,6 +37,7 @@ class Mistakes {
   void swap();
   void restore();
   void recover();
+  void recover_behind_cut();
   void roll_back_all();
   void lose_all();
   void drill();
@@ -64,6 +67,7 @@ class Mistakes {
   std::vector<std::unique_ptr<Volume>> copies_{kServers};  ///< by machine
   std::vector<std::shared_ptr<const Backup>> backups_;
   std::optional<std::pair<size_t, size_t>> swapped_;
+  Instant quiet_until_;
 };
 
 }  // namespace rallypoint::node_sim::operators

@@ -96,7 +96,7 @@ class Run {
     deployment_.install(nullptr);
     write_later();
     mistakes_.start();
-    while (scheduler_.run_one(Instant() + profile_.trouble)) {
+    while (scheduler_.run_one(std::max(Instant() + profile_.trouble, mistakes_.quiet_until()))) {
     }
     trace_.say(NodeId(), "heals");
     mistakes_.heal();

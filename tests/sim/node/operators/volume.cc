@@ -33,6 +33,7 @@ std::unique_ptr<Volume> Volume::copy(uint64_t seed) const {
 
 Status Volume::restore(const Backup& backup, const server::Options& options, DirectoryId directory) {
   const std::string& dir = options.data_dir;
+  RALLY_RETURN_IF_ERROR(create_directories(dir));
   RALLY_RETURN_IF_ERROR(server::begin_restore(*this, dir, false));
   const storage::SnapshotPoint point{backup.point.term, backup.point.index, {}};
   auto state = storage::StateDirectory::open(*this, dir + "/state");
