@@ -41,7 +41,7 @@ Lifecycle::Verdict Lifecycle::take_request(const Survey& survey, Instant now) {
   if (verdict.is_ok()) return *verdict;
   agreement_.withdraw(own_.self().id());
   if (request.status().code() == Code::kNotFound) return {};
-  const std::string& why = verdict.status().message();
+  const std::string why = verdict.status().message();
   log_warning((request.is_ok() ? *request : OperatorRequest()).command() + " is not carried out",
               {{"why", why}});
   (void)write_checked_file(fs_, dir_, kRefusalFile, why);
