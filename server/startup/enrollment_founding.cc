@@ -199,9 +199,9 @@ Decision Enrollment::found(const Survey& survey, Instant now) {
                                          : " until all members of --initial-cluster run");
   lacks_founders_ = !missing.empty() || !absent.empty();
   if (!missing.empty() && !RALLY_SERVER_BUG(kFoundsWithoutPeers))
-    return Decision::wait(prefix + ", or one answers that has the data; no answer from " +
-                          list_in_words(missing) +
-                          (inputs_.restored ? ". To go on without them, run 'rallypoint recover' here" : ""));
+    return Decision::wait(
+        prefix + ", or one answers that has the data; no answer from " + list_in_words(missing) +
+        (inputs_.restored ? ". To go on alone, without them, run 'rallypoint recover' here" : ""));
   if (!own && chosen_by(survey) == nullptr && (absent.empty() || !goes_on_alone_))
     return wait_because("this directory was restored, but the founders " +
                         members_in_words({list.begin(), list.end()}) +

@@ -210,6 +210,7 @@ pb::ClusterAnswer Lifecycle::description() const {
   description.set_first_membership(file_.first_membership());
   description.set_token_secret(file_.token_secret());
   description.mutable_recovery()->set_by(agreement_.supported());
+  description.mutable_recovery()->set_asks(passed_to_);
   *description.mutable_kept_beside() = file_.kept_beside();
   // After the first start, etcd's users often leave this option out.
   for (const Url& url : options_.initial_advertise_peer_urls)

@@ -148,6 +148,8 @@ class Lifecycle {
   Verdict take_request(const Survey& survey, Instant now);
   Result<Verdict> carry_out(const OperatorRequest& request, const Survey& survey, Instant now);
   Result<Verdict> recover(const Survey& survey, Instant now);
+  Result<Verdict> await_other_survivor(const Survey& survey, Instant now);
+  Status accept_passed_request(const Survey& survey);
   Result<Verdict> retire(const Survey& survey);
   Result<Verdict> revive(const Survey& survey);
   Status vote_again(const std::vector<uint64_t>& successors);
@@ -168,6 +170,8 @@ class Lifecycle {
   std::optional<Hold> hold_;              ///< exactly in HELD
   pb::Identity held_file_;
   RecoveryAgreement agreement_;
+  uint64_t passed_to_ = 0;  ///< the member that has got this one's request to recover
+  Instant passed_at_;
   std::optional<Enrollment::Decision> expected_;  ///< The waiting node runs as this founder.
   std::optional<Bootstrapped> node_;              ///< until take_node()
   bool is_running_ = false;

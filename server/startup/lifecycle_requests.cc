@@ -10,12 +10,16 @@
 
 namespace rallypoint::server {
 
+/// The other survivor gets the agreement of all, and applies the rest of its log.
+constexpr Duration kPassOnFor = Duration::seconds(60);
+
 bool Lifecycle::has_request() const {
   const Result<bool> exists = fs_.exists(dir_ + "/" + kRecoverFile);
   return exists.is_ok() && *exists;
 }
 
 Status Lifecycle::end_request() {
+  passed_to_ = 0;
   return fs_.remove_all(dir_ + "/" + kRecoverFile);
 }
 
@@ -35,11 +39,24 @@ Status Lifecycle::accept_drill() {
   return write_identity(fs_, dir_, file_);
 }
 
+Status Lifecycle::accept_passed_request(const Survey& survey) {
+  const bool is_asked = own_.cluster_id() != 0 && std::ranges::any_of(survey, [&](const PeerAnswer& one) {
+                          return data_of(one.answer).cluster_id() == own_.cluster_id() &&
+                                 one.answer.recovery().asks() == own_.self().id();
+                        });
+  if (!is_asked || has_request()) return Status::ok();
+  const OperatorRequest request{OperatorRequest::Kind::kRecover, own_.cluster_id(),
+                                tools_.unix_time ? tools_.unix_time() : 0};
+  return write_checked_file(fs_, dir_, kRecoverFile, request.text());
+}
+
 Lifecycle::Verdict Lifecycle::take_request(const Survey& survey, Instant now) {
+  if (Status accepted = accept_passed_request(survey); !accepted.is_ok()) return failure(std::move(accepted));
   const Result<OperatorRequest> request = OperatorRequest::read(fs_, dir_);
   const Result<Verdict> verdict = request.is_ok() ? carry_out(*request, survey, now) : request.status();
   if (verdict.is_ok()) return *verdict;
   agreement_.withdraw(own_.self().id());
+  passed_to_ = 0;
   if (request.status().code() == Code::kNotFound) return {};
   const std::string why = verdict.status().message();
   log_warning((request.is_ok() ? *request : OperatorRequest()).command() + " is not carried out",
@@ -81,10 +98,18 @@ Result<Lifecycle::Verdict> Lifecycle::carry_out(const OperatorRequest& request, 
 Result<Lifecycle::Verdict> Lifecycle::recover(const Survey& survey, Instant now) {
   if (hold_ && hold_->cause() != pb::WayBack::OLDER_COPY)
     return Status::failed_precondition(hold_->way.reason());
+  if (passed_to_ != 0) return await_other_survivor(survey, now);
   Survey with_self = survey;
   with_self.insert(with_self.begin(), {{}, Status::ok(), hold_ ? description() : own_});
   RALLY_RETURN_IF_ERROR(check_not_recovered(own_.cluster_id(), with_self));
   const Remains remains = find_remains(own_, with_self);
+  if (const Remains::Survivor* better = remains.better_than(own_.self().id())) {
+    log_warning("this member passes 'rallypoint recover' to the one with the newest log",
+                {{"to", describe(better->member)}});
+    passed_to_ = better->member.id();
+    passed_at_ = now;
+    return Verdict();
+  }
   RALLY_RETURN_IF_ERROR(remains.check_recovery_by(own_.self().id()));
   // The others must be able to see the attempt.
   if (!is_running_) return Verdict();
@@ -100,6 +125,19 @@ Result<Lifecycle::Verdict> Lifecycle::recover(const Survey& survey, Instant now)
   member_file().set_is_older_copy(hold_.has_value());
   member_file().mutable_moved()->Assign(remains.moved.begin(), remains.moved.end());
   return restart_after([this] { return write_identity(fs_, dir_, member_file()); });
+}
+
+Result<Lifecycle::Verdict> Lifecycle::await_other_survivor(const Survey& survey, Instant now) {
+  const auto has_recovered = [&](const PeerAnswer& one) {
+    return is_successor_of(one.answer, own_.cluster_id());
+  };
+  if (std::ranges::any_of(survey, has_recovered)) {
+    RALLY_RETURN_IF_ERROR(end_request());
+  } else if (now - passed_at_ >= kPassOnFor) {
+    return Status::failed_precondition("member " + id_text(passed_to_) +
+                                       " has not recovered the cluster; run the command there");
+  }
+  return Verdict();
 }
 
 Result<Lifecycle::Verdict> Lifecycle::retire(const Survey& survey) {

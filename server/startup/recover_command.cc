@@ -110,11 +110,10 @@ void print_remains(const pb::ClusterAnswer& own, const Remains& remains) {
   for (const std::string& name : remains.silent) std::printf("  %s was not reached\n", name.c_str());
 }
 
-void print_consequences(const pb::ClusterAnswer& own, const Remains& remains) {
+void print_consequences(const pb::ClusterAnswer& own, const Remains& remains, const std::string& best) {
   const uint64_t last = remains.survivors.front().last.index.value();
-  std::printf(
-      "This member is the best survivor. It will start a cluster with a new id from all entries of its "
-      "log.\n");
+  std::printf("The best survivor is %s. It will start a cluster with a new id from all entries of its log.\n",
+              best.c_str());
   std::printf("Writes after index %llu are lost, even if the other members have acknowledged them.\n",
               static_cast<unsigned long long>(last));
   for (const pb::ClusterAnswer::Binding& receipt : own.receipts()) {
@@ -157,12 +156,19 @@ Status recover_survivor(storage::FileSystem& fs, const Options& options, const M
   const Result<Remains> remains = ask_remaining_members(*member, *tls);
   if (!remains.is_ok()) return remains.status();
   print_remains(own, *remains);
-  RALLY_RETURN_IF_ERROR(remains->check_recovery_by(own.self().id()));
-  print_consequences(own, *remains);
-  RALLY_RETURN_IF_ERROR(line.confirm("Recover the cluster from this member?"));
   const bool is_running = member->lock == nullptr;
+  const Remains::Survivor* const better = is_running ? remains->better_than(own.self().id()) : nullptr;
+  if (better == nullptr) RALLY_RETURN_IF_ERROR(remains->check_recovery_by(own.self().id()));
+  const std::string best = better == nullptr ? "this member" : describe(better->member);
+  print_consequences(own, *remains, best);
+  RALLY_RETURN_IF_ERROR(line.confirm("Recover the cluster from " + best + "?"));
   RALLY_RETURN_IF_ERROR(
       deliver_request(fs, options.data_dir, {OperatorRequest::Kind::kRecover, own.cluster_id()}, is_running));
+  if (better != nullptr)
+    RALLY_RETURN_IF_ERROR(await_member([&] {
+      const Result<Identity> identity = read_member_identity(fs, options.data_dir);
+      return identity.is_ok() && identity->cluster_id != own.cluster_id();
+    }));
   if (is_running) return report_new_cluster(fs, options.data_dir, own.cluster_id());
   std::puts(
       "Start this member within an hour, as usual. It then begins the new cluster, and the others join it.");

@@ -195,21 +195,25 @@ def test_recover_on_two_survivors_at_once_makes_one_cluster(make_cluster: MakeCl
     assert_one_cluster(survivors, "v")
 
 
-def test_one_recover_repairs_new_addresses_of_all_members(make_cluster: MakeCluster) -> None:
+@pytest.mark.parametrize("is_named", [True, False], ids=["on the named member", "on one that is behind"])
+def test_one_recover_repairs_new_addresses_of_all_members(make_cluster: MakeCluster, is_named: bool) -> None:
     cluster = make_cluster(6, start=False)
     old, new = cluster.nodes[:3], cluster.nodes[3:]
     group = SelfManaged(cluster, 3)
     group.start(*old)
     group.wait_for_members(*old)
     old[0].put("/k", "v")
+    old[0].kill()
+    wait_for("a write that the first member lacks", lambda: cli_of(old[1])("put", "later", "v")[0] == 0, 30)
     for before, after in zip(old, new, strict=True):
         before.kill()
         after.name, after.data_dir = before.name, before.data_dir
     group.options = [join_option(*new)]
     group.start(*new)
     advice = wait_for_reason(new[0], "). To register the new URLs")
-    follow(advice, "recover", *[node for node in new if f"recover' on {node.name}" in advice])
+    follow(advice, "recover", next(node for node in new if not is_named or f"recover' on {node.name}" in advice))
     assert_one_cluster(new, "v")
+    assert cli_of(new[0]).ok("get", "later", "--print-value-only") == "v\n"
     group.wait_for_members(*new)
 
 
@@ -233,7 +237,7 @@ def test_restored_members_go_on_without_a_missing_one_which_joins_later(cluster:
     assert "Start it first" in recover(late)[2]
     for node in present:
         node.start()
-    follow(wait_for_reason(present[1], "To go on without them"), "recover", present[1])
+    follow(wait_for_reason(present[1], "To go on alone"), "recover", present[1])
     assert_one_cluster(present, "v")
     assert_one_cluster([*present, late.start()], "v")
 

@@ -17,8 +17,9 @@ constexpr int kLooksBeforeRecovery = 5;
 
 /// These messages tell the operator to empty the directory.
 bool advises_emptying(const std::string& message) {
-  constexpr const char* kAdvice[] = {"another --data-dir", "an empty --data-dir", "empty data to join",
-                                     "restore the same file", "give all the same list"};
+  constexpr const char* kAdvice[] = {"another --data-dir",    "an empty --data-dir", "empty data to join",
+                                     "restore the same file", "restore one file",    "empty data and give",
+                                     "give all the same list"};
   return std::ranges::any_of(kAdvice, [&](const char* part) { return mentions(message, part); });
 }
 
