@@ -56,7 +56,7 @@ bool apply_term_rules(CoreState& state, const Message& message) {
 void on_message(CoreState& state, Message message) {
   if (message.to != state.config.id || message.from == state.config.id || message.from.is_zero()) return;
   if (!message.receipts.empty()) receipts::take(state, message.receipts);
-  if (state.is_older_copy) return;
+  if (state.is_older_copy || state.is_contradicted) return;
   if (const auto* request = std::get_if<VoteRequest>(&message.body))
     return election::on_vote_request(state, message, *request);
   if (!apply_term_rules(state, message)) return;

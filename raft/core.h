@@ -174,6 +174,7 @@ struct Output {
   std::vector<SnapshotRead> snapshot_reads;
   bool snapshot_wanted = false;         ///< make a snapshot of the state as applied now; answer SnapshotReady
   bool is_older_copy = false;           ///< the directory was rolled back; the core does nothing any more
+  bool is_contradicted = false;         ///< the leader lacks an entry that is committed here; likewise
   std::optional<SoftState> soft_state;  ///< set when changed
   [[nodiscard]] bool empty() const;
   /// What came later.

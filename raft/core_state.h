@@ -131,6 +131,7 @@ class CoreState {
   Index stored_commit;  ///< the commit index that a restart finds once all writes are durable
   std::vector<Receipt> receipts;  ///< at most one for each member
   bool is_older_copy = false;     ///< a receipt has proved it; never reset
+  bool is_contradicted = false;   ///< a leader lacks an entry that is committed here; never reset
   ElectionState election;
   std::optional<Leadership> leading;  ///< exactly while role is kLeader
   SnapshotState snapshots;

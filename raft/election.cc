@@ -54,7 +54,7 @@ constexpr Ticks kUnansweredTriesMax = 5;
 bool may_campaign(const CoreState& state) {
   // A log that is about to be replaced by a snapshot is no ground to stand on, nor is a disk that does not
   // write.
-  if (state.snapshots.installing || state.disk_stalled() || state.is_older_copy) return false;
+  if (state.snapshots.installing || state.disk_stalled() || state.is_older_copy || state.is_contradicted) return false;
   return state.is_bound_voter() || is_needed_once_more(state) || is_asked_for(state) || is_first_election(state);
 }
 

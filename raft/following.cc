@@ -27,6 +27,12 @@ bool well_formed(const AppendRequest& request, Term term, std::vector<Membership
   return true;
 }
 
+/// A leader has all committed entries (Leader Completeness), unless a majority was rolled back.
+bool contradicts_commit(const CoreState& state, EntryId entry) {
+  if (state.log.commit() < entry.index || RALLY_PLANTED_BUG(kTruncateCommitted)) return false;
+  return entry.index < state.log.base().index ? state.log.base().term < entry.term : !state.log.matches(entry);
+}
+
 void commit_to(CoreState& state, Index index) {
   if (state.log.commit_to(std::min(index, state.log.last_index())))
     state.trace(trace::CommitAdvanced{state.log.commit()});
@@ -49,6 +55,13 @@ void on_append(CoreState& state, const Message& message, AppendRequest request) 
   std::vector<Membership> memberships;
   if (!well_formed(request, message.term, memberships)) return;
   const bool blank = !state.is_bound();
+  // This log may be the last one with acknowledged writes, and the leader's snapshot would replace it.
+  if (contradicts_commit(state, request.previous) || std::ranges::any_of(request.entries, [&](const Entry& entry) {
+        return contradicts_commit(state, {entry.term, entry.index});
+      })) {
+    state.is_contradicted = state.output.is_contradicted = true;
+    return state.become_follower(state.term, NodeId());
+  }
 
   if (request.previous.index < state.log.base().index) {
     // All up to the commit index is equal on every node that has it (Leader Completeness).
@@ -77,8 +90,6 @@ void on_append(CoreState& state, const Message& message, AppendRequest request) 
         ++skip;
         continue;
       }
-      // A leader never contradicts what is committed; whoever does is not to be followed in it.
-      if (entry.index <= state.log.commit() && !RALLY_PLANTED_BUG(kTruncateCommitted)) return;
       state.truncate_from(entry.index);
       break;
     }

@@ -12,7 +12,7 @@ namespace rallypoint::raft {
 bool Output::empty() const {
   return writes.empty() && messages.empty() && committed.empty() && reads.empty() && rejections.empty() &&
          membership_results.empty() && transfer_results.empty() && snapshot_reads.empty() &&
-         !snapshot_wanted && !is_older_copy && !soft_state.has_value();
+         !snapshot_wanted && !is_older_copy && !is_contradicted && !soft_state.has_value();
 }
 
 void Output::append(Output&& next) {
@@ -27,6 +27,7 @@ void Output::append(Output&& next) {
   add(snapshot_reads, next.snapshot_reads);
   snapshot_wanted |= next.snapshot_wanted;
   is_older_copy |= next.is_older_copy;
+  is_contradicted |= next.is_contradicted;
   if (next.soft_state) soft_state = next.soft_state;
 }
 

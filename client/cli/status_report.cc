@@ -190,15 +190,22 @@ class StatusJudge {
 
   void add_unlisted(const Probe& server) {
     const std::string name = own_name(server);
-    const char* role = server.cluster() == 0   ? "no data"
+    const char* role = server.cluster() == 0   ? role_of(server, false)
                        : is_of_cluster(server) ? "not listed"
                                                : "other cluster";
     add_server(server, name.empty() ? place_of(server) : name,
                {name, server.cluster() == 0 ? "" : member_id(server.member()), place_of(server)}, role);
   }
 
+  /// The words are those of the server's advice for a member that doubts its data.
+  static bool keeps_data(const Probe& server) {
+    return std::ranges::any_of(server.status.errors(), [](const std::string& error) {
+      return error.find("keeps its data") != std::string::npos;
+    });
+  }
+
   [[nodiscard]] const char* role_of(const Probe& server, bool is_learner) const {
-    if (!server.has_data()) return "no data";
+    if (!server.has_data()) return keeps_data(server) ? "keeps data" : "no data";
     if (claims_leadership(server)) return server.status.raftterm() == leader_term_ ? "leader" : "old leader";
     if (is_learner) return "learner";
     return is_catching_up(server) ? "catching up" : "follower";
@@ -251,10 +258,9 @@ class StatusJudge {
     }
     if (report_.error.empty()) return false;
     report_.advice =
-        "Each side may accept writes that the other never gets. If they are meant to be one cluster, save a "
-        "snapshot of each, stop the "
-        "members of the side that you give up, and let them join the other with empty data directories. "
-        "Otherwise, correct --endpoints.";
+        "Each side may accept writes that the other never gets. If they are meant to be one cluster, run "
+        "`rallypoint retire --cluster ID` on the members of the side that you give up. Otherwise, correct "
+        "--endpoints.";
     return true;
   }
 
@@ -277,7 +283,9 @@ class StatusJudge {
 
   void judge_quorum() {
     if (reference_ == nullptr) {
-      report_.error = "no cluster: the members that answer have no data";
+      report_.error = find_probe(keeps_data) != nullptr
+                          ? "no cluster: the members that answer keep their data, but do not vote"
+                          : "no cluster: the members that answer have no data";
       report_.advice =
           "Their messages say what they wait for. To see the other members too, name them in --endpoints.";
     } else if (find_probe([&](const Probe& probe) { return is_of_cluster(probe) && probe.leads_quorum; }) !=
@@ -297,7 +305,7 @@ class StatusJudge {
     }
   }
 
-  /// The members know two causes that a client cannot see. The first text is kRivalAdvice of the server.
+  /// The members know causes that a client cannot see. The first text is kRivalAdvice of the server.
   void heed_members() {
     for (const Probe* server : servers_)
       for (const std::string& error : server->status.errors()) {
@@ -306,8 +314,11 @@ class StatusJudge {
           report_.advice = fmt::format("{} reports: {}", name_and_place(*server), error);
           return;
         }
-        // Members that are only refused must not be given up with `recover`.
-        if (!report_.error.empty() && leaders_.empty() && error.starts_with("no leader: a certificate"))
+        // Members that are only refused or have moved must not be taken for lost.
+        const bool do_members_run =
+            error.starts_with("no leader: a certificate") ||
+            (error.starts_with("no leader: ") && error.find("a new peer URL at") != std::string::npos);
+        if (!report_.error.empty() && leaders_.empty() && do_members_run)
           report_.advice = fmt::format("{} reports: {}", name_and_place(*server), error);
       }
   }

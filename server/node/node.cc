@@ -156,6 +156,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
           .members_changed = [this](const StateMachine& machine) { transport_->set_cluster(facts_of(machine)); },
           .removed = [this](const std::string& why) { add_news([&](NodeNews& news) { news.removal = why; }); },
           .rolled_back = [this] { add_news([](NodeNews& news) { news.is_rolled_back = true; }); },
+          .contradicted = [this] { add_news([](NodeNews& news) { news.is_contradicted = true; }); },
           .diverged = [this, &file_system](const Status& status) {
             pb::WayBack cluster;
             cluster.set_cluster_id(cluster_id_);
@@ -314,12 +315,12 @@ NodeNews Node::take_news() {
 
 bool Node::has_news() const {
   const std::lock_guard lock(mutex_);
-  return news_.removal || news_.is_rolled_back || news_.was_refused || !news_.callers.empty();
+  return news_.ends_member() || news_.was_refused || !news_.callers.empty();
 }
 
 bool Node::must_stop() const {
   const std::lock_guard lock(mutex_);
-  return news_.removal || news_.is_rolled_back;
+  return news_.ends_member();
 }
 
 void Node::describe(pb::ClusterAnswer description, std::string advice, uint64_t cluster_id) {

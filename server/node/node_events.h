@@ -115,6 +115,8 @@ struct NodeCallbacks {
   /// A peer has proved that the data directory was rolled back. The member no longer votes or applies
   /// entries.
   std::function<void()> rolled_back = [] {};
+  /// The leader lacks an entry that this member has committed. The member no longer votes or follows.
+  std::function<void()> contradicted = [] {};
   /// This member's state differs from the majority's. It must stop and never use this data again.
   std::function<void(const Status&)> diverged;
   /// This member must stop at once.

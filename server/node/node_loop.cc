@@ -404,6 +404,7 @@ void NodeLoop::dispatch(raft::Output& output) {
   for (const raft::TransferResult& result : output.transfer_results)
     maintenance_.on_transfer_result(result.status);
   if (output.is_older_copy) replica_.callbacks.rolled_back();
+  if (output.is_contradicted) replica_.callbacks.contradicted();
   if (output.snapshot_wanted) make_snapshot();
   for (const raft::SnapshotRead& read : output.snapshot_reads) replica_.callbacks.read_snapshot(read);
 }

@@ -282,7 +282,7 @@ Decision Enrollment::join(Answers left, const Survey& survey, Instant now) {
                       members_in_words(one->info().members()));
     return Decision::wait("the peers are in different clusters: " + list_in_words(texts) +
                           "; name only members of the one that this member belongs to, or run 'rallypoint "
-                          "retire' on the members of the others");
+                          "retire --cluster ID' on the members of the others");
   }
   const Answer& cluster = offering_ = *left.front();
   const bool has_own_data = inputs_.restored || (inputs_.hold && has_data(inputs_.hold->data));

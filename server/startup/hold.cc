@@ -60,6 +60,7 @@ bool Hold::may_be_replaced_by(const pb::ClusterAnswer& cluster, const Survey& su
 }
 
 bool Hold::may_be_last_copy(const pb::ClusterAnswer& cluster) const {
+  if (way.reason() == kLostWritesReason) return true;
   return has_data(data) && cluster.cluster_id() != data.cluster_id() && !is_contained_in(cluster, data);
 }
 

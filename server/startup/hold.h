@@ -9,6 +9,7 @@
 //   RETIRED      any other cluster                             by `revive`
 //   REMOVED      any cluster                                   never
 //
+// DIFFERS also stands for a log with committed entries that the leader lacks. Such data is never deleted.
 // Only a leader whose quorum answers replaces data. All but read_hold() is pure.
 #pragma once
 

@@ -53,11 +53,13 @@ namespace rallypoint::server {
 struct NodeNews {
   /// Notes the guest of a query. Returns true if that also asks the leader of `own` to add it.
   bool take_query(const pb::JoinRequest& query, const pb::ClusterAnswer& own);
+  [[nodiscard]] bool ends_member() const { return removal || is_rolled_back || is_contradicted; }
 
   std::vector<std::string> callers;  ///< the URLs of members of other clusters that have dialled this process
   std::vector<std::string> guests;   ///< the URLs of processes that want to be asked; they wake nobody
   bool was_refused = false;
   bool is_rolled_back = false;
+  bool is_contradicted = false;
   std::optional<std::string> removal;  ///< who said so
 };
 

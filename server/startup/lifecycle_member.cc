@@ -49,8 +49,8 @@ Lifecycle::Verdict Lifecycle::update_member(const pb::ClusterAnswer& report, con
   is_in_doubt_ |= news.was_refused || !news.callers.empty() || has_request();
 
   if (news.removal) return act_on({Finding::Kind::kRemoved, *news.removal});
-  if (news.is_rolled_back) {
-    const std::string reason = kOlderCopyReason;
+  if (news.is_rolled_back || news.is_contradicted) {
+    const std::string reason = news.is_rolled_back ? kOlderCopyReason : kLostWritesReason;
     log_error(reason +
               "; this member stops voting, and returns as a learner when a leader replaces its data");
     const Status noted = leave_quarantine_note(fs_, dir_, reason, way_back_from_here());

@@ -69,14 +69,14 @@ std::string reason_noted_in(storage::FileSystem& fs, const std::string& director
 }
 
 bool means_difference(const std::string& reason) {
-  return reason != kOlderCopyReason && reason != kJoinsAnewReason;
+  return reason != kOlderCopyReason && reason != kLostWritesReason && reason != kJoinsAnewReason;
 }
 
 void log_put_aside(const PutAside& done) {
   if (done.is_kept)
     return log_warning(
-        "this member's data is of another cluster than the one that it joins, and was put aside; 'rallypoint "
-        "snapshot restore' can read it. Remove it when nobody needs it",
+        "this member's data may have writes that the cluster which it joins lacks, and was put aside; "
+        "'rallypoint snapshot restore' can read it. Remove it when nobody needs it",
         {{"now_in", done.now_in}, {"bytes", done.bytes}, {"free_bytes", done.free_bytes}});
   const std::string cause = means_difference(done.reason)
                                 ? "the state here was found to differ from the cluster's"

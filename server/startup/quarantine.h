@@ -22,8 +22,9 @@
 
 namespace rallypoint::server {
 
-// With these two reasons, the data is outdated but sound.
+// With these reasons, the data is outdated but sound.
 inline constexpr const char* kOlderCopyReason = "the data directory is an older copy: it lacks entries that this member has acknowledged";
+inline constexpr const char* kLostWritesReason = "the cluster has lost writes that this member has, as when the volumes of a majority are rolled back";
 inline constexpr const char* kJoinsAnewReason = "the member had left its cluster, and joins anew";
 /// The first line of the note, if there is one.
 Result<std::optional<std::string>> quarantine_reason(storage::FileSystem& fs, const std::string& directory);

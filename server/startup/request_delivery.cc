@@ -99,6 +99,7 @@ Status deliver_request(storage::FileSystem& fs, const std::string& dir, Operator
   request.unix_time = std::time(nullptr);
   RALLY_RETURN_IF_ERROR(leave_request(fs, dir, request));
   if (!is_running) return Status::ok();
+  std::puts("The member has the request, and goes on even if you interrupt this command.");
   std::fflush(stdout);
   RALLY_RETURN_IF_ERROR(await_member([&] {
     const Result<bool> is_pending = fs.exists(dir + "/" + kRecoverFile);

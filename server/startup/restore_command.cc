@@ -187,8 +187,9 @@ int restore_and_report(const Options& options, const std::string& file) {
               options.data_dir.c_str(), static_cast<unsigned long long>(restored->rows),
               static_cast<unsigned long long>(restored->index.value()));
   print_summary(*restored);
-  std::printf("Start it with: rallypoint --data-dir %s --name %s ... (the same options); %s.\n",
-              options.data_dir.c_str(), options.name.c_str(),
+  const std::string name = options.name == Options().name ? "" : " --name " + options.name;
+  std::printf("Start it with: rallypoint --data-dir %s%s ... (the same options); %s.\n",
+              options.data_dir.c_str(), name.c_str(),
               options.initial_cluster.size() == 1 ? "then add members, unless its options name them"
                                                   : "it waits for the other members");
   if (options.initial_cluster.size() == 1)

@@ -17,7 +17,8 @@ constexpr const char* kRetireUsage =
     "each machine of the cluster that you give up; the member may run. Its data moves to PATH/retired-N "
     "when\n"
     "the other cluster's leader takes it, and is never deleted. Until then 'rallypoint revive' undoes this.\n"
-    "With --cluster, it does nothing to a member of any other cluster. It asks, unless --yes is given.\n";
+    "A member that votes needs --cluster, and nothing happens to a member of any other cluster.\n"
+    "It asks, unless --yes is given.\n";
 constexpr const char* kReviveUsage =
     "usage: rallypoint revive [--data-dir PATH] [--yes]\n"
     "Makes a member vote in its old cluster again, although 'rallypoint recover' has replaced that, or\n"
@@ -61,6 +62,13 @@ Status retire_member(const MemberCommandLine& line, const std::string& dir,
     std::printf("%s, not in %s. Nothing was changed.\n", place.c_str(), id_text(*named).c_str());
     return Status::ok();
   }
+  const auto held_for = cause_of_hold(fs, dir, identity);
+  if (!held_for.is_ok()) return held_for.status();
+  // On the wrong machine, it would take a voter from the cluster that the operator wants to keep.
+  if (!cluster && *held_for == pb::WayBack::UNKNOWN)
+    return Status::failed_precondition("this member votes in cluster " + id_text(identity.cluster_id) +
+                                       ", which may be the one that serves. Name the cluster to give up with "
+                                       "--cluster; 'rallypoint status' shows the ids");
   std::printf(
       "%s. It will stop voting there, and join another cluster when it reaches one that has a leader.\n"
       "Writes that only this cluster has are not carried over. The data stays in %s/retired-N.\n",

@@ -64,7 +64,7 @@ std::string replacement_in_words(const pb::ClusterAnswer& own, const pb::Cluster
                            " reports. ";
   const std::string other_way = ". To go on with the old cluster instead, run 'rallypoint revive'";
   if (contains_log_of(successor.info(), own))
-    return text + "This member joins the new cluster when that has a leader" + other_way;
+    return text + "This member keeps its data, and joins the new cluster when that has a leader" + other_way;
   return text +
          "This member may have writes that the new cluster lacks, so it keeps its data. To join the new " +
          "cluster, run " + retire_command(own.cluster_id()) + other_way;

@@ -247,13 +247,14 @@ std::string Remains::advice() const {
   if (survivors.empty() && may_return) return text;
   if (survivors.empty())
     return text + (held.empty() ? ". Restore a backup" : ". If none can vote again, restore a backup");
-  text += may_return      ? ". If their data is lost"
-          : moved.empty() ? ". The quorum is lost"
-                          : ". To register the new URLs";
-  text += ", run 'rallypoint recover' on " + describe(survivors.front().member);
-  if (in_other_cluster.empty()) return text;
-  return text + ". To join the other cluster instead, run " + retire_command(cluster_id) +
-         " on each survivor";
+  if (!in_other_cluster.empty())
+    text += ". To join the other cluster, run " + retire_command(cluster_id) +
+            " on each survivor. To go on beside it as a second cluster";
+  else
+    text += may_return      ? ". If their data is lost"
+            : moved.empty() ? ". The quorum is lost"
+                            : ". To register the new URLs";
+  return text + ", run 'rallypoint recover' on " + describe(survivors.front().member);
 }
 
 }  // namespace rallypoint::server

@@ -97,14 +97,17 @@ def test_one_command_revives_the_members_that_wait_for_a_recovered_cluster(clust
 def test_retire_refuses_without_another_cluster_and_can_be_undone(cluster: Cluster) -> None:
     node = cluster.followers()[0]
     node.put("/k", "v")
-    retire = ("retire", "--data-dir", str(node.data_dir))
+    assert "with --cluster" in cli_of(node)("retire", "--data-dir", str(node.data_dir), "--yes")[2]
+    retire = ("retire", "--data-dir", str(node.data_dir), f"--cluster={cluster_id_at(node)}")
     assert "sees no other one" in cli_of(node)(*retire, "--yes")[2]
-    assert "--cluster needs the id" in cli_of(node)(*retire, "--cluster")[2]
-    assert "sees no recovered cluster" in cli_of(node)("revive", *retire[1:], "--yes")[2]
+    assert "--cluster needs the id" in cli_of(node)(*retire[:3], "--cluster")[2]
+    assert "sees no recovered cluster" in cli_of(node)("revive", *retire[1:3], "--yes")[2]
     node.kill()
     assert "nothing was changed" in cli_of(node)(*retire)[2]
     cli_of(node).ok(*retire, "--yes")
-    follow(wait_for_reason(node.start(), "was retired"), "revive", node)
+    advice = wait_for_reason(node.start(), "was retired")
+    assert "keeps data" in wait_for_status(node, "keep their data, but do not vote")
+    follow(advice, "revive", node)
     assert_one_cluster(cluster.nodes, "v")
     assert set_aside(node) == []
 
@@ -151,6 +154,32 @@ def test_after_a_rollback_of_all_volumes_no_data_moves_before_the_advised_recove
     assert "must not vote" in cli_of(newest)("revive", "--yes", f"--data-dir={older[0].data_dir}")[2]
     follow(advice, "recover", newest)
     assert_one_cluster(cluster.nodes, "n3")
+
+
+def test_a_member_keeps_the_writes_that_a_rolled_back_majority_has_lost(cluster: Cluster) -> None:
+    *older, intact = cluster.nodes
+    intact.put("/k", "old")
+    for node in older:
+        node.pause()
+    copies = [shutil.copytree(node.data_dir, node.data_dir.with_suffix(".copy")) for node in older]
+    for node in older:
+        node.resume()
+    for value in [*"abcdefghij", "acknowledged"]:
+        intact.put("/k", value)
+    intact.terminate()
+    for node, copy in zip(older, copies, strict=True):
+        roll_back(node, copy)
+    for node in older:
+        node.start()
+    older[0].wait_healthy(30)
+
+    intact.start().wait_logged("the cluster has lost writes", 30)
+    assert_one_cluster(cluster.nodes, "old")
+    assert set_aside(intact) == ["retired-1"]
+    copy = cluster.prepare_node()
+    restore(copy, str(intact.data_dir / "retired-1"))
+    copy.start(own_options(copy)).wait_healthy()
+    assert copy.read("/k").value == "acknowledged"
 
 
 def test_an_older_copy_that_is_all_that_is_left_can_be_recovered(cluster: Cluster) -> None:

@@ -193,6 +193,7 @@ TEST_F(Replication, AppendThatContradictsCommittedEntriesIsVoid) {
                        AppendRequest{before, index, {{state.term + 7, index, EntryKind::kNoop, Bytes()}}}}});
   EXPECT_EQ(cluster.node(2).state().log.commit(), index);
   EXPECT_EQ(cluster.node(2).state().log.at(index).payload.view(), "a");
+  EXPECT_TRUE(cluster.node(2).state().is_contradicted);
 }
 
 struct ReadIndex : Replication {};

@@ -131,6 +131,9 @@ server::NodeCallbacks Member::loop_callbacks() {
     news_.is_rolled_back = true;
     machine_.on_news();
   };
+  callbacks.contradicted = [this] {
+    site_.checker->on_diverged(record_, Status::data_loss("the leader lacks a committed entry"));
+  };
   callbacks.diverged = [this](const Status& status) { site_.checker->on_diverged(record_, status); };
   callbacks.fatal = throw_fatal_error;
   return callbacks;

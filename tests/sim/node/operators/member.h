@@ -31,7 +31,7 @@ class Member final : public std::enable_shared_from_this<Member>,
   [[nodiscard]] pb::ClusterAnswer report() const { return loop_->report(); }
   [[nodiscard]] server::NodeNews take_news() { return std::exchange(news_, {}); }
   [[nodiscard]] bool has_news() const { return must_stop() || news_.was_refused || !news_.callers.empty(); }
-  [[nodiscard]] bool must_stop() const { return news_.removal || news_.is_rolled_back; }
+  [[nodiscard]] bool must_stop() const { return news_.ends_member(); }
   void describe(pb::ClusterAnswer description, uint64_t cluster_id);
   void set_wanted_size(unsigned size);
 

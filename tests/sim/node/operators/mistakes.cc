@@ -22,7 +22,8 @@ Mistakes::Mistakes(Site& site, Deployment& deployment)
     if (random_.chance(1, 4)) kinds_.push_back(kind);
   for (const auto kind : {&Mistakes::restore, &Mistakes::recover})
     if (!is_careful_ && random_.chance(1, 2)) kinds_.push_back(kind);
-  for (const auto kind : {&Mistakes::roll_back_all, &Mistakes::lose_all, &Mistakes::recover_behind_cut})
+  for (const auto kind : {&Mistakes::roll_back_all, &Mistakes::lose_all, &Mistakes::recover_behind_cut,
+                          &Mistakes::recover_on_two_of_five})
     if (!is_careful_ && random_.chance(1, 3)) kinds_.push_back(kind);
   if (random_.chance(1, 2)) site.on_vote = [this](size_t voter) { cut_off_voter(voter); };
 }
@@ -140,8 +141,12 @@ void Mistakes::mend_later() {
 
 /// Each machine sees its new size file at another time, and surplus machines may stop before their removal.
 void Mistakes::resize() {
+  resize_to(static_cast<unsigned>(random_.between(1, kServers)));
+}
+
+void Mistakes::resize_to(unsigned size) {
   world_.counters.add("sizes changed");
-  deployment_.wanted_size = static_cast<unsigned>(random_.between(1, kServers));
+  deployment_.wanted_size = size;
   world_.trace.say(NodeId(), "wants the size ", deployment_.wanted_size);
   const Duration spread = Duration::millis(random_.chance(1, 2) ? 10 : 4000);
   for (size_t i = 0; i < kServers; ++i) {
@@ -307,7 +312,7 @@ void Mistakes::lose_all() {
 
 void Mistakes::restore() {
   if (auto backup = save_backup(pick())) backups_.push_back(std::move(backup));
-  if (backups_.size() < 2) return;
+  if (backups_.size() < 2) return later(Duration::seconds(1), [this] { restore(); });
   const auto any_backup = [&]() -> const Backup& { return *backups_[random_.below(backups_.size())]; };
   if (random_.chance(1, 3) && !swapped_) {
     world_.counters.add("restores by the manual");
@@ -334,6 +339,21 @@ void Mistakes::recover() {
   later(world_.between({}, Duration::seconds(2)), [this, survivors] {
     if (survivors.size() > 1) world_.counters.add("recoveries asked of two members");
     for (const size_t survivor : survivors)
+      deployment_.request(survivor, server::OperatorRequest::Kind::kRecover);
+  });
+}
+
+/// Only in a large cluster can two survivors lack a quorum.
+void Mistakes::recover_on_two_of_five() {
+  if (quiet_until_ != Instant() || deployment_.leaders().empty()) return;
+  quiet_until_ = world_.now() + Duration::seconds(14);
+  resize_to(kServers);
+  later(Duration::seconds(5), [this] {
+    for (size_t i = 2; i < kServers; ++i) stop_for(deployment_.machine(i), Duration::seconds(8));
+  });
+  later(Duration::seconds(7), [this] {
+    world_.counters.add("recoveries asked of two members");
+    for (const size_t survivor : {size_t{0}, size_t{1}})
       deployment_.request(survivor, server::OperatorRequest::Kind::kRecover);
   });
 }

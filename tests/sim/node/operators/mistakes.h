@@ -38,10 +38,12 @@ class Mistakes {
   void restore();
   void recover();
   void recover_behind_cut();
+  void recover_on_two_of_five();
   void roll_back_all();
   void lose_all();
   void drill();
 
+  void resize_to(unsigned size);
   void cut_off_voter(size_t voter);
   void mend_later();
   void wipe_if_allowed(Machine& machine);
