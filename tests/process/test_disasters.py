@@ -239,7 +239,9 @@ def test_one_recover_repairs_new_addresses_of_all_members(make_cluster: MakeClus
         after.name, after.data_dir = before.name, before.data_dir
     group.options = [join_option(*new)]
     group.start(*new)
-    advice = wait_for_reason(new[0], "). To register the new URLs")
+    for node in new:
+        wait_for("all are found", lambda n=node: "no answer" not in wait_for_reason(n, "To register the new URLs"), 30)
+    advice = wait_for_reason(new[0], "To register the new URLs")
     follow(advice, "recover", next(node for node in new if not is_named or f"recover' on {node.name}" in advice))
     assert_one_cluster(new, "v")
     assert cli_of(new[0]).ok("get", "later", "--print-value-only") == "v\n"

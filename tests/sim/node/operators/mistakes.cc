@@ -345,11 +345,18 @@ void Mistakes::recover() {
 
 /// Only in a large cluster can two survivors lack a quorum.
 void Mistakes::recover_on_two_of_five() {
+  constexpr Duration kLostFor = Duration::seconds(10);
   if (quiet_until_ != Instant() || deployment_.leaders().empty()) return;
-  quiet_until_ = world_.now() + Duration::seconds(14);
+  quiet_until_ = world_.now() + kLostFor + Duration::seconds(6);
   resize_to(kServers);
-  later(Duration::seconds(5), [this] {
-    for (size_t i = 2; i < kServers; ++i) stop_for(deployment_.machine(i), Duration::seconds(8));
+  later(Duration::seconds(5), [this, kLostFor] {
+    // Silent machines make a survey slow, so a survivor acts on old answers.
+    for (size_t lost = 2; lost < kServers; ++lost) {
+      stop_for(deployment_.machine(lost), kLostFor);
+      for (size_t other = 0; other < kServers; ++other)
+        if (other != lost) world_.network->cut(other, lost);
+    }
+    later(kLostFor, [this] { world_.network->mend(); });
   });
   later(Duration::seconds(7), [this] {
     world_.counters.add("recoveries asked of two members");
@@ -362,9 +369,10 @@ void Mistakes::recover_on_two_of_five() {
 void Mistakes::recover_behind_cut() {
   constexpr Duration kCutFor = Duration::seconds(10);
   const Machine& machine = pick();
-  if (machine.cluster_id() == 0 || quiet_until_ != Instant()) return;
-  const pb::ClusterAnswer own = machine.member()->report();
-  if (own.leader() == 0 || own.voters_size() < 3) return;
+  if (quiet_until_ != Instant()) return;
+  const pb::ClusterAnswer own = machine.cluster_id() == 0 ? pb::ClusterAnswer() : machine.member()->report();
+  if (own.leader() == 0 || own.voters_size() < 3)
+    return later(Duration::millis(500), [this] { recover_behind_cut(); });
   const size_t survivor = machine.index();
   site_.say(survivor, "is cut off, and taken for the last survivor");
   for (size_t other = 0; other < kMachines; ++other) {
@@ -377,7 +385,7 @@ void Mistakes::recover_behind_cut() {
   later(Duration::millis(1500),
         [this, survivor] { deployment_.request(survivor, server::OperatorRequest::Kind::kRecover); });
   later(kCutFor, [this] {
-    if (random_.chance(1, 2)) lose_all();
+    if (random_.chance(2, 3)) lose_all();
     mend_later();
   });
 }
