@@ -56,7 +56,9 @@ def recover_beside(survivor: Node, others: list[Node]) -> None:
 
 
 @pytest.mark.parametrize("kept", ["later", "recovered"])
-def test_an_old_cluster_and_its_successor_both_serve_and_say_so_until_one_is_retired(cluster: Cluster, kept: str) -> None:
+def test_an_old_cluster_and_its_successor_both_serve_and_say_so_until_one_is_retired(
+    cluster: Cluster, kept: str
+) -> None:
     survivor, *others = cluster.nodes
     old_id = cluster_id_at(survivor)
     recover_beside(survivor, others)
@@ -81,14 +83,16 @@ def test_an_old_cluster_and_its_successor_both_serve_and_say_so_until_one_is_ret
     follow(advice, f"retire --cluster {new_id if kept == 'later' else old_id}", *cluster.nodes)
     assert_one_cluster(cluster.nodes, kept)
     retired = [survivor] if kept == "later" else others
-    assert [set_aside(node) for node in cluster.nodes] == [["retired-1"] if node in retired else [] for node in cluster.nodes]
+    assert [set_aside(node) for node in cluster.nodes] == [
+        ["retired-1"] if node in retired else [] for node in cluster.nodes
+    ]
     wait_for("a good status", lambda: cli_of(*cluster.nodes)("status")[0] == 0, 30)
 
 
 def test_one_command_revives_the_members_that_wait_for_a_recovered_cluster(cluster: Cluster) -> None:
     survivor, *others = cluster.nodes
     recover_beside(survivor, others)
-    advice = [wait_for_reason(node.start(), "may have writes") for node in others][0]
+    advice, _ = [wait_for_reason(node.start(), "may have writes") for node in others]
     assert "has left its cluster" in recover(others[0])[2]
     follow(advice, "revive", others[0])
     assert [node.wait_healthy(30).read("/k").value for node in cluster.nodes] == ["recovered", "later", "later"]
@@ -116,7 +120,9 @@ def test_a_drill_calls_no_former_peer(cluster: Cluster) -> None:
     original, *others = cluster.nodes
     original.put("/k", "v")
     old_id, command = cluster_id_at(original), original.arguments()
-    assert "a drill needs a copy" in cli_of(original)("recover", "--drill", "--yes", f"--data-dir={original.data_dir}")[2]
+    assert (
+        "a drill needs a copy" in cli_of(original)("recover", "--drill", "--yes", f"--data-dir={original.data_dir}")[2]
+    )
     for node in cluster.nodes:
         node.kill()
     drill = cluster.prepare_node()

@@ -9,7 +9,18 @@ from collections.abc import Callable
 import pytest
 from auth_clients import Http
 from cluster import Cluster, Node, wait_for
-from disasters import assert_one_cluster, cli_of, copy_of, follow, recover, restore, roll_back, save, wait_for_status, wipe
+from disasters import (
+    assert_one_cluster,
+    cli_of,
+    copy_of,
+    follow,
+    recover,
+    restore,
+    roll_back,
+    save,
+    wait_for_status,
+    wipe,
+)
 from load import write_until_done
 from self_managed import cluster_id_at, names_at, own_options, wait_for_reason
 from test_membership import add, change, remove
@@ -97,7 +108,9 @@ def test_an_empty_member_of_a_grown_cluster_waits_for_its_peers(cluster: Cluster
 
 
 @pytest.mark.parametrize("is_restored", [False, True])
-def test_a_lone_founder_that_lost_its_disk_serves_until_it_is_retired(make_cluster: MakeCluster, is_restored: bool) -> None:
+def test_a_lone_founder_that_lost_its_disk_serves_until_it_is_retired(
+    make_cluster: MakeCluster, is_restored: bool
+) -> None:
     cluster = make_cluster(1)
     first = cluster.nodes[0]
     command = first.arguments()
@@ -316,7 +329,7 @@ def test_old_members_with_further_writes_neither_revive_the_old_cluster_nor_lose
         for node in others:
             node.kill()
             node.start()
-        advice = [wait_for_reason(node, "may have writes that the new cluster lacks") for node in others][0]
+        advice, _ = [wait_for_reason(node, "may have writes that the new cluster lacks") for node in others]
     follow(advice, "retire", *others)
     assert_one_cluster(cluster.nodes, "v")
     saved = others[0].data_dir / "retired-1"

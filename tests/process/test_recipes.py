@@ -64,7 +64,13 @@ class Machines:
     def start_etcd(self, node: Node) -> None:
         require_server(ETCD)
         node.start(
-            [ETCD, *node.arguments()[1:], f"--data-dir={node.data_dir.parent}/etcd", "--initial-cluster", self.members_for_etcd()]
+            [
+                ETCD,
+                *node.arguments()[1:],
+                f"--data-dir={node.data_dir.parent}/etcd",
+                "--initial-cluster",
+                self.members_for_etcd(),
+            ]
         )
 
     def execute(self, text: str, node: Node) -> None:

@@ -152,9 +152,7 @@ def test_a_sole_founder_that_restored_beside_its_grown_cluster_says_so(make_clus
     wait_for_status(first, "two clusters take writes")
 
 
-def test_a_directory_stands_for_its_newest_good_backup(
-    make_cluster: MakeCluster, backup: Path, tmp_path: Path
-) -> None:
+def test_a_directory_stands_for_its_newest_good_backup(make_cluster: MakeCluster, backup: Path, tmp_path: Path) -> None:
     folder = tmp_path / "scheduled"
     folder.mkdir()
     newest = "backup-20260101T000000Z-aa-10.db"  # The number counts, because a clock can jump.

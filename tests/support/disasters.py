@@ -57,7 +57,9 @@ def assert_one_cluster(nodes: list[Node], value: str) -> None:
     nodes[0].put("/written", "once")
     with about_data():
         assert len({cluster_id_at(node) for node in nodes}) == 1
-        assert [(node.read("/k").value, node.read("/written").value) for node in nodes] == [(value, "once")] * len(nodes)
+        assert [(node.read("/k").value, node.read("/written").value) for node in nodes] == [(value, "once")] * len(
+            nodes
+        )
 
 
 def follow(message: str, command: str, *nodes: Node, file: str = "FILE") -> None:
