@@ -1,3 +1,4 @@
+// The part of Enrollment that founds a cluster, empty or from restored data.
 #include <algorithm>
 #include <set>
 #include <utility>

@@ -1,3 +1,4 @@
+// The part of Lifecycle for a directory that is a member.
 #include <algorithm>
 #include <set>
 #include <utility>

@@ -1,3 +1,4 @@
+// The part of Lifecycle that carries out the operator's requests.
 #include <algorithm>
 #include <utility>
 
