@@ -136,6 +136,7 @@ class Lifecycle {
   // MEMBER (lifecycle_member.cc)
   Verdict update_member(const pb::ClusterAnswer& report, const NodeNews& news, Instant now);
   Verdict judge_member(const Survey& survey, Instant now);
+  void store_peers();
   Verdict act_on(const Finding& finding);
   [[nodiscard]] pb::WayBack way_back_from_here() const;
   Status write_stopped(pb::WayBack way, pb::WayBack::Cause cause, std::string reason, bool may_return);

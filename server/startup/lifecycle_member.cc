@@ -58,6 +58,11 @@ Lifecycle::Verdict Lifecycle::update_member(const pb::ClusterAnswer& report, con
     return noted.is_ok() ? restart_after(nullptr) : failure(noted);
   }
 
+  store_peers();
+  return {};
+}
+
+void Lifecycle::store_peers() {
   pb::ClusterAnswer stored = own_;
   stored.clear_refusals();
   stored.mutable_moved_urls()->Assign(moved_urls_.begin(), moved_urls_.end());
@@ -66,7 +71,6 @@ Lifecycle::Verdict Lifecycle::update_member(const pb::ClusterAnswer& report, con
     write_peers_file(fs_, dir_, stored);
     stored_peers_ = std::move(bytes);
   }
-  return {};
 }
 
 Lifecycle::Verdict Lifecycle::judge_member(const Survey& survey, Instant now) {
@@ -87,7 +91,8 @@ Lifecycle::Verdict Lifecycle::judge_member(const Survey& survey, Instant now) {
     return {};
   if (finding.kind != Finding::Kind::kNone) return act_on(finding);
   if (Status kept = keep_beside(finding.kept_beside); !kept.is_ok()) return failure(std::move(kept));
-  moved_urls_ = std::move(finding.moved_urls);
+  // The command that the advice names reads the new URLs from the file.
+  if (std::exchange(moved_urls_, finding.moved_urls) != finding.moved_urls && is_running_) store_peers();
   if (is_running_) set_advice(std::move(finding.text));
   is_in_doubt_ |= !advice_.empty();
   return {};
