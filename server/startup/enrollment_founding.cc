@@ -5,7 +5,6 @@
 
 #include "raft/base/cluster_id.h"
 #include "raft/base/server_bug.h"
-#include "raft/base/url_text.h"
 #include "server/coordination/cluster_info.h"
 #include "server/startup/backup_choice.h"
 #include "server/startup/enrollment.h"
@@ -236,9 +235,8 @@ std::optional<Decision> Enrollment::choose_data(const Survey& survey, const Agre
                 (agreed.contains(name) && answer->plan().backup() != ClusterAnswer::Plan::NO_BACKUP);
   }
   // The options stay while the cluster grows, so there may be members that they do not name.
-  const bool expects_peers = options_.allow_join || !url_text::is_local(self_.peer_urls(0));
-  const bool may_have_grown =
-      founders().size() < std::max<size_t>(wanted_, listed_.size()) || (listed_.size() == 1 && expects_peers);
+  const bool may_have_grown = founders().size() < std::max<size_t>(wanted_, listed_.size()) ||
+                              (listed_.size() == 1 && options_.allow_join);
   if ((restores || may_have_grown) && waited(now) < kWaitForCallers)
     return Decision::wait(kFirstStartWaits + std::string(" a moment for members of an earlier cluster"));
   if (!restores) return std::nullopt;

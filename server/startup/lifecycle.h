@@ -150,7 +150,7 @@ class Lifecycle {
   Status accept_drill();
   Verdict take_request(const Survey& survey, Instant now);
   Result<Verdict> carry_out(const OperatorRequest& request, const Survey& survey, Instant now);
-  Result<Verdict> recover(const Survey& survey, Instant now);
+  Result<Verdict> recover(OperatorRequest::Kind kind, const Survey& survey, Instant now);
   Result<Verdict> await_other_survivor(const Survey& survey, Instant now);
   Status accept_passed_request(const Survey& survey);
   Result<Verdict> retire(const Survey& survey);

@@ -46,7 +46,7 @@ Status Lifecycle::accept_passed_request(const Survey& survey) {
                                  one.answer.recovery().asks() == own_.self().id();
                         });
   if (!is_asked || has_request()) return Status::ok();
-  const OperatorRequest request{OperatorRequest::Kind::kRecover, own_.cluster_id(),
+  const OperatorRequest request{OperatorRequest::Kind::kMove, own_.cluster_id(),
                                 tools_.unix_time ? tools_.unix_time() : 0};
   return write_checked_file(fs_, dir_, kRecoverFile, request.text());
 }
@@ -72,7 +72,8 @@ Result<Lifecycle::Verdict> Lifecycle::carry_out(const OperatorRequest& request, 
   using Kind = OperatorRequest::Kind;
   RALLY_RETURN_IF_ERROR(request.check(own_.cluster_id(), tools_.unix_time ? tools_.unix_time() : 0));
   const bool is_in_cluster = own_.cluster_id() != 0;
-  if (request.kind == Kind::kRecover && is_in_cluster) return recover(survey, now);
+  if ((request.kind == Kind::kRecover || request.kind == Kind::kMove) && is_in_cluster)
+    return recover(request.kind, survey, now);
   if (request.kind == Kind::kRetire && is_in_cluster) return retire(survey);
   if (request.kind == Kind::kRevive && is_in_cluster) return revive(survey);
   if (request.kind == Kind::kRecover) {
@@ -96,7 +97,7 @@ Result<Lifecycle::Verdict> Lifecycle::carry_out(const OperatorRequest& request, 
 }
 
 /// The command has made the same checks, but the member may have been started much later.
-Result<Lifecycle::Verdict> Lifecycle::recover(const Survey& survey, Instant now) {
+Result<Lifecycle::Verdict> Lifecycle::recover(OperatorRequest::Kind kind, const Survey& survey, Instant now) {
   if (hold_ && hold_->cause() != pb::WayBack::OLDER_COPY)
     return Status::failed_precondition(hold_->way.reason());
   if (passed_to_ != 0) return await_other_survivor(survey, now);
@@ -104,6 +105,9 @@ Result<Lifecycle::Verdict> Lifecycle::recover(const Survey& survey, Instant now)
   with_self.insert(with_self.begin(), {{}, Status::ok(), hold_ ? description() : own_});
   RALLY_RETURN_IF_ERROR(check_not_recovered(own_.cluster_id(), with_self));
   const Remains remains = find_remains(own_, with_self);
+  if (kind == OperatorRequest::Kind::kMove && !remains.is_only_a_move())
+    return Status::failed_precondition(
+        "not all members answer at new peer URLs any more; run the command again");
   if (const Remains::Survivor* better = remains.better_than(own_.self().id())) {
     log_warning("this member passes 'rallypoint recover' to the one with the newest log",
                 {{"to", describe(better->member)}});

@@ -13,7 +13,7 @@ namespace {
 
 constexpr int64_t kRequestSecondsMax = 3600;
 /// In the order of OperatorRequest::Kind.
-constexpr std::array<std::string_view, 5> kRequestWords = {"", "drill", "from", "retire", "revive"};
+constexpr std::array<std::string_view, 6> kRequestWords = {"", "drill", "from", "retire", "revive", "move"};
 
 }  // namespace
 

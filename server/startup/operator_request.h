@@ -15,7 +15,8 @@
 namespace rallypoint::server {
 
 struct OperatorRequest {
-  enum class Kind : uint8_t { kRecover, kDrill, kRestore, kRetire, kRevive };
+  /// kMove recovers only while nothing can be lost by it (Remains::is_only_a_move).
+  enum class Kind : uint8_t { kRecover, kDrill, kRestore, kRetire, kRevive, kMove };
   Kind kind = Kind::kRecover;
   uint64_t cluster_id = 0;  ///< 0 for a directory that is in no cluster yet
   int64_t unix_time = 0;

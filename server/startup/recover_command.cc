@@ -162,8 +162,8 @@ Status recover_survivor(storage::FileSystem& fs, const Options& options, const M
   const std::string best = better == nullptr ? "this member" : describe(better->member);
   print_consequences(own, *remains, best);
   RALLY_RETURN_IF_ERROR(line.confirm("Recover the cluster from " + best + "?"));
-  RALLY_RETURN_IF_ERROR(
-      deliver_request(fs, options.data_dir, {OperatorRequest::Kind::kRecover, own.cluster_id()}, is_running));
+  const auto kind = better == nullptr ? OperatorRequest::Kind::kRecover : OperatorRequest::Kind::kMove;
+  RALLY_RETURN_IF_ERROR(deliver_request(fs, options.data_dir, {kind, own.cluster_id()}, is_running));
   if (better != nullptr)
     RALLY_RETURN_IF_ERROR(await_member([&] {
       const Result<Identity> identity = read_member_identity(fs, options.data_dir);

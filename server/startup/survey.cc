@@ -207,9 +207,9 @@ Remains find_remains(const pb::ClusterAnswer& known, const Survey& survey) {
 
 const Remains::Survivor* Remains::better_than(uint64_t member) const {
   const auto self = std::ranges::find(survivors, member, [](const Survivor& one) { return one.member.id(); });
-  const bool is_only_a_move = !has_leader && !has_quorum() && !moved.empty() && silent.empty();
-  return is_only_a_move && self != survivors.end() && self->last < survivors.front().last ? &survivors.front()
-                                                                                          : nullptr;
+  return is_only_a_move() && self != survivors.end() && self->last < survivors.front().last
+             ? &survivors.front()
+             : nullptr;
 }
 
 Status Remains::check_recovery_by(uint64_t member) const {

@@ -86,8 +86,11 @@ struct Remains {
   [[nodiscard]] std::string advice() const;
   /// Only the best survivor of a cluster without a quorum may recover it.
   [[nodiscard]] Status check_recovery_by(uint64_t member) const;
-  /// The survivor to which `member` passes a request to recover, or null. After a move nothing can be lost if
-  /// all answer, so the operator need not look for the best one.
+  /// All members answer, so `recover` on the best survivor loses nothing.
+  [[nodiscard]] bool is_only_a_move() const {
+    return !has_leader && !has_quorum() && !moved.empty() && silent.empty();
+  }
+  /// The survivor to which `member` passes a request to recover after a move, or null.
   [[nodiscard]] const Survivor* better_than(uint64_t member) const;
 };
 /// `known` names the members. The survey must contain the asking process if that is one of them.

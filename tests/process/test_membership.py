@@ -287,7 +287,6 @@ def test_a_wiped_founder_does_not_found_a_grown_cluster_again(make_cluster, only
     first.kill()
     shutil.rmtree(first.data_dir)
     write_until_done(second, "/without-the-first")
-    # With a peer URL on loopback, only this option says that peers may exist.
     alone = [argument if not argument.startswith("n1=") else f"n1={first.peer_url}" for argument in first.arguments()]
     first.start([*alone, "--allow-join"]).wait_healthy(30)
     assert first.read("/without-the-first", timeout=15).status == 200
