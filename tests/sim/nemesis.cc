@@ -242,6 +242,10 @@ void Nemesis::forge() {
   world_.coverage.add(Counter::kForgedAppends);
   world_.trace.say(node->id(), "gets a forged append over committed ", target);
   node->receive({now.leader, node->id(), now.term, sender->disk().id(), std::move(append)});
+  // A contradicted core follows nobody any more, and its driver ends it.
+  world_.scheduler.after(Duration::millis(20), [this, node, life = node->life()] {
+    if (node->life() == life && node->running()) crash_node(*node, Duration::millis(5));
+  });
 }
 
 void Nemesis::heal() {
