@@ -24,6 +24,8 @@ Status Config::validate() const {
     return Status::invalid_argument("uncommitted_bytes_max is 0; it must be at least 1");
   if (snapshot_chunk_bytes == 0)
     return Status::invalid_argument("snapshot_chunk_bytes is 0; it must be at least 1");
+  if (snapshot_pieces_max == 0)
+    return Status::invalid_argument("snapshot_pieces_max is 0; it must be at least 1");
   return Status::ok();
 }
 

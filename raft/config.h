@@ -24,8 +24,12 @@ struct Config {
   size_t inflight_bytes_max = 8 << 20;  ///< payload bytes under way to one follower
   size_t uncommitted_bytes_max = 64 << 20;  ///< proposals beyond this are rejected as ResourceExhausted
   size_t snapshot_chunk_bytes = 1 << 20;
-  /// So much of the log may stay in memory for those whom a snapshot brings up to date; beyond, they need another one.
-  size_t held_log_bytes_max = 512 << 20;
+  size_t snapshot_pieces_max = 16;  ///< under way to one follower
+  /// What this node can receive; a node that states a higher number can receive the same. 0 is that of older releases,
+  /// which also take only one piece at a time. Other numbers are the driver's.
+  uint32_t snapshot_format = 0;
+  /// A follower that has applied nothing of its log, as while it loads a snapshot, takes no entries beyond this.
+  size_t unapplied_bytes_max = 512 << 20;
   [[nodiscard]] Status validate() const;
 
   /// After this long without an answer something under way counts as lost: as long as a slow disk may take in

@@ -110,11 +110,10 @@ bool is_disk_idle(const CoreState& state) {
   return state.writes.persisted() == state.writes.last() && state.now - state.persisted_at >= state.config.silence_ticks();
 }
 
-/// One write for everything that changed since the last hand-over.
+/// One write for everything that changed since the last hand-over, with at most one piece of a snapshot.
 void take_write(CoreState& state) {
   SnapshotState& snapshots = state.snapshots;
-  if (!state.hard_state_dirty && !state.log.has_unwritten() && !snapshots.chunk.has_value() &&
-      !snapshots.compact_dirty)
+  if (!state.hard_state_dirty && !state.log.has_unwritten() && snapshots.chunks.empty() && !snapshots.compact_dirty)
     return;
   Write write;
   if (state.hard_state_dirty || has_unstored_commit(state)) {
@@ -125,15 +124,18 @@ void take_write(CoreState& state) {
   if (snapshots.compact_dirty) {
     const EntryId base = state.log.base();
     write.compact_to = SnapshotMeta{base.term, base.index, state.memberships.at(base.index)};
+    if (!state.kept.empty()) write.keep_after = state.kept.base().index;
   }
   std::optional<SnapshotMeta> installs;
-  if (snapshots.chunk.has_value() && snapshots.chunk->last) installs = snapshots.chunk->meta;
-  write.chunk = std::move(snapshots.chunk);
+  if (!snapshots.chunks.empty()) {
+    write.chunk = std::move(snapshots.chunks.front());
+    snapshots.chunks.erase(snapshots.chunks.begin());
+    if (write.chunk->last) installs = write.chunk->meta;
+  }
   const Index last = write.entries.empty() ? Index() : write.entries.back().index;
   write.number = state.writes.hand_over(last, state.now, std::move(installs));
   state.hard_state_dirty = false;
   snapshots.compact_dirty = false;
-  snapshots.chunk.reset();
   state.output.writes.push_back(std::move(write));
 }
 
@@ -156,7 +158,8 @@ struct Dispatch {
   void operator()(const LeaderGone& event) const { election::on_leader_gone(state, event); }
   void operator()(SnapshotReady& event) const { snapshotting::on_ready(state, std::move(event)); }
   void operator()(SnapshotBytes& event) const { snapshotting::on_bytes(state, std::move(event)); }
-  void operator()(const Compact& event) const { snapshotting::on_compact(state, event.index); }
+  void operator()(LogEntries& event) const { replication::on_entries_read(state, std::move(event)); }
+  void operator()(const Compact& event) const { snapshotting::on_compact(state, event); }
   void operator()(ChangeMembership& event) const { membership_change::change(state, std::move(event)); }
   void operator()(const TransferLeadership& event) const { transfer::start(state, event.to); }
 };
@@ -178,6 +181,7 @@ Core::Core(Config config, uint64_t seed, RestoredState restored, Observer* obser
     state.memberships.append(entry.index, std::move(membership).value());
   }
   state.log.restore({start.term, start.index}, std::move(restored.entries));
+  state.kept.reset(state.log.base());
   RALLY_CHECK(state.log.last_id().term <= state.term, "last", state.log.last_id().term, "term", state.term);
   RALLY_CHECK(restored.applied <= state.log.last_index(), "applied", restored.applied, "last",
               state.log.last_index());
@@ -215,7 +219,8 @@ void Core::campaign() {
 Output Core::take_output() {
   CoreState& state = *state_;
   if (state.role == Role::kLeader) replication::flush(state);
-  take_write(state);
+  do take_write(state);
+  while (!state.snapshots.chunks.empty());
   Output& output = state.output;
   const Index deliverable = state.log.deliverable();
   // Not while a snapshot is being put in place: the driver may hold the newer state already.
@@ -248,6 +253,14 @@ EntryId Core::last_id() const {
 }
 const std::vector<Receipt>& Core::receipts() const {
   return state_->receipts;
+}
+bool Core::keeps_entries() const {
+  return !state_->kept.empty();
+}
+std::optional<Core::Reception> Core::reception() const {
+  const auto& incoming = state_->snapshots.incoming;
+  if (!incoming.has_value() || incoming->term != state_->term || incoming->id.index <= commit()) return std::nullopt;
+  return Reception{incoming->next_offset, incoming->size};
 }
 const Membership& Core::membership() const {
   return state_->membership();

@@ -85,6 +85,7 @@ struct LeaderGone {
 struct SnapshotReady {
   SnapshotMeta meta;
   uint64_t size = 0;
+  uint32_t format = 0;  ///< the lowest Config::snapshot_format that can receive it
 };
 /// The bytes that SnapshotRead asked for. Empty data with `failed` = it can't be read; the core starts anew.
 struct SnapshotBytes {
@@ -96,10 +97,20 @@ struct SnapshotBytes {
   bool failed = false;
 };
 
-/// The state machine holds everything up to `index` durably; the core may cut its log there (it keeps what a
-/// running snapshot transfer needs). `index` <= applied.
+/// The entries that LogRead asked for, from `first` on. None = they can't be read; the follower gets a snapshot.
+struct LogEntries {
+  NodeId to;
+  Index first;
+  std::vector<Entry> entries;
+};
+
+/// The state machine holds everything up to `index` durably; the core drops these entries from its memory. `index` <=
+/// applied. A leader has them kept on the disk for each follower that lacks no more than a limit (kept_log.h).
 struct Compact {
   Index index;
+  uint64_t absent_bytes_max = 0;     ///< the limit for a follower that does not answer
+  uint64_t returning_bytes_max = 0;  ///< the limit for one that does
+  Index forget_to = {};              ///< no entry up to here is kept
 };
 
 /// Change who votes. Several at once go through joint consensus; one voter more or less does not need it.
@@ -123,7 +134,7 @@ struct TransferLeadership {
 };
 
 using Event = std::variant<MessageReceived, Propose, Read, Persisted, Applied, LeaderGone, SnapshotReady,
-                           SnapshotBytes, Compact, ChangeMembership, TransferLeadership>;
+                           SnapshotBytes, LogEntries, Compact, ChangeMembership, TransferLeadership>;
 
 // ---- effects
 // ------------------------------------------------------------------------------------------------
@@ -163,6 +174,14 @@ struct SnapshotRead {
   size_t bytes = 0;
 };
 
+/// Asks for kept entries from `first` on: at least one, at most up to `last`, and about `bytes` of them.
+struct LogRead {
+  NodeId to;
+  Index first;
+  Index last;
+  size_t bytes = 0;
+};
+
 struct Output {
   std::vector<Write> writes;
   std::vector<Message> messages;
@@ -172,6 +191,8 @@ struct Output {
   std::vector<MembershipResult> membership_results;
   std::vector<TransferResult> transfer_results;
   std::vector<SnapshotRead> snapshot_reads;
+  std::vector<LogRead> log_reads;       ///< answer each with LogEntries
+  uint32_t snapshot_format = 0;         ///< the highest SnapshotReady::format that is of use
   bool snapshot_wanted = false;         ///< make a snapshot of the state as applied now; answer SnapshotReady
   bool is_older_copy = false;           ///< the directory was rolled back; the core does nothing any more
   bool is_contradicted = false;         ///< the leader lacks an entry that is committed here; likewise
@@ -211,6 +232,14 @@ class Core {
   [[nodiscard]] const Membership& membership() const;
   [[nodiscard]] EntryId last_id() const;
   [[nodiscard]] const std::vector<Receipt>& receipts() const;
+  /// True if entries before first_index() are kept on the disk.
+  [[nodiscard]] bool keeps_entries() const;
+  struct Reception {
+    uint64_t bytes = 0;
+    uint64_t size = 0;  ///< 0 = unknown
+  };
+  /// How far a snapshot from the current leader has arrived.
+  [[nodiscard]] std::optional<Reception> reception() const;
   /// The whole state, for tests/raft/support/invariants.h.
   [[nodiscard]] const CoreState& state() const { return *state_; }
 

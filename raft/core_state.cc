@@ -24,6 +24,10 @@ bool CoreState::is_bound_voter() const {
   return is_voter(membership(), config.id) && is_bound();
 }
 
+std::optional<Term> CoreState::term_at(Index index) const {
+  return kept.base().index <= index && index < log.base().index ? kept.term_at(index) : log.term_at(index);
+}
+
 Progress* CoreState::find_follower(NodeId id) {
   if (!leading.has_value()) return nullptr;
   for (Progress& follower : leading->followers)
@@ -33,20 +37,19 @@ Progress* CoreState::find_follower(NodeId id) {
 
 void CoreState::send_in(Term message_term, NodeId to, Message::Body body) {
   const bool is_of_election = std::holds_alternative<VoteRequest>(body) || std::holds_alternative<VoteReply>(body);
-  output.messages.push_back({config.id, to, message_term, config.directory, std::move(body)});
+  output.messages.push_back({config.id, to, message_term, config.directory, std::move(body), {}, config.snapshot_format});
   if (is_of_election) output.messages.back().receipts = receipts;
 }
 
 WriteNumber CoreState::barrier() const {
-  const bool open =
-      hard_state_dirty || log.has_unwritten() || snapshots.chunk.has_value() || snapshots.compact_dirty;
-  return open ? writes.last() + 1 : writes.last();
+  const bool open = hard_state_dirty || log.has_unwritten() || snapshots.compact_dirty;
+  return writes.last() + std::max<uint64_t>(open ? 1 : 0, snapshots.chunks.size());
 }
 
 void CoreState::send_when_durable(NodeId to, Message::Body body) {
   const WriteNumber after = barrier();
   if (after <= writes.persisted()) return send(to, std::move(body));
-  writes.hold(after, {config.id, to, term, config.directory, std::move(body)});
+  writes.hold(after, {config.id, to, term, config.directory, std::move(body), {}, config.snapshot_format});
 }
 
 void CoreState::set_vote(Term new_term, NodeId new_vote) {

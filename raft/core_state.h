@@ -10,6 +10,7 @@
 
 #include "raft/base/random.h"
 #include "raft/core.h"
+#include "raft/kept_log.h"
 #include "raft/log.h"
 #include "raft/membership.h"
 #include "raft/output.h"
@@ -91,15 +92,16 @@ struct SnapshotState {
     NodeId from;
     Term term;
     uint64_t next_offset = 0;  ///< handed to the log loop up to here
+    uint64_t size = 0;
   };
   std::optional<Incoming> incoming;
   bool installing = false;             ///< the last piece is with the log loop; the log will begin anew
-  std::optional<SnapshotChunk> chunk;  ///< for the next write
+  std::vector<SnapshotChunk> chunks;   ///< each for one of the next writes
   bool compact_dirty = false;          ///< the next write tells the log's new start
-  Index compact_wanted;                ///< asked for, held back for those who are catching up
   struct Ready {
     SnapshotMeta meta;
     uint64_t size = 0;
+    uint32_t format = 0;
   };
   std::optional<Ready> ready;  ///< the newest one that the driver made
   bool wanted = false;         ///< the driver was asked and has not answered
@@ -122,6 +124,7 @@ class CoreState {
   MembershipHistory memberships;
 
   // Volatile.
+  KeptLog kept{config.append_bytes_max};  ///< `memberships` covers it too
   Role role = Role::kFollower;
   NodeId leader;
   Index applied;    ///< the state machine's own word
@@ -155,6 +158,8 @@ class CoreState {
   [[nodiscard]] bool disk_stalled() const {
     return config.disk_stall_ticks != 0 && writes.oldest_age(now) >= config.disk_stall_ticks;
   }
+  /// Also for kept entries.
+  [[nodiscard]] std::optional<Term> term_at(Index index) const;
   [[nodiscard]] Progress* find_follower(NodeId id);
 
   template <class Event>

@@ -52,6 +52,9 @@ bool accept_leader(CoreState& state, const Message& message) {
 void on_append(CoreState& state, const Message& message, AppendRequest request) {
   if (!accept_leader(state, message)) return;
   if (state.snapshots.installing) return;  // the log is about to begin anew; the leader will ask again
+  if (state.log.bytes() >= state.config.unapplied_bytes_max && state.applied <= state.log.base().index &&
+      state.applied < state.log.commit())
+    return;  // likewise, and the leader has the entries on its disk
   std::vector<Membership> memberships;
   if (!well_formed(request, message.term, memberships)) return;
   const bool blank = !state.is_bound();

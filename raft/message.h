@@ -74,6 +74,7 @@ struct InstallSnapshot {
   uint64_t offset = 0;
   Bytes data;
   bool last = false;
+  uint64_t size = 0;  ///< of the whole snapshot, for display; older releases send 0
   friend bool operator==(const InstallSnapshot&, const InstallSnapshot&) = default;
 };
 /// Answers InstallSnapshot: `next_offset` bytes are durable; or the snapshot is installed (or was not
@@ -113,6 +114,7 @@ struct Message {
   DirectoryId from_directory;
   Body body;
   std::vector<Receipt> receipts = {};  ///< on heartbeats to all, vote requests and votes; older releases send none
+  uint32_t snapshot_format = 0;        ///< the sender's Config::snapshot_format
   friend bool operator==(const Message&, const Message&) = default;
 };
 

@@ -11,7 +11,7 @@ namespace rallypoint::raft {
 
 bool Output::empty() const {
   return writes.empty() && messages.empty() && committed.empty() && reads.empty() && rejections.empty() &&
-         membership_results.empty() && transfer_results.empty() && snapshot_reads.empty() &&
+         membership_results.empty() && transfer_results.empty() && snapshot_reads.empty() && log_reads.empty() &&
          !snapshot_wanted && !is_older_copy && !is_contradicted && !soft_state.has_value();
 }
 
@@ -25,6 +25,8 @@ void Output::append(Output&& next) {
   add(membership_results, next.membership_results);
   add(transfer_results, next.transfer_results);
   add(snapshot_reads, next.snapshot_reads);
+  add(log_reads, next.log_reads);
+  if (next.snapshot_wanted) snapshot_format = next.snapshot_format;
   snapshot_wanted |= next.snapshot_wanted;
   is_older_copy |= next.is_older_copy;
   is_contradicted |= next.is_contradicted;

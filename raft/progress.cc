@@ -6,6 +6,7 @@ namespace rallypoint::raft {
 
 void Progress::clear_under_way() {
   inflight_.clear();
+  from_disk.clear();
   inflight_bytes_ = 0;
   probe_sent = false;
   waited = 0;

@@ -2,7 +2,7 @@
 //
 //   kProbe      one append at a time, until one is accepted: where the logs meet is not known
 //   kReplicate  appends stream without waiting, up to the inflight bounds
-//   kSnapshot   the member needs entries that are gone; a snapshot is on its way (or being made)
+//   kSnapshot   the member needs entries that are gone from the disk too; a snapshot is on its way (or being made)
 //
 // Owned by the leader's part of CoreState; forgotten with the leadership. Invariant: match < next.
 #pragma once
@@ -15,20 +15,25 @@
 
 namespace rallypoint::raft {
 
-/// One snapshot on its way to a follower; a single piece is under way at any time.
+/// One snapshot on its way to a follower.
 struct SnapshotTransfer {
   SnapshotMeta meta;
   uint64_t size = 0;     ///< bytes in all
-  uint64_t offset = 0;   ///< what the follower has durably; the piece under way begins here
-  bool reading = false;  ///< the driver has been asked for the piece at `offset`
-  Ticks waited = 0;      ///< since the piece was sent
+  uint32_t format = 0;   ///< SnapshotReady::format
+  uint64_t offset = 0;   ///< what the follower has
+  uint64_t next = 0;     ///< what was sent; at least `offset`
+  size_t window = 1;     ///< pieces that may be under way; it grows with each answer, and a loss resets it
+  bool sent_last = false;
+  bool reading = false;  ///< the driver has been asked for the piece at `next`
+  Ticks waited = 0;      ///< since the last piece was sent or answered
 };
 
 class Progress {
  public:
   enum class Mode : uint8_t { kProbe, kReplicate, kSnapshot };
 
-  Progress(Member member, Index next) : id(member.id), directory(member.directory), next(next) {}
+  Progress(Member member, Index next, Index keep_after = Index())
+      : id(member.id), directory(member.directory), next(next), keep_after(keep_after) {}
 
   NodeId id;
   /// The disk whose acks count. 0 only for a learner that was added without: the first disk that answers is
@@ -37,6 +42,7 @@ class Progress {
   Mode mode = Mode::kProbe;
   Index match;                ///< durably equal to our log up to here
   Index next;                 ///< the first entry not sent yet
+  Index keep_after;           ///< while `match` is below it, the member may need all entries after this one
   Index commit_sent;          ///< the highest commit index that was sent
   uint64_t round = 0;         ///< the latest heartbeat round that was answered
   uint64_t answered = 0;      ///< which of all answers that was: who answered a round first has the lowest
@@ -45,7 +51,9 @@ class Progress {
   bool probe_sent = false;    ///< kProbe: an append is under way
   Ticks waited = 0;           ///< since the last answer that moved something, while something is under way
   std::optional<SnapshotTransfer> transfer;  ///< kSnapshot, once there is a snapshot
-  bool catching_up = false;   ///< came to need a snapshot, and has not reached yet where the log is to begin
+  uint32_t snapshot_format = 0;              ///< as of its last answer
+  std::deque<Entry> from_disk;  ///< kReplicate: kept entries that were read and not sent yet
+  bool reading = false;         ///< the driver has been asked for more of them
 
   [[nodiscard]] bool is_alive() const { return heard || heard_before; }
   [[nodiscard]] bool has_under_way() const { return probe_sent || !inflight_.empty(); }

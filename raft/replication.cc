@@ -78,37 +78,55 @@ void begin_read_round(CoreState& state) {
   for (Progress* follower : voters) send_heartbeat(state, *follower, leading.reads.round());
 }
 
-/// Sends one append from follower.next on; requires that the entry before it is here.
-void send_append(CoreState& state, Progress& follower) {
+/// Sends one append from follower.next on, with the entries that `entry_at` has up to `available`.
+template <class EntryAt>
+void send_append(CoreState& state, Progress& follower, Index available, const EntryAt& entry_at) {
   const Config& config = state.config;
   const Index previous = follower.next - 1;
   AppendRequest request;
-  request.previous = {*state.log.term_at(previous), previous};
+  request.previous = {*state.term_at(previous), previous};
   Index last = previous;
   size_t bytes = 0;
-  while (last < state.log.last_index() && last - previous < config.append_entries_max) {
-    const size_t size = state.log.at(last + 1).payload.size();
-    if (last != previous && bytes + size > config.append_bytes_max) break;
-    bytes += size;
+  while (last < available && last - previous < config.append_entries_max) {
+    const Entry& entry = entry_at(last + 1);
+    if (last != previous && bytes + entry.payload.size() > config.append_bytes_max) break;
+    bytes += entry.payload.size();
+    request.entries.push_back(entry);
     ++last;
   }
-  request.entries = state.log.copy(follower.next, last);
   request.commit = state.log.commit();
   follower.commit_sent = std::max(follower.commit_sent, std::min(request.commit, last));
   follower.sent(last, bytes);
   state.send(follower.id, std::move(request));
 }
 
+/// Sends one append of entries that are only on the disk. False if they must be read first. A probe needs none.
+bool send_kept(CoreState& state, Progress& follower) {
+  std::deque<Entry>& entries = follower.from_disk;
+  while (!entries.empty() && entries.front().index < follower.next) entries.pop_front();
+  if (entries.empty() && follower.mode == Progress::Mode::kReplicate) {
+    if (!std::exchange(follower.reading, true))
+      state.output.log_reads.push_back({follower.id, follower.next, state.log.base().index, state.config.append_bytes_max});
+    return false;
+  }
+  const Index first = follower.next;
+  send_append(state, follower, first - 1 + entries.size(), [&](Index index) -> const Entry& { return entries[index - first]; });
+  return true;
+}
+
 /// Sends all that may go to one follower now.
 void feed(CoreState& state, Progress& follower) {
   while (follower.mode != Progress::Mode::kSnapshot && follower.may_send(state.config)) {
     if (follower.mode == Progress::Mode::kReplicate && state.log.last_index() < follower.next) break;
-    if (follower.next < state.log.first_index()) {
+    if (follower.next <= state.kept.base().index) {
       set_mode(state, follower, Progress::Mode::kSnapshot);
       snapshotting::serve(state, follower);
-      break;
+    } else if (follower.next < state.log.first_index()) {
+      if (!send_kept(state, follower)) break;
+    } else {
+      follower.from_disk.clear();
+      send_append(state, follower, state.log.last_index(), [&](Index index) -> const Entry& { return state.log.at(index); });
     }
-    send_append(state, follower);
   }
 }
 
@@ -174,7 +192,7 @@ void follow_members(CoreState& state) {
       followers.push_back(std::move(*known));
       if (!member.directory.is_zero()) followers.back().directory = member.directory;
     } else {
-      followers.emplace_back(member, state.log.last_index() + 1);
+      followers.emplace_back(member, state.log.last_index() + 1, state.kept.base().index);
     }
   }
   leading.followers = std::move(followers);
@@ -261,13 +279,15 @@ Progress* heard_from(CoreState& state, const Message& message, bool blank) {
     const Member* member = find_member(state.membership(), message.from);
     if (member != nullptr && member->directory.is_zero()) {
       // An unbound learner changed its disk: whatever the old one held says nothing about the new one.
-      *follower = Progress({message.from, message.from_directory}, state.log.last_index() + 1);
+      *follower = Progress({message.from, message.from_directory}, state.log.last_index() + 1, state.kept.base().index);
+      follower->snapshot_format = message.snapshot_format;
       return follower;
     }
     membership_change::note_directory(state, message.from, message.from_directory, blank);
     return nullptr;
   }
   follower->heard = true;
+  follower->snapshot_format = message.snapshot_format;
   return follower;
 }
 
@@ -276,11 +296,10 @@ void acked(CoreState& state, Progress& follower, Index match) {
   const bool moved = follower.acked(match);
   if (follower.mode == Progress::Mode::kProbe) {
     set_mode(state, follower, Progress::Mode::kReplicate);
-  } else if (follower.mode == Progress::Mode::kSnapshot && state.log.first_index() <= follower.match + 1) {
+  } else if (follower.mode == Progress::Mode::kSnapshot && state.kept.base().index <= follower.match) {
     set_mode(state, follower, Progress::Mode::kReplicate);
   }
   if (!moved) return;
-  if (follower.catching_up) snapshotting::caught_up(state, follower);
   const NodeId id = follower.id;
   maybe_commit(
       state);  // may change the membership or end the leadership: `follower` is not to be touched after it
@@ -293,9 +312,24 @@ void on_append_reply(CoreState& state, const Message& message, const AppendReply
   if (reply.accepted) return acked(state, *follower, reply.match);
   // Where the follower's log may still agree with ours: its hint, moved down to a term that we have there
   // too.
-  const EntryId meet = state.log.last_not_after(reply.hint.index, reply.hint.term);
+  EntryId meet = state.log.last_not_after(reply.hint.index, reply.hint.term);
+  if (meet == state.log.base()) meet = state.kept.last_not_after(reply.hint.index, reply.hint.term);
   if (follower->refused(reply.request_previous, meet.index))
     state.trace(trace::LogConflict{follower->id, reply.request_previous, reply.hint});
+}
+
+void on_entries_read(CoreState& state, LogEntries event) {
+  Progress* follower = state.find_follower(event.to);
+  if (follower == nullptr || !std::exchange(follower->reading, false)) return;
+  if (follower->mode != Progress::Mode::kReplicate || follower->next != event.first || event.first <= state.kept.base().index) return;
+  // An index and a term name an entry, so this proves that the disk has returned no entry that was replaced.
+  Index expected = event.first;
+  const auto is_expected = [&](const Entry& entry) {
+    return entry.index == std::exchange(expected, expected + 1) && state.term_at(entry.index) == entry.term;
+  };
+  if (event.entries.empty() || !std::all_of(event.entries.begin(), event.entries.end(), is_expected))
+    return snapshotting::forget_kept(state, state.log.base().index);
+  follower->from_disk.assign(std::make_move_iterator(event.entries.begin()), std::make_move_iterator(event.entries.end()));
 }
 
 void on_heartbeat_reply(CoreState& state, const Message& message, const HeartbeatReply& reply) {

@@ -28,6 +28,7 @@ Index append_membership(CoreState& state, Membership membership);
 void read(CoreState& state, NodeId from, uint64_t id);
 
 void on_append_reply(CoreState& state, const Message& message, const AppendReply& reply);
+void on_entries_read(CoreState& state, LogEntries event);
 void on_heartbeat_reply(CoreState& state, const Message& message, const HeartbeatReply& reply);
 /// The follower whose answer this is, if it comes from the right disk; notes that it lives.
 Progress* heard_from(CoreState& state, const Message& message, bool blank);

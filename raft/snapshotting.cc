@@ -12,32 +12,40 @@ EntryId id_of(const SnapshotMeta& meta) {
   return {meta.term, meta.index};
 }
 
-/// After installing it, the entries that follow are still in the log.
-bool is_useful(const CoreState& state, const SnapshotMeta& meta) {
-  return state.log.base().index <= meta.index;
-}
-
 void want_snapshot(CoreState& state, const Progress& follower) {
   state.snapshots.ready.reset();
   if (state.snapshots.wanted) return;
   state.snapshots.wanted = true;
   state.snapshots.wanted_at = state.applied;
   state.output.snapshot_wanted = true;
+  // The new snapshot replaces the one that others are getting, so it must suit them too.
+  state.output.snapshot_format = follower.snapshot_format;
+  for (const Progress& other : state.leading->followers)
+    if (other.mode == Progress::Mode::kSnapshot) state.output.snapshot_format = std::min(state.output.snapshot_format, other.snapshot_format);
   state.trace(trace::SnapshotWanted{follower.id, state.log.first_index()});
 }
 
 /// What `follower` will need next of the log begins behind this.
 Index needs_after(const CoreState& state, const Progress& follower) {
   if (follower.transfer.has_value()) return follower.transfer->meta.index;
-  return follower.mode == Progress::Mode::kSnapshot ? state.snapshots.wanted_at : follower.match;
+  return follower.mode == Progress::Mode::kSnapshot ? state.snapshots.wanted_at : std::max(follower.match, follower.keep_after);
 }
 
+/// Asks for the next piece if it may be sent.
 void read_piece(CoreState& state, Progress& follower) {
   SnapshotTransfer& transfer = *follower.transfer;
+  const size_t piece_bytes = state.config.snapshot_chunk_bytes;
+  const bool has_room = transfer.next == transfer.offset || transfer.next - transfer.offset + piece_bytes <= transfer.window * piece_bytes;
+  if (transfer.reading || transfer.sent_last || !has_room) return;
   transfer.reading = true;
-  transfer.waited = 0;
-  state.output.snapshot_reads.push_back(
-      {follower.id, transfer.meta.index, transfer.offset, state.config.snapshot_chunk_bytes});
+  state.output.snapshot_reads.push_back({follower.id, transfer.meta.index, transfer.next, piece_bytes});
+}
+
+/// What was sent beyond the follower's offset counts as lost.
+void go_back(SnapshotTransfer& transfer) {
+  transfer.next = transfer.offset;
+  transfer.sent_last = false;
+  transfer.window = 1;
 }
 
 void end_transfer(CoreState& state, Progress& follower, bool installed) {
@@ -49,10 +57,10 @@ void end_transfer(CoreState& state, Progress& follower, bool installed) {
 }  // namespace
 
 void serve(CoreState& state, Progress& follower) {
-  follower.catching_up = true;
   const auto& ready = state.snapshots.ready;
-  if (!ready.has_value() || !is_useful(state, ready->meta)) return want_snapshot(state, follower);
-  follower.transfer = SnapshotTransfer{ready->meta, ready->size};
+  if (!ready.has_value() || ready->meta.index < state.kept.base().index || follower.snapshot_format < ready->format)
+    return want_snapshot(state, follower);
+  follower.transfer = SnapshotTransfer{ready->meta, ready->size, ready->format};
   state.trace(trace::SnapshotSendStarted{follower.id, id_of(ready->meta)});
   read_piece(state, follower);
 }
@@ -61,11 +69,10 @@ void on_ready(CoreState& state, SnapshotReady event) {
   SnapshotState& snapshots = state.snapshots;
   snapshots.wanted = false;
   SnapshotMeta& meta = event.meta;
-  const bool known = state.log.base().index <= meta.index && meta.index <= state.log.commit() &&
-                     state.log.term_at(meta.index) == meta.term;
+  const bool known = meta.index <= state.log.commit() && state.term_at(meta.index) == meta.term;
   if (known) {
     meta.membership = state.memberships.at(meta.index);
-    snapshots.ready = SnapshotState::Ready{std::move(meta), event.size};
+    snapshots.ready = SnapshotState::Ready{std::move(meta), event.size, event.format};
   }
   if (!state.leading.has_value()) return;
   for (Progress& follower : state.leading->followers)
@@ -76,17 +83,22 @@ void on_bytes(CoreState& state, SnapshotBytes event) {
   Progress* follower = state.find_follower(event.to);
   if (follower == nullptr || !follower->transfer.has_value()) return;
   SnapshotTransfer& transfer = *follower->transfer;
-  if (!transfer.reading || transfer.meta.index != event.index || transfer.offset != event.offset) return;
+  if (!transfer.reading || transfer.meta.index != event.index) return;
   transfer.reading = false;
-  transfer.waited = 0;
-  if (event.failed) {
+  if (transfer.next != event.offset) return read_piece(state, *follower);
+  // The follower may have been restarted with an older release.
+  if (event.failed || follower->snapshot_format < transfer.format) {
     // That dump is gone. A newer one, made for another follower meanwhile, may be at hand and is not to be thrown away.
     auto& ready = state.snapshots.ready;
     if (ready.has_value() && id_of(ready->meta) == id_of(transfer.meta)) ready.reset();
     end_transfer(state, *follower, false);
     return serve(state, *follower);
   }
-  state.send(follower->id, InstallSnapshot{transfer.meta, event.offset, std::move(event.data), event.last});
+  if (transfer.next == transfer.offset) transfer.waited = 0;
+  transfer.next += event.data.size();
+  transfer.sent_last = event.last;
+  state.send(follower->id, InstallSnapshot{transfer.meta, event.offset, std::move(event.data), event.last, transfer.size});
+  read_piece(state, *follower);
 }
 
 void on_reply(CoreState& state, const Message& message, const InstallSnapshotReply& reply) {
@@ -98,7 +110,7 @@ void on_reply(CoreState& state, const Message& message, const InstallSnapshotRep
   if (reply.installed) {
     const Index index = transfer.meta.index;
     end_transfer(state, *follower, true);
-    if (index + 1 < state.log.first_index()) {
+    if (index < state.kept.base().index) {
       // The log was cut further meanwhile; probing will find that out and ask for a newer snapshot.
       follower->acked(index);
       follower->become_probe();
@@ -107,37 +119,53 @@ void on_reply(CoreState& state, const Message& message, const InstallSnapshotRep
     }
     return;
   }
-  if (transfer.reading || reply.next_offset == transfer.offset) return;
-  transfer.offset = reply.next_offset <= transfer.size ? reply.next_offset : 0;
+  if (reply.next_offset == transfer.offset) return;
+  const bool has_advanced = transfer.offset < reply.next_offset && reply.next_offset < transfer.size;
+  transfer.offset = reply.next_offset < transfer.size ? reply.next_offset : 0;
+  transfer.waited = 0;
+  if (!has_advanced) go_back(transfer);
+  transfer.next = std::max(transfer.next, transfer.offset);
+  if (follower->snapshot_format == 0)
+    transfer.window = 1;
+  else if (has_advanced)
+    transfer.window = std::min(2 * transfer.window, state.config.snapshot_pieces_max);
   read_piece(state, *follower);
 }
 
 void resend_if_lost(CoreState& state, Progress& follower) {
-  if (!follower.transfer.has_value()) return;
-  if (!follower.transfer->reading && follower.transfer->waited >= state.config.resend_ticks())
-    read_piece(state, follower);
+  if (!follower.transfer.has_value() || follower.transfer->waited < state.config.resend_ticks()) return;
+  follower.transfer->waited = 0;
+  go_back(*follower.transfer);
+  read_piece(state, follower);
 }
 
-void caught_up(CoreState& state, Progress& follower) {
-  const Index wanted = state.snapshots.compact_wanted;
-  if (follower.match < wanted) return;
-  follower.catching_up = false;
-  if (state.log.base().index < wanted) on_compact(state, wanted);
+void on_compact(CoreState& state, const Compact& event) {
+  RALLY_CHECK(event.index <= state.applied, "compact", event.index, "applied", state.applied);
+  if (state.snapshots.installing) return;
+  const Index index = RALLY_PLANTED_BUG(kCompactBeyondApplied) ? state.log.deliverable() : event.index;
+  if (state.log.base().index < index) {
+    for (Index next = state.log.first_index(); next <= index; ++next) state.kept.add(state.log.at(next));
+    state.log.compact_to(index);
+    state.snapshots.compact_dirty = true;
+    state.trace(trace::LogCompacted{index});
+  }
+  Index keep_after = state.log.base().index;
+  if (state.leading.has_value()) {
+    for (const Progress& follower : state.leading->followers) {
+      const Index after = needs_after(state, follower);
+      const uint64_t bytes_max = follower.is_alive() ? event.returning_bytes_max : event.absent_bytes_max;
+      if (std::max(state.kept.base().index, event.forget_to) <= after && state.kept.bytes_after(after) <= bytes_max)
+        keep_after = std::min(keep_after, after);
+    }
+  }
+  forget_kept(state, keep_after);
 }
 
-void on_compact(CoreState& state, Index index) {
-  SnapshotState& snapshots = state.snapshots;
-  RALLY_CHECK(index <= state.applied, "compact", index, "applied", state.applied);
-  if (RALLY_PLANTED_BUG(kCompactBeyondApplied)) index = state.log.deliverable();
-  snapshots.compact_wanted = std::max(snapshots.compact_wanted, index);
-  if (state.leading.has_value() && state.log.bytes() < state.config.held_log_bytes_max)
-    for (const Progress& follower : state.leading->followers)
-      if (follower.catching_up && follower.is_alive()) index = std::min(index, needs_after(state, follower));
-  if (index <= state.log.base().index || snapshots.installing) return;
-  state.log.compact_to(index);
+void forget_kept(CoreState& state, Index index) {
+  if (index <= state.kept.base().index) return;
+  state.kept.forget_to(index);
   state.memberships.compact_to(index);
-  snapshots.compact_dirty = true;
-  state.trace(trace::LogCompacted{index});
+  state.snapshots.compact_dirty = true;
 }
 
 void on_install(CoreState& state, const Message& message, InstallSnapshot request) {
@@ -166,10 +194,9 @@ void on_install(CoreState& state, const Message& message, InstallSnapshot reques
   const bool begins = request.offset == 0;
   if (!begins && request.offset != expected && !RALLY_PLANTED_BUG(kSnapshotIgnoresOffset))
     return state.send_when_durable(message.from, InstallSnapshotReply{id, expected, false, blank});
-  if (snapshots.chunk.has_value()) return;  // one piece per write; the leader sends it again
-  incoming = SnapshotState::Incoming{id, message.from, message.term, request.offset + request.data.size()};
+  incoming = SnapshotState::Incoming{id, message.from, message.term, request.offset + request.data.size(), request.size};
   const bool last = request.last;
-  snapshots.chunk = SnapshotChunk{std::move(request.meta), request.offset, std::move(request.data), last};
+  snapshots.chunks.push_back({std::move(request.meta), request.offset, std::move(request.data), last});
   if (last) snapshots.installing = true;
   const InstallSnapshotReply reply{id, incoming->next_offset, last, blank};
   if (RALLY_PLANTED_BUG(kSnapshotAckBeforePersisted)) return state.send(message.from, reply);
@@ -184,6 +211,7 @@ void installed(CoreState& state, SnapshotMeta meta) {
   RALLY_CHECK(state.log.commit() < id.index || RALLY_PLANTED_BUG(kSnapshotOverNewerLog), "commit",
               state.log.commit(), "snapshot", id.index);
   state.log.reset(id);
+  state.kept.reset(id);
   state.writes.truncate_from(Index(1));
   if (!RALLY_PLANTED_BUG(kSnapshotForgetsMembership))
     state.memberships.reset(id.index, std::move(meta.membership));
@@ -193,7 +221,6 @@ void installed(CoreState& state, SnapshotMeta meta) {
   state.delivered = RALLY_PLANTED_BUG(kSnapshotOverNewerLog) ? id.index : std::max(state.delivered, id.index);
   state.matched = id.index;
   snapshots.ready.reset();
-  snapshots.compact_wanted = Index();
   state.trace(trace::SnapshotInstalled{id});
 }
 

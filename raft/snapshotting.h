@@ -9,12 +9,11 @@
 //   <--- InstallSnapshotReply{next_offset}, once the write is durable --
 //   ... until the last piece is durable: then it is installed, and the follower's log begins right after it.
 //
-// The log stays from where the snapshot ends until the follower has caught up with where it is to begin: cut any earlier,
-// it would need the next snapshot at once, and under steady writes so for ever (etcd#4055). But it stays only for
-// followers that live, and up to Config::held_log_bytes_max.
+// The entries after the snapshot are kept on the disk until the follower has them (kept_log.h). Otherwise it would need
+// the next snapshot at once, and under steady writes so for ever (etcd#4055).
 //
-// One piece is under way to a follower at a time; the follower's durable offset says what comes next, so a
-// transfer goes on where it stopped after a lost message or a restart of neither side. A piece at offset 0
+// Several pieces are under way to a follower at a time. Its offset says what comes next after a lost message, so a
+// transfer goes on where it stopped unless one side has restarted. A piece at offset 0
 // always begins anew: two snapshots of the same point, by two leaders, need not be equal byte for byte. While
 // the last piece is with the log loop the follower takes no appends and does not campaign, since its log is
 // about to be replaced.
@@ -30,13 +29,13 @@ void serve(CoreState& state, Progress& follower);
 void on_ready(CoreState& state, SnapshotReady event);
 void on_bytes(CoreState& state, SnapshotBytes event);
 void on_reply(CoreState& state, const Message& message, const InstallSnapshotReply& reply);
-/// A heartbeat was answered: send the piece again if it has been under way for long.
+/// A heartbeat was answered: send the pieces again if none was answered for long.
 void resend_if_lost(CoreState& state, Progress& follower);
-/// `follower`, which is catching up, has come further: perhaps the log may be cut now.
-void caught_up(CoreState& state, Progress& follower);
 
 // Any role.
-void on_compact(CoreState& state, Index index);
+void on_compact(CoreState& state, const Compact& event);
+/// Lets the entries up to `index` go from the disk. Requires index <= the base of the log.
+void forget_kept(CoreState& state, Index index);
 // Follower.
 void on_install(CoreState& state, const Message& message, InstallSnapshot request);
 /// The last piece is durable and verified.

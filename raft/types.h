@@ -105,6 +105,8 @@ struct Write {
   /// then make the log start right after it (all entries are dropped if the log does not hold chunk->meta's
   /// entry).
   std::optional<SnapshotChunk> chunk;
+  /// With `compact_to`: entries after this one must stay readable until a restart (kept_log.h).
+  std::optional<Index> keep_after = {};
 };
 
 }  // namespace rallypoint::raft

@@ -157,6 +157,7 @@ struct Encoder {
     put(body.meta.membership, out->mutable_membership());
     out->set_offset(body.offset);
     out->set_last(body.last);
+    out->set_size(body.size);
     add_payload(body.data);
   }
   void operator()(const InstallSnapshotReply& body) {
@@ -238,6 +239,7 @@ Status get(const pb::InstallSnapshot& in, const Bytes& payload, InstallSnapshot&
   }
   out.data = payload;
   out.last = in.last();
+  out.size = in.size();
   return Status::ok();
 }
 
@@ -305,6 +307,7 @@ void encode(const Message& message, std::string& head, std::vector<Bytes>& paylo
   out.set_to(message.to.value());
   out.set_term(message.term.value());
   out.set_from_directory(message.from_directory.value());
+  out.set_snapshot_format(message.snapshot_format);
   for (const Receipt& receipt : message.receipts) {
     pb::Receipt* one = out.add_receipts();
     one->mutable_member()->set_id(receipt.member.id.value());
@@ -351,6 +354,7 @@ Result<Message> decode(const Bytes& body) {
   if (static_cast<size_t>(head.receipts_size()) > kWireMembersMax) return malformed("message", "too many receipts");
   Message message{NodeId(head.from()), NodeId(head.to()), Term(head.term()), DirectoryId(head.from_directory()),
                   std::move(*decoded)};
+  message.snapshot_format = head.snapshot_format();
   for (const pb::Receipt& in : head.receipts())
     message.receipts.push_back({{NodeId(in.member().id()), DirectoryId(in.member().directory())}, get(in.entry())});
   return message;

@@ -195,6 +195,7 @@ void take_timing_and_limits(const OptionValues& values, Options& options, Option
   options.leader_silence_ms = values.contains("election-timeout") || silence_ms >= election ? 0 : silence_ms;
   // For several options etcd takes 0 as a request for the default.
   if (signed_value(values, "snapshot-count") != 0) take_number(values, "snapshot-count", 1, UINT64_MAX, options.snapshot_count, mistake);
+  if (values.contains("catch-up-log-bytes")) take_number(values, "catch-up-log-bytes", 0, INT64_MAX, options.catch_up_log_bytes.emplace(), mistake);
   // A log entry that fits into no frame between members (TransportOptions::frame_bytes_max) would end all replication.
   take_number(values, "max-request-bytes", 1024, 32 << 20, options.max_request_bytes, mistake);
   if (signed_value(values, "quota-backend-bytes").value_or(0) < 0) options.quota_backend_bytes = INT64_MAX;

@@ -108,6 +108,7 @@ struct Options {
   uint64_t grpc_keepalive_timeout_ms = 20'000;      ///< for its answer
   AutoCompaction auto_compaction;
   uint64_t max_client_connections = 20000;   ///< per node; more are refused with a clear answer
+  std::optional<uint64_t> catch_up_log_bytes;
   uint64_t memory_bytes = 16ull << 30;       ///< parse_options() takes the default from the cgroup or the machine
   uint64_t threads = 0;                      ///< 0 = the usable cores; read it with planned_threads()
   uint32_t net_threads = 0;                  ///< set only by tests; 0 = derive from planned_threads()

@@ -162,8 +162,10 @@ constexpr OptionRow kSupportedOptions[] = {
      "heartbeats. If it is not set, followers replace a silent leader sooner: after 600 ms or 6 heartbeats, "
      "whichever is longer, up to the default. [1000]"},
     {"snapshot-count", "N", kLimitsGroup,
-     "The log is truncated after this many entries. A member that is further behind gets a snapshot. "
-     "[10000]"},
+     "The log is truncated after this many entries, except for what --catch-up-log-bytes keeps. [10000]"},
+    {"catch-up-log-bytes", "BYTES", kLimitsGroup,
+     "The leader keeps so much of the log on its disk for a member that is away. A member that has missed "
+     "more gets a snapshot. [the size of the data, or 0 if that is below 16 MiB]"},
     {"max-request-bytes", "BYTES", kLimitsGroup,
      "The largest request of a client after decoding, at most 32 MiB. [1572864]"},
     {"quota-backend-bytes", "BYTES", kLimitsGroup,

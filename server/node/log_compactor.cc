@@ -1,6 +1,15 @@
 #include "server/node/log_compactor.h"
 
 namespace rallypoint::server {
+namespace {
+
+/// A snapshot of a smaller state takes a moment, so no entries are kept for a follower that is away.
+constexpr uint64_t kSmallStateBytes = 16 << 20;
+/// While a follower gets a snapshot faster than the clients write, the log grows by less than the state. As
+/// much again covers the times in which the snapshot is made and loaded.
+constexpr uint64_t kReturningStates = 2, kReturningBytesMin = uint64_t{1} << 30;
+
+}  // namespace
 
 LogCompactor::LogCompactor(Replica& replica)
     : replica_(replica),
@@ -17,6 +26,7 @@ void LogCompactor::step() {
   // An older release cannot read the entry that raised the cluster version.
   if (const auto& downgrade = machine.downgrade(); downgrade && replica_.applied() > downgrade->at)
     discard_for_downgrade(downgrade->at + 1);
+  if (replica_.core.keeps_entries()) compact_to(compacted_);
   if (!is_due()) return;
   if (!flush_started_) {
     flush_started_ = true;
@@ -27,8 +37,7 @@ void LogCompactor::step() {
 }
 
 void LogCompactor::limit_memory() {
-  // A leader leaves its followers more time, because those that lag would need a snapshot.
-  if (!replica_.is_leader() && bytes_ >= replica_.settings.compact_bytes) discard_flushed();
+  if (bytes_ >= replica_.settings.compact_bytes) discard_flushed();
 }
 
 void LogCompactor::discard_flushed() {
@@ -36,9 +45,21 @@ void LogCompactor::discard_flushed() {
   if (!persisted.is_ok()) return replica_.callbacks.fatal(persisted.status());
   const Index to = std::min(*persisted, std::max(last_unneeded(), required_));
   if (to <= compacted_) return;
-  replica_.core.step(raft::Compact{to});
+  compact_to(to);
   compacted_ = to;
   for (; !sizes_.empty() && sizes_.front().index <= to; sizes_.pop_front()) bytes_ -= sizes_.front().bytes;
+}
+
+void LogCompactor::compact_to(Index index) {
+  raft::Compact event{.index = index, .forget_to = required_};
+  if (replica_.is_leader() && replica_.callbacks.read_log && !is_disk_full_) {
+    const uint64_t state_bytes = replica_.machine->engine()->bytes_used();
+    event.absent_bytes_max =
+        replica_.settings.catch_up_log_bytes.value_or(state_bytes < kSmallStateBytes ? 0 : state_bytes);
+    event.returning_bytes_max =
+        std::max({event.absent_bytes_max, kReturningStates * state_bytes, kReturningBytesMin});
+  }
+  replica_.core.step(event);
 }
 
 bool LogCompactor::delays_downgrade() const {

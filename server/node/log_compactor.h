@@ -4,6 +4,8 @@
 // effects. A compaction therefore takes two steps: one starts a flush in the background, and the next
 // discards entries up to what is durable by then.
 //
+// A leader keeps discarded entries on its disk for followers that lack them (raft/kept_log.h).
+//
 // Owned by the node loop, single-threaded.
 #pragma once
 
@@ -31,6 +33,7 @@ class LogCompactor {
     unreadable_ = std::max(unreadable_, index);
     discard_soon(index);
   }
+  void set_disk_full(bool is_full) { is_disk_full_ = is_full; }
   /// Called once a second.
   void step();
   /// Called ten times a second. Large writes fill the log within a second, and make the engine flush by
@@ -49,6 +52,7 @@ class LogCompactor {
   };
 
   void discard_flushed();
+  void compact_to(Index index);
   [[nodiscard]] bool is_due() const;
   /// The last entry that need not be kept for followers that lag.
   [[nodiscard]] Index last_unneeded() const;
@@ -60,6 +64,7 @@ class LogCompactor {
   std::deque<EntrySize> sizes_;  ///< of the applied entries after compacted_
   uint64_t bytes_ = 0;           ///< the sum of sizes_
   bool flush_started_ = false;
+  bool is_disk_full_ = false;
 };
 
 }  // namespace rallypoint::server

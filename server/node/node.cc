@@ -8,11 +8,13 @@
 
 #include "raft/base/descriptor_shares.h"
 #include "server/coordination/cluster_info.h"
+#include "server/node/state_files.h"
 #include "server/startup/quarantine.h"
 #include "server/startup/restore_check.h"
 #include "server/state/limit_list.h"
 #include "server/state/state_check.h"
 #include "server/system/disk_plan.h"
+#include "storage/engine/rocks_version.h"
 
 namespace rallypoint::server {
 namespace {
@@ -42,7 +44,9 @@ NodeSettings settings_from(const Options& options, const Identity& identity, con
   settings.keep_entries = std::max<uint64_t>(1, options.snapshot_count / 2);
   const MemoryPlan plan{options.memory_bytes};
   settings.compact_bytes = std::min<uint64_t>(plan.log_bytes, DiskPlan::of(options.data_dir).log_bytes_max());
-  settings.raft.held_log_bytes_max = plan.held_log_bytes;
+  settings.catch_up_log_bytes = options.catch_up_log_bytes;
+  settings.raft.unapplied_bytes_max = plan.held_log_bytes;
+  settings.raft.snapshot_format = storage::rocks_files_format();
   settings.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
   settings.requests.v3.reads.has_workers = true;
   settings.requests.v3.watch.prefetch_bytes = 1 << 20;
@@ -133,7 +137,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
                                if (machine.is_ok()) loop_->mailbox().post(SnapshotInstalled{std::move(*machine), meta});
                                return machine.status();
                              },
-                             fatal, storage::rocks_engine_opener(memory->plan.block_cache_bytes), checked_view});
+                             fatal, storage::rocks_engine_opener(memory->plan.block_cache_bytes), checked_view, link_state_files, storage::rocks_files_format()});
   loop_ = std::make_unique<NodeLoop>(
       settings_from(options, identity, cluster_id_, surroundings_.wanted_size, crash_guard_.get()), std::move(bootstrapped.restored), std::move(bootstrapped.machine),
       NodeLoop::Callbacks{
@@ -145,8 +149,11 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
               },
           .send = [this](std::vector<raft::Message>&& messages) { transport_->send(std::move(messages)); },
           .send_app = [this](NodeId to, uint8_t type, Bytes payload) { transport_->send_app(to, type, std::move(payload)); },
-          .make_snapshot = [this](auto engine, const raft::SnapshotMeta& meta) { snapshotter_->make(std::move(engine), meta); },
+          .make_snapshot = [this](auto engine, const raft::SnapshotMeta& meta, uint32_t format) { snapshotter_->make(std::move(engine), meta, format); },
           .read_snapshot = [this](const raft::SnapshotRead& read) { snapshotter_->read(read); },
+          .read_log = [this](const raft::LogRead& read) {
+            read_workers_.post([this, read] { loop_->mailbox().post(log_->read(read)); }, /*is_long=*/false);
+          },
           .save_snapshot = [this](const SnapshotJob& job, auto engine, const raft::SnapshotMeta& meta) { snapshotter_->serve(job, std::move(engine), meta); },
           .retire_state = [this](std::unique_ptr<StateMachine> machine) {
             // The snapshotter must hold the last reference, because it removes the directory after closing the state.

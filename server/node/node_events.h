@@ -88,10 +88,11 @@ struct Defragmented {
 /// Ends the loop. A leader first tries to transfer leadership.
 struct Shutdown {};
 
-using NodeEvent = std::variant<std::vector<Request>, std::vector<raft::Message>, PeerApp, PeerLost,
-                               PeerRemovedUs, raft::Persisted, SnapshotInstalled, raft::SnapshotReady,
-                               raft::SnapshotBytes, SnapshotPart, SnapshotFailed, StateChecked, Defragmented,
-                               JoinRequested, WantedSize, DiskChanged, ReadTask, Shutdown>;
+using NodeEvent =
+    std::variant<std::vector<Request>, std::vector<raft::Message>, PeerApp, PeerLost, PeerRemovedUs,
+                 raft::Persisted, SnapshotInstalled, raft::SnapshotReady, raft::SnapshotBytes,
+                 raft::LogEntries, SnapshotPart, SnapshotFailed, StateChecked, Defragmented, JoinRequested,
+                 WantedSize, DiskChanged, ReadTask, Shutdown>;
 
 /// All are called on the loop's thread. Unless a comment says otherwise, they must be set and must not block.
 struct NodeCallbacks {
@@ -100,9 +101,12 @@ struct NodeCallbacks {
   std::function<bool(std::vector<raft::Write>&&, bool may_wait)> write;
   std::function<void(std::vector<raft::Message>&&)> send;
   std::function<void(NodeId to, uint8_t type, Bytes payload)> send_app;
-  /// These two serve a follower that needs a snapshot.
-  std::function<void(std::shared_ptr<storage::Engine>, const raft::SnapshotMeta&)> make_snapshot;
+  /// These two serve a follower that needs a snapshot. `format` is the highest that it can receive.
+  std::function<void(std::shared_ptr<storage::Engine>, const raft::SnapshotMeta&, uint32_t format)>
+      make_snapshot;
   std::function<void(const raft::SnapshotRead&)> read_snapshot;
+  /// Serves one from the log on the disk; raft::LogEntries arrives later. If it is null, no entries are kept.
+  std::function<void(const raft::LogRead&)> read_log = nullptr;
   /// Serves a client that saves a snapshot.
   std::function<void(const SnapshotJob&, std::shared_ptr<storage::Engine>, const raft::SnapshotMeta&)>
       save_snapshot;

@@ -342,10 +342,16 @@ void NodeLoop::handle(JoinRequested& join) {
   if (replica_.is_leader()) membership_.size_keeper().on_request(std::move(join.request), replica_.now);
 }
 
+void NodeLoop::handle(DiskChanged& disk) {
+  disk_guard_.on_disk_changed(disk);
+  log_compactor_.set_disk_full(disk.is_full);
+}
+
 void NodeLoop::handle(SnapshotInstalled& snapshot) {
   std::erase_if(deferred_output_.committed,
                 [&](const raft::Entry& entry) { return entry.index <= snapshot.meta.index; });
   applier_.install(snapshot);
+  if (replica_.machine->is_unchecked()) maintenance_.request_state_check();
 }
 
 void NodeLoop::handle(SnapshotPart& part) {
@@ -405,8 +411,9 @@ void NodeLoop::dispatch(raft::Output& output) {
     maintenance_.on_transfer_result(result.status);
   if (output.is_older_copy) replica_.callbacks.rolled_back();
   if (output.is_contradicted) replica_.callbacks.contradicted();
-  if (output.snapshot_wanted) make_snapshot();
+  if (output.snapshot_wanted) make_snapshot(output.snapshot_format);
   for (const raft::SnapshotRead& read : output.snapshot_reads) replica_.callbacks.read_snapshot(read);
+  for (const raft::LogRead& read : output.log_reads) replica_.callbacks.read_log(read);
 }
 
 void NodeLoop::write_log(raft::Output& output) {
@@ -456,12 +463,14 @@ void NodeLoop::on_soft_state(const raft::SoftState& state) {
   view_.publish();
 }
 
-void NodeLoop::make_snapshot() {
+void NodeLoop::make_snapshot(uint32_t format) {
   if (applier_.can_apply()) applier_.apply();
   if (replica_.is_loading()) return snapshot_retry_.postponed(replica_.now);
   applier_.write_changes();
   snapshot_retry_.began(replica_.now);
-  replica_.callbacks.make_snapshot(replica_.machine->engine(), replica_.machine->applied());
+  // Below version 6 the follower may restart with an older release before it has installed the snapshot.
+  if (replica_.machine->cluster_version() < ClusterVersion::k6) format = 0;
+  replica_.callbacks.make_snapshot(replica_.machine->engine(), replica_.machine->applied(), format);
 }
 
 }  // namespace rallypoint::server

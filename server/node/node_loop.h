@@ -111,6 +111,7 @@ class NodeLoop {
   void handle(raft::Persisted& persisted) { replica_.core.step(persisted); }
   void handle(raft::SnapshotReady& ready) { replica_.core.step(std::move(ready)); }
   void handle(raft::SnapshotBytes& bytes) { replica_.core.step(std::move(bytes)); }
+  void handle(raft::LogEntries& entries) { replica_.core.step(std::move(entries)); }
   void handle(SnapshotInstalled& snapshot);
   void handle(SnapshotPart& part);
   void handle(SnapshotFailed& failure);
@@ -118,7 +119,7 @@ class NodeLoop {
   void handle(Defragmented& defragmented) { maintenance_.on_defragmented(defragmented.status); }
   void handle(JoinRequested& join);
   void handle(WantedSize& size) { set_wanted_size(size.members); }
-  void handle(DiskChanged& disk) { disk_guard_.on_disk_changed(disk); }
+  void handle(DiskChanged& disk);
   void handle(ReadTask& task) {
     requests_.long_reads().on_task_done(std::move(task), {machine(), {}, replica_.position(), {}});
   }
@@ -133,7 +134,7 @@ class NodeLoop {
   void write_log(raft::Output& output);
   void send_messages(raft::Output& output);
   void on_soft_state(const raft::SoftState& state);
-  void make_snapshot();
+  void make_snapshot(uint32_t format);
 
   [[nodiscard]] v2::Clock ttl_clock() const {
     return {time_keeper_.cluster_time(replica_.now), replica_.time.wall_unix_ns()};

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -29,6 +30,9 @@ struct NodeSettings {
   uint64_t keep_entries = 5000;
   /// The log is also compacted when it takes this much memory. At most half of that is kept.
   uint64_t compact_bytes = 64 << 20;
+  /// So much of the log is kept on the disk for a follower that does not answer (--catch-up-log-bytes).
+  /// Without it, LogCompactor chooses by the size of the state.
+  std::optional<uint64_t> catch_up_log_bytes;
   AutoCompaction auto_compaction;
   Duration digest_period = DigestChecker::kPeriod;
 

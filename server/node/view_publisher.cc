@@ -25,6 +25,14 @@ bool names_our_directory(const raft::Membership& membership, const raft::Config&
   return self->directory == config.directory || is_new_learner;
 }
 
+std::string snapshot_progress_of(const Replica& replica) {
+  if (const auto reception = replica.core.reception()) {
+    const std::string size = reception->size == 0 ? "" : " of " + std::to_string(reception->size >> 20);
+    return "receiving a snapshot: " + std::to_string(reception->bytes >> 20) + size + " MiB have arrived";
+  }
+  return replica.is_loading() ? "loading a snapshot" : "";
+}
+
 ViewRole view_role_of(const Replica& replica) {
   if (replica.is_leader()) return ViewRole::kLeader;
   if (replica.soft.role != raft::Role::kFollower) return ViewRole::kCandidate;
@@ -208,6 +216,7 @@ void ViewPublisher::add_raft_state(ClusterView& view) const {
   view.commit_index = replica_.core.commit().value();
   view.applied_index = replica_.applied().value();
   view.unhealthy_reason = unhealthy_reason();
+  view.snapshot_progress = snapshot_progress_of(replica_);
   view.difference = digests_.difference();
   view.downgrade_to.reset();
   if (const auto& downgrade = replica_.machine->downgrade()) view.downgrade_to = downgrade->to;

@@ -272,6 +272,8 @@ struct ClusterView {
   std::string difference;
   /// Empty, or what is wrong with the other members, and the next command. It is up to a few seconds old.
   std::string advice;
+  /// Empty, or how far this member has come with a snapshot from the leader.
+  std::string snapshot_progress;
 
   [[nodiscard]] bool has_leader() const { return leader_id != 0; }
   [[nodiscard]] bool is_leader() const { return leader_id != 0 && leader_id == member_id; }

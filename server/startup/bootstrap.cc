@@ -84,7 +84,8 @@ Result<std::unique_ptr<StateMachine>> open_or_replace_state(storage::FileSystem&
   };
   const std::string old = directory.current().path;
   const std::string snapshot = storage::snapshot_path(directory.snapshots(), start.index, start.term);
-  const auto received = fs.exists(snapshot);
+  const auto has_files = fs.exists(storage::snapshot_folder(directory.snapshots(), start.index, start.term));
+  const auto received = has_files.is_ok() && !*has_files ? fs.exists(snapshot) : has_files;
   if (!received.is_ok()) return received.status();
   {
     auto engine = open_engine(old);
@@ -94,7 +95,7 @@ Result<std::unique_ptr<StateMachine>> open_or_replace_state(storage::FileSystem&
     if (!*received || directory.current().point.index >= start.index) return machine;
     if (machine.is_ok() && (*machine)->applied().index >= start.index) return machine;
     // An earlier start may have removed a part of the old state. A sound snapshot and the log hold all that it held.
-    if (!machine.is_ok()) RALLY_RETURN_IF_ERROR(storage::verify_snapshot(fs, snapshot).status());
+    if (!machine.is_ok() && !*has_files) RALLY_RETURN_IF_ERROR(storage::verify_snapshot(fs, snapshot).status());
   }
   // The log can't continue the old state, and the disk may have no room for both.
   auto files = fs.list(old);

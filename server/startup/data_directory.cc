@@ -84,7 +84,9 @@ Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& dir) {
   auto log = names_in(fs, dir + "/wal"), state = names_in(fs, dir + "/state");
   if (!log.is_ok()) return log.status();
   if (!state.is_ok()) return state.status();
-  const auto is_foreign_segment = [](const std::string& name) { return !storage::parse_segment_name(name); };
+  const auto is_foreign_segment = [](const std::string& name) {
+    return !storage::parse_segment_name(name) && name != storage::KeptEntries::kFolderName;
+  };
   const auto foreign_log = std::find_if(log->begin(), log->end(), is_foreign_segment);
   const auto foreign_state = std::find_if_not(state->begin(), state->end(), is_ours_in_state);
   if (foreign_log != log->end() || foreign_state != state->end()) {

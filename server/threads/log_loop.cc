@@ -87,7 +87,10 @@ Result<bool> LogLoop::tidy_up() {
 }
 
 Result<bool> LogLoop::prepare() {
+  const Result<bool> has_unneeded = wal_->kept().remove_next();
+  if (!has_unneeded.is_ok()) return has_unneeded;
   auto more = wal_->prepare_next();
+  if (more.is_ok() && *has_unneeded) more = true;
   const bool full = more.status().code() == Code::kResourceExhausted;
   if (full && !disk_full_) log_warning("no room for the next log segment: this node stops when the present one is full; free disk space", {{"error", more.status()}});
   disk_full_ = full;
@@ -124,7 +127,14 @@ Status LogLoop::handle(std::vector<raft::Write>& writes) {
   if (run.empty()) return Status::ok();
   RALLY_RETURN_IF_ERROR(append(run));
   callbacks_.persisted(run.back().number);
-  return Status::ok();
+  return wal_->kept().remove_next().status();  // A busy log is never idle.
+}
+
+raft::LogEntries LogLoop::read(const raft::LogRead& request) const {
+  auto entries = wal_->kept().read(request.first, request.last, request.bytes);
+  if (entries.is_ok()) return {request.to, request.first, std::move(*entries)};
+  log_warning("a follower can't get its entries from the log on this disk, so it gets a snapshot", {{"error", entries.status()}});
+  return {request.to, request.first, {}};
 }
 
 Status LogLoop::append(const std::vector<raft::Write>& run) {
@@ -134,17 +144,17 @@ Status LogLoop::append(const std::vector<raft::Write>& run) {
   if (RALLY_SERVER_BUG(kSyncErrorIgnored)) (void)wal_->sync();
   else if (!RALLY_SERVER_BUG(kLogNotSynced)) RALLY_RETURN_IF_ERROR(wal_->sync());
   uint64_t bytes = 0;
-  Index release;
+  const raft::Write* cut = nullptr;
   for (const raft::Write& write : run) {
     for (const raft::Entry& entry : write.entries) bytes += entry.payload.size();
-    if (write.compact_to) release = write.compact_to->index;
+    if (write.compact_to) cut = &write;
   }
   stats_.bytes += bytes;
   const Duration taken = time_.monotonic() - began;
   stats_.syncs.add(taken);
   usual_.us += (taken.us - usual_.us) / 8;
   if (taken > kStall) slow_until_ = began + taken + kStallCounts;
-  return release.is_zero() ? Status::ok() : wal_->release(release);
+  return cut == nullptr ? Status::ok() : wal_->release(cut->compact_to->index, cut->keep_after);
 }
 
 Status LogLoop::stage(const raft::SnapshotChunk& chunk) {
@@ -162,7 +172,7 @@ Status LogLoop::stage(const raft::SnapshotChunk& chunk) {
   auto file = std::exchange(receiver_, nullptr)->finish();
   if (!file.is_ok()) return file.status();
   RALLY_RETURN_IF_ERROR(wal_->restart_at(chunk.meta));
-  log_info("received a snapshot", {{"index", chunk.meta.index.value()}, {"rows", file->rows}, {"bytes", file->bytes}});
+  log_info("received a snapshot", {{"index", chunk.meta.index.value()}, {"bytes", file->bytes}});
   callbacks_.received(chunk.meta);
   return Status::ok();
 }

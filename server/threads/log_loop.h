@@ -18,7 +18,7 @@
 #include <thread>
 #include <vector>
 
-#include "raft/types.h"
+#include "raft/core.h"
 #include "server/obs/histogram.h"
 #include "server/system/clock.h"
 #include "server/threads/mailbox.h"
@@ -60,6 +60,8 @@ class LogLoop {
   /// they are neither a snapshot's nor the log's cut, and the disk has been quick lately; else false, and they are as they were, and
   /// submit() takes them.
   bool write_now(std::vector<raft::Write>& writes);
+  /// From any thread. It waits for the disk, but not for the log's writes.
+  [[nodiscard]] raft::LogEntries read(const raft::LogRead& request) const;
   [[nodiscard]] const LogStats& stats() const { return stats_; }
 
  private:

@@ -2,6 +2,7 @@
 
 #include <openssl/evp.h>
 
+#include <chrono>
 #include <utility>
 
 #include "server/obs/logging.h"
@@ -14,6 +15,8 @@
 namespace rallypoint::server {
 namespace {
 constexpr size_t kPartBytes = 256 << 10;
+/// A snapshot for followers takes as much space as the state, sooner or later, so it goes when nobody has read it for so long.
+constexpr std::chrono::seconds kUnreadSnapshotTime{30};
 uint64_t padded(uint64_t bytes) { return (bytes + storage::kSnapshotPadBytes - 1) / storage::kSnapshotPadBytes * storage::kSnapshotPadBytes; }
 }  // namespace
 
@@ -42,33 +45,63 @@ void Snapshotter::stop() {
 }
 
 void Snapshotter::run() {
-  while (!stopping_)
-    for (auto& job : jobs_.take()) job();
+  while (!stopping_) {
+    auto jobs = path_.empty() ? jobs_.take() : jobs_.take_until(std::chrono::steady_clock::now() + kUnreadSnapshotTime);
+    if (jobs.empty()) remove_outgoing();
+    for (auto& job : jobs) job();
+  }
 }
 
-void Snapshotter::make(std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
+void Snapshotter::make(std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta, uint32_t format) {
   // The view is taken here, on the node loop, so that it is exactly the state at `meta`.
   std::shared_ptr<storage::EngineView> view = callbacks_.open_view(*engine);
-  jobs_.post([this, engine = std::move(engine), view = std::move(view), meta]() mutable {
-    auto written = storage::write_snapshot(file_system_, directory_, point_of(meta), *view, [this] { return is_stop_requested_.load(); });
+  jobs_.post([this, engine = std::move(engine), view = std::move(view), meta, format]() mutable {
+    remove_outgoing();
+    const bool takes_files = callbacks_.link_files && callbacks_.files_format <= format;
+    auto made = takes_files ? link_files(*engine) : dump_rows(*view, meta);
+    if (const Code code = made.status().code(); takes_files && code != Code::kOk && code != Code::kDataLoss && code != Code::kCancelled) {
+      log_warning("the files of the state can't be linked, so a follower gets its rows", {{"error", made.status()}});
+      remove_outgoing();
+      made = dump_rows(*view, meta);
+    }
     view.reset();  // before its engine
     engine.reset();
-    if (!written.is_ok()) return callbacks_.failed(written.status());
-    auto reader = storage::SnapshotReader::open(file_system_, written->path);
-    if (!reader.is_ok()) return callbacks_.failed(reader.status());
-    reader_ = std::move(*reader);
-    // Only the last dump: a snapshot that was received may still have to be loaded.
-    const std::string before = std::exchange(path_, written->path);
+    if (!made.is_ok()) return remove_outgoing(), callbacks_.failed(made.status());
     is_checked_ = true;
     ++dumps_;
-    if (!before.empty() && before != path_) {
-      auto there = file_system_.exists(before);
-      if (Status status = there.is_ok() && *there ? file_system_.remove(before) : there.status(); !status.is_ok())
-        log_warning("an old snapshot can't be removed", {{"error", status}});
-    }
-    log_info("made a snapshot for a follower", {{"index", meta.index.value()}, {"bytes", written->bytes}});
-    callbacks_.ready({meta, written->bytes});
+    log_info("made a snapshot for a follower",
+             {{"index", made->meta.index.value()}, {"bytes", made->size}, {"content", reader_->is_folder() ? "files" : "rows"}});
+    callbacks_.ready(std::move(*made));
   });
+}
+
+Result<raft::SnapshotReady> Snapshotter::link_files(storage::Engine& engine) {
+  path_ = directory_ + "/outgoing" + std::string(storage::kUnfinishedSuffix);
+  RALLY_RETURN_IF_ERROR(file_system_.create_directories(path_));
+  const auto meta = callbacks_.link_files(engine, path_ + "/files", [this] { return is_stop_requested_.load(); });
+  if (!meta.is_ok()) return meta.status();
+  auto reader = storage::SnapshotReader::open_folder(file_system_, path_ + "/files", point_of(*meta));
+  if (!reader.is_ok()) return reader.status();
+  reader_ = std::move(*reader);
+  return raft::SnapshotReady{*meta, reader_->bytes(), callbacks_.files_format};
+}
+
+Result<raft::SnapshotReady> Snapshotter::dump_rows(const storage::EngineView& view, const raft::SnapshotMeta& meta) {
+  auto written = storage::write_snapshot(file_system_, directory_, point_of(meta), view, [this] { return is_stop_requested_.load(); });
+  if (!written.is_ok()) return written.status();
+  path_ = written->path;
+  auto reader = storage::SnapshotReader::open(file_system_, path_);
+  if (!reader.is_ok()) return reader.status();
+  reader_ = std::move(*reader);
+  return raft::SnapshotReady{meta, written->bytes};
+}
+
+/// Only the last one that was made here: a snapshot that was received may still have to be loaded.
+void Snapshotter::remove_outgoing() {
+  reader_.reset();
+  if (path_.empty()) return;
+  if (const Status status = file_system_.remove_all(std::exchange(path_, {})); !status.is_ok())
+    log_warning("an old snapshot can't be removed", {{"error", status}});
 }
 
 void Snapshotter::read(const raft::SnapshotRead& request) {
@@ -80,7 +113,8 @@ void Snapshotter::do_read(const raft::SnapshotRead& request) {
   // What has rotted here since it was written would end the follower that gets it, and the next try as well.
   const bool begins = request.offset == 0;
   if (begins && reader_ != nullptr && !std::exchange(is_checked_, false)) {
-    if (auto whole = storage::verify_snapshot(file_system_, path_); !whole.is_ok()) {
+    // A folder's files are those of the state, which has its own checks, and they are here only for a short time.
+    if (auto whole = reader_->is_folder() ? storage::SnapshotInfo() : storage::verify_snapshot(file_system_, path_); !whole.is_ok()) {
       log_error("a snapshot for a follower has been damaged on this disk; a new one is made", {{"error", whole.status()}});
       reader_.reset();
     }

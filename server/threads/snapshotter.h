@@ -1,5 +1,5 @@
 // Snapshotter: the background loop, for what takes long and must keep neither the node loop nor the log
-// waiting: it dumps the state for followers that are behind the log, reads pieces of the dump, and loads the
+// waiting: it makes a snapshot for followers that are behind the log, reads pieces of it, and loads the
 // snapshot that a leader has sent. One thread; jobs run in order.
 #pragma once
 
@@ -73,6 +73,12 @@ class Snapshotter {
     /// Gives the view that a dump reads. A dump fails if the view's scan does.
     std::function<std::unique_ptr<storage::EngineView>(const storage::Engine&)> open_view =
         &storage::Engine::snapshot;
+    /// As in server/node/state_files.h, for followers that can receive `files_format`. If it is null, all get
+    /// dumps.
+    std::function<Result<raft::SnapshotMeta>(storage::Engine&, const std::string& folder,
+                                             const std::function<bool()>& is_cancelled)>
+        link_files = nullptr;
+    uint32_t files_format = 0;
   };
   Snapshotter(storage::FileSystem& file_system, storage::StateDirectory state, Callbacks callbacks);
   ~Snapshotter();
@@ -85,8 +91,9 @@ class Snapshotter {
   }
   [[nodiscard]] bool has_work() const { return !jobs_.is_empty(); }
 
-  /// Dumps the engine as it is now. `meta` is what it has applied. The engine lives until the dump is done.
-  void make(std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta);
+  /// Makes a snapshot of at most `format`, which covers at least `meta`. That is what the engine has applied
+  /// now. The engine lives until the snapshot is made, and the snapshot until nobody has read it for a while.
+  void make(std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta, uint32_t format = 0);
   void read(const raft::SnapshotRead& request);
   /// kStart gives the first part, after dumping `engine` if the job is the first of its dump; kNext gives the
   /// next one. Every kStart needs a kEnd. The last one of a dump deletes it.
@@ -100,6 +107,9 @@ class Snapshotter {
  private:
   struct Saving;
   Status write_dump(SharedDump& dump, const storage::EngineView& view, const raft::SnapshotMeta& meta);
+  Result<raft::SnapshotReady> link_files(storage::Engine& engine);
+  Result<raft::SnapshotReady> dump_rows(const storage::EngineView& view, const raft::SnapshotMeta& meta);
+  void remove_outgoing();
   void end_saving(uint64_t id);
   void give_part(uint64_t id);
   void run();
@@ -111,8 +121,8 @@ class Snapshotter {
   std::deque<std::string> in_use_;            ///< state directories, oldest first
   std::atomic<uint64_t> newest_received_{0};  ///< index
   Callbacks callbacks_;
-  std::unique_ptr<storage::SnapshotReader> reader_;  ///< of the newest dump
-  std::string path_;                                 ///< its file
+  std::unique_ptr<storage::SnapshotReader> reader_;  ///< of the newest snapshot for followers
+  std::string path_;                                 ///< its file or folder
   uint64_t dumps_ = 0;                               ///< made so far
   bool is_checked_ = false;                          ///< the newest has just been read back, as a whole
   std::map<NodeId, uint64_t> begun_;                 ///< which dump each follower was given the beginning of

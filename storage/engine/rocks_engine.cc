@@ -7,6 +7,7 @@
 #include <rocksdb/filter_policy.h>
 #include <rocksdb/sst_partitioner.h>
 #include <rocksdb/table.h>
+#include <rocksdb/utilities/checkpoint.h>
 #include <rocksdb/write_batch.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
@@ -286,6 +287,17 @@ Result<std::unique_ptr<RocksEngine>> RocksEngine::open(const std::string& direct
   const rocksdb::Status status = rocksdb::DB::Open(make_options(directory, options), directory, &db);
   if (!status.ok()) return from_rocks(status, directory);
   return std::unique_ptr<RocksEngine>(new RocksEngine(directory, options, std::unique_ptr<rocksdb::DB>(db)));
+}
+
+Result<std::unique_ptr<RocksEngine>> RocksEngine::checkpoint(const std::string& directory) {
+  rocksdb::Checkpoint* made = nullptr;
+  RALLY_RETURN_IF_ERROR(from_rocks(rocksdb::Checkpoint::Create(db_.get(), &made), directory_));
+  RALLY_RETURN_IF_ERROR(from_rocks(std::unique_ptr<rocksdb::Checkpoint>(made)->CreateCheckpoint(directory), directory_));
+  rocksdb::Options rocks = make_options(directory, options_);
+  rocks.max_open_files = 32;  // A scan needs few, and the descriptors belong to the state in use.
+  rocksdb::DB* db = nullptr;
+  RALLY_RETURN_IF_ERROR(from_rocks(rocksdb::DB::OpenForReadOnly(rocks, directory, &db), directory));
+  return std::unique_ptr<RocksEngine>(new RocksEngine(directory, options_, std::unique_ptr<rocksdb::DB>(db)));
 }
 
 Status RocksEngine::note_damage(Status status) const {

@@ -59,6 +59,9 @@ class RocksEngine final : public Engine {
   [[nodiscard]] bool has_met_damage() const override;
   void forget_damage() override;
   [[nodiscard]] uint64_t bytes_used() const override;
+  /// Flushes, makes the new `directory` a database of hard links to the files, and opens that for reading.
+  /// Any thread may call it.
+  Result<std::unique_ptr<RocksEngine>> checkpoint(const std::string& directory);
 
  private:
   class View;

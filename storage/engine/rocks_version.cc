@@ -67,6 +67,10 @@ std::string bare_reason_of(const rocksdb::Status& status) {
 
 }  // namespace
 
+uint32_t rocks_files_format() {
+  return 1000 * kLinkedRocksVersion[0] + kLinkedRocksVersion[1];
+}
+
 Status check_rocks_version(const std::string& directory) {
   const RocksVersion writer = last_writer_of(directory);
   if (writer <= kLinkedRocksVersion) return Status::ok();

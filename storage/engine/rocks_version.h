@@ -6,6 +6,7 @@
 // prevents that. Such data is sound, so the operator must not be told that it is damaged.
 #pragma once
 
+#include <cstdint>
 #include <string>
 
 #include "raft/base/status.h"
@@ -16,5 +17,8 @@ namespace rallypoint::storage {
 /// linked one, and this one can't read its manifest or one of its tables. OK in all other cases, also if
 /// there is no database. It writes nothing and takes no lock.
 Status check_rocks_version(const std::string& directory);
+
+/// The linked version as one number. A binary with the same or a higher one can read this one's files.
+uint32_t rocks_files_format();
 
 }  // namespace rallypoint::storage

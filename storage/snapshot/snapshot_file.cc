@@ -13,7 +13,7 @@ namespace {
 
 using namespace snapshot_format;  // NOLINT: private to this folder
 
-constexpr std::string_view kSuffix = ".snap";
+constexpr std::string_view kSuffix = ".snap", kFolderSuffix = ".files";
 constexpr size_t kNameBytes = 16 + 1 + 16 + kSuffix.size();
 
 Status at_path(const std::string& path, const Status& status) {
@@ -142,6 +142,11 @@ std::string snapshot_path(const std::string& directory, Index index, Term term) 
   return directory + "/" + name;
 }
 
+std::string snapshot_folder(const std::string& directory, Index index, Term term) {
+  std::string path = snapshot_path(directory, index, term);
+  return path.replace(path.size() - kSuffix.size(), kSuffix.size(), kFolderSuffix);
+}
+
 namespace {
 /// All of `view`, durable and checked.
 Result<SnapshotInfo> write_file(FileSystem& file_system, const std::string& directory, const std::string& path, const SnapshotPoint& point, const EngineView& view,
@@ -226,11 +231,16 @@ Result<std::vector<std::string>> list_snapshots(FileSystem& file_system, const s
 }
 
 Status remove_snapshots(FileSystem& file_system, const std::string& directory, Index up_to) {
-  auto paths = list_snapshots(file_system, directory);
-  if (!paths.is_ok()) return paths.status();
+  auto present = file_system.exists(directory);
+  if (!present.is_ok() || !*present) return present.status();
+  auto names = file_system.list(directory);
+  if (!names.is_ok()) return names.status();
   const std::string newest = snapshot_path(directory, up_to, Term(UINT64_MAX));  // the names have the order of the indexes
-  for (const std::string& path : *paths)
-    if (path <= newest) RALLY_RETURN_IF_ERROR(file_system.remove(path));
+  for (const std::string& name : *names) {
+    const std::string path = directory + "/" + name;
+    if (path <= newest && is_finished_name(name)) RALLY_RETURN_IF_ERROR(file_system.remove(path));
+    if (path <= newest && name.ends_with(kFolderSuffix)) RALLY_RETURN_IF_ERROR(file_system.remove_all(path));
+  }
   return Status::ok();
 }
 

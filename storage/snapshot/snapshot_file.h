@@ -54,6 +54,9 @@ struct SnapshotInfo {
 /// "<directory>/0000000000000009-0000000000000002.snap": index, then term, in hex, so that names sort by age.
 std::string snapshot_path(const std::string& directory, Index index, Term term);
 
+/// The same name with ".files", for the folder of a snapshot that has arrived as an engine's files (file_set.h).
+std::string snapshot_folder(const std::string& directory, Index index, Term term);
+
 /// Dumps all of `view` to snapshot_path(directory, ...). Written under a temporary name, synced, read back
 /// and checked, renamed, directory synced: a file under the final name is whole. An existing one is replaced. A failed one
 /// leaves nothing. ResourceExhausted: the disk is full, or so nearly that what is left should be the log's.

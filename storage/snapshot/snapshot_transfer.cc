@@ -9,7 +9,19 @@ std::string incoming_path(const std::string& directory) {
   return directory + "/incoming.part";
 }
 
+std::string incoming_folder(const std::string& directory) {
+  return directory + "/incoming-files.part";
+}
+
 }  // namespace
+
+Result<std::unique_ptr<SnapshotReader>> SnapshotReader::open_folder(FileSystem& file_system, const std::string& path, SnapshotPoint point) {
+  auto files = FileSetReader::open(file_system, path);
+  if (!files.is_ok()) return files.status();
+  std::unique_ptr<SnapshotReader> reader(new SnapshotReader(nullptr, SnapshotInfo{path, std::move(point), files->bytes(), 0}));
+  reader->files_ = std::move(*files);
+  return reader;
+}
 
 Result<std::unique_ptr<SnapshotReader>> SnapshotReader::open(FileSystem& file_system,
                                                              const std::string& path) {
@@ -34,7 +46,7 @@ Result<SnapshotReader::Piece> SnapshotReader::read(uint64_t offset, size_t count
     return Status(Code::kOutOfRange, "snapshot " + info_.path + " has " + std::to_string(info_.bytes) +
                                          " bytes, asked for those from " + std::to_string(offset));
   }
-  auto bytes = file_->read_at(offset, count);
+  auto bytes = files_ ? files_->read(offset, count) : file_->read_at(offset, count);
   if (!bytes.is_ok()) return bytes.status();
   Piece piece;
   piece.last = offset + bytes->size() >= info_.bytes;
@@ -46,6 +58,9 @@ Result<std::unique_ptr<SnapshotReceiver>> SnapshotReceiver::begin(FileSystem& fi
                                                                   std::string directory,
                                                                   SnapshotPoint point) {
   RALLY_RETURN_IF_ERROR(file_system.create_directories(directory));
+  const auto has_leftover = file_system.exists(incoming_folder(directory));
+  if (!has_leftover.is_ok()) return has_leftover.status();
+  if (*has_leftover) RALLY_RETURN_IF_ERROR(file_system.remove_all(incoming_folder(directory)));
   auto file = file_system.open(incoming_path(directory), FileSystem::Mode::kCreateOrOpen);
   if (!file.is_ok()) return file.status();
   RALLY_RETURN_IF_ERROR((*file)->truncate(0));
@@ -60,6 +75,15 @@ Status SnapshotReceiver::append(uint64_t offset, std::string_view data) {
   }
   if (offset + data.size() <= received_) return Status::ok();
   data.remove_prefix(received_ - offset);
+  if (received_ == 0 && data.starts_with(kFileSetMagic)) {
+    RALLY_RETURN_IF_ERROR(file_system_.remove(incoming_path(directory_)));
+    RALLY_RETURN_IF_ERROR(file_system_.create_directories(incoming_folder(directory_)));
+    files_.emplace(file_system_, incoming_folder(directory_));
+  }
+  if (files_) {
+    received_ += data.size();
+    return files_->append(data);
+  }
   RALLY_RETURN_IF_ERROR(file_->write_at(received_, data));
   RALLY_RETURN_IF_ERROR(file_->sync());
   received_ += data.size();
@@ -67,6 +91,14 @@ Status SnapshotReceiver::append(uint64_t offset, std::string_view data) {
 }
 
 Result<SnapshotInfo> SnapshotReceiver::finish() {
+  if (files_) {
+    const std::string folder = snapshot_folder(directory_, point_.index, point_.term);
+    RALLY_RETURN_IF_ERROR(files_->finish());
+    RALLY_RETURN_IF_ERROR(file_system_.remove_all(folder));  // A crash may have come before the log began anew.
+    RALLY_RETURN_IF_ERROR(file_system_.rename(incoming_folder(directory_), folder));
+    RALLY_RETURN_IF_ERROR(file_system_.sync_directory(directory_));
+    return SnapshotInfo{folder, point_, received_, 0};
+  }
   auto info = scan_.finish(received_);
   if (!info.is_ok()) return info;
   if (info->point != point_) {

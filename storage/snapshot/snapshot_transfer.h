@@ -1,15 +1,17 @@
 // The two ends of a snapshot on its way to another node: a reader that gives pieces by offset, and a receiver
 // that puts them together and can go on after a pause. What carries the pieces is not their business.
-// Background loop.
+// A snapshot is a dump of rows (snapshot_file.h) or an engine's files (file_set.h). Background loop.
 #pragma once
 
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 
 #include "raft/base/bytes.h"
 #include "raft/base/status.h"
 #include "storage/fs/file_system.h"
+#include "storage/snapshot/file_set.h"
 #include "storage/snapshot/snapshot_file.h"
 
 namespace rallypoint::storage {
@@ -19,6 +21,8 @@ class SnapshotReader {
   /// Opens a finished file; checks its head only (it was verified when it was written, and is again by the
   /// receiver).
   static Result<std::unique_ptr<SnapshotReader>> open(FileSystem& file_system, const std::string& path);
+  /// For a folder with the engine's files at `point`.
+  static Result<std::unique_ptr<SnapshotReader>> open_folder(FileSystem& file_system, const std::string& path, SnapshotPoint point);
 
   struct Piece {
     Bytes data;
@@ -26,6 +30,7 @@ class SnapshotReader {
   };
   /// Up to `count` bytes from `offset` on; OutOfRange beyond the end.
   Result<Piece> read(uint64_t offset, size_t count) const;
+  [[nodiscard]] bool is_folder() const { return files_.has_value(); }
   [[nodiscard]] uint64_t bytes() const { return info_.bytes; }
   [[nodiscard]] const SnapshotPoint& point() const { return info_.point; }
 
@@ -33,10 +38,11 @@ class SnapshotReader {
   SnapshotReader(std::unique_ptr<File> file, SnapshotInfo info)
       : file_(std::move(file)), info_(std::move(info)) {}
   std::unique_ptr<File> file_;
+  std::optional<FileSetReader> files_;  ///< instead of file_
   SnapshotInfo info_;  ///< rows unknown (0)
 };
 
-/// Collects one snapshot in `<directory>/incoming.part`; one at a time. Each piece is made durable and checked when it comes, so
+/// Collects one snapshot in `directory`; one at a time. The pieces are made durable and checked as they come, so
 /// that the last one takes no longer than the others. Lives through pauses, not through a restart of the process: then the
 /// transfer starts anew.
 class SnapshotReceiver {
@@ -69,6 +75,7 @@ class SnapshotReceiver {
   SnapshotPoint point_;
   std::unique_ptr<File> file_;
   SnapshotScan scan_;
+  std::optional<FileSetWriter> files_;  ///< instead of these two
   uint64_t received_ = 0;
 };
 

@@ -52,6 +52,7 @@ Result<StateDirectory> StateDirectory::open(FileSystem& file_system, std::string
   } else {
     directory.current_ = std::move(**current);
     auto there = file_system.exists(directory.current_.path);
+    if (there.is_ok() && !*there) there = directory.move_received_files();
     if (!there.is_ok()) return there.status();
     if (!*there) {
       return Status::data_loss(pointer + " names " + directory.current_.path +
@@ -68,12 +69,30 @@ Result<StateDirectory> StateDirectory::open(FileSystem& file_system, std::string
 Result<std::shared_ptr<Engine>> StateDirectory::install(const SnapshotPoint& point, const EngineOpener& open_engine) {
   auto directory = prepare(point);
   if (!directory.is_ok()) return directory.status();
+  const auto has_files = file_system_->exists(snapshot_folder(snapshots(), point.index, point.term));
+  if (!has_files.is_ok()) return has_files.status();
+  if (*has_files) {
+    RALLY_RETURN_IF_ERROR(file_system_->remove_all(*directory));
+    RALLY_RETURN_IF_ERROR(switch_to(point));
+    RALLY_RETURN_IF_ERROR(move_received_files().status());
+    return open_engine(*directory);
+  }
   auto engine = open_engine(*directory);
   if (!engine.is_ok()) return engine;
   auto loaded = load_snapshot(*file_system_, snapshot_path(snapshots(), point.index, point.term), **engine);
   if (!loaded.is_ok()) return loaded.status();
   RALLY_RETURN_IF_ERROR(switch_to(point));
   return engine;
+}
+
+Result<bool> StateDirectory::move_received_files() {
+  const std::string folder = snapshot_folder(snapshots(), current_.point.index, current_.point.term);
+  const auto there = file_system_->exists(folder);
+  if (!there.is_ok() || !*there) return there;
+  RALLY_RETURN_IF_ERROR(file_system_->rename(folder, current_.path));
+  RALLY_RETURN_IF_ERROR(file_system_->sync_directory(root_));
+  RALLY_RETURN_IF_ERROR(file_system_->sync_directory(snapshots()));
+  return true;
 }
 
 Result<std::string> StateDirectory::prepare(const SnapshotPoint& point) {

@@ -14,6 +14,9 @@
 // A crash before 2 leaves the old state with its log. A crash between 2 and 3 leaves a log that begins behind the state: then the
 // next start does step 3 (server/startup/bootstrap.cc); what was half loaded is removed by open().
 //
+// A snapshot of engine files is not loaded. Step 3 replaces CURRENT_STATE first, and then renames the snapshot's folder. After a crash
+// between these two, open() renames it.
+//
 // Releases up to 0b5c9d8 replaced the state first and restarted the log then. What a crash between these two left is a state ahead
 // of its log: at every start the log is restarted at current().point if that is above its start.
 #pragma once
@@ -60,6 +63,8 @@ class StateDirectory {
  private:
   StateDirectory(FileSystem& file_system, std::string root)
       : file_system_(&file_system), root_(std::move(root)) {}
+  /// Makes the received folder for current() its directory. False if there is none.
+  Result<bool> move_received_files();
   [[nodiscard]] std::string path_of(const SnapshotPoint& point) const;
 
   FileSystem* file_system_;

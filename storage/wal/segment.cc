@@ -262,7 +262,7 @@ Result<ScannedSegment> scan_segment(const File& file, const std::string& path, D
     FrameHead head;
     scanned.damage = judge_frame(data, scanned.file_bytes, at, salt_at(at), scanned.chain, head);
     if (!scanned.damage.empty()) break;
-    scanned.frames.push_back({at + kFrameHeadBytes, head.body_bytes});
+    scanned.frames.push_back({at + kFrameHeadBytes, head.body_bytes, scanned.chain});
     scanned.durable = std::max<uint64_t>(scanned.durable, head.durable);
     scanned.chain = head.body_crc;
     scanned.end = at + kFrameHeadBytes + head.body_bytes;

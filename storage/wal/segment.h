@@ -95,6 +95,7 @@ struct ScannedSegment {
   struct Frame {
     uint64_t body_offset = 0;
     uint64_t body_bytes = 0;
+    uint32_t chain_before = 0;
   };
   std::vector<Frame> frames;  ///< the valid ones, from the front without a gap
   uint64_t end = 0;           ///< behind the last of them

@@ -89,6 +89,7 @@ Status Wal::append_checked(std::span<const raft::Write> writes) {
 Status Wal::add_entry(const raft::Entry& entry) {
   RALLY_RETURN_IF_ERROR(make_room(entry_record_bytes(entry.payload.size())));
   frame_.add_entry(entry);
+  kept_.add(entry.index, {current_.number(), current_.end(), current_.chain()});
   current_highest_ = std::max(current_highest_, entry.index);
   return image_.append({entry.term, entry.index});
 }
@@ -124,6 +125,7 @@ Status Wal::write_frame() {
   RALLY_RETURN_IF_ERROR(current_.write_frame(frame_.pieces()));
   usual_frame_bytes_ = (7 * usual_frame_bytes_ + frame_.bytes()) / 8;
   frame_.clear();
+  kept_.end_frame(current_.end());
   records_end_ = current_.end();
   noted_durable_ = durable;
   return Status::ok();
@@ -188,13 +190,14 @@ Status Wal::restart_at(const raft::SnapshotMeta& meta) {
 
 // ---- idle work --------------------------------------------------------------------------------------------
 
-Status Wal::release(Index index) {
+Status Wal::release(Index index, std::optional<Index> keep_after) {
   RALLY_RETURN_IF_ERROR(failure_);
   const Index bound = std::min(index, durable_start_.index);
+  kept_.forget_to(std::min(bound, keep_after.value_or(bound)));
   // Without a durable byte in the current segment, the last of the older ones is still the end of the log.
   const size_t keep = current_.durable() > 0 ? 0 : 1;
   while (older_.size() > keep && older_.front().highest <= bound) {
-    RALLY_RETURN_IF_ERROR(file_system_.remove(segment_path(directory_, older_.front().number)));
+    RALLY_RETURN_IF_ERROR(kept_.take_segment(older_.front().number));
     older_.pop_front();
     // One by one, or a crash might leave a hole.
     RALLY_RETURN_IF_ERROR(file_system_.sync_directory(directory_));

@@ -3,7 +3,7 @@
 // takes four times that.
 //
 // A directory of segments (segment.h) with records in frames (record.h). Owned by the log loop; not thread
-// safe. It reads its entries only once, at open(); the core keeps what it still needs in memory. It never
+// safe. It reads its entries at open(), and later only for followers that are far behind (kept_entries.h). It never
 // retries: after a write or a sync that failed, every later call fails with the first error, and the node
 // must stop.
 //
@@ -22,6 +22,7 @@
 #include "raft/types.h"
 #include "storage/fs/file_system.h"
 #include "storage/wal/frame_builder.h"
+#include "storage/wal/kept_entries.h"
 #include "storage/wal/log_image.h"
 #include "storage/wal/segment.h"
 
@@ -103,8 +104,9 @@ class Wal {
 
   /// Deletes whole segments in which no entry is above `index` or above the (durable) start of the log. Hard
   /// state, start and membership stay recoverable: each segment begins with a copy. Call with what the state
-  /// machine holds durably.
-  Status release(Index index);
+  /// machine holds durably. Entries after `keep_after` stay readable through kept() while the disk has room.
+  Status release(Index index, std::optional<Index> keep_after = {});
+  [[nodiscard]] KeptEntries& kept() { return kept_; }
 
   /// A bounded step of making the next segment; true = call again when idle. Cheap when there is nothing to
   /// do.
@@ -161,6 +163,7 @@ class Wal {
   uint64_t usual_frame_bytes_ = 0;  ///< lately
   FrameBuilder frame_;          ///< empty between calls
   std::unique_ptr<SegmentPreparer> next_;
+  KeptEntries kept_{file_system_, directory_, id_};
   Status failure_;
 };
 

@@ -73,7 +73,7 @@ Status rewrite_unconfirmed(FoundSegment& segment) {
 /// Takes records in order and holds what they amount to.
 class Replay {
  public:
-  Replay(std::string directory, DirectoryId id) : directory_(std::move(directory)), id_(id) {}
+  Replay(std::string directory, DirectoryId id, KeptEntries& kept) : directory_(std::move(directory)), id_(id), kept_(kept) {}
 
   Status take(const FoundSegment& segment) {
     highest_ = Index();
@@ -90,7 +90,10 @@ class Replay {
         Status status = std::visit([&](auto& part) { return take(segment, part); }, *record);
         if (status.code() == Code::kFailedPrecondition) return status;
         if (!status.is_ok()) return damaged(segment, frame.body_offset, status);
+        if (const auto* entry = std::get_if<EntryRecord>(&*record))
+          kept_.add(entry->id.index, {segment.number, frame.body_offset - kFrameHeadBytes, frame.chain_before});
       }
+      kept_.end_frame(frame.body_offset + frame.body_bytes);
     }
     previous_end_ = segment.scan.end;
     previous_chain_ = segment.scan.chain;
@@ -182,6 +185,7 @@ class Replay {
 
   std::string directory_;
   DirectoryId id_;
+  KeptEntries& kept_;
   LogImage image_;
   std::vector<raft::Entry> entries_;
   Index highest_;
@@ -275,7 +279,7 @@ Result<Wal::Recovered> Wal::open(FileSystem& file_system, std::string directory,
 
   std::unique_ptr<Wal> wal(new Wal(file_system, directory, id, options));
   Recovered recovered;
-  Replay replay(directory, id);
+  Replay replay(directory, id, wal->kept_);
   for (size_t i = 0; i < begun; ++i) {
     FoundSegment& segment = segments[i];
     const bool last = i + 1 == begun;
@@ -310,6 +314,8 @@ Result<Wal::Recovered> Wal::open(FileSystem& file_system, std::string directory,
     wal->next_ =
         std::make_unique<SegmentPreparer>(file_system, directory, prepared.number, options.segment_bytes);
   }
+
+  RALLY_RETURN_IF_ERROR(wal->kept_.remove_leftovers());
 
   wal->image_ = replay.image();
   wal->durable_start_ = wal->image_.start();

@@ -25,9 +25,12 @@ struct Snapshotting : testing::Test {
     cluster.crash(3);
     for (const char* word : {"alpha", "beta", "gamma"}) cluster.propose(1, word);
     cluster.settle();
+    cluster.tick_all(25);  // until the leader counts it as absent
     cluster.compact(1);
     cluster.settle();
   }
+  /// The first entry that the leader can send.
+  Index first_kept() { return cluster.node(1).state().kept.base().index + 1; }
 };
 
 TEST_F(Snapshotting, CompactionKeepsStateAndMembership) {
@@ -127,11 +130,12 @@ TEST_F(Snapshotting, CompactionWaitsForARunningTransfer) {
   cluster.propose(1, "delta");
   cluster.settle();
   cluster.compact(1);
-  EXPECT_LE(cluster.node(1).core->first_index(), covered + 1);
+  EXPECT_EQ(first_kept(), covered + 1);
   cluster.lose = nullptr;
   cluster.tick_all(30);
   EXPECT_EQ(cluster.commands(3), "alpha beta gamma delta");
-  EXPECT_EQ(cluster.node(1).core->first_index(), covered + 2) << "done once the transfer had ended";
+  cluster.compact(1);
+  EXPECT_EQ(first_kept(), covered + 2) << "done once the transfer had ended";
 }
 
 TEST_F(Snapshotting, OneSnapshotIsEnoughHoweverMuchIsWrittenMeanwhile) {
@@ -159,7 +163,7 @@ TEST_F(Snapshotting, OneSnapshotIsEnoughHoweverMuchIsWrittenMeanwhile) {
   for (int i = 0; i < 40; ++i) write_on();
   EXPECT_EQ(leader.snapshots.size(), 1u);
   EXPECT_EQ(cluster.commands(3), cluster.commands(1));
-  EXPECT_EQ(leader.core->first_index(), leader.core->commit() + 1) << "nobody needs the log any more";
+  EXPECT_EQ(first_kept(), leader.core->commit() + 1) << "nobody needs the log any more";
 }
 
 TEST_F(Snapshotting, TheLogDoesNotStayForTheDead) {
@@ -173,18 +177,14 @@ TEST_F(Snapshotting, TheLogDoesNotStayForTheDead) {
   cluster.propose(1, "delta");
   cluster.settle();
   cluster.compact(1);
-  EXPECT_EQ(cluster.node(1).core->first_index(), cluster.node(1).core->commit() + 1);
+  EXPECT_EQ(first_kept(), cluster.node(1).core->commit() + 1);
   cluster.start(3);
   cluster.tick_all(30);
   EXPECT_EQ(cluster.commands(3), "alpha beta gamma delta") << "it comes back all the same";
 }
 
 TEST_F(Snapshotting, TheLogStaysForNobodyBeyondItsBound) {
-  cluster.base.held_log_bytes_max = 1000;
-  cluster.restart(1);
-  cluster.restart(2);
-  cluster.make_leader(1);
-  cluster.settle();
+  cluster.limits.returning_bytes_max = 1000;
   cluster.lose = [](const Message& message) { return std::holds_alternative<InstallSnapshot>(message.body); };
   cluster.start(3);
   cluster.tick_all(12);
@@ -193,11 +193,11 @@ TEST_F(Snapshotting, TheLogStaysForNobodyBeyondItsBound) {
   cluster.propose(1, "small");
   cluster.settle();
   cluster.compact(1);
-  EXPECT_EQ(cluster.node(1).core->first_index(), covered + 1);
+  EXPECT_EQ(first_kept(), covered + 1);
   cluster.propose(1, std::string(1000, 'x'));
   cluster.settle();
   cluster.compact(1);
-  EXPECT_EQ(cluster.node(1).core->first_index(), cluster.node(1).core->commit() + 1);
+  EXPECT_EQ(first_kept(), cluster.node(1).core->commit() + 1);
   cluster.lose = nullptr;
   cluster.tick_all(30);
   EXPECT_EQ(cluster.commands(3), cluster.commands(1)) << "by another one";

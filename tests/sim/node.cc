@@ -222,6 +222,7 @@ void Node::drain() {
     post(around(world_.random, world_.profile.snapshot_latency), [this] { make_snapshot(); });
   }
   for (const raft::SnapshotRead& request : output.snapshot_reads) read_snapshot(request);
+  for (const raft::LogRead& request : output.log_reads) read_log(request);
   if (output.soft_state) {
     const raft::SoftState& soft = *output.soft_state;
     world_.trace.mix(static_cast<uint64_t>(soft.role), soft.term.value(), soft.leader.value());

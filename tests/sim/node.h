@@ -94,6 +94,8 @@ class Node final : private raft::Observer {
   void apply_some();
   void serve_reads();
   void take_read_result(const raft::ReadResult& result);
+  void compact(Index index);
+  void read_log(const raft::LogRead& request);
   void make_snapshot();
   void read_snapshot(const raft::SnapshotRead& request);
 
@@ -122,6 +124,7 @@ class Node final : private raft::Observer {
   uint64_t next_read_ = 1;
   std::map<uint64_t, PendingRead> reads_;
   std::deque<Snapshot> snapshots_;
+  std::map<Index, raft::Entry> kept_;  ///< entries that the core has dropped from its memory
 };
 
 }  // namespace rallypoint::sim

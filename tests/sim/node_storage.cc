@@ -100,8 +100,25 @@ void Node::schedule_flush() {
     const uint64_t keep = world_.random.between(0, world_.profile.flush_keeps_max);
     const Index flushed = disk_->flushed().at.index;
     // An installed snapshot counts as applied once the core has heard of it.
-    if (flushed.value() > keep && !install_untold_) step(raft::Compact{flushed - keep}, "compact");
+    if (flushed.value() > keep && !install_untold_) compact(flushed - keep);
     schedule_flush();
+  });
+}
+
+void Node::compact(Index index) {
+  kept_.erase(kept_.begin(), kept_.upper_bound(core_->state().kept.base().index));
+  for (Index next = core_->first_index(); next <= core_->commit(); ++next) kept_[next] = core_->entry(next);
+  const uint64_t absent_bytes_max = id_.value() % 3 == 0 ? 5000 : 0;
+  step(raft::Compact{index, absent_bytes_max, uint64_t{1} << 20}, "compact");
+}
+
+void Node::read_log(const raft::LogRead& request) {
+  post(around(world_.random, world_.profile.sync_latency), [this, request] {
+    raft::LogEntries answer{request.to, request.first, {}};
+    uint64_t left = world_.random.chance(1, 200) ? 0 : world_.random.between(1, 100);
+    for (auto entry = kept_.find(request.first); entry != kept_.end() && entry->first <= request.last && left > 0; ++entry, --left)
+      answer.entries.push_back(entry->second);
+    step(std::move(answer), "log entries");
   });
 }
 

@@ -31,6 +31,8 @@ raft::Config draw_core(Random& random) {
   config.inflight_bytes_max = static_cast<size_t>(pick(random, {64, 1000, 8 << 20, 8 << 20}));
   config.uncommitted_bytes_max = static_cast<size_t>(pick(random, {400, 4000, 64 << 20, 64 << 20}));
   config.snapshot_chunk_bytes = static_cast<size_t>(pick(random, {24, 100, 300, 1 << 20}));
+  config.snapshot_format = config.inflight_appends_max > 1 ? 1 : 0;
+  config.snapshot_pieces_max = config.inflight_appends_max;
   return config;
 }
 

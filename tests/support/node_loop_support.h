@@ -85,7 +85,7 @@ class TestNode {
       }
     };
     callbacks.send_app = [this](NodeId to, uint8_t type, Bytes payload) { out.push_back({std::nullopt, to, type, std::move(payload)}); };
-    callbacks.make_snapshot = [this](auto, const raft::SnapshotMeta&) { ++snapshots_wanted; };
+    callbacks.make_snapshot = [this](auto, const raft::SnapshotMeta&, uint32_t) { ++snapshots_wanted; };
     callbacks.read_snapshot = [](const raft::SnapshotRead&) {};
     callbacks.save_snapshot = [](const SnapshotJob&, auto, const raft::SnapshotMeta&) {};
     callbacks.members_changed = [this](const StateMachine& machine) { members = cluster_info_of(machine.applied().membership); };

@@ -61,6 +61,7 @@ class StatusHandler final : public UnaryHandler {
     }
     if (!view.has_leader()) response.add_errors(std::string(kNoLeader.text));
     if (!view.unhealthy_reason.empty()) response.add_errors(view.unhealthy_reason);
+    if (!view.snapshot_progress.empty()) response.add_errors(view.snapshot_progress);
     if (!view.advice.empty()) response.add_errors(view.advice);
     if (!view.difference.empty()) response.add_errors(view.difference);
     for (const ClusterView::Alarm& alarm : view.alarms) response.add_errors(text_of(alarm));

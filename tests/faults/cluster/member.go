@@ -211,6 +211,10 @@ func (m *Member) start() {
 		// etcd and older releases ignore the variable, but they would refuse the flag.
 		started.command.Env = []string{fmt.Sprint("RALLYPOINT_THREADS=", m.cluster.Threads)}
 	}
+	if m.Host%2 == 0 {
+		// These leaders serve a member that was away from the log on disk. The others send snapshots, as the data is small.
+		started.command.Env = append(started.command.Env, "RALLYPOINT_CATCH_UP_LOG_BYTES=100000000")
+	}
 	must(m.cluster.Network.On(m.Host, func() error {
 		if m.cluster.ClockFaults {
 			return m.Clock.Start(started.command)

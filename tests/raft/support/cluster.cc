@@ -167,11 +167,17 @@ void Cluster::drain(Node& n) {
     const std::string text = joined(n.disk.commands);
     n.snapshots[at] = text;
     const CoreState& state = n.state();
-    SnapshotReady ready{{*state.log.term_at(at), at, {}}, text.size()};
+    SnapshotReady ready{{*state.log.term_at(at), at, {}}, text.size(), output.snapshot_format};
     if (n.dumps_stall)
       n.unfinished = std::move(ready);
     else
       step(n.id.value(), std::move(ready));
+  }
+  for (const LogRead& read : output.log_reads) {
+    LogEntries answer{read.to, read.first, {}};
+    for (auto it = n.kept.find(read.first); it != n.kept.end() && it->first <= read.last && answer.entries.size() < 2; ++it)
+      answer.entries.push_back(it->second);
+    step(n.id.value(), std::move(answer));
   }
   for (const SnapshotRead& read : output.snapshot_reads) {
     auto it = n.snapshots.find(read.index);
@@ -260,7 +266,10 @@ void Cluster::propose(uint64_t id, const std::string& command) {
 }
 
 void Cluster::compact(uint64_t id) {
-  step(id, Compact{node(id).disk.applied});
+  Node& n = node(id);
+  for (const Entry& entry : n.disk.entries) n.kept[entry.index] = entry;
+  limits.index = n.disk.applied;
+  step(id, limits);
 }
 
 void Cluster::isolate(uint64_t id) {

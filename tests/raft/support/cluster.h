@@ -44,6 +44,7 @@ class Node : public Observer {
   bool disk_stalls = false;                ///< writes stay unsynced until this is false
   std::unique_ptr<Core> core;              ///< null while down
   std::map<Index, std::string> snapshots;  ///< those it made, to be sent
+  std::map<Index, Entry> kept;             ///< entries that compact() has cut
   bool dumps_stall = false;                ///< a snapshot that is made is not done, but left in `unfinished`
   std::optional<SnapshotReady> unfinished;
   std::vector<ReadResult> reads;
@@ -94,6 +95,7 @@ class Cluster {
   [[nodiscard]] std::string commands(uint64_t id) { return joined(node(id).disk.commands); }
   /// The node makes its log begin after what it applied.
   void compact(uint64_t id);
+  Compact limits{.returning_bytes_max = 1 << 20};  ///< of compact()
 
   // The network.
   void cut(uint64_t a, uint64_t b) { cut_.insert({a, b}), cut_.insert({b, a}); }

@@ -34,6 +34,7 @@ class Player {
     Config config;
     config.snapshot_chunk_bytes = 8;
     cluster_ = std::make_unique<Cluster>(ids, config);
+    cluster_->limits = {};
     cluster_->trace = [this](NodeId id, const std::string& text) {
       const bool noise =
           text.find("heartbeat") != std::string::npos || text.find("alive round") != std::string::npos;

@@ -36,6 +36,9 @@ server::NodeSettings loop_settings(const World& world) {
 
   // Small limits let a short run reach the code for large data.
   settings.raft.snapshot_chunk_bytes = profile.snapshot_chunk_bytes;
+  // These follow from other draws, so that a seed keeps its other settings.
+  settings.raft.snapshot_format = profile.snapshot_chunk_bytes % 4 == 0 ? 0 : 1;
+  settings.catch_up_log_bytes = profile.keep_entries % 3 == 0 ? 50'000 : 0;
   settings.raft.uncommitted_bytes_max = profile.uncommitted_bytes_max;
   settings.yield_interval = {};  // each row read or deleted is long work
   settings.yield_steps = 1;

@@ -219,10 +219,17 @@ server::NodeLoop::Callbacks SimNode::callbacks() {
         for (raft::Message& message : messages) send(std::move(message));
       },
       .send_app = [this](NodeId to, uint8_t type, Bytes payload) { send_app(to, type, std::move(payload)); },
-      .make_snapshot = [this](auto engine, const raft::SnapshotMeta& meta) {
+      .make_snapshot = [this](auto engine, const raft::SnapshotMeta& meta, uint32_t) {
         process_->snapshotter->make(std::move(engine), meta), wake_snapshotter();
       },
       .read_snapshot = [this](const raft::SnapshotRead& read) { process_->snapshotter->read(read), wake_snapshotter(); },
+      .read_log = [this](const raft::LogRead& read) {
+        later(world_.between({}, Duration::millis(5)), [this, read] {
+          raft::LogEntries entries = process_->log->read(read);
+          if (!entries.entries.empty()) world_.counters.add("entries read from the log on disk");
+          post(std::move(entries));
+        });
+      },
       .save_snapshot = [this](const server::SnapshotJob& job, auto engine, const raft::SnapshotMeta& meta) {
         process_->snapshotter->serve(job, std::move(engine), meta), wake_snapshotter();
       },

@@ -114,10 +114,10 @@ server::NodeCallbacks Member::loop_callbacks() {
   callbacks.send_app = [this](NodeId to, uint8_t type, Bytes payload) {
     links_->send_app(to, type, std::move(payload));
   };
-  callbacks.make_snapshot = [this](std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
-    snapshotter_->make(std::move(engine), meta);
-  };
+  callbacks.make_snapshot = [this](std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta,
+                                   uint32_t) { snapshotter_->make(std::move(engine), meta); };
   callbacks.read_snapshot = [this](const raft::SnapshotRead& read) { snapshotter_->read(read); };
+  callbacks.read_log = [this](const raft::LogRead& read) { post(log_->read(read)); };
   callbacks.retire_state = [this](std::unique_ptr<server::StateMachine> old) {
     snapshotter_->retire(std::move(old));
   };

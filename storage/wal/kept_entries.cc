@@ -1,0 +1,154 @@
+#include "storage/wal/kept_entries.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+#include "raft/base/crc32c.h"
+#include "storage/wal/record.h"
+#include "storage/wal/segment.h"
+
+namespace rallypoint::storage {
+namespace {
+
+/// A span takes no further frame beyond this size. Smaller spans take more memory, and larger ones more
+/// reading for a single entry.
+constexpr uint64_t kSpanBytes = 256 << 10;
+/// Segments are kept only while a fifth of the disk, or this much, stays free besides them.
+constexpr uint64_t kFreeBytesBesideKept = uint64_t{2} << 30;
+
+}  // namespace
+
+void KeptEntries::add(Index index, const Place& frame) {
+  const std::lock_guard lock(mutex_);
+  if (!spans_.empty()) {
+    Span& span = spans_.back();
+    if (span.last + 1 == index && span.begin.segment == frame.segment &&
+        frame.offset - span.begin.offset < kSpanBytes) {
+      span.last = index;
+      open_spans_ = std::max<size_t>(open_spans_, 1);
+      return;
+    }
+  }
+  for (; !spans_.empty() && index <= spans_.back().first; spans_.pop_back())
+    open_spans_ -= std::min<size_t>(open_spans_, 1);
+  if (!spans_.empty()) spans_.back().last = std::min(spans_.back().last, index - 1);
+  spans_.push_back({index, index, frame, frame.offset});
+  ++open_spans_;
+}
+
+void KeptEntries::end_frame(uint64_t end) {
+  const std::lock_guard lock(mutex_);
+  for (; open_spans_ > 0; --open_spans_) spans_[spans_.size() - open_spans_].end = end;
+}
+
+void KeptEntries::forget_to(Index index) {
+  const std::lock_guard lock(mutex_);
+  while (spans_.size() > open_spans_ && spans_.front().last <= index) spans_.pop_front();
+}
+
+bool KeptEntries::is_needed(uint64_t segment) const {
+  const std::lock_guard lock(mutex_);
+  return !spans_.empty() && spans_.front().begin.segment <= segment;
+}
+
+Result<bool> KeptEntries::has_room() const {
+  const auto space = file_system_.space(directory_);
+  if (!space.is_ok()) return space.status();
+  return space->free_bytes >= std::min(space->total_bytes / 5, kFreeBytesBesideKept);
+}
+
+Status KeptEntries::take_segment(uint64_t number) {
+  const std::string path = segment_path(directory_, number);
+  if (!is_needed(number)) return file_system_.remove(path);
+  const Result<bool> room = has_room();
+  if (room.is_ok() && *room && file_system_.create_directories(folder()).is_ok() &&
+      file_system_.rename(path, segment_path(folder(), number)).is_ok()) {
+    moved_.push_back(number);
+    return file_system_.sync_directory(folder());
+  }
+  {
+    // Earlier entries are of no use without these.
+    const std::lock_guard lock(mutex_);
+    while (!spans_.empty() && spans_.front().begin.segment <= number) spans_.pop_front();
+  }
+  return file_system_.remove(path);
+}
+
+Result<bool> KeptEntries::remove_next() {
+  if (moved_.empty() || is_needed(moved_.front())) return false;
+  const uint64_t number = moved_.front();
+  moved_.pop_front();
+  RALLY_RETURN_IF_ERROR(moved_.empty() ? file_system_.remove_all(folder())
+                                       : file_system_.remove(segment_path(folder(), number)));
+  return !moved_.empty();
+}
+
+Status KeptEntries::remove_leftovers() {
+  const Result<bool> exists = file_system_.exists(folder());
+  return exists.is_ok() && *exists ? file_system_.remove_all(folder()) : exists.status();
+}
+
+Result<std::vector<raft::Entry>> KeptEntries::read(Index first, Index last, size_t bytes) const {
+  std::vector<raft::Entry> entries;
+  for (size_t read_so_far = 0; first <= last && read_so_far < bytes;) {
+    Span span;
+    {
+      const std::lock_guard lock(mutex_);
+      const auto found = std::partition_point(spans_.begin(), spans_.end(),
+                                              [&](const Span& one) { return one.last < first; });
+      if (found == spans_.end() || first < found->first)
+        return Status::not_found("entry " + std::to_string(first.value()) + " is no longer in " + directory_);
+      span = *found;
+    }
+    span.first = first;
+    span.last = std::min(span.last, last);
+    const Result<Bytes> content = read_bytes(span);
+    if (!content.is_ok()) return content.status();
+    RALLY_RETURN_IF_ERROR(decode(span, *content, entries));
+    read_so_far += content->size();
+    first = entries.back().index + 1;
+  }
+  return entries;
+}
+
+Result<Bytes> KeptEntries::read_bytes(const Span& span) const {
+  // The segment may move at any moment, but only in this direction.
+  auto file = file_system_.open(segment_path(directory_, span.begin.segment), FileSystem::Mode::kRead);
+  if (file.status().code() == Code::kNotFound)
+    file = file_system_.open(segment_path(folder(), span.begin.segment), FileSystem::Mode::kRead);
+  if (!file.is_ok()) return file.status();
+  Result<std::string> content = (*file)->read_at(span.begin.offset, span.end - span.begin.offset);
+  if (!content.is_ok()) return content.status();
+  return Bytes(std::move(*content));
+}
+
+Status KeptEntries::decode(const Span& span, const Bytes& bytes, std::vector<raft::Entry>& entries) const {
+  const auto damaged = [&](uint64_t offset) {
+    return Status::data_loss("log segment " + segment_name(span.begin.segment) + " in " + directory_ +
+                             " is damaged at offset " + std::to_string(span.begin.offset + offset));
+  };
+  const uint32_t salt = segment_salt(id_, span.begin.segment);
+  uint32_t chain = span.begin.chain;
+  for (size_t at = 0; at < bytes.size();) {
+    const auto head = decode_frame_head(bytes.view().substr(at), salt, span.begin.offset + at);
+    if (!head) return damaged(at);
+    std::string_view body = bytes.view().substr(at + kFrameHeadBytes, head->body_bytes);
+    chain = crc32c(chain, body);
+    if (body.size() != head->body_bytes || chain != head->body_crc) return damaged(at);
+    while (!body.empty()) {
+      const Result<Record> record = decode_record(body);
+      if (!record.is_ok()) return damaged(at);
+      const auto* entry = std::get_if<EntryRecord>(&*record);
+      if (entry == nullptr || entry->id.index < span.first || span.last < entry->id.index) continue;
+      while (!entries.empty() && entry->id.index <= entries.back().index) entries.pop_back();
+      const auto offset = static_cast<size_t>(entry->payload.data() - bytes.data());
+      entries.push_back(
+          {entry->id.term, entry->id.index, entry->kind, bytes.slice(offset, entry->payload.size())});
+    }
+    at += kFrameHeadBytes + head->body_bytes;
+  }
+  return entries.empty() || entries.back().index < span.first ? damaged(0) : Status::ok();
+}
+
+}  // namespace rallypoint::storage

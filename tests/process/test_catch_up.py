@@ -1,0 +1,84 @@
+"""A follower that has missed more than the leader's memory holds returns from the disk, or with the engine's files."""
+
+import os
+from collections.abc import Callable
+
+from cluster import Cluster, Node, wait_for, wait_for_newest_version
+from v3 import V3
+
+MakeCluster = Callable[..., Cluster]
+SMALL_MEMORY = "--memory-bytes=67108864"  # The log in memory then has at most 4 MiB.
+VALUE_BYTES = 500_000
+
+
+def write(node: Node, prefix: str, count: int) -> dict[str, str]:
+    values = {f"{prefix}{number}": os.urandom(VALUE_BYTES // 2).hex() for number in range(count)}
+    for key, value in values.items():
+        V3(node).put(key, value)
+    return values
+
+
+def expect_values(node: Node, values: dict[str, str]) -> None:
+    node.wait_healthy()
+    for key, value in values.items():
+        assert V3(node).get(key) == value, key
+
+
+def stop_follower(cluster: Cluster) -> tuple[Node, Node]:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    wait_for_newest_version(leader)
+    follower.kill()
+    return leader, follower
+
+
+def cut_log(leader: Node) -> None:
+    """Writes until the leader has deleted the start of its log."""
+
+    def is_cut() -> bool:
+        write(leader, "filler", 1)
+        return not list(leader.data_dir.glob("wal/**/0000000000000002.log"))
+
+    wait_for("the end of the first log segments", is_cut, 60)
+
+
+def test_a_follower_returns_from_the_log_on_disk(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(arguments=[SMALL_MEMORY])
+    write(cluster.leader(), "before", 40)
+    leader, follower = stop_follower(cluster)
+    values = write(leader, "missed", 30)
+    kept = leader.data_dir / "wal/kept"
+    wait_for("a kept segment", lambda: write(leader, "filler", 1) and kept.exists(), 60)
+    expect_values(follower.start(), values)
+    assert "snapshot" not in follower.log_path.read_text()
+    wait_for("the end of the kept segments", lambda: not kept.exists(), 30)
+
+
+def test_a_follower_beyond_the_limit_gets_the_files_of_the_state(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(arguments=[SMALL_MEMORY, "--catch-up-log-bytes=1000000"])
+    leader, follower = stop_follower(cluster)
+    values = write(leader, "missed", 30)
+    cut_log(leader)
+    follower.start()
+    values |= write(leader, "meanwhile", 20)
+    expect_values(follower, values)
+    assert leader.log_path.read_text().count("made a snapshot") == 1
+    assert "files" in next(line for line in leader.log_path.read_text().splitlines() if "made a snapshot" in line)
+    follower.kill()
+    expect_values(follower.start(), values)
+    assert len({V3(node).post("/maintenance/hashkv", {"revision": 30})["hash"] for node in cluster.nodes}) == 1
+
+
+def test_damaged_files_reach_no_follower(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(arguments=[SMALL_MEMORY, "--catch-up-log-bytes=0"])
+    leader, follower = stop_follower(cluster)
+    values = write(leader, "missed", 30)
+    cut_log(leader)
+    other = next(node for node in cluster.nodes if node not in (leader, follower))
+    wait_for("the other follower", lambda: V3(other).get("missed29") is not None, 30)
+    with max(leader.data_dir.glob("state/*/*.blob"), key=lambda path: path.stat().st_size).open("r+b") as blob:
+        blob.seek(VALUE_BYTES // 2)
+        blob.write(b"damage")
+    follower.start()
+    leader.wait_ended_by_itself(30)
+    assert "made a snapshot" not in leader.log_path.read_text()
+    expect_values(follower, values)
