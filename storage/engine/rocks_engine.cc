@@ -5,6 +5,7 @@
 #include <rocksdb/db.h>
 #include <rocksdb/env.h>
 #include <rocksdb/filter_policy.h>
+#include <rocksdb/slice_transform.h>
 #include <rocksdb/sst_partitioner.h>
 #include <rocksdb/table.h>
 #include <rocksdb/utilities/checkpoint.h>
@@ -30,7 +31,9 @@
 #include "raft/base/descriptor_shares.h"
 #include "raft/base/file_modes.h"
 #include "raft/base/yield.h"
+#include "storage/engine/rocks_blob_runs.h"
 #include "storage/engine/rocks_private_files.h"
+#include "storage/engine/rocks_reclaimer.h"
 #include "storage/engine/rocks_scan.h"
 #include "storage/engine/rocks_version.h"
 
@@ -45,10 +48,12 @@ namespace {
 /// Operations that may take longer than anybody should wait for this thread.
 constexpr size_t kLongBatch = 50'000;
 /// Values from this size on are in files of their own, and compaction does not write them again: on a slow disk its writes would take
-/// the log's time.
-constexpr uint64_t kLargeValueBytes = 2 << 10;
-/// Compaction copies large values out of old files only while more than this much of their files is unused.
-constexpr uint64_t kUnusedBlobBytesMin = 16 << 20;
+/// the log's time. Each takes about 60 bytes more there.
+constexpr uint64_t kLargeValueBytes = 512;
+/// A table of the history has at most so many rows, because it is written again whenever some of its large values are copied.
+constexpr size_t kHistoryTableRowsMax = 128 << 10;
+/// The size of level 1, and of a table.
+constexpr uint64_t kTableBytesMax = 64 << 20;
 /// Flush and compaction have one piece of this size on its way to the disk: a sync of the log waits for that, and not for a table.
 constexpr uint64_t kSyncedPieceBytes = 256 << 10;
 /// A defragmentation looks this often whether it must end.
@@ -118,7 +123,7 @@ class WarningFile final : public rocksdb::Logger {
   std::mutex mutex_;
 };
 
-/// Makes compaction begin a new table where the history begins and ends.
+/// Makes compaction begin a new table where the history begins and ends, and after kHistoryTableRowsMax of its rows.
 class HistoryTables final : public rocksdb::SstPartitionerFactory {
  public:
   explicit HistoryTables(char prefix) : prefix_(prefix) {}
@@ -132,12 +137,29 @@ class HistoryTables final : public rocksdb::SstPartitionerFactory {
     explicit Partitioner(char history) : prefix(history) {}
     const char* Name() const override { return "HistoryTables"; }
     rocksdb::PartitionerResult ShouldPartition(const rocksdb::PartitionerRequest& request) override {
-      return CanDoTrivialMove(*request.prev_user_key, *request.current_user_key) ? rocksdb::kNotRequired : rocksdb::kRequired;
+      const bool is_full = side_of(*request.current_user_key) == 0 && ++rows >= kHistoryTableRowsMax;
+      if (!is_full && CanDoTrivialMove(*request.prev_user_key, *request.current_user_key)) return rocksdb::kNotRequired;
+      rows = 0;
+      return rocksdb::kRequired;
     }
     bool CanDoTrivialMove(const rocksdb::Slice& first, const rocksdb::Slice& last) override { return side_of(first) == side_of(last); }
     std::strong_ordering side_of(const rocksdb::Slice& key) const { return uint8_t(key.empty() ? 0 : key[0]) <=> uint8_t(prefix); }
     char prefix;
+    size_t rows = 0;
   };
+  char prefix_;
+};
+
+/// The history arrives in order, so the memtable looks for the place of such a row next to the previous one. No other key may have
+/// a hint: RocksDB 7.8 would also use it for a deleted range, which is in another list.
+class HistoryHint final : public rocksdb::SliceTransform {
+ public:
+  explicit HistoryHint(char prefix) : prefix_(prefix) {}
+  const char* Name() const override { return "HistoryHint"; }
+  bool InDomain(const rocksdb::Slice& key) const override { return key.ToStringView().starts_with(prefix_); }
+  rocksdb::Slice Transform(const rocksdb::Slice& key) const override { return {key.data(), 1}; }
+
+ private:
   char prefix_;
 };
 
@@ -154,6 +176,16 @@ uint64_t table_bytes_max(const std::string& directory) {
   return std::max((total == 0 ? UINT64_MAX : total) / kTablesPerDisk, kTableBytesMin);
 }
 
+/// Members send each other their files, and may link different versions of RocksDB. So no default decides the format, and 7.8 reads it.
+void pin_file_format(rocksdb::Options& rocks, rocksdb::BlockBasedTableOptions& table) {
+  rocks.compression = rocks.bottommost_compression = rocks.blob_compression_type = rocksdb::kNoCompression;
+  table.format_version = 5;
+  table.checksum = rocksdb::kXXH3;  // Debian's build computes CRC32C in software
+  table.index_type = rocksdb::BlockBasedTableOptions::kBinarySearch;
+  // A hash index within each data block: a get finds its row without a binary search.
+  table.data_block_index_type = rocksdb::BlockBasedTableOptions::kDataBlockBinaryAndHash;
+}
+
 rocksdb::Options make_options(const std::string& directory, const RocksOptions& options) {
   rocksdb::Options rocks;
   rocks.env = private_files_environment();
@@ -164,14 +196,20 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   rocks.max_background_jobs = 3;
   // Small memtables make small files; merging twice as many at once halves what compaction writes.
   rocks.level0_file_num_compaction_trigger = 8;
+  // A table of references to large values is tiny, so a burst makes many of them. Filters keep their reads cheap.
+  rocks.level0_slowdown_writes_trigger = 40;
+  rocks.level0_stop_writes_trigger = 60;
   // Each new table has meta rows and the newest history, so it overlaps all of level 1. That level is small, and the history has
   // tables of its own there, which move down without being written again.
-  rocks.max_bytes_for_level_base = 8 * options.memtable_bytes;
+  rocks.max_bytes_for_level_base = std::min<uint64_t>(8 * options.memtable_bytes, kTableBytesMax);
   const uint64_t table_bytes = table_bytes_max(directory);
-  rocks.target_file_size_base = std::min<uint64_t>(16 * options.memtable_bytes, table_bytes);
-  rocks.max_compaction_bytes = std::min(25 * rocks.target_file_size_base, kTablesPerCompaction * table_bytes);  // 25 is the default.
-  rocks.blob_file_size = std::min(rocks.blob_file_size, table_bytes);
-  if (options.history_prefix) rocks.sst_partitioner_factory = std::make_shared<HistoryTables>(*options.history_prefix);
+  rocks.target_file_size_base = std::min(kTableBytesMax, table_bytes);
+  rocks.max_compaction_bytes = kTablesPerCompaction * rocks.target_file_size_base;
+  rocks.blob_file_size = rocks.target_file_size_base;
+  if (options.history_prefix) {
+    rocks.sst_partitioner_factory = std::make_shared<HistoryTables>(*options.history_prefix);
+    rocks.memtable_insert_with_hint_prefix_extractor = std::make_shared<HistoryHint>(*options.history_prefix);
+  }
   // Newer versions of RocksDB have another default, with which they rearrange the levels of existing data at the start.
   rocks.level_compaction_dynamic_level_bytes = false;
   rocks.bytes_per_sync = kSyncedPieceBytes;
@@ -179,9 +217,10 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   rocks.writable_file_max_buffer_size = kSyncedPieceBytes;
   rocks.enable_blob_files = true;
   rocks.min_blob_size = kLargeValueBytes;
-  rocks.blob_garbage_collection_force_threshold = 0.5;
+  enable_blob_runs(rocks);
+  rocks.advise_random_on_open = false;  // RocksDB does not read ahead in blob files, so a scan needs the kernel to do it.
+  rocks.optimize_filters_for_hits = true;  // The index in memory knows which rows exist.
   rocks.paranoid_checks = true;
-  rocks.compression = rocksdb::kNoCompression;
   // A table that can't be opened or written would stop the member.
   if (rlimit files{}; getrlimit(RLIMIT_NOFILE, &files) == 0) rocks.max_open_files = static_cast<int>(share_descriptors(files.rlim_cur).engine);
   rocks.keep_log_file_num = 2;
@@ -204,10 +243,7 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   table.block_cache = rocksdb::NewLRUCache(options.block_cache_bytes);
   table.filter_policy.reset(rocksdb::NewBloomFilterPolicy(10));
   table.cache_index_and_filter_blocks = false;
-  table.checksum = rocksdb::kXXH3;  // Debian's build computes CRC32C in software
-  table.format_version = 5;
-  // A hash index within each data block: a get finds its row without a binary search.
-  table.data_block_index_type = rocksdb::BlockBasedTableOptions::kDataBlockBinaryAndHash;
+  pin_file_format(rocks, table);
   rocks.allow_fallocate = false;  // It would reserve 70 MiB for each new table, and so fill a disk that has room for the data.
   rocks.max_file_opening_threads = 1;  // It opens only a few tables at the start, and ThreadSanitizer misreads its 16 threads.
   rocks.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));
@@ -276,7 +312,8 @@ class RocksEngine::View final : public EngineView {
 };
 
 RocksEngine::RocksEngine(std::string directory, RocksOptions options, std::unique_ptr<rocksdb::DB> db)
-    : directory_(std::move(directory)), options_(std::move(options)), db_(std::move(db)) {}
+    : directory_(std::move(directory)), options_(std::move(options)), db_(std::move(db)),
+      reclaimer_(std::make_unique<RocksReclaimer>(*db_)) {}
 
 RocksEngine::~RocksEngine() = default;
 
@@ -339,7 +376,6 @@ Status RocksEngine::scan(std::string_view from, std::string_view to, const Visit
 Status RocksEngine::write(const WriteBatch& batch) {
   size_t bytes = 16;
   for (const auto& operation : batch.operations()) bytes += operation.key.size() + operation.content().size() + 8;
-  if ((bytes_since_adjustment_ += bytes) >= options_.memtable_bytes) RALLY_RETURN_IF_ERROR(adjust_garbage_collection());
   rocksdb::WriteBatch rocks(bytes);
   for (const auto& operation : batch.operations()) {
     yield_point();
@@ -377,24 +413,9 @@ std::unique_ptr<EngineView> RocksEngine::snapshot() const {
   return std::make_unique<View>(*this);
 }
 
-/// RocksDB's collection copies the oldest part of all large values in each compaction, even if all of them are in use. So that part is
-/// set to the unused share. From one half on it reaches unused values wherever they are.
-Status RocksEngine::adjust_garbage_collection() {
-  bytes_since_adjustment_ = 0;
-  uint64_t all = 0, unused = 0;
-  db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileSize, &all);
-  db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileGarbageSize, &unused);
-  const uint64_t quarters = unused < kUnusedBlobBytesMin ? 0 : 4 * unused / std::max(all, unused);
-  if (std::exchange(collected_quarters_, quarters) == quarters) return Status::ok();
-  const auto set = [&] {
-    return db_->SetOptions({{"enable_blob_garbage_collection", quarters != 0 ? "true" : "false"},
-                            {"blob_garbage_collection_age_cutoff", std::to_string(static_cast<double>(quarters) / 4)}});
-  };
-  return from_rocks(with_yields(set), directory_);
-}
+void RocksEngine::reclaim() { reclaimer_->reclaim(); }
 
 Status RocksEngine::start_flush() {
-  RALLY_RETURN_IF_ERROR(adjust_garbage_collection());
   rocksdb::FlushOptions options;
   options.wait = false;
   options.allow_write_stall = true;
@@ -413,6 +434,7 @@ Result<std::optional<std::string>> RocksEngine::get_persisted(std::string_view k
 
 Status RocksEngine::defragment(const std::function<bool()>& is_cancelled) {
   RALLY_RETURN_IF_ERROR(wait_for_views(is_cancelled));
+  const auto paused = reclaimer_->pause();
   // Only this pass shows which large values are unused. It removes the files that hold no others.
   RALLY_RETURN_IF_ERROR(compact_all(/*moved_share=*/0, is_cancelled));
   for (int pass = 0; pass < kBlobPassesMax; ++pass) {
@@ -505,9 +527,9 @@ Result<std::shared_ptr<Engine>> open_rocks_engine(const std::string& directory) 
   return rocks_engine_opener(RocksOptions().block_cache_bytes)(directory);
 }
 
-std::function<Result<std::shared_ptr<Engine>>(const std::string&)> rocks_engine_opener(size_t cache_bytes) {
-  return [cache_bytes](const std::string& directory) -> Result<std::shared_ptr<Engine>> {
-    const size_t memtable_bytes = std::min<uint64_t>(RocksOptions().memtable_bytes, table_bytes_max(directory));
+std::function<Result<std::shared_ptr<Engine>>(const std::string&)> rocks_engine_opener(size_t cache_bytes, size_t memtable_bytes_max) {
+  return [cache_bytes, memtable_bytes_max](const std::string& directory) -> Result<std::shared_ptr<Engine>> {
+    const size_t memtable_bytes = std::min<uint64_t>(memtable_bytes_max, table_bytes_max(directory));
     auto engine = RocksEngine::open(directory, {.memtable_bytes = memtable_bytes, .block_cache_bytes = cache_bytes, .history_prefix = 'k'});  // storage/mvcc/row.h
     if (!engine.is_ok()) return engine.status();
     return std::shared_ptr<Engine>(std::move(*engine));

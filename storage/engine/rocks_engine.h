@@ -24,10 +24,11 @@ struct ReadOptions;
 
 namespace rallypoint::storage {
 
+class RocksReclaimer;
+
 struct RocksOptions {
-  /// Rows gathered in memory before a flush starts by itself. Bytes; default 8 MiB. More: fewer flushes, but a
-  /// deeper skip list whose search misses the cache (a third of a follower's work at 64 MiB), and more log to
-  /// replay after a crash.
+  /// Rows gathered in memory before a flush starts by itself. Bytes; default 8 MiB. Up to three exist. More: fewer
+  /// flushes and files, but more log to keep and to replay after a crash.
   size_t memtable_bytes = 8 << 20;
   /// Cache of table blocks. Bytes; default 32 MiB.
   size_t block_cache_bytes = 32 << 20;
@@ -62,6 +63,8 @@ class RocksEngine final : public Engine {
   /// Flushes, makes the new `directory` a database of hard links to the files, and opens that for reading.
   /// Any thread may call it.
   Result<std::unique_ptr<RocksEngine>> checkpoint(const std::string& directory);
+  /// Tests call it instead of waiting for the thread that frees the space of deleted rows (rocks_reclaimer.h).
+  void reclaim();
 
  private:
   class View;
@@ -74,13 +77,12 @@ class RocksEngine final : public Engine {
   Status wait_for_views(const std::function<bool()>& is_cancelled);
   /// It also copies the large values out of the oldest `moved_share` of their files.
   Status compact_all(double moved_share, const std::function<bool()>& is_cancelled);
-  Status adjust_garbage_collection();
   [[nodiscard]] uint64_t free_bytes() const;
 
   std::string directory_;
   RocksOptions options_;
   std::unique_ptr<rocksdb::DB> db_;
-  uint64_t collected_quarters_ = 0, bytes_since_adjustment_ = 0;
+  std::unique_ptr<RocksReclaimer> reclaimer_;
   mutable std::atomic<bool> is_damage_seen_{false};
   mutable std::mutex views_mutex_;
   mutable uint64_t next_view_ = 0;
@@ -89,7 +91,8 @@ class RocksEngine final : public Engine {
 
 /// As an EngineOpener.
 Result<std::shared_ptr<Engine>> open_rocks_engine(const std::string& directory);
-/// The same with a block cache of this size.
-std::function<Result<std::shared_ptr<Engine>>(const std::string&)> rocks_engine_opener(size_t cache_bytes);
+/// The same with a block cache and memtables of these sizes. A small disk gets smaller memtables.
+std::function<Result<std::shared_ptr<Engine>>(const std::string&)> rocks_engine_opener(size_t cache_bytes,
+                                                                                       size_t memtable_bytes_max = RocksOptions().memtable_bytes);
 
 }  // namespace rallypoint::storage

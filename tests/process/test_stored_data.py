@@ -14,7 +14,7 @@ from test_restore import alone, restore
 from v3 import V3, V3Error
 
 ADVICE = "move the data directory away"
-IN_TABLES, IN_BLOB_FILES = 1_500, 60_000  # sizes of values
+IN_TABLES, IN_BLOB_FILES = 400, 60_000  # sizes of values
 
 
 @pytest.fixture
@@ -63,7 +63,7 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
     node: Node, tmp_path: pathlib.Path, size: int, suffix: str, finder: str
 ) -> None:
     client = V3(node)
-    for number in range(10):
+    for number in range(20):
         client.put(f"key{number}", "x" * size)
     assert command(node, "defrag").returncode == 0  # This puts all rows into files.
     wait_for(
@@ -78,7 +78,7 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
     path = max(data_files(node, suffix), key=lambda one: one.stat().st_size)
     with path.open("r+b") as file:
         # The first block may be in the cache, because it holds the meta row.
-        offset = file.read().index(b"x" * size, 5 * size) + size // 2
+        offset = file.read().index(b"x" * size, 15 * size) + size // 2
         file.seek(offset)
         file.write(b"y")
     if finder == "read":

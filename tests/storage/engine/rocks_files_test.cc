@@ -195,26 +195,26 @@ TEST_F(RocksFiles, DefragmentingFreesTablesAndBlobFiles) {
   EXPECT_EQ(bytes_on_disk(), 0U);
 }
 
-TEST_F(RocksFiles, LargeValuesAreCopiedOnlyWhenMuchOfTheirFilesIsUnused) {
+TEST_F(RocksFiles, RowsAndDeletedRangesShareAMemtableWithTheHistory) {
   const auto engine = *open_rocks_engine(directory_);
-  // Eight tables start a compaction.
-  const auto write_tables = [&](const std::function<void(WriteBatch&, int)>& change) {
-    for (int table = 0; table < 8; ++table) {
-      WriteBatch batch;
-      batch.put("0meta", "m");
-      batch.put("k9", "last");
-      for (int row = 0; row < 4; ++row) change(batch, 4 * table + row);
-      ASSERT_TRUE(engine->write(batch).is_ok() && engine->flush().is_ok());
-    }
-    while (files({".sst"}).size() > 2) std::this_thread::sleep_for(std::chrono::milliseconds(1));
-    ASSERT_TRUE(engine->start_flush().is_ok());
-  };
-  write_tables([](WriteBatch& batch, int row) { batch.put(key_of('k', row), std::string(1 << 20, 'v')); });
-  const auto first = files({".blob"});
-  write_tables([](WriteBatch& batch, int row) { batch.erase(key_of(row % 4 == 0 ? 'j' : 'k', row)); });
-  EXPECT_EQ(files({".blob"}), first);
-  write_tables([](WriteBatch&, int) {});
-  EXPECT_NE(files({".blob"}), first);
+  WriteBatch batch;
+  for (int number = 0; number < 100; ++number) {
+    batch.put(key_of('k', number), expected_[key_of('k', number)] = "history");
+    batch.put(key_of('w', number), "deleted");
+    batch.erase_range(key_of('w', number), "x");
+  }
+  ASSERT_TRUE(engine->write(batch).is_ok());
+  EXPECT_TRUE(scan_all(*engine).is_ok());
+}
+
+TEST_F(RocksFiles, TablesHaveThePinnedFormat) {
+  write_and_delete(**open_rocks_engine(directory_), 8'000);
+  // The footer begins with the kind of checksum, and ends with the format's version and a magic number.
+  std::ifstream file(*files({".sst"}).begin(), std::ios::binary);
+  const std::string table(std::istreambuf_iterator<char>(file), {});
+  EXPECT_EQ(table[table.size() - 53], 4) << "XXH3";
+  EXPECT_EQ(table.substr(table.size() - 12, 4), std::string("\5\0\0\0", 4));
+  EXPECT_THAT(table, testing::HasSubstr("NoCompression"));
 }
 
 TEST_F(RocksFiles, DefragmentingWaitsForAViewOfTheDeletedRows) {

@@ -1,0 +1,235 @@
+#include "storage/engine/rocks_reclaimer.h"
+
+#include <pthread.h>
+#include <rocksdb/convenience.h>
+
+#include <algorithm>
+#include <chrono>
+#include <filesystem>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "storage/engine/rocks_blob_runs.h"
+
+namespace rallypoint::storage {
+namespace {
+
+constexpr std::chrono::milliseconds kReclaimPoll{250};
+/// Deletions are merged from this number on, if that rewrites at most so many other rows for each of them.
+constexpr uint64_t kMergedDeletionsMin = 1000, kRowsPerMergedDeletion = 4;
+/// Large values are copied only while this much is unused, and more than this share of all files.
+constexpr uint64_t kUnusedBlobBytesMin = 16 << 20;
+constexpr double kUnusedShareMax = 0.2;
+/// A step goes on to this share, because each one also rewrites tables.
+constexpr double kUnusedShareAfterStep = 0.15;
+/// A file is not emptied before this share of it is unused, so a freed byte costs at most 1.5 written ones.
+constexpr double kEmptiedShareMin = 0.4;
+/// A step copies about this much at most. Meanwhile RocksDB cannot merge new tables into those of the step.
+constexpr uint64_t kCopiedBytesMax = 128 << 20;
+/// A step writes at most one part in so many of the free space. Larger ones are left out.
+constexpr uint64_t kStepsPerFreeSpace = 4;
+/// With so many tables in level 0, RocksDB's own compaction goes first.
+constexpr size_t kLevel0TablesMax = 10;
+
+/// The sums of some tables.
+struct TableSet {
+  void add(const rocksdb::SstFileMetaData& table) {
+    if (names.empty() || table.smallestkey < first) first = table.smallestkey;
+    last = std::max(last, table.largestkey);
+    names.push_back(table.name);
+    bytes += table.size;
+    entries += table.num_entries;
+    deletions += table.num_deletions;
+  }
+  [[nodiscard]] bool overlaps(const rocksdb::SstFileMetaData& table) const {
+    return table.smallestkey <= last && first <= table.largestkey;
+  }
+
+  std::vector<std::string> names;
+  std::string first, last;
+  uint64_t bytes = 0, entries = 0, deletions = 0;
+};
+
+/// Returns the level into which `upper` should be merged, or 0.
+int level_for_deletions(const rocksdb::ColumnFamilyMetaData& files, int level, const TableSet& upper,
+                        uint64_t room_bytes) {
+  if (upper.deletions < kMergedDeletionsMin) return 0;
+  int target = level == 0 ? 1 : 0;
+  uint64_t rows = upper.entries - upper.deletions, bytes = upper.bytes;
+  for (const rocksdb::LevelMetaData& lower : files.levels) {
+    if (lower.level <= level) continue;
+    for (const rocksdb::SstFileMetaData& table : lower.files) {
+      if (!upper.overlaps(table)) continue;
+      if (target == 0) target = lower.level;
+      if (target == lower.level) bytes += table.size;
+      rows += table.num_entries;
+    }
+  }
+  return rows <= kRowsPerMergedDeletion * upper.deletions && bytes <= room_bytes ? target : 0;
+}
+
+double unused_share(const rocksdb::BlobMetaData& file) {
+  return static_cast<double>(file.garbage_blob_bytes) /
+         static_cast<double>(std::max<uint64_t>(file.total_blob_bytes, 1));
+}
+
+}  // namespace
+
+RocksReclaimer::RocksReclaimer(rocksdb::DB& db) : db_(db), thread_([this] { run(); }) {}
+
+RocksReclaimer::~RocksReclaimer() {
+  {
+    const std::lock_guard lock(mutex_);
+    is_stopping_ = true;
+  }
+  stop_requested_.notify_one();
+  rocksdb::CancelAllBackgroundWork(&db_);  // Nothing else interrupts a step.
+  thread_.join();
+}
+
+std::unique_lock<std::mutex> RocksReclaimer::pause() {
+  const auto count = [this](int change) {
+    const std::lock_guard lock(mutex_);
+    waiting_pauses_ += change;
+  };
+  count(1);
+  std::unique_lock paused(step_mutex_);
+  count(-1);
+  return paused;
+}
+
+void RocksReclaimer::run() {
+  ::pthread_setname_np(::pthread_self(), "rocksdb:reclaim");
+  std::unique_lock lock(mutex_);
+  while (!stop_requested_.wait_for(lock, kReclaimPoll, [this] { return is_stopping_; })) {
+    lock.unlock();
+    reclaim();
+    lock.lock();
+  }
+}
+
+void RocksReclaimer::reclaim() {
+  const auto must_end = [this] {
+    const std::lock_guard lock(mutex_);
+    return is_stopping_ || waiting_pauses_ > 0;
+  };
+  const std::lock_guard lock(step_mutex_);
+  flush_deletions();
+  while (!must_end()) {
+    const uint64_t version = property(rocksdb::DB::Properties::kCurrentSuperVersionNumber);
+    if (version == settled_version_) return;
+    const Step result = step();
+    if (result == Step::kNotNeeded || result == Step::kFailed) settled_version_ = version;
+    if (result != Step::kDone) return;
+  }
+}
+
+RocksReclaimer::Step RocksReclaimer::step() {
+  rocksdb::ColumnFamilyMetaData files;
+  db_.GetColumnFamilyMetaData(&files);
+  if (files.levels[0].files.size() >= kLevel0TablesMax) return Step::kPostponed;
+  // A value that is about to be deleted must not be copied.
+  const Step merged = merge_deletions(files);
+  return merged == Step::kNotNeeded ? empty_blob_files(files) : merged;
+}
+
+RocksReclaimer::Step RocksReclaimer::result_of(const rocksdb::Status& compaction) {
+  if (compaction.ok()) return Step::kDone;
+  // Another compaction uses one of the tables, or has replaced it.
+  return compaction.IsAborted() || compaction.IsInvalidArgument() ? Step::kPostponed : Step::kFailed;
+}
+
+void RocksReclaimer::flush_deletions() {
+  const uint64_t deletions = property(rocksdb::DB::Properties::kNumDeletesActiveMemTable);
+  if (std::exchange(unflushed_deletions_, deletions) != deletions || deletions < kMergedDeletionsMin) return;
+  if (property(rocksdb::DB::Properties::kEstimateNumKeys) > kRowsPerMergedDeletion * deletions) return;
+  db_.Flush({}).PermitUncheckedError();  // The next write reports it.
+}
+
+RocksReclaimer::Step RocksReclaimer::merge_deletions(const rocksdb::ColumnFamilyMetaData& files) {
+  const uint64_t room = room_bytes();
+  for (const rocksdb::LevelMetaData& level : files.levels) {
+    TableSet upper;
+    for (const rocksdb::SstFileMetaData& table : level.files) {
+      upper.add(table);
+      if (level.level == 0 && &table != &level.files.back()) continue;  // They overlap, so they go together.
+      if (const int target = level_for_deletions(files, level.level, upper, room); target != 0)
+        return result_of(compact_tables(db_, upper.names, target));
+      upper = {};
+    }
+  }
+  return Step::kNotNeeded;
+}
+
+std::set<uint64_t> RocksReclaimer::choose_blob_files(const rocksdb::ColumnFamilyMetaData& files) const {
+  std::vector<const rocksdb::BlobMetaData*> candidates;
+  uint64_t unused = 0, all = files.size;
+  for (const rocksdb::BlobMetaData& file : files.blob_files) {
+    if (emptied_.contains(file.blob_file_number)) continue;
+    unused += file.garbage_blob_bytes;
+    all += file.total_blob_bytes;
+    if (unused_share(file) >= kEmptiedShareMin) candidates.push_back(&file);
+  }
+  const auto exceeds = [&](double share) {
+    return static_cast<double>(unused) > share * static_cast<double>(all);
+  };
+  if (unused < kUnusedBlobBytesMin || !exceeds(kUnusedShareMax)) return {};
+  std::ranges::sort(candidates, std::greater(), [](const auto* file) { return unused_share(*file); });
+  std::set<uint64_t> chosen;
+  const uint64_t room = room_bytes();
+  uint64_t copied = 0;
+  for (const rocksdb::BlobMetaData* file : candidates) {
+    if (copied >= kCopiedBytesMax || !exceeds(kUnusedShareAfterStep)) break;
+    const uint64_t used = file->total_blob_bytes - file->garbage_blob_bytes;
+    if (copied + used > room) continue;
+    copied += used;
+    unused -= file->garbage_blob_bytes;
+    all -= file->garbage_blob_bytes;
+    chosen.insert(file->blob_file_number);
+  }
+  return chosen;
+}
+
+RocksReclaimer::Step RocksReclaimer::empty_blob_files(const rocksdb::ColumnFamilyMetaData& files) {
+  std::erase_if(emptied_, [&](uint64_t number) {
+    return !std::ranges::binary_search(files.blob_files, number, {},
+                                       &rocksdb::BlobMetaData::blob_file_number);
+  });
+  std::set<uint64_t> chosen = choose_blob_files(files);
+  if (chosen.empty()) return Step::kNotNeeded;
+  rocksdb::TablePropertiesCollection properties;
+  if (!db_.GetPropertiesOfAllTables(&properties).ok()) return Step::kFailed;
+  bool knows_all_runs = true;
+  for (const rocksdb::LevelMetaData& level : files.levels) {
+    for (const rocksdb::SstFileMetaData& table : level.files) {
+      if (table.oldest_blob_file_number == 0 || table.oldest_blob_file_number > *chosen.rbegin()) continue;
+      const auto found = properties.find(table.db_path + table.name);
+      if (found == properties.end()) return Step::kPostponed;  // A compaction has replaced it.
+      // The table of an older release is written again without copies, and then has runs.
+      const auto runs = blob_runs_of(*found->second);
+      knows_all_runs &= runs.has_value();
+      std::vector<BlobRun> moved = runs.value_or(std::vector<BlobRun>());
+      std::erase_if(moved, [&](const BlobRun& run) { return !chosen.contains(run.blob_file); });
+      if (runs && moved.empty()) continue;
+      if (table.size > room_bytes()) return Step::kFailed;
+      const Step result = result_of(compact_tables(db_, {table.name}, std::max(level.level, 1), moved));
+      if (result != Step::kDone) return result;
+    }
+  }
+  if (knows_all_runs) emptied_.merge(chosen);
+  return Step::kDone;
+}
+
+uint64_t RocksReclaimer::property(const std::string& name) const {
+  uint64_t value = 0;
+  db_.GetIntProperty(name, &value);
+  return value;
+}
+
+uint64_t RocksReclaimer::room_bytes() const {
+  std::error_code unknown;  // Then the result is the largest number.
+  return std::filesystem::space(db_.GetName(), unknown).available / kStepsPerFreeSpace;
+}
+
+}  // namespace rallypoint::storage
