@@ -25,7 +25,7 @@ constexpr Duration kSizeFilePeriod = Duration::millis(250);
 
 Lifecycle::Tools real_tools(storage::FileSystem& fs, const Options& options, std::string join_secret) {
   const MemoryPlan plan{options.memory_bytes};
-  Storage kept{storage::rocks_engine_opener(plan.block_cache_bytes)};
+  Storage kept{storage::rocks_engine_opener(plan.block_cache_bytes, plan.memtable_bytes)};
   kept.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
   kept.log.segment_bytes =
       std::min(kept.log.segment_bytes, DiskPlan::of(options.data_dir).log_segment_bytes_max());

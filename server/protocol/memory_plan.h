@@ -26,6 +26,7 @@ struct MemoryPlan {
     size_t small_bytes;  ///< A shorter message is small.
   };
   static constexpr size_t kSmallRequestBytes = 4 << 10, kSmallAnswerBytes = 16 << 10;
+  static constexpr size_t kMemtableBytesMin = 8 << 20;
   static constexpr int64_t kWorkerStoreBytes = int64_t{8} << 30;
 
   size_t total_bytes = size_t{16} << 30;
@@ -36,6 +37,8 @@ struct MemoryPlan {
   size_t block_cache_bytes = part(32, 32);
   /// A small member needs its memory for the pools, so only what it has above 1 GiB enlarges this cache.
   size_t row_cache_bytes = part(32, 32) + part(8, 8192) - part(8, 128);
+  /// The engine has up to three. At the smallest size they count as the program's own memory.
+  size_t memtable_bytes = std::max(part(64, 32), kMemtableBytesMin);
   size_t log_bytes = part(16, 64);
   size_t held_log_bytes = part(4, 512);  ///< While a follower gets a snapshot.
 
@@ -45,6 +48,7 @@ struct MemoryPlan {
   [[nodiscard]] const PoolSize& operator[](Pool pool) const { return pools[static_cast<size_t>(pool)]; }
   [[nodiscard]] size_t state_bytes() const {
     size_t rest = total_bytes - block_cache_bytes - row_cache_bytes - log_bytes;
+    rest -= 3 * (memtable_bytes - kMemtableBytesMin);
     for (const PoolSize& pool : pools) rest -= pool.bytes;
     return rest;
   }

@@ -19,6 +19,10 @@ TEST(DescriptorShares, AHighLimitCostsClientsNothingThatTheyWouldNotice) {
   EXPECT_GT(share_descriptors(UINT64_MAX).clients_end, UINT64_MAX / 2) << "no limit";
 }
 
+TEST(DescriptorShares, TheHardLimitOfSystemdKeepsThousandsOfFilesOpen) {
+  EXPECT_EQ(share_descriptors(524'288).engine, 4096u);
+}
+
 TEST(DescriptorShares, ALowLimitStillStartsAnEngine) {
   EXPECT_GE(share_descriptors(64).engine, 20u);
   EXPECT_EQ(share_descriptors(64).clients_end, 32u);

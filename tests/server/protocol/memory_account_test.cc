@@ -74,6 +74,12 @@ TEST_F(MemoryAccount, OneUnfinishedMessageAtATimeExceedsAFullPool) {
   EXPECT_FALSE(others[2].may_grow());
 }
 
+TEST(MemoryPlan, MemtablesGrowWithTheMemory) {
+  EXPECT_EQ(MemoryPlan{64 << 20}.memtable_bytes, 8U << 20);
+  EXPECT_EQ(MemoryPlan{1 << 30}.memtable_bytes, 16U << 20);
+  EXPECT_EQ(MemoryPlan{}.memtable_bytes, 32U << 20);
+}
+
 TEST(MemoryPlan, OnlyAQuotaOverAllJobsLowersTheAllowedState) {
   EXPECT_EQ(MemoryPlan{512 << 20}.state_bytes(), 224U << 20);
   EXPECT_EQ(allowed_state_bytes(10, {{"/rallypoint/jobs/a", "bytes", 0, 5}}), 30 + (size_t{8} << 30));
