@@ -1,0 +1,3 @@
+module rallypoint/scale
+
+go 1.19

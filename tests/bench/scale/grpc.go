@@ -1,0 +1,224 @@
+package main
+
+// A small gRPC client, because a stock one would take the CPU time that the servers need. Like grpc-go,
+// it sends all waiting frames of a connection in one write. It decodes no headers: a unary call without
+// a message has failed. Frames are those of RFC 9113, section 6.
+
+import (
+	"bufio"
+	"encoding/binary"
+	"io"
+	"net"
+	"sync"
+)
+
+const (
+	dataFrame, headersFrame, resetFrame, settingsFrame, pingFrame, windowFrame = 0, 1, 3, 4, 6, 8
+
+	endStream, acknowledged, endHeaders = 1, 1, 4
+	initialWindowSetting                = 4
+
+	frameBytesMax      = 16384
+	defaultWindowBytes = 65535
+	receiveWindowBytes = 16 << 20
+	messagePrefixBytes = 5
+)
+
+type stream struct {
+	id        uint32
+	credit    int // beyond the initial window
+	received  int // since the last window update
+	in        []byte
+	onMessage func(message) // nil in a unary call
+	done      chan struct{}
+}
+
+type client struct {
+	mutex                 sync.Mutex
+	hasRoom, hasOutput    *sync.Cond
+	out                   []byte
+	streams               map[uint32]*stream
+	nextID                uint32
+	window, initialWindow int
+	received              int
+	headerTable           map[[2]string]int // HPACK's dynamic table, which never fills
+	isClosed              bool
+}
+
+func word(n int) []byte { return binary.BigEndian.AppendUint32(nil, uint32(n)) }
+
+func dial(address string) *client {
+	socket, err := net.Dial("tcp", address)
+	must(err)
+	c := &client{streams: map[uint32]*stream{}, nextID: 1, window: defaultWindowBytes,
+		initialWindow: defaultWindowBytes, headerTable: map[[2]string]int{}}
+	c.hasRoom, c.hasOutput = sync.NewCond(&c.mutex), sync.NewCond(&c.mutex)
+	c.out = []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+	c.addFrame(settingsFrame, 0, 0, append([]byte{0, initialWindowSetting}, word(receiveWindowBytes)...))
+	c.addFrame(windowFrame, 0, 0, word(receiveWindowBytes))
+	go c.read(socket)
+	go c.write(socket)
+	return c
+}
+
+func (c *client) addFrame(kind, flags byte, id uint32, body []byte) {
+	n := len(body)
+	c.out = append(c.out, byte(n>>16), byte(n>>8), byte(n), kind, flags)
+	c.out = append(binary.BigEndian.AppendUint32(c.out, id), body...)
+	c.hasOutput.Signal()
+}
+
+func (c *client) write(socket net.Conn) {
+	for spare := []byte(nil); ; {
+		c.mutex.Lock()
+		for len(c.out) == 0 {
+			c.hasOutput.Wait()
+		}
+		spare, c.out = c.out, spare[:0]
+		c.mutex.Unlock()
+		if _, err := socket.Write(spare); err != nil {
+			return
+		}
+	}
+}
+
+func (c *client) read(socket net.Conn) {
+	defer exitOnPanic()
+	in, head, buffer := bufio.NewReaderSize(socket, 64<<10), make([]byte, 9), make([]byte, frameBytesMax)
+	for {
+		if _, err := io.ReadFull(in, head); err != nil {
+			break
+		}
+		body := buffer[:binary.BigEndian.Uint32(head)>>8]
+		if _, err := io.ReadFull(in, body); err != nil {
+			break
+		}
+		c.mutex.Lock()
+		c.onFrame(head[3], head[4], binary.BigEndian.Uint32(head[5:]), body)
+		c.mutex.Unlock()
+	}
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	c.isClosed = true
+	c.hasRoom.Broadcast()
+	for _, s := range c.streams {
+		close(s.done)
+	}
+}
+
+func (c *client) onFrame(kind, flags byte, id uint32, body []byte) {
+	s := c.streams[id]
+	switch {
+	case kind == dataFrame && s != nil:
+		c.renewWindow(0, &c.received, len(body))
+		c.renewWindow(id, &s.received, len(body))
+		s.onData(body)
+	case kind == settingsFrame && flags&acknowledged == 0:
+		for ; len(body) >= 6; body = body[6:] {
+			if binary.BigEndian.Uint16(body) == initialWindowSetting {
+				c.initialWindow = int(binary.BigEndian.Uint32(body[2:]))
+			}
+		}
+		c.addFrame(settingsFrame, acknowledged, 0, nil)
+		c.hasRoom.Broadcast()
+	case kind == pingFrame && flags&acknowledged == 0:
+		c.addFrame(pingFrame, acknowledged, 0, body)
+	case kind == windowFrame:
+		if id == 0 {
+			c.window += int(binary.BigEndian.Uint32(body))
+		} else if s != nil {
+			s.credit += int(binary.BigEndian.Uint32(body))
+		}
+		c.hasRoom.Broadcast()
+	}
+	if s != nil && (kind == resetFrame || kind <= headersFrame && flags&endStream != 0) {
+		delete(c.streams, id)
+		close(s.done)
+	}
+}
+
+func (c *client) renewWindow(id uint32, received *int, more int) {
+	if *received += more; *received > receiveWindowBytes/16 {
+		c.addFrame(windowFrame, 0, id, word(*received))
+		*received = 0
+	}
+}
+
+func (s *stream) onData(body []byte) {
+	s.in = append(s.in, body...)
+	rest := s.in
+	for s.onMessage != nil && len(rest) >= messagePrefixBytes {
+		end := messagePrefixBytes + int(binary.BigEndian.Uint32(rest[1:]))
+		if len(rest) < end {
+			break
+		}
+		s.onMessage(rest[messagePrefixBytes:end])
+		rest = rest[end:]
+	}
+	if len(rest) < len(s.in) {
+		s.in = append(s.in[:0], rest...)
+	}
+}
+
+// open starts a call with one request. With onMessage, the stream stays open.
+func (c *client) open(method string, request message, onMessage func(message)) *stream {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	s := &stream{id: c.nextID, onMessage: onMessage, done: make(chan struct{})}
+	if c.isClosed {
+		close(s.done)
+		return s
+	}
+	c.nextID += 2
+	c.streams[s.id] = s
+	c.addFrame(headersFrame, endHeaders, s.id, c.encodeHeaders(method))
+	rest := binary.BigEndian.AppendUint32(make([]byte, 1, messagePrefixBytes+len(request)), uint32(len(request)))
+	for rest = append(rest, request...); len(rest) > 0 && !c.isClosed; {
+		n := smallest(len(rest), frameBytesMax, c.window, c.initialWindow+s.credit)
+		if n <= 0 {
+			c.hasRoom.Wait()
+			continue
+		}
+		var flags byte
+		if n == len(rest) && onMessage == nil {
+			flags = endStream
+		}
+		c.addFrame(dataFrame, flags, s.id, rest[:n])
+		c.window, s.credit, rest = c.window-n, s.credit-n, rest[n:]
+	}
+	return s
+}
+
+// encodeHeaders follows RFC 7541, section 6.
+func (c *client) encodeHeaders(method string) []byte {
+	const indexed, literal, methodPost, schemeHTTP, staticEntries = 0x80, 0x40, 3, 6, 61
+	block := append(make([]byte, 0, 16), indexed|methodPost, indexed|schemeHTTP)
+	for _, header := range [][2]string{
+		{":path", method}, {":authority", "127.0.0.1"}, {"content-type", "application/grpc"}, {"te", "trailers"},
+	} {
+		if place, isKnown := c.headerTable[header]; isKnown {
+			block = append(block, byte(indexed|(staticEntries+len(c.headerTable)-place)))
+			continue
+		}
+		place := len(c.headerTable)
+		c.headerTable[header] = place
+		if header[0] == ":path" {
+			header[1] = "/etcdserverpb." + method
+		}
+		block = append(block, literal)
+		for _, text := range header {
+			block = append(append(block, byte(len(text))), text...)
+		}
+	}
+	return block
+}
+
+// try returns nil if the call has failed.
+func (c *client) try(method string, request message) message {
+	s := c.open(method, request, nil)
+	<-s.done
+	if len(s.in) < messagePrefixBytes {
+		return nil
+	}
+	return s.in[messagePrefixBytes:]
+}
