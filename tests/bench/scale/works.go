@@ -79,6 +79,7 @@ func listBesideCreations() {
 func keepHistory() {
 	m, oldRevisions := startCluster(1), float64(*count**periods)
 	restartedHeapMB := func() float64 {
+		m.client(0).call("Maintenance/Defragment", nil) // It flushes, so that the start replays nothing into memtables.
 		m.restart()
 		time.Sleep(time.Second)
 		return m.heapMB()
