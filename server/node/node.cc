@@ -137,7 +137,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
                                if (machine.is_ok()) loop_->mailbox().post(SnapshotInstalled{std::move(*machine), meta});
                                return machine.status();
                              },
-                             fatal, storage::rocks_engine_opener(memory->plan.block_cache_bytes), checked_view, link_state_files, storage::rocks_files_format()});
+                             fatal, storage::rocks_engine_opener(memory->plan.block_cache_bytes, memory->plan.memtable_bytes), checked_view, link_state_files, storage::rocks_files_format()});
   loop_ = std::make_unique<NodeLoop>(
       settings_from(options, identity, cluster_id_, surroundings_.wanted_size, crash_guard_.get()), std::move(bootstrapped.restored), std::move(bootstrapped.machine),
       NodeLoop::Callbacks{

@@ -312,8 +312,7 @@ class RocksEngine::View final : public EngineView {
 };
 
 RocksEngine::RocksEngine(std::string directory, RocksOptions options, std::unique_ptr<rocksdb::DB> db)
-    : directory_(std::move(directory)), options_(std::move(options)), db_(std::move(db)),
-      reclaimer_(std::make_unique<RocksReclaimer>(*db_)) {}
+    : directory_(std::move(directory)), options_(std::move(options)), db_(std::move(db)) {}
 
 RocksEngine::~RocksEngine() = default;
 
@@ -323,10 +322,12 @@ Result<std::unique_ptr<RocksEngine>> RocksEngine::open(const std::string& direct
   rocksdb::DB* db = nullptr;
   const rocksdb::Status status = rocksdb::DB::Open(make_options(directory, options), directory, &db);
   if (!status.ok()) return from_rocks(status, directory);
-  return std::unique_ptr<RocksEngine>(new RocksEngine(directory, options, std::unique_ptr<rocksdb::DB>(db)));
+  std::unique_ptr<RocksEngine> engine(new RocksEngine(directory, options, std::unique_ptr<rocksdb::DB>(db)));
+  engine->reclaimer_ = std::make_unique<RocksReclaimer>(*db);
+  return engine;
 }
 
-Result<std::unique_ptr<RocksEngine>> RocksEngine::checkpoint(const std::string& directory) {
+Result<std::unique_ptr<const Engine>> RocksEngine::checkpoint(const std::string& directory) {
   rocksdb::Checkpoint* made = nullptr;
   RALLY_RETURN_IF_ERROR(from_rocks(rocksdb::Checkpoint::Create(db_.get(), &made), directory_));
   RALLY_RETURN_IF_ERROR(from_rocks(std::unique_ptr<rocksdb::Checkpoint>(made)->CreateCheckpoint(directory), directory_));
@@ -334,7 +335,7 @@ Result<std::unique_ptr<RocksEngine>> RocksEngine::checkpoint(const std::string& 
   rocks.max_open_files = 32;  // A scan needs few, and the descriptors belong to the state in use.
   rocksdb::DB* db = nullptr;
   RALLY_RETURN_IF_ERROR(from_rocks(rocksdb::DB::OpenForReadOnly(rocks, directory, &db), directory));
-  return std::unique_ptr<RocksEngine>(new RocksEngine(directory, options_, std::unique_ptr<rocksdb::DB>(db)));
+  return std::unique_ptr<const Engine>(new RocksEngine(directory, options_, std::unique_ptr<rocksdb::DB>(db)));
 }
 
 Status RocksEngine::note_damage(Status status) const {

@@ -62,7 +62,7 @@ class RocksEngine final : public Engine {
   [[nodiscard]] uint64_t bytes_used() const override;
   /// Flushes, makes the new `directory` a database of hard links to the files, and opens that for reading.
   /// Any thread may call it.
-  Result<std::unique_ptr<RocksEngine>> checkpoint(const std::string& directory);
+  Result<std::unique_ptr<const Engine>> checkpoint(const std::string& directory);
   /// Tests call it instead of waiting for the thread that frees the space of deleted rows (rocks_reclaimer.h).
   void reclaim();
 
@@ -82,7 +82,7 @@ class RocksEngine final : public Engine {
   std::string directory_;
   RocksOptions options_;
   std::unique_ptr<rocksdb::DB> db_;
-  std::unique_ptr<RocksReclaimer> reclaimer_;
+  std::unique_ptr<RocksReclaimer> reclaimer_;  ///< A checkpoint has none.
   mutable std::atomic<bool> is_damage_seen_{false};
   mutable std::mutex views_mutex_;
   mutable uint64_t next_view_ = 0;
