@@ -9,6 +9,8 @@ namespace rallypoint::rendezvous {
 namespace {
 /// The answer to a wait includes the value up to this size, which saves the get that usually follows.
 constexpr size_t kAlongBytesMax = 4096;
+/// The answer to a lookup has no further values once it has reached this size.
+constexpr size_t kLookupBytesMax = 256 << 10;
 }  // namespace
 
 Result<int64_t> number_in(std::string_view key, const std::string* value) {
@@ -80,6 +82,27 @@ Answer check_keys(const StoreTable& table, const v1::StoreRequest& request) {
     if (const std::string* value = table.find(request.keys(0));
         value != nullptr && value->size() <= kAlongBytesMax)
       response.add_values(*value);
+  return answer_of(response);
+}
+
+bool is_lookup(const v1::StoreRequest& request) {
+  return request.operation() == v1::STORE_WAIT && request.no_wait() && request.with_value() &&
+         request.keys_size() > 1;
+}
+
+Answer look_up(const StoreTable& table, const v1::StoreRequest& request) {
+  v1::StoreResponse response;
+  response.set_found(true);
+  size_t bytes = 0;
+  for (const std::string& key : request.keys()) {
+    const std::string* value = table.find(key);
+    if (value == nullptr && !table.exists(key)) response.set_found(false);
+    const bool comes_along = value != nullptr && value->size() <= kAlongBytesMax && bytes < kLookupBytesMax;
+    response.add_present(comes_along);
+    if (!comes_along) continue;
+    response.add_values(*value);
+    bytes += value->size();
+  }
   return answer_of(response);
 }
 

@@ -26,6 +26,11 @@ Answer wait_for_key(const StoreTable& table, const v1::StoreRequest& request, co
 Answer get_values(const StoreTable& table, const v1::StoreRequest& request);
 /// Answers STORE_WAIT and STORE_CHECK.
 Answer check_keys(const StoreTable& table, const v1::StoreRequest& request);
+/// True for a STORE_WAIT of several keys with `no_wait` and `with_value`, in which an agent merges its reads.
+bool is_lookup(const v1::StoreRequest& request);
+/// As check_keys(), and short values come along: `present` says for each key whether its value does. Older
+/// releases answer without both.
+Answer look_up(const StoreTable& table, const v1::StoreRequest& request);
 /// Answers a STORE_ADD that would change nothing. Any other must go through the log.
 Answer read_counter(const StoreTable& table, const v1::StoreRequest& request);
 /// Waits until the barrier's counter has reached the requested amount.

@@ -183,7 +183,11 @@ Answer WorkerStore::ask(Kind kind, std::string_view bytes) const {
   if (Status status = validate(request); !status.is_ok()) return Answer::failed(std::move(status));
   auto table = find(request);
   if (!table.is_ok()) return Answer::failed(table.status());
-  Answer answer = *table != nullptr ? read(**table, request) : read(StoreTable(request.run(), 0), request);
+  // read() also serves the log, where all releases must give the same answer.
+  const auto answer_from = [&](const StoreTable& from) {
+    return is_lookup(request) ? look_up(from, request) : read(from, request);
+  };
+  Answer answer = *table != nullptr ? answer_from(**table) : answer_from(StoreTable(request.run(), 0));
   if (honours_keep(request, version_)) return confirm_keep(std::move(answer));
   return answer;
 }

@@ -286,13 +286,28 @@ void RallyRequests::entries_applied(const Effects& effects, const RequestContext
   if (was_downgraded) return state_replaced(context);
   had_long_grace_ = has_long_grace(context.machine);
   if (parked_by_key_.empty()) return;
-  std::set<uint64_t> woken;
+  std::set<const std::set<uint64_t>*> lines;  // A key may be touched many times.
+  std::vector<uint64_t> woken;
   for (const std::string& key : effects.touched)
-    if (const auto it = parked_by_key_.find(key); it != parked_by_key_.end())
-      woken.insert(it->second.begin(), it->second.end());
+    if (const auto it = parked_by_key_.find(key);
+        it != parked_by_key_.end() && lines.insert(&it->second).second)
+      woken.insert(woken.end(), it->second.begin(), it->second.end());
+  if (lines.size() > 1) std::ranges::sort(woken);
+  woken.erase(std::unique(woken.begin(), woken.end()), woken.end());
+  // Agents count most arrivals at a barrier with STORE_ADD, and each of those wakes all its calls. If one
+  // call has to wait on, so have the equal ones.
+  Bytes open_barrier;
   for (const uint64_t id : woken) {
     yield_point();
+    auto it = calls_.find(id);
+    if (it == calls_.end()) continue;
+    const bool is_barrier =
+        it->second.request.kind == rendezvous::Kind::kStoreCall && it->second.request.logged;
+    if (is_barrier && it->second.request.message.view() == open_barrier.view()) continue;
     execute_read(id, context);
+    it = calls_.find(id);
+    if (is_barrier && it != calls_.end() && it->second.state == State::kParked)
+      open_barrier = it->second.request.message;
   }
 }
 
