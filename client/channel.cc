@@ -80,6 +80,12 @@ std::shared_ptr<Stream> Channel::open(std::string_view method, std::string first
   return std::make_shared<StreamHandle>(dispatcher_, call.id);
 }
 
+std::unique_ptr<Channel> Channel::make_sibling() const {
+  ChannelOptions options = dispatcher_->dialer().options();
+  options.credentials = dispatcher_->credentials();
+  return std::make_unique<Channel>(loop_, std::move(options), timers_);
+}
+
 std::string Channel::endpoint() const {
   const auto& connection = dispatcher_->dialer().connection();
   return connection ? connection->endpoint().text : std::string();

@@ -138,6 +138,9 @@ class Channel {
   std::shared_ptr<Stream> open(std::string_view method, std::string first, CallOptions options,
                                StreamHandlers handlers);
 
+  /// Returns a channel with a connection of its own, and with the options and endpoints of this one but no hooks.
+  [[nodiscard]] std::unique_ptr<Channel> make_sibling() const;
+
   /// The connected member as the options name it, or an empty string.
   [[nodiscard]] std::string endpoint() const;
   /// Open calls stay at their member. If the list is empty, calls that wait for a connection keep waiting.

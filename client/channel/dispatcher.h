@@ -47,6 +47,7 @@ class Dispatcher final : public std::enable_shared_from_this<Dispatcher>,
   /// Returns true if a new token can cure the call's error. The next try then gets one.
   bool renew_token(const ChannelCall& call, const Status& error);
   Dialer& dialer() { return dialer_; }
+  [[nodiscard]] const Credentials& credentials() const { return login_.credentials(); }
 
  private:
   using State = ChannelCall::State;

@@ -41,6 +41,7 @@ class Login {
   /// `has_certificate`: the cluster may know the client without a password.
   Login(Owner& owner, Credentials credentials, bool has_certificate);
 
+  [[nodiscard]] const Credentials& credentials() const { return credentials_; }
   [[nodiscard]] const Status& options_error() const { return options_error_; }
   [[nodiscard]] bool is_ready() const { return state_ == State::kReady; }
   [[nodiscard]] const std::string& token() const { return token_; }

@@ -10,7 +10,8 @@
 namespace rallypoint::client {
 namespace {
 
-/// Fewer reads are not worth a log entry, nor the delay of a later change.
+/// So few reads are not worth a log entry, nor the delay of a later change. They are one get() by each of
+/// eight ranks, as at NCCL's start.
 constexpr int kReadsBeforeCaching = 16;
 /// Of one fetch. Further keys go with the next one.
 constexpr int kFetchKeysMax = 1024;
@@ -60,7 +61,7 @@ void PatternCache::read(const StoreCallPtr& call) {
   used_ = true;
   if (state_ == State::kCounting) {
     keys_read_ += call->request.keys_size();
-    if (keys_read_ >= kReadsBeforeCaching) enter(State::kAsking);
+    if (keys_read_ > kReadsBeforeCaching) enter(State::kAsking);
   }
   if (state_ == State::kCounting || state_ == State::kOff) return pass_on_(call, false);
   Reader reader{call};

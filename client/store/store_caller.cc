@@ -1,10 +1,14 @@
 #include "client/store/store_caller.h"
 
+#include <algorithm>
 #include <boost/asio/post.hpp>
+#include <boost/unordered/unordered_flat_map.hpp>
 #include <unordered_map>
 #include <utility>
+#include <vector>
 
 #include "client/store/store_cache.h"
+#include "client/store/store_merger.h"
 #include "client/store/store_waits.h"
 #include "rendezvous/tcpstore/cache_rules.h"
 
@@ -21,9 +25,6 @@ constexpr size_t kPatternCachesMax = 256;
 /// A cache that was not read between two sweeps is freed.
 constexpr Duration kCacheSweepInterval = Duration::seconds(30);
 
-bool is_store_read(v1::StoreOperation operation) {
-  return operation == v1::STORE_GET || operation == v1::STORE_WAIT || operation == v1::STORE_CHECK;
-}
 bool is_write_without_reply(v1::StoreOperation operation) {
   return operation == v1::STORE_SET || operation == v1::STORE_APPEND || operation == v1::STORE_QUEUE_PUSH;
 }
@@ -42,13 +43,35 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
 
   Parts(Channel& channel, std::string run, uint64_t attempt, bool keep) : link(channel, std::move(run), attempt, keep), sweep_timer(channel.make_timer()) {}
 
-  void finish(CallId id, Result<v1::StoreResponse> answer) {
-    open.at(id).call->withdraw = nullptr;
-    boost::asio::post(link.channel().loop(), [weak = weak_from_this(), id, answer = std::move(answer)]() mutable {
-      const auto self = weak.lock();
-      if (self == nullptr) return;
-      if (auto entry = self->open.extract(id)) entry.mapped().done(std::move(answer));
-    });
+  void finish(StoreCall& call, Result<v1::StoreResponse> answer) {
+    call.withdraw = nullptr;
+    if (finished.empty())
+      boost::asio::post(link.channel().loop(), [weak = weak_from_this()] {
+        if (const auto self = weak.lock()) self->deliver_finished();
+      });
+    finished.emplace_back(call.id, std::move(answer));
+    release_reads_behind(call);
+  }
+
+  void deliver_finished() {
+    for (auto& [id, answer] : std::exchange(finished, {}))
+      if (const Open entry = take_open(id); entry.call) entry.done(std::move(answer));
+  }
+
+  /// The result has no call if that is not open.
+  Open take_open(CallId id) {
+    const auto it = open.find(id);
+    if (it == open.end()) return {};
+    Open entry = std::move(it->second);
+    open.erase(it);
+    return entry;
+  }
+
+  void pass_on(const StoreCallPtr& call) {
+    const v1::StoreRequest& request = call->request;
+    if (request.operation() == v1::STORE_WAIT && !request.no_wait() && request.keys_size() == 1) waits.add(call);
+    else if (is_queued_write(request)) write(call);
+    else send(call);
   }
 
   void send(const StoreCallPtr& call) {
@@ -59,10 +82,10 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
   // ---- writes ----
 
   void write(const StoreCallPtr& call) {
-    queued_writes.emplace(call->id, call);
-    call->withdraw = [this, call = call.get()] {
-      queued_writes.erase(call->id);
-      end_write(*call, 0);
+    queued_writes.emplace(++last_place, call);
+    call->withdraw = [this, place = last_place] {
+      queued_writes.erase(place);
+      send_writes();
     };
     send_writes();
   }
@@ -72,35 +95,44 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
       const StoreCallPtr call = queued_writes.begin()->second;
       const size_t bytes = call->request.ByteSizeLong() + kWriteOverheadBytes;
       if (bytes_in_flight != 0 && bytes_in_flight + bytes > kWriteBytesInFlightMax) return;
-      queued_writes.erase(call->id);
+      queued_writes.erase(queued_writes.begin());
       bytes_in_flight += bytes;
-      const CallId sent = link.call(call->request, [this, call, bytes, cache = cache_for_write(call->request)](Result<v1::StoreResponse> answer) {
-        if (const auto alive = cache.lock(); alive && answer.is_ok())
-          alive->remember(call->request.keys(0), std::move(*call->request.mutable_values(0)));
+      const CallId sent = link.call(call->request, [this, call, bytes, keepers = caches_for_write(call->request)](Result<v1::StoreResponse> answer) {
+        for (const auto& [index, cache] : keepers)
+          if (const auto alive = cache.lock(); alive && answer.is_ok())
+            alive->remember(call->request.keys(index), std::move(*call->request.mutable_values(index)));
         call->finish(std::move(answer));
-        end_write(*call, bytes);
+        end_write(bytes);
       });
-      call->withdraw = [this, call = call.get(), sent, bytes] {
+      call->withdraw = [this, sent, bytes] {
         link.cancel(sent);
-        end_write(*call, bytes);
+        end_write(bytes);
       };
     }
   }
 
-  /// Returns the cache that may keep the value once it is written, if there is one.
-  std::weak_ptr<PatternCache> cache_for_write(const v1::StoreRequest& request) const {
-    if (request.operation() != v1::STORE_SET || request.keys_size() != 1 || request.values_size() != 1) return {};
-    const auto it = caches.find(tcpstore::pattern_of(request.keys(0)));
-    return it != caches.end() && it->second->is_caching() ? it->second : nullptr;
+  /// Returns the caches that may keep a value once it is written, each with the index of that value.
+  std::vector<std::pair<int, std::weak_ptr<PatternCache>>> caches_for_write(const v1::StoreRequest& request) const {
+    std::vector<std::pair<int, std::weak_ptr<PatternCache>>> keepers;
+    if (request.operation() != v1::STORE_SET || request.keys_size() != request.values_size() || caches.empty()) return keepers;
+    for (int i = 0; i < request.keys_size(); ++i)
+      if (const auto it = caches.find(tcpstore::pattern_of(request.keys(i))); it != caches.end() && it->second->is_caching())
+        keepers.emplace_back(i, it->second);
+    return keepers;
   }
 
-  void end_write(const StoreCall& call, size_t bytes) {
+  void end_write(size_t bytes) {
     bytes_in_flight -= bytes;
+    send_writes();
+  }
+
+  /// Call it when a worker's call is finished or cancelled.
+  void release_reads_behind(const StoreCall& call) {
+    if (!is_write_without_reply(call.request.operation())) return;
     for (const std::string& key : call.request.keys())
       if (const auto it = last_write_of.find(key); it != last_write_of.end() && it->second == call.id) last_write_of.erase(it);
     if (auto behind = reads_behind.extract(call.id))
       for (const auto& [id, reader] : behind.mapped()) read(reader);
-    send_writes();
   }
 
   // ---- reads ----
@@ -121,8 +153,8 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
 
   void read_from_cluster(const StoreCallPtr& call, bool stable) {
     const v1::StoreRequest& request = call->request;
-    if (request.operation() == v1::STORE_WAIT && !request.no_wait() && (stable || request.keys_size() == 1)) return waits.add(call);
-    send(call);
+    if (request.operation() == v1::STORE_WAIT && !request.no_wait() && stable) return waits.add(call);
+    merger.add(call);
   }
 
   PatternCache* cache_for_read(const std::string& key) {
@@ -131,8 +163,8 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
     if (caches.size() >= kPatternCachesMax) std::erase_if(caches, [](const auto& entry) { return entry.second->is_counting(); });
     if (caches.size() >= kPatternCachesMax) return nullptr;
     if (caches.empty()) schedule_sweep();
-    const auto pass_on = [this](const StoreCallPtr& call, bool stable) { read_from_cluster(call, stable); };
-    return (caches[pattern] = std::make_shared<PatternCache>(link, pattern, cached_bytes, pass_on)).get();
+    const auto on_miss = [this](const StoreCallPtr& call, bool stable) { read_from_cluster(call, stable); };
+    return (caches[pattern] = std::make_shared<PatternCache>(link, pattern, cached_bytes, on_miss)).get();
   }
 
   void schedule_sweep() {
@@ -144,9 +176,12 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
 
   StoreLink link;
   StoreWaits waits{link};
+  StoreMerger merger{link.channel().loop(), std::bind_front(&Parts::pass_on, this), std::bind_front(&Parts::send, this)};
   CallId last_id = 0;
-  std::map<CallId, Open> open;
-  StoreCalls queued_writes;
+  boost::unordered_flat_map<CallId, Open> open;
+  std::vector<std::pair<CallId, Result<v1::StoreResponse>>> finished;  ///< their workers get them in the next turn
+  std::map<uint64_t, StoreCallPtr> queued_writes;  ///< by their place in the queue
+  uint64_t last_place = 0;
   size_t bytes_in_flight = 0;
   std::unordered_map<std::string, CallId> last_write_of;  ///< by key; of open writes without a reply
   std::map<CallId, StoreCalls> reads_behind;              ///< by the write that they wait for
@@ -159,7 +194,11 @@ StoreCaller::StoreCaller(Channel& channel, std::string run, uint64_t attempt, bo
 
 StoreCaller::~StoreCaller() {
   // The newest goes first, so that cancelling a write sends nothing that waits behind it.
-  while (!parts_->open.empty()) cancel(parts_->open.rbegin()->first);
+  std::vector<CallId> ids;
+  ids.reserve(parts_->open.size());
+  for (const auto& [id, entry] : parts_->open) ids.push_back(id);
+  std::ranges::sort(ids, std::greater());
+  for (const CallId id : ids) cancel(id);
 }
 
 bool StoreCaller::try_answer(const tcpstore::Message& message, std::string& out) {
@@ -197,26 +236,24 @@ CallId StoreCaller::prepare(v1::StoreRequest request, Done done) {
   call->id = ++parts_->last_id;
   call->request = std::move(request);
   call->arrived = channel().now();
-  call->finish = [parts = parts_.get(), id = call->id](Result<v1::StoreResponse> answer) { parts->finish(id, std::move(answer)); };
+  call->finish = [parts = parts_.get(), call = call.get()](Result<v1::StoreResponse> answer) { parts->finish(*call, std::move(answer)); };
   parts_->open.emplace(call->id, Parts::Open{call, std::move(done)});
-  if (is_write_without_reply(call->request.operation())) {
+  if (is_write_without_reply(call->request.operation()))
     for (const std::string& key : call->request.keys()) parts_->last_write_of[key] = call->id;
-    call->withdraw = [parts = parts_.get(), call = call.get()] { parts->end_write(*call, 0); };
-  }
   return call->id;
 }
 
 void StoreCaller::start(CallId id) {
   const StoreCallPtr call = parts_->open.at(id).call;
   if (is_store_read(call->request.operation())) parts_->read(call);
-  else if (is_queued_write(call->request)) parts_->write(call);
-  else parts_->send(call);
+  else parts_->merger.add(call);
 }
 
 void StoreCaller::cancel(CallId id) {
-  auto entry = parts_->open.extract(id);
-  if (!entry) return;
-  if (const auto withdraw = std::exchange(entry.mapped().call->withdraw, nullptr)) withdraw();
+  const StoreCallPtr call = parts_->take_open(id).call;
+  if (!call) return;
+  if (const auto withdraw = std::exchange(call->withdraw, nullptr)) withdraw();
+  parts_->release_reads_behind(*call);
 }
 
 Channel& StoreCaller::channel() const { return parts_->link.channel(); }

@@ -1,7 +1,7 @@
 // StoreCaller takes the requests of all workers behind one TCPStore port to the worker store of one attempt.
 //
-//   writes --> a queue that limits what is in flight ------------------------------------> StoreLink --> cluster
-//   reads  --> behind this port's writes of their keys --> PatternCache --> StoreWaits --> StoreLink
+//   writes --> StoreMerger --> a queue that limits what is in flight --> StoreLink
+//   reads  --> behind this port's writes of their keys --> PatternCache --> StoreMerger --> StoreWaits --> StoreLink
 //
 // A SET has no reply, so a worker may tell another one about it while it is in flight. That is why reads wait for it.
 // Each connection has a bounded number of calls, which bounds all queues here.
@@ -38,6 +38,7 @@ class StoreCaller {
   /// Returns a key whose GET is likely to bring the lease and the values that `read` lacks, if its pattern is cached.
   [[nodiscard]] std::optional<std::string> key_to_refresh(const tcpstore::ReadView& read) const;
   /// Run and attempt are filled in. No time ends it. `done` is called in a later turn of the loop, and never after cancel().
+  /// The answer to an ADD has only its `number`.
   CallId call(v1::StoreRequest request, Done done);
   /// The same in two steps, for a write that must follow another one. Reads of its keys wait for it from prepare() on.
   CallId prepare(v1::StoreRequest request, Done done);

@@ -17,7 +17,6 @@ void StoreWaits::start(StoreCalls calls) {
   wait->joined = std::move(calls);
   wait->request = wait->joined.begin()->second->request;
   wait->name = wait->request.SerializeAsString();
-  wait->member = link_.channel().endpoint();
   waits_[wait->name] = wait;
   for (const auto& [id, call] : wait->joined) adopt(wait, *call);
   wait->wait = link_.call(wait->request, [this, wait](const Result<v1::StoreResponse>& answer) {
@@ -25,6 +24,7 @@ void StoreWaits::start(StoreCalls calls) {
     for (const auto& [id, call] : std::exchange(wait->joined, {})) call->finish(answer);
     close_if_unused(wait);
   });
+  wait->member = link_.endpoint_of(wait->wait);
 }
 
 void StoreWaits::adopt(const WaitPtr& wait, StoreCall& call) {
@@ -40,7 +40,8 @@ void StoreWaits::probe(const WaitPtr& wait) {
   v1::StoreRequest request = wait->request;
   request.set_no_wait(true);
   wait->probe = link_.call(
-      std::move(request), [this, wait](const Result<v1::StoreResponse>& answer) { on_probed(wait, answer); });
+      std::move(request), [this, wait](const Result<v1::StoreResponse>& answer) { on_probed(wait, answer); },
+      wait->wait);
 }
 
 void StoreWaits::on_probed(const WaitPtr& wait, const Result<v1::StoreResponse>& answer) {
@@ -48,7 +49,7 @@ void StoreWaits::on_probed(const WaitPtr& wait, const Result<v1::StoreResponse>&
   StoreCalls probed = std::exchange(wait->probed, {});
   if (!answer.is_ok() || answer->found()) {
     for (const auto& [id, call] : probed) call->finish(answer);
-  } else if (wait->wait != 0 && !wait->member.empty() && wait->member == link_.channel().endpoint()) {
+  } else if (wait->wait != 0 && !wait->member.empty() && wait->member == link_.endpoint_of(wait->wait)) {
     wait->joined.merge(probed);
   } else {
     probed.merge(wait->arrived);

@@ -1,6 +1,5 @@
-// StoreWaits lets workers that wait for the same keys share one call to the cluster. Without it, all ranks
-// behind one port could use up the streams of the connection, and the write that they wait for could not be
-// sent.
+// StoreWaits lets workers that wait for the same keys share one call to the cluster. Without it, the member
+// would hold and answer a call for each rank behind the port.
 //
 // A worker can't simply join a wait that is under way: its answer may be on its way, and the key deleted
 // since. So a probe, sent after the worker's arrival, must first find the keys missing at the same member.

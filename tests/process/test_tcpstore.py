@@ -378,3 +378,30 @@ def test_a_read_at_an_agents_port_sees_all_sets_that_came_before_it(make_cluster
         assert writer.read(4) == b"ping" and reader.multi_get(names[-2:]) == [b"new"] * 2
     finally:
         agent.kill()
+
+
+def test_merged_adds_and_barriers_count_once_when_the_agents_member_is_killed(make_cluster):
+    cluster = make_cluster(3)
+    agent = OwnAgent(cluster.nodes, "job", "a", 1, 1)
+    try:
+        wait_for("the agent's round", lambda: in_one_round([agent]), 20)
+        clients = [TcpStoreClient(agent.port, timeout=60) for _ in range(65)]
+        counting, waiting, last = clients[:32], clients[32:64], clients[64]
+        for client in waiting:
+            client.send(BARRIER, text("b"), number(33))
+        wait_for("the arrivals", lambda: last.add("b", 0) == 32, 20)
+        member, sums = cluster.node_in_use(), []
+        for step in range(10):
+            for client in counting:
+                client.send(ADD, text("n"), number(1))
+            sums.append(counting[0].read(8))
+            if step == 5:
+                member.kill()
+            sums += [client.read(8) for client in counting[1:]]
+        assert sorted(int.from_bytes(each, "little") for each in sums) == list(range(1, 321))
+        assert waiting[0].silent(0.1)
+        last.barrier("b", 33)
+        assert [client.read(1) for client in waiting] == [b"\0"] * 32
+        assert (last.add("n", 0), last.add("b", 0)) == (320, 33)
+    finally:
+        agent.kill()

@@ -1,137 +1,14 @@
-// Agents' caches in front of a whole member, on one thread and with the time in the test's hand.
-#include <gmock/gmock.h>
-
-#include <optional>
+// Agents' caches in front of a whole member.
 #include <random>
 
-#include "client/store/store_caller.h"
 #include "client/tcpstore_proxy.h"
-#include "server/client_port/http_server.h"
-#include "server/rpc/net_loop.h"
-#include "tests/support/node_loop_support.h"
+#include "tests/client/store/agents_and_member.h"
 
 namespace rallypoint::client {
 namespace {
 
-/// The member's clock, with timers that never fire.
-class MemberTime final : public Timers {
- public:
-  explicit MemberTime(const Instant& now) : now_(now) {}
-  [[nodiscard]] Instant now() const override { return now_; }
-  std::unique_ptr<Timer> make(boost::asio::io_context&) override { return std::make_unique<Never>(); }
-
- private:
-  struct Never final : Timer {
-    void set(Instant, std::function<void()>) override {}
-    void cancel() override {}
-  };
-  const Instant& now_;
-};
-
-class StoreCaching : public testing::Test, public server::Backend {
+class StoreCaching : public AgentsAndMember {
  protected:
-  using Pending = std::shared_ptr<std::optional<std::string>>;
-  struct Agent {
-    boost::asio::io_context loop;
-    std::unique_ptr<Channel> channel;
-    std::unique_ptr<StoreCaller> store;
-    bool cut_off = false;  ///< it sends and receives nothing, but its cache can be asked
-  };
-
-  void SetUp() override {
-    ASSERT_TRUE(nodes.settle());
-    nodes.run(Duration::millis(200));
-    server::Options options;
-    options.listen_client_urls = {{"http", "127.0.0.1", 0}};
-    server::HttpLimits limits;
-    limits.clock_ticks = false;
-    http = std::make_unique<server::HttpServer>(options, *this, limits, &executor);
-    ASSERT_TRUE(http->listen().is_ok());
-    http->start();
-    for (Agent* agent : {&one, &other})
-      agent->channel = std::make_unique<Channel>(
-          agent->loop, ChannelOptions{.endpoints = {"127.0.0.1:" + std::to_string(http->port())}}, time);
-    v1::JoinRequest join;
-    join.set_run("job");
-    join.mutable_node()->set_name("a");
-    join.mutable_node()->set_incarnation(1);
-    join.mutable_node()->set_local_world_size(8);
-    join.mutable_config()->set_min_nodes(1);
-    join.mutable_config()->set_max_nodes(1);
-    join.mutable_config()->set_reconnect_ms(60'000);
-    join.mutable_config()->set_heartbeat_ms(120'000);
-    uint64_t attempt = 0;
-    call(*one.channel, kJoin, join, {}, [&](const Result<v1::JoinResponse>& answer) {
-      ASSERT_TRUE(answer.is_ok()) << answer.status();
-      attempt = answer->round().attempt();
-    });
-    run_until([&] { return attempt != 0; });
-    for (Agent* agent : {&one, &other}) {
-      agent->store = std::make_unique<StoreCaller>(*agent->channel, "job", attempt);
-      ask(*agent, v1::STORE_COUNT, {});
-    }
-  }
-  void TearDown() override { http->stop(); }
-
-  void submit(std::vector<server::Request>&& requests) override {
-    for (server::Request& each : requests) {
-      auto* called = std::get_if<server::RallyCall>(&each);
-      v1::StoreRequest request;
-      if (called == nullptr || called->kind != rendezvous::Kind::kStoreCall ||
-          !request.ParseFromString(called->message.to_string()))
-        continue;
-      ++calls;
-      if (request.operation() == v1::STORE_WAIT && !request.no_wait()) ++waits;
-      if (!is_old_member || request.operation() <= v1::STORE_ATTEMPT) continue;
-      request.set_operation(static_cast<v1::StoreOperation>(99));
-      called->message = Bytes(request.SerializeAsString());
-    }
-    nodes.node(1).post(std::move(requests));
-  }
-  [[nodiscard]] server::ClusterView cluster_view() const override { return nodes.nodes[0]->loop->view(); }
-  [[nodiscard]] uint64_t cluster_id() const override { return 77; }
-
-  void run_millis(int count) {
-    const auto poll = [](boost::asio::io_context& loop) {
-      loop.restart();
-      loop.poll();
-    };
-    for (int i = 0; i < count; ++i) {
-      for (Agent* agent : {&one, &other})
-        if (!agent->cut_off) poll(agent->loop);
-      poll(executor.context());
-      nodes.step();
-    }
-  }
-  void run_until(const std::function<bool()>& holds) {
-    for (int i = 0; i < 30'000 && !holds(); ++i) run_millis(1);
-    ASSERT_TRUE(holds());
-  }
-
-  /// The result is the answer's values in a row, or its error.
-  static Pending start(Agent& agent, v1::StoreOperation operation, const std::vector<std::string>& keys,
-                       const std::vector<std::string>& values = {}) {
-    v1::StoreRequest request;
-    request.set_operation(operation);
-    request.mutable_keys()->Add(keys.begin(), keys.end());
-    request.mutable_values()->Add(values.begin(), values.end());
-    request.set_no_wait(operation == v1::STORE_GET);
-    request.set_amount(1);
-    auto result = std::make_shared<std::optional<std::string>>();
-    agent.store->call(request, [result](const Result<v1::StoreResponse>& answer) {
-      *result = answer.is_ok() ? "" : answer.status().to_string();
-      for (int i = 0; answer.is_ok() && i < answer->values_size(); ++i) **result += answer->values(i);
-    });
-    return result;
-  }
-  std::string finish(const Pending& pending) {
-    run_until([&] { return pending->has_value(); });
-    return pending->value_or("no answer");
-  }
-  std::string ask(Agent& agent, v1::StoreOperation operation, const std::vector<std::string>& keys,
-                  const std::vector<std::string>& values = {}) {
-    return finish(start(agent, operation, keys, values));
-  }
   static std::optional<std::string> cached(Agent& agent, const std::string& key) {
     std::string out;
     if (!agent.store->try_answer({tcpstore::Op::kGet, {key}, {}, 0}, out)) return std::nullopt;
@@ -140,17 +17,9 @@ class StoreCaching : public testing::Test, public server::Backend {
   /// Sets the key to "1" and lets `one` cache it.
   void cache(const std::string& key) {
     ask(other, v1::STORE_SET, {key}, {"1"});
-    ask(one, v1::STORE_GET, std::vector<std::string>(16, key));
+    ask(one, v1::STORE_GET, std::vector<std::string>(17, key));
     ASSERT_EQ(cached(one, key), "1");
   }
-
-  server::TestNodes nodes{{1}};
-  MemberTime time{nodes.clock.now};
-  server::LoopExecutor executor;
-  std::unique_ptr<server::HttpServer> http;
-  Agent one, other;
-  int calls = 0, waits = 0;
-  bool is_old_member = false;
 };
 
 TEST_F(StoreCaching, EightRanksReadFiveHundredKeysWithAFewCalls) {
@@ -211,7 +80,7 @@ TEST_F(StoreCaching, OnlyTheFirstChangeOfAPatternIsDelayedAndAgentsHearOfItAtOnc
   EXPECT_FALSE(is_delayed("k1", "1"));
   EXPECT_TRUE(is_delayed("k1", "2"));
   EXPECT_EQ(cached(one, "k1"), std::nullopt);
-  EXPECT_EQ(ask(other, v1::STORE_GET, std::vector<std::string>(16, "k1")), std::string(16, '2'));
+  EXPECT_EQ(ask(other, v1::STORE_GET, std::vector<std::string>(17, "k1")), std::string(17, '2'));
   EXPECT_FALSE(is_delayed("k1", "3"));
 }
 
@@ -291,13 +160,6 @@ TEST_F(StoreCaching, CancelledCallsGetNoAnswerInAnyStage) {
     ask(other, v1::STORE_SET, {key + "1"}, {"v"});
     EXPECT_FALSE(open.back()->has_value());
   }
-}
-
-TEST_F(StoreCaching, APortRefusesWaitsBeforeTheyUseUpItsConnection) {
-  Pending last;
-  for (int i = 0; i <= 8500; ++i) last = start(one, v1::STORE_BARRIER, {"b"});
-  while (!last->has_value() && one.loop.poll_one() != 0) continue;
-  EXPECT_THAT(last->value_or(""), testing::HasSubstr("store=local"));
 }
 
 TEST_F(StoreCaching, APortListensWhereItIsTold) {
