@@ -5,10 +5,16 @@
 //   groups_bench WORK RANKS shared PORT...     all ranks use the port of one agent
 //   groups_bench WORK RANKS print RANK         writes what that rank sends, to compare it with torch
 //
-// WORK is gloo, gloo-switches, nccl, fill or gets. Each rank has a connection and one request at a time, and
-// checks every byte of each reply. The time runs from when all are connected. Ranks do not connect to each
-// other.
+// WORK is gloo, gloo-switches, nccl, barrier, fill or gets. Each rank has a connection and one request at a
+// time, and checks every byte of each reply. Ranks do not connect to each other. Each 8,192 ranks and their
+// agents are a process with a loopback address of its own, so that they run out of neither descriptors nor
+// ports.
+//
+// When all ranks are connected, the program prints "ready" and reads a line. Then it prints the seconds until
+// the last rank has finished, the CPU seconds of the ranks, and those of the agents.
 #include <sys/epoll.h>
+#include <sys/prctl.h>
+#include <sys/socket.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -17,7 +23,8 @@
 #include <boost/asio/ip/tcp.hpp>
 #include <boost/asio/read.hpp>
 #include <boost/asio/write.hpp>
-#include <chrono>
+#include <csignal>
+#include <ctime>
 #include <deque>
 #include <iostream>
 #include <optional>
@@ -32,11 +39,12 @@ namespace {
 namespace asio = boost::asio;
 
 constexpr size_t kRanksPerNode = 8;
+constexpr size_t kRanksPerProcess = 8192;
 constexpr size_t kGlooAddressBytes = 154;  ///< with a host name of two letters
 constexpr size_t kGlooBatchKeys = 128;
 constexpr size_t kNcclGroups = 32;
 constexpr size_t kNcclIdBytes = 128;
-constexpr char kSet = 1, kGet = 3, kAdd = 4, kWait = 6, kMultiGet = 10;
+constexpr char kSet = 1, kGet = 3, kAdd = 4, kWait = 6, kMultiGet = 10, kBarrier = 18;
 
 std::string number(uint64_t value) {
   std::string out;
@@ -102,6 +110,12 @@ std::vector<Script> nccl_scripts(size_t ranks) {
   return scripts;
 }
 
+/// All ranks meet at one barrier.
+std::vector<Script> barrier_scripts(size_t ranks) {
+  const Step step{kBarrier + text("/barrier") + number(ranks), std::string(1, '\0')};
+  return {ranks, Script{"", std::make_shared<std::vector<Step>>(1, step)}};
+}
+
 /// All ranks set a gloo address of full size, and the ranks of the first node read all of them.
 std::vector<Script> fill_scripts(size_t ranks) {
   std::vector<Script> scripts = gloo_scripts(ranks, false);
@@ -120,6 +134,7 @@ std::vector<Script> get_scripts(size_t ranks) {
 
 std::vector<Script> scripts_of(const std::string& work, size_t ranks) {
   if (work == "nccl") return nccl_scripts(ranks);
+  if (work == "barrier") return barrier_scripts(ranks);
   if (work == "fill") return fill_scripts(ranks);
   if (work == "gets") return get_scripts(ranks);
   return gloo_scripts(ranks, work == "gloo-switches");
@@ -127,9 +142,14 @@ std::vector<Script> scripts_of(const std::string& work, size_t ranks) {
 
 class SimulatedRank {
  public:
-  SimulatedRank(asio::io_context& context, uint16_t port, const Script& script) : script_(script) {
-    asio::ip::tcp::socket socket(context);
-    socket.connect({asio::ip::address_v4::loopback(), port});
+  SimulatedRank(asio::io_context& context, const asio::ip::address& own, const asio::ip::tcp::endpoint& store,
+                const Script& script)
+      : script_(script) {
+    asio::ip::tcp::socket socket(context, asio::ip::tcp::v4());
+    // Otherwise bind() would take a port that no other connection can share.
+    socket.set_option(asio::detail::socket_option::boolean<IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT>(true));
+    socket.bind({own, 0});
+    socket.connect(store);
     socket.set_option(asio::ip::tcp::no_delay(true));
     asio::write(socket, asio::buffer("\x00\xce\xf7\x85\x3c\x0dping", 10));
     std::array<char, 4> pong{};
@@ -168,17 +188,32 @@ class SimulatedRank {
   size_t received_ = 0;  ///< bytes of the current reply
 };
 
-/// Returns the seconds until the last rank has finished.
-double form_groups(const std::vector<Script>& scripts, const std::vector<uint16_t>& ports) {
-  asio::io_context context;
-  std::deque<SimulatedRank> ranks;
-  const int poller = epoll_create1(0);
-  for (size_t i = 0; i < scripts.size(); ++i) {
-    SimulatedRank& rank = ranks.emplace_back(context, ports[i / kRanksPerNode % ports.size()], scripts[i]);
-    epoll_event event{EPOLLIN, {&rank}};
-    epoll_ctl(poller, EPOLL_CTL_ADD, rank.socket(), &event);
+/// The parent and a process of ranks tell each other numbers. If one fails, so does the other.
+class Pipe {
+ public:
+  explicit Pipe(int socket) : socket_(socket) {}
+  void tell(double number) const {
+    RALLY_CHECK(::write(socket_, &number, sizeof number) == sizeof number, "errno", errno);
   }
-  const auto start = std::chrono::steady_clock::now();
+  [[nodiscard]] double hear() const {
+    double number = 0;
+    RALLY_CHECK(::read(socket_, &number, sizeof number) == sizeof number, "a process has ended; errno",
+                errno);
+    return number;
+  }
+
+ private:
+  int socket_;
+};
+
+double seconds_of(clockid_t clock) {
+  timespec time{};
+  clock_gettime(clock, &time);
+  return static_cast<double>(time.tv_sec) + static_cast<double>(time.tv_nsec) / 1e9;
+}
+
+/// Returns when the last rank has finished.
+void form_groups(const std::deque<SimulatedRank>& ranks, int poller) {
   for (const SimulatedRank& rank : ranks) rank.start();
   std::string buffer(128 << 10, '\0');
   std::array<epoll_event, 256> events{};
@@ -188,13 +223,82 @@ double form_groups(const std::vector<Script>& scripts, const std::vector<uint16_
     for (int i = 0; i < ready; ++i)
       if (static_cast<SimulatedRank*>(events[i].data.ptr)->receive(buffer)) ++finished;
   }
-  return std::chrono::duration<double>(std::chrono::steady_clock::now() - start).count();
+}
+
+/// Simulates the ranks from `first` on. They use the port that the parent tells, or else agents of their own.
+[[noreturn]] void run_ranks(const std::vector<Script>& scripts, size_t first,
+                            const std::vector<uint16_t>& members, Pipe parent) {
+  const auto nodes_of = [](size_t ranks) { return (ranks + kRanksPerNode - 1) / kRanksPerNode; };
+  const size_t count = std::min(kRanksPerProcess, scripts.size() - first);
+  const asio::ip::address_v4 loopback = asio::ip::address_v4::loopback();
+  const asio::ip::address_v4 own(loopback.to_uint() + 1 + static_cast<uint32_t>(first / kRanksPerProcess));
+  std::vector<uint16_t> ports = {static_cast<uint16_t>(parent.hear())};
+  std::optional<Agents> agents;
+  if (ports[0] == 0) {
+    const Agents::Part part{nodes_of(first), nodes_of(scripts.size()), own.to_string()};
+    ports = agents.emplace(members, "groups", nodes_of(count), part).ports();
+  }
+  asio::io_context context;
+  std::deque<SimulatedRank> ranks;
+  const int poller = epoll_create1(0);
+  for (size_t i = 0; i < count; ++i) {
+    const asio::ip::tcp::endpoint store(agents ? own : loopback, ports[i / kRanksPerNode % ports.size()]);
+    SimulatedRank& rank = ranks.emplace_back(context, own, store, scripts[first + i]);
+    epoll_event event{EPOLLIN, {&rank}};
+    epoll_ctl(poller, EPOLL_CTL_ADD, rank.socket(), &event);
+  }
+  parent.tell(0);
+  (void)parent.hear();
+  const double thread_before = seconds_of(CLOCK_THREAD_CPUTIME_ID);
+  const double process_before = seconds_of(CLOCK_PROCESS_CPUTIME_ID);
+  form_groups(ranks, poller);
+  const double ranks_seconds = seconds_of(CLOCK_THREAD_CPUTIME_ID) - thread_before;
+  parent.tell(ranks_seconds);
+  parent.tell(seconds_of(CLOCK_PROCESS_CPUTIME_ID) - process_before - ranks_seconds);
+  // If these agents left now, they would end the round of the others.
+  while (true) pause();
+}
+
+void measure(const std::vector<Script>& scripts, const std::string& mode,
+             const std::vector<uint16_t>& ports) {
+  std::vector<Pipe> children;
+  for (size_t first = 0; first < scripts.size(); first += kRanksPerProcess) {
+    std::array<int, 2> ends{};
+    RALLY_CHECK(socketpair(AF_UNIX, SOCK_SEQPACKET, 0, ends.data()) == 0, "errno", errno);
+    const pid_t child = fork();
+    RALLY_CHECK(child >= 0, "errno", errno);
+    if (child == 0) {
+      prctl(PR_SET_PDEATHSIG, SIGKILL);
+      close(ends[0]);
+      run_ranks(scripts, first, ports, Pipe(ends[1]));
+    }
+    close(ends[1]);
+    children.emplace_back(ends[0]);
+  }
+  std::optional<Agents> shared;
+  uint16_t port = mode == "server" ? ports[0] : 0;
+  if (mode == "shared") port = shared.emplace(ports, "groups", 1).ports()[0];
+  for (const Pipe& child : children) child.tell(port);
+  for (const Pipe& child : children) (void)child.hear();
+  std::cout << "ready" << std::endl;
+  std::cin.get();
+  const double start = seconds_of(CLOCK_MONOTONIC), own_before = seconds_of(CLOCK_PROCESS_CPUTIME_ID);
+  for (const Pipe& child : children) child.tell(0);
+  double ranks_seconds = 0, agents_seconds = 0;
+  for (const Pipe& child : children) {
+    ranks_seconds += child.hear();
+    agents_seconds += child.hear();
+  }
+  std::cout << seconds_of(CLOCK_MONOTONIC) - start << " " << ranks_seconds << " "
+            << agents_seconds + seconds_of(CLOCK_PROCESS_CPUTIME_ID) - own_before << std::endl;
+  _exit(0);  // freeing the caches of the agents takes seconds
 }
 
 int run(const std::vector<std::string>& arguments) {
   if (arguments.size() < 4) {
-    std::cerr << "usage: groups_bench gloo|gloo-switches|nccl|fill|gets RANKS server|agents|shared|print "
-                 "NUMBER...\n";
+    std::cerr
+        << "usage: groups_bench gloo|gloo-switches|nccl|barrier|fill|gets RANKS server|agents|shared|print "
+           "NUMBER...\n";
     return 2;
   }
   const std::string &work = arguments[0], &mode = arguments[2];
@@ -209,13 +313,8 @@ int run(const std::vector<std::string>& arguments) {
   std::vector<uint16_t> ports;
   for (size_t i = 3; i < arguments.size(); ++i)
     ports.push_back(static_cast<uint16_t>(std::stoul(arguments[i])));
-  std::optional<Agents> agents;
-  if (mode != "server") {
-    const size_t nodes = mode == "shared" ? 1 : (ranks + kRanksPerNode - 1) / kRanksPerNode;
-    ports = agents.emplace(ports, "groups", nodes).ports();
-  }
-  std::cout << form_groups(scripts, ports) << std::endl;
-  _exit(0);  // freeing the caches of a thousand agents takes seconds
+  measure(scripts, mode, ports);
+  return 0;
 }
 
 }  // namespace

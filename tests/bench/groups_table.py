@@ -1,7 +1,8 @@
 #!/usr/bin/python3
 """Measures the store traffic of forming process groups: through agents' ports, and on PyTorch's own server.
 
-    RALLYPOINT_TORCH_PYTHON=venv/bin/python tests/bench/groups_table.py      # the four rows
+    RALLYPOINT_TORCH_PYTHON=venv/bin/python tests/bench/groups_table.py      # the five rows
+    ... groups_table.py --rows nccl:8192,nccl:100000 --details               # also CPU times and calls
     ... groups_table.py --all                                                # also the cells that take minutes
     ... groups_table.py --rows gloo:512,nccl:1024
     ... groups_table.py --rows gets:1      # 1,000 get() calls of one key, so seconds are milliseconds per call
@@ -10,6 +11,8 @@
 The ranks are simulated (groups_bench.cc), 8 per node. Three members with fsync, all agents and all ranks share this
 machine. First, three real ranks form a gloo group, and their requests must equal those of simulated ranks.
 NCCL's requests are not recorded: one id for each of 32 groups. Gloo's batch of 128 keys is from its source.
+Without a PyTorch, that comparison and the columns of its server are left out. One port for all ranks needs as many
+file descriptors, so such a cell stays empty if 'ulimit -Hn' is too low.
 
 "Switches" are two variables that the plug-in sets for gloo. They help PyTorch's server too, so compare columns with
 equal switches. From 1,024 ranks on the plug-in also sets TORCH_GLOO_LAZY_INIT, with which a rank reads only the
@@ -18,16 +21,20 @@ addresses that it uses. The table measures the harder case, in which every rank 
 import argparse
 import os
 import pathlib
+import re
 import resource
 import socket
 import struct
 import subprocess
 import sys
+import urllib.request
+from collections.abc import Callable
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 from cluster import REPOSITORY, Cluster, find_release
 
-WORKS = ("gloo", "nccl", "gets", "fill")
+WORKS = ("gloo", "nccl", "barrier", "gets", "fill")
+RANKS_PER_PROCESS = 8192  # of groups_bench
 SWITCHES = {"GLOO_ENABLE_STORE_V2_API": "1", "GLOO_ENABLE_RANK_AS_SEQUENCE_NUMBER": "1"}
 # Title, mode of groups_bench, with switches, the most gloo ranks without and with --all.
 COLUMNS = [
@@ -84,18 +91,44 @@ def compare_with_torch(options: argparse.Namespace) -> None:
     print("Three simulated gloo ranks send the same requests as real ones. NCCL's requests are modelled.\n")
 
 
-def measure(options: argparse.Namespace, work: str, ranks: int, mode: str) -> float:
-    def run(ports: list[int]) -> float:
-        return float(subprocess.check_output([options.program, work, str(ranks), mode, *map(str, ports)]))
+def cpu_seconds(pid: int) -> float:
+    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def store_calls(cluster: Cluster) -> int:
+    pages = [urllib.request.urlopen(f"http://127.0.0.1:{node.client_port}/metrics").read().decode()
+             for node in cluster.nodes]
+    counts = re.findall(r'^grpc_server_started_total{.*"Call".*} (\S+)$', "\n".join(pages), re.MULTILINE)
+    return round(sum(map(float, counts)))
+
+
+def measure(options: argparse.Namespace, work: str, ranks: int, mode: str) -> str:
+    def run(ports: list[int], server_use: Callable[[], tuple[float, int]]) -> str:
+        """`server_use` returns the CPU seconds and the calls of the members, or of PyTorch's server."""
+        command = [options.program, work, str(ranks), mode, *map(str, ports)]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:
+            assert program.stdout is not None
+            program.stdout.readline()
+            cpu_before, calls_before = server_use()
+            figures = program.communicate("\n")[0].split()
+        if program.returncode != 0:
+            raise SystemExit(f"{' '.join(command)} has failed")
+        cpu, calls = server_use()
+        seconds, ranks_cpu, agents_cpu = map(float, figures)
+        details = f" (CPU: ranks {ranks_cpu:.2f}, agents {agents_cpu:.2f}, servers {cpu - cpu_before:.2f}"
+        details += f"; {calls - calls_before:,} calls)" if mode != "server" else ")"
+        return f"{seconds:.3g} s" + (details if options.details else "")
 
     if mode != "server":
         with Cluster(3, binary=options.binary) as cluster:
-            return run([node.client_port for node in cluster.nodes])
+            return run([node.client_port for node in cluster.nodes],
+                       lambda: (sum(node.cpu_seconds() for node in cluster.nodes), store_calls(cluster)))
     command = [options.python, "-c", TORCH_SERVER]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
         try:
             assert server.stdout is not None
-            return run([int(server.stdout.readline())])
+            return run([int(server.stdout.readline())], lambda: (cpu_seconds(server.pid), 0))
         finally:
             server.kill()
 
@@ -109,22 +142,26 @@ def parse_rows(text: str) -> list[tuple[str, int]]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rows", type=parse_rows, default="gloo:256,gloo:1024,gloo:8192,nccl:8192")
+    parser.add_argument("--rows", type=parse_rows, default="gloo:256,gloo:1024,gloo:8192,nccl:8192,nccl:100000")
     parser.add_argument("--all", action="store_true", help="also measure the slow cells")
+    parser.add_argument("--details", action="store_true", help="also show CPU seconds and calls to the members")
     parser.add_argument("--python", default=os.environ.get("RALLYPOINT_TORCH_PYTHON"), help="one with PyTorch 2.16")
     parser.add_argument("--binary", help="of the members; default: the release build")
     parser.add_argument("--program", default=str(REPOSITORY / "build/release/tests/groups_bench"))
     options = parser.parse_args()
-    if not options.python:
-        parser.error("name a Python with PyTorch 2.16, by --python or RALLYPOINT_TORCH_PYTHON")
     options.binary = options.binary or find_release()
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    needed = max(ranks for _, ranks in options.rows) * 19 // 8 + 100  # two for a rank, three for an agent
+    most = max(ranks for _, ranks in options.rows)
+    # A process has two for a rank and two for an agent. A member may get all agents.
+    needed = max(min(most, RANKS_PER_PROCESS) * 18 // 8, most // 8) + 100
     if limit < needed:
         parser.error(f"these rows need {needed} file descriptors, and 'ulimit -Hn' is {limit}")
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
 
-    compare_with_torch(options)
+    if options.python:
+        compare_with_torch(options)
+    else:
+        print("For PyTorch's server, name a Python with PyTorch 2.16 by --python or RALLYPOINT_TORCH_PYTHON.\n")
     print("| work | " + " | ".join(column[0] for column in COLUMNS) + " |\n" + "|---" * (len(COLUMNS) + 1) + "|")
     for work, ranks in options.rows:
         cells = []
@@ -133,8 +170,9 @@ def main() -> None:
                 wanted = not switches  # the switches are gloo's alone
             else:
                 wanted = ranks <= (ranks_max_of_all if options.all else ranks_max)
+            wanted &= (mode != "server" or bool(options.python)) and (mode == "agents" or ranks + 100 <= limit)
             variant = "gloo-switches" if work == "gloo" and switches else work
-            cells.append(f"{measure(options, variant, ranks, mode):.3g} s" if wanted else "-")
+            cells.append(measure(options, variant, ranks, mode) if wanted else "-")
         print(f"| {work}, {ranks:,} ranks | " + " | ".join(cells) + " |", flush=True)
 
 

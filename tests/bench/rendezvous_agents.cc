@@ -17,7 +17,7 @@ using client::TcpStoreProxy;
 
 class Agent {
  public:
-  Agent(boost::asio::io_context& loop, const client::ChannelOptions& options, const RendezvousClient::Settings& settings, std::function<void()> on_joined)
+  Agent(boost::asio::io_context& loop, const client::ChannelOptions& options, const RendezvousClient::Settings& settings, const std::string& host, std::function<void()> on_joined)
       : channel_(loop, RendezvousClient::options_for(options)), on_joined_(std::move(on_joined)),
         client_(channel_, settings, [this](const RendezvousClient::News& news) {
           RALLY_CHECK(news.what == RendezvousClient::News::What::kJoined, "news of another kind:", news.text);
@@ -26,6 +26,7 @@ class Agent {
         }) {
     TcpStoreProxy::Settings store;
     store.run = settings.run;
+    store.host = host;
     auto proxy = TcpStoreProxy::listen(channel_, std::move(store));
     RALLY_CHECK(proxy.is_ok(), "because", proxy.status().to_string());
     proxy_ = std::move(*proxy);
@@ -51,20 +52,21 @@ struct Agents::Parts {
   std::vector<std::thread> threads;
 };
 
-Agents::Agents(const std::vector<uint16_t>& members, const std::string& run, size_t count) : parts_(std::make_unique<Parts>()) {
+Agents::Agents(const std::vector<uint16_t>& members, const std::string& run, size_t count, const Part& part) : parts_(std::make_unique<Parts>()) {
   client::ChannelOptions options;
   options.endpoints.clear();
   for (const uint16_t port : members) options.endpoints.push_back("127.0.0.1:" + std::to_string(port));
   RendezvousClient::Settings settings;
   settings.run = run;
-  settings.config.set_min_nodes(static_cast<uint32_t>(count));
-  settings.config.set_max_nodes(static_cast<uint32_t>(count));
+  const auto total = static_cast<uint32_t>(part.total != 0 ? part.total : count);
+  settings.config.set_min_nodes(total);
+  settings.config.set_max_nodes(total);
   settings.node.set_address("127.0.0.1");
   settings.node.set_local_world_size(8);
   for (size_t i = 0; i < count; ++i) {
-    settings.node.set_name("machine" + std::to_string(i));
+    settings.node.set_name("machine" + std::to_string(part.first + i));
     settings.node.set_incarnation(RendezvousClient::new_incarnation());
-    parts_->agents.push_back(std::make_unique<Agent>(parts_->loops[i % parts_->loops.size()], options, settings, [this, count] {
+    parts_->agents.push_back(std::make_unique<Agent>(parts_->loops[i % parts_->loops.size()], options, settings, part.host, [this, count] {
       if (++parts_->joined == count) parts_->all_joined.set_value();
     }));
   }
