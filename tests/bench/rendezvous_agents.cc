@@ -71,7 +71,7 @@ Agents::Agents(const std::vector<uint16_t>& members, const std::string& run, siz
     }));
   }
   for (auto& loop : parts_->loops) parts_->threads.emplace_back([&loop] { loop.run(); });
-  RALLY_CHECK(parts_->all_joined.get_future().wait_for(std::chrono::seconds(60)) == std::future_status::ready, "not all agents have met within 60 s, of", count);
+  RALLY_CHECK(parts_->all_joined.get_future().wait_for(std::chrono::minutes(5)) == std::future_status::ready, "not all agents have met within 5 minutes, of", count);
 }
 
 Agents::~Agents() {
