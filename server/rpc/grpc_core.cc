@@ -16,6 +16,16 @@ namespace {
 /// An open call keeps no larger buffer from its last request.
 constexpr size_t kKeptInputBytes = 4 << 10;
 
+/// Appends to a half-received message. Its length is known, so the buffer grows in few steps, which each copy it. The length
+/// is only a claim, so the buffer stays in proportion to what has arrived.
+void append_input(std::string& input, std::string_view bytes) {
+  constexpr size_t kGrowthMax = 8;
+  const size_t needed = input.size() + bytes.size();
+  if (needed > input.capacity() && input.size() >= 5)
+    input.reserve(std::max(needed, std::min(kGrowthMax * needed, size_t{5} + big_endian_at<uint32_t>(input, 1))));
+  input.append(bytes);
+}
+
 /// "application/grpc", or that with a suffix (+proto) or parameters, and not merely something that begins so.
 bool is_grpc_type(std::string_view value) {
   constexpr std::string_view kType = "application/grpc";
@@ -251,7 +261,7 @@ int GrpcCore::data(int32_t stream, std::string_view bytes) {
     if (!call->half_closed_) http_of(*call).take_body(bytes);
     return 0;
   }
-  call->in_.append(bytes);
+  append_input(call->in_, bytes);
   // A stream waits only for its own reader, so that unread watches delay no other call.
   const bool is_stream = call->method_->server_streams;
   if (call->held_ || (is_stream ? call->backed_up_ && stream_high_water(account_) == kRpcStreamEarlyHighWater : must_wait(*call))) {

@@ -51,7 +51,7 @@ Http2Session::~Http2Session() {
 void Http2Session::start() {
   deadline_tick_ = loop_.tick_after(loop_.limits().header_timeout);  // for the client's settings
   quiet_since_tick_ = loop_.tick();
-  take(std::exchange(received_, {}));
+  take_received();
   loop_.watch(socket_, *this);
   if (tls_ && tls_->has_input()) read_later();
 }
@@ -88,7 +88,7 @@ void Http2Session::read() {
   if (!lingering_ && !received_.empty()) {
     if (core_.pause_if_too_fast()) return;  // until the timer
     quiet_since_tick_ = loop_.tick();
-    take(std::exchange(received_, {}));
+    take_received();
     return read_later();
   }
   const std::span<char> buffer = loop_.read_buffer();
@@ -107,7 +107,7 @@ void Http2Session::read() {
     const bool seldom = std::exchange(quiet_since_tick_, loop_.tick()) != loop_.tick();
     pinged_ = false;
     if (rests_ && seldom && written_ == output_.size() && is_ping(input)) answer_ping(input);
-    else take(input);
+    else received_ = Bytes::copy_of(take(input));
   }
   if (bytes == buffer.size() || input_ends_ || tls_has_more) read_later();  // there may be more, and no event will tell of it
   else if (received_.empty()) pacer_.on_drained();
@@ -153,10 +153,15 @@ std::string_view Http2Session::parse(std::string_view bytes) {
   return bytes;
 }
 
-void Http2Session::take(std::string_view bytes) {
+void Http2Session::take_received() {
+  const size_t left = take(received_.view()).size();
+  received_ = left == 0 ? Bytes() : received_.slice(received_.size() - left, left);
+}
+
+std::string_view Http2Session::take(std::string_view bytes) {
   const uint64_t pings = core_.pings();
-  received_ = parse(bytes);
-  input_stall_.on_sent(bytes.size() - received_.size(), account_->used(Pool::kReceiving));
+  const std::string_view rest = parse(bytes);
+  input_stall_.on_sent(bytes.size() - rest.size(), account_->used(Pool::kReceiving));
   // gRPC pings along with large answers too, and waits for that.
   const bool only_pings = core_.pings() != pings && core_.requests() == counted_requests_ && core_.holds();
   if (only_pings) loop_.took_ping();
@@ -166,7 +171,8 @@ void Http2Session::take(std::string_view bytes) {
   counted_requests_ = core_.requests();
   if (core_.greeted() && !write_waiting_) deadline_tick_ = 0;
   post_flush();
-  if (!received_.empty()) read_later();
+  if (!rest.empty()) read_later();
+  return rest;
 }
 
 void Http2Session::post_flush() {

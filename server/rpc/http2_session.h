@@ -49,7 +49,9 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   void read();
   void read_later();
   void answer_ping(std::string_view ping);
-  void take(std::string_view bytes);
+  /// Returns the rest that must wait for the next turn.
+  std::string_view take(std::string_view bytes);
+  void take_received();
   /// Parses as much as one turn allows, and returns the rest.
   std::string_view parse(std::string_view bytes);
   /// Ends all calls with Unavailable, and closes.
@@ -83,7 +85,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   uint64_t deadline_tick_ = 0;  ///< of the greeting, or of a write that makes no progress; 0 = none
   uint64_t counted_requests_ = 0;
   size_t lingered_bytes_ = 0;
-  std::string received_;  ///< read from the socket, and waits for the next turn
+  Bytes received_;  ///< read from the socket, and waits for the next turn
   uint64_t submitted_ = 0;  ///< its part of NetLoop::submitted()
   Instant write_resumes_at_;  ///< the end of the newest pause of write_later()
   InputPacer pacer_;
