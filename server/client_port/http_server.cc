@@ -15,6 +15,7 @@
 #include "server/api/rally/services.h"
 #include "server/api/services.h"
 #include "server/api/v3/services.h"
+#include "server/client_port/loop_group.h"
 #include "server/console/pages.h"
 #include "server/obs/logging.h"
 #include "server/rpc/client_table.h"
@@ -77,6 +78,7 @@ struct HttpServer::Parts {
   std::list<Service> services;
   MemberTls tls;
   Handshaker handshaker{{.threads = std::min(planned_threads(options), 8U)}};  // of loops[0]'s thread
+  LoopGroup group;
   std::vector<std::thread> threads;
   size_t next_loop = 0;  // of loops[0]'s thread, like the next
   LogInterval refusal_log;
@@ -238,13 +240,14 @@ void HttpServer::start() {
   // A member without an identity closes its connections when it joins, and PyTorch's TCPStore client does not connect again.
   for (size_t i = 0; i < parts.listeners.size(); ++i)
     parts.listeners[i]->start([&parts, i] { return i < parts.http_listeners || parts.backend.cluster_id() != 0; });
-  if (parts.shared != nullptr) return parts.loops.front()->start_shared();
+  for (auto& loop : parts.loops) loop->start();
+  if (parts.shared != nullptr) return;
   // Signals are for the main thread: a new thread inherits the mask of the one that makes it.
   sigset_t all, before;
   sigfillset(&all);
   pthread_sigmask(SIG_SETMASK, &all, &before);
   for (size_t i = 0; i < parts.loops.size(); ++i) {
-    parts.threads.emplace_back([loop = parts.loops[i].get()] { loop->run(); });
+    parts.threads.emplace_back([&parts, i] { parts.group.run(*parts.loops[i]); });
     pthread_setname_np(parts.threads.back().native_handle(), ("net" + std::to_string(i)).c_str());
   }
   pthread_sigmask(SIG_SETMASK, &before, nullptr);

@@ -31,9 +31,17 @@ NetLoop::~NetLoop() {
   stop_all();
 }
 
-void NetLoop::run() {
-  arm_tick();
-  context().run();
+void NetLoop::start() { arm_tick(); }
+
+bool NetLoop::serve_ready(std::vector<Request>& requests) {
+  constexpr int kEventsPerRound = 32;  // Further ones wait until the other loops have had their turn.
+  int events = 0;
+  keeps_requests_ = true;
+  while (events < kEventsPerRound && context().poll_one() != 0) ++events;
+  keeps_requests_ = false;
+  for (Request& request : requests_) requests.push_back(std::move(request));
+  requests_.clear();
+  return events == kEventsPerRound;
 }
 
 void NetLoop::stop() {
@@ -44,8 +52,6 @@ void NetLoop::stop() {
     context().stop();
   });
 }
-
-void NetLoop::start_shared() { arm_tick(); }
 
 void NetLoop::stop_shared() {
   stopping_ = true;
@@ -76,6 +82,7 @@ void NetLoop::drain() {
   for (Reply& reply : replies) {
     Connection* const connection = open_at(reply.token & kSlotMask);
     if (connection == nullptr) continue;  // the client has gone
+    answers_ += reply.final ? 1 : 0;
     const Charge until_queued = std::move(reply.charge);
     connection->on_reply(std::move(reply));
     if (!std::exchange(connection->resume_pending_, true)) to_resume_.push_back(connection);
@@ -129,7 +136,7 @@ void NetLoop::end_aside() {
 void NetLoop::submit(Request&& request) {
   // The first request of a round posts the flush: it runs behind the sockets that are ready in the same round, and
   // their requests go along.
-  if (requests_.empty()) post([this] { flush_requests(); });
+  if (requests_.empty() && !keeps_requests_) post([this] { flush_requests(); });
   requests_.push_back(std::move(request));
   ++submitted_;
 }

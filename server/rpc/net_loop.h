@@ -2,8 +2,8 @@
 // request that was parsed in one round of the loop goes to the backend in one submit(), every reply that came in one
 // deliver() is encoded first and then flushed with one write per connection. Alone, a request pays nothing for this.
 //
-// deliver(), stop() and post-like calls are thread safe; everything else belongs to the loop's thread. That is its own, or,
-// on few cores, the one whose rounds it shares (server/node/shared_loop.h).
+// deliver(), stop() and post-like calls are thread safe; everything else belongs to the loop's thread. That is its own,
+// another loop's (server/client_port/loop_group.h), or, on few cores, the one whose rounds it shares (server/node/shared_loop.h).
 // It never waits for the backend and never blocks on a socket.
 #pragma once
 
@@ -39,12 +39,17 @@ class NetLoop final : public ReplySink {
           LoopExecutor* shared = nullptr);
   ~NetLoop() override;
 
-  /// Serves until stop(); the body of the loop's thread.
-  void run();
-  /// Closes everything and makes run() return. Thread safe.
+  /// Call this before the loop's thread begins.
+  void start();
+  /// Waits for one event, and serves it. Returns false after stop().
+  bool serve_next() { return context().run_one() != 0; }
+  /// Serves some events without waiting, and appends their requests for the caller to submit. Returns true if more may be ready.
+  bool serve_ready(std::vector<Request>& requests);
+  /// How many calls the backend has ended since the last time.
+  size_t take_answer_count() { return std::exchange(answers_, 0); }
+  /// Closes everything. Thread safe.
   void stop();
-  /// In place of these two where the context is shared: before its thread begins, and after it has ended.
-  void start_shared();
+  /// In place of stop() where the context is shared, after its thread has ended.
   void stop_shared();
 
   void deliver(std::vector<Reply>&& replies) override;
@@ -139,6 +144,8 @@ class NetLoop final : public ReplySink {
   std::string scratch_;
   std::array<char, 64 << 10> read_buffer_;
   bool stopping_ = false;
+  bool keeps_requests_ = false;  // within serve_ready()
+  size_t answers_ = 0;
   struct SideThread {
     Mailbox<std::function<void()>> work;  ///< an empty function ends the thread
     std::thread thread;                   ///< once there is work
