@@ -4,7 +4,8 @@
 // GatherPolicy says when. A connection never changes its loop; the whole loop changes its thread.
 //
 //              +-- several answers at once, and no thread gathers --> gathers --+
-//   own thread-+                                                                +-- policy, stop --> own thread
+//   own thread-+                                                                +-- policy, stop --> own
+//   thread
 //              +-- any event while another thread gathers ----------> is lent --+
 //
 // Only one thread at a time runs a loop, and mutex_ orders the changes. HttpServer owns the group.
