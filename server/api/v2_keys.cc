@@ -56,7 +56,7 @@ void V2KeysHandler::on_reply(Reply&& reply, Responder& responder) const {
     if (!responder.is_streaming()) {
       ResponseHead head(http_status(**event), kJson);
       add_indexes(head, reply);
-      if (!reply.encoded.empty()) return responder.respond_shared(head, reply.encoded);  // a long read: the event has no children
+      if (!reply.encoded.empty()) return responder.respond_shared(head, reply.encoded, reply.is_exclusive);  // a long read: the event has no children
       return responder.respond(head, encode_write_answer(**event));
     }
     if (reply.encoded.empty()) {

@@ -350,6 +350,7 @@ struct Reply {
   uint64_t raft_term = 0;
   bool registered = false;  ///< the watch stands: send the headers now, the body follows
   bool final = true;        ///< nothing follows for this token
+  bool is_exclusive = false;  ///< its Bytes are a string that nothing else refers to; see OutputQueue::append()
   /// The event's JSON line if somebody has already encoded it (shared between watchers); empty = not encoded yet.
   Bytes encoded;
   Charge charge;  ///< of a large answer, until its connection has queued it

@@ -3,6 +3,8 @@
 //
 //   - Small messages pass. Only a connection that piles them up is stopped.
 //   - A connection above its share waits. The rest of what it holds does not count against the others.
+//   - One long answer that a connection is reading counts for neither its share nor the pool, so it delays no
+//     other message. Such answers and all that is above the shares get half of the member's memory.
 //   - Above half of a pool, stalled connections end. Above three quarters, large requests are refused and
 //     large answers wait. The last quarter is for connections that hold little.
 //
@@ -47,6 +49,7 @@ class MemoryPools : public std::enable_shared_from_this<MemoryPools> {
   struct alignas(64) Balance {
     MemoryPools* pools = nullptr;
     Counts bytes;
+    std::atomic<int64_t> long_answer_bytes = 0;  ///< Not in `bytes`. See Charge::set_while_read().
   };
 
   Counts within_shares_, above_shares_;
@@ -67,6 +70,13 @@ class Account {
   [[nodiscard]] size_t used(Pool pool) const { return balance_ ? balance_->bytes.at(pool) : 0; }
   [[nodiscard]] size_t share(Pool pool) const { return balance_ ? plan()[pool].share_bytes : SIZE_MAX / 2; }
   [[nodiscard]] bool is_above_share(Pool pool) const { return used(pool) >= share(pool); }
+  /// All its answers, with the long one.
+  [[nodiscard]] size_t unread_bytes() const { return used(Pool::kAnswers) + long_answer_bytes(); }
+  /// The unread answers of this connection or of all, whichever keeps its next large answer waiting.
+  [[nodiscard]] size_t blocking_bytes() const {
+    return !balance_ || is_above_share(Pool::kAnswers) ? unread_bytes()
+                                                       : balance_->pools->used(Pool::kAnswers);
+  }
   /// True if a connection that holds this much may use the last quarter of the pool.
   [[nodiscard]] bool is_little(Pool pool, size_t bytes) const { return bytes < share(pool) / 16; }
   /// Then even small messages wait.
@@ -88,7 +98,7 @@ class Account {
   [[nodiscard]] size_t excess(Pool pool) const {
     const size_t half = balance_ ? plan()[pool].bytes / 2 : 0;
     const size_t of_pool = std::max(total(pool), half) - half;
-    if (!is_above_share(pool)) return of_pool;
+    if (!is_above_share(pool) && (pool != Pool::kAnswers || long_answer_bytes() == 0)) return of_pool;
     // Otherwise one unread answer could make can_hold_answer() false for ever.
     const size_t quarter = plan().total_bytes / 4;
     return of_pool + std::max(balance_->pools->above_shares_.at(pool), quarter) - quarter;
@@ -98,6 +108,10 @@ class Account {
     return bytes < share(Pool::kAnswers) ||
            bytes + balance_->pools->above_shares_.at(Pool::kAnswers) < plan().total_bytes / 2;
   }
+  /// From this size on, can_hold_answer() is never true.
+  [[nodiscard]] size_t answer_bytes_max() const {
+    return std::max(share(Pool::kAnswers), balance_ ? plan().total_bytes / 2 : 0);
+  }
   /// Use the order only for lookups, because it differs from run to run.
   friend auto operator<=>(const Account&, const Account&) = default;
 
@@ -105,6 +119,11 @@ class Account {
   friend class MemoryPools;
   friend class Charge;
   [[nodiscard]] const MemoryPlan& plan() const { return balance_->pools->plan; }
+  [[nodiscard]] size_t long_answer_bytes() const { return balance_ ? balance_->long_answer_bytes.load() : 0; }
+  void add_to_long_answer(int64_t bytes) const {
+    balance_->long_answer_bytes += bytes;
+    balance_->pools->above_shares_[Pool::kAnswers] += bytes;
+  }
   [[nodiscard]] size_t total(Pool pool) const {
     return balance_ ? balance_->pools->within_shares_.at(pool) : 0;
   }
@@ -137,16 +156,35 @@ class Charge {
     pool_ = other.pool_;
     bytes_ = std::exchange(other.bytes_, 0);
     exceeds_pool_ = std::exchange(other.exceeds_pool_, false);
+    is_long_answer_ = std::exchange(other.is_long_answer_, false);
     return *this;
   }
   ~Charge() { set(0); }
 
   void set(size_t bytes) {
-    if (bytes != bytes_ && account_.balance_) account_.add(pool_, static_cast<int64_t>(bytes - bytes_));
-    bytes_ = bytes;
+    const auto change = static_cast<int64_t>(bytes - std::exchange(bytes_, bytes));
+    if (is_long_answer_)
+      account_.add_to_long_answer(change);
+    else if (change != 0 && account_.balance_)
+      account_.add(pool_, change);
+    is_long_answer_ &= bytes != 0;
     if (bytes == 0 && std::exchange(exceeds_pool_, false)) account_.balance_->pools->is_exceeded_[pool_] = 0;
   }
   void add(size_t bytes) { set(bytes_ + bytes); }
+  /// Like set(), for an answer of which the client has just taken a part. From three quarters of a share on
+  /// it becomes the connection's long answer, if there is none and memory allows. It stays so down to a
+  /// quarter. Only the connection's thread may call this.
+  void set_while_read(size_t bytes) {
+    const size_t share = account_.share(pool_);
+    const bool is_long = is_long_answer_ ? bytes >= share / 4
+                                         : bytes >= share / 4 * 3 && account_.long_answer_bytes() == 0 &&
+                                               account_.can_hold_answer(share);
+    if (is_long == is_long_answer_) return set(bytes);
+    const Charge former = std::move(*this);  // Other threads must not see room in between.
+    is_long_answer_ = is_long;
+    set(bytes);
+  }
+  [[nodiscard]] bool is_long_answer() const { return is_long_answer_; }
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
   /// False if an unfinished message must wait. Such messages could fill a pool and wait for each other. So
@@ -162,6 +200,7 @@ class Charge {
   size_t bytes_ = 0;
   Pool pool_ = Pool::kWaiting;
   bool exceeds_pool_ = false;
+  bool is_long_answer_ = false;
 };
 
 inline std::shared_ptr<const Account> MemoryPools::open_account() {

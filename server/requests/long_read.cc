@@ -33,6 +33,11 @@ class LongRange final : public LongRead {
     }
     return *more ? Progress::kPart : Progress::kDone;
   }
+  bool restart() override {
+    if (request_.kind == V3Read::Kind::kRangeStream) return false;  // Its client may have got a part.
+    cursor_.reset();
+    return true;
+  }
   [[nodiscard]] int64_t pinned_revision() const override {
     return cursor_ ? cursor_->pinned_revision() : INT64_MAX;
   }
@@ -66,6 +71,10 @@ class LongTxn final : public LongReader {
     const auto& txn = static_cast<const etcdserverpb::TxnRequest&>(*request_.message);
     if (reader_ == nullptr) reader_ = context.machine.v3().keyspace().open_txn(txn, context.header);
     return LongReader::next(context, out);
+  }
+  bool restart() override {
+    reader_.reset();
+    return true;
   }
   [[nodiscard]] bool keeps_its_state() const override { return true; }
 
@@ -123,6 +132,11 @@ class LongListing final : public LongRead, private v2::Listing::Visitor {
     out.add(json_.take());
     return *more ? Progress::kIncomplete : Progress::kDone;
   }
+  bool restart() override {
+    listing_.reset();
+    json_ = {};
+    return true;
+  }
   void fill(Reply& reply, Bytes answer) const override {
     if (const auto* head = std::get_if<v2::EventPtr>(&listing_->head())) {
       reply.body = *head;
@@ -157,6 +171,10 @@ class LongRallyRead final : public LongRead {
     }
     out.add(listing_->take(Keyspace::kSliceBytes));
     return listing_->is_empty() ? Progress::kDone : Progress::kIncomplete;
+  }
+  bool restart() override {
+    listing_.reset();
+    return true;
   }
   [[nodiscard]] size_t bytes_held() const override { return listing_ ? listing_->bytes_held() : 0; }
   [[nodiscard]] bool ends_with_policy_change() const override { return false; }

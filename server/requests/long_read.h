@@ -36,6 +36,8 @@ class LongRead {
 
   /// Adds the next slice of the answer. An error ends the read and goes to the client.
   virtual Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) = 0;
+  /// Frees all that it holds, so that the next slice is the first again. Returns false if it cannot.
+  virtual bool restart() { return false; }
   /// Puts the joined pieces into the reply.
   virtual void fill(Reply& reply, Bytes answer) const { reply.body = std::move(answer); }
   /// Compaction deletes nothing that is readable at this revision.

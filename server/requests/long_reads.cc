@@ -136,9 +136,13 @@ bool LongReads::is_in_step_pause(const Job& job, Instant now) const {
 
 void LongReads::pause(std::list<Job*>& line, Instant now, const RaftPosition& at) {
   queue_.pause_line();
-  std::optional<Instant>& since = line.front()->paused_since;
-  if (!since) since = now;
-  if (now - *since < kPausedMax) return;
+  Job& first = *line.front();
+  const size_t blocking = first.call.account.blocking_bytes();
+  if (!first.paused_since || blocking + Account::kFreeBytes < first.paused_behind_bytes) {
+    first.paused_since = now;
+    first.paused_behind_bytes = blocking;
+  }
+  if (now - *first.paused_since < kPausedMax) return;
   const Status status = Status::resource_exhausted(
       "rallypoint: the read has waited 60 s for memory because clients have not read their large answers; "
       "try again or use another member");
@@ -146,6 +150,7 @@ void LongReads::pause(std::list<Job*>& line, Instant now, const RaftPosition& at
 }
 
 bool LongReads::claim_memory(Job& job) {
+  if (!job.call.account.can_hold_answer(job.expected_bytes)) return false;
   const size_t bytes = std::max(job.building.bytes(), Account::kUnknownBytes);
   return job.building.exceeds_pool() ||
          (job.call.account.has_room(Pool::kAnswers, bytes) && job.building.may_grow());
@@ -155,6 +160,8 @@ void LongReads::advance(Job& job, const ReadContext& context) {
   while (job.progress == LongRead::Progress::kIncomplete) {
     if (Status status = build_slice(job, context); !status.is_ok())
       return fail(job, std::move(status), context.at);
+    const bool must_wait = !job.is_short && !job.call.account.can_hold_answer(job.pieces.memory_bytes());
+    if (must_wait && (postpone(job) || job.progress != LongRead::Progress::kIncomplete)) return;
     mvcc::Pieces needed = job.pieces.take_needed();
     if (job.progress != LongRead::Progress::kIncomplete) break;
     if (needed.reads_engine() && limits_.has_workers) {
@@ -174,12 +181,27 @@ Status LongReads::build_slice(Job& job, const ReadContext& context) {
   if (job.pieces.size() > kLongReadBytesMax)
     return Status::resource_exhausted(
         "rallypoint: the answer is larger than 2 GiB; read fewer keys at a time");
-  if (!job.call.account.can_hold_answer(job.pieces.memory_bytes()))
+  if (job.pieces.memory_bytes() >= job.call.account.answer_bytes_max())
     return Status::resource_exhausted(kAnswerExceedsMemory);
   job.progress = *progress;
   job.building.set(job.pieces.memory_bytes() + job.read->bytes_held());
   if (is_one_step && job.building.bytes() > kAtOnceBytesPerTurn) long_step_of_ = job.call.account;
   return Status::ok();
+}
+
+bool LongReads::postpone(Job& job) {
+  const size_t bytes = job.expected_bytes = job.pieces.memory_bytes();
+  if (!job.read->restart()) return false;
+  // It waits for more room than it has needed so far, so that it seldom begins again.
+  if (job.progress == LongRead::Progress::kIncomplete)
+    job.expected_bytes = std::min(2 * bytes, (bytes + job.call.account.answer_bytes_max()) / 2);
+  job.progress = LongRead::Progress::kIncomplete;
+  job.pieces = {};
+  job.building.set(0);
+  begun_.erase(*std::exchange(job.begun, std::nullopt));
+  job.state.reset();
+  job.kept_since = job.delays_compaction_since = std::nullopt;
+  return true;
 }
 
 void LongReads::join(Job& job, const ReadContext& context) {
@@ -226,6 +248,8 @@ void LongReads::send(Job& job, const RaftPosition& at) {
       std::exchange(job.progress, LongRead::Progress::kIncomplete) == LongRead::Progress::kDone;
   Reply reply;
   reply.final = is_done;
+  reply.is_exclusive = true;
+  job.expected_bytes = 0;
   reply.raft_index = at.applied.value();
   reply.raft_term = at.term.value();
   job.read->fill(reply, Bytes(job.pieces.take()));

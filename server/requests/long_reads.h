@@ -9,7 +9,8 @@
 // It also loads the rows that a running read must look at, such as values to sort or compare.
 //
 // The size of an answer is not known beforehand. So a read pauses while there is no room to build it or to
-// send it (server/protocol/memory_account.h).
+// send it (server/protocol/memory_account.h). If it turns out too large beside the unread answers of others,
+// it frees what it has built, and begins again when they have been read.
 //
 // Owned by the node loop, single-threaded.
 #pragma once
@@ -56,7 +57,8 @@ class LongReads {
   static constexpr Duration kCompactionDelayMax = Duration::seconds(60);
   /// A read fails when it has kept a replaced state in memory and on disk for this long.
   static constexpr Duration kFormerStateMax = Duration::seconds(10);
-  /// The reads of a connection fail when all of them have waited for memory for this long.
+  /// The reads of a connection fail when all of them have waited for memory for this long, and no
+  /// client has read the answers that they wait for.
   static constexpr Duration kPausedMax = Duration::seconds(60);
   /// A stream fails when its client has not taken a part for this long.
   static constexpr Duration kParkedMax = Duration::seconds(600);
@@ -123,6 +125,8 @@ class LongReads {
     std::optional<std::list<Job*>::iterator> begun;  ///< in begun_
     std::optional<Instant> parked_since, delays_compaction_since, kept_since;
     std::optional<Instant> paused_since;  ///< only of the first job of a line
+    size_t paused_behind_bytes = 0;       ///< Account::blocking_bytes() at that time
+    size_t expected_bytes = 0;            ///< it waits until the member can hold such an answer
   };
 
   Job& add_job(const Call& call, std::unique_ptr<LongRead> read, size_t held_bytes);
@@ -134,6 +138,8 @@ class LongReads {
   void pause(std::list<Job*>& line, Instant now, const RaftPosition& at);
   void advance(Job& job, const ReadContext& context);
   Status build_slice(Job& job, const ReadContext& context);
+  /// Makes the job wait for room for its answer. Returns true if it has freed all that it had built.
+  bool postpone(Job& job);
   void join(Job& job, const ReadContext& context);
   void send(Job& job, const RaftPosition& at);
   /// Takes the job out of its queue, and releases its share of the memory.

@@ -104,12 +104,12 @@ class Exchange {
 class Responder : public Requester {
  public:
   virtual void respond(const ResponseHead& head, std::string_view body) = 0;
-  /// Likewise, without copying a large body.
-  virtual void respond_shared(const ResponseHead& head, const Bytes& body) { respond(head, body.view()); }
+  /// Likewise, without copying a large body. For `is_exclusive`, see OutputQueue::append().
+  virtual void respond_shared(const ResponseHead& head, const Bytes& body, bool /*is_exclusive*/) { respond(head, body.view()); }
 
   /// Sends the head at once; the body follows in parts whose number nobody knows yet.
   virtual void begin_stream(const ResponseHead& head) = 0;
-  /// May end the stream instead, if the client has too much to read.
+  /// An exchange must obey is_backed_up(). Without one, this ends the stream instead if the client has too much to read.
   virtual void stream_part(std::string_view part) = 0;
   /// Likewise, without copying a large part.
   virtual void stream_shared(const Bytes& part) { stream_part(part.view()); }

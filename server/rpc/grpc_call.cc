@@ -5,18 +5,18 @@
 
 namespace rallypoint::server {
 
-void GrpcCall::send(const Bytes& message, std::string_view own_part) {
+void GrpcCall::queue_message(const Bytes& message, std::string_view own_part, bool is_exclusive) {
   if (finished_) return;
   const size_t size = message.size() + own_part.size();
   out_.tail().push_back('\0');
   append_big_endian(out_.tail(), static_cast<uint32_t>(size));
   if (method_->server_streams) method_->counts->sent.fetch_add(1, std::memory_order_relaxed);
   meter_.flush(peer(), caller(), size);
-  queue(message, own_part);
+  queue(message, own_part, is_exclusive);
 }
 
-void GrpcCall::queue(const Bytes& shared, std::string_view own_part) {
-  out_.append(shared);
+void GrpcCall::queue(const Bytes& shared, std::string_view own_part, bool is_exclusive) {
+  out_.append(shared, is_exclusive);
   out_.tail().append(own_part);
   out_charge_.set(out_.memory_bytes());
   if (method_->server_streams && queued_bytes() > stream_high_water(account())) backed_up_ = true;

@@ -21,7 +21,8 @@ class GrpcCall final : public Rpc {
  public:
   GrpcCall(GrpcCore& core, int32_t stream) : core_(core), stream_(stream) {}
 
-  void send(const Bytes& message, std::string_view own_part) override;
+  void send(const Bytes& message, std::string_view own_part) override { queue_message(message, own_part, false); }
+  void send_exclusive(const Bytes& message) override { queue_message(message, {}, true); }
   void finish(Status status) override;
   [[nodiscard]] size_t queued_bytes() const override { return out_.size(); }
   [[nodiscard]] bool is_backed_up() const override { return backed_up_; }
@@ -40,8 +41,9 @@ class GrpcCall final : public Rpc {
   friend class GrpcCore;
   friend class Http2Request;
 
-  /// Adds bytes to the answer. The second part is copied.
-  void queue(const Bytes& shared, std::string_view own_part);
+  void queue_message(const Bytes& message, std::string_view own_part, bool is_exclusive);
+  /// Adds bytes to the answer. The second part is copied. See OutputQueue::append().
+  void queue(const Bytes& shared, std::string_view own_part, bool is_exclusive = false);
 
   GrpcCore& core_;
   const int32_t stream_;

@@ -110,8 +110,8 @@ int GrpcCore::send_data(GrpcCall& call, const uint8_t* frame_head, size_t length
     left -= piece.size();
     call.out_.consume(piece.size());
   }
-  call.out_charge_.set(call.out_.memory_bytes());
-  stall_.on_sent(length, account_.used(Pool::kAnswers));
+  call.out_charge_.set_while_read(call.out_.memory_bytes());
+  stall_.on_sent(length, account_.unread_bytes());
   ping_is_due_ = true;
   call.stall_.on_sent(length, call.queued_bytes());
   if (call.backed_up_ && call.queued_bytes() < stream_high_water(account_) / 4) {
@@ -143,7 +143,9 @@ void GrpcCore::reset_stalled_calls(Instant now) {
   const bool connection_stalled = stall_.is_stalled(now);
   std::vector<GrpcCall*> stalled;
   for (const auto& [stream, call] : calls_) {
-    if (call->queued_bytes() == 0 || (member_excess == 0 && !call->method_->server_streams)) continue;
+    if (call->queued_bytes() == 0) continue;
+    if (member_excess == 0 && (!call->method_->server_streams || call->out_charge_.is_long_answer()))
+      continue;
     if (!call->stall_.is_stalled(now)) continue;
     // A call with an open window only waits for its turn on a slow link.
     if (connection_stalled || nghttp2_session_get_stream_remote_window_size(session_, stream) <= 0)

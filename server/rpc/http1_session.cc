@@ -250,10 +250,10 @@ void Http1Session::respond(const ResponseHead& head, std::string_view body) {
   finish_request();
 }
 
-void Http1Session::respond_shared(const ResponseHead& head, const Bytes& body) {
+void Http1Session::respond_shared(const ResponseHead& head, const Bytes& body, bool is_exclusive) {
   RALLY_CHECK(serving_ && !streaming_);
   write_head(head, body.size());
-  if (!head_only_) output_.append(body);
+  if (!head_only_) output_.append(body, is_exclusive);
   finish_request();
 }
 
@@ -268,7 +268,6 @@ void Http1Session::begin_stream(const ResponseHead& head) {
 bool Http1Session::begin_part(size_t bytes) {
   RALLY_CHECK(streaming_);
   if (bytes == 0 || is_closed()) return false;  // an empty chunk would end the body
-  if (exchange_ && queued_bytes() > 2 * account_->share(Pool::kAnswers)) return close(), false;
   if (!exchange_ && queued_bytes() > loop_.limits().stream_bytes_max) {
     // The client gets what is queued, so that it can resume further on even if its history alone is too large.
     keep_alive_ = false;
@@ -363,7 +362,7 @@ bool Http1Session::is_stalled() {
 void Http1Session::flush() {
   if (!write_waiting_) write();
   if (is_closed()) return;
-  output_charge_.set(output_.memory_bytes());
+  output_charge_.set_while_read(output_.memory_bytes());
   if (!output_.empty() && !write_waiting_) resume_later();
   if (output_.empty() && closing_ && !lingering_) linger();
   offer_room();
@@ -392,6 +391,7 @@ void Http1Session::offer_room() {
   if (!exchange_ || !full_ || queued_bytes() >= stream_high_water(*account_) / 4) return;
   full_ = false;
   exchange_->on_writable();
+  resume_later();  // It may have written more.
 }
 
 void Http1Session::linger() {

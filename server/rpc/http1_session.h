@@ -39,7 +39,7 @@ class Http1Session final : public Connection, public Responder {
   [[nodiscard]] Activity activity() const override;
 
   void respond(const ResponseHead& head, std::string_view body) override;
-  void respond_shared(const ResponseHead& head, const Bytes& body) override;
+  void respond_shared(const ResponseHead& head, const Bytes& body, bool is_exclusive) override;
   void begin_stream(const ResponseHead& head) override;
   void stream_part(std::string_view part) override;
   void stream_shared(const Bytes& part) override;

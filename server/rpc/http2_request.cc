@@ -231,8 +231,8 @@ void Http2Request::respond(const ResponseHead& head, std::string_view body) {
   finish();
 }
 
-void Http2Request::respond_shared(const ResponseHead& head, const Bytes& body) {
-  if (send_head(head, body.size())) call_.queue(body, {});
+void Http2Request::respond_shared(const ResponseHead& head, const Bytes& body, bool is_exclusive) {
+  if (send_head(head, body.size())) call_.queue(body, {}, is_exclusive);
   finish();
 }
 
@@ -244,14 +244,7 @@ void Http2Request::begin_stream(const ResponseHead& head) {
 
 bool Http2Request::begin_part(size_t bytes) {
   RALLY_CHECK(is_streaming());
-  if (is_reset_) return false;
   const HttpLimits& limits = site_.loop.limits();
-  if (exchange_ && queued_bytes() > 2 * account().share(Pool::kAnswers)) {
-    // The exchange is on the stack, so it hears of its end only when the stream closes.
-    nghttp2_submit_rst_stream(core_.session_, NGHTTP2_FLAG_NONE, call_.stream_, NGHTTP2_INTERNAL_ERROR);
-    is_reset_ = true;
-    return false;
-  }
   // A v2 watch can't pause, and one connection may have thousands of them.
   const bool is_connection_full = account().is_overdrawn(Pool::kAnswers);
   if (!exchange_ &&

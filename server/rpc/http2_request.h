@@ -40,7 +40,7 @@ class Http2Request final : public RpcHandler, public Responder {
   void on_cancel() override;
 
   void respond(const ResponseHead& head, std::string_view body) override;
-  void respond_shared(const ResponseHead& head, const Bytes& body) override;
+  void respond_shared(const ResponseHead& head, const Bytes& body, bool is_exclusive) override;
   void begin_stream(const ResponseHead& head) override;
   void stream_part(std::string_view part) override;
   void stream_shared(const Bytes& part) override;
@@ -87,7 +87,6 @@ class Http2Request final : public RpcHandler, public Responder {
   uint64_t token_ = 0;                ///< That of the awaited call, or 0.
   bool is_watching_ = false;          ///< The node holds a v2 watch for it.
   bool is_counted_ = false;           ///< It is among GrpcCore's short requests.
-  bool is_reset_ = false;             ///< Its stream will close, and nothing more is sent.
   std::unique_ptr<Exchange> exchange_;
 };
 

@@ -59,7 +59,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   void flush();
   void write();
   void evict_if_stalled();
-  [[nodiscard]] bool needs_ticks() const { return receives_much() || account_->used(Pool::kAnswers) != 0 || core_.waits_for_memory(); }
+  [[nodiscard]] bool needs_ticks() const { return receives_much() || account_->unread_bytes() != 0 || core_.waits_for_memory(); }
   void post_flush();
   void write_later();
   void linger();

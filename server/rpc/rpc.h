@@ -27,7 +27,7 @@ namespace rallypoint::server {
 inline constexpr size_t kRpcStreamHighWater = 1 << 20;
 inline constexpr size_t kRpcStreamEarlyHighWater = 16 << 10;
 inline size_t stream_high_water(Account account) {
-  const bool is_scarce = account.used(Pool::kAnswers) > account.share(Pool::kAnswers) / 4 || account.excess(Pool::kAnswers) != 0;
+  const bool is_scarce = account.unread_bytes() > account.share(Pool::kAnswers) / 4 || account.excess(Pool::kAnswers) != 0;
   return is_scarce ? kRpcStreamEarlyHighWater : kRpcStreamHighWater;
 }
 
@@ -36,6 +36,8 @@ class Rpc : public Requester {
  public:
   /// One message, of two parts of which the second is copied (a shared body and what is the receiver's own).
   virtual void send(const Bytes& message, std::string_view own_part = {}) = 0;
+  /// The same for a message that nobody else will read (Reply::is_exclusive). Its memory is freed while it is sent.
+  virtual void send_exclusive(const Bytes& message) { send(message); }
   /// The end, with status OK or an error; nothing may be called afterwards. The handler may be destroyed inside.
   virtual void finish(Status status) = 0;
 

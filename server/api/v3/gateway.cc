@@ -5,6 +5,7 @@
 #include <array>
 #include <chrono>
 #include <list>
+#include <map>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -20,6 +21,8 @@ namespace rallypoint::server::v3 {
 namespace {
 
 constexpr std::string_view kJson = "application/json";
+/// A call converts further messages while those that it is converting have less than this.
+constexpr size_t kPrintAheadBytes = 2 << 20;
 
 std::string_view reason_of(int http_status) {
   switch (http_status) {
@@ -48,10 +51,10 @@ void respond_error(Responder& responder, int http_status, Code code, std::string
   responder.respond(ResponseHead(http_status, kJson), body);
 }
 
-/// The calling net loop's queue for jobs of this size. It lives as long as it has jobs.
-std::shared_ptr<JobQueue> job_queue(size_t bytes) {
-  thread_local std::array<std::weak_ptr<JobQueue>, 2> queues;
-  std::weak_ptr<JobQueue>& current = queues[JobQueue::is_very_long(bytes) ? 1 : 0];
+/// A net loop's queue for jobs of this size. It lives as long as it has jobs. One thread may serve several loops.
+std::shared_ptr<JobQueue> job_queue(const ReplySink* loop, size_t bytes) {
+  thread_local std::map<const ReplySink*, std::array<std::weak_ptr<JobQueue>, 2>> queues;
+  std::weak_ptr<JobQueue>& current = queues[loop][JobQueue::is_very_long(bytes) ? 1 : 0];
   auto queue = current.lock();
   if (queue == nullptr) current = queue = std::make_shared<JobQueue>();
   return queue;
@@ -98,13 +101,13 @@ class GatewayCall final : public Exchange, public Rpc {
       if (!over_) handler_->on_reply(std::move(reply));
       return;
     }
-    if (!over_ && parsing_ != nullptr && parsing_->is_done) give_parsed();
-    write_printed();
     on_writable();
   }
   void on_writable() override {
-    if (over_ || is_backed_up()) return;
-    handler_->on_writable();
+    write_printed();
+    // The next messages of the request wait too, because each has an answer.
+    if (!over_ && !is_backed_up() && parsing_ != nullptr && parsing_->is_done) give_parsed();
+    if (!over_ && !is_backed_up()) handler_->on_writable();
   }
   void on_wake() override {
     if (over_) return;
@@ -124,14 +127,12 @@ class GatewayCall final : public Exchange, public Rpc {
   // ---- what the handler tells ----
   void send(const Bytes& message, std::string_view own_part) override {
     if (method_.server_streams) method_.counts->sent.fetch_add(1, std::memory_order_relaxed);
-    const auto job = printing_.emplace_back(std::make_shared<PrintJob>());
+    const auto job = unprinted_.emplace_back(std::make_shared<PrintJob>());
     job->type = method_.response;
     job->is_stream = method_.server_streams;
     job->message = message;
     job->own_part = own_part;
-    printing_charge_.add(message.size());
-    if (job->is_long()) return run_aside(job, message.size());
-    job->run();
+    printing_charge_.add(memory_of(*job));
     write_printed();
   }
   void finish(Status status) override {
@@ -171,7 +172,7 @@ class GatewayCall final : public Exchange, public Rpc {
   template <class Job>
   void run_aside(const std::shared_ptr<Job>& job, size_t bytes) {
     if (token_for_jobs_ == nullptr) token_for_jobs_ = std::make_shared<std::atomic<uint64_t>>(call().token);
-    const auto queue = job_queue(bytes);
+    const auto queue = job_queue(call_.sink, bytes);
     queue->add(bytes, [sink = call_.sink, token = token_for_jobs_, weak = std::weak_ptr(job)] {
       if (const auto wanted = weak.lock()) wanted->run();
       std::vector<Reply> batch(1);
@@ -195,29 +196,44 @@ class GatewayCall final : public Exchange, public Rpc {
       handler_->on_half_close();
     }
   }
-  /// Writes the messages that are ready, in order, and then the end.
+  static size_t memory_of(const PrintJob& job) { return sizeof job + job.message.size(); }
+  /// Writes the messages that are ready, in order, and then the end. A message is converted only when the
+  /// connection has room, so one large revision of a watch goes at the client's pace.
   void write_printed() {
-    for (; !printing_.empty() && printing_.front()->is_done; printing_.pop_front()) {
-      const std::shared_ptr<PrintJob>& job = printing_.front();
-      printing_charge_.set(printing_charge_.bytes() - job->message.size());
-      meter_.flush(peer(), caller(), job->json.size());
-      if (job->json.empty()) {
-        unreadable_ = true;
-      } else if (!method_.server_streams) {
-        answer_ = Bytes(std::move(job->json));
+    for (;;) {
+      if (!printing_.empty() && printing_.front()->is_done) {
+        write_message(*printing_.front());
+        printing_.pop_front();
+      } else if (!unprinted_.empty() && printing_bytes_ < kPrintAheadBytes && !responder_.is_backed_up()) {
+        printing_.splice(printing_.end(), unprinted_, unprinted_.begin());
+        const std::shared_ptr<PrintJob>& job = printing_.back();
+        printing_bytes_ += memory_of(*job);
+        job->is_long() ? run_aside(job, job->message.size()) : job->run();
       } else {
-        if (!responder_.is_streaming()) responder_.begin_stream(ResponseHead(200, kJson));
-        responder_.stream_part(job->json);
+        break;
       }
     }
-    if (printing_.empty() && status_) write_end(*std::exchange(status_, std::nullopt));
+    if (printing_.empty() && unprinted_.empty() && status_) write_end(*std::exchange(status_, std::nullopt));
+  }
+  void write_message(PrintJob& job) {
+    printing_bytes_ -= memory_of(job);
+    printing_charge_.set_while_read(printing_charge_.bytes() - memory_of(job));
+    meter_.flush(peer(), caller(), job.json.size());
+    if (job.json.empty()) {
+      unreadable_ = true;
+    } else if (!method_.server_streams) {
+      answer_ = Bytes(std::move(job.json));
+    } else {
+      if (!responder_.is_streaming()) responder_.begin_stream(ResponseHead(200, kJson));
+      responder_.stream_part(job.json);
+    }
   }
   void write_end(Status status) {
     meter_.flush(peer(), caller());
     if (status.is_ok() && unreadable_) status = Status::internal(std::string(kNoUtf8));
     if (!responder_.is_streaming()) {
       if (!status.is_ok()) return respond_error(responder_, http_status_of(status.code()), status.code(), status.message());
-      if (!method_.server_streams) return responder_.respond_shared(ResponseHead(200, kJson), answer_);
+      if (!method_.server_streams) return responder_.respond_shared(ResponseHead(200, kJson), std::exchange(answer_, {}), /*is_exclusive=*/true);
       responder_.begin_stream(ResponseHead(200, kJson));
     } else if (!status.is_ok()) {
       responder_.stream_part(error_line(status));
@@ -253,9 +269,11 @@ class GatewayCall final : public Exchange, public Rpc {
   static constexpr std::string_view kNoUtf8 = "the answer has text that is no UTF-8";
   std::shared_ptr<std::atomic<uint64_t>> token_for_jobs_;  // of call_, once a job has run aside
   std::shared_ptr<ParseJob> parsing_;
-  std::list<std::shared_ptr<PrintJob>> printing_;  // not written yet
-  Charge printing_charge_{account(), Pool::kAnswers};
-  std::optional<Status> status_;  // the end, while it waits for printing_
+  std::list<std::shared_ptr<PrintJob>> printing_;   // begun, and not written yet
+  std::list<std::shared_ptr<PrintJob>> unprinted_;  // they follow printing_
+  size_t printing_bytes_ = 0;
+  Charge printing_charge_{account(), Pool::kAnswers};  // of both lists
+  std::optional<Status> status_;  // the end, while it waits for the messages
   const std::unique_ptr<RpcHandler> handler_;  // the last to be made: it knows us
 };
 

@@ -51,7 +51,11 @@ void V3Handler::submit_read(V3Read::Kind kind, std::unique_ptr<google::protobuf:
 }
 
 void UnaryHandler::on_reply(Reply&& reply) {
-  if (const auto* message = std::get_if<Bytes>(&reply.body)) return answer(*message);
+  if (const auto* message = std::get_if<Bytes>(&reply.body)) {
+    if (!reply.is_exclusive) return answer(*message);
+    rpc_.send_exclusive(*message);
+    return rpc_.finish(Status::ok());
+  }
   const auto* status = std::get_if<Status>(&reply.body);
   finish(status != nullptr && !status->is_ok() ? *status : Status::internal("the node gave an answer of another kind"));
 }

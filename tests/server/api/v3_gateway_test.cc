@@ -172,8 +172,9 @@ TEST_F(V3GatewayHttp, AClientThatDoesNotReadHoldsItsWatchBack) {
   EXPECT_TRUE(go_on->open);
 }
 
-TEST_F(V3GatewayHttp, OneThatIsCutOffGetsNothingMore) {
+TEST_F(V3GatewayHttp, OneThatHasStalledIsCutOffAndGetsNothingMore) {
   set_memory(16 << 20);
+  limits.clock_ticks = false;
   start();
   RawClient client = connect();
   client.send(post("/v3/watch", R"({"create_request":{"key":"YQ=="}})"));
@@ -184,6 +185,9 @@ TEST_F(V3GatewayHttp, OneThatIsCutOffGetsNothingMore) {
   answer(watch->call, part(large), false);
   ASSERT_TRUE(backend.next<V3WatchFlow>());
   answer(watch->call, part(large), false);  // on its way already
+  ASSERT_NE(client.read_until("events"), "");
+  EXPECT_TRUE(backend.idle());
+  for (int second = 0; second < 30 && backend.idle(); ++second) server->pass(std::chrono::seconds(1));
   EXPECT_TRUE(backend.next<CancelCall>());
   EXPECT_NE(client.read_to_end(), "TIMEOUT");
 }

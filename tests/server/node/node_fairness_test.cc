@@ -195,6 +195,22 @@ TEST_F(NodeFairness, AReadThatGetsNoMemoryFailsInTheEnd) {
   EXPECT_EQ(std::get<Status>(last_reply(large).body).code(), Code::kResourceExhausted);
 }
 
+TEST_F(NodeFairness, AReadWaitsAsLongAsItsClientReads) {
+  fill(20, kValueBytes);
+  Charge unread(node.accounts[node.tokens % TestNode::kConnections], Pool::kAnswers, kTotalBytes);
+  use_same_connection();
+  const uint64_t large = read(range());
+  for (int minute = 0; minute < 3; ++minute) {
+    cluster.run(Duration::millis(50));
+    ASSERT_FALSE(node.answered(large));
+    cluster.clock.now = cluster.clock.now + LongReads::kPausedMax;
+    unread.set(unread.bytes() - 100'000);
+  }
+  unread.set(0);
+  wait_for(large);
+  EXPECT_GT(std::get<Bytes>(last_reply(large).body).size(), 20 * kValueBytes);
+}
+
 TEST_F(NodeFairness, CancelledReadsReleaseTheMemoryForOthers) {
   fill(50, kValueBytes);
   const uint64_t first = node.tokens + 1;

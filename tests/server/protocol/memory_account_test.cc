@@ -42,6 +42,30 @@ TEST_F(MemoryAccount, AConnectionAboveItsShareStopsOnlyItsOwnLargeMessages) {
   EXPECT_FALSE(accounts[1].can_hold_answer(100 * kMiB));
 }
 
+TEST_F(MemoryAccount, OneLongAnswerThatIsBeingReadStopsNoOtherMessage) {
+  Charge first(own, kPool, 150 * kMiB), second(own, kPool);
+  first.set_while_read(149 * kMiB);
+  EXPECT_TRUE(own.has_room(kPool, 10 * kMiB));
+  EXPECT_EQ(accounts.pools->used(kPool), 149 * kMiB);
+  EXPECT_GT(own.excess(kPool), 0U) << "it must give way if it stalls";
+  second.set_while_read(40 * kMiB);
+  EXPECT_TRUE(own.is_overdrawn(kPool));
+  first.set_while_read(kMiB);
+  second.set_while_read(39 * kMiB);
+  EXPECT_EQ(own.used(kPool), kMiB);
+  first = second = {};
+  EXPECT_EQ(own.unread_bytes() + accounts.pools->used(kPool), 0U);
+}
+
+TEST_F(MemoryAccount, LongAnswersBeyondHalfOfTheMemoryFillThePool) {
+  for (int i = 1; i <= 12; ++i) {
+    EXPECT_TRUE(own.has_room(kPool, 2 * kMiB)) << i;
+    others.emplace_back(accounts[i], kPool).set_while_read(26 * kMiB);
+  }
+  others.emplace_back(accounts[13], kPool).set_while_read(26 * kMiB);
+  EXPECT_FALSE(own.has_room(kPool, 2 * kMiB));
+}
+
 TEST_F(MemoryAccount, AFillingPoolStopsHeavyConnectionsThenLightOnesAndNeverAnAgent) {
   fill_shares(3);
   EXPECT_EQ(own.excess(kPool), 16 * kMiB);

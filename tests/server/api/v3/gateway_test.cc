@@ -189,6 +189,23 @@ TEST_F(V3Gateway, ASlowClientsWatchIsHeldBack) {
   EXPECT_TRUE(take<V3WatchFlow>().open);
 }
 
+TEST_F(V3Gateway, FragmentsAndTheEndWaitUntilTheConnectionHasRoom) {
+  ask("/v3/watch", R"({"create_request":{"key":"aw=="}})");
+  WatchResponse fragment;
+  fragment.add_events()->mutable_kv()->set_value(std::string(1'100'000, 'v'));
+  reply(WatchParts{std::vector<WatchPart>(5, {0, encoded(fragment)})}, false);
+  reply(Status::unavailable("the end"));
+  http.queued = kRpcStreamHighWater + 1;
+  http.finish_aside();
+  EXPECT_EQ(std::ranges::count(http.body, '\n'), 2);
+  EXPECT_FALSE(http.ended);
+  http.queued = 0;
+  http.exchange->on_writable();
+  http.finish_aside();
+  EXPECT_EQ(std::ranges::count(http.body, '\n'), 6);
+  EXPECT_TRUE(http.ended);
+}
+
 TEST_F(V3Gateway, AnErrorInTheMiddleOfAStreamIsALineOfItsOwn) {
   ask("/v3/watch", R"({"create_request":{"key":"aw=="}})");
   take<V3WatchMessage>();
