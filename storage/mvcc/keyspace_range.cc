@@ -22,6 +22,47 @@ Status check_sort(const RangeRequest& request) {
 
 bool is_within(int64_t revision, int64_t min, int64_t max) { return (min == 0 || revision >= min) && (max == 0 || revision <= max); }
 
+/// Counts the keys of a range from one key on, in slices. If another page of the list has left its count, it counts only the keys in between.
+class RestCount {
+ public:
+  RestCount(const Keyspace::State& state, const RangeRequest& request, Revision view, std::string from)
+      : state_(state), rest_{view, std::move(from), request.range_end()}, next_key_(rest_.from),
+        may_remember_(view.main <= state.revision && (request.revision() > 0 || !request.count_only())) {
+    const RangeCounts::Count* known = request.revision() > 0 ? state.range_counts.nearest(view, rest_.from, rest_.range_end) : nullptr;
+    if (known == nullptr) {
+      if (rest_.range_end != std::string_view("\0", 1)) end_ = rest_.range_end;
+      return;
+    }
+    rest_.keys = known->keys;
+    end_ = known->from;
+    subtracts_ = *end_ < next_key_;
+    if (subtracts_) next_key_.swap(*end_);
+  }
+
+  /// Returns the work that it has done.
+  size_t advance(size_t work_max) {
+    const KeyTree::Count counted = state_.index.map().count(next_key_, end_, rest_.view, work_max);
+    rest_.keys += subtracts_ ? -counted.keys : counted.keys;
+    work_ += counted.work;
+    is_done_ = !counted.stopped_at;
+    next_key_ = counted.stopped_at.value_or("");
+    // Small ranges must not push out the counts of long lists.
+    if (is_done_ && may_remember_ && (subtracts_ || work_ >= kSliceWork || rest_.keys >= int64_t{kSliceWork})) state_.range_counts.add(rest_);
+    return counted.work;
+  }
+  [[nodiscard]] bool is_done() const { return is_done_; }
+  [[nodiscard]] int64_t keys() const { return rest_.keys; }
+
+ private:
+  const Keyspace::State& state_;
+  RangeCounts::Count rest_;
+  std::string next_key_;  ///< [next_key_, end_) is still to be counted
+  std::optional<std::string> end_;
+  const bool may_remember_;  ///< The view is not inside a running transaction, and further pages may follow.
+  bool subtracts_ = false, is_done_ = false;
+  size_t work_ = 0;
+};
+
 /// One walk over the keys of a range. What is wanted in order of key goes out as it is met. For another order each slice
 /// leaves a sorted run, and when all keys were seen the runs are merged while they go out, so no slice has to sort them all.
 class RangeWalk {
@@ -116,7 +157,7 @@ class RangeWalk {
     has_seen_all_ = true;
     const std::string from = std::exchange(next_key_, {});
     const RowLookahead::Rows inspected = inspected_rows();
-    state_.index.visit(from.empty() ? request_.key() : from, request_.range_end(), [&](std::string_view key, const KeyEntry& entry) {
+    const auto visit = [&](std::string_view key, const KeyEntry& entry) {
       if (is_enough(out) || only_counts_rest() || (pieces_ != nullptr && lookahead_.asks(inspected, key, entry, request_.range_end(), *pieces_))) {
         next_key_ = key;
         return has_seen_all_ = false;
@@ -127,7 +168,9 @@ class RangeWalk {
       ++count_;
       if (!request_.count_only()) status = take(key, entry, *version, run, out);
       return status.is_ok();
-    });
+    };
+    if (rest_) has_seen_all_ = false;
+    else state_.index.visit(from.empty() ? request_.key() : from, request_.range_end(), visit);
     while (!has_seen_all_ && only_counts_rest() && work_left_ > 0) count_rest();
     if (!run.empty()) {
       std::stable_sort(run.begin(), run.end(), [this](const Match& a, const Match& b) { return before(a, b); });
@@ -151,14 +194,11 @@ class RangeWalk {
   }
 
   void count_rest() {
-    const std::string_view end = request_.range_end();
-    const auto bound = end == std::string_view("\0", 1) ? std::nullopt : std::optional(end);
+    if (!rest_) rest_.emplace(state_, request_, view_, std::exchange(next_key_, {}));
     // Without slices it counts a leaf at a time, because yield_point() expects small steps.
-    const KeyTree::Count counted = state_.index.map().count(next_key_, bound, view_, work_left_ <= kSliceWork ? work_left_ : 1);
-    work(counted.work);
-    count_ += counted.keys;
-    has_seen_all_ = !counted.stopped_at;
-    next_key_ = counted.stopped_at.value_or("");
+    work(rest_->advance(work_left_ <= kSliceWork ? work_left_ : 1));
+    has_seen_all_ = rest_->is_done();
+    if (has_seen_all_) count_ += rest_->keys();
   }
 
   Status take(std::string_view key, const KeyEntry& entry, const Version& version, std::vector<Match>& run, std::string& out) {
@@ -248,6 +288,7 @@ class RangeWalk {
   size_t bytes_held_ = 0;  ///< by runs_, at most
   bool has_seen_all_ = false;
   std::string next_key_;
+  std::optional<RestCount> rest_;  ///< once no further key can be in the answer
   std::vector<Run> runs_;  ///< a heap once all keys were seen, the next pair's on top
   int64_t count_ = 0, matched_ = 0, sent_ = 0;
 };

@@ -6,6 +6,7 @@
 
 #include "storage/mvcc/key_index.h"
 #include "storage/mvcc/keyspace.h"
+#include "storage/mvcc/range_counts.h"
 #include "storage/mvcc/row.h"
 #include "storage/mvcc/row_cache.h"
 #include "storage/mvcc/row_summaries.h"
@@ -19,6 +20,7 @@ struct Keyspace::State {
   Settings settings;
   LeaseBook& leases;
   KeyIndex index;
+  mutable RangeCounts range_counts;
   RowSummaries summaries;
   bool has_unread_rows = false;
   mutable RowCache cache;
