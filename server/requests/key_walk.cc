@@ -1,5 +1,7 @@
 #include "server/requests/key_walk.h"
 
+#include <algorithm>
+
 #include "storage/mvcc/key_index.h"
 #include "storage/v2/v2_node.h"
 
@@ -10,6 +12,7 @@ namespace {
 constexpr size_t kWalkSliceWork = 1024;
 constexpr size_t kWalkKeyBytesPerWork = 256;
 constexpr size_t kWalkSeekWork = 16;
+constexpr uint64_t kWalkVersionsMax = 64;  ///< see Versions::totals()
 constexpr char kAfterSlash = '/' + 1;
 
 WalkedKey walked_key_of(std::string_view key, const mvcc::KeyEntry& entry) {
@@ -19,10 +22,9 @@ WalkedKey walked_key_of(std::string_view key, const mvcc::KeyEntry& entry) {
                    .mod_revision = entry.newest.main,
                    .version = entry.version,
                    .lease = entry.lease};
-  if (entry.older) {
-    walked.old_revisions = entry.older->size();
-    walked.old_bytes = entry.older->row_bytes();
-  }
+  const mvcc::Versions::Totals older = entry.older.totals();
+  walked.old_revisions = older.versions;
+  walked.old_bytes = older.row_bytes;
   if (entry.exists()) return walked;
   walked.kind = WalkedKey::Kind::kDeleted;
   walked.old_revisions += 1;
@@ -90,6 +92,7 @@ KeyWalk::End KeyWalk::advance_v3(const mvcc::KeyIndex& index, const auth::RangeS
       continue;
     }
     const WalkedKey walked = walked_key_of(key, it->second);
+    work += std::min(walked.old_revisions, kWalkVersionsMax);
     const Step step = visit(walked);
     if (step == Step::kStop) return position_ = key, End::kStopped;
     if (step == Step::kSkipChild && child_of(walked).is_directory) {

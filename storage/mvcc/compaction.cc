@@ -1,6 +1,8 @@
 // Compaction: marking a revision, at once and the same everywhere; and the deleting of rows, in slices, at each node's own
 // pace, which no answer depends on.
+#include <algorithm>
 #include <utility>
+#include <vector>
 
 #include "storage/mvcc/keyspace_state.h"
 
@@ -27,32 +29,33 @@ Result<Outcome> Keyspace::compact(const etcdserverpb::CompactionRequest& request
   return outcome;
 }
 
-std::optional<KeyIndex::Dead> Keyspace::State::remove_dead(int64_t limit) {
-  const auto dead = index.take_dead(limit);
-  if (!dead) return dead;
-  live_bytes -= dead->row_bytes;
-  tally.remove(dead->revision, dead->is_tombstone, dead->row_crc);
-  cache.remove(dead->revision, dead->place);
-  summaries.on_removed(dead->revision);
-  return dead;
+void Keyspace::State::on_removed(const KeyIndex::Dead& dead) {
+  live_bytes -= dead.row_bytes;
+  tally.remove(dead.revision, dead.is_tombstone, dead.row_crc);
+  cache.remove(dead.revision, dead.place);
+  summaries.on_removed(dead.revision);
 }
 
 Result<bool> Keyspace::compact_slice(size_t rows_max) {
-  constexpr int kCleanedBlocksPerSlice = 4;
+  constexpr int kCleanedBlocksPerSlice = 8;
   State& state = *state_;
   const int64_t limit = state.pins->empty() ? state.compacted : std::min(state.compacted, *state.pins->begin());
   if (state.index.has_dead(limit)) {
     if (!state.summaries.prepare_removal(limit)) return true;
-    for (size_t i = 0; i < rows_max; ++i) {
-      const auto dead = state.remove_dead(limit);
-      if (!dead) break;
-      state.rows.erase(row_key(dead->revision, dead->is_tombstone));
+    std::vector<KeyIndex::Dead> rows(std::min(rows_max, state.index.dead_rows(limit)));
+    for (KeyIndex::Dead& dead : rows) dead = *state.index.take_dead(limit);
+    // The summaries and the engine find a row much faster right after its neighbour.
+    std::sort(rows.begin(), rows.end(), [](const auto& a, const auto& b) { return a.revision < b.revision; });
+    state.rows.reserve_more(rows.size());
+    for (const KeyIndex::Dead& dead : rows) {
+      state.on_removed(dead);
+      state.rows.erase(row_key(dead.revision, dead.is_tombstone));
     }
     return true;
   }
   if (!state.rows.empty()) return false;
   for (int i = 0; i < kCleanedBlocksPerSlice && state.summaries.is_stale(); ++i)
-    RALLY_RETURN_IF_ERROR(state.summaries.clean_block(*state.engine, state.index, state.rows));
+    RALLY_RETURN_IF_ERROR(state.summaries.clean_block(*state.engine, state.rows));
   return !state.rows.empty() || state.summaries.has_changes();
 }
 
@@ -76,13 +79,19 @@ class HistoryHasher final : public Keyspace::Hasher {
   std::optional<Keyspace::Hash> next() override {
     size_t work = 0;
     for (auto it = state_.index.map().lower_bound(std::string_view(next_key_)); it != state_.index.map().end(); ++it) {
-      if (work++ >= kSliceWork) {
-        next_key_ = std::string_view(it->first);
-        return std::nullopt;
-      }
       const KeyEntry& entry = it->second;
-      if (!add(entry.newest) || !entry.older) continue;
-      for (auto older = entry.older->rbegin(); older != entry.older->rend() && add(*older); ++older) ++work;
+      const auto pause = [&](std::optional<Revision> at) {
+        next_key_ = std::string_view(it->first);
+        next_version_ = at;
+        return std::nullopt;
+      };
+      if (work++ >= kSliceWork) return pause(std::nullopt);
+      const std::optional<Revision> resumed = std::exchange(next_version_, std::nullopt);
+      if (!resumed && !add(entry.newest)) continue;
+      for (auto older = entry.older.until(resumed.value_or(end_of_revision(upto_))); older != entry.older.rend(); ++older) {
+        if (work++ >= kSliceWork) return pause(older->revision());
+        if (!add(*older)) break;
+      }
     }
     return Keyspace::Hash{static_cast<uint32_t>(sum_ ^ sum_ >> 32), upto_, compacted_.revision()};
   }
@@ -101,6 +110,7 @@ class HistoryHasher final : public Keyspace::Hasher {
   const int64_t upto_;
   uint64_t sum_;
   std::string next_key_;
+  std::optional<Revision> next_version_;  ///< if the slice has ended among the older versions of that key
 };
 
 }  // namespace

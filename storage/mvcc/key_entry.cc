@@ -1,46 +1,34 @@
 #include "storage/mvcc/key_entry.h"
 
-#include <algorithm>
+#include <cstddef>
+#include <new>
 
 namespace rallypoint::mvcc {
 
-std::vector<Version>::const_iterator Versions::from(const Revision& revision) const {
-  return std::lower_bound(begin(), end(), revision,
-                          [](const Version& v, const Revision& r) { return v.revision() < r; });
-}
-
-void Versions::erase(std::vector<Version>::const_iterator at) {
-  row_bytes_ -= at->row_bytes;
-  if (at != begin()) return static_cast<void>(all_.erase(at));
-  if (++gone_ <= all_.size() / 2) return;
-  all_.erase(all_.begin(), all_.begin() + static_cast<std::ptrdiff_t>(gone_));
-  gone_ = 0;
-}
-
 const Version* KeyEntry::at(int64_t revision) const {
-  const Version* found = nullptr;
-  if (newest.main <= revision) {
-    found = &newest;
-  } else if (older) {
-    auto it = std::upper_bound(older->begin(), older->end(), revision,
-                               [](int64_t r, const Version& v) { return r < v.main; });
-    if (it != older->begin()) found = &*std::prev(it);
-  }
+  const Version* found = newest.main <= revision ? &newest : before({revision + 1, 0});
   return found != nullptr && !found->is_tombstone ? found : nullptr;
 }
 
 const Version* KeyEntry::written_at(const Revision& revision) const {
   if (newest.revision() == revision) return &newest;
-  if (!older) return nullptr;
-  auto it = older->from(revision);
-  return it != older->end() && it->revision() == revision ? &*it : nullptr;
+  const auto it = older.until(revision);
+  return it != older.rend() && it->revision() == revision ? &*it : nullptr;
 }
 
 const Version* KeyEntry::before(const Revision& revision) const {
   if (newest.revision() < revision) return &newest;
-  if (!older) return nullptr;
-  auto it = older->from(revision);
-  return it == older->begin() ? nullptr : &*std::prev(it);
+  const auto it = older.until({revision.main, revision.sub - 1});
+  return it != older.rend() ? &*it : nullptr;
+}
+
+std::unique_ptr<KeyItem> KeyItem::make(std::string_view key, const Version& newest) {
+  static_assert(offsetof(KeyItem, first) == 0 && sizeof(KeyItem) == sizeof(KeyEntry), "see Name::address()");
+  const auto size = static_cast<uint32_t>(key.size());
+  char* block = static_cast<char*>(::operator new(sizeof(KeyItem) + sizeof size + size));
+  std::memcpy(block + sizeof(KeyItem), &size, sizeof size);
+  key.copy(block + sizeof(KeyItem) + sizeof size, size);
+  return std::unique_ptr<KeyItem>(::new (block) KeyItem(newest));
 }
 
 }  // namespace rallypoint::mvcc

@@ -47,12 +47,10 @@ class KeyIndex {
 
   /// The rows of the versions that take_dead() would return.
   [[nodiscard]] int64_t dead_bytes(int64_t compacted) const;
+  [[nodiscard]] size_t dead_rows(int64_t compacted) const;
 
   /// Between these two, an index that was empty takes only put() and remove(). It sorts its keys once, at the end.
-  void begin_loading(size_t expected_keys) {
-    loading_.emplace();
-    by_name_.reserve(expected_keys);
-  }
+  void begin_loading() { loading_.emplace(); }
   void end_loading() { map_.assign(*std::exchange(loading_, std::nullopt)); }
 
   /// A new version of the key; the former newest one becomes an older one. Returns the entry.
@@ -69,31 +67,19 @@ class KeyIndex {
     uint32_t place = 0;  ///< in the row cache
   };
   std::optional<Dead> take_dead(int64_t compacted);
-  [[nodiscard]] bool has_dead(int64_t compacted) const;
+  [[nodiscard]] bool has_dead(int64_t compacted) const { return old_.has_dead(compacted); }
 
  private:
   using Item = KeyTree::Item*;
-  struct Superseded {
-    int64_t at = 0;  ///< dead once this revision is compacted
-    Version version;
-    Item entry;
-    int64_t bytes_before = 0;  ///< of the rows that came into its queue earlier; only differences count
-  };
-  static void enqueue(std::deque<Superseded>& queue, int64_t at, const Version& version, Item entry);
-  Dead take_superseded();
-  Dead take_tombstone();
   Item add_version(std::string_view key, const Version& version);
-  void supersede(Item it, int64_t at);
-  /// Returns the place of its row in the cache.
-  static uint32_t drop_older(KeyEntry& entry, const Revision& revision);
 
+  OldVersions old_;
   Map map_;
   std::optional<std::vector<std::unique_ptr<KeyTree::Item>>> loading_;
   NameTable<Item> by_name_;  ///< all of map_
   uint64_t newest_bytes_ = 0;
   LockQueues locks_;  ///< its keys are views into map_
-  std::deque<Superseded> superseded_;  ///< versions replaced or deleted, by `at`
-  std::deque<Superseded> tombstones_;  ///< a tombstone stays readable at its own revision (etcd#18089), so `at` = main + 1
+  std::deque<Item> deleted_;  ///< the key of each tombstone in old_, in the same order
 };
 
 }  // namespace rallypoint::mvcc

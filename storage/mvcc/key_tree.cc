@@ -46,7 +46,7 @@ void sort_by_key(std::vector<std::unique_ptr<KeyTree::Item>>& items) {
     const auto [group, offset] = groups.back();
     groups.pop_back();
     for (size_t i = 0; i < group.size(); ++i) {
-      if (i + 16 < group.size()) prefetch_memory(group[i + 16].item);
+      if (i + 16 < group.size()) prefetch_memory(group[i + 16].item->first.address());
       if (i + 8 < group.size()) prefetch_memory(std::string_view(group[i + 8].item->first).data() + offset);
       group[i].read_key_at(offset);
     }
@@ -205,7 +205,7 @@ KeyTree::Item& KeyTree::insert(std::string_view key, const Version& newest) {
     node->record(newest.is_tombstone ? 0 : 1, newest.revision());
     if (node->is_leaf())
       return **node->items.insert(iterator_at(node->items, node->first_item_from(key)),
-                                  std::make_unique<Item>(key, KeyEntry{.newest = newest}));
+                                  Item::make(key, newest));
     size_t index = node->child_for(key);
     if (node->children[index]->size() >= node_size_max_) {
       node->split_child(index);

@@ -25,7 +25,7 @@ namespace rallypoint::mvcc {
 
 class KeyTree {
  public:
-  using Item = std::pair<const Name, KeyEntry>;
+  using Item = KeyItem;
 
  private:
   struct Node {
@@ -98,8 +98,8 @@ class KeyTree {
 
  private:
   static void prefetch(const Item& item) {
-    prefetch_memory(&item.first);
-    prefetch_memory(&item.second.create_revision);
+    prefetch_memory(&item);
+    prefetch_memory(item.first.address());
   }
   Node* fill(Node& node, std::span<std::unique_ptr<Item>> items, size_t child_items_max, Node* previous_leaf);
   struct Counter;

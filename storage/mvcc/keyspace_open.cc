@@ -1,5 +1,4 @@
 // Builds the index of a keyspace from the engine: from the summaries if they are right, or from all rows.
-#include <algorithm>
 #include <memory>
 #include <utility>
 
@@ -7,9 +6,6 @@
 
 namespace rallypoint::mvcc {
 namespace {
-
-/// The stored number of rows is not confirmed yet, and many rows may be versions of one key.
-constexpr uint64_t kReservedKeysMax = 12'000'000;
 
 Status load_meta_row(Keyspace::State& state) {
   const auto row = state.engine->get(kMetaRow);
@@ -51,7 +47,8 @@ bool load_from_summaries(Keyspace::State& state, const RowTally& stored) {
   });
   state.has_unread_rows = last.main != 0;
   if (!status.is_ok() || !load_rows(state, rows_from(last.main, last.sub + 1)).is_ok()) return false;
-  while (state.tally.rows > stored.rows && state.remove_dead(state.compacted)) continue;
+  while (state.tally.rows > stored.rows && state.index.has_dead(state.compacted))
+    state.on_removed(*state.index.take_dead(state.compacted));
   return state.tally == stored;
 }
 
@@ -63,7 +60,7 @@ Result<std::unique_ptr<Keyspace>> Keyspace::open(const std::shared_ptr<storage::
   std::unique_ptr<State> state;
   const auto begin = [&] {
     state = std::make_unique<State>(engine, settings, leases);
-    state->index.begin_loading(std::min(stored.value_or(RowTally{}).rows, kReservedKeysMax));
+    state->index.begin_loading();
     return load_meta_row(*state);
   };
   RALLY_RETURN_IF_ERROR(begin());

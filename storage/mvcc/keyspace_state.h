@@ -51,7 +51,7 @@ struct Keyspace::State {
 
   // These two keep the index, the tally and the live bytes in step.
   void add_to_index(const RowSummary& row);
-  std::optional<KeyIndex::Dead> remove_dead(int64_t limit);
+  void on_removed(const KeyIndex::Dead& dead);
 
   /// InvalidArgument and OutOfRange as etcd has them.
   [[nodiscard]] Status check_revision(int64_t wanted) const;

@@ -21,10 +21,6 @@ class NameTable {
     const auto it = shard.find(named);
     return it == shard.end() ? std::nullopt : std::optional(*it);
   }
-  void reserve(size_t entries) {
-    if (entries < shards_.size()) return;
-    for (Shard& shard : shards_) shard.reserve(entries / shards_.size());
-  }
   /// Its name must not be here yet.
   void add(Iterator entry) { shards_[shard_of(hash_of(entry))].insert(entry); }
   void erase(Iterator entry) { shards_[shard_of(hash_of(entry))].erase(entry); }

@@ -1,5 +1,6 @@
 #include "storage/mvcc/row_summaries.h"
 
+#include <algorithm>
 #include <array>
 #include <iterator>
 
@@ -59,7 +60,7 @@ Status RowSummaries::load(const storage::EngineView& engine, const Visitor& visi
     status = key.size() == kSummaryKeyBytes ? parse_block(block, last, visit)
                                             : Status::data_loss("the key of a summary is malformed");
     if (status.is_ok())
-      blocks_.insert(blocks_.end(), {big_endian_at<int64_t>(key, 2), big_endian_at<uint32_t>(key, 10)});
+      blocks_.try_emplace(blocks_.end(), {big_endian_at<int64_t>(key, 2), big_endian_at<uint32_t>(key, 10)});
     return status.is_ok();
   };
   RALLY_RETURN_IF_ERROR(engine.scan(kSummaryPrefix, kSummariesEnd, load_block));
@@ -83,7 +84,8 @@ void RowSummaries::add(const RowSummary& row) {
 }
 
 void RowSummaries::close_block() {
-  blocks_.insert(blocks_.end(), open_.first);
+  blocks_.try_emplace(blocks_.end(), open_.first);
+  recent_ = {};
   open_.summaries.shrink_to_fit();
   unwritten_.push_back(std::exchange(open_, {}));
 }
@@ -94,20 +96,29 @@ bool RowSummaries::prepare_removal(int64_t main) {
 }
 
 void RowSummaries::on_removed(const Revision& revision) {
-  if (const auto next = blocks_.upper_bound(revision); next != blocks_.begin())
-    stale_.insert(*std::prev(next));
+  if (revision < recent_.first || recent_.end <= revision) {
+    const auto next = blocks_.upper_bound(revision);
+    if (next == blocks_.begin()) return;
+    auto& [first, removed] = *std::prev(next);
+    if (removed.empty()) stale_.insert(first);
+    recent_ = {first, next == blocks_.end() ? Revision{INT64_MAX, 0} : next->first, &removed};
+  }
+  recent_.removed->push_back(revision);
 }
 
-Status RowSummaries::clean_block(const storage::EngineView& engine, const KeyIndex& index,
-                                 storage::WriteBatch& batch) {
+Status RowSummaries::clean_block(const storage::EngineView& engine, storage::WriteBatch& batch) {
   const Revision first = stale_.extract(stale_.begin()).value();
+  std::vector<Revision> removed = std::exchange(blocks_.at(first), {});
+  recent_ = {};
+  std::sort(removed.begin(), removed.end());
   const auto block = engine.get(block_key(first));
   if (!block.is_ok()) return block.status();
   std::string kept;
   Revision last;
+  auto next = removed.begin();
   RALLY_RETURN_IF_ERROR(parse_block(block->value_or(""), last, [&](const RowSummary& row) {
-    const KeyEntry* entry = index.find(row.key);
-    if (entry != nullptr && entry->written_at(row.version.revision()) != nullptr) append_summary(kept, row);
+    while (next != removed.end() && *next < row.version.revision()) ++next;
+    if (next == removed.end() || *next != row.version.revision()) append_summary(kept, row);
   }));
   if (kept.empty()) {
     blocks_.erase(first);

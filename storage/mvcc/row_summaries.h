@@ -17,13 +17,15 @@
 
 #include <deque>
 #include <functional>
+#include <map>
 #include <set>
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "storage/engine/engine.h"
-#include "storage/mvcc/key_index.h"
+#include "storage/mvcc/version.h"
 
 namespace rallypoint::mvcc {
 
@@ -53,7 +55,7 @@ class RowSummaries {
   /// True if a block lists a deleted row.
   [[nodiscard]] bool is_stale() const { return !stale_.empty(); }
   /// Rewrites the oldest such block. Requires is_stale(), and that all changes are in the engine.
-  Status clean_block(const storage::EngineView& engine, const KeyIndex& index, storage::WriteBatch& batch);
+  Status clean_block(const storage::EngineView& engine, storage::WriteBatch& batch);
 
   [[nodiscard]] bool has_changes() const { return !unwritten_.empty(); }
   /// It takes a bounded part of the changes, and at least one block.
@@ -69,7 +71,14 @@ class RowSummaries {
 
   Block open_;
   std::deque<Block> unwritten_;
-  std::set<Revision> blocks_, stale_;  ///< by the revisions in their keys
+  /// By the revisions in their keys, with the deleted rows that they still list.
+  std::map<Revision, std::vector<Revision>> blocks_;
+  std::set<Revision> stale_;  ///< the blocks that list deleted rows
+  /// Most rows are removed from the same block as the one before: that of the revisions [first, end).
+  struct {
+    Revision first, end;
+    std::vector<Revision>* removed = nullptr;
+  } recent_;
   bool discards_stored_ = false;
 };
 

@@ -30,7 +30,7 @@ TEST(KeyIndex, AKeyWithManyVersionsIsCompactedAsQuicklyAsManyKeys) {
   EXPECT_EQ(entry->before({middle, 0}), nullptr) << "it is gone";
   EXPECT_EQ(entry->before({middle + 1, 0})->main, middle);
   EXPECT_EQ(take_all(index, kVersions), static_cast<size_t>(kVersions - middle));
-  EXPECT_EQ(entry->older, nullptr);
+  EXPECT_FALSE(entry->older);
 }
 
 TEST(KeyIndex, AKeyMadeAndDeletedOverAndOverLosesTheOldestFirst) {

@@ -27,10 +27,11 @@ class TreeWithModel {
     KeyTree::Item*& item = model[key];
     if (item == nullptr) {
       item = &tree.insert(key, version);
+      if (is_tombstone) old.add_tombstone(item->second.older, version);
       return;
     }
-    if (!item->second.older) item->second.older = std::make_unique<Versions>();
-    item->second.older->push_back(item->second.newest);
+    old.replace(item->second.older, item->second.newest, at.main);
+    if (is_tombstone) old.add_tombstone(item->second.older, version);
     tree.set_newest(*item, version);
   }
 
@@ -38,6 +39,7 @@ class TreeWithModel {
     compacted = changes;
     std::erase_if(model, [this](const auto& pair) {
       if (pair.second->second.exists()) return false;
+      old.forget(pair.second->second.older);
       tree.erase(*pair.second);
       return true;
     });
@@ -57,6 +59,7 @@ class TreeWithModel {
     ASSERT_EQ(counted, expected) << from;
   }
 
+  OldVersions old;
   KeyTree tree;
   std::map<std::string, KeyTree::Item*> model;
   uint64_t changes = 0;
@@ -96,7 +99,7 @@ TEST(KeyTree, ATreeThatIsFilledAtOnceBehavesTheSame) {
         key += static_cast<char>(127 * random.below(3));
       if (keys.model.contains(key)) continue;
       const Version version{.main = 1, .is_tombstone = random.chance(1, 3)};
-      items.push_back(std::make_unique<KeyTree::Item>(key, KeyEntry{.newest = version}));
+      items.push_back(KeyItem::make(key, version));
       keys.model[key] = items.back().get();
     }
     keys.tree.assign(std::move(items));

@@ -409,5 +409,21 @@ TEST_F(KeyspaceTest, ComparesAndRangesOfATransactionThatWritesYield) {
   EXPECT_GE(yields, 200);
 }
 
+TEST_F(KeyspaceTest, AHashDoesNotDependOnWhereItsSlicesEndAmongTheVersionsOfAKey) {
+  for (int i = 0; i < 100; ++i) put("a" + std::to_string(i), "v");
+  erase("a", "b");
+  put("hot", "first");
+  ASSERT_TRUE(compact(keyspace->revision()).is_ok());
+  for (int i = 0; i < 1500; ++i) put("hot", std::to_string(i));
+  put("last", "v");
+  const auto hasher = keyspace->open_hash(0);
+  int slices = 1;
+  std::optional<Keyspace::Hash> hash;
+  while (!(hash = hasher->next())) ++slices;
+  EXPECT_EQ(slices, 4);
+  compact_all();
+  EXPECT_EQ(keyspace->hash_kv(0)->hash, hash->hash);
+}
+
 }  // namespace
 }  // namespace rallypoint::mvcc
