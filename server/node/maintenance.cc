@@ -6,10 +6,14 @@
 #include "server/obs/logging.h"
 #include "server/state/command.pb.h"
 #include "server/state/v3_kinds.h"
+#include "storage/mvcc/key_index.h"
 
 namespace rallypoint::server {
 namespace {
-constexpr size_t kDeletedRowsPerTick = 1000;
+/// A tick deletes one slice of compacted rows, and one more for each kBacklogPerSlice rows that wait.
+/// Requests wait meanwhile, so no slice begins after kDeletingTimeMax.
+constexpr size_t kDeletedRowsPerSlice = 1000, kBacklogPerSlice = 20'000, kDeletingSlicesMax = 8;
+constexpr Duration kDeletingTimeMax = Duration::millis(4);
 constexpr Duration kAutoCompactionTimeout = Duration::seconds(60);
 }  // namespace
 
@@ -158,9 +162,15 @@ void Maintenance::propose_auto_compaction() {
 }
 
 void Maintenance::delete_compacted_rows() {
-  const auto has_more = replica_.machine->compact_slice(kDeletedRowsPerTick);
-  replica_.stop_on_error(has_more.status());
-  has_rows_to_delete_ = has_more.is_ok() && *has_more;
+  const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
+  const size_t backlog = keyspace.index().dead_rows(keyspace.compacted());
+  size_t slices = std::min(1 + backlog / kBacklogPerSlice, kDeletingSlicesMax);
+  const Instant until = replica_.time.monotonic() + kDeletingTimeMax;
+  do {
+    const auto has_more = replica_.machine->compact_slice(kDeletedRowsPerSlice);
+    replica_.stop_on_error(has_more.status());
+    has_rows_to_delete_ = has_more.is_ok() && *has_more;
+  } while (has_rows_to_delete_ && --slices > 0 && replica_.time.monotonic() < until);
 }
 
 }  // namespace rallypoint::server

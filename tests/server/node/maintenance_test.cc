@@ -81,6 +81,22 @@ TEST_F(MaintenanceTest, DefragmentWaitsForCompactedRowsAndForTheEngineWhileOther
   EXPECT_EQ(defragmentations_, 1);
 }
 
+TEST_F(MaintenanceTest, ALargeBacklogOfCompactedRowsIsDeletedFaster) {
+  for (int i = 0; i < 19; ++i) put_keys(2500);
+  const mvcc::Keyspace& keyspace = node_.loop->machine().v3().keyspace();
+  etcdserverpb::CompactionRequest compaction;
+  compaction.set_revision(keyspace.revision());
+  write(V3WriteKind::kCompact, compaction);
+  std::vector<uint64_t> deleted_per_tick;
+  for (uint64_t rows = keyspace.tally().rows; keyspace.has_rows_to_delete(); rows = keyspace.tally().rows) {
+    ASSERT_TRUE(cluster_.run_until([&] { return keyspace.tally().rows != rows; }));
+    deleted_per_tick.push_back(rows - keyspace.tally().rows);
+  }
+  EXPECT_EQ(deleted_per_tick.front(), 3000U);
+  EXPECT_EQ(deleted_per_tick.back(), 1000U);
+  EXPECT_EQ(keyspace.tally().rows, 2500U);
+}
+
 TEST_F(MaintenanceTest, CallsDuringADefragmentationShareTheNextOne) {
   const uint64_t first = defragment(), second = defragment(), third = defragment();
   tell(Defragmented{});
