@@ -10,10 +10,10 @@
 
 namespace rallypoint::server {
 namespace {
-/// A tick deletes one slice of compacted rows, and one more for each kBacklogPerSlice rows that wait.
-/// Requests wait meanwhile, so no slice begins after kDeletingTimeMax.
-constexpr size_t kDeletedRowsPerSlice = 1000, kBacklogPerSlice = 20'000, kDeletingSlicesMax = 8;
-constexpr Duration kDeletingTimeMax = Duration::millis(4);
+/// A tick runs one slice of compaction, and one more for each kBacklogPerSlice rows that wait. A row takes
+/// part in two slices. Requests wait meanwhile, so no slice begins after kDeletingTimeMax.
+constexpr size_t kDeletedRowsPerSlice = 1024, kBacklogPerSlice = 10'000, kDeletingSlicesMax = 32;
+constexpr Duration kDeletingTimeMax = Duration::millis(5);
 constexpr Duration kAutoCompactionTimeout = Duration::seconds(60);
 }  // namespace
 
@@ -76,7 +76,7 @@ void Maintenance::advance_defragmentation() {
   });
   if (!wants_defragmentation_ || is_defragmenting_ || replica_.is_loading()) return;
   const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
-  if (keyspace.has_rows_to_delete() || keyspace.has_stale_summaries()) return;
+  if (keyspace.has_rows_to_delete()) return;
   wants_defragmentation_ = false;
   is_defragmenting_ = true;
   for (DefragmentCall& waiting : defragment_calls_) waiting.is_started = true;
@@ -163,7 +163,7 @@ void Maintenance::propose_auto_compaction() {
 
 void Maintenance::delete_compacted_rows() {
   const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
-  const size_t backlog = keyspace.index().dead_rows(keyspace.compacted());
+  const size_t backlog = keyspace.tally().rows - keyspace.index().retained_rows(keyspace.compacted());
   size_t slices = std::min(1 + backlog / kBacklogPerSlice, kDeletingSlicesMax);
   const Instant until = replica_.time.monotonic() + kDeletingTimeMax;
   do {

@@ -2,7 +2,6 @@
 // pace, which no answer depends on.
 #include <algorithm>
 #include <utility>
-#include <vector>
 
 #include "storage/mvcc/keyspace_state.h"
 
@@ -29,38 +28,37 @@ Result<Outcome> Keyspace::compact(const etcdserverpb::CompactionRequest& request
   return outcome;
 }
 
-void Keyspace::State::on_removed(const KeyIndex::Dead& dead) {
-  live_bytes -= dead.row_bytes;
-  tally.remove(dead.revision, dead.is_tombstone, dead.row_crc);
-  cache.remove(dead.revision, dead.place);
-  summaries.on_removed(dead.revision);
+bool Keyspace::State::remove_dead(int64_t limit, bool is_in_engine) {
+  const auto dead = index.take_dead(limit);
+  if (!dead) return false;
+  live_bytes -= dead->row_bytes;
+  if (!is_in_engine) tally.remove(dead->revision, dead->is_tombstone, dead->row_crc);
+  cache.remove(dead->revision, dead->place);
+  summaries.on_removed({dead->revision, dead->row_crc, dead->is_tombstone, is_in_engine});
+  return true;
 }
 
 Result<bool> Keyspace::compact_slice(size_t rows_max) {
-  constexpr int kCleanedBlocksPerSlice = 8;
   State& state = *state_;
   const int64_t limit = state.pins->empty() ? state.compacted : std::min(state.compacted, *state.pins->begin());
-  if (state.index.has_dead(limit)) {
-    if (!state.summaries.prepare_removal(limit)) return true;
-    std::vector<KeyIndex::Dead> rows(std::min(rows_max, state.index.dead_rows(limit)));
-    for (KeyIndex::Dead& dead : rows) dead = *state.index.take_dead(limit);
-    // The summaries and the engine find a row much faster right after its neighbour.
-    std::sort(rows.begin(), rows.end(), [](const auto& a, const auto& b) { return a.revision < b.revision; });
-    state.rows.reserve_more(rows.size());
-    for (const KeyIndex::Dead& dead : rows) {
-      state.on_removed(dead);
-      state.rows.erase(row_key(dead.revision, dead.is_tombstone));
-    }
-    return true;
+  // All dead rows leave the index first, so that the engine can delete them in the order of their revisions. In that order too, a
+  // crash leaves no version without the one that replaced it.
+  for (size_t i = 0; i < rows_max && state.remove_dead(limit, true); ++i) continue;
+  if (state.index.has_dead(limit)) return true;
+  if (!state.summaries.is_stale()) return state.summaries.has_changes();
+  const auto removed = state.summaries.take_removed(*state.engine, rows_max);
+  if (!removed.is_ok()) return removed.status();
+  state.rows.reserve_more(removed->size());
+  for (const RowSummaries::Removed& row : *removed) {
+    if (!row.is_in_engine) continue;
+    state.tally.remove(row.revision, row.is_tombstone, row.row_crc);
+    state.rows.erase(row_key(row.revision, row.is_tombstone));
   }
-  if (!state.rows.empty()) return false;
-  for (int i = 0; i < kCleanedBlocksPerSlice && state.summaries.is_stale(); ++i)
-    RALLY_RETURN_IF_ERROR(state.summaries.clean_block(*state.engine, state.rows));
-  return !state.rows.empty() || state.summaries.has_changes();
+  return true;
 }
 
 bool Keyspace::has_stale_summaries() const { return state_->summaries.is_stale(); }
-bool Keyspace::has_rows_to_delete() const { return state_->index.has_dead(state_->compacted); }
+bool Keyspace::has_rows_to_delete() const { return state_->index.has_dead(state_->compacted) || has_stale_summaries(); }
 
 Status Keyspace::check_hash_revision(int64_t revision) const {
   if (revision > state_->revision) return future_error();

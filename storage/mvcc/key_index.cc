@@ -64,8 +64,8 @@ size_t KeyIndex::retained_tombstones(int64_t compacted) const { return old_.tomb
 
 int64_t KeyIndex::dead_bytes(int64_t compacted) const { return old_.puts().dead_bytes(compacted) + old_.tombstones().dead_bytes(compacted); }
 
-size_t KeyIndex::dead_rows(int64_t compacted) const {
-  return old_.puts().end_of_dead(compacted) - old_.puts().begin() + old_.tombstones().end_of_dead(compacted) - old_.tombstones().begin();
+size_t KeyIndex::retained_rows(int64_t compacted) const {
+  return live() + retained_tombstones(compacted) + (old_.puts().end() - old_.puts().end_of_dead(compacted));
 }
 
 }  // namespace rallypoint::mvcc

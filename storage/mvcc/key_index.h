@@ -47,7 +47,8 @@ class KeyIndex {
 
   /// The rows of the versions that take_dead() would return.
   [[nodiscard]] int64_t dead_bytes(int64_t compacted) const;
-  [[nodiscard]] size_t dead_rows(int64_t compacted) const;
+  /// The number of all other versions.
+  [[nodiscard]] size_t retained_rows(int64_t compacted) const;
 
   /// Between these two, an index that was empty takes only put() and remove(). It sorts its keys once, at the end.
   void begin_loading() { loading_.emplace(); }

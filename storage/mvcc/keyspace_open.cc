@@ -47,8 +47,8 @@ bool load_from_summaries(Keyspace::State& state, const RowTally& stored) {
   });
   state.has_unread_rows = last.main != 0;
   if (!status.is_ok() || !load_rows(state, rows_from(last.main, last.sub + 1)).is_ok()) return false;
-  while (state.tally.rows > stored.rows && state.index.has_dead(state.compacted))
-    state.on_removed(*state.index.take_dead(state.compacted));
+  // Older releases delete rows in the order of the index, and clean their summaries later.
+  while (state.tally.rows > stored.rows && state.remove_dead(state.compacted, false)) continue;
   return state.tally == stored;
 }
 

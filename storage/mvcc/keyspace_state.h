@@ -51,7 +51,7 @@ struct Keyspace::State {
 
   // These two keep the index, the tally and the live bytes in step.
   void add_to_index(const RowSummary& row);
-  void on_removed(const KeyIndex::Dead& dead);
+  bool remove_dead(int64_t limit, bool is_in_engine);  ///< false = there is none; a row in the engine stays in the tally
 
   /// InvalidArgument and OutOfRange as etcd has them.
   [[nodiscard]] Status check_revision(int64_t wanted) const;

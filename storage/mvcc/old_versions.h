@@ -94,7 +94,7 @@ class OldVersions {
     return puts().has_dead(compacted) || tombstones().has_dead(compacted);
   }
   /// Removes the version that is dead first. Requires that there is a version. A start repeats the deletions
-  /// of the last process (keyspace_open.cc), so all releases must keep this order.
+  /// of an older release (keyspace_open.cc), so this order must stay.
   Version take_first();
 
  private:

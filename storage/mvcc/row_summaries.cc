@@ -15,6 +15,8 @@ constexpr size_t kSummaryKeyBytes = 2 + 8 + 4;
 constexpr size_t kBlockRowsMax = 512, kBlockBytesMax = 64 << 10, kBlockRowBytesMax = 4 << 20;
 /// More is written with later batches. That happens after a start that has read all rows.
 constexpr size_t kBlocksPerBatchMax = 16;
+/// take_removed() stops when it has parsed so many summaries. Reading a block counts as kReadWork of them.
+constexpr size_t kCleaningWorkMax = 4096, kReadWork = 64;
 
 std::string block_key(const Revision& first) {
   return std::string(kSummaryPrefix) + rows_from(first.main, first.sub).substr(1);
@@ -32,7 +34,8 @@ void append_summary(std::string& out, const RowSummary& row) {
 }
 
 /// `last` is the revision before the block, and becomes its last one.
-Status parse_block(std::string_view block, Revision& last, const RowSummaries::Visitor& visit) {
+template <class Visit>
+Status parse_block(std::string_view block, Revision& last, const Visit& visit) {
   while (!block.empty()) {
     std::array<uint64_t, 8> numbers = {};
     bool is_complete = true;
@@ -44,8 +47,8 @@ Status parse_block(std::string_view block, Revision& last, const RowSummaries::V
     if (!is_complete || key_size > block.size() || version.revision() <= last)
       return Status::data_loss("a summary of the keyspace's rows is malformed");
     last = version.revision();
-    visit({block.substr(0, key_size), version, static_cast<int64_t>(create_revision),
-           static_cast<int64_t>(number), static_cast<int64_t>(lease)});
+    visit(RowSummary{block.substr(0, key_size), version, static_cast<int64_t>(create_revision),
+                     static_cast<int64_t>(number), static_cast<int64_t>(lease)});
     block.remove_prefix(key_size);
   }
   return Status::ok();
@@ -57,10 +60,15 @@ Status RowSummaries::load(const storage::EngineView& engine, const Visitor& visi
   Status status;
   Revision last;
   const auto load_block = [&](std::string_view key, std::string_view block) {
-    status = key.size() == kSummaryKeyBytes ? parse_block(block, last, visit)
-                                            : Status::data_loss("the key of a summary is malformed");
-    if (status.is_ok())
-      blocks_.try_emplace(blocks_.end(), {big_endian_at<int64_t>(key, 2), big_endian_at<uint32_t>(key, 10)});
+    if (key.size() != kSummaryKeyBytes) {
+      status = Status::data_loss("the key of a summary is malformed");
+      return false;
+    }
+    Listed& listed = blocks_[{big_endian_at<int64_t>(key, 2), big_endian_at<uint32_t>(key, 10)}];
+    status = parse_block(block, last, [&](const RowSummary& row) {
+      ++listed.rows;
+      visit(row);
+    });
     return status.is_ok();
   };
   RALLY_RETURN_IF_ERROR(engine.scan(kSummaryPrefix, kSummariesEnd, load_block));
@@ -84,48 +92,63 @@ void RowSummaries::add(const RowSummary& row) {
 }
 
 void RowSummaries::close_block() {
-  blocks_.try_emplace(blocks_.end(), open_.first);
-  recent_ = {};
+  blocks_[open_.first].rows = open_.rows;
   open_.summaries.shrink_to_fit();
   unwritten_.push_back(std::exchange(open_, {}));
 }
 
-bool RowSummaries::prepare_removal(int64_t main) {
-  if (open_.rows != 0 && open_.first.main <= main) close_block();
-  return unwritten_.size() <= kBlocksPerBatchMax || unwritten_[kBlocksPerBatchMax].first.main > main;
+void RowSummaries::on_removed(const Removed& row) {
+  if (open_.rows != 0 && open_.first <= row.revision) close_block();
+  auto block = blocks_.upper_bound(row.revision);
+  if (block == blocks_.begin()) return;  // Only with wrong summaries, which a start then discards.
+  --block;
+  if (block->second.removed.empty()) stale_.insert(block->first);
+  block->second.removed.push_back(row);
 }
 
-void RowSummaries::on_removed(const Revision& revision) {
-  if (revision < recent_.first || recent_.end <= revision) {
-    const auto next = blocks_.upper_bound(revision);
-    if (next == blocks_.begin()) return;
-    auto& [first, removed] = *std::prev(next);
-    if (removed.empty()) stale_.insert(first);
-    recent_ = {first, next == blocks_.end() ? Revision{INT64_MAX, 0} : next->first, &removed};
+Result<std::vector<RowSummaries::Removed>> RowSummaries::take_removed(const storage::EngineView& engine,
+                                                                      size_t rows_max) {
+  std::vector<Removed> taken;
+  for (size_t work = 0; is_stale() && work < kCleaningWorkMax;) {
+    const Revision first = *stale_.begin();
+    auto& [listed, removed] = blocks_.at(first);
+    // Taking a part of a block means rewriting it twice.
+    if (!taken.empty() && taken.size() + removed.size() > rows_max) break;
+    std::ranges::sort(removed, {}, &Removed::revision);
+    const auto rows = std::span(removed).first(std::min(removed.size(), rows_max));
+    RALLY_RETURN_IF_ERROR(drop_from_block(engine, first, rows, rows.size() == listed));
+    if (rows.size() != listed) work += kReadWork + listed;
+    listed -= rows.size();
+    taken.insert(taken.end(), rows.begin(), rows.end());
+    removed = std::vector(removed.begin() + std::ssize(rows), removed.end());
+    if (!removed.empty()) break;
+    stale_.erase(first);
+    if (listed == 0) blocks_.erase(first);
   }
-  recent_.removed->push_back(revision);
+  return taken;
 }
 
-Status RowSummaries::clean_block(const storage::EngineView& engine, storage::WriteBatch& batch) {
-  const Revision first = stale_.extract(stale_.begin()).value();
-  std::vector<Revision> removed = std::exchange(blocks_.at(first), {});
-  recent_ = {};
-  std::sort(removed.begin(), removed.end());
-  const auto block = engine.get(block_key(first));
-  if (!block.is_ok()) return block.status();
+Status RowSummaries::drop_from_block(const storage::EngineView& engine, const Revision& first,
+                                     std::span<const Removed> rows, bool are_all) {
+  const auto unwritten = std::ranges::lower_bound(unwritten_, first, {}, &Block::first);
+  const bool is_unwritten = unwritten != unwritten_.end() && unwritten->first == first;
   std::string kept;
-  Revision last;
-  auto next = removed.begin();
-  RALLY_RETURN_IF_ERROR(parse_block(block->value_or(""), last, [&](const RowSummary& row) {
-    while (next != removed.end() && *next < row.version.revision()) ++next;
-    if (next == removed.end() || *next != row.version.revision()) append_summary(kept, row);
-  }));
-  if (kept.empty()) {
-    blocks_.erase(first);
-    batch.erase(block_key(first));
-  } else {
-    batch.put(block_key(first), std::move(kept));
+  if (!are_all) {
+    std::string block;
+    if (is_unwritten || rewritten_.contains(first)) {
+      block = is_unwritten ? unwritten->summaries : rewritten_[first];
+    } else {
+      auto stored = engine.get(block_key(first));
+      if (!stored.is_ok()) return stored.status();
+      block = std::move(*stored).value_or("");
+    }
+    Revision last;
+    RALLY_RETURN_IF_ERROR(parse_block(block, last, [&](const RowSummary& row) {
+      while (!rows.empty() && rows.front().revision < row.version.revision()) rows = rows.subspan(1);
+      if (rows.empty() || rows.front().revision != row.version.revision()) append_summary(kept, row);
+    }));
   }
+  (is_unwritten ? unwritten->summaries : rewritten_[first]) = std::move(kept);
   return Status::ok();
 }
 
@@ -133,7 +156,14 @@ void RowSummaries::collect_changes(storage::WriteBatch& batch) {
   if (std::exchange(discards_stored_, false))
     batch.erase_range(std::string(kSummaryPrefix), std::string(kSummariesEnd));
   for (size_t i = 0; i < kBlocksPerBatchMax && !unwritten_.empty(); ++i, unwritten_.pop_front())
-    batch.put(block_key(unwritten_.front().first), std::move(unwritten_.front().summaries));
+    if (Block& block = unwritten_.front(); !block.summaries.empty())
+      batch.put(block_key(block.first), std::move(block.summaries));
+  for (auto& [first, summaries] : std::exchange(rewritten_, {})) {
+    if (summaries.empty())
+      batch.erase(block_key(first));
+    else
+      batch.put(block_key(first), std::move(summaries));
+  }
 }
 
 }  // namespace rallypoint::mvcc

@@ -4,8 +4,11 @@
 //                              main, sub, 2 * row_bytes + is_tombstone, crc, create_revision, version, lease
 //                              and the size of the key, followed by the key
 //
-// These blocks cover the history from its beginning without a gap; a start reads the few later rows. They may
-// still list rows that compaction has deleted. Blocks are cleaned oldest first, so a listed version is always
+// These blocks cover the history from its beginning without a gap; a start reads the few later rows.
+//
+// Compaction first notes its rows with their blocks. Then it deletes them block by block, oldest first, and
+// changes each block in the same batch. The engine deletes rows in order several times faster than scattered
+// ones. Older releases change the blocks later, so these may list deleted rows. Such a version is always
 // followed by the one that replaced it, and a start finds that it is dead.
 //
 // Summaries are local to a member and are no part of any dump. A start uses them only if they match the
@@ -19,6 +22,7 @@
 #include <functional>
 #include <map>
 #include <set>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -48,16 +52,23 @@ class RowSummaries {
 
   /// Rows must come in the order of their revisions.
   void add(const RowSummary& row);
-  /// Returns true if the next changes bring the summaries of all rows up to `main` into the engine. Only
-  /// such rows may be deleted.
-  bool prepare_removal(int64_t main);
-  void on_removed(const Revision& revision);
-  /// True if a block lists a deleted row.
-  [[nodiscard]] bool is_stale() const { return !stale_.empty(); }
-  /// Rewrites the oldest such block. Requires is_stale(), and that all changes are in the engine.
-  Status clean_block(const storage::EngineView& engine, storage::WriteBatch& batch);
 
-  [[nodiscard]] bool has_changes() const { return !unwritten_.empty(); }
+  /// A row that has left the index.
+  struct Removed {
+    Revision revision;
+    uint32_t row_crc = 0;
+    bool is_tombstone = false;
+    bool is_in_engine = true;
+  };
+  /// The row must be listed.
+  void on_removed(const Removed& row);
+  /// True if a block lists a removed row.
+  [[nodiscard]] bool is_stale() const { return !stale_.empty(); }
+  /// Takes the oldest removed rows out of their blocks, at most `rows_max`. The caller must delete them in
+  /// the batch that gets the next changes.
+  Result<std::vector<Removed>> take_removed(const storage::EngineView& engine, size_t rows_max);
+
+  [[nodiscard]] bool has_changes() const { return !unwritten_.empty() || !rewritten_.empty(); }
   /// It takes a bounded part of the changes, and at least one block.
   void collect_changes(storage::WriteBatch& batch);
 
@@ -67,18 +78,20 @@ class RowSummaries {
     std::string summaries;
     size_t rows = 0, row_bytes = 0;
   };
+  struct Listed {
+    size_t rows = 0;
+    std::vector<Removed> removed;
+  };
   void close_block();
+  Status drop_from_block(const storage::EngineView& engine, const Revision& first,
+                         std::span<const Removed> rows, bool are_all);
 
   Block open_;
   std::deque<Block> unwritten_;
-  /// By the revisions in their keys, with the deleted rows that they still list.
-  std::map<Revision, std::vector<Revision>> blocks_;
-  std::set<Revision> stale_;  ///< the blocks that list deleted rows
-  /// Most rows are removed from the same block as the one before: that of the revisions [first, end).
-  struct {
-    Revision first, end;
-    std::vector<Revision>* removed = nullptr;
-  } recent_;
+  // These name a block by the revision in its key.
+  std::map<Revision, Listed> blocks_;          ///< all but the open one
+  std::set<Revision> stale_;                   ///< those that list removed rows
+  std::map<Revision, std::string> rewritten_;  ///< for the next batch; empty = to be deleted
   bool discards_stored_ = false;
 };
 

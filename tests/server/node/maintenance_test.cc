@@ -92,8 +92,8 @@ TEST_F(MaintenanceTest, ALargeBacklogOfCompactedRowsIsDeletedFaster) {
     ASSERT_TRUE(cluster_.run_until([&] { return keyspace.tally().rows != rows; }));
     deleted_per_tick.push_back(rows - keyspace.tally().rows);
   }
-  EXPECT_EQ(deleted_per_tick.front(), 3000U);
-  EXPECT_EQ(deleted_per_tick.back(), 1000U);
+  EXPECT_GE(std::ranges::max(deleted_per_tick), 4000U);
+  EXPECT_LE(deleted_per_tick.back(), 1024U);
   EXPECT_EQ(keyspace.tally().rows, 2500U);
 }
 

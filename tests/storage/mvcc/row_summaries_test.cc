@@ -1,6 +1,7 @@
 // A start builds the same index from the summaries as from the rows, and never trusts wrong summaries.
 #include "storage/mvcc/row_summaries.h"
 
+#include "raft/base/crc32c.h"
 #include "raft/base/random.h"
 #include "storage/mvcc/row.h"
 #include "tests/storage/mvcc/support.h"
@@ -72,7 +73,7 @@ TEST_F(Summaries, AreUsedAtAnyPointOfACompaction) {
     }
     if (random.chance(1, 4)) (void)compact(keyspace->revision() - static_cast<int64_t>(random.below(20)));
     write();
-    for (uint64_t left = random.below(5); left > 0 && *keyspace->compact_slice(50); --left) write();
+    for (uint64_t left = random.below(9); left > 0 && *keyspace->compact_slice(50); --left) write();
     if (random.chance(1, 2)) continue;
     const std::string before = index_contents();
     const auto leases = book.leases;
@@ -80,6 +81,48 @@ TEST_F(Summaries, AreUsedAtAnyPointOfACompaction) {
     ASSERT_TRUE(keyspace->has_unread_rows()) << round;
     ASSERT_TRUE(index_contents() == before && book.leases == leases) << round;
   }
+}
+
+TEST_F(Summaries, AreUsedIfAnOlderReleaseHasDeletedRowsThatTheyList) {
+  fill(1100);
+  for (int i = 1099; i >= 0; --i) put("k" + std::to_string(i), "w");
+  ASSERT_TRUE(compact(keyspace->revision()).is_ok());
+  write();
+  for (int64_t main = 1101; main > 400; --main) {  // in the order in which they were replaced
+    const std::string key = row_key({main, 0}, false);
+    stored->remove({main, 0}, false, crc32c(0, **engine->get(key)));
+    erase_row(key);
+  }
+  for (int slices = 0; slices == 0 || keyspace->has_rows_to_delete(); ++slices) {
+    ASSERT_LT(slices, 20);
+    reopen();
+    ASSERT_TRUE(keyspace->has_unread_rows()) << slices;
+    for (int i = 0; i < 3; ++i) ASSERT_TRUE(keyspace->compact_slice(200).is_ok());
+    write();
+  }
+  const RowTally tally = keyspace->tally();
+  EXPECT_EQ(tally.rows, 1100U);
+  stored.reset();
+  reopen();
+  EXPECT_TRUE(keyspace->tally() == tally);
+}
+
+TEST_F(Summaries, LetCompactionDeleteRowsInTheOrderOfTheirRevisions) {
+  fill(1500);
+  Random random(1);
+  for (int i = 0; i < 3000; ++i) put("k" + std::to_string(random.below(1500)), "w");
+  ASSERT_TRUE(compact(keyspace->revision()).is_ok());
+  write();
+  std::vector<std::string> deleted;
+  while (*keyspace->compact_slice(300)) {
+    storage::WriteBatch batch;
+    keyspace->collect_changes(batch);
+    ASSERT_TRUE(engine->write(batch).is_ok());
+    for (const auto& operation : batch.operations())
+      if (operation.key[0] == kRowPrefix) deleted.push_back(operation.key);
+  }
+  EXPECT_EQ(deleted.size(), 3000U);
+  EXPECT_TRUE(std::ranges::is_sorted(deleted));
 }
 
 TEST_F(Summaries, AreMadeAnewIfTheyCannotBeTrusted) {
