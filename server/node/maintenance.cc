@@ -10,10 +10,16 @@
 
 namespace rallypoint::server {
 namespace {
-/// A tick runs one slice of compaction, and one more for each kBacklogPerSlice rows that wait. A row takes
-/// part in two slices. Requests wait meanwhile, so no slice begins after kDeletingTimeMax.
-constexpr size_t kDeletedRowsPerSlice = 1024, kBacklogPerSlice = 10'000, kDeletingSlicesMax = 32;
-constexpr Duration kDeletingTimeMax = Duration::millis(5);
+/// A compacted row takes part in two slices: one takes it out of the index, and one deletes it.
+constexpr size_t kDeletedRowsPerSlice = 1024;
+/// A tick may run one more slice for so many rows that wait.
+constexpr size_t kBacklogPerSlice = 10'000;
+/// Requests wait while rows are deleted. So an idle member deletes for at most this long in a tick, and each
+/// request since the last tick takes about its own cost off that time.
+constexpr Duration kDeletingTimeMax = Duration::millis(6), kRequestCost = Duration::micros(50);
+/// Under any load, a tick runs a slice for so many new revisions, so that deleting stays faster than writing.
+constexpr size_t kRevisionsPerSlice = kDeletedRowsPerSlice / 8;
+constexpr size_t kDeletingSlicesMax = 32;
 constexpr Duration kAutoCompactionTimeout = Duration::seconds(60);
 }  // namespace
 
@@ -163,14 +169,24 @@ void Maintenance::propose_auto_compaction() {
 
 void Maintenance::delete_compacted_rows() {
   const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
+  // The first tick and an installed snapshot make the revision jump.
+  const int64_t revisions =
+      std::clamp<int64_t>(keyspace.revision() - std::exchange(revision_at_tick_, keyspace.revision()), 0,
+                          kDeletingSlicesMax * kRevisionsPerSlice);
+  const uint64_t served = replica_.applied().value() + requests_.small_reads();
+  const int64_t requests = revisions + static_cast<int64_t>(served - std::exchange(served_at_tick_, served));
+  const Instant until =
+      replica_.time.monotonic() + Duration::micros(kDeletingTimeMax.us - requests * kRequestCost.us);
   const size_t backlog = keyspace.tally().rows - keyspace.index().retained_rows(keyspace.compacted());
-  size_t slices = std::min(1 + backlog / kBacklogPerSlice, kDeletingSlicesMax);
-  const Instant until = replica_.time.monotonic() + kDeletingTimeMax;
-  do {
+  const size_t slices_min = 1 + static_cast<size_t>(revisions) / kRevisionsPerSlice;
+  const size_t slices_max = 1 + backlog / kBacklogPerSlice;
+  for (size_t slices = 1; slices <= kDeletingSlicesMax; ++slices) {
     const auto has_more = replica_.machine->compact_slice(kDeletedRowsPerSlice);
     replica_.stop_on_error(has_more.status());
     has_rows_to_delete_ = has_more.is_ok() && *has_more;
-  } while (has_rows_to_delete_ && --slices > 0 && replica_.time.monotonic() < until);
+    if (!has_rows_to_delete_) return;
+    if (slices >= slices_min && (slices >= slices_max || replica_.time.monotonic() >= until)) return;
+  }
 }
 
 }  // namespace rallypoint::server

@@ -82,7 +82,7 @@ TEST_F(MaintenanceTest, DefragmentWaitsForCompactedRowsAndForTheEngineWhileOther
 }
 
 TEST_F(MaintenanceTest, ALargeBacklogOfCompactedRowsIsDeletedFaster) {
-  for (int i = 0; i < 19; ++i) put_keys(2500);
+  for (int i = 0; i < 25; ++i) put_keys(2500);
   const mvcc::Keyspace& keyspace = node_.loop->machine().v3().keyspace();
   etcdserverpb::CompactionRequest compaction;
   compaction.set_revision(keyspace.revision());

@@ -32,6 +32,7 @@ TEST_F(RequestsTest, APhysicalCompactionIsAnsweredWhenItsRowsAreGone) {
   EXPECT_EQ(sink.replies.size(), 1u) << "a mark is enough";
   compact(8, true);
   EXPECT_TRUE(sink.replies.empty());
+  slice(5);  // The six rows leave the index before the first is deleted.
   slice(5);
   EXPECT_TRUE(sink.replies.empty()) << "one row is left";
   slice(5);
