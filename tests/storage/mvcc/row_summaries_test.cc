@@ -3,6 +3,7 @@
 
 #include "raft/base/crc32c.h"
 #include "raft/base/random.h"
+#include "storage/mvcc/key_index.h"
 #include "storage/mvcc/row.h"
 #include "tests/storage/mvcc/support.h"
 
@@ -36,7 +37,7 @@ class Summaries : public KeyspaceTest {
     RangeRequest all = range_of("k", "l");
     all.set_keys_only(true);
     return ask(all).response + std::to_string(keyspace->hash_kv(0)->hash) + " " +
-           std::to_string(keyspace->live_bytes());
+           std::to_string(keyspace->live_bytes() - keyspace->index().dead_bytes(keyspace->compacted()));
   }
 };
 
@@ -83,6 +84,35 @@ TEST_F(Summaries, AreUsedAtAnyPointOfACompaction) {
   }
 }
 
+TEST_F(Summaries, AreMadeAnewIfTheyCannotBeTrusted) {
+  fill(9000);
+  compact_all();
+  const std::string before = index_contents();
+  const std::vector<std::function<void()>> causes = {
+      [&] { stored.reset(); },  // An older release has written to the state.
+      [&] { erase_row(block_keys().at(3)); }, [&] { replace_row(block_keys().at(3), "malformed"); }};
+  for (const auto& cause : causes) {
+    cause();
+    reopen();
+    EXPECT_FALSE(keyspace->has_unread_rows());
+    compact_all();
+    EXPECT_EQ(block_keys().size(), 9000U / 512);
+    reopen();
+    EXPECT_TRUE(keyspace->has_unread_rows());
+    EXPECT_TRUE(index_contents() == before);
+  }
+}
+
+TEST_F(Summaries, GoWithTheirRows) {
+  fill(1500);
+  erase("k", "l");
+  put("last", "v");
+  ASSERT_TRUE(compact(keyspace->revision()).is_ok());
+  compact_all();
+  ASSERT_EQ(block_keys().size(), 1U);
+  EXPECT_LT(engine->get(block_keys()[0])->value_or("").size(), 30U);
+}
+
 TEST_F(Summaries, AreUsedIfAnOlderReleaseHasDeletedRowsThatTheyList) {
   fill(1100);
   for (int i = 1099; i >= 0; --i) put("k" + std::to_string(i), "w");
@@ -123,35 +153,6 @@ TEST_F(Summaries, LetCompactionDeleteRowsInTheOrderOfTheirRevisions) {
   }
   EXPECT_EQ(deleted.size(), 3000U);
   EXPECT_TRUE(std::ranges::is_sorted(deleted));
-}
-
-TEST_F(Summaries, AreMadeAnewIfTheyCannotBeTrusted) {
-  fill(9000);
-  compact_all();
-  const std::string before = index_contents();
-  const std::vector<std::function<void()>> causes = {
-      [&] { stored.reset(); },  // An older release has written to the state.
-      [&] { erase_row(block_keys().at(3)); }, [&] { replace_row(block_keys().at(3), "malformed"); }};
-  for (const auto& cause : causes) {
-    cause();
-    reopen();
-    EXPECT_FALSE(keyspace->has_unread_rows());
-    compact_all();
-    EXPECT_EQ(block_keys().size(), 9000U / 512);
-    reopen();
-    EXPECT_TRUE(keyspace->has_unread_rows());
-    EXPECT_TRUE(index_contents() == before);
-  }
-}
-
-TEST_F(Summaries, GoWithTheirRows) {
-  fill(1500);
-  erase("k", "l");
-  put("last", "v");
-  ASSERT_TRUE(compact(keyspace->revision()).is_ok());
-  compact_all();
-  ASSERT_EQ(block_keys().size(), 1U);
-  EXPECT_LT(engine->get(block_keys()[0])->value_or("").size(), 30U);
 }
 
 }  // namespace
