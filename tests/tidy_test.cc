@@ -99,7 +99,7 @@ const std::vector<Arrow>& arrows() {
         "server/coordination/size_keeper.h",
         "server/system/", "server/obs/logging.h", "server/api/audit_log.h", "server/rpc/early_listen.h", "server/threads/snapshot_point.h",
         "server/requests/readiness.h", "server/tls/member_tls.h", "server/tls/certificate_checks.h", "storage/", "raft/"}},
-      {"server/node/", {"server/backups/", "server/doctor/doctor.h", "storage/etcd_api/", "server/startup/", "server/requests/", "server/coordination/", "server/calls/", "server/auth/",
+      {"server/node/", {"server/backups/", "server/doctor/doctor.h", "storage/etcd_api/", "storage/mvcc/key_index.h", "server/startup/", "server/requests/", "server/coordination/", "server/calls/", "server/auth/",
         "server/protocol/", "server/transport/", "server/threads/", "server/config/", "server/system/", "server/obs/",
         "server/state/", "storage/auth/", "storage/engine/rocks_engine.h", "rendezvous/", "raft/"}},
       {"server/main.cc", {"server/", "storage/", "client/cli/cli.h", "client/net/", "raft/"}},
