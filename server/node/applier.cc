@@ -2,11 +2,15 @@
 
 #include <algorithm>
 #include <iterator>
+#include <string_view>
 #include <utility>
 
 #include "raft/base/yield.h"
 #include "server/coordination/cluster_info.h"
 #include "server/obs/logging.h"
+#include "server/state/entry.h"
+#include "server/state/v3_kinds.h"
+#include "storage/mvcc/wire_fields.h"
 
 namespace rallypoint::server {
 namespace {
@@ -16,6 +20,25 @@ constexpr Duration kApplyLagMax = Duration::seconds(2);
 
 /// Changes of this size go to the engine at once. Each entry and changed key counts as kChangeBytes more.
 constexpr size_t kUnwrittenBytesMax = 512 << 10, kChangeBytes = 128;
+
+/// Beyond this, look_ahead() does nothing, and apply() reads the values itself.
+constexpr size_t kLookaheadLoadsMax = 1024;
+
+/// The command's transaction if it compares a value, or else nothing. Parsing each command would copy its
+/// values.
+std::string_view txn_that_compares_values(std::string_view command) {
+  using etcdserverpb::Compare;
+  using mvcc::wire::field_of;
+  const std::string_view write = field_of(command, pb::Command::kV3WriteFieldNumber).bytes;
+  if (field_of(write, pb::V3Write::kKindFieldNumber).number != static_cast<uint64_t>(V3WriteKind::kTxn))
+    return {};
+  const std::string_view txn = field_of(write, pb::V3Write::kRequestFieldNumber).bytes;
+  const auto compares_value = [](const mvcc::wire::Field& field) {
+    return field.id == etcdserverpb::TxnRequest::kCompareFieldNumber &&
+           field_of(field.bytes, Compare::kTargetFieldNumber).number == Compare::VALUE;
+  };
+  return mvcc::wire::any_field(txn, compares_value) ? txn : std::string_view();
+}
 
 void log_version_changes(ClusterVersion before, ClusterVersion after, const Effects& effects) {
   const auto number = static_cast<uint32_t>(after);
@@ -28,6 +51,32 @@ void log_version_changes(ClusterVersion before, ClusterVersion after, const Effe
 }
 
 }  // namespace
+
+void Applier::look_ahead(const std::vector<raft::Entry>& appended) {
+  LongReads& reads = observers_.requests.long_reads();
+  if (!reads.limits().has_workers || replica_.is_loading()) return;
+  const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
+  for (const raft::Entry& entry : appended) {
+    if (entry.kind != raft::EntryKind::kCommand) continue;
+    const Result<DecodedEntry> decoded = decode_entry(entry.payload);
+    if (!decoded.is_ok()) return;  // apply() reports it.
+    for (const std::string_view command : decoded->commands) {
+      const std::string_view bytes = txn_that_compares_values(command);
+      if (bytes.empty() || loads_ >= kLookaheadLoadsMax) continue;
+      etcdserverpb::TxnRequest txn;
+      if (!txn.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) continue;
+      auto load = keyspace.load_for(txn, /*builds_answer=*/false);
+      if (load == nullptr) continue;
+      ++loads_;
+      // The task keeps the keyspace alive.
+      load->on_finished([this, &keyspace](std::vector<mvcc::Pieces::Row> rows) {
+        keyspace.cache_rows(std::move(rows));
+        --loads_;
+      });
+      reads.prefetch(std::move(load));
+    }
+  }
+}
 
 void Applier::enqueue(std::vector<raft::Entry>&& committed) {
   std::move(committed.begin(), committed.end(), std::back_inserter(queue_));

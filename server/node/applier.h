@@ -35,6 +35,9 @@ class Applier {
   };
   Applier(Replica& replica, Observers observers) : replica_(replica), observers_(observers) {}
 
+  /// Has workers load the values that these new entries compare, so that they are usually cached by the time
+  /// of the commit. Every member needs them, but only the one that got the call has loaded them before.
+  void look_ahead(const std::vector<raft::Entry>& appended);
   void enqueue(std::vector<raft::Entry>&& committed);
   [[nodiscard]] bool can_apply() const { return !queue_.empty() && !replica_.is_loading(); }
   [[nodiscard]] bool has_queued_entry_of(Term term) const {
@@ -79,6 +82,7 @@ class Applier {
   std::deque<FormerState> former_states_;
   std::optional<Instant> lagging_since_;
   size_t unwritten_bytes_ = 0;  ///< an estimate; 0 only if the engine has all changes
+  size_t loads_ = 0;            ///< of look_ahead(), not finished
   bool is_applying_ = false;
   bool removed_ = false;
 };

@@ -178,6 +178,7 @@ void V3Requests::entries_applied(const Effects& effects, const RequestContext& c
   const mvcc::Keyspace& keyspace = context.machine.v3().keyspace();
   if (!effects.v3_events.empty())
     watches_.hub().publish(effects.v3_events, keyspace, header(context.at), context.now);
+  start_watch_reads();
   if (effects.compacted > 0)
     watches_.hub().compacting(effects.compacted, keyspace, header(context.at), context.now);
 }
@@ -255,11 +256,15 @@ Status V3Requests::run_slice(const StateMachine& machine, Instant now, const v2:
   next_slice_is_read_ = !is_read;
   if (!is_read) {
     const Result<bool> more = watches_.hub().catch_up(machine.v3().keyspace(), header(at), now);
-    if (auto history = watches_.hub().take_prefetch()) queues_.long_reads.prefetch(std::move(history));
+    start_watch_reads();
     return more.status();
   }
   queues_.long_reads.run_slice({machine, clock, at, header(at)}, now);
   return Status::ok();
+}
+
+void V3Requests::start_watch_reads() {
+  for (auto& read : watches_.hub().take_reads()) queues_.long_reads.prefetch(std::move(read));
 }
 
 void V3Requests::retry_paused() {

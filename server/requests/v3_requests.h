@@ -92,6 +92,7 @@ class V3Requests {
   void read_keys(V3Read&& read, const RequestContext& context);
   void read_in_slices(V3Read&& read, const RaftPosition& at);
   void read_alarms(const V3Read& read, const RequestContext& context);
+  void start_watch_reads();
   void renew(const V3KeepAlive& renewal, Instant deadline, const RequestContext& context);
   /// Continues the questions that wait in LeaseCoordinator under the rules of cluster version 2.
   void take_over_lease_questions(const RequestContext& context);

@@ -1,10 +1,12 @@
 #include "server/requests/v3_writes.h"
 
 #include <algorithm>
+#include <optional>
 #include <utility>
 
 #include "server/state/command.pb.h"
 #include "server/state/space_rules.h"
+#include "storage/mvcc/wire_fields.h"
 
 namespace rallypoint::server {
 namespace {
@@ -39,6 +41,26 @@ void drop_wide_final_ranges(V3Write& write, const mvcc::Keyspace& keyspace) {
   write.message = Bytes(txn.SerializeAsString());
 }
 
+bool reads_previous_pair(std::string_view put) {
+  return mvcc::wire::any_field(put, [](const mvcc::wire::Field& field) {
+    return field.id == etcdserverpb::PutRequest::kPrevKvFieldNumber ||
+           field.id == etcdserverpb::PutRequest::kIgnoreValueFieldNumber;
+  });
+}
+
+/// The write as a transaction, unless it can be neither wide nor cold.
+std::optional<etcdserverpb::TxnRequest> as_txn(const V3Write& write) {
+  std::optional<etcdserverpb::TxnRequest> txn;
+  google::protobuf::Message* message = nullptr;
+  if (write.kind == V3WriteKind::kTxn) message = &txn.emplace();
+  if (write.kind == V3WriteKind::kDeleteRange)
+    message = txn.emplace().add_success()->mutable_request_delete_range();
+  if (write.kind == V3WriteKind::kPut && reads_previous_pair(write.message.view()))
+    message = txn.emplace().add_success()->mutable_request_put();
+  if (message != nullptr && !parse_v3_message(write.message.view(), *message)) txn.reset();
+  return txn;
+}
+
 }  // namespace
 
 void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& context) {
@@ -52,16 +74,27 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
   if (!write.client_address.empty() && context.machine.cluster_version() >= ClusterVersion::k5)
     body->set_client_address(write.client_address);
   WriteKey{write.idempotency_key, write.session.answered_below, write.session.first_sent}.put_into(*body);
-  const bool is_wide =
-      write.temporary_key.empty() && WideWrites::is_wide(write, context.machine.v3().keyspace());
+  const auto txn = write.temporary_key.empty() ? as_txn(write) : std::nullopt;
   if (is_physical_compaction(write)) physical_compactions_.insert(call_key(write.call));
   if (!write.temporary_key.empty()) temporary_keys_[call_key(write.call)] = std::move(write.temporary_key);
   if (write.session.answered_below != 0) deadline = std::min(deadline, context.now + kSessionWriteTimeoutMax);
   write.charge.set(0);  // The command takes its place.
-  if (!is_wide)
+  const mvcc::Keyspace& keyspace = context.machine.v3().keyspace();
+  if (txn && WideWrites::is_wide(*txn, keyspace))
+    return queues_.wide_writes.add(write.call, command.SerializeAsString(), deadline, context.now);
+  const bool may_load = txn && queues_.long_reads.limits().has_workers;
+  auto load = may_load ? keyspace.load_for(*txn, /*builds_answer=*/true) : nullptr;
+  if (load == nullptr) {
     queues_.proposals.add(write.call, Proposals::Kind::kV3, command.SerializeAsString(), deadline);
-  else
-    queues_.wide_writes.add(write.call, command.SerializeAsString(), deadline, context.now);
+    return;
+  }
+  const uint64_t number = queues_.wide_writes.add_cold(write.call, command.SerializeAsString(), deadline);
+  // The task keeps the keyspace alive. After an error, the write meets the same one when it is applied.
+  load->on_finished([this, &keyspace, number](std::vector<mvcc::Pieces::Row> rows) {
+    keyspace.cache_rows(std::move(rows));
+    queues_.wide_writes.on_loaded(number);
+  });
+  queues_.long_reads.prefetch(std::move(load));
 }
 
 void V3Writes::write_applied(Call call, mvcc::Outcome outcome, const RequestContext& context) {

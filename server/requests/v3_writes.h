@@ -1,6 +1,7 @@
 // V3Writes: the v3 writes of this member from their proposal until their answer, and the storage quota.
 //
-// A large answer is built in slices by LongReads. A write that visits many keys first waits in WideWrites.
+// A large answer is built in slices by LongReads. A write that visits many keys, or reads rows that are not
+// cached, first waits in WideWrites.
 // Most writes need no state here. There are two exceptions:
 //   - A write with a temporary key, such as a place in a lock's queue. If its client leaves before it is
 //     applied, the key is deleted again, because it would block the others until its lease ends.

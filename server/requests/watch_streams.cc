@@ -20,6 +20,7 @@ void WatchStreams::close(Call call) {
   if (it == stream_of_call_.end()) return;
   hub_.close(it->second);
   call_of_stream_.erase(it->second);
+  charges_.erase(it->second);
   stream_of_call_.erase(it);
 }
 
@@ -33,10 +34,14 @@ void WatchStreams::flush(Replies& replies) {
     Reply reply;
     reply.body = std::move(parts);
     reply.final = false;
-    if (auto charge = charges_.extract(output.stream)) reply.charge = std::move(charge.mapped());
+    if (output.counted_bytes > 0) {
+      Charge& in_hub = charges_.at(output.stream);
+      in_hub.set(in_hub.bytes() - output.counted_bytes);
+      if (in_hub.bytes() == 0) charges_.erase(output.stream);
+      reply.charge = Charge(it->second.account, Pool::kAnswers, output.counted_bytes);
+    }
     replies.add(it->second, std::move(reply));
   }
-  charges_.clear();
 }
 
 bool WatchStreams::has_room(watch::StreamId stream) const {

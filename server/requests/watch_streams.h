@@ -34,7 +34,7 @@ class WatchStreams final : private watch::OutputMeter {
   void count(watch::StreamId stream, size_t bytes) override;
 
   watch::WatchHub hub_;
-  std::map<watch::StreamId, Charge> charges_;  ///< of the output that the hub has until flush()
+  std::map<watch::StreamId, Charge> charges_;  ///< of the output that the hub still has
   watch::StreamId next_stream_ = 1;
   std::map<CallKey, watch::StreamId> stream_of_call_;
   std::unordered_map<watch::StreamId, Call> call_of_stream_;

@@ -45,19 +45,13 @@ struct WriteWidth {
       }
     }
   }
-  template <class Message>
-  void add_encoded(const Bytes& bytes) {
-    if (Message message; message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) add(message);
-  }
 };
 
 }  // namespace
 
-bool WideWrites::is_wide(const V3Write& write, const mvcc::Keyspace& keyspace) {
+bool WideWrites::is_wide(const etcdserverpb::TxnRequest& write, const mvcc::Keyspace& keyspace) {
   WriteWidth width{keyspace};
-  if (write.kind == V3WriteKind::kTxn) width.add_encoded<etcdserverpb::TxnRequest>(write.message);
-  if (write.kind == V3WriteKind::kDeleteRange)
-    width.add_encoded<etcdserverpb::DeleteRangeRequest>(write.message);
+  width.add(write);
   return width.is_wide();
 }
 
@@ -68,8 +62,20 @@ void WideWrites::add(const Call& call, std::string command, Instant deadline, In
   writes_.add({call, std::move(command), urgent_at, deadline, std::move(charge), queued});
 }
 
+uint64_t WideWrites::add_cold(const Call& call, std::string command, Instant deadline) {
+  Charge charge(call.account, Pool::kWaiting, command.size() + kWideWriteOverhead);
+  return writes_.add({call, std::move(command), deadline, deadline, std::move(charge), std::nullopt});
+}
+
+void WideWrites::on_loaded(uint64_t number) {
+  const auto it = writes_.find(number);
+  if (it == writes_.end()) return;
+  Write write = remove(it);
+  proposals_.add(write.call, Proposals::Kind::kV3, std::move(write.command), write.fails_at);
+}
+
 WideWrites::Write WideWrites::remove(WaitingCalls<Write>::Iterator it) {
-  queue_.erase(it->second.call.account, it->second.queued);
+  if (const auto& queued = it->second.queued) queue_.erase(it->second.call.account, *queued);
   if (it->second.is_urgent) --urgent_writes_;
   return writes_.take(it);
 }
@@ -81,7 +87,7 @@ void WideWrites::cancel(const Call& call) {
 std::vector<Call> WideWrites::take_expired(Instant now) {
   std::vector<Call> expired;
   for (auto it = writes_.find_expired(now); it != writes_.end(); it = writes_.find_expired(now)) {
-    if (std::exchange(it->second.is_urgent, true)) {
+    if (!it->second.queued || std::exchange(it->second.is_urgent, true)) {
       expired.push_back(remove(it).call);
     } else {
       ++urgent_writes_;
@@ -92,7 +98,7 @@ std::vector<Call> WideWrites::take_expired(Instant now) {
 }
 
 bool WideWrites::is_due(Instant now) {
-  if (writes_.empty() || (now < paused_until_ && urgent_writes_ == 0)) return false;
+  if (!queue_.has_ready() || (now < paused_until_ && urgent_writes_ == 0)) return false;
   return !proposed_ || !proposals_.has(*proposed_, Proposals::Kind::kV3);
 }
 

@@ -5,6 +5,9 @@
 // pause, so a client gains nothing by reconnecting. The pause does not depend on other activity, because the
 // clients of other members are not visible here. There are no pauses while a write has used half of its time.
 //
+// A cold write, which will read rows that are not cached, also waits here, but only until a worker has loaded
+// them. Then the node loop need not wait for the disk when it applies the write.
+//
 // Owned by the node loop, single-threaded.
 #pragma once
 
@@ -26,16 +29,20 @@ class WideWrites {
   static constexpr size_t kNarrowBytesMax = size_t{4} << 20;
 
   /// An estimate by the present state. It counts both branches of a transaction.
-  [[nodiscard]] static bool is_wide(const V3Write& write, const mvcc::Keyspace& keyspace);
+  [[nodiscard]] static bool is_wide(const etcdserverpb::TxnRequest& write, const mvcc::Keyspace& keyspace);
 
   explicit WideWrites(Proposals& proposals) : proposals_(proposals) {}
 
   void add(const Call& call, std::string command, Instant deadline, Instant now);
+  /// The write waits until on_loaded() is called with the result.
+  uint64_t add_cold(const Call& call, std::string command, Instant deadline);
+  /// Proposes the write, unless it has ended.
+  void on_loaded(uint64_t number);
   /// Drops the write unless it has been proposed. Unknown calls are ignored.
   void cancel(const Call& call);
   /// Removes the writes whose deadline has passed. They have not been proposed.
   std::vector<Call> take_expired(Instant now);
-  /// Proposes the next write if its time has come. Call this in every turn.
+  /// Proposes the next wide write if its time has come. Call this in every turn.
   void propose_if_due(Instant now);
   [[nodiscard]] bool is_due(Instant now);
   /// Entries were applied during this time, and their writes have left Proposals.
@@ -49,7 +56,7 @@ class WideWrites {
     Instant deadline;  ///< when it becomes urgent, and after that `fails_at`
     Instant fails_at;
     Charge charge;
-    FairQueue<uint64_t>::Position queued;
+    std::optional<FairQueue<uint64_t>::Position> queued;  ///< only of a wide write
     bool is_urgent = false;
   };
   Write remove(WaitingCalls<Write>::Iterator it);

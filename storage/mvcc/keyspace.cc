@@ -1,11 +1,15 @@
 #include "storage/mvcc/keyspace.h"
 
+#include <algorithm>
+#include <map>
+
 #include "raft/base/byte_order.h"
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
 #include "raft/base/prefetch.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
+#include "storage/mvcc/row_lookahead.h"
 
 namespace rallypoint::mvcc {
 
@@ -54,24 +58,24 @@ Revision pair_before(const KeyEntry& entry, int64_t main) {
   return version != nullptr && !version->is_tombstone ? version->revision() : Revision{};
 }
 
-/// Compares rows of the history with the index, which a quick start has built without them. It cannot tell whether the last rows
-/// of a transaction are missing; only the background check finds that.
+/// Compares rows of the history with the index, so that no event is left out silently. A quick start has built the index without
+/// the rows, so then it also compares their checksums.
 class HistoryCheck {
  public:
-  HistoryCheck(const Keyspace::State& state, const Revision& from) : state_(state), expected_(std::max(from, kFirstWrite)) {}
+  HistoryCheck(const Keyspace::State& state, const RevisionSizes& sizes, const Revision& from)
+      : state_(state), sizes_(sizes), expected_(std::max(from, kFirstWrite)) {}
 
   Status add(const Revision& at, std::string_view key, std::string_view row) {
-    if (!state_.has_unread_rows) return Status::ok();
     RALLY_RETURN_IF_ERROR(reach(at));
     expected_ = {at.main, at.sub + 1};
+    if (!state_.has_unread_rows) return Status::ok();
     const KeyEntry* entry = state_.index.find(key);
     const Version* version = entry != nullptr ? entry->written_at(at) : nullptr;
     return version == nullptr || version->row_crc == crc32c(0, row) ? Status::ok() : damage(at);
   }
-  /// Fails if a row before this one was left out. A restore can leave a true gap, so the index decides.
+  /// Fails if a row before this one was left out. A restore or a compaction can leave a true gap, so the index decides.
   Status reach(const Revision& at) const {
-    if (!state_.has_unread_rows || at <= expected_ || (expected_.sub != 0 && at == Revision{expected_.main + 1, 0})) return Status::ok();
-    if (at.main <= state_.compacted + 1) return Status::ok();
+    if (at <= expected_ || (at == Revision{expected_.main + 1, 0} && expected_.sub >= sizes_.rows_of(expected_.main))) return Status::ok();
     for (const auto& item : state_.index.map()) {
       yield_point();
       const Version* version = item.second.before(at);
@@ -88,6 +92,7 @@ class HistoryCheck {
   }
 
   const Keyspace::State& state_;
+  const RevisionSizes& sizes_;
   Revision expected_;
 };
 }  // namespace
@@ -121,6 +126,7 @@ void Keyspace::State::add_row(const Pair& pair, const RowName& name, const Revis
 void Keyspace::State::store(const KeyEntry* old, std::string_view key, std::string_view value, int64_t lease, const Revision& at) {
   const bool is_create = old == nullptr || !old->exists();
   if (old != nullptr) prefetch_memory(old->older.get());
+  if (!is_create) cache.supersede(old->newest.revision(), old->newest.place);
   if (!is_create && old->lease != 0) leases.detach(old->lease, key);
   if (lease != 0) leases.attach(lease, key);
   if (is_create) add_row({key, at.main, at.main, 1, value, lease}, {at, false}, {});
@@ -130,11 +136,23 @@ void Keyspace::State::store(const KeyEntry* old, std::string_view key, std::stri
 void Keyspace::State::erase(std::string_view key, const Revision& at) {
   yield_point();
   const KeyEntry* old = index.find(key);
+  cache.supersede(old->newest.revision(), old->newest.place);
   if (old->lease != 0) leases.detach(old->lease, key);
   add_row({key, 0, at.main, 0, {}, 0}, {at, true}, pair_before(*old, at.main));
 }
 
-Keyspace::Keyspace(std::unique_ptr<State> state) : state_(std::move(state)) {}
+Keyspace::Keyspace(std::unique_ptr<State> state) : state_(std::move(state)) {
+  std::map<int64_t, uint32_t> last_subs;
+  const auto note = [&](const Version& version) {
+    if (version.sub != 0 && version.main >= state_->compacted) last_subs[version.main] = std::max(last_subs[version.main], version.sub);
+  };
+  for (const auto& item : state_->index.map()) {
+    note(item.second.newest);
+    if (!item.second.older) continue;
+    for (auto older = item.second.older->rbegin(); older != item.second.older->rend(); ++older) note(*older);
+  }
+  for (const auto& [main, sub] : last_subs) sizes_.add({main, sub}, state_->compacted);
+}
 Keyspace::~Keyspace() = default;
 
 Result<Outcome> Keyspace::put(const etcdserverpb::PutRequest& request, const HeaderInfo* header) {
@@ -181,7 +199,10 @@ Status Keyspace::delete_keys(const std::vector<std::string>& keys) {
   return Status::ok();
 }
 
-std::vector<Event> Keyspace::take_events() { return std::exchange(state_->events, {}); }
+std::vector<Event> Keyspace::take_events() {
+  for (const Event& event : state_->events) sizes_.add(event.revision, state_->compacted);
+  return std::exchange(state_->events, {});
+}
 
 void Keyspace::collect_changes(storage::WriteBatch& batch) {
   State& state = *state_;
@@ -225,42 +246,64 @@ Result<std::optional<Bytes>> Keyspace::pair_at(std::string_view key, const Revis
   return std::optional<Bytes>(std::move(*row));
 }
 
-std::shared_ptr<HistoryPrefetch> Keyspace::prefetch_history(const Revision& from, size_t bytes_max) const {
-  return std::make_shared<HistoryPrefetch>(state_->engine, from, bytes_max);
+std::optional<Pieces::Row> Keyspace::previous_of(const Event& event) const {
+  const KeyEntry* entry = state_->index.find(event.key.view());
+  if (entry == nullptr) return std::nullopt;
+  (void)state_->cache.find(entry->newest.revision(), entry->newest.place);
+  const Version* version = event.previous.main != 0 ? entry->written_at(event.previous) : nullptr;
+  if (version == nullptr) return std::nullopt;
+  Pieces::Row row = reference_to(*version);
+  if (const Bytes* cached = state_->cache.peek(row.revision, row.place)) row.bytes = *cached;
+  return row;
 }
 
-Result<Revision> Keyspace::history(Revision from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max) const {
+std::shared_ptr<RowLoad> Keyspace::open_load(int64_t revision) const {
+  return std::make_shared<RowLoad>(state_->engine, std::make_shared<RevisionPin>(*state_, revision));
+}
+
+std::shared_ptr<HistoryLoad> Keyspace::load_history(const Revision& from, const Revision& until, size_t bytes_max) const {
+  RALLY_CHECK(until <= Revision({state_->cache.written() + 1, 0}), "until", until.main, "written", state_->cache.written());
+  return std::make_shared<HistoryLoad>(state_->engine, from, until, bytes_max);
+}
+
+Result<Revision> Keyspace::history(Revision from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max,
+                                   const LoadedHistory* loaded) const {
   const State& state = *state_;
   RALLY_CHECK(from.main >= state.compacted, "from", from.main, "compacted", state.compacted);
   Status damage;
   Revision next{to + 1, 0};
   size_t bytes = 0, events = 0;
-  HistoryCheck check(state, from);
-  const auto take = [&](std::string_view key, std::string_view value) {
-    const auto name = parse_row_key(key);
-    if (!name) return damage = Status::data_loss("a row of the keyspace is malformed"), false;
+  HistoryCheck check(state, sizes_, from);
+  const auto take = [&](Event event) {
     if (events != 0 && (bytes >= bytes_max || events >= events_max)) {
-      next = name->revision;
+      next = event.revision;
       return false;
     }
     yield_point();
     ++events;
-    bytes += value.size() + kRowKeyBytes;
-    Bytes row = Bytes::copy_of(value);
-    const auto pair = parse_pair(row.view());
-    if (!pair) return damage = Status::data_loss("a row of the keyspace is malformed"), false;
-    if (damage = check.add(name->revision, pair->key, value); !damage.is_ok()) return false;
-    Event event{name->revision, row.slice(static_cast<size_t>(pair->key.data() - row.data()), pair->key.size()), row, name->is_delete,
-                !name->is_delete && pair->version == 1, {}};
-    if (const KeyEntry* entry = event.is_create ? nullptr : state.index.find(pair->key)) event.previous = pair_before(*entry, name->revision.main);
+    bytes += event.kv.size() + kRowKeyBytes;
+    if (damage = check.add(event.revision, event.key.view(), event.kv.view()); !damage.is_ok()) return false;
+    const KeyEntry* entry = event.is_create ? nullptr : state.index.find(event.key.view());
+    event.previous = entry != nullptr ? pair_before(*entry, event.revision.main) : Revision{};
     visit(std::move(event));
     return true;
   };
-  const std::string first = rows_from(from.main, from.sub), end = rows_from(to + 1);
-  bool goes_on = true;
-  RALLY_RETURN_IF_ERROR(state.engine->scan(first, end, [&](auto key, auto value) { return goes_on = take(key, value); }));
-  for (const auto& unwritten : state.rows.operations())
-    if (goes_on && !unwritten.shared.empty() && first <= unwritten.key && unwritten.key < end) goes_on = take(unwritten.key, unwritten.content());
+  if (loaded != nullptr) {
+    next = std::min(next, loaded->end);
+    auto event = std::ranges::lower_bound(loaded->events, from, {}, &Event::revision);
+    while (event != loaded->events.end() && event->revision < next && take(*event)) ++event;
+  } else {
+    bool goes_on = true;
+    const auto take_row = [&](std::string_view key, std::string_view value) {
+      Result<Event> event = parse_event(key, value);
+      damage = event.status();
+      return goes_on = damage.is_ok() && take(std::move(*event));
+    };
+    const std::string first = rows_from(from.main, from.sub), end = rows_from(to + 1);
+    RALLY_RETURN_IF_ERROR(state.engine->scan(first, end, take_row));
+    for (const auto& unwritten : state.rows.operations())
+      if (goes_on && !unwritten.shared.empty() && first <= unwritten.key && unwritten.key < end) take_row(unwritten.key, unwritten.content());
+  }
   RALLY_RETURN_IF_ERROR(damage);
   RALLY_RETURN_IF_ERROR(check.reach(next));
   return next;

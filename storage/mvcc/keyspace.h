@@ -23,10 +23,11 @@
 #include "raft/base/status.h"
 #include "storage/engine/engine.h"
 #include "storage/etcd_api/kv.pb.h"
+#include "storage/mvcc/engine_read.h"
 #include "storage/mvcc/event.h"
-#include "storage/mvcc/history_prefetch.h"
 #include "storage/mvcc/lease_book.h"
 #include "storage/mvcc/reader.h"
+#include "storage/mvcc/revision_sizes.h"
 #include "storage/mvcc/row_tally.h"
 
 namespace rallypoint::mvcc {
@@ -133,6 +134,10 @@ class Keyspace {
 
   /// Takes rows that were read outside of the keyspace. Those that it no longer has are ignored.
   void cache_rows(std::vector<Pieces::Row> rows) const;
+  /// An empty load for rows that are readable at `revision`.
+  [[nodiscard]] std::shared_ptr<RowLoad> open_load(int64_t revision) const;
+  /// Loads the rows that the write will probably read, for cache_rows(). Null = they are all cached.
+  [[nodiscard]] std::shared_ptr<RowLoad> load_for(const etcdserverpb::TxnRequest& write, bool builds_answer) const;
 
   /// Copying this much takes about as long as a slice should.
   static constexpr size_t kSliceBytes = 64 << 10;
@@ -149,8 +154,14 @@ class Keyspace {
 
   /// Visits the events from `from` to the end of revision `to` in order, and stops when it has reached `bytes_max` or `events_max`.
   /// Returns where to continue; `sub` is 0 unless that is inside a revision. `from.main` must be at least compacted().
-  Result<Revision> history(Revision from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max = SIZE_MAX) const;
-  [[nodiscard]] std::shared_ptr<HistoryPrefetch> prefetch_history(const Revision& from, size_t bytes_max) const;
+  /// With `loaded`, which must contain `from`, it does not use the engine and stops at the end of that.
+  Result<Revision> history(Revision from, int64_t to, size_t bytes_max, const std::function<void(Event&&)>& visit, size_t events_max = SIZE_MAX,
+                           const LoadedHistory* loaded = nullptr) const;
+  /// The engine must have all changes before `until`.
+  [[nodiscard]] std::shared_ptr<HistoryLoad> load_history(const Revision& from, const Revision& until, size_t bytes_max) const;
+  /// The row of Event::previous, with its bytes if it is cached; nullopt if there is none or it is compacted away.
+  /// It keeps the key's newest row in the cache, because the key's next event will need that.
+  [[nodiscard]] std::optional<Pieces::Row> previous_of(const Event& event) const;
   /// The encoded pair written to `key` at `revision`; nullopt if it is compacted away.
   Result<std::optional<Bytes>> pair_at(std::string_view key, const Revision& revision) const;
 
@@ -199,6 +210,7 @@ class Keyspace {
  private:
   explicit Keyspace(std::unique_ptr<State> state);
   std::unique_ptr<State> state_;
+  RevisionSizes sizes_;
 };
 
 }  // namespace rallypoint::mvcc

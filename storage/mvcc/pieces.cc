@@ -1,6 +1,9 @@
 #include "storage/mvcc/pieces.h"
 
+#include <mutex>
+
 #include "raft/base/yield.h"
+#include "storage/engine/parallel_reads.h"
 #include "storage/mvcc/row.h"
 
 namespace rallypoint::mvcc {
@@ -11,6 +14,21 @@ constexpr size_t kLoadedRowBytes = 4 << 10;
 constexpr size_t kPrefetchedRows = 8;
 
 }  // namespace
+
+Status Pieces::load(const storage::Engine& engine, std::span<Row> rows) {
+  std::mutex mutex;
+  Status error;
+  storage::ParallelReads::run(rows.size(), [&](size_t number) {
+    Row& row = rows[number];
+    if (Result<Bytes> read = read_row(engine, row.revision, row.crc); read.is_ok()) {
+      row.bytes = std::move(*read);
+    } else {
+      const std::lock_guard lock(mutex);
+      error = read.status();
+    }
+  });
+  return error;
+}
 
 void Pieces::add(std::string piece) {
   if (piece.empty()) return;
@@ -49,11 +67,14 @@ Result<bool> Pieces::join(size_t bytes_max) {
   const size_t before = joined_.size();
   while (next_piece_ < pieces_.size()) {
     Piece& piece = pieces_[next_piece_];
-    if (joined_.size() - before + loaded_.size() * kLoadedRowBytes >= bytes_max) return false;
+    const size_t used = joined_.size() - before + loaded_.size() * kLoadedRowBytes;
+    if (used >= bytes_max) return false;
     if (next_row_ + kPrefetchedRows < piece.rows.size())
       prefetch_row(piece.rows[next_row_ + kPrefetchedRows].bytes, 512);
     if (next_row_ < piece.rows.size()) {
-      RALLY_RETURN_IF_ERROR(join_row(piece.field, std::move(piece.rows[next_row_++])));
+      yield_point();
+      if (piece.rows[next_row_].bytes.empty()) RALLY_RETURN_IF_ERROR(load_next_rows(bytes_max - used));
+      wire::append_message(joined_, piece.field, std::exchange(piece.rows[next_row_++].bytes, {}).view());
     } else {
       joined_ += std::exchange(piece, {}).text;
       ++next_piece_;
@@ -63,16 +84,20 @@ Result<bool> Pieces::join(size_t bytes_max) {
   return true;
 }
 
-Status Pieces::join_row(uint32_t field, Row row) {
-  yield_point();
-  if (row.bytes.empty()) {
-    Result<Bytes> read = read_row(*engine_, row.revision, row.crc);
-    if (!read.is_ok()) return read.status();
-    row.bytes = std::move(*read);
-    loaded_.push_back(row);
-    if (--missing_rows_ == 0) engine_.reset();
+Status Pieces::load_next_rows(size_t bytes_max) {
+  std::vector<Row*> missing;
+  size_t bytes = 0;
+  for (size_t piece = next_piece_, at = next_row_; piece < pieces_.size() && bytes < bytes_max;
+       ++piece, at = 0) {
+    for (std::vector<Row>& rows = pieces_[piece].rows; at < rows.size() && bytes < bytes_max; ++at) {
+      bytes += rows[at].size + (rows[at].bytes.empty() ? kLoadedRowBytes : 0);
+      if (rows[at].bytes.empty()) loaded_.push_back(*missing.emplace_back(&rows[at]));
+    }
   }
-  wire::append_message(joined_, field, row.bytes.view());
+  const std::span<Row> rows = std::span(loaded_).last(missing.size());
+  RALLY_RETURN_IF_ERROR(load(*engine_, rows));
+  for (size_t i = 0; i < rows.size(); ++i) missing[i]->bytes = rows[i].bytes;
+  if ((missing_rows_ -= rows.size()) == 0) engine_.reset();
   return Status::ok();
 }
 

@@ -8,6 +8,7 @@
 
 #include <cstddef>
 #include <memory>
+#include <span>
 #include <string>
 #include <utility>
 #include <vector>
@@ -27,6 +28,9 @@ class Pieces {
     uint32_t place = 0;  ///< in the cache
     Bytes bytes;         ///< empty if the row is only in the engine
   };
+
+  /// Reads the rows from the engine, in parallel if this thread has helpers.
+  static Status load(const storage::Engine& engine, std::span<Row> rows);
 
   void add(std::string piece);
   void add(uint32_t field, std::vector<Row> rows, const std::shared_ptr<storage::Engine>& engine);
@@ -58,7 +62,8 @@ class Pieces {
     uint32_t field = 0;
     std::vector<Row> rows;
   };
-  Status join_row(uint32_t field, Row row);
+  /// Loads the next missing row and those behind it, up to about `bytes_max`.
+  Status load_next_rows(size_t bytes_max);
 
   std::vector<Piece> pieces_;
   size_t size_ = 0, rows_ = 0;

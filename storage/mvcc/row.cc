@@ -4,6 +4,7 @@
 #include <memory>
 
 #include "raft/base/crc32c.h"
+#include "raft/base/damaged_data.h"
 
 namespace rallypoint::mvcc {
 namespace {
@@ -42,7 +43,17 @@ Result<Bytes> read_row(const storage::Engine& engine, const Revision& at, uint32
   if (!value.is_ok()) return value.status();
   if (value->has_value() && crc32c(0, **value) == crc) return joined_row({**value});
   engine.report_damage();
-  return Status::data_loss("the keyspace has no row for revision " + std::to_string(at.main) + "." + std::to_string(at.sub) + ", which its index names");
+  return Status::data_loss("the keyspace has no row for revision " + std::to_string(at.main) + "." + std::to_string(at.sub) + ", which its index names; " +
+                           kDamagedDataAdvice);
+}
+
+Result<Event> parse_event(std::string_view key, std::string_view value) {
+  const Bytes row = joined_row({value});
+  const auto name = parse_row_key(key);
+  const auto pair = parse_pair(row.view());
+  if (!name || !pair || pair->key.empty()) return Status::data_loss(std::string("a row of the keyspace is malformed; ") + kDamagedDataAdvice);
+  return Event{name->revision, row.slice(static_cast<size_t>(pair->key.data() - row.data()), pair->key.size()), row, name->is_delete,
+               !name->is_delete && pair->version == 1, {}};
 }
 
 std::optional<Pair> parse_pair(std::string_view row) {

@@ -73,5 +73,7 @@ inline void prefetch_row(const Bytes& row, size_t bytes_max) {
 }
 /// nullopt = malformed.
 std::optional<Pair> parse_pair(std::string_view row);
+/// Copies a row of the engine. It does not set Event::previous. DataLoss = malformed.
+Result<Event> parse_event(std::string_view key, std::string_view value);
 
 }  // namespace rallypoint::mvcc

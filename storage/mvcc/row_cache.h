@@ -1,9 +1,11 @@
 // RowCache keeps rows of the keyspace in memory, among them all that the engine does not hold yet.
 //
-//   written --> [short queue] -- was read --> [long queue] <-- read from the engine
+//   written --> [short queue] -- was read ---> [long queue] <-- read from the engine
+//                             <-- superseded --
 //
 // Both queues drop their oldest row, unless it was read since it came in. So only reads make the cache large,
-// and a stream of writes neither takes new memory nor pushes out what clients read.
+// and a stream of writes neither takes new memory nor pushes out what clients read. A superseded row is
+// needed only for a moment, by watchers, so it leaves the long queue to the newest versions.
 //
 // Each Version keeps the place of its row, so a lookup is an array access. Pure; owned by the keyspace.
 #pragma once
@@ -47,8 +49,18 @@ class RowCache {
     entry.was_read = true;
     return &entry.row;
   }
+  /// The same, but it does not count as a read.
+  [[nodiscard]] const Bytes* peek(const Revision& revision, uint32_t place) { return has(revision, place) ? &at(place).row : nullptr; }
   [[nodiscard]] bool has(const Revision& revision, uint32_t place) { return at(place).revision == revision; }
   void prefetch(uint32_t place) { prefetch_memory(&at(place)); }
+  /// The row's key has a newer version now.
+  void supersede(const Revision& revision, uint32_t place) {
+    if (!has(revision, place)) return;
+    at(place).was_read = false;
+    if (at(place).queue == kWritten) return;
+    unlink(place);
+    link(place, kWritten);
+  }
   /// Drops a row that nobody can read any more.
   void remove(const Revision& revision, uint32_t place) {
     if (has(revision, place)) drop(place);
@@ -58,6 +70,7 @@ class RowCache {
     written_ = main;
     shrink();
   }
+  [[nodiscard]] int64_t written() const { return written_; }
   [[nodiscard]] size_t bytes() const { return bytes_[kWritten] + bytes_[kRead]; }
 
  private:

@@ -18,24 +18,14 @@ using mvcc::Event;
 using mvcc::HeaderInfo;
 using mvcc::Keyspace;
 
-/// Where a slice starts. The three take turns.
-enum class SliceStart : uint8_t {
-  /// The sweep goes from the oldest watcher to the present and takes along all that it passes. So any number
-  /// of cohorts costs one pass over the history. The other two at most triple that.
-  kSweep,
-  /// The cohort nearest to the present, which needs only a few slices.
-  kNewest,
-  /// Each cohort in rotation, so that a watcher that was stalled need not wait for the next sweep.
-  kRotation,
-};
 constexpr uint64_t kSliceStarts = 3;
 
 /// These bound the time that one slice takes.
 constexpr size_t kWatchersPerSlice = 512;
 constexpr size_t kEventsPerSlice = 128;
 constexpr size_t kEncodedBytesPerSlice = 512 << 10;
-/// Prefetched rows count as being in memory for at most this long.
-constexpr Duration kPrefetchedFor = Duration::seconds(5);
+/// So many slices may wait for their previous pairs. More would only delay other reads of the disk.
+constexpr size_t kSliceLoadsMax = 16;
 
 }  // namespace
 
@@ -43,8 +33,8 @@ constexpr Duration kPrefetchedFor = Duration::seconds(5);
 /// with the same event share theirs.
 struct Share {
   Group* group = nullptr;
-  std::vector<uint32_t> places;                    ///< in the slice's events
-  std::map<size_t, std::vector<Bytes>> responses;  ///< by the first event (index in `places`)
+  std::vector<uint32_t> places;                       ///< in the slice's events
+  std::map<size_t, std::vector<Response>> responses;  ///< by the first event (index in `places`)
 };
 
 /// One slice of history, and its delivery. While it lives, Group::slot is the index of the group's share.
@@ -55,7 +45,7 @@ class WatchHub::State::Slice {
       : state_(state),
         events_(std::move(events)),
         upto_(upto),
-        encoder_(events_, keyspace),
+        encoder_(events_, keyspace, state.has_workers()),
         header_(header),
         now_(now) {
     std::vector<Group*> found;
@@ -75,6 +65,11 @@ class WatchHub::State::Slice {
   }
   ~Slice() {
     for (const Share& share : shares_) share.group->slot = UINT32_MAX;
+    if (const auto load = encoder_.take_load()) {
+      state_.reads.push_back(load);
+      state_.slice_loads.push_back(load);
+      if (state_.slice_loads.size() > kSliceLoadsMax) state_.slice_loads.pop_front();
+    }
   }
   Slice(const Slice&) = delete;
   Slice& operator=(const Slice&) = delete;
@@ -129,23 +124,23 @@ class WatchHub::State::Slice {
         share.places.begin(), share.places.end(), next,
         [&](uint32_t place, int64_t revision) { return events_[place].revision.main < revision; });
     if (begin == share.places.end()) return true;
-    std::vector<Bytes>& responses = share.responses[static_cast<size_t>(begin - share.places.begin())];
-    std::vector<EncodedEvent> encoded;
+    std::vector<Response>& responses = share.responses[static_cast<size_t>(begin - share.places.begin())];
+    std::vector<Encoder::Field> encoded;
     size_t bytes = 0;
-    for (const Bytes& response : responses) bytes += response.size();
+    for (const Response& response : responses) bytes += response.bytes.size();
     for (auto place = begin; responses.empty() && place != share.places.end(); ++place) {
       const auto field = encoder_.get(*place, watcher.group->prev_kv);
       if (!field.is_ok()) return field.status();
-      encoded.push_back({events_[*place].revision.main, *field});
-      bytes += (*field)->size();
+      encoded.push_back(*field);
+      bytes += field->size();
     }
     if (!state_.admit(*watcher.stream, bytes)) return false;
     if (responses.empty()) {
       responses =
-          responses_of(header_, encoded, upto_, watcher.group->fragment, state_.settings.fragment_bytes);
+          encoder_.responses_of(header_, encoded, upto_, watcher.group->fragment, state_.settings.fragment_bytes);
       encoded_bytes_ += bytes;
     }
-    for (const Bytes& response : responses) state_.send(watcher, response, now_);
+    for (const Response& response : responses) state_.send(watcher, response, now_);
     state_.events_sent += static_cast<uint64_t>(share.places.end() - begin);
     return true;
   }
@@ -194,42 +189,37 @@ bool WatchHub::State::cancel_compacted(const Keyspace& keyspace, const HeaderInf
 
 ReadHistory WatchHub::State::choose_slice() {
   const auto start = static_cast<SliceStart>(slices++ % kSliceStarts);
-  const bool sweeps = start == SliceStart::kSweep;
   int64_t from = behind.newest();
-  if (sweeps) from = behind.at_or_after(sweep_at).value_or(behind.oldest());
-  if (start == SliceStart::kRotation) from = rotation_at = behind.before(rotation_at).value_or(from);
-  return {from, {from, 0}, sweeps, {}};
+  if (start == SliceStart::kSweep) from = behind.at_or_after(sweep_at).value_or(behind.oldest());
+  if (start == SliceStart::kRotation) from = behind.before(rotation_at).value_or(from);
+  return {from, {from, 0}, start, {}};
 }
 
-std::optional<int64_t> WatchHub::State::prefetched_to(const mvcc::Revision& from, const Keyspace& keyspace, Instant now) {
-  if (settings.prefetch_bytes == 0) return published;
-  if (now - prefetched_since >= kPrefetchedFor) {
-    prefetched.clear();
-    prefetched_since = now;
-  }
-  if (const auto done = std::exchange(prefetch, nullptr)) prefetched[done->from()] = done->last();
-  if (auto it = prefetched.upper_bound(from); it != prefetched.begin() && from <= (--it)->second)
-    return std::min(it->second.main, published);
-  untaken_prefetch = prefetch = keyspace.prefetch_history(from, settings.prefetch_bytes);
-  return std::nullopt;
+bool WatchHub::State::can_serve() const {
+  return !behind.empty() && !window.is_waiting() && (slice_loads.size() < kSliceLoadsMax || slice_loads.front()->is_finished());
 }
 
-std::shared_ptr<mvcc::HistoryPrefetch> WatchHub::take_prefetch() {
-  return std::exchange(state_->untaken_prefetch, nullptr);
-}
-
-Status WatchHub::State::serve_slice(const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
+Status WatchHub::State::serve_next_slice(const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
+  window.stop_waiting();
   const bool continues = unfinished && unfinished->from >= keyspace.compacted();
-  ReadHistory read = continues ? std::move(*unfinished) : choose_slice();
-  unfinished.reset();
-  const std::optional<int64_t> last = prefetched_to(read.end, keyspace, now);
-  if (!last) {
-    unfinished = std::move(read);
-    return Status::ok();
+  for (uint64_t left = continues ? 1 : kSliceStarts; left > 0; --left) {
+    ReadHistory read = continues ? std::move(*unfinished) : choose_slice();
+    unfinished.reset();
+    if (!has_workers()) return serve_slice(std::move(read), nullptr, keyspace, header, now);
+    // The rotation goes elsewhere after one slice.
+    const auto loaded = window.find(read.end, /*loads_ahead=*/read.start != SliceStart::kRotation, published, keyspace);
+    if (!loaded.is_ok()) return loaded.status();
+    if (*loaded != nullptr) return serve_slice(std::move(read), *loaded, keyspace, header, now);
+    if (continues) unfinished = std::move(read);
   }
+  return Status::ok();
+}
+
+Status WatchHub::State::serve_slice(ReadHistory read, const mvcc::LoadedHistory* loaded, const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
+  if (read.start == SliceStart::kRotation) rotation_at = read.from;
   const auto stopped = keyspace.history(
-      read.end, read.end.sub != 0 ? read.end.main : *last, settings.catch_up_bytes,
-      [&](Event&& event) { read.events.push_back(std::move(event)); }, kEventsPerSlice);
+      read.end, read.end.sub != 0 ? read.end.main : published, settings.catch_up_bytes,
+      [&](Event&& event) { read.events.push_back(std::move(event)); }, kEventsPerSlice, loaded);
   if (!stopped.is_ok()) return stopped.status();
   read.end = *stopped;
   if (read.end.sub != 0) {
@@ -242,7 +232,7 @@ Status WatchHub::State::serve_slice(const Keyspace& keyspace, const HeaderInfo& 
        next = behind.at_or_after(from))
     RALLY_RETURN_IF_ERROR(slice.serve_cohort(*next));
   // At the present the sweep begins again. Watchers that fall behind all the time must not keep it there.
-  if (read.sweeps) sweep_at = end > published ? 0 : std::min(end, behind.at_or_after(from).value_or(end));
+  if (read.start == SliceStart::kSweep) sweep_at = end > published ? 0 : std::min(end, behind.at_or_after(from).value_or(end));
   if (behind.empty()) {
     sweep_at = 0;
     slices = 0;
@@ -252,15 +242,16 @@ Status WatchHub::State::serve_slice(const Keyspace& keyspace, const HeaderInfo& 
 
 Result<bool> WatchHub::catch_up(const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
   State& state = *state_;
+  RALLY_RETURN_IF_ERROR(state.failure);
   state.resume_stalled();
   if (state.cancel_compacted(keyspace, header) && state.can_serve())
-    RALLY_RETURN_IF_ERROR(state.serve_slice(keyspace, header, now));
+    RALLY_RETURN_IF_ERROR(state.serve_next_slice(keyspace, header, now));
   state.answer_progress(keyspace, header);
   return has_work();
 }
 
 bool WatchHub::has_work() const {
-  return state_->can_serve() || !state_->resuming.empty();
+  return state_->can_serve() || !state_->resuming.empty() || !state_->failure.is_ok();
 }
 
 }  // namespace rallypoint::watch

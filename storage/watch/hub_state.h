@@ -16,6 +16,7 @@
 
 #include "raft/base/check.h"
 #include "storage/watch/hash_chains.h"
+#include "storage/watch/history_window.h"
 #include "storage/watch/response.h"
 #include "storage/watch/watch_hub.h"
 #include "storage/watch/watcher_set.h"
@@ -109,6 +110,12 @@ class Cohorts {
 };
 
 struct Stream {
+  /// The output from this position on stays until the load has finished.
+  struct Hold {
+    size_t position = 0;
+    std::shared_ptr<const mvcc::RowLoad> load;
+  };
+
   StreamId id = 0;
   bool open = true;
   bool progress_requested = false;
@@ -122,10 +129,22 @@ struct Stream {
   HashChains<Watcher, &Watcher::next_of_hash> watchers;
   WatcherQueue stalled;
   std::vector<Part> output;
+  std::vector<Hold> holds;       ///< by position
 
   [[nodiscard]] Watcher* find(int64_t watch_id) const {
     return watchers.find(Watcher::hash_of(watch_id), [&](const Watcher& watcher) { return watcher.id == watch_id; });
   }
+};
+
+/// Where a slice starts. The three take turns.
+enum class SliceStart : uint8_t {
+  /// The sweep goes from the oldest watcher to the present and takes along all that it passes. So any number
+  /// of cohorts costs one pass over the history. The other two at most triple that.
+  kSweep,
+  /// The cohort nearest to the present, which needs only a few slices.
+  kNewest,
+  /// Each cohort in rotation, so that a watcher that was stalled need not wait for the next sweep.
+  kRotation,
 };
 
 /// The history that has been read for the next slice. A slice consists of whole revisions, so a large
@@ -133,7 +152,7 @@ struct Stream {
 struct ReadHistory {
   int64_t from = 0;
   mvcc::Revision end;  ///< the first change that is not in `events`
-  bool sweeps = false;
+  SliceStart start = SliceStart::kSweep;
   std::vector<mvcc::Event> events;
 };
 
@@ -147,10 +166,11 @@ struct WatchHub::State {
   int64_t sweep_at = 0;                      ///< see catch_up.cc
   int64_t rotation_at = 0;
   uint64_t slices = 0;                       ///< since nobody was behind
-  std::optional<ReadHistory> unfinished;     ///< it ends inside a revision, or waits for `prefetch`
-  std::shared_ptr<mvcc::HistoryPrefetch> prefetch, untaken_prefetch;
-  std::map<mvcc::Revision, mvcc::Revision> prefetched;  ///< from the first row to the last
-  Instant prefetched_since;
+  std::optional<ReadHistory> unfinished;     ///< it ends inside a revision
+  HistoryWindow::Reads reads;                ///< for take_reads()
+  HistoryWindow window{settings.prefetch_bytes, reads};  ///< it is cleared when nobody is behind or stalled
+  std::deque<std::shared_ptr<const mvcc::RowLoad>> slice_loads;  ///< of the last slices that needed one
+  Status failure;                            ///< of a load for which a stream waits
   std::map<int64_t, WatcherQueue> future;    ///< by their first revision
   // These four may name streams that were closed since.
   std::vector<StreamId> with_output;
@@ -175,10 +195,19 @@ struct WatchHub::State {
     if (meter != nullptr && response.size() >= OutputMeter::kLargeBytes) meter->count(stream.id, response.size());
     stream.output.push_back({watch_id, std::move(response)});
   }
+  void send(Watcher& watcher, const Response& response, Instant now) {
+    Stream& stream = *watcher.stream;
+    if (response.load != nullptr && (stream.holds.empty() || stream.holds.back().load != response.load))
+      stream.holds.push_back({stream.output.size(), response.load});
+    send(watcher, response.bytes, now);
+  }
   void send(Watcher& watcher, const Bytes& response, Instant now) {
     watcher.last_sent = now;
     send(*watcher.stream, watcher.id, response);
   }
+  /// Takes the stream's output up to its first unfinished hold.
+  StreamOutput take_complete(Stream& stream);
+  [[nodiscard]] bool has_workers() const { return settings.prefetch_bytes != 0; }
   /// Whether it can be given more events now.
   [[nodiscard]] bool takes(const Stream& stream) const {
     return stream.open && !stream.is_paused && stream.output_bytes < settings.stream_bytes_max &&
@@ -215,10 +244,10 @@ struct WatchHub::State {
   /// Cancels watchers whose next revision is compacted. Returns true if none is left.
   bool cancel_compacted(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
   ReadHistory choose_slice();
-  [[nodiscard]] bool can_serve() const { return !behind.empty() && (!prefetch || prefetch->is_finished()); }
-  /// Up to which revision the history from there on is in memory. nullopt = a prefetch has begun.
-  std::optional<int64_t> prefetched_to(const mvcc::Revision& from, const mvcc::Keyspace& keyspace, Instant now);
-  Status serve_slice(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
+  [[nodiscard]] bool can_serve() const;
+  /// Serves the first of the three kinds of slice whose history is in memory.
+  Status serve_next_slice(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
+  Status serve_slice(ReadHistory read, const mvcc::LoadedHistory* loaded, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
 };
 
 }  // namespace rallypoint::watch

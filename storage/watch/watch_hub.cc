@@ -1,6 +1,7 @@
 #include "storage/watch/watch_hub.h"
 
 #include <algorithm>
+#include <iterator>
 
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
@@ -242,8 +243,8 @@ void WatchHub::publish(const std::vector<Event>& events, const Keyspace& keyspac
       places[group->slot].push_back(static_cast<uint32_t>(i));
     }
   }
-  Encoder encoder(events, keyspace);
-  std::vector<EncodedEvent> encoded;
+  Encoder encoder(events, keyspace, state.has_workers());
+  std::vector<Encoder::Field> encoded;
   for (Group* group : touched) {
     encoded.clear();
     bool is_readable = true;
@@ -252,24 +253,29 @@ void WatchHub::publish(const std::vector<Event>& events, const Keyspace& keyspac
       yield_point();
       auto field = encoder.get(i, group->prev_kv);
       if (!(is_readable = field.is_ok())) break;  // catching up meets the same error and returns it
-      encoded.push_back({events[i].revision.main, *field});
-      bytes += (*field)->size();
+      encoded.push_back(*field);
+      bytes += field->size();
     }
     group->slot = UINT32_MAX;
-    std::vector<Bytes> responses;
+    std::vector<Response> responses;
     for (size_t i = 0; i < group->synced.size();) {
       Watcher& watcher = *group->synced[i];
       if (!is_readable || !state.admit(*watcher.stream, bytes)) {
         state.set_next(watcher, first);  // another one takes its place
         continue;
       }
-      if (responses.empty()) responses = responses_of(header, encoded, encoded.back().revision, group->fragment, state.settings.fragment_bytes);
-      for (const Bytes& response : responses) state.send(watcher, response, now);
+      if (responses.empty())
+        responses = encoder.responses_of(header, encoded, events[encoded.back().event].revision.main, group->fragment, state.settings.fragment_bytes);
+      for (const Response& response : responses) state.send(watcher, response, now);
       state.events_sent += encoded.size();
       ++i;
     }
   }
+  if (auto load = encoder.take_load()) state.reads.push_back(std::move(load));
+  if (slow_watchers() > 0) state.window.add_published(events);
 }
+
+std::vector<std::shared_ptr<mvcc::EngineRead>> WatchHub::take_reads() { return std::exchange(state_->reads, {}); }
 
 void WatchHub::compacting(int64_t, const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
   state_->note_progress(now, keyspace, header, now);
@@ -278,6 +284,7 @@ void WatchHub::compacting(int64_t, const Keyspace& keyspace, const HeaderInfo& h
 void WatchHub::state_replaced(const Keyspace& keyspace, const HeaderInfo&, Instant) {
   State& state = *state_;
   const int64_t told = state.published;
+  state.window.clear();
   if (RALLY_SERVER_BUG(kResyncForgotten)) return void(state.published = keyspace.revision());
   if (told == 0 || told == keyspace.revision()) return;  // nobody has been here; or nothing was missed
   state.published = keyspace.revision();
@@ -314,24 +321,49 @@ void WatchHub::State::note_progress(Instant since, const Keyspace& keyspace, con
 void WatchHub::tick(Instant now, const Keyspace& keyspace, const HeaderInfo& header) {
   State& state = *state_;
   if (state.behind.empty()) state.unfinished.reset();
+  if (slow_watchers() == 0) state.window.clear();
   if (now < state.looked_for_progress + Duration::micros(state.settings.progress_every.us / 10)) return;
   state.looked_for_progress = now;
   state.note_progress(now - state.settings.progress_every, keyspace, header, now);
 }
 
-std::vector<StreamOutput> WatchHub::take_output() {
-  std::vector<StreamOutput> output;
-  output.reserve(state_->with_output.size());
-  state_->output_bytes = 0;
-  for (const StreamId id : state_->with_output) {
-    Stream* stream = state_->find(id);
-    if (stream == nullptr || !stream->has_output) continue;
-    stream->has_output = false;
-    stream->output_bytes = 0;
-    output.push_back({stream->id, std::exchange(stream->output, {})});
-    state_->resume(*stream);
+StreamOutput WatchHub::State::take_complete(Stream& stream) {
+  const auto hold = std::ranges::find_if(stream.holds, [&](const Stream::Hold& next) {
+    if (next.load->is_finished() && !next.load->status().is_ok()) failure = next.load->status();
+    return !next.load->is_finished() || !next.load->status().is_ok();
+  });
+  StreamOutput output{stream.id, {}};
+  if (hold == stream.holds.end()) {
+    stream.holds.clear();
+    output.parts.swap(stream.output);
+  } else if (const size_t count = hold->position; count > 0) {
+    const auto end = stream.output.begin() + static_cast<ptrdiff_t>(count);
+    output.parts.assign(std::make_move_iterator(stream.output.begin()), std::make_move_iterator(end));
+    stream.output.erase(stream.output.begin(), end);
+    stream.holds.erase(stream.holds.begin(), hold);
+    for (Stream::Hold& later : stream.holds) later.position -= count;
   }
-  state_->with_output.clear();
+  for (const Part& part : output.parts) {
+    stream.output_bytes -= part.response.size();
+    if (part.response.size() >= OutputMeter::kLargeBytes) output.counted_bytes += part.response.size();
+  }
+  return output;
+}
+
+std::vector<StreamOutput> WatchHub::take_output() {
+  State& state = *state_;
+  std::vector<StreamOutput> output;
+  output.reserve(state.with_output.size());
+  state.output_bytes = 0;
+  std::erase_if(state.with_output, [&](StreamId id) {
+    Stream* stream = state.find(id);
+    if (stream == nullptr || !stream->has_output) return true;
+    if (StreamOutput complete = state.take_complete(*stream); !complete.parts.empty()) output.push_back(std::move(complete));
+    state.output_bytes += stream->output_bytes;
+    state.resume(*stream);
+    stream->has_output = !stream->output.empty();
+    return !stream->has_output;
+  });
   return output;
 }
 

@@ -6,6 +6,9 @@
 // Memory: a stream that does not keep up is held back by set_flow(false); then only the next revision of each of its
 // watchers is kept, and the events are read again from history when it drains. So memory is bounded by watchers, not events.
 //
+// Disk: with workers, the hub never reads the engine. A watcher whose previous pair is not cached stays up to date, and its stream's
+// queue stops at that response until a worker has completed it. So the stream gets the same responses as otherwise, only later.
+//
 // A progress request is answered when all of its stream's watchers are up to date (etcd drops it if they are not). A watcher
 // that waits for a future revision is not: it hears nothing, neither events nor progress, below its start_revision.
 #pragma once
@@ -36,6 +39,7 @@ struct Part {
 struct StreamOutput {
   StreamId stream = 0;
   std::vector<Part> parts;  ///< in order
+  size_t counted_bytes = 0;  ///< what the OutputMeter was told of them
 };
 
 /// Counts the large responses that clients have not read yet.
@@ -60,7 +64,7 @@ class WatchHub {
     size_t output_bytes_max = 32 << 20;           ///< the same for all streams together, but each may get OutputMeter::kLargeBytes
     size_t watchers_per_stream_max = 100'000;     ///< more: canceled with a reason
     size_t long_range_bytes_max = 64 << 20;       ///< of all keys above 1 KiB that are watched; beyond, such watchers are canceled
-    size_t prefetch_bytes = 0;                    ///< see take_prefetch(); 0 = catch_up() itself waits for the disk
+    size_t prefetch_bytes = 0;                    ///< history that workers load ahead; 0 = there are none, and the hub waits for the disk
   };
   /// `meter` must outlive the hub; null = there is always room.
   explicit WatchHub(Settings settings, OutputMeter* meter = nullptr);
@@ -88,8 +92,8 @@ class WatchHub {
   void state_replaced(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
   /// One slice of history for those who are behind. Returns has_work(). An engine error stops the node.
   Result<bool> catch_up(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
-  /// History that catch_up() needs next; null = none. It serves nobody until the caller has run and finished that.
-  std::shared_ptr<mvcc::HistoryPrefetch> take_prefetch();
+  /// The work for workers. The caller must run and finish each, in any order. publish() and catch_up() add to it.
+  std::vector<std::shared_ptr<mvcc::EngineRead>> take_reads();
   /// True if catch_up() has something to do. take_output() may make it so.
   [[nodiscard]] bool has_work() const;
   /// True if the meter has had no room for some streams. They get no events until retry_paused() finds room.
@@ -100,7 +104,7 @@ class WatchHub {
   /// Periodic progress notes.
   void tick(Instant now, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
 
-  /// What the streams must be told since the last call.
+  /// What the streams must be told since the last call, as far as it is complete.
   std::vector<StreamOutput> take_output();
 
   [[nodiscard]] size_t watchers() const;

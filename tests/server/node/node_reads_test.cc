@@ -42,6 +42,32 @@ class NodeReads : public testing::Test {
     request.set_range_end("l");
     return write(V3WriteKind::kDeleteRange, request);
   }
+  /// As Kubernetes does it.
+  uint64_t update(const std::string& key, int64_t revision) {
+    etcdserverpb::TxnRequest txn;
+    etcdserverpb::Compare& compare = *txn.add_compare();
+    compare.set_key(key);
+    compare.set_target(etcdserverpb::Compare::MOD);
+    compare.set_mod_revision(revision);
+    txn.add_success()->mutable_request_put()->set_key(key);
+    txn.add_failure()->mutable_request_range()->set_key(key);
+    return write(V3WriteKind::kTxn, txn);
+  }
+  static etcdserverpb::TxnRequest compare_value(const std::string& key) {
+    etcdserverpb::TxnRequest txn;
+    etcdserverpb::Compare& compare = *txn.add_compare();
+    compare.set_key(key);
+    compare.set_target(etcdserverpb::Compare::VALUE);
+    compare.set_value("v");
+    txn.add_success()->mutable_request_put()->set_key("other");
+    return txn;
+  }
+  uint64_t watch_with_previous(const std::string& key) {
+    auto request = std::make_unique<etcdserverpb::WatchRequest>();
+    request->mutable_create_request()->set_key(key);
+    request->mutable_create_request()->set_prev_kv(true);
+    return node.ask(V3WatchMessage{{}, std::move(request)});
+  }
   uint64_t read(const std::string& key, const std::string& end = "",
                 const etcdserverpb::RangeRequest& options = {}) {
     auto request = std::make_unique<etcdserverpb::RangeRequest>(options);
@@ -112,21 +138,67 @@ TEST_F(NodeReads, AWorkerLoadsTheValuesThatAReadOnlyTransactionCompares) {
   EXPECT_EQ(reads_of_loop, 0);
 }
 
-TEST_F(NodeReads, AWatcherGetsOnlyHistoryThatAWorkerHasPrefetched) {
+TEST_F(NodeReads, WorkersLoadTheHistoryOfAWatcherInParallel) {
   auto request = std::make_unique<etcdserverpb::WatchRequest>();
   request->mutable_create_request()->set_key("k" + std::to_string(kKeys - 1));
   request->mutable_create_request()->set_start_revision(1);
   const uint64_t watch = node.ask(V3WatchMessage{{}, std::move(request)});
   run();
-  EXPECT_EQ(reads_of_loop, 0);
-  int prefetches = 0;
-  for (; !tasks.empty() && prefetches < kKeys; ++prefetches) {
+  size_t most_tasks = 0;
+  for (int round = 0; !tasks.empty() && round < kKeys; ++round) {
     EXPECT_EQ(node.answers.by_token.at(watch).size(), 1U);
+    most_tasks = std::max(most_tasks, tasks.size());
     run_workers();
     run();
   }
-  EXPECT_NEAR(prefetches, 9, 1);
+  EXPECT_GE(most_tasks, 16U);
+  EXPECT_EQ(reads_of_loop, 0);
   EXPECT_EQ(node.answers.by_token.at(watch).size(), 2U) << "the creation and the event";
+}
+
+TEST_F(NodeReads, OnlyTheWatcherWaitsForThePreviousPairOfAnUpdate) {
+  const uint64_t watch = watch_with_previous("k1");
+  run();
+  const uint64_t txn = update("k1", 3);
+  run();
+  EXPECT_TRUE(node.answered(txn));
+  EXPECT_EQ(node.answers.by_token.at(watch).size(), 1U);
+  run_workers();
+  run();
+  EXPECT_EQ(node.answers.by_token.at(watch).size(), 2U);
+  EXPECT_EQ(reads_of_loop, 0);
+}
+
+TEST_F(NodeReads, AWorkerLoadsWhatAWriteWillRead) {
+  const auto failed = answer_to<etcdserverpb::TxnResponse>(update("k1", 1));
+  EXPECT_EQ(failed.responses(0).response_range().kvs(0).value(), "v");
+  EXPECT_TRUE(
+      answer_to<etcdserverpb::TxnResponse>(write(V3WriteKind::kTxn, compare_value("k2"))).succeeded());
+  etcdserverpb::PutRequest put;
+  put.set_key("k3");
+  put.set_prev_kv(true);
+  EXPECT_EQ(answer_to<etcdserverpb::PutResponse>(write(V3WriteKind::kPut, put)).prev_kv().value(), "v");
+  etcdserverpb::DeleteRangeRequest erase;
+  erase.set_key("k40");
+  erase.set_range_end("k41");
+  erase.set_prev_kv(true);
+  EXPECT_EQ(
+      answer_to<etcdserverpb::DeleteRangeResponse>(write(V3WriteKind::kDeleteRange, erase)).prev_kvs_size(),
+      11);
+  EXPECT_EQ(reads_of_loop, 0);
+}
+
+TEST_F(NodeReads, AWriteWhoseRowsDoNotComeTimesOutAndIsNeverExecuted) {
+  const uint64_t txn = write(V3WriteKind::kTxn, compare_value("k2"));
+  const uint64_t other = update("k1", 3);
+  run();
+  EXPECT_TRUE(node.answered(other));
+  cluster.run(Duration::seconds(8));
+  ASSERT_TRUE(node.answered(txn));
+  EXPECT_EQ(node.answers.by_token.at(txn)[0].status.code(), Code::kUnavailable);
+  run_workers();
+  run();
+  EXPECT_EQ(node.loop->machine().v3().keyspace().revision(), kKeys + 2);
 }
 
 TEST_F(NodeReads, ARangeAtAWorkerSurvivesACompaction) {

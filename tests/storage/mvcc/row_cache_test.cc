@@ -20,6 +20,19 @@ TEST(RowCache, WritesPushOutNeitherReadRowsNorUnwrittenOnes) {
   EXPECT_LT(cache.bytes(), 12'000U);
 }
 
+TEST(RowCache, ASupersededRowStaysOnlyUntilNewWritesPushItOut) {
+  RowCache cache(20'000);
+  const Bytes row(std::string(1000, 'v'));
+  const uint32_t newest = cache.add(RowCache::kRead, {2, 0}, row);
+  const uint32_t old = cache.add(RowCache::kRead, {3, 0}, row);
+  ASSERT_NE(cache.find({3, 0}, old), nullptr);
+  cache.supersede({3, 0}, old);
+  EXPECT_NE(cache.peek({3, 0}, old), nullptr);
+  for (int64_t main = 4; main < 20; ++main) cache.add(RowCache::kWritten, {main, 0}, row);
+  EXPECT_FALSE(cache.has({3, 0}, old));
+  EXPECT_TRUE(cache.has({2, 0}, newest));
+}
+
 TEST(RowCache, KeepsItsSizeAndTheRowsThatAreReadAgain) {
   RowCache cache(20'000);
   const Bytes row(std::string(1000, 'v'));

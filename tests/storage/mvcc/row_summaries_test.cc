@@ -2,6 +2,7 @@
 #include "storage/mvcc/row_summaries.h"
 
 #include "raft/base/crc32c.h"
+#include "raft/base/damaged_data.h"
 #include "raft/base/random.h"
 #include "storage/mvcc/key_index.h"
 #include "storage/mvcc/row.h"
@@ -57,6 +58,35 @@ TEST_F(Summaries, ARowThatTheStartHasNotReadIsAnErrorIfItIsMissingOrChanged) {
   EXPECT_TRUE(history(4, 499).is_ok());
   for (const auto& [from, to] : {std::pair(1, 2), {3, 3}, {4, 500}, {4, 601}})
     EXPECT_EQ(history(from, to).code(), Code::kDataLoss) << from << " to " << to;
+}
+
+TEST_F(Summaries, HistoryNeverLeavesOutALostRowOfATransaction) {
+  constexpr int64_t kCompacted = 3, kLast = 6, kRows = 3;
+  for (int64_t main = 2; main <= kLast; ++main) {
+    TxnRequest txn;
+    for (int sub = 0; sub < kRows; ++sub)
+      txn.add_success()->mutable_request_put()->set_key("t" + std::to_string(sub));
+    ASSERT_TRUE(keyspace->txn(txn, nullptr).is_ok());
+  }
+  (void)keyspace->take_events();
+  ASSERT_TRUE(compact(kCompacted).is_ok());
+  fill(600);
+  const auto history = [&](int64_t to) {
+    return keyspace->history({kCompacted, 0}, to, SIZE_MAX, [](Event&&) {}).status();
+  };
+  for (const bool restarts : {false, true}) {
+    for (int64_t lost = kCompacted * kRows; lost < (kLast + 1) * kRows; ++lost) {
+      const std::string key = row_key({lost / kRows, lost % kRows}, false);
+      const std::string row = engine->get(key)->value_or("");
+      erase_row(key);
+      if (restarts) reopen();
+      ASSERT_EQ(keyspace->has_unread_rows(), restarts);
+      EXPECT_THAT(history(lost / kRows).message(), testing::EndsWith(kDamagedDataAdvice)) << lost;
+      EXPECT_EQ(history(kLast + 1).code(), Code::kDataLoss) << lost;
+      replace_row(key, row);
+      EXPECT_TRUE(history(kLast + 1).is_ok());
+    }
+  }
 }
 
 TEST_F(Summaries, AreUsedAtAnyPointOfACompaction) {

@@ -63,8 +63,8 @@ inline std::string show(StreamId stream, const etcdserverpb::WatchResponse& resp
 
 class Store {
  public:
-  explicit Store(WatchHub::Settings settings = {}) : engine(std::make_shared<storage::MemoryEngine>()), hub(settings) {
-    auto opened = mvcc::Keyspace::open(engine, {}, leases_);
+  explicit Store(WatchHub::Settings settings = {}, mvcc::Keyspace::Settings keys = {}) : engine(std::make_shared<storage::MemoryEngine>()), hub(settings) {
+    auto opened = mvcc::Keyspace::open(engine, keys, leases_);
     keyspace = std::move(*opened);
   }
 
@@ -162,6 +162,19 @@ class Store {
   void tick() { hub.tick(now, *keyspace, header); }
   void pass(int64_t seconds) { now = now + Duration::seconds(seconds); }
 
+  /// Does what workers do, for the reads that `chooses` accepts. Returns true if there was one.
+  bool work(const std::function<bool()>& chooses = [] { return true; }) {
+    for (auto& read : hub.take_reads()) reads.push_back(std::move(read));
+    return 0 < std::erase_if(reads, [&](const auto& read) {
+      if (!chooses()) return false;
+      const auto on_read = std::exchange(engine->on_read, [] {});
+      read->run();
+      engine->on_read = on_read;
+      read->finish();
+      return true;
+    });
+  }
+
   /// One turn of the node: a slice of history, then the output.
   std::vector<std::pair<StreamId, etcdserverpb::WatchResponse>> turn(bool* more = nullptr) {
     auto behind = hub.catch_up(*keyspace, header, now);
@@ -190,6 +203,7 @@ class Store {
   mvcc::HeaderInfo header{77, 1, 3};
   Instant now = Instant{1'000'000'000};
   bool held = false;
+  std::vector<std::shared_ptr<mvcc::EngineRead>> reads;  ///< that wait for work()
 
  private:
   NoLeases leases_;
