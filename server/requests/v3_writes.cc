@@ -61,19 +61,31 @@ std::optional<etcdserverpb::TxnRequest> as_txn(const V3Write& write) {
   return txn;
 }
 
+/// A pb::Command whose write is `body` with `request`. Setting the request in a message would copy it twice.
+std::string encode_write_command(const pb::V3Write& body, std::string_view request, int64_t bytes_max) {
+  namespace wire = mvcc::wire;
+  constexpr uint32_t kRequestField = pb::V3Write::kRequestFieldNumber;
+  const size_t body_bytes = body.ByteSizeLong() + wire::message_size(kRequestField, request.size());
+  std::string command;
+  command.reserve(2 * (1 + wire::kVarintBytesMax) + body_bytes);
+  wire::append_number(command, pb::Command::kBytesMaxFieldNumber, bytes_max);
+  command += wire::message_prefix(pb::Command::kV3WriteFieldNumber, body_bytes);
+  body.AppendToString(&command);
+  wire::append_message(command, kRequestField, request);
+  return command;
+}
+
 }  // namespace
 
 void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& context) {
   if (!write.temporary_key.empty()) drop_wide_final_ranges(write, context.machine.v3().keyspace());
-  pb::Command command;
-  command.set_bytes_max(settings_.quota_bytes);
-  auto* body = command.mutable_v3_write();
-  body->set_kind(static_cast<uint32_t>(write.kind));
-  body->set_request(write.message.data(), write.message.size());
-  if (!write.secret.empty()) body->set_secret(write.secret);
+  pb::V3Write body;
+  body.set_kind(static_cast<uint32_t>(write.kind));
+  if (!write.secret.empty()) body.set_secret(write.secret);
   if (!write.client_address.empty() && context.machine.cluster_version() >= ClusterVersion::k5)
-    body->set_client_address(write.client_address);
-  WriteKey{write.idempotency_key, write.session.answered_below, write.session.first_sent}.put_into(*body);
+    body.set_client_address(write.client_address);
+  WriteKey{write.idempotency_key, write.session.answered_below, write.session.first_sent}.put_into(body);
+  std::string command = encode_write_command(body, write.message.view(), settings_.quota_bytes);
   const auto txn = write.temporary_key.empty() ? as_txn(write) : std::nullopt;
   if (is_physical_compaction(write)) physical_compactions_.insert(call_key(write.call));
   if (!write.temporary_key.empty()) temporary_keys_[call_key(write.call)] = std::move(write.temporary_key);
@@ -81,14 +93,14 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
   write.charge.set(0);  // The command takes its place.
   const mvcc::Keyspace& keyspace = context.machine.v3().keyspace();
   if (txn && WideWrites::is_wide(*txn, keyspace))
-    return queues_.wide_writes.add(write.call, command.SerializeAsString(), deadline, context.now);
+    return queues_.wide_writes.add(write.call, std::move(command), deadline, context.now);
   const bool may_load = txn && queues_.long_reads.limits().has_workers;
   auto load = may_load ? keyspace.load_for(*txn, /*builds_answer=*/true) : nullptr;
   if (load == nullptr) {
-    queues_.proposals.add(write.call, Proposals::Kind::kV3, command.SerializeAsString(), deadline);
+    queues_.proposals.add(write.call, Proposals::Kind::kV3, std::move(command), deadline);
     return;
   }
-  const uint64_t number = queues_.wide_writes.add_cold(write.call, command.SerializeAsString(), deadline);
+  const uint64_t number = queues_.wide_writes.add_cold(write.call, std::move(command), deadline);
   // The task keeps the keyspace alive. After an error, the write meets the same one when it is applied.
   load->on_finished([this, &keyspace, number](std::vector<mvcc::Pieces::Row> rows) {
     keyspace.cache_rows(std::move(rows));
