@@ -49,7 +49,7 @@ NodeSettings settings_from(const Options& options, const Identity& identity, con
   settings.raft.snapshot_format = storage::rocks_files_format();
   settings.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
   settings.requests.v3.reads.has_workers = true;
-  settings.requests.v3.watch.prefetch_bytes = 1 << 20;
+  settings.requests.v3.watch.prefetch_bytes = 2 << 20;
   settings.requests.v3.reads.has_spare_cores = !SharedLoop::pays_off(planned_threads(options));
   settings.auto_compaction = options.auto_compaction;
   settings.name = identity.name;

@@ -420,6 +420,7 @@ void NodeLoop::write_log(raft::Output& output) {
   // A member that receives a snapshot lags, although its commit index does not show it.
   const auto is_chunk = [](const raft::Write& write) { return write.chunk.has_value(); };
   if (std::any_of(output.writes.begin(), output.writes.end(), is_chunk)) applier_.note_lag();
+  for (const raft::Write& write : output.writes) applier_.look_ahead(write.entries);
   // The loop may wait for the disk only if no peer waits for a message from it in the meantime.
   const bool may_wait = output.messages.empty() && (!replica_.is_leader() || replica_.has_single_voter());
   const raft::WriteNumber last = output.writes.back().number;
