@@ -124,10 +124,7 @@ void Maintenance::shut_down() {
 
 void Maintenance::check_state_if_due() {
   // A read that meets damage fails only its own call. The check tells whether the damage lasts.
-  if (replica_.machine->engine()->take_damage_seen()) {
-    is_check_urgent_ = true;
-    request_state_check();
-  }
+  if (replica_.machine->engine()->take_damage_seen()) request_urgent_state_check();
   if (replica_.now < state_check_due_ || !replica_.callbacks.check_state) return;
   if (is_checking_state_ || is_defragmenting_) return;
   is_checking_state_ = true;

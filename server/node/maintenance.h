@@ -52,6 +52,11 @@ class Maintenance {
 
   /// Checks the stored data now, and not when the day is over.
   void request_state_check() { state_check_due_ = replica_.now; }
+  /// The same at the higher speed, for data that nothing has read yet.
+  void request_urgent_state_check() {
+    is_check_urgent_ = true;
+    request_state_check();
+  }
   /// Stops the member if the data is damaged.
   void on_state_checked(const Status& status);
   /// Stops the member, and makes its next start check all data first.

@@ -351,7 +351,7 @@ void NodeLoop::handle(SnapshotInstalled& snapshot) {
   std::erase_if(deferred_output_.committed,
                 [&](const raft::Entry& entry) { return entry.index <= snapshot.meta.index; });
   applier_.install(snapshot);
-  if (replica_.machine->is_unchecked()) maintenance_.request_state_check();
+  if (replica_.machine->is_unchecked()) maintenance_.request_urgent_state_check();
 }
 
 void NodeLoop::handle(SnapshotPart& part) {

@@ -57,8 +57,7 @@ Result<bool> Keyspace::compact_slice(size_t rows_max) {
   return true;
 }
 
-bool Keyspace::has_stale_summaries() const { return state_->summaries.is_stale(); }
-bool Keyspace::has_rows_to_delete() const { return state_->index.has_dead(state_->compacted) || has_stale_summaries(); }
+bool Keyspace::has_rows_to_delete() const { return state_->index.has_dead(state_->compacted) || state_->summaries.is_stale(); }
 
 Status Keyspace::check_hash_revision(int64_t revision) const {
   if (revision > state_->revision) return future_error();

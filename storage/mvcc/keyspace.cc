@@ -6,7 +6,6 @@
 #include "raft/base/byte_order.h"
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
-#include "raft/base/prefetch.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
 #include "storage/mvcc/row_lookahead.h"
@@ -125,7 +124,6 @@ void Keyspace::State::add_row(const Pair& pair, const RowName& name, const Revis
 
 void Keyspace::State::store(const KeyEntry* old, std::string_view key, std::string_view value, int64_t lease, const Revision& at) {
   const bool is_create = old == nullptr || !old->exists();
-  if (old != nullptr) prefetch_memory(old->older.get());
   if (!is_create) cache.supersede(old->newest.revision(), old->newest.place);
   if (!is_create && old->lease != 0) leases.detach(old->lease, key);
   if (lease != 0) leases.attach(lease, key);

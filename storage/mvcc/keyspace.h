@@ -198,8 +198,6 @@ class Keyspace {
   Result<bool> compact_slice(size_t rows_max);
   /// Whether rows below compacted() are still there, an open reader's included.
   [[nodiscard]] bool has_rows_to_delete() const;
-  /// Whether deleted rows still take some space, which later slices free.
-  [[nodiscard]] bool has_stale_summaries() const;
 
   /// What this object was asked for, operations of transactions included. Not part of the state.
   struct Counts { uint64_t puts = 0, deletes = 0, ranges = 0, txns = 0; };

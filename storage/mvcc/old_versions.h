@@ -49,8 +49,6 @@ class Versions {
 
   explicit operator bool() const { return rbegin() != rend(); }
   const Versions* operator->() const { return this; }
-  /// The newest of them, or null.
-  [[nodiscard]] const Version* get() const { return *this ? &*rbegin() : nullptr; }
   [[nodiscard]] Iterator rbegin() const;
   [[nodiscard]] Iterator rend() const { return {all_, 0}; }
   /// The newest one that was written at `revision` or earlier.
