@@ -195,7 +195,7 @@ TEST_F(NodeReads, AWriteWhoseRowsDoNotComeTimesOutAndIsNeverExecuted) {
   EXPECT_TRUE(node.answered(other));
   cluster.run(Duration::seconds(8));
   ASSERT_TRUE(node.answered(txn));
-  EXPECT_EQ(node.answers.by_token.at(txn)[0].status.code(), Code::kUnavailable);
+  EXPECT_EQ(std::get<Status>(node.answers.by_token.at(txn)[0].body).code(), Code::kUnavailable);
   run_workers();
   run();
   EXPECT_EQ(node.loop->machine().v3().keyspace().revision(), kKeys + 2);
