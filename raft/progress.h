@@ -24,7 +24,7 @@ struct SnapshotTransfer {
   uint64_t next = 0;     ///< what was sent; at least `offset`
   size_t window = 1;     ///< pieces that may be under way; it grows with each answer, and a loss resets it
   bool sent_last = false;
-  bool reading = false;  ///< the driver has been asked for the piece at `next`
+  std::optional<uint64_t> reading = {};  ///< the offset of the piece that the driver has been asked for
   Ticks waited = 0;      ///< since the last piece was sent or answered
 };
 

@@ -37,7 +37,7 @@ void read_piece(CoreState& state, Progress& follower) {
   const size_t piece_bytes = state.config.snapshot_chunk_bytes;
   const bool has_room = transfer.next == transfer.offset || transfer.next - transfer.offset + piece_bytes <= transfer.window * piece_bytes;
   if (transfer.reading || transfer.sent_last || !has_room) return;
-  transfer.reading = true;
+  transfer.reading = transfer.next;
   state.output.snapshot_reads.push_back({follower.id, transfer.meta.index, transfer.next, piece_bytes});
 }
 
@@ -75,16 +75,21 @@ void on_ready(CoreState& state, SnapshotReady event) {
     snapshots.ready = SnapshotState::Ready{std::move(meta), event.size, event.format};
   }
   if (!state.leading.has_value()) return;
-  for (Progress& follower : state.leading->followers)
+  for (Progress& follower : state.leading->followers) {
+    // Two snapshots of one point may differ. A failed read of the former one would void the new one, and two followers
+    // would restart each other's transfers for ever.
+    if (known && follower.transfer.has_value() && id_of(follower.transfer->meta) == id_of(snapshots.ready->meta))
+      end_transfer(state, follower, false);
     if (follower.mode == Progress::Mode::kSnapshot && !follower.transfer.has_value()) serve(state, follower);
+  }
 }
 
 void on_bytes(CoreState& state, SnapshotBytes event) {
   Progress* follower = state.find_follower(event.to);
   if (follower == nullptr || !follower->transfer.has_value()) return;
   SnapshotTransfer& transfer = *follower->transfer;
-  if (!transfer.reading || transfer.meta.index != event.index) return;
-  transfer.reading = false;
+  if (transfer.reading != event.offset || transfer.meta.index != event.index) return;
+  transfer.reading.reset();
   if (transfer.next != event.offset) return read_piece(state, *follower);
   // The follower may have been restarted with an older release.
   if (event.failed || follower->snapshot_format < transfer.format) {
@@ -119,7 +124,8 @@ void on_reply(CoreState& state, const Message& message, const InstallSnapshotRep
     }
     return;
   }
-  if (reply.next_offset == transfer.offset) return;
+  // Before the first piece, a reply is about an earlier transfer.
+  if (reply.next_offset == transfer.offset || transfer.next == 0) return;
   const bool has_advanced = transfer.offset < reply.next_offset && reply.next_offset < transfer.size;
   transfer.offset = reply.next_offset < transfer.size ? reply.next_offset : 0;
   transfer.waited = 0;

@@ -142,6 +142,24 @@ TEST_F(CatchUp, AFollowerThatReturnsWithAnOlderReleaseGetsAnotherSnapshot) {
   expect_return(1, 1);
 }
 
+TEST_F(CatchUp, ATransferBeginsAgainWhenItsSnapshotIsMadeAgain) {
+  start(7);
+  write(1, 30);
+  cluster.lose = [](const Message& message) {
+    const auto* piece = std::get_if<InstallSnapshot>(&message.body);
+    return piece != nullptr && piece->offset > 9;
+  };
+  cluster.start(3);
+  cluster.tick_all(12);
+  const auto& transfer = cluster.node(1).state().leading->followers[1].transfer;
+  ASSERT_GT(transfer.value().offset, 0U);
+  cluster.step(1, SnapshotReady{transfer->meta, transfer->size, /*format=*/0});  // for another follower
+  EXPECT_EQ(transfer.value().offset, 0U);
+  EXPECT_EQ(transfer.value().format, 0U);
+  cluster.lose = nullptr;
+  expect_return(1, 1);
+}
+
 TEST_F(CatchUp, ATransferSurvivesLostPieces) {
   start(1);
   write(1, 30);
