@@ -37,6 +37,7 @@ void LogLoop::stop() {
   if (!thread_.joinable()) return;
   post({{}, true});
   thread_.join();
+  (void)wal_->kept().remove_leftovers();  // An older release would keep them for ever.
 }
 
 void LogLoop::submit(std::vector<raft::Write>&& writes) { post({std::move(writes), false}); }

@@ -29,6 +29,9 @@ constexpr double kEmptiedShareMin = 0.4;
 constexpr uint64_t kCopiedBytesMax = 128 << 20;
 /// A step writes at most one part in so many of the free space. Larger ones are left out.
 constexpr uint64_t kStepsPerFreeSpace = 4;
+/// A tenth of the disk, and at most this, does not count as free. A step frees nothing while a checkpoint
+/// links its inputs, so many steps could otherwise take the space of the log.
+constexpr uint64_t kSparedBytesMax = 512 << 20;
 /// With so many tables in level 0, RocksDB's own compaction goes first.
 constexpr size_t kLevel0TablesMax = 10;
 
@@ -229,7 +232,9 @@ uint64_t RocksReclaimer::property(const std::string& name) const {
 
 uint64_t RocksReclaimer::room_bytes() const {
   std::error_code unknown;  // Then the result is the largest number.
-  return std::filesystem::space(db_.GetName(), unknown).available / kStepsPerFreeSpace;
+  const std::filesystem::space_info disk = std::filesystem::space(db_.GetName(), unknown);
+  const uint64_t spared = std::min<uint64_t>({disk.capacity / 10, kSparedBytesMax, disk.available});
+  return (disk.available - spared) / kStepsPerFreeSpace;
 }
 
 }  // namespace rallypoint::storage

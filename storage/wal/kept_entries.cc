@@ -14,8 +14,9 @@ namespace {
 /// A span takes no further frame beyond this size. Smaller spans take more memory, and larger ones more
 /// reading for a single entry.
 constexpr uint64_t kSpanBytes = 256 << 10;
-/// Segments are kept only while a fifth of the disk, or this much, stays free besides them.
-constexpr uint64_t kFreeBytesBesideKept = uint64_t{2} << 30;
+/// Segments are kept only while a seventh of the disk, within these bounds, stays free. That is a little more
+/// than the reserve below which a member counts its disk as full.
+constexpr uint64_t kFreeBesideKeptBytesMin = 64 << 20, kFreeBesideKeptBytesMax = 768 << 20;
 
 }  // namespace
 
@@ -55,7 +56,8 @@ bool KeptEntries::is_needed(uint64_t segment) const {
 Result<bool> KeptEntries::has_room() const {
   const auto space = file_system_.space(directory_);
   if (!space.is_ok()) return space.status();
-  return space->free_bytes >= std::min(space->total_bytes / 5, kFreeBytesBesideKept);
+  const uint64_t floor = std::clamp(space->total_bytes / 7, kFreeBesideKeptBytesMin, kFreeBesideKeptBytesMax);
+  return space->free_bytes >= std::min(floor, space->total_bytes / 2);
 }
 
 Status KeptEntries::take_segment(uint64_t number) {

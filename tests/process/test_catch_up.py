@@ -42,7 +42,7 @@ def cut_log(leader: Node) -> None:
 
 
 def test_a_follower_returns_from_the_log_on_disk(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(arguments=[SMALL_MEMORY])
+    cluster = make_cluster(3, SMALL_MEMORY)
     write(cluster.leader(), "before", 40)
     leader, follower = stop_follower(cluster)
     values = write(leader, "missed", 30)
@@ -54,7 +54,7 @@ def test_a_follower_returns_from_the_log_on_disk(make_cluster: MakeCluster) -> N
 
 
 def test_a_follower_beyond_the_limit_gets_the_files_of_the_state(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(arguments=[SMALL_MEMORY, "--catch-up-log-bytes=1000000"])
+    cluster = make_cluster(3, SMALL_MEMORY, "--catch-up-log-bytes=1000000")
     leader, follower = stop_follower(cluster)
     values = write(leader, "missed", 30)
     cut_log(leader)
@@ -69,7 +69,7 @@ def test_a_follower_beyond_the_limit_gets_the_files_of_the_state(make_cluster: M
 
 
 def test_damaged_files_reach_no_follower(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(arguments=[SMALL_MEMORY, "--catch-up-log-bytes=0"])
+    cluster = make_cluster(3, SMALL_MEMORY, "--catch-up-log-bytes=0")
     leader, follower = stop_follower(cluster)
     values = write(leader, "missed", 30)
     cut_log(leader)

@@ -288,14 +288,15 @@ def small_disk(tmp_path):
 def fill_disk(directory, leave_bytes):
     """A file that takes all of the file system but so much."""
     with open(directory / "ballast", "wb") as ballast:
-        for attempt in range(20):  # the node may take room for its next log segment meanwhile
-            room = os.statvfs(directory)
-            size = room.f_bavail * room.f_frsize - leave_bytes
+        # In steps, because the node makes and deletes files of its own meanwhile.
+        size = 0
+        while (room := os.statvfs(directory)).f_bavail * room.f_frsize > leave_bytes:
+            step = min(room.f_bavail * room.f_frsize - leave_bytes, 8 << 20)
             try:
-                os.posix_fallocate(ballast.fileno(), 0, max(size, 1))
-                break
+                os.posix_fallocate(ballast.fileno(), size, step)
+                size += step
             except OSError as error:
-                if error.errno != errno.ENOSPC or attempt == 19:
+                if error.errno != errno.ENOSPC:
                     raise
     return directory / "ballast"
 
