@@ -17,8 +17,9 @@ constexpr size_t kBacklogPerSlice = 10'000;
 /// Requests wait while rows are deleted. So an idle member deletes for at most this long in a tick, and each
 /// request since the last tick takes about its own cost off that time.
 constexpr Duration kDeletingTimeMax = Duration::millis(6), kRequestCost = Duration::micros(50);
-/// Under any load, a tick runs a slice for so many new revisions, so that deleting stays faster than writing.
-constexpr size_t kRevisionsPerSlice = kDeletedRowsPerSlice / 8;
+/// Under any load, a tick runs a slice for so many new puts, so that deleting stays faster than writing. A
+/// put leaves at most two rows to delete: its own, and that of its key's delete.
+constexpr size_t kPutsPerSlice = kDeletedRowsPerSlice / 4;
 constexpr size_t kDeletingSlicesMax = 32;
 constexpr Duration kAutoCompactionTimeout = Duration::seconds(60);
 }  // namespace
@@ -166,17 +167,17 @@ void Maintenance::propose_auto_compaction() {
 
 void Maintenance::delete_compacted_rows() {
   const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
-  // The first tick and an installed snapshot make the revision jump.
-  const int64_t revisions =
-      std::clamp<int64_t>(keyspace.revision() - std::exchange(revision_at_tick_, keyspace.revision()), 0,
-                          kDeletingSlicesMax * kRevisionsPerSlice);
+  // An installed snapshot makes the count begin again.
+  const uint64_t all_puts = keyspace.counts().puts;
+  const uint64_t puts = all_puts - std::min(all_puts, std::exchange(puts_at_tick_, all_puts));
   const uint64_t served = replica_.applied().value() + requests_.small_reads();
-  const int64_t requests = revisions + static_cast<int64_t>(served - std::exchange(served_at_tick_, served));
+  const auto requests = static_cast<int64_t>(puts + served - std::exchange(served_at_tick_, served));
   const Instant until =
       replica_.time.monotonic() + Duration::micros(kDeletingTimeMax.us - requests * kRequestCost.us);
   const size_t backlog = keyspace.tally().rows - keyspace.index().retained_rows(keyspace.compacted());
-  const size_t slices_min = 1 + static_cast<size_t>(revisions) / kRevisionsPerSlice;
-  const size_t slices_max = 1 + backlog / kBacklogPerSlice;
+  const size_t slices_min = 1 + puts / kPutsPerSlice;
+  // The summaries of few rows can be spread over many blocks, so an idle member uses all its time.
+  const size_t slices_max = requests == 0 ? kDeletingSlicesMax : 1 + backlog / kBacklogPerSlice;
   for (size_t slices = 1; slices <= kDeletingSlicesMax; ++slices) {
     const auto has_more = replica_.machine->compact_slice(kDeletedRowsPerSlice);
     replica_.stop_on_error(has_more.status());

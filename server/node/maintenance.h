@@ -94,7 +94,7 @@ class Maintenance {
   AutoCompactor auto_compactor_;
   bool has_rows_to_delete_ = false;
   // These two measure the load between two calls of delete_compacted_rows().
-  int64_t revision_at_tick_ = 0;
+  uint64_t puts_at_tick_ = 0;
   uint64_t served_at_tick_ = 0;  ///< entries and small reads
   std::vector<LeaderMove> moves_;
   std::vector<DefragmentCall> defragment_calls_;

@@ -93,7 +93,6 @@ TEST_F(MaintenanceTest, ALargeBacklogOfCompactedRowsIsDeletedFaster) {
     deleted_per_tick.push_back(rows - keyspace.tally().rows);
   }
   EXPECT_GE(std::ranges::max(deleted_per_tick), 4000U);
-  EXPECT_LE(deleted_per_tick.back(), 1024U);
   EXPECT_EQ(keyspace.tally().rows, 2500U);
 }
 
