@@ -249,6 +249,8 @@ void StoreMerger::send_reads(const BatchPtr& batch) {
   }
   // A GET of many keys could bring more than an answer may hold, and can't tell empty from missing.
   lookup.set_operation(has_get && keys.size() == 1 ? v1::STORE_GET : v1::STORE_WAIT);
+  // A large value may take long, and a wait behind it could miss a key that is deleted again.
+  if (lookup.operation() == v1::STORE_GET) release_line(*batch);
   lookup.set_no_wait(true);
   lookup.set_with_value(lookup.operation() == v1::STORE_WAIT);
   send_(add_part(*batch, lookup, [this, batch, lookup](const Result<v1::StoreResponse>& answer) {

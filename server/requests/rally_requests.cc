@@ -6,6 +6,7 @@
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
 #include "rendezvous/dispatch.h"
+#include "rendezvous/store/store_reads.h"
 #include "server/requests/access_checks.h"
 #include "server/requests/job_status_read.h"
 #include "server/state/access_rules.h"
@@ -108,7 +109,8 @@ bool is_uncertain_pop(const RallyCall& call, bool is_answer_lost) {
 bool may_have_large_answer(const RallyCall& call) {
   v1::StoreRequest request;
   return request.ParseFromArray(call.message.data(), static_cast<int>(call.message.size())) &&
-         (request.operation() == v1::STORE_GET || request.operation() == v1::STORE_LIST);
+         (request.operation() == v1::STORE_GET || request.operation() == v1::STORE_LIST ||
+          rendezvous::is_lookup(request));
 }
 
 }  // namespace
