@@ -44,7 +44,7 @@ const std::vector<Arrow>& arrows() {
       {"storage/snapshot/", {"storage/fs/", "storage/engine/", "raft/base/"}},
       {"storage/etcd_api/", {}},
       {"storage/v2/", {"storage/engine/engine.h", "raft/base/"}},
-      {"storage/mvcc/", {"storage/engine/engine.h", "storage/etcd_api/", "raft/base/"}},
+      {"storage/mvcc/", {"storage/engine/engine.h", "storage/engine/parallel_reads.h", "storage/etcd_api/", "raft/base/"}},
       {"storage/lease/", {"storage/engine/engine.h", "storage/mvcc/lease_book.h", "raft/base/"}},
       {"storage/watch/", {"storage/mvcc/", "storage/etcd_api/", "raft/base/"}},
       {"storage/auth/", {"storage/engine/engine.h", "storage/etcd_api/", "raft/base/"}},
@@ -99,9 +99,9 @@ const std::vector<Arrow>& arrows() {
         "server/coordination/size_keeper.h",
         "server/system/", "server/obs/logging.h", "server/api/audit_log.h", "server/rpc/early_listen.h", "server/threads/snapshot_point.h",
         "server/requests/readiness.h", "server/tls/member_tls.h", "server/tls/certificate_checks.h", "storage/", "raft/"}},
-      {"server/node/", {"server/backups/", "server/doctor/doctor.h", "storage/etcd_api/", "storage/mvcc/key_index.h", "server/startup/", "server/requests/", "server/coordination/", "server/calls/", "server/auth/",
+      {"server/node/", {"server/backups/", "server/doctor/doctor.h", "storage/etcd_api/", "storage/mvcc/key_index.h", "storage/mvcc/wire_fields.h", "server/startup/", "server/requests/", "server/coordination/", "server/calls/", "server/auth/",
         "server/protocol/", "server/transport/", "server/threads/", "server/config/", "server/system/", "server/obs/",
-        "server/state/", "storage/auth/", "storage/engine/rocks_engine.h", "rendezvous/", "raft/"}},
+        "server/state/", "storage/auth/", "storage/engine/engine.h", "storage/engine/rocks_engine.h", "storage/engine/rocks_version.h", "rendezvous/", "raft/"}},
       {"server/main.cc", {"server/", "storage/", "client/cli/cli.h", "client/net/", "raft/"}},
   };
   return all;

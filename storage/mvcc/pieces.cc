@@ -1,7 +1,5 @@
 #include "storage/mvcc/pieces.h"
 
-#include <mutex>
-
 #include "raft/base/yield.h"
 #include "storage/engine/parallel_reads.h"
 #include "storage/mvcc/row.h"
@@ -16,18 +14,15 @@ constexpr size_t kPrefetchedRows = 8;
 }  // namespace
 
 Status Pieces::load(const storage::Engine& engine, std::span<Row> rows) {
-  std::mutex mutex;
-  Status error;
+  std::vector<Status> results(rows.size());
   storage::ParallelReads::run(rows.size(), [&](size_t number) {
     Row& row = rows[number];
-    if (Result<Bytes> read = read_row(engine, row.revision, row.crc); read.is_ok()) {
-      row.bytes = std::move(*read);
-    } else {
-      const std::lock_guard lock(mutex);
-      error = read.status();
-    }
+    Result<Bytes> read = read_row(engine, row.revision, row.crc);
+    results[number] = read.status();
+    if (read.is_ok()) row.bytes = std::move(*read);
   });
-  return error;
+  for (const Status& result : results) RALLY_RETURN_IF_ERROR(result);
+  return Status::ok();
 }
 
 void Pieces::add(std::string piece) {
