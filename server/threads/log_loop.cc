@@ -173,7 +173,9 @@ Status LogLoop::stage(const raft::SnapshotChunk& chunk) {
   auto file = std::exchange(receiver_, nullptr)->finish();
   if (!file.is_ok()) return file.status();
   RALLY_RETURN_IF_ERROR(wal_->restart_at(chunk.meta));
-  log_info("received a snapshot", {{"index", chunk.meta.index.value()}, {"bytes", file->bytes}});
+  // Only a dump has a count of rows.
+  if (file->rows == 0) log_info("received a snapshot", {{"index", chunk.meta.index.value()}, {"bytes", file->bytes}});
+  else log_info("received a snapshot", {{"index", chunk.meta.index.value()}, {"rows", file->rows}, {"bytes", file->bytes}});
   callbacks_.received(chunk.meta);
   return Status::ok();
 }
