@@ -1,24 +1,15 @@
 #include "storage/engine/rocks_engine.h"
 
-#include <rocksdb/cache.h>
 #include <rocksdb/convenience.h>
 #include <rocksdb/db.h>
-#include <rocksdb/env.h>
-#include <rocksdb/filter_policy.h>
-#include <rocksdb/slice_transform.h>
-#include <rocksdb/sst_partitioner.h>
-#include <rocksdb/table.h>
 #include <rocksdb/utilities/checkpoint.h>
 #include <rocksdb/write_batch.h>
-#include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
 #include <chrono>
-#include <cstdio>
-#include <ctime>
 #include <filesystem>
 #include <future>
 #include <mutex>
@@ -28,13 +19,11 @@
 #include "raft/base/check.h"
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
-#include "raft/base/descriptor_shares.h"
 #include "raft/base/file_modes.h"
 #include "raft/base/yield.h"
-#include "storage/engine/rocks_blob_runs.h"
-#include "storage/engine/rocks_private_files.h"
 #include "storage/engine/rocks_reclaimer.h"
 #include "storage/engine/rocks_scan.h"
+#include "storage/engine/rocks_tuning.h"
 #include "storage/engine/rocks_version.h"
 
 // Debian's RocksDB computes the checksums of large values in software. The linker sends its calls here (CMakeLists.txt).
@@ -47,15 +36,6 @@ namespace {
 
 /// Operations that may take longer than anybody should wait for this thread.
 constexpr size_t kLongBatch = 50'000;
-/// Values from this size on are in files of their own, and compaction does not write them again: on a slow disk its writes would take
-/// the log's time. Each takes about 60 bytes more there.
-constexpr uint64_t kLargeValueBytes = 512;
-/// A table of the history has at most so many rows, because it is written again whenever some of its large values are copied.
-constexpr size_t kHistoryTableRowsMax = 128 << 10;
-/// The size of level 1, and of a table.
-constexpr uint64_t kTableBytesMax = 64 << 20;
-/// Flush and compaction have one piece of this size on its way to the disk: a sync of the log waits for that, and not for a table.
-constexpr uint64_t kSyncedPieceBytes = 256 << 10;
 /// A defragmentation looks this often whether it must end.
 constexpr std::chrono::milliseconds kDefragmentPoll{5};
 /// It ends when less than this is free, or less than half of what was free before it: the log must never find the disk full.
@@ -66,10 +46,6 @@ constexpr uint64_t kPiecesPerFreeSpace = 8;
 constexpr uint64_t kUnusedBlobShare = 50;
 /// After so many passes over a part of them, it leaves the rest.
 constexpr int kBlobPassesMax = 64;
-
-/// On a small disk, a memtable or table is at most one part in so many of the disk, and a compaction takes a few of them. So the space
-/// that a member keeps free suffices for the next flush, and for the copies with which deleted rows are dropped.
-constexpr uint64_t kTablesPerDisk = 256, kTablesPerCompaction = 4, kTableBytesMin = 512 << 10;
 
 /// An empty file beside the tables, because RocksDB takes no writes after it has met damage itself.
 constexpr const char* kDamageNote = "/DAMAGE_SEEN";
@@ -93,161 +69,11 @@ Status from_rocks(const rocksdb::Status& status, const std::string& directory) {
   return Status::internal(message);
 }
 
-/// Appends RocksDB's warnings to the file LOG, and drops those that the disk does not take. RocksDB's own logger fails an
-/// assertion when it writes again after an error, and Debian's static library has assertions.
-class WarningFile final : public rocksdb::Logger {
- public:
-  explicit WarningFile(const std::string& directory) : Logger(rocksdb::WARN_LEVEL), path_(directory + "/LOG") {}
-
-  using Logger::Logv;
-  void LogHeader(const char*, va_list) override {}  // The file OPTIONS has the same content.
-  [[gnu::format(printf, 2, 0)]] void Logv(const char* format, va_list arguments) override {
-    const std::lock_guard lock(mutex_);
-    std::error_code error;
-    if (std::filesystem::file_size(path_, error) >= kBytesMax && !error) std::filesystem::rename(path_, path_ + ".old.1", error);
-    std::FILE* file = std::fopen(path_.c_str(), "ae");
-    if (file == nullptr) return;
-    ::fchmod(::fileno(file), file_modes::for_file());
-    const std::time_t now = std::time(nullptr);
-    std::tm parts{};
-    char time[32];
-    std::fwrite(time, 1, std::strftime(time, sizeof time, "%FT%TZ ", gmtime_r(&now, &parts)), file);
-    std::vfprintf(file, format, arguments);
-    std::fputc('\n', file);
-    std::fclose(file);
-  }
-
- private:
-  static constexpr uintmax_t kBytesMax = 1 << 20;  ///< A file of this size replaces the previous one.
-  std::string path_;
-  std::mutex mutex_;
-};
-
-/// Makes compaction begin a new table where the history begins and ends, and after kHistoryTableRowsMax of its rows.
-class HistoryTables final : public rocksdb::SstPartitionerFactory {
- public:
-  explicit HistoryTables(char prefix) : prefix_(prefix) {}
-  const char* Name() const override { return "HistoryTables"; }
-  std::unique_ptr<rocksdb::SstPartitioner> CreatePartitioner(const rocksdb::SstPartitioner::Context&) const override {
-    return std::make_unique<Partitioner>(prefix_);
-  }
-
- private:
-  struct Partitioner final : rocksdb::SstPartitioner {
-    explicit Partitioner(char history) : prefix(history) {}
-    const char* Name() const override { return "HistoryTables"; }
-    rocksdb::PartitionerResult ShouldPartition(const rocksdb::PartitionerRequest& request) override {
-      const bool is_full = side_of(*request.current_user_key) == 0 && ++rows >= kHistoryTableRowsMax;
-      if (!is_full && CanDoTrivialMove(*request.prev_user_key, *request.current_user_key)) return rocksdb::kNotRequired;
-      rows = 0;
-      return rocksdb::kRequired;
-    }
-    bool CanDoTrivialMove(const rocksdb::Slice& first, const rocksdb::Slice& last) override { return side_of(first) == side_of(last); }
-    std::strong_ordering side_of(const rocksdb::Slice& key) const { return uint8_t(key.empty() ? 0 : key[0]) <=> uint8_t(prefix); }
-    char prefix;
-    size_t rows = 0;
-  };
-  char prefix_;
-};
-
-/// The history arrives in order, so the memtable looks for the place of such a row next to the previous one. No other key may have
-/// a hint: RocksDB 7.8 would also use it for a deleted range, which is in another list.
-class HistoryHint final : public rocksdb::SliceTransform {
- public:
-  explicit HistoryHint(char prefix) : prefix_(prefix) {}
-  const char* Name() const override { return "HistoryHint"; }
-  bool InDomain(const rocksdb::Slice& key) const override { return key.ToStringView().starts_with(prefix_); }
-  rocksdb::Slice Transform(const rocksdb::Slice& key) const override { return {key.data(), 1}; }
-
- private:
-  char prefix_;
-};
-
 /// Runs work that may wait for the disk, while this thread sees to its other duties.
 rocksdb::Status with_yields(const std::function<rocksdb::Status()>& work) {
   std::future<rocksdb::Status> done = std::async(std::launch::async, work);
   while (done.wait_for(std::chrono::microseconds(100)) != std::future_status::ready) yield_point();
   return done.get();
-}
-
-uint64_t table_bytes_max(const std::string& directory) {
-  std::error_code unknown;  // Then the result is the largest number.
-  const uint64_t total = std::filesystem::space(std::filesystem::path(directory).parent_path(), unknown).capacity;
-  return std::max((total == 0 ? UINT64_MAX : total) / kTablesPerDisk, kTableBytesMin);
-}
-
-/// Members send each other their files, and may link different versions of RocksDB. So no default decides the format, and 7.8 reads it.
-void pin_file_format(rocksdb::Options& rocks, rocksdb::BlockBasedTableOptions& table) {
-  rocks.compression = rocks.bottommost_compression = rocks.blob_compression_type = rocksdb::kNoCompression;
-  table.format_version = 5;
-  table.checksum = rocksdb::kXXH3;  // Debian's build computes CRC32C in software
-  table.index_type = rocksdb::BlockBasedTableOptions::kBinarySearch;
-  // A hash index within each data block: a get finds its row without a binary search.
-  table.data_block_index_type = rocksdb::BlockBasedTableOptions::kDataBlockBinaryAndHash;
-}
-
-rocksdb::Options make_options(const std::string& directory, const RocksOptions& options) {
-  rocksdb::Options rocks;
-  rocks.env = private_files_environment();
-  rocks.create_if_missing = true;
-  rocks.write_buffer_size = options.memtable_bytes;
-  rocks.max_write_buffer_number = 3;
-  // One flush and one compaction. RocksDB starts a second compaction only when new tables pile up, as behind a defragmentation.
-  rocks.max_background_jobs = 3;
-  // Small memtables make small files; merging twice as many at once halves what compaction writes.
-  rocks.level0_file_num_compaction_trigger = 8;
-  // A table of references to large values is tiny, so a burst makes many of them. Filters keep their reads cheap.
-  rocks.level0_slowdown_writes_trigger = 40;
-  rocks.level0_stop_writes_trigger = 60;
-  // Each new table has meta rows and the newest history, so it overlaps all of level 1. That level is small, and the history has
-  // tables of its own there, which move down without being written again.
-  rocks.max_bytes_for_level_base = std::min<uint64_t>(8 * options.memtable_bytes, kTableBytesMax);
-  const uint64_t table_bytes = table_bytes_max(directory);
-  rocks.target_file_size_base = std::min(kTableBytesMax, table_bytes);
-  rocks.max_compaction_bytes = kTablesPerCompaction * rocks.target_file_size_base;
-  rocks.blob_file_size = rocks.target_file_size_base;
-  if (options.history_prefix) {
-    rocks.sst_partitioner_factory = std::make_shared<HistoryTables>(*options.history_prefix);
-    rocks.memtable_insert_with_hint_prefix_extractor = std::make_shared<HistoryHint>(*options.history_prefix);
-  }
-  // Newer versions of RocksDB have another default, with which they rearrange the levels of existing data at the start.
-  rocks.level_compaction_dynamic_level_bytes = false;
-  rocks.bytes_per_sync = kSyncedPieceBytes;
-  rocks.strict_bytes_per_sync = true;
-  rocks.writable_file_max_buffer_size = kSyncedPieceBytes;
-  rocks.enable_blob_files = true;
-  rocks.min_blob_size = kLargeValueBytes;
-  enable_blob_runs(rocks);
-  rocks.advise_random_on_open = false;  // RocksDB does not read ahead in blob files, so a scan needs the kernel to do it.
-  rocks.optimize_filters_for_hits = true;  // The index in memory knows which rows exist.
-  rocks.paranoid_checks = true;
-  // A table that can't be opened or written would stop the member.
-  if (rlimit files{}; getrlimit(RLIMIT_NOFILE, &files) == 0) rocks.max_open_files = static_cast<int>(share_descriptors(files.rlim_cur).engine);
-  rocks.keep_log_file_num = 2;
-  rocks.info_log = std::make_shared<WarningFile>(directory);
-  rocks.info_log_level = rocksdb::WARN_LEVEL;
-  rocks.stats_dump_period_sec = 0;
-  rocks.stats_persist_period_sec = 0;
-  // RocksDB refuses a manifest whose last record a power loss has torn. With this limit it never appends to the manifest in
-  // use: each flush or compaction writes a new one and switches to it by a rename, which costs two more syncs.
-  rocks.max_manifest_file_size = 1;
-  rocks.avoid_flush_during_shutdown = true;  // the log has it; closing is quick
-  rocks.skip_stats_update_on_db_open = true;
-  rocks.skip_checking_sst_file_sizes_on_db_open = true;
-  rocks.allow_mmap_reads = false;
-  // One writer: no queue of writers, no concurrent memtable to pay for.
-  rocks.allow_concurrent_memtable_write = false;
-  rocks.enable_write_thread_adaptive_yield = false;
-
-  rocksdb::BlockBasedTableOptions table;
-  table.block_cache = rocksdb::NewLRUCache(options.block_cache_bytes);
-  table.filter_policy.reset(rocksdb::NewBloomFilterPolicy(10));
-  table.cache_index_and_filter_blocks = false;
-  pin_file_format(rocks, table);
-  rocks.allow_fallocate = false;  // It would reserve 70 MiB for each new table, and so fill a disk that has room for the data.
-  rocks.max_file_opening_threads = 1;  // It opens only a few tables at the start, and ThreadSanitizer misreads its 16 threads.
-  rocks.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));
-  return rocks;
 }
 
 /// A compaction deletes its inputs after it has reported its end, and one that was ended early leaves its outputs. No other call
