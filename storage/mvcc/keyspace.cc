@@ -1,7 +1,6 @@
 #include "storage/mvcc/keyspace.h"
 
 #include <algorithm>
-#include <map>
 
 #include "raft/base/byte_order.h"
 #include "raft/base/crc32c.h"
@@ -61,8 +60,7 @@ Revision pair_before(const KeyEntry& entry, int64_t main) {
 /// the rows, so then it also compares their checksums.
 class HistoryCheck {
  public:
-  HistoryCheck(const Keyspace::State& state, const RevisionSizes& sizes, const Revision& from)
-      : state_(state), sizes_(sizes), expected_(std::max(from, kFirstWrite)) {}
+  HistoryCheck(const Keyspace::State& state, const Revision& from) : state_(state), expected_(std::max(from, kFirstWrite)) {}
 
   Status add(const Revision& at, std::string_view key, std::string_view row) {
     RALLY_RETURN_IF_ERROR(reach(at));
@@ -74,7 +72,7 @@ class HistoryCheck {
   }
   /// Fails if a row before this one was left out. A restore or a compaction can leave a true gap, so the index decides.
   Status reach(const Revision& at) const {
-    if (at <= expected_ || (at == Revision{expected_.main + 1, 0} && expected_.sub >= sizes_.rows_of(expected_.main))) return Status::ok();
+    if (at <= expected_ || (at == Revision{expected_.main + 1, 0} && expected_.sub >= state_.sizes.rows_of(expected_.main))) return Status::ok();
     for (const auto& item : state_.index.map()) {
       yield_point();
       const Version* version = item.second.before(at);
@@ -91,7 +89,6 @@ class HistoryCheck {
   }
 
   const Keyspace::State& state_;
-  const RevisionSizes& sizes_;
   Revision expected_;
 };
 }  // namespace
@@ -105,6 +102,7 @@ RowSummary summary_of(const Pair& pair, std::string_view row, const RowName& nam
 void Keyspace::State::add_to_index(const RowSummary& row) {
   if (row.version.is_tombstone) index.remove(row.key, row.version);
   else index.put(row.key, row.version, row.create_revision, row.number, row.lease);
+  sizes.add(row.version.revision(), compacted);
   live_bytes += row.version.row_bytes;
   tally.add(row.version.revision(), row.version.is_tombstone, row.version.row_crc);
 }
@@ -139,18 +137,7 @@ void Keyspace::State::erase(std::string_view key, const Revision& at) {
   add_row({key, 0, at.main, 0, {}, 0}, {at, true}, pair_before(*old, at.main));
 }
 
-Keyspace::Keyspace(std::unique_ptr<State> state) : state_(std::move(state)) {
-  std::map<int64_t, uint32_t> last_subs;
-  const auto note = [&](const Version& version) {
-    if (version.sub != 0 && version.main >= state_->compacted) last_subs[version.main] = std::max(last_subs[version.main], version.sub);
-  };
-  for (const auto& item : state_->index.map()) {
-    note(item.second.newest);
-    if (!item.second.older) continue;
-    for (auto older = item.second.older->rbegin(); older != item.second.older->rend(); ++older) note(*older);
-  }
-  for (const auto& [main, sub] : last_subs) sizes_.add({main, sub}, state_->compacted);
-}
+Keyspace::Keyspace(std::unique_ptr<State> state) : state_(std::move(state)) {}
 Keyspace::~Keyspace() = default;
 
 Result<Outcome> Keyspace::put(const etcdserverpb::PutRequest& request, const HeaderInfo* header) {
@@ -197,10 +184,7 @@ Status Keyspace::delete_keys(const std::vector<std::string>& keys) {
   return Status::ok();
 }
 
-std::vector<Event> Keyspace::take_events() {
-  for (const Event& event : state_->events) sizes_.add(event.revision, state_->compacted);
-  return std::exchange(state_->events, {});
-}
+std::vector<Event> Keyspace::take_events() { return std::exchange(state_->events, {}); }
 
 void Keyspace::collect_changes(storage::WriteBatch& batch) {
   State& state = *state_;
@@ -271,7 +255,7 @@ Result<Revision> Keyspace::history(Revision from, int64_t to, size_t bytes_max, 
   Status damage;
   Revision next{to + 1, 0};
   size_t bytes = 0, events = 0;
-  HistoryCheck check(state, sizes_, from);
+  HistoryCheck check(state, from);
   const auto take = [&](Event event) {
     if (events != 0 && (bytes >= bytes_max || events >= events_max)) {
       next = event.revision;

@@ -27,7 +27,6 @@
 #include "storage/mvcc/event.h"
 #include "storage/mvcc/lease_book.h"
 #include "storage/mvcc/reader.h"
-#include "storage/mvcc/revision_sizes.h"
 #include "storage/mvcc/row_tally.h"
 
 namespace rallypoint::mvcc {
@@ -208,7 +207,6 @@ class Keyspace {
  private:
   explicit Keyspace(std::unique_ptr<State> state);
   std::unique_ptr<State> state_;
-  RevisionSizes sizes_;
 };
 
 }  // namespace rallypoint::mvcc

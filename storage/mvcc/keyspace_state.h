@@ -7,6 +7,7 @@
 #include "storage/mvcc/key_index.h"
 #include "storage/mvcc/keyspace.h"
 #include "storage/mvcc/range_counts.h"
+#include "storage/mvcc/revision_sizes.h"
 #include "storage/mvcc/row.h"
 #include "storage/mvcc/row_cache.h"
 #include "storage/mvcc/row_summaries.h"
@@ -22,6 +23,7 @@ struct Keyspace::State {
   KeyIndex index;
   mutable RangeCounts range_counts;
   RowSummaries summaries;
+  RevisionSizes sizes;
   bool has_unread_rows = false;
   mutable RowCache cache;
   mutable Counts counts;
