@@ -218,17 +218,17 @@ void LongReads::join(Job& job, const ReadContext& context) {
   if (*is_complete) send(job, context.at);
 }
 
-void LongReads::prefetch(std::shared_ptr<mvcc::HistoryPrefetch> history) {
-  tasks_.push_back({.state = state_, .history = std::move(history)});
+void LongReads::prefetch(std::shared_ptr<mvcc::EngineRead> read) {
+  tasks_.push_back({.state = state_, .prefetch = std::move(read)});
 }
 
 void ReadTask::run() {
-  if (history) return history->run();
+  if (prefetch) return prefetch->run();
   is_complete = pieces.join(kWorkerJoinBytes);
 }
 
 void LongReads::on_task_done(ReadTask task, const ReadContext& context) {
-  if (task.history) return task.history->finish();
+  if (task.prefetch) return task.prefetch->finish();
   const auto it = jobs_.find(task.call);
   if (it == jobs_.end() || it->second.task != task.number) return;
   Job& job = it->second;

@@ -25,7 +25,7 @@
 #include "server/calls/replies.h"
 #include "server/calls/waiting_calls.h"
 #include "server/requests/long_read.h"
-#include "storage/mvcc/history_prefetch.h"
+#include "storage/mvcc/engine_read.h"
 
 namespace rallypoint::server {
 
@@ -38,7 +38,7 @@ struct ReadTask {
   Charge charge;
   std::shared_ptr<const LongRead> read;  ///< It pins the rows, also after the call is cancelled.
   std::shared_ptr<void> state;           ///< See LongReads::keep_ranges().
-  std::shared_ptr<mvcc::HistoryPrefetch> history = nullptr;  ///< Instead of a call and its pieces.
+  std::shared_ptr<mvcc::EngineRead> prefetch = nullptr;  ///< Instead of a call and its pieces.
   Result<bool> is_complete = false;
 
   [[nodiscard]] bool is_long() const { return pieces.size() > mvcc::Keyspace::kSliceBytes; }
@@ -94,7 +94,7 @@ class LongReads {
   std::vector<ReadTask> take_tasks() { return std::exchange(tasks_, {}); }
   void on_task_done(ReadTask task, const ReadContext& context);
   /// Makes a task of it.
-  void prefetch(std::shared_ptr<mvcc::HistoryPrefetch> history);
+  void prefetch(std::shared_ptr<mvcc::EngineRead> read);
   [[nodiscard]] bool waits_for_memory() const { return queue_.has_paused(); }
   /// Lets the reads that wait for memory try again.
   void retry_paused() { queue_.resume_all(); }

@@ -100,7 +100,7 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
     queues_.proposals.add(write.call, Proposals::Kind::kV3, std::move(command), deadline);
     return;
   }
-  const uint64_t number = queues_.wide_writes.add_cold(write.call, std::move(command), deadline);
+  const uint64_t number = queues_.wide_writes.add_cold(write.call, std::move(command), deadline, load);
   // The task keeps the keyspace alive. After an error, the write meets the same one when it is applied.
   load->on_finished([this, &keyspace, number](std::vector<mvcc::Pieces::Row> rows) {
     keyspace.cache_rows(std::move(rows));

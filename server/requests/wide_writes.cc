@@ -62,9 +62,11 @@ void WideWrites::add(const Call& call, std::string command, Instant deadline, In
   writes_.add({call, std::move(command), urgent_at, deadline, std::move(charge), queued});
 }
 
-uint64_t WideWrites::add_cold(const Call& call, std::string command, Instant deadline) {
+uint64_t WideWrites::add_cold(const Call& call, std::string command, Instant deadline,
+                              std::weak_ptr<mvcc::EngineRead> load) {
   Charge charge(call.account, Pool::kWaiting, command.size() + kWideWriteOverhead);
-  return writes_.add({call, std::move(command), deadline, deadline, std::move(charge), std::nullopt});
+  return writes_.add(
+      {call, std::move(command), deadline, deadline, std::move(charge), std::nullopt, std::move(load)});
 }
 
 void WideWrites::on_loaded(uint64_t number) {
@@ -76,6 +78,7 @@ void WideWrites::on_loaded(uint64_t number) {
 
 WideWrites::Write WideWrites::remove(WaitingCalls<Write>::Iterator it) {
   if (const auto& queued = it->second.queued) queue_.erase(it->second.call.account, *queued);
+  if (const auto load = it->second.load.lock()) load->cancel();
   if (it->second.is_urgent) --urgent_writes_;
   return writes_.take(it);
 }

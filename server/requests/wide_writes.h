@@ -12,12 +12,14 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <vector>
 
 #include "server/calls/fair_queue.h"
 #include "server/calls/proposals.h"
+#include "storage/mvcc/engine_read.h"
 #include "storage/mvcc/keyspace.h"
 
 namespace rallypoint::server {
@@ -34,8 +36,10 @@ class WideWrites {
   explicit WideWrites(Proposals& proposals) : proposals_(proposals) {}
 
   void add(const Call& call, std::string command, Instant deadline, Instant now);
-  /// The write waits until on_loaded() is called with the result.
-  uint64_t add_cold(const Call& call, std::string command, Instant deadline);
+  /// The write waits until on_loaded() is called with the result. If it ends before, its load is cancelled,
+  /// so an overloaded disk does not work for clients that have left.
+  uint64_t add_cold(const Call& call, std::string command, Instant deadline,
+                    std::weak_ptr<mvcc::EngineRead> load);
   /// Proposes the write, unless it has ended.
   void on_loaded(uint64_t number);
   /// Drops the write unless it has been proposed. Unknown calls are ignored.
@@ -57,6 +61,7 @@ class WideWrites {
     Instant fails_at;
     Charge charge;
     std::optional<FairQueue<uint64_t>::Position> queued;  ///< only of a wide write
+    std::weak_ptr<mvcc::EngineRead> load = {};            ///< only of a cold write
     bool is_urgent = false;
   };
   Write remove(WaitingCalls<Write>::Iterator it);

@@ -5,6 +5,7 @@
 // finish(). Pure.
 #pragma once
 
+#include <atomic>
 #include <deque>
 #include <functional>
 #include <memory>
@@ -24,11 +25,16 @@ class EngineRead {
   virtual ~EngineRead() = default;
 
   /// It also releases the engine.
-  void run() { status_ = read(*std::exchange(engine_, nullptr)); }
+  void run() {
+    const std::shared_ptr<storage::Engine> engine = std::move(engine_);
+    status_ = is_cancelled_ ? Status(Code::kCancelled, "the read was cancelled") : read(*engine);
+  }
+  /// If run() has not begun, it will read nothing. finish() is still needed.
+  void cancel() { is_cancelled_ = true; }
   /// Reports that run() has returned.
   virtual void finish() { is_finished_ = true; }
   [[nodiscard]] bool is_finished() const { return is_finished_; }
-  /// An error of the engine.
+  /// An error of the engine, or kCancelled.
   [[nodiscard]] const Status& status() const { return status_; }
 
  private:
@@ -36,6 +42,7 @@ class EngineRead {
 
   std::shared_ptr<storage::Engine> engine_;
   Status status_;
+  std::atomic<bool> is_cancelled_ = false;
   bool is_finished_ = false;
 };
 
