@@ -2,6 +2,8 @@
 
 #include <pthread.h>
 #include <rocksdb/convenience.h>
+#include <sys/resource.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <chrono>
@@ -16,15 +18,18 @@ namespace rallypoint::storage {
 namespace {
 
 constexpr std::chrono::milliseconds kReclaimPoll{250};
-/// Deletions are merged from this number on, if that rewrites at most so many other rows for each of them.
+/// Beside a busy thread, this leaves a quarter of a core.
+constexpr int kNiceness = 5;
+/// Deletions are merged from this number on, or earlier if values are large, and only if that rewrites at
+/// most so many other rows for each of them.
 constexpr uint64_t kMergedDeletionsMin = 1000, kRowsPerMergedDeletion = 4;
 /// Large values are copied only while this much is unused, and more than this share of all files.
 constexpr uint64_t kUnusedBlobBytesMin = 16 << 20;
-constexpr double kUnusedShareMax = 0.2;
+constexpr double kUnusedShareMax = 0.25;
 /// A step goes on to this share, because each one also rewrites tables.
-constexpr double kUnusedShareAfterStep = 0.15;
-/// A file is not emptied before this share of it is unused, so a freed byte costs at most 1.5 written ones.
-constexpr double kEmptiedShareMin = 0.4;
+constexpr double kUnusedShareAfterStep = 0.2;
+/// A file is not emptied before this share of it is unused, so a freed byte costs at most one written byte.
+constexpr double kEmptiedShareMin = 0.5;
 /// A step copies about this much at most. Meanwhile RocksDB cannot merge new tables into those of the step.
 constexpr uint64_t kCopiedBytesMax = 128 << 20;
 /// A step writes at most one part in so many of the free space. Larger ones are left out.
@@ -54,10 +59,20 @@ struct TableSet {
   uint64_t bytes = 0, entries = 0, deletions = 0;
 };
 
+/// So many deletions may free kUnusedBlobBytesMin.
+uint64_t merged_deletions_min(const rocksdb::ColumnFamilyMetaData& files) {
+  uint64_t values = 0, bytes = 1;
+  for (const rocksdb::BlobMetaData& file : files.blob_files) {
+    values += file.total_blob_count;
+    bytes += file.total_blob_bytes;
+  }
+  if (values == 0) return kMergedDeletionsMin;
+  return std::min(kMergedDeletionsMin, 1 + kUnusedBlobBytesMin * values / bytes);
+}
+
 /// Returns the level into which `upper` should be merged, or 0.
 int level_for_deletions(const rocksdb::ColumnFamilyMetaData& files, int level, const TableSet& upper,
                         uint64_t room_bytes) {
-  if (upper.deletions < kMergedDeletionsMin) return 0;
   int target = level == 0 ? 1 : 0;
   uint64_t rows = upper.entries - upper.deletions, bytes = upper.bytes;
   for (const rocksdb::LevelMetaData& lower : files.levels) {
@@ -104,6 +119,9 @@ std::unique_lock<std::mutex> RocksReclaimer::pause() {
 
 void RocksReclaimer::run() {
   ::pthread_setname_np(::pthread_self(), "rocksdb:reclaim");
+  // A step takes seconds of CPU time, and no request waits for it.
+  const auto thread = static_cast<id_t>(::gettid());
+  ::setpriority(PRIO_PROCESS, thread, ::getpriority(PRIO_PROCESS, thread) + kNiceness);
   std::unique_lock lock(mutex_);
   while (!stop_requested_.wait_for(lock, kReclaimPoll, [this] { return is_stopping_; })) {
     lock.unlock();
@@ -145,20 +163,24 @@ RocksReclaimer::Step RocksReclaimer::result_of(const rocksdb::Status& compaction
 
 void RocksReclaimer::flush_deletions() {
   const uint64_t deletions = property(rocksdb::DB::Properties::kNumDeletesActiveMemTable);
-  if (std::exchange(unflushed_deletions_, deletions) != deletions || deletions < kMergedDeletionsMin) return;
+  if (std::exchange(unflushed_deletions_, deletions) != deletions || deletions == 0) return;
   if (property(rocksdb::DB::Properties::kEstimateNumKeys) > kRowsPerMergedDeletion * deletions) return;
+  rocksdb::ColumnFamilyMetaData files;
+  db_.GetColumnFamilyMetaData(&files);
+  if (deletions < merged_deletions_min(files)) return;
   db_.Flush({}).PermitUncheckedError();  // The next write reports it.
 }
 
 RocksReclaimer::Step RocksReclaimer::merge_deletions(const rocksdb::ColumnFamilyMetaData& files) {
-  const uint64_t room = room_bytes();
+  const uint64_t room = room_bytes(), deletions_min = merged_deletions_min(files);
   for (const rocksdb::LevelMetaData& level : files.levels) {
     TableSet upper;
     for (const rocksdb::SstFileMetaData& table : level.files) {
       upper.add(table);
       if (level.level == 0 && &table != &level.files.back()) continue;  // They overlap, so they go together.
-      if (const int target = level_for_deletions(files, level.level, upper, room); target != 0)
-        return result_of(compact_tables(db_, upper.names, target));
+      const int target =
+          upper.deletions < deletions_min ? 0 : level_for_deletions(files, level.level, upper, room);
+      if (target != 0) return result_of(compact_tables(db_, upper.names, target));
       upper = {};
     }
   }

@@ -109,6 +109,18 @@ TEST_F(Reclaimer, FreesSmallRowsByItselfWhenNothingMoreIsWritten) {
   EXPECT_TRUE(contents(*engine_) == expected_);
 }
 
+TEST_F(Reclaimer, FreesFewRowsIfTheyAreLarge) {
+  open();
+  WriteBatch rows, deletions;
+  for (int row = 0; row < 30; ++row) rows.put(key_of(0, row), std::string(1 << 20, 'v'));
+  for (int row = 2; row < 30; ++row) deletions.erase(key_of(0, row));
+  ASSERT_TRUE(engine_->write(rows).is_ok() && engine_->flush().is_ok() && engine_->write(deletions).is_ok());
+  engine_->reclaim();  // It notes the deletions, and flushes them if the next call finds no more.
+  engine_->reclaim();
+  EXPECT_LT(engine_->bytes_used(), 3U << 20);
+  EXPECT_EQ(contents(*engine_).size(), 2U);
+}
+
 TEST_F(Reclaimer, EndsItsWorkWhileAViewKeepsDeletedValues) {
   open();
   const auto file = write_file(0);
