@@ -16,13 +16,6 @@ bool has_status_error(const Probe& probe, std::string_view text) {
                      [&](const std::string& error) { return error.find(text) != std::string::npos; });
 }
 
-/// A member that has restarted with its data is not registered either until there is a leader, but it votes.
-bool is_catching_up(const Probe& probe) {
-  return has_status_error(probe, "does not vote yet") ||
-         (has_status_error(probe, "not registered with a leader") && probe.status.leader() != 0 &&
-          probe.status.leader() != probe.member());
-}
-
 bool claims_leadership(const Probe& probe) {
   return probe.cluster() != 0 && probe.status.leader() == probe.member();
 }
@@ -106,6 +99,14 @@ class StatusJudge {
  private:
   [[nodiscard]] bool is_of_cluster(const Probe& probe) const {
     return reference_ != nullptr && probe.cluster() == reference_->cluster();
+  }
+
+  /// A member that has restarted with its data is not registered either until there is a leader, but it
+  /// votes. It may still name a leader that has just died.
+  [[nodiscard]] bool is_catching_up(const Probe& probe) const {
+    return has_status_error(probe, "does not vote yet") ||
+           (has_status_error(probe, "not registered with a leader") && leader_term_ != 0 &&
+            probe.status.leader() != 0 && probe.status.leader() != probe.member());
   }
 
   template <class Test>
@@ -331,7 +332,10 @@ class StatusJudge {
       if (!names.empty()) lines.push_back(fmt::format("{}: {}.", text, fmt::join(names, ", ")));
     };
     add("These members run, but cannot vote without the cluster's data", empty_);
-    add("These members run, but cannot vote until a leader has brought them up to date", catching_up_);
+    const bool will_recover = !leaders_.empty() && is_majority(voting_.size() + catching_up_.size());
+    add(will_recover ? "Writes go on by themselves when the leader has brought these members up to date"
+                     : "These members run, but cannot vote until a leader has brought them up to date",
+        catching_up_);
     add("Check the client URLs and the options of these members", unclear_);
     add("The client URLs of these members are unknown. Check that they run, and name them in --endpoints",
         unasked_);

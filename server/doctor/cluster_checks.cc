@@ -95,10 +95,16 @@ std::string check_leader(Check& check) {
                      check.newest().term());
 }
 
+bool is_catching_up(const Examined& member) {
+  return member.has_report() && member.report().problem().starts_with("catching up");
+}
+
 std::string check_members(Check& check) {
   for (const Examined& member : check.members()) {
     if (member.has_report() && !member.report().problem().empty())
-      check.add(v1::Finding::ERROR, member, member.report().problem() + ".", "If it stays, read its log.");
+      check.add(
+          v1::Finding::ERROR, member, member.report().problem() + ".",
+          is_catching_up(member) ? "`rallypoint status` shows its progress." : "If it stays, read its log.");
     if (member.is_running()) continue;
     if (member.is_connected())
       check.add(v1::Finding::WARNING, member, "it is connected, but sent no report.",
@@ -113,10 +119,11 @@ std::string check_members(Check& check) {
 }
 
 std::string check_quorum(Check& check) {
-  int voters = 0, running = 0;
+  int voters = 0, running = 0, catching_up = 0;
   for (const Examined& member : check.members()) {
     voters += member.is_voter();
     running += member.is_voter() && member.is_running();
+    catching_up += member.is_voter() && is_catching_up(member);
   }
   const int spare = running - (voters / 2 + 1);
   const std::string counts = fmt::format("{} of {} voters answer", running, voters);
@@ -129,11 +136,15 @@ std::string check_quorum(Check& check) {
   else if (voters == 1)
     check.add(v1::Finding::NOTE, "The cluster has one voter, and stops when it fails.",
               "Add two members with `rallypoint member add` to survive a failure.");
+  else if (catching_up > 0 && spare <= catching_up)
+    check.add(v1::Finding::WARNING,
+              fmt::format("{}, but {} of them must catch up before any may fail.", counts, catching_up),
+              "Restart no other member until then.");
   else if (spare == 0)
     check.add(v1::Finding::WARNING, counts + ", so the next failure stops the cluster.",
               running < voters ? "Bring the missing members back before you restart another one."
                                : "Add a third member with `rallypoint member add`.");
-  return fmt::format("{}, so {} more may fail.", counts, spare);
+  return fmt::format("{}, so {} more may fail.", counts, spare - catching_up);
 }
 
 std::string check_versions(Check& check) {

@@ -202,10 +202,13 @@ const char* ViewPublisher::unhealthy_reason() const {
   const bool awaits_vote =
       !names_our_directory(membership, replica_.settings.raft) || will_vote(membership, replica_.id());
   // Without a leader, `status` must know who can elect one.
-  if (requests_.incarnation() == 0)
-    return awaits_vote && replica_.soft.leader.value() == 0 && !membership.voters.empty()
+  if (requests_.incarnation() == 0) {
+    if (replica_.has_leader() && !replica_.is_leader())
+      return "catching up, and not registered with a leader yet";
+    return awaits_vote && !replica_.has_leader() && !membership.voters.empty()
                ? "not registered with a leader yet; this member does not vote yet"
                : "not registered with a leader yet";
+  }
   return awaits_vote ? "catching up with the leader; this member does not vote yet" : "";
 }
 

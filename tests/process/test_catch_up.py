@@ -1,9 +1,13 @@
 """A follower that has missed more than the leader's memory holds returns from the disk, or with the engine's files."""
 
+import contextlib
 import os
+import re
 from collections.abc import Callable
 
 from cluster import Cluster, Node, wait_for, wait_for_newest_version
+from command_line import Cli
+from peer_relays import PeerRelays
 from v3 import V3
 
 MakeCluster = Callable[..., Cluster]
@@ -66,6 +70,22 @@ def test_a_follower_beyond_the_limit_gets_the_files_of_the_state(make_cluster: M
     follower.kill()
     expect_values(follower.start(), values)
     assert len({V3(node).post("/maintenance/hashkv", {"revision": 30})["hash"] for node in cluster.nodes}) == 1
+
+
+def test_status_shows_how_much_of_a_snapshot_has_arrived(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, SMALL_MEMORY, "--catch-up-log-bytes=0", start=False)
+    with contextlib.closing(PeerRelays(cluster)) as relays:
+        leader, follower = stop_follower(cluster.start())
+        values = write(leader, "missed", 30)
+        cut_log(leader)
+        relays.slow_down(1_000_000)
+        follower.start()
+        cli = Cli(str(cluster.binary), f"127.0.0.1:{leader.client_port}")
+        progress = re.compile(r"receiving a snapshot: [1-9]\d* of \d\d+ MiB have arrived")
+        wait_for("the progress", lambda: progress.search("".join(cli("status")[1:])), 30)
+        relays.heal()
+        expect_values(follower, values)
+        assert "snapshot" not in cli.ok("status")
 
 
 def test_damaged_files_reach_no_follower(make_cluster: MakeCluster) -> None:

@@ -3,6 +3,7 @@
 import contextlib
 import socket
 import threading
+import time
 
 from cluster import Cluster, Node
 from v3 import V3
@@ -14,6 +15,7 @@ class PeerRelays:
     def __init__(self, cluster: Cluster) -> None:
         self._cut_ids: list[bytes] = []
         self._spared_port = 0
+        self._seconds_per_byte = 0.0
         self._listeners = [socket.create_server(("127.0.0.1", 0)) for _ in cluster.nodes]
         for node, listener in zip(cluster.nodes, self._listeners):
             node.more_arguments += ["--listen-peer-urls", node.peer_url]
@@ -30,8 +32,12 @@ class PeerRelays:
         self.cut_off(node)
         self._spared_port = node.peer_port
 
+    def slow_down(self, bytes_per_second: int) -> None:
+        """Limits each connection."""
+        self._seconds_per_byte = 1 / bytes_per_second
+
     def heal(self) -> None:
-        self._cut_ids, self._spared_port = [], 0
+        self._cut_ids, self._spared_port, self._seconds_per_byte = [], 0, 0.0
 
     def close(self) -> None:
         for listener in self._listeners:
@@ -60,5 +66,6 @@ class PeerRelays:
                 has_dropped = has_dropped or is_cut
                 if not has_dropped:
                     target.sendall(data)
+                    time.sleep(len(data) * self._seconds_per_byte)
         with contextlib.suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)

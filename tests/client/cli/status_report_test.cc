@@ -101,6 +101,16 @@ TEST(StatusReport, AMemberThatCatchesUpDoesNotVote) {
   }
 }
 
+TEST(StatusReport, NobodyIsToldToRecoverAClusterThatHealsItself) {
+  std::vector<Probe> probes = {healthy_probe(1), {"http://n2", {}}, healthy_probe(3)};
+  probes[2].status.add_errors("catching up, and not registered with a leader yet");
+  EXPECT_THAT(judge_status(probes).advice,
+              AllOf(HasSubstr("Writes go on by themselves"), Not(HasSubstr("recover"))));
+  probes[0].status.set_leader(0);
+  probes[2].status.set_leader(0xa2);  // It has just died.
+  EXPECT_THAT(judge_status(probes).advice, AllOf(HasSubstr("An election"), Not(HasSubstr("recover"))));
+}
+
 TEST(StatusReport, AMemberThatRefusesTheClientIsNotCalledDown) {
   const std::vector<Probe> probes = {
       healthy_probe(1),

@@ -249,6 +249,15 @@ TEST(Findings, QuorumCountsOnlyVotersThatAnswer) {
   EXPECT_THAT(patient.faults().back(), HasSubstr("ERROR quorum: 2 of 4 voters"));
 }
 
+TEST(Findings, AVoterThatCatchesUpIsNoSpare) {
+  Patient patient;
+  patient.reports.mutable_members(2)->mutable_report()->set_problem(
+      "catching up, and not registered with a leader yet");
+  EXPECT_THAT(patient.faults(),
+              ElementsAre(HasSubstr("ERROR members: c: catching up"),
+                          HasSubstr("WARNING quorum: 3 of 3 voters answer, but 1 of them must catch up")));
+}
+
 TEST(Findings, ASilentMemberIsOldOnlyBelowClusterVersion5) {
   Patient patient;
   patient.silence(2, true);
