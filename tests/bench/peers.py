@@ -192,7 +192,7 @@ class Comparison:
 
         work, *rest = row.work.split()
         common = ["--keys", server.keys, "--value-bytes", row.value_bytes, "--seed", seed]
-        common += ["--seconds", seconds, "--warm-up", seconds / 4, "--limit", self.options.limit]
+        common += ["--seconds", seconds, "--warm-up", min(1, seconds / 4), "--limit", self.options.limit]
         if work in ("list", "large-range") and seed == 1:
             self.read_once(server, name)
         cpu_before, written_before = (server.cpu_seconds(), sum(server.counters("io", "write_bytes")))
@@ -283,7 +283,7 @@ def main() -> int:
     for flag, default, text in (
         ("--rows", "table", "rows and groups"),
         ("--peers", peers, "each NAME or NAME=BINARY; etcd-v2 serves torchrun; threads-N is ours with --threads N"),
-        ("--seconds", 1.0, "of one run"),
+        ("--seconds", 10.0, "of one run; shorter ones miss the background work"),
         ("--rounds", 3, "runs of each row and server"),
         ("--torchrun-rounds", 1, "the same for the group v2"),
         ("--scale", 1.0, "multiplies the numbers of keys; those of v2 only shrink"),
