@@ -7,7 +7,7 @@
     tests/bench/run peers --peers etcd --rows sized --scale 10 --rounds 1
 
 Each cluster has three members on this machine, except for the single Redis. One program (v3_bench) sends all load, to
-the leader. CPU time is that of all members. The rows of a group share their clusters, and the servers take turns in
+the leader. CPU time is that of all members. The rows of most groups share their clusters, and the servers take turns in
 each round. Only data sets above 1 GB run on one server after the other, to save memory and disk.
 """
 
@@ -62,6 +62,7 @@ ROWS = {
     "put-once": Row("small", "put, packed, with idempotency keys", f"put {PACKED} --once 1"),
     "put-10k": Row("large", "put of 10 KB, 64 callers", f"{LARGE} 10000", "", "rate cpu written"),
     "put-64k": Row("large", "put of 64 KB, 16 callers", f"{LARGE} 64000 --outstanding 16", "", "rate cpu written"),
+    "put-64k-stock": Row("large", "put of 64 KB, stock client", "put --value-bytes 64000 --outstanding 16"),
     "list": LIST,
     "restart": RESTART,
     "list-1m": dataclasses.replace(LIST, keys=1_000_000),
@@ -265,6 +266,10 @@ class Comparison:
         if rows[0].group == "v2":
             # PyTorch 1.13 would read the keys of an earlier run as its own, so each run needs a fresh cluster.
             for name in names * self.options.torchrun_rounds:
+                self.run_rows([name], servers, 1)
+        elif rows[0].group == "large":
+            # A round writes gigabytes, so all rounds together would fill the disk.
+            for name in names * self.options.rounds:
                 self.run_rows([name], servers, 1)
         elif max(self.wanted_keys(row) * row.value_bytes for row in rows) <= SIDE_BY_SIDE_BYTES_MAX:
             self.run_rows(names, servers, self.options.rounds)
