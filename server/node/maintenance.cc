@@ -11,16 +11,16 @@
 namespace rallypoint::server {
 namespace {
 /// A compacted row takes part in two slices: one takes it out of the index, and one deletes it.
-constexpr size_t kDeletedRowsPerSlice = 512;
+constexpr size_t kDeletedRowsPerSlice = 1024;
 /// A tick may run one more slice for so many rows that wait.
-constexpr size_t kBacklogPerSlice = 5000;
+constexpr size_t kBacklogPerSlice = 10'000;
 /// Requests wait while rows are deleted. So an idle member deletes for at most this long in a tick, and each
-/// request since the last tick takes about twice its own cost off that time.
-constexpr Duration kDeletingTimeMax = Duration::millis(8), kRequestCost = Duration::micros(100);
+/// request since the last tick takes about its own cost off that time.
+constexpr Duration kDeletingTimeMax = Duration::millis(6), kRequestCost = Duration::micros(50);
 /// Under any load, a tick runs a slice for so many new puts, so that deleting stays faster than writing. A
 /// put leaves at most two rows to delete: its own, and that of its key's delete.
 constexpr size_t kPutsPerSlice = kDeletedRowsPerSlice / 4;
-constexpr size_t kDeletingSlicesMax = 64;
+constexpr size_t kDeletingSlicesMax = 32;
 constexpr Duration kAutoCompactionTimeout = Duration::seconds(60);
 }  // namespace
 

@@ -2,8 +2,6 @@
 
 #include <pthread.h>
 #include <rocksdb/convenience.h>
-#include <sys/resource.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <chrono>
@@ -18,18 +16,16 @@ namespace rallypoint::storage {
 namespace {
 
 constexpr std::chrono::milliseconds kReclaimPoll{250};
-/// Beside a busy thread, this leaves a quarter of a core.
-constexpr int kNiceness = 5;
 /// Deletions are merged from this number on, or earlier if values are large, and only if that rewrites at
 /// most so many other rows for each of them.
 constexpr uint64_t kMergedDeletionsMin = 1000, kRowsPerMergedDeletion = 4;
 /// Large values are copied only while this much is unused, and more than this share of all files.
 constexpr uint64_t kUnusedBlobBytesMin = 16 << 20;
-constexpr double kUnusedShareMax = 0.25;
+constexpr double kUnusedShareMax = 0.2;
 /// A step goes on to this share, because each one also rewrites tables.
-constexpr double kUnusedShareAfterStep = 0.2;
-/// A file is not emptied before this share of it is unused, so a freed byte costs at most one written byte.
-constexpr double kEmptiedShareMin = 0.5;
+constexpr double kUnusedShareAfterStep = 0.15;
+/// A file is not emptied before this share of it is unused, so a freed byte costs at most 1.5 written ones.
+constexpr double kEmptiedShareMin = 0.4;
 /// A step copies about this much at most. Meanwhile RocksDB cannot merge new tables into those of the step.
 constexpr uint64_t kCopiedBytesMax = 128 << 20;
 /// A step writes at most one part in so many of the free space. Larger ones are left out.
@@ -119,9 +115,6 @@ std::unique_lock<std::mutex> RocksReclaimer::pause() {
 
 void RocksReclaimer::run() {
   ::pthread_setname_np(::pthread_self(), "rocksdb:reclaim");
-  // A step takes seconds of CPU time, and no request waits for it.
-  const auto thread = static_cast<id_t>(::gettid());
-  ::setpriority(PRIO_PROCESS, thread, ::getpriority(PRIO_PROCESS, thread) + kNiceness);
   std::unique_lock lock(mutex_);
   while (!stop_requested_.wait_for(lock, kReclaimPoll, [this] { return is_stopping_; })) {
     lock.unlock();
