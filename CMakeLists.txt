@@ -200,7 +200,7 @@ rally_library(rally_mvcc SOURCES storage/mvcc/*.cc LINKS rally_etcd_api rally_ba
 rally_library(rally_auth SOURCES storage/auth/*.cc PROTOS storage/auth/auth_command.proto storage/auth/auth_rows.proto LINKS rally_etcd_api rally_base)
 rally_library(rally_lease SOURCES storage/lease/*.cc LINKS rally_base)
 rally_library(rally_rendezvous SOURCES rendezvous/*.cc rendezvous/*/*.cc PROTOS rendezvous/rendezvous.proto rendezvous/job.proto rendezvous/job_status.proto rendezvous/store.proto rendezvous/doctor.proto rendezvous/inspect.proto
-  rendezvous/diagnosis.proto rendezvous/quota.proto rendezvous/lighthouse.proto rendezvous/series.proto rendezvous/tokens.proto LINKS rally_base rally_protobuf)
+  rendezvous/diagnosis.proto rendezvous/drain.proto rendezvous/quota.proto rendezvous/lighthouse.proto rendezvous/series.proto rendezvous/tokens.proto LINKS rally_base rally_protobuf)
 rally_library(rally_watch SOURCES storage/watch/*.cc LINKS rally_mvcc)
 rally_library(rally_snapshot SOURCES storage/snapshot/*.cc LINKS rally_fs rally_engine OpenSSL::SSL)
 rally_library(rally_backup SOURCES storage/backup/*.cc PROTOS storage/backup/backup.proto LINKS rally_snapshot rally_auth)

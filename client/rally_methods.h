@@ -4,6 +4,7 @@
 #pragma once
 
 #include "client/method.h"
+#include "rendezvous/drain.pb.h"
 #include "rendezvous/job.pb.h"
 #include "rendezvous/rendezvous.pb.h"
 #include "rendezvous/store.pb.h"
@@ -21,6 +22,13 @@ inline constexpr Method<v1::PromiseRequest, v1::RunResponse> kPromise{"/rallypoi
 inline constexpr Method<v1::HealthRequest, v1::RunResponse> kHealth{"/rallypoint.v1.Rendezvous/Health", true};
 inline constexpr Method<v1::DescribeRequest, v1::RunResponse> kDescribe{"/rallypoint.v1.Rendezvous/Describe"};
 inline constexpr Method<v1::TokenRequest, v1::TokenResponse> kRunToken{"/rallypoint.v1.Rendezvous/Token"};
+inline constexpr Method<v1::NoticeRequest, v1::RunResponse> kGiveNotice{"/rallypoint.v1.Rendezvous/Notice", true};
+inline constexpr Method<v1::SaveRequest, v1::RunResponse> kAskForSave{"/rallypoint.v1.Rendezvous/Save", true};
+inline constexpr Method<v1::AgreeRequest, v1::AgreeResponse> kAgreeOnSave{"/rallypoint.v1.Rendezvous/Agree"};  ///< a node's second offer changes nothing
+inline constexpr Method<v1::ConfirmRequest, v1::ConfirmResponse> kConfirmSave{"/rallypoint.v1.Rendezvous/Confirm"};
+inline constexpr Method<v1::SetDrainRequest, v1::SetDrainResponse> kSetDrain{"/rallypoint.v1.Drains/Set", true};
+inline constexpr Method<v1::ListDrainsRequest, v1::ListDrainsResponse> kListDrains{"/rallypoint.v1.Drains/List"};
+inline constexpr Method<v1::PreviewDrainRequest, v1::PreviewDrainResponse> kPreviewDrain{"/rallypoint.v1.Drains/Preview"};
 
 inline constexpr Method<v1::SubmitRequest, v1::JobResponse> kSubmitJob{"/rallypoint.v1.Jobs/Submit", true};
 inline constexpr Method<v1::ListJobsRequest, v1::ListJobsResponse> kListJobs{"/rallypoint.v1.Jobs/List"};

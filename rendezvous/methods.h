@@ -8,6 +8,7 @@
 
 #include "raft/base/status.h"
 #include "rendezvous/doctor.pb.h"
+#include "rendezvous/drain.pb.h"
 #include "rendezvous/inspect.pb.h"
 #include "rendezvous/job.pb.h"
 #include "rendezvous/job_status.pb.h"
@@ -37,6 +38,13 @@ enum class Kind : uint32_t {
   kHealth = 108,
   kDescribe = 109,
   kLost = 110,
+  kNotice = 111,
+  kSave = 112,
+  kAgree = 113,
+  kConfirm = 114,
+  kSetDrain = 115,
+  kListDrains = 116,
+  kPreviewDrain = 117,
   kStoreCall = 200,
   kListStores = 201,
   kSubmit = 300,
@@ -84,6 +92,14 @@ Status validate(const v1::FailRequest& request);
 Status validate(const v1::PromiseRequest& request);
 Status validate(const v1::HealthRequest& request);
 Status validate(const v1::DescribeRequest& request);
+Status validate(const v1::NoticeRequest& request);
+Status validate(const v1::SaveRequest& request);
+Status validate(const v1::AgreeRequest& request);
+Status validate(const v1::ConfirmRequest& request);
+// run/drains.cc
+Status validate(const v1::SetDrainRequest& request);
+Status validate(const v1::ListDrainsRequest& request);
+Status validate(const v1::PreviewDrainRequest& request);
 // store/store_request.cc
 Status validate(const v1::StoreRequest& request);
 // job/job_request.cc
@@ -141,6 +157,29 @@ inline constexpr std::tuple kMethods{
         Kind::kDescribe, "/rallypoint.v1.Rendezvous/Describe", "/rendezvous/describe", Handler::kRuns,
         Rights::kReadRun, Answered::kLookup),
     leader_row<v1::Lost>(Kind::kLost, Handler::kRuns, ClusterVersion::k1, Demand::kNothing),
+
+    // Planned saves and moves
+    write_row<v1::NoticeRequest, v1::RunResponse>(
+        Kind::kNotice, "/rallypoint.v1.Rendezvous/Notice", "/rendezvous/notice", Handler::kRuns,
+        Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k6, Demand::kNothing, Kept::kRun),
+    write_row<v1::SaveRequest, v1::RunResponse>(
+        Kind::kSave, "/rallypoint.v1.Rendezvous/Save", "/rendezvous/save", Handler::kRuns,
+        Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k6, Demand::kHistory, Kept::kRun),
+    write_row<v1::AgreeRequest, v1::AgreeResponse>(
+        Kind::kAgree, "/rallypoint.v1.Rendezvous/Agree", "/rendezvous/agree", Handler::kRuns,
+        Rights::kWriteRun, Logged::kAlways, Answered::kHeld, ClusterVersion::k6, Demand::kNothing, Kept::kFlat),
+    write_row<v1::ConfirmRequest, v1::ConfirmResponse>(
+        Kind::kConfirm, "/rallypoint.v1.Rendezvous/Confirm", "/rendezvous/confirm", Handler::kRuns,
+        Rights::kWriteRun, Logged::kAlways, Answered::kHeld, ClusterVersion::k6, Demand::kNothing, Kept::kFlat),
+    write_row<v1::SetDrainRequest, v1::SetDrainResponse>(
+        Kind::kSetDrain, "/rallypoint.v1.Drains/Set", "/drains/set", Handler::kRuns,
+        Rights::kRoot, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k6, Demand::kNothing, Kept::kOwnSize),
+    read_row<v1::ListDrainsRequest, v1::ListDrainsResponse>(
+        Kind::kListDrains, "/rallypoint.v1.Drains/List", "/drains/list", Handler::kRuns,
+        Rights::kUser, Answered::kListing),
+    read_row<v1::PreviewDrainRequest, v1::PreviewDrainResponse>(
+        Kind::kPreviewDrain, "/rallypoint.v1.Drains/Preview", "/drains/preview", Handler::kRuns,
+        Rights::kRoot, Answered::kListing),
 
     // Worker stores
     write_row<v1::StoreRequest, v1::StoreResponse>(

@@ -25,7 +25,8 @@ constexpr uint64_t set_of(std::initializer_list<int> fields) {
 uint64_t text_fields(std::string_view table) {
   if (table == "rr")
     return set_of({v1::Run::kCauseFieldNumber, v1::Run::kClosedByFieldNumber, v1::Run::kEndedCauseFieldNumber,
-                   v1::Run::kEndedVerdictFieldNumber});
+                   v1::Run::kEndedVerdictFieldNumber, v1::Run::kSaveCauseFieldNumber,
+                   v1::Run::kSaveFailureFieldNumber});
   if (table == "rm") return set_of({v1::Member::kGoneReasonFieldNumber, v1::Member::kDecisionFieldNumber});
   if (table == "ro") return set_of({v1::Round::kDecisionsFieldNumber});
   if (table == "jj") return set_of({v1::Job::kCauseFieldNumber});

@@ -30,8 +30,8 @@ namespace {
 
 std::string news_as_json(const RendezvousClient::News& news, const RendezvousClient& session) {
   using What = RendezvousClient::News::What;
-  static constexpr std::array kNames = {"joined", "refused", "newcomers", "broken",
-                                        "closed", "lost",    "suspended", "resumed"};
+  static constexpr std::array kNames = {"joined", "refused",   "newcomers", "broken", "closed",
+                                        "lost",   "suspended", "resumed",   "save"};
   std::string text = "{\"what\":" + json_quoted(kNames.at(static_cast<size_t>(news.what)));
   const auto add = [&text](const char* name, const std::string& json) {
     text += "," + json_quoted(name) + ":" + json;
@@ -111,7 +111,8 @@ rp_agent* rp_agent_open(rp_client* client, const char* settings, char** out) {
                                         {"take_over", &parsed.take_over},
                                         {"members", &parsed.members},
                                         {"fenced", &parsed.fenced},
-                                        {"resumable", &parsed.resumable}});
+                                        {"resumable", &parsed.resumable},
+                                        {"agrees_on_saves", &parsed.agrees_on_saves}});
   if (!status.is_ok()) return return_null(status, out);
   auto* agent = new rp_agent;
   agent->client = client;

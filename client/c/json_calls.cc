@@ -3,6 +3,7 @@
 #include <google/protobuf/descriptor.h>
 #include <google/protobuf/util/json_util.h>
 
+#include "rendezvous/drain.pb.h"
 #include "rendezvous/job.pb.h"
 #include "rendezvous/rendezvous.pb.h"
 #include "rendezvous/store.pb.h"
@@ -16,7 +17,8 @@ namespace {
 
 /// Descriptors are registered by their files' own initialisers, which must be linked in.
 [[maybe_unused]] const void* const kLinked[] = {etcdserverpb::RangeRequest::descriptor(), v3lockpb::LockRequest::descriptor(), v3electionpb::LeaderRequest::descriptor(),
-                                                grpc::health::v1::HealthCheckRequest::descriptor(), v1::JoinRequest::descriptor(), v1::SubmitRequest::descriptor(), v1::StoreRequest::descriptor()};
+                                                grpc::health::v1::HealthCheckRequest::descriptor(), v1::JoinRequest::descriptor(), v1::SubmitRequest::descriptor(), v1::StoreRequest::descriptor(),
+                                                v1::Drain::descriptor()};
 
 /// Protobuf prints only 64 levels of messages, so this prints each nested transaction by itself.
 std::string txn_to_json(const etcdserverpb::TxnResponse& txn) {

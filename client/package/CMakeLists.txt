@@ -12,8 +12,8 @@ set(proto_copies ${CMAKE_CURRENT_BINARY_DIR}/protos)
 include(dependencies.cmake)
 
 foreach(stem IN ITEMS storage/etcd_api/mvcc storage/etcd_api/kv storage/etcd_api/auth storage/etcd_api/rpc
-    storage/etcd_api/lock storage/etcd_api/election rendezvous/diagnosis rendezvous/rendezvous rendezvous/job
-    rendezvous/lighthouse rendezvous/store)
+    storage/etcd_api/lock storage/etcd_api/election rendezvous/diagnosis rendezvous/drain rendezvous/rendezvous
+    rendezvous/job rendezvous/lighthouse rendezvous/store)
   set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${root}/${stem}.proto)
   file(READ ${root}/${stem}.proto text)
   set(alias "")

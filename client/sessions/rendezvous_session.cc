@@ -87,6 +87,7 @@ void RendezvousSession::join(Instant now, Duration timeout) {
   request.set_after_round(round_.round().number());
   request.set_take_over(settings_.take_over);
   request.set_members(settings_.members);
+  request.set_agrees_on_saves(settings_.agrees_on_saves);
   // The same incarnation asking again is the same join, so the channel may carry it from member to member.
   send(kJoinMethod, request.SerializeAsString(), true, timeout, held_);
 }
@@ -205,6 +206,7 @@ void RendezvousSession::on_joined(const Status& status, std::string_view message
   heard_at_ = last_seen_;
   state_ = State::kMember;
   newcomers_ = false;
+  save_ = 0;
   watch();
   actions_.news.push_back(std::move(news));
 }
@@ -225,6 +227,8 @@ void RendezvousSession::on_news(const Status& status, std::string_view message, 
   seen_ = response.serial();
   long_grace_ = response.long_grace();
   if (std::exchange(newcomers_, response.newcomers() != 0) || newcomers_) actions_.news.push_back(news_of(News::What::kNewcomers, response));
+  if (settings_.agrees_on_saves && response.save() != 0 && std::exchange(save_, response.save()) != response.save())
+    actions_.news.push_back({.what = News::What::kSave, .count = save_});
   watch();
 }
 

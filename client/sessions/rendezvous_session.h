@@ -61,6 +61,7 @@ class RendezvousSession {
     bool fenced = true;       ///< false: only the server's word makes it stop (on_lost=continue)
     bool resumable = false;   ///< the caller can freeze its workers, so the fence gives kSuspended instead of kLost
     v1::NodeFacts facts = {};  ///< not sent if it is empty
+    bool agrees_on_saves = false;  ///< the caller answers kSave, as client/planned_saves.h does
   };
 
   enum class State : uint8_t {
@@ -88,6 +89,7 @@ class RendezvousSession {
       kLost,        ///< it is, or may be, no member any more: stop the workers at once. Idle
       kSuspended,   ///< it may be no member any more: freeze the workers at once. Only kResumed lets them continue
       kResumed,     ///< its seat and attempt are still valid: continue the workers
+      kSave,        ///< the save with the number `count` waits for this node's offer; only with Settings::agrees_on_saves
     };
     What what = What::kJoined;
     Status status;
@@ -171,6 +173,7 @@ class RendezvousSession {
   std::optional<Instant> closed_since_;  ///< since then the leader may believe that the agent has closed a connection
   std::optional<Instant> suspended_since_;
   bool newcomers_ = false;  ///< was told of some
+  uint32_t save_ = 0;  ///< the newest one that it was told of in this round
   bool lingers_ = false;  ///< idle, and its watch says only that it lives: the round is broken, and it has not joined again yet
   std::optional<Instant> unheld_since_;
   std::optional<Instant> retry_at_;  ///< the watch is made again then

@@ -88,6 +88,7 @@ std::string note_on(const NodeScan::Node& node, const v1::Member& row, const Job
     note = "rank " + std::to_string(node.reports.straggler_rank) + " is a straggler";
   if (is_final(job.row().state())) return note;
   if (row.promise_until_us() != 0) add_clause(note, "busy: " + row.promise_reason());
+  if (row.drained()) add_clause(note, "drained");
   if (row.unhealthy())
     add_clause(note, "not healthy" + (row.health_reason().empty() ? "" : ": " + row.health_reason()));
   const std::string failures = count_text(static_cast<uint64_t>(row.failures_us_size()), "failure");

@@ -60,6 +60,8 @@ void Roster::tally(const NodeRecord& record, int sign, Counts& counts) {
     case v1::SEATED:
       add(counts.seated);
       if (record.row.promise_until_us() != 0) add(counts.promised);
+      if (record.row.drained()) add(counts.drained);
+      if (!record.row.agrees_on_saves()) add(counts.without_saves);
       break;
     case v1::DONE:
       add(counts.done);

@@ -37,6 +37,16 @@ inline void clear_challenge(v1::Member& row) {
   row.clear_challenger();
   row.clear_challenger_facts();
   row.clear_challenge_until_us();
+  row.clear_challenger_agrees_on_saves();
+}
+
+/// The fields of run_saves.cc, which end with the node's agent.
+inline void clear_agent_state(v1::Member& row) {
+  row.clear_drained();
+  row.clear_is_leaving();
+  row.clear_agrees_on_saves();
+  row.clear_offered_save();
+  row.clear_confirmed_save();
 }
 
 /// The fields of run_replacement.cc.
@@ -60,8 +70,10 @@ struct NodeRecord {
 
   /// True if the node has an agent in the run.
   [[nodiscard]] bool is_present() const { return row.state() != v1::MEMBER_STATE_UNSPECIFIED; }
-  /// True if the node gets no seat because it is unhealthy or in a cool-down.
-  [[nodiscard]] bool is_parked() const { return row.unhealthy() || row.excluded_until_us() != 0; }
+  /// True if the node gets no seat because it is unhealthy, in a cool-down, or drained.
+  [[nodiscard]] bool is_parked() const {
+    return row.unhealthy() || row.excluded_until_us() != 0 || row.drained();
+  }
   /// True if the node gets a seat only when no other node can take it.
   [[nodiscard]] bool is_suspect() const { return row.blames() >= kSuspectBlames; }
   [[nodiscard]] bool wants_seat() const { return row.state() == v1::WAITING || row.state() == v1::SPARE; }
@@ -79,6 +91,8 @@ class Roster {
     uint32_t done = 0;
     // It may also count in these.
     uint32_t promised = 0;           ///< seated, and has announced a pause (Promise)
+    uint32_t drained = 0;            ///< seated, and drained
+    uint32_t without_saves = 0;      ///< seated, and its agent cannot agree on a save
     uint32_t requesting_config = 0;  ///< its new agent asked for another config than the run's
     uint32_t survivors = 0;          ///< ready, and its agent was in the broken round
     uint32_t unannounced = 0;        ///< ready, but too new to stop the running round for it

@@ -192,8 +192,9 @@ bool Run::drop_unknown_fields() {
 }
 
 bool Run::drop_newer_fields() {
-  const bool had_version_5_fields = drop_version_5_fields();
-  if (has_version_3()) return had_version_5_fields;
+  const bool had_version_6_fields = drop_version_6_fields();
+  const bool had_later_fields = drop_version_5_fields() || had_version_6_fields;
+  if (has_version_3()) return had_later_fields;
   const size_t bytes = row_.ByteSizeLong();
   clear_end();
   row_.clear_cause_final_us();
@@ -213,7 +214,7 @@ bool Run::drop_newer_fields() {
       row.clear_survivor();
     });
   }
-  return row_changed_ || had_version_5_fields;
+  return row_changed_ || had_later_fields;
 }
 
 void Run::erase_rows(storage::WriteBatch& batch, uint64_t& digest) const {
@@ -251,6 +252,7 @@ void Run::check_nodes() const {
     RALLY_CHECK(!row.survivor() || (row.state() == v1::WAITING && row_.state() == v1::FORMING), "node", name);
     RALLY_CHECK(row.announce_us() == 0 || (record.is_present() && row_.state() == v1::RUNNING), "node", name);
     RALLY_CHECK(record.is_present() || row.promise_until_us() == 0, "an absent node has a promise", name);
+    RALLY_CHECK(row.drained() == (record.is_present() && world_.drains.covers(row.node())), "node", name);
     if (row.state() != v1::SEATED && row.state() != v1::DONE) continue;
     RALLY_CHECK(row.last_round() == row_.last_round() && row_.last_round() != 0,
                 "a seat in another round than the newest", name);
@@ -268,6 +270,8 @@ void Run::check_invariants() const {
                   (row_.state() == v1::FORMING && counts().seated != 0 && row_.failures() != 0),
               "run", row_.id());
   RALLY_CHECK(!row_.over_budget() || row_.cause_final_us() != 0, "run", row_.id());
+  RALLY_CHECK(!is_saving() || (row_.state() == v1::RUNNING && row_.save().answers() < round_->nodes()), "run",
+              row_.id());
   switch (row_.state()) {
     case v1::FORMING:
       RALLY_CHECK(row_.attempt() == 0 && (row_.broken() || row_.last_round() == 0) && counts().done == 0 &&

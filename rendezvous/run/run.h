@@ -26,8 +26,10 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/check.h"
 #include "raft/base/liveness.h"
 #include "raft/base/status.h"
+#include "rendezvous/run/drains.h"
 #include "rendezvous/run/node_facts.h"
 #include "rendezvous/part.h"
 #include "rendezvous/run/rank_assigner.h"
@@ -50,6 +52,8 @@ struct RunWorld {
   };
   std::vector<AttemptChange> attempt_changes;
   std::vector<AgentId> entered;
+  std::vector<v1::MoveRequest> job_moves;  ///< for the jobs whose workers begin or end a save
+  Drains drains;
   Touched* touched = nullptr;
   /// The verdict on a hang that is suspected in the running round of a run; null = none is.
   std::function<const v1::Verdict*(std::string_view run)> find_suspicion = [](auto) { return nullptr; };
@@ -76,7 +80,13 @@ class Run {
   Status apply(const v1::FailRequest& request, const Moment& moment);
   Status apply(const v1::PromiseRequest& request, const Moment& moment);
   Status apply(const v1::HealthRequest& request, const Moment& moment);
+  Status apply(const v1::NoticeRequest& request, const Moment& moment);
+  Status apply(const v1::SaveRequest& request, const Moment& moment);
+  Status apply(const v1::AgreeRequest& request, const Moment& moment);
+  Status apply(const v1::ConfirmRequest& request, const Moment& moment);
   void apply(const v1::Lost& lost, const Moment& moment);
+  /// The drain of these nodes has begun or ended. False if the run has no agent on them.
+  bool follow_drains(const google::protobuf::RepeatedPtrField<std::string>& nodes, const Moment& moment);
   /// Breaks the round if it is still running. `reason` says which limit has passed.
   void hang(uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment);
   /// Handles all deadlines up to the moment, in order.
@@ -87,6 +97,11 @@ class Run {
   // ---- answers ----
   [[nodiscard]] Answer ask_join(const v1::JoinRequest& request) const;
   [[nodiscard]] Answer ask_watch(const v1::WatchRequest& request) const;
+  [[nodiscard]] Answer ask_agree(const v1::AgreeRequest& request) const;
+  [[nodiscard]] Answer ask_confirm(const v1::ConfirmRequest& request) const;
+  /// Nothing if the run has no agent on these nodes. `used` gets the nodes that have one. O(n) if any has.
+  [[nodiscard]] std::optional<v1::PreviewDrainResponse::Use> preview_drain(
+      const google::protobuf::RepeatedPtrField<std::string>& nodes, std::set<std::string_view>& used) const;
   /// `now` is the cluster time of the last applied entry.
   [[nodiscard]] Answer describe(const v1::DescribeRequest& request, Instant now) const;
   /// The one way from a name and a number in a request to a round and a seat. Nothing unless `round` is the
@@ -141,6 +156,8 @@ class Run {
   bool drop_newer_fields();
   /// The part of that which a downgrade to version 3 or 4 needs. It may be called between any two events.
   bool drop_version_5_fields();
+  /// The same for a downgrade to version 5.
+  bool drop_version_6_fields();
   /// From cluster version 6 on, removes the unknown fields that earlier versions have stored with a node or a
   /// config. It may be called between any two events. True if a row changed.
   bool drop_unknown_fields();
@@ -154,6 +171,7 @@ class Run {
 
  private:
   [[nodiscard]] bool has_version_3() const { return world_.version >= ClusterVersion::k3; }
+  [[nodiscard]] bool has_version_6() const { return world_.version >= ClusterVersion::k6; }
   [[nodiscard]] int64_t now_us() const { return event_time_.us; }
 
   // run.cc
@@ -190,6 +208,8 @@ class Run {
   void change_state(v1::RunState to);
   void close_if_abandoned();
   void promote_spares();
+  /// True if nodes wait for which the running round should make room.
+  [[nodiscard]] bool has_newcomers() const;
   void announce_newcomers();
   [[nodiscard]] int64_t next_check_us() const;
   [[nodiscard]] bool is_round_due() const;
@@ -203,7 +223,9 @@ class Run {
   std::shared_ptr<v1::Round> new_round(const Seating& seating);
   void leave_out_nodes(uint64_t round, Seating& seating);
   void seat_nodes(Seating seating, v1::Round& round);
-  void break_round(const std::string& cause, const std::string& culprit, v1::RoundEnd::Kind kind);
+  /// NODE_LEFT and RESIZED are always planned. Any other end counts as a failure.
+  void break_round(const std::string& cause, const std::string& culprit, v1::RoundEnd::Kind kind,
+                   bool is_planned = false);
   void end_attempt();
   void close_run(const std::string& by, const std::string& cause, bool succeeded);
   void mark_absent(NodeRecord& record, Code code, const std::string& reason);
@@ -257,6 +279,25 @@ class Run {
   void weigh_failure(NodeRecord& record, const SeatInRound& place, const v1::FailRequest& request);
   void end_hang(const v1::Verdict& verdict, const std::string& reason);
 
+  // run_saves.cc
+  [[nodiscard]] bool is_saving() const;
+  [[nodiscard]] bool is_in_phase(uint32_t save, v1::SaveState::Phase phase) const;
+  [[nodiscard]] Status check_can_save() const;
+  [[nodiscard]] Status check_saver(const std::string& node, uint64_t round) const;
+  void begin_save(const std::string& cause);
+  void end_save(v1::SaveState::Phase phase, const std::string& failure);
+  void call_off_save(const std::string& failure);
+  void complete_save();
+  void settle_save();
+  void move_job(v1::JobState to, const std::string& cause);
+  [[nodiscard]] std::string late_savers_text() const;
+  [[nodiscard]] std::string notice_cause() const;
+  [[nodiscard]] std::string move_cause() const;
+  void move(const std::string& outcome);
+  bool excuse_failure(const std::string& reason);
+  [[nodiscard]] std::set<std::string_view> agents_on(
+      const google::protobuf::RepeatedPtrField<std::string>& nodes, std::set<std::string_view>& used) const;
+
   // run_answers.cc
   [[nodiscard]] std::string waiting_text(const NodeRecord* record, Instant now) const;
   [[nodiscard]] Status closed_status() const;
@@ -284,6 +325,21 @@ class Run {
   uint64_t row_hash_ = 0;
   uint64_t round_hash_ = 0;
 };
+
+/// Runs one event: `change` returns an error if it refuses the event, or whether the run has to settle.
+template <class Change>
+Status Run::take_event(const Moment& moment, Change&& change) {
+  RALLY_CHECK(!std::exchange(in_event_, true), "an event inside another one, run", row_.id());
+  event_time_ = moment.now;
+  if (counts().promised != 0) last_promised_ = moment.now;
+  waiting_for_.reset();
+  row_.set_changed_wall_us(moment.wall_us);
+  row_changed_ = true;
+  const Result<Next> next = change();
+  if (next.is_ok() && *next == Next::kSettle) settle();
+  in_event_ = false;
+  return next.status();
+}
 
 /// "12.3 s", for texts.
 std::string seconds_text(int64_t us);

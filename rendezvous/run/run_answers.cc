@@ -16,6 +16,7 @@ std::string nodes_text(uint32_t count) {
 }
 
 std::string parked_text(const v1::Member& row, const v1::RunConfig& config, int64_t now_us) {
+  if (row.drained()) return "node " + row.node().name() + " is left out, because it is drained";
   const int64_t until_us = row.unhealthy() ? row.health_until_us() : row.excluded_until_us();
   const std::string text =
       "node " + row.node().name() + " is left out for " + seconds_text(until_us - now_us) + ": ";
@@ -135,7 +136,7 @@ Answer Run::seat_answer(const v1::Member& row, const v1::JoinRequest& request) c
   // Later entries may have brought newcomers or ended the round. This answer does not say so. Serial 0 then
   // makes the next Watch return at once.
   own.set_serial(RALLY_SERVER_BUG(kSeatClaimsNews) ||
-                         (row_.state() == v1::RUNNING && !row_.announced_newcomers())
+                         (row_.state() == v1::RUNNING && !row_.announced_newcomers() && !is_saving())
                      ? row_.serial()
                      : 0);
   own.set_heartbeat_ms(round_->heartbeat_ms());
@@ -162,6 +163,7 @@ Answer Run::ask_watch(const v1::WatchRequest& request) const {
   response.set_culprit(row_.culprit());
   if (row_.announced_newcomers()) response.set_newcomers(counts().ready);
   response.set_deferred(row_.announced_deferred());
+  if (row_.save().phase() == v1::SaveState::AGREEING) response.set_save(row_.save().number());
   const NodeRecord* record = request.node().empty() ? nullptr : roster_.find(request.node());
   if (!request.node().empty()) {
     const bool in = record != nullptr && record->row.node().incarnation() == request.incarnation() &&
@@ -215,6 +217,8 @@ std::string Run::waiting_text(const NodeRecord* record, Instant now) const {
   if (record != nullptr && record->row.state() == v1::SEATED && record->row.has_challenger())
     return "another agent is already running as node " + record->row.node().name() +
            "; this one takes its place only if that one is lost";
+  if (record != nullptr && record->wants_seat() && record->row.drained())
+    return "this node is drained, and gets no seat until 'rallypoint node undrain'";
   if (record != nullptr && record->row.state() == v1::SPARE && !record->is_parked())
     return "already running on " + std::to_string(round_->nodes()) + " of " +
            nodes_text(row_.config().max_nodes()) + "; this node is a " +

@@ -33,6 +33,21 @@ Status no_run(const std::string& run) {
   return Status::not_found("there is no run \"" + run + "\"; the first node that joins makes it");
 }
 
+template <class Request>
+Answer answer_to_write(const Run& run, const Request&) {
+  v1::RunResponse response;
+  *response.mutable_run() = run.row();
+  return Answer::done(response.SerializeAsString());
+}
+
+Answer answer_to_write(const Run& run, const v1::AgreeRequest& request) {
+  return run.ask_agree(request);
+}
+
+Answer answer_to_write(const Run& run, const v1::ConfirmRequest& request) {
+  return run.ask_confirm(request);
+}
+
 }  // namespace
 
 template <class Request>
@@ -41,10 +56,34 @@ Answer RunBook::write(const Request& request, const Moment& moment) {
   if (it == runs_.end()) return Answer::failed(no_run(request.run()));
   Status status = it->second.run->apply(request, moment);
   changed(*it);
-  if (!status.is_ok()) return Answer::failed(std::move(status));
-  v1::RunResponse response;
-  *response.mutable_run() = it->second.run->row();
-  return Answer::done(response.SerializeAsString());
+  return status.is_ok() ? answer_to_write(*it->second.run, request) : Answer::failed(std::move(status));
+}
+
+Answer RunBook::write(const v1::SetDrainRequest& request, const Moment& moment) {
+  const auto response = world_.drains.set(request, moment, rows_, digest_);
+  if (!response.is_ok()) return Answer::failed(response.status());
+  // A run that closes leaves open_.
+  for (const std::string_view id : std::vector(open_.begin(), open_.end())) {
+    yield_point();
+    auto& named = *runs_.find(id);
+    if (named.second.run->follow_drains(response->changed(), moment)) changed(named);
+  }
+  return Answer::done(response->SerializeAsString());
+}
+
+v1::PreviewDrainResponse RunBook::preview_drain(const v1::PreviewDrainRequest& request) const {
+  constexpr int kUsesMax = 1000;
+  v1::PreviewDrainResponse response;
+  std::set<std::string_view> used;
+  for (const std::string_view id : open_) {
+    yield_point();
+    const auto use = find(id)->preview_drain(request.nodes(), used);
+    if (use && response.uses_size() == kUsesMax) response.set_more(true);
+    if (use && !response.more()) *response.add_uses() = *use;
+  }
+  for (const std::string& node : request.nodes())
+    if (used.insert(node).second) response.add_unused(node);
+  return response;
 }
 
 Answer RunBook::apply(Kind kind, std::string_view bytes, const Moment& moment, Touched& touched) {
@@ -168,11 +207,17 @@ Answer RunBook::ask(Kind kind, std::string_view bytes) const {
   const Overloads read{
       [](const Run& run, const v1::JoinRequest& request) { return run.ask_join(request); },
       [](const Run& run, const v1::WatchRequest& request) { return run.ask_watch(request); },
+      [](const Run& run, const v1::AgreeRequest& request) { return run.ask_agree(request); },
+      [](const Run& run, const v1::ConfirmRequest& request) { return run.ask_confirm(request); },
       [&](const Run& run, const v1::DescribeRequest& request) { return run.describe(request, now_); }};
   auto answer = dispatch<Handler::kRuns>(
       kind, bytes, kNewestClusterVersion, kMalformedRunRequest, [&]<class Row>(Row, const auto& request) {
         if constexpr (Row::kRow.is_only_applied()) {
           return Answer::log();
+        } else if constexpr (Row::kRow.kind == Kind::kListDrains) {
+          return Answer::done(world_.drains.list(request).SerializeAsString());
+        } else if constexpr (Row::kRow.kind == Kind::kPreviewDrain) {
+          return Answer::done(preview_drain(request).SerializeAsString());
         } else {
           const Run* run = find(request.run());
           return run == nullptr ? Answer::failed(no_run(request.run())) : read(*run, request);
@@ -254,8 +299,10 @@ uint64_t RunBook::digest() const {
 Status RunBook::load(const storage::EngineView& view) {
   if (can_change_in_place(world_.version, version_)) {
     world_.version = version_;
+    if (version_ < ClusterVersion::k6) world_.drains.erase_all(rows_, digest_);
     for (auto& named : runs_) {
       yield_point();
+      if (named.second.run->drop_version_6_fields()) changed(named);
       if (named.second.run->drop_version_5_fields()) changed(named);
       if (named.second.run->drop_unknown_fields()) changed(named);
     }
@@ -292,6 +339,11 @@ Status RunBook::load(const storage::EngineView& view) {
         counters_hash_ = row_hash(key, row.SerializeAsString());
         return Status::ok();
       }));
+  RALLY_RETURN_IF_ERROR(read(Drains::kTable, v1::Drain(), [&](std::string_view, const v1::Drain& row) {
+    world_.drains.load(row);
+    return Status::ok();
+  }));
+  if (version_ < ClusterVersion::k6) world_.drains.erase_all(rows_, digest_);
   RALLY_RETURN_IF_ERROR(read("rr", v1::Run(), [&](std::string_view, const v1::Run& row) {
     runs_.emplace(row.id(), Entry{std::make_unique<Run>(row, world_)});
     return Status::ok();

@@ -5,6 +5,7 @@
 //        "rr" run           v1.Run
 //        "ro" run           v1.Round, the newest one
 //        "rm" run 0 node    v1.Member
+//        "rd" node          v1.Drain
 // The calls of a node wait for "rm" run 0 node, the calls of observers for "rr" run.
 //
 // Only the leader knows which agents are alive (server/coordination/agent_liveness.h), so that living agents cost no log entries. It reports a dead
@@ -78,6 +79,8 @@ class RunBook final : public Part {
   }
   /// Agents that came since the last call, for the leader, which watches whether they are alive.
   std::vector<AgentId> take_entered() { return std::exchange(world_.entered, {}); }
+  /// What the jobs of runs whose workers began or ended a save should become, in order.
+  std::vector<v1::MoveRequest> take_job_moves() { return std::exchange(world_.job_moves, {}); }
   [[nodiscard]] const auto& runs() const { return runs_; }
   /// The ids of the runs that are not closed. Only these have agents.
   [[nodiscard]] const std::set<std::string_view>& open_runs() const { return open_; }
@@ -98,7 +101,9 @@ class RunBook final : public Part {
   Answer write(const v1::JoinRequest& request, const Moment& moment);
   Answer write(const v1::HealthRequest& request, const Moment& moment);
   Answer write(const v1::Lost& lost, const Moment& moment);
-  /// Any other write: it needs an existing run, and answers with its row.
+  Answer write(const v1::SetDrainRequest& request, const Moment& moment);
+  [[nodiscard]] v1::PreviewDrainResponse preview_drain(const v1::PreviewDrainRequest& request) const;
+  /// Any other write: it needs an existing run. Unless it is held, it answers with the run's row.
   template <class Request>
   Answer write(const Request& request, const Moment& moment);
   void changed(Runs::value_type& named);

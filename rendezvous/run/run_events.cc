@@ -28,21 +28,6 @@ std::string dialect_text(const std::string& dialect) {
 
 }  // namespace
 
-/// Runs one event: `change` returns an error if it refuses the event, or whether the run has to settle.
-template <class Change>
-Status Run::take_event(const Moment& moment, Change&& change) {
-  RALLY_CHECK(!std::exchange(in_event_, true), "an event inside another one, run", row_.id());
-  event_time_ = moment.now;
-  if (counts().promised != 0) last_promised_ = moment.now;
-  waiting_for_.reset();
-  row_.set_changed_wall_us(moment.wall_us);
-  row_changed_ = true;
-  const Result<Next> next = change();
-  if (next.is_ok() && *next == Next::kSettle) settle();
-  in_event_ = false;
-  return next.status();
-}
-
 Status Run::apply(const v1::JoinRequest& request, const Moment& moment) {
   const v1::Node& node = request.node();
   std::optional<v1::RunConfig> wanted;  // the config that a new agent asks for, unless the run has it
@@ -101,6 +86,8 @@ void Run::evict_for(NodeRecord& record, const v1::Node& node) {
 
 /// A seated agent has asked for the next round.
 void Run::break_round_on_request(NodeRecord& record) {
+  if (!row_.leaving_node().empty())
+    return move("node " + record.row.node().name() + " asked for a new round");
   // It may have heard of newcomers before another node finished.
   if (is_resizing() || (counts().ready != 0 && counts().promised == 0))
     return break_round(resize_cause(), "", v1::RoundEnd::RESIZED);
@@ -168,8 +155,11 @@ void Run::enqueue_agent(NodeRecord& record, const v1::Node& node) {
     *row.mutable_node() = node;
     row.clear_gone_reason();
     row.clear_gone_code();
+    row.set_drained(world_.drains.covers(node));
     if (again) return;
-    row.set_state(room ? v1::WAITING : v1::SPARE);
+    row.clear_is_leaving();
+    // As a newcomer, a drained node would stop even a full round after its drain.
+    row.set_state(room && !(row.drained() && row_.state() == v1::RUNNING) ? v1::WAITING : v1::SPARE);
     if (is_delayed) row.set_announce_us(now_us() + delay_ms * 1000);
     row.set_join_order(row_.joins() + 1);
     set_waiting_since(row, now_us());
@@ -187,6 +177,8 @@ void Run::set_facts(NodeRecord& record, const v1::JoinRequest& request) {
   if (world_.version < ClusterVersion::k5) return;
   const bool is_challenger = record.row.node().incarnation() != request.node().incarnation();
   roster_.edit(record, [&](v1::Member& row) {
+    const bool agrees = has_version_6() && request.agrees_on_saves();
+    is_challenger ? row.set_challenger_agrees_on_saves(agrees) : row.set_agrees_on_saves(agrees);
     if (!request.has_facts()) return is_challenger ? row.clear_challenger_facts() : row.clear_facts();
     *(is_challenger ? row.mutable_challenger_facts() : row.mutable_facts()) = bounded_facts(request.facts());
   });
@@ -231,6 +223,7 @@ Status Run::apply(const v1::LeaveRequest& request, const Moment& moment) {
     if (!found.is_ok()) return found.status();
     NodeRecord& record = **found;
     if (record.row.state() == v1::DONE) return Next::kNothing;
+    if (request.finished() && request.unless_notice() && !row_.leaving_node().empty()) return Next::kNothing;
     if (!request.finished() || record.row.state() != v1::SEATED || row_.state() != v1::RUNNING) {
       remove_agent(record, Code::kCancelled,
                    "left" + (request.reason().empty() ? "" : ": " + request.reason()),
@@ -282,9 +275,8 @@ Status Run::apply(const v1::FailRequest& request, const Moment& moment) {
     const std::string reason = "a worker on node " + request.node() + " failed" +
                                (request.reason().empty() ? "" : ": " + request.reason());
     // Without `failure`, the first report is the root cause, and later ones are its consequences.
-    if (is_resizing()) {  // the first node that stops its workers makes those of the others fail
-      break_round(resize_cause() + "; meanwhile " + reason, "", v1::RoundEnd::RESIZED);
-    } else if (is_weighed) {
+    if (excuse_failure(reason)) return Next::kSettle;
+    if (is_weighed) {
       weigh_failure(record, *place, request);
     } else if (row_.state() == v1::RUNNING) {
       break_round(reason, request.node(), v1::RoundEnd::WORKER_FAILED);
@@ -301,11 +293,7 @@ Status Run::apply(const v1::FailRequest& request, const Moment& moment) {
 void Run::hang(uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment) {
   (void)take_event(moment, [&]() -> Result<Next> {
     if (row_.state() != v1::RUNNING || round != row_.last_round()) return Next::kNothing;
-    // The first node that stops its workers for newcomers makes those of the others wait.
-    if (is_resizing())
-      break_round(resize_cause() + "; meanwhile " + reason, "", v1::RoundEnd::RESIZED);
-    else
-      end_hang(verdict, reason);
+    if (!excuse_failure(reason)) end_hang(verdict, reason);
     return Next::kSettle;
   });
 }

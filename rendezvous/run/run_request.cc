@@ -8,6 +8,9 @@ namespace {
 
 /// What torchrun calls a run whose user gave it no name: unrelated jobs would meet under it.
 constexpr std::string_view kDefaultIds[] = {"none", "default"};
+/// Such a text becomes part of a cause, which may have 4096 bytes.
+constexpr size_t kSaveTextBytesMax = 512;
+constexpr uint32_t kSaveMsMax = 24 * 3600 * 1000;
 
 Status validate_id(const std::string& run) {
   if (run.empty() || run.size() > 256 || run.find('\0') != std::string::npos)
@@ -74,6 +77,32 @@ Status validate(const v1::WatchRequest& request) {
   return validate_id(request.run());
 }
 Status validate(const v1::DescribeRequest& request) {
+  return validate_id(request.run());
+}
+Status validate(const v1::NoticeRequest& request) {
+  return validate_id(request.run());
+}
+Status validate(const v1::SaveRequest& request) {
+  RALLY_RETURN_IF_ERROR(validate_id(request.run()));
+  if (request.reason().size() > kSaveTextBytesMax)
+    return Status::invalid_argument("reason has " + std::to_string(request.reason().size()) +
+                                    " bytes; allowed are 0 to " + std::to_string(kSaveTextBytesMax));
+  return Status::ok();
+}
+Status validate(const v1::AgreeRequest& request) {
+  RALLY_RETURN_IF_ERROR(validate_id(request.run()));
+  if (request.save() == 0) return Status::invalid_argument("save is 0; saves are numbered from 1");
+  if (request.calls() >= uint64_t{1} << 62)
+    return Status::invalid_argument("calls is " + std::to_string(request.calls()) + "; it must be below 2^62");
+  if (request.refusal().size() > kSaveTextBytesMax)
+    return Status::invalid_argument("refusal has " + std::to_string(request.refusal().size()) +
+                                    " bytes; allowed are 0 to " + std::to_string(kSaveTextBytesMax));
+  if (request.refusal().empty() && (request.save_ms() == 0 || request.save_ms() > kSaveMsMax))
+    return Status::invalid_argument("save_ms is " + std::to_string(request.save_ms()) + "; allowed are 1 to " +
+                                    std::to_string(kSaveMsMax));
+  return Status::ok();
+}
+Status validate(const v1::ConfirmRequest& request) {
   return validate_id(request.run());
 }
 

@@ -31,6 +31,7 @@ void Run::settle() {
   adopt_requested_config();
   close_if_abandoned();
   promote_spares();
+  settle_save();
   update_last_call();
   if (is_round_due()) {
     start_round();
@@ -43,7 +44,8 @@ void Run::settle() {
 
 /// When the run must settle again if no event comes; 0 = never.
 int64_t Run::next_check_us() const {
-  int64_t next = row_.state() == v1::RUNNING ? row_.refill_us() : row_.cause_final_us();
+  int64_t next = row_.state() == v1::RUNNING ? earliest_set({row_.refill_us(), row_.save().deadline_us()})
+                                             : row_.cause_final_us();
   if (row_.state() == v1::FORMING && row_.last_call_us() != 0)
     for (const int64_t at :
          {row_.last_call_us(), row_.short_call_us(), row_.backoff_until_us(), row_.rejoin_until_us()})
@@ -59,6 +61,10 @@ void Run::change_state(v1::RunState to) {
   const bool is_allowed = from == v1::CLOSED ? to == v1::FORMING : to != from;
   RALLY_CHECK(is_allowed, "run", row_.id(), "from", from, "to", to);
   if (from == v1::RUNNING) end_attempt();
+  if (is_saving()) end_save(v1::SaveState::CALLED_OFF, "the round has ended");
+  if (row_.save().has_failed_move()) row_.mutable_save()->clear_has_failed_move();
+  // A node that finishes after the round has broken must still learn of the notice.
+  if (to != v1::FORMING) row_.clear_leaving_node();
   row_.set_state(to);
   row_.set_serial(row_.serial() + 1);
   row_.set_announced_newcomers(false);
@@ -124,12 +130,16 @@ void Run::promote_spares() {
   }
 }
 
+/// Once a node has finished, the others are about to, so the round is not stopped for newcomers any more.
+bool Run::has_newcomers() const {
+  return row_.state() == v1::RUNNING && counts().ready > counts().unannounced && nodes_finished() == 0;
+}
+
 /// Tells the seated agents whether newcomers wait, and whether a checkpoint defers the resize. A change of
-/// their number is not announced, or each newcomer would wake every agent. Once a node has finished, the
-/// others are about to, so the round is not stopped for newcomers any more.
+/// their number is not announced, or each newcomer would wake every agent. A save and a node that was told to
+/// stop end the round in their own time.
 void Run::announce_newcomers() {
-  const bool newcomers =
-      row_.state() == v1::RUNNING && counts().ready > counts().unannounced && nodes_finished() == 0;
+  const bool newcomers = has_newcomers() && !is_saving() && row_.leaving_node().empty();
   const bool deferred = newcomers && counts().promised != 0 && !RALLY_SERVER_BUG(kPromiseIgnored);
   if (newcomers == row_.announced_newcomers() && deferred == row_.announced_deferred()) return;
   row_.set_announced_newcomers(newcomers);
@@ -268,7 +278,8 @@ void Run::leave_out_nodes(uint64_t round, Seating& seating) {
       decision.set_node(name);
       decision.set_text(
           "left out: " +
-          (record.row.unhealthy()
+          (record.row.drained() ? "it is drained"
+           : record.row.unhealthy()
                ? "it is not healthy" +
                      (record.row.health_reason().empty() ? "" : ": " + record.row.health_reason())
                : std::to_string(record.row.failures_us_size()) + " failures within " +
@@ -324,8 +335,9 @@ void Run::end_attempt() {
 }
 
 /// RUNNING -> FORMING.
-void Run::break_round(const std::string& cause, const std::string& culprit, v1::RoundEnd::Kind kind) {
-  const bool is_failure = kind != v1::RoundEnd::NODE_LEFT && kind != v1::RoundEnd::RESIZED;
+void Run::break_round(const std::string& cause, const std::string& culprit, v1::RoundEnd::Kind kind,
+                      bool is_planned) {
+  const bool is_failure = !is_planned && kind != v1::RoundEnd::NODE_LEFT && kind != v1::RoundEnd::RESIZED;
   RALLY_CHECK(row_.state() == v1::RUNNING, "run", row_.id(), "state", row_.state());
   change_state(v1::FORMING);
   row_.set_broken(true);
@@ -373,11 +385,13 @@ void Run::mark_absent(NodeRecord& record, Code code, const std::string& reason) 
     row.set_gone_reason(world_.version >= ClusterVersion::k5 ? shortened(reason, kNodeRowBytes / 2) : reason);
     row.set_gone_code(static_cast<int>(code));
     clear_promise(row);
+    clear_agent_state(row);
   });
 }
 
 /// Removes the node's agent. If it had a seat, its round breaks. A challenger takes its place.
 void Run::remove_agent(NodeRecord& record, Code code, const std::string& reason, Departure departure) {
+  if (departure == Departure::kLost && record.row.is_leaving()) departure = Departure::kStoppedFirst;
   const bool is_failure = departure == Departure::kLost;
   const bool had_seat = record.row.state() == v1::SEATED, breaks = had_seat && row_.state() == v1::RUNNING;
   const std::string name = record.row.node().name();
@@ -399,8 +413,9 @@ void Run::remove_agent(NodeRecord& record, Code code, const std::string& reason,
   }
   if (!record.row.has_challenger()) return;
   const v1::Node challenger = record.row.challenger();
-  roster_.edit(record, [](v1::Member& row) {
+  roster_.edit(record, [&](v1::Member& row) {
     row.set_allocated_facts(row.release_challenger_facts());
+    row.set_agrees_on_saves(row.challenger_agrees_on_saves() && row_.state() != v1::CLOSED);
     clear_challenge(row);
   });
   if (row_.state() != v1::CLOSED) enqueue_agent(record, challenger);

@@ -172,7 +172,8 @@ Status AccessRules::check_path(auth::Access access, const std::string& path, boo
 
 Status AccessRules::check_rally(rendezvous::Kind kind, std::string_view request) const {
   if (policy_.allows_everything(caller_)) return Status::ok();
-  if (rendezvous::method_of(kind).rights == rendezvous::Rights::kReadableRuns)
+  const rendezvous::Rights rights = rendezvous::method_of(kind).rights;
+  if (rights == rendezvous::Rights::kReadableRuns || rights == rendezvous::Rights::kUser)
     return policy_.check_authenticated(caller_);
   Status as_write = check_rally_write(kind, request);
   if (as_write.is_ok() || !only_reads_run(kind, request)) return as_write;

@@ -99,6 +99,8 @@ void RallyState::drop_due(const rendezvous::Moment& moment, rendezvous::Touched&
 }
 
 void RallyState::follow_runs(const rendezvous::Moment& moment, rendezvous::Touched& touched, size_t first) {
+  // A job that is in another state refuses the move, and then stays as it is.
+  for (const v1::MoveRequest& move : runs_.take_job_moves()) jobs_.apply(Kind::kMoveJob, move.SerializeAsString(), moment, touched);
   for (const auto& change : runs_.take_attempt_changes()) {
     if (change.began)
       store_.begin_attempt(change.run, change.attempt, touched, moment.wall_us);
