@@ -16,6 +16,9 @@ class WorkerHooks:
     def started(self, agent: Any, pids: dict[int, int]) -> None:
         """The workers run. `pids` has those that are processes of this machine, by local rank."""
 
+    def stopping(self) -> None:
+        """Torch is about to signal the workers. This may be called more than once for a round."""
+
     def stopped(self) -> None:
         """The workers have ended. This may be called more than once for a round."""
 

@@ -72,7 +72,8 @@ class Membership:
         self.incarnation = secrets.randbits(63) + 1
         self.native = _native.Native(endpoints, for_agents=True, security=security)
         node = {**settings["node"], "incarnation": self.incarnation}
-        self.agent = _native.Agent(self.native, {**settings, "node": node, "facts": node_facts(), "resumable": True})
+        abilities = {"resumable": True, "agrees_on_saves": True}
+        self.agent = _native.Agent(self.native, {**settings, "node": node, "facts": node_facts(), **abilities})
         self.round = Round()  # the newest one in which this node had a seat
         self.end_cause: str | None = None  # None until that round is over
         self.newcomers = 0  # nodes for which the workers should restart
@@ -80,13 +81,19 @@ class Membership:
         self.is_closed = False
         self.was_refused = False
         self.has_left = False
+        self.is_finishing = False  # The cluster is being told that the workers have ended well.
         self.stopped_first = False  # The agent began to end its workers while their round was intact.
         self.frozen_since: float | None = None  # set while the workers must not run
         self.on_fence_change: Callable[[], None] = lambda: None
+        # It gets the numbers of the round and of a save. If it returns False, the save is refused.
+        self.on_save: Callable[[int, int], bool] = lambda *_: False
         self.join_seconds: float = settings["config"].get("join_timeout_ms", 600_000) / 1000
         self._excused_until = 0.0
+        self._seated_round = 0  # the number of the newest round, which `round` gets a moment later
         self._join_answer: Message | None = None
         self._leave_sent = threading.Event()
+        self._finish_lock = threading.Lock()
+        self._rerun_round = 0  # The workers of this round have ended well, but a node had been told to stop.
         self._changed = threading.Condition()
         self._listener = threading.Thread(target=self._listen, name="rallypoint-news", daemon=True)
         self._listener.start()
@@ -96,6 +103,9 @@ class Membership:
     def _listen(self) -> None:
         while (news := self.agent.next_news()) is not None:
             what, text = news["what"], news["text"]
+            if what == "save" and not self.on_save(self._seated_round, news["count"]):
+                arguments = (self._seated_round, news["count"], "no worker has called job.should_save()")
+                threading.Thread(target=self.refuse_save, args=arguments, name="rallypoint-save", daemon=True).start()
             if not self.has_left:
                 self._update_fence(
                     what, text
@@ -103,6 +113,7 @@ class Membership:
             with self._changed:
                 if what == "joined":
                     self._join_answer, self.end_cause, self.newcomers, self.is_closed = news, None, 0, False
+                    self._seated_round = int(news["round"]["round"]["number"])
                 elif what == "refused":
                     self._join_answer = news
                 elif what == "newcomers":
@@ -153,9 +164,26 @@ class Membership:
         log.warning(text, self.run, time.monotonic() - frozen_since, outcome)
         return keeps_seat
 
-    def wait_for_round_end(self, seconds: float) -> bool:
+    def wait_for_round_end(self, seconds: float, round_: Round | None = None) -> bool:
+        """Other threads than torch's name their round, because the next one may begin while they wait."""
+
+        def is_over() -> bool:
+            return self.end_cause is not None or (round_ is not None and round_.number != self._seated_round)
+
         with self._changed:
-            return self._changed.wait_for(lambda: self.end_cause is not None, seconds)
+            return self._changed.wait_for(is_over, seconds)
+
+    def end_round(self, round_: Round, cause: str) -> None:
+        """Makes this agent stop its workers and ask for the next round, unless that round is over already."""
+        with self._changed:
+            if not self.wait_for_round_end(0, round_):
+                self.end_cause = cause
+                self._changed.notify_all()
+
+    def refuse_save(self, round_number: int, number: int, reason: str) -> None:
+        request = {"run": self.run, "node": self.name, "round": round_number, "save": number, "refusal": reason}
+        with contextlib.suppress(RallypointError):  # The cluster also calls a save off that gets no answer.
+            self.call("Rendezvous/Agree", request)
 
     def was_just_frozen(self) -> bool:
         """Timeouts of collectives keep running during a freeze, so it may be the cause of a failure now."""
@@ -409,25 +437,51 @@ class Membership:
         names = _names(answer, "WAITING", "SEATED", "SPARE", "DONE")
         return int(answer.get("nodes_present", len(names))) == len(names & {self.name})
 
-    def leave(self, reason: str, seconds: float, finished: bool = False) -> None:
-        """Leaves the run, once. A finished node still receives the news of its round."""
+    def finish(self, seconds: float, unless_notice: bool) -> bool:
+        """Reports that the workers have ended well. Returns False if they must run again, because a node of the round
+        was told to stop: scripts then save and exit with 0 on all nodes. A finished node still receives the news.
+        """
+        with self._finish_lock:
+            if self.has_left or self._rerun_round == self.round.number:
+                return self.has_left
+            self.is_finishing = True
+            try:
+                answer = self._send_leave("its workers have ended", seconds, finished=True, unless_notice=unless_notice)
+                if unless_notice and (node := answer.get("run", {}).get("leaving_node")):
+                    self._rerun_round = self.round.number
+                    text = "run %s: the workers have ended after node %s was told to stop, so they will start again"
+                    log.warning(text, self.run, visible(node))
+                    return False
+                self.has_left = True
+                self._leave_sent.set()
+                return True
+            finally:
+                self.is_finishing = False
+
+    def leave(self, reason: str, seconds: float) -> None:
+        """Leaves the run, once."""
+        if self._finish_lock.acquire(timeout=seconds):  # The process must not end before another thread's call.
+            self._finish_lock.release()
         with self._changed:
             had_left, self.has_left = self.has_left, True
         if had_left:
-            self._leave_sent.wait(seconds)  # The process must not end before another thread's call.
+            self._leave_sent.wait(seconds)
             return
-        request = {"run": self.run, "node": self.name, "incarnation": self.incarnation, "reason": reason}
-        request.update(finished=finished, stopped_first=self.stopped_first)
-        if not finished:
-            self.stop()  # A join that is sent again would undo the leave.
         try:
-            self.call("Rendezvous/Leave", request, seconds, key=True)
+            self.stop()  # A join that is sent again would undo the leave.
+            self._send_leave(reason, seconds)
+        finally:
+            self._leave_sent.set()
+
+    def _send_leave(self, reason: str, seconds: float, **fields: bool) -> Message:
+        request = {"run": self.run, "node": self.name, "incarnation": self.incarnation, "reason": reason, **fields}
+        try:
+            return self.call("Rendezvous/Leave", {**request, "stopped_first": self.stopped_first}, seconds, key=True)
         except (NotFound, FailedPrecondition):  # The run no longer has this node.
             pass
         except RallypointError as error:
             log.warning("run %s: the cluster was not told that this node leaves: %s", self.run, error)
-        finally:
-            self._leave_sent.set()
+        return {}
 
     def leave_after_signal(self) -> None:
         self.leave("its agent was stopped or has exited", 3.0)

@@ -4,10 +4,11 @@ Torch tells a rendezvous handler nothing about workers. So the Supervisor wraps 
 
     _rendezvous         is repeated if the round ends while the agents exchange their ranks
     _start_workers      puts the new workers under the fence and the guard, and watches for the first failure
-    _monitor_workers    finds the first failure; hides those that another node caused, so that they cost no restart
+    _monitor_workers    finds the first failure; hides those that another node caused, so that they cost no restart;
+                        tells the cluster that this node has finished, or hides an exit that a signal has caused
     _stop_workers       kills frozen and stopped workers, which cannot react to SIGTERM
-    _shutdown           does the same; after a signal it leaves the round as soon as the workers have ended
-    _exit_barrier       tells the cluster that this node has finished before it waits for the others
+    _shutdown           does the same; after a signal it first lets the workers save, and leaves when they have ended
+    _exit_barrier       waits for the other nodes
 """
 
 from __future__ import annotations
@@ -29,12 +30,14 @@ from ._log_folders import LogFolders
 from ._membership import Membership, Round, log
 from ._processes import WorkerProcesses, descendants
 from ._round_setup import RoundSetup
+from ._saves import Saves
 from ._torch_versions import agent_api, rendezvous_api
 from ._worker import Worker
 
 Method = Callable[..., Any]
 _WRAPPED = ("_rendezvous", "_start_workers", "_monitor_workers", "_stop_workers", "_shutdown", "_exit_barrier")
 _SIGNAL_DELAY_SECONDS = 0.5  # A scheduler may signal the agent this much later than its workers.
+_FINISH_SECONDS = 300.0
 
 
 def is_signal(error: BaseException | None) -> bool:
@@ -42,13 +45,17 @@ def is_signal(error: BaseException | None) -> bool:
 
 
 class Supervisor:
-    def __init__(self, agent: Any, membership: Membership, setup: RoundSetup, diagnosis: Diagnosis | None) -> None:
+    def __init__(
+        self, agent: Any, membership: Membership, setup: RoundSetup, diagnosis: Diagnosis | None, saves: Saves
+    ) -> None:
         self.agent = agent
         self.final_failure: str | None = None  # set when the workers have failed and no restart is left
         self.next_round: Round | None = None  # was joined after a failure, before torch asked for it
         self.can_freeze = False  # All workers are processes of this machine.
-        self.hooks: list[WorkerHooks] = [LogFolders(membership), *([diagnosis] if diagnosis else [])]
-        self._membership, self._setup, self._diagnosis = membership, setup, diagnosis
+        self.hooks: list[WorkerHooks] = [LogFolders(membership), *([diagnosis] if diagnosis else []), saves]
+        self._membership, self._setup, self._diagnosis, self._saves = membership, setup, diagnosis, saves
+        self._workers: list[Worker] = []
+        self._must_rerun = False  # All workers have exited with 0, but their work is not finished.
         self._lock = threading.Lock()  # protects the next five fields
         self._processes = WorkerProcesses()
         self._is_stopping = False
@@ -125,6 +132,7 @@ class Supervisor:
         with self._lock:
             self._processes, self._is_stopping, self._failures = processes, False, failures
             self._failed_after_freeze, self._unfinished = False, len(ids)
+        self._workers, self._must_rerun = workers, False
         self._apply_fence()
         if self._diagnosis is not None:
             self._diagnosis.watch(workers)
@@ -149,12 +157,14 @@ class Supervisor:
 
     def _watch_worker(self, processes: WorkerProcesses, failures: Failures, worker: Worker) -> None:
         """Reports a failure at once. By the time torch polls, the workers of all nodes may have failed."""
+        round_number = self._membership.round.number
         try:
             end = os.waitid(os.P_PID, worker.pid, os.WEXITED | os.WNOWAIT)  # Torch collects the process.
         except OSError:  # Torch was faster.
             return
         assert end is not None
         exit_code = end.si_status if end.si_code == os.CLD_EXITED else -end.si_status
+        self._saves.note_exit(round_number, worker.rank, exit_code)
         if exit_code == 0:
             self._note_success(processes)
         if exit_code in (0, -signal.SIGTERM, -signal.SIGINT):  # The agent may be about to get the same signal.
@@ -173,13 +183,19 @@ class Supervisor:
         """Reports this node's success without waiting for torch, which polls only every 5 s in old versions."""
         time.sleep(_SIGNAL_DELAY_SECONDS)  # A worker that exits with 0 on SIGTERM has not finished its work.
         with self._lock:
-            if processes is not self._processes or self._is_stopping:
+            if processes is not self._processes or self._is_stopping or self._membership.stopped_first:
                 return
             self._unfinished -= 1
             if self._unfinished or self._setup.has_older_agents:
                 return
         if self._membership.end_cause is None and not self._membership.newcomers:
-            self._membership.leave("its workers have ended", 300.0, finished=True)
+            self._finish()
+
+    def _finish(self) -> bool:
+        """Call it when all workers have exited with 0. Returns False if they must run again."""
+        if self._saves.must_rerun():
+            return False
+        return self._setup.has_older_agents or self._membership.finish(_FINISH_SECONDS, self._saves.reruns)
 
     def _poll(self, original: Method, group: Any) -> Any:
         """Polls like torch, but a worker that has raised may end by itself before the others are stopped."""
@@ -209,7 +225,19 @@ class Supervisor:
         return api.RunResult(state=api.WorkerState.FAILED, failures={first.worker.rank: failure})
 
     def _monitor_workers(self, original: Method, group: Any) -> Any:
-        result, api, membership = self._poll(original, group), agent_api(), self._membership
+        api, membership = agent_api(), self._membership
+        if self._must_rerun:
+            return api.RunResult(state=api.WorkerState.HEALTHY)  # Torch restarts them when the round has ended.
+        ended = [worker.rank for worker in self._workers if not worker.is_alive()]
+        result = self._poll(original, group)
+        if result.state == api.WorkerState.SUCCEEDED:
+            ended = [worker.global_rank for worker in group.workers]
+        if result.state in (api.WorkerState.HEALTHY, api.WorkerState.SUCCEEDED):
+            for rank in ended:  # Torch may have collected them before _watch_worker saw their exit codes.
+                self._saves.note_exit(membership.round.number, rank, 0)
+        if result.state == api.WorkerState.SUCCEEDED and not self._finish():
+            self._must_rerun = True
+            return api.RunResult(state=api.WorkerState.HEALTHY)
         has_restarts = self.agent._remaining_restarts > 0
         if result.state == api.WorkerState.UNHEALTHY and not has_restarts:
             membership.leave("its workers are unhealthy", 30.0)
@@ -240,6 +268,8 @@ class Supervisor:
             self._is_stopping = True
             self._failures.close()
             self._processes.kill_frozen()
+        for hook in self.hooks:
+            hook.stopping()
         original(*arguments, **named)
         self._processes.stop_guard()
         for hook in self.hooks:
@@ -249,6 +279,8 @@ class Supervisor:
         error = sys.exc_info()[1]
         if error is not None and self._membership.end_cause is None:
             self._membership.stopped_first = True
+        if is_signal(error):
+            self._saves.give_notice(getattr(error, "sigval", signal.SIGINT))
         # The node keeps its seat meanwhile, because its workers may need the store for a last checkpoint.
         self._stop_workers(original, *arguments, **named)
         if is_signal(error):
@@ -262,7 +294,7 @@ class Supervisor:
         if self._setup.has_older_agents:
             original()  # They wait there.
         self.agent._in_exit_barrier = True  # Torch's health check then expects no sign of life from workers.
-        membership.leave("its workers have ended", max(seconds, 30.0), finished=True)
+        membership.finish(max(seconds, 30.0), unless_notice=False)
         if membership.wait_for_round_end(deadline - time.monotonic()) or not self._setup.serves_others:
             return
         log.warning("run %s: this node has finished; it serves MASTER_PORT until all others have", membership.run)

@@ -38,6 +38,8 @@ _OTHERS = {
     "warm_imports": "further modules that they import, with + between them; turns warm_restarts on",
     "diagnosis": "on (default): a thread in each worker tells the agent where it stands and what it has raised; off: workers get none",
     "suspect_after": "seconds without progress after which this agent asks for a verdict (default: 10, or stall_timeout if that is shorter)",
+    "save_timeout": "seconds in which all workers must reach the step of a planned save, and save (600)",
+    "restart_after_signal": "true (default): workers that exit with 0 after an agent got a signal, or after a planned save, start again; false: they have finished",
     "store": "shared (default): MASTER_ADDR and MASTER_PORT lead to rank 0's node; local: to each node's own agent",
     "node_address": "MASTER_ADDR if this node has rank 0 (default: --local_addr, or the address that reaches the cluster)",
     "master_port": "MASTER_PORT if this node has rank 0 (default: a free port)",
@@ -184,12 +186,16 @@ def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
                 raise InvalidArgument(f"--rdzv_conf: {key}={value!r} is not one of {', '.join(_CHOICES[key])}")
         elif key in ("master_port", "keep_alive_interval", "keep_alive_max_attempt"):
             others[key] = _whole_number(key, value, 65535)
-        elif key == "warm_restarts":
+        elif key in ("warm_restarts", "restart_after_signal"):
             others[key] = _switch(key, value)
         elif key == "warm_imports":
             others[key] = _module_names(key, value)
         elif key == "check_timeout":
             others[key] = _positive_seconds(key, value)
+        elif key == "save_timeout":
+            others[key] = _positive_seconds(key, value)
+            if others[key] > 24 * 3600:
+                raise InvalidArgument(f"--rdzv_conf: {key}={value!r} is more than a day")
         elif key in _OTHERS or key in _IGNORED:
             others[key] = value
         else:

@@ -10,6 +10,7 @@ from . import aio
 from ._forwarded import forwarded
 from ._job_info import FINAL, JobInfo
 from ._native import Message
+from ._save_point import POINT
 from ._waiting import iterate, run
 from .aio.jobs import worker_identity
 from .client import Client
@@ -140,6 +141,21 @@ class Job:
             run(block.__aenter__())
             stack.push(lambda *error: run(block.__aexit__(*error)))
             yield
+
+    def should_save(self) -> bool:
+        """Returns True on all workers at the same call if the job is about to move, or `rallypoint job save` asks.
+
+        Every worker calls it once per step. An ordinary call makes no request. After True, write the checkpoint
+        completely, and then call saved(). Otherwise the next call confirms the save, and a move discards that step.
+        """
+        return POINT.should_save()
+
+    def saved(self) -> None:
+        """Confirms the save that should_save() has asked for, and waits for all workers. After any other it does nothing.
+
+        If the job moves, this call does not return: the agent ends the worker.
+        """
+        POINT.saved()
 
     def configure(self, **settings: float) -> None:
         """Changes the run now. It takes min_nodes, max_nodes and the run's settings of --rdzv_conf."""

@@ -12,6 +12,7 @@ This module has the rendezvous handler and the entry points. The handler's parts
     _node_check      runs the user's check before each join; _node_facts finds the node's versions and devices
     _round_setup     opens the TCPStore ports and prepares the workers' environment
     _supervisor      follows the workers of torch's agent, and decides what their failures cost
+    _saves           agrees on planned saves, and announces signals; _save_links talks to the workers
     _failures        finds the worker that raised first
     _hangs           notices workers that stand still, and sends evidence from their probes
     _processes       freezes, continues and kills workers
@@ -37,6 +38,7 @@ from ._lighthouse import AgentLighthouse
 from ._membership import Membership, log
 from ._restarts import restart_hooks
 from ._round_setup import RoundSetup
+from ._saves import SAVE_SECONDS, Saves
 from ._supervisor import Supervisor, is_signal
 from ._torch_versions import agent_api, find_in_callers, rendezvous_api
 from ._torch_versions import dialect as _dialect
@@ -111,7 +113,9 @@ class RallypointRendezvousHandler:
         if agent is not None and self._supervisor is None:
             is_on = self._options.get("diagnosis", True)
             diagnosis = Diagnosis(self._membership, self._options.get("suspect_after")) if is_on else None
-            self._supervisor = Supervisor(agent, self._membership, self._setup, diagnosis)
+            reruns = self._options.get("restart_after_signal", True)
+            saves = Saves(self._membership, self._options.get("save_timeout", SAVE_SECONDS), reruns)
+            self._supervisor = Supervisor(agent, self._membership, self._setup, diagnosis, saves)
             self._supervisor.hooks += restart_hooks(agent, self._membership, self._options)
 
     def get_backend(self) -> str:
@@ -166,7 +170,8 @@ class RallypointRendezvousHandler:
     def num_nodes_waiting(self) -> int:
         """If the result is above 0, the agent stops its workers and calls next_rendezvous(). That costs no restart."""
         membership, supervisor = self._membership, self._supervisor
-        if membership.has_left:  # The workers have just finished, as torch will see at its next poll.
+        # The workers have just finished, as torch will see at its next poll.
+        if membership.is_finishing or membership.has_left:
             return 0
         if membership.end_cause is not None or (supervisor and supervisor.next_round):
             return max(membership.newcomers, 1)
@@ -206,7 +211,7 @@ class RallypointRendezvousHandler:
             rank, first = error.get_first_failure()
             failure = describe_exit(rank, first.exitcode, first.error_file, "failed")
         if failure is None and error is None:
-            membership.leave("its workers have ended", 30.0, finished=True)
+            membership.finish(30.0, unless_notice=False)
         elif is_signal(error):
             membership.leave_after_signal()
         else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import itertools
 import json
@@ -16,6 +17,7 @@ from .. import conf
 from .._job_info import JobInfo, converted
 from .._native import Message
 from .._reports import Reports, is_outage, log
+from .._save_point import POINT
 from .._waiting import run
 from ..errors import FailedPrecondition, InvalidArgument, NotFound, RallypointError
 from ..keys import decode, encode_value
@@ -188,6 +190,21 @@ class Job(Ready):
         finally:
             if os.getpid() == pid:
                 await self._delivery.send(_CHECKPOINT_END, lambda: self._end_checkpoint(timeout))
+
+    async def should_save(self) -> bool:
+        """Returns True on all workers at the same call if the job is about to move, or `rallypoint job save` asks.
+
+        Every worker calls it once per step. An ordinary call makes no request. After True, write the checkpoint
+        completely, and then call saved(). Otherwise the next call confirms the save, and a move discards that step.
+        """
+        return not POINT.count_if_ordinary() and await asyncio.to_thread(POINT.should_save)
+
+    async def saved(self) -> None:
+        """Confirms the save that should_save() has asked for, and waits for all workers. After any other it does nothing.
+
+        If the job moves, this call does not return: the agent ends the worker.
+        """
+        await asyncio.to_thread(POINT.saved)
 
     async def configure(self, **settings: float) -> None:
         """Changes the run now. It takes min_nodes, max_nodes and the run's settings of --rdzv_conf."""

@@ -1,0 +1,225 @@
+"""The agent's connections to the workers of one round that call should_save(). _save_point.py has the messages."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import enum
+import os
+import secrets
+import selectors
+import signal
+import socket
+import struct
+import threading
+from collections.abc import Iterable
+
+from ._processes import descendants
+from ._save_point import MESSAGE_BYTES_MAX
+
+_STRANGERS_MAX = 256  # connections that have not said hello; the oldest is closed beyond that
+
+
+class _State(enum.Enum):
+    FREE = enum.auto()
+    HELD = enum.auto()
+    DUE = enum.auto()  # It knows the call at which it must save.
+    SAVING = enum.auto()
+    SAVED = enum.auto()
+
+
+@dataclasses.dataclass
+class _Link:
+    connection: socket.socket
+    pid: int
+    rank: int | None = None  # None until its hello
+    state: _State = _State.FREE
+    offer: tuple[int, int] = (0, 0)  # the number of a save, and the worker's calls
+
+    def send(self, message: str) -> None:
+        with contextlib.suppress(OSError):  # The worker has ended.
+            self.connection.send(message.encode(), socket.MSG_NOSIGNAL)
+
+
+class Refusal(Exception):
+    """Says why this node's workers cannot save."""
+
+
+class SaveLinks:
+    """Thread-safe. Only one save at a time may use hold(), release(), wait_until_saved() and resume()."""
+
+    def __init__(self, ranks: Iterable[int]) -> None:
+        """Raises OSError if there is no socket."""
+        self._ranks = set(ranks)
+        name, self._secret = "rallypoint-" + secrets.token_hex(8), secrets.token_hex(16)
+        self.address = f"{name}:{self._secret}"
+        self._changed = threading.Condition()  # protects all fields below
+        self._links: list[_Link] = []  # the open ones
+        self._held: list[_Link] = []  # those that take part in the present save
+        self._exit_codes: dict[int, int] = {}  # by rank
+        self._exited_after_save: set[int | None] = set()  # ranks that have exited with 0 in place of confirming
+        self._is_closed = False
+        self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._listener.bind("\0" + name)
+        self._listener.listen(socket.SOMAXCONN)
+        self._listener.setblocking(False)
+        self._selector = selectors.DefaultSelector()
+        self._selector.register(self._listener, selectors.EVENT_READ)
+        threading.Thread(target=self._serve, name="rallypoint-saves", daemon=True).start()
+
+    # ---- connections ----
+
+    def _serve(self) -> None:
+        while not self._is_closed:
+            self._selector.select()
+            with self._changed:
+                self._read_all()
+        with self._changed:
+            for connection in [self._listener, *(link.connection for link in self._links)]:
+                connection.close()
+            self._selector.close()
+
+    def _read_all(self) -> None:
+        """Others call this too before they decide, so that they know all that the workers have sent."""
+        if self._is_closed:
+            return
+        self._accept()
+        for link in list(self._links):
+            try:
+                while self._take(link, link.connection.recv(MESSAGE_BYTES_MAX).decode().split()):
+                    pass
+            except BlockingIOError:
+                continue
+            except (OSError, ValueError):
+                pass
+            self._drop(link)
+        self._changed.notify_all()
+
+    def _accept(self) -> None:
+        while True:
+            try:
+                connection = self._listener.accept()[0]
+            except BlockingIOError:
+                return
+            except OSError:  # No descriptor is left. The pause keeps the thread from spinning.
+                self._changed.wait(0.1)
+                return
+            connection.setblocking(False)
+            credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
+            self._links.append(_Link(connection, struct.unpack("3i", credentials)[0]))
+            self._selector.register(connection, selectors.EVENT_READ)
+            strangers = [link for link in self._links if link.rank is None]
+            if len(strangers) > len(self._ranks) + _STRANGERS_MAX:
+                self._drop(strangers[0])
+
+    def _drop(self, link: _Link) -> None:
+        self._links.remove(link)
+        self._selector.unregister(link.connection)
+        link.connection.close()
+
+    def _take(self, link: _Link, words: list[str]) -> bool:
+        """Returns False if the link must be closed. Raises ValueError for a malformed message."""
+        if link.rank is None:
+            _, secret, rank = words
+            if not secrets.compare_digest(secret.encode(), self._secret.encode()):
+                return False
+            link.rank = int(rank)
+        elif words[:1] == ["calls"]:
+            _, number, calls = words
+            link.offer = int(number), int(calls)
+        elif words in (["saving"], ["saved"]):
+            link.state = _State[words[0].upper()]
+        return bool(words)
+
+    def note_exit(self, rank: int, exit_code: int) -> None:
+        with self._changed:
+            self._read_all()
+            is_saving = any(link.rank == rank and link.state == _State.SAVING for link in self._held)
+            if self._exit_codes.setdefault(rank, exit_code) == 0 and is_saving:
+                self._exited_after_save.add(rank)
+            self._changed.notify_all()
+
+    def end_waiting_workers(self) -> None:
+        """Ends the workers that wait for this agent. Their signal handlers must not run, because a handler may
+        communicate with ranks that are gone, or write a checkpoint over the one that has just been saved.
+        """
+        with self._changed:
+            self._read_all()
+            for link in self._links:
+                if link.state in (_State.HELD, _State.SAVED) and link.pid > 0:
+                    for pid in descendants(link.pid):
+                        with contextlib.suppress(OSError):
+                            os.kill(pid, signal.SIGKILL if pid == link.pid else signal.SIGTERM)
+            self._ranks = set()
+
+    def close(self) -> None:
+        with self._changed:
+            if not self._is_closed:
+                self._is_closed = True
+                self._listener.shutdown(socket.SHUT_RDWR)  # This wakes the thread.
+                self._changed.notify_all()
+
+    # ---- one save ----
+
+    def check(self) -> None:
+        """Raises Refusal unless exactly one process of each worker calls should_save()."""
+        with self._changed:
+            self._read_all()
+            if self._is_closed or not self._ranks:
+                raise Refusal("the workers are being stopped")
+            known = [link.rank for link in self._links]
+            for rank in sorted(self._ranks):
+                if rank in self._exit_codes:
+                    raise Refusal(f"rank {rank} has ended")
+                if rank not in known:
+                    raise Refusal(f"rank {rank} has not called job.should_save()")
+                if known.count(rank) > 1:
+                    raise Refusal(f"several processes of rank {rank} call job.should_save()")
+
+    def hold(self, number: int, seconds: float) -> int:
+        """Keeps the workers from further calls, and returns their highest count. release() must follow in any case."""
+        with self._changed:
+            self._held = []
+            self.check()
+            self._held = [link for link in self._links if link.rank in self._ranks]
+            for link in self._held:
+                link.state = _State.HELD
+                link.send(f"hold {number}")
+
+            def late() -> list[_Link]:
+                return [link for link in self._held if link.offer[0] != number]
+
+            self._changed.wait_for(lambda: self._is_closed or all(link not in self._links for link in late()), seconds)
+            if silent := late():
+                raise Refusal(f"rank {silent[0].rank} did not answer; it has ended, is stopped or keeps the GIL")
+            return max(link.offer[1] for link in self._held)
+
+    def release(self, call: int) -> None:
+        """With 0, no save is due."""
+        with self._changed:
+            for link in self._held:
+                link.state = _State.DUE if call else _State.FREE
+                link.send(f"release {call}")
+
+    def has_exit_after_save(self) -> bool:
+        with self._changed:
+            return bool(self._exited_after_save)
+
+    def wait_until_saved(self) -> bool:
+        """Returns False if a worker has ended without saving, or if the round is over."""
+
+        def has_saved(link: _Link) -> bool:
+            return link.state == _State.SAVED or link.rank in self._exited_after_save
+
+        with self._changed:
+            self._changed.wait_for(
+                lambda: self._is_closed or all(has_saved(link) or link.rank in self._exit_codes for link in self._held)
+            )
+            return not self._is_closed and all(map(has_saved, self._held))
+
+    def resume(self) -> None:
+        with self._changed:
+            for link in self._held:
+                if link.state == _State.SAVED:
+                    link.state = _State.FREE
+                    link.send("continue")

@@ -1,0 +1,160 @@
+"""The worker's side of planned saves. It counts the calls of should_save(), and a thread answers the agent (_saves.py).
+
+    agent                      worker
+                       <--     hello SECRET RANK     at the first call
+    hold NUMBER        -->                           No further call returns.
+                       <--     calls NUMBER COUNT
+    release CALL       -->                           0 means that the save was called off.
+                       <--     saving                That call returns True.
+                       <--     saved                 The worker waits. If the job moves, the agent ends it here.
+    continue           -->
+
+The thread answers, because the training thread may wait in a collective for a rank that is held already.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import signal
+import socket
+import sys
+import threading
+
+from .errors import Unavailable
+
+VARIABLE = "RALLYPOINT_SAVES"  # the agent's abstract socket and a secret, with a colon between them
+MESSAGE_BYTES_MAX = 256
+_NEVER = sys.maxsize
+
+log = logging.getLogger("rallypoint")
+
+
+class SavePoint:
+    """One thread of the script may use it at a time."""
+
+    def __init__(self) -> None:
+        self._link: socket.socket | None = None
+        self._reset()
+        os.register_at_fork(after_in_child=self._reset)
+
+    def _reset(self) -> None:
+        if self._link is not None:
+            self._link.close()
+        self._link, self._has_tried = None, False
+        self._lock = threading.Lock()  # protects the next two fields; the thread has it during an agreement
+        self._calls = 0
+        self._special_call = 1  # From this call on there is more to do than to count.
+        self._is_saving = self._is_cut_off = False
+        self._may_continue = threading.Event()
+
+    def should_save(self) -> bool:
+        with self._lock:
+            self._calls += 1
+            if self._calls < self._special_call:
+                return False
+        return self._make_special_call()
+
+    def count_if_ordinary(self) -> bool:
+        """Makes a call of should_save() if that returns False without waiting. Returns whether it has."""
+        if not self._lock.acquire(blocking=False):
+            return False
+        is_ordinary = self._calls + 1 < self._special_call
+        self._calls += is_ordinary
+        self._lock.release()
+        return is_ordinary
+
+    def connect(self) -> None:
+        """Tells the agent that this worker will call should_save(). The first call does that by itself."""
+        if self._has_tried:
+            return
+        self._has_tried, self._special_call = True, _NEVER
+        name, _, secret = os.environ.get(VARIABLE, "").partition(":")
+        if not name:
+            return
+        link = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        try:
+            link.settimeout(None)
+            link.connect("\0" + name)
+            link.send(f"hello {secret} {os.environ.get('RANK')}".encode())
+        except OSError as error:
+            link.close()
+            log.warning("should_save() is always False, because this worker cannot reach its agent: %s", error)
+            return
+        self._link = link
+        # The thread inherits this mask, so the script's signals keep going to its own threads.
+        mask = signal.pthread_sigmask(signal.SIG_SETMASK, signal.valid_signals())
+        try:
+            threading.Thread(target=self._answer, args=(link,), name="rallypoint-saves", daemon=True).start()
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def saved(self) -> None:
+        if not self._is_saving:
+            return
+        self._is_saving = False
+        for stream in (sys.stdout, sys.stderr):
+            with contextlib.suppress(AttributeError, OSError, ValueError):
+                stream.flush()
+        self._send("saved")
+        self._may_continue.wait()
+        self._may_continue.clear()
+        self._check_agent()
+
+    def _make_special_call(self) -> bool:
+        self._check_agent()
+        if not self._has_tried:
+            self.connect()
+            return False
+        if self._is_saving:
+            self.saved()
+            return False
+        self._is_saving = True
+        self._send("saving")
+        return True
+
+    def _check_agent(self) -> None:
+        if self._is_cut_off:
+            raise Unavailable("this worker's agent has ended during a planned save, so the round is over")
+
+    def _send(self, message: str) -> None:
+        assert self._link is not None
+        with contextlib.suppress(OSError):  # The thread notices that the agent has ended.
+            self._link.send(message.encode(), socket.MSG_NOSIGNAL)
+
+    @staticmethod
+    def _receive(link: socket.socket) -> str:
+        """Returns the last word of the agent's next message."""
+        message = link.recv(MESSAGE_BYTES_MAX)
+        if not message:
+            raise ConnectionResetError
+        return message.decode().rpartition(" ")[2]
+
+    def _receive_or_cut_off(self, link: socket.socket) -> str:
+        try:
+            return self._receive(link)
+        except OSError:
+            self._is_cut_off, self._special_call = True, 0
+            raise
+
+    def _answer(self, link: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                self._take_part(link, self._receive(link))
+        self._may_continue.set()
+
+    def _take_part(self, link: socket.socket, number: str) -> None:
+        with self._lock:
+            self._send(f"calls {number} {self._calls}")
+            # No time limit may end this wait, because other ranks may have heard that they must save.
+            due = int(self._receive_or_cut_off(link))
+            self._special_call = due or _NEVER
+        if not due:
+            return
+        self._receive_or_cut_off(link)
+        self._special_call = _NEVER
+        self._may_continue.set()
+
+
+POINT = SavePoint()
