@@ -23,7 +23,8 @@ namespace {
 
 constexpr std::string_view kJoin = "/rallypoint.v1.Rendezvous/Join", kWatch = "/rallypoint.v1.Rendezvous/Watch", kFail = "/rallypoint.v1.Rendezvous/Fail",
                            kStore = "/rallypoint.v1.Store/Call", kStatus = "/etcdserverpb.Maintenance/Status";
-enum Tag : uint64_t { kJoined = 1, kNews, kFailed, kSet, kGot, kChecked, kAsked };
+constexpr std::string_view kSave = "/rallypoint.v1.Rendezvous/Save", kAgree = "/rallypoint.v1.Rendezvous/Agree", kConfirm = "/rallypoint.v1.Rendezvous/Confirm";
+enum Tag : uint64_t { kJoined = 1, kNews, kFailed, kSet, kGot, kChecked, kAsked, kAgreed, kConfirmed };
 
 struct Options {
   std::vector<uint16_t> ports;
@@ -164,6 +165,25 @@ class Load {
     std::fflush(stdout);
   }
 
+  /// From the request for a save until every node knows the agreed call, and from the first confirmation to the last answer.
+  void save() {
+    quiet(1);
+    agreed_ = confirmed_ = 0;
+    uint64_t requests = nodes_.requests();
+    Span agreeing(options_);
+    v1::SaveRequest request;
+    request.set_run(options_.run);
+    nodes_.call(0, kSave, request, kSet);
+    until("the agreement", [&] { return agreed_ == options_.nodes; });
+    report("agree", agreeing, nodes_.requests() - requests, [] {});
+    quiet(1);
+    requests = nodes_.requests();
+    Span confirming(options_);
+    for (size_t i = 0; i < options_.nodes; ++i) nodes_.call(i, kConfirm, about_save<v1::ConfirmRequest>(i), kConfirmed);
+    until("the confirmations", [&] { return confirmed_ == options_.nodes; });
+    report("confirm", confirming, nodes_.requests() - requests, [] {});
+  }
+
   void death() {
     quiet(1);
     told_ = 0;
@@ -238,6 +258,7 @@ class Load {
     config->set_min_nodes(static_cast<uint32_t>(min_nodes_ != 0 ? min_nodes_ : options_.nodes));
     config->set_reconnect_ms(options_.reconnect_ms);
     request.set_after_round(after);
+    request.set_agrees_on_saves(true);
     nodes_.call(i, kJoin, request, kJoined);
   }
   void watch(size_t i) {
@@ -248,6 +269,25 @@ class Load {
     request.set_node(name(i));
     request.set_incarnation(i + 1);
     nodes_.call(i, kWatch, request, kNews);
+  }
+  template <class Request>
+  Request about_save(size_t i) const {
+    Request request;
+    request.set_run(options_.run);
+    request.set_node(name(i));
+    request.set_round(seats_[i].round);
+    request.set_save(save_);
+    return request;
+  }
+  /// Like a real agent, the node also renews its watch.
+  void offer(size_t i, const v1::WatchResponse& news) {
+    save_ = news.save();
+    seats_[i].serial = news.serial();
+    watch(i);
+    auto request = about_save<v1::AgreeRequest>(i);
+    request.set_calls(100 + i % 2);
+    request.set_save_ms(600'000);
+    nodes_.call(i, kAgree, request, kAgreed);
   }
   void watch_all() {
     for (size_t i = 0; i < options_.nodes; ++i) watch(i);
@@ -276,6 +316,7 @@ class Load {
       }
       case kNews: {
         const auto response = parse(v1::WatchResponse());
+        if (response.save() != 0) return offer(node, response);
         RALLY_CHECK(response.broken(), "news of another kind for node", node);
         ++told_;
         if (rejoin_) join(node, seats_[node].round);
@@ -293,6 +334,11 @@ class Load {
         }
         return nodes_.call(node, kStore, set, kSet);
       }
+      case kAgreed:
+        RALLY_CHECK(parse(v1::AgreeResponse()).call() == 102, "another call for node", node);
+        ++agreed_;
+        return;
+      case kConfirmed: ++confirmed_; return;
       case kChecked: ++checked_; return;
       case kAsked: raft_index_ = parse(etcdserverpb::StatusResponse()).raftindex(); return;
       case kSet:
@@ -344,7 +390,8 @@ class Load {
   std::vector<Seat> seats_;
   size_t min_nodes_ = 0;  ///< 0 = as many as there are nodes
   bool rejoin_ = false;
-  size_t joined_ = 0, told_ = 0, got_ = 0;
+  size_t joined_ = 0, told_ = 0, got_ = 0, agreed_ = 0, confirmed_ = 0;
+  uint32_t save_ = 0;
   uint64_t pings_ = 0, checked_ = 0, raft_index_ = 0, failures_ = 0;
 };
 
@@ -357,7 +404,7 @@ int main(int argc, char** argv) {
   std::vector<std::string> works;
   std::string dialect = "strict";
   CLI::App app("Simulated nodes for tests/bench/rendezvous_table.py");
-  app.add_option("works", works, "rounds, then any of steady, exchange, monitor, death, failover; or memory, tcpstore, tcpmonitor; or agents, until stdin ends")->required();
+  app.add_option("works", works, "rounds, then any of steady, exchange, monitor, save, death, failover; or memory, tcpstore, tcpmonitor; or agents, until stdin ends")->required();
   app.add_option("--ports", options.ports, "of the members, on loopback; node i talks to the i-th, round and round")->delimiter(',')->required();
   app.add_option("--pids", options.pids, "of the servers, whose CPU time and memory count")->delimiter(',');
   app.add_option("--nodes", options.nodes);
@@ -392,6 +439,7 @@ int main(int argc, char** argv) {
     else if (work == "steady") load.steady();
     else if (work == "exchange") load.exchange();
     else if (work == "monitor") load.monitor();
+    else if (work == "save") load.save();
     else if (work == "death") load.death();
     else if (work == "failover") load.failover();
     else if (work == "memory") load.memory();

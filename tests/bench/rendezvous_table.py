@@ -7,7 +7,7 @@
 Each simulated node has a connection of its own (tests/bench/rendezvous_bench.cc), to the members in turn. `rounds`: all
 join at once, until the last has its rank; then one reports a failed worker, all are told and join again: the restart
 storm. With the largest number of nodes follow: nothing at all for some seconds (what the servers need while everybody is
-just there), an exchange of ranks over the worker store, and the death of one node. `monitor`: as many ranks check one key
+just there), an exchange of ranks over the worker store, a planned save, and the death of one node. `monitor`: as many ranks check one key
 every second, as NCCL's monitors do: over the TCPStore ports of their machines' agents, eight ranks each, as the torchrun
 plug-in has it; and, for comparison, each by a call of its own to a member. `memory`: what the three members grow by for each
 agent that waits. `tcpstore`: what gloo asks of a store for a group of 256 ranks, from torch's own server, from ours, and
@@ -59,7 +59,7 @@ def rounds(options):
     for nodes in options.nodes:
         works = ["rounds"]
         if nodes == max(options.nodes):
-            works += [work for work in ("steady", "exchange", "monitor", "death") if work in options.parts]
+            works += [work for work in ("steady", "exchange", "monitor", "save", "death") if work in options.parts]
         for _ in range(options.repeat):
             with Cluster(3, binary=options.binary) as cluster:
                 rows += load_cluster(options, cluster, works, "--nodes", nodes, "--seconds", options.seconds)
@@ -132,6 +132,8 @@ def print_table(rows):
             print(f"{row['nodes']:,} ranks on {row['machines']:,} machines check one key a second: {row['cpu_percent']:.1f} % of one core ({row['per_second']:,.0f}/s)")
         elif row["work"] == "monitor":
             print(f"the same by calls to the members: {row['cpu_percent']:.1f} % of one core ({row['per_second']:,.0f}/s, {row['entries']} log entries)")
+        elif row["work"] in ("agree", "confirm"):
+            print(f"{row['nodes']:,} nodes {row['work']} a save: {row['seconds']:.2f} s, servers {row['cpu']:.2f} s of CPU, load {row['client_cpu']:.2f} s")
         elif row["work"] == "death":
             print(f"notice of a death to {row['nodes'] - 1:,} agents: {row['last'] - row['reconnect']:.3f} s after its detection, "
                   f"which is {row['reconnect']} s (reconnect_ms) after its connection broke; the first after {row['first'] - row['reconnect']:.3f} s")
@@ -148,7 +150,7 @@ def print_stores(results):
 
 
 def main():
-    parts = ("rounds", "steady", "exchange", "monitor", "death", "memory", "tcpstore")
+    parts = ("rounds", "steady", "exchange", "monitor", "save", "death", "memory", "tcpstore")
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", default="128,1000,2000,5000,10000")
     parser.add_argument("--parts", default=",".join(parts), help=f"comma-separated: {', '.join(parts)}")

@@ -1,6 +1,7 @@
 // An agent as a process, for tests/process: it joins a run through the client library, says what it is told as JSON lines on
 // stdout, and serves the TCPStore protocol on a loopback port for its attempt. Lines on stdin are orders:
-//   join | leave | finish | fail REASON | promise MILLISECONDS | close | reopen | quit
+//   join | leave | finish | fail REASON | promise MILLISECONDS | close | reopen | notice | quit
+// With --workers, threads count steps, and say at which call they save.
 #include <sys/prctl.h>
 #include <unistd.h>
 
@@ -11,7 +12,9 @@
 #include <csignal>
 #include <cstdio>
 #include <iostream>
+#include <thread>
 
+#include "client/planned_saves.h"
 #include "client/rendezvous_client.h"
 #include "client/tcpstore_proxy.h"
 
@@ -34,9 +37,9 @@ void say(const std::string& line) {
 
 class Agent {
  public:
-  Agent(boost::asio::io_context& loop, ChannelOptions options, RendezvousClient::Settings settings, bool again)
+  Agent(boost::asio::io_context& loop, ChannelOptions options, RendezvousClient::Settings settings, bool again, int workers)
       : loop_(loop), channel_(loop, RendezvousClient::options_for(std::move(options))),
-        client_(channel_, settings, [this](const News& news) { told(news); }), again_(again), input_(loop, ::dup(0)) {
+        client_(channel_, settings, [this](const News& news) { told(news); }), saves_(channel_, client_), workers_(workers), again_(again), input_(loop, ::dup(0)) {
     TcpStoreProxy::Settings store;
     store.run = settings.run;
     store.on_refused = [](const std::string& why) { say(R"({"what": "refused_connection", "text": )" + quoted(why) + "}"); };
@@ -50,7 +53,8 @@ class Agent {
 
  private:
   void told(const News& news) {
-    static const char* const kNames[] = {"joined", "refused", "newcomers", "broken", "closed", "lost", "suspended", "resumed"};
+    static const char* const kNames[] = {"joined", "refused", "newcomers", "broken", "closed", "lost", "suspended", "resumed", "save"};
+    saves_.take(news);
     std::string line = std::string(R"({"what": ")") + kNames[static_cast<size_t>(news.what)] + R"(", "text": )" + quoted(news.text) + R"(, "culprit": )" + quoted(news.culprit) +
                        R"(, "by_server": )" + (news.by_server ? "true" : "false") + R"(, "count": )" + std::to_string(news.count);
     if (news.what == News::What::kJoined) {
@@ -58,12 +62,23 @@ class Agent {
       line += R"(, "round": )" + std::to_string(round.round().number()) + R"(, "attempt": )" + std::to_string(round.round().attempt()) + R"(, "rank": )" +
               std::to_string(round.seat().group_rank()) + R"(, "nodes": )" + std::to_string(round.round().nodes());
       proxy_->begin(round.round().attempt());
+      for (int i = 0; i < workers_; ++i) std::thread(work, saves_.add_worker(), i).detach();
     }
     say(line + "}");
     const bool over = news.what == News::What::kBroken || news.what == News::What::kLost || news.what == News::What::kClosed;
     if (over) proxy_->end();
     const bool grows = news.what == News::What::kNewcomers && news.count != 0 && !news.deferred;
     if (again_ && (news.what == News::What::kBroken || news.what == News::What::kLost || grows)) client_.join();
+  }
+  /// Workers make steps at different speeds, and every second one leaves the confirmation to its next call.
+  static void work(const std::shared_ptr<SavePoint>& point, int number) {
+    for (uint64_t call = 1; !point->is_over(); ++call) {
+      std::this_thread::sleep_for(std::chrono::microseconds(2000 + 200 * number));
+      if (!point->should_save()) continue;
+      say(R"({"what": "saved", "call": )" + std::to_string(call) + "}");
+      if (number % 2 == 0) point->saved();
+    }
+    say(R"({"what": "worker_ended"})");
   }
   void read() {
     boost::asio::async_read_until(input_, buffer_, '\n', [this](boost::system::error_code error, size_t) {
@@ -87,14 +102,17 @@ class Agent {
     else if (order == "promise") client_.promise(Duration::millis(std::stoll(rest)), "a checkpoint", done);
     else if (order == "close") client_.close(rest, true, done);
     else if (order == "reopen") client_.reopen(done);
+    else if (order == "notice") saves_.give_notice([this, done] { client_.leave("it was told to stop", false, done); }), again_ = false;
     else if (order == "quit") loop_.stop();
   }
 
   boost::asio::io_context& loop_;
   Channel channel_;
   RendezvousClient client_;
+  NodeSaves saves_;
+  const int workers_;
   std::unique_ptr<TcpStoreProxy> proxy_;
-  const bool again_;
+  bool again_;
   boost::asio::posix::stream_descriptor input_;
   boost::asio::streambuf buffer_;
 };
@@ -112,6 +130,7 @@ int main(int argc, char** argv) {
   std::string name;
   uint32_t min_nodes = 1, max_nodes = 1;
   int64_t last_call = 500;
+  int workers = 0;
   bool again = true, on_lost_continue = false;
   CLI::App app("An agent of a run");
   app.add_option("--endpoints", options.endpoints)->delimiter(',')->required();
@@ -120,6 +139,7 @@ int main(int argc, char** argv) {
   app.add_option("--min", min_nodes);
   app.add_option("--max", max_nodes);
   app.add_option("--last-call-ms", last_call);
+  app.add_option("--workers", workers, "threads that call should_save()");
   app.add_flag("--again,!--once", again, "joins again by itself when its round is over");
   app.add_flag("--on-lost-continue", on_lost_continue);
   app.add_flag("--resumable", settings.resumable, "is suspended at the fence, not lost");
@@ -132,8 +152,9 @@ int main(int argc, char** argv) {
   settings.config.set_min_nodes(min_nodes);
   settings.config.set_max_nodes(max_nodes);
   settings.config.set_last_call_ms(last_call);
+  settings.agrees_on_saves = workers != 0;
   settings.fenced = !on_lost_continue;
   boost::asio::io_context loop{1};
-  Agent agent(loop, options, settings, again);
+  Agent agent(loop, options, settings, again, workers);
   loop.run();
 }

@@ -37,6 +37,8 @@ std::string make(Choose& choose) {
   if (const auto* field = type->FindFieldByName("job_key"); field != nullptr && choose.often()) reflection->ClearField(&request, field);
   for (const char* round : {"after_round", "round"})
     if (const auto* field = type->FindFieldByName(round); field != nullptr) reflection->SetUInt64(&request, field, choose.below(6));
+  if (const auto* field = type->FindFieldByName("save"); field != nullptr) reflection->SetUInt32(&request, field, 1 + static_cast<uint32_t>(choose.below(2)));
+  if (const auto* field = type->FindFieldByName("agrees_on_saves"); field != nullptr) reflection->SetBool(&request, field, choose.often());
   if (const auto* field = type->FindFieldByName("config"); field != nullptr && choose.often()) {
     auto* config = static_cast<v1::RunConfig*>(reflection->MutableMessage(&request, field));
     config->Clear();
@@ -52,7 +54,7 @@ std::string make(Choose& choose) {
 }
 
 std::pair<Kind, std::string> next(Choose& choose, uint64_t term) {
-  switch (choose.below(14)) {
+  switch (choose.below(22)) {
     case 0: return {Kind::kLeave, make<v1::LeaveRequest>(choose)};
     case 1: return {Kind::kClose, make<v1::CloseRequest>(choose)};
     case 2: case 3: return {Kind::kReopen, make<v1::ReopenRequest>(choose)};
@@ -62,6 +64,21 @@ std::pair<Kind, std::string> next(Choose& choose, uint64_t term) {
     case 7: return {Kind::kHealth, make<v1::HealthRequest>(choose)};
     case 8: return {Kind::kWatch, make<v1::WatchRequest>(choose)};
     case 9: return {Kind::kDescribe, make<v1::DescribeRequest>(choose)};
+    case 14: return {Kind::kNotice, make<v1::NoticeRequest>(choose)};
+    case 15: return {Kind::kSave, make<v1::SaveRequest>(choose)};
+    case 16: case 17: {
+      v1::AgreeRequest agree;
+      agree.ParseFromString(make<v1::AgreeRequest>(choose));
+      if (choose.often()) agree.clear_refusal(), agree.set_calls(choose.byte()), agree.set_save_ms(5000);
+      return {Kind::kAgree, agree.SerializeAsString()};
+    }
+    case 18: return {Kind::kConfirm, make<v1::ConfirmRequest>(choose)};
+    case 19: {
+      v1::SetDrainRequest drain;
+      drain.set_drained(choose.below(2) == 0);
+      drain.add_nodes(std::string(kNodes[choose.below(std::size(kNodes))]));
+      return {Kind::kSetDrain, drain.SerializeAsString()};
+    }
     case 10: {
       v1::Lost lost;
       lost.ParseFromString(make<v1::Lost>(choose));
@@ -111,7 +128,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     RALLY_CHECK(book->load(engine).is_ok(), "an empty state is refused, size", size);
   }
   if (size > 1 && data[0] == 0) {
-    take(one, static_cast<Kind>(100 + data[1] % 12), std::string(reinterpret_cast<const char*>(data), size).substr(2), moment);
+    take(one, static_cast<Kind>(100 + data[1] % 19), std::string(reinterpret_cast<const char*>(data), size).substr(2), moment);
     return 0;
   }
   Choose choose(data, size);

@@ -10,6 +10,7 @@
 #include <set>
 
 #include "raft/base/random.h"
+#include "rendezvous/dispatch.h"
 #include "tests/support/scenes.h"
 
 namespace rallypoint::server {
@@ -108,7 +109,8 @@ class EveryRequest : public testing::TestWithParam<ClusterVersion> {
 
 TEST_P(EveryRequest, LeavesAMemberThatRunsAndAStateThatLoads) {
   name_request_at_crash();
-  for (const Scene& scene : scenes()) try_scene(scene);
+  for (const Scene& scene : scenes())
+    if (scene.since <= GetParam()) try_scene(scene);
   std::printf("%zu requests, and %zu states were loaded\n", sent_, reloaded_);
 
   // Otherwise the test could pass without reaching anything.
@@ -118,9 +120,12 @@ TEST_P(EveryRequest, LeavesAMemberThatRunsAndAStateThatLoads) {
     for (int i = 1; i < type->value_count(); ++i)
       EXPECT_THAT(states_, testing::Contains(type->value(i)->name()));
   // These need a doctor, or a learner that answers.
-  const std::set<std::string_view> always_refused = {
+  std::set<std::string_view> always_refused = {
       "/rallypoint.v1.Doctor/Examine", "/rallypoint.v1.Inspect/Cluster",
       "/etcdserverpb.Cluster/MemberPromote", "/etcdserverpb.Cluster/MemberRemove"};
+  rendezvous::for_each_method([&]<class Row>(Row) {
+    if (Row::kRow.since > GetParam()) always_refused.insert(Row::kRow.path);
+  });
   for (const auto& method : member_.table().methods())
     EXPECT_TRUE(accepted_.contains(method->path) || always_refused.contains(method->path)) << method->path;
 }

@@ -22,6 +22,7 @@ struct Scene {
   /// The methods whose requests depend most on this state have one of these in their paths.
   std::vector<std::string> subjects;
   Steps steps;
+  ClusterVersion since = ClusterVersion::k1;  ///< An older cluster has no such state.
 };
 
 inline Scene::Steps operator+(Scene::Steps first, const Scene::Steps& second) {
@@ -44,8 +45,11 @@ inline const std::vector<Scene>& scenes() {
                         {"Jobs/Report", "worker {rank: 1 node: 'b' step: 1}"},
                         {"Jobs/Barrier", "party: '1'"}};
     const Steps queued = Steps{{"Jobs/Submit"}} + work;
-    const Steps running = inputs + Steps{{"/Join"}, {"/Join", "node {name: 'b'}"}} + work;
+    const Steps joins = {{"/Join", "agrees_on_saves: true"},
+                         {"/Join", "node {name: 'b'} agrees_on_saves: true"}};
+    const Steps running = inputs + joins + work;
     const Steps broken = running + Steps{{"/Fail", "node: 'b' failure {rank: 1 has_exception: true}"}};
+    const Steps saving = running + Steps{{"/Save"}, {"/Agree"}, {"/Agree", "node: 'b'"}};
     const Steps succeeded =
         running + Steps{{"/Leave", "finished: true"}, {"/Leave", "node: 'b' finished: true"}};
     const Steps keys = {{"/LeaseGrant"}, {"/Campaign"}, {"/Put"}, {"/Put"}, {"/Put", "key: 'd'"}};
@@ -72,6 +76,13 @@ inline const std::vector<Scene>& scenes() {
          {{"/Join", "config {min_nodes: 1}", second},
           {"/Join", "node {name: 'b'} after_round: 0 config {min_nodes: 1}", second}}},
         {"a checkpoint", runs, running + Steps{{"Jobs/Move", "to: JOB_CHECKPOINTING"}}},
+        {"an agreement lacks one offer", runs, running + Steps{{"/Save"}, {"/Agree", "node: 'b'"}},
+         ClusterVersion::k6},
+        {"a move lacks one confirmation",
+         {".Rendezvous/", ".Jobs/", ".Drains/"},
+         saving + Steps{{"/Notice", "node: 'b'"}, {"/Confirm", "node: 'b'"}},
+         ClusterVersion::k6},
+        {"a drained node", {".Rendezvous/", ".Drains/"}, running + Steps{{"Drains/Set"}}, ClusterVersion::k6},
         {"an inquiry", runs, running + Steps{{"Jobs/Evidence"}}},
         {"a suspected hang", jobs,
          running + Steps{{"Jobs/Report", "", Duration::seconds(11)},
@@ -112,9 +123,10 @@ inline const std::vector<Scene>& scenes() {
   return all;
 }
 
-/// Founds a cluster, and brings it into the state of the scene.
+/// Founds a cluster, and brings it into the state of the scene if its version has that.
 inline void play(const Scene& scene, ClusterVersion version, MemberInMemory& member) {
   member.found(version);
+  if (version < scene.since) return;
   for (const Scene::Step& step : scene.steps) {
     const auto& methods = member.table().methods();
     const auto method =

@@ -80,9 +80,9 @@ class _RoundSaves:
             return
         log.warning("run %s: all workers save at call %s of should_save()", run, answer["call"])
         have_saved, has_exit = links.wait_until_saved(), links.has_exit_after_save()
-        if have_saved and (self._reruns or not has_exit):
-            if failure := self._ask("Confirm", number, has_exit=has_exit)["failure"]:
-                log.warning("run %s: the save was called off: %s", run, visible(failure))
+        is_confirmed = have_saved and (self._reruns or not has_exit)
+        if is_confirmed and (failure := self._ask("Confirm", number, has_exit=has_exit)["failure"]):
+            log.warning("run %s: the save was called off: %s", run, visible(failure))
         if has_exit and self._reruns:
             self._membership.end_round(self.round, "workers exited after they had saved")
         else:
