@@ -363,7 +363,9 @@ void Run::break_round(const std::string& cause, const std::string& culprit, v1::
         set_waiting_since(row, now_us());
         row.clear_announce_us();
       });
-    if (state == v1::DONE) mark_absent(record, Code::kAborted, "had finished when the round broke");
+    if (state != v1::DONE) continue;
+    wake(record);
+    mark_absent(record, Code::kAborted, "had finished when the round broke");
   }
   wake_all();
   if (!is_failure || row_.failures() <= row_.config().restart_budget()) return;

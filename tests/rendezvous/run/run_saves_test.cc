@@ -203,6 +203,13 @@ TEST_F(RunSaves, ANoticeComesTooLateIfANodeHasFinished) {
   EXPECT_TRUE(row().succeeded());
 }
 
+TEST_F(RunSaves, AFinishedNodeHearsThatItsRoundHasBroken) {
+  finish("a");
+  touched.clear();
+  leave("b");
+  EXPECT_THAT(touched, ::testing::Contains(Run::node_key("job", "a")));
+}
+
 TEST_F(RunSaves, NeitherAFailureNorTheLossOfThatNodeCountsAfterANotice) {
   come("c");
   notice("b", true);
