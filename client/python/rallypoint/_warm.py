@@ -11,6 +11,7 @@ import contextvars
 import functools
 import importlib.util
 import json
+import math
 import os
 import resource
 import signal
@@ -23,13 +24,15 @@ import time
 from collections.abc import Iterator
 from typing import IO, Any
 
-from . import _warm_worker
+from . import _warm_variables, _warm_worker
 from ._hooks import WorkerHooks
 from ._membership import Membership, log
 from ._processes import descendants
 from .security import LOGIN_SETTINGS, variable_of
 
-_REFILL_DELAY_SECONDS = 5.0  # New interpreters would take CPU time from workers that are starting.
+# New interpreters would take CPU time from workers that are starting. But until they are ready, a restart is slow.
+_REFILL_DELAY_SECONDS = 5.0
+_IDLE_REFILL_DELAY_SECONDS = 2.0  # if there is an idle core for each of them
 _CHECK_SECONDS = 0.25
 _DEATHS_MAX = 3  # for each local rank between two rounds; after that, the next round starts cold
 
@@ -61,6 +64,20 @@ def _anonymous_file() -> IO[bytes]:
     return tempfile.TemporaryFile()
 
 
+def _idle_cores() -> int:
+    try:
+        with open("/proc/loadavg") as file:
+            return len(os.sched_getaffinity(0)) - int(file.read().split()[3].partition("/")[0])  # runnable threads
+    except (OSError, IndexError, ValueError):
+        return 0
+
+
+def _is_refill_due(seconds_since_start: float, count: int) -> bool:
+    if seconds_since_start >= _REFILL_DELAY_SECONDS:
+        return True
+    return seconds_since_start >= _IDLE_REFILL_DELAY_SECONDS and _idle_cores() >= count
+
+
 def obstacle(spec: Any) -> str | None:
     """Returns why the workers of torch's WorkerSpec must start cold, or None."""
     arguments = [str(argument) for argument in spec.args]
@@ -83,8 +100,8 @@ class _Interpreter:
             descriptors = [theirs.fileno(), output.fileno(), errors.fileno()]
             numbers = ",".join(map(str, [os.getpid(), *descriptors]))
             self.process = subprocess.Popen(
-                [*command[:2], _warm_worker.__file__, numbers, ",".join(modules), *command[2:]],
-                env=environment,
+                [*command[:2], _warm_variables.OPTION, _warm_worker.__file__, numbers, ",".join(modules), *command[2:]],
+                env={**environment, "PYTHONPATH": _warm_variables.search_path(environment.get("PYTHONPATH"))},
                 pass_fds=descriptors,
                 # Newer versions of torch signal a worker's process group.
                 start_new_session="killpg" in _handler_class().close.__code__.co_names,
@@ -133,7 +150,7 @@ class WarmInterpreters(WorkerHooks):
         self._waiting: dict[int, _Interpreter] = {}  # by local rank
         self._taken: list[_Interpreter] = []  # have a round, but may still be importing
         self._starts_left = 0
-        self._refill_at = 0.0
+        self._began_at = -math.inf  # when the last worker began
         self._next_rank = 0
         self._allow_starts()
         self._closed, self._is_filled = threading.Event(), threading.Event()
@@ -167,9 +184,9 @@ class WarmInterpreters(WorkerHooks):
                     return
                 if self._taken:
                     self._taken = [interpreter for interpreter in self._taken if not interpreter.has_begun()]
-                    self._refill_at = time.monotonic() + _REFILL_DELAY_SECONDS
-                is_due = time.monotonic() >= self._refill_at or membership.end_cause is not None
-                if is_due and not membership.is_closed:
+                    self._began_at = time.monotonic()
+                is_due = _is_refill_due(time.monotonic() - self._began_at, len(self._launches))
+                if (is_due or membership.end_cause is not None) and not membership.is_closed:
                     self._refill()
             self._is_filled.set()
             self._closed.wait(_CHECK_SECONDS)
@@ -198,7 +215,7 @@ class WarmInterpreters(WorkerHooks):
             finally:
                 _starting.reset(token)
                 self._allow_starts()
-                self._refill_at = time.monotonic() + _REFILL_DELAY_SECONDS
+                self._began_at = time.monotonic()
 
     def take(self, handler: Any, command: tuple[str, ...], environment: dict[str, str]) -> Any:
         """Returns the Popen of the next local rank's worker, or None if torch must start it."""

@@ -4,8 +4,10 @@ import gzip
 import os
 import pathlib
 import signal
+import site
 import subprocess
 import sys
+import sysconfig
 import textwrap
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace
@@ -27,7 +29,7 @@ def is_waiting(pid: int) -> bool:
 class Scene:
     """The folder `code` has train.py, and the module `library`, which the interpreter imports early."""
 
-    def __init__(self, script: str, library: str, arguments: tuple[str, ...]) -> None:
+    def __init__(self, script: str, library: str, arguments: tuple[str, ...], first: tuple[str, ...]) -> None:
         pathlib.Path("code").mkdir()
         pathlib.Path("code/train.py").write_text(textwrap.dedent(script))
         pathlib.Path("code/library.py").write_text(textwrap.dedent(library))
@@ -36,7 +38,7 @@ class Scene:
         module = "code.library" if arguments[0] == "-m" else "library"
         if arguments[0] == "-m":
             pathlib.Path("code/__init__.py").touch()
-        self.interpreter = _warm._Interpreter(self.command, self.environment, ["multiprocessing", module])
+        self.interpreter = _warm._Interpreter(self.command, self.environment, ["multiprocessing", *first, module])
         del self.environment["OLD"]
         self.environment.update(RANK="3", LARGE="\udcff" * 100_000)
 
@@ -70,9 +72,13 @@ def prepare(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
     scenes = []
 
     def make(
-        script: str, library: str = "", arguments: tuple[str, ...] = ("code/train.py",), wait: bool = True
+        script: str,
+        library: str = "",
+        arguments: tuple[str, ...] = ("code/train.py",),
+        wait: bool = True,
+        first: tuple[str, ...] = (),
     ) -> Scene:
-        scenes.append(Scene(script, library, arguments))
+        scenes.append(Scene(script, library, arguments, first))
         if wait:
             scenes[-1].wait_until_ready()
         return scenes[-1]
@@ -83,7 +89,7 @@ def prepare(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Iterator
 
 
 SELF_PORTRAIT = """
-    import multiprocessing, os, pickle, signal, subprocess, sys
+    import multiprocessing, os, pickle, signal, subprocess, sys, warnings
     class Thing:
         pass
     def child(queue):
@@ -93,6 +99,7 @@ SELF_PORTRAIT = """
         print(sorted(globals()), __file__, __package__, __spec__ and __spec__.name, type(__loader__), __builtins__)
         print(ascii(sorted(os.environ.items())), subprocess.check_output(["sh", "-c", "echo $RANK $OLD"]))
         print(sorted(os.listdir("/proc/self/fd")), open("/proc/self/comm").read())
+        print(sys.warnoptions, warnings.filters)
         print([signal.getsignal(number) for number in range(1, 32)])
         sys.stdout.reconfigure(errors="replace")
         for method in ("fork", "spawn"):
@@ -152,7 +159,9 @@ def test_signals_that_the_agent_ignored_at_first_end_the_worker(prepare: Prepare
 
 def test_what_the_imports_print_and_set_reaches_the_worker(prepare: Prepare, capfd: pytest.CaptureFixture[str]) -> None:
     library = "import os, sys; print('out'); print('err', file=sys.stderr); os.environ['OWN'] = 'x'; os.environ.copy()"
-    scene = prepare("import os, sys; print('library' in sys.modules, os.environ['OWN'])", library)
+    scene = prepare(
+        "import os, sys; warm = 'library' in sys.modules; import library; print(warm, os.environ['OWN'])", library
+    )
     assert scene.warm() == (0, "out\nTrue x\n", "err\n")
     assert capfd.readouterr() == ("", "")
 
@@ -186,6 +195,157 @@ def test_a_worker_starts_cold_if_the_early_import_would_differ(
     status, output, errors = scene.warm()
     assert (status, output) == (0, "3\n")
     assert f"this worker starts cold, because {reason}" in errors if reason else errors == ""
+
+
+def assert_same_as_cold(scene: Scene, reason: str | None) -> None:
+    """Without a reason, the worker must stay warm."""
+    (status, output, errors), cold = scene.warm(), scene.cold()
+    assert (status, output, "") == cold and status == 0, errors
+    assert f"this worker starts cold, because {reason}" in errors if reason else errors == ""
+
+
+DEFAULT = "VALUE = os.environ.setdefault('CACHE', 'default')"
+FORCED = "os.environ['CACHE'] = VALUE = 'forced'"
+
+
+@pytest.mark.parametrize(
+    ("first_line", "library", "reason"),
+    [
+        ("os.environ.setdefault('CACHE', 'own')", DEFAULT, "it sets CACHE before it imports library"),
+        ("os.environb.setdefault(b'CACHE', b'own')", DEFAULT, "it sets CACHE"),
+        ("if 'CACHE' not in os.environ: os.environ['CACHE'] = 'own'", DEFAULT, "it reads CACHE before it imports"),
+        ("print(os.getenv('CACHE'))", FORCED, "it reads CACHE"),
+        ("os.environ['CACHE'] = 'own'", FORCED, "it sets CACHE"),
+        ("os.environ['CACHE'] = 'forced'", FORCED, None),
+        ("os.environ.setdefault('CACHE', 'forced')", FORCED, None),
+        ("os.environ['PATH'] += ':own'", "os.environ['PATH'] += ':more'; VALUE = os.getenv('PATH')", "it reads PATH"),
+        ("print(os.getenv('GIVEN'))", "del os.environ['GIVEN']; VALUE = 0", "it reads GIVEN"),
+        ("os.environ['GIVEN'] = 'own'", "del os.environ['GIVEN']; VALUE = 0", "it sets GIVEN"),
+        ("os.environ['CACHE'] = 'own'", FORCED + "; del os.environ['CACHE']", "it sets CACHE"),
+        ("os.environ['CACHE'] = 'own'", "import ctypes; VALUE = ctypes.CDLL(None).setenv(b'CACHE', b'', 0)", "it sets"),
+        ("import library; os.environ.setdefault('CACHE', 'own')", DEFAULT, None),
+        ("dict(os.environ), {**os.environ}, os.environ.copy(), list(os.environ.items())", DEFAULT, None),
+        ("os.environ['GIVEN'] = 'own'", "VALUE = bool(dict(os.environ))", None),
+        ("", "os.environ['RANK'] = VALUE = '0'", None),
+    ],
+)
+def test_variables_that_an_import_changes_are_as_in_a_cold_worker(
+    prepare: Prepare, first_line: str, library: str, reason: str | None
+) -> None:
+    os.environ["GIVEN"] = "1"
+    last_line = "print(library.VALUE, [*map(os.getenv, ['CACHE', 'GIVEN', 'RANK'])])"
+    scene = prepare(f"import os\n{first_line}\nimport library\n{last_line}", f"import os\n{library}")
+    assert_same_as_cold(scene, reason)
+
+
+def write_files(files: dict[str, str]) -> None:
+    """Python finds them in the folder `path`."""
+    os.environ["PYTHONPATH"] = os.path.abspath("path")
+    for name, text in files.items():
+        pathlib.Path("path", name).parent.mkdir(parents=True, exist_ok=True)
+        pathlib.Path("path", name).write_text(text)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "import early; os.environ['CACHE'] = 'own'; import library; print(library.VALUE)",
+        "import early; early.call(lambda: (os.environ.setdefault('CACHE', 'own'), print(__import__('library').VALUE)))",
+    ],
+    ids=["it is the second reader", "it is called by a library"],
+)
+def test_another_imported_module_does_not_hide_a_late_variable(prepare: Prepare, script: str) -> None:
+    write_files({"early.py": "import os; os.getenv('CACHE'); call = lambda function: function()"})
+    library = f"import os; {DEFAULT}; os.patched = lambda: 0"  # That does not make os a user of the library.
+    scene = prepare(f"import os; {script}", library, first=("early",))
+    assert_same_as_cold(scene, "it sets CACHE before it imports library")
+
+
+@pytest.mark.parametrize("is_early", [False, True])
+def test_a_module_counts_as_imported_if_an_imported_one_uses_it(prepare: Prepare, is_early: bool) -> None:
+    write_files({"early.py": f"import os; {DEFAULT}", "user.py": "import early"})
+    script = "import os, user; print(os.environ.setdefault('CACHE', 'own'))"
+    assert_same_as_cold(prepare(script, first=("early", "user") if is_early else ("early",)), None)
+
+
+def test_accelerate_may_clear_the_environment_for_a_moment(prepare: Prepare) -> None:
+    clear = "import os\ndef clear_environment(): old = os.environ.copy(); os.environ.clear(); os.environ.update(old)"
+    write_files({"accelerate/__init__.py": "", "accelerate/utils/environment.py": clear})
+    script = "from accelerate.utils.environment import *; clear_environment(); os.environ.setdefault('CACHE', 'own')"
+    assert_same_as_cold(prepare(script, f"import os; os.getenv('PATH'); {DEFAULT}"), "it sets CACHE")
+
+
+def test_a_script_that_has_begun_its_work_gets_its_default_and_a_warning(prepare: Prepare) -> None:
+    script = "import os, time\ntime.monotonic = lambda: 1e12\nprint(os.environ.setdefault('CACHE', 'own'))"
+    status, output, errors = prepare(script, f"import os; {DEFAULT}").warm()
+    assert (status, output) == (0, "own\n") and "the script sets CACHE, but library has read it already" in errors
+
+
+START_UP = "sitecustomize, usercustomize or a .pth file"
+
+
+@pytest.mark.parametrize(
+    ("file", "code", "reason"),
+    [
+        ("sitecustomize.py", "sys.seen = os.getenv('RANK')", f"{START_UP} reads RANK"),
+        ("usercustomize.py", "sys.seen = 'RANK' in os.environ", f"{START_UP} reads RANK"),
+        ("own.pth", "sys.seen = os.environb.get(b'RALLYPOINT_SAVES')", f"{START_UP} reads RALLYPOINT_SAVES"),
+        ("own.pth", "sys.seen = os.environ.copy().get('RANK')", f"{START_UP} goes through all variables"),
+        ("sitecustomize.py", "sys.seen = os.getenv('PYTHONPATH'), sys.path[:], sys.warnoptions[:]", None),
+        ("own.pth", "sys.seen = os.environ.setdefault('OWN', '1'); os.environ['RANK'] = '0'", None),
+    ],
+)
+def test_start_up_code_sees_what_it_sees_in_a_cold_worker(
+    prepare: Prepare, file: str, code: str, reason: str | None
+) -> None:
+    if not site.ENABLE_USER_SITE and file != "sitecustomize.py":
+        pytest.skip("this Python has no user site")
+    os.environ["PYTHONUSERBASE"] = os.path.abspath("user")
+    folder = sysconfig.get_path("purelib", "posix_user", {"userbase": os.path.abspath("user")})
+    write_files({file if file == "sitecustomize.py" else f"{folder}/{file}": f"import os, sys; {code}\n"})
+    scene = prepare("import os, sys; print(sys.seen, os.getenv('OWN'), os.getenv('RANK'))")
+    scene.environment["RALLYPOINT_SAVES"] = "1"
+    assert_same_as_cold(scene, reason)
+
+
+def test_an_interpreter_that_will_start_cold_imports_nothing(prepare: Prepare) -> None:
+    write_files({"sitecustomize.py": "import os; os.getenv('RANK')"})
+    assert prepare("", "open('imported', 'w').close()").warm()[0] == 0
+    assert not os.path.exists("imported")
+
+
+def test_changed_start_up_code_runs_cold(prepare: Prepare) -> None:
+    write_files({"sitecustomize.py": ""})
+    scene = prepare("")
+    write_files({"sitecustomize.py": "print('new')"})
+    assert_same_as_cold(scene, f"{os.path.abspath('path/sitecustomize.py')} has changed")
+
+
+LIGHTNING_RANK = """
+import os
+def _get_rank():
+    return int(os.environ.get("RANK", 0))
+def rank_zero_only():
+    pass
+rank_zero_only.rank = _get_rank()
+"""
+
+
+@pytest.mark.parametrize(
+    ("first_line", "library", "reason"),
+    [
+        ("", "", None),
+        ("", "import lightning; print(lightning.rank_zero_only.rank)", "the import of library failed"),
+        ("os.environ['RANK'] = '5'", "", "it sets RANK before it imports lightning"),
+    ],
+)
+def test_lightning_gets_the_rank_of_the_round(
+    prepare: Prepare, first_line: str, library: str, reason: str | None
+) -> None:
+    package = "from .fabric.utilities.rank_zero import rank_zero_only"
+    write_files({"lightning/__init__.py": package, "lightning/fabric/utilities/rank_zero.py": LIGHTNING_RANK})
+    script = f"import os\n{first_line}\nimport library, lightning\nprint(lightning.rank_zero_only.rank)"
+    assert_same_as_cold(prepare(script, library, first=("lightning",)), reason)
 
 
 @pytest.mark.parametrize(
@@ -235,6 +395,12 @@ def test_an_interpreter_that_hangs_in_an_import_dies_with_its_agent(tmp_path: pa
         wait_for("it imports", (tmp_path / "importing").exists, 60)
         agent.kill()
     wait_for("the interpreter is gone", lambda: not command_line(pid), 60)
+
+
+def test_the_next_interpreters_start_sooner_on_idle_cores(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(100_000))
+    assert [_warm._is_refill_due(seconds, 8) for seconds in (1, 2, 5)] == [False, True, True]
+    assert [_warm._is_refill_due(seconds, 100_000) for seconds in (1, 2, 5)] == [False, False, True]
 
 
 def test_other_kinds_of_workers_start_cold() -> None:
