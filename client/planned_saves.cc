@@ -17,6 +17,7 @@ bool SavePoint::should_save() {
   ++calls_;
   if (state_ != State::kDue || calls_ != due_) return false;
   state_ = State::kSaving;
+  on_change_();
   return true;
 }
 
@@ -28,23 +29,21 @@ void SavePoint::saved() {
 void SavePoint::confirm(std::unique_lock<std::mutex>& lock) {
   if (state_ != State::kSaving) return;
   state_ = State::kSaved;
-  on_saved_();
+  on_change_();
   changed_.wait(lock, [this] { return state_ != State::kSaved; });
 }
 
 bool SavePoint::is_over() const {
-  const std::scoped_lock lock(mutex_);
-  return state_ == State::kOver;
+  return state() == State::kOver;
 }
 
-bool SavePoint::has_saved() const {
+SavePoint::State SavePoint::state() const {
   const std::scoped_lock lock(mutex_);
-  return state_ == State::kSaved;
+  return state_;
 }
 
-std::optional<uint64_t> SavePoint::hold() {
+uint64_t SavePoint::hold() {
   const std::scoped_lock lock(mutex_);
-  if (state_ != State::kFree) return std::nullopt;
   state_ = State::kHeld;
   return calls_;
 }
@@ -65,13 +64,13 @@ void SavePoint::end() {
 class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
  public:
   Parts(Channel& channel, RendezvousClient& agent, Duration timeout)
-      : channel_(channel), agent_(agent), timeout_(timeout), notice_timer_(channel.make_timer()) {}
+      : channel_(channel), agent_(agent), timeout_(timeout) {}
 
   std::shared_ptr<SavePoint> add_worker() {
     auto point = std::make_shared<SavePoint>();
-    point->on_saved_ = [&loop = channel_.loop(), weak = weak_from_this()] {
+    point->on_change_ = [&loop = channel_.loop(), weak = weak_from_this()] {
       boost::asio::post(loop, [weak] {
-        if (const auto self = weak.lock()) self->confirm_if_saved();
+        if (const auto self = weak.lock()) self->follow_workers();
       });
     };
     return points_.emplace_back(std::move(point));
@@ -85,13 +84,13 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
     }
     if (save == save_) return;
     auto request = request_for<v1::AgreeRequest>(save);
-    if (points_.empty() || stage_ == Stage::kSaving) {
+    if (points_.empty() || stage_ != Stage::kIdle) {
       request.set_refusal(points_.empty() ? "no worker calls should_save()"
                                           : "an earlier save has not ended");
       call(channel_, kAgreeOnSave, request, {}, Answered<decltype(kAgreeOnSave)>([](const auto&) {}));
       return end_notice();
     }
-    for (const auto& point : points_) request.set_calls(std::max(request.calls(), point->hold().value_or(0)));
+    for (const auto& point : points_) request.set_calls(std::max(request.calls(), point->hold()));
     request.set_save_ms(static_cast<uint32_t>(timeout_.us / 1000));
     save_ = save;
     stage_ = Stage::kAgreeing;
@@ -123,6 +122,7 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
   void end_round() {
     for (const auto& point : std::exchange(points_, {})) point->end();
     if (call_ != 0) channel_.cancel(std::exchange(call_, 0));
+    save_timer_->cancel();
     stage_ = Stage::kIdle;
     save_ = next_save_ = 0;
   }
@@ -134,7 +134,7 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
   }
 
  private:
-  enum class Stage : uint8_t { kIdle, kAgreeing, kSaving, kConfirming };
+  enum class Stage : uint8_t { kIdle, kAgreeing, kDue, kSaving, kConfirming, kLate };
 
   template <class Request>
   [[nodiscard]] Request request_for(uint32_t save) const {
@@ -156,24 +156,54 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
       const auto self = weak.lock();
       if (self == nullptr || turn != self->turn_ || std::exchange(self->call_, 0) == 0) return;
       if (answer.is_ok()) return on_answer(*answer);
+      if (answer.status().message().ends_with("is over for that node")) return self->end_round();
+      if (self->stage_ == Stage::kConfirming) return self->release(0);
       self->end_round();
-      if (!answer.status().message().ends_with("is over for that node"))
-        self->agent_.fail("the outcome of a save is not known: " + answer.status().message(),
-                          [](const auto&) {});
+      self->agent_.fail("the outcome of a save is not known: " + answer.status().message(),
+                        [](const auto&) {});
     };
     call_ = call(channel_, method, request, options, Answered<M>(done));
   }
 
-  void confirm_if_saved() {
-    if (stage_ != Stage::kSaving || !std::ranges::all_of(points_, &SavePoint::has_saved)) return;
-    stage_ = Stage::kConfirming;
-    ask(kConfirmSave, request_for<v1::ConfirmRequest>(save_),
-        [this](const v1::ConfirmResponse&) { release(0); });
+  [[nodiscard]] bool are_all(SavePoint::State state) const {
+    return std::ranges::all_of(points_, [state](const auto& point) { return point->state() == state; });
+  }
+
+  void follow_workers() {
+    if (stage_ == Stage::kDue && !are_all(SavePoint::State::kDue)) {
+      stage_ = Stage::kSaving;
+      if (agent_.round().seat().group_rank() == 0) begin_checkpoint();
+    }
+    if (stage_ == Stage::kSaving && are_all(SavePoint::State::kSaved)) {
+      stage_ = Stage::kConfirming;
+      save_timer_->cancel();
+      ask(kConfirmSave, request_for<v1::ConfirmRequest>(save_), [this](const auto&) { release(0); });
+    }
+    if (stage_ != Stage::kLate) return;
+    // The cluster has called the save off, so no worker waits for the others any more.
+    for (const auto& point : points_)
+      if (point->state() == SavePoint::State::kSaved) point->release(0);
+    if (are_all(SavePoint::State::kFree)) stage_ = Stage::kIdle;
+  }
+
+  /// No worker counts as hanging until the save has ended.
+  void begin_checkpoint() {
+    v1::MoveRequest request;
+    request.set_job(agent_.settings().run);
+    request.set_to(v1::JOB_CHECKPOINTING);
+    request.set_cause("all workers save at one step");
+    request.set_for_ms(timeout_.us / 1000);
+    call(channel_, kMoveJob, request, {}, Answered<decltype(kMoveJob)>([](const auto&) {}));
   }
 
   void release(uint64_t due) {
     for (const auto& point : points_) point->release(due);
-    stage_ = due == 0 ? Stage::kIdle : Stage::kSaving;
+    stage_ = due == 0 ? Stage::kIdle : Stage::kDue;
+    if (due != 0)
+      save_timer_->set(channel_.now() + timeout_, [this] {
+        stage_ = Stage::kLate;
+        follow_workers();
+      });
     if (due == 0 && notice_save_ == save_) end_notice();
     if (next_save_ != 0) offer(std::exchange(next_save_, 0));
   }
@@ -181,7 +211,8 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
   Channel& channel_;
   RendezvousClient& agent_;
   const Duration timeout_;
-  const std::unique_ptr<Timer> notice_timer_;
+  const std::unique_ptr<Timer> notice_timer_ = channel_.make_timer();
+  const std::unique_ptr<Timer> save_timer_ = channel_.make_timer();
   std::vector<std::shared_ptr<SavePoint>> points_;
   Stage stage_ = Stage::kIdle;
   uint32_t save_ = 0;         ///< the newest one for which this node has made an offer

@@ -14,7 +14,6 @@
 #include <functional>
 #include <memory>
 #include <mutex>
-#include <optional>
 
 #include "client/rendezvous_client.h"
 
@@ -37,19 +36,19 @@ class SavePoint {
   enum class State : uint8_t { kFree, kHeld, kDue, kSaving, kSaved, kOver };
 
   void confirm(std::unique_lock<std::mutex>& lock);
-  /// Keeps the worker from further calls, and returns their count. Nothing if it owes an earlier save.
-  std::optional<uint64_t> hold();
+  /// Keeps the worker from further calls, and returns their count.
+  uint64_t hold();
   /// With 0, no save is due.
   void release(uint64_t due);
   void end();
-  [[nodiscard]] bool has_saved() const;
+  [[nodiscard]] State state() const;
 
   mutable std::mutex mutex_;
   std::condition_variable changed_;
   State state_ = State::kFree;
   uint64_t calls_ = 0;
   uint64_t due_ = 0;
-  std::function<void()> on_saved_;
+  std::function<void()> on_change_;  ///< when it begins to save, and when it has
 };
 
 /// Answers the cluster for the workers of one node. Only the thread of the channel's loop may use it.

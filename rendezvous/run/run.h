@@ -52,7 +52,7 @@ struct RunWorld {
   };
   std::vector<AttemptChange> attempt_changes;
   std::vector<AgentId> entered;
-  std::vector<v1::MoveRequest> job_moves;  ///< for the jobs whose workers begin or end a save
+  std::vector<v1::MoveRequest> job_moves;  ///< for the jobs whose workers have ended a save
   Drains drains;
   Touched* touched = nullptr;
   /// The verdict on a hang that is suspected in the running round of a run; null = none is.
@@ -289,7 +289,7 @@ class Run {
   void call_off_save(const std::string& failure);
   void complete_save();
   void settle_save();
-  void move_job(v1::JobState to, const std::string& cause);
+  void end_checkpoint(const std::string& cause);
   [[nodiscard]] std::string late_savers_text() const;
   [[nodiscard]] std::string notice_cause() const;
   [[nodiscard]] std::string move_cause() const;

@@ -79,7 +79,7 @@ class RunBook final : public Part {
   }
   /// Agents that came since the last call, for the leader, which watches whether they are alive.
   std::vector<AgentId> take_entered() { return std::exchange(world_.entered, {}); }
-  /// What the jobs of runs whose workers began or ended a save should become, in order.
+  /// What the jobs of runs whose workers have ended a save should become, in order.
   std::vector<v1::MoveRequest> take_job_moves() { return std::exchange(world_.job_moves, {}); }
   [[nodiscard]] const auto& runs() const { return runs_; }
   /// The ids of the runs that are not closed. Only these have agents.

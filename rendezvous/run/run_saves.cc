@@ -21,8 +21,6 @@ namespace {
 
 /// The workers of the nodes that have offered stand still meanwhile, so this time is short.
 constexpr int64_t kAgreeMs = 10'000;
-/// The size of this text counts against the limits of jobs, so it must stay the same.
-constexpr const char* kSavingCause = "all workers save at one step";
 
 }  // namespace
 
@@ -64,17 +62,17 @@ void Run::end_save(v1::SaveState::Phase phase, const std::string& failure) {
   world_.touched->push_back(row_key(row_.id()));
 }
 
-void Run::move_job(v1::JobState to, const std::string& cause) {
+/// The agent of rank 0 makes the job CHECKPOINTING when its workers begin to save. If that happened at the
+/// agreement, a rank that hangs before the agreed call would go unnoticed.
+void Run::end_checkpoint(const std::string& cause) {
   v1::MoveRequest& move = world_.job_moves.emplace_back();
   move.set_job(row_.id());
-  move.set_to(to);
+  move.set_to(v1::JOB_RUNNING);
   move.set_cause(cause);
-  if (to == v1::JOB_CHECKPOINTING) move.set_for_ms(row_.save().save_ms());
 }
 
 void Run::call_off_save(const std::string& failure) {
-  if (row_.save().phase() == v1::SaveState::SAVING)
-    move_job(v1::JOB_RUNNING, "the save was called off: " + failure);
+  if (row_.save().phase() == v1::SaveState::SAVING) end_checkpoint("the save was called off: " + failure);
   end_save(v1::SaveState::CALLED_OFF, failure);
   row_.mutable_save()->set_has_failed_move(!move_cause().empty());
 }
@@ -129,8 +127,7 @@ void Run::complete_save() {
   end_save(v1::SaveState::SAVED, "");
   row_.mutable_save()->set_saved_number(row_.save().number());
   if (!move_cause().empty()) return move("all workers saved first");
-  if (!row_.save().has_exit())
-    return move_job(v1::JOB_RUNNING, "all workers have saved; " + row_.save_cause());
+  if (!row_.save().has_exit()) return end_checkpoint("all workers have saved; " + row_.save_cause());
   // The script takes each save for a move. Its exit code 0 does not mean that it has finished.
   break_round("workers exited after they had saved; " + row_.save_cause(), "", v1::RoundEnd::ASKED,
               /*is_planned=*/true);
@@ -166,10 +163,7 @@ Status Run::apply(const v1::NoticeRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
     auto found = find_agent(request.node(), request.incarnation());
     if (!found.is_ok()) return found.status();
-    // Once a node has finished, the others are about to.
-    if (row_.state() != v1::RUNNING || (*found)->row.state() != v1::SEATED ||
-        (nodes_finished() != 0 && row_.leaving_node().empty()))
-      return Next::kNothing;
+    if (row_.state() != v1::RUNNING || (*found)->row.state() != v1::SEATED) return Next::kNothing;
     roster_.edit(**found, [](v1::Member& row) { row.set_is_leaving(true); });
     if (row_.leaving_node().empty()) row_.set_leaving_node(request.node());
     if (request.saves() && !is_saving() && check_can_save().is_ok()) begin_save(notice_cause());
@@ -200,10 +194,10 @@ bool Run::is_in_phase(uint32_t save, v1::SaveState::Phase phase) const {
 
 Status Run::apply(const v1::AgreeRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
+    if (!is_in_phase(request.save(), v1::SaveState::AGREEING)) return Next::kNothing;
     RALLY_RETURN_IF_ERROR(check_saver(request.node(), request.round()));
     NodeRecord& record = *roster_.find(request.node());
-    if (!is_in_phase(request.save(), v1::SaveState::AGREEING) || record.row.offered_save() == request.save())
-      return Next::kNothing;
+    if (record.row.offered_save() == request.save()) return Next::kNothing;
     if (!request.refusal().empty()) {
       call_off_save("on node " + request.node() + ", " + request.refusal());
       return Next::kSettle;
@@ -220,7 +214,6 @@ Status Run::apply(const v1::AgreeRequest& request, const Moment& moment) {
     save.set_deadline_us(now_us() + save.save_ms() * 1000);
     save.clear_answers();
     world_.touched->push_back(row_key(row_.id()));
-    move_job(v1::JOB_CHECKPOINTING, kSavingCause);
     return Next::kSettle;
   });
 }
@@ -243,18 +236,21 @@ Status Run::apply(const v1::ConfirmRequest& request, const Moment& moment) {
 
 // ---- Answers
 
+/// The outcome is also told after the end of the round, so that held workers can get to their signal
+/// handlers.
 Answer Run::ask_agree(const v1::AgreeRequest& request) const {
-  if (Status status = check_saver(request.node(), request.round()); !status.is_ok())
-    return Answer::failed(std::move(status));
   const v1::SaveState& save = row_.save();
   // A downgrade has erased such a save, and other nodes may have heard of an agreement.
   if (request.save() > save.number() || request.save() < save.agreed_number())
     return Answer::failed(Status::not_found("the outcome of save " + std::to_string(request.save()) +
                                             " of run \"" + row_.id() + "\" is not known"));
-  if (is_in_phase(request.save(), v1::SaveState::AGREEING))
+  if (is_in_phase(request.save(), v1::SaveState::AGREEING)) {
+    if (Status status = check_saver(request.node(), request.round()); !status.is_ok())
+      return Answer::failed(std::move(status));
     return roster_.find(request.node())->row.offered_save() == request.save()
                ? Answer::wait({row_key(row_.id())}, "the offers of the other nodes")
                : Answer::log();
+  }
   v1::AgreeResponse response;
   if (request.save() == save.agreed_number())
     response.set_call(save.agreed_call());

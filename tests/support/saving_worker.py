@@ -6,6 +6,7 @@ STYLE  saved     It calls should_save() and saved(), and has a handler for SIGTE
        next      It leaves the confirmation to the next call.
        exit      It exits with 0 after a save.
        stuck     Rank 0 never ends its first save.
+       mixed     Only rank 0 calls saved(), so the others wait for it in their next step.
        signal    It never calls should_save(). After SIGTERM to any rank, all save and exit with $CODE.
        none      It never calls should_save().
 KIND   plain     A shared file stands in for a collective, so that torch is not needed.
@@ -118,7 +119,7 @@ def main() -> None:
         if STYLE in ("exit", "signal"):
             time.sleep(1 if signals else 0)  # The node with the signal is the last to end.
             sys.exit(int(os.environ.get("CODE", "0")))
-        if STYLE != "next":
+        if STYLE != "next" and (STYLE != "mixed" or RANK == 0):
             job.saved()
     tell("done", step=step, result=trainer.result())
 

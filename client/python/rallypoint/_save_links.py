@@ -12,7 +12,8 @@ import signal
 import socket
 import struct
 import threading
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable
 
 from ._processes import descendants
 from ._save_point import MESSAGE_BYTES_MAX
@@ -40,13 +41,21 @@ class _Link:
         with contextlib.suppress(OSError):  # The worker has ended.
             self.connection.send(message.encode(), socket.MSG_NOSIGNAL)
 
+    def end_if_saved(self) -> None:
+        """The worker's signal handlers must not run. One may communicate with ranks that are gone, or write a
+        checkpoint over the one that has just been saved.
+        """
+        for pid in descendants(self.pid) if self.state == _State.SAVED and self.pid > 0 else []:
+            with contextlib.suppress(OSError):
+                os.kill(pid, signal.SIGKILL if pid == self.pid else signal.SIGTERM)
+
 
 class Refusal(Exception):
     """Says why this node's workers cannot save."""
 
 
 class SaveLinks:
-    """Thread-safe. Only one save at a time may use hold(), release(), wait_until_saved() and resume()."""
+    """Thread-safe. Only one save at a time may use hold() and the methods after it."""
 
     def __init__(self, ranks: Iterable[int]) -> None:
         """Raises OSError if there is no socket."""
@@ -58,7 +67,7 @@ class SaveLinks:
         self._held: list[_Link] = []  # those that take part in the present save
         self._exit_codes: dict[int, int] = {}  # by rank
         self._exited_after_save: set[int | None] = set()  # ranks that have exited with 0 in place of confirming
-        self._is_closed = False
+        self._is_stopping = self._is_closed = False
         self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._listener.bind("\0" + name)
         self._listener.listen(socket.SOMAXCONN)
@@ -129,6 +138,8 @@ class SaveLinks:
             link.offer = int(number), int(calls)
         elif words in (["saving"], ["saved"]):
             link.state = _State[words[0].upper()]
+            if self._is_stopping:
+                link.end_if_saved()
         return bool(words)
 
     def note_exit(self, rank: int, exit_code: int) -> None:
@@ -139,18 +150,13 @@ class SaveLinks:
                 self._exited_after_save.add(rank)
             self._changed.notify_all()
 
-    def end_waiting_workers(self) -> None:
-        """Ends the workers that wait for this agent. Their signal handlers must not run, because a handler may
-        communicate with ranks that are gone, or write a checkpoint over the one that has just been saved.
-        """
+    def end_saved_workers(self) -> None:
+        """Ends the workers that wait in saved(), and those that get there later."""
         with self._changed:
             self._read_all()
+            self._is_stopping = True
             for link in self._links:
-                if link.state in (_State.HELD, _State.SAVED) and link.pid > 0:
-                    for pid in descendants(link.pid):
-                        with contextlib.suppress(OSError):
-                            os.kill(pid, signal.SIGKILL if pid == link.pid else signal.SIGTERM)
-            self._ranks = set()
+                link.end_if_saved()
 
     def close(self) -> None:
         with self._changed:
@@ -165,7 +171,7 @@ class SaveLinks:
         """Raises Refusal unless exactly one process of each worker calls should_save()."""
         with self._changed:
             self._read_all()
-            if self._is_closed or not self._ranks:
+            if self._is_closed or self._is_stopping:
                 raise Refusal("the workers are being stopped")
             known = [link.rank for link in self._links]
             for rank in sorted(self._ranks):
@@ -205,21 +211,34 @@ class SaveLinks:
         with self._changed:
             return bool(self._exited_after_save)
 
-    def wait_until_saved(self) -> bool:
-        """Returns False if a worker has ended without saving, or if the round is over."""
+    def _has_saved(self, link: _Link) -> bool:
+        return link.state == _State.SAVED or link.rank in self._exited_after_save
 
-        def has_saved(link: _Link) -> bool:
-            return link.state == _State.SAVED or link.rank in self._exited_after_save
+    def _wait(self, condition: Callable[[], bool], deadline: float) -> bool:
+        """Returns False at the deadline, if a worker has ended without saving, or if the round is over."""
+
+        def is_hopeless() -> bool:
+            has_ended = any(link.rank in self._exit_codes and not self._has_saved(link) for link in self._held)
+            return has_ended or self._is_closed
 
         with self._changed:
-            self._changed.wait_for(
-                lambda: self._is_closed or all(has_saved(link) or link.rank in self._exit_codes for link in self._held)
-            )
-            return not self._is_closed and all(map(has_saved, self._held))
+            is_decided = self._changed.wait_for(lambda: is_hopeless() or condition(), deadline - time.monotonic())
+            return is_decided and not is_hopeless()
+
+    def wait_until_saving(self, deadline: float) -> bool:
+        return self._wait(lambda: any(link.state != _State.DUE for link in self._held), deadline)
+
+    def wait_until_saved(self, deadline: float) -> bool:
+        return self._wait(lambda: all(map(self._has_saved, self._held)), deadline)
 
     def resume(self) -> None:
+        """Lets each worker go on as soon as it has saved. Returns when none owes its save."""
         with self._changed:
-            for link in self._held:
-                if link.state == _State.SAVED:
-                    link.state = _State.FREE
-                    link.send("continue")
+            while not (self._is_closed or self._is_stopping):
+                for link in self._held:
+                    if link.state == _State.SAVED:
+                        link.state = _State.FREE
+                        link.send("continue")
+                if all(link.state == _State.FREE or link.rank in self._exit_codes for link in self._held):
+                    return
+                self._changed.wait()

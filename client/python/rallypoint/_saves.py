@@ -8,11 +8,12 @@ a save begins --> hold the workers --> Agree --> release them with the call --> 
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import signal
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from ._hooks import WorkerHooks
@@ -29,8 +30,9 @@ _HOLD_SECONDS = 9.0  # The cluster waits for 10 s. An earlier refusal names the 
 _TURN_SECONDS = 5.0  # The answer about the last save may come later than the news of the next one.
 _CALL_SECONDS = 60.0
 _NOTICE_SECONDS = 10.0
-_PLAIN_NOTICE_SECONDS = 1.0  # Workers that cannot save get their signal after this time in any case.
+_PLAIN_NOTICE_SECONDS = 3.0  # Workers that cannot save get their signal after this time in any case.
 _POLL_SECONDS = 0.02
+_UNIMPLEMENTED = 12  # gRPC's code
 
 
 class _RoundSaves:
@@ -40,63 +42,100 @@ class _RoundSaves:
         self.links, self.round = links, membership.round
         self._membership, self._seconds, self._reruns = membership, seconds, reruns
         self._turn = threading.Lock()
-        self._threads: dict[int, threading.Thread] = {}  # by the number of the save; only the newest are kept
-        self._threads_lock = threading.Lock()
+        self._ends: dict[int, threading.Event] = {}  # by the number of the save; only the newest are kept
+        self._ends_lock = threading.Lock()
 
-    def begin(self, number: int) -> threading.Thread:
-        """Returns the thread, which ends when this node's part in the save has."""
-        with self._threads_lock:
-            if number not in self._threads:
-                self._threads = {known: thread for known, thread in self._threads.items() if known >= number - 2}
-                thread = threading.Thread(target=self._run, args=(number,), name="rallypoint-save", daemon=True)
-                self._threads[number] = thread
-                thread.start()
-            return self._threads[number]
+    def begin(self, number: int) -> threading.Event:
+        """Returns an event that is set when the save has ended, or cannot be completed."""
+        with self._ends_lock:
+            if number not in self._ends:
+                self._ends = {known: end for known, end in self._ends.items() if known >= number - 2}
+                arguments = (number, self._ends.setdefault(number, threading.Event()))
+                threading.Thread(target=self._run, args=arguments, name="rallypoint-save", daemon=True).start()
+            return self._ends[number]
 
-    def _run(self, number: int) -> None:
-        membership = self._membership
-        if not self._turn.acquire(timeout=_TURN_SECONDS):
-            membership.refuse_save(self.round.number, number, "an earlier save has not ended")
-            return
+    def can_save(self) -> bool:
+        """A save that has begun goes on, although workers may have exited after their part."""
+        with self._ends_lock:
+            if not all(end.is_set() for end in self._ends.values()):
+                return True
         try:
-            self._take_part(number)
+            self.links.check()
+        except Refusal:
+            return False
+        return True
+
+    def _run(self, number: int, end: threading.Event) -> None:
+        with contextlib.ExitStack() as stack:
+            stack.callback(end.set)
+            if not self._turn.acquire(timeout=_TURN_SECONDS):
+                self._membership.refuse_save(self.round.number, number, "an earlier save has not ended")
+                return
+            stack.callback(self._turn.release)
+            if not self._agree(number) or not self._save(number):
+                return
+            end.set()
+            if not (self._reruns and self.links.has_exit_after_save()):
+                self.links.resume()
+            if self._reruns and self.links.has_exit_after_save():
+                self._membership.end_round(self.round, "workers exited after they had saved")
+
+    def _agree(self, number: int) -> bool:
+        """Returns whether the workers must save."""
+        membership, links = self._membership, self.links
+        try:
+            offer = {"calls": links.hold(number, _HOLD_SECONDS), "save_ms": max(1, int(1000 * self._seconds))}
+            answer = self._ask("Agree", number, _CALL_SECONDS, offer)
         except Refusal as refusal:
-            self.links.release(0)
+            links.release(0)
             membership.refuse_save(self.round.number, number, str(refusal))
-        except RallypointError as error:
-            # Other nodes may have got an answer, so the workers must not go on.
-            if not membership.wait_for_round_end(_TURN_SECONDS, self.round):
-                membership.end_round(self.round, f"the outcome of a planned save is not known: {error}")
-            return  # No further save may release them.
-        self._turn.release()
-
-    def _take_part(self, number: int) -> None:
-        run, links = self._membership.run, self.links
-        calls = links.hold(number, _HOLD_SECONDS)
-        answer = self._ask("Agree", number, calls=calls, save_ms=max(1, int(1000 * self._seconds)))
-        links.release(int(answer["call"]))
-        if not int(answer["call"]):
-            log.warning("run %s: a save was called off: %s", run, visible(answer["failure"]) or "a newer one has begun")
-            return
-        log.warning("run %s: all workers save at call %s of should_save()", run, answer["call"])
-        have_saved, has_exit = links.wait_until_saved(), links.has_exit_after_save()
-        is_confirmed = have_saved and (self._reruns or not has_exit)
-        if is_confirmed and (failure := self._ask("Confirm", number, has_exit=has_exit)["failure"]):
-            log.warning("run %s: the save was called off: %s", run, visible(failure))
-        if has_exit and self._reruns:
-            self._membership.end_round(self.round, "workers exited after they had saved")
+            return False
+        except RallypointError as error:  # Other nodes may have got an answer, so the workers must not go on.
+            membership.end_round(self.round, f"the outcome of a planned save is not known: {error}")
+            links.close()
+            return False
+        links.release(call := int(answer["call"]))
+        if call:
+            log.warning("run %s: all workers save at call %d of should_save()", membership.run, call)
         else:
-            links.resume()
+            self._warn(answer["failure"] or "a newer one has begun")
+        return bool(call)
 
-    def _ask(self, method: str, number: int, **fields: object) -> Message:
-        """Asks until there is an answer. The fence ends the workers if the cluster stays away."""
+    def _save(self, number: int) -> bool:
+        """Returns False if the round has ended, so that the workers must stay where they are."""
+        membership, links, deadline = self._membership, self.links, time.monotonic() + self._seconds
+        if links.wait_until_saving(deadline) and self.round.rank == 0:
+            move = {"job": membership.run, "to": "JOB_CHECKPOINTING", "for_ms": max(1, int(1000 * self._seconds))}
+            with contextlib.suppress(RallypointError):  # The script may have announced its checkpoint itself.
+                membership.call("Jobs/Move", {**move, "cause": "all workers save at one step"}, key=True)
+        have_saved, has_exit = links.wait_until_saved(deadline), links.has_exit_after_save()
+        if not have_saved and time.monotonic() >= deadline:
+            self._warn(f"the workers of this node have not saved within {self._seconds:g} s (save_timeout)")
+        if not have_saved or (has_exit and not self._reruns):
+            return True
+        try:
+            if failure := self._ask("Confirm", number, self._seconds, {"has_exit": has_exit})["failure"]:
+                self._warn(failure)
+        except RallypointError as error:
+            if membership.wait_for_round_end(_TURN_SECONDS, self.round):
+                return False
+            self._warn(str(error))
+        return True
+
+    def _warn(self, failure: str) -> None:
+        log.warning("run %s: a save was called off: %s", self._membership.run, visible(failure))
+
+    def _ask(self, method: str, number: int, seconds: float, fields: Message) -> Message:
+        """Asks until there is an answer. `seconds` holds only if no fence stops the workers during an outage."""
         membership = self._membership
         request = {"run": membership.run, "node": membership.name, "round": self.round.number, "save": number, **fields}
+        deadline = math.inf if membership.is_fenced else time.monotonic() + seconds
         while True:
             try:
                 return membership.call("Rendezvous/" + method, request, _CALL_SECONDS)
             except RallypointError as error:
-                if not is_outage(error) or membership.wait_for_round_end(0.05, self.round):
+                is_final = not is_outage(error) or error.code == _UNIMPLEMENTED or time.monotonic() >= deadline
+                if is_final or membership.wait_for_round_end(0.05, self.round):
                     raise
 
 
@@ -124,7 +163,7 @@ class Saves(WorkerHooks):
 
     def stopping(self) -> None:
         if saves := self._round:
-            saves.links.end_waiting_workers()
+            saves.links.end_saved_workers()
 
     def stopped(self) -> None:
         self.close()
@@ -154,14 +193,11 @@ class Saves(WorkerHooks):
         membership, saves = self._membership, self._round
         if self._has_given_notice or saves is None or membership.end_cause is not None or membership.has_left:
             return
-        self._has_given_notice = True
-        can_save = number not in (signal.SIGINT, signal.SIGQUIT) and membership.frozen_since is None
-        try:
-            saves.links.check()
-        except Refusal:
-            can_save = False
-        with contextlib.suppress(agent_api().SignalException, KeyboardInterrupt), _ignoring(number if can_save else 0):
-            deadline = time.monotonic() + self._seconds
+        is_urgent = number in (signal.SIGINT, signal.SIGQUIT)
+        repeated = () if is_urgent else {number, signal.SIGTERM, signal.SIGHUP}
+        with contextlib.suppress(agent_api().SignalException, KeyboardInterrupt), _ignoring(repeated):
+            self._has_given_notice, deadline = True, time.monotonic() + self._seconds
+            can_save = not is_urgent and membership.frozen_since is None and saves.can_save()
             save = self._send_notice(can_save).get("run", {}).get("save", {})
             if can_save and save.get("phase") in ("AGREEING", "SAVING"):
                 text = "run %s: this node got %s; it leaves when all workers have saved (Ctrl-C ends it at once)"
@@ -186,8 +222,8 @@ class Saves(WorkerHooks):
         thread.join(_NOTICE_SECONDS if can_save else _PLAIN_NOTICE_SECONDS)
         return dict(answer)
 
-    def _wait_for(self, save: threading.Thread, deadline: float) -> None:
-        while save.is_alive() and not self._membership.wait_for_round_end(_POLL_SECONDS):
+    def _wait_for(self, end: threading.Event, deadline: float) -> None:
+        while not end.is_set() and not self._membership.wait_for_round_end(_POLL_SECONDS):
             if time.monotonic() >= deadline:
                 text = "run %s: the workers have not saved within %g s (save_timeout), so they get the signal"
                 log.warning(text, self._membership.run, self._seconds)
@@ -195,13 +231,9 @@ class Saves(WorkerHooks):
 
 
 @contextlib.contextmanager
-def _ignoring(number: int) -> Iterator[None]:
-    """A signal often comes twice: to the process group, and from a wrapper that forwards it. 0 ignores none."""
-    if not number or threading.current_thread() is not threading.main_thread():
+def _ignoring(numbers: Iterable[int]) -> Iterator[None]:
+    """A signal often comes twice: to the process group, and from a wrapper that forwards it."""
+    with contextlib.ExitStack() as stack:
+        for number in numbers if threading.current_thread() is threading.main_thread() else ():
+            stack.callback(signal.signal, number, signal.signal(number, lambda *_: None) or signal.SIG_DFL)
         yield
-        return
-    handler = signal.signal(number, lambda *_: None)
-    try:
-        yield
-    finally:
-        signal.signal(number, handler)

@@ -232,6 +232,8 @@ class Supervisor:
         result = self._poll(original, group)
         if result.state == api.WorkerState.SUCCEEDED:
             ended = [worker.global_rank for worker in group.workers]
+            if self._saves.reruns and not membership.has_left:
+                time.sleep(_SIGNAL_DELAY_SECONDS)
         if result.state in (api.WorkerState.HEALTHY, api.WorkerState.SUCCEEDED):
             for rank in ended:  # Torch may have collected them before _watch_worker saw their exit codes.
                 self._saves.note_exit(membership.round.number, rank, 0)

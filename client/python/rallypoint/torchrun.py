@@ -8,7 +8,7 @@ This module has the rendezvous handler and the entry points. The handler's parts
     _agent_security  finds the agent's credentials, and keeps its password from the workers
     _lighthouse      opens the port for torchft
     _membership      joins the run, receives its news and leaves it
-    _restarts        ends torch's pauses early, and keeps interpreters for warm restarts (_warm, _warm_worker)
+    _restarts        ends torch's pauses early, and keeps interpreters for warm restarts (_warm, _warm_*)
     _node_check      runs the user's check before each join; _node_facts finds the node's versions and devices
     _round_setup     opens the TCPStore ports and prepares the workers' environment
     _supervisor      follows the workers of torch's agent, and decides what their failures cost

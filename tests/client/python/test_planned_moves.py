@@ -131,6 +131,13 @@ def test_the_ordinary_restart_follows_a_save_that_takes_too_long(start: Start) -
     assert "save_timeout" in job.output(), "the second signal has not ended the wait"
 
 
+def test_workers_go_on_after_a_save_that_some_cannot_confirm(start: Start) -> None:
+    job = start("1", "a", workers=2, style="mixed", conf="save_timeout=1")
+    assert "did not save within 1.0 s" in job.save()["save_failure"]
+    saved = job.steps_of("saved", 1)[0]
+    wait_for("further steps", lambda: max(job.steps_of("step", 1)) > saved + 1, 30)
+
+
 def test_a_worker_that_dies_in_a_save_is_blamed(start: Start) -> None:
     job = start("2", "ab", style="stuck")
     job.drain(seated_node(job, 1, 1))

@@ -196,11 +196,12 @@ TEST_F(RunSaves, AfterANoticeNoNodeFinishesUntilTheNextRound) {
   EXPECT_TRUE(row().succeeded());
 }
 
-TEST_F(RunSaves, ANoticeComesTooLateIfANodeHasFinished) {
-  finish("a");
-  notice("b", true);
-  finish("b");
-  EXPECT_TRUE(row().succeeded());
+TEST_F(RunSaves, AHeldNodeHearsOfACallOffThatHasEndedItsRound) {
+  drain("b");
+  offer("a", 3);
+  offer("b", 0, 0, "rank 1 has not called it");
+  ASSERT_EQ(row().state(), v1::FORMING);
+  EXPECT_EQ(response_of<v1::AgreeResponse>(offer("a", 3)).failure(), "on node b, rank 1 has not called it");
 }
 
 TEST_F(RunSaves, AFinishedNodeHearsThatItsRoundHasBroken) {
@@ -346,7 +347,10 @@ class RandomSaves {
     if (below(20) == 0) request.set_refusal("no");
     const Answer answer = send(Kind::kAgree, request);
     if (!answer.status.is_ok()) return;
-    offers_[save].emplace(node, request.calls());
+    const v1::Member& row = replicas_.book().find("job")->nodes().contains(node)
+                                ? replicas_.book().find("job")->nodes().at(node).row
+                                : v1::Member::default_instance();
+    if (row.offered_save() == save) offers_[save].emplace(node, request.calls());
     if (answer.what == Answer::What::kWait) return;
     const uint64_t call = response_of<v1::AgreeResponse>(answer).call();
     EXPECT_EQ(told_.emplace(save, call).first->second, call) << "a split in save " << save;
