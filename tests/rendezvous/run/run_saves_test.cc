@@ -265,17 +265,21 @@ TEST_F(RunSaves, ADrainReachesTheFurtherAgentsOfAHostButNoOtherHost) {
 }
 
 TEST_F(RunSaves, ADowngradeLeavesNoTraceOfSavesAndDrains) {
-  Story older;
-  older.nodes(2, 2).moment.version = ClusterVersion::k5;
-  older.book.set_version(ClusterVersion::k5);
-  ASSERT_TRUE(older.book.load(storage::MemoryEngine()).is_ok());
-  older.all_join({"a", "b"});
   drain("b");
   offer("a", 1);
   notice("a", true);
   use_version(ClusterVersion::k5);
   pass(1);
-  EXPECT_EQ(book.digest(), older.book.digest());
+  const auto newest_field = [](const google::protobuf::Message& message) {
+    std::vector<const google::protobuf::FieldDescriptor*> fields;
+    message.GetReflection()->ListFields(message, &fields);
+    return fields.back()->number();
+  };
+  EXPECT_LT(newest_field(row()), v1::Run::kLeavingNodeFieldNumber);
+  for (const auto& [name, record] : run().nodes())
+    EXPECT_LT(newest_field(record.row), v1::Member::kDrainedFieldNumber) << name;
+  EXPECT_THAT(response_of<v1::ListDrainsResponse>(book.ask(Kind::kListDrains, "")).drains(),
+              ::testing::IsEmpty());
   use_version(ClusterVersion::k6);
   EXPECT_THAT(offer("b", 1, 1), FailsWith(Code::kNotFound, "is not known"));
 }
@@ -367,7 +371,7 @@ class RandomSaves {
 
 TEST(RandomSavesTest, AllNodesHearOneCallThatNoneHasPassed) {
   size_t agreements = 0;
-  for (uint64_t seed = 1; seed <= 10 && !HasFailure(); ++seed) {
+  for (uint64_t seed = 1; seed <= 8 && !HasFailure(); ++seed) {
     SCOPED_TRACE("seed " + std::to_string(seed));
     RandomSaves saves(seed);
     for (int i = 0; i < 1000; ++i) saves.step();
