@@ -19,8 +19,8 @@ namespace {
 
 /// Only fields with these names are audited, so a new field cannot leak a value or a secret.
 constexpr std::string_view kAuditedFields[] = {
-    "key",       "range_end", "name", "user", "role",     "permType", "run",    "job",
-    "operation", "to",        "ID",   "id",   "targetID", "peerURLs", "action", "no_password"};
+    "key", "range_end", "name", "user",     "role",     "permType", "run",         "job",   "operation",
+    "to",  "ID",        "id",   "targetID", "peerURLs", "action",   "no_password", "nodes", "drained"};
 
 /// Lists the keys and names in an encoded request. It reads the wire form, so large values are not copied.
 class AuditedFields {

@@ -169,7 +169,10 @@ def run_requests(run: str) -> Iterator[Request]:
         "Rendezvous/Promise": {**agent, "for_ms": 1000},
         "Rendezvous/Fail": {"node": "unknown", "round": 1000},
         "Rendezvous/Health": {"node": "n", "healthy": True},
-        **{f"Rendezvous/{name}": {} for name in ("Close", "Reopen", "Configure", "Token")},
+        "Rendezvous/Notice": {"node": "unknown", "incarnation": 1},
+        "Rendezvous/Agree": {"node": "unknown", "round": 1000, "save": 1, "save_ms": 1000},
+        "Rendezvous/Confirm": {"node": "unknown", "round": 1000, "save": 1},
+        **{f"Rendezvous/{name}": {} for name in ("Close", "Reopen", "Configure", "Token", "Save")},
     }
     for access, requests in (("READ", reads), ("READWRITE", writes)):
         for name, body in requests.items():
@@ -184,7 +187,7 @@ def cluster_requests() -> Iterator[Request]:
         (authenticated, "Cluster/MemberList Maintenance/Status Maintenance/Alarm Jobs/List Store/List"),
         (authenticated, "JobStatus/Summaries JobStatus/BlamedNodes JobStatus/Incidents"),
         (authenticated, "Series/Read Quotas/List"),
-        (ANY_USER, "Lease/LeaseLeases"),
+        (ANY_USER, "Lease/LeaseLeases Drains/List"),
         (ROOT, "KV/Compact Cluster/MemberAdd Cluster/MemberRemove Cluster/MemberUpdate Cluster/MemberPromote"),
         (ROOT, "Maintenance/Defragment Maintenance/Hash Maintenance/HashKV Maintenance/Snapshot"),
         (ROOT, "Maintenance/MoveLeader Maintenance/Downgrade Auth/AuthEnable Auth/AuthDisable Auth/UserList"),
@@ -196,6 +199,9 @@ def cluster_requests() -> Iterator[Request]:
         yield from (Request(name, rule) for name in names.split())
     yield Request("Series/Read", ANY_USER, {"member": True})
     yield Request("Quotas/Set", ROOT, {"prefix": "missing", "remove": True})
+    yield Request("Drains/Set", ROOT, {"nodes": ["missing"]})
+    yield Request("Drains/Set", ROOT, {"nodes": ["missing"], "drained": True})
+    yield Request("Drains/Preview", ROOT, {"nodes": ["n"]})
     yield Request("Lease/LeaseGrant", ANY_USER, {"TTL": 600})
     yield Request("Maintenance/Alarm", ROOT, {"action": "DEACTIVATE", "alarm": "NOSPACE"})
     yield Request("Auth/Authenticate", everybody, {"name": "team", "password": "team-password"})
