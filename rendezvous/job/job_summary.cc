@@ -15,7 +15,8 @@ constexpr size_t kWhyBytesMax = 600;
 struct Absences {
   NameList awaited;  ///< They have a seat in the broken round, and have not rejoined.
   NameList gone;     ///< They had one.
-  NameList parked;
+  NameList drained;
+  NameList parked;         ///< for another reason
   int64_t give_up_us = 0;  ///< when the first waiting agent times out
 };
 
@@ -24,6 +25,8 @@ Absences absences_of(const Run& run) {
   for (const auto& [name, node] : run.nodes()) {
     if (node.row.state() == v1::SEATED)
       found.awaited.add(name);
+    else if (node.row.drained())
+      found.drained.add(name);
     else if (node.is_present() && node.is_parked())
       found.parked.add(name);
     else if (node.is_present())
@@ -34,15 +37,20 @@ Absences absences_of(const Run& run) {
   return found;
 }
 
+void add_drained(std::string& why, const Absences& absences) {
+  if (absences.drained.size() != 0) add_clause(why, "leaves out " + absences.drained.text() + " (drained)");
+}
+
 std::string why_it_forms(const Run& run, int64_t now_us) {
   const v1::Run& row = run.row();
   const Absences absences = absences_of(run);
-  const uint32_t expected = run.counts().ready + run.counts().seated;
+  const uint32_t expected = run.counts().ready + run.counts().seated - run.counts().drained;
   const uint32_t missing = row.config().min_nodes() - std::min(expected, row.config().min_nodes());
   std::string why;
   if (missing != 0) why = "needs " + count_text(missing, "more node");
   if (missing != 0 && absences.gone.size() != 0) why += " (gone: " + absences.gone.text() + ")";
   if (absences.awaited.size() != 0) add_clause(why, "waits for " + absences.awaited.text() + " to rejoin");
+  add_drained(why, absences);
   if (absences.parked.size() != 0) add_clause(why, "leaves out " + absences.parked.text());
   if (missing != 0) {
     if (absences.give_up_us != 0) add_clause(why, "gives up in " + span_text(absences.give_up_us - now_us));
@@ -91,6 +99,8 @@ std::string remark_on(const Job& job, const JobFigures& figures) {
   if (figures.nodes < figures.max_nodes)
     add_clause(remark,
                "has " + std::to_string(figures.nodes) + " of " + count_text(figures.max_nodes, "node"));
+  if (figures.nodes < figures.max_nodes && job.run()->counts().parked != 0)
+    add_drained(remark, absences_of(*job.run()));
   if (const uint32_t newcomers = job.run()->counts().ready; newcomers != 0)
     add_clause(remark, count_text(newcomers, "newcomer") + (newcomers == 1 ? " waits" : " wait"));
   return remark;
