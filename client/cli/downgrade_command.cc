@@ -27,7 +27,9 @@ struct DowngradeLoss {
   ClusterVersion since;
   const char* text;
 };
-constexpr std::array<DowngradeLoss, 7> kDowngradeLosses{{
+constexpr std::array<DowngradeLoss, 8> kDowngradeLosses{{
+    {ClusterVersion::k6,
+     "the drains of nodes, which then get seats again, and planned saves that have begun"},
     {ClusterVersion::k6, "the keys that ended jobs have left in worker stores"},
     {ClusterVersion::k5, "the records of rounds, the diagnoses of jobs, and the facts and blames of nodes"},
     {ClusterVersion::k5, "the quorums of Lighthouses, which their groups form again"},

@@ -8,6 +8,7 @@
 #include <csignal>
 #include <iostream>
 
+#include "client/cli/text.h"
 #include "client/cli/visible_stream.h"
 
 namespace rallypoint::client::cli {
@@ -53,6 +54,14 @@ TerminalSize terminal_size(std::ostream& out) {
 
 bool is_terminal(const std::istream& in) {
   return &in == &std::cin && ::isatty(STDIN_FILENO) == 1;
+}
+
+bool ask_yes_or_no(std::string_view question, std::istream& in, std::ostream& err) {
+  err << question << " [y/N] " << std::flush;
+  std::string answer;
+  std::getline(in, answer);
+  answer = upper(answer);
+  return answer == "Y" || answer == "YES";
 }
 
 Result<std::string> read_password(std::string_view prompt, std::istream& in, std::ostream& err) {

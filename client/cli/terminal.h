@@ -1,4 +1,4 @@
-// The size of the terminal, and reading passwords from it.
+// The size of the terminal, and reading answers and passwords from it.
 #pragma once
 
 #include <istream>
@@ -20,6 +20,9 @@ TerminalSize terminal_size(std::ostream& out);
 
 /// True if `in` is the standard input and a terminal.
 bool is_terminal(const std::istream& in);
+
+/// Writes the question to `err` and reads one line. Only "y" and "yes" give true.
+bool ask_yes_or_no(std::string_view question, std::istream& in, std::ostream& err);
 
 /// Reads one line without its line end. On a terminal it writes the prompt to `err` and hides the input.
 /// Fails with InvalidArgument if the line is empty or missing.

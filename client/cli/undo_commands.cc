@@ -296,11 +296,8 @@ Outcome confirm_revert(Context& c, const RevertOptions& options, const RevertPla
     return {kExitError, "nothing was changed, because there is no terminal to ask on",
             "Add --yes to apply the plan."};
   if (c.printer.is_json()) print_plan(c, c.err, options.request, plan);
-  c.err << "Change " << number_of_keys(plan.writes.size()) << "? [y/N] " << std::flush;
-  std::string answer;
-  std::getline(c.in, answer);
-  answer = upper(answer);
-  return answer == "Y" || answer == "YES" ? Outcome{} : Outcome{kExitInterrupted, {}, "Nothing was changed."};
+  if (ask_yes_or_no("Change " + number_of_keys(plan.writes.size()) + "?", c.in, c.err)) return {};
+  return {kExitInterrupted, {}, "Nothing was changed."};
 }
 
 void print_nothing_to_revert(Context& c, const RevertRequest& request, const RevertPlan& plan) {

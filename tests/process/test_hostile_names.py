@@ -39,7 +39,10 @@ def test_commands_escape_names_and_print_values_raw(make_cluster: Any, binary: s
     client.call("Auth/RoleGrantPermission", {"name": "r", "perm": {"key": encode(NAME)}})
     lists = ["job list", "job incidents", "top --once", "space", "user list", "role get r", "lease timetolive 1 --keys"]
     commands = [line.split() for line in lists] + [["job", "show", NAME + "-missing"], ["get", NAME, "-w", "fields"]]
-    commands += [["job", verb, NAME] for verb in ("show", "history", "rounds", "params", "incidents", "cancel")]
+    commands += [["node", "drain", NAME, NAME + "-idle", more] for more in ("--reason=refused", "--dry-run")]
+    commands += [["node", "drain", NAME, "--yes", "--timeout=1ms", f"--reason={NAME}"], ["node", "list"]]
+    commands += [["job", verb, NAME] for verb in ("save", "show", "history", "rounds", "params", "incidents", "cancel")]
+    commands += [["node", "undrain", NAME, NAME + "-idle"]]
     for words in commands:
         text = output_of(binary, node.client_port, *words).decode()
         assert "title" in text, words
