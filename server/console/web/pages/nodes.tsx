@@ -1,8 +1,10 @@
-// Which nodes broke rounds, across all jobs. With the parameter `node`, the incidents of one of them.
+// Which nodes are drained, and which broke rounds, across all jobs. With the parameter `node`, the same for one of them.
+import { readDrainOf, readDrains } from "../api/drains";
 import { type Incident, type Incidents, readBlamedNodes, readIncidents } from "../api/nodes";
 import { usePoll } from "../api/poll";
 import { BlameTable } from "../components/blame_table";
 import { Choices, Filter, Pager } from "../components/controls";
+import { DrainPanel, drainedText } from "../components/drain_panel";
 import { causeText, EndStatus, lostText } from "../components/job_words";
 import { JobLink, NodeLink } from "../components/links";
 import { Figure, Figures, Loaded, MissingPage, Panel } from "../components/panel";
@@ -61,14 +63,16 @@ function IncidentTable({ data, view }: { data: Incidents; view?: string }) {
 function OneNode({ name }: { name: string }) {
   const { window_ms, control } = useWindow();
   const polled = usePoll(readIncidents, { node: name, window_ms, limit: kRows, page: useRoute().parameters.from });
+  const drained = usePoll(readDrainOf, name).data;
+  const isDrained = drained?.drains[0]?.node === name;
   if (!polled.data) return <MissingPage title={visible(name)} from={polled} />;
   const { node, verdict, next_page } = polled.data;
   return (
     <>
       <Verdict
         title={visible(name)}
-        tone={node?.blamed ? "warning" : "good"}
-        text={verdict}
+        tone={node?.blamed ? "warning" : isDrained ? "note" : "good"}
+        text={isDrained ? `${visible(name)} is drained. ${verdict}` : verdict}
         detail={<a href={link("nodes")}>All nodes</a>}
         actions={control}
       />
@@ -88,6 +92,7 @@ function OneNode({ name }: { name: string }) {
           </Figure>
         </Figures>
       )}
+      {isDrained && <DrainPanel drained={drained} nowUs={polled.data.time.wall_us} />}
       <Panel title="Incidents">
         <IncidentTable data={polled.data} view={polled.view} />
         <Pager next={next_page} />
@@ -102,17 +107,19 @@ function AllNodes() {
   const search = parameters.q?.trim();
   const polled = usePoll(readBlamedNodes, { window_ms, search, limit: kRows, page: parameters.from });
   const incidents = usePoll(readIncidents, { window_ms, limit: kNewestIncidents });
+  const drained = usePoll(readDrains, {}).data;
   const blamed = polled.data;
   if (!blamed) return <MissingPage title="Nodes" from={polled} />;
   return (
     <>
       <Verdict
         title="Nodes"
-        tone={blamed.nodes.some((node) => node.blamed > 0) ? "warning" : "good"}
-        text={blamed.verdict}
+        tone={blamed.nodes.some((node) => node.blamed > 0) ? "warning" : drained?.drains.length ? "note" : "good"}
+        text={(drained ? drainedText(drained) : "") + blamed.verdict}
         detail="A node is blamed when it was lost, or when its worker was the first to fail."
         actions={control}
       />
+      <DrainPanel drained={drained} search={search} nowUs={blamed.time.wall_us} />
       <Panel title="Nodes that broke rounds" tools={<Filter label="Name or rack" parameter="q" />}>
         <BlameTable
           blamed={blamed}
