@@ -24,7 +24,7 @@ const std::vector<Command>& commands() {
           lease_commands(),     lock_commands(),     inspect_commands(), member_commands(),
           status_commands(),    endpoint_commands(), doctor_commands(),  check_commands(),
           downgrade_commands(), snapshot_commands(), job_commands(),     save_commands(),
-          node_commands(),      drain_commands(),    store_commands(),   lighthouse_commands(),
+          drain_commands(),     node_commands(),     store_commands(),   lighthouse_commands(),
           top_commands(),       auth_commands(),     help_commands(),    completion_commands(),
           quota_commands(),     undo_commands()})
       rows.insert(rows.end(), some.begin(), some.end());

@@ -134,7 +134,8 @@ Outcome confirm_drain(Context& c, const DrainOptions& options, const DrainPlan& 
   if (const Words jobs = jobs_that_lack_nodes(*change); !jobs.empty()) {
     doubts.push_back(
         fmt::format("{} {} would lack nodes", jobs.size() == 1 ? "job" : "jobs", some_names(jobs)));
-    hint = "Start a spare agent first, or add --yes to drain all the same.";
+    // --yes would also accept a mistyped name, so that hint comes first.
+    if (hint.empty()) hint = "Start a spare agent first, or add --yes to drain all the same.";
   }
   if (doubts.empty()) return {};
   const std::string doubt = fmt::format("{}", fmt::join(doubts, ", and "));

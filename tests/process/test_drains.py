@@ -109,8 +109,10 @@ def test_a_drain_that_may_be_a_mistake_changes_nothing_unasked(member: Node, cli
         code, out, errors = cli("node", "drain", "b", *options, stdin="y\n")
         assert code == 1 and "STOPS: it keeps 1 of the 2 nodes that it needs" in out
         assert "nothing was drained, because job train would lack nodes" in errors and "--yes" in errors
-    code, _, errors = cli("node", "drain", "typo")
-    assert code == 1 and "no job has an agent on typo" in errors and "--allow-idle" in errors
+    for names in (["typo"], ["typo", "b"]):
+        code, _, errors = cli("node", "drain", *names)
+        assert code == 1 and "no job has an agent on typo" in errors
+        assert "--allow-idle" in errors and "--yes" not in errors
     preview = json.loads(cli.ok("node", "drain", "b", "typo", "--dry-run", "--yes", "-w", "json"))
     assert preview["lacking_nodes"] == ["train"] and preview["plan"]["unused"] == ["typo"] and "result" not in preview
     for wrong in ([], [""], ["b", "--no-wait", "--timeout=1s"]):
@@ -182,6 +184,18 @@ def test_a_drain_and_its_wait_outlast_a_restart_of_the_member(member: Node, cli:
     later.ask("configure", config={"max_nodes": 2})
     later.stand_by("b")
     assert "this node is drained" in later.ask("describe", brief=True, node="b")["waiting_for"]
+
+
+def test_a_restored_backup_has_the_drains(cli: Cli, make_cluster: MakeCluster, tmp_path: pathlib.Path) -> None:
+    cli.ok("node", "drain", "a", "--allow-idle", "--reason=kept")
+    cli.ok("snapshot", "save", str(tmp_path / "backup"))
+    restored = make_cluster(1, start=False).nodes[0]
+    cli.ok(
+        *("snapshot", "restore", str(tmp_path / "backup"), f"--name={restored.name}"),
+        *(f"--data-dir={restored.data_dir}", f"--initial-advertise-peer-urls={restored.peer_url}"),
+    )
+    restored.start().wait_healthy()
+    assert nodes(Cli(cli.program, restored.client_url)) == nodes(cli) != {}
 
 
 def test_a_downgrade_removes_the_drains(member: Node, cli: Cli) -> None:
