@@ -11,7 +11,11 @@ from rally import call
 def test_a_drain_is_shown_until_it_ends(browser: Browser, member: Node, address_of: Callable[[Node], str]) -> None:
     wait_for_newest_version(member)
     job = Job(member, "train", 2).join(gpus(0, 2)).begin_round()
-    call(member, "/drains/set", {"drained": True, "nodes": ["gpu-01", "<b>idle</b>\u202e"], "reason": "a <b>fan</b>\u202e"})
+    call(
+        member,
+        "/drains/set",
+        {"drained": True, "nodes": ["gpu-01", "<b>idle</b>\u202e"], "reason": "a <b>fan</b>\u202e"},
+    )
     job.await_break()
     job.join(gpus(0, 2))
 

@@ -209,7 +209,9 @@ def test_a_downgrade_removes_the_drains(member: Node, cli: Cli) -> None:
     wait_for("both get seats", lambda: states(cli) == {"a": "seated", "b": "seated"}, 30)
     for words in ("node drain b --yes", "node undrain b", "job save train"):
         code, _, errors = cli(*words.split())
-        assert code == 1 and f"{' '.join(words.split()[:2])} needs cluster version 6.0, and this cluster has 5.0" in errors
+        assert (
+            code == 1 and f"{' '.join(words.split()[:2])} needs cluster version 6.0, and this cluster has 5.0" in errors
+        )
 
     cli.ok("downgrade", "cancel")
     wait_for_newest_version(member)
