@@ -14,7 +14,7 @@ for module in pkgutil.walk_packages(rallypoint.__path__, "rallypoint."):
     try:
         importlib.import_module(module.name)
     except ModuleNotFoundError as error:
-        assert error.name == "torch", error
+        assert error.name in ("torch", "pytorch_lightning", "transformers"), error
 
 
 def count(number: int) -> None:

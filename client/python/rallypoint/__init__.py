@@ -2,7 +2,11 @@
 
 Client, Txn, Lease, Watch, Lock, Election: keys. Job, Params: what a run's workers share. Server, EtcdServer: a node, or a job to wait for.
 rallypoint.torchrun: the plug-in. rallypoint.store.Store: a c10d Store. rallypoint.aio: all of it for asyncio.
+rallypoint.lightning, rallypoint.huggingface: callbacks for planned moves.
 """
+
+import importlib
+from typing import TYPE_CHECKING
 
 from . import _visible, aio, txn
 from .client import Client, Lease, Watch
@@ -28,6 +32,18 @@ from .locks import Election, Lock
 from .security import EtcdClientCredentials, Tls
 from .server import EtcdServer, Server
 from .txn import Txn, TxnResult
+
+if TYPE_CHECKING:
+    from . import huggingface as huggingface
+    from . import lightning as lightning
+else:
+
+    def __getattr__(name: str) -> object:
+        """These modules import their frameworks, so they are loaded at their first use."""
+        if name in ("huggingface", "lightning"):
+            return importlib.import_module(f"{__name__}.{name}")
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
 
 _visible.guard_loggers()
 

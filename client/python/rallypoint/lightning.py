@@ -1,0 +1,171 @@
+"""Planned moves for Lightning; see LAUNCHERS.md.
+
+    trainer = Trainer(callbacks=[ModelCheckpoint("checkpoints", save_last=True), rallypoint.lightning.PlannedMoves()])
+    trainer.fit(model, ckpt_path="last")
+
+A step offers a save only when the validation and the end of the epoch that follow it are over, because Lightning skips
+both when it resumes.
+"""
+
+from __future__ import annotations
+
+import importlib
+import importlib.util
+import os
+import re
+import sys
+from typing import Any
+
+from ._save_point import POINT, VARIABLE, log
+
+_METRICS_KEY = "rallypoint_callback_metrics"
+
+
+def _choose_package() -> str:
+    """Lightning has two names, and both may be installed. A callback of one works in the Trainer of the other."""
+    for name in ("lightning.pytorch", "pytorch_lightning"):
+        if name in sys.modules:
+            return name
+    return "pytorch_lightning" if importlib.util.find_spec("lightning") is None else "lightning.pytorch"
+
+
+_Callback: Any = importlib.import_module(_choose_package()).Callback
+
+
+class PlannedMoves(_Callback):  # type: ignore[misc]
+    """Saves before the job moves, where fit(ckpt_path="last") finds it. It does nothing outside Rallypoint's plug-in."""
+
+    def __init__(self) -> None:
+        self._hooks: Any = None
+
+    def setup(self, trainer: Any, pl_module: Any, stage: str) -> None:
+        if VARIABLE not in os.environ:
+            return
+        # Lightning's handler for SIGTERM broadcasts, which deadlocks unless all ranks get the signal at one point.
+        # No hook comes between its registration and the next collective, so it must not be registered.
+        trainer._signal_connector.register_signal_handlers = _do_nothing
+        if stage == "fit":
+            self.teardown(trainer, pl_module, stage)  # An earlier fit() may have raised.
+            self._hooks = _Saver(trainer).make_callback()
+            trainer.callbacks = [*trainer.callbacks, self._hooks]
+
+    def teardown(self, trainer: Any, pl_module: Any, stage: str) -> None:
+        if self._hooks is not None:
+            trainer.callbacks = [callback for callback in trainer.callbacks if callback is not self._hooks]
+            self._hooks = None
+
+
+def _do_nothing() -> None:
+    pass
+
+
+class _Saver:
+    """The saves of one fit()."""
+
+    def __init__(self, trainer: Any) -> None:
+        self._trainer = trainer
+        self._lightning = importlib.import_module(type(trainer.fit_loop).__module__.partition(".loops.")[0])
+        self._model_checkpoint = self._find_model_checkpoint()
+        self._step_before_batch = 0
+        self._has_stepped = False  # The last batch made an optimizer step, which has not offered its save yet.
+        self._is_saving = False
+        self._resumed_metrics: dict[str, Any] = {}
+
+    def _find_model_checkpoint(self) -> Any:
+        kind = self._lightning.callbacks.ModelCheckpoint
+        found = [callback for callback in self._trainer.callbacks if isinstance(callback, kind)]
+        example = 'ModelCheckpoint(dirpath="checkpoints", save_last=True)'
+        if not found:
+            raise ValueError(f"PlannedMoves saves into the folder of a ModelCheckpoint; give the Trainer {example}")
+        chosen = next((callback for callback in found if callback.dirpath), found[0])
+        if not chosen.dirpath and self._trainer.loggers and self._trainer.is_global_zero:
+            text = "the checkpoints go into the logger's folder, and a restart finds them only if its version is fixed"
+            log.warning("PlannedMoves: %s; give the Trainer %s", text, example)
+        return chosen
+
+    def make_callback(self) -> Any:
+        """Only a Checkpoint at the end of the list runs after early stopping and the script's own checkpoints.
+
+        PlannedMoves is none itself, because it would displace the Trainer's default ModelCheckpoint.
+        """
+        callback = self._lightning.callbacks.Checkpoint()
+        vars(callback).update({name: getattr(self, name) for name in dir(self) if name.startswith("on_")})
+        return callback
+
+    def on_save_checkpoint(self, trainer: Any, pl_module: Any, checkpoint: dict[str, Any]) -> None:
+        """Lightning does not save the metrics, and EarlyStopping raises if it misses its own after a restart."""
+        if self._is_saving:
+            checkpoint[_METRICS_KEY] = dict(trainer.callback_metrics)
+
+    def on_load_checkpoint(self, trainer: Any, pl_module: Any, checkpoint: dict[str, Any]) -> None:
+        device = trainer.strategy.root_device
+        move = self._lightning.utilities.move_data_to_device
+        self._resumed_metrics = move(checkpoint.get(_METRICS_KEY, {}), device)
+
+    def on_train_start(self, trainer: Any, pl_module: Any) -> None:
+        POINT.connect()
+        trainer.callback_metrics.update(self._resumed_metrics)
+        loop = trainer.fit_loop
+        if loop.restarted_on_epoch_end and self._is_epoch_over():
+            # With max_steps, Lightning would enter the finished epoch again: for one more batch, and its last hooks.
+            loop.epoch_progress.increment_completed()
+            for part in (loop, loop.epoch_loop, loop.epoch_loop.val_loop):
+                part.on_iteration_done()
+
+    def on_train_batch_start(self, *_: Any) -> None:
+        self._step_before_batch = self._trainer.global_step
+
+    def on_train_batch_end(self, *_: Any) -> None:
+        loop = self._trainer.fit_loop
+        self._has_stepped = self._trainer.global_step != self._step_before_batch
+        if not self._is_epoch_over() and not loop.epoch_loop._should_check_val_fx(loop._data_fetcher):
+            self._offer_save()
+
+    def on_validation_end(self, *_: Any) -> None:
+        if not self._is_epoch_over():
+            self._offer_save()
+
+    def on_train_epoch_end(self, *_: Any) -> None:
+        self._offer_save()
+
+    def _is_epoch_over(self) -> bool:
+        return bool(self._trainer.fit_loop.epoch_loop._is_training_done)
+
+    def _offer_save(self) -> None:
+        has_stepped, self._has_stepped = self._has_stepped, False
+        if has_stepped and POINT.should_save():
+            self._is_saving = True
+            self._save()
+            self._is_saving = False
+            POINT.saved()
+
+    def _save(self) -> None:
+        """Writes under another name first. Lightning's own write is not atomic across file systems, or for shards."""
+        trainer, settings = self._trainer, self._model_checkpoint
+        files, folder = importlib.import_module("fsspec.core").url_to_fs(str(settings.dirpath))
+        prefix, suffix = settings.CHECKPOINT_NAME_LAST + "-planned-", settings.FILE_EXTENSION
+        name, temporary = f"{prefix}{trainer.global_step}{suffix}", "planned.incomplete"
+        if trainer.is_global_zero and files.exists(f"{folder}/{temporary}"):
+            files.rm(f"{folder}/{temporary}", recursive=True)
+        trainer.strategy.barrier()
+        trainer.save_checkpoint(os.path.join(settings.dirpath, temporary), weights_only=False)
+        self._wait_for_writes()
+        for logger in trainer.loggers:  # A move kills the worker.
+            logger.save()
+        trainer.strategy.barrier()
+        if not trainer.is_global_zero:
+            return
+        if files.isdir(f"{folder}/{name}"):  # It is from an earlier training.
+            files.rm(f"{folder}/{name}", recursive=True)
+        files.mv(f"{folder}/{temporary}", f"{folder}/{name}", recursive=True)
+        for path in files.ls(folder, detail=False):
+            other = os.path.basename(path)
+            if other != name and re.fullmatch(re.escape(prefix) + r"\d+" + re.escape(suffix), other):
+                files.rm(path, recursive=True)
+
+    def _wait_for_writes(self) -> None:
+        writer = self._trainer.strategy.checkpoint_io
+        while writer is not None:
+            if isinstance(writer, self._lightning.plugins.AsyncCheckpointIO):
+                writer.teardown()  # It raises if a write has failed. The next save starts a new thread.
+            writer = getattr(writer, "checkpoint_io", None)
