@@ -85,3 +85,36 @@ def test_an_elastic_job_finishes_while_a_member_and_a_trainer_are_deleted(kube: 
     job = json.loads(kube.shell("kubectl get job train -o json"))
     assert job["status"]["failed"] == 1
     assert "SUCCEEDED" in kube.cli(f"job show {job['metadata']['uid']} -w json")
+
+
+@pytest.mark.parametrize("kube", ["plain"], indirect=True)
+def test_a_job_repeats_no_step_when_kubectl_drain_evicts_a_trainer(kube: Namespace) -> None:
+    kube.install()
+    work = kube.folder / "work"
+    work.mkdir()
+    (work / "train.py").symlink_to(REPOSITORY / "tests" / "launchers" / "scripts" / "saving.py")
+    kube.shell("kubectl label namespace $NS pod-security.kubernetes.io/enforce-")  # for the trainers' host paths
+    (kube.folder / "job.json").write_text(json.dumps(make_job(kube, work)))
+    (kube.folder / "moves.yaml").write_text(read_block("client/python/LAUNCHERS.md", "Planned moves on Kubernetes"))
+    kube.shell("kubectl patch --local -f job.json --patch-file moves.yaml -o json | kubectl create -f -")
+
+    def count_rounds_of_two() -> int:
+        log = kube.try_shell("kubectl logs --tail=-1 -l batch.kubernetes.io/job-completion-index=0").stdout
+        return len(re.findall(r"is rank \d of 2", log))
+
+    poll("two trainers", count_rounds_of_two)
+    try:
+        kube.shell("kubectl drain node --pod-selector=batch.kubernetes.io/job-completion-index=1 --timeout=10m")
+        steps = (work / "steps").read_text()
+        poll("steps on one node", lambda: (work / "steps").read_text().count("\n") > steps.count("\n") + 2)
+    finally:
+        kube.shell("kubectl uncordon node")
+    poll("two trainers again", lambda: count_rounds_of_two() == 2)
+    (work / "finish").touch()
+    kube.shell("kubectl wait --for=condition=Complete --timeout=10m job/train")
+    numbers = list(map(int, (work / "steps").read_text().split()))
+    assert numbers == list(range(1, len(numbers) + 1))
+    job = json.loads(kube.shell("kubectl get job train -o json"))
+    assert job["status"].get("failed", 0) == 0
+    history = kube.cli(f"job history {job['metadata']['uid']} -w json")
+    assert "node train-1 was told to stop; all workers saved first" in history

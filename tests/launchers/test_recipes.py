@@ -3,6 +3,7 @@
 import os
 import re
 import shutil
+import signal
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -38,7 +39,8 @@ class Site:
             "HF_HUB_OFFLINE": "1",
             "HF_HUB_DISABLE_TELEMETRY": "1",
         }
-        shutil.copy(HERE / "scripts" / "model.py", folder)
+        for name in ("model.py", "moves.py"):
+            shutil.copy(HERE / "scripts" / name, folder)
         self.use_script("plain.py")
 
     def use_script(self, name: str) -> None:
@@ -113,6 +115,8 @@ def site(tmp_path: Path, make_cluster: Callable[..., Cluster], request: pytest.F
 
 
 def start_slurm(site: Site) -> None:
+    for folder in [Path("/run/munge"), *Path("/run").glob("slurm-*")]:  # An earlier test may have left them.
+        shutil.rmtree(folder, ignore_errors=True)
     Path("/run/munge").mkdir()
     subprocess.run(["mungekey", "--keyfile=/run/munge/key"], check=True)
     site.start("login", "munged", "--foreground", "--key-file=/run/munge/key", "--seed-file=/run/munge/seed")
@@ -132,6 +136,28 @@ def test_slurm_job_trains_and_a_cancelled_one_leaves(site: Site) -> None:
     site.wait_for_workers(4)
     site.finish([second], "slurm-2")
     assert " left" in site.read_causes("slurm-1")
+
+
+def test_slurm_job_saves_before_its_time_limit_and_a_preemption(site: Site) -> None:
+    def run(*command: str) -> None:
+        assert site.start("login", *command).wait() == 0
+
+    start_slurm(site)
+    site.use_script("saving.py")
+    (site.folder / "job.sh").write_text(site.replace_members(read_recipe("Planned moves on Slurm")))
+    job = site.start("login", "sbatch", "--wait", "--time=60", "job.sh")
+    site.wait_for_workers(2)
+    run("scontrol", "update", "JobId=1", "TimeLimit=3")
+    wait_for("the first save", (site.folder / "checkpoint").exists, WAIT_SECONDS_MAX)
+    run("scontrol", "update", "JobId=1", "TimeLimit=60")
+    site.wait_for_workers(4)
+    run("sbatch", "--wait", "--partition=urgent", "--nodes=2", "--exclusive", "--wrap=true")
+    site.wait_for_workers(6)
+    site.finish([job], "slurm-1")
+    steps = list(map(int, (site.folder / "steps").read_text().split()))
+    assert steps == list(range(1, len(steps) + 1))
+    assert site.read_causes("slurm-1").count("all workers saved first") == 2
+    assert list(site.folder.glob("agents-*")) == []
 
 
 def test_pytorchjob_continues_without_an_evicted_pod(site: Site) -> None:
@@ -174,3 +200,119 @@ def test_ray_train_uses_the_store(site: Site) -> None:
     }
     assert site.start("login", "python", "train.py", **variables).wait(WAIT_SECONDS_MAX) == 0
     assert site.read_weights() == ["1.5", "1.5"]
+
+
+@pytest.mark.parametrize(
+    ("framework", "package"),
+    [("lightning", "lightning.pytorch"), ("lightning", "pytorch_lightning"), ("huggingface", "")],
+)
+def test_a_callback_loses_nothing_wherever_it_saves(site: Site, framework: str, package: str) -> None:
+    program = str(HERE / "scripts" / "moves_everywhere.py")
+    assert site.start("login", "python", program, framework, PACKAGE=package).wait() == 0
+
+
+class Training:
+    """A job of two nodes and a spare, whose workers wait at gates (scripts/moves.py) for what the test does to them."""
+
+    def __init__(self, site: Site, client: rallypoint.Client, framework: str) -> None:
+        self.site, self.client, self.run = site, client, "undisturbed"
+        self.agents: dict[str, Process] = {}
+        site.use_script(f"moves_{framework}.py")
+        site.finish([self.start_agent() for _ in range(2)], self.run)
+        self.steps, self.weights = self.read_steps(), site.read_weights()
+        shutil.rmtree(site.folder / "checkpoints")
+        for path in [*site.folder.glob("passed-*"), *site.folder.glob("weight-*")]:
+            path.unlink()
+        self.run = "train"
+
+    def start_agent(self, conf: str = "save_timeout=600") -> Process:
+        host = f"train-{len(self.agents)}"
+        options = f"--nnodes=2 --max_restarts=1 --rdzv_backend=rallypoint --rdzv_id={self.run} --rdzv_conf={conf}"
+        command = ["torchrun", *options.split(), "--rdzv_endpoint=a:2379,b:2379,c:2379", "train.py"]
+        self.agents[host] = self.site.start(host, *command)
+        return self.agents[host]
+
+    def start(self, *gates: str) -> None:
+        for gate in gates:
+            (self.site.folder / f"gate-{gate}").touch()
+        for _ in range(2):
+            self.start_agent()
+
+    def wait_at(self, gate: str, spare_conf: str = "save_timeout=600") -> dict[str, int]:
+        """Adds a spare when both workers have come. Returns their pids by host, the oldest host first."""
+        paths = [self.site.folder / f"at-{gate}-{rank}" for rank in range(2)]
+        wait_for(f"the workers at {gate}", lambda: all(path.exists() for path in paths), WAIT_SECONDS_MAX)
+        self.start_agent(spare_conf)
+        output = self.site.folder / f"{list(self.agents)[-1]}.out"
+        wait_for("a spare", lambda: "this node is a spare" in output.read_text(), WAIT_SECONDS_MAX)
+        return {host: int(pid) for host, pid in sorted(path.read_text().split() for path in paths)}
+
+    def open(self, gate: str) -> None:
+        (self.site.folder / f"gate-{gate}").unlink()
+
+    def open_after_agreement(self, gate: str) -> None:
+        def has_agreed() -> bool:
+            answer = self.client.call("/rallypoint.v1.Rendezvous/Describe", {"run": self.run})
+            return bool(answer["run"].get("save", {}).get("phase") == "SAVING")
+
+        wait_for("the agreement", has_agreed, WAIT_SECONDS_MAX)
+        self.open(gate)
+
+    def preempt(self, gate: str, spare_conf: str = "save_timeout=600") -> None:
+        agent = self.agents[min(self.wait_at(gate, spare_conf))]
+        agent.terminate()
+        self.open_after_agreement(gate)
+        agent.wait(WAIT_SECONDS_MAX)
+
+    def preempt_without_save(self, gate: str) -> None:
+        """The newest node gets the signal, and its worker must end by it."""
+        host = max(self.wait_at(gate))
+        self.agents[host].terminate()
+        self.agents[host].wait(WAIT_SECONDS_MAX)
+        output = (self.site.folder / f"{host}.out").read_text()
+        assert "closing signal SIGTERM" in output
+        assert "forcefully" not in output
+        self.open(gate)
+
+    def drain(self, gate: str) -> None:
+        self.client.call("/rallypoint.v1.Drains/Set", {"drained": True, "nodes": [min(self.wait_at(gate))]})
+        self.open_after_agreement(gate)
+
+    def crash(self, gate: str) -> None:
+        os.kill(min(self.wait_at(gate).values()), signal.SIGKILL)
+        self.open(gate)
+
+    def read_steps(self) -> list[int]:
+        return [int(step) for step in re.findall(r"step-(\d+)", (self.site.folder / "passed-0").read_text())]
+
+    def finish(self, repeated: list[int], saves: int) -> None:
+        self.site.finish([agent for agent in self.agents.values() if agent.poll() is None])
+        assert self.steps == list(range(1, 19))
+        assert sorted(self.read_steps()) == sorted(self.steps + repeated)
+        assert self.site.read_weights() == self.weights
+        assert self.site.read_causes().count("all workers saved first") == saves
+
+
+@pytest.mark.timeout(1200)
+def test_lightning_goes_through_preemptions_a_drain_and_a_crash(site: Site) -> None:
+    with rallypoint.Client(site.endpoints) as client:
+        training = Training(site, client, "lightning")
+        training.start("start", "step-2", "evaluation-4", "step-6", "step-8", "step-12")
+        training.preempt_without_save("start")
+        training.preempt("step-2")
+        training.preempt("evaluation-4", spare_conf="save_timeout=1")
+        training.preempt_without_save("step-6")  # The script has saved step 5.
+        training.drain("step-8")  # the last of its epoch
+        training.crash("step-12")  # The script has saved step 10.
+        training.finish(repeated=[6, 11, 12], saves=3)
+
+
+@pytest.mark.timeout(1200)
+def test_the_trainer_goes_through_a_preemption_a_drain_and_a_crash(site: Site) -> None:
+    with rallypoint.Client(site.endpoints) as client:
+        training = Training(site, client, "huggingface")
+        training.start("step-2", "step-8", "step-12")
+        training.preempt("step-2")
+        training.drain("step-8")
+        training.crash("step-12")
+        training.finish(repeated=[11, 12], saves=2)
