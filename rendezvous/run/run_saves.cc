@@ -65,10 +65,13 @@ void Run::end_save(v1::SaveState::Phase phase, const std::string& failure) {
 /// The agent of rank 0 makes the job CHECKPOINTING when its workers begin to save. If that happened at the
 /// agreement, a rank that hangs before the agreed call would go unnoticed.
 void Run::end_checkpoint(const std::string& cause) {
-  v1::MoveRequest& move = world_.job_moves.emplace_back();
-  move.set_job(row_.id());
-  move.set_to(v1::JOB_RUNNING);
-  move.set_cause(cause);
+  // The first move puts the save into the history even if that agent has not, or the script has undone it.
+  for (const v1::JobState to : {v1::JOB_CHECKPOINTING, v1::JOB_RUNNING}) {
+    v1::MoveRequest& move = world_.job_moves.emplace_back();
+    move.set_job(row_.id());
+    move.set_to(to);
+    if (to == v1::JOB_RUNNING) move.set_cause(cause);
+  }
 }
 
 void Run::call_off_save(const std::string& failure) {
