@@ -27,6 +27,7 @@ constexpr int kStackGroupsMax = 16;
 constexpr size_t kStackGroupsBytesMax = 32 << 10;
 constexpr size_t kOneStackBytesMax = 4 << 10;
 constexpr size_t kRankListBytesMax = 80;
+constexpr size_t kExceptionBytesMax = 300;
 
 Status check_at_most(const char* what, int64_t value, int64_t most) {
   if (value >= 0 && value <= most) return Status::ok();
@@ -107,12 +108,23 @@ v1::NodeEvidence trimmed_evidence(v1::NodeEvidence evidence, uint32_t stack_byte
       cut_text(stack, stack_bytes_max / static_cast<size_t>(evidence.stacks_size()));
   for (v1::WorkerEvidence& worker : *evidence.mutable_workers()) {
     cut_text(*worker.mutable_location(), kLocationBytesMax);
+    cut_text(*worker.mutable_exception(), kExceptionBytesMax);
     for (auto& operation : *worker.mutable_operations()) {
       cut_text(*operation.mutable_name(), kLocationBytesMax);
       cut_text(*operation.mutable_shape(), kLocationBytesMax);
     }
   }
   return evidence;
+}
+
+bool clear_version_6_fields(v1::NodeEvidence& evidence) {
+  bool had_any = false;
+  for (v1::WorkerEvidence& worker : *evidence.mutable_workers()) {
+    had_any = had_any || !worker.exception().empty() || worker.is_starting();
+    worker.clear_exception();
+    worker.clear_is_starting();
+  }
+  return had_any;
 }
 
 void group_stacks(const v1::Round& round, const EvidenceBySeat& evidence, v1::Diagnosis& diagnosis) {

@@ -475,6 +475,7 @@ bool Job::loaded() {
   return events_.size() <= row_.events() && !events_.empty() && events_.back().number() == row_.events();
 }
 void Job::drop_newer_fields() {
+  if (world_.version < ClusterVersion::k6) diagnosis_.drop_version_6_fields();
   if (world_.version >= ClusterVersion::k5) return;
   rounds_.clear();
   diagnosis_.clear();

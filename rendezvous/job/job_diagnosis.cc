@@ -100,12 +100,12 @@ void JobDiagnosis::add_evidence(const Run& run, uint32_t seat, v1::NodeEvidence 
   write(/*wakes_agents=*/false);
 }
 
-Judgement JobDiagnosis::judge(const Run& run, const StepEvidence& steps) {
+Judgement JobDiagnosis::judge(const Run& run, const StepEvidence& steps, ClusterVersion version) {
   state_.clear_judge_us();
   std::set<uint32_t> finished;
   for (const v1::Seat& seat : run.round()->seats())
     if (run.has_finished(seat.node().name())) finished.insert(seat.group_rank());
-  return judge_hang(*run.round(), evidence_, steps, finished);
+  return judge_hang(*run.round(), evidence_, steps, finished, version);
 }
 
 void JobDiagnosis::suspect(const Run& run, v1::Verdict verdict, int64_t since_us, Instant now) {
@@ -161,6 +161,16 @@ void JobDiagnosis::drop_oldest() {
 void JobDiagnosis::clear() {
   end_attempt(/*keep=*/false);
   while (!kept_.empty()) drop_oldest();
+}
+
+void JobDiagnosis::drop_version_6_fields() {
+  for (auto& [seat, node] : evidence_) {
+    yield_point();
+    const size_t bytes = node.ByteSizeLong();
+    if (!clear_version_6_fields(node)) continue;
+    evidence_bytes_ -= bytes - node.ByteSizeLong();
+    rows_.put(key('v', seat), node.SerializeAsString());
+  }
 }
 
 int64_t JobDiagnosis::suspect_after_ms(const Run& run) const {

@@ -43,7 +43,7 @@ class JobDiagnosis {
   /// Requires wants_evidence(). It replaces what the seat has sent before.
   void add_evidence(const Run& run, uint32_t seat, v1::NodeEvidence evidence, Instant now);
   /// Ends the collection.
-  Judgement judge(const Run& run, const StepEvidence& steps);
+  Judgement judge(const Run& run, const StepEvidence& steps, ClusterVersion version);
   /// After judge(): the workers stand still since `since_us`.
   void suspect(const Run& run, v1::Verdict verdict, int64_t since_us, Instant now);
   /// Closes the inquiry. Agents cannot open another one for `pause_ms`, or longer in a large job.
@@ -54,6 +54,8 @@ class JobDiagnosis {
   void end_attempt(bool keep);
   /// Deletes all rows.
   void clear();
+  /// For a downgrade to cluster version 5.
+  void drop_version_6_fields();
 
   // ---- Answers
   /// 0 = none is open.

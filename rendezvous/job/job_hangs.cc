@@ -95,7 +95,9 @@ Answer Job::take_evidence(const v1::EvidenceRequest& request, const Moment& mome
   } else {
     // A worker that moves without making a step must not put off hang_ms. Its node's evidence becomes empty.
     const uint32_t seat = run.find_seat(request.node(), row_.round()).value().seat.group_rank();
-    diagnosis_.add_evidence(run, seat, request.evidence(), moment.now);
+    v1::NodeEvidence evidence = request.evidence();
+    if (world_.version < ClusterVersion::k6) clear_version_6_fields(evidence);
+    diagnosis_.add_evidence(run, seat, std::move(evidence), moment.now);
   }
   return evidence_answer(changes);
 }
@@ -169,7 +171,8 @@ StepEvidence Job::step_evidence(const Run& run, const Moment& moment) const {
 
 std::optional<Job::Hang> Job::conclude_inquiry(const Run& run, bool is_overdue, const Moment& moment) {
   const int64_t now_us = moment.now.us;
-  const Judgement judged = diagnosis_.judge(run, is_overdue ? step_evidence(run, moment) : StepEvidence());
+  const Judgement judged =
+      diagnosis_.judge(run, is_overdue ? step_evidence(run, moment) : StepEvidence(), world_.version);
   int64_t since_us = std::max(now_us - judged.stalled_ms.value_or(0) * 1000, run.round()->began_us());
   since_us = std::max(since_us, progress_.steps().last_step_us);
   if (is_overdue) since_us = progress_.longest_stalled()->since_us;
@@ -182,8 +185,10 @@ std::optional<Job::Hang> Job::conclude_inquiry(const Run& run, bool is_overdue, 
   diagnosis_.suspect(run, judged.verdict, since_us, moment.now);
   if (!is_overdue && !is_time(stall_deadline(run, since_us), moment)) return std::nullopt;
   excuse(now_us);  // The deadline must not stay due until the run has acted.
-  const std::string reason =
-      (is_overdue ? "no step for " : "no progress for ") + seconds_text(now_us - since_us);
+  std::string reason = (is_overdue ? "no step for " : "no progress for ") + seconds_text(now_us - since_us);
+  if (!is_overdue && world_.version >= ClusterVersion::k6)
+    reason += judged.is_starting ? " during the start; raise stall_timeout if the start takes longer"
+                                 : " (stall_timeout)";
   return Hang{row_.id(), judged.verdict.node(), reason, row_.round(), judged.verdict};
 }
 

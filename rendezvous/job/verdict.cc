@@ -39,10 +39,18 @@ v1::Verdict unknown_verdict(const std::string& why) {
   return verdict;
 }
 
+/// True if no member can finish the collective before all have done their part. That does not hold for one
+/// with a root, such as a broadcast.
+bool needs_all_members(std::string_view name) {
+  return name.find("all") != std::string::npos || name.find("reduce_scatter") != std::string::npos ||
+         name == "barrier";
+}
+
 class HangJudge {
  public:
-  HangJudge(const v1::Round& round, const EvidenceBySeat& evidence, const std::set<uint32_t>& finished)
-      : round_(round), ranks_(round.world_size()) {
+  HangJudge(const v1::Round& round, const EvidenceBySeat& evidence, const std::set<uint32_t>& finished,
+            ClusterVersion version)
+      : round_(round), has_version_6_(version >= ClusterVersion::k6), ranks_(round.world_size()) {
     exited_.set_state(WorkerFacts::EXITED);
     for (const auto& [seat, node] : evidence)
       if (!finished.contains(seat)) add_node(node);
@@ -52,6 +60,8 @@ class HangJudge {
         ranks_[seat.first_rank() + i].facts = &exited_;
     }
     excuse_slow_movers();
+    if (has_version_6_)
+      for (const auto& [key, group] : groups_) doubt_guessed_waits(group);
     for (auto& [key, group] : groups_) find_waits(group);
     for (const auto& [key, group] : groups_) mark_awaited(group);
     for (uint32_t rank = 0; rank < ranks_.size(); ++rank) mark_peers(rank);
@@ -60,6 +70,10 @@ class HangJudge {
 
   [[nodiscard]] v1::Verdict verdict(const StepEvidence& steps) const {
     v1::Verdict found = verdict_by_waits();
+    if (!names_node(found) && !raisers_.empty())
+      found.set_text(shortened(found.text() + "; rank " + std::to_string(raisers_.front()) + " has raised " +
+                                   ranks_[raisers_.front()].facts->exception(),
+                               kVerdictTextBytesMax));
     if (names_node(found) || steps.behind.empty() || !stopped_.empty()) return found;
     const RankList& behind = steps.behind;
     if (!share_node(behind) || std::ranges::any_of(behind, [&](uint32_t rank) { return ranks_[rank].waits; }))
@@ -90,6 +104,12 @@ class HangJudge {
     for (const Rank& rank : ranks_)
       if (rank.stands()) longest = std::max(longest, rank.facts->still_ms());
     return longest;
+  }
+
+  [[nodiscard]] bool is_starting() const {
+    const auto starts = [](const Rank& rank) { return rank.facts != nullptr && rank.facts->is_starting(); };
+    return std::ranges::any_of(ranks_, starts) &&
+           std::ranges::all_of(ranks_, [&](const Rank& rank) { return !rank.stands() || starts(rank); });
   }
 
  private:
@@ -140,7 +160,10 @@ class HangJudge {
       };
       for (const auto& position : worker.positions()) {
         enter(position.group(), position.entered());
-        if (!worker.knows_operations()) groups[position.group()]->counters.push_back(worker.rank());
+        Group& group = *groups[position.group()];
+        // A flight recorder would list a finished operation. Without one, a wait for NCCL is invisible.
+        const bool lacks_recorder = has_version_6_ && worker.operations().empty() && !is_start(group);
+        if (!worker.knows_operations() || lacks_recorder) group.counters.push_back(worker.rank());
       }
       bool is_blocked = worker.in_communication();
       for (const auto& operation : worker.operations()) {
@@ -160,6 +183,18 @@ class HangJudge {
       if (rank.waits) longest_ms = std::max(longest_ms, rank.facts->still_ms());
     for (Rank& rank : ranks_)
       if (rank.waits && rank.facts->still_ms() + kLateWaiterMs < longest_ms / 4) rank.waits = false;
+  }
+
+  /// Without a flight recorder, agents guess that a rank in its backward pass waits for its newest
+  /// collective. That is wrong if others have entered later ones.
+  void doubt_guessed_waits(const Group& group) {
+    uint64_t highest = 0;
+    for (const uint32_t rank : group.counters) highest = std::max(highest, group.entered.at(rank));
+    for (const auto& [rank, operation] : group.operations) {
+      const WorkerFacts& facts = *ranks_[rank].facts;
+      if (!facts.knows_operations() && !facts.in_communication() && operation->sequence() < highest)
+        ranks_[rank].waits = false;
+    }
   }
 
   void find_waits(Group& group) {
@@ -211,6 +246,7 @@ class HangJudge {
   void classify(uint32_t number) {
     const Rank& rank = ranks_[number];
     const WorkerFacts::State state = rank.state();
+    if (rank.stands() && !rank.facts->exception().empty()) raisers_.push_back(number);
     if (state == WorkerFacts::STOPPED) return stopped_.push_back(number);
     if (rank.waits) return waiting_.push_back(number);
     if (!rank.is_awaited) {
@@ -235,17 +271,24 @@ class HangJudge {
     // A rank on a busy machine may be silent for a moment, so a mismatch is better evidence than silence.
     const auto is_silent = [&](uint32_t rank) { return ranks_[rank].state() == WorkerFacts::SILENT; };
     if (!std::ranges::all_of(late_, is_silent)) return verdict_on_late_ranks();
-    if (const auto mismatch = find_mismatch())
-      return mismatch->minority.empty() ? unknown_verdict(mismatch->text)
-                                        : name(v1::Verdict::MISMATCH, mismatch->minority, mismatch->text);
+    if (const auto mismatch = find_mismatch()) {
+      if (!mismatch->minority.empty()) return name(v1::Verdict::MISMATCH, mismatch->minority, mismatch->text);
+      // Its clean-up has called another collective than the others.
+      return has_lone_raisers() ? name(v1::Verdict::MISMATCH, raisers_, mismatch->text)
+                                : unknown_verdict(mismatch->text);
+    }
     if (!late_.empty()) return verdict_on_late_ranks();
-    if (!unseen_.empty()) return unknown_verdict(missing_text());
+    if (auto verdict = has_version_6_ ? verdict_on_passed_ranks() : std::nullopt) return *std::move(verdict);
+    if (!unseen_.empty()) return verdict_on_unseen_ranks();
     // A silent rank may itself wait for a rank that seems to have no part in the hang.
     if (!silent_.empty())
       return share_node(silent_) && bystanders_ == 0
                  ? name(v1::Verdict::SILENT, silent_, "it does not answer, and all others wait")
                  : unknown_verdict("the others wait for " + ranks_text(silent_) +
                                    ", without an answer from there");
+    const auto is_awaited = [&](uint32_t rank) { return ranks_[rank].is_awaited; };
+    if (has_lone_raisers() && std::ranges::all_of(raisers_, is_awaited))
+      return name(v1::Verdict::AWAITED, raisers_, "it waits for the others, and they wait for it");
     if (!waiting_.empty()) return unknown_verdict(closed_waits_text());
     const bool has_facts =
         std::ranges::any_of(ranks_, [](const Rank& rank) { return rank.facts != nullptr; });
@@ -263,13 +306,63 @@ class HangJudge {
     if (unseen_.size() * kRanksPerMissingRank > ranks_.size())
       return unknown_verdict(missing_text() + ", and for " + ranks_text(ends));
     const Rank& rank = ranks_[late_.front()];
-    std::string why = rank.group != nullptr
-                          ? "it has not entered " + collective_text(*rank.group, rank.sequence)
-                          : "rank " + std::to_string(rank.waiter) + " waits to exchange data with it";
-    add_clause(why, count_text(waiting_.size(), "rank") + (waiting_.size() == 1 ? " waits" : " wait"));
+    std::string why = awaited_text(rank);
     if (rank.facts->has_cpu_percent())
       add_clause(why, "it uses " + std::to_string(rank.facts->cpu_percent()) + " % of a core");
     return name(rank.state() == WorkerFacts::SILENT ? v1::Verdict::SILENT : v1::Verdict::AWAITED, ends, why);
+  }
+
+  [[nodiscard]] std::string awaited_text(const Rank& rank) const {
+    std::string text = rank.group != nullptr
+                           ? "it has not entered " + collective_text(*rank.group, rank.sequence)
+                           : "rank " + std::to_string(rank.waiter) + " waits to exchange data with it";
+    add_clause(text, count_text(waiting_.size(), "rank") + (waiting_.size() == 1 ? " waits" : " wait"));
+    return text;
+  }
+
+  [[nodiscard]] bool has_lone_raisers() const { return !raisers_.empty() && share_node(raisers_); }
+
+  [[nodiscard]] v1::Verdict verdict_on_unseen_ranks() const {
+    const auto has_exited = [&](uint32_t rank) { return ranks_[rank].state() == WorkerFacts::EXITED; };
+    if (!has_version_6_ || !silent_.empty() || !share_node(unseen_) ||
+        !std::ranges::all_of(unseen_, has_exited))
+      return unknown_verdict(missing_text());
+    return name(v1::Verdict::AWAITED, unseen_,
+                "it has exited with code 0, and " + awaited_text(ranks_[unseen_.front()]));
+  }
+
+  /// The CPU of a rank whose device has failed goes on to queue operations, so that rank seems to wait. But
+  /// its peers have finished the collective that it waits for.
+  [[nodiscard]] std::optional<v1::Verdict> verdict_on_passed_ranks() const {
+    std::set<uint32_t> passed;
+    std::string why;
+    for (const auto& [key, group] : groups_) {
+      if (group.waits.empty() || !needs_all_members(group.waits.begin()->second)) continue;
+      const uint64_t sequence = group.waits.begin()->first;
+      std::set<uint32_t> behind, ahead;
+      for (const auto& [rank, operation] : group.operations) {
+        if (operation->sequence() > sequence ||
+            (operation->sequence() == sequence && operation->is_finished()))
+          ahead.insert(rank);
+        else if (!operation->is_finished())
+          behind.insert(rank);
+      }
+      std::erase_if(ahead, [&](uint32_t rank) {
+        return behind.contains(rank) || !ranks_[rank].facts->knows_operations();
+      });
+      if (ahead.empty() || behind.empty()) continue;
+      // A broken link also lets some ranks finish, and then says nothing about the others.
+      if (ahead.size() < behind.size() ||
+          !std::ranges::all_of(behind, [&](uint32_t rank) { return ranks_[rank].waits; }))
+        return std::nullopt;
+      passed.merge(behind);
+      if (why.empty())
+        why = "it has not finished " + collective_text(group, sequence) +
+              ", which its peers have; that points to its device";
+    }
+    const RankList ranks(passed.begin(), passed.end());
+    if (ranks.empty() || !share_node(ranks)) return std::nullopt;
+    return name(v1::Verdict::AWAITED, ranks, why);
   }
 
   /// Compares the calls at the oldest collective in which ranks wait, in each group.
@@ -316,12 +409,13 @@ class HangJudge {
                         std::to_string(sequence) + group_text(group)};
   }
 
+  /// Agents invent this group for the start of a round.
+  static bool is_start(const Group& group) { return group.members->name() == "init"; }
   static std::string group_text(const Group& group) {
     return " of group " + shortened(group.members->name(), kShownNameBytesMax);
   }
   static std::string collective_text(const Group& group, uint64_t sequence) {
-    // Agents invent this group for the start of a round.
-    if (group.members->name() == "init") return std::string(group.waits.at(sequence)) + "()";
+    if (is_start(group)) return std::string(group.waits.at(sequence)) + "()";
     // PyTorch 1.13 counts from a random number below 2^31, which tells the reader nothing.
     constexpr uint64_t kShownSequenceMax = 10'000'000;
     const std::string number = sequence <= kShownSequenceMax ? " #" + std::to_string(sequence) : "";
@@ -366,11 +460,15 @@ class HangJudge {
     if (std::ranges::all_of(ranks, [&](uint32_t rank) { return location(rank) == location(ranks.front()); }))
       verdict.set_location(location(ranks.front()));
     if (!verdict.location().empty()) text += ", at " + verdict.location();
-    verdict.set_text(shortened(text + ": " + why, kVerdictTextBytesMax));
+    text += ": ";
+    if (const auto raiser = std::ranges::find_first_of(ranks, raisers_); raiser != ranks.end())
+      text += "it has raised " + ranks_[*raiser].facts->exception() + "; ";
+    verdict.set_text(shortened(text + why, kVerdictTextBytesMax));
     return verdict;
   }
 
   const v1::Round& round_;
+  const bool has_version_6_;
   WorkerFacts exited_;  ///< stands for each worker of a finished node
   std::vector<Rank> ranks_;
   std::map<std::string, Group> groups_;  ///< by name and members
@@ -382,16 +480,17 @@ class HangJudge {
   RankList silent_;        ///< It does not answer, and has no stack.
   RankList unseen_;        ///< Too little is known of it.
   size_t bystanders_ = 0;  ///< They neither wait nor are waited for.
+  RankList raisers_;  ///< They stand still while they handle an exception. Always empty before version 6.
 };
 
 }  // namespace
 
 Judgement judge_hang(const v1::Round& round, const EvidenceBySeat& evidence, const StepEvidence& steps,
-                     const std::set<uint32_t>& finished) {
+                     const std::set<uint32_t>& finished, ClusterVersion version) {
   if (round.world_size() > kRankVisitsMax)
     return {unknown_verdict("there are too many ranks to compare"), {}};
-  const HangJudge judge(round, evidence, finished);
-  return {judge.verdict(steps), judge.stalled_ms(), judge.longest_still_ms()};
+  const HangJudge judge(round, evidence, finished, version);
+  return {judge.verdict(steps), judge.stalled_ms(), judge.longest_still_ms(), judge.is_starting()};
 }
 
 }  // namespace rallypoint::rendezvous

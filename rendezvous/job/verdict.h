@@ -2,7 +2,7 @@
 // rendezvous/DIAGNOSIS.md lists the rules. A wrong name costs a healthy node its seat, so every doubt gives
 // UNKNOWN.
 //
-// Pure. The rules are replicated under cluster version 5; the wording of Verdict.text is not.
+// Pure. The rules are replicated under cluster versions 5 and 6; the wording of Verdict.text is not.
 #pragma once
 
 #include <cstddef>
@@ -12,6 +12,7 @@
 #include <set>
 #include <vector>
 
+#include "raft/base/cluster_version.h"
 #include "rendezvous/diagnosis.pb.h"
 #include "rendezvous/rendezvous.pb.h"
 
@@ -34,12 +35,14 @@ struct Judgement {
   /// holds.
   std::optional<int64_t> stalled_ms;
   int64_t longest_still_ms = 0;  ///< of any worker
+  bool is_starting = false;      ///< No worker is known to have communicated in this round.
 };
 
 /// Nodes without evidence may be missing. `finished` has the seats whose workers have ended well. Takes
 /// O(evidence + ranks + members of the groups in which ranks wait).
 [[nodiscard]] Judgement judge_hang(const v1::Round& round, const EvidenceBySeat& evidence,
-                                   const StepEvidence& steps = {}, const std::set<uint32_t>& finished = {});
+                                   const StepEvidence& steps = {}, const std::set<uint32_t>& finished = {},
+                                   ClusterVersion version = kNewestClusterVersion);
 
 /// True if the verdict names a node.
 [[nodiscard]] inline bool names_node(const v1::Verdict& verdict) {

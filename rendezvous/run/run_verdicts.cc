@@ -48,6 +48,29 @@ v1::Verdict verdict_on_failure(const v1::FailRequest& request, const v1::Seat& s
   return verdict;
 }
 
+/// The seat whose workers have all exited with 0, if there is exactly one.
+const v1::Seat* only_finished_seat(const Run& run, const v1::Round& round) {
+  const auto has_finished = [&](const v1::Seat& seat) { return run.has_finished(seat.node().name()); };
+  if (std::ranges::count_if(round.seats(), has_finished) != 1) return nullptr;
+  return &*std::ranges::find_if(round.seats(), has_finished);
+}
+
+std::string early_exit_text(const v1::Seat& seat) {
+  const uint32_t first = seat.first_rank(), count = seat.node().local_world_size();
+  return (count == 1 ? "rank " + std::to_string(first)
+                     : "ranks " + std::to_string(first) + '-' + std::to_string(first + count - 1)) +
+         " on node " + seat.node().name() + " exited with code 0 before the others had finished";
+}
+
+v1::Verdict verdict_on_early_exit(const v1::Seat& seat) {
+  v1::Verdict verdict;
+  verdict.set_kind(v1::Verdict::FAILED);
+  verdict.set_node(seat.node().name());
+  if (seat.node().local_world_size() == 1) verdict.set_rank(seat.first_rank());
+  verdict.set_text(early_exit_text(seat));
+  return verdict;
+}
+
 }  // namespace
 
 void Run::clear_verdict() {
@@ -83,9 +106,15 @@ void Run::weigh_failure(NodeRecord& record, const SeatInRound& place, const v1::
 
   v1::Verdict verdict;
   std::string cause = failure_text(request);
+  const v1::Verdict* suspicion = failure.is_consequence() ? world_.find_suspicion(row_.id()) : nullptr;
+  const bool is_unexplained = failure.is_consequence() && (suspicion == nullptr || !names_node(*suspicion));
   if (!failure.is_consequence()) {
     verdict = verdict_on_failure(request, place.seat);
-  } else if (const v1::Verdict* suspicion = world_.find_suspicion(row_.id())) {
+  } else if (const v1::Seat* seat =
+                 is_unexplained && has_version_6() ? only_finished_seat(*this, place.round) : nullptr) {
+    verdict = verdict_on_early_exit(*seat);
+    cause = verdict.text() + "; then " + cause;
+  } else if (suspicion != nullptr) {
     // PyTorch's own timeout has ended a hang.
     verdict = *suspicion;
     cause = hang_text(verdict, "") + "; then " + cause;

@@ -193,6 +193,97 @@ TEST(HangVerdict, SequenceNumbersAloneNameTheRankThatIsBehind) {
   EXPECT_EQ(named_in(hang.verdict()), "UNKNOWN");
 }
 
+v1::Verdict verdict_of_version_5(const StalledRound& hang) {
+  return judge_hang(hang.round, hang.evidence, {}, {}, ClusterVersion::k5).verdict;
+}
+
+/// As in real dumps: two pairs of tensor parallel ranks form a group of experts, and all CPUs have run ahead.
+StalledRound round_with_failed_devices(uint32_t nodes, uint32_t workers_per_node) {
+  StalledRound hang(nodes, workers_per_node);
+  for (const uint32_t rank : {0, 1, 2, 3}) {
+    const bool has_failed = rank % 2 == 0;
+    hang.wait(rank, has_failed ? 806 : 818, {rank & 2, rank | 1}).set_name("_all_gather_base");
+    hang.wait(rank, has_failed ? 530 : 537, {0, 1, 2, 3}).set_name("all_to_all");
+    hang.set_position(rank, 538, {0, 1, 2, 3});
+  }
+  for (uint32_t rank = 4; rank < hang.round.world_size(); ++rank) hang.receive(rank, rank - 4);
+  return hang;
+}
+
+TEST(HangVerdict, RanksWhoseCollectiveTheirPeersHaveFinishedHaveFailedDevices) {
+  const StalledRound hang = round_with_failed_devices(2, 4);
+  EXPECT_EQ(named_in(hang.verdict()), "AWAITED n0");
+  EXPECT_THAT(hang.verdict().text(), HasSubstr("ranks 0, 2 on node n0: it has not finished"));
+  EXPECT_EQ(named_in(verdict_of_version_5(hang)), "UNKNOWN");
+  EXPECT_EQ(named_in(round_with_failed_devices(4, 2).verdict()), "UNKNOWN");
+}
+
+TEST(HangVerdict, AnUnevenlyFinishedCollectiveNamesOnlyAMinorityAndOnlyWithoutARoot) {
+  const auto verdict = [](const std::string& name, uint32_t finished) {
+    StalledRound hang(2, 3);
+    for (uint32_t rank = 0; rank < 4; ++rank) {
+      auto& operation = hang.wait(rank, 7, {0, 1, 2, 3});
+      operation.set_name(name);
+      operation.set_is_finished(rank >= 4 - finished);
+    }
+    return named_in(hang.verdict());
+  };
+  EXPECT_EQ(verdict("all_reduce", 3), "AWAITED n0 rank 0");
+  EXPECT_EQ(verdict("all_reduce", 1), "UNKNOWN");
+  for (const char* name : {"broadcast", "reduce", "gather", "scatter"})
+    EXPECT_EQ(verdict(name, 3), "UNKNOWN") << name;
+}
+
+TEST(HangVerdict, AnExceptionWhoseCleanUpWaitsDecidesADeadlock) {
+  StalledRound hang(3);
+  hang.all_wait_except({2});
+  hang.wait(2, 1, {0, 1, 2});
+  hang.worker(2).set_exception("CUDA out of memory");
+  EXPECT_EQ(named_in(hang.verdict()), "AWAITED n2 rank 2");
+  EXPECT_THAT(hang.verdict().text(), HasSubstr("it has raised CUDA out of memory"));
+  hang.worker(1).set_exception("KeyError");
+  expect_unknown(hang, "rank 1 has raised KeyError");
+}
+
+TEST(HangVerdict, AnExceptionDecidesAMismatchWithoutAMajority) {
+  StalledRound hang(2);
+  hang.wait(0, 5);
+  hang.wait(1, 5).set_name("barrier");
+  hang.worker(1).set_exception("KeyError");
+  EXPECT_EQ(named_in(hang.verdict()), "MISMATCH n1 rank 1");
+}
+
+TEST(HangVerdict, ARankThatWaitsInAnExceptBlockIsNotNamedForThat) {
+  StalledRound hang(3);
+  hang.all_wait_except({0});
+  hang.worker(1).set_exception("FileNotFoundError");
+  EXPECT_EQ(named_in(hang.verdict()), "AWAITED n0 rank 0");
+  hang.wait(0, 12);
+  expect_unknown(hang, "all ranks have entered");
+}
+
+TEST(HangVerdict, ARankThatHasExitedIsNamedIfNoOtherOneIsAwaited) {
+  StalledRound hang(3);
+  hang.all_wait_except({2});
+  EXPECT_EQ(named_in(judge_hang(hang.round, hang.evidence, {}, {2}).verdict), "AWAITED n2 rank 2");
+  hang.silence(2, WorkerState::EXITED);
+  EXPECT_THAT(hang.verdict().text(), HasSubstr("rank 2 on node n2: it has exited with code 0"));
+  EXPECT_EQ(named_in(verdict_of_version_5(hang)), "UNKNOWN");
+  hang.silence(1, WorkerState::SILENT);
+  EXPECT_EQ(named_in(hang.verdict()), "UNKNOWN");
+}
+
+TEST(HangVerdict, WithoutAFlightRecorderTheRankWithTheFewestCollectivesIsNamed) {
+  StalledRound hang(4);
+  hang.set_position(0, 10);  // It logs the loss. The others are in their backward passes.
+  for (const uint32_t rank : {1, 2, 3}) {
+    hang.worker(rank).clear_knows_operations();
+    hang.set_position(rank, rank == 2 ? 9 : 11);
+    hang.wait(rank, rank == 2 ? 9 : 11);
+  }
+  EXPECT_EQ(named_in(hang.verdict()), "AWAITED n2 rank 2");
+}
+
 TEST(HangVerdict, AStallIsAWaitOrTheStandstillOfAll) {
   StalledRound hang(2);
   hang.worker(0).set_still_ms(50'000);

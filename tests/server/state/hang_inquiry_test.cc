@@ -322,7 +322,91 @@ TEST_F(HangInquiry, ADowngradeRemovesAllOfIt) {
   EXPECT_EQ(inquiry(), 0U);
 }
 
+TEST_F(HangInquiry, OnlyClusterVersion6KeepsTheExceptionOfARank) {
+  const auto stored = [&] {
+    restart();
+    std::string rows;
+    EXPECT_TRUE(engine.scan("jv", "jw", [&](auto, auto value) { return !(rows += value).empty(); }).is_ok());
+    return rows;
+  };
+  launch();
+  hang.worker(1).set_exception("KeyError");
+  hang.worker(1).set_is_starting(true);
+  stand_still_for_ten_seconds();
+  const std::string of_version_5 = stored();
+  EXPECT_THAT(of_version_5 + summary().why(), testing::Not(HasSubstr("KeyError")));
+
+  change_version(ClusterVersion::k6);
+  pass(30);
+  answer(10);
+  EXPECT_THAT(stored(), HasSubstr("KeyError"));
+  EXPECT_THAT(summary().why(), HasSubstr("it has raised KeyError"));
+  change_version(ClusterVersion::k5);
+  EXPECT_EQ(stored(), of_version_5);
+}
+
+TEST_F(HangInquiry, TheCauseNamesStallTimeout) {
+  change_version(ClusterVersion::k6);
+  config.set_stall_ms(10'000);
+  launch();
+  hang.worker(1).set_is_starting(true);
+  stand_still_for_ten_seconds();
+  EXPECT_THAT(run().cause(), HasSubstr("no progress for 10.0 s (stall_timeout)"));
+}
+
+TEST_F(HangInquiry, TheCauseSaysIfStallTimeoutHasEndedTheStart) {
+  change_version(ClusterVersion::k6);
+  config.set_stall_ms(10'000);
+  launch();
+  for (const uint32_t rank : {0, 1, 2}) hang.worker(rank).set_is_starting(true);
+  stand_still_for_ten_seconds();
+  EXPECT_THAT(run().cause(), HasSubstr("during the start; raise stall_timeout"));
+}
+
 using FirstFailure = HangInquiry;
+
+TEST_F(FirstFailure, ANodeThatHasFinishedEarlyExplainsTheConsequences) {
+  change_version(ClusterVersion::k6);
+  launch();
+  hang = StalledRound(3);  // A suspicion that names nobody explains nothing.
+  stand_still_for_ten_seconds();
+  leave("n2", /*finished=*/true);
+  fail_with(0, Error::kConsequence, 0);
+  EXPECT_EQ(run().culprit(), "n2");
+  EXPECT_THAT(run().cause(), StartsWith("rank 2 on node n2 exited with code 0"));
+  fail_with(1, Error::kOwn, 0);
+  EXPECT_EQ(run().culprit(), "n1");
+}
+
+TEST_F(FirstFailure, ARunThatNeedsAFinishedNodeIsClosedOnceItsCauseIsFinal) {
+  change_version(ClusterVersion::k6);
+  launch();
+  leave("n2", /*finished=*/true);
+  fail_with(0, Error::kConsequence, 0);
+  EXPECT_EQ(run().state(), v1::FORMING);
+  leave("n1", /*finished=*/false);
+  EXPECT_EQ(run().state(), v1::CLOSED);
+  EXPECT_THAT(run().cause(), testing::AllOf(StartsWith("rank 2 "), HasSubstr("node n2 had finished")));
+}
+
+TEST_F(FirstFailure, ASpareTakesTheSeatOfAFinishedNode) {
+  change_version(ClusterVersion::k6);
+  launch();
+  join("n3");
+  leave("n2", /*finished=*/true);
+  fail_with(0, Error::kConsequence, 0);
+  rejoin({"n1", "n0"});
+  EXPECT_NE(run().state(), v1::CLOSED);
+}
+
+TEST_F(FirstFailure, BeforeClusterVersion6ANodeThatHasFinishedIsNotNamedAndIsAwaited) {
+  launch();
+  leave("n2", /*finished=*/true);
+  fail_with(0, Error::kConsequence, 0);
+  rejoin({"n0", "n1"});
+  EXPECT_EQ(run().culprit(), "");
+  EXPECT_EQ(run().state(), v1::FORMING);
+}
 
 TEST_F(FirstFailure, AnExceptionReplacesTheConsequencesThatWereReportedBeforeIt) {
   launch();
