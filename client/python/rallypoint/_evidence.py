@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import time
-from typing import Any
 
 from ._membership import Message
+from ._recorder import Entry, entries_of
+from ._victims import is_consequence, open_exception
 from ._worker import Answer, Frame, Worker
 
 _OPERATIONS_MAX, _POSITIONS_MAX, _RANGES_MAX = 16, 32, 64  # The cluster takes no more.
+_EXCEPTION_CHARACTERS_MAX = 200  # A verdict has little room. The agent's log has the rest.
 _LIBRARY = re.compile(r"^<|/(site|dist)-packages/|/lib(64)?/python3[.\d]*t?/|/rallypoint/_[^/]*(/[^/]*)?\.py$")
-# "gloo:all_reduce", "nccl:send 0->1" or "gloo:recv 0<-?". The numbers are ranks of the group.
-_PROFILING_NAME = re.compile(r"(?:[^:]*:)?(\S*)(?: \d+(?:->|<-)(\d+))?")
-_EQUAL_SHAPES = ("all_reduce", "broadcast", "reduce")
 _COLLECTIVES = ("all_", "barrier", "broadcast", "gather", "monitored_barrier", "reduce", "scatter")
 
 
@@ -53,9 +51,8 @@ def _is_in_backward(frames: list[Frame]) -> bool:
     return bool(frames) and "/torch/autograd/" in frames[0][0] and "backward" in frames[0][2]
 
 
-def _entries(recorders: list[bytes]) -> list[dict[str, Any]]:
-    entries = [entry for text in set(recorders) for entry in json.loads(text).get("entries", [])]
-    return sorted(entries, key=lambda entry: (entry.get("time_created_ns", 0), entry.get("record_id", 0)))
+def _is_in_distributed(frames: list[Frame]) -> bool:
+    return bool(frames) and "/torch/distributed/" in frames[0][0]
 
 
 class NodeEvidence:
@@ -69,14 +66,23 @@ class NodeEvidence:
         self.message["workers"].append(found)
         if not worker.is_visible:
             return
-        found.update(still_ms=int(1000 * (time.monotonic() - worker.moved_at)), cpu_percent=worker.cpu_percent)
+        found["still_ms"] = int(1000 * (time.monotonic() - worker.moved_at))
+        if not worker.uses_cuda:  # A thread that waits for CUDA spins, so it would seem to work.
+            found["cpu_percent"] = worker.cpu_percent
+        if not worker.communicated_after:
+            found["is_starting"] = True
         threads = worker.answer["stacks"] if worker.answer else worker.dump_stacks()
         if threads and threads[0]:
             found.update(location=location(threads[0]), stack=self._index("stacks", stack_text(threads)))
         if worker.answer:
             found.update(self._operations(worker.answer))
         elif threads and threads[0]:  # On a busy machine, the probe of a rank that only waits can be late too.
-            found["in_communication"] = "/torch/distributed/" in threads[0][0][0] or _is_in_backward(threads[0])
+            found["in_communication"] = _is_in_distributed(threads[0]) or _is_in_backward(threads[0])
+        if (link := open_exception(worker)) and is_consequence(worker, link):
+            found["in_communication"] = True  # Its wait has ended with an error, and the others may now wait for it.
+        elif link:
+            text = " ".join(link[0].split())[:_EXCEPTION_CHARACTERS_MAX] + f" ({location(link[2])})" * bool(link[2])
+            found["exception"] = text.encode(errors="replace").decode()
 
     def fitted(self, stack_bytes_max: int) -> Message:
         """Returns the message. If the stacks are too long together, each one loses its end."""
@@ -87,7 +93,7 @@ class NodeEvidence:
     @staticmethod
     def _state(worker: Worker, has_moved: bool) -> str:
         if not worker.is_visible:
-            return "EXITED" if worker.has_exited else "STATE_UNSPECIFIED"
+            return "EXITED" if worker.has_exited and not worker.exit_code() else "STATE_UNSPECIFIED"
         if worker.is_stopped:
             return "STOPPED"
         return "MOVING" if has_moved else "STILL" if worker.answer else "SILENT"
@@ -110,66 +116,62 @@ class NodeEvidence:
             return {"knows_operations": True, "operations": waits, "positions": [start]}
         ranks = {name: members for name, members, _ in answer["groups"]}
         counts = {name: count for name, _, count in answer["groups"]}
-        entries = [entry for entry in _entries(answer["recorders"]) if entry["process_group"][0] in ranks]
-        call = answer["call"]
+        entries, call, stack = entries_of(answer), answer["call"], answer["stacks"][0]
+        # With NCCL that call waits for the others. But it takes no part in their collectives, so they wait for this rank.
+        is_leaving = call is not None and call["name"] == "destroy_process_group"
+        call = None if is_leaving else call
         if entries:
-            operations, entered = self._recorded(entries, ranks)
+            operations, entered = self._recorded(entries)
+            ranks.update({entry.group: entry.ranks for entry in entries})
             entered.update({name: 0 for name, count in counts.items() if not count and name not in entered})
+            knows_operations, is_in_call = True, call is not None
         else:
-            operations, entered = self._unrecorded(answer, ranks, counts), counts
+            operations, entered = self._unrecorded(call, stack, ranks, counts), counts
+            is_in_call = call is not None or (_is_in_distributed(stack) and not is_leaving)
+            # A rank that creates a group waits for others, but shows no operation. One in its backward pass may not wait.
+            knows_operations = bool(operations) if is_in_call else not operations
         positions = [{"group": self._group(name, ranks[name]), "entered": count} for name, count in entered.items()]
-        is_waiting = any(not operation.get("is_finished") for operation in operations)
         return {
-            # A rank that creates a group waits for others, but no recorder shows that.
-            "knows_operations": bool(entries) or is_waiting or call is None,
+            "knows_operations": knows_operations,
             "operations": operations[:_OPERATIONS_MAX],
             "positions": [start, *positions][:_POSITIONS_MAX],
-            "in_communication": call is not None,
+            "in_communication": is_in_call,
         }
 
-    def _recorded(
-        self, entries: list[dict[str, Any]], ranks: dict[str, list[int]]
-    ) -> tuple[list[Message], dict[str, int]]:
-        """Returns the unfinished operations, then each group's last finished one, and the groups' positions."""
-        waiting: list[dict[str, Any]] = []
-        finished: dict[str, dict[str, Any]] = {}
+    def _recorded(self, entries: list[Entry]) -> tuple[list[Message], dict[str, int]]:
+        """Returns the operations that matter, the most important first, and the groups' positions."""
+        waiting: dict[str, Entry] = {}  # NCCL queues further collectives behind the one that hangs.
+        exchanges: dict[int | None, Entry] = {}  # by peer
+        finished: dict[str, Entry] = {}
         entered: dict[str, int] = {}
-        blocked = set()
         for entry in entries:
-            name, is_p2p = entry["process_group"][0], entry.get("is_p2p", False)
             # The group that was used last comes last.
-            entered[name] = max(entered.pop(name, 0), entry.get("collective_seq_id", 0))
-            if entry.get("retired") or entry.get("state") == "completed":
-                if not is_p2p:
-                    finished[name] = entry
-            elif is_p2p or name not in blocked:  # NCCL queues further collectives behind the one that hangs.
-                waiting.append(entry)
-                blocked.update([] if is_p2p else [name])
-        operations = [self._operation(entry, ranks) for entry in waiting]
-        operations += [{**self._operation(entry, ranks), "is_finished": True} for entry in finished.values()]
-        return operations, dict(reversed(entered.items()))
+            entered[entry.group] = max(entered.pop(entry.group, 0), entry.sequence)
+            if entry.is_p2p and not entry.is_finished:
+                exchanges.setdefault(entry.peer, entry)
+            elif not entry.is_finished:
+                waiting.setdefault(entry.group, entry)
+            elif not entry.is_p2p:
+                finished[entry.group] = entry
+        listed = [*waiting.values(), *exchanges.values(), *finished.values()]
+        return [self._operation(entry) for entry in listed], dict(reversed(entered.items()))
 
-    def _operation(self, entry: dict[str, Any], ranks: dict[str, list[int]]) -> Message:
-        group = entry["process_group"][0]
-        match = _PROFILING_NAME.match(entry["profiling_name"])
-        assert match is not None
-        name, peer = match.groups()
-        operation: Message = {"group": self._group(group, ranks[group]), "name": name}
-        if entry.get("is_p2p"):
-            is_known = peer is not None and int(peer) < len(ranks[group])
-            return {**operation, "is_p2p": True, **({"peer": ranks[group][int(peer)]} if is_known else {})}
-        if name in _EQUAL_SHAPES:
-            operation["shape"] = ", ".join(map("{}{}".format, entry["input_dtypes"], entry["input_sizes"]))[:100]
-        return {**operation, "sequence": entry.get("collective_seq_id", 0)}
+    def _operation(self, entry: Entry) -> Message:
+        operation: Message = {"group": self._group(entry.group, entry.ranks), "name": entry.name}
+        if entry.is_p2p:
+            return {**operation, "is_p2p": True, **({} if entry.peer is None else {"peer": entry.peer})}
+        optional = {"shape": entry.shape, "is_finished": entry.is_finished}
+        return {**operation, "sequence": entry.sequence, **{name: value for name, value in optional.items() if value}}
 
-    def _unrecorded(self, answer: Answer, ranks: dict[str, list[int]], counts: dict[str, int]) -> list[Message]:
+    def _unrecorded(
+        self, call: Answer | None, stack: list[Frame], ranks: dict[str, list[int]], counts: dict[str, int]
+    ) -> list[Message]:
         """Without a flight recorder, the stack shows the operation, and the group's counter is its number."""
-        call, default = answer["call"], answer["groups"][0][0]
         if call is None:
-            if not _is_in_backward(answer["stacks"][0]):
+            if not _is_in_backward(stack):
                 return []
             call = {"name": "all_reduce", "group": None}
-        group = call["group"] or default
+        group = call["group"] or next(iter(ranks))
         operation: Message = {"group": self._group(group, ranks[group]), "name": call["name"]}
         if call["name"] in ("send", "recv"):
             return [{**operation, "is_p2p": True, **({} if call["peer"] is None else {"peer": call["peer"]})}]

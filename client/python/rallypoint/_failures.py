@@ -12,37 +12,24 @@ import json
 import os
 import re
 import signal
+import sys
 import threading
 import time
 
+from ._blocked import BlockedWorkers
 from ._evidence import location
-from ._membership import Membership, Message
-from ._worker import Frame, Worker, ask
+from ._membership import Membership, Message, log
+from ._victims import CLEAN_UP_SECONDS, Chain, is_consequence, is_exit_a_consequence, uncaught
+from ._worker import LAST_OPERATION_SECONDS, Frame, Worker, ask
 from .errors import RallypointError
 
-Chain = list[tuple[str, float, list[Frame]]]  # text, time and traceback of exceptions, newest first
 _CAUSE_BYTES_MAX = 2000  # Longer texts are cut, so that the cluster accepts them.
-_CLEAN_UP_SECONDS = 10.0  # After this time a worker that cleans up is stopped like the others.
-_LAST_OPERATION_SECONDS = 2.0  # Operations may finish this long after an exception. Later ones show that it was caught.
-_WATCHDOG_SECONDS = 10.0  # NCCL's watchdog aborts a worker that has waited. No timeout of it is shorter.
 _TRUE_CAUSE_SECONDS = 1.0  # A failure that another rank has caused ends the round only after this time.
 _OUTPUT_BYTES_MAX = 65536  # Only the end of the error output is read.
-# These errors say that another rank went away or did not come in time.
-_CONSEQUENCE = re.compile(
-    r"gloo/.*(by peer|Broken pipe|Socket (unexpectedly )?closed|Connection refused|[Tt]imed out|[Tt]imeout)"
-    r"|Gloo connectFullMesh failed|Application timeout caused pair closure|failed to pass monitoredBarrier"
-    r"|ncclRemoteError|remote process exited|collective operation timeout|NCCL communicator was aborted"
-    r"|^(torch\.distributed\.)?Dist(Network|Store)Error|Timed out initializing process group"
-    r"|^RuntimeError: (Connection reset by peer|Broken pipe|Socket Timeout)"
-    r"|^(rallypoint\.errors\.)?FailedPrecondition: .*\battempt\b",
-    re.DOTALL,
-)
-# The last line of a traceback, with the prefix that torch may add, or the text of an uncaught C++ exception.
-_PRINTED_ERROR = re.compile(
-    r"^(?P<prefix>(?:\[rank\d+\]: )?)Traceback \(most recent call last\):\n(?:(?P=prefix) .*\n)+(?P=prefix)(?P<a>\S.*)"
-    r"|^  what\(\):  (?P<b>.*)",
-    re.MULTILINE,
-)
+# The text of an uncaught C++ exception, or the last words of one of NCCL's watchdogs.
+_ABORT = r"^  what\(\):  (?P<what>.*)|(?P<watchdog>(?:Aborting process|Terminating the process after) .*)"
+# The last line of a traceback, with the prefix that torch may add.
+_TRACEBACK = r"^(?P<prefix>(?:\[rank\d+\]: )?)Traceback \(most recent call last\):\n(?:(?P=prefix) .*\n)+(?P=prefix)(?P<last>\S.*)"
 
 
 def shortened(text: str) -> str:
@@ -57,13 +44,26 @@ def _recorded_error(error_file: str) -> str:
     return ""
 
 
-def printed_error(error_output: str) -> str:
-    """Returns the last exception in a file with a worker's error output."""
-    with contextlib.suppress(OSError), open(error_output, "rb") as file:
-        file.seek(max(0, os.fstat(file.fileno()).st_size - _OUTPUT_BYTES_MAX))
-        for match in reversed(list(_PRINTED_ERROR.finditer(file.read(_OUTPUT_BYTES_MAX).decode(errors="replace")))):
-            return match["a"] or match["b"]
+def printed_error(worker: Worker, exit_code: int) -> str:
+    """Returns the last error in the worker's error output, unless the script has survived it."""
+    # The probe would have seen an exception that led to an abort.
+    pattern = _ABORT if exit_code == -signal.SIGABRT and worker.last_answer else f"{_TRACEBACK}|{_ABORT}"
+    with contextlib.suppress(OSError), open(worker.error_output, "rb") as file:
+        file.seek(max(worker.survived_output_bytes, os.fstat(file.fileno()).st_size - _OUTPUT_BYTES_MAX))
+        text = file.read(_OUTPUT_BYTES_MAX).decode(errors="replace")
+        for match in reversed(list(re.finditer(pattern, text, re.MULTILINE))):
+            return match[match.lastgroup or 0]
     return ""
+
+
+def log_exception(run: str, worker: Worker, error: str, traceback: list[Frame]) -> None:
+    """Python prints an exception only after all `finally` blocks. If one of them blocks, the kill would lose it."""
+    if worker.logged_error == error or (worker.record() or {}).get("is_final"):
+        return
+    worker.logged_error = error
+    lines = "".join(f'  File "{path}", line {line}, in {function}\n' for path, line, function in reversed(traceback))
+    text = "run %s: rank %d has raised an exception, and still handles it or cleans up:\n%s%s"
+    log.warning(text, run, worker.rank, lines, error)
 
 
 def describe_exit(rank: int, exit_code: int, error_file: str, verb: str = "ended", error: str = "") -> str:
@@ -84,26 +84,17 @@ class Failure:
     error: str = ""
     location: str = ""
     is_consequence: bool = False
+    traceback: list[Frame] = dataclasses.field(default_factory=list)
 
     def describe(self, verb: str = "ended") -> str:
         if self.exit_code is None:
             return shortened(f"rank {self.worker.rank} was still cleaning up after {self.error or 'sys.exit()'}")
+        if self.exit_code == 0:
+            return f"rank {self.worker.rank} exited with code 0 while other ranks still needed it"
         return describe_exit(self.worker.rank, self.exit_code, self.worker.error_file, verb, self.error)
 
     def order(self) -> tuple[bool, float]:
         return self.is_consequence, self.time
-
-
-def _uncaught(worker: Worker, chain: Chain) -> Chain:
-    """Leaves out the exceptions after which the training went on, as it does in `except ImportError: main()`."""
-    return [link for link in chain if link[1] >= worker.communicated_after - _LAST_OPERATION_SECONDS]
-
-
-def has_lost_peers(worker: Worker) -> bool:
-    """Returns whether the worker is about to fail because of another rank."""
-    chain = (worker.record() or {}).get("chain", []) + (worker.answer or {}).get("exception", [])
-    since = time.monotonic() - _CLEAN_UP_SECONDS
-    return any(raised_at > since and _CONSEQUENCE.search(text) for text, raised_at, _ in chain)
 
 
 def failure_of(worker: Worker, exit_code: int | None, chain: Chain) -> Failure:
@@ -111,22 +102,25 @@ def failure_of(worker: Worker, exit_code: int | None, chain: Chain) -> Failure:
     if not any(text for text, _, _ in chain):  # Before sys.exit(1), the script may have printed an exception.
         error = _recorded_error(worker.error_file)
         if not error and exit_code is not None and (exit_code > 0 or exit_code == -signal.SIGABRT):
-            error = printed_error(worker.error_output)
-        has_waited = bool(worker.last_answer) and now - worker.moved_at >= _WATCHDOG_SECONDS
-        is_consequence = bool(_CONSEQUENCE.search(error)) if error else exit_code == -signal.SIGABRT and has_waited
-        return Failure(worker, exit_code, chain[-1][1] if chain else now, error, "", is_consequence)
-    links = [link for link in _uncaught(worker, chain) if link[0]] or chain[:1]
-    remote = [bool(_CONSEQUENCE.search(text)) for text, _, _ in links]
+            error = printed_error(worker, exit_code)
+        is_victim = is_exit_a_consequence(worker, exit_code, chain, error)
+        return Failure(worker, exit_code, chain[-1][1] if chain else now, error, "", is_victim)
+    links = [link for link in uncaught(worker, chain) if link[0]] or chain[:1]
+    remote = [is_consequence(worker, link) for link in links]
     if any(remote) and not remote[-1]:  # It communicated while it handled an error that it might have survived.
-        return Failure(worker, exit_code, now, links[-1][0], location(links[-1][2]))
-    return Failure(worker, exit_code, min(link[1] for link in links), links[0][0], location(links[0][2]), remote[-1])
+        return Failure(worker, exit_code, now, links[-1][0], location(links[-1][2]), False, links[-1][2])
+    text, _, traceback = links[0]
+    return Failure(worker, exit_code, min(link[1] for link in links), text, location(traceback), remote[-1], traceback)
 
 
 class Failures:
     """The failures of this node's workers in one round. Thread-safe."""
 
-    def __init__(self, membership: Membership, workers: list[Worker]) -> None:
+    def __init__(self, membership: Membership, workers: list[Worker], kills_blocked: bool = False) -> None:
+        """With `kills_blocked`, workers that cannot obey SIGTERM after a failure do not get torch's time for it."""
         self._membership, self._workers, self._round = membership, workers, membership.round.number
+        self._kills_blocked = kills_blocked
+        self._blocked: BlockedWorkers | None = None
         self._lock = threading.Lock()
         self._found: dict[int, Failure] = {}  # by rank
         self._stopped: set[int] | None = None  # the ranks that ran when the agent began to stop them
@@ -164,19 +158,45 @@ class Failures:
         if self._stopped is not None:
             return
         if not self._membership.was_just_frozen():
-            deadline, failing = time.monotonic() + _CLEAN_UP_SECONDS, self._cleaning_up(self._workers)
+            deadline, failing = time.monotonic() + CLEAN_UP_SECONDS, self._cleaning_up(self._workers)
             if failing and self._has_worker_failed():
                 while failing and time.monotonic() < deadline:
                     time.sleep(0.05)
                     failing = self._cleaning_up([failure.worker for failure in failing])
                 for failure in failing:
                     self._note(failure)
+            for failure in failing:
+                if failure.error:
+                    log_exception(self._membership.run, failure.worker, failure.error, failure.traceback)
             while any(worker.is_dying() for worker in self._workers) and time.monotonic() < deadline:
                 time.sleep(0.01)
             for worker in self._workers:
                 if exit_code := worker.exit_code():
                     self.note_exit(worker, exit_code)
+            self._note_early_exits(deadline)
         self.close()
+
+    def _note_early_exits(self, deadline: float) -> None:
+        """A worker that runs out of batches exits with 0. That is a failure only if it explains those of the others."""
+        membership, first = self._membership, self.first
+        if not (first.is_consequence if first else membership.end_cause is not None):
+            return
+        latest = max((worker.communicated_after for worker in self._workers), default=0.0) - LAST_OPERATION_SECONDS
+        ends = [(worker, end) for worker in self._workers if (end := worker.end()) and not end["has_failed"]]
+        early = [Failure(worker, 0, end["time"]) for worker, end in ends if end["time"] >= latest]
+        if not early or membership.has_left:
+            return
+        self.report(patiently=False)  # The cluster may have a verdict on a hang for this consequence.
+        ended = self._round_end()
+        if not ended.get("reporter") or ended.get("culprit"):
+            return
+        for failure in early:
+            while failure.worker.is_alive() and time.monotonic() < deadline:
+                time.sleep(0.01)
+            if exit_code := failure.worker.exit_code():
+                self.note_exit(failure.worker, exit_code)
+            elif not failure.worker.is_alive():
+                self._note(failure)
 
     def close(self) -> None:
         """From now on the agent stops the workers, so their ends are no failures."""
@@ -184,6 +204,10 @@ class Failures:
             self._stopped = {worker.rank for worker in self._workers if worker.is_alive()}
             for worker in self._workers:
                 worker.kill_if_stopped()
+            if self._stopped and self._kills_blocked:
+                self._blocked = BlockedWorkers(self._membership.run, self._workers, self._has_round_failed)
+        if self._blocked is not None and sys.exc_info()[1] is not None:  # The agent itself ends, as after a signal.
+            self._blocked.cancel()
 
     def _cleaning_up(self, workers: list[Worker]) -> list[Failure]:
         """Returns the failures that running workers will have, if they would come before the first known one."""
@@ -192,22 +216,41 @@ class Failures:
             record = worker.record()
             is_certain = record is not None and (record["is_final"] or answer is None)
             chain = record["chain"] if record and is_certain else answer["exception"] if answer else []
-            if not worker.is_alive() or not _uncaught(worker, chain):
+            if not worker.is_alive() or not uncaught(worker, chain):
                 continue
             failure = failure_of(worker, None, chain)
             if not failure.is_consequence and (first is None or failure.order() < first.order()):
                 found.append(failure if is_certain else dataclasses.replace(failure, time=time.monotonic()))
         return found
 
+    def _round_end(self) -> Message:
+        """Returns the RoundEnd of these workers' round. It is empty if the cluster has none, or does not answer."""
+        with contextlib.suppress(RallypointError):
+            request = {"run": self._membership.run, "node": self._membership.name, "brief": True}
+            ended: Message = self._membership.call("Rendezvous/Describe", request, 5.0).get("ended") or {}
+            return ended if int(ended.get("round", 0)) == self._round else {}
+        return {}
+
     def _has_worker_failed(self) -> bool:
         """After the loss of a node or a hang, no exception can become the cause."""
         if self._membership.end_cause is None:
             return True
-        with contextlib.suppress(RallypointError):
-            request = {"run": self._membership.run, "node": self._membership.name, "brief": True}
-            ended = self._membership.call("Rendezvous/Describe", request, 5.0).get("ended") or {}
-            return ended.get("kind") == "WORKER_FAILED" and not ended.get("hung")
-        return False
+        ended = self._round_end()
+        return ended.get("kind") == "WORKER_FAILED" and not ended.get("hung")
+
+    def _has_round_failed(self) -> bool:
+        """False after a signal, a resize or a drain. Workers may then fail too, but the cluster excuses that."""
+        if ended := self._round_end():
+            return ended["kind"] in ("WORKER_FAILED", "NODE_LOST")
+        first = self.first  # A consequence may not have been reported yet.
+        return first is not None and self._membership.end_cause is None and not self._membership.newcomers
+
+    def final_text(self) -> str:
+        """Says why the job ends, if this node's workers have used up its restarts."""
+        first = self.first
+        if first is not None and first.is_consequence and (ended := self._round_end()).get("culprit"):
+            return shortened(ended["cause"])
+        return f"node {self._membership.name}: {first.describe('failed') if first else 'its workers failed'}"
 
     def _wait_for_true_cause(self) -> None:
         """A killed agent's sockets may close after its workers'. If the end of the round answered its call in between,

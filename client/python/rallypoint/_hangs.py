@@ -19,9 +19,12 @@ from collections.abc import Iterator
 from typing import Any
 
 from ._evidence import NodeEvidence
-from ._failures import has_lost_peers
+from ._failures import log_exception
 from ._hooks import WorkerHooks
 from ._membership import Membership, Message, log
+from ._processes import descendants
+from ._torch_versions import version
+from ._victims import has_lost_peers, is_consequence, open_exception
 from ._worker import Worker, observe
 from .errors import DeadlineExceeded, FailedPrecondition, NotFound, RallypointError
 
@@ -32,6 +35,14 @@ _SAMPLE_SECONDS = 0.3  # A worker moves if it makes progress within this time.
 _HOLD_SECONDS = 300.0
 _UNIMPLEMENTED = 12  # gRPC's code
 _UPGRADE_SECONDS = 60.0  # An older cluster is asked again after this time.
+_PYTHON_START_SECONDS = 5.0  # An interpreter has started its probe by then.
+_WRAPPER_SECONDS = 60.0  # A wrapper may prepare for so long before it starts Python.
+_RECORDER_VARIABLES = ("TORCH_FR_BUFFER_SIZE", "TORCH_NCCL_TRACE_BUFFER_SIZE")
+_RECORDER_ENTRIES = "2000"  # the default of the versions that have it on
+_NO_PROBE = (
+    "run %s: stall_timeout cannot work for rank %d, which has no probe. A wrapper must keep PYTHONPATH and "
+    "RALLYPOINT_PROBE, and start Python without -I, -E or -S; other programs need job.report() and hang_timeout"
+)
 _EXPLANATION = (
     "run %s: slow work looks like a hang, so only stall_timeout or hang_timeout ends a round for it; "
     "'rallypoint job show' has the stacks"
@@ -45,6 +56,21 @@ def _is_python(entry_point: object) -> bool:
     return entry_point == sys.executable or bool(re.fullmatch(r"python[\d.]*t?", os.path.basename(entry_point)))
 
 
+def _programs(worker: Worker) -> list[list[str]]:
+    """Returns the command lines of the worker's processes."""
+    found = []
+    for pid in descendants(worker.pid):
+        with contextlib.suppress(OSError), open(f"/proc/{pid}/cmdline", errors="replace") as file:
+            found.append(file.read().split("\0"))
+    return found
+
+
+def _recorder_variables() -> tuple[str, ...]:
+    """PyTorch knows the first name since 2.8, and has since then printed a warning for the second one."""
+    is_new = "torch" in sys.modules and tuple(map(int, re.findall(r"\d+", version())[:2])) >= (2, 8)
+    return _RECORDER_VARIABLES[:1] if is_new else _RECORDER_VARIABLES
+
+
 class Diagnosis(WorkerHooks):
     """Gives the workers of each round their probes, and watches them."""
 
@@ -52,11 +78,21 @@ class Diagnosis(WorkerHooks):
         self.folder = ""  # of the probes of this round; only this user may enter it
         self._membership, self._suspect_seconds = membership, suspect_seconds
         self._watch: _HangWatch | None = None
+        self._own_variables: tuple[str, ...] = ()
+        with _environment_lock:  # Warm interpreters start before the first round.
+            self._switch_recorder_on()
+
+    def _switch_recorder_on(self) -> None:
+        """Without the flight recorder, a rank that waits for NCCL looks like one that works."""
+        if not any(name in os.environ for name in _RECORDER_VARIABLES):
+            self._own_variables = _recorder_variables()
+            os.environ.update(dict.fromkeys(self._own_variables, _RECORDER_ENTRIES))
 
     @contextlib.contextmanager
     def starting(self, agent: Any, group: Any) -> Iterator[None]:
-        self.close()
+        self.stopped()
         with _environment_lock:
+            self._switch_recorder_on()  # Another agent of this process may have ended.
             path = os.environ.get("PYTHONPATH")
             # A shell script may do something else if the variable is empty, as in ${PYTHONPATH:-/code}.
             if path or _is_python(group.spec.entrypoint) or self._membership.asks_for_diagnosis:
@@ -83,14 +119,18 @@ class Diagnosis(WorkerHooks):
         self._watch = _HangWatch(self._membership, workers, self._suspect_seconds)
 
     def stopped(self) -> None:
-        self.close()
-
-    def close(self) -> None:
         if self._watch is not None:
             self._watch.stop()
         if self.folder:
             shutil.rmtree(self.folder, ignore_errors=True)
         self._watch, self.folder = None, ""
+
+    def close(self) -> None:
+        self.stopped()
+        with _environment_lock:
+            for name in self._own_variables:
+                os.environ.pop(name, None)
+            self._own_variables = ()
 
 
 class _HangWatch:
@@ -105,6 +145,7 @@ class _HangWatch:
         self._still: dict[int, float] = {}  # by rank: when the workers that stood still in that evidence had moved
         self._suspect_at = 0.0
         self._has_explained = False
+        self._unseen: dict[tuple[int, bool], float] | None = {}  # see _check_probes(); None after its warning
         self._changed, self._is_stopped = threading.Event(), threading.Event()
         for target in (self._listen, self._observe):
             threading.Thread(target=target, name="rallypoint-diagnosis", daemon=True).start()
@@ -173,6 +214,8 @@ class _HangWatch:
     def _step(self, news: Message | None, limit: float) -> None:
         observe(self._workers)
         now, inquiry = time.monotonic(), int(news["inquiry"]) if news else 0
+        if self._membership.wants_stall_limit and self._membership.frozen_since is None:
+            self._check_probes(now)
         if self._membership.was_just_frozen():  # The fence has stopped them, which is no hang.
             for worker in self._workers:
                 worker.moved_at = now
@@ -186,6 +229,23 @@ class _HangWatch:
             self._send(inquiry=inquiry, moved=True)
             self._still = {}
 
+    def _check_probes(self, now: float) -> None:
+        """Warns once in a round. `_unseen` has the time since which a rank has had no probe, with or without Python."""
+        if self._unseen is None:
+            return
+        before, self._unseen = self._unseen, {}
+        for worker in self._workers:
+            programs = [] if worker.is_visible or not worker.is_alive() or worker.probed_pids() else _programs(worker)
+            # A warm interpreter that has got its round starts the probe after its imports.
+            if not programs or any(word.endswith("/_warm_worker.py") for word in programs[0]):
+                continue
+            runs_python = any(_is_python(words[0]) for words in programs)
+            since = self._unseen[worker.rank, runs_python] = before.get((worker.rank, runs_python), now)
+            if now - since >= (_PYTHON_START_SECONDS if runs_python else _WRAPPER_SECONDS):
+                log.warning(_NO_PROBE, self._membership.run, worker.rank)
+                self._unseen = None
+                return
+
     def _has_hang_ended(self) -> bool:
         """A collective also ends by its timeout. Then the verdict must stand, because it names the cause."""
         has_moved = any(self._still.get(worker.rank, worker.moved_at) != worker.moved_at for worker in self._workers)
@@ -198,6 +258,8 @@ class _HangWatch:
         evidence = NodeEvidence(self._round.world_size)
         for worker in self._workers:
             evidence.add(worker, has_moved=worker.moved_at > began)
+            if worker.moved_at <= began and (link := open_exception(worker)) and not is_consequence(worker, link):
+                log_exception(self._membership.run, worker, link[0], link[2])
         if not self._membership.was_just_frozen() and not self._is_over():
             self._send(inquiry=inquiry, evidence=evidence.fitted(stack_bytes_max))
             self._answered = inquiry

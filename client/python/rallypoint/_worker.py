@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import ast
+import collections
 import contextlib
 import dataclasses
+import math
 import os
 import re
 import signal
@@ -16,10 +18,13 @@ from ._processes import descendants
 
 Frame = tuple[str, int, str]  # file, line, function
 Answer = dict[str, Any]  # see _status() and _details() of the probe
+LAST_OPERATION_SECONDS = 2.0  # Operations may finish this long after an exception. Later ones show that it was caught.
 _SILENT_SECONDS = 2.0  # A probe that has not answered for so long cannot get the GIL.
 _RETRY_SECONDS = 0.1  # A silent probe gets so long for each further question.
 _PROBES_MAX = 4  # A shell may start more Python programs. The later ones are not asked.
 _BUSY_PERCENT = 5  # The probe and idle threads use less CPU.
+_WAITS_MAX = 3  # Older waits are forgotten. A worker that fails in one may wait again while it cleans up.
+_OUTPUT_SIZES_MAX = 64  # Older sizes of the error output are forgotten. The newer ones include their bytes.
 _DUMPED_FRAME = re.compile(r'^  File "(.*)", line (\d+) in (.*)$', re.MULTILINE)
 
 
@@ -31,6 +36,17 @@ def _stat(pid: int) -> tuple[str, float]:
         return fields[0].decode(), sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
     except (OSError, IndexError):
         return "X", 0.0
+
+
+@dataclasses.dataclass
+class Wait:
+    """A time in which a worker was seen to wait for other ranks, without any progress."""
+
+    progress: int
+    place: tuple[str, int] | None  # the file and the line of its innermost frame
+    since: float
+    seen_at: float
+    over_at: float = math.inf  # when it was first seen not to wait there
 
 
 @dataclasses.dataclass
@@ -50,6 +66,13 @@ class Worker:
     moved_at: float = dataclasses.field(default_factory=time.monotonic)
     communicated_after: float = 0.0  # It has begun or finished an operation after this time.
     cpu_percent: int = 0
+    uses_cuda: bool = False
+    logged_error: str = ""  # The agent's log has this exception already.
+    waits: tuple[Wait, ...] = ()  # oldest first
+    survived_output_bytes: int = 0  # It has gone on to communicate after it had written so much error output.
+    _output_sizes: collections.deque[tuple[float, int]] = dataclasses.field(
+        default_factory=lambda: collections.deque(maxlen=_OUTPUT_SIZES_MAX)
+    )
     _silent_since: float | None = None
     _cpu: tuple[float, float] = (0.0, 0.0)  # when it was read, and its seconds
 
@@ -87,11 +110,21 @@ class Worker:
 
     def record(self) -> Answer | None:
         """Returns what the probe has written about the exception that ends the worker."""
+        return self._read("error")
+
+    def end(self) -> Answer | None:
+        """Returns what the probe has written when the script had ended. The process may need a second more."""
+        return self._read("end")
+
+    def _read(self, ending: str) -> Answer | None:
         with contextlib.suppress(OSError, SyntaxError, ValueError):
-            with open(f"{self.folder}/{self.rank}.error", encoding="ascii") as file:
+            with open(f"{self.folder}/{self.rank}.{ending}", encoding="ascii") as file:
                 found: Answer = ast.literal_eval(file.read())
             return found
         return None
+
+    def probed_pids(self) -> list[int]:
+        return [pid for pid in descendants(self.pid) if os.path.exists(f"{self.folder}/{pid}.socket")]
 
     def send_question(self, question: bytes) -> list[tuple[int, socket.socket]]:
         """Returns a connection to each probe in the worker's processes."""
@@ -101,9 +134,8 @@ class Worker:
         # A probe that ends removes only its socket, so a worker that hangs in its exit stays visible.
         if known and not any(os.path.exists(f"{self.folder}/{known['pid']}.{end}") for end in ("socket", "stacks")):
             self.last_answer = None  # Somebody has emptied /tmp. The silence of this worker is no hang.
-        armed = [pid for pid in descendants(self.pid) if os.path.exists(f"{self.folder}/{pid}.socket")]
         connections = []
-        for pid in armed[:_PROBES_MAX]:
+        for pid in self.probed_pids()[:_PROBES_MAX]:
             if _stat(pid)[0] in "Tt":
                 continue
             connection = socket.socket(socket.AF_UNIX)
@@ -148,6 +180,10 @@ class Worker:
         self.answer, self.last_answer = answer, answer or before
         own = [self.last_answer["pid"]] if self.last_answer else states
         self.is_stopped = any(states[pid][0] in "Tt" for pid in own if pid in states)
+        self._note_output(now)
+        if answer is not None:
+            self.uses_cuda = answer.get("uses_cuda", self.uses_cuda)
+            self._note_wait(answer, now)
         if self.is_stopped:
             return
         if self.last_answer is None or before is None or self.last_answer["pid"] not in states:
@@ -160,6 +196,27 @@ class Worker:
             # It has no operations to count, so any work is progress.
             is_working = self.cpu_percent >= _BUSY_PERCENT or self.last_answer["position"] != before["position"]
             self.moved_at = now if is_working else self.moved_at
+
+    def _note_wait(self, answer: Answer, now: float) -> None:
+        wait = self.waits[-1] if self.waits and self.waits[-1].over_at == math.inf else None
+        if wait and answer["waits"] and answer["progress"] == wait.progress:
+            wait.seen_at = now
+            if not any(raised_at > wait.since for _, raised_at, _ in answer["exception"]):
+                wait.place = answer["place"]
+            return
+        if wait:
+            wait.over_at = now
+        if answer["waits"]:
+            self.waits = (*self.waits, Wait(answer["progress"], answer["place"], now, now))[-_WAITS_MAX:]
+
+    def _note_output(self, now: float) -> None:
+        sizes = self._output_sizes
+        with contextlib.suppress(OSError):
+            size = os.path.getsize(self.error_output)
+            if size != (sizes[-1][1] if sizes else self.survived_output_bytes):
+                sizes.append((now, size))
+        while sizes and sizes[0][0] < self.communicated_after - LAST_OPERATION_SECONDS:
+            self.survived_output_bytes = sizes.popleft()[1]
 
     def dump_stacks(self) -> list[list[Frame]]:
         """Returns the stacks of a worker whose probe is silent, with the main thread first.

@@ -8,6 +8,7 @@ Files in the agent's private folder:
     PID.socket  takes one letter and answers one line, a Python literal
     PID.stacks  gets the stacks of all threads on SIGURG, which works while another thread keeps the GIL
     RANK.error  has the exception that ends the worker
+    RANK.end    says when and how its script has ended
 
 PyTorch's _WorkerServer is not used. It prints a warning, it aborts a worker whose forked child exits, and it serves
 gloo's flight recorder only in the newest versions.
@@ -38,6 +39,9 @@ if TYPE_CHECKING:
 FOLDER_VARIABLE = "RALLYPOINT_PROBE"
 _SAMPLE_SECONDS = 0.1  # An exception that a `finally` delays is dated with this precision.
 _CALL_SECONDS = 2.0
+_WAIT_SECONDS = 0.5  # Shorter waits for other ranks are part of any step.
+_LONG_WAIT_SECONDS = 2.0
+_RETIRE_SECONDS = 1.2  # NCCL's watchdogs look for finished operations at least once a second.
 _FRAMES_MAX = 100  # The outer frames of a deeper stack are left out.
 _CHAIN_MAX = 8  # Older exceptions of a chain are left out.
 _TEXT_CHARACTERS_MAX = 2000
@@ -137,24 +141,44 @@ def _operations_begun(group: Any) -> int:
         return 0
 
 
+def _backends(group: Any) -> set[str]:
+    configuration = getattr(sys.modules.get(_C10D), "_pg_backend_config", {}).get(group, "gloo")
+    return {part.rpartition(":")[2] for part in configuration.split(",")}
+
+
+def _dump(function: str, with_entries: bool, *backend: str) -> bytes:
+    try:
+        dump: bytes = getattr(sys.modules["torch"]._C._distributed_c10d, function)(with_entries, False, *backend)
+    except Exception:  # noqa: BLE001 (This PyTorch lacks the function or the backend.)
+        return b"{}"
+    return dump
+
+
 def _recorders(with_entries: bool) -> list[bytes]:
-    """Returns each flight recorder as JSON. Since PyTorch 2.16 each backend has one."""
+    """Returns each flight recorder as JSON, that of gloo first. Since PyTorch 2.16 each backend has one."""
     if not _groups():
         return []
-    native: Any = sys.modules["torch"]._C._distributed_c10d
-    backends = {"gloo"}
-    for configuration in list(getattr(sys.modules[_C10D], "_pg_backend_config", {}).values()):
-        backends.update(part.rpartition(":")[2] for part in configuration.split(","))
-    calls = [("_dump_nccl_trace_json", ()), ("_dump_fr_trace_json", ())]
+    backends = {backend for group, _ in _groups() for backend in _backends(group)} - {"gloo"}
     if "nccl" in backends:  # This name can stand for either of the others.
         backends.update(("nccl2", "nccl-lazy"))
-    dumps = []
-    for name, arguments in [*calls, *(("_dump_fr_trace_json", (backend,)) for backend in sorted(backends - {"gloo"}))]:
-        try:
-            dumps.append(getattr(native, name)(with_entries, False, *arguments))
-        except Exception:  # noqa: BLE001, S110 (This PyTorch lacks the function or the backend.)
-            pass
-    return dumps
+    dumps = [_dump("_dump_fr_trace_json", with_entries), _dump("_dump_nccl_trace_json", with_entries)]
+    return dumps + [_dump("_dump_fr_trace_json", with_entries, backend) for backend in sorted(backends)]
+
+
+def _progress(recorders: list[bytes]) -> int:
+    return hash((*(_operations_begun(group) for group, _ in _groups()), *recorders))
+
+
+def _counters(recorder: bytes, name: bytes) -> list[bytes]:
+    """Returns one counter of each group. The script must be the first to import json, too."""
+    parts = recorder.split(b'"last_%s_collective"' % name)[1:]
+    return [part.partition(b",")[0].partition(b"}")[0].strip(b'": ') for part in parts]
+
+
+def _has_unfinished_operation(recorders: list[bytes]) -> bool:
+    is_behind = [_counters(recorder, b"enqueued") != _counters(recorder, b"completed") for recorder in recorders]
+    # Gloo finishes operations in any order, so only its entries can tell. Reading those of NCCL would query the device.
+    return any(is_behind[1:]) or (any(is_behind) and b'"retired":false' in _dump("_dump_fr_trace_json", True))
 
 
 def _frames(frame: FrameType | None) -> list[FrameType]:
@@ -177,6 +201,13 @@ def _distributed_call(frames: list[FrameType]) -> dict[str, Any] | None:
     return {"name": name, "group": group_name, "peer": peer if isinstance(peer, int) else None}
 
 
+def _is_signal_handler(frame: FrameType) -> bool:
+    """A handler of any kind gets the frame that it has interrupted as an argument."""
+    values = list(frame.f_locals.values())
+    values += [item for value in values if type(value) is tuple and len(value) <= 3 for item in value]  # *args
+    return frame.f_back is not None and any(value is frame.f_back for value in values)
+
+
 class _Probe:
     def __init__(self, folder: str) -> None:
         self._pid, self._main = os.getpid(), get_ident()
@@ -185,11 +216,18 @@ class _Probe:
         self._is_closed = False
         # When each exception in progress was first seen, by id. A reference would keep its frames and tensors alive.
         self._first_seen: dict[int, float] = {}
-        self._has_recorded = False
+        self._has_recorded = self._has_failed = False
         self._rank = os.environ.get("RANK")
+        # What the last question has found, and since when that holds.
+        self._progress, self._position = (0, 0.0), (0, 0.0)
+        self._is_queued: bool | None = None  # whether an operation is unfinished at that progress, once it is known
 
     def start(self) -> None:
-        for path in (self._path + ".socket", self._error_path()):  # of an earlier program of this worker
+        for path in (
+            self._path + ".socket",
+            self._rank_path("error"),
+            self._rank_path("end"),
+        ):  # of an earlier program of this worker
             if os.path.exists(path):
                 os.unlink(path)
         # Without a handler SIGURG is ignored, so it cannot kill a worker that has executed another program.
@@ -236,24 +274,31 @@ class _Probe:
         now = monotonic()
         return [(_describe(link), self._first_seen.get(id(link), now), _traceback(link)) for link in _chain(error)]
 
-    def _error_path(self) -> str:
+    def _rank_path(self, ending: str) -> str:
         # A worker that is a function gets its rank after the start.
-        return os.path.join(os.path.dirname(self._path), f"{self._rank or os.environ.get('RANK')}.error")
+        return os.path.join(os.path.dirname(self._path), f"{self._rank or os.environ.get('RANK')}.{ending}")
+
+    def _write(self, ending: str, content: Callable[[], object]) -> None:
+        try:
+            with open(self._rank_path(ending), "wb") as file:
+                file.write(ascii(content()).encode())
+        except Exception:  # noqa: BLE001, S110
+            pass
 
     def _record(self, error: BaseException, is_final: bool = True) -> None:
         if os.getpid() != self._pid or self._has_recorded:
             return
-        self._has_recorded = is_final
-        try:
-            with open(self._error_path(), "wb") as file:
-                file.write(ascii({"chain": self._summary(error), "is_final": is_final}).encode())
-        except Exception:  # noqa: BLE001, S110
-            pass
+        self._has_recorded, self._has_failed = is_final, True
+        self._write("error", lambda: {"chain": self._summary(error), "is_final": is_final})
+
+    def _current_exception(self) -> BaseException | None:
+        found = _of_other_threads(getattr(sys, "_current_exceptions", dict)).get(self._main)  # since Python 3.10
+        error: BaseException | None = found[1] if isinstance(found, tuple) else found
+        return error
 
     def _handled_exception(self) -> BaseException | None:
         """Returns the exception whose `finally`, `except`, `__exit__` or excepthook the main thread runs."""
-        found = _of_other_threads(getattr(sys, "_current_exceptions", dict)).get(self._main)  # since Python 3.10
-        error: BaseException | None = found[1] if isinstance(found, tuple) else found
+        error = self._current_exception()
         is_failure = isinstance(error, Exception) or (isinstance(error, SystemExit) and error.code not in (None, 0))
         return error if is_failure else _fatal_exception()
 
@@ -268,10 +313,22 @@ class _Probe:
         self._busy.acquire(timeout=_CALL_SECONDS)
         if (error := _fatal_exception()) is not None:  # The script may have its own excepthook.
             self._record(error)
+        self._write(
+            "end", lambda: {"time": monotonic(), "has_failed": self._has_failed, "still_waits": self._waits_on()}
+        )
         try:
             os.unlink(self._path + ".socket")
         except OSError:
             pass
+
+    def _waits_on(self) -> bool:
+        """Returns whether the script has failed during a long wait, and not just after it. That may take a second."""
+        progress, since = self._progress
+        if not self._has_failed or not self._is_queued or monotonic() - since < _LONG_WAIT_SECONDS:
+            return False
+        if _progress(_recorders(with_entries=False)) == progress:
+            self._pause(_RETIRE_SECONDS)
+        return _progress(_recorders(with_entries=False)) == progress
 
     # ---- answers ----
 
@@ -302,6 +359,8 @@ class _Probe:
                 answer = self._status()
                 if question == b"d":
                     answer.update(self._details())
+                elif question == b"t":
+                    answer.update(self._reaction_to_sigterm())
             connection.sendall(ascii(answer).encode() + b"\n", getattr(_socket, "MSG_NOSIGNAL", 0))
         except OSError:  # The agent has stopped waiting.
             pass
@@ -315,22 +374,47 @@ class _Probe:
         returned while this thread has its frame, its files would stay open and its tensors allocated.
         """
         has_peers = any(len(_ranks(group)) > 1 for group, _ in _groups())
-        progress = hash((*(_operations_begun(group) for group, _ in _groups()), *_recorders(with_entries=False)))
+        recorders, now = _recorders(with_entries=False), monotonic()
+        progress = _progress(recorders)
+        if progress != self._progress[0]:
+            self._progress, self._is_queued = (progress, now), None
+        elif self._is_queued is None and now - self._progress[1] >= _WAIT_SECONDS:
+            self._is_queued = _has_unfinished_operation(recorders)
         error = self._handled_exception()
         frames = _frames(_of_other_threads(sys._current_frames).get(self._main))
+        position = hash((progress, *((id(frame.f_code), frame.f_lasti) for frame in frames)))
+        if position != self._position[0]:
+            self._position = position, now
+        is_in_call = any(frame.f_globals.get("__name__") == _C10D for frame in frames)
         return {
             "thread": get_native_id(),
             "owns_signal": _signal.getsignal(_signal.SIGURG) in (_signal.SIG_DFL, None),
             "has_peers": has_peers,
             "is_joining": any(frame.f_code.co_name == "init_process_group" for frame in frames),
             "progress": progress,
-            "position": hash(tuple((id(frame.f_code), frame.f_lasti) for frame in frames)),
+            "position": position,
+            "place": (frames[0].f_code.co_filename, frames[0].f_lineno) if frames else None,
+            "waits": bool(self._is_queued) or (is_in_call and now - self._position[1] >= _WAIT_SECONDS),
+            "has_recorder": any(b'"last_enqueued_collective"' in recorder for recorder in recorders),
             "exception": [] if error is None else self._summary(error),
+        }
+
+    def _reaction_to_sigterm(self) -> dict[str, Any]:
+        handler = _signal.getsignal(_signal.SIGTERM)
+        is_exiting = isinstance(self._current_exception(), (SystemExit, KeyboardInterrupt))
+        frames = _frames(_of_other_threads(sys._current_frames).get(self._main))
+        return {
+            # Otherwise a worker that has survived the signal has a handler in native code, or a thread for it.
+            "needs_main_thread": callable(handler) or handler == _signal.SIG_IGN,
+            "is_in_handler": any(map(_is_signal_handler, frames)),
+            "is_exiting": is_exiting,
         }
 
     def _details(self) -> dict[str, Any]:
         groups = [(name, _ranks(group), _operations_begun(group)) for group, name in _groups()]
+        mixed_groups = [name for group, name in _groups() if len(_backends(group)) > 1]
         recorders = _recorders(with_entries=True)
+        uses_cuda = vars(sys.modules.get("torch.cuda", sys)).get("_initialized") is True
         threads = _of_other_threads(sys._current_frames)
         main = _frames(threads.pop(self._main, None))
         return {
@@ -340,5 +424,7 @@ class _Probe:
             ],
             "call": _distributed_call(main),
             "groups": groups,
+            "mixed_groups": mixed_groups,
             "recorders": recorders,
+            "uses_cuda": uses_cuda,
         }
