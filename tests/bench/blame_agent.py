@@ -1,4 +1,4 @@
-"""An agent and its workers for blame_table.py: `blame_agent.py FOLDER TORCHRUN_ARGUMENTS...`.
+"""An agent and its workers for blame_table.py: `blame_agent.py FOLDER BACKEND TORCHRUN_ARGUMENTS...`.
 
 The agent is torchrun with the plug-in. It differs in one point: it forks its workers, because importing torch eight
 times for each fault would take hours. A worker trains with DDP and uses nothing of Rallypoint. It reads the faults that
@@ -8,10 +8,12 @@ it shall have from FOLDER/order.
 import atexit
 import contextlib
 import ctypes
+import datetime
 import gc
 import json
 import os
 import pathlib
+import resource
 import signal
 import socket
 import sys
@@ -25,7 +27,12 @@ from rallypoint import torchrun
 from rallypoint._probe import _rallypoint_probe
 from torch.distributed.elastic.multiprocessing.subprocess_handler import SubprocessHandler
 
-FOLDER = pathlib.Path(sys.argv[1])
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
+import nccl_like
+
+FOLDER, BACKEND = pathlib.Path(sys.argv[1]), sys.argv[2]
+DEVICE = "cuda" if BACKEND == "nccl" else "cpu"
+synchronize = {"nccl": torch.cuda.synchronize, nccl_like.BACKEND: nccl_like.synchronize}.get(BACKEND, lambda: None)
 Order = dict[str, Any]  # number, kind, rank
 
 
@@ -70,7 +77,8 @@ def gil(_: Order) -> None:
 
 
 def mismatch(order: Order) -> None:
-    dist.broadcast(torch.ones(72), order["rank"])  # DDP's all-reduce has this size too.
+    dist.broadcast(torch.ones(72, device=DEVICE), order["rank"])  # DDP's all-reduce has this size too.
+    synchronize()
 
 
 def exception(_: Order) -> None:
@@ -94,22 +102,35 @@ def kill(_: Order) -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
+def uneven(_: Order) -> None:
+    synchronize()
+    sys.exit(0)
+
+
+def device(_: Order) -> None:
+    nccl_like.fail_device()
+
+
 def inject(order: Order, pairs: list[Any]) -> None:
     """All ranks call this before the same step."""
     rank, size, kind, guilty = dist.get_rank(), dist.get_world_size(), order["kind"], order["rank"]
     if kind == "chain" and not pairs:
         pairs += [dist.new_group([first, (first + 1) % size]) for first in range(size)]
+    if kind == "timeout":
+        impatient = dist.new_group(timeout=datetime.timedelta(seconds=order["timeout"]))
     if rank == guilty:
         announce(f"injected-{order['number']}", os.getpid())
-        (sleep if kind in ("chain", "receive") else globals()[kind])(order)
+        (sleep if kind in ("chain", "receive", "timeout") else globals()[kind])(order)
     distance = (guilty - rank) % size
     if kind == "receive" and distance == 0:
-        dist.send(torch.ones(1), (rank - 1) % size)
+        dist.send(torch.ones(1, device=DEVICE), (rank - 1) % size)
     elif kind == "receive" and distance == 1:
-        dist.recv(torch.ones(1), guilty)
+        dist.recv(torch.ones(1, device=DEVICE), guilty)
     elif kind == "chain":  # The rank before the guilty one waits for it, and the one before that waits for this one.
         for first in {0: [rank - 1], 1: [rank, rank - 1], 2: [rank]}.get(distance, []):
-            dist.all_reduce(torch.ones(1), group=pairs[first])
+            dist.all_reduce(torch.ones(1, device=DEVICE), group=pairs[first])
+    elif kind == "timeout":
+        dist.all_reduce(torch.ones(1, device=DEVICE), group=impatient)
 
 
 def train() -> None:
@@ -117,17 +138,21 @@ def train() -> None:
     if order["kind"] == "start" and order["rank"] == int(os.environ["RANK"]) and not is_released(order):
         announce(f"injected-{order['number']}", os.getpid())
         sleep(order)
-    dist.init_process_group("gloo")
-    model = torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(8, 8))
-    done, pairs, newest = order["number"], [], torch.tensor([order["number"]])
-    for step in range(sys.maxsize):
-        model(torch.rand(4, 8)).sum().backward()
-        if step < 2:  # DDP rebuilds its buckets in the second step.
-            continue
+    if BACKEND == "nccl":
+        torch.cuda.set_device(int(os.environ["RANK"]))
+    dist.init_process_group(BACKEND)
+    with nccl_like.in_step() if BACKEND == nccl_like.BACKEND else contextlib.nullcontext():
+        model = torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(8, 8, device=DEVICE))
+        for _ in range(2):  # DDP rebuilds its buckets in the second step.
+            model(torch.rand(4, 8, device=DEVICE)).sum().backward()
+    done, pairs, newest = order["number"], [], torch.tensor([order["number"]], device=DEVICE)
+    while True:
+        model(torch.rand(4, 8, device=DEVICE)).sum().backward()
         if dist.get_rank() == 0:
             announce("training", int(os.environ["RALLYPOINT_ROUND"]) << 32 | done)
             newest[0] = read_order()["number"]
         dist.broadcast(newest, 0)
+        synchronize()
         if int(newest) == done:
             time.sleep(0.05)
         elif (order := read_order())["kind"] != "start":
@@ -137,7 +162,9 @@ def train() -> None:
 
 def run_worker(environment: dict[str, str]) -> NoReturn:
     """Does what a new interpreter would do around the script."""
+    status = 1
     try:
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         gc.freeze()  # The agent's objects must not close descriptors whose numbers the worker uses again.
         os.closerange(3, 4096)
         os.setsid()
@@ -147,11 +174,14 @@ def run_worker(environment: dict[str, str]) -> NoReturn:
         atexit._clear()
         _rallypoint_probe.arm()
         train()
+    except SystemExit:
+        status = 0
+        atexit._run_exitfuncs()
     except BaseException:  # noqa: BLE001
         sys.excepthook(*sys.exc_info())
         atexit._run_exitfuncs()
     finally:
-        os._exit(1)
+        os._exit(status)
 
 
 class ForkedWorker:
@@ -174,4 +204,4 @@ class ForkedWorker:
 
 if __name__ == "__main__":
     SubprocessHandler._popen = lambda _, __, environment: ForkedWorker(environment)
-    torchrun.main([*sys.argv[2:], __file__])
+    torchrun.main([*sys.argv[3:], __file__])

@@ -3,6 +3,9 @@
 
     RALLYPOINT_TORCH_PYTHON=venv/bin/python tests/bench/blame_table.py --runs 100
 
+`--backend nccl_like` uses a process group that behaves as NCCL does (tests/support/nccl_like.py). `--backend nccl` uses
+the real one, and needs a machine with 8 GPUs.
+
 Only the first verdict on a fault counts. It is right if it has the rank and its node. Hangs are injected one after
 another into the same workers, which are released after the verdict; the benchmark fails if they were restarted. Agents
 suspect a hang after `--suspect-after` seconds, and fork their workers (blame_agent.py). Nothing else differs from a job
@@ -43,19 +46,25 @@ HANGS = {
     "receive": ("a rank receives from it", "sleep"),
     "mismatch": ("it broadcasts while the others all-reduce", "mismatch"),
     "start": ("it sleeps before init_process_group()", "sleep"),
+    "device": ("its device fails, and its CPU goes on", None),
 }
 FAILURES = {
     "exception": ("it raises", "exception"),
-    "slow_exit": ("it raises, and exits after the others", "slow_exit"),
+    "slow_exit": ("it raises, and its clean-up is slow or blocks", "slow_exit"),
+    "uneven": ("it runs out of batches, and exits with 0", None),
+    "timeout": ("it sleeps until the others' collective times out", "sleep"),
     "kill": ("it gets SIGKILL", None),
 }
 KINDS = {**HANGS, **FAILURES}
+HANGS_WITH_NCCL = ("slow_exit", "uneven")  # Its survivors notice nothing.
+BACKENDS = ("gloo", "nccl_like", "nccl")
 Outcome = tuple[str, str, bool, float]  # kind; right, unknown or wrong; whether the line is right; seconds
 
 
 class Job:
-    def __init__(self, member: Node, folder: pathlib.Path) -> None:
+    def __init__(self, member: Node, folder: pathlib.Path, options: argparse.Namespace) -> None:
         self.member, self.folder, self.name, self.number = member, folder, folder.name, 0
+        self.backend, self.timeout = options.backend, options.timeout
         self.agents: list[Process] = []
 
     @contextlib.contextmanager
@@ -71,7 +80,7 @@ class Job:
             for index in range(AGENTS):
                 own = f"--rdzv_conf=node_name=node{index},node_address=127.0.0.1,restart_budget=9999{conf}"
                 with open(self.folder / f"node{index}.log", "wb") as log:
-                    command = [PYTHON, script, self.folder, *options, own]
+                    command = [PYTHON, script, self.folder, self.backend, *options, own]
                     self.agents.append(
                         Process(command, stdout=log, stderr=log, env=environment, start_new_session=True)
                     )
@@ -83,7 +92,8 @@ class Job:
 
     def order(self, kind: str, rank: int) -> None:
         self.number += 1
-        (self.folder / "draft").write_text(json.dumps({"number": self.number, "kind": kind, "rank": rank}))
+        order = {"number": self.number, "kind": kind, "rank": rank, "timeout": self.timeout}
+        (self.folder / "draft").write_text(json.dumps(order))
         (self.folder / "draft").rename(self.folder / "order")
 
     def read(self, name: str) -> int:
@@ -125,16 +135,15 @@ class Job:
             self.end_round(number)
         pid = wait_for("the fault", lambda: self.read(f"injected-{self.number}"), 120)
         began, verdict = time.monotonic(), {}
+        is_hang = kind in HANGS or (kind in HANGS_WITH_NCCL and self.backend != "gloo")
         with contextlib.suppress(WaitTimeout):
-            found = wait_for(
-                "a verdict", self.hang_verdict if kind in HANGS else lambda: self.final_verdict(number), 60
-            )
+            found = wait_for("a verdict", self.hang_verdict if is_hang else lambda: self.final_verdict(number), 120)
             verdict = found.get("verdict", {})
         seconds = time.monotonic() - began
         self.release(kind, pid)
-        if kind == "mismatch":  # Gloo does not recover from it.
+        if is_hang and kind in ("mismatch", "device", *HANGS_WITH_NCCL):  # The workers do not recover from these.
             self.end_round(number)
-        self.wait_for_training(number + (kind in ("start", "mismatch", *FAILURES)))
+        self.wait_for_training(number + (kind in ("start", "mismatch", "device", *FAILURES)))
         named = verdict.get("rank"), verdict.get("node") or None
         result = "right" if named == (rank, node) else "unknown" if named == (None, None) else "wrong"
         if result != "right":
@@ -183,27 +192,32 @@ def print_cost(job: Job, seconds: float) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--runs", type=int, default=100, help="of each kind")
-    parser.add_argument("--kinds", nargs="+", choices=KINDS, default=list(KINDS))
+    parser.add_argument("--kinds", nargs="+", choices=KINDS, help="all by default; 'device' needs nccl_like")
+    parser.add_argument("--backend", choices=BACKENDS, default="gloo")
+    parser.add_argument("--timeout", type=float, default=4, help="seconds, of the collective that times out")
     parser.add_argument("--jobs", type=int, default=3, help="that share the runs and the machine")
     parser.add_argument("--suspect-after", type=float, default=0.5)
     parser.add_argument("--cost-seconds", type=float, default=20, help="0 skips that measurement")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--keep", type=pathlib.Path, help="an empty folder that keeps the agents' logs")
     options = parser.parse_args()
+    options.kinds = options.kinds or [kind for kind in KINDS if kind != "device" or options.backend == "nccl_like"]
+    if "device" in options.kinds and options.backend != "nccl_like":
+        parser.error("the kind 'device' needs --backend nccl_like")
     choice = random.Random(options.seed)
     faults = [(kind, choice.randrange(AGENTS * WORKERS)) for kind in options.kinds for _ in range(options.runs)]
     with tempfile.TemporaryDirectory() as temporary, Cluster(1, binary=find_release()) as cluster:
         folder, member = options.keep or pathlib.Path(temporary), cluster.nodes[0]
         is_complete = True
         if faults:
-            jobs = [Job(member, folder / f"job{index}") for index in range(options.jobs)]
+            jobs = [Job(member, folder / f"job{index}", options) for index in range(options.jobs)]
             shares = [faults[index :: options.jobs] for index in range(options.jobs)]
             with ThreadPoolExecutor(options.jobs) as pool:
                 outcomes = list(pool.map(try_faults, jobs, shares, [options.suspect_after] * options.jobs))
             print_table([outcome for share in outcomes for outcome in share], options.kinds)
             is_complete = sum(map(len, outcomes)) == len(faults)
         if options.cost_seconds:
-            print_cost(Job(member, folder / "cost"), options.cost_seconds)
+            print_cost(Job(member, folder / "cost", options), options.cost_seconds)
     sys.exit(0 if is_complete else 1)
 
 

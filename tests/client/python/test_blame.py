@@ -3,7 +3,7 @@
 import pathlib
 from typing import Any
 
-from cluster import wait_for
+from cluster import REPOSITORY, wait_for
 from test_supervision import Nodes, Start, start  # noqa: F401 (fixture)
 from test_worker_probe import RESET
 
@@ -26,6 +26,21 @@ if not is_late: evaluate()
 dist.all_reduce(torch.ones(1))
 if is_late: stick()
 dist.all_reduce(torch.ones(1))
+"""
+# Both ranks have a handler for SIGTERM, as with Lightning. Neither can run it.
+OUT_OF_MEMORY = f"""
+sys.path.append("{REPOSITORY}/tests/support")
+import torch, torch.distributed as dist, nccl_like
+signal.signal(signal.SIGTERM, lambda *_: None)
+dist.init_process_group(nccl_like.BACKEND)
+dist.barrier()
+try:
+    if dist.get_rank() == 1:
+        raise MemoryError("CUDA out of memory")
+    dist.all_reduce(torch.ones(1))
+    nccl_like.synchronize()
+finally:
+    dist.destroy_process_group()
 """
 
 
@@ -67,6 +82,22 @@ def test_hangs_are_shown_and_only_the_limit_of_the_user_ends_one(start: Start) -
     # The agents have no restart, but a hang needs none.
     assert [nodes.worker(name, 2)["TORCHELASTIC_RESTART_COUNT"] for name in names] == ["0", "0"]
     assert next(event["culprit"] for event in nodes.job.history() if event["to"] == "RESTARTING") == names[1]
+
+
+def test_with_nccl_an_exception_is_named_though_its_clean_up_blocks(start: Start) -> None:  # noqa: F811
+    nodes = start("2", "ab", conf="suspect_after=1")
+    names = nodes.by_rank()
+    for name in names:
+        begin(nodes, name, "import torch, torch.distributed as dist")
+    wait_for("the imports", lambda: not list(nodes.directory.glob("*.code")), 240)
+    for name in names:
+        begin(nodes, name, OUT_OF_MEMORY)
+    nodes.wait_for_output("it has raised MemoryError: CUDA out of memory")
+    assert diagnosis_of(nodes)["verdict"]["rank"] == 1
+    nodes.job.configure(stall_timeout=2)
+    nodes.worker(names[0], 2)
+    assert "rank 1 has raised an exception, and still handles it or cleans up" in nodes.output()
+    assert "rank 0 waits for other ranks and cannot obey SIGTERM" in nodes.output()
 
 
 def test_the_first_worker_to_raise_is_the_cause_though_it_exits_last(start: Start) -> None:  # noqa: F811
