@@ -149,9 +149,21 @@ void Run::reconsider_cause(NodeRecord& record, const std::string& cause, Departu
 
 void Run::settle_cause() {
   const uint32_t unheard = counts().seated - (is_culprit_seated() ? 1 : 0);
-  if (unheard == 0 || row_.cause_final_us() <= now_us()) finalize_cause();
+  const bool becomes_final =
+      row_.cause_final_us() != 0 && (unheard == 0 || row_.cause_final_us() <= now_us());
+  if (becomes_final) finalize_cause();
   if (row_.failures() <= row_.config().restart_budget()) row_.clear_over_budget();  // the budget was raised
   if (row_.over_budget() && row_.cause_final_us() == 0) close_over_budget();
+  if (!becomes_final || !has_version_6() || row_.state() != v1::FORMING ||
+      row_.ended_kind() != v1::RoundEnd::WORKER_FAILED || nodes_present() >= row_.config().min_nodes())
+    return;
+  // An agent that has finished does not come back. A lost node has the same code, but would be the cause.
+  for (const auto& [name, record] : roster_)
+    if (!record.is_present() && record.row.last_round() == row_.last_round() &&
+        record.row.gone_code() == static_cast<int>(Code::kAborted))
+      return close_run("rallypoint",
+                       row_.cause() + "; too few nodes remain, because node " + name + " had finished",
+                       false);
 }
 
 void Run::close_over_budget() {

@@ -23,6 +23,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from ._blocked import has_shutdown_timeout
 from ._failures import Failures
 from ._hangs import Diagnosis
 from ._hooks import WorkerHooks
@@ -128,7 +129,7 @@ class Supervisor:
         pids = {local_rank: pid for local_rank, pid in ids.items() if pid in own}
         processes, self.can_freeze = WorkerProcesses(pids.values()), len(pids) == len(ids)
         workers = [self._worker(context, group, local_rank, pid) for local_rank, pid in pids.items()]
-        failures = Failures(self._membership, workers)
+        failures = Failures(self._membership, workers, kills_blocked=not has_shutdown_timeout(self.agent))
         with self._lock:
             self._processes, self._is_stopping, self._failures = processes, False, failures
             self._failed_after_freeze, self._unfinished = False, len(ids)
@@ -211,15 +212,17 @@ class Supervisor:
         context.close = settle_and_close  # Torch calls it as soon as one worker has failed.
         try:
             result = original(group)
-            if result.state != api.WorkerState.HEALTHY or self._membership.end_cause is None:
-                return result
-            failures.settle()
-            result, first = original(group), failures.first
+            if result.state == api.WorkerState.HEALTHY:
+                if self._membership.end_cause is None:
+                    return result
+                failures.settle()
+                result = original(group)
         finally:
             del context.close
-        if result.state != api.WorkerState.HEALTHY or first is None:
+        first = failures.first
+        if result.state not in (api.WorkerState.HEALTHY, api.WorkerState.SUCCEEDED) or first is None:
             return result
-        close()  # The worker that has raised takes too long to exit.
+        close()  # The worker that has raised takes too long to exit, or one has exited with 0 too early.
         local_rank = next(worker.local_rank for worker in group.workers if worker.global_rank == first.worker.rank)
         failure = api.ProcessFailure(local_rank, first.worker.pid, 1, first.worker.error_file)
         return api.RunResult(state=api.WorkerState.FAILED, failures={first.worker.rank: failure})
@@ -250,8 +253,7 @@ class Supervisor:
         self._failures.report(patiently=True)
         if not is_excused and membership.is_to_blame():
             if not has_restarts:
-                first = self._failures.first
-                self.final_failure = first.describe("failed") if first else "its workers failed"
+                self.final_failure = self._failures.final_text()
             return result
         try:
             self.next_round = membership.join()

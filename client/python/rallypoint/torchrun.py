@@ -14,6 +14,7 @@ This module has the rendezvous handler and the entry points. The handler's parts
     _supervisor      follows the workers of torch's agent, and decides what their failures cost
     _saves           agrees on planned saves, and announces signals; _save_links talks to the workers
     _failures        finds the worker that raised first
+    _victims         tells a worker's own error from a consequence; _blocked ends workers that cannot obey SIGTERM
     _hangs           notices workers that stand still, and sends evidence from their probes
     _processes       freezes, continues and kills workers
     _torch_versions  hides the differences between versions of PyTorch
@@ -209,7 +210,7 @@ class RallypointRendezvousHandler:
         failure = self._supervisor.final_failure if self._supervisor else None
         if failure is None and error is not None and hasattr(error, "get_first_failure"):
             rank, first = error.get_first_failure()
-            failure = describe_exit(rank, first.exitcode, first.error_file, "failed")
+            failure = f"node {membership.name}: " + describe_exit(rank, first.exitcode, first.error_file, "failed")
         if failure is None and error is None:
             membership.finish(30.0, unless_notice=False)
         elif is_signal(error):
@@ -219,7 +220,7 @@ class RallypointRendezvousHandler:
             ends_job = failure is not None or isinstance(error, rendezvous_api().RendezvousTimeoutError)
             # The last node closes the run in any case, or nobody would record how the job ended.
             if (ends_job and membership.has_seat) or membership.is_alone():
-                membership.close_run(f"node {membership.name}: {cause}")
+                membership.close_run(failure or f"node {membership.name}: {cause}")
             else:
                 membership.leave(cause, 30.0)
 

@@ -163,7 +163,8 @@ def test_sigterm_to_the_group_allows_a_last_checkpoint_and_costs_the_others_noth
     nodes.execute("b", "sys.exit('the other rank has left the collective')")
     wait_for("the round is over", lambda: nodes.job.state == "RESTARTING", 30)
     nodes.execute("a", "sys.exit(0)")
-    nodes.wait_for_output("node a left: its agent was stopped or has exited; workers restart as round 2 with 1 node")
+    nodes.wait_for_output("workers restart as round 2 with 1 node")
+    assert "run train: node a was told to stop; meanwhile a worker on node b failed" in nodes.output()
     assert nodes.agents["a"].wait(60) != 0
 
 
