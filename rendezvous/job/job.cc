@@ -233,6 +233,8 @@ Status Job::move(const v1::MoveRequest& request, const Moment& moment) {
       return Status::ok();
     case v1::JOB_RUNNING:
       if (now != v1::JOB_CHECKPOINTING) return refused("that follows the run");
+      if (const Run* saving = run(); saving != nullptr && saving->row().save().phase() == v1::SaveState::SAVING)
+        return refused("its planned save has not ended");
       become(row_.degraded() ? v1::JOB_DEGRADED : v1::JOB_RUNNING, request.cause(), request.culprit(), moment);
       return Status::ok();
     default: return refused("only CANCELLED, CHECKPOINTING and RUNNING can be asked for; the others follow the run");

@@ -68,7 +68,7 @@ inline std::optional<std::string> typical_value(const Field& field, const Facts&
       {"name", "n"}, {"user", "n"}, {"role", "n"}, {"lease", "1"}, {"ID", "1"}, {"targetID", "1"}, {"TTL", "600"},
       {"CompactionRequest.revision", "3"}, {"LeaderKey.key", "n/1"}, {"LeaderKey.rev", "2"}, {"alarm", "NOSPACE"},
       {"DowngradeRequest.version", "4.0"}, {"peerURLs", "http://n2:2380"}, {"isLearner", "true"},
-      {"saves", "true"}, {"save", "1"}, {"calls", "3"}, {"save_ms", "60000"},
+      {"saves", "true"}, {"save", "1"}, {"AgreeRequest.calls", "3"}, {"save_ms", "60000"},
       {"drained", "true"}, {"SetDrainRequest.nodes", "a"}, {"PreviewDrainRequest.nodes", "a"},
       {"AuthenticateRequest.password", "b"}, {"RevokeTokensRequest.user", "root"},
       {"hashedPassword", to_base64url("$2b$04$" + std::string(53, 'a'))}};

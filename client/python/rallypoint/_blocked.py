@@ -36,7 +36,12 @@ class BlockedWorkers:
     """A thread that follows the workers of one round from their SIGTERM to their end."""
 
     def __init__(self, run: str, workers: list[Worker], has_round_failed: Callable[[], bool]) -> None:
-        """`has_round_failed` is asked before each kill. Other ends of a round leave the workers all their time."""
+        """`has_round_failed` is asked before each kill. Other ends of a round leave the workers all their time.
+
+        Create it before the signal is sent. A worker that leaves its instruction after that has run its handler.
+        """
+        answers = zip(workers, ask(workers, b"t"))
+        self._instructions = {worker.rank: answer["instruction"] for worker, answer in answers if answer}
         self._run, self._workers, self._has_round_failed = run, workers, has_round_failed
         self._began, self._is_cancelled = time.monotonic(), threading.Event()
         self._thread = threading.Thread(target=self._follow, name="rallypoint-blocked", daemon=True)
@@ -63,7 +68,9 @@ class BlockedWorkers:
     def _is_stuck(self, worker: Worker, answer: Answer) -> bool:
         if not answer["waits"] or not answer["needs_main_thread"] or answer["is_in_handler"]:
             return False
-        # A handler may have raised SystemExit, which is no failure and so has no time of its own.
+        if answer["instruction"] != self._instructions.get(worker.rank):
+            return False
+        # SystemExit may be no failure, and then has no time of its own.
         raised_at = [link[1] for link in uncaught(worker, answer["exception"])]
         raised_at += [self._began] if answer["is_exiting"] else []
         return all(time.monotonic() >= at + CLEAN_UP_SECONDS for at in raised_at)

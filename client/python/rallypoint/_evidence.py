@@ -69,7 +69,7 @@ class NodeEvidence:
         found["still_ms"] = int(1000 * (time.monotonic() - worker.moved_at))
         if not worker.uses_cuda:  # A thread that waits for CUDA spins, so it would seem to work.
             found["cpu_percent"] = worker.cpu_percent
-        if not worker.communicated_after:
+        if not worker.communicated_after and self._world_size > 1:
             found["is_starting"] = True
         threads = worker.answer["stacks"] if worker.answer else worker.dump_stacks()
         if threads and threads[0]:

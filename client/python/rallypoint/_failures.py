@@ -19,7 +19,7 @@ import time
 from ._blocked import BlockedWorkers
 from ._evidence import location
 from ._membership import Membership, Message, log
-from ._victims import CLEAN_UP_SECONDS, Chain, is_consequence, is_exit_a_consequence, uncaught
+from ._victims import CLEAN_UP_SECONDS, Chain, is_consequence, is_exit_a_consequence, recent_exception, uncaught
 from ._worker import LAST_OPERATION_SECONDS, Frame, Worker, ask
 from .errors import RallypointError
 
@@ -137,7 +137,8 @@ class Failures:
             return False
         record = worker.record()
         # The script may have caught what sys.exit() raised.
-        chain = record["chain"] if record and (record["is_final"] or exit_code > 0) else []
+        is_abort_in_exit = record and exit_code == -signal.SIGABRT and uncaught(worker, record["chain"])
+        chain = record["chain"] if record and (record["is_final"] or exit_code > 0 or is_abort_in_exit) else []
         self._note(failure_of(worker, exit_code, chain))
         return True
 
@@ -168,6 +169,9 @@ class Failures:
             for failure in failing:
                 if failure.error:
                     log_exception(self._membership.run, failure.worker, failure.error, failure.traceback)
+            for worker, answer in zip(self._workers, ask(self._workers)):
+                if (link := recent_exception(worker, answer)) and not worker.logged_error:
+                    log_exception(self._membership.run, worker, link[0], link[2])
             while any(worker.is_dying() for worker in self._workers) and time.monotonic() < deadline:
                 time.sleep(0.01)
             for worker in self._workers:

@@ -11,11 +11,12 @@ import re
 import signal
 import time
 
-from ._worker import LAST_OPERATION_SECONDS, Frame, Wait, Worker
+from ._worker import LAST_OPERATION_SECONDS, Answer, Frame, Wait, Worker
 
 Link = tuple[str, float, list[Frame]]  # the text, the time and the traceback of an exception
 Chain = list[Link]  # newest first
 CLEAN_UP_SECONDS = 10.0  # After this time a worker that cleans up is stopped like the others.
+_COMMUNICATING_CLEAN_UP_SECONDS = 120.0  # A script that communicates for longer has survived its exception.
 _WATCHDOG_SECONDS = 10.0  # NCCL's watchdog aborts a worker that has waited. No timeout of it is shorter.
 _DATING_SECONDS = 0.2  # The probe may see an exception this much later than it was raised.
 _LONG_WAIT_SECONDS = 2.0  # Before this, the worker's CPU may still be running ahead of its operations.
@@ -24,7 +25,7 @@ _CONSEQUENCE = re.compile(
     r"gloo/.*(by peer|Broken pipe|Socket (unexpectedly )?closed|Connection refused|[Tt]imed out|[Tt]imeout)"
     r"|Gloo connectFullMesh failed|Application timeout caused pair closure|failed to pass monitoredBarrier"
     r"|ncclRemoteError|remote process exited|collective operation timeout|NCCL communicator was aborted"
-    r"|store->get\(.*\) got error|Operation timed out after|NCCL operation timed out|timed out during finalize"
+    r"|store->get\(.*\) got error|Operation timed out after \d+ ?ms\b|NCCL operation timed out|timed out during finalize"
     r"|Aborting process .*due to timeout|due to collective timeout"
     r"|^(torch\.distributed\.)?Dist(Network|Store)Error|Timed out initializing process group"
     r"|^RuntimeError: (Connection reset by peer|Broken pipe|Socket Timeout)"
@@ -32,7 +33,10 @@ _CONSEQUENCE = re.compile(
     re.DOTALL,
 )
 # These faults of the worker's own node come to light wherever it waits. An error of NVLink may be that of a peer.
-_OWN_FAULT = re.compile(r"(CUDA|HIP) error(?!.*(?i:nvlink))|out of memory|\bECC\b|DataLoader worker")
+_OWN_FAULT = re.compile(
+    r"((?i:CUDA|HIP|cuDNN)( driver)? error|ncclUnhandledCudaError|Triton Error)(?!.*(?i:nvlink))"
+    r"|out of memory|MemoryError|can't allocate memory|\bECC\b|DataLoader worker"
+)
 
 
 def uncaught(worker: Worker, chain: Chain) -> Chain:
@@ -70,6 +74,13 @@ def is_exit_a_consequence(worker: Worker, exit_code: int | None, chain: Chain, e
     if wait is None and worker.last_answer and not worker.last_answer["has_recorder"]:  # Its waits are invisible.
         return _is_victim(error, time.monotonic() - worker.moved_at >= _WATCHDOG_SECONDS)
     return _is_victim(error, wait is not None)
+
+
+def recent_exception(worker: Worker, answer: Answer | None) -> Link | None:
+    """Returns an exception that the worker still handles. Its clean-up may have communicated for a while."""
+    since = worker.communicated_after - _COMMUNICATING_CLEAN_UP_SECONDS
+    links: Chain = [link for link in (answer or {}).get("exception", []) if link[0] and link[1] >= since]
+    return links[-1] if links and not _CONSEQUENCE.search(links[-1][0]) else None
 
 
 def has_lost_peers(worker: Worker) -> bool:

@@ -131,6 +131,11 @@ def failures_after(ended: dict[str, Any], *workers: Worker) -> _failures.Failure
         ("NODE_LEFT", "block()", False),
         ("WORKER_FAILED", "finish(); block()", False),
         ("WORKER_FAILED", "signal.signal(signal.SIGTERM, lambda *_: block()); signal.raise_signal(15)", False),
+        (
+            "WORKER_FAILED",
+            "signal.signal(15, lambda *_: 1 / 0)\ntry: print(flush=True); input()\nexcept: pass\nblock()",
+            False,
+        ),
         ("WORKER_FAILED", "try: sys.exit(0)\nfinally: block()", False),
         ("WORKER_FAILED", "try: 1 / 0\nfinally: block()", False),
     ],
@@ -143,6 +148,7 @@ def test_only_a_failure_ends_a_worker_that_waits_and_runs_no_handler(
 ) -> None:
     worker, process = start(f"{QUEUED}signal.signal(signal.SIGTERM, lambda *_: None)\n{code}")
     process.stdout.readline()
+    wait_for("it stands", lambda: len({ask([worker])[0]["position"] for _ in range(5)}) == 1, 60)
     process.signals_sent.add(signal.SIGKILL)
     failures, questions = failures_after({"kind": kind}, worker), []
 
@@ -210,10 +216,21 @@ def test_an_exception_whose_clean_up_blocks_is_in_the_evidence_and_in_the_log(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     worker, _ = start("try: raise MemoryError('CUDA out of memory')\nfinally: input()")
-    found = evidence_when(worker, lambda found: found.get("exception"))
+    found = evidence_when(worker, lambda found: "MemoryError" in found.get("exception", ""))
     assert found["exception"] == "MemoryError: CUDA out of memory (train.py:2 in <module>)"
     failures_after({"kind": "NODE_LOST"}, worker).settle()
     assert 'train.py", line 2, in <module>' in caplog.text and "MemoryError: CUDA out of memory" in caplog.text
+
+
+def test_an_exception_is_in_the_log_although_its_clean_up_has_communicated(
+    start: Start,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    worker, _ = start("try: raise OSError('Operation timed out after 30000 milliseconds')\nfinally: input()")
+    evidence_when(worker, lambda found: "timed out" in found.get("exception", ""))
+    worker.communicated_after = time.monotonic() + 5
+    failures_after({"kind": "NODE_LOST"}, worker).settle()
+    assert "OSError: Operation timed out after 30000 milliseconds" in caplog.text
 
 
 def entry(name: str, number: int, is_done: bool, group: str = "0") -> dict[str, Any]:

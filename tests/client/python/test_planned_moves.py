@@ -141,7 +141,10 @@ def test_workers_go_on_after_a_save_that_some_cannot_confirm(start: Start) -> No
 def test_a_worker_that_dies_in_a_save_is_blamed(start: Start) -> None:
     job = start("2", "ab", style="stuck")
     job.drain(seated_node(job, 1, 1))
-    wait_for("rank 1 has saved", lambda: job.events("saved"), 30)
+    wait_for("rank 1 has saved", lambda: job.events("saved") and job.job.state == "CHECKPOINTING", 30)
+    with job.job.checkpointing():
+        pass
+    assert job.job.state == "CHECKPOINTING", "a block of the script does not end the planned save"
     os.kill(next(event["pid"] for event in job.events("start") if event["rank"] == 0), signal.SIGKILL)
     end = job.job.wait(60)
     assert end.state == "FAILED" and "rank 0 was killed by SIGKILL" in end.cause

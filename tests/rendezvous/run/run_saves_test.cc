@@ -211,6 +211,24 @@ TEST_F(RunSaves, AFinishedNodeHearsThatItsRoundHasBroken) {
   EXPECT_THAT(touched, ::testing::Contains(Run::node_key("job", "a")));
 }
 
+TEST_F(RunSaves, ANodeThatIsLostAfterItHasRejoinedHasNotFinished) {
+  make_room();
+  come("c");
+  come("a", 1);
+  come("b", 1);
+  ASSERT_EQ(seats().size(), 3U);
+  v1::ConfigureRequest request;
+  request.set_run("job");
+  request.mutable_config()->set_min_nodes(3);
+  send(Kind::kConfigure, request);
+  pass(1);
+  fail("a", 2);
+  come("b", 2);
+  lose("b");
+  come("c", 2);
+  EXPECT_EQ(row().state(), v1::FORMING);
+}
+
 TEST_F(RunSaves, NeitherAFailureNorTheLossOfThatNodeCountsAfterANotice) {
   come("c");
   notice("b", true);

@@ -408,6 +408,7 @@ class _Probe:
             "needs_main_thread": callable(handler) or handler == _signal.SIG_IGN,
             "is_in_handler": any(map(_is_signal_handler, frames)),
             "is_exiting": is_exiting,
+            "instruction": hash(tuple((id(frame.f_code), frame.f_lasti) for frame in frames)),
         }
 
     def _details(self) -> dict[str, Any]:
