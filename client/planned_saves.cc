@@ -12,7 +12,7 @@ namespace rallypoint::client {
 
 bool SavePoint::should_save() {
   std::unique_lock lock(mutex_);
-  confirm(lock);
+  end_save(lock, State::kSaved);
   changed_.wait(lock, [this] { return state_ != State::kHeld; });
   ++calls_;
   if (state_ != State::kDue || calls_ != due_) return false;
@@ -23,14 +23,19 @@ bool SavePoint::should_save() {
 
 void SavePoint::saved() {
   std::unique_lock lock(mutex_);
-  confirm(lock);
+  end_save(lock, State::kSaved);
 }
 
-void SavePoint::confirm(std::unique_lock<std::mutex>& lock) {
+void SavePoint::save_failed() {
+  std::unique_lock lock(mutex_);
+  end_save(lock, State::kFailed);
+}
+
+void SavePoint::end_save(std::unique_lock<std::mutex>& lock, State outcome) {
   if (state_ != State::kSaving) return;
-  state_ = State::kSaved;
+  state_ = outcome;
   on_change_();
-  changed_.wait(lock, [this] { return state_ != State::kSaved; });
+  changed_.wait(lock, [&] { return state_ != outcome; });
 }
 
 bool SavePoint::is_over() const {
@@ -83,13 +88,10 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
       return;
     }
     if (save == save_) return;
+    if (points_.empty() || stage_ != Stage::kIdle)
+      return refuse(save,
+                    points_.empty() ? "no worker calls should_save()" : "an earlier save has not ended");
     auto request = request_for<v1::AgreeRequest>(save);
-    if (points_.empty() || stage_ != Stage::kIdle) {
-      request.set_refusal(points_.empty() ? "no worker calls should_save()"
-                                          : "an earlier save has not ended");
-      call(channel_, kAgreeOnSave, request, {}, Answered<decltype(kAgreeOnSave)>([](const auto&) {}));
-      return end_notice();
-    }
     for (const auto& point : points_) request.set_calls(std::max(request.calls(), point->hold()));
     request.set_save_ms(static_cast<uint32_t>(timeout_.us / 1000));
     save_ = save;
@@ -134,7 +136,7 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
   }
 
  private:
-  enum class Stage : uint8_t { kIdle, kAgreeing, kDue, kSaving, kConfirming, kLate };
+  enum class Stage : uint8_t { kIdle, kAgreeing, kDue, kSaving, kConfirming, kCalledOff };
 
   template <class Request>
   [[nodiscard]] Request request_for(uint32_t save) const {
@@ -144,6 +146,13 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
     request.set_round(agent_.round().round().number());
     request.set_save(save);
     return request;
+  }
+
+  void refuse(uint32_t save, const char* reason) {
+    auto request = request_for<v1::AgreeRequest>(save);
+    request.set_refusal(reason);
+    call(channel_, kAgreeOnSave, request, {}, Answered<decltype(kAgreeOnSave)>([](const auto&) {}));
+    end_notice();
   }
 
   /// Waits for the answer without a time limit, because other nodes may have got it.
@@ -179,11 +188,18 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
       save_timer_->cancel();
       ask(kConfirmSave, request_for<v1::ConfirmRequest>(save_), [this](const auto&) { release(0); });
     }
-    if (stage_ != Stage::kLate) return;
+    const auto has_failed = [](const auto& point) { return point->state() == SavePoint::State::kFailed; };
+    if (stage_ == Stage::kSaving && std::ranges::any_of(points_, has_failed)) {
+      stage_ = Stage::kCalledOff;
+      refuse(save_, "a worker could not save");
+    }
+    if (stage_ != Stage::kCalledOff) return;
     // The cluster has called the save off, so no worker waits for the others any more.
     for (const auto& point : points_)
-      if (point->state() == SavePoint::State::kSaved) point->release(0);
-    if (are_all(SavePoint::State::kFree)) stage_ = Stage::kIdle;
+      if (point->state() == SavePoint::State::kSaved || has_failed(point)) point->release(0);
+    if (!are_all(SavePoint::State::kFree)) return;
+    stage_ = Stage::kIdle;
+    save_timer_->cancel();
   }
 
   /// No worker counts as hanging until the save has ended.
@@ -201,7 +217,7 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
     stage_ = due == 0 ? Stage::kIdle : Stage::kDue;
     if (due != 0)
       save_timer_->set(channel_.now() + timeout_, [this] {
-        stage_ = Stage::kLate;
+        stage_ = Stage::kCalledOff;
         follow_workers();
       });
     if (due == 0 && notice_save_ == save_) end_notice();

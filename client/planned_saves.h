@@ -28,14 +28,16 @@ class SavePoint {
   [[nodiscard]] bool should_save();
   /// Confirms that the checkpoint is complete, and waits for all other workers.
   void saved();
+  /// In place of saved(): calls the save off, so that nobody takes the checkpoint for complete.
+  void save_failed();
   /// True if the round has ended. The worker must then make no further step.
   [[nodiscard]] bool is_over() const;
 
  private:
   friend class NodeSaves;
-  enum class State : uint8_t { kFree, kHeld, kDue, kSaving, kSaved, kOver };
+  enum class State : uint8_t { kFree, kHeld, kDue, kSaving, kSaved, kFailed, kOver };
 
-  void confirm(std::unique_lock<std::mutex>& lock);
+  void end_save(std::unique_lock<std::mutex>& lock, State outcome);
   /// Keeps the worker from further calls, and returns their count.
   uint64_t hold();
   /// With 0, no save is due.

@@ -2,7 +2,8 @@
 //
 // Each worker counts its calls of should_save(). When a save begins, each agent keeps its workers from
 // further calls and offers their highest count. All workers save at the call after the highest offer. They
-// confirm that and wait, so that no step is lost if the round then ends.
+// confirm that and wait, so that no step is lost if the round then ends. A node whose save fails sends a
+// second Agree, with a refusal.
 //
 //   AGREEING --all have offered--> SAVING --all have confirmed--> SAVED: the round ends if a move is wanted
 //       |                             |
@@ -141,11 +142,11 @@ void Run::settle_save() {
   if (!has_version_6() || row_.state() != v1::RUNNING) return;
   if (is_saving() && nodes_finished() != 0) call_off_save("a node has finished");
   if (is_saving() && row_.save().deadline_us() <= now_us())
-    call_off_save(
-        late_savers_text() +
-        (row_.save().phase() == v1::SaveState::AGREEING
-             ? " did not answer within " + seconds_text(kAgreeMs * 1000)
-             : " did not save within " + seconds_text(row_.save().save_ms() * 1000) + " (save_timeout)"));
+    call_off_save(late_savers_text() +
+                  (row_.save().phase() == v1::SaveState::AGREEING
+                       ? " did not answer within " + seconds_text(kAgreeMs * 1000)
+                       : " did not save within " + seconds_text(row_.save().save_ms() * 1000) +
+                             " (save_timeout), or only some workers call saved()"));
   // A node that was told to stop ends the round by itself.
   if (is_saving() || !row_.leaving_node().empty() || nodes_finished() != 0) return;
   if (counts().drained == 0 && !has_newcomers()) {
@@ -197,10 +198,11 @@ bool Run::is_in_phase(uint32_t save, v1::SaveState::Phase phase) const {
 
 Status Run::apply(const v1::AgreeRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<Next> {
-    if (!is_in_phase(request.save(), v1::SaveState::AGREEING)) return Next::kNothing;
+    const bool has_failed = is_in_phase(request.save(), v1::SaveState::SAVING) && !request.refusal().empty();
+    if (!is_in_phase(request.save(), v1::SaveState::AGREEING) && !has_failed) return Next::kNothing;
     RALLY_RETURN_IF_ERROR(check_saver(request.node(), request.round()));
     NodeRecord& record = *roster_.find(request.node());
-    if (record.row.offered_save() == request.save()) return Next::kNothing;
+    if (record.row.offered_save() == request.save() && !has_failed) return Next::kNothing;
     if (!request.refusal().empty()) {
       call_off_save("on node " + request.node() + ", " + request.refusal());
       return Next::kSettle;
@@ -307,6 +309,7 @@ bool Run::follow_drains(const google::protobuf::RepeatedPtrField<std::string>& n
       if (is_drained == record.row.drained()) continue;
       roster_.edit(record, [&](v1::Member& row) {
         row.set_drained(is_drained);
+        if (!is_drained && row.state() != v1::SEATED) row.clear_decision();
         set_waiting_since(row, now_us());
         // As a newcomer it would stop even a full round after its drain.
         if (is_drained && row.state() == v1::WAITING && row_.state() == v1::RUNNING) row.set_state(v1::SPARE);

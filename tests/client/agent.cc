@@ -1,11 +1,12 @@
 // An agent as a process, for tests/process: it joins a run through the client library, says what it is told as JSON lines on
 // stdout, and serves the TCPStore protocol on a loopback port for its attempt. Lines on stdin are orders:
-//   join | leave | finish | fail REASON | promise MILLISECONDS | close | reopen | notice | quit
+//   join | leave | finish | fail REASON | promise MILLISECONDS | close | reopen | notice | fill | quit
 // With --workers, threads count steps, and say at which call they save.
 #include <sys/prctl.h>
 #include <unistd.h>
 
 #include <CLI/CLI.hpp>
+#include <atomic>
 #include <boost/asio/posix/stream_descriptor.hpp>
 #include <boost/asio/read_until.hpp>
 #include <boost/asio/streambuf.hpp>
@@ -34,6 +35,8 @@ void say(const std::string& line) {
   std::fputs((line + "\n").c_str(), stdout);
   std::fflush(stdout);
 }
+
+std::atomic<bool> disk_is_full = false;  ///< for the next save of one worker
 
 class Agent {
  public:
@@ -76,6 +79,7 @@ class Agent {
       std::this_thread::sleep_for(std::chrono::microseconds(2000 + 200 * number));
       if (!point->should_save()) continue;
       say(R"({"what": "saved", "call": )" + std::to_string(call) + "}");
+      if (disk_is_full.exchange(false)) point->save_failed();
       if (number % 2 == 0) point->saved();
     }
     say(R"({"what": "worker_ended"})");
@@ -103,6 +107,7 @@ class Agent {
     else if (order == "close") client_.close(rest, true, done);
     else if (order == "reopen") client_.reopen(done);
     else if (order == "notice") saves_.give_notice([this, done] { client_.leave("it was told to stop", false, done); }), again_ = false;
+    else if (order == "fill") disk_is_full = true, done(v1::RunResponse());
     else if (order == "quit") loop_.stop();
   }
 

@@ -40,3 +40,14 @@ def test_all_threads_save_at_one_call_and_a_notice_moves_the_job(cluster: Cluste
         agent.wait("worker_ended", 2)
     first, second = ([event["call"] for event in agent.told("saved")] for agent in agents[:2])
     assert first == second and len(first) == 8 and first[::2] == first[1::2]
+
+
+def test_a_worker_that_cannot_save_calls_the_save_off(cluster: Cluster, agents: list[OwnAgent]) -> None:
+    member = cluster.nodes[0]
+    agents[0].order("fill")
+    agents[0].wait("done")
+    call(member, "/rendezvous/save", {"run": "job"})
+    failure = wait_for(
+        "the outcome", lambda: call(member, "/rendezvous/describe", {"run": "job"})["run"].get("save_failure"), 30
+    )
+    assert failure == "on node a, a worker could not save"

@@ -83,6 +83,7 @@ class Membership:
         self.has_left = False
         self.is_finishing = False  # The cluster is being told that the workers have ended well.
         self.stopped_first = False  # The agent began to end its workers while their round was intact.
+        self.signal_outcome = ""  # is appended to the reason for leaving after a signal
         self.frozen_since: float | None = None  # set while the workers must not run
         self.on_fence_change: Callable[[], None] = lambda: None
         # It gets the numbers of the round and of a save. If it returns False, the save is refused.
@@ -484,7 +485,7 @@ class Membership:
         return {}
 
     def leave_after_signal(self) -> None:
-        self.leave("its agent was stopped or has exited", 3.0)
+        self.leave("its agent was stopped or has exited" + self.signal_outcome, 3.0)
 
     def close_run(self, reason: str) -> None:
         try:

@@ -36,6 +36,7 @@ class _Link:
     rank: int | None = None  # None until its hello
     state: _State = _State.FREE
     offer: tuple[int, int] = (0, 0)  # the number of a save, and the worker's calls
+    failure: str = ""  # why its save has failed; it then waits like one that has saved
 
     def send(self, message: str) -> None:
         with contextlib.suppress(OSError):  # The worker has ended.
@@ -136,8 +137,12 @@ class SaveLinks:
         elif words[:1] == ["calls"]:
             _, number, calls = words
             link.offer = int(number), int(calls)
-        elif words in (["saving"], ["saved"]):
-            link.state = _State[words[0].upper()]
+        elif words == ["saving"]:
+            link.state = _State.SAVING
+        elif words[:1] in (["saved"], ["failed"]):
+            link.state = _State.SAVED
+            if words[0] == "failed":
+                link.failure = f"rank {link.rank} could not save: {' '.join(words[1:]) or 'it gives no reason'}"
             if self._is_stopping:
                 link.end_if_saved()
         return bool(words)
@@ -189,7 +194,7 @@ class SaveLinks:
             self.check()
             self._held = [link for link in self._links if link.rank in self._ranks]
             for link in self._held:
-                link.state = _State.HELD
+                link.state, link.failure = _State.HELD, ""
                 link.send(f"hold {number}")
 
             def late() -> list[_Link]:
@@ -211,15 +216,19 @@ class SaveLinks:
         with self._changed:
             return bool(self._exited_after_save)
 
+    def failure(self) -> str:
+        with self._changed:
+            return next((link.failure for link in self._held if link.failure), "")
+
     def _has_saved(self, link: _Link) -> bool:
         return link.state == _State.SAVED or link.rank in self._exited_after_save
 
     def _wait(self, condition: Callable[[], bool], deadline: float) -> bool:
-        """Returns False at the deadline, if a worker has ended without saving, or if the round is over."""
+        """Returns False at the deadline, if a worker has failed or ended without saving, or if the round is over."""
 
         def is_hopeless() -> bool:
             has_ended = any(link.rank in self._exit_codes and not self._has_saved(link) for link in self._held)
-            return has_ended or self._is_closed
+            return has_ended or self._is_closed or bool(self.failure())
 
         with self._changed:
             is_decided = self._changed.wait_for(lambda: is_hopeless() or condition(), deadline - time.monotonic())

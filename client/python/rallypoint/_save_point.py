@@ -7,6 +7,7 @@
     release CALL       -->                           0 means that the save was called off.
                        <--     saving                That call returns True.
                        <--     saved                 The worker waits. If the job moves, the agent ends it here.
+                       <--     failed REASON         In place of "saved".
     continue           -->
 
 The thread answers, because the training thread may wait in a collective for a rank that is held already.
@@ -46,7 +47,7 @@ class SavePoint:
         self._lock = threading.Lock()  # protects the next two fields; the thread has it during an agreement
         self._calls = 0
         self._special_call = 1  # From this call on there is more to do than to count.
-        self._is_saving = self._is_cut_off = False
+        self._is_saving = self._is_cut_off = self._calls_saved = False
         self._may_continue = threading.Event()
 
     def should_save(self) -> bool:
@@ -91,13 +92,20 @@ class SavePoint:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
     def saved(self) -> None:
+        self._calls_saved = self._calls_saved or self._is_saving
+        self._end_save("saved")
+
+    def save_failed(self, reason: str) -> None:
+        self._end_save(f"failed {reason}".encode(errors="replace")[:MESSAGE_BYTES_MAX].decode(errors="ignore"))
+
+    def _end_save(self, message: str) -> None:
         if not self._is_saving:
             return
         self._is_saving = False
         for stream in (sys.stdout, sys.stderr):
             with contextlib.suppress(AttributeError, OSError, ValueError):
                 stream.flush()
-        self._send("saved")
+        self._send(message)
         self._may_continue.wait()
         self._may_continue.clear()
         self._check_agent()
@@ -107,8 +115,8 @@ class SavePoint:
         if not self._has_tried:
             self.connect()
             return False
-        if self._is_saving:
-            self.saved()
+        if self._is_saving:  # If the script usually calls saved(), it has caught an error of this save.
+            self._end_save("failed it has skipped saved()" if self._calls_saved else "saved")
             return False
         self._is_saving = True
         self._send("saving")

@@ -109,7 +109,10 @@ class _RoundSaves:
             with contextlib.suppress(RallypointError):  # The script may have announced its checkpoint itself.
                 membership.call("Jobs/Move", {**move, "cause": "all workers save at one step"}, key=True)
         have_saved, has_exit = links.wait_until_saved(deadline), links.has_exit_after_save()
-        if not have_saved and time.monotonic() >= deadline:
+        if failure := links.failure():
+            self._warn(failure)
+            membership.refuse_save(self.round.number, number, failure)
+        elif not have_saved and time.monotonic() >= deadline:
             self._warn(f"the workers of this node have not saved within {self._seconds:g} s (save_timeout)")
         if not have_saved or (has_exit and not self._reruns):
             return True
@@ -203,6 +206,10 @@ class Saves(WorkerHooks):
                 text = "run %s: this node got %s; it leaves when all workers have saved (Ctrl-C ends it at once)"
                 log.warning(text, membership.run, signal.Signals(number).name)
                 self._wait_for(saves.begin(save["number"]), deadline)
+                if membership.end_cause is None:
+                    membership.signal_outcome = "; its planned save was not completed"
+                else:
+                    log.warning("run %s: %s", membership.run, visible(membership.end_cause))
             elif can_save:
                 text = "run %s: the cluster has not begun a save, so the workers get the signal at once"
                 log.warning(text, membership.run)

@@ -157,6 +157,10 @@ class Job:
         """
         POINT.saved()
 
+    def save_failed(self, reason: str = "") -> None:
+        """Calls the save off in place of saved(), so that nobody takes the checkpoint for complete."""
+        POINT.save_failed(reason)
+
     def configure(self, **settings: float) -> None:
         """Changes the run now. It takes min_nodes, max_nodes and the run's settings of --rdzv_conf."""
         run(self._aio.configure(**settings))

@@ -5,6 +5,7 @@ import pathlib
 import signal
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterator
 from typing import Any
 from unittest import mock
@@ -128,6 +129,7 @@ def test_the_ordinary_restart_follows_a_save_that_takes_too_long(start: Start) -
     leaving.terminate()
     job.wait_for_steps(2, 1)
     assert job.steps_of("start", 2) == [0] and job.describe()["failures"] == 0
+    assert job.causes()[0].endswith("its planned save was not completed")
     assert "save_timeout" in job.output(), "the second signal has not ended the wait"
 
 
@@ -179,6 +181,31 @@ def test_a_held_worker_passes_no_call_before_the_decision(links: SaveLinks) -> N
     links.release(6)
     thread.join(10)
     assert answers == [False, False, True]
+
+
+@pytest.mark.parametrize("says_so", [True, False])
+def test_a_failed_save_is_not_confirmed(links: SaveLinks, says_so: bool) -> None:
+    def work(point: SavePoint, fails: bool) -> None:
+        assert point.should_save()
+        if not fails:
+            point.saved()
+        elif says_so:
+            point.save_failed("disk\nfull")
+        else:
+            point.should_save()
+
+    points, outcomes = [connected(links, rank, 1) for rank in (0, 1)], []
+    for number in (1, 2):
+        links.release(links.hold(number, 10) + 1)
+        threads = [threading.Thread(target=work, args=(points[rank], (rank, number) == (1, 2))) for rank in (0, 1)]
+        for thread in threads:
+            thread.start()
+        outcomes.append((links.wait_until_saved(time.monotonic() + 10), links.failure()))
+        links.resume()
+        for thread in threads:
+            thread.join(10)
+    reason = "disk full" if says_so else "it has skipped saved()"
+    assert outcomes == [(True, ""), (False, f"rank 1 could not save: {reason}")]
 
 
 def test_a_worker_does_not_go_on_without_the_decision(links: SaveLinks) -> None:

@@ -206,6 +206,10 @@ class Job(Ready):
         """
         await asyncio.to_thread(POINT.saved)
 
+    async def save_failed(self, reason: str = "") -> None:
+        """Calls the save off in place of saved(), so that nobody takes the checkpoint for complete."""
+        await asyncio.to_thread(POINT.save_failed, reason)
+
     async def configure(self, **settings: float) -> None:
         """Changes the run now. It takes min_nodes, max_nodes and the run's settings of --rdzv_conf."""
         await self._native.request(
