@@ -157,15 +157,15 @@ void Run::settle_cause() {
   if (!becomes_final || !has_version_6() || row_.state() != v1::FORMING ||
       row_.ended_kind() != v1::RoundEnd::WORKER_FAILED || nodes_present() >= row_.config().min_nodes())
     return;
-  // An agent that has finished does not come back. A lost node has the same code, but it has rejoined since
-  // the round began, or it would be the cause.
-  for (const auto& [name, record] : roster_)
-    if (!record.is_present() && record.row.last_round() == row_.last_round() &&
-        record.row.gone_code() == static_cast<int>(Code::kAborted) &&
-        record.row.joined_us() <= round_->began_us())
-      return close_run("rallypoint",
-                       row_.cause() + "; too few nodes remain, because node " + name + " had finished",
-                       false);
+  // A culprit that has finished too early does not come back. A lost node has the same code, but it has
+  // rejoined since the round began, or its loss would be the cause.
+  const NodeRecord* culprit = roster_.find(row_.ended_culprit());
+  if (culprit != nullptr && !culprit->is_present() &&
+      culprit->row.gone_code() == static_cast<int>(Code::kAborted) &&
+      culprit->row.joined_us() <= round_->began_us())
+    close_run("rallypoint",
+              row_.cause() + "; too few nodes remain, because node " + row_.ended_culprit() + " had finished",
+              false);
 }
 
 void Run::close_over_budget() {
