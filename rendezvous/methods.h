@@ -61,6 +61,7 @@ enum class Kind : uint32_t {
   kBarrier = 311,
   kInquiry = 312,
   kEvidence = 313,
+  kCountSteps = 314,
   kJobSummaries = 350,
   kJobDetail = 351,
   kJobRounds = 352,
@@ -113,6 +114,7 @@ Status validate(const v1::SetParamRequest& request);
 Status validate(const v1::GetParamRequest& request);
 Status validate(const v1::ListParamsRequest& request);
 Status validate(const v1::ReportRequest& request);
+Status validate(const v1::CountStepsRequest& request);
 Status validate(const v1::WorkersRequest& request);
 Status validate(const v1::BarrierRequest& request);
 // job/evidence.cc
@@ -202,6 +204,9 @@ inline constexpr std::tuple kMethods{
     write_row<v1::ReportRequest, v1::ReportResponse>(
         Kind::kReport, "/rallypoint.v1.Jobs/Report", "/jobs/report", Handler::kJobs,
         Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k1, Demand::kEstimated, Kept::kOwnSize),
+    write_row<v1::CountStepsRequest, v1::CountStepsResponse>(
+        Kind::kCountSteps, "/rallypoint.v1.Jobs/CountSteps", "/jobs/steps", Handler::kJobs,
+        Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k6, Demand::kHistory, Kept::kFlat),
     write_row<v1::BarrierRequest, v1::BarrierResponse>(
         Kind::kBarrier, "/rallypoint.v1.Jobs/Barrier", "/jobs/barrier", Handler::kJobs,
         Rights::kWriteRun, Logged::kAlways, Answered::kHeld, ClusterVersion::k1, Demand::kEstimated, Kept::kOwnSize),

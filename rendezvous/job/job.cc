@@ -53,8 +53,8 @@ std::string Job::row_key(std::string_view job) { return "jj" + std::string(job);
 std::string Job::param_key(std::string_view job, std::string_view name) { return part_key('p', job) + std::string(name); }
 std::string Job::barrier_key(std::string_view job, std::string_view name) { return JobBarriers::row_key(job, name); }
 
-Job::Job(v1::Job row, World& world) : row_(std::move(row)), world_(world), barriers_(row_.id(), world.rows), rounds_(row_, world.rows),
-      diagnosis_(row_, world.rows, world.touched) {
+Job::Job(v1::Job row, World& world) : row_(std::move(row)), world_(world), barriers_(row_.id(), world.rows), rounds_(row_, world.rows, world.version),
+      diagnosis_(row_, world.rows, world.touched), counts_(row_, world.rows) {
   if (row_.keep_ms() == 0) row_.set_keep_ms(kKeepDefaultMs);
 }
 
@@ -100,6 +100,7 @@ void Job::become(v1::JobState state, const std::string& cause, const std::string
   row_.set_ended_us(is_final(state) ? moment.now.us : 0);
   row_.set_forgotten_us(is_final(state) ? moment.now.us + row_.keep_ms() * 1000 : 0);
   if (state != v1::JOB_QUEUED) row_.clear_queued_until_us();
+  follow_time(moment);
   if (is_final(state)) {
     measure_workers();
     rounds_.end_job(moment);
@@ -148,7 +149,14 @@ void Job::follow_cause(const v1::Run& run, const Moment& moment) {
   become(v1::JOB_RESTARTING, run.ended_cause(), run.ended_culprit(), moment);
 }
 
+void Job::follow_time(const Moment& moment) {
+  if (world_.version < ClusterVersion::k6) return;
+  rounds_.follow_clock(moment);
+  if (const Run* its_run = run()) rounds_.note_announced_pause(is_paused(*its_run), moment);
+}
+
 const Run* Job::recorded_run(const Moment& moment) {
+  follow_time(moment);
   const Run* recorded = world_.version >= ClusterVersion::k5 ? run() : nullptr;
   if (recorded != nullptr && rounds_.adopt_running_round(*recorded, moment)) {
     const Progress::Steps steps = progress_.steps();
@@ -290,6 +298,7 @@ Result<v1::ReportResponse> Job::apply(const v1::ReportRequest& request, const Mo
   const bool moved = before == nullptr || before->step != request.worker().step();
   const int64_t median = progress_.median();
   if (rounds_.newest() == nullptr) recorded_run(moment);
+  if (moved) follow_time(moment);
   v1::Worker& worker = edit_row(workers_[rank]);
   const bool was_behind = before != nullptr && before->behind;
   count_straggler(worker, -1);
@@ -307,6 +316,7 @@ Result<v1::ReportResponse> Job::apply(const v1::ReportRequest& request, const Mo
   progress_.report(rank, {worker.step(), worker.progressed_us(), worker.behind()});
   write(worker);
   rounds_.note_step(progress_.median(), moment.now.us);
+  if (counts() == nullptr) counts_.clear();
   if (moved) dismiss_suspicion(moment);
   if (count_straggler(worker, 1) == 0 && was_behind) note_recovery(worker, moment);
   if (row_.straggler_steps() != 0) note_stragglers(moment);
@@ -401,7 +411,7 @@ void Job::measure_workers() {
 
 uint64_t Job::ended_bytes() const {
   if (!is_final(row_.state())) return 0;
-  uint64_t bytes = counted_bytes(row_) + workers_bytes_ + params_bytes_ + barriers_.bytes() + rounds_.bytes() + diagnosis_.bytes();
+  uint64_t bytes = counted_bytes(row_) + workers_bytes_ + params_bytes_ + barriers_.bytes() + rounds_.bytes() + diagnosis_.bytes() + counts_.bytes();
   for (const auto& [name, param] : params_) bytes += name.size();
   for (const v1::JobEvent& event : events_) bytes += event.culprit().size() + counted_cause_bytes(event);
   return bytes + (events_.size() + params_.size()) * (kSmallRowBytes + row_.id().size());
@@ -411,6 +421,7 @@ void Job::forget() {
   end_attempt();
   rounds_.clear();
   diagnosis_.clear();
+  counts_.clear();
   for (const v1::JobEvent& event : events_) world_.rows.erase(event_key(row_.id(), event.number()));
   for (const auto& [name, param] : params_) {
     world_.rows.erase(param_key(row_.id(), name));
@@ -477,7 +488,11 @@ bool Job::loaded() {
   return events_.size() <= row_.events() && !events_.empty() && events_.back().number() == row_.events();
 }
 void Job::drop_newer_fields() {
-  if (world_.version < ClusterVersion::k6) diagnosis_.drop_version_6_fields();
+  if (world_.version < ClusterVersion::k6) {
+    diagnosis_.drop_version_6_fields();
+    rounds_.drop_version_6_fields();
+    counts_.clear();
+  }
   if (world_.version >= ClusterVersion::k5) return;
   rounds_.clear();
   diagnosis_.clear();

@@ -22,6 +22,7 @@
 
 #include "rendezvous/job.pb.h"
 #include "rendezvous/job/job_barriers.h"
+#include "rendezvous/job/job_counts.h"
 #include "rendezvous/job/job_diagnosis.h"
 #include "rendezvous/job/job_rounds.h"
 #include "rendezvous/job/listing.h"
@@ -72,6 +73,7 @@ class Job {
     const RunBook* runs = nullptr;  ///< null = jobs know of their runs only through follow()
     ClusterVersion version = ClusterVersion::k1;
     RecentJobEvents recent = {};
+    uint64_t counting_nodes = 0;  ///< the sum of Job::counting_nodes()
   };
   Job(v1::Job row, World& world);
   Job(const Job&) = delete;
@@ -87,6 +89,7 @@ class Job {
   /// The writes of rendezvous/methods.h that need nothing but an existing job.
   Result<v1::ParamResponse> apply(const v1::SetParamRequest& request, const Moment& moment);
   Result<v1::ReportResponse> apply(const v1::ReportRequest& request, const Moment& moment);
+  Result<v1::CountStepsResponse> apply(const v1::CountStepsRequest& request, const Moment& moment);
   /// OK = the party has arrived; ask_barrier() tells whether all have.
   Status arrive(const v1::BarrierRequest& request, const Moment& moment);
   /// A worker that has stopped making steps. It counts as a failure of its node (v1.Rendezvous/Fail).
@@ -129,6 +132,12 @@ class Job {
   [[nodiscard]] const auto& workers_by_rank() const { return workers_; }
   /// Of the present attempt.
   [[nodiscard]] const Progress& progress() const { return progress_; }
+  /// Null unless the steps of the launch are counted ones.
+  [[nodiscard]] const JobCounts* counts() const;
+  /// The nodes that report counted steps now.
+  [[nodiscard]] uint32_t counting_nodes() const;
+  /// See RunWorld::count_rounds_without_step. The job may not have followed the end of that round yet.
+  [[nodiscard]] uint32_t rounds_without_step() const;
   /// The attempt that steps() describes: the present one if it has reports, or else the last one that had.
   [[nodiscard]] uint64_t reported_attempt() const;
   [[nodiscard]] Progress::Steps steps() const;
@@ -166,6 +175,7 @@ class Job {
   void load(v1::InquiryState inquiry) { diagnosis_.load(std::move(inquiry)); }
   void load(uint32_t seat, v1::NodeEvidence evidence) { diagnosis_.load(seat, std::move(evidence)); }
   void load(v1::Diagnosis diagnosis) { diagnosis_.load(std::move(diagnosis)); }
+  void load(v1::CountedSteps counts) { counts_.load(std::move(counts)); }
   /// After all rows are loaded: whether they fit together.
   [[nodiscard]] bool loaded();
   /// Clears the fields that the cluster version in force does not have.
@@ -177,6 +187,8 @@ class Job {
   void write();
   /// The run, if its rounds are recorded. Opens the record of a round that began before the upgrade.
   const Run* recorded_run(const Moment& moment);
+  /// Tells the records of outages of the cluster, and of announced pauses.
+  void follow_time(const Moment& moment);
   void end_attempt();
   void follow_cause(const v1::Run& run, const Moment& moment);
   bool mark_if_finished(std::shared_ptr<v1::Worker>& worker);
@@ -227,6 +239,7 @@ class Job {
   JobBarriers barriers_;
   JobRounds rounds_;
   JobDiagnosis diagnosis_;
+  JobCounts counts_;
   // These serve answers only.
   Progress::Steps earlier_steps_;  ///< of earlier_attempt_
   uint64_t earlier_attempt_ = 0;   ///< the newest in workers_ when the present attempt began

@@ -28,6 +28,7 @@ int64_t own_unreported_us(const v1::RoundRecord& round, int64_t now_us) {
 Lost lost_at_start(const v1::RoundRecord& round, const Present& present) {
   Lost lost;
   if (round.first_report_us() == 0) return lost;
+  lost.repeated_unknown = round.repeated_unknown();
   lost.startup_us = round.first_report_us() - std::max(round.began_us(), round.tally().origin_us());
   const bool goes_on = round.ended_us() == 0 && !present.is_stalled;
   const int64_t so_far_us = goes_on ? present.now_us : round.last_progress_us();
@@ -54,6 +55,8 @@ Lost& Lost::operator+=(const Lost& other) {
   rendezvous_us += other.rendezvous_us;
   startup_us += other.startup_us;
   repeated_us += other.repeated_us;
+  paused_us += other.paused_us;
+  repeated_unknown = repeated_unknown || other.repeated_unknown;
   return *this;
 }
 
@@ -65,16 +68,22 @@ v1::LostTime Lost::message() const {
   lost.set_repeated_us(repeated_us);
   lost.set_total_us(total_us());
   lost.set_gaps_only(gaps_only);
+  lost.set_paused_us(paused_us);
+  lost.set_repeated_unknown(repeated_unknown);
   return lost;
 }
 
-int64_t stall_limit_us(const v1::RoundRecord& round) {
+int64_t pause_limit_us(const v1::RoundRecord& round) {
   const v1::RoundTally& tally = round.tally();
   if (tally.advances() == 0) return kStallLimitUsUnknown;
   const int64_t mean_pause_us =
       (round.last_progress_us() - round.first_report_us()) / static_cast<int64_t>(tally.advances());
-  return std::max({kStallLimitUsMin, kStallMeanPauses * mean_pause_us,
-                   std::min(2 * tally.longest_pause_us(), kRecurringPauseUsMax)});
+  return std::max(kStallLimitUsMin, kStallMeanPauses * mean_pause_us);
+}
+
+int64_t stall_limit_us(const v1::RoundRecord& round) {
+  const int64_t recurring_us = std::min(2 * round.tally().longest_pause_us(), kRecurringPauseUsMax);
+  return std::max(pause_limit_us(round), round.is_counted() ? 0 : recurring_us);
 }
 
 int64_t unreported_until(const v1::RoundRecord& round, int64_t now_us) {
@@ -83,8 +92,13 @@ int64_t unreported_until(const v1::RoundRecord& round, int64_t now_us) {
 
 Lost lost_until(const v1::RoundRecord& round, const Present& present) {
   const v1::LostTime& before = round.tally().lost_before();
-  Lost lost{before.detection_us(), before.rendezvous_us(), before.startup_us(), before.repeated_us(),
-            !has_reports(round)};
+  Lost lost{before.detection_us(),
+            before.rendezvous_us(),
+            before.startup_us(),
+            before.repeated_us(),
+            !has_reports(round) && !present.only_crashes,
+            before.paused_us() + round.paused_us(),
+            before.repeated_unknown()};
   lost += lost_at_start(round, present);
   lost += lost_at_end(round, present, present.now_us);
   if (!lost.gaps_only) lost.startup_us += unreported_until(round, present.now_us);

@@ -5,7 +5,8 @@
 //
 // The account of a launch begins with the first report of its first round, or with the start of that round if
 // it has no report. A round without reports counts as start-up if another round of the launch has reports,
-// and as useful otherwise. A stall that has ended it counts as detection.
+// and as useful otherwise. A stall that has ended it counts as detection, and one that ends by itself as a
+// pause.
 //
 // Pure. The records carry sums that these functions compute, so lost_until() is a replicated rule.
 #pragma once
@@ -22,8 +23,12 @@ struct Lost {
   int64_t startup_us = 0;
   int64_t repeated_us = 0;
   bool gaps_only = false;
+  int64_t paused_us = 0;
+  bool repeated_unknown = false;
 
-  [[nodiscard]] int64_t total_us() const { return detection_us + rendezvous_us + startup_us + repeated_us; }
+  [[nodiscard]] int64_t total_us() const {
+    return detection_us + rendezvous_us + startup_us + repeated_us + paused_us;
+  }
   Lost& operator+=(const Lost& other);
   [[nodiscard]] v1::LostTime message() const;
 };
@@ -39,13 +44,17 @@ struct Lost {
   return round.job_ended_us() != 0 ? round.job_ended_us() : now_us;
 }
 
-/// Workers that make no step for this long have stalled. It follows from the pauses between earlier steps.
+/// A longer time without a step is a pause. It follows from the mean time between earlier steps.
+[[nodiscard]] int64_t pause_limit_us(const v1::RoundRecord& round);
+/// Workers that make no step for this long have stalled. For reported steps it also allows for the pauses
+/// that the round has had. For counted ones, the agents say whether the workers are busy.
 [[nodiscard]] int64_t stall_limit_us(const v1::RoundRecord& round);
 
 /// The present, as far as it matters for a round that has no end or no successor yet.
 struct Present {
   int64_t now_us = 0;
-  bool is_stalled = false;  ///< All workers have stalled, so the time since the last progress is lost.
+  bool is_stalled = false;    ///< All workers have stalled, so the time since the last progress is lost.
+  bool only_crashes = false;  ///< The launch has no step and is in a crash loop, so all its time is start-up.
 };
 
 /// What the launch has lost up to the present, if `round` is its newest round.
@@ -54,7 +63,7 @@ struct Present {
 [[nodiscard]] int64_t unreported_until(const v1::RoundRecord& round, int64_t now_us);
 
 /// What the end of `round` has cost. `next` is the next round of the launch, or null. The costs of all rounds
-/// of a launch add up to lost_until() of its newest round.
+/// of a launch and their pauses add up to lost_until() of its newest round.
 [[nodiscard]] Lost cost_of_end(const v1::RoundRecord& round, const v1::RoundRecord* next,
                                bool launch_has_reports, const Present& present);
 

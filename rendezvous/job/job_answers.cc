@@ -35,11 +35,27 @@ void Job::remember_steps() {
 }
 
 uint64_t Job::reported_attempt() const {
+  if (counts() != nullptr) return counts_.row().attempt();
   return progress_.size() != 0 ? std::max(row_.attempt(), earlier_attempt_) : earlier_attempt_;
 }
 
 Progress::Steps Job::steps() const {
+  if (counts() != nullptr) {
+    const auto [step, at_us, workers] = counts_.newest();
+    return {workers, step, step, step, at_us, at_us, at_us, at_us};
+  }
   return reported_attempt() == row_.attempt() ? progress_.steps() : earlier_steps_;
+}
+
+uint32_t Job::rounds_without_step() const {
+  const v1::RoundRecord* round = rounds_.newest();
+  const Run* its_run = run();
+  if (round == nullptr || its_run == nullptr || round->job_ended_us() != 0 || has_new_step(*round)) return 0;
+  const v1::RoundEnd::Kind end = its_run->row().ended_kind();
+  if (end == v1::RoundEnd::NODE_LEFT || end == v1::RoundEnd::RESIZED) return 0;
+  const auto earlier =
+      rounds_.failures_in_a_row([](const v1::RoundRecord& one) { return !has_new_step(one); });
+  return earlier.rounds + (earlier.newest == round ? 0 : 1);
 }
 
 v1::HistoryResponse Job::history(const v1::HistoryRequest& request) const {

@@ -60,6 +60,13 @@ const v1::Verdict* JobBook::suspected_verdict(std::string_view job) const {
   return suspicion == nullptr ? nullptr : &suspicion->verdict();
 }
 
+std::vector<const Job*> JobBook::failed_since(int64_t since_us, size_t most) const {
+  std::vector<const Job*> failed;
+  for (auto it = ended_.rbegin(); it != ended_.rend() && it->first >= since_us && most-- != 0; ++it)
+    if (const Job* job = find(it->second); job->row().state() == v1::JOB_FAILED) failed.push_back(job);
+  return failed;
+}
+
 Answer JobBook::none(std::string_view job) {
   return Answer::failed(Status::not_found("there is no job '" + std::string(job) + "': nobody has submitted it or joined its run, or it was forgotten after its end"));
 }
@@ -92,6 +99,8 @@ void JobBook::changed(Jobs::iterator it) {
   Entry& entry = it->second;
   count_as(entry, entry.job->row().state());
   const std::string_view id = it->first;
+  world_.counting_nodes -= std::exchange(entry.counting_nodes, entry.job->counting_nodes());
+  world_.counting_nodes += entry.counting_nodes;
   move_in(deadlines_, id, entry.deadline, entry.job->next_deadline());
   if (entry.ended == 0 && entry.job->row().ended_us() != 0) just_ended_.emplace_back(id);
   move_in(ended_, id, entry.ended, entry.job->row().ended_us());
@@ -125,6 +134,7 @@ void JobBook::forget(Jobs::iterator it) {
   queued_.erase({it->second.queued, it->first});
   not_ended_.erase(it->first);
   ended_bytes_ -= it->second.bytes;
+  world_.counting_nodes -= it->second.counting_nodes;
   open_bytes_ -= it->second.open_bytes;
   report_use(it->first, SpaceUse() - it->second.use());
   jobs_.erase(it);
@@ -396,7 +406,7 @@ Status JobBook::read_rows(const storage::EngineView& view) {
   ended_.clear();
   queued_.clear();
   not_ended_.clear();
-  ended_bytes_ = open_bytes_ = 0;
+  ended_bytes_ = open_bytes_ = world_.counting_nodes = 0;
   counts_ = {};
   // Of each table in turn, jobs first; a barrier's parties lie before it.
   std::string id, rest, damage;
@@ -444,6 +454,7 @@ Status JobBook::read_rows(const storage::EngineView& view) {
   }));
   RALLY_RETURN_IF_ERROR(scan("ji", [&](auto it, auto, std::string_view value) { return of(v1::InquiryState(), *it->second.job, value); }));
   RALLY_RETURN_IF_ERROR(scan("jd", [&](auto it, auto, std::string_view value) { return of(v1::Diagnosis(), *it->second.job, value); }));
+  RALLY_RETURN_IF_ERROR(scan("jc", [&](auto it, auto, std::string_view value) { return of(v1::CountedSteps(), *it->second.job, value); }));
   RALLY_RETURN_IF_ERROR(scan("jv", [&](auto it, auto, std::string_view value) {
     v1::NodeEvidence row;
     if (rest.size() != 8 || !parse(row, value)) return false;

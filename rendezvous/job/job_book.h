@@ -13,6 +13,7 @@
 //   "ji" job 0                 v1.InquiryState of the running attempt; since cluster version 5, like the next two
 //   "jv" job 0 group rank:u64  v1.NodeEvidence for the open inquiry
 //   "jd" job 0 round:u64       v1.Diagnosis
+//   "jc" job 0                 v1.CountedSteps; since cluster version 6
 // Calls wait for the rows of jobs, parameters, barriers and inquiries.
 //
 // An ended job is forgotten after keep_ms, or earlier, oldest first, when there are more than Limits::ended_max. From cluster
@@ -86,6 +87,8 @@ class JobBook final : public Part {
   [[nodiscard]] const Job* find(std::string_view job) const;
   /// The verdict on the hang that is suspected in the job; null = none is.
   [[nodiscard]] const v1::Verdict* suspected_verdict(std::string_view job) const;
+  /// The jobs that have failed at `since_us` or later, newest first. It looks at the last `most` jobs that have ended.
+  [[nodiscard]] std::vector<const Job*> failed_since(int64_t since_us, size_t most) const;
   /// The answer for a job that find() does not know.
   static Answer none(std::string_view job);
   [[nodiscard]] size_t size() const { return jobs_.size(); }
@@ -113,6 +116,7 @@ class JobBook final : public Part {
     uint64_t bytes = 0;    ///< its part of ended_bytes_
     uint64_t open_bytes = 0;  ///< its part of open_bytes_
     v1::JobState state = v1::JOB_STATE_UNSPECIFIED;  ///< its part of counts_
+    uint32_t counting_nodes = 0;  ///< its part of Job::World::counting_nodes
     [[nodiscard]] SpaceUse use() const {
       return {.bytes = static_cast<int64_t>(open_bytes), .jobs = open_bytes != 0 ? 1 : 0,
               .ended_jobs = bytes != 0 ? 1 : 0, .ended_bytes = static_cast<int64_t>(bytes)};

@@ -12,6 +12,17 @@ constexpr int64_t kSlowingAfterUs = 60'000'000;
 /// A single evaluation or checkpoint must not look like a slower job.
 constexpr int64_t kSlowingPausesMin = 2;
 
+/// A crash loop is so many failed rounds in a row, of which each was short or made no new step.
+constexpr uint32_t kLoopRoundsMin = 3;
+constexpr int64_t kShortRoundUsMax = 600'000'000;
+/// The loop is over when a round has outlasted its rounds twice, and this.
+constexpr int64_t kLoopOverUsMin = 60'000'000;
+/// Busy workers that make no step for longer need attention too.
+constexpr int64_t kBusyPauseUsMax = 600'000'000;
+constexpr int64_t kJustFailedUs = 3'600'000'000;
+/// An upper bound of the goodput from here on says nothing. The alert for low goodput has the same limit.
+constexpr double kTellingGoodputMax = 0.8;
+
 double per_second(int64_t steps, int64_t us) {
   return us <= 0 ? 0 : static_cast<double>(steps) * 1e6 / static_cast<double>(us);
 }
@@ -29,17 +40,62 @@ void measure_rates(const v1::RoundRecord& round, JobFigures& figures) {
   const v1::RoundTally& tally = round.tally();
   figures.mean_steps_per_second =
       per_second(tally.steps(), round.last_progress_us() - round.first_report_us());
+  if (tally.usual_step_ns() != 0)
+    figures.usual_steps_per_second = 1e9 / static_cast<double>(tally.usual_step_ns());
   if (round.ended_us() == 0 && !figures.present.is_stalled)
     figures.steps_per_second =
         per_second(tally.steps() - tally.older_steps(), round.last_progress_us() - tally.older_us());
 }
 
+bool has_only_slow_windows(const v1::RoundTally& tally) {
+  return tally.usual_step_ns() != 0 && tally.window_step_ns_size() >= 2 &&
+         std::ranges::min(tally.window_step_ns()) > 2 * tally.usual_step_ns();
+}
+
 bool is_slowing(const v1::RoundRecord& round, const JobFigures& figures) {
   const v1::RoundTally& tally = round.tally();
   const int64_t window_us = round.last_progress_us() - tally.older_us();
-  return round.last_progress_us() - round.first_report_us() >= kSlowingAfterUs &&
-         window_us >= kSlowingPausesMin * tally.recent_pause_us() &&
-         figures.steps_per_second < figures.mean_steps_per_second / 2;
+  const int64_t length_us = round.last_progress_us() - round.first_report_us();
+  const double usual = std::max(length_us >= kSlowingAfterUs ? figures.mean_steps_per_second : 0,
+                                tally.window_step_ns_size() >= 2 ? figures.usual_steps_per_second : 0);
+  // Workers that stay slow make steps that are as long as a window.
+  const bool is_one_pause =
+      window_us < kSlowingPausesMin * tally.recent_pause_us() && !has_only_slow_windows(tally);
+  return !is_one_pause && !figures.present.is_stalled && figures.steps_per_second < usual / 2;
+}
+
+/// The agents say until when there was no step, and whether the workers do something else.
+void find_counted_stall(const Job& job, const Run& run, const v1::RoundRecord& round, JobFigures& figures) {
+  if (round.first_report_us() == 0) return;
+  const int64_t known_us = job.counts()->known_until_us(figures.present.now_us);
+  figures.step_age_us = std::max<int64_t>(known_us - round.last_progress_us(), 0);
+  const int64_t excused_us = round.tally().excused_until_us();
+  const int64_t since_us = std::min(
+      known_us, excused_us == 0 ? round.last_progress_us() : std::max(excused_us, round.last_progress_us()));
+  const int64_t limit_us = stall_limit_us(round);
+  if (known_us - since_us < limit_us || run.nodes_finished() != 0) return;
+  figures.present.is_stalled = true;
+  figures.step_age_us = figures.present.now_us - round.last_progress_us();
+  const bool is_busy = job.counts()->is_busy(known_us - limit_us / 2);
+  if (!is_busy || known_us - since_us > std::max(kBusyPauseUsMax, 2 * round.tally().longest_pause_us()))
+    figures.trouble = v1::JobSummary::STALLED;
+}
+
+void find_crash_loop(const Job& job, const v1::RoundRecord& round, JobFigures& figures) {
+  const JobRounds::Failures loop = job.rounds().failures_in_a_row([](const v1::RoundRecord& one) {
+    return one.ended_us() - one.began_us() < kShortRoundUsMax || (has_reports(one) && !has_new_step(one));
+  });
+  if (loop.rounds < kLoopRoundsMin) return;
+  const int64_t now_us = accounted_until_us(round, figures.present.now_us);
+  const bool repeats = round.ended_us() == 0 && has_reports(round) && !has_new_step(round);
+  if (!repeats && now_us - loop.newest->ended_us() > std::max(kLoopOverUsMin, 2 * loop.longest_us)) return;
+  figures.loop_rounds = loop.rounds;
+  figures.loop_us = now_us - loop.oldest->began_us();
+  figures.loop_last_round = loop.newest->round();
+  figures.present.only_crashes =
+      !has_reports(round) && loop.oldest->restarts() == 0 && figures.state != v1::JOB_SUCCEEDED;
+  if (!is_final(figures.state) && figures.trouble < v1::JobSummary::NO_AGENTS)
+    figures.trouble = v1::JobSummary::CRASH_LOOP;
 }
 
 /// Finds workers of a running round that make no steps, unless they have announced the pause.
@@ -70,7 +126,10 @@ void find_trouble(const Job& job, const Run& run, const v1::RoundRecord* round, 
     if (run.is_empty()) figures.trouble = v1::JobSummary::NO_AGENTS;
     return;
   }
-  find_stall(job, run, round, figures);
+  if (figures.is_counted)
+    find_counted_stall(job, run, *round, figures);
+  else
+    find_stall(job, run, round, figures);
   if (const v1::Diagnosis* suspicion = job.suspicion()) {
     figures.trouble = v1::JobSummary::STALLED;
     figures.troubled_rank.reset();
@@ -88,6 +147,9 @@ void measure_account(const v1::RoundRecord& round, JobFigures& figures) {
   figures.elapsed_us = accounted_until_us(round, figures.present.now_us) - round.tally().origin_us();
   const auto elapsed = static_cast<double>(std::max<int64_t>(figures.elapsed_us, 1));
   figures.goodput = std::clamp(1 - static_cast<double>(figures.lost.total_us()) / elapsed, 0.0, 1.0);
+  if (figures.lost.gaps_only && figures.goodput >= kTellingGoodputMax) return;
+  const bool is_bound = figures.lost.gaps_only || figures.lost.repeated_unknown;
+  figures.certainty = is_bound ? v1::JobSummary::AT_MOST : v1::JobSummary::MEASURED;
 }
 
 /// False if the job was launched again and has had no round since. What it keeps is of the launch before.
@@ -101,6 +163,33 @@ bool has_launch_begun(const Job& job) {
 
 }  // namespace
 
+int64_t just_failed_since_us(Instant now) {
+  constexpr int64_t kMinuteUs = 60'000'000;
+  return now.us / kMinuteUs * kMinuteUs - kJustFailedUs;
+}
+
+std::string status_of(const JobFigures& figures) {
+  switch (figures.trouble) {
+    case v1::JobSummary::SLOWING:
+    case v1::JobSummary::STRAGGLER:
+      return "slow";
+    case v1::JobSummary::STALLED:
+      return "stalled";
+    case v1::JobSummary::CRASH_LOOP:
+      return "failing";
+    case v1::JobSummary::WAITING:
+      return "waiting";
+    case v1::JobSummary::NO_AGENTS:
+      return "stopped";
+    default:
+      break;
+  }
+  if (figures.present.is_stalled) return "paused";
+  std::string name = name_of(figures.state);
+  for (char& letter : name) letter = static_cast<char>(letter - 'A' + 'a');
+  return name;
+}
+
 JobFigures measure_job(const Job& job, Instant now) {
   JobFigures figures;
   figures.state = job.row().state();
@@ -108,7 +197,9 @@ JobFigures measure_job(const Job& job, Instant now) {
   const bool has_begun = has_launch_begun(job);
   const v1::RoundRecord* round = has_begun ? job.rounds().newest() : nullptr;
   const bool has_ended = is_final(figures.state);
+  if (has_just_failed(job.row(), now)) figures.trouble = v1::JobSummary::JUST_FAILED;
   if (has_begun) figures.steps = job.steps();
+  figures.is_counted = round != nullptr && round->is_counted();
   if (figures.steps.last_step_us != 0)
     figures.step_age_us = (has_ended ? job.row().ended_us() : now.us) - figures.steps.last_step_us;
   if (const Run* run = job.run()) {
@@ -119,6 +210,7 @@ JobFigures measure_job(const Job& job, Instant now) {
     if (has_begun && job.row().round() != 0) figures.restarts = static_cast<uint32_t>(job.row().round() - 1);
     return figures;
   }
+  find_crash_loop(job, *round, figures);
   measure_rates(*round, figures);
   measure_account(*round, figures);
   const bool runs_freely = figures.state == v1::JOB_RUNNING || figures.state == v1::JOB_DEGRADED;

@@ -22,15 +22,23 @@ struct JobFigures {
   /// The node that the verdict on a suspected hang names; may be empty.
   std::string suspected_node;
 
+  /// Of a crash loop: the rounds that have failed in a row, the time since the first of them began, and the
+  /// last.
+  uint32_t loop_rounds = 0;
+  int64_t loop_us = 0;
+  uint64_t loop_last_round = 0;
+
   uint32_t nodes = 0;  ///< as in v1.JobSummary
   uint32_t min_nodes = 0;
   uint32_t max_nodes = 0;
   uint32_t restarts = 0;
 
   Progress::Steps steps;
+  bool is_counted = false;
   int64_t step_age_us = 0;  ///< since any worker last made a step
   double steps_per_second = 0;
   double mean_steps_per_second = 0;
+  double usual_steps_per_second = 0;
   /// A worker whose last step was at this time or earlier has stalled; 0 = none can.
   int64_t stalled_until_us = 0;
   Present present;
@@ -40,9 +48,20 @@ struct JobFigures {
   Lost lost;
   int64_t elapsed_us = 0;
   double goodput = 0;  ///< from 0 to 1
+  v1::JobSummary::Certainty certainty = v1::JobSummary::UNKNOWN;
 };
 
-/// `now` is cluster time, and not before the last applied entry. Takes O(log n).
+/// A job that has failed at this time or later needs attention. The result changes once a minute.
+[[nodiscard]] int64_t just_failed_since_us(Instant now);
+[[nodiscard]] inline bool has_just_failed(const v1::Job& job, Instant now) {
+  return job.state() == v1::JOB_FAILED && job.ended_us() >= just_failed_since_us(now);
+}
+
+/// One word; see v1.JobSummary.status.
+[[nodiscard]] std::string status_of(const JobFigures& figures);
+
+/// `now` is cluster time, and not before the last applied entry. Takes O(log n), and in a crash loop
+/// O(rounds).
 [[nodiscard]] JobFigures measure_job(const Job& job, Instant now);
 
 /// How far `step` is behind `median`; 0 if it is not.

@@ -39,6 +39,8 @@ NodeCondition condition_when_seated(const v1::Member& node, const v1::Run& run,
   if (run.state() != v1::RUNNING) return v1::JobNode::AWAITED;
   if (!figures.suspected_node.empty())
     return figures.suspected_node == node.node().name() ? v1::JobNode::STALLED : v1::JobNode::RUNNING;
+  if (figures.is_counted)
+    return figures.trouble == v1::JobSummary::STALLED ? v1::JobNode::STALLED : v1::JobNode::RUNNING;
   if (reports.oldest_step_us != 0 && reports.oldest_step_us <= figures.stalled_until_us)
     return v1::JobNode::STALLED;
   return reports.has_straggler ? v1::JobNode::STRAGGLER : v1::JobNode::RUNNING;
@@ -83,7 +85,8 @@ std::string note_on(const NodeScan::Node& node, const v1::Member& row, const Job
   if (node.condition == v1::JobNode::STALLED)
     note = job.suspicion() != nullptr && job.suspicion()->verdict().node() == row.node().name()
                ? job.suspicion()->verdict().text()
-               : "no step for " + span_text(now_us - node.reports.oldest_step_us);
+               : "no step for " + span_text(now_us - earliest_set({node.reports.oldest_step_us,
+                                                                   job.steps().last_step_us, now_us}));
   if (node.condition == v1::JobNode::STRAGGLER)
     note = "rank " + std::to_string(node.reports.straggler_rank) + " is a straggler";
   if (is_final(job.row().state())) return note;
@@ -126,6 +129,7 @@ const std::string& node_of(const v1::Worker& worker, const Run* run) {
 
 NodeScan::NodeScan(const Job& job, Instant now)
     : job_(job.row().id()), figures_(measure_job(job, now)), attempt_(job.reported_attempt()) {
+  if (figures_.is_counted) counted_workers_ = job.counts()->workers();
   // Growing these later would move all their rows in one slice.
   ranks_.reserve(figures_.steps.workers);
   if (const Run* run = job.run()) {
@@ -143,7 +147,7 @@ bool NodeScan::advance(const JobsView& view) {
 }
 
 bool NodeScan::scan_workers(const Job& job) {
-  const auto& workers = job.workers_by_rank();
+  const auto& workers = this->workers(job);
   const Run* run = job.run();
   std::pair<const std::string, Reports>* node = nullptr;  // Neighbouring ranks mostly share one.
   for (auto it = workers.lower_bound(next_rank_); it != workers.end(); ++it) {
@@ -202,7 +206,7 @@ v1::JobNode NodeScan::describe(const Node& node, const Job& job) const {
   if (node.reports.workers != 0) {
     shown.set_reporting(node.reports.workers);
     shown.set_step(node.reports.lowest_step);
-    shown.set_lag(lag_of(node.reports.lowest_step, figures_.steps.median));
+    if (!figures_.is_counted) shown.set_lag(lag_of(node.reports.lowest_step, figures_.steps.median));
     if (node.reports.oldest_step_us != 0)
       shown.set_step_age_us(std::max<int64_t>(now_us - node.reports.oldest_step_us, 0));
   }

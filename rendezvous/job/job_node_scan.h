@@ -60,6 +60,10 @@ class NodeScan final : public JobScan {
   [[nodiscard]] const std::multimap<std::string, uint32_t>& by_topology() const { return by_topology_; }
   /// By rank.
   [[nodiscard]] const std::vector<Rank>& ranks() const { return ranks_; }
+  /// The workers that ranks() is about: those that have reported, or those whose steps were counted.
+  [[nodiscard]] const JobCounts::Workers& workers(const Job& job) const {
+    return figures_.is_counted ? counted_workers_ : job.workers_by_rank();
+  }
   /// Null if no worker of the node has reported.
   [[nodiscard]] const Reports* reports_of(const std::string& node) const;
   /// The row of a page. It takes what the scan does not keep from the present state.
@@ -80,6 +84,7 @@ class NodeScan final : public JobScan {
   const std::string job_;
   const JobFigures figures_;
   const uint64_t attempt_;
+  JobCounts::Workers counted_workers_;
   std::vector<Node> nodes_;
   std::multimap<std::string, uint32_t> by_topology_;
   std::vector<Rank> ranks_;

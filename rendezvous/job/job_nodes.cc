@@ -178,14 +178,14 @@ v1::JobRanksResponse page_of(const v1::JobRanksRequest& request, std::optional<P
   const JobFigures figures = measure_job(job, now);
   const int64_t now_us = is_final(figures.state) ? job.row().ended_us() : figures.present.now_us;
   response.set_next_page(page.fill(*response.mutable_ranks(), [&](const PageSelection::Row& row) {
-    const auto it = job.workers_by_rank().find(static_cast<uint32_t>(row.index));
-    if (it == job.workers_by_rank().end()) return std::optional<v1::JobRanksResponse::Rank>();
+    const auto it = scan.workers(job).find(static_cast<uint32_t>(row.index));
+    if (it == scan.workers(job).end()) return std::optional<v1::JobRanksResponse::Rank>();
     const v1::Worker& worker = *it->second;
     v1::JobRanksResponse::Rank shown;
     shown.set_rank(worker.rank());
     shown.set_node(shortened(node_of(worker, job.run()), JobLimits::kIdBytesMax));
     shown.set_step(worker.step());
-    shown.set_lag(lag_of(worker.step(), figures.steps.median));
+    if (!scan.figures().is_counted) shown.set_lag(lag_of(worker.step(), figures.steps.median));
     shown.set_step_age_us(now_us - worker.progressed_us());
     shown.set_is_straggler(worker.behind() && worker.attempt() == job.row().attempt());
     shown.set_data(shortened(worker.data(), kRankDataBytesMax));

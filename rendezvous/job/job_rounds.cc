@@ -12,10 +12,11 @@
 namespace rallypoint::rendezvous {
 namespace {
 
-/// The recent rate covers one to two of these.
-constexpr int64_t kRateWindowUs = 10'000'000;
-/// Keeps the sums of steps from overflowing, whatever workers report.
-constexpr int64_t kRecordedStepMax = int64_t{1} << 61;
+/// A smaller gain of the wall clock on cluster time is an election, or the difference between two leaders'
+/// clocks.
+constexpr int64_t kOutageUsMin = 2'000'000;
+/// No agent waits for a longer outage, so a larger gain is taken for a wrong clock.
+constexpr int64_t kOutageUsMax = 3'600'000'000;
 
 /// Calls `add` with the nodes of `round` that `other` does not have.
 template <class Add>
@@ -49,23 +50,28 @@ void carry_account(const v1::RoundRecord& before, v1::RoundRecord& record) {
   record.set_step_to_reach(before.caught_up_us() != 0 ? before.last_step() : before.step_to_reach());
 }
 
-void count_advance(v1::RoundRecord& record, int64_t step, int64_t at_us) {
+/// The rules of cluster version 6 for the same.
+void carry_steps(const v1::RoundRecord& before, v1::RoundRecord& record) {
+  record.set_is_counted(before.is_counted());
+  if (before.world_size() != record.world_size()) return;
+  record.mutable_tally()->set_usual_step_ns(before.tally().usual_step_ns());
+  record.mutable_tally()->set_usual_since_us(before.tally().usual_since_us());
+}
+
+void move_times_back(v1::RoundRecord& record, int64_t by_us) {
+  // A time of 0 has not come yet.
+  const auto moved = [&](int64_t at_us) { return at_us == 0 ? 0 : at_us == by_us ? -1 : at_us - by_us; };
+  record.set_began_us(record.began_us() - by_us);
+  record.set_first_report_us(moved(record.first_report_us()));
+  record.set_caught_up_us(moved(record.caught_up_us()));
+  record.set_last_progress_us(moved(record.last_progress_us()));
+  record.set_ended_us(moved(record.ended_us()));
+  record.set_deserted_us(moved(record.deserted_us()));
   v1::RoundTally& tally = *record.mutable_tally();
-  tally.set_advances(tally.advances() + 1);
-  // Some programs count steps from the start of each epoch.
-  tally.set_steps(
-      std::min(tally.steps() + std::max<int64_t>(step - record.last_step(), 0), kRecordedStepMax));
-  const int64_t pause_us = at_us - record.last_progress_us();
-  tally.set_longest_pause_us(std::max(tally.longest_pause_us(), pause_us));
-  tally.set_recent_pause_us(std::max(tally.recent_pause_us(), pause_us));
-  tally.set_newer_pause_us(std::max(tally.newer_pause_us(), pause_us));
-  if (at_us - tally.newer_us() < kRateWindowUs) return;
-  tally.set_recent_pause_us(tally.newer_pause_us());
-  tally.clear_newer_pause_us();
-  tally.set_older_steps(tally.newer_steps());
-  tally.set_older_us(tally.newer_us());
-  tally.set_newer_steps(tally.steps());
-  tally.set_newer_us(at_us);
+  tally.set_origin_us(tally.origin_us() - by_us);
+  tally.set_older_us(moved(tally.older_us()));
+  tally.set_newer_us(moved(tally.newer_us()));
+  if (tally.excused_until_us() != INT64_MAX) tally.set_excused_until_us(moved(tally.excused_until_us()));
 }
 
 void set_round_ended(v1::RoundRecord& record, const Moment& moment) {
@@ -139,6 +145,10 @@ void JobRounds::open(const Run& run, const Moment& moment) {
     record.set_restarts(job_.state() == v1::JOB_FORMING ? 0 : static_cast<uint32_t>(round.number() - 1));
   else if (newest()->job_ended_us() == 0)
     carry_account(*newest(), record);
+  if (version_ >= ClusterVersion::k6) {
+    record.mutable_tally()->set_wall_offset_us(moment.wall_us - moment.now.us);
+    if (record.tally().has_lost_before()) carry_steps(*newest(), record);
+  }
   if (seats_ != nullptr) entry.changes = changes_between(*seats_, round);
   seats_ = run.shared_round();
   write(record);
@@ -152,7 +162,11 @@ void JobRounds::open(const Run& run, const Moment& moment) {
 void JobRounds::follow_end(const v1::Run& run, const Moment& moment) {
   if (rounds_.empty() || newest()->job_ended_us() != 0) return;
   v1::RoundRecord& record = rounds_.back().record;
-  if (run.state() != v1::CLOSED && record.deserted_us() != run.empty_since_us()) {
+  // An outage may have moved the time in the record.
+  const bool is_known = version_ >= ClusterVersion::k6
+                            ? (record.deserted_us() != 0) == (run.empty_since_us() != 0)
+                            : record.deserted_us() == run.empty_since_us();
+  if (run.state() != v1::CLOSED && !is_known) {
     record.set_deserted_us(run.empty_since_us());
     write(record);
   }
@@ -190,20 +204,50 @@ void JobRounds::note_step(int64_t step, int64_t at_us) {
   if (rounds_.empty() || step <= 0) return;
   v1::RoundRecord& record = rounds_.back().record;
   step = std::min(step, kRecordedStepMax);
-  if (record.ended_us() != 0 || step == record.last_step()) return;
-  if (record.first_report_us() == 0) {
-    record.set_first_report_us(at_us);
-    record.set_first_step(step);
-    v1::RoundTally& tally = *record.mutable_tally();
-    if (!tally.has_lost_before()) tally.set_origin_us(at_us);
-    tally.set_older_us(at_us);
-    tally.set_newer_us(at_us);
-  } else {
-    count_advance(record, step, at_us);
+  if (record.ended_us() != 0) return;
+  if (record.is_counted()) forget_counted_steps(record);
+  if (step == record.last_step()) return;
+  add_step(record, {step, at_us}, version_);
+  write(record);
+}
+
+void JobRounds::note_counted_steps(const std::vector<TimedStep>& steps, bool are_absolute) {
+  v1::RoundRecord& record = rounds_.back().record;
+  if (steps.empty() || steps.back().step <= record.last_step()) return;
+  record.set_is_counted(true);
+  if (record.first_report_us() == 0)
+    record.set_repeated_unknown(!are_absolute && record.step_to_reach() != 0);
+  for (TimedStep next : steps) {
+    if (next.step <= record.last_step()) continue;
+    // Reports of different nodes take different times to arrive.
+    next.at_us =
+        std::max(next.at_us, record.first_report_us() != 0 ? record.last_progress_us() : record.began_us());
+    if (record.ended_us() != 0) next.at_us = std::min(next.at_us, record.ended_us());
+    if (next.at_us == 0) next.at_us = 1;
+    add_step(record, next, version_);
   }
-  if (record.caught_up_us() == 0 && step >= record.step_to_reach()) record.set_caught_up_us(at_us);
-  record.set_last_step(step);
-  record.set_last_progress_us(at_us);
+  write(record);
+}
+
+void JobRounds::follow_clock(const Moment& moment) {
+  if (version_ < ClusterVersion::k6 || rounds_.empty() || newest()->job_ended_us() != 0) return;
+  v1::RoundTally& tally = *rounds_.back().record.mutable_tally();
+  const int64_t offset_us = moment.wall_us - moment.now.us;
+  const int64_t gain_us = tally.has_wall_offset_us() ? offset_us - tally.wall_offset_us() : INT64_MAX;
+  if (gain_us > -kOutageUsMin && gain_us < kOutageUsMin) return;
+  tally.set_wall_offset_us(offset_us);
+  if (gain_us < 0 || gain_us > kOutageUsMax) return write(*newest());
+  for (auto it = rounds_.rbegin(); it != rounds_.rend() && it->record.job_ended_us() == 0; ++it) {
+    move_times_back(it->record, gain_us);
+    write(it->record);
+  }
+}
+
+void JobRounds::note_announced_pause(bool is_paused, const Moment& moment) {
+  if (version_ < ClusterVersion::k6 || rounds_.empty() || newest()->ended_us() != 0) return;
+  v1::RoundRecord& record = rounds_.back().record;
+  if (is_paused == (record.tally().excused_until_us() == INT64_MAX)) return;
+  record.mutable_tally()->set_excused_until_us(is_paused ? INT64_MAX : moment.now.us);
   write(record);
 }
 
@@ -239,6 +283,47 @@ void JobRounds::clear() {
   bytes_ = 0;
 }
 
+void JobRounds::drop_version_6_fields() {
+  for (Round& round : rounds_) {
+    v1::RoundRecord& record = round.record;
+    const size_t bytes = record.ByteSizeLong();
+    record.clear_is_counted();
+    record.clear_repeated_unknown();
+    record.clear_paused_us();
+    record.clear_pauses();
+    v1::RoundTally& tally = *record.mutable_tally();
+    tally.clear_wall_offset_us();
+    tally.clear_excused_until_us();
+    tally.clear_long_steps();
+    tally.clear_window_step_ns();
+    tally.clear_usual_step_ns();
+    tally.clear_usual_since_us();
+    if (tally.has_lost_before()) {
+      tally.mutable_lost_before()->clear_paused_us();
+      tally.mutable_lost_before()->clear_repeated_unknown();
+    }
+    if (record.ByteSizeLong() != bytes) write(record);
+  }
+}
+
+JobRounds::Failures JobRounds::failures_in_a_row(bool (*test)(const v1::RoundRecord&)) const {
+  Failures found;
+  for (auto it = rounds_.rbegin(); it != rounds_.rend(); ++it) {
+    const v1::RoundRecord& record = it->record;
+    if (it != rounds_.rbegin() && record.job_ended_us() != 0) break;
+    if (record.ended_us() == 0 || record.end() >= v1::RoundRecord::FINISHED) continue;
+    const bool is_planned =
+        record.end() == v1::RoundRecord::NODE_LEFT || record.end() == v1::RoundRecord::RESIZED;
+    if (is_planned ? has_new_step(record) : !test(record)) break;
+    if (is_planned) continue;
+    if (++found.rounds <= 3)
+      found.longest_us = std::max(found.longest_us, record.ended_us() - record.began_us());
+    if (found.newest == nullptr) found.newest = &record;
+    found.oldest = &record;
+  }
+  return found;
+}
+
 std::vector<Lost> JobRounds::costs(const Present& present) const {
   std::vector<Lost> costs(rounds_.size());
   const v1::RoundRecord* next = nullptr;
@@ -246,7 +331,8 @@ std::vector<Lost> JobRounds::costs(const Present& present) const {
   for (size_t i = rounds_.size(); i-- > 0;) {
     const v1::RoundRecord& record = rounds_[i].record;
     if (record.job_ended_us() != 0) next = nullptr;
-    if (next == nullptr) launch_has_reports = has_reports(record);
+    if (next == nullptr)
+      launch_has_reports = has_reports(record) || (present.only_crashes && i + 1 == rounds_.size());
     costs[i] = cost_of_end(record, next, launch_has_reports, present);
     next = &record;
   }

@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "rendezvous/job/job_account.h"
+#include "rendezvous/job/round_steps.h"
 #include "rendezvous/job_status.pb.h"
 #include "rendezvous/part.h"
 #include "rendezvous/rows.h"
@@ -36,7 +37,8 @@ class JobRounds {
   };
 
   /// `job` is the row of the owner, which has not followed the run yet when follow() is called.
-  JobRounds(const v1::Job& job, Rows& rows) : job_(job), rows_(rows) {}
+  JobRounds(const v1::Job& job, Rows& rows, const ClusterVersion& version)
+      : job_(job), rows_(rows), version_(version) {}
 
   /// Opens a record for the job's running round if that began before cluster version 5. Returns true if so.
   bool adopt_running_round(const Run& run, const Moment& moment);
@@ -44,10 +46,18 @@ class JobRounds {
   void follow(const Run& run, const Moment& moment);
   /// The median step of the running round is `step` since `at_us`. Steps below 1 are ignored.
   void note_step(int64_t step, int64_t at_us);
+  /// The job has made these counted steps in the newest round, which may have ended. Older ones are ignored.
+  void note_counted_steps(const std::vector<TimedStep>& steps, bool are_absolute);
+  /// Cluster time stands still in an outage, but workers do not. So this moves the times of the launch back
+  /// by the length of an outage. Call it before anything else that has a `moment`.
+  void follow_clock(const Moment& moment);
+  /// Whether the workers are in a pause that they have announced.
+  void note_announced_pause(bool is_paused, const Moment& moment);
   /// The job's row has just got a final state.
   void end_job(const Moment& moment);
   /// Deletes all records.
   void clear();
+  void drop_version_6_fields();
 
   /// Oldest first.
   [[nodiscard]] const std::vector<Round>& all() const { return rounds_; }
@@ -59,6 +69,15 @@ class JobRounds {
   [[nodiscard]] const v1::Round* seats() const { return seats_.get(); }
   /// What the end of each round in all() has cost.
   [[nodiscard]] std::vector<Lost> costs(const Present& present) const;
+  /// The newest rounds of the launch that have failed and pass the test, up to the first that does not.
+  /// Rounds with a planned end and a new step end the series too.
+  struct Failures {
+    uint32_t rounds = 0;
+    const v1::RoundRecord* oldest = nullptr;
+    const v1::RoundRecord* newest = nullptr;
+    int64_t longest_us = 0;  ///< of the newest three
+  };
+  [[nodiscard]] Failures failures_in_a_row(bool (*test)(const v1::RoundRecord&)) const;
   /// See rendezvous/counted_bytes.h. O(1).
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
 
@@ -77,6 +96,7 @@ class JobRounds {
 
   const v1::Job& job_;
   Rows& rows_;
+  const ClusterVersion& version_;
   std::vector<Round> rounds_;
   std::shared_ptr<const v1::Round> seats_;
   uint64_t bytes_ = 0;

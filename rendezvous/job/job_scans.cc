@@ -57,6 +57,7 @@ v1::AnswerTime ScanContext::answer_time() const {
   v1::AnswerTime time;
   time.set_cluster_us(view_.now.us);
   time.set_wall_us(view_.wall_us);
+  time.set_is_stale(view_.is_stale);
   for (const auto& scan : held_)
     if (!scan->is_timeless())
       time.set_scan_age_us(std::max(time.scan_age_us(), (view_.now - scan->began_).us));

@@ -32,6 +32,7 @@ struct JobsView {
   std::string rights;
   /// Empty if the caller may read all jobs.
   std::function<bool(std::string_view)> filter;
+  bool is_stale = false;  ///< see v1.AnswerTime
 
   [[nodiscard]] bool may_read(std::string_view job) const { return !filter || filter(job); }
 };

@@ -82,11 +82,12 @@ v1::Diagnosis shown_diagnosis(v1::Diagnosis diagnosis) {
 SlicedAnswer answer_call(const v1::JobDetailRequest& request, const Job& job, ScanContext& context) {
   const JobFigures figures = measure_job(job, context.view().now);
   v1::JobDetailResponse response;
-  *response.mutable_summary() = summarize_job(job, figures);
+  *response.mutable_summary() = summarize_job(job, figures, context.view().is_stale);
   response.set_verdict(verdict_on(response.summary()));
   if (const Run* run = job.run()) {
     *response.mutable_config() = run->row().config();
     response.set_failures(run->row().failures());
+    response.set_max_rounds_without_step(run->row().max_rounds_without_step());
     response.set_differences(run->compare_facts().text());
   }
   response.set_data(shortened(job.row().data(), kDetailDataBytesMax));

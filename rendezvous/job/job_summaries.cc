@@ -1,6 +1,6 @@
 // JobStatus.Summaries. One scan selects among the unfinished jobs and one among the ended jobs. Ended jobs do
-// not change, so the second scan is repeated only when a job has ended or was forgotten. The rows of the page
-// are made for each answer.
+// not change, so the second scan is repeated only when a job has ended or was forgotten, and once a minute.
+// The rows of the page are made for each answer.
 #include <algorithm>
 #include <array>
 #include <cmath>
@@ -21,10 +21,13 @@ constexpr Duration kSummariesAgeMax = Duration::seconds(5);
 constexpr size_t kMeasureWork = 8;
 
 /// Jobs with trouble come first, the worst of them first. Within a class, unfinished jobs are ordered by id,
-/// so that their rows stay in place.
+/// so that their rows stay in place. Jobs that have just failed come after those that can still be saved.
 int64_t worst_first_number(const v1::Job& job, v1::JobSummary::Trouble trouble) {
-  if (is_final(job.state())) return INT64_MAX - std::max<int64_t>(job.changed_wall_us(), 0);
-  return job.state() == v1::JOB_QUEUED ? 1 : -int64_t{trouble};
+  constexpr int64_t kClass = int64_t{1} << 56;
+  const int64_t changed_us = std::clamp<int64_t>(job.changed_wall_us(), 0, kClass - 2);
+  if (trouble == v1::JobSummary::JUST_FAILED) return -1 - changed_us;
+  if (is_final(job.state())) return INT64_MAX - changed_us;
+  return job.state() == v1::JOB_QUEUED ? 1 : -int64_t{trouble} * kClass;
 }
 
 int64_t order_number(SummariesRequest::Order order, const Job& job, const JobFigures& figures) {
@@ -109,6 +112,8 @@ class SummaryScan final : public JobScan {
   void visit(std::string_view id, v1::JobState state, const Job& job, const JobsView& view) {
     JobFigures figures;
     if (!of_ended_) figures = measure(job, view);
+    if (state == v1::JOB_FAILED && has_just_failed(job.row(), view.now))
+      figures.trouble = v1::JobSummary::JUST_FAILED;
     const bool has_trouble = figures.trouble != v1::JobSummary::NONE;
     ++jobs;
     ++by_state.at(static_cast<size_t>(state));
@@ -144,7 +149,8 @@ std::string verdict_on_jobs(const v1::JobSummariesResponse& counts, uint32_t que
 
 void add_job_counts(const SummaryScan& unfinished, const SummaryScan& ended, v1::JobSummariesResponse& out) {
   out.set_matches(unfinished.matches + ended.matches);
-  out.set_attention(unfinished.attention);
+  out.set_attention(unfinished.attention + ended.attention);
+  out.set_just_failed(ended.attention);
   out.set_healthy(unfinished.jobs - unfinished.attention);
   out.set_ended(ended.jobs);
   for (size_t state = 0; state < ended.by_state.size(); ++state) {
@@ -168,8 +174,11 @@ SlicedAnswer answer_call(const v1::JobSummariesRequest& request, ScanContext& co
   if (!after.is_ok()) return after.status();
   const JobsView& view = context.view();
   const std::string key = view.rights + '\0' + request.SerializeAsString();
-  const auto* ended = context.scan<SummaryScan>("ended " + key, view.jobs.ended_changes(), kSummariesAgeMax,
-                                                request, *after, true);
+  // Both parts only grow, so their sum changes with each.
+  const uint64_t ended_version =
+      view.jobs.ended_changes() + static_cast<uint64_t>(just_failed_since_us(view.now));
+  const auto* ended =
+      context.scan<SummaryScan>("ended " + key, ended_version, kSummariesAgeMax, request, *after, true);
   if (ended == nullptr) return needs_another_slice();
   const auto* unfinished = context.scan<SummaryScan>("unfinished " + key, view.jobs.state_changes(),
                                                      kSummariesAgeMax, request, *after, false);
@@ -183,11 +192,12 @@ SlicedAnswer answer_call(const v1::JobSummariesRequest& request, ScanContext& co
     const Job* job = view.jobs.find(row.position.name);
     if (job == nullptr || !view.may_read(row.position.name) || !listed.insert(job).second)
       return std::optional<v1::JobSummary>();
-    return std::optional(summarize_job(*job, measure_job(*job, view.now)));
+    return std::optional(summarize_job(*job, measure_job(*job, view.now), view.is_stale));
   }));
   add_job_counts(*unfinished, *ended, response);
   response.set_verdict(
       verdict_on_jobs(response, unfinished->by_state.at(v1::JOB_QUEUED), !request.search().empty()));
+  if (view.is_stale) response.set_verdict("The cluster has no leader, so the state of the jobs is unknown.");
   return sliced_answer(response, context);
 }
 

@@ -10,6 +10,7 @@ namespace rallypoint::rendezvous {
 namespace {
 
 constexpr size_t kWhyBytesMax = 600;
+constexpr const char* kUnknownStatus = "unknown";
 
 /// The nodes that keep a forming run from starting.
 struct Absences {
@@ -90,12 +91,33 @@ std::string why_it_stalls(const v1::Worker* worker, const JobFigures& figures) {
   return why;
 }
 
+/// The exception says more than the node that raised it first.
+std::string why_it_loops(const Job& job, const JobFigures& figures) {
+  const auto& rounds = job.rounds().all();
+  const v1::RoundRecord& last =
+      std::ranges::lower_bound(rounds, figures.loop_last_round, {}, [](const auto& one) {
+        return one.record.round();
+      })->record;
+  const bool is_exception =
+      last.end() == v1::RoundRecord::WORKER_FAILED && !last.hung() && !last.error().empty();
+  return std::to_string(figures.loop_rounds) + " rounds have failed in " + span_text(figures.loop_us) +
+         (figures.present.only_crashes ? " without a step" : "") +
+         "; the last: " + (is_exception ? last.error() : last.cause());
+}
+
 /// What is worth knowing about a job without trouble.
 std::string remark_on(const Job& job, const JobFigures& figures) {
   if (figures.state == v1::JOB_QUEUED) return "nobody has joined yet";
   if (is_final(figures.state) || job.run() == nullptr) return job.row().cause();
   std::string remark;
   if (figures.state == v1::JOB_CHECKPOINTING) remark = job.view().cause();
+  if (figures.present.is_stalled)
+    remark =
+        "no step for " + span_text(figures.step_age_us) + ", but the workers are busy, as in an evaluation";
+  if (const v1::RoundRecord* round = job.rounds().newest();
+      round != nullptr && has_reports(*round) && round->first_report_us() == 0)
+    add_clause(remark, "restarted " + span_text(figures.present.now_us - round->began_us()) +
+                           " ago, and has made no step yet");
   if (figures.nodes < figures.max_nodes)
     add_clause(remark,
                "has " + std::to_string(figures.nodes) + " of " + count_text(figures.max_nodes, "node"));
@@ -111,8 +133,12 @@ std::string why_of(const Job& job, const v1::Worker* worker, const JobFigures& f
   std::string why;
   switch (figures.trouble) {
     case v1::JobSummary::SLOWING:
-      return "makes " + rate_text(figures.steps_per_second) + " steps/s; the round's mean is " +
-             rate_text(figures.mean_steps_per_second);
+      return "makes " + rate_text(figures.steps_per_second) + " steps/s; before, it made " +
+             rate_text(std::max(figures.usual_steps_per_second, figures.mean_steps_per_second));
+    case v1::JobSummary::CRASH_LOOP:
+      why = why_it_loops(job, figures);
+      if (figures.state == v1::JOB_RESTARTING) add_clause(why, "it " + why_it_forms(*job.run(), now_us));
+      return why;
     case v1::JobSummary::STRAGGLER:
       why = lag_text(*worker, figures);
       if (const size_t others = job.straggling_nodes() - 1; others != 0)
@@ -138,25 +164,6 @@ std::string why_of(const Job& job, const v1::Worker* worker, const JobFigures& f
   return why;
 }
 
-std::string status_of(const JobFigures& figures) {
-  switch (figures.trouble) {
-    case v1::JobSummary::SLOWING:
-    case v1::JobSummary::STRAGGLER:
-      return "slow";
-    case v1::JobSummary::STALLED:
-      return "stalled";
-    case v1::JobSummary::WAITING:
-      return "waiting";
-    case v1::JobSummary::NO_AGENTS:
-      return "stopped";
-    default:
-      break;
-  }
-  std::string name = name_of(figures.state);
-  for (char& letter : name) letter = static_cast<char>(letter - 'A' + 'a');
-  return name;
-}
-
 void add_steps(const JobFigures& figures, v1::JobSteps& steps) {
   steps.set_workers(figures.steps.workers);
   steps.set_lowest(figures.steps.lowest);
@@ -165,13 +172,19 @@ void add_steps(const JobFigures& figures, v1::JobSteps& steps) {
   steps.set_age_us(figures.step_age_us);
   steps.set_per_second(figures.steps_per_second);
   steps.set_mean_per_second(figures.mean_steps_per_second);
+  steps.set_is_counted(figures.is_counted);
+  steps.set_usual_per_second(figures.usual_steps_per_second);
 }
 
 std::string predicate_of(const v1::JobSummary& job) {
   const std::string round = "round " + std::to_string(job.round());
   const std::string nodes = count_text(job.nodes(), "node");
   const std::string why = job.why().empty() ? "" : ": " + job.why();
+  if (job.status() == kUnknownStatus) return "is in an unknown state" + why;
+  if (job.status() == "paused") return "pauses in " + round + why;
   switch (job.trouble()) {
+    case v1::JobSummary::CRASH_LOOP:
+      return "is in a crash loop" + why;
     case v1::JobSummary::SLOWING:
       return "has slowed down in " + round + ": it " + job.why();
     case v1::JobSummary::STRAGGLER:
@@ -206,9 +219,17 @@ std::string predicate_of(const v1::JobSummary& job) {
   }
 }
 
+/// Without a quorum, a job that was well may be frozen or dead by now.
+void mark_as_unknown(v1::JobSummary& summary) {
+  summary.set_why("the cluster has no leader; before that, the job was " + summary.status());
+  summary.set_status(kUnknownStatus);
+  if (summary.has_goodput()) summary.set_goodput_certainty(v1::JobSummary::UNKNOWN);
+  if (summary.has_steps()) summary.mutable_steps()->clear_per_second();
+}
+
 }  // namespace
 
-v1::JobSummary summarize_job(const Job& job, const JobFigures& figures) {
+v1::JobSummary summarize_job(const Job& job, const JobFigures& figures, bool is_stale) {
   const v1::Job& row = job.row();
   const v1::Worker* worker =
       figures.troubled_rank ? job.workers_by_rank().at(*figures.troubled_rank).get() : nullptr;
@@ -233,25 +254,30 @@ v1::JobSummary summarize_job(const Job& job, const JobFigures& figures) {
     summary.set_world_size(run->round()->world_size());
   if (figures.steps.workers != 0) add_steps(figures, *summary.mutable_steps());
   summary.set_restarts(figures.restarts);
-  if (!figures.has_account) return summary;
-  *summary.mutable_lost() = figures.lost.message();
-  summary.set_elapsed_us(figures.elapsed_us);
-  summary.set_goodput(figures.goodput);
+  if (figures.has_account) {
+    *summary.mutable_lost() = figures.lost.message();
+    summary.set_elapsed_us(figures.elapsed_us);
+    summary.set_goodput(figures.goodput);
+    summary.set_goodput_certainty(figures.certainty);
+  }
+  if (is_stale && !is_final(figures.state)) mark_as_unknown(summary);
   return summary;
 }
 
 std::string verdict_on(const v1::JobSummary& job) {
   std::string verdict = job.id() + ' ' + predicate_of(job);
   if (!verdict.ends_with('.')) verdict += '.';
-  if (!job.has_goodput()) return verdict;
+  if (!job.has_goodput() || job.status() == kUnknownStatus) return verdict;
+  if (job.goodput_certainty() == v1::JobSummary::UNKNOWN)
+    return verdict + " Its goodput is unknown, because no step was seen.";
   // Rounding must not hide that something was lost.
   const int64_t percent = std::min<int64_t>(std::llround(job.goodput() * 100), 99);
   // The time without agents is counted only when one comes back, and a stall only if workers report.
   const bool is_unharmed = job.restarts() == 0 && job.trouble() != v1::JobSummary::NO_AGENTS &&
                            job.trouble() != v1::JobSummary::STALLED;
   if (job.lost().total_us() == 0) return verdict + (is_unharmed ? " It has lost no time." : "");
-  return verdict + (job.lost().gaps_only() ? " At most " : " ") + std::to_string(percent) +
-         " % of its time was useful.";
+  return verdict + (job.goodput_certainty() == v1::JobSummary::AT_MOST ? " At most " : " ") +
+         std::to_string(percent) + " % of its time was useful.";
 }
 
 }  // namespace rallypoint::rendezvous

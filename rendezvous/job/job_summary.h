@@ -11,7 +11,7 @@
 namespace rallypoint::rendezvous {
 
 /// Takes O(nodes) while the job's run forms, and O(log n) otherwise.
-[[nodiscard]] v1::JobSummary summarize_job(const Job& job, const JobFigures& figures);
+[[nodiscard]] v1::JobSummary summarize_job(const Job& job, const JobFigures& figures, bool is_stale = false);
 /// One or two sentences for the top of the job's page.
 [[nodiscard]] std::string verdict_on(const v1::JobSummary& job);
 

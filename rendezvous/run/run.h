@@ -57,6 +57,8 @@ struct RunWorld {
   Touched* touched = nullptr;
   /// The verdict on a hang that is suspected in the running round of a run; null = none is.
   std::function<const v1::Verdict*(std::string_view run)> find_suspicion = [](auto) { return nullptr; };
+  /// How many rounds of a run in a row have broken without a new step, up to the one that has just broken.
+  std::function<uint32_t(std::string_view run)> count_rounds_without_step = [](auto) { return 0U; };
 };
 
 /// The place of a node in a round. It is valid until the next round begins.
@@ -207,6 +209,7 @@ class Run {
   void settle();
   void change_state(v1::RunState to);
   void close_if_abandoned();
+  void close_if_without_steps();
   void promote_spares();
   /// True if nodes wait for which the running round should make room.
   [[nodiscard]] bool has_newcomers() const;

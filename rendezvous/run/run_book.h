@@ -63,6 +63,8 @@ class RunBook final : public Part {
   void set_time(Instant now) { now_ = now; }
   /// Fail asks `find` for the verdict on a hang that is suspected in a run. It returns null if none is.
   void set_suspicions(std::function<const v1::Verdict*(std::string_view run)> find) { world_.find_suspicion = std::move(find); }
+  /// See RunWorld::count_rounds_without_step.
+  void set_step_check(std::function<uint32_t(std::string_view run)> count) { world_.count_rounds_without_step = std::move(count); }
   /// See Run::hang().
   void hang(std::string_view run, uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment, Touched& touched);
   /// Deletes a closed run with all its rows, because its job was forgotten. Does nothing if the run is open.

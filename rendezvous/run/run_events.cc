@@ -125,6 +125,7 @@ Result<Run::Next> Run::admit(const v1::JoinRequest& request, const std::optional
   enqueue_agent(record, node);
   set_facts(record, request);
   if (is_new_agent) set_requested_config(record, wanted);
+  if (has_version_6()) row_.set_max_rounds_without_step(std::min(request.max_rounds_without_step(), 100U));
   if (has_version_3() && row_.state() == v1::FORMING && request.after_round() != 0 &&
       request.after_round() == row_.last_round())
     roster_.edit(record, [](v1::Member& row) {

@@ -33,6 +33,7 @@ void Run::settle() {
   promote_spares();
   settle_save();
   update_last_call();
+  close_if_without_steps();
   if (is_round_due()) {
     start_round();
     forget_absent_nodes(/*also_never_seated=*/false);
@@ -112,6 +113,16 @@ void Run::close_if_abandoned() {
                 (row_.cause().empty() ? "" : "; at last: " + row_.cause()),
             false);
   row_.set_empty_since_us(0);
+}
+
+/// It waits until the next round is due, because agents report their last steps before they rejoin.
+void Run::close_if_without_steps() {
+  const uint32_t limit = row_.max_rounds_without_step();
+  if (limit == 0 || !is_round_due() || world_.count_rounds_without_step(row_.id()) < limit) return;
+  close_run("rallypoint",
+            count_text(limit, "round") + (limit == 1 ? "" : " in a row") +
+                " made no new step (max_rounds_without_step); the last failure: " + row_.cause(),
+            false);
 }
 
 /// A spare becomes a newcomer when there is room for it.

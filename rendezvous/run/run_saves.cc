@@ -348,7 +348,8 @@ std::optional<v1::PreviewDrainResponse::Use> Run::preview_drain(
 
 bool Run::drop_version_6_fields() {
   if (has_version_6()) return false;
-  bool has_changed = row_.has_save() || !row_.leaving_node().empty();
+  bool has_changed = row_.has_save() || !row_.leaving_node().empty() || row_.max_rounds_without_step() != 0;
+  row_.clear_max_rounds_without_step();
   row_.clear_save();
   row_.clear_save_cause();
   row_.clear_save_failure();

@@ -51,6 +51,9 @@ JobCensus Monitor::sample_jobs(const rendezvous::JobBook& jobs, Instant now, Ins
     return job == nullptr || !waits_or_runs(job->row().state());
   });
   find_new_jobs(jobs, begun);
+  for (const rendezvous::Job* job :
+       jobs.failed_since(rendezvous::just_failed_since_us(cluster_time), kJobsMax))
+    census.just_failed.push_back(job->row().id());
   census.omitted = begun - followed_.size();
   for (const std::string& id : followed_) {
     const rendezvous::Job& job = *jobs.find(id);

@@ -151,6 +151,7 @@ void NodeLoop::tick(Instant last_active) {
   applier_.write_changes();
 
   requests_.expire(now, replica_.position());
+  requests_.rally().set_has_leader(replica_.has_leader());
   if (elapsed.every(kTenthOfSecondTicks)) {
     requests_.tick(machine, now, replica_.position());
     proposer_.retry_lost();

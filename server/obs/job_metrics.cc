@@ -48,8 +48,11 @@ bool is_always_known(const JobFigures&) {
 bool has_job_steps(const JobFigures& job) {
   return job.steps.workers != 0;
 }
-bool has_job_account(const JobFigures& job) {
-  return job.has_account;
+bool has_job_lag(const JobFigures& job) {
+  return has_job_steps(job) && !job.is_counted;
+}
+bool has_job_goodput(const JobFigures& job) {
+  return job.certainty != v1::JobSummary::UNKNOWN;
 }
 
 constexpr JobMetric kJobMetrics[] = {
@@ -61,11 +64,12 @@ constexpr JobMetric kJobMetrics[] = {
      [](const JobFigures& job) -> double { return job.max_nodes; }},
     {"rallypoint_job_restarts_total", "Restarts since the job was launched.", is_always_known,
      [](const JobFigures& job) -> double { return job.restarts; }},
-    {"rallypoint_job_goodput_ratio", "The share of the job's time that was not lost.", has_job_account,
+    {"rallypoint_job_goodput_ratio",
+     "The share of the job's time that was not lost. It is missing while it is unknown.", has_job_goodput,
      [](const JobFigures& job) { return job.goodput; }},
     {"rallypoint_job_step", "The median step of the workers.", has_job_steps,
      [](const JobFigures& job) { return static_cast<double>(job.steps.median); }},
-    {"rallypoint_job_lag_steps", "How far the slowest worker is behind the median.", has_job_steps,
+    {"rallypoint_job_lag_steps", "How far the slowest worker is behind the median.", has_job_lag,
      [](const JobFigures& job) {
        return static_cast<double>(rendezvous::lag_of(job.steps.lowest, job.steps.median));
      }},
@@ -75,7 +79,7 @@ constexpr JobMetric kJobMetrics[] = {
      [](const JobFigures& job) { return static_cast<double>(job.step_age_us) / 1e6; }},
     {"rallypoint_job_stalled", "Whether workers have made no step for much longer than usual.",
      is_always_known, [](const JobFigures& job) -> double { return job.trouble == v1::JobSummary::STALLED; }},
-    {"rallypoint_job_slow", "Whether the job has a straggler or runs at less than half of its mean rate.",
+    {"rallypoint_job_slow", "Whether the job has a straggler or runs at less than half of its usual rate.",
      is_always_known,
      [](const JobFigures& job) -> double {
        return job.trouble == v1::JobSummary::STRAGGLER || job.trouble == v1::JobSummary::SLOWING;
@@ -86,7 +90,8 @@ void append_lost_time(MetricsPage& page, const std::string& run, const rendezvou
   for (const auto& [part, us] : {std::pair("detection", lost.detection_us),
                                  {"rendezvous", lost.rendezvous_us},
                                  {"startup", lost.startup_us},
-                                 {"repeated", lost.repeated_us}})
+                                 {"repeated", lost.repeated_us},
+                                 {"paused", lost.paused_us}})
     page.value("rallypoint_job_lost_seconds", static_cast<double>(us) / 1e6,
                "{" + run + ",part=\"" + part + "\"}");
 }
@@ -100,6 +105,18 @@ void append_job_census(std::string& out, const JobCensus& census, const auth::Po
   std::vector<std::pair<std::string, const JobFigures*>> jobs;  // with their labels
   for (const auto& [id, figures] : census.measured)
     if (policy.check_run(caller, auth::Access::kRead, id).is_ok()) jobs.emplace_back(run_label(id), &figures);
+  std::vector<std::string> troubles;  // their labels
+  for (const auto& [run, job] : jobs)
+    if (job->trouble != v1::JobSummary::NONE)
+      troubles.push_back(run + "," + metric_label("status", rendezvous::status_of(*job)));
+  for (const std::string& id : census.just_failed)
+    if (policy.check_run(caller, auth::Access::kRead, id).is_ok())
+      troubles.push_back(run_label(id) + ",status=\"failed\"");
+  if (!troubles.empty())
+    page.describe("rallypoint_job_needs_attention", "gauge",
+                  "1 for a job that needs attention, with the status that the console shows.");
+  for (const std::string& labels : troubles)
+    page.value("rallypoint_job_needs_attention", 1, "{" + labels + "}");
   if (jobs.empty()) return;
 
   page.describe("rallypoint_job_state", "gauge", "1 for the state that the job is in.");

@@ -18,6 +18,7 @@ namespace rallypoint::server {
 struct JobCensus {
   std::array<size_t, v1::JobState_ARRAYSIZE> by_state{};
   std::vector<std::pair<std::string, rendezvous::JobFigures>> measured;
+  std::vector<std::string> just_failed;
   size_t omitted = 0;  ///< jobs that have begun and not ended, and are not in `measured`
 };
 

@@ -12,16 +12,23 @@ namespace {
 
 class JobStatusRead final : public LongRead {
  public:
-  JobStatusRead(RallyCall call, Instant now, rendezvous::JobScans& scans)
-      : call_(std::move(call)), now_(now), scans_(scans), work_(call_.kind, call_.message.to_string()) {}
+  JobStatusRead(RallyCall call, Instant now, rendezvous::JobScans& scans, bool is_stale)
+      : call_(std::move(call)),
+        now_(now),
+        is_stale_(is_stale),
+        scans_(scans),
+        work_(call_.kind, call_.message.to_string()) {}
 
   Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override {
     const StateMachine& machine = context.machine;
     const auth::Policy& policy = machine.auth().policy();
     const auth::Caller caller = call_.call.caller;
     RALLY_RETURN_IF_ERROR(AccessRules(machine, caller).check_rally(call_.kind, call_.message.view()));
-    const Instant now = std::max({now_, machine.cluster_time(), context.clock.cluster_time});
-    rendezvous::JobsView view{machine.rally().jobs(), now, context.clock.wall_unix_ns / 1000, "all", nullptr};
+    // A stale state is judged at its own time, or every job would seem to have stalled.
+    const Instant now = is_stale_ ? machine.cluster_time()
+                                  : std::max({now_, machine.cluster_time(), context.clock.cluster_time});
+    rendezvous::JobsView view{
+        machine.rally().jobs(), now, context.clock.wall_unix_ns / 1000, "all", nullptr, is_stale_};
     if (!policy.allows_everything(caller)) {
       view.rights = std::to_string(static_cast<uint64_t>(caller)) + " at " + std::to_string(policy.revision);
       view.filter = [&](std::string_view job) {
@@ -39,14 +46,16 @@ class JobStatusRead final : public LongRead {
  private:
   const RallyCall call_;
   const Instant now_;
+  const bool is_stale_;
   rendezvous::JobScans& scans_;
   rendezvous::JobStatusCall work_;
 };
 
 }  // namespace
 
-std::unique_ptr<LongRead> make_job_status_read(RallyCall call, Instant now, rendezvous::JobScans& scans) {
-  return std::make_unique<JobStatusRead>(std::move(call), now, scans);
+std::unique_ptr<LongRead> make_job_status_read(RallyCall call, Instant now, rendezvous::JobScans& scans,
+                                               bool is_stale) {
+  return std::make_unique<JobStatusRead>(std::move(call), now, scans, is_stale);
 }
 
 }  // namespace rallypoint::server

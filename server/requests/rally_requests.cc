@@ -106,6 +106,15 @@ bool is_uncertain_pop(const RallyCall& call, bool is_answer_lost) {
          !RALLY_SERVER_BUG(kRepeatedPopOnlyReads);
 }
 
+bool allows_stale_answer(const RallyCall& call) {
+  bool is_allowed = false;
+  rendezvous::for_each_method([&]<class Row>(Row) {
+    if constexpr (Row::kRow.handler == rendezvous::Handler::kJobStatus)
+      is_allowed = is_allowed || request_of<typename Row::Request>(call, Row::kRow.kind).allow_stale();
+  });
+  return is_allowed;
+}
+
 bool may_have_large_answer(const RallyCall& call) {
   v1::StoreRequest request;
   return request.ParseFromArray(call.message.data(), static_cast<int>(call.message.size())) &&
@@ -128,6 +137,8 @@ void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
     open.long_grace = request_of<v1::WatchRequest>(open.request, rendezvous::Kind::kWatch).long_grace();
     agents_.held(open.agent, now);
   }
+  if (!has_leader_ && allows_stale_answer(open.request))
+    return move_to_long_reads(open, context, /*is_stale=*/true);
   // This member may not have applied the raise of the version yet, so a refusal waits for a read index.
   if (open.request.logged && check_version(open.request, context.machine).is_ok()) return propose(open, now);
   set_state(open, State::kConfirming);
@@ -193,7 +204,7 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   }
 }
 
-void RallyRequests::move_to_long_reads(OpenCall& open, const RequestContext& context) {
+void RallyRequests::move_to_long_reads(OpenCall& open, const RequestContext& context, bool is_stale) {
   OpenListing evaluate = [request = open.request](const ReadContext& then) -> Result<rendezvous::Listing> {
     RALLY_RETURN_IF_ERROR(check_rally_access(request, then.machine));
     if (request.kind == rendezvous::Kind::kListParams || request.kind == rendezvous::Kind::kWorkers)
@@ -205,7 +216,8 @@ void RallyRequests::move_to_long_reads(OpenCall& open, const RequestContext& con
     return rendezvous::Listing(std::move(answer.response));
   };
   auto read = rendezvous::method_of(open.request.kind).handler == rendezvous::Handler::kJobStatus
-                  ? make_job_status_read(open.request, cluster_now(context.machine, context.now), job_scans_)
+                  ? make_job_status_read(open.request, cluster_now(context.machine, context.now), job_scans_,
+                                         is_stale)
                   : make_long_read(std::move(evaluate));
   queues_.long_reads.add(open.request.call, std::move(read), context.at);
   close(open, context.now, AgentLiveness::End::kAnswered);

@@ -70,6 +70,8 @@ class RallyRequests {
   /// When expire() has work next.
   [[nodiscard]] Instant next_deadline() const;
 
+  /// Without a leader, the calls that allow it get stale answers.
+  void set_has_leader(bool has_leader) { has_leader_ = has_leader; }
   /// This member has had no leader since `since`, so it cannot report its agents as alive. Fails their calls
   /// early enough for them to reach another member.
   void redirect_agents(Instant since, const StateMachine& machine, Instant now, const RaftPosition& at);
@@ -103,7 +105,7 @@ class RallyRequests {
   void pause(OpenCall& open);
   // These four destroy `open`.
   /// Lets the read wait for its connection's turn and for memory. It is evaluated then.
-  void move_to_long_reads(OpenCall& open, const RequestContext& context);
+  void move_to_long_reads(OpenCall& open, const RequestContext& context, bool is_stale = false);
   void reply(OpenCall& open, rendezvous::Answer answer, const RequestContext& context);
   void redirect(OpenCall& open, const char* reason, Instant now, const RaftPosition& at);
   void close(OpenCall& open, Instant now, AgentLiveness::End how);
@@ -130,6 +132,7 @@ class RallyRequests {
   std::unordered_map<std::string, std::set<uint64_t>> parked_by_key_;
   FairQueue<uint64_t> paused_;
   bool is_retry_due_ = false;
+  bool has_leader_ = true;
   std::set<std::pair<Instant, uint64_t>> parked_by_deadline_;  ///< without those at kNever
 };
 

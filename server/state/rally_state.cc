@@ -22,6 +22,10 @@ std::string with_keep(std::string request) {
 
 RallyState::RallyState(const rendezvous::JobBook::Limits& job_limits) : jobs_(runs_, job_limits) {
   runs_.set_suspicions([this](std::string_view run) { return jobs_.suspected_verdict(run); });
+  runs_.set_step_check([this](std::string_view run) {
+    const rendezvous::Job* job = jobs_.find(run);
+    return job == nullptr ? 0 : job->rounds_without_step();
+  });
 }
 
 Part* RallyState::part_of(Kind kind) const {
