@@ -19,6 +19,8 @@ constexpr int64_t kShortRoundUsMax = 600'000'000;
 constexpr int64_t kLoopOverUsMin = 60'000'000;
 /// Busy workers that make no step for longer need attention too.
 constexpr int64_t kBusyPauseUsMax = 600'000'000;
+/// After a few steps, a script may capture its step in a CUDA graph, where it cannot be counted.
+constexpr int64_t kWarmUpStepsMax = 16;
 constexpr int64_t kJustFailedUs = 3'600'000'000;
 /// An upper bound of the goodput from here on says nothing. The alert for low goodput has the same limit.
 constexpr double kTellingGoodputMax = 0.8;
@@ -42,7 +44,7 @@ void measure_rates(const v1::RoundRecord& round, JobFigures& figures) {
       per_second(tally.steps(), round.last_progress_us() - round.first_report_us());
   if (tally.usual_step_ns() != 0)
     figures.usual_steps_per_second = 1e9 / static_cast<double>(tally.usual_step_ns());
-  if (round.ended_us() == 0 && !figures.present.is_stalled)
+  if (round.ended_us() == 0 && !figures.present.is_stalled && !figures.has_lost_count)
     figures.steps_per_second =
         per_second(tally.steps() - tally.older_steps(), round.last_progress_us() - tally.older_us());
 }
@@ -61,7 +63,8 @@ bool is_slowing(const v1::RoundRecord& round, const JobFigures& figures) {
   // Workers that stay slow make steps that are as long as a window.
   const bool is_one_pause =
       window_us < kSlowingPausesMin * tally.recent_pause_us() && !has_only_slow_windows(tally);
-  return !is_one_pause && !figures.present.is_stalled && figures.steps_per_second < usual / 2;
+  return !is_one_pause && !figures.present.is_stalled && !figures.has_lost_count &&
+         figures.steps_per_second < usual / 2;
 }
 
 /// The agents say until when there was no step, and whether the workers do something else.
@@ -73,10 +76,13 @@ void find_counted_stall(const Job& job, const Run& run, const v1::RoundRecord& r
   const int64_t since_us = std::min(
       known_us, excused_us == 0 ? round.last_progress_us() : std::max(excused_us, round.last_progress_us()));
   const int64_t limit_us = stall_limit_us(round);
-  if (known_us - since_us < limit_us || run.nodes_finished() != 0) return;
-  figures.present.is_stalled = true;
-  figures.step_age_us = figures.present.now_us - round.last_progress_us();
+  const bool has_finished_node = run.counts().seated < round.nodes();
+  if (known_us - since_us < limit_us || has_finished_node) return;
   const bool is_busy = job.counts()->is_busy(known_us - limit_us / 2);
+  figures.step_age_us = figures.present.now_us - round.last_progress_us();
+  figures.has_lost_count = is_busy && round.tally().steps() < kWarmUpStepsMax;
+  if (figures.has_lost_count) return;
+  figures.present.is_stalled = true;
   if (!is_busy || known_us - since_us > std::max(kBusyPauseUsMax, 2 * round.tally().longest_pause_us()))
     figures.trouble = v1::JobSummary::STALLED;
 }
@@ -147,7 +153,7 @@ void measure_account(const v1::RoundRecord& round, JobFigures& figures) {
   figures.elapsed_us = accounted_until_us(round, figures.present.now_us) - round.tally().origin_us();
   const auto elapsed = static_cast<double>(std::max<int64_t>(figures.elapsed_us, 1));
   figures.goodput = std::clamp(1 - static_cast<double>(figures.lost.total_us()) / elapsed, 0.0, 1.0);
-  if (figures.lost.gaps_only && figures.goodput >= kTellingGoodputMax) return;
+  if (figures.has_lost_count || (figures.lost.gaps_only && figures.goodput >= kTellingGoodputMax)) return;
   const bool is_bound = figures.lost.gaps_only || figures.lost.repeated_unknown;
   figures.certainty = is_bound ? v1::JobSummary::AT_MOST : v1::JobSummary::MEASURED;
 }

@@ -35,7 +35,8 @@ struct JobFigures {
 
   Progress::Steps steps;
   bool is_counted = false;
-  int64_t step_age_us = 0;  ///< since any worker last made a step
+  bool has_lost_count = false;  ///< The workers are busy, but only their first steps were counted.
+  int64_t step_age_us = 0;      ///< since any worker last made a step
   double steps_per_second = 0;
   double mean_steps_per_second = 0;
   double usual_steps_per_second = 0;

@@ -111,7 +111,7 @@ std::string remark_on(const Job& job, const JobFigures& figures) {
   if (is_final(figures.state) || job.run() == nullptr) return job.row().cause();
   std::string remark;
   if (figures.state == v1::JOB_CHECKPOINTING) remark = job.view().cause();
-  if (figures.present.is_stalled)
+  if (figures.present.is_stalled || figures.has_lost_count)
     remark =
         "no step for " + span_text(figures.step_age_us) + ", but the workers are busy, as in an evaluation";
   if (const v1::RoundRecord* round = job.rounds().newest();
@@ -269,7 +269,8 @@ std::string verdict_on(const v1::JobSummary& job) {
   if (!verdict.ends_with('.')) verdict += '.';
   if (!job.has_goodput() || job.status() == kUnknownStatus) return verdict;
   if (job.goodput_certainty() == v1::JobSummary::UNKNOWN)
-    return verdict + " Its goodput is unknown, because no step was seen.";
+    return verdict + (job.has_steps() ? " Its goodput is unknown."
+                                      : " Its goodput is unknown, because no step was seen.");
   // Rounding must not hide that something was lost.
   const int64_t percent = std::min<int64_t>(std::llround(job.goodput() * 100), 99);
   // The time without agents is counted only when one comes back, and a stall only if workers report.

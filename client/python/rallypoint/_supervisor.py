@@ -32,6 +32,7 @@ from ._membership import Membership, Round, log
 from ._processes import WorkerProcesses, descendants
 from ._round_setup import RoundSetup
 from ._saves import Saves
+from ._steps import Steps
 from ._torch_versions import agent_api, rendezvous_api
 from ._worker import Worker
 
@@ -53,7 +54,8 @@ class Supervisor:
         self.final_failure: str | None = None  # set when the workers have failed and no restart is left
         self.next_round: Round | None = None  # was joined after a failure, before torch asked for it
         self.can_freeze = False  # All workers are processes of this machine.
-        self.hooks: list[WorkerHooks] = [LogFolders(membership), *([diagnosis] if diagnosis else []), saves]
+        self._steps = Steps(membership, diagnosis) if diagnosis else None
+        self.hooks: list[WorkerHooks] = [*filter(None, (LogFolders(membership), diagnosis, self._steps, saves))]
         self._membership, self._setup, self._diagnosis, self._saves = membership, setup, diagnosis, saves
         self._workers: list[Worker] = []
         self._must_rerun = False  # All workers have exited with 0, but their work is not finished.
@@ -135,8 +137,9 @@ class Supervisor:
             self._failed_after_freeze, self._unfinished = False, len(ids)
         self._workers, self._must_rerun = workers, False
         self._apply_fence()
-        if self._diagnosis is not None:
-            self._diagnosis.watch(workers)
+        for watcher in (self._diagnosis, self._steps):
+            if watcher is not None:
+                watcher.watch(workers)
         for worker in workers:
             arguments = (processes, failures, worker)
             threading.Thread(target=self._watch_worker, args=arguments, name="rallypoint-worker", daemon=True).start()
@@ -192,8 +195,13 @@ class Supervisor:
         if self._membership.end_cause is None and not self._membership.newcomers:
             self._finish()
 
+    def _report_last_steps(self) -> None:
+        if self._steps is not None:
+            self._steps.report_last_steps()
+
     def _finish(self) -> bool:
         """Call it when all workers have exited with 0. Returns False if they must run again."""
+        self._report_last_steps()
         if self._saves.must_rerun():
             return False
         return self._setup.has_older_agents or self._membership.finish(_FINISH_SECONDS, self._saves.reruns)
@@ -251,6 +259,7 @@ class Supervisor:
         is_excused = self._failed_after_freeze or membership.was_just_frozen()
         self._failures.note_result({rank: (one.exitcode, one.error_file) for rank, one in result.failures.items()})
         self._failures.report(patiently=True)
+        self._report_last_steps()
         if not is_excused and membership.is_to_blame():
             if not has_restarts:
                 self.final_failure = self._failures.final_text()

@@ -56,7 +56,7 @@ _CLOSE_SECONDS_MAX = 2.0  # Another thread may hold the lock of a file for ever.
 _RERUN_SECONDS_MAX = 60.0  # A script that has run for longer is past its first lines.
 _START_UP_CODE = "sitecustomize, usercustomize or a .pth file"
 _VARIABLES_MODULE = "_warm_variables"
-_PROBE = os.path.join(os.path.dirname(__file__), "_probe", "_rallypoint_probe.py")
+_PROBE = os.path.join(os.path.dirname(__file__), "_probe")
 
 
 def _prctl(option: int, argument: Any) -> None:
@@ -428,11 +428,12 @@ class Worker:
 
 def _arm_diagnosis() -> None:
     """A cold worker does this in its sitecustomize."""
-    specification = importlib.util.spec_from_file_location("_rallypoint_probe", _PROBE)
-    if "RALLYPOINT_PROBE" in os.environ and specification and specification.loader:
-        probe = sys.modules[specification.name] = importlib.util.module_from_spec(specification)
-        specification.loader.exec_module(probe)
-        probe.arm()
+    for name in ("_rallypoint_steps", "_rallypoint_probe"):
+        specification = importlib.util.spec_from_file_location(name, os.path.join(_PROBE, name + ".py"))
+        if "RALLYPOINT_PROBE" in os.environ and specification and specification.loader:
+            module = sys.modules[name] = importlib.util.module_from_spec(specification)
+            specification.loader.exec_module(module)
+            module.arm()
 
 
 def _show(error: BaseException) -> None:

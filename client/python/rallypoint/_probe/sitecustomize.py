@@ -5,10 +5,11 @@ import sys
 
 
 def _run() -> None:
-    try:
-        __import__("_rallypoint_probe").arm()
-    except Exception:  # noqa: BLE001, S110 (The worker may have any Python. It must start in any case.)
-        pass
+    for name in ("_rallypoint_steps", "_rallypoint_probe"):
+        try:
+            __import__(name).arm()
+        except Exception:  # noqa: BLE001, S110 (The worker may have any Python. It must start in any case.)
+            pass
     folder = os.path.dirname(os.path.abspath(__file__))
     sys.path[:] = [entry for entry in sys.path if os.path.abspath(entry) != folder]
     this = sys.modules.pop(__name__)

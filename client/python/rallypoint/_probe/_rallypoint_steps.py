@@ -1,0 +1,167 @@
+"""Counts the optimizer steps of a worker, in memory that it shares with its agent (../_steps.py).
+
+The agent can read that memory after the worker has been killed, and a step needs no system call. The rules of the probe
+apply: no error reaches the script, and the script is the first to import torch.
+
+The file `steps` in the probes' folder names the memory. Each worker has a slot of doubles there.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from time import monotonic
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from types import FrameType
+    from typing import Any
+
+# A slot: the number of steps, the optimizer's steps before them (-1 = unknown), the time of the first one, and the
+# times of the last TIMES_KEPT steps.
+COUNT, STEPS_BEFORE, FIRST_TIME, TIMES = range(4)
+TIMES_KEPT = 256
+SLOT_DOUBLES = TIMES + TIMES_KEPT
+_CALLERS_MAX = 8  # An optimizer that wraps another one calls it within so many frames.
+_STATE_READS_MAX = 4  # A read may wait for the GPU, and a script may have an optimizer for each parameter.
+
+
+def arm() -> None:
+    """Counts if the agent asks for it. Call it before the probe's arm(). Never raises."""
+    if folder := os.environ.get("RALLYPOINT_PROBE"):
+        watcher: Any = _ImportWatcher(_Counter(os.path.join(folder, "steps")))
+        watcher.find_spec()  # A warm interpreter has imported torch already.
+        if watcher.counter is not None:
+            sys.meta_path.insert(0, watcher)
+
+
+class _ImportWatcher:
+    """Finds no module. It adds the hook at the first import after that of torch's optimizer.
+
+    That is before any step, and on the script's own thread. From another one, the change could make a step raise.
+    """
+
+    def __init__(self, counter: _Counter) -> None:
+        self.counter: _Counter | None = counter
+
+    def find_spec(self, *_: object, **__: object) -> None:
+        module = sys.modules.get("torch.optim.optimizer") if self.counter is not None else None
+        if self.counter is None or not hasattr(module, "Optimizer"):
+            return
+        counter, self.counter = self.counter, None
+        try:
+            _add_hook(sys.modules["torch"], module, counter.note_step)
+        except Exception:  # noqa: BLE001, S110 (The job's steps stay unknown.)
+            pass
+
+
+def _add_hook(torch: Any, module: Any, note_step: Callable[[Any], None]) -> None:
+    if not hasattr(module, "register_optimizer_step_post_hook"):  # PyTorch 1.13 calls this empty method instead.
+        module.Optimizer._optimizer_step_code = lambda optimizer: note_step(optimizer)  # noqa: PLW0108
+        return
+    has_public_name = tuple(map(int, str(torch.__version__).split(".")[:2])) >= (2, 3)
+
+    def count_step(optimizer: Any, *_: object) -> None:
+        # Dynamo traces this function. Anything but this test would break the graph, or raise under fullgraph=True.
+        if not (torch.compiler.is_compiling() if has_public_name else torch._utils.is_compiling()):
+            note_step(optimizer)
+
+    module.register_optimizer_step_post_hook(count_step)
+
+
+def _first_parameter(optimizer: Any) -> object:
+    for group in optimizer.param_groups:
+        if group["params"]:
+            return group["params"][0]
+    return optimizer
+
+
+def _own_step(optimizer: Any) -> int:
+    """Returns the step that the optimizer's state has, which a checkpoint restores. It is 0 for SGD and Muon."""
+    torch = sys.modules["torch"]
+    if torch.cuda.is_initialized() and torch.cuda.is_current_stream_capturing():
+        return 0
+    state: Any = next(iter(optimizer.state.values()), {})
+    step = state.get("step", optimizer.param_groups[0].get("step", 0))
+    # Reading a lazy, fake or distributed tensor would run a graph or a collective.
+    is_plain = type(step) is torch.Tensor and step.device.type in ("cpu", "cuda")
+    return int(step) if is_plain or isinstance(step, (int, float)) else 0
+
+
+class _Counter:
+    """A step begins when parameters are updated that have been updated in the present step.
+
+    So several optimizers count once, and so does one that updates its parameters in parts, as in DeepSpeed's ZeRO-3.
+    """
+
+    def __init__(self, path: str) -> None:
+        self._path, self._rank = path, os.environ.get("RANK")
+        self._is_on = True
+        self._slot: Any = None
+        self._count = 0
+        self._updated: set[int] = set()  # the ids of first parameters
+        self._state_reads = 0
+        os.register_at_fork(after_in_child=self._switch_off)
+
+    def _switch_off(self) -> None:
+        self._is_on = False
+
+    def note_step(self, optimizer: Any) -> None:
+        if not self._is_on:
+            return
+        try:
+            self._note_step(optimizer, sys._getframe(2))
+        except Exception:  # noqa: BLE001 (The job's steps stay unknown.)
+            self._is_on = self._slot is not None
+
+    def _note_step(self, optimizer: Any, wrapper: FrameType) -> None:
+        """`wrapper` is the frame of the function in which torch wraps each step()."""
+        is_nested, caller = False, wrapper.f_back
+        for _ in range(_CALLERS_MAX):
+            if caller is None:
+                break
+            if caller.f_code.co_name == "_init_optim_state":  # get_state_dict() makes a step that changes nothing.
+                return
+            is_nested = is_nested or caller.f_code is wrapper.f_code
+            caller = caller.f_back
+        if self._slot is None:
+            self._attach()
+        key = id(_first_parameter(optimizer))
+        is_new_step = key in self._updated or not self._updated
+        # The state may be in the inner optimizer, as with ZeroRedundancyOptimizer.
+        if self._state_reads < _STATE_READS_MAX:
+            self._read_state(optimizer, is_first_step=self._count + is_new_step <= 1)
+        if is_nested:
+            return
+        if is_new_step:
+            self._updated.clear()
+            count, now, slot = self._count + 1, monotonic(), self._slot
+            if count == 1:
+                slot[FIRST_TIME] = now
+            slot[TIMES + count % TIMES_KEPT] = now
+            slot[COUNT] = self._count = count  # The agent reads this first.
+        self._updated.add(key)
+
+    def _read_state(self, optimizer: Any, is_first_step: bool) -> None:
+        self._state_reads = self._state_reads + 1 if is_first_step else _STATE_READS_MAX
+        try:
+            if is_first_step:
+                self._slot[STEPS_BEFORE] = max(self._slot[STEPS_BEFORE], _own_step(optimizer) - 1)
+        except Exception:  # noqa: BLE001, S110 (An optimizer may keep anything in its state.)
+            pass
+
+    def _attach(self) -> None:
+        import mmap
+
+        with open(self._path, encoding="ascii") as file:
+            path, *numbers = file.read().split()
+        device, inode, first_rank, slots = map(int, numbers)
+        index = int(self._rank or os.environ["RANK"]) - first_rank  # A worker that is a function gets its rank late.
+        found = os.stat(path)  # In another namespace, the path may lead to a file of somebody else.
+        if (found.st_dev, found.st_ino) != (device, inode) or not 0 <= index < slots:
+            raise ValueError
+        with open(path, "r+b") as memory:
+            doubles = memoryview(mmap.mmap(memory.fileno(), 0)).cast("d")
+        self._slot = doubles[index * SLOT_DOUBLES : (index + 1) * SLOT_DOUBLES]
+        self._count = int(self._slot[COUNT])  # A shell may run several programs as one worker.
