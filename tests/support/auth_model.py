@@ -159,6 +159,7 @@ def run_requests(run: str) -> Iterator[Request]:
         "Jobs/Move": {"to": "JOB_RUNNING"},
         "Jobs/SetParam": {"name": "p"},
         "Jobs/Report": {"worker": {"step": 1}},
+        "Jobs/CountSteps": {"node": "n", "counts": [1], "marks": [{"count": 1}]},
         "Jobs/Barrier": {"name": "b", "party": "p", "size": 1},
         "Jobs/Inquiry": {},
         "Jobs/Evidence": {"node": "n", "suspects": True},

@@ -69,6 +69,7 @@ inline std::optional<std::string> typical_value(const Field& field, const Facts&
       {"CompactionRequest.revision", "3"}, {"LeaderKey.key", "n/1"}, {"LeaderKey.rev", "2"}, {"alarm", "NOSPACE"},
       {"DowngradeRequest.version", "4.0"}, {"peerURLs", "http://n2:2380"}, {"isLearner", "true"},
       {"saves", "true"}, {"save", "1"}, {"AgreeRequest.calls", "3"}, {"save_ms", "60000"},
+      {"counts", "3"}, {"Mark.count", "3"},
       {"drained", "true"}, {"SetDrainRequest.nodes", "a"}, {"PreviewDrainRequest.nodes", "a"},
       {"AuthenticateRequest.password", "b"}, {"RevokeTokensRequest.user", "root"},
       {"hashedPassword", to_base64url("$2b$04$" + std::string(53, 'a'))}};

@@ -23,7 +23,7 @@ from .errors import DeadlineExceeded, RallypointError, Unavailable
 _WORKERS_MAX = 64
 _MARKS_MAX = 64
 _FIRST_NODES = 16
-_LATER_NODE_SECONDS = 0.02  # Later nodes matter only if the first ones make no steps, so they report in turn.
+_LATER_NODE_SECONDS = 0.02
 _MARK_SECONDS = 1.0
 _POLL_SECONDS = 0.5
 _CALL_SECONDS = 2.0  # The times in a report are too late by as much as it is delayed.
@@ -32,6 +32,11 @@ _REFUSED_SECONDS = 60.0  # An older cluster, or one with a full quota, is asked 
 _BUSY_SECONDS = 5.0
 
 Mark = tuple[int, float]  # a count of steps, and when it was reached
+
+
+def first_report_seconds(group_rank: int) -> float:
+    """Returns the delay after the first step. Later nodes matter only if the first ones make no steps."""
+    return 0.0 if group_rank < _FIRST_NODES else _CALL_SECONDS + group_rank * _LATER_NODE_SECONDS
 
 
 class Marks:
@@ -183,8 +188,7 @@ class _Reporter:
         if not self._marks.kept:
             return False
         if self._due_at is None:
-            rank = self._round.rank
-            self._due_at = now + (0.0 if rank < _FIRST_NODES else _CALL_SECONDS + rank * _LATER_NODE_SECONDS)
+            self._due_at = now + first_report_seconds(self._round.rank)
         is_paused = now - self._marks.kept[-1][1] >= self._pause_seconds
         return now >= self._due_at or is_paused != self._has_reported_pause
 

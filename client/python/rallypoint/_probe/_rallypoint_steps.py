@@ -58,7 +58,7 @@ class _ImportWatcher:
 
 def _add_hook(torch: Any, module: Any, note_step: Callable[[Any], None]) -> None:
     if not hasattr(module, "register_optimizer_step_post_hook"):  # PyTorch 1.13 calls this empty method instead.
-        module.Optimizer._optimizer_step_code = lambda optimizer: note_step(optimizer)  # noqa: PLW0108
+        module.Optimizer._optimizer_step_code = lambda optimizer: note_step(optimizer)
         return
     has_public_name = tuple(map(int, str(torch.__version__).split(".")[:2])) >= (2, 3)
 
