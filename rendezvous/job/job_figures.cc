@@ -69,7 +69,11 @@ bool is_slowing(const v1::RoundRecord& round, const JobFigures& figures) {
 
 /// The agents say until when there was no step, and whether the workers do something else.
 void find_counted_stall(const Job& job, const Run& run, const v1::RoundRecord& round, JobFigures& figures) {
-  if (round.first_report_us() == 0) return;
+  if (round.first_report_us() == 0) {
+    if (figures.present.now_us - round.began_us() > kBusyPauseUsMax)
+      figures.trouble = v1::JobSummary::STALLED;
+    return;
+  }
   const int64_t known_us = job.counts()->known_until_us(figures.present.now_us);
   figures.step_age_us = std::max<int64_t>(known_us - round.last_progress_us(), 0);
   const int64_t excused_us = round.tally().excused_until_us();

@@ -114,7 +114,8 @@ class SummaryScan final : public JobScan {
     if (!of_ended_) figures = measure(job, view);
     if (state == v1::JOB_FAILED && has_just_failed(job.row(), view.now))
       figures.trouble = v1::JobSummary::JUST_FAILED;
-    const bool has_trouble = figures.trouble != v1::JobSummary::NONE;
+    // No job is known to be healthy while the cluster has no leader.
+    const bool has_trouble = figures.trouble != v1::JobSummary::NONE || (view.is_stale && !of_ended_);
     ++jobs;
     ++by_state.at(static_cast<size_t>(state));
     if (has_trouble) ++attention;
@@ -173,7 +174,7 @@ SlicedAnswer answer_call(const v1::JobSummariesRequest& request, ScanContext& co
   const auto after = Position::of_token(request.page());
   if (!after.is_ok()) return after.status();
   const JobsView& view = context.view();
-  const std::string key = view.rights + '\0' + request.SerializeAsString();
+  const std::string key = view.rights + (view.is_stale ? '\1' : '\0') + request.SerializeAsString();
   // Both parts only grow, so their sum changes with each.
   const uint64_t ended_version =
       view.jobs.ended_changes() + static_cast<uint64_t>(just_failed_since_us(view.now));

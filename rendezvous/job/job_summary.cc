@@ -83,7 +83,7 @@ std::string lag_text(const v1::Worker& worker, const JobFigures& figures) {
 }
 
 std::string why_it_stalls(const v1::Worker* worker, const JobFigures& figures) {
-  if (!figures.present.is_stalled)
+  if (worker != nullptr && !figures.present.is_stalled)
     return worker_text(*worker) + " has made no step for " +
            span_text(figures.present.now_us - worker->progressed_us());
   std::string why = "no worker has made a step for " + span_text(figures.step_age_us);

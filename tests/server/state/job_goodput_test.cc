@@ -86,7 +86,8 @@ TEST_F(Goodput, WithoutReportsOnlyTheGapsCount) {
   join("b");
   pass(30);
   EXPECT_THAT(seconds_of(summary().lost()), ElementsAre(0, 10, 0, 0));
-  EXPECT_THAT(detail().verdict(), HasSubstr("At most 90 % of its time"));
+  EXPECT_THAT(detail().verdict(), HasSubstr("Its goodput is unknown"));
+  EXPECT_DOUBLE_EQ(summary().goodput(), 0.9);
   report(1);
   EXPECT_THAT(seconds_of(summary().lost()), ElementsAre(0, 10, 90, 0)) << "both rounds made no progress";
 }
@@ -238,15 +239,17 @@ class RandomRounds : public JobStatusTest {
     seats_.clear();
     for (int i = 0; i < 400 && !HasFailure(); ++i) {
       if (i == 0 || (seed % 3 == 0 && random.chance(1, 40))) {
-        change_version(i == 0 || version != ClusterVersion::k5
-                           ? ClusterVersion::k5
-                           : static_cast<ClusterVersion>(random.between(1, 4)));
+        const ClusterVersion usual = seed % 2 == 0 ? ClusterVersion::k6 : ClusterVersion::k5;
+        change_version(i == 0 || version != usual ? usual
+                                                  : static_cast<ClusterVersion>(random.between(1, 5)));
         reload(steady, steady_rows);
       }
       now = now + Duration::micros(history.pause_us());
-      const RallyHistory::Command command = history.next();
+      if (random.chance(1, 20)) wall_offset_us += static_cast<int64_t>(random.below(90'000'000)) - 20'000'000;
+      const bool counts = version >= ClusterVersion::k6 && random.chance(1, 3);
+      const RallyHistory::Command command = counts ? random_counts(random) : history.next();
       const Answer answer = apply_to(steady, command);
-      apply_to(*state, command);
+      EXPECT_EQ(apply_to(*state, command).response, answer.response);
       if (answer.what == Answer::What::kDone && answer.status.is_ok())
         history.answered(command.kind, answer.response);
       EXPECT_EQ(steady.digest(), state->digest());
@@ -258,14 +261,35 @@ class RandomRounds : public JobStatusTest {
 
   size_t restarts_seen = 0;
   size_t nodes_seen = 0;
+  size_t counted_seen = 0;
 
  private:
+  RallyHistory::Command random_counts(Random& random) const {
+    v1::CountStepsRequest request;
+    request.set_job("job");
+    if (const rendezvous::Run* found = state->runs().find("job");
+        found != nullptr && found->round() != nullptr) {
+      const v1::Round& round = *found->round();
+      request.set_attempt(round.attempt());
+      request.set_node(round.seats(static_cast<int>(random.below(round.nodes()))).node().name());
+    }
+    if (random.chance(1, 2)) request.set_steps_before(static_cast<int64_t>(random.below(50)));
+    for (uint64_t left = random.between(1, 4); left != 0; --left) {
+      v1::CountStepsRequest::Mark& mark = *request.add_marks();
+      mark.set_count(static_cast<int64_t>(random.between(1, 200)));
+      mark.set_age_us(static_cast<int64_t>(random.below(20'000'000)));
+    }
+    request.add_counts(request.marks().rbegin()->count());
+    request.set_is_busy(random.chance(1, 2));
+    return {Kind::kCountSteps, request.SerializeAsString()};
+  }
+
   Answer apply_to(RallyState& replica, const RallyHistory::Command& command) {
     pb::RallyWrite write;
     write.set_kind(static_cast<uint32_t>(command.kind));
     write.set_request(command.request);
     rendezvous::Touched touched;
-    const rendezvous::Moment moment{now, now.us, 1, version};
+    const rendezvous::Moment moment{now, now.us + wall_offset_us, 1, version};
     replica.advance(moment, touched);
     note_seats(replica);
     Answer answer = replica.apply(write, moment, touched);
@@ -285,7 +309,8 @@ class RandomRounds : public JobStatusTest {
     nodes();
     if (!figures.has_lost()) return;
     const v1::LostTime& lost = figures.lost();
-    EXPECT_GE(std::min({lost.detection_us(), lost.rendezvous_us(), lost.startup_us(), lost.repeated_us()}),
+    EXPECT_GE(std::min({lost.detection_us(), lost.rendezvous_us(), lost.startup_us(), lost.repeated_us(),
+                        lost.paused_us()}),
               0);
     EXPECT_LE(figures.lost().total_us(), figures.elapsed_us());
     v1::JobRoundsRequest request;
@@ -294,7 +319,8 @@ class RandomRounds : public JobStatusTest {
     int64_t costs_us = 0;
     for (const v1::RoundRecord& round : all.rounds()) {
       EXPECT_EQ(round.ended_us() == 0, round.attempt() == job.row().attempt());
-      costs_us += round.cost().total_us();
+      costs_us += round.cost().total_us() + round.paused_us();
+      counted_seen += round.is_counted() ? 1 : 0;
       if (round.restarts() == 0) break;
       ++restarts_seen;
     }
@@ -317,12 +343,13 @@ class RandomRounds : public JobStatusTest {
 };
 
 TEST_F(RandomRounds, ReplicasAgreeAndTheCostsOfAllRoundsAreTheLostTime) {
-  for (uint64_t seed = 1; seed <= 30 && !HasFailure(); ++seed) {
+  for (uint64_t seed = 1; seed <= 60 && !HasFailure(); ++seed) {
     SCOPED_TRACE(seed);
     run_log(seed);
   }
   EXPECT_GT(restarts_seen, 100U);
   EXPECT_GT(nodes_seen, 10U);
+  EXPECT_GT(counted_seen, 100U);
 }
 
 }  // namespace

@@ -31,6 +31,7 @@ class JobStatusTest : public RallyStateTest {
     request.mutable_node()->set_local_world_size(workers_per_node);
     request.mutable_node()->mutable_topology()->Assign(topology.begin(), topology.end());
     *request.mutable_config() = config;
+    request.set_max_rounds_without_step(max_rounds_without_step);
     must(Kind::kJoin, request);
   }
   /// Starts a round with exactly these nodes.
@@ -102,7 +103,7 @@ class JobStatusTest : public RallyStateTest {
 
   /// Runs a call to its end, and counts its slices.
   rendezvous::SlicedAnswer try_call(Kind kind, const google::protobuf::Message& request) {
-    const rendezvous::JobsView view{state->jobs(), now, now.us, filter ? "some" : "all", filter};
+    const rendezvous::JobsView view{state->jobs(), now, now.us, filter ? "some" : "all", filter, is_stale};
     rendezvous::JobStatusCall call(kind, request.SerializeAsString());
     for (slices = 1;; ++slices)
       if (auto answer = call.step(view, scans); !answer.is_ok() || answer->has_value()) return answer;
@@ -153,6 +154,8 @@ class JobStatusTest : public RallyStateTest {
   std::string id = "train";  ///< of the job that the functions above are about
   v1::RunConfig config;
   uint32_t workers_per_node = 1;
+  uint32_t max_rounds_without_step = 0;
+  bool is_stale = false;
   std::function<bool(std::string_view)> filter;  ///< the caller's rights; empty = all
   rendezvous::JobScans scans;
   size_t slices = 0;  ///< of the last call

@@ -22,12 +22,12 @@ class RallyStateTest : public testing::Test {
     write.set_kind(static_cast<uint32_t>(kind));
     write.set_request(request.SerializeAsString());
     last_touched.clear();
-    return state->apply(write, {now, now.us, 1, version}, last_touched);
+    return state->apply(write, {now, now.us + wall_offset_us, 1, version}, last_touched);
   }
   void advance(Duration time) {
     now = now + time;
     rendezvous::Touched touched;
-    state->advance({now, now.us, 1, version}, touched);
+    state->advance({now, now.us + wall_offset_us, 1, version}, touched);
   }
   /// As the state machine does it at an upgrade or a downgrade.
   void change_version(ClusterVersion to) {
@@ -59,6 +59,7 @@ class RallyStateTest : public testing::Test {
   std::unique_ptr<RallyState> state = std::make_unique<RallyState>();
   storage::MemoryEngine engine;
   Instant now{1'000'000};
+  int64_t wall_offset_us = 0;  ///< It grows in an outage, in which cluster time stands still.
   ClusterVersion version = ClusterVersion::k1;
   rendezvous::Touched last_touched;  ///< by the newest apply()
 };
