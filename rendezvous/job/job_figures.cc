@@ -15,6 +15,8 @@ constexpr int64_t kSlowingPausesMin = 2;
 /// A crash loop is so many failed rounds in a row, of which each was short or made no new step.
 constexpr uint32_t kLoopRoundsMin = 3;
 constexpr int64_t kShortRoundUsMax = 600'000'000;
+/// A start can take longer. But a job without steps may also be one whose steps cannot be counted.
+constexpr int64_t kFailedStartUsMax = 3'600'000'000;
 /// The loop is over when a round has outlasted its rounds twice, and this.
 constexpr int64_t kLoopOverUsMin = 60'000'000;
 /// Busy workers that make no step for longer need attention too.
@@ -84,16 +86,22 @@ void find_counted_stall(const Job& job, const Run& run, const v1::RoundRecord& r
   if (known_us - since_us < limit_us || has_finished_node) return;
   const bool is_busy = job.counts()->is_busy(known_us - limit_us / 2);
   figures.step_age_us = figures.present.now_us - round.last_progress_us();
-  figures.has_lost_count = is_busy && round.tally().steps() < kWarmUpStepsMax;
+  figures.has_lost_count =
+      is_busy && round.tally().steps() < kWarmUpStepsMax && round.tally().usual_step_ns() == 0;
   if (figures.has_lost_count) return;
   figures.present.is_stalled = true;
-  if (!is_busy || known_us - since_us > std::max(kBusyPauseUsMax, 2 * round.tally().longest_pause_us()))
+  // Evaluations and checkpoints recur.
+  const int64_t recurring_us = 2 * round.tally().longest_pause_us();
+  if (known_us - since_us >
+      (is_busy ? std::max(kBusyPauseUsMax, recurring_us) : std::min(kBusyPauseUsMax, recurring_us)))
     figures.trouble = v1::JobSummary::STALLED;
 }
 
 void find_crash_loop(const Job& job, const v1::RoundRecord& round, JobFigures& figures) {
   const JobRounds::Failures loop = job.rounds().failures_in_a_row([](const v1::RoundRecord& one) {
-    return one.ended_us() - one.began_us() < kShortRoundUsMax || (has_reports(one) && !has_new_step(one));
+    const int64_t length_us = one.ended_us() - one.began_us();
+    if (has_reports(one)) return length_us < kShortRoundUsMax || !has_new_step(one);
+    return length_us < (one.end() == v1::RoundRecord::WORKER_FAILED ? kFailedStartUsMax : kShortRoundUsMax);
   });
   if (loop.rounds < kLoopRoundsMin) return;
   const int64_t now_us = accounted_until_us(round, figures.present.now_us);
@@ -102,8 +110,8 @@ void find_crash_loop(const Job& job, const v1::RoundRecord& round, JobFigures& f
   figures.loop_rounds = loop.rounds;
   figures.loop_us = now_us - loop.oldest->began_us();
   figures.loop_last_round = loop.newest->round();
-  figures.present.only_crashes =
-      !has_reports(round) && loop.oldest->restarts() == 0 && figures.state != v1::JOB_SUCCEEDED;
+  figures.present.only_crashes = !has_reports(round) && loop.oldest->restarts() == 0 &&
+                                 loop.longest_us < kShortRoundUsMax && figures.state != v1::JOB_SUCCEEDED;
   if (!is_final(figures.state) && figures.trouble < v1::JobSummary::NO_AGENTS)
     figures.trouble = v1::JobSummary::CRASH_LOOP;
 }

@@ -58,6 +58,17 @@ void carry_steps(const v1::RoundRecord& before, v1::RoundRecord& record) {
   record.mutable_tally()->set_usual_since_us(before.tally().usual_since_us());
 }
 
+/// A round that resumes from a newer checkpoint than the round before it has only that round's steps to
+/// repeat. Otherwise a script whose count went back once, as with a new optimizer, would seem to repeat
+/// itself for long.
+void lower_step_to_reach(std::vector<JobRounds::Round>& rounds, int64_t first_step) {
+  for (auto it = rounds.rbegin() + 1; it != rounds.rend() && it->record.job_ended_us() == 0; ++it) {
+    if (it->record.first_report_us() == 0) continue;
+    if (first_step > it->record.first_step()) rounds.back().record.set_step_to_reach(it->record.last_step());
+    return;
+  }
+}
+
 void move_times_back(v1::RoundRecord& record, int64_t by_us) {
   // A time of 0 has not come yet.
   const auto moved = [&](int64_t at_us) { return at_us == 0 ? 0 : at_us == by_us ? -1 : at_us - by_us; };
@@ -215,8 +226,10 @@ void JobRounds::note_counted_steps(const std::vector<TimedStep>& steps, bool are
   v1::RoundRecord& record = rounds_.back().record;
   if (steps.empty() || steps.back().step <= record.last_step()) return;
   record.set_is_counted(true);
-  if (record.first_report_us() == 0)
+  if (record.first_report_us() == 0) {
+    if (are_absolute) lower_step_to_reach(rounds_, steps.front().step);
     record.set_repeated_unknown(!are_absolute && record.step_to_reach() != 0);
+  }
   for (TimedStep next : steps) {
     if (next.step <= record.last_step()) continue;
     // Reports of different nodes take different times to arrive.
@@ -284,10 +297,12 @@ void JobRounds::clear() {
 }
 
 void JobRounds::drop_version_6_fields() {
+  // No further steps will be counted, so the job would seem to have stopped at the last one.
+  if (std::ranges::any_of(rounds_, [](const Round& round) { return round.record.is_counted(); }))
+    return clear();
   for (Round& round : rounds_) {
     v1::RoundRecord& record = round.record;
     const size_t bytes = record.ByteSizeLong();
-    record.clear_is_counted();
     record.clear_repeated_unknown();
     record.clear_paused_us();
     record.clear_pauses();
@@ -314,6 +329,8 @@ JobRounds::Failures JobRounds::failures_in_a_row(bool (*test)(const v1::RoundRec
     if (record.ended_us() == 0 || record.end() >= v1::RoundRecord::FINISHED) continue;
     const bool is_planned =
         record.end() == v1::RoundRecord::NODE_LEFT || record.end() == v1::RoundRecord::RESIZED;
+    // Workers that exit after a planned save ask for the next round too.
+    if (record.end() == v1::RoundRecord::ASKED && has_new_step(record)) break;
     if (is_planned ? has_new_step(record) : !test(record)) break;
     if (is_planned) continue;
     if (++found.rounds <= 3)

@@ -175,9 +175,8 @@ SlicedAnswer answer_call(const v1::JobSummariesRequest& request, ScanContext& co
   if (!after.is_ok()) return after.status();
   const JobsView& view = context.view();
   const std::string key = view.rights + (view.is_stale ? '\1' : '\0') + request.SerializeAsString();
-  // Both parts only grow, so their sum changes with each.
-  const uint64_t ended_version =
-      view.jobs.ended_changes() + static_cast<uint64_t>(just_failed_since_us(view.now));
+  const int64_t minute = view.jobs.count(v1::JOB_FAILED) == 0 ? 0 : just_failed_since_us(view.now);
+  const uint64_t ended_version = view.jobs.ended_changes() + static_cast<uint64_t>(minute);
   const auto* ended =
       context.scan<SummaryScan>("ended " + key, ended_version, kSummariesAgeMax, request, *after, true);
   if (ended == nullptr) return needs_another_slice();

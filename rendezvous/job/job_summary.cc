@@ -112,8 +112,7 @@ std::string remark_on(const Job& job, const JobFigures& figures) {
   std::string remark;
   if (figures.state == v1::JOB_CHECKPOINTING) remark = job.view().cause();
   if (figures.present.is_stalled || figures.has_lost_count)
-    remark =
-        "no step for " + span_text(figures.step_age_us) + ", but the workers are busy, as in an evaluation";
+    remark = "no step for " + span_text(figures.step_age_us) + ", as during an evaluation or a checkpoint";
   if (const v1::RoundRecord* round = job.rounds().newest();
       round != nullptr && has_reports(*round) && round->first_report_us() == 0)
     add_clause(remark, "restarted " + span_text(figures.present.now_us - round->began_us()) +
@@ -148,6 +147,9 @@ std::string why_of(const Job& job, const v1::Worker* worker, const JobFigures& f
       if (const v1::Diagnosis* suspicion = job.suspicion())
         return "no progress for " + span_text(now_us - suspicion->since_us()) + "; " +
                suspicion->verdict().text();
+      if (figures.is_counted && figures.present.is_stalled &&
+          job.counts()->known_until_us(now_us) == now_us && job.counts()->row().due_us() < now_us)
+        return "no agent has reported a step for " + span_text(figures.step_age_us);
       return why_it_stalls(worker, figures);
     case v1::JobSummary::WAITING:
     case v1::JobSummary::RESTARTING:

@@ -314,7 +314,8 @@ Status RunBook::load(const storage::EngineView& view) {
   deadlines_.clear();
   changed_.clear();
   rows_.clear();
-  world_ = {.version = version_, .find_suspicion = std::move(world_.find_suspicion)};
+  world_ = {.version = version_, .find_suspicion = std::move(world_.find_suspicion),
+            .count_rounds_without_step = std::move(world_.count_rounds_without_step)};
   digest_ = counters_hash_ = 0;
   counters_changed_ = false;
   Status damage;

@@ -15,7 +15,7 @@ from typing import Any
 from ._hangs import Diagnosis
 from ._hooks import WorkerHooks
 from ._membership import Membership, Message, log
-from ._probe._rallypoint_steps import COUNT, FIRST_TIME, SLOT_DOUBLES, STEPS_BEFORE, TIMES, TIMES_KEPT
+from ._probe._rallypoint_steps import COUNT, FIRST_TIME, SLOT_DOUBLES, STEPS_BEFORE, STEPS_WITH_READS, TIMES, TIMES_KEPT
 from ._worker import Worker
 from .errors import DeadlineExceeded, RallypointError, Unavailable
 
@@ -28,7 +28,8 @@ _MARK_SECONDS = 1.0
 _POLL_SECONDS = 0.5
 _CALL_SECONDS = 2.0  # The times in a report are too late by as much as it is delayed.
 _LAST_CALL_SECONDS = 1.0  # The last report of a round delays the restart.
-_REFUSED_SECONDS = 60.0  # An older cluster, or one with a full quota, is asked again after this time.
+_RETRY_SECONDS_MAX = 60.0  # An older cluster, or one with a full quota, is asked ever less often.
+_FIRST_STEPS_SECONDS = 5.0
 _BUSY_SECONDS = 5.0
 
 Mark = tuple[int, float]  # a count of steps, and when it was reached
@@ -141,6 +142,7 @@ class _Reporter:
         self._due_at: float | None = None  # None until the first step
         self._pause_seconds = math.inf  # while reports fail, too
         self._has_reported_pause = False
+        self._retry_seconds = _POLL_SECONDS
         threading.Thread(target=self._run, name="rallypoint-steps", daemon=True).start()
 
     def close(self) -> None:
@@ -188,6 +190,9 @@ class _Reporter:
         if not self._marks.kept:
             return False
         if self._due_at is None:
+            # The first report fixes the number of earlier steps, which the worker may still correct.
+            if self._marks.kept[-1][0] <= STEPS_WITH_READS and now - self._marks.kept[0][1] < _FIRST_STEPS_SECONDS:
+                return False
             self._due_at = now + first_report_seconds(self._round.rank)
         is_paused = now - self._marks.kept[-1][1] >= self._pause_seconds
         return now >= self._due_at or is_paused != self._has_reported_pause
@@ -213,11 +218,13 @@ class _Reporter:
         except RallypointError as error:
             with self._lock:
                 is_away = isinstance(error, (Unavailable, DeadlineExceeded))
-                self._due_at = time.monotonic() + (_POLL_SECONDS if is_away else _REFUSED_SECONDS)
+                self._retry_seconds = _POLL_SECONDS if is_away else min(2 * self._retry_seconds, _RETRY_SECONDS_MAX)
+                self._due_at = time.monotonic() + self._retry_seconds
                 self._pause_seconds, self._has_reported_pause = math.inf, False
             return
         with self._lock:
             self._marks.forget_before(count)
+            self._retry_seconds = _POLL_SECONDS
             self._sent_count = max(self._sent_count, count)
             self._due_at = time.monotonic() + answer["next_ms"] / 1000 if answer["next_ms"] else math.inf
             self._pause_seconds = answer["pause_ms"] / 1000

@@ -121,6 +121,16 @@ def resume() -> None:
 
 
 @case
+def step_before_the_checkpoint_is_loaded() -> None:
+    earlier = AdamW((net := model()).parameters())
+    train(net, earlier.step, times=40)
+    begin_case()
+    train(net, (optimizer := AdamW(net.parameters())).step, times=1)
+    optimizer.load_state_dict(copy.deepcopy(earlier.state_dict()))
+    train(net, optimizer.step)
+
+
+@case
 def odd_state() -> None:
     optimizer = Custom((net := model()).parameters())
     optimizer.state["anything"] = 7

@@ -55,6 +55,7 @@ def counted() -> dict[str, Any]:
         ("subclass_calls_super", [10, 0]),
         ("zero_redundancy", [10, 0]),
         ("resume", [10, 40]),
+        ("step_before_the_checkpoint_is_loaded", [11, 39]),
         ("odd_state", [10, -1]),
         ("forked_child", [10, -1]),
         ("state_dict_before_training", [10, 1]),

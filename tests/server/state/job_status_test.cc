@@ -126,7 +126,7 @@ TEST_F(JobStatus, ALowerRateIsTroubleButOnePauseIsNot) {
     ASSERT_EQ(summary().status(), "running") << step;
   }
   train(240, 250, 4);
-  EXPECT_EQ(summary().why(), "makes 0.25 steps/s; the round's mean is 0.74");
+  EXPECT_EQ(summary().why(), "makes 0.25 steps/s; before, it made 0.74");
 }
 
 TEST_F(JobStatus, ASlowNodeHasOneEventAndOneWhenItHasCaughtUp) {

@@ -97,8 +97,8 @@ TEST_F(JobTrouble, CountedStepsArmNoTimeoutAndAreNoReports) {
   EXPECT_EQ(run().state(), v1::RUNNING);
   EXPECT_TRUE(state->jobs().find(id)->workers_by_rank().empty());
   // The count of b is old, and must not look like a lag.
-  EXPECT_EQ(nodes().nodes(0).step(), 301);
-  EXPECT_EQ(nodes().nodes(1).reporting(), 0U);
+  const v1::JobNodesResponse shown = nodes();
+  for (const v1::JobNode& node : shown.nodes()) EXPECT_EQ(node.step(), node.name() == "a" ? 301 : 0);
 }
 
 TEST_F(JobTrouble, ReportsTakePrecedenceForTheRestOfTheLaunch) {
@@ -131,7 +131,7 @@ TEST_F(JobTrouble, AFewNodesOfEachJobReportAndTheirPaceBoundsTheWrites) {
   pass(12);  // A job is not stalled because the cluster has asked for few reports.
   EXPECT_EQ(summary().status(), "running");
   pass(3);
-  EXPECT_EQ(summary().status(), "stalled");
+  EXPECT_EQ(summary().why(), "no agent has reported a step for 15 s");
 }
 
 TEST_F(JobTrouble, BusyWorkersWithoutStepsPauseAndStillOnesStall) {
@@ -150,6 +150,33 @@ TEST_F(JobTrouble, BusyWorkersWithoutStepsPauseAndStillOnesStall) {
   count({{last + 1, 0}});
   EXPECT_EQ(summary().status(), "running");
   EXPECT_EQ(lost_seconds(&v1::LostTime::paused_us), 90);
+  pass(60);  // This may be the next checkpoint.
+  count({{last + 1, 60}});
+  EXPECT_EQ(summary().status(), "paused");
+}
+
+TEST_F(JobTrouble, ACountThatWentBackOnceDoesNotMakeAllLaterRoundsRepetitions) {
+  max_rounds_without_step = 2;
+  meet({"a"});
+  count_for(120, 1, 100);
+  for (const int64_t resumed_at : {1900, 4900, 7900}) {
+    crash();
+    steps_before = resumed_at;
+    count_for(31, 1, 100);
+  }
+  EXPECT_EQ(rounds().rounds(0).step_to_reach(), 8001);
+  crash();
+  EXPECT_EQ(run().state(), v1::RUNNING);
+}
+
+TEST_F(JobTrouble, AScriptThatFailsAfterALongStartIsInACrashLoop) {
+  meet({"a"});
+  for (int round = 1; round <= 3; ++round) {
+    pass(1200);
+    crash("out of memory");
+  }
+  EXPECT_EQ(summary().status(), "failing");
+  EXPECT_EQ(summary().goodput_certainty(), v1::JobSummary::UNKNOWN);
 }
 
 TEST_F(JobTrouble, ARestartThatNeverGetsToAStepIsAStall) {
@@ -312,13 +339,18 @@ TEST_F(JobTrouble, AStaleAnswerCallsNoJobHealthy) {
 TEST_F(JobTrouble, ADowngradeLeavesNothingOfThis) {
   max_rounds_without_step = 5;
   meet({"a"});
-  const int64_t last = count_for(60, 1, 1);
+  count_for(5, 1, 1);
+  id = "reports";
+  meet({"a"});
+  train(1, 60);
   pass(60);
-  count({{last + 1, 0}});
+  report(61);
   crash();
   change_version(ClusterVersion::k5);
   restart();
   EXPECT_EQ(run().max_rounds_without_step(), 0U);
+  EXPECT_TRUE(state->jobs().find("train")->rounds().all().empty());
+  EXPECT_EQ(rounds().rounds_size(), 2);
   EXPECT_TRUE(engine.scan("jc", "jd", [](auto, auto) { return ADD_FAILURE(), false; }).is_ok());
   for (const auto& round : state->jobs().find(id)->rounds().all())
     for (const char* field : {"is_counted", "pause", "wall_offset", "step_ns", "usual", "long_steps"}) {

@@ -24,7 +24,11 @@ COUNT, STEPS_BEFORE, FIRST_TIME, TIMES = range(4)
 TIMES_KEPT = 256
 SLOT_DOUBLES = TIMES + TIMES_KEPT
 _CALLERS_MAX = 8  # An optimizer that wraps another one calls it within so many frames.
-_STATE_READS_MAX = 4  # A read may wait for the GPU, and a script may have an optimizer for each parameter.
+# The optimizer's own step is read in the first steps. A script may make one before it loads its checkpoint.
+STEPS_WITH_READS = 2
+_READS_PER_STEP_MAX = 4  # A read may wait for the GPU, and a script may have an optimizer for each parameter.
+# In these functions, get_state_dict() and DeepSpeed make a step that changes nothing.
+_INITIALIZERS = frozenset(("_init_optim_state", "initialize_optimizer_states"))
 
 
 def arm() -> None:
@@ -60,7 +64,10 @@ def _add_hook(torch: Any, module: Any, note_step: Callable[[Any], None]) -> None
     if not hasattr(module, "register_optimizer_step_post_hook"):  # PyTorch 1.13 calls this empty method instead.
         module.Optimizer._optimizer_step_code = lambda optimizer: note_step(optimizer)
         return
-    has_public_name = tuple(map(int, str(torch.__version__).split(".")[:2])) >= (2, 3)
+    # torch.compiler may not be imported yet. Early builds of 2.3 lack its function, and the other one warns since 2.4.
+    has_public_name = tuple(map(int, str(torch.__version__).split(".")[:2])) >= (2, 4)
+    if not has_public_name and not hasattr(torch._utils, "is_compiling"):
+        return
 
     def count_step(optimizer: Any, *_: object) -> None:
         # Dynamo traces this function. Anything but this test would break the graph, or raise under fullgraph=True.
@@ -121,7 +128,7 @@ class _Counter:
         for _ in range(_CALLERS_MAX):
             if caller is None:
                 break
-            if caller.f_code.co_name == "_init_optim_state":  # get_state_dict() makes a step that changes nothing.
+            if caller.f_code.co_name in _INITIALIZERS:
                 return
             is_nested = is_nested or caller.f_code is wrapper.f_code
             caller = caller.f_back
@@ -130,24 +137,24 @@ class _Counter:
         key = id(_first_parameter(optimizer))
         is_new_step = key in self._updated or not self._updated
         # The state may be in the inner optimizer, as with ZeroRedundancyOptimizer.
-        if self._state_reads < _STATE_READS_MAX:
-            self._read_state(optimizer, is_first_step=self._count + is_new_step <= 1)
+        count = self._count + is_new_step
+        if count <= STEPS_WITH_READS and self._state_reads < count * _READS_PER_STEP_MAX:
+            self._read_state(optimizer, count)
         if is_nested:
             return
         if is_new_step:
             self._updated.clear()
-            count, now, slot = self._count + 1, monotonic(), self._slot
+            now, slot = monotonic(), self._slot
             if count == 1:
                 slot[FIRST_TIME] = now
             slot[TIMES + count % TIMES_KEPT] = now
             slot[COUNT] = self._count = count  # The agent reads this first.
         self._updated.add(key)
 
-    def _read_state(self, optimizer: Any, is_first_step: bool) -> None:
-        self._state_reads = self._state_reads + 1 if is_first_step else _STATE_READS_MAX
+    def _read_state(self, optimizer: Any, count: int) -> None:
+        self._state_reads += 1
         try:
-            if is_first_step:
-                self._slot[STEPS_BEFORE] = max(self._slot[STEPS_BEFORE], _own_step(optimizer) - 1)
+            self._slot[STEPS_BEFORE] = max(self._slot[STEPS_BEFORE], _own_step(optimizer) - count)
         except Exception:  # noqa: BLE001, S110 (An optimizer may keep anything in its state.)
             pass
 
