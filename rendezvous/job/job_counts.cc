@@ -147,17 +147,17 @@ uint64_t JobCounts::bytes() const {
 /// Steps of a round that has broken are taken until the next one begins, because its last ones come late.
 Result<v1::CountStepsResponse> Job::apply(const v1::CountStepsRequest& request, const Moment& moment) {
   v1::CountStepsResponse response;
-  if (is_final(row_.state())) return response;
-  const Run* its_run = recorded_run(moment);
-  const v1::RoundRecord* round = rounds_.newest();
-  if (its_run == nullptr || round == nullptr || round->attempt() != request.attempt() ||
-      round->job_ended_us() != 0 || (has_reports(*round) && !round->is_counted()))
-    return response;
-  const std::optional<SeatInRound> place = its_run->find_seat(request.node(), round->round());
+  const v1::Round* seats = run() != nullptr ? run()->round() : nullptr;
+  if (is_final(row_.state()) || seats == nullptr || seats->attempt() != request.attempt()) return response;
+  const std::optional<SeatInRound> place = run()->find_seat(request.node(), seats->number());
   if (!place || static_cast<uint32_t>(request.counts_size()) > place->seat.node().local_world_size())
     return Status::failed_precondition("that node has no seat for so many workers in round " +
-                                       std::to_string(round->round()) + " of job '" + row_.id() + "'");
-  if (!counts_.wants(request)) return response;
+                                       std::to_string(seats->number()) + " of job '" + row_.id() + "'");
+  recorded_run(moment);
+  const v1::RoundRecord* round = rounds_.newest();
+  if (round == nullptr || round->attempt() != request.attempt() || round->job_ended_us() != 0 ||
+      (has_reports(*round) && !round->is_counted()) || !counts_.wants(request))
+    return response;
   // Without the optimizer's own count, the steps go on from where the last round had got to.
   const int64_t steps_before = request.has_steps_before() ? request.steps_before() : round->step_to_reach();
   const int64_t due_us = counts_.next_report_us(world_.counting_nodes, moment.now.us);

@@ -44,8 +44,8 @@ _NO_PROBE = (
     "RALLYPOINT_PROBE, and start Python without -I, -E or -S; other programs need job.report() and hang_timeout"
 )
 _EXPLANATION = (
-    "run %s: slow work looks like a hang, so only stall_timeout or hang_timeout ends a round for it; "
-    "'rallypoint job show' has the stacks"
+    "run %s: the workers keep running, because they may only be slow. stall_timeout or hang_timeout would restart "
+    "them; 'rallypoint job show' has their stacks"
 )
 _environment_lock = threading.Lock()  # Agents in threads of one process share os.environ.
 
