@@ -101,6 +101,7 @@ rp_store* open_store(rp_client* client, TcpStoreProxy::Settings settings, int64_
 
 rp_agent* rp_agent_open(rp_client* client, const char* settings, char** out) {
   RendezvousClient::Settings parsed;
+  int64_t rounds_max = 0;
   const Status status = read_arguments(settings, "settings",
                                        {{"run", &parsed.run},
                                         {"node", &parsed.node},
@@ -112,8 +113,14 @@ rp_agent* rp_agent_open(rp_client* client, const char* settings, char** out) {
                                         {"members", &parsed.members},
                                         {"fenced", &parsed.fenced},
                                         {"resumable", &parsed.resumable},
-                                        {"agrees_on_saves", &parsed.agrees_on_saves}});
+                                        {"agrees_on_saves", &parsed.agrees_on_saves},
+                                        {"max_rounds_without_step", &rounds_max}});
   if (!status.is_ok()) return return_null(status, out);
+  if (rounds_max < 0 || rounds_max > 100)
+    return return_null(Status::invalid_argument("max_rounds_without_step: " + std::to_string(rounds_max) +
+                                                "; 0 to 100 are allowed"),
+                       out);
+  parsed.max_rounds_without_step = static_cast<uint32_t>(rounds_max);
   auto* agent = new rp_agent;
   agent->client = client;
   client->loop.run([&] {

@@ -92,7 +92,8 @@ int rp_poller_take(rp_poller* poller, uint64_t* tags, int capacity);
 void rp_poller_close(rp_poller* poller);
 
 // An agent of a run (client/rendezvous_client.h). settings: {"run", "node": {...}, "config": {...}, "job_key", "dialect",
-// "take_over", "members", "fenced", "resumable", "agrees_on_saves", "facts"}; node, config and facts as in rendezvous.proto; an incarnation of 0 is replaced by a random one.
+// "take_over", "members", "fenced", "resumable", "agrees_on_saves", "facts", "max_rounds_without_step"};
+// node, config and facts as in rendezvous.proto; an incarnation of 0 is replaced by a random one.
 rp_agent* rp_agent_open(rp_client* client, const char* settings, char** out);
 void rp_agent_join(rp_agent* agent, double timeout_s);
 // The next piece of news: {"what": "joined"|"refused"|"newcomers"|"broken"|"closed"|"lost", "text", "culprit", "count", "deferred",

@@ -88,6 +88,7 @@ void RendezvousSession::join(Instant now, Duration timeout) {
   request.set_take_over(settings_.take_over);
   request.set_members(settings_.members);
   request.set_agrees_on_saves(settings_.agrees_on_saves);
+  request.set_max_rounds_without_step(settings_.max_rounds_without_step);
   // The same incarnation asking again is the same join, so the channel may carry it from member to member.
   send(kJoinMethod, request.SerializeAsString(), true, timeout, held_);
 }

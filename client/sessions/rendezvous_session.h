@@ -62,6 +62,7 @@ class RendezvousSession {
     bool resumable = false;   ///< the caller can freeze its workers, so the fence gives kSuspended instead of kLost
     v1::NodeFacts facts = {};  ///< not sent if it is empty
     bool agrees_on_saves = false;  ///< the caller answers kSave, as client/planned_saves.h does
+    uint32_t max_rounds_without_step = 0;  ///< as in JoinRequest; 0 = never
   };
 
   enum class State : uint8_t {

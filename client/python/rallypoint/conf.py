@@ -33,6 +33,7 @@ _OTHERS = {
     "local_world_size": "workers on this node, for display (default: torchrun's --nproc_per_node)",
     "take_over": "true: whoever had this node's name before is known to be gone",
     "reopen": "true: opens the run again if an earlier attempt has closed it (default: it is opened again unless it was cancelled)",
+    "max_rounds_without_step": "the job fails after so many rounds in a row that broke without a new step; 0 = never (default)",
     "on_lost": "stop (default): workers are frozen while the cluster may have given this node up; continue: they are not",
     "warm_restarts": "true: interpreters that have imported torch wait for the next round",
     "warm_imports": "further modules that they import, with + between them; turns warm_restarts on",
@@ -186,6 +187,8 @@ def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
                 raise InvalidArgument(f"--rdzv_conf: {key}={value!r} is not one of {', '.join(_CHOICES[key])}")
         elif key in ("master_port", "keep_alive_interval", "keep_alive_max_attempt"):
             others[key] = _whole_number(key, value, 65535)
+        elif key == "max_rounds_without_step":
+            others[key] = _whole_number(key, value, 100)
         elif key in ("warm_restarts", "restart_after_signal"):
             others[key] = _switch(key, value)
         elif key == "warm_imports":

@@ -98,6 +98,8 @@ class RallypointRendezvousHandler:
             "take_over": _is_true(options.get("take_over")),
             "fenced": options.get("on_lost") != "continue",
         }
+        if rounds_max := options.get("max_rounds_without_step"):  # An older library refuses the key.
+            settings["max_rounds_without_step"] = rounds_max
         self._options = options
         self._membership = Membership(endpoints, settings, security, options)
         self._agent = self._membership.agent
