@@ -318,9 +318,9 @@ bool RendezvousSession::check(Instant now) {
   News news;
   news.what = settings_.resumable ? News::What::kSuspended : News::What::kLost;
   news.text = now - stall_.second <= kAfterStall && stall >= std::max(patience(), kAfterStall)
-                  ? "this process stood still for " + std::to_string(stall.us / 1'000'000) + " s: the cluster may have given it up"
+                  ? "this process stood still for " + std::to_string(stall.us / 1'000'000) + " s, so the cluster may count this node as lost"
                   : "no member of the cluster answered for " + std::to_string((now - unheld_since_.value_or(heard_at_)).us / 1000) +
-                        " ms: the cluster may have given this node up";
+                        " ms, so the cluster may count this node as lost";
   if (!settings_.resumable) {
     end(std::move(news));
     return false;

@@ -3,6 +3,7 @@
 
 #include "raft/base/check.h"
 #include "raft/base/server_bug.h"
+#include "rendezvous/job_words.h"
 #include "rendezvous/run/run.h"
 
 namespace rallypoint::rendezvous {
@@ -24,6 +25,31 @@ std::string parked_text(const v1::Member& row, const v1::RunConfig& config, int6
     return text + "not healthy" + (row.health_reason().empty() ? "" : ", " + row.health_reason());
   return text + std::to_string(row.failures_us_size()) + " failures within " +
          seconds_text(config.flap_window_ms() * 1000);
+}
+
+/// The reason of a join timeout stores this text, and digests of cluster version 1 include it.
+std::string forming_text_of_version_1(const Run& run, uint32_t ready, const std::string& missing, int64_t now_us) {
+  const v1::Run& row = run.row();
+  const std::string round = "round " + std::to_string(row.last_round());
+  std::string text = nodes_text(ready) + " of " + std::to_string(row.config().min_nodes()) + " to " +
+                     std::to_string(row.config().max_nodes()) + " there";
+  if (!missing.empty()) text += "; not back from " + round + ": " + missing;
+  if (ready >= row.config().min_nodes()) {
+    if (row.backoff_until_us() > now_us)
+      text += "; a pause of " + seconds_text(row.backoff_until_us() - now_us) + " after " +
+              std::to_string(row.failures()) + " failures";
+    if (run.last_call_end_us() > now_us)
+      text += "; last call for another " + seconds_text(run.last_call_end_us() - now_us);
+  }
+  if (!row.cause().empty()) text += "; " + round + " broke: " + row.cause();
+  return text;
+}
+
+std::string ready_text(uint32_t ready, const v1::RunConfig& config) {
+  const std::string text = (ready == 0 ? "no node" : nodes_text(ready)) + (ready > 1 ? " are ready" : " is ready");
+  if (ready >= config.min_nodes()) return text + ", which is enough";
+  return text + ", but the job needs " + (config.min_nodes() == config.max_nodes() ? "" : "at least ") +
+         std::to_string(config.min_nodes());
 }
 
 }  // namespace
@@ -51,28 +77,33 @@ std::string Run::missing_nodes_text(int64_t now_us) const {
 
 std::string Run::forming_text(int64_t now_us) const {
   const v1::RunConfig& config = row_.config();
-  const std::string round = "round " + std::to_string(row_.last_round());
-  std::string text = nodes_text(candidates()) + " of " + std::to_string(config.min_nodes()) + " to " +
-                     std::to_string(config.max_nodes()) + " there";
-  if (counts().seated != 0) text += "; not back from " + round + ": " + missing_nodes_text(now_us);
-  if (candidates() >= config.min_nodes()) {
+  const uint32_t ready = candidates(), seated = counts().seated;
+  const std::string missing = seated == 0 ? "" : missing_nodes_text(now_us);
+  if (world_.version < ClusterVersion::k2) return forming_text_of_version_1(*this, ready, missing, now_us);
+  std::string text = ready_text(ready, config);
+  if (seated != 0)
+    add_clause(text, (seated == 1 ? "node " + missing + " has" : "nodes " + missing + " have") + " not rejoined yet");
+  if (ready >= config.min_nodes()) {
     if (row_.backoff_until_us() > now_us)
-      text += "; a pause of " + seconds_text(row_.backoff_until_us() - now_us) + " after " +
-              std::to_string(row_.failures()) + " failures";
-    if (last_call_end_us() > now_us)
-      text += "; last call for another " + seconds_text(last_call_end_us() - now_us);
+      add_clause(text, "after " + count_text(row_.failures(), "failure") + " the job pauses for another " +
+                           span_text(row_.backoff_until_us() - now_us) + " (backoff)");
+    else if (seated == 0 && ready < config.max_nodes() && last_call_end_us() > now_us)
+      add_clause(text, "the job waits another " + span_text(last_call_end_us() - now_us) +
+                           " in case more nodes join (last_call_timeout)");
   }
-  if (!row_.cause().empty()) text += "; " + round + " broke: " + row_.cause();
+  if (!row_.cause().empty())
+    add_clause(text, "round " + std::to_string(row_.last_round()) + " has ended: " + row_.cause());
   return text;
 }
 
 std::string Run::newcomers_text() const {
   if (counts().ready == 0) return {};
-  const std::string text =
-      nodes_text(counts().ready) + " for the members of round " + std::to_string(row_.last_round());
+  const std::string text = count_text(counts().ready, "new node") + (counts().ready == 1 ? " waits" : " wait");
   if (nodes_finished() != 0)
-    return text + " to end, as " + std::to_string(nodes_finished()) + " of them have";
-  return text + " to make room" + (counts().promised != 0 ? ", which is put off for a checkpoint" : "");
+    return text + ", but the job does not grow any more, because " + nodes_text(nodes_finished()) +
+           (nodes_finished() == 1 ? " has" : " have") + " finished";
+  return text + " until the running nodes restart their workers" +
+         (counts().promised != 0 ? ", which they do after a checkpoint" : "");
 }
 
 std::string Run::waiting_for(Instant now) const {
@@ -95,16 +126,13 @@ Answer Run::ask_join(const v1::JoinRequest& request) const {
   const v1::Member& row = record->row;
   const auto wait = [&] {
     return Answer::wait({node_key(row_.id(), row.node().name())},
-                        nodes_text(candidates()) + " of run \"" + row_.id() +
-                            "\" were there when last asked, at least " +
-                            std::to_string(row_.config().min_nodes()) + " must come");
+                        "a round of run \"" + row_.id() + "\"; " + ready_text(candidates(), row_.config()));
   };
   if (row.has_challenger() && row.challenger().incarnation() == request.node().incarnation()) return wait();
   if (row.node().incarnation() != request.node().incarnation())
     return Answer::failed(Status::already_exists(
-        "node \"" + row.node().name() + "\" of run \"" + row_.id() + "\" is another agent, at " +
-        (row.node().address().empty() ? "an address that it did not tell" : row.node().address()) +
-        ", which is alive: names must differ"));
+        "run \"" + row_.id() + "\" already has a node \"" + row.node().name() + "\" with a living agent" +
+        (row.node().address().empty() ? "" : " at " + row.node().address()) + "; node names must differ"));
   switch (row.state()) {
     case v1::WAITING:
     case v1::SPARE:

@@ -169,10 +169,11 @@ void Run::settle_cause() {
 }
 
 void Run::close_over_budget() {
-  close_run("rallypoint",
-            "the restart budget of " + std::to_string(row_.config().restart_budget()) +
-                " is spent; at last: " + row_.cause(),
-            false);
+  const std::string budget = std::to_string(row_.config().restart_budget());
+  const std::string text = world_.version < ClusterVersion::k2
+                               ? "the restart budget of " + budget + " is spent; at last: "
+                               : "the job has used up restart_budget=" + budget + "; the last failure: ";
+  close_run("rallypoint", text + row_.cause(), false);
 }
 
 void Run::refill_budget() {

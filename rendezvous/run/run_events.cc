@@ -422,10 +422,10 @@ void Run::expire_node(NodeRecord& record) {
     if (was_parked && !row.unhealthy() && row.excluded_until_us() == 0) set_waiting_since(row, now);
   });
   wake(record);
-  if (is_late)
-    remove_agent(record, Code::kDeadlineExceeded,
-                 "waited " + seconds_text(row_.config().join_timeout_ms() * 1000) + "; " + waiting_for(),
-                 Departure::kLeft);
+  if (!is_late) return;
+  const std::string waited = "waited " + seconds_text(row_.config().join_timeout_ms() * 1000) +
+                             (world_.version < ClusterVersion::k2 ? "; " : " (join_timeout) and gave up: ");
+  remove_agent(record, Code::kDeadlineExceeded, waited + waiting_for(), Departure::kLeft);
 }
 
 }  // namespace rallypoint::rendezvous

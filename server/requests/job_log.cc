@@ -14,7 +14,7 @@ constexpr size_t kLoggedCauseBytesMax = 500;
 
 std::string_view fact_of(const v1::JobEvent& event) {
   if (event.from() == event.to() && !event.cause().empty())
-    return event.to() == v1::JOB_RESTARTING ? "the cause of a job's restart is known"
+    return event.to() == v1::JOB_RESTARTING ? "a job's restart has a more exact cause"
                                             : "a job's straggler changed";
   switch (event.to()) {
     case v1::JOB_QUEUED:
@@ -24,7 +24,7 @@ std::string_view fact_of(const v1::JobEvent& event) {
     case v1::JOB_RUNNING:
       return "a job runs";
     case v1::JOB_DEGRADED:
-      return "a job runs with fewer nodes than it may have";
+      return "a job runs with fewer than its maximum of nodes";
     case v1::JOB_RESTARTING:
       return "a job restarts";
     case v1::JOB_SUCCEEDED:
@@ -45,7 +45,9 @@ void log_job_event(const std::string& job, const v1::JobEvent& event) {
   const LogLevel level = is_checkpoint ? LogLevel::kDebug : LogLevel::kInfo;
   if (!log_enabled(level)) return;
   const std::string cause = rendezvous::shortened(event.cause(), kLoggedCauseBytesMax);
-  if (cause.empty())
+  if (cause.empty() && event.round() == 0)
+    log(level, fact_of(event), {{"job", job}});
+  else if (cause.empty())
     log(level, fact_of(event), {{"job", job}, {"round", event.round()}});
   else if (event.culprit().empty())
     log(level, fact_of(event), {{"job", job}, {"round", event.round()}, {"cause", cause}});

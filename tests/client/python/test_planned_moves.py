@@ -81,7 +81,7 @@ def test_the_next_call_confirms_the_save_for_a_resize(start: Start) -> None:
     job = start("1:2", "a", style="next", conf="last_call_timeout=0")
     job.start_agent("b")
     check_move(job, 1, savers=1, workers=2)
-    assert job.causes() == ["resized: 1 newcomer waits (b); all workers saved first"]
+    assert job.causes() == ["the job grows by node b; all workers saved first"]
 
 
 def test_an_exit_after_a_save_does_not_finish_the_job(start: Start) -> None:

@@ -37,7 +37,7 @@ TEST(Run, OnceAMemberHasFinishedNobodyIsLetInUnlessTheRoundBreaks) {
     s.leave("a", true);
     if (!spare) s.join("c");
     EXPECT_THAT(s.watch("b", 1, serial), Waits());
-    EXPECT_EQ(s.why(), "1 node for the members of round 1 to end, as 1 of them have");
+    EXPECT_EQ(s.why(), "1 new node waits, but the job does not grow any more, because 1 node has finished");
     EXPECT_THAT(s.ask("c"), Waits());
     s.fail("b", 1);
     s.join("b", 1);
