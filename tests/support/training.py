@@ -102,15 +102,15 @@ class Training:
             self._end_group(agent)
 
     def starts(self):
-        """(attempt, world, step that it went on from) of each start of the workers, in order, as rank 0 told."""
-        return sorted(set(tuple(map(int, found)) for found in re.findall(r"attempt (\d+): world of (\d+), from step (\d+)", self.output())))
+        """(round, world, step that it went on from) of each start of the workers, in order, as rank 0 told."""
+        return sorted(set(tuple(map(int, found)) for found in re.findall(r"round (\d+): world of (\d+), from step (\d+)", self.output())))
 
     def worlds(self):
         return [world for _, world, _ in self.starts()]
 
     def weights(self):
         # torchrun may put its prefix "[default0]:" before a newline that it reads separately.
-        found = sorted((int(attempt), text) for attempt, text in re.findall(r"attempt (\d+): weights ([^[\n]*)", self.output()))
+        found = sorted((int(number), text) for number, text in re.findall(r"round (\d+): weights ([^[\n]*)", self.output()))
         return [[float(weight) for weight in text.split()] for _, text in found]
 
     def output(self):

@@ -27,7 +27,7 @@ def main():
 
     dist.init_process_group("gloo")
     rank, world = dist.get_rank(), dist.get_world_size()
-    job = rallypoint.Job.current()
+    job, round_number = rallypoint.Job.current(), os.environ["RALLYPOINT_ROUND"]
 
     rows = torch.arange(ROWS, dtype=torch.float64)
     inputs = torch.stack([torch.cos(rows * (column + 1) * 0.7) for column in range(COLUMNS)], dim=1)
@@ -37,7 +37,7 @@ def main():
         saved = torch.load(options.checkpoint)
         weights, step = saved["weights"], saved["step"]
     if rank == 0:
-        print(f"attempt {job.attempt}: world of {world}, from step {step}", flush=True)
+        print(f"round {round_number}: world of {world}, from step {step}", flush=True)
 
     while step < options.steps:
         step += 1
@@ -53,7 +53,7 @@ def main():
                     os.replace(options.checkpoint + ".new", options.checkpoint)
         time.sleep(options.pause)
     if rank == 0:
-        print(f"attempt {job.attempt}: weights " + " ".join(f"{weight:.12f}" for weight in weights), flush=True)
+        print(f"round {round_number}: weights " + " ".join(f"{weight:.12f}" for weight in weights), flush=True)
     dist.barrier()
     dist.destroy_process_group()
 

@@ -34,7 +34,7 @@ SCRIPT = """
 import os, sys, time, torch, torch.distributed as dist, rallypoint
 dist.init_process_group("gloo")
 job, step, stop = rallypoint.Job.current(), 0, torch.zeros(1)
-print(f"attempt {job.attempt}: world of {dist.get_world_size()}, from step 0", flush=True)
+print(f"round {os.environ['RALLYPOINT_ROUND']}: world of {dist.get_world_size()}, from step 0", flush=True)
 while not stop.item():
     step += 1
     job.report(step=step)
@@ -42,7 +42,7 @@ while not stop.item():
     stop[0] = dist.get_rank() == 0 and os.path.exists(sys.argv[1])
     dist.all_reduce(stop)
     time.sleep(0.1)
-print(f"attempt {job.attempt}: weights {step}", flush=True)
+print(f"round {os.environ['RALLYPOINT_ROUND']}: weights {step}", flush=True)
 """
 Write = Callable[[Grpc, Http, str], str]
 
