@@ -250,11 +250,11 @@ class Failures:
         return first is not None and self._membership.end_cause is None and not self._membership.newcomers
 
     def final_text(self) -> str:
-        """Says why the job ends, if this node's workers have used up its restarts."""
+        """Describes the failure that ends the job, because this node has no restart left."""
         first = self.first
         if first is not None and first.is_consequence and (ended := self._round_end()).get("culprit"):
             return shortened(ended["cause"])
-        return f"node {self._membership.name}: {first.describe('failed') if first else 'its workers failed'}"
+        return first.describe("failed") if first else "its workers failed"
 
     def _wait_for_true_cause(self) -> None:
         """A killed agent's sockets may close after its workers'. If the end of the round answered its call in between,

@@ -1,9 +1,12 @@
-"""What an agent tells its user about a join: what it waits for, which settings are ignored, and which nodes differ."""
+"""What an agent tells its user about a join: where the console shows the job, what the agent waits for, which
+settings are ignored, and which nodes differ. Torchrun shows only warnings unless the program configures logging.
+"""
 
 from __future__ import annotations
 
 import logging
 import time
+import urllib.parse
 from typing import Any
 
 from .conf import as_written
@@ -11,6 +14,7 @@ from .conf import as_written
 log = logging.getLogger("rallypoint.torchrun")
 
 Message = dict[str, Any]
+_ENDS = {"broken": "the round has ended", "closed": "the job has ended", "lost": "this node has lost its seat"}
 
 
 def _nnodes(config: Message) -> str:
@@ -31,8 +35,31 @@ def ignored_settings(own: Message, of_run: Message) -> str:
     asked, used = (", ".join(side) for side in zip(*pairs))
     return (
         f"{asked} of this agent {'is' if len(pairs) == 1 else 'are'} ignored, because the run has {used}. "
-        "The settings of the first agent hold for all; job.configure() changes them"
+        "The settings of the first agent apply to all; job.configure() changes them"
     )
+
+
+def _standby_text(description: Message, own: Message) -> str:
+    """Says why the node is not meant to get a seat soon. Returns nothing for a node that simply waits."""
+    if own.get("drained"):
+        return str(description["waiting_for"])
+    if own["state"] != "SPARE" or own["unhealthy"] or int(own["excluded_until_us"]) != 0:
+        return ""
+    if own["blames"]:  # Only a cluster that counts blames has more to say.
+        return str(description["waiting_for"])
+    sizes = description["newest"]["nodes"], description["run"]["config"]["max_nodes"]
+    return "already running on {} of {} nodes; this node is a spare".format(*sizes)
+
+
+def console_url(urls: list[str], job: str) -> str:
+    """Returns the job's page at the first endpoint that a browser can open, or nothing."""
+    for url in urls:
+        scheme, _, address = url.strip().rpartition("://")
+        if scheme.lower() in ("", "http", "https") and address.rpartition(":")[2].isdigit():
+            address = ("localhost" if address.startswith(":") else "") + address.replace("%", "%25")
+            name = urllib.parse.quote(job, errors="replace")  # as in server/console/web/state/route.ts
+            return f"{scheme.lower() or 'http'}://{address}/console/#/job?id={name}"
+    return ""
 
 
 class JoinNotices:
@@ -42,23 +69,32 @@ class JoinNotices:
         self._ignored = self._differences = ""
         self.begin()
 
+    def announce_console(self, urls: list[str]) -> None:
+        """The member that has answered must be the first of `urls`."""
+        if url := console_url(urls, self._run):
+            log.warning("run %s: the console shows this job at %s", self._run, url)
+
     def begin(self) -> None:
         """A join begins."""
-        self._began, self._warn_at, self._is_spare = time.monotonic(), 10.0, False
+        self._began, self._warn_at, self._standby = time.monotonic(), 10.0, ""
 
     def waiting(self, description: Message, own: Message | None) -> None:
         """Takes an answer to Describe, and this agent's row in it."""
-        was_spare, waited = self._is_spare, time.monotonic() - self._began
-        is_parked = own is not None and (own["unhealthy"] or int(own["excluded_until_us"]) != 0)
-        self._is_spare = own is not None and own["state"] == "SPARE" and not is_parked
-        if self._is_spare and not was_spare:
-            sizes = description["newest"]["nodes"], description["run"]["config"]["max_nodes"]
-            text = "already running on {} of {} nodes; this node is a spare".format(*sizes)
-            # Only a cluster that counts blames has more to say.
-            log.warning("run %s: %s", self._run, description["waiting_for"] if own and own["blames"] else text)
+        waited = time.monotonic() - self._began
+        before, self._standby = self._standby, _standby_text(description, own) if own else ""
+        if self._standby and self._standby != before:
+            log.warning("run %s: %s", self._run, self._standby)
         elif waited >= self._warn_at:
             self._warn_at = 2 * waited
-            log.warning("run %s: after %.0f s: %s", self._run, waited, description["waiting_for"] or "waiting")
+            reason = description["waiting_for"]
+            log.warning("run %s: no workers here after %.0f s%s", self._run, waited, reason and f": {reason}")
+
+    def news(self, news: Message) -> None:
+        """Takes news of the round."""
+        if news["what"] in _ENDS:
+            log.info("run %s: %s%s", self._run, _ENDS[news["what"]], news["text"] and f": {news['text']}")
+        elif news["what"] == "newcomers":
+            log.info("run %s: new nodes that wait for a seat: %d", self._run, news["count"])
 
     def compare_settings(self, of_run: Message) -> None:
         before, self._ignored = self._ignored, ignored_settings(self._config, of_run)

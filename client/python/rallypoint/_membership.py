@@ -15,14 +15,13 @@ from collections.abc import Callable
 from typing import Any
 
 from . import _native
+from ._join_errors import JobEnd, access_error, refusal_error, silence_error
 from ._join_notices import JoinNotices
 from ._node_check import NodeCheck
 from ._node_facts import node_facts
 from ._torch_versions import rendezvous_api
 from ._visible import visible
 from .errors import (
-    AlreadyExists,
-    Cancelled,
     DeadlineExceeded,
     FailedPrecondition,
     NotFound,
@@ -52,7 +51,6 @@ class Round:
     nodes: int = 0
     world_size: int = 0
     rank: int = 0  # of this node
-    rank_reason: str = ""
     previous_cause: str = ""  # why the round before ended
     follows_worker_failure: bool = False
 
@@ -120,12 +118,11 @@ class Membership:
                 elif what == "newcomers":
                     self.newcomers = 0 if news["deferred"] else news["count"]
                 elif what in ("broken", "lost", "closed"):
-                    self.end_cause = text or ("the run was closed" if what == "closed" else "the others went on")
+                    self.end_cause = text or ("the run was closed" if what == "closed" else "the other nodes have begun a new round")
                     self.has_seat = self.has_seat and what != "lost"
                     self.is_closed = what == "closed"
                 self._changed.notify_all()
-            if what in ("broken", "closed", "lost", "newcomers"):
-                log.info("run %s: %s%s", self.run, what, text and f": {text}")
+            self._notices.news(news)
 
     def _update_fence(self, what: str, text: str) -> None:
         if what == "joined":
@@ -139,7 +136,7 @@ class Membership:
             self.frozen_since = time.monotonic()
             self.on_fence_change()
             if what == "lost":
-                log.error("run %s: this node may have been given up (%s); its workers are stopped", self.run, text)
+                log.error("run %s: this node has lost its seat, so its workers are stopped: %s", self.run, text)
             else:
                 log.warning("run %s: %s; its workers are frozen until the cluster answers", self.run, text)
         elif what in ("broken", "closed") and self.frozen_since is not None:
@@ -227,10 +224,7 @@ class Membership:
 
     def _check_silence(self, seconds: float, detail: object) -> None:
         if seconds >= self.join_seconds:
-            endpoints = ", ".join(self.native.endpoints)
-            raise rendezvous_api().RendezvousConnectionError(
-                f"no member of the cluster has answered for {seconds:.0f} s ({endpoints}): {detail}"
-            )
+            raise silence_error(self.native.endpoints, seconds, detail) from None
 
     def _warn_of_silence(self, error: Exception) -> None:
         text = "run %s: the cluster does not answer at %s (--rdzv_endpoint): %s; trying for up to %.0f s (join_timeout)"
@@ -259,10 +253,8 @@ class Membership:
             self._reopen(reopen)
         except (Unauthenticated, PermissionDenied) as error:
             self.was_refused = True
-            advice = "check cacert, cert, key, user and password_file in --rdzv_conf"
-            if isinstance(error, PermissionDenied):
-                advice = f"the user needs the permission readwrite on the key /rallypoint/jobs/{self.run}"
-            raise rendezvous_api().RendezvousConnectionError(f"run {self.run}: {error}; {advice}") from None
+            raise access_error(self.run, error) from None
+        self._notices.announce_console(self.native.security.urls([self.native.endpoint(), *self.native.endpoints]))
 
     def _probe(self) -> None:
         try:
@@ -276,26 +268,25 @@ class Membership:
             raise rendezvous_api().RendezvousConnectionError(f"--rdzv_endpoint: {error}") from None
 
     def _reopen(self, reopen: bool | None) -> None:
-        state, cause = self._job_end()
-        if state == "JOB_CANCELLED" and reopen is None:
+        end = self._job_end()
+        if end and end.state == "CANCELLED" and reopen is None:
             self.was_refused = True
-            raise rendezvous_api().RendezvousClosedError(
-                f"job {self.run} was cancelled{cause and ': '}{cause}; --rdzv_conf=reopen=true opens it again"
-            )
-        if state and reopen is not False:
-            log.info("run %s is opened again; it had ended: %s %s", self.run, state, cause)
+            raise end.error()
+        if end and reopen is not False:
+            log.info("%s; this launch runs it again", end)
             with contextlib.suppress(NotFound):  # No node had joined the job.
                 self.agent.do("reopen")
 
-    def _job_end(self) -> tuple[str | None, str]:
-        """Returns how the job has ended and why. The state is None if it has not ended or does not exist."""
+    def _job_end(self) -> JobEnd | None:
+        """Returns None if the job has not ended or does not exist."""
         with contextlib.suppress(NotFound):
             job = self.call_patiently("Jobs/Show", {"job": self.run})["job"]
-            return (job["state"] if job["state"].removeprefix("JOB_") in FINAL else None), visible(job["cause"])
+            state = job["state"].removeprefix("JOB_")
+            return JobEnd(self.run, state, job["cause"]) if state in FINAL else None
         with contextlib.suppress(NotFound):  # A run can outlive its job.
             run = self.call_patiently("Rendezvous/Describe", self._brief())["run"]
-            return ("closed" if run["state"] == "CLOSED" else None), run["cause"]
-        return None, ""
+            return JobEnd(self.run, "CLOSED", run["cause"]) if run["state"] == "CLOSED" else None
+        return None
 
     def join(self) -> Round:
         """Waits for a seat in a new round."""
@@ -311,7 +302,6 @@ class Membership:
             nodes=answer["round"]["nodes"],
             world_size=answer["round"]["world_size"],
             rank=answer["seat"]["group_rank"],
-            rank_reason=answer["reason"],
             previous_cause=previous.get("cause", ""),
             follows_worker_failure=_costs_restart(previous),
         )
@@ -371,22 +361,17 @@ class Membership:
 
     def _refusal(self, code: int, text: str) -> Any:
         """Returns the exception for a refused join."""
-        text = visible(text)
-        api = rendezvous_api()
-        if code == DeadlineExceeded.code:
-            return api.RendezvousTimeoutError(text)
-        self.was_refused = True
-        if code == FailedPrecondition.code and "was closed" in text:
-            if self._job_end()[0] != "JOB_SUCCEEDED":
-                return api.RendezvousClosedError(text)
-            note = "" if self.round.number else ", and nothing ran here. A separate job needs another --rdzv_id"
-            log.warning("run %s has succeeded; this node was not needed%s", self.run, note)
-            return SystemExit(0)
-        if code in (Cancelled.code, Unavailable.code):
-            return api.RendezvousConnectionError(text)
-        if code == AlreadyExists.code:
-            text += "; --rdzv_conf=node_name=... gives this one another"
-        return api.RendezvousError(text)
+        if code != DeadlineExceeded.code:
+            self.was_refused = True
+        if code != FailedPrecondition.code or "was closed" not in text:
+            return refusal_error(code, text)
+        if (end := self._job_end()) is None:  # A new launch has opened it meanwhile.
+            return rendezvous_api().RendezvousClosedError(visible(text))
+        if end.state != "SUCCEEDED":
+            return end.error()
+        note = "" if self.round.number else ", and nothing ran here. A separate job needs another --rdzv_id"
+        log.warning("run %s has succeeded; this node was not needed%s", self.run, note)
+        return SystemExit(0)
 
     # ---- why a round ended ----
 
@@ -491,7 +476,7 @@ class Membership:
         try:
             self.agent.do("close", reason=reason, succeeded=False)
         except RallypointError as error:
-            log.warning("run %s: closing it: %s", self.run, error)
+            log.warning("run %s: the cluster was not told that the job has ended: %s", self.run, error)
 
     def stop(self) -> None:
         """Ends the session without telling the cluster."""

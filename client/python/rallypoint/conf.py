@@ -32,7 +32,7 @@ _OTHERS = {
     "job_key": "what must be equal for all who meet under this id; another job's agents are refused",
     "local_world_size": "workers on this node, for display (default: torchrun's --nproc_per_node)",
     "take_over": "true: whoever had this node's name before is known to be gone",
-    "reopen": "true: opens the run again if an earlier attempt has closed it (default: it is opened again unless it was cancelled)",
+    "reopen": "true: opens the run again if an earlier launch has closed it (default: it is opened again unless it was cancelled)",
     "max_rounds_without_step": "the job fails after so many rounds in a row that broke without a new step; 0 = never (default)",
     "on_lost": "stop (default): workers are frozen while the cluster may have given this node up; continue: they are not",
     "warm_restarts": "true: interpreters that have imported torch wait for the next round",

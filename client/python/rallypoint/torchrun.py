@@ -7,7 +7,7 @@ This module has the rendezvous handler and the entry points. The handler's parts
 
     _agent_security  finds the agent's credentials, and keeps its password from the workers
     _lighthouse      opens the port for torchft
-    _membership      joins the run, receives its news and leaves it
+    _membership      joins the run, receives its news and leaves it; _join_notices and _join_errors tell the user
     _restarts        ends torch's pauses early, and keeps interpreters for warm restarts (_warm, _warm_*)
     _node_check      runs the user's check before each join; _node_facts finds the node's versions and devices
     _round_setup     opens the TCPStore ports and prepares the workers' environment
@@ -142,8 +142,8 @@ class RallypointRendezvousHandler:
             size = "1 node" if round_.nodes == 1 else f"{round_.nodes} nodes"
             log.warning("run %s: %s; workers restart as round %d with %s", run, cause, round_.number, size)
         self._has_started = True
-        place = f"rank {round_.rank} of {round_.nodes}" + (round_.rank_reason and f" ({round_.rank_reason})")
-        log.info("run %s: round %d, node %s has %s", run, round_.number, self._membership.name, place)
+        text = "run %s: round %d, node %s has rank %d of %d"
+        log.info(text, run, round_.number, self._membership.name, round_.rank, round_.nodes)
         return _torch_versions.rendezvous_result(self._setup.own_port, round_.rank, round_.nodes, master)
 
     def _begin_round(self) -> tuple[str, int]:
@@ -160,7 +160,7 @@ class RallypointRendezvousHandler:
         round_ = round_ or membership.join()
         while (master := self._setup.begin(round_)) is None:
             cause = membership.end_cause or "a node was lost"
-            log.warning("run %s: round %d was over before it began: %s", membership.run, round_.number, cause)
+            log.warning("run %s: round %d ended before its workers started: %s", membership.run, round_.number, cause)
             round_ = membership.join()
         return master
 
@@ -209,7 +209,7 @@ class RallypointRendezvousHandler:
         if not self._is_open or membership.has_left or membership.was_refused or membership.is_closed:
             return
         # PyTorch 2.5 calls shutdown() before it raises the workers' failure.
-        failure = self._supervisor.final_failure if self._supervisor else None
+        failure = self._used_up_restarts()
         if failure is None and error is not None and hasattr(error, "get_first_failure"):
             rank, first = error.get_first_failure()
             failure = f"node {membership.name}: " + describe_exit(rank, first.exitcode, first.error_file, "failed")
@@ -218,13 +218,25 @@ class RallypointRendezvousHandler:
         elif is_signal(error):
             membership.leave_after_signal()
         else:
-            cause = failure or shortened(f"{type(error).__name__}: {error}")
-            ends_job = failure is not None or isinstance(error, rendezvous_api().RendezvousTimeoutError)
+            has_timed_out = isinstance(error, rendezvous_api().RendezvousTimeoutError)  # Its text names the node.
+            cause = failure or shortened(str(error) if has_timed_out else f"{type(error).__name__}: {error}")
+            ends_job = failure is not None or has_timed_out
             # The last node closes the run in any case, or nobody would record how the job ended.
             if (ends_job and membership.has_seat) or membership.is_alone():
-                membership.close_run(failure or f"node {membership.name}: {cause}")
+                if failure:
+                    log.error("run %s: the job fails on all nodes: %s", membership.run, failure)
+                membership.close_run(cause if ends_job else f"node {membership.name}: {cause}")
             else:
                 membership.leave(cause, 30.0)
+
+    def _used_up_restarts(self) -> str | None:
+        """Returns the job's cause if this node's workers have failed and torch has no restart left for them."""
+        if self._supervisor is None or self._supervisor.final_failure is None:
+            return None
+        name, failure = self._membership.name, self._supervisor.final_failure
+        if restarts := self._supervisor.agent.get_worker_group().spec.max_restarts:
+            return f"node {name} has used up --max_restarts={restarts}: {failure}"
+        return f"node {name} may not restart its workers (--max_restarts=0): {failure}"
 
     def _at_exit(self) -> None:
         if os.getpid() == self._pid and self._is_open:

@@ -110,7 +110,8 @@ def test_the_first_worker_to_raise_is_the_cause_though_it_exits_last(start: Star
     (nodes.directory / "clean-up.over").touch()
     end = nodes.job.wait(60)
     assert (end.state, end.round) == ("FAILED", 1)
-    assert end.cause.startswith(f"node {first}: rank 0 ") and end.cause.endswith("ValueError: loss is nan")
+    assert end.cause.startswith(f"node {first} may not restart its workers (--max_restarts=0): rank 0 ")
+    assert end.cause.endswith("ValueError: loss is nan")
     assert all(agent.wait(60) != 0 for agent in nodes.agents.values())
 
 

@@ -107,9 +107,21 @@ def test_a_failure_of_a_worker_costs_a_restart_and_names_the_global_rank(start: 
     assert nodes.worker(second, 2)["TORCHELASTIC_RESTART_COUNT"] == "1"
     nodes.execute(second, RECORDED_FAILURE, 2)
     end = nodes.job.wait(60)
-    assert (end.state, end.round, end.cause) == ("FAILED", 2, f"node {second}: rank 1: ValueError: loss is nan")
+    cause = f"node {second} has used up --max_restarts=1: rank 1: ValueError: loss is nan"
+    assert (end.state, end.round, end.cause) == ("FAILED", 2, cause)
     assert "rank 1: ValueError: loss is nan; workers restart as round 2" in nodes.output()
     assert all(agent.wait(60) != 0 for agent in nodes.agents.values())
+
+
+def test_rounds_without_a_step_end_the_job_before_its_restarts_are_used_up(start: Start) -> None:
+    nodes = start("1", "a", conf="max_rounds_without_step=2", restarts=50)
+    for round_number in (1, 2):
+        nodes.execute("a", RECORDED_FAILURE, round_number)
+    end = nodes.job.wait(60)
+    assert (end.state, end.round) == ("FAILED", 2)
+    assert "(max_rounds_without_step)" in end.cause and end.cause.endswith("ValueError: loss is nan")
+    assert nodes.agents["a"].wait(60) != 0
+    assert f"job train has failed: {end.cause}" in nodes.output()
 
 
 def test_frozen_workers_continue_when_the_cluster_is_back_and_die_with_their_agent(

@@ -1,0 +1,54 @@
+"""The errors with which an agent gives up a join. Each says what has happened, and what the user can do."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any
+
+from ._torch_versions import rendezvous_api
+from ._visible import visible
+from .errors import AlreadyExists, Cancelled, DeadlineExceeded, PermissionDenied, RallypointError, Unavailable
+
+_VERBS = {"SUCCEEDED": "has succeeded", "FAILED": "has failed", "CANCELLED": "was cancelled", "CLOSED": "was closed"}
+
+
+@dataclasses.dataclass(frozen=True)
+class JobEnd:
+    job: str
+    state: str  # a final state of the job, or CLOSED for a run that has outlived its job
+    cause: str
+
+    def __str__(self) -> str:
+        has_cause = self.cause not in ("", "cancelled")  # A cancellation without a reason has that word.
+        return f"job {self.job} {_VERBS[self.state]}" + (f": {visible(self.cause)}" if has_cause else "")
+
+    def error(self) -> Any:
+        """A new launch opens any other job by itself."""
+        advice = "; to run it again, add --rdzv_conf=reopen=true" if self.state == "CANCELLED" else ""
+        return rendezvous_api().RendezvousClosedError(f"{self}{advice}")
+
+
+def access_error(run: str, error: RallypointError) -> Any:
+    advice = "check cacert, cert, key, user and password_file in --rdzv_conf"
+    if isinstance(error, PermissionDenied):
+        advice = f"the user needs the permission readwrite on the key /rallypoint/jobs/{run}"
+    return rendezvous_api().RendezvousConnectionError(f"run {run}: {error}; {advice}")
+
+
+def silence_error(endpoints: list[str], seconds: float, detail: object) -> Any:
+    return rendezvous_api().RendezvousConnectionError(
+        f"no member of the cluster has answered for {seconds:.0f} s ({', '.join(endpoints)}): {detail}; "
+        "check --rdzv_endpoint and 'rallypoint status'"
+    )
+
+
+def refusal_error(code: int, text: str) -> Any:
+    """Takes the status with which the cluster has refused a join."""
+    api, text = rendezvous_api(), visible(text)
+    if code == DeadlineExceeded.code:
+        return api.RendezvousTimeoutError(text)
+    if code in (Cancelled.code, Unavailable.code):
+        return api.RendezvousConnectionError(text)
+    if code == AlreadyExists.code:
+        text += "; give this agent another name with --rdzv_conf=node_name=NAME"
+    return api.RendezvousError(text)
