@@ -112,6 +112,7 @@ const std::vector<std::string_view> kPure = {
     "raft/",           "storage/v2/",   "storage/mvcc/",         "storage/lease/",         "storage/watch/",
     "storage/auth/",   "rendezvous/",   "server/state/",         "server/calls/",          "server/coordination/",
     "server/doctor/examinations.", "server/doctor/findings.", "server/doctor/cluster_checks.", "server/doctor/member_checks.",
+    "server/doctor/observations.",
     "server/obs/series_store.", "server/obs/time_track.", "server/obs/job_metrics.",
     "server/startup/enrollment", "server/startup/backup_choice.", "server/startup/recovery_agreement.", "server/startup/self_check.", "server/startup/survey.",
     "server/requests/", "client/sessions/rendezvous_session.", "client/sessions/watch_session.", "client/sessions/lease_session.", "client/kv.", "client/txn.", "tests/support/memory_engine.", "storage/fs/memory_file_system.",

@@ -17,9 +17,11 @@ using Report = v1::MemberReport;
 
 class Check {
  public:
-  Check(const char* name, const v1::ExamineRequest& request, v1::ExamineResponse& response);
+  Check(const char* name, const v1::ExamineRequest& request, v1::ExamineResponse& response,
+        bool is_compacted_regularly = false);
 
   [[nodiscard]] const v1::ExamineRequest& request() const { return request_; }
+  [[nodiscard]] bool is_compacted_regularly() const { return is_compacted_regularly_; }
   [[nodiscard]] const auto& members() const { return response_.members(); }
   /// The members that have a report. There is at least one.
   [[nodiscard]] const std::vector<const Examined*>& reporters() const { return reporters_; }
@@ -42,6 +44,7 @@ class Check {
   const char* const name_;
   const v1::ExamineRequest& request_;
   v1::ExamineResponse& response_;
+  const bool is_compacted_regularly_;
   std::vector<const Examined*> reporters_;
 };
 
@@ -80,10 +83,9 @@ void report_limits(const std::vector<LimitUse>& limits, Report& report);
 std::string check_certificates(Check& check);
 std::string check_tls(Check& check);
 
-inline constexpr const char* kFreeQuotaRemedy =
-    "Delete unneeded keys and run `rallypoint compact REVISION`, or raise --quota-backend-bytes on all "
-    "members.";
-/// `type` is the name of an alarm.
-std::string alarm_remedy(const std::string& type);
+/// Says what takes the space, and how to free it.
+std::string quota_remedy(const Report& report);
+/// `type` is the name of an alarm. `report` must describe its member's store and disk.
+std::string alarm_remedy(const std::string& type, const Report& report);
 
 }  // namespace rallypoint::server::doctor

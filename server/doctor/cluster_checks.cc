@@ -9,6 +9,7 @@
 
 #include "server/doctor/check.h"
 #include "server/protocol/api.h"
+#include "server/system/disk_plan.h"
 
 namespace rallypoint::server::doctor {
 namespace {
@@ -19,6 +20,8 @@ constexpr double kClockDifferenceMaxSeconds = 1;
 constexpr int64_t kRoundTripsPerElection = 10;
 /// With more old revisions than this, missing compaction is a warning even if the quota is far away.
 constexpr int64_t kUncompactedRevisionsMax = 1'000'000;
+/// Below this share of the quota, the alarm for a full quota clears itself.
+constexpr double kQuotaAlarmShare = 0.95;
 /// A backup is overdue after two intervals and this time, which matters only with very short intervals.
 constexpr int64_t kBackupGraceSeconds = 2;
 /// The first backup is due at the start, so a long interval does not excuse its absence.
@@ -46,6 +49,37 @@ void add_advice(Check& check, const Examined& member) {
                                                       : advice.substr(separator + 2) + ".";
   remedy[0] = static_cast<char>(std::toupper(static_cast<unsigned char>(remedy[0])));
   check.add(v1::Finding::ERROR, member, advice.substr(0, separator) + ".", remedy);
+}
+
+std::string down_text(const Examined& member) {
+  if (member.name().empty()) return "it was added, but has never started.";
+  return fmt::format("it can't be reached, and has been down for {}{}.",
+                     member.was_never_up() ? "at least " : "",
+                     time_text(std::max(1.0, static_cast<double>(member.down_us()) / 1e6)));
+}
+
+bool has_full_disk(const Report& report) {
+  return report.disk_bytes() != 0 && report.disk_free_bytes() < DiskPlan{report.disk_bytes()}.resume_bytes();
+}
+
+bool has_full_quota(const Report& report) {
+  return report.quota_bytes() != 0 && static_cast<double>(report.quota_used_bytes()) >=
+                                          kQuotaAlarmShare * static_cast<double>(report.quota_bytes());
+}
+
+/// A full quota, a full disk and a client all raise NOSPACE. The alarm names the member that has no room.
+void add_space_alarm(Check& check, const Report::Alarm& alarm) {
+  const Examined* member = check.find(alarm.member_id());
+  const Report& report = member != nullptr && member->has_report() ? member->report() : check.newest();
+  std::string text = "The alarm NOSPACE is raised, so puts and lease grants fail.";
+  if (has_full_disk(report) && member != nullptr && member->has_report())
+    text = fmt::format(
+        "The disk of {} is full (alarm NOSPACE), so writes that add data fail: puts, lease grants, new jobs, "
+        "parameters, barriers, and writes to v2 keys and worker stores.",
+        check.name_of(member->id()));
+  else if (has_full_quota(report))
+    text = "The quota is full (alarm NOSPACE), so puts and lease grants fail.";
+  check.add(v1::Finding::ERROR, text, alarm_remedy(alarm.type(), report));
 }
 
 }  // namespace
@@ -89,7 +123,7 @@ std::string check_leader(Check& check) {
         v1::Finding::ERROR, "The members disagree: " + groups_text(leaders) + ".",
         "Try again, because an election may be running. If it stays, check the links between the members.");
   else if (check.newest().leader_id() == 0)
-    check.add(v1::Finding::ERROR, "There is no leader, so writes and linearizable reads fail.",
+    check.add(v1::Finding::ERROR, "There is no leader, so all writes and most reads fail.",
               "A majority of the voters must run and reach each other.");
   return fmt::format("{} leads in term {}.", check.name_of(check.newest().leader_id()),
                      check.newest().term());
@@ -110,9 +144,9 @@ std::string check_members(Check& check) {
       check.add(v1::Finding::WARNING, member, "it is connected, but sent no report.",
                 "Check its load and its disk, and that it can reach the peer URLs of the others.");
     else
-      check.add(v1::Finding::ERROR, member,
-                member.name().empty() ? "it was added, but has never started." : "it can't be reached.",
-                fmt::format("Start it and check its peer URL, or run `rallypoint member remove {:x}`.",
+      check.add(v1::Finding::ERROR, member, down_text(member),
+                fmt::format("Start it, or check its peer URL if it runs. If it is lost for good, run "
+                            "`rallypoint member remove {:x}`.",
                             member.id()));
   }
   return "All members answer.";
@@ -130,9 +164,10 @@ std::string check_quorum(Check& check) {
   if (voters == 0)
     check.add(v1::Finding::ERROR, "This member knows no voters yet.", "Ask a member that has joined.");
   else if (spare < 0)
-    check.add(v1::Finding::ERROR, counts + ", which is no majority.",
-              fmt::format("Start {}. If they are lost for good, see `rallypoint recover --help`.",
-                          count_text(-spare, "more voter")));
+    check.add(
+        v1::Finding::ERROR, fmt::format("{}, but a quorum needs {}.", counts, voters / 2 + 1),
+        fmt::format("Start {}. If the missing members are lost for good, see `rallypoint recover --help`.",
+                    count_text(-spare, "more voter")));
   else if (voters == 1)
     check.add(v1::Finding::NOTE, "The cluster has one voter, and stops when it fails.",
               "Add two members with `rallypoint member add` to survive a failure.");
@@ -157,7 +192,8 @@ std::string check_versions(Check& check) {
       check.add(v1::Finding::WARNING, member, "it runs an older release, which the doctor can't examine.",
                 "Restart it with the binary of the other members.");
     if (member.has_report())
-      releases[fmt::format("{} up to cluster version {}", report.release(), report.newest_cluster_version())]
+      releases[fmt::format("{}, which knows cluster version {}", report.release(),
+                           report.newest_cluster_version())]
           .push_back(check.name_of(member.id()));
   }
   const Report& newest = check.newest();
@@ -227,18 +263,35 @@ std::string check_clocks(Check& check) {
                      : "The clocks differ by at most " + time_text(largest) + ".";
 }
 
-std::string alarm_remedy(const std::string& type) {
-  return std::string(type == "NOSPACE" ? kFreeQuotaRemedy
-                                       : "Restart that member with an empty data directory.") +
-         " If the alarm stays, run `rallypoint alarm disarm`.";
+std::string alarm_remedy(const std::string& type, const Report& report) {
+  const std::string disarm = " If the alarm stays, run `rallypoint alarm disarm`.";
+  if (type != "NOSPACE")
+    return "Jobs and v2 keys still work. Save a snapshot of each member, and restart the member whose data "
+           "is wrong with an empty data directory." +
+           disarm;
+  if (has_full_disk(report))
+    return "Reads, deletes and the joins of existing jobs still work. Free or add disk space, or delete keys "
+           "and run `rallypoint compact REVISION`." +
+           disarm;
+  if (has_full_quota(report))
+    return "Reads, deletes, jobs and v2 keys still work. " + quota_remedy(report) + disarm;
+  return "The quota has room, so look for a full disk with `rallypoint status`, and compact if a large put "
+         "has raised it." +
+         disarm;
 }
 
 std::string check_alarms(Check& check) {
-  for (const Report::Alarm& alarm : check.newest().alarms())
-    check.add(v1::Finding::ERROR,
-              fmt::format("The alarm {} is raised for {}, so writes fail.", alarm.type(),
-                          alarm.member_id() == 0 ? "the cluster" : check.name_of(alarm.member_id())),
-              alarm_remedy(alarm.type()));
+  for (const Report::Alarm& alarm : check.newest().alarms()) {
+    if (alarm.type() == "NOSPACE")
+      add_space_alarm(check, alarm);
+    else
+      check.add(v1::Finding::ERROR,
+                fmt::format("The data of {} differs (alarm {}), so reads and writes of v3 keys fail, and so "
+                            "do lease grants.",
+                            alarm.member_id() == 0 ? "the members" : check.name_of(alarm.member_id()),
+                            alarm.type()),
+                alarm_remedy(alarm.type(), check.newest()));
+  }
   return "No alarm is raised.";
 }
 
@@ -251,23 +304,29 @@ std::string check_compaction(Check& check) {
 
   const Report& report = check.newest();
   const int64_t revisions = report.revision() - report.compacted_revision();
-  const bool is_mostly_history = revisions > 0 && static_cast<uint64_t>(revisions) / 2 > report.keys();
+  // Older releases do not report old_bytes.
+  const bool is_mostly_history = report.old_bytes() > report.quota_used_bytes() / 2 ||
+                                 (revisions > 0 && static_cast<uint64_t>(revisions) / 2 > report.keys());
   const bool is_large =
       revisions > kUncompactedRevisionsMax || report.quota_used_bytes() > report.quota_bytes() / 2;
   if (without.size() < check.reporters().size())
     check.add(v1::Finding::WARNING,
-              fmt::format("Nothing is compacted while one of these leads: {}.", fmt::join(without, ", ")),
+              fmt::format("Automatic compaction is off on {}, so it stops while such a member leads.",
+                          fmt::join(without, ", ")),
               "Give all members the same --auto-compaction-retention.");
+  else if (check.is_compacted_regularly())
+    return fmt::format("A client compacts regularly, and has reached revision {} of {}.",
+                       report.compacted_revision(), report.revision());
   else if (is_mostly_history && is_large)
     check.add(v1::Finding::WARNING,
-              fmt::format("{} revisions of {} are kept, and take {}.", revisions,
+              fmt::format("Automatic compaction is off, and {} revisions of {} take {}.", revisions,
                           count_text(report.keys(), "key"), bytes_text(report.quota_used_bytes())),
               remedy);
-  else if (report.compacted_revision() == 0)
-    check.add(v1::Finding::NOTE, "Old revisions are never compacted, so they will fill the quota.",
-              remedy + std::string(" Kubernetes compacts by itself."));
-  return fmt::format("A client has compacted up to revision {} of {}.", report.compacted_revision(),
-                     report.revision());
+  else
+    check.add(v1::Finding::NOTE, "Automatic compaction is off, so old revisions will fill the quota.",
+              remedy + std::string(" If a client compacts regularly, as Kubernetes does, this note ends "
+                                   "after its third compaction."));
+  return "";
 }
 
 std::string check_users(Check& check) {
@@ -279,7 +338,7 @@ std::string check_users(Check& check) {
         }))
       open.push_back(check.name_of(member->id()));
   check.add(open.empty() ? v1::Finding::NOTE : v1::Finding::WARNING,
-            open.empty() ? "Authentication is off, so each local or certified client has all rights."
+            open.empty() ? "Authentication is off, so every client that can connect has all rights."
                          : fmt::format("Authentication is off, so anybody who reaches {} has all rights.",
                                        fmt::join(open, " or ")),
             "Run `rallypoint user add root` and `rallypoint auth enable`.");
@@ -299,7 +358,7 @@ std::string check_backup(Check& check) {
                                ? "The newest backup is " + time_text(static_cast<double>(age)) + " old."
                                : "No backup has been saved yet.";
   if (interval == 0)
-    check.add(v1::Finding::NOTE, "The cluster schedules no backups.",
+    check.add(v1::Finding::NOTE, "No backups are scheduled.",
               "Start the members with --backup-dir, or run `rallypoint snapshot save` regularly.");
   else if (((has_backup ? age : uptime) - kBackupGraceSeconds) / 2 > interval ||
            (!has_backup && uptime > kFirstBackupSeconds))

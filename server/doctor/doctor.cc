@@ -2,6 +2,7 @@
 
 #include <pthread.h>
 
+#include <algorithm>
 #include <chrono>
 
 #include "server/doctor/examinations.h"
@@ -112,7 +113,9 @@ void Doctor::run() {
       update_files();
       files_due = clock.monotonic() + kFilesPeriod;
     }
-    const Duration wait = examinations.is_busy() ? kExaminationPoll : files_due - clock.monotonic();
+    const Duration wait = examinations.is_busy()
+                              ? kExaminationPoll
+                              : std::min(Examinations::kObservationPeriod, files_due - clock.monotonic());
     const auto until = std::chrono::steady_clock::now() + std::chrono::microseconds(wait.us);
     for (const Task& task : mailbox_.take_until(until)) {
       if (!task) return;

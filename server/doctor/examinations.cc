@@ -111,9 +111,10 @@ void Examinations::on_report(uint64_t from, const pb::DoctorMessage& report) {
 }
 
 void Examinations::advance() {
-  if (!is_busy()) return;
   const ClusterView view = host_.view();
   const Instant now = host_.now().monotonic;
+  observations_.observe(view, now);
+  if (!is_busy()) return;
   std::erase_if(measurements_, [&](const Measurement& measurement) {
     const bool has_pongs = std::ranges::all_of(measurement.probes, [&](const auto& probe) {
       return probe.second.pongs >= kPings || !view.is_connected_to(probe.first);
@@ -128,7 +129,7 @@ void Examinations::advance() {
       return call.reports.contains(member.id) || !view.is_connected_to(member.id);
     });
     if (!call.reports.contains(view.member_id) || (!has_reports && now < call.deadline)) return false;
-    answer(call, view);
+    answer(call, view, now);
     return true;
   });
   if (shared_ && now - shared_at_ < kStaleAge) answer_pollers(Instant{now.us - kPollerWait.us});
@@ -151,7 +152,7 @@ void Examinations::report(const Measurement& measurement, const ClusterView& vie
   on_report(view.member_id, message);
 }
 
-void Examinations::answer(OpenCall& call, const ClusterView& view) {
+void Examinations::answer(OpenCall& call, const ClusterView& view, Instant now) const {
   std::vector<Member> members = view.members;
   if (view.find(view.member_id) == nullptr) members.push_back({.id = view.member_id});  // It is joining.
   std::vector<SizeFile> sizes;
@@ -164,11 +165,12 @@ void Examinations::answer(OpenCall& call, const ClusterView& view) {
     examined.set_is_voter(member.is_voter);
     const auto report = call.reports.find(member.id);
     examined.set_is_connected(report != call.reports.end() || view.is_connected_to(member.id));
+    if (!examined.is_connected()) observations_.add_down_time(examined, now);
     if (report == call.reports.end()) continue;
     *examined.mutable_report() = std::move(*report->second.mutable_report());
     sizes.push_back({member.id, report->second.wanted_size(), report->second.wanted_size_error()});
   }
-  add_findings(call.request, response);
+  add_findings(call.request, response, observations_.is_compacted_regularly(now));
   add_size_findings(sizes, response);
   call.done(std::move(response));
 }

@@ -19,6 +19,7 @@
 #include <optional>
 
 #include "server/doctor/messages.pb.h"
+#include "server/doctor/observations.h"
 #include "server/protocol/api.h"
 
 namespace rallypoint::server {
@@ -41,6 +42,8 @@ class Examinations {
   };
   using Done = std::function<void(Result<v1::ExamineResponse>)>;
 
+  /// Times such as "down for 12 s" are this exact.
+  static constexpr Duration kObservationPeriod = Duration::seconds(1);
   /// A member reports after this time, even if pongs are missing or it lags.
   static constexpr Duration kMeasureTimeout = Duration::seconds(1);
   /// This is longer than the transport needs to drop the link to a frozen process.
@@ -60,7 +63,8 @@ class Examinations {
 
   void examine(v1::ExamineRequest request, Done done);
   void receive(uint64_t from, const pb::DoctorMessage& message);
-  /// Ends what is complete or overdue. Call it after the methods above, and often while is_busy().
+  /// Ends what is complete or overdue. Call it after the methods above, often while is_busy(), and at least
+  /// every kObservationPeriod.
   void advance();
   [[nodiscard]] bool is_busy() const { return !calls_.empty() || !measurements_.empty(); }
 
@@ -106,10 +110,11 @@ class Examinations {
   void on_pong(uint64_t from, const pb::DoctorMessage& pong);
   void on_report(uint64_t from, const pb::DoctorMessage& report);
   void report(const Measurement& measurement, const ClusterView& view);
-  static void answer(OpenCall& call, const ClusterView& view);
+  void answer(OpenCall& call, const ClusterView& view, Instant now) const;
 
   const Host host_;
   uint64_t next_id_;
+  Observations observations_;
   std::list<OpenCall> calls_;
   std::list<Measurement> measurements_;
   std::list<Poller> pollers_;  ///< Oldest first. It is empty unless is_sharing_.

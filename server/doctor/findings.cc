@@ -12,8 +12,9 @@
 namespace rallypoint::server {
 namespace doctor {
 
-Check::Check(const char* name, const v1::ExamineRequest& request, v1::ExamineResponse& response)
-    : name_(name), request_(request), response_(response) {
+Check::Check(const char* name, const v1::ExamineRequest& request, v1::ExamineResponse& response,
+             bool is_compacted_regularly)
+    : name_(name), request_(request), response_(response), is_compacted_regularly_(is_compacted_regularly) {
   for (const Examined& member : response.members())
     if (member.has_report()) reporters_.push_back(&member);
 }
@@ -78,7 +79,8 @@ std::string count_text(uint64_t count, const std::string& noun) {
 
 }  // namespace doctor
 
-void add_findings(const v1::ExamineRequest& request, v1::ExamineResponse& response) {
+void add_findings(const v1::ExamineRequest& request, v1::ExamineResponse& response,
+                  bool is_compacted_regularly) {
   using namespace doctor;
   // Scripts depend on these names.
   constexpr std::pair<const char*, std::string (*)(Check&)> kDoctorChecks[] = {
@@ -107,7 +109,7 @@ void add_findings(const v1::ExamineRequest& request, v1::ExamineResponse& respon
   for (Examined& member : *response.mutable_members())
     member.set_is_running(member.has_report() || all.is_older_release(member));
   for (const auto& [name, run] : kDoctorChecks) {
-    Check check(name, request, response);
+    Check check(name, request, response, is_compacted_regularly);
     const int before = response.findings_size();
     const std::string summary = run(check);
     if (response.findings_size() == before) check.add(v1::Finding::OK, summary, "");

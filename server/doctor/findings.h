@@ -13,8 +13,9 @@
 namespace rallypoint::server {
 
 /// Runs all checks on `response.members()`, in which the member `examined_by` must have a report.
-/// It also sets each member's `is_running`.
-void add_findings(const v1::ExamineRequest& request, v1::ExamineResponse& response);
+/// It also sets each member's `is_running`. For `is_compacted_regularly`, see observations.h.
+void add_findings(const v1::ExamineRequest& request, v1::ExamineResponse& response,
+                  bool is_compacted_regularly = false);
 
 /// What a member has read in its --wanted-size-file.
 struct SizeFile {

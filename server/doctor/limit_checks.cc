@@ -27,7 +27,7 @@ std::string limit_remedy(const Report::Limit& limit, bool is_compacted) {
   if (limit.old_bytes() == 0) return remedy;
   return fmt::format("{} Old revisions take {}, which `rallypoint compact REVISION` frees.{}", remedy,
                      bytes_text(static_cast<uint64_t>(limit.old_bytes())),
-                     is_compacted ? "" : " With --auto-compaction-retention, teams need not wait for root.");
+                     is_compacted ? "" : " Only root may compact, so consider --auto-compaction-retention.");
 }
 
 }  // namespace
@@ -60,7 +60,7 @@ std::string check_limits(Check& check) {
                           limit_amount_text(limit, limit.used()), limit_amount_text(limit, limit.limit())),
               limit_remedy(limit, is_compacted));
   }
-  return "No quota for a prefix and no other limit is nearly full.";
+  return "The quotas for prefixes and the other limits have room.";
 }
 
 }  // namespace rallypoint::server::doctor

@@ -36,10 +36,10 @@ std::string check_lag(Check& check) {
   for (const Examined* member : check.reporters())
     if (const uint64_t behind = member->report().entries_behind(); behind > 0)
       check.add(v1::Finding::WARNING, *member,
-                fmt::format("it is more than 1 s behind, by {} of the log.",
+                fmt::format("it is more than 1 s behind, and has yet to apply {} of the log.",
                             behind == 1 ? "1 entry" : std::to_string(behind) + " entries"),
                 "Wait if it has just started. Otherwise check its disk, its CPU and its link to the leader.");
-  return "Each examined member applies committed entries within 1 s.";
+  return "No member that answers is more than 1 s behind.";
 }
 
 std::string check_syncs(Check& check) {
@@ -51,7 +51,7 @@ std::string check_syncs(Check& check) {
     const bool has_stalls = report.syncs() >= kSyncsForP99Min && report.sync_p99_us() > kSyncP99MaxUs;
     if (report.sync_mean_us() > kSyncMeanMaxUs || has_stalls)
       check.add(v1::Finding::WARNING, *member,
-                fmt::format("recent syncs of its log took {} on average, and 1% took over {}.",
+                fmt::format("recent syncs of its log took {} on average, and the slowest 1% took over {}.",
                             micros_text(report.sync_mean_us()), micros_text(report.sync_p99_us())),
                 "Put --data-dir on an SSD that no other program keeps busy.");
   }
@@ -74,7 +74,8 @@ std::string check_descriptors(Check& check) {
     judge(report.connections(), report.connections_max(), "connections",
           "Raise --max-client-connections, or look for a client that leaks connections.");
   }
-  return fmt::format("At most {:.0f}% of the descriptors and connections are in use.", 100 * fullest);
+  return fmt::format("Each member uses at most {:.0f}% of its limits for open files and connections.",
+                     100 * fullest);
 }
 
 std::string check_memory(Check& check) {
@@ -84,7 +85,7 @@ std::string check_memory(Check& check) {
     // Few clusters come near their limits, so this is no warning before the free memory is low.
     if (report.state_allowed_bytes() > report.state_room_bytes())
       check.add(v1::Finding::NOTE, *member,
-                fmt::format("it has memory for {} of data, but the cluster accepts {}.",
+                fmt::format("it has memory for {} of data, but the quotas let clients store {}.",
                             bytes_text(report.state_room_bytes()), bytes_text(report.state_allowed_bytes())),
                 kStateMemoryRemedy);
     if (report.memory_bytes() == 0) continue;
@@ -95,8 +96,9 @@ std::string check_memory(Check& check) {
                             bytes_text(report.memory_bytes())),
                 "Give its machine or container more memory, before the kernel ends the process.");
   }
-  return least == UINT64_MAX ? "The free memory is not known, because /proc is missing."
-                             : "Each examined member has at least " + bytes_text(least) + " of free memory.";
+  return least == UINT64_MAX
+             ? "The free memory is not known, because /proc is missing."
+             : "Each member that answers has at least " + bytes_text(least) + " of free memory.";
 }
 
 std::string check_disk(Check& check) {
@@ -110,13 +112,13 @@ std::string check_disk(Check& check) {
     if (report.disk_free_bytes() < needed)
       check.add(report.disk_free_bytes() < kDiskFreeMinBytes ? v1::Finding::ERROR : v1::Finding::WARNING,
                 *member,
-                fmt::format("only {} are free in {}, and it should have {}.",
+                fmt::format("only {} are free in {}, but it needs {} to receive a snapshot safely.",
                             bytes_text(report.disk_free_bytes()), report.data_dir(), bytes_text(needed)),
-                "Free or add disk space. Without room on a majority, writes that add data fail.");
+                "Free or add disk space. If the disks of a majority fill up, writes that add data fail.");
   }
   return least == UINT64_MAX
              ? "The free disk space is not known."
-             : "Each examined member has at least " + bytes_text(least) + " of free disk space.";
+             : "Each member that answers has at least " + bytes_text(least) + " of free disk space.";
 }
 
 std::string check_file_system(Check& check) {
@@ -141,6 +143,17 @@ std::string check_file_system(Check& check) {
   return fmt::format("The data is on {}.", fmt::join(types, " and "));
 }
 
+std::string quota_remedy(const Report& report) {
+  const char* const raise = ", or raise --quota-backend-bytes on all members.";
+  if (report.old_bytes() > report.quota_used_bytes() / 2)
+    return fmt::format("Run `rallypoint compact {}` to free {} of old revisions{}", report.revision(),
+                       bytes_text(report.old_bytes()), raise);
+  return std::string(
+             "Delete unneeded keys (`rallypoint space` shows the largest) and run `rallypoint compact "
+             "REVISION`") +
+         raise;
+}
+
 std::string check_quota(Check& check) {
   // Each member enforces its own quota on the same data, so the lowest one counts.
   const auto used_share = [](const Examined* member) {
@@ -150,10 +163,18 @@ std::string check_quota(Check& check) {
   const Report& report = fullest->report();
   if (report.quota_bytes() == 0 || report.quota_bytes() >= INT64_MAX)
     return "The keys take " + bytes_text(report.quota_used_bytes()) + ", and there is no quota.";
-  std::string text = fmt::format("The keys take {} of {} ({:.0f}%).", bytes_text(report.quota_used_bytes()),
-                                 bytes_text(report.quota_bytes()), 100 * used_share(fullest));
-  if (used_share(fullest) >= kNearlyFull)
-    check.add(used_share(fullest) >= 1 ? v1::Finding::ERROR : v1::Finding::WARNING, text, kFreeQuotaRemedy);
+  std::string text =
+      fmt::format("The keys take {} of the quota of {} ({:.0f}%).", bytes_text(report.quota_used_bytes()),
+                  bytes_text(report.quota_bytes()), 100 * used_share(fullest));
+  if (report.old_bytes() != 0)
+    text += fmt::format(" Of that, {} are live and {} are old revisions.",
+                        bytes_text(report.quota_used_bytes() - report.old_bytes()),
+                        bytes_text(report.old_bytes()));
+  if (used_share(fullest) >= 1)
+    check.add(v1::Finding::ERROR, "The quota is full, so puts and lease grants fail. " + text,
+              quota_remedy(report));
+  else if (used_share(fullest) >= kNearlyFull)
+    check.add(v1::Finding::WARNING, text, quota_remedy(report));
   return text;
 }
 
@@ -197,7 +218,7 @@ std::string check_tls(Check& check) {
                 fmt::format("it listens without TLS on {}.", fmt::join(plain, " and ")),
                 "Make certificates with `rallypoint certs create`, and use the options that it prints.");
   }
-  return "Other machines reach the data only through TLS.";
+  return "No port is open to other machines without TLS.";
 }
 
 }  // namespace rallypoint::server::doctor

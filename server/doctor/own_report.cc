@@ -61,6 +61,7 @@ void report_store(const ClusterView& view, v1::MemberReport& report) {
   report.set_db_bytes(view.db_bytes);
   report.set_quota_bytes(static_cast<uint64_t>(view.quota_bytes));
   report.set_quota_used_bytes(view.db_bytes_in_use);
+  report.set_old_bytes(view.db_bytes_in_use - view.store.newest_bytes);
   if (view.limits != nullptr) doctor::report_limits(*view.limits, report);
   if (view.limits != nullptr && view.memory != nullptr) {
     report.set_state_room_bytes(view.memory->plan.state_bytes());
@@ -69,11 +70,15 @@ void report_store(const ClusterView& view, v1::MemberReport& report) {
   report.set_keys(view.store.keys);
   report.set_revision(view.store.revision);
   report.set_compacted_revision(view.store.compacted);
+}
+
+/// The remedies depend on the rest of the report.
+void report_alarms(const ClusterView& view, v1::MemberReport& report) {
   for (const ClusterView::Alarm& raised : view.alarms) {
     v1::MemberReport::Alarm& alarm = *report.add_alarms();
     alarm.set_member_id(raised.member_id);
     alarm.set_type(alarm_name(raised.type));
-    alarm.set_remedy(doctor::alarm_remedy(alarm.type()));
+    alarm.set_remedy(doctor::alarm_remedy(alarm.type(), report));
   }
 }
 
@@ -186,6 +191,7 @@ v1::MemberReport own_report(const ReportSources& sources, const ClusterView& vie
   report_backup(view, sources.clock.wall_unix_ns(), report);
   report_process(sources, report);
   report_data_directory(options.data_dir, report);
+  report_alarms(view, report);
   report_security(sources, report);
   if (bundle) report_bundle(sources, view, *report.mutable_bundle());
   return report;

@@ -60,7 +60,7 @@ def test_a_cluster_loses_one_member_and_then_its_quorum(make_cluster: MakeCluste
 
     killed.kill()
     code, out = wait_for_line(
-        client(killed, last), "(?s)^error members n3: it can't be reached.*^warning quorum 2 of 3"
+        client(killed, last), "(?s)^error members n3: it can't be reached, and has been down for .*^warning quorum 2 of 3"
     )
     assert code == 8
     wait_for("one active peer", lambda: active_peers(last) == 1, 20)
@@ -113,14 +113,14 @@ def test_a_quota_that_fills_with_history(make_cluster: MakeCluster) -> None:
     cli.ok("endpoint", "health")
 
     wait_for("a full quota", lambda: "space exceeded" in error_of(http, "KV/Put", put), 20)
-    wait_for_line(cli, "^error alarms The alarm NOSPACE")
+    wait_for_line(cli, r"^error alarms The quota is full \(alarm NOSPACE\), so puts and lease grants fail")
     node.wait_logged("the quota is full")
     code, out, _ = cli("endpoint", "health")
     assert code == 1 and "is unhealthy: failed to commit proposal: Active Alarm(s): NOSPACE" in out
 
     cli.ok("compact", str(http.call("Maintenance/Status")["header"]["revision"]))
     node.wait_logged("an alarm was cleared")
-    wait_for_line(cli, "(?s)^ok quota.*^ok alarms.*^ok compaction")
+    wait_for_line(cli, "(?s)^ok quota.*^ok alarms.*^note compaction Automatic compaction is off")
     cli.ok("endpoint", "health")
     assert node.log_path.read_text().count("the quota is full") == 1
 

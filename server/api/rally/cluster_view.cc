@@ -36,9 +36,12 @@ ShownMember shown_member(const v1::ExaminedMember& member, const v1::MemberRepor
   shown.set_name(member.name());
   if (const Member* known = view.find(member.id()))
     for (const std::string& url : known->client_urls) shown.add_client_urls(rendezvous::valid_utf8(url));
-  shown.set_role(member.id() == own.leader_id() ? ShownMember::LEADER
-                 : member.is_voter()            ? ShownMember::FOLLOWER
-                                                : ShownMember::LEARNER);
+  const bool leads = member.id() == own.leader_id() && member.is_connected();
+  shown.set_role(leads               ? ShownMember::LEADER
+                 : member.is_voter() ? ShownMember::FOLLOWER
+                                     : ShownMember::LEARNER);
+  shown.set_down_us(member.down_us());
+  shown.set_was_never_up(member.was_never_up());
   shown.set_state(member.has_report()     ? ShownMember::UP
                   : member.is_connected() ? ShownMember::SILENT
                                           : ShownMember::DOWN);
@@ -85,13 +88,47 @@ std::string spare_members_text(const v1::InspectClusterResponse& response) {
   return std::to_string(response.may_fail()) + " more members may fail.";
 }
 
+const v1::Finding* find_error(const v1::InspectClusterResponse& response, std::string_view check) {
+  for (const v1::Finding& finding : response.findings())
+    if (finding.check() == check && finding.severity() == v1::Finding::ERROR) return &finding;
+  return nullptr;
+}
+
+/// A member that is slow to report may still vote, so a leader and its links prove a quorum.
+bool has_lost_quorum(const v1::InspectClusterResponse& response) {
+  const auto linked = std::ranges::count_if(response.members(), [](const ShownMember& member) {
+    return member.role() != ShownMember::LEARNER && member.state() != ShownMember::DOWN;
+  });
+  return response.may_fail() < 0 && (response.leader_id() == 0 || 2 * linked <= response.voters());
+}
+
+/// Returns false if writes work. Otherwise the outage begins with the verdict, and goes on with the remedy.
+bool add_outage(v1::InspectClusterResponse& response) {
+  const auto set = [&](const std::string& verdict, const std::string& remedy) {
+    response.set_severity(v1::Finding::ERROR);
+    response.set_verdict(verdict);
+    response.set_outage(verdict + " " + remedy);
+    return true;
+  };
+  const std::string effect = "No key can be changed, and no job can start or restart. ";
+  if (const v1::Finding* quorum = find_error(response, "quorum");
+      quorum != nullptr && has_lost_quorum(response))
+    return set("No quorum: " + std::to_string(response.voters_up()) + " of " +
+                   std::to_string(response.voters()) + " voters answer, so writes fail.",
+               effect + quorum->remedy());
+  if (response.leader_id() == 0)
+    return set("This member has no leader, so writes fail.",
+               effect + "An election takes a few seconds. If this lasts, run `rallypoint doctor`.");
+  for (const std::string_view check : {"alarms", "quota"})
+    if (const v1::Finding* error = find_error(response, check)) return set(error->text(), error->remedy());
+  return false;
+}
+
 void add_verdict(v1::InspectClusterResponse& response) {
+  if (add_outage(response)) return;
   const v1::Finding& worst = response.findings(0);
   response.set_severity(worst.severity() >= v1::Finding::WARNING ? worst.severity() : v1::Finding::OK);
-  if (response.may_fail() < 0)
-    response.set_verdict("No quorum: " + std::to_string(response.voters_up()) + " of " +
-                         std::to_string(response.voters()) + " voters answer, so writes fail.");
-  else if (response.severity() == v1::Finding::OK)
+  if (response.severity() == v1::Finding::OK)
     response.set_verdict("Healthy. " + spare_members_text(response));
   else if (worst.check() == "members")
     response.set_verdict(worst.text() + " " + spare_members_text(response));

@@ -6,8 +6,8 @@
 
 namespace rallypoint::server {
 
-/// Adds the members, the findings that the caller may see, and the verdict. `response` has the part that the
-/// node loop knows, which says who the caller is.
+/// Adds the members, the findings that the caller may see, the verdict and the outage. `response` has the
+/// part that the node loop knows, which says who the caller is.
 void complete_cluster_view(const v1::ExamineResponse& examination, const ClusterView& view,
                            v1::InspectClusterResponse& response);
 

@@ -100,6 +100,36 @@ TEST_F(Examination, AMemberLagsOnlyIfItStaysBehindForASecond) {
   EXPECT_EQ(response.members(2).report().entries_behind(), 0U);
 }
 
+TEST_F(Examination, SaysForHowLongAMemberIsDown) {
+  peers[2].ignores_messages = peers[3].ignores_messages = true;
+  peers[1].view.peers[1].is_connected = false;
+  step();
+  now = now + Duration::seconds(20);
+  peers[1].view.peers[0].is_connected = false;
+  step();
+  now = now + Duration::seconds(30);
+  const v1::ExamineResponse response = examine();
+  EXPECT_EQ(response.members(0).down_us(), 0);
+  std::vector<std::string> texts;
+  for (const v1::Finding& finding : response.findings())
+    if (finding.check() == "members") texts.push_back(finding.text());
+  EXPECT_THAT(texts, testing::ElementsAre("m2: it can't be reached, and has been down for 30.0 s.",
+                                          "m3: it can't be reached, and has been down for at least 50.0 s."));
+}
+
+TEST_F(Examination, OnlyCompactionsThatGoOnAreRegular) {
+  const auto severity_after = [&](int64_t minutes, int64_t compacted) {
+    now = now + Duration::seconds(60 * minutes);
+    peers[1].view.store = {.revision = 100, .compacted = compacted};
+    const v1::ExamineResponse response = examine();
+    return std::ranges::find(response.findings(), "compaction", &v1::Finding::check)->severity();
+  };
+  for (const int64_t compacted : {10, 20, 30}) EXPECT_EQ(severity_after(5, compacted), v1::Finding::NOTE);
+  EXPECT_EQ(severity_after(5, 40), v1::Finding::OK);
+  EXPECT_EQ(severity_after(9, 40), v1::Finding::OK);
+  EXPECT_EQ(severity_after(2, 40), v1::Finding::NOTE);
+}
+
 TEST_F(Examination, WaitsForASilentMemberOnlyWhileItsLinkWorks) {
   peers[3].ignores_messages = true;
   v1::ExamineResponse response = examine();

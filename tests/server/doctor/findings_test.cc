@@ -90,7 +90,7 @@ struct Patient {
   /// Returns the findings that are not OK, as "WARNING check: text".
   [[nodiscard]] std::vector<std::string> faults() const {
     v1::ExamineResponse response = reports;
-    add_findings(request, response);
+    add_findings(request, response, is_compacted_regularly);
     std::vector<std::string> lines;
     std::set<std::string> checks;
     for (const v1::Finding& finding : response.findings()) {
@@ -107,6 +107,7 @@ struct Patient {
 
   v1::ExamineRequest request;
   v1::ExamineResponse reports;
+  bool is_compacted_regularly = false;
 };
 
 struct Cause {
@@ -133,7 +134,8 @@ TEST(Findings, OneMemberCausesEach) {
       {"ERROR leader: The members disagree: a leads (a, c); b leads (b)",
        [](Report& r) { r.set_leader_id(2); }},
       {"ERROR members: b: blocked", [](Report& r) { r.set_problem("blocked"); }},
-      {"WARNING lag: b: it is more than 1 s behind, by 7", [](Report& r) { r.set_entries_behind(7); }},
+      {"WARNING lag: b: it is more than 1 s behind, and has yet to apply 7",
+       [](Report& r) { r.set_entries_behind(7); }},
       {"WARNING versions: The releases differ", [](Report& r) { r.set_release("0.2.0"); }},
       {"WARNING versions: The releases differ", [](Report& r) { r.set_newest_cluster_version(6); }},
       {"WARNING syncs: b: recent syncs of its log took 30.0 ms",
@@ -169,10 +171,12 @@ TEST(Findings, OneMemberCausesEach) {
       {"WARNING filesystem: b: /d is on ext4 with nobarrier",
        [](Report& r) { r.set_sync_defeating_option("nobarrier"); }},
       {"NOTE filesystem: b: /d is on overlay", [](Report& r) { r.set_file_system("overlay"); }},
-      {"WARNING quota: The keys take 800.0 kB of 1.0 MB (80%)",
+      {"WARNING quota: The keys take 800.0 kB of the quota of 1.0 MB (80%)",
        [](Report& r) { r.set_quota_used_bytes(800'000); }},
+      {"Of that, 100.0 kB are live and 700.0 kB are old",
+       [](Report& r) { r.set_quota_used_bytes(800'000), r.set_old_bytes(700'000); }},
       {"ERROR quota", [](Report& r) { r.set_quota_used_bytes(1'000'001); }},
-      {"WARNING compaction: Nothing is compacted while one of these leads: b",
+      {"WARNING compaction: Automatic compaction is off on b",
        [](Report& r) { r.set_compacts_automatically(false); }},
       {"expires in 29 days",
        [](Report& r) { r.mutable_certificates(0)->set_expires_in_s(29 * kDaySeconds); }},
@@ -208,8 +212,9 @@ TEST(Findings, AllMembersCauseEach) {
        [](Report& r) { r.set_cluster_version(4), r.set_is_downgraded(true); }},
       {"ERROR alarms: The alarm NOSPACE", [](Report& r) { r.add_alarms()->set_type("NOSPACE"); }},
       {"NOTE compaction", [&](Report& r) { uncompacted(r, 0, 10); }},
-      {"", [&](Report& r) { uncompacted(r, 5'000'000, 5'001'000); }},
-      {"WARNING compaction: 1000001 revisions", [&](Report& r) { uncompacted(r, 1, 1'000'002); }},
+      {"NOTE compaction", [&](Report& r) { uncompacted(r, 5'000'000, 5'001'000); }},
+      {"WARNING compaction: Automatic compaction is off, and 1000001 revisions",
+       [&](Report& r) { uncompacted(r, 1, 1'000'002); }},
       {"WARNING compaction", [&](Report& r) { uncompacted(r, 0, 100), r.set_quota_used_bytes(600'000); }},
       {"NOTE users", [](Report& r) { r.set_has_authentication(false); }},
       {"WARNING users: Authentication is off, so anybody who reaches a or b or c",
@@ -225,6 +230,28 @@ TEST(Findings, AllMembersCauseEach) {
     SCOPED_TRACE(&cause - causes);
     expect_only(patient, cause.finding);
   }
+}
+
+TEST(Findings, AClientThatCompactsRegularlyNeedsNoAdvice) {
+  Patient patient;
+  patient.change_all([](Report& r) { r.set_compacts_automatically(false), r.set_revision(2'000'000); });
+  expect_only(patient, "WARNING compaction");
+  patient.is_compacted_regularly = true;
+  expect_only(patient, "");
+}
+
+TEST(Findings, AnAlarmSaysWhyWhichWritesFail) {
+  Patient patient;
+  patient.change_all(
+      [](Report& r) { r.add_alarms()->set_type("NOSPACE"), r.mutable_alarms(0)->set_member_id(2); });
+  patient.b().set_quota_used_bytes(960'000);
+  EXPECT_THAT(patient.faults().back(),
+              HasSubstr("The quota is full (alarm NOSPACE), so puts and lease grants fail."));
+  patient.b().set_disk_free_bytes(500'000'000);
+  EXPECT_THAT(patient.faults().back(),
+              HasSubstr("The disk of b is full (alarm NOSPACE), so writes that add data"));
+  patient.change_all([](Report& r) { r.mutable_alarms(0)->set_type("CORRUPT"); });
+  EXPECT_THAT(patient.faults().back(), HasSubstr("(alarm CORRUPT), so reads and writes of v3 keys fail"));
 }
 
 TEST(Findings, EndpointsOfAnotherClusterAreAnError) {
