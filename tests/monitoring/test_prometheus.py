@@ -68,6 +68,14 @@ CASES: dict[str, dict[str, tuple[str, str]]] = {
         "rallypoint_backup_age_seconds": ("3600+60x90", "0+60x90"),
         "rallypoint_backup_interval_seconds": ("3600x90", "3600x90"),
     },
+    "JobCrashLoop": {
+        'rallypoint_job_needs_attention{run="a",status="failing"}': ("_x80 1x9", "_x90"),
+        'rallypoint_job_needs_attention{run="a",status="restarting"}': ("_x90", "1x90"),
+    },
+    "JobFailed": {
+        'rallypoint_job_needs_attention{run="a",status="failed"}': ("_x89 1", "_x90"),
+        'rallypoint_job_needs_attention{run="a",status="slow"}': ("_x90", "1x90"),
+    },
     "JobWaits": {
         'rallypoint_job_state{run="a",state="forming"}': ("1x80 stale", "1x10 stale"),
         'rallypoint_job_state{run="a",state="restarting"}': ("_x80 1x10", "_x90"),
@@ -178,6 +186,11 @@ def test_every_query_returns_data(make_cluster: Callable[..., Cluster], tmp_path
     job = ReportingJob(root, HOSTILE_ID)
     job.report(1, 1, 1)
     job.restart()
+    looping = ReportingJob(root, "looping")
+    for _ in range(3):
+        looping.restart()
+    ReportingJob(root, "failed")
+    root.call("Jobs/Move", {"job": "failed", "to": "JOB_FAILED"})
     waiting = Http(cluster.nodes[1].client_port).connection
     body = json.dumps(join_request("waiting", nodes=2))
     waiting.request("POST", gateway_paths()["Rendezvous/Join"], body, {"Authorization": root.credentials})
@@ -205,12 +218,15 @@ def test_every_query_returns_data(make_cluster: Callable[..., Cluster], tmp_path
         for variable in DASHBOARD["templating"]["list"][1:]:
             selector, label = re.findall(r"label_values\((.*), (\w+)\)", variable["query"])[0]
             values[label] = {row["metric"][label] for row in prometheus.query(selector)}
-        assert values == {"cluster": {"training"}, "run": {HOSTILE_ID, "waiting"}}
+        assert values == {"cluster": {"training"}, "run": {HOSTILE_ID, "looping", "waiting"}}
 
         # Three members report each job, and it counts once.
         panels = {panel["title"]: panel.get("targets") for panel in DASHBOARD["panels"]}
-        for title in ("Jobs running", "Jobs waiting", "Nodes", "Restarts"):
-            assert max(float(row["value"][1]) for row in prometheus.query(panels[title][0]["expr"])) == 1, title
+        for title, most in {"Jobs running": 2, "Jobs waiting": 1, "Nodes": 1, "Restarts": 3}.items():
+            assert max(float(row["value"][1]) for row in prometheus.query(panels[title][0]["expr"])) == most, title
+        troubles = [row["metric"] for row in prometheus.query(panels["Jobs that need attention"][0]["expr"])]
+        assert sorted(row["status"] for row in troubles) == ["failed", "failing", "waiting"]
+        assert "paused" in {row["metric"]["part"] for row in prometheus.query(panels["Lost time"][0]["expr"])}
         for title in ("Members missing", "Alarms"):
             assert prometheus.query(panels[title][0]["expr"])[0]["value"][1] == "0", title
     waiting.close()

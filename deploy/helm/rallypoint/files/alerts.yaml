@@ -103,8 +103,8 @@ groups:
         expr: max by (cluster, namespace) (rallypoint_alarm{job="rallypoint", type="NOSPACE"}) == 1
         labels: {severity: critical}
         annotations:
-          summary: The quota is full, so the cluster refuses puts.
-          description: Compact, delete keys, or raise --quota-backend-bytes. See "The quota or the disks are full" in DISASTERS.md.
+          summary: The quota or a disk is full, so puts and lease grants fail.
+          description: Run `rallypoint doctor`, which says what is full. Compact, delete keys, or raise --quota-backend-bytes. See "The quota or the disks are full" in DISASTERS.md.
 
       - alert: RallypointPrefixQuotaAlmostFull
         expr: >-
@@ -189,6 +189,21 @@ groups:
 
   - name: rallypoint-jobs
     rules:
+      - alert: RallypointJobCrashLoop
+        expr: max by (cluster, namespace, run) (rallypoint_job_needs_attention{job="rallypoint", status="failing"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Job {{ $labels.run }} is in a crash loop."
+          description: The console and `rallypoint job show` have the exception. Fix its cause, or cancel the job.
+
+      - alert: RallypointJobFailed
+        expr: max by (cluster, namespace, run) (rallypoint_job_needs_attention{job="rallypoint", status="failed"}) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "Job {{ $labels.run }} has failed."
+          description: The console and `rallypoint job show` have the cause. The alert ends after an hour, or when the job is launched again.
+
       - alert: RallypointJobWaits
         expr: max by (cluster, namespace, run) (rallypoint_job_state{job="rallypoint", state=~"forming|restarting"}) == 1
         for: 15m
@@ -217,13 +232,13 @@ groups:
         for: 15m
         labels: {severity: info}
         annotations:
-          summary: "Job {{ $labels.run }} has a straggler, or runs at less than half of its mean rate."
-          description: The console and `rallypoint job show` name the slowest node.
+          summary: "Job {{ $labels.run }} has a straggler, or runs at less than half of its usual rate."
+          description: The console and `rallypoint job show` compare the rates, or name the straggler.
 
       - alert: RallypointJobLowGoodput
         expr: max by (cluster, namespace, run) (rallypoint_job_goodput_ratio{job="rallypoint"}) < 0.8
         for: 1h
         labels: {severity: info}
         annotations:
-          summary: "Only {{ $value | humanizePercentage }} of the time of job {{ $labels.run }} was useful."
-          description: The console splits the lost time. If most of it is repeated steps, save checkpoints more often.
+          summary: "At most {{ $value | humanizePercentage }} of the time of job {{ $labels.run }} was useful."
+          description: The console splits the lost time. If most of it is repeated steps, save checkpoints more often. If it is pauses, check the data loader, checkpoints and evaluations.
