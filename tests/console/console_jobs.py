@@ -120,6 +120,12 @@ class Job:
             connection.close()
         self.step = step
 
+    def count_steps(self, *marks: tuple[int, float]) -> None:
+        """The first agent has counted so many optimizer steps, so many seconds ago."""
+        request = {"job": self.name, "attempt": self.attempt, "node": next(iter(self.ranks)), "counts": [marks[-1][0]]}
+        timed = [{"count": count, "age_us": int(age * 1e6)} for count, age in marks]
+        call(self.member, "/jobs/steps", {**request, "marks": timed})
+
     def run_steps(self, steps: int) -> None:
         wanted = self.step + steps
         wait_for(

@@ -2,13 +2,11 @@
 """Fills a cluster with jobs that wait, restart, straggle, hang and finish, and with keys and a lock.
 
 tests/console/scene.py                   starts three members with this scene, and prints the console's address
-tests/console/scene.py --screenshots     also writes the README's pictures into server/console/, and ends
 tests/console/scene.py --files FOLDER    serves the files of the console from FOLDER, through a proxy
 """
 
 import argparse
 import concurrent.futures
-import io
 import json
 import pathlib
 import signal
@@ -17,8 +15,7 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
 
-from cluster import REPOSITORY, Cluster, Node
-from console_browser import Browser
+from cluster import Cluster, Node
 from console_jobs import Job, gpus, start_call
 from console_proxy import Proxy
 from rally import call, encode
@@ -143,27 +140,8 @@ class Scene:
         self.member.put("/torch/elastic/rendezvous/stock-run", "a pickle", ttl=7200)
 
 
-def write_screenshots(address: str) -> None:
-    from PIL import Image
-
-    browser = Browser()
-    try:
-        browser.resize(1200, 841, scale=1.5)
-        browser.open(address, "job", id="resnet")
-        browser.wait_refreshes()
-        for scheme in ("light", "dark"):
-            browser.set_scheme(scheme)
-            browser.wait_refreshes(0)
-            picture = Image.open(io.BytesIO(browser.driver.get_screenshot_as_png())).convert("RGB")
-            small = picture.quantize(256, Image.Quantize.MAXCOVERAGE, kmeans=1, dither=Image.Dither.NONE)
-            small.save(REPOSITORY / "server/console" / f"job-{scheme}.png", optimize=True)
-    finally:
-        browser.driver.quit()
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--screenshots", action="store_true")
     parser.add_argument("--files", type=pathlib.Path)
     options = parser.parse_args()
     with Cluster(3) as cluster:
@@ -171,10 +149,7 @@ def main() -> None:
         address = Proxy(member.client_port, files=options.files).url if options.files else member.client_url
         print(f"The console is at {address}/console/. Ctrl-C ends it.", flush=True)
         Scene(member, is_for_people=True).play()
-        if options.screenshots:
-            write_screenshots(address)
-        else:
-            signal.pause()
+        signal.pause()
 
 
 if __name__ == "__main__":

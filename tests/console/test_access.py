@@ -45,7 +45,7 @@ def test_the_console_outlives_the_leader_and_points_to_other_members(
     browser.click("link", "Cluster")
     browser.wait_text("no quorum")
     browser.click("link", "Keys")
-    browser.wait_text("No quorum: 1 of 3 members answer.")
+    browser.wait_text("No quorum: 1 of 3 voters answer, so writes fail.")
 
 
 def test_an_expired_token_asks_again_and_keeps_the_route(

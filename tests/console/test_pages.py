@@ -28,7 +28,8 @@ def test_the_overview_puts_trouble_first_and_says_why(overview: Browser) -> None
     overview.wait_row("Jobs", Job="vit", State="succeeded")
     overview.wait_row("Jobs", Job="diffusion", State="failed", Why="gpu-89")
     names = [row["Job"] for row in overview.rows("Jobs")]
-    assert max(map(names.index, ["whisper", "llama", "resnet"])) < names.index("tokenizer") < names.index("vit")
+    assert max(map(names.index, ["whisper", "llama", "resnet", "diffusion"])) < names.index("tokenizer") < names.index("vit")
+    overview.find("link", "All 8")  # The job that has just failed is in two groups.
     overview.wait_row("Runs of unmodified torchrun", Run="stock-run", Backend="etcd-v2")
 
 
@@ -140,8 +141,11 @@ def test_a_report_can_be_copied(overview: Browser) -> None:
 
 
 def test_a_job_without_reports_says_how_to_report(overview: Browser) -> None:
+    assert overview.wait_row("Jobs", Job="tokenizer")["Goodput"] == "unknown"
     overview.click("link", "tokenizer")
     overview.wait_text("job.report(step=step)")
+    overview.wait_text("No steps known")
+    assert "100 %" not in overview.text()
 
 
 def test_which_node_is_bad_in_several_jobs(overview: Browser) -> None:

@@ -120,7 +120,7 @@ def test_binary_keys_and_large_values_are_text(
 
     v3.put(b"\0large", "<script>alert(1)</script>\n".ljust(64, ".") * 16_383 + "the end".rjust(64))
     browser.open(address, "keys", key="\\x00large")
-    browser.wait_text("These are the first 16 KiB.")
+    browser.wait_text("These are the first 16.4 kB.")
     browser.wait_refreshes()
     assert (
         sum(
@@ -129,7 +129,7 @@ def test_binary_keys_and_large_values_are_text(
         )
         == 1
     )
-    browser.click("button", "Show all 1\u00a0MiB")
+    browser.click("button", "Show all 1.05\u00a0MB")
     browser.wait(
         "the end", lambda: browser.script("return document.querySelector('pre').textContent.endsWith('the end')")
     )

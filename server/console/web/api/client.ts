@@ -19,6 +19,10 @@ export const kCode = {
 const kServerTimeout = "4S";
 const kTimeoutMs = 10_000;
 
+/** The calls of the service JobStatus. Without a leader, the member answers them from the state that it has. */
+const kJobStatusPath =
+  /^\/rallypoint\/v1\/(jobs\/(summaries|detail|rounds|nodes|map|ranks|barriers|param\/page)|nodes\/(blamed|incidents))$/;
+
 export class ApiError extends Error {
   constructor(
     readonly code: number,
@@ -32,6 +36,13 @@ export class ApiError extends Error {
   /** The member or the cluster is away. The same request may succeed later. */
   get isOutage(): boolean {
     return this.code === kCode.unavailable || this.code === kCode.deadlineExceeded;
+  }
+}
+
+/** The call was not sent, because it needs a leader and there is none. Other calls still work. */
+export class NoLeaderError extends ApiError {
+  constructor() {
+    super(kCode.unavailable, "it needs a leader, and the cluster has none");
   }
 }
 
@@ -89,7 +100,8 @@ export function askForLogin(): void {
 /** Calls a method of the JSON gateway. Rejects with an ApiError. */
 export async function call<Value>(path: string, request: object, decode: Decoder<Value>): Promise<Value> {
   const headers = { "Content-Type": "application/json", "Grpc-Timeout": kServerTimeout };
-  const { status, json } = await send(path, { method: "POST", headers, body: JSON.stringify(request) });
+  const body = JSON.stringify(kJobStatusPath.test(path) ? { ...request, allow_stale: true } : request);
+  const { status, json } = await send(path, { method: "POST", headers, body });
   if (status === 200) return decode(json);
   const { code = kCode.unknown, message: text = `status ${status}` } = json as { code?: number; message?: string };
   // etcd's API reports missing credentials as an invalid argument.

@@ -1,9 +1,9 @@
 // The cluster as the answering member sees it, and who the user is (rendezvous/inspect.proto).
 import { createContext, useContext } from "react";
 import { hexId } from "../text/format";
-import { call } from "./client";
+import { call, NoLeaderError } from "./client";
 import type { Polled } from "./poll";
-import { type Decoded, flag, type Id, id, list, message, name, number, oneOf, text } from "./wire";
+import { type Decoded, type Decoder, flag, type Id, id, list, message, name, number, oneOf, text } from "./wire";
 
 export const inspectTime = message({ unix_us: number });
 
@@ -16,6 +16,8 @@ const member = message({
   client_urls: list(name),
   role: oneOf("ROLE_UNSPECIFIED", "LEADER", "FOLLOWER", "LEARNER"),
   state: oneOf("DOWN", "UP", "SILENT"),
+  down_us: number,
+  was_never_up: flag,
   problem: text,
   entries_behind: number,
   sync_p99_us: number,
@@ -37,6 +39,7 @@ const cluster = message({
   cluster_version: number,
   severity,
   verdict: text,
+  outage: text,
   may_fail: number,
   members: list(member),
   alarms: list(message({ member_id: id, type: text, remedy: text })),
@@ -59,8 +62,23 @@ const cluster = message({
 });
 export type Cluster = Decoded<typeof cluster>;
 
-export function readCluster(request: object) {
-  return call("/rallypoint/v1/inspect/cluster", request, cluster);
+let newestView: Promise<Cluster> | undefined;
+
+export function readCluster(request: object): Promise<Cluster> {
+  newestView = call("/rallypoint/v1/inspect/cluster", request, cluster);
+  return newestView;
+}
+
+/** For a read that needs a leader. Without one it fails at once, because all other requests of the tab would wait for it. */
+export async function callWithLeader<Value>(path: string, request: object, decode: Decoder<Value>): Promise<Value> {
+  const view = await (newestView ?? readCluster({})).catch(() => undefined);
+  if (view?.leader_id === "0") throw new NoLeaderError();
+  return call(path, request, decode);
+}
+
+/** The server's text of an outage begins with its verdict. This is the rest. */
+export function outageRemedy({ outage, verdict }: Cluster): string {
+  return outage.replace(verdict, "").trim();
 }
 
 /** The shell polls the cluster once for all components. */

@@ -1,5 +1,5 @@
 // The nodes that get no seat in any job (rendezvous/drain.proto).
-import { call } from "./client";
+import { callWithLeader } from "./cluster";
 import { type Decoded, flag, list, message, name, number, text } from "./wire";
 
 const drain = message({ node: name, reason: text, wall_us: number });
@@ -10,7 +10,7 @@ export type Drains = Decoded<typeof drains>;
 
 /** At most 1,000, by name. */
 export function readDrains(request: { after?: string }) {
-  return call("/rallypoint/v1/drains/list", request, drains);
+  return callWithLeader("/rallypoint/v1/drains/list", request, drains);
 }
 
 /** A list begins after a name, so this one begins after the node's name without its last character. */

@@ -1,23 +1,36 @@
 // Jobs, their rounds and their events (rendezvous/job_status.proto and job.proto).
 import { call } from "./client";
+import { callWithLeader } from "./cluster";
 import { bytes, type Decoded, flag, id, lines, list, message, name, number, oneOf, optional, text } from "./wire";
 
-export const answerTime = message({ cluster_us: number, wall_us: number });
+export const answerTime = message({ cluster_us: number, wall_us: number, is_stale: flag });
 
 export const lostTime = message({
   detection_us: number,
   rendezvous_us: number,
   startup_us: number,
   repeated_us: number,
+  paused_us: number,
   total_us: number,
   gaps_only: flag,
+  repeated_unknown: flag,
 });
 export type LostTime = Decoded<typeof lostTime>;
 
 const jobSummary = message({
   id: name,
   state: text,
-  trouble: oneOf("NONE", "SLOWING", "STRAGGLER", "WAITING", "RESTARTING", "NO_AGENTS", "STALLED"),
+  trouble: oneOf(
+    "NONE",
+    "SLOWING",
+    "STRAGGLER",
+    "WAITING",
+    "RESTARTING",
+    "NO_AGENTS",
+    "STALLED",
+    "CRASH_LOOP",
+    "JUST_FAILED",
+  ),
   status: text,
   why: text,
   culprit: name,
@@ -37,12 +50,15 @@ const jobSummary = message({
       age_us: number,
       per_second: number,
       mean_per_second: number,
+      usual_per_second: number,
+      is_counted: flag,
     }),
   ),
   restarts: number,
   lost: optional(lostTime),
   elapsed_us: number,
   goodput: optional(number),
+  goodput_certainty: oneOf("CERTAINTY_UNSPECIFIED", "MEASURED", "AT_MOST", "UNKNOWN"),
 });
 export type JobSummary = Decoded<typeof jobSummary>;
 
@@ -59,6 +75,7 @@ const summaries = message({
   attention: number,
   healthy: number,
   ended: number,
+  just_failed: number,
   states: list(message({ state: text, jobs: number })),
 });
 export type Summaries = Decoded<typeof summaries>;
@@ -121,6 +138,8 @@ const roundRecord = message({
   error: lines,
   verdict: optional(rankVerdict),
   changes: message({ nodes_in: list(name), nodes_out: list(name), in_count: number, out_count: number }),
+  paused_us: number,
+  pauses: number,
   cost: lostTime,
 });
 export type Round = Decoded<typeof roundRecord>;
@@ -159,6 +178,7 @@ const jobDetail = message({
   last_restart: optional(roundRecord),
   diagnosis: optional(diagnosis),
   differences: text,
+  max_rounds_without_step: number,
 });
 export type JobDetail = Decoded<typeof jobDetail>;
 
@@ -189,7 +209,7 @@ const jobEvent = message({
 
 export function readEvents(request: { job: string; before?: string; round?: string }) {
   const answer = message({ events: list(jobEvent), more: flag });
-  return call("/rallypoint/v1/jobs/history", { ...request, newest_first: true }, answer);
+  return callWithLeader("/rallypoint/v1/jobs/history", { ...request, newest_first: true }, answer);
 }
 
 export function readBarriers(request: { job: string; page?: string }) {

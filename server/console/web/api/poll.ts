@@ -2,7 +2,7 @@
 // again. It rests while the tab is hidden, the user has paused it, or the login form is shown.
 import { useEffect, useRef, useState } from "react";
 import { Store } from "../state/store";
-import { type ApiError, asApiError, kCode, loginReason } from "./client";
+import { type ApiError, asApiError, kCode, loginReason, NoLeaderError } from "./client";
 
 const kIntervalMs = 2000;
 
@@ -33,7 +33,7 @@ async function refreshDue(): Promise<void> {
     if (isResting() || outage?.isFromMember === false) break;
     if (!subscriptions.has(subscription) || !subscription.isDue()) continue;
     const error = await subscription.refresh();
-    if (error?.isOutage) outage = error;
+    if (error?.isOutage && !(error instanceof NoLeaderError)) outage = error;
     if (outage) freshness.set({ atMs: freshness.get().atMs, outage });
   }
   if (!outage && !isResting()) freshness.set({ atMs: Date.now() });

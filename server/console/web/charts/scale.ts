@@ -17,11 +17,10 @@ export function timeScale({ fromUs, toUs }: Span, widthPx: number): (us: number)
   return (us) => kLeftPx + plotPx * Math.min(1, Math.max(0, (us - fromUs) / Math.max(1, toUs - fromUs)));
 }
 
-/** Round values that enclose the range in two or three steps. Sizes are round in units of 1024. */
+/** Round values that enclose the range in two or three steps. */
 export function valueTicks(low: number, high: number, kind: "decimal" | "whole" | "bytes"): number[] {
   const range = high > low ? high - low : 1;
-  const unit = kind === "bytes" && range >= 1024 ? 1024 ** Math.floor(Math.log2(range) / 10) : 1;
-  const power = 10 ** Math.floor(Math.log10(range / unit / 3)) * unit;
+  const power = 10 ** Math.floor(Math.log10(range / 3));
   const round = power * ([1, 2, 5].find((factor) => factor * power * 3 >= range) ?? 10);
   const step = kind === "decimal" ? round : Math.max(1, round);
   const first = Math.floor(low / step);

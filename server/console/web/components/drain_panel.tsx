@@ -27,7 +27,7 @@ export function DrainPanel({ drained, search = "", nowUs }: { drained?: Drains; 
       title="Drained nodes"
       note={
         <>
-          No job gets a seat there until <code>rallypoint node undrain</code>.
+          No job runs on them until you run <code>rallypoint node undrain</code>.
         </>
       }
     >

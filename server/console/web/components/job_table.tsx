@@ -4,8 +4,8 @@ import { hasEnded, type JobSummary, type Summaries } from "../api/jobs";
 import { usePoll } from "../api/poll";
 import { readSeries } from "../api/series";
 import { Meter, Sparkline } from "../charts/small";
-import { count, decimal, kNone, percent } from "../text/format";
-import { jobTone, lostText } from "./job_words";
+import { count, decimal, kNone } from "../text/format";
+import { certaintyOf, goodputText, jobTone, lostText } from "./job_words";
 import { JobLink } from "./links";
 import { Status } from "./status";
 import { type Column, Table } from "./table";
@@ -22,12 +22,12 @@ export function nodesText({ nodes, max_nodes }: JobSummary): string {
   return max_nodes === 0 ? kNone : `${count(nodes)}\u00a0/\u00a0${count(max_nodes)}`;
 }
 
-function goodput({ goodput: share, lost }: JobSummary): ReactNode {
-  if (share === undefined) return kNone;
+function goodput(job: JobSummary): ReactNode {
+  if (job.goodput === undefined || certaintyOf(job) === "UNKNOWN") return goodputText(job);
   return (
     <span className="with-chart">
-      <Meter parts={[["useful", share]]} />
-      <span>{(lost?.gaps_only ? "≤" : "") + percent(share)}</span>
+      <Meter parts={[["useful", job.goodput]]} />
+      <span>{goodputText(job)}</span>
     </span>
   );
 }
@@ -44,7 +44,7 @@ export function JobTable({ summaries, view, sortedBy, empty }: Props) {
   const reporting = summaries.jobs.filter((job) => job.steps && !hasEnded(job)).map((job) => job.id);
   const rates = usePoll(readRates, reporting.length > 0 ? reporting.sort() : undefined, kSparklinesEveryMs).data;
   const rate = (job: JobSummary) =>
-    !job.steps || hasEnded(job) ? (
+    !job.steps || hasEnded(job) || summaries.time.is_stale ? (
       kNone
     ) : (
       <span className="with-chart">

@@ -1,7 +1,7 @@
 // How the states of jobs, rounds and nodes are called and drawn on all pages.
 import type { JobSummary, LostTime, RoundEnd } from "../api/jobs";
 import type { Condition } from "../api/nodes";
-import { duration, kNone } from "../text/format";
+import { duration, kNone, percent } from "../text/format";
 import { Status, type Tone } from "./status";
 
 const kStateTones: Record<string, Tone> = {
@@ -18,8 +18,19 @@ export function stateTone(state: string): Tone {
   return kStateTones[state] ?? "neutral";
 }
 
-export function jobTone({ trouble, state }: JobSummary): Tone {
-  if (trouble === "STALLED" || trouble === "NO_AGENTS") return "bad";
+const kStatusTones: Record<string, Tone> = {
+  failing: "bad",
+  stalled: "bad",
+  stopped: "bad",
+  failed: "bad",
+  paused: "busy",
+  unknown: "neutral",
+};
+
+/** The colour of the server's status. */
+export function jobTone({ status, trouble, state }: JobSummary): Tone {
+  const tone = kStatusTones[status];
+  if (tone) return tone;
   return trouble === "NONE" ? stateTone(state) : "warning";
 }
 
@@ -28,7 +39,7 @@ const kEnds: Record<RoundEnd, [Tone, string]> = {
   NODE_LOST: ["bad", "node lost"],
   NODE_LEFT: ["warning", "node left"],
   WORKER_FAILED: ["bad", "worker failed"],
-  ASKED: ["neutral", "restart asked"],
+  ASKED: ["neutral", "restart requested"],
   RESIZED: ["note", "resized"],
   FINISHED: ["done", "finished"],
   CLOSED: ["neutral", "closed"],
@@ -38,7 +49,8 @@ export function endWord(end: RoundEnd): string {
   return kEnds[end][1];
 }
 
-export function EndStatus({ end }: { end: RoundEnd }) {
+export function EndStatus({ end, isStale }: { end: RoundEnd; isStale?: boolean }) {
+  if (isStale && end === "NOT_ENDED") return <Status tone="neutral">unknown</Status>;
   return <Status tone={kEnds[end][0]}>{endWord(end)}</Status>;
 }
 
@@ -59,8 +71,8 @@ export const kConditions: Record<Condition, { letter: string; tone: Tone; word: 
   CONDITION_UNSPECIFIED: { letter: "?", tone: "neutral", word: "unknown" },
 };
 
-/** The four parts of lost time, in the order in which they pass. `phase` is also their class of colours. */
-export const kLostParts = [
+/** The four parts of a restart, in the order in which they pass. `phase` is also their class of colours. */
+export const kRestartParts = [
   {
     phase: "detection",
     field: "detection_us",
@@ -68,14 +80,46 @@ export const kLostParts = [
     meaning: "from the last progress to the end of the round",
   },
   { phase: "rendezvous", field: "rendezvous_us", title: "Rendezvous", meaning: "until the next round begins" },
-  { phase: "startup", field: "startup_us", title: "Start-up", meaning: "until its first report" },
+  { phase: "startup", field: "startup_us", title: "Start-up", meaning: "until its first step" },
   { phase: "repeated", field: "repeated_us", title: "Repeated steps", meaning: "until the old step is reached again" },
 ] as const;
 
-/** Without reports only stalls and gaps are known, so the true cost is at least that. */
+export const kLostParts = [
+  ...kRestartParts,
+  { phase: "paused", field: "paused_us", title: "Pauses", meaning: "without a step, after which the workers went on" },
+] as const;
+
+/** Why the true loss is higher. It is empty if all parts are measured. */
+export function lowerBoundReason(lost: LostTime): string {
+  if (lost.gaps_only) return "No step was seen, so start-up, repeated steps and pauses are not counted.";
+  return lost.repeated_unknown
+    ? "The step at which the workers resumed is unknown, so repeated steps are not counted."
+    : "";
+}
+
 export function lostText(lost: LostTime | undefined): string {
   if (!lost || lost.total_us === 0) return kNone;
-  return `${lost.gaps_only ? "≥\u00a0" : ""}${duration(lost.total_us / 1000)}`;
+  return `${lowerBoundReason(lost) && "≥\u00a0"}${duration(lost.total_us / 1000)}`;
+}
+
+/** The parts that are known: "detection 2 s, rendezvous 1 s". */
+export function lostPartsText(lost: LostTime): string {
+  return kLostParts
+    .filter((part) => lost[part.field] > 0)
+    .map((part) => `${part.title.toLowerCase()} ${duration(lost[part.field] / 1000)}`)
+    .join(", ");
+}
+
+/** Older members send no certainty. Without steps, their goodput is only an upper bound. */
+export function certaintyOf({ goodput_certainty, lost }: JobSummary) {
+  if (goodput_certainty !== "CERTAINTY_UNSPECIFIED") return goodput_certainty;
+  return lost?.gaps_only ? "UNKNOWN" : "MEASURED";
+}
+
+export function goodputText(job: JobSummary): string {
+  if (job.goodput === undefined) return kNone;
+  const certainty = certaintyOf(job);
+  return certainty === "UNKNOWN" ? "unknown" : `${certainty === "AT_MOST" ? "≤\u00a0" : ""}${percent(job.goodput)}`;
 }
 
 /** The cause, with the verdict's line of code if the cause does not have it. */

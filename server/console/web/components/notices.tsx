@@ -1,10 +1,11 @@
-// Lines below the bar that hold for all pages: an outage, a lost quorum, what the user cannot see, and what is not secured.
-import { memberName, otherConsoles, useCluster } from "../api/cluster";
+// Lines below the bar that hold for all pages: writes that fail, old data, what the user cannot see, and what is not secured.
+import { memberName, otherConsoles, outageRemedy, useCluster } from "../api/cluster";
 import { freshness } from "../api/poll";
 import { link, linkHere, useRoute } from "../state/route";
 import { useStore } from "../state/store";
 import { visible } from "../text/escape";
 import { sentence } from "../text/format";
+import { withCode } from "./code_text";
 import { Status } from "./status";
 
 /** Browsers count loopback as secure, because its traffic never leaves the machine. */
@@ -25,19 +26,32 @@ export function OtherMembers() {
   );
 }
 
-/** Keys can be read without a quorum, so their page alone would look well. */
+/** Keys and jobs can be read without a leader, so their pages alone would look current. */
 export function QuorumNotice() {
   const cluster = useCluster().data;
+  if (cluster?.leader_id !== "0") return null;
+  return (
+    <div className="notice">
+      <Status tone="warning">
+        {memberName(cluster, cluster.answered_by)} has no leader, so it shows jobs and keys as they were when it last
+        had one.
+      </Status>
+      <OtherMembers />
+    </div>
+  );
+}
+
+function WritesFail() {
+  const cluster = useCluster().data;
   const { page } = useRoute();
-  const voters = cluster?.members.filter((member) => member.role !== "LEARNER") ?? [];
-  const up = voters.filter((member) => member.state === "UP");
-  if (page === "cluster" || voters.length === 0 || 2 * up.length > voters.length) return null;
+  // On these pages it is the verdict.
+  if (!cluster?.outage || page === "" || page === "cluster") return null;
   return (
     <div className="notice bad" role="alert">
-      <Status tone="bad">
-        No quorum: {up.length} of {voters.length} members answer. Nothing can be changed, and the data may be old.
-      </Status>
-      <a href={link("cluster")}>See what to do</a>
+      <Status tone="bad">{cluster.verdict}</Status>
+      <span>
+        {withCode(outageRemedy(cluster))} <a href={link("cluster")}>See the cluster</a>
+      </span>
     </div>
   );
 }
@@ -48,14 +62,12 @@ export function RightsNotice() {
   if (!cluster?.has_authentication || cluster.is_root) return null;
   return (
     <div className="notice">
-      <Status tone="neutral">
-        The lists and their verdicts cover only the jobs and keys that {visible(cluster.user)} may read.
-      </Status>
+      <Status tone="neutral">These pages cover only the jobs and keys that {visible(cluster.user)} may read.</Status>
     </div>
   );
 }
 
-export function OutageNotice() {
+function NoAnswer() {
   const { outage } = useStore(freshness);
   const cluster = useCluster().data;
   if (!outage) return null;
@@ -68,6 +80,15 @@ export function OutageNotice() {
       </Status>
       <OtherMembers />
     </div>
+  );
+}
+
+export function OutageNotice() {
+  return (
+    <>
+      <WritesFail />
+      <NoAnswer />
+    </>
   );
 }
 

@@ -1,13 +1,14 @@
 // The first page: which jobs need attention, and whether the cluster is well.
-import { type Cluster, endpoint, quotaShare, useCluster } from "../api/cluster";
+import { type Cluster, endpoint, outageRemedy, quotaShare, useCluster } from "../api/cluster";
 import { readSummaries, type Summaries } from "../api/jobs";
 import { readTorchRuns } from "../api/listings";
 import { usePoll } from "../api/poll";
+import { withCode } from "../components/code_text";
 import { Choices, Filter, Pager } from "../components/controls";
 import { Command } from "../components/copy";
 import { JobTable } from "../components/job_table";
 import { jobTone } from "../components/job_words";
-import { MissingPage, Panel } from "../components/panel";
+import { Loaded, MissingPage, Panel } from "../components/panel";
 import { Shape, type Tone } from "../components/status";
 import { Table } from "../components/table";
 import { Verdict } from "../components/verdict";
@@ -49,8 +50,8 @@ function TorchRuns() {
       title="Runs of unmodified torchrun"
       note={
         <>
-          They are keys, not jobs. With <code>--rdzv_backend=rallypoint</code>, the console shows their nodes, restarts
-          and goodput.
+          They use torchrun's etcd backends, so only their names are known. With <code>--rdzv_backend=rallypoint</code>,
+          the console also shows their nodes, restarts and goodput.
         </>
       }
     >
@@ -86,7 +87,7 @@ function clusterSentences(cluster: Cluster): string {
   const up = cluster.members.filter((member) => member.state === "UP").length;
   const share = quotaShare(cluster);
   const members = `${count(up)} of ${plural(cluster.members.length, "member answers", "members answer")}.`;
-  return share === undefined ? members : `${members} Quota ${percent(share)}.`;
+  return share === undefined ? members : `${members} Quota ${percent(share)} used.`;
 }
 
 function JobCounts({ summaries }: { summaries: Summaries }) {
@@ -96,7 +97,8 @@ function JobCounts({ summaries }: { summaries: Summaries }) {
       0,
     );
   const counts: [string, number, Tone][] = [
-    ["Running", jobs("RUNNING", "DEGRADED", "CHECKPOINTING"), "good"],
+    // A job that runs may be one of those that need attention.
+    ["Running", jobs("RUNNING", "DEGRADED", "CHECKPOINTING"), summaries.attention > 0 ? "neutral" : "good"],
     ["Waiting", jobs("FORMING", "RESTARTING"), "busy"],
     ["Queued", jobs("QUEUED"), "neutral"],
     ["Succeeded", jobs("SUCCEEDED"), "done"],
@@ -119,8 +121,38 @@ function JobCounts({ summaries }: { summaries: Summaries }) {
 
 function overallTone(summaries: Summaries, cluster?: Cluster): Tone {
   const hasBadJob = summaries.jobs.some((job) => job.trouble !== "NONE" && jobTone(job) === "bad");
-  if (cluster?.severity === "ERROR" || hasBadJob) return "bad";
+  if (cluster?.severity === "ERROR" || summaries.time.is_stale || hasBadJob) return "bad";
   return summaries.attention > 0 || cluster?.severity === "WARNING" ? "warning" : "good";
+}
+
+function jobCount({ attention, healthy, ended, just_failed }: Summaries): number {
+  return attention + healthy + ended - just_failed;
+}
+
+/** Writes that fail matter more than any job, so they come first. */
+function OverallVerdict({ summaries, cluster }: { summaries?: Summaries; cluster?: Cluster }) {
+  const actions = summaries && jobCount(summaries) > 0 && !summaries.time.is_stale && (
+    <JobCounts summaries={summaries} />
+  );
+  if (cluster?.outage) {
+    const detail = (
+      <>
+        {withCode(outageRemedy(cluster))} <a href={link("cluster")}>See the cluster</a>
+        <b className="second-verdict">{summaries?.verdict}</b>
+      </>
+    );
+    return <Verdict title="Overview" tone="bad" state="outage" text={cluster.verdict} {...{ detail, actions }} />;
+  }
+  if (!summaries) return null;
+  const tone = overallTone(summaries, cluster);
+  const hasFindings = cluster?.severity === "WARNING" || cluster?.severity === "ERROR";
+  const detail = cluster && (
+    <>
+      {clusterSentences(cluster)} {hasFindings && <a href={link("cluster")}>{cluster.verdict}</a>}
+    </>
+  );
+  const state = `${tone} ${summaries.attention}`;
+  return <Verdict title="Overview" text={summaries.verdict} {...{ tone, state, detail, actions }} />;
 }
 
 export function OverviewPage() {
@@ -138,35 +170,30 @@ export function OverviewPage() {
   };
   const polled = usePoll(readSummaries, request);
   const summaries = polled.data;
-  if (!summaries) return <MissingPage title="Overview" from={polled} />;
+  if (!summaries && !cluster?.outage) return <MissingPage title="Overview" from={polled} />;
+  const verdict = <OverallVerdict summaries={summaries} cluster={cluster} />;
+  if (!summaries)
+    return (
+      <>
+        {verdict}
+        <Loaded from={polled}>{() => null}</Loaded>
+      </>
+    );
 
   const { attention, healthy, ended } = summaries;
-  const total = attention + healthy + ended;
-  const tone = overallTone(summaries, cluster);
-  const isClusterWell = !cluster || cluster.severity === "OK" || cluster.severity === "NOTE";
+  const total = jobCount(summaries);
+  // Which jobs are well is not known without a leader.
+  const ifKnown = (jobs: number) => (summaries.time.is_stale ? undefined : jobs);
   const noJobs = total === 0 ? <FirstJob cluster={cluster} /> : kNoJobs[group];
   const groups = [
     { value: "all", title: "All", count: total },
-    { value: "attention", title: "Attention", count: attention },
-    { value: "healthy", title: "Healthy", count: healthy },
+    { value: "attention", title: "Attention", count: ifKnown(attention) },
+    { value: "healthy", title: "Healthy", count: ifKnown(healthy) },
     { value: "ended", title: "Ended", count: ended },
   ];
   return (
     <>
-      <Verdict
-        title="Overview"
-        tone={tone}
-        state={`${tone} ${attention}`}
-        text={summaries.verdict}
-        actions={total > 0 && <JobCounts summaries={summaries} />}
-        detail={
-          cluster && (
-            <>
-              {clusterSentences(cluster)} {!isClusterWell && <a href={link("cluster")}>{cluster.verdict}</a>}
-            </>
-          )
-        }
-      />
+      {verdict}
       <Panel
         title="Jobs"
         tabs={<Choices label="Groups of jobs" look="tabs" parameter="group" chosen={group} choices={groups} />}
@@ -176,7 +203,13 @@ export function OverviewPage() {
           summaries={summaries}
           view={polled.view}
           sortedBy={sort}
-          empty={search ? `No job here has "${visible(search)}" in its name.` : noJobs}
+          empty={
+            summaries.time.is_stale
+              ? summaries.verdict
+              : search
+                ? `No job here has "${visible(search)}" in its name.`
+                : noJobs
+          }
         />
         <Pager next={summaries.next_page}>
           {summaries.matches > summaries.jobs.length &&

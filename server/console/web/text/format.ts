@@ -23,11 +23,12 @@ export function percent(share: number): string {
   return `${share < 1 ? Math.min(99, Math.round(share * 100)) : Math.round(share * 100)}\u00a0%`;
 }
 
+/** The units are decimal, as in the commands. */
 export function size(bytes: number): string {
-  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
+  const units = ["B", "kB", "MB", "GB", "TB"];
   let unit = 0;
-  while (bytes >= 1000 * 1024 ** unit && unit < units.length - 1) unit++;
-  return `${decimal(bytes / 1024 ** unit)}\u00a0${units[unit]}`;
+  while (bytes >= 999.5 * 1000 ** unit && unit < units.length - 1) unit++;
+  return `${decimal(bytes / 1000 ** unit)}\u00a0${units[unit]}`;
 }
 
 export function duration(ms: number): string {

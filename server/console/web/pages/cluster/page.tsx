@@ -3,6 +3,7 @@ import {
   type Cluster,
   type Member,
   memberName,
+  outageRemedy,
   quotaShare,
   readClients,
   type Severity,
@@ -10,6 +11,7 @@ import {
 } from "../../api/cluster";
 import { usePoll } from "../../api/poll";
 import { Meter } from "../../charts/small";
+import { withCode } from "../../components/code_text";
 import { Choices } from "../../components/controls";
 import { OtherMembers } from "../../components/notices";
 import { Figure, Figures, Loaded, MissingPage, Panel } from "../../components/panel";
@@ -47,6 +49,7 @@ function ClusterFigures({ cluster }: { cluster: Cluster }) {
         <a href={link("keys", { tab: "space" })}>
           {size(storage.live_bytes + storage.old_bytes)} {share !== undefined && `of ${size(storage.quota_bytes)}`}
         </a>
+        , {size(storage.live_bytes)} live
       </Figure>
       <Figure title="Keys" value={count(storage.keys)}>
         at revision {storage.revision}
@@ -59,9 +62,18 @@ function ClusterFigures({ cluster }: { cluster: Cluster }) {
 }
 
 function MemberState({ member }: { member: Member }) {
-  if (member.state === "DOWN") return <Status tone="bad">down</Status>;
-  if (member.state === "SILENT") return <Status tone="warning">silent</Status>;
+  if (member.state === "DOWN") {
+    const time = `${member.was_never_up ? "at least " : ""}${age(Math.max(1000, member.down_us / 1000))}`;
+    return <Status tone="bad">down for {time}</Status>;
+  }
+  if (member.state === "SILENT") return <Status tone="warning">sends no report</Status>;
   return member.problem ? <Status tone="warning">not ready</Status> : <Status tone="good">up</Status>;
+}
+
+function MemberRole({ member: { role, state } }: { member: Member }) {
+  if (role === "LEADER") return <span className="tag">leader</span>;
+  if (role === "ROLE_UNSPECIFIED") return <>{kNone}</>;
+  return <>{role === "FOLLOWER" && state === "DOWN" ? "voter" : role.toLowerCase()}</>;
 }
 
 function expiry({ certificates: [first] }: Member): string {
@@ -82,18 +94,7 @@ function Members({ cluster }: { cluster: Cluster }) {
       cell: (member) => <b title={`id ${hexId(member.id)}`}>{memberName(cluster, member.id)}</b>,
     },
     { title: "State", cell: (member) => <MemberState member={member} /> },
-    {
-      title: "Role",
-      cell: ({ role }) =>
-        role === "LEADER" ? (
-          <span className="tag">leader</span>
-        ) : role === "ROLE_UNSPECIFIED" ? (
-          kNone
-        ) : (
-          role.toLowerCase()
-        ),
-    },
-
+    { title: "Role", cell: (member) => <MemberRole member={member} /> },
     measured("Lag", (member) => count(member.entries_behind)),
     measured("Round trip", (member) => (member.round_trip_us > 0 ? duration(member.round_trip_us / 1000) : kNone)),
     measured("Fsync p99", (member) => (member.sync_p99_us > 0 ? duration(member.sync_p99_us / 1000) : "<1\u00a0ms")),
@@ -120,24 +121,12 @@ function Members({ cluster }: { cluster: Cluster }) {
   );
 }
 
-/** The doctor puts commands between backticks. */
-function withCode(text: string) {
-  return text.split("`").map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part));
-}
-
 function Findings({ cluster }: { cluster: Cluster }) {
   const showsAll = useRoute().parameters.findings === "all";
-  const alarms = cluster.alarms.map(({ member_id, type, remedy }) => ({
-    severity: "ERROR" as Severity,
-    check: "alarm",
-    member_id,
-    text: `The alarm ${type} is raised.`,
-    remedy,
-  }));
-  const open = [...alarms, ...cluster.findings.filter((finding) => finding.severity !== "OK")];
+  const open = cluster.findings.filter((finding) => finding.severity !== "OK");
   const choices = [
     { value: "open", title: "Open", count: open.length },
-    { value: "all", title: "All", count: alarms.length + cluster.findings.length },
+    { value: "all", title: "All", count: cluster.findings.length },
   ];
   return (
     <Panel
@@ -153,7 +142,7 @@ function Findings({ cluster }: { cluster: Cluster }) {
     >
       <Table
         label="Findings"
-        rows={(showsAll ? [...alarms, ...cluster.findings] : open).map((finding, place) => ({ ...finding, place }))}
+        rows={(showsAll ? cluster.findings : open).map((finding, place) => ({ ...finding, place }))}
         rowKey={(finding) => String(finding.place)}
         view={`${showsAll} ${open.length}`}
         empty="All checks pass."
@@ -183,7 +172,7 @@ function Clients({ member }: { member: string }) {
   const sortedBy = choose(useRoute().parameters.sort, ["calls", "bytes"]);
   const polled = usePoll(readClients, { limit: 15, by_bytes: sortedBy === "bytes" });
   return (
-    <Panel title="Busiest clients" note={`Only those of ${member}, in the last minute.`} tools={<OtherMembers />}>
+    <Panel title="Busiest clients" note={`Calls to ${member} in the last minute.`} tools={<OtherMembers />}>
       <Loaded from={polled} needs="the role root">
         {({ clients, total, window_us }) => {
           const perSecond = (amount: number) => amount / Math.max(1, window_us / 1e6);
@@ -241,7 +230,11 @@ export function ClusterPage() {
         title="Cluster"
         tone={hasTrouble ? kTones[cluster.severity] : "good"}
         text={cluster.verdict}
-        detail={`Cluster ${hexId(cluster.cluster_id)} has ${plural(cluster.members.length, "member")} and runs at cluster version ${cluster.cluster_version}.`}
+        detail={
+          cluster.outage
+            ? withCode(outageRemedy(cluster))
+            : `Cluster ${hexId(cluster.cluster_id)} has ${plural(cluster.members.length, "member")} and runs at cluster version ${cluster.cluster_version}.`
+        }
       />
       <ClusterFigures cluster={cluster} />
       <Members cluster={cluster} />

@@ -68,7 +68,7 @@ export function MemberPlots({ member }: { member: string }) {
   return (
     <Panel
       title="Load"
-      note={`Of ${member}. The time before its last start is a gap.`}
+      note={`Measured by ${member} since its last start.`}
       tools={<Choices label="Time" parameter="range" chosen={range} choices={choices} />}
     >
       <Loaded from={polled}>{(data) => <Plots {...data} />}</Loaded>

@@ -4,9 +4,9 @@ import { useCluster } from "../../api/cluster";
 import { cancelJob, hasEnded, type JobDetail, type Round } from "../../api/jobs";
 import { CopyButton } from "../../components/copy";
 import { ChangeDialog } from "../../components/dialog";
-import { endWord, kLostParts, lostText } from "../../components/job_words";
+import { endWord, lostPartsText, lostText } from "../../components/job_words";
 import { visible } from "../../text/escape";
-import { dateAndTime, duration, plural } from "../../text/format";
+import { dateAndTime, plural } from "../../text/format";
 
 const kReportRounds = 10;
 
@@ -16,8 +16,7 @@ function report({ verdict, summary: job, time }: JobDetail, rounds: Round[]): st
   const lines = [
     verdict,
     `State at ${utc(time.wall_us)}: ${job.status}${job.why ? `; ${job.why}` : ""}`,
-    lost &&
-      `Lost in ${plural(job.restarts, "restart")}: ${kLostParts.map((part) => `${part.title.toLowerCase()} ${duration(lost[part.field] / 1000)}`).join(", ")}`,
+    lost?.total_us && `Lost ${lostText(lost)}, with ${plural(job.restarts, "restart")}: ${lostPartsText(lost)}`,
     ...rounds.slice(0, kReportRounds).map((round) => {
       const end = [endWord(round.end), round.cause, round.cost.total_us > 0 && `cost ${lostText(round.cost)}`].filter(
         Boolean,

@@ -48,7 +48,7 @@ export function DiagnosisPanel({ detail: { diagnosis, last_restart: last } }: { 
     return (
       <Panel
         title={`${diagnosis.is_suspected ? "Suspected hang" : "Hang"} in round ${diagnosis.round}`}
-        note={nodes_heard < nodes && `${count(nodes_heard)} of ${plural(nodes, "node")} sent evidence.`}
+        note={nodes_heard < nodes && `${count(nodes_heard)} of ${plural(nodes, "node")} sent their stacks.`}
       >
         <div className="panel-body">
           <VerdictFacts verdict={diagnosis.verdict} />
@@ -59,7 +59,10 @@ export function DiagnosisPanel({ detail: { diagnosis, last_restart: last } }: { 
   }
   if (!last?.verdict) return null;
   return (
-    <Panel title={`Failure in round ${last.round}`} note={!last.is_final && "This is not final yet."}>
+    <Panel
+      title={`Failure in round ${last.round}`}
+      note={!last.is_final && "The cause may change when more nodes report."}
+    >
       <div className="panel-body">
         <VerdictFacts verdict={last.verdict} />
         {last.error && <pre className="stacks">{last.error}</pre>}

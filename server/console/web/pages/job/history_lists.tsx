@@ -9,7 +9,7 @@ import { Status } from "../../components/status";
 import { Table } from "../../components/table";
 import { Time } from "../../components/time";
 import { linkHere, useRoute } from "../../state/route";
-import { age, count, kNone } from "../../text/format";
+import { age, count, duration, kNone } from "../../text/format";
 import { endWallUs } from "./phases";
 
 export function RoundList({ detail }: { detail: JobDetail }) {
@@ -28,10 +28,15 @@ export function RoundList({ detail }: { detail: JobDetail }) {
             empty={note || "No round has begun."}
             columns={[
               { title: "Round", cell: ({ round }) => <a href={linkHere({ round: String(round) })}>Round {round}</a> },
-              { title: "End", cell: (round) => <EndStatus end={round.end} /> },
+              { title: "End", cell: (round) => <EndStatus end={round.end} isStale={time.is_stale} /> },
               { title: "Culprit", kind: "name", cell: (round) => <NodeLink name={round.culprit} /> },
 
               { title: "Cost", kind: "number", cell: (round) => lostText(round.cost) },
+              {
+                title: "Paused",
+                kind: "number",
+                cell: (round) => (round.paused_us ? duration(round.paused_us / 1000) : kNone),
+              },
               { title: "Nodes", kind: "number", cell: (round) => count(round.nodes) },
               {
                 title: "Steps",

@@ -129,13 +129,19 @@ export function NodeMap({ job }: { job: JobSummary }) {
   return (
     <Panel
       title="Map of the nodes"
-      note={map?.next_page ? `${unit} Only the first racks fit.` : unit}
+      note={[
+        unit,
+        map?.next_page && "Only the first racks fit.",
+        job.status === "unknown" && "These are the last known states.",
+      ]
+        .filter(Boolean)
+        .join(" ")}
       tools={topology.length > 0 && <Chip parameter="rack">{rackName(topology)}</Chip>}
     >
       <Loaded from={polled}>
         {({ groups, nodes }) =>
           nodes === 0 ? (
-            <div className="empty">No node is here.</div>
+            <div className="empty">The job has no nodes now.</div>
           ) : (
             <div className="panel-body">
               <Groups job={job.id} groups={groups} nodes={nodes} />

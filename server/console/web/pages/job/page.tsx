@@ -1,18 +1,18 @@
 // One job: its verdict and figures, its timeline, what its restarts cost, the map of its nodes, and the lists.
 import { useEffect } from "react";
 import { kCode } from "../../api/client";
-import { hasEnded, type JobDetail, readJob, readRounds, readSummaries } from "../../api/jobs";
+import { hasEnded, type JobDetail, type JobSummary, readJob, readRounds, readSummaries } from "../../api/jobs";
 import { usePoll } from "../../api/poll";
 import { lastJob } from "../../components/bar";
 import { nodesText } from "../../components/job_table";
-import { jobTone, lostText } from "../../components/job_words";
+import { certaintyOf, goodputText, jobTone, lostText } from "../../components/job_words";
 import { Figure, Figures, MissingPage, Panel } from "../../components/panel";
 import { Status } from "../../components/status";
 import { Time } from "../../components/time";
 import { Verdict } from "../../components/verdict";
 import { link, replace, useRoute } from "../../state/route";
 import { visible } from "../../text/escape";
-import { age, ago, count, decimal, duration, kNone, percent, plural } from "../../text/format";
+import { age, ago, count, decimal, duration, kNone, plural } from "../../text/format";
 import { JobActions } from "./actions";
 import { DiagnosisPanel } from "./diagnosis";
 import { LostTimePanel } from "./lost_time";
@@ -22,40 +22,60 @@ import { Timeline } from "./timeline";
 
 const kTimelineRounds = 50;
 
+function goodputNote(job: JobSummary, isStale: boolean): string {
+  if (job.goodput === undefined) return "no round has run";
+  if (certaintyOf(job) !== "UNKNOWN") return `of ${age(job.elapsed_us / 1000)}`;
+  return isStale && !hasEnded(job) ? "the cluster has no leader" : "no step was seen";
+}
+
+function lostNote({ restarts, lost }: JobSummary): string {
+  const pauses = lost?.paused_us ? `, and ${duration(lost.paused_us / 1000)} of pauses` : "";
+  return (restarts === 0 ? "no restart" : plural(restarts, "restart")) + pauses;
+}
+
+/** Most jobs end by --max_restarts long before their budget. So it is named when it is half used, or has ended the job. */
+function failuresNote({ config, failures, summary }: JobDetail): string {
+  const budget = config?.restart_budget ?? Number.POSITIVE_INFINITY;
+  const matters = failures > (hasEnded(summary) ? budget : budget / 2);
+  return matters ? `restart_budget allows ${count(budget)}` : "of workers and nodes";
+}
+
 function JobFigures({ detail }: { detail: JobDetail }) {
-  const { summary: job, config, failures } = detail;
-  const { steps, goodput, lost } = job;
+  const { summary: job, time } = detail;
+  const { steps, lost } = job;
   const isOver = hasEnded(job);
+  const isCurrent = !isOver && !time.is_stale;
+  const toneIf = (...troubles: JobSummary["trouble"][]) =>
+    isCurrent && troubles.includes(job.trouble) ? jobTone(job) : undefined;
   return (
     <Figures>
-      <Figure title="Goodput" value={goodput === undefined ? kNone : percent(goodput)}>
-        {goodput === undefined
-          ? "no round has run"
-          : `of ${age(job.elapsed_us / 1000)}${lost?.gaps_only ? ", at most" : ""}`}
-      </Figure>
-      <Figure title="Lost time" value={lost?.total_us === 0 ? duration(0) : lostText(lost)}>
-        {job.restarts === 0 ? "no restart" : `with ${plural(job.restarts, "restart")}`}
-        {job.trouble === "STALLED" && Boolean(lost?.total_us) && "; it includes this stall"}
-      </Figure>
-      <Figure title="Nodes" value={nodesText(job)} tone={!isOver && job.nodes < job.min_nodes ? "warning" : undefined}>
-        {job.world_size > 0 ? plural(job.world_size, "worker") : `needs at least ${count(job.min_nodes)}`}
+      <Figure title="Goodput" value={goodputText(job)}>
+        {goodputNote(job, time.is_stale)}
       </Figure>
       <Figure
-        title="Step"
-        value={steps ? count(steps.median) : kNone}
-        tone={steps && job.trouble === "STALLED" ? "bad" : undefined}
+        title="Lost time"
+        value={lost?.total_us !== 0 ? lostText(lost) : certaintyOf(job) === "UNKNOWN" ? "unknown" : duration(0)}
       >
-        {!steps ? "no reports" : isOver ? "the last one" : `made ${ago(steps.age_us / 1000)}`}
+        {lostNote(job)}
+      </Figure>
+      <Figure title="Nodes" value={nodesText(job)} tone={toneIf("WAITING", "RESTARTING", "NO_AGENTS")}>
+        {job.world_size > 0 ? plural(job.world_size, "worker") : `needs at least ${count(job.min_nodes)}`}
+      </Figure>
+      <Figure title="Step" value={steps ? count(steps.median) : kNone} tone={steps && toneIf("STALLED")}>
+        {!steps ? "none seen" : isCurrent ? `made ${ago(steps.age_us / 1000)}` : "the last one seen"}
       </Figure>
       <Figure
         title="Steps per second"
-        value={steps && !isOver ? decimal(steps.per_second) : kNone}
-        tone={job.trouble === "SLOWING" ? "warning" : undefined}
+        value={steps && isCurrent ? decimal(steps.per_second) : kNone}
+        tone={toneIf("SLOWING")}
       >
-        {steps && `${decimal(steps.mean_per_second)} on average`}
+        {steps &&
+          (steps.usual_per_second > 0
+            ? `usually ${decimal(steps.usual_per_second)}`
+            : steps.mean_per_second > 0 && `${decimal(steps.mean_per_second)} on average`)}
       </Figure>
-      <Figure title="Failures" value={count(failures)}>
-        {config && `--max_restarts applies, and a budget of ${count(config.restart_budget)}`}
+      <Figure title="Failures" value={count(detail.failures)} tone={toneIf("CRASH_LOOP")}>
+        {failuresNote(detail)}
       </Figure>
     </Figures>
   );
@@ -70,7 +90,7 @@ function OneJob({ id }: { id: string }) {
   }, [id, isMissing]);
   const title = visible(id);
   if (isMissing) {
-    const detail = "Its name may be misspelled, or it has ended and was forgotten.";
+    const detail = "Check the name. The cluster also forgets a job some time after it has ended.";
     return <Verdict title={title} tone="neutral" text={`There is no job ${title}.`} detail={detail} />;
   }
   if (!polled.data) return <MissingPage title={title} from={polled} needs="the right to read this job" />;
@@ -109,7 +129,7 @@ function OneJob({ id }: { id: string }) {
       )}
       <DiagnosisPanel detail={detail} />
       {rounds && job.round > 0 && <Timeline job={job} rounds={rounds} />}
-      <div className="columns">
+      <div className={job.status === "unknown" ? "columns stale" : "columns"}>
         <NodeMap job={job} />
         {job.lost && <LostTimePanel job={job} lost={job.lost} />}
       </div>

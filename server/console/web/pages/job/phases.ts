@@ -3,13 +3,13 @@ import type { Round, Rounds } from "../../api/jobs";
 import type { Span } from "../../charts/scale";
 
 export interface Phase extends Span {
-  kind: "launch" | "useful" | "detection" | "rendezvous" | "startup" | "repeated";
+  kind: "launch" | "useful" | "unmeasured" | "detection" | "rendezvous" | "startup" | "repeated";
   /** The round that it lies in. For lost time, the round whose end caused it. */
   round: number;
 }
 
 export function isLost({ kind }: Phase): boolean {
-  return kind !== "useful" && kind !== "launch";
+  return kind !== "useful" && kind !== "launch" && kind !== "unmeasured";
 }
 
 type Now = Rounds["time"];
@@ -33,18 +33,20 @@ function phasesOfRound(round: Round, next: Round | undefined, now: Now): Phase[]
   const hasReports = round.first_report_us > 0;
   const isRestart = round.restarts > 0;
   const hasBroken = !["NOT_ENDED", "FINISHED", "CLOSED"].includes(round.end);
-  const launchHasReports = round.ended_us === 0 ? round.step_to_reach > 0 : !round.cost.gaps_only;
 
-  const lastProgressUs = round.cost.detection_us > 0 ? fromEnd(round.last_progress_us) : endUs;
-  const unreportedUs = launchHasReports ? lastProgressUs : round.began_wall_us;
+  // A member without a leader does not know what has happened since.
+  const isOpenEnded = now.is_stale && round.ended_us === 0;
+  const knownUs = isOpenEnded ? fromStart(round.last_progress_us || round.began_us) : endUs;
+  const lastProgressUs = round.cost.detection_us > 0 && !isOpenEnded ? fromEnd(round.last_progress_us) : knownUs;
+  const unreportedUs = round.cost.gaps_only ? round.began_wall_us : lastProgressUs;
   const firstReportUs = hasReports ? fromStart(round.first_report_us) : unreportedUs;
   const repeatedUs = round.caught_up_us ? fromStart(round.caught_up_us) : lastProgressUs;
   const nextUs = round.job_ended_us ? fromEnd(round.job_ended_us) : (next?.began_wall_us ?? now.wall_us);
   const ends: [Phase["kind"], number, number][] = [
     [isRestart || !hasReports ? "startup" : "launch", firstReportUs, round.round - (isRestart ? 1 : 0)],
     ["repeated", round.first_step < round.step_to_reach ? repeatedUs : firstReportUs, round.round - 1],
-    ["useful", lastProgressUs, round.round],
-    ["detection", endUs, round.round],
+    [hasReports ? "useful" : "unmeasured", lastProgressUs, round.round],
+    [isOpenEnded ? "unmeasured" : "detection", endUs, round.round],
     ["rendezvous", hasBroken ? nextUs : endUs, round.round],
   ];
   const phases: Phase[] = [];

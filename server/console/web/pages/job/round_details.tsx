@@ -2,12 +2,12 @@
 import { Fragment, useEffect, useRef } from "react";
 import { type Round, type Rounds, readRounds } from "../../api/jobs";
 import { kOnce, usePoll } from "../../api/poll";
-import { EndStatus, kLostParts, lostText } from "../../components/job_words";
+import { EndStatus, lostPartsText, lostText, lowerBoundReason } from "../../components/job_words";
 import { NodeLink } from "../../components/links";
 import { Facts } from "../../components/panel";
 import { Time } from "../../components/time";
 import { linkHere } from "../../state/route";
-import { count, duration } from "../../text/format";
+import { count, duration, plural } from "../../text/format";
 import { RoundStacks } from "./diagnosis";
 import { endWallUs } from "./phases";
 
@@ -40,8 +40,8 @@ function nodeList(names: string[] = [], total = 0) {
 
 function costText({ cost }: Round): string {
   if (cost.total_us === 0) return "";
-  if (cost.gaps_only) return `${lostText(cost)}. Without reports, only stalls and gaps are known.`;
-  return `${lostText(cost)}: ${kLostParts.map((part) => `${part.title.toLowerCase()} ${duration(cost[part.field] / 1000)}`).join(", ")}`;
+  const reason = lowerBoundReason(cost);
+  return `${lostText(cost)}: ${lostPartsText(cost)}.${reason && ` This is a lower bound. ${reason}`}`;
 }
 
 export function RoundDetails({ job, number, rounds }: { job: string; number: number; rounds: Rounds }) {
@@ -57,7 +57,7 @@ export function RoundDetails({ job, number, rounds }: { job: string; number: num
     <section ref={box} className="details" aria-label={`Round ${number}`}>
       <div className="details-head">
         <h3>Round {number}</h3>
-        {round ? <EndStatus end={round.end} /> : <span>has no record.</span>}
+        {round ? <EndStatus end={round.end} isStale={rounds.time.is_stale} /> : <span>has no record.</span>}
         {round && round.ended_us > 0 && (
           <span className="muted">
             <Time us={endWallUs(round, rounds.time)} nowUs={rounds.time.wall_us} />
@@ -82,6 +82,10 @@ export function RoundDetails({ job, number, rounds }: { job: string; number: num
             ],
             ["Verdict", !round.cause.includes(round.verdict?.text ?? "") && round.verdict?.text],
             ["Cost", costText(round)],
+            [
+              "Pauses",
+              round.pauses > 0 && `${plural(round.pauses, "pause")}, ${duration(round.paused_us / 1000)} in all`,
+            ],
             ["Nodes out", nodeList(changes?.nodes_out, changes?.out_count)],
             ["Nodes in", nodeList(changes?.nodes_in, changes?.in_count)],
             ["First error", round.error && <pre key="error">{round.error}</pre>],

@@ -2,16 +2,17 @@
 import type { Round } from "../../api/jobs";
 import { Frame } from "../../charts/plot";
 import type { Span } from "../../charts/scale";
-import { endWord, kLostParts, lostText } from "../../components/job_words";
+import { endWord, kRestartParts, lostText } from "../../components/job_words";
 import { go, linkHere, useRoute } from "../../state/route";
 import { visible } from "../../text/escape";
-import { plural } from "../../text/format";
+import { duration, plural } from "../../text/format";
 import { isLost, type Phase } from "./phases";
 
 const kTitles = new Map<string, string>([
   ["launch", "First start"],
-  ["useful", "Useful"],
-  ...kLostParts.map((part) => [part.phase, part.title] as const),
+  ["useful", "Training"],
+  ["unmeasured", "No steps known"],
+  ...kRestartParts.map((part) => [part.phase, part.title] as const),
 ]);
 
 // A restart of seconds must stay visible, and easy to hit, in a job of days.
@@ -23,14 +24,17 @@ const kCharacterPx = 6.2; // An estimate, which decides whether a caption fits.
 
 type Scale = (us: number) => number;
 
-function RoundBar({ phase, x, top }: { phase: Phase; x: Scale; top: number }) {
+/** The server keeps the sum of a round's pauses, and not their times. */
+function RoundBar({ phase, rounds, x, top }: { phase: Phase; rounds: Round[]; x: Scale; top: number }) {
   const width = x(phase.toUs) - x(phase.fromUs);
+  const pausedUs = phase.kind === "useful" && rounds.find((round) => round.round === phase.round)?.paused_us;
+  const pauses = pausedUs && width > 220 ? `, paused for ${duration(pausedUs / 1000)}` : "";
   return (
     <g className={phase.kind} transform={`translate(${x(phase.fromUs)} ${top})`}>
       <rect className="round" y={0.5} width={width} height={kBarPx - 1} />
-      {phase.kind === "useful" && width > 26 && (
+      {phase.kind !== "launch" && width > 26 && (
         <text className="round-name" x={width / 2} y={16} textAnchor="middle">
-          {width > 70 ? `Round ${phase.round}` : phase.round}
+          {width > 70 ? `Round ${phase.round}${pauses}` : phase.round}
         </text>
       )}
     </g>
@@ -87,8 +91,11 @@ export function RoundLane(props: { phases: Phase[]; rounds: Round[]; span: Span;
     const boxes = (kind: string) => lost.flatMap((phase) => (phase.kind === kind ? box(phase) : [])).join("");
     return (
       <>
-        {shown.map((phase) => !isLost(phase) && <RoundBar key={phase.fromUs} phase={phase} x={x} top={top} />)}
-        {kLostParts.map(({ phase }) => (
+        {shown.map(
+          (phase) =>
+            !isLost(phase) && <RoundBar key={phase.fromUs} phase={phase} rounds={props.rounds} x={x} top={top} />,
+        )}
+        {kRestartParts.map(({ phase }) => (
           <path key={phase} className={phase} d={boxes(phase)} />
         ))}
         <Restarts lost={lost} rounds={props.rounds} x={x} top={top} />

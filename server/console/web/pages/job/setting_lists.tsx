@@ -47,28 +47,34 @@ export function ParameterList({ detail }: { detail: JobDetail }) {
   );
 }
 
-const kMeanings: Record<keyof RunConfig, string> = {
+type Setting = keyof RunConfig | "max_rounds_without_step";
+
+const kMeanings: Record<Setting, string> = {
   min_nodes: "A round never starts with fewer nodes.",
-  max_nodes: "More nodes stand by as spares.",
-  last_call_ms: "A round with enough nodes waits so long for more.",
-  join_timeout_ms: "A node gives up after it has waited so long.",
-  heartbeat_ms: "A node that is silent for longer is lost.",
-  reconnect_ms: "A node whose connection broke may come back within this time.",
-  rejoin_ms: "The nodes of a broken round have so long to come back.",
-  restart_budget: "The run survives so many failures. Each hour that a round runs takes one back.",
-  backoff_ms: "The pause after the first failure. It doubles with each one.",
-  backoff_max_ms: "The longest pause after a failure.",
-  flap_failures: "A node with so many failures is left out.",
-  flap_window_ms: "Failures of a node count for so long.",
-  cool_down_ms: "Such a node is left out for so long. 0 means never.",
-  hang_ms: "A worker that makes no step for so long has failed. 0 means never.",
-  stall_ms: "Workers that report no steps may stand still for so long. 0 means for ever.",
-  straggler_steps: "A worker so many steps behind the median is a straggler. 0 means that none is.",
-  abandon_ms: "A run without nodes fails after this time. 0 means never.",
+  max_nodes: "Further nodes stand by as spares.",
+  last_call_ms: "How long a round that has min_nodes waits for more nodes.",
+  join_timeout_ms: "How long a node waits for a round before it gives up.",
+  heartbeat_ms: "A node that is silent for longer counts as lost.",
+  reconnect_ms: "How long a node may take to reconnect after its connection broke.",
+  rejoin_ms: "How long the nodes of a broken round may take to join the next one.",
+  restart_budget:
+    "The job fails after more failures than this, or earlier by --max_restarts. Each hour of running cancels one failure.",
+  max_rounds_without_step: "The job fails after this many rounds in a row without a new step. 0 turns this off.",
+  backoff_ms: "The delay before the restart after the first failure. It doubles with each further one.",
+  backoff_max_ms: "The longest delay before a restart.",
+  flap_failures: "A node that fails this often within flap_window is left out.",
+  flap_window_ms: "How long a failure counts against its node.",
+  cool_down_ms: "How long such a node is left out. 0 turns this off.",
+  hang_ms: "A worker that calls job.report() has failed if its step stays the same this long. 0 turns this off.",
+  stall_ms: "How long workers that do not call job.report() may stand still before they restart. 0 turns this off.",
+  straggler_steps:
+    "For asynchronous jobs: a worker that reports this many steps fewer than the median is a straggler. 0 turns this off.",
+  abandon_ms: "The job fails after this time without any node. 0 turns this off.",
 };
 
-export function SettingList({ detail: { config, data } }: { detail: JobDetail }) {
-  const names = config ? (Object.keys(kMeanings) as (keyof RunConfig)[]) : [];
+export function SettingList({ detail: { config, data, max_rounds_without_step } }: { detail: JobDetail }) {
+  const settings = config && { ...config, max_rounds_without_step };
+  const names = settings ? (Object.keys(kMeanings) as Setting[]) : [];
   return (
     <>
       {data && (
@@ -86,7 +92,7 @@ export function SettingList({ detail: { config, data } }: { detail: JobDetail })
           {
             title: "Value",
             kind: "number",
-            cell: (name) => (name.endsWith("_ms") ? duration : count)(config?.[name] ?? 0),
+            cell: (name) => (name.endsWith("_ms") ? duration : count)(settings?.[name] ?? 0),
           },
           { title: "Meaning", kind: "prose", cell: (name) => kMeanings[name] },
         ]}

@@ -50,7 +50,7 @@ export function JobTabs({ detail }: { detail: JobDetail }) {
   const chip = (parameter: string, prefix = "") =>
     parameters[parameter] && <Chip parameter={parameter}>{prefix + visible(parameters[parameter] ?? "")}</Chip>;
   return (
-    <div ref={box}>
+    <div ref={box} className={detail.summary.status === "unknown" ? "stale" : undefined}>
       <Panel
         title="Lists of the job"
         tabs={

@@ -40,8 +40,12 @@ export function Timeline({ job, rounds }: { job: JobSummary; rounds: Rounds }) {
   const series = usePoll(() => readSeries({ jobs: [job.id], points_max: kPoints, ...times }), job.steps && range).data;
   const steps = series?.jobs[0];
   const hasPlots = Boolean(steps?.median_step.length);
+  // Counted steps are those of the job as a whole.
+  const isCounted = job.steps?.is_counted;
+  const lineTitle = isCounted ? "job" : "median";
+  const band = (...values: number[][]) => (isCounted ? undefined : { title: "workers", values });
   const shaded = phases.filter(isLost);
-  const hint = shaded.length > 0 && "Click lost time to see its cause.";
+  const hint = shaded.length > 0 && "Click a gap between rounds to see its cause.";
 
   return (
     <Panel
@@ -57,8 +61,8 @@ export function Timeline({ job, rounds }: { job: JobSummary; rounds: Rounds }) {
               <Plot
                 title="Steps per second"
                 series={series}
-                lines={[{ title: "median", values: steps.median_rate, look: "first" }]}
-                band={{ title: "workers", values: [steps.lowest_rate, steps.median_rate, steps.highest_rate] }}
+                lines={[{ title: lineTitle, values: steps.median_rate, look: "first" }]}
+                band={band(steps.lowest_rate, steps.median_rate, steps.highest_rate)}
                 shaded={shaded}
                 heightPx={84}
                 hasTimes={false}
@@ -67,8 +71,8 @@ export function Timeline({ job, rounds }: { job: JobSummary; rounds: Rounds }) {
                 title="Step"
                 kind="whole"
                 series={series}
-                lines={[{ title: "median", values: steps.median_step, look: "first" }]}
-                band={{ title: "workers", values: [steps.lowest_step, steps.highest_step] }}
+                lines={[{ title: lineTitle, values: steps.median_step, look: "first" }]}
+                band={band(steps.lowest_step, steps.highest_step)}
                 startsAtZero={false}
                 shaded={shaded}
                 heightPx={84}
@@ -81,11 +85,12 @@ export function Timeline({ job, rounds }: { job: JobSummary; rounds: Rounds }) {
             This member has no samples of the job's steps in this time. It keeps them in memory, for up to a day.
           </p>
         )}
-        {!job.steps && (
+        {!job.steps && !rounds.rounds.some((round) => round.first_report_us !== 0) && job.lost?.gaps_only && (
           <div className="hint">
             <p>
-              No worker has reported a step. To see progress, stragglers and the whole cost of restarts, add this to the
-              training loop:
+              No step has been seen. The agents count the steps of PyTorch optimizers by themselves, but not with a
+              compiled optimizer, with <code>diagnosis=off</code>, or below cluster version 6. In those cases, or
+              without a PyTorch optimizer, add this to the training loop:
             </p>
             <Command text="job.report(step=step)  # job = rallypoint.Job.current()" />
           </div>
