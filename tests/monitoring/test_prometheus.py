@@ -190,7 +190,7 @@ def test_every_query_returns_data(make_cluster: Callable[..., Cluster], tmp_path
     for _ in range(3):
         looping.restart()
     ReportingJob(root, "failed")
-    root.call("Jobs/Move", {"job": "failed", "to": "JOB_FAILED"})
+    root.call("Rendezvous/Close", {"run": "failed", "reason": "out of retries"})
     waiting = Http(cluster.nodes[1].client_port).connection
     body = json.dumps(join_request("waiting", nodes=2))
     waiting.request("POST", gateway_paths()["Rendezvous/Join"], body, {"Authorization": root.credentials})

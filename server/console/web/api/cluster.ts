@@ -69,10 +69,15 @@ export function readCluster(request: object): Promise<Cluster> {
   return newestView;
 }
 
+/** By the newest answer. A new tab asks first, so that no read waits for a leader that is not there. */
+export async function lacksLeader(): Promise<boolean> {
+  const view = await (newestView ?? readCluster({})).catch(() => undefined);
+  return view?.leader_id === "0";
+}
+
 /** For a read that needs a leader. Without one it fails at once, because all other requests of the tab would wait for it. */
 export async function callWithLeader<Value>(path: string, request: object, decode: Decoder<Value>): Promise<Value> {
-  const view = await (newestView ?? readCluster({})).catch(() => undefined);
-  if (view?.leader_id === "0") throw new NoLeaderError();
+  if (await lacksLeader()) throw new NoLeaderError();
   return call(path, request, decode);
 }
 

@@ -182,13 +182,11 @@ export function OverviewPage() {
 
   const { attention, healthy, ended } = summaries;
   const total = jobCount(summaries);
-  // Which jobs are well is not known without a leader.
-  const ifKnown = (jobs: number) => (summaries.time.is_stale ? undefined : jobs);
   const noJobs = total === 0 ? <FirstJob cluster={cluster} /> : kNoJobs[group];
   const groups = [
     { value: "all", title: "All", count: total },
-    { value: "attention", title: "Attention", count: ifKnown(attention) },
-    { value: "healthy", title: "Healthy", count: ifKnown(healthy) },
+    { value: "attention", title: "Attention", count: attention },
+    { value: "healthy", title: "Healthy", count: healthy },
     { value: "ended", title: "Ended", count: ended },
   ];
   return (

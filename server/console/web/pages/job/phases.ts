@@ -33,12 +33,13 @@ function phasesOfRound(round: Round, next: Round | undefined, now: Now): Phase[]
   const hasReports = round.first_report_us > 0;
   const isRestart = round.restarts > 0;
   const hasBroken = !["NOT_ENDED", "FINISHED", "CLOSED"].includes(round.end);
+  const launchHasReports = round.ended_us === 0 ? round.step_to_reach > 0 : !round.cost.gaps_only;
 
   // A member without a leader does not know what has happened since.
   const isOpenEnded = now.is_stale && round.ended_us === 0;
   const knownUs = isOpenEnded ? fromStart(round.last_progress_us || round.began_us) : endUs;
   const lastProgressUs = round.cost.detection_us > 0 && !isOpenEnded ? fromEnd(round.last_progress_us) : knownUs;
-  const unreportedUs = round.cost.gaps_only ? round.began_wall_us : lastProgressUs;
+  const unreportedUs = launchHasReports ? lastProgressUs : round.began_wall_us;
   const firstReportUs = hasReports ? fromStart(round.first_report_us) : unreportedUs;
   const repeatedUs = round.caught_up_us ? fromStart(round.caught_up_us) : lastProgressUs;
   const nextUs = round.job_ended_us ? fromEnd(round.job_ended_us) : (next?.began_wall_us ?? now.wall_us);

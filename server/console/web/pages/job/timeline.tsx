@@ -42,7 +42,7 @@ export function Timeline({ job, rounds }: { job: JobSummary; rounds: Rounds }) {
   const hasPlots = Boolean(steps?.median_step.length);
   // Counted steps are those of the job as a whole.
   const isCounted = job.steps?.is_counted;
-  const lineTitle = isCounted ? "job" : "median";
+  const lineTitle = isCounted ? "counted" : "median";
   const band = (...values: number[][]) => (isCounted ? undefined : { title: "workers", values });
   const shaded = phases.filter(isLost);
   const hint = shaded.length > 0 && "Click a gap between rounds to see its cause.";
