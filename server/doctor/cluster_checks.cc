@@ -165,7 +165,7 @@ std::string check_quorum(Check& check) {
     check.add(v1::Finding::ERROR, "This member knows no voters yet.", "Ask a member that has joined.");
   else if (spare < 0)
     check.add(
-        v1::Finding::ERROR, fmt::format("{}, but a quorum needs {}.", counts, voters / 2 + 1),
+        v1::Finding::ERROR, counts + ", which is no majority.",
         fmt::format("Start {}. If the missing members are lost for good, see `rallypoint recover --help`.",
                     count_text(-spare, "more voter")));
   else if (voters == 1)

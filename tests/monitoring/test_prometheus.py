@@ -186,9 +186,6 @@ def test_every_query_returns_data(make_cluster: Callable[..., Cluster], tmp_path
     job = ReportingJob(root, HOSTILE_ID)
     job.report(1, 1, 1)
     job.restart()
-    looping = ReportingJob(root, "looping")
-    for _ in range(3):
-        looping.restart()
     ReportingJob(root, "failed")
     root.call("Rendezvous/Close", {"run": "failed", "reason": "out of retries"})
     waiting = Http(cluster.nodes[1].client_port).connection
@@ -196,6 +193,9 @@ def test_every_query_returns_data(make_cluster: Callable[..., Cluster], tmp_path
     waiting.request("POST", gateway_paths()["Rendezvous/Join"], body, {"Authorization": root.credentials})
 
     with run_prometheus(tmp_path, cluster) as prometheus:
+        looping = ReportingJob(root, "looping")  # It begins late, because a loop is over after a quiet minute.
+        for _ in range(3):
+            looping.restart()
         rules = [rule["query"] for group in prometheus.get("rules")["groups"] for rule in group["rules"]]
         assert len(rules) == len(ALERTS)
         empty = {re.sub(r" (==|<|>) [\d.]+$", "", rule) for rule in rules}  # without their thresholds
