@@ -1,7 +1,8 @@
-// DirectoryCounts: what expensive lists of keys have counted in the last ten seconds, by directory. Counting
-// takes about 0.3 µs per key, and consoles poll. V3Requests owns it. Pure.
+// DirectoryCounts: what expensive lists of keys have counted recently, by directory. Counting takes about
+// 0.3 µs per key, and consoles poll. V3Requests owns it. Pure.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <map>
 #include <string>
@@ -25,7 +26,13 @@ class DirectoryCounts {
     int64_t mod_revision = 0;
     bool is_partial = false;
     Instant counted_at;
+    Duration lifetime;
   };
+
+  /// Of the counts of a list that has visited so many keys. Polling it then takes at most 1 % of a core.
+  static Duration lifetime_after(size_t visits) {
+    return std::max(Duration::seconds(10), Duration::micros(30 * static_cast<int64_t>(visits)));
+  }
 
   /// Returns null if there is no recent count.
   [[nodiscard]] const Count* find(const Name& name, Instant now) const {
@@ -47,7 +54,7 @@ class DirectoryCounts {
   static constexpr size_t kNameBytesMax = 1024;
 
   static bool is_recent(const Count& count, Instant now) {
-    return count.counted_at <= now && now - count.counted_at < Duration::seconds(10);
+    return count.counted_at <= now && now - count.counted_at < count.lifetime;
   }
 
   std::map<Name, Count> counts_;

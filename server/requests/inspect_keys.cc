@@ -32,12 +32,14 @@ class KeyList final : public InspectList<v1::InspectKeysResponse> {
 
  private:
   using Child = v1::InspectKeysResponse::Child;
-  /// A console polls this list, so counting has a budget. Each directory may use half of what is left.
-  static constexpr size_t kCountedMax = 20'000;
-  static constexpr size_t kCountedPerDirectoryMin = 32;
-  /// A list that visits more keys shares its counts with later ones. Smaller lists are always up to date.
+  /// A call must end within its deadline, so counting has a budget. When that is spent, a directory with more
+  /// than kCountedPerDirectoryMin keys gets a partial count.
+  static constexpr size_t kCountedMax = 1'000'000;
+  static constexpr size_t kCountedPerDirectoryMin = 10'000;
+  /// A list that counts more keys shares its counts with later ones. Smaller lists are always up to date.
   static constexpr size_t kUnsharedVisitsMax = 1000;
-  /// After so many keys the page ends, although it has room. Deleted keys and a search can cause that.
+  /// After so many keys outside of its directories the page ends, although it has room. Deleted keys and a
+  /// search can cause that.
   static constexpr size_t kVisitsMax = 40'000;
   static constexpr size_t kSearchVisitsMax = 200'000;
 
@@ -49,7 +51,7 @@ class KeyList final : public InspectList<v1::InspectKeysResponse> {
     if (end == KeyWalk::End::kStopped) response_.set_next(walk_.position());
     response_.set_revision(is_v2_ ? static_cast<int64_t>(context.machine.tree().index())
                                   : context.machine.v3().keyspace().revision());
-    if (visits_ > kUnsharedVisitsMax) share_counts(count_time(context));
+    if (counted_keys_ > kUnsharedVisitsMax) share_counts(count_time(context));
     return true;
   }
 
@@ -58,16 +60,16 @@ class KeyList final : public InspectList<v1::InspectKeysResponse> {
 
   void share_counts(Instant now) {
     counts_.expire(now);
+    const Duration lifetime = DirectoryCounts::lifetime_after(counted_keys_);
     for (const Child* row : counted_)
       counts_.add({is_v2_, reader_, row->key()},
-                  {row->keys(), row->bytes(), row->mod_revision(), row->is_partial(), now});
+                  {row->keys(), row->bytes(), row->mod_revision(), row->is_partial(), now, lifetime});
   }
 
   WalkStep visit(const WalkedKey& key, const ReadContext& context) {
-    ++visits_;
     const KeyChild child = is_flat_ ? KeyChild{key.key} : walk_.child_of(key);
     if (directory_ != nullptr && child.has_key(directory_->key())) return count(key);
-    if (visits_ > (contains_.empty() ? kVisitsMax : kSearchVisitsMax)) return WalkStep::kStop;
+    if (++visits_ > (contains_.empty() ? kVisitsMax : kSearchVisitsMax)) return WalkStep::kStop;
     if (key.kind == WalkedKind::kDeleted || (is_flat_ && key.kind == WalkedKind::kDirectory))
       return WalkStep::kNext;
     if (key.key.find(contains_, walk_.prefix().size()) == std::string_view::npos) return WalkStep::kNext;
@@ -86,13 +88,13 @@ class KeyList final : public InspectList<v1::InspectKeysResponse> {
     }
     directory_ = &row;
     if (!from_.starts_with(row.key())) counted_.push_back(&row);
-    const size_t left = kCountedMax - std::min(visits_, kCountedMax);
-    directory_end_ = visits_ + std::max(left / 2, kCountedPerDirectoryMin);
+    const size_t left = kCountedMax - std::min(counted_keys_, kCountedMax);
+    directory_end_ = counted_keys_ + std::max(left, kCountedPerDirectoryMin);
     return count(key);
   }
 
   WalkStep count(const WalkedKey& key) {
-    if (visits_ >= directory_end_) {
+    if (counted_keys_++ >= directory_end_) {
       directory_->set_is_partial(true);
       return WalkStep::kSkipChild;
     }
@@ -123,8 +125,9 @@ class KeyList final : public InspectList<v1::InspectKeysResponse> {
   const bool is_v2_;
   const bool is_flat_;
   size_t visits_ = 0;
+  size_t counted_keys_ = 0;     ///< with the deleted ones
   Child* directory_ = nullptr;  ///< The last one that it has counted.
-  size_t directory_end_ = 0;    ///< The value of visits_ at which its count ends.
+  size_t directory_end_ = 0;    ///< The value of counted_keys_ at which its count ends.
 };
 
 class SpaceList final : public InspectList<v1::InspectSpaceResponse> {
@@ -145,6 +148,7 @@ class SpaceList final : public InspectList<v1::InspectSpaceResponse> {
     if (!std::exchange(has_begun_, true)) {
       for (int i = 0; i < kDescentsMax && descend(context.machine, user);) ++i;
       walk_ = KeyWalk(request_.v2(), walk_.prefix(), request_.from());
+      walk_.measure_history();
     }
     const KeyWalk::End end =
         walk_.advance(context.machine, user, [&](const WalkedKey& key) { return visit(key); });

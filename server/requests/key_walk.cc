@@ -16,20 +16,22 @@ constexpr uint64_t kWalkVersionsMax = 64;  ///< see Versions::totals()
 constexpr char kAfterSlash = '/' + 1;
 
 WalkedKey walked_key_of(std::string_view key, const mvcc::KeyEntry& entry) {
-  WalkedKey walked{.key = key,
-                   .bytes = entry.newest.row_bytes,
-                   .create_revision = entry.create_revision,
-                   .mod_revision = entry.newest.main,
-                   .version = entry.version,
-                   .lease = entry.lease};
+  return {.key = key,
+          .kind = entry.exists() ? WalkedKey::Kind::kKey : WalkedKey::Kind::kDeleted,
+          .bytes = entry.exists() ? uint64_t{entry.newest.row_bytes} : 0,
+          .create_revision = entry.create_revision,
+          .mod_revision = entry.newest.main,
+          .version = entry.version,
+          .lease = entry.lease};
+}
+
+void add_history(const mvcc::KeyEntry& entry, WalkedKey& walked) {
   const mvcc::Versions::Totals older = entry.older.totals();
   walked.old_revisions = older.versions;
   walked.old_bytes = older.row_bytes;
-  if (entry.exists()) return walked;
-  walked.kind = WalkedKey::Kind::kDeleted;
+  if (entry.exists()) return;
   walked.old_revisions += 1;
-  walked.old_bytes += std::exchange(walked.bytes, 0);
-  return walked;
+  walked.old_bytes += entry.newest.row_bytes;
 }
 
 WalkedKey walked_key_of(const v2::Node& node) {
@@ -91,7 +93,8 @@ KeyWalk::End KeyWalk::advance_v3(const mvcc::KeyIndex& index, const auth::RangeS
       work += kWalkSeekWork;
       continue;
     }
-    const WalkedKey walked = walked_key_of(key, it->second);
+    WalkedKey walked = walked_key_of(key, it->second);
+    if (measures_history_) add_history(it->second, walked);
     work += std::min(walked.old_revisions, kWalkVersionsMax);
     const Step step = visit(walked);
     if (step == Step::kStop) return position_ = key, End::kStopped;

@@ -19,7 +19,7 @@ struct WalkedKey {
   /// kDeleted is a v3 key with only old revisions. kDirectory is one of v2; its key ends without a slash.
   enum class Kind : uint8_t { kKey, kDeleted, kDirectory } kind = Kind::kKey;
   uint64_t bytes = 0;
-  uint64_t old_revisions = 0, old_bytes = 0;
+  uint64_t old_revisions = 0, old_bytes = 0;  ///< only after KeyWalk::measure_history()
   int64_t create_revision = 0, mod_revision = 0, version = 0, lease = 0;
   std::optional<Instant> deadline;  ///< v2
 };
@@ -50,6 +50,8 @@ class KeyWalk {
   /// `from` is empty, or the position() of an earlier walk.
   KeyWalk(bool is_v2, std::string_view prefix, std::string_view from);
 
+  /// Makes the walk add up the old revisions of each key, which takes longer.
+  void measure_history() { measures_history_ = true; }
   /// Runs one slice of about 0.1 ms. `user` is null for all keys.
   End advance(const StateMachine& machine, const auth::User* user, const Visit& visit);
   /// After kStopped it is a key that the user may read.
@@ -63,6 +65,7 @@ class KeyWalk {
   End advance_v2(const v2::Tree& tree, const auth::RangeSet* readable, const Visit& visit);
 
   bool is_v2_;
+  bool measures_history_ = false;
   std::string prefix_;
   std::string position_;
 };

@@ -136,6 +136,15 @@ def test_a_user_never_gets_the_count_that_was_made_for_another(make_cluster: Mak
     assert rows(Http(node.client_port, root.log_in("ann")), "Keys", "children")[0]["keys"] == "1"
 
 
+def test_large_directories_have_exact_counts(make_cluster: MakeCluster) -> None:
+    [node] = start(make_cluster, 1, "--max-txn-ops=20000")
+    client, sizes = Http(node.client_port), {b"a/": 16_000, b"b/": 15_000, b"c/": 14_000, b"d/": 1}
+    for name, size in sizes.items():
+        client.call("KV/Txn", {"success": [{"request_put": {"key": b64(b"%s%d" % (name, i))}} for i in range(size)]})
+    [page] = pages(client, "Keys", {})
+    assert {raw(row): number(row, "keys") for row in page["children"] if "is_partial" not in row} == sizes
+
+
 def test_space_names_what_fills_the_quota_and_what_compaction_frees(make_cluster: MakeCluster) -> None:
     [node] = start(make_cluster, 1, "--quota-backend-bytes=400000")
     client, cli = Http(node.client_port), Cli(node.cluster.binary, node.client_url)

@@ -58,16 +58,16 @@ class InspectLists : public testing::Test {
   int slices = 0;
 };
 
-TEST_F(InspectLists, LargeDirectoryIsCountedInPartAndDeletedKeysEndAPage) {
+TEST_F(InspectLists, LargeDirectoryIsCountedInSlicesAndDeletedKeysEndAPage) {
   put_many("a/", 41'000);
   put_many("b/", 3'000);
   const v1::InspectKeysResponse both = keys();
   ASSERT_EQ(both.children_size(), 2);
-  EXPECT_TRUE(both.children(0).is_partial());
-  EXPECT_THAT(both.children(0).keys(), testing::AllOf(testing::Gt(9'900), testing::Le(10'000)));
+  EXPECT_FALSE(both.children(0).is_partial());
+  EXPECT_EQ(both.children(0).keys(), 41'000);
   EXPECT_FALSE(both.children(1).is_partial());
   EXPECT_EQ(both.children(1).keys(), 3'000);
-  EXPECT_THAT(slices, testing::AllOf(testing::Ge(12), testing::Le(14)));
+  EXPECT_THAT(slices, testing::AllOf(testing::Ge(42), testing::Le(44)));
 
   erase("a/", "a0");
   const v1::InspectKeysResponse empty = keys();
