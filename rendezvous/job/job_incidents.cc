@@ -1,5 +1,6 @@
 // JobStatus.BlamedNodes and Incidents, derived from the records of the rounds. The first pass over the jobs
-// collects the incidents. The second counts the rounds that the nodes with incidents were in.
+// collects the incidents. If healthy nodes are wanted, a second one finds them. The last counts the rounds
+// that all these nodes were in.
 #include <algorithm>
 #include <deque>
 #include <map>
@@ -19,6 +20,15 @@ constexpr int64_t kWindowMsMax = int64_t{3660} * 24 * 3600 * 1000;
 constexpr size_t kIncidentCauseBytesMax = 400;
 /// In the units of JobScan::spend().
 constexpr size_t kIncidentWork = 16;
+constexpr size_t kSearchedNodeWork = 6;
+/// A search adds no healthy nodes beyond this number of nodes, and its verdict says so.
+constexpr size_t kFoundNodesMax = 20'000;
+
+/// The nodes that a scan lists although they have no incident.
+struct HealthyNodes {
+  std::string search;          ///< empty = none
+  bool is_whole_name = false;  ///< otherwise a part of the name or of a label
+};
 
 class IncidentScan final : public JobScan {
  public:
@@ -26,12 +36,13 @@ class IncidentScan final : public JobScan {
     std::string topology;  ///< joined
     std::string now_in;
     uint32_t blamed = 0;
+    uint32_t lost = 0;
     uint32_t departures = 0;
     uint32_t jobs = 0;
     int64_t rounds = 0;
     int64_t cost_us = 0;
     std::vector<size_t> incidents;  ///< indexes, by job
-    size_t last = 0;                ///< the index of the newest one
+    size_t last = 0;                ///< the index of the newest one, if it has any
     std::string last_blaming_job;
   };
   struct Incident {
@@ -43,22 +54,34 @@ class IncidentScan final : public JobScan {
     Lost cost;
   };
 
-  explicit IncidentScan(int64_t from_wall_us) : from_wall_us_(from_wall_us) {}
+  IncidentScan(int64_t from_wall_us, HealthyNodes healthy)
+      : from_wall_us_(from_wall_us), healthy_(std::move(healthy)) {}
 
   bool advance(const JobsView& view) override {
-    if (!is_counting_ && !visit_jobs(view, &IncidentScan::collect_incidents)) return false;
-    is_counting_ = true;
+    if (pass_ == Pass::kIncidents) {
+      if (!visit_jobs(view, &IncidentScan::collect_incidents)) return false;
+      pass_ = healthy_.search.empty() ? Pass::kRounds : Pass::kHealthyNodes;
+    }
+    if (pass_ == Pass::kHealthyNodes) {
+      if (!visit_jobs(view, &IncidentScan::find_nodes)) return false;
+      pass_ = Pass::kRounds;
+    }
     return nodes.empty() || visit_jobs(view, &IncidentScan::count_rounds);
   }
   [[nodiscard]] size_t rows() const override { return nodes.size() + incidents.size(); }
 
   std::map<std::string, Node, std::less<>> nodes;
   std::deque<Incident> incidents;
+  bool has_left_out_nodes = false;  ///< see kFoundNodesMax
 
  private:
+  enum class Pass : uint8_t { kIncidents, kHealthyNodes, kRounds };
+
+  /// A visit that runs out of time sets next_node_, and is repeated in the next slice.
   bool visit_jobs(const JobsView& view, void (IncidentScan::*visit)(const Job&, const JobsView&)) {
     const JobBook::Jobs& all = view.jobs.all();
     for (auto it = all.lower_bound(next_); it != all.end(); ++it) {
+      if (it->first != next_) next_node_.clear();
       if (!has_time()) {
         next_ = it->first;
         return false;
@@ -66,9 +89,15 @@ class IncidentScan final : public JobScan {
       spend(view.filter ? 12 : 4);
       const Job& job = *it->second.job;
       const bool is_too_old = is_final(it->second.state) && job.state_since_wall_us() < from_wall_us_;
-      if (!is_too_old && view.may_read(it->first)) (this->*visit)(job, view);
+      if (is_too_old || !view.may_read(it->first)) continue;
+      (this->*visit)(job, view);
+      if (!next_node_.empty()) {
+        next_ = it->first;
+        return false;
+      }
     }
     next_.clear();
+    next_node_.clear();
     return true;
   }
 
@@ -99,12 +128,47 @@ class IncidentScan final : public JobScan {
       ++node.departures;
     } else {
       ++node.blamed;
+      if (record.end() == v1::RoundRecord::NODE_LOST) ++node.lost;
       if (std::exchange(node.last_blaming_job, id) != id) ++node.jobs;
     }
     if (node.incidents.size() > 1 && incidents[node.last].wall_us > incidents.back().wall_us) return;
     node.last = incidents.size() - 1;
     if (const Run* run = job.run(); run != nullptr && run->nodes().contains(name))
       node.topology = joined_topology(run->nodes().at(name).row.node().topology());
+  }
+
+  void find_nodes(const Job& job, const JobsView& /*view*/) {
+    const std::string from = std::exchange(next_node_, {});
+    if (job.run() == nullptr) return;
+    const Roster::Nodes& roster = job.run()->nodes();
+    if (healthy_.is_whole_name) {
+      spend(kSearchedNodeWork);
+      if (const auto it = roster.find(healthy_.search); it != roster.end()) add_found_node(job, it->second);
+      return;
+    }
+    const auto matches = [&](const std::string& text) { return contains_in_any_case(text, healthy_.search); };
+    for (auto it = roster.lower_bound(from); it != roster.end(); ++it) {
+      if (!has_time() && it->first != from) {
+        next_node_ = it->first;
+        return;
+      }
+      spend(kSearchedNodeWork);
+      if (matches(it->first) || std::ranges::any_of(it->second.row.node().topology(), matches) ||
+          nodes.contains(it->first))
+        add_found_node(job, it->second);
+    }
+  }
+
+  void add_found_node(const Job& job, const NodeRecord& record) {
+    spend(kSearchedNodeWork);
+    const v1::Node& found = record.row.node();
+    if (nodes.size() >= kFoundNodesMax && !nodes.contains(found.name())) {
+      has_left_out_nodes = true;
+      return;
+    }
+    Node& node = nodes[found.name()];
+    if (node.incidents.empty() && node.now_in.empty()) node.topology = joined_topology(found.topology());
+    if (!is_final(job.row().state()) && record.is_present()) node.now_in = job.row().id();
   }
 
   void add_rounds(const std::string& name, int64_t rounds) {
@@ -125,6 +189,7 @@ class IncidentScan final : public JobScan {
     }
     if (const v1::Round* round = job.rounds().seats(); round != nullptr && before != 0)
       for (const v1::Seat& seat : round->seats()) add_rounds(seat.node().name(), before);
+    if (!healthy_.search.empty()) return;  // find_nodes() has noted them.
     if (const Run* run = is_final(job.row().state()) ? nullptr : job.run()) note_present_nodes(*run);
   }
 
@@ -143,8 +208,10 @@ class IncidentScan final : public JobScan {
   }
 
   const int64_t from_wall_us_;
-  bool is_counting_ = false;
-  std::string next_;  ///< the first id that this pass has not visited
+  const HealthyNodes healthy_;
+  Pass pass_ = Pass::kIncidents;
+  std::string next_;       ///< the first id that this pass has not visited
+  std::string next_node_;  ///< the first node of that job that it has not visited; empty = all
 };
 
 Status check_window(int64_t window_ms) {
@@ -154,11 +221,13 @@ Status check_window(int64_t window_ms) {
 }
 
 /// A busy cluster has new rounds all the time, so only its age outdates a shared scan.
-const IncidentScan* scan_incidents(int64_t window_ms, ScanContext& context) {
+const IncidentScan* scan_incidents(int64_t window_ms, HealthyNodes healthy, ScanContext& context) {
   const JobsView& view = context.view();
   const int64_t from_wall_us = window_ms == 0 ? INT64_MIN : view.wall_us - window_ms * 1000;
-  return context.scan<IncidentScan>("incidents " + std::to_string(window_ms) + ' ' + view.rights, 0,
-                                    kIncidentsAgeMax, from_wall_us);
+  if (healthy.search.size() > JobLimits::kIdBytesMax) healthy = {};  // No name is so long.
+  const std::string key = "incidents " + std::to_string(window_ms) + (healthy.is_whole_name ? " = " : " ~ ") +
+                          std::to_string(healthy.search.size()) + ' ' + healthy.search + view.rights;
+  return context.scan<IncidentScan>(key, 0, kIncidentsAgeMax, from_wall_us, healthy);
 }
 
 v1::Incident shown_incident(const IncidentScan::Incident& incident, const JobsView& view) {
@@ -190,12 +259,13 @@ v1::BlamedNode shown_blamed_node(const std::string& name, const IncidentScan& sc
   split_topology(node.topology, *shown.mutable_topology());
   shown.set_now_in(node.now_in);
   shown.set_blamed(node.blamed);
+  shown.set_lost(node.lost);
   shown.set_departures(node.departures);
   // A job may be forgotten between the two passes.
   shown.set_rounds(static_cast<uint32_t>(std::max(node.rounds, std::ssize(node.incidents))));
   shown.set_jobs(node.jobs);
   shown.set_cost_us(node.cost_us);
-  *shown.mutable_last() = shown_incident(scan.incidents[node.last], view);
+  if (!node.incidents.empty()) *shown.mutable_last() = shown_incident(scan.incidents[node.last], view);
   return shown;
 }
 
@@ -203,11 +273,45 @@ std::string within_text(int64_t window_ms) {
   return window_ms == 0 ? "." : " in " + span_text(window_ms * 1000) + ".";
 }
 
-/// Most often blamed first; then by cost, in milliseconds.
+/// Signs of a bad machine come first. A loss counts twice, and each job after the first counts once. A script
+/// can fail any number of times in its own job, so the number of failures and their cost only break ties.
 int64_t blame_order(const IncidentScan::Node& node) {
-  constexpr int kCostBits = 36;
-  return -(int64_t{std::min(node.blamed, 1U << 26)} << kCostBits |
-           std::clamp<int64_t>(node.cost_us / 1000, 0, (int64_t{1} << kCostBits) - 1));
+  constexpr int kCountBits = 14, kCostBits = 34;
+  const auto capped = [](int64_t value, int bits) {
+    return std::clamp<int64_t>(value, 0, (int64_t{1} << bits) - 1);
+  };
+  const int64_t signs = capped(2 * int64_t{node.lost} + node.jobs - 1, kCountBits);
+  return -((signs << kCountBits | capped(node.blamed, kCountBits)) << kCostBits |
+           capped(node.cost_us / 1000 + (node.incidents.empty() ? 0 : 1), kCostBits));
+}
+
+int64_t number_in_order(const IncidentScan::Node& node, const IncidentScan& scan,
+                        v1::BlamedNodesRequest::Order order) {
+  switch (order) {
+    case v1::BlamedNodesRequest::NAME:
+      return 0;
+    case v1::BlamedNodesRequest::BLAMED:
+      return -int64_t{node.blamed};
+    case v1::BlamedNodesRequest::LOST:
+      return -int64_t{node.lost};
+    case v1::BlamedNodesRequest::JOBS:
+      return -int64_t{node.jobs};
+    case v1::BlamedNodesRequest::COST:
+      return -node.cost_us;
+    case v1::BlamedNodesRequest::DEPARTURES:
+      return -int64_t{node.departures};
+    case v1::BlamedNodesRequest::NEWEST:
+      return node.incidents.empty() ? 0 : -scan.incidents[node.last].wall_us;
+    default:
+      return blame_order(node);
+  }
+}
+
+/// What the incidents of a blamed node say about its machine, with a blank before it.
+std::string evidence_text(const IncidentScan::Node& node) {
+  if (node.lost != 0)
+    return node.lost == 1 ? " It was lost once." : " It was lost " + count_text(node.lost, "time") + ".";
+  return node.jobs == 1 ? " The cause may be that job's script." : "";
 }
 
 /// The verdict on the worst of the nodes that it is shown.
@@ -221,7 +325,7 @@ class BlameVerdict {
   [[nodiscard]] std::string text(const std::string& nobody, int64_t window_ms) const {
     if (worst_ == nullptr) return nobody + within_text(window_ms);
     return name_ + " broke " + count_text(worst_->blamed, "round") + " of " +
-           count_text(worst_->jobs, "job") + within_text(window_ms);
+           count_text(worst_->jobs, "job") + within_text(window_ms) + evidence_text(*worst_);
   }
 
  private:
@@ -233,24 +337,28 @@ class BlameVerdict {
 
 SlicedAnswer answer_call(const v1::BlamedNodesRequest& request, ScanContext& context) {
   RALLY_RETURN_IF_ERROR(check_window(request.window_ms()));
+  if (request.with_healthy() && request.search().empty())
+    return Status::invalid_argument("with_healthy needs a search: a part of a node's name or of a label");
   auto after = Position::of_token(request.page());
   if (!after.is_ok()) return after.status();
-  const IncidentScan* scan = scan_incidents(request.window_ms(), context);
+  const IncidentScan* scan =
+      scan_incidents(request.window_ms(), {request.with_healthy() ? request.search() : ""}, context);
   if (scan == nullptr) return needs_another_slice();
   v1::BlamedNodesResponse response;
-  PageSelection page(std::move(*after), request.limit());
+  PageSelection page(std::move(*after), request.limit(), request.reverse());
   BlameVerdict verdict;
   for (const auto& [name, node] : scan->nodes) {
     if (!contains_in_any_case(name, request.search()) &&
         !contains_in_any_case(node.topology, request.search()))
       continue;
     response.set_matches(response.matches() + 1);
-    page.offer(blame_order(node), name);
+    page.offer(number_in_order(node, *scan, request.order()), name);
     verdict.consider(name, node);
   }
   response.set_verdict(
       verdict.text(request.search().empty() ? "No node broke a round" : "No matching node broke a round",
-                   request.window_ms()));
+                   request.window_ms()) +
+      (scan->has_left_out_nodes ? " Too many healthy nodes match to list them all." : ""));
   response.set_next_page(page.fill(*response.mutable_nodes(), [&](const PageSelection::Row& row) {
     return std::optional(shown_blamed_node(row.position.name, *scan, context.view()));
   }));
@@ -261,7 +369,9 @@ SlicedAnswer answer_call(const v1::IncidentsRequest& request, ScanContext& conte
   RALLY_RETURN_IF_ERROR(check_window(request.window_ms()));
   auto after = Position::of_token(request.page());
   if (!after.is_ok()) return after.status();
-  const IncidentScan* scan = scan_incidents(request.window_ms(), context);
+  const IncidentScan* scan = scan_incidents(request.window_ms(), {}, context);
+  if (scan != nullptr && !request.node().empty() && !scan->nodes.contains(request.node()))
+    scan = scan_incidents(request.window_ms(), {request.node(), true}, context);
   if (scan == nullptr) return needs_another_slice();
   v1::IncidentsResponse response;
   PageSelection page(std::move(*after), request.limit());

@@ -188,6 +188,8 @@ bool NodeScan::scan_nodes(const Job& job, const Run& run) {
       node.reports = *reports;
     node.condition = condition_of(it->second, job, run.row(), node.reports, figures_);
     node.worst_first = worst_first_of(node, row, run.row(), figures_.steps.median);
+    if (has_newest_seat(row, run.row())) node.group_rank = row.last_rank();
+    node.failures = static_cast<uint32_t>(row.failures_us_size());
     by_topology_.emplace_hint(by_topology_.end(), node.topology, static_cast<uint32_t>(nodes_.size() - 1));
   }
   return true;

@@ -6,6 +6,7 @@
 
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <unordered_map>
@@ -37,7 +38,9 @@ class NodeScan final : public JobScan {
     std::string name;
     std::string topology;  ///< joined
     v1::JobNode::Condition condition = v1::JobNode::CONDITION_UNSPECIFIED;
-    int64_t worst_first = 0;  ///< its number in that order
+    int64_t worst_first = 0;             ///< its number in that order
+    std::optional<uint32_t> group_rank;  ///< in the newest round
+    uint32_t failures = 0;
     Reports reports;
   };
   struct Rank {

@@ -114,6 +114,21 @@ bool do_names_fit(const std::vector<MapGroup>& groups, const NodeScan& scan) {
   return bytes <= PageRoom::kBytesMax * 2 / 3;
 }
 
+/// A node without a rank or a step comes last in both directions.
+int64_t number_in_order(const NodeScan::Node& node, const v1::JobNodesRequest& request) {
+  const int64_t last = request.reverse() ? INT64_MIN : INT64_MAX;
+  switch (request.order()) {
+    case v1::JobNodesRequest::RANK:
+      return node.group_rank ? int64_t{*node.group_rank} : last;
+    case v1::JobNodesRequest::STEP:
+      return node.reports.workers != 0 ? node.reports.lowest_step : last;
+    case v1::JobNodesRequest::FAILURES:
+      return -int64_t{node.failures};
+    default:
+      return request.by_name() ? 0 : node.worst_first;
+  }
+}
+
 v1::JobNodesResponse page_of(const v1::JobNodesRequest& request, std::optional<Position> after,
                              const NodeScan& scan, const Job& job, Instant /*now*/) {
   std::array<bool, v1::JobNode::Condition_ARRAYSIZE> is_wanted{};
@@ -123,7 +138,7 @@ v1::JobNodesResponse page_of(const v1::JobNodesRequest& request, std::optional<P
   const std::string prefix = joined_topology(request.topology());
   const std::string& search = request.search();
 
-  PageSelection page(std::move(after), request.limit());
+  PageSelection page(std::move(after), request.limit(), request.reverse());
   ConditionCounts counts{};
   uint32_t matches = 0;
   for (size_t i = 0; i < scan.nodes().size(); ++i) {
@@ -132,7 +147,7 @@ v1::JobNodesResponse page_of(const v1::JobNodesRequest& request, std::optional<P
     if (!contains_in_any_case(node.name, search) && !contains_in_any_case(node.topology, search)) continue;
     ++counts.at(static_cast<size_t>(node.condition));
     if (is_wanted.at(static_cast<size_t>(node.condition)) && matches++ >= request.skip())
-      page.offer(request.by_name() ? 0 : node.worst_first, node.name, i);
+      page.offer(number_in_order(node, request), node.name, i);
   }
   v1::JobNodesResponse response;
   response.set_matches(matches);

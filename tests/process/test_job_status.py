@@ -45,7 +45,9 @@ def test_a_job_is_explained_from_its_wait_to_its_end(make_cluster: MakeCluster, 
     assert re.findall(r"^[ab] +(\w+)", page, re.MULTILINE) == ["done", "done"]
     assert re.search(r"^1 .* 5-180 .* CUDA error$", cli.ok("job", "rounds", "train"), re.MULTILINE)
     assert re.search(
-        r"^b broke 1 round of 1 job in 24 h\.\n.*\nb +1 of 2 ", cli.ok("job", "incidents", "--since=24h"), re.MULTILINE
+        r"^b broke 1 round of 1 job in 24 h\. The cause may be that job's script\.\n.*\nb +1 of 2 ",
+        cli.ok("job", "incidents", "--since=24h"),
+        re.MULTILINE,
     )
     assert json.loads(cli.ok("job", "incidents", "b", "-w", "json"))["incidents"][0]["end"] == "WORKER_FAILED"
 

@@ -149,7 +149,7 @@ TEST_F(Goodput, OnlyAFinalCauseBlamesANode) {
   fail("a", "NCCL: connection closed");
   EXPECT_EQ(blamed().verdict(), "No node broke a round.");
   lose("b");
-  EXPECT_EQ(blamed().verdict(), "b broke 1 round of 1 job.");
+  EXPECT_EQ(blamed().verdict(), "b broke 1 round of 1 job. It was lost once.");
   EXPECT_EQ(blamed().matches(), 1U);
   EXPECT_EQ(rounds().rounds(0).error(), "NCCL: connection closed");
 }
@@ -182,21 +182,21 @@ TEST_F(Goodput, IncidentsSpanTheJobsThatTheCallerMayRead) {
   join("b");
   leave("d", false);
   const v1::BlamedNodesResponse all = blamed();
-  EXPECT_EQ(all.verdict(), "b broke 2 rounds of 2 jobs.");
+  EXPECT_EQ(all.verdict(), "b broke 2 rounds of 2 jobs. It was lost 2 times.");
   ASSERT_EQ(all.nodes_size(), 2);
   EXPECT_EQ(all.nodes(0).rounds(), 3U);
   EXPECT_EQ(all.nodes(0).now_in(), "other");
   EXPECT_EQ(all.nodes(0).last().job(), "other");
   EXPECT_EQ(all.nodes(1).blamed(), 0U) << "d was stopped";
   EXPECT_EQ(all.nodes(1).departures(), 1U);
-  EXPECT_EQ(blamed(3600).verdict(), "b broke 1 round of 1 job in 1 h.");
+  EXPECT_EQ(blamed(3600).verdict(), "b broke 1 round of 1 job in 1 h. It was lost once.");
   EXPECT_EQ(blamed(3600).nodes(0).rounds(), 2U);
 
   filter = [](std::string_view job) { return job == "train"; };
   v1::IncidentsRequest request;
   request.set_node("b");
   const auto own = call<v1::IncidentsResponse>(Kind::kIncidents, request);
-  EXPECT_EQ(own.verdict(), "b broke 1 round of 1 job.");
+  EXPECT_EQ(own.verdict(), "b broke 1 round of 1 job. It was lost once.");
   EXPECT_EQ(own.node().rounds(), 1U);
   EXPECT_EQ(own.node().now_in(), "");
   ASSERT_EQ(own.incidents_size(), 1);
