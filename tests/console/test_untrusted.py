@@ -77,10 +77,10 @@ def test_every_field_of_a_job_is_text(browser: Browser, member: Node, address_of
     browser.wait_row("Incidents", Job=SHOWN)
     assert_only_text(browser)
     browser.open(address, "search", q=NAME)
-    browser.wait_verdict(f'"{SHOWN}" matches 1 job, 1 blamed node')
+    browser.wait_verdict(f'"{SHOWN}" matches 1 job, 1 node')
     assert_only_text(browser)
 
-    browser.click("link", "Job")
+    browser.click("button", "Job")
     browser.click("button", "Cancel job")
     browser.fill("textbox", "Type the job's name", SHOWN)
     browser.click("button", "Cancel the job")

@@ -45,6 +45,8 @@ export function readJobNodes(request: {
   topology?: string[];
   search?: string;
   by_name?: boolean;
+  order?: string;
+  reverse?: boolean;
   skip?: number;
   limit: number;
   page?: string;
@@ -52,7 +54,7 @@ export function readJobNodes(request: {
   return call(
     "/rallypoint/v1/jobs/nodes",
     request,
-    message({ nodes: list(jobNode), next_page: name, matches: number }),
+    message({ time: answerTime, nodes: list(jobNode), next_page: name, matches: number }),
   );
 }
 
@@ -99,12 +101,14 @@ const blamedNode = message({
   topology: list(text),
   now_in: name,
   blamed: number,
+  lost: number,
   departures: number,
   rounds: number,
   jobs: number,
   cost_us: number,
-  last: incident,
+  last: optional(incident),
 });
+export type BlamedNode = Decoded<typeof blamedNode>;
 
 const blamedNodes = message({
   time: answerTime,
@@ -115,8 +119,16 @@ const blamedNodes = message({
 });
 export type BlamedNodes = Decoded<typeof blamedNodes>;
 
-export function readBlamedNodes(request: { window_ms: number; search?: string; limit: number; page?: string }) {
-  return call("/rallypoint/v1/nodes/blamed", request, blamedNodes);
+/** A search also finds healthy nodes. */
+export function readBlamedNodes(request: {
+  window_ms: number;
+  search?: string;
+  order?: string;
+  reverse?: boolean;
+  limit: number;
+  page?: string;
+}) {
+  return call("/rallypoint/v1/nodes/blamed", { ...request, with_healthy: Boolean(request.search) }, blamedNodes);
 }
 
 const incidents = message({

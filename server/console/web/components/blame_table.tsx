@@ -1,41 +1,71 @@
-// A list of the nodes that broke rounds, for the nodes page and the search.
+// A list of nodes with the rounds that they broke, for the nodes page and the search.
 import type { ReactNode } from "react";
-import type { BlamedNodes } from "../api/nodes";
+import type { BlamedNode, BlamedNodes } from "../api/nodes";
 import { Meter } from "../charts/small";
 import { count, duration, kNone } from "../text/format";
 import { JobLink, NodeLink } from "./links";
+import { Status } from "./status";
 import { type Column, Table } from "./table";
 import { Time } from "./time";
 
-export function BlameTable({ blamed, view, empty }: { blamed: BlamedNodes; view?: string; empty: ReactNode }) {
-  const columns: Column<BlamedNodes["nodes"][number]>[] = [
-    { title: "Node", kind: "name", cell: (node) => <NodeLink name={node.name} /> },
+/** In lower case, the values of BlamedNodesRequest.Order. */
+export const kNodeOrders = ["worst", "name", "blamed", "lost", "jobs", "cost", "departures", "newest"] as const;
+
+/** What the incidents say about the machine. */
+function Evidence({ node: { lost, jobs, departures } }: { node: BlamedNode }) {
+  if (lost > 0) return <Status tone="bad">machine lost</Status>;
+  if (jobs > 1) return <Status tone="warning">errors in {count(jobs)} jobs</Status>;
+  if (jobs === 1) return <Status tone="neutral">errors in one job</Status>;
+  return <Status tone="good">{departures > 0 ? "only stopped" : "no incident"}</Status>;
+}
+
+export function costText({ cost_us, last }: BlamedNode): string {
+  if (!last) return kNone;
+  return `${last.cost.gaps_only || last.cost.repeated_unknown ? "≥\u00a0" : ""}${duration(cost_us / 1000)}`;
+}
+
+interface Props {
+  label: string;
+  blamed: BlamedNodes;
+  view?: string;
+  empty: ReactNode;
+  /** Without it, the table cannot be sorted. */
+  sortedBy?: string;
+  isReversed?: boolean;
+}
+
+export function BlameTable({ blamed, ...table }: Props) {
+  const columns: Column<BlamedNode>[] = [
+    { title: "Node", kind: "name", sort: ["name", "ascending"], cell: (node) => <NodeLink name={node.name} /> },
+    { title: "Evidence", sort: ["worst", "descending"], cell: (node) => <Evidence node={node} /> },
     { title: "Rack", kind: "name", cell: (node) => node.topology.join(" / ") || kNone },
-    { title: "Now in", kind: "name", cell: (node) => (node.now_in ? <JobLink id={node.now_in} /> : kNone) },
+    {
+      title: blamed.time.is_stale ? "Last seen in" : "Now in",
+      kind: "name",
+      cell: (node) => (node.now_in ? <JobLink id={node.now_in} /> : kNone),
+    },
     {
       title: "Rounds broken",
       kind: "number",
+      sort: ["blamed", "descending"],
       cell: (node) => (
         <span className="with-chart">
-          <Meter parts={[["detection", node.blamed / node.rounds]]} />
+          <Meter parts={[["detection", node.blamed / Math.max(node.rounds, 1)]]} />
           <span>{`${count(node.blamed)} of ${count(node.rounds)}`}</span>
         </span>
       ),
     },
-    { title: "Jobs", kind: "number", cell: (node) => count(node.jobs) },
-    { title: "Stopped", kind: "number", cell: (node) => count(node.departures) },
-    { title: "Cost", kind: "number", cell: (node) => duration(node.cost_us / 1000) },
-
-    { title: "Last", kind: "number", cell: (node) => <Time us={node.last.wall_us} nowUs={blamed.time.wall_us} /> },
-    { title: "Last cause", kind: "prose", cell: (node) => node.last.cause },
+    { title: "Lost", kind: "number", sort: ["lost", "descending"], cell: (node) => count(node.lost) },
+    { title: "Jobs", kind: "number", sort: ["jobs", "descending"], cell: (node) => count(node.jobs) },
+    { title: "Stopped", kind: "number", sort: ["departures", "descending"], cell: (node) => count(node.departures) },
+    { title: "Cost", kind: "number", sort: ["cost", "descending"], cell: costText },
+    {
+      title: "Last",
+      kind: "number",
+      sort: ["newest", "descending"],
+      cell: ({ last }) => (last ? <Time us={last.wall_us} nowUs={blamed.time.wall_us} /> : kNone),
+    },
+    { title: "Last cause", kind: "prose", cell: (node) => node.last?.cause },
   ];
-  return (
-    <Table
-      label="Nodes that broke rounds"
-      columns={columns}
-      rows={blamed.nodes}
-      rowKey={(node) => node.name}
-      {...{ empty, view }}
-    />
-  );
+  return <Table columns={columns} rows={blamed.nodes} rowKey={(node) => node.name} {...table} />;
 }

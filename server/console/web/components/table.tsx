@@ -1,6 +1,6 @@
 // A dense table. While the pointer or the focus is in it, a refresh updates the rows but does not move them.
 import { type ReactNode, useRef, useState } from "react";
-import { linkHere } from "../state/route";
+import { choose, go, linkHere, useRoute } from "../state/route";
 import { kNone } from "../text/format";
 
 export interface Column<Row> {
@@ -22,7 +22,43 @@ interface Props<Row> {
   /** Changes when the user has asked for other rows. Those are shown at once. */
   view?: string;
   sortedBy?: string;
+  /** If it is set, a second click on a column reverses the order. See `useOrder`. */
+  isReversed?: boolean;
   isSelected?(row: Row): boolean;
+}
+
+/** Reads the route's parameter `sort`. A minus before the name reverses the order. */
+export function useOrder<Name extends string>(names: readonly [Name, ...Name[]]) {
+  const { sort = "" } = useRoute().parameters;
+  const sortedBy = choose(sort.replace(/^-/, ""), names);
+  return { sortedBy, isReversed: sort === `-${sortedBy}` };
+}
+
+const kOpposite = { ascending: "descending", descending: "ascending" } as const;
+
+function Heading<Row>(props: { column: Column<Row>; sortedBy?: string; isReversed?: boolean }) {
+  const { title, kind, sort } = props.column;
+  if (!sort || !props.sortedBy) {
+    return (
+      <th scope="col" className={kind}>
+        {title}
+      </th>
+    );
+  }
+  const [name, direction] = sort;
+  const isChosen = name === props.sortedBy;
+  const next = isChosen && props.isReversed === false ? `-${name}` : name;
+  return (
+    <th
+      scope="col"
+      className={kind}
+      aria-sort={!isChosen ? undefined : props.isReversed ? kOpposite[direction] : direction}
+    >
+      <button type="button" onClick={() => go(linkHere({ sort: next, from: undefined }))}>
+        {title}
+      </button>
+    </th>
+  );
 }
 
 const kHeldRowsMax = 120; // Further new rows wait until the order is released.
@@ -46,7 +82,7 @@ function Cell<Row>({ column: { title, kind, cell }, row }: { column: Column<Row>
   );
 }
 
-export function Table<Row>({ label, columns, rows, rowKey, empty, view, sortedBy, isSelected }: Props<Row>) {
+export function Table<Row>({ label, columns, rows, rowKey, empty, view, isSelected, ...order }: Props<Row>) {
   const [hasPointer, setHasPointer] = useState(false);
   const body = useRef<HTMLTableSectionElement>(null);
   const hasKeyboard = Boolean(body.current?.querySelector(":focus-visible"));
@@ -60,15 +96,8 @@ export function Table<Row>({ label, columns, rows, rowKey, empty, view, sortedBy
       <table aria-label={label}>
         <thead>
           <tr>
-            {columns.map(({ title, kind, sort }) => (
-              <th
-                key={title}
-                scope="col"
-                className={kind}
-                aria-sort={sort && sort[0] === sortedBy ? sort[1] : undefined}
-              >
-                {sort && sortedBy ? <a href={linkHere({ sort: sort[0], from: undefined })}>{title}</a> : title}
-              </th>
+            {columns.map((column) => (
+              <Heading key={column.title} column={column} {...order} />
             ))}
           </tr>
         </thead>

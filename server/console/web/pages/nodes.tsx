@@ -2,18 +2,18 @@
 import { readDrainOf, readDrains } from "../api/drains";
 import { type Incident, type Incidents, readBlamedNodes, readIncidents } from "../api/nodes";
 import { usePoll } from "../api/poll";
-import { BlameTable } from "../components/blame_table";
+import { BlameTable, costText, kNodeOrders } from "../components/blame_table";
 import { Choices, Filter, Pager } from "../components/controls";
 import { DrainPanel, drainedText } from "../components/drain_panel";
 import { causeText, EndStatus, lostText } from "../components/job_words";
 import { JobLink, NodeLink } from "../components/links";
 import { Figure, Figures, Loaded, MissingPage, Panel } from "../components/panel";
-import { type Column, Table } from "../components/table";
+import { type Column, Table, useOrder } from "../components/table";
 import { Time } from "../components/time";
 import { Verdict } from "../components/verdict";
 import { choose, link, useRoute } from "../state/route";
 import { visible } from "../text/escape";
-import { count, duration, kNone, plural } from "../text/format";
+import { count, kNone, plural } from "../text/format";
 
 const kWindowsMs = { "24h": 86_400_000, "7d": 7 * 86_400_000, all: 0 };
 const kRows = 50;
@@ -66,13 +66,19 @@ function OneNode({ name }: { name: string }) {
   const drained = usePoll(readDrainOf, name).data;
   const isDrained = drained?.drains[0]?.node === name;
   if (!polled.data) return <MissingPage title={visible(name)} from={polled} />;
-  const { node, verdict, next_page } = polled.data;
+  const { node, verdict, next_page, time } = polled.data;
+  const sentences = [
+    isDrained && `${visible(name)} is drained.`,
+    verdict,
+    node?.now_in && !node.blamed && `It ${time.is_stale ? "was last seen" : "is"} in the job ${visible(node.now_in)}.`,
+    !node && "No job had a node of this name.",
+  ];
   return (
     <>
       <Verdict
         title={visible(name)}
-        tone={node?.blamed ? "warning" : isDrained ? "note" : "good"}
-        text={isDrained ? `${visible(name)} is drained. ${verdict}` : verdict}
+        tone={node?.blamed ? "warning" : isDrained ? "note" : node && !time.is_stale ? "good" : "neutral"}
+        text={sentences.filter(Boolean).join(" ")}
         detail={<a href={link("nodes")}>All nodes</a>}
         actions={control}
       />
@@ -81,13 +87,19 @@ function OneNode({ name }: { name: string }) {
           <Figure title="Rounds broken" value={count(node.blamed)}>
             of {plural(node.rounds, "round")} that it was in
           </Figure>
+          <Figure title="Lost" value={count(node.lost)}>
+            times its machine or agent was gone
+          </Figure>
           <Figure title="Jobs" value={count(node.jobs)}>
             in which it was blamed
           </Figure>
-          <Figure title="Cost" value={duration(node.cost_us / 1000)}>
+          <Figure title="Cost" value={costText(node)}>
             that these jobs lost
           </Figure>
-          <Figure title="Now in" value={node.now_in ? <JobLink id={node.now_in} /> : kNone}>
+          <Figure
+            title={time.is_stale ? "Last seen in" : "Now in"}
+            value={node.now_in ? <JobLink id={node.now_in} /> : kNone}
+          >
             {node.topology.join(" / ")}
           </Figure>
         </Figures>
@@ -105,26 +117,46 @@ function AllNodes() {
   const { parameters } = useRoute();
   const { window_ms, control } = useWindow();
   const search = parameters.q?.trim();
-  const polled = usePoll(readBlamedNodes, { window_ms, search, limit: kRows, page: parameters.from });
+  const order = useOrder(kNodeOrders);
+  const polled = usePoll(readBlamedNodes, {
+    window_ms,
+    search,
+    order: order.sortedBy.toUpperCase(),
+    reverse: order.isReversed,
+    limit: kRows,
+    page: parameters.from,
+  });
+  // The page may begin with healthy nodes, so the colour of the verdict needs the worst one.
+  const isWorstFirst = order.sortedBy === "worst" && !order.isReversed && !parameters.from;
+  const worst =
+    usePoll(readBlamedNodes, isWorstFirst ? undefined : { window_ms, search, limit: 1 }).data ?? polled.data;
   const incidents = usePoll(readIncidents, { window_ms, limit: kNewestIncidents });
   const drained = usePoll(readDrains, {}).data;
   const blamed = polled.data;
   if (!blamed) return <MissingPage title="Nodes" from={polled} />;
+  const title = search ? "Matching nodes" : "Nodes that broke rounds";
+  const calmTone = blamed.time.is_stale ? "neutral" : "good";
   return (
     <>
       <Verdict
         title="Nodes"
-        tone={blamed.nodes.some((node) => node.blamed > 0) ? "warning" : drained?.drains.length ? "note" : "good"}
+        tone={worst?.nodes[0]?.blamed ? "warning" : drained?.drains.length ? "note" : calmTone}
         text={(drained ? drainedText(drained) : "") + blamed.verdict}
-        detail="A node is blamed when it was lost, or when its worker was the first to fail."
+        detail="A node is blamed when it was lost, or when its worker was the first to fail. Losses and errors in several jobs point to the machine; errors in one job may come from its script. A search also finds healthy nodes."
         actions={control}
       />
       <DrainPanel drained={drained} search={search} nowUs={blamed.time.wall_us} />
-      <Panel title="Nodes that broke rounds" tools={<Filter label="Name or rack" parameter="q" />}>
+      <Panel title={title} tools={<Filter label="Name or rack" parameter="q" />}>
         <BlameTable
+          label={title}
           blamed={blamed}
+          {...order}
           view={polled.view}
-          empty={search ? `No node that matches "${visible(search)}" broke a round in this time.` : kNoIncidents}
+          empty={
+            search
+              ? `No node that was in a job in this time has "${visible(search)}" in its name or rack.`
+              : kNoIncidents
+          }
         />
         <Pager next={blamed.next_page}>
           {blamed.matches > blamed.nodes.length && `${count(blamed.nodes.length)} of ${plural(blamed.matches, "node")}`}

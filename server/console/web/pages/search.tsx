@@ -27,7 +27,7 @@ export function SearchPage() {
   );
   const found = [
     jobs.data && plural(jobs.data.matches, "job"),
-    nodes.data && plural(nodes.data.matches, "blamed node"),
+    nodes.data && plural(nodes.data.matches, "node"),
     keys.data && `${keys.data.next ? "at least " : ""}${plural(keys.data.children.length, "key")}`,
   ].filter(Boolean);
   const text = found.length > 0 ? `"${visible(search)}" matches ${found.join(", ")}.` : "The search runs.";
@@ -39,13 +39,15 @@ export function SearchPage() {
           {(data) => <JobTable summaries={data} view={jobs.view} empty="No job has this in its name." />}
         </Loaded>
       </Panel>
-      <Panel
-        title="Nodes that broke rounds"
-        tools={<a href={link("nodes", { q: search, window: "all" })}>All matching nodes</a>}
-      >
+      <Panel title="Nodes" tools={<a href={link("nodes", { q: search, window: "all" })}>All matching nodes</a>}>
         <Loaded from={nodes}>
           {(data) => (
-            <BlameTable blamed={data} view={nodes.view} empty="No node with this in its name or rack broke a round." />
+            <BlameTable
+              label="Nodes"
+              blamed={data}
+              view={nodes.view}
+              empty="No node of a job has this in its name or rack."
+            />
           )}
         </Loaded>
       </Panel>

@@ -1,5 +1,5 @@
 // The lists of a job's nodes, workers and open barriers.
-import { hasEnded, type JobDetail, readBarriers } from "../../api/jobs";
+import { hasEnded, type JobDetail, type JobSummary, readBarriers } from "../../api/jobs";
 import { type JobNode, readJobNodes, readRanks } from "../../api/nodes";
 import { usePoll } from "../../api/poll";
 import { Pager } from "../../components/controls";
@@ -7,7 +7,7 @@ import { kConditions } from "../../components/job_words";
 import { NodeLink } from "../../components/links";
 import { Loaded } from "../../components/panel";
 import { Status } from "../../components/status";
-import { type Column, Table } from "../../components/table";
+import { type Column, Table, useOrder } from "../../components/table";
 import { choose, linkHere, useRoute } from "../../state/route";
 import { age, ago, count, kNone, plural } from "../../text/format";
 import { useRack } from "./node_map";
@@ -18,6 +18,20 @@ function lagText(lag: number): string {
   return lag > 0 ? count(lag) : kNone;
 }
 
+/** Counted steps reach the server at different times, so their differences say nothing. */
+function withoutCountedLag<Row>(columns: Column<Row>[], job: JobSummary): Column<Row>[] {
+  return columns.filter((column) => column.title !== "Lag" || !job.steps?.is_counted);
+}
+
+function CountedNote({ job }: { job: JobSummary }) {
+  if (!job.steps?.is_counted) return null;
+  return (
+    <p className="table-note">
+      The script reports no steps, so they are counted on up to 16 nodes, and no lag is known.
+    </p>
+  );
+}
+
 function RanksLink({ node: { name, first_rank, workers } }: { node: JobNode }) {
   if (workers === 0) return <>{kNone}</>;
   const target = linkHere({ tab: "workers", node: name, from: undefined, sort: undefined });
@@ -25,8 +39,8 @@ function RanksLink({ node: { name, first_rank, workers } }: { node: JobNode }) {
 }
 
 export function NodeList({ detail: { summary: job } }: { detail: JobDetail }) {
-  const { q, condition = "", from, sort } = useRoute().parameters;
-  const sortedBy = choose(sort, ["worst", "name"]);
+  const { q, condition = "", from } = useRoute().parameters;
+  const { sortedBy, isReversed } = useOrder(["worst", "name", "rank", "step", "failures"]);
   const conditions = Object.keys(kConditions).filter((name) => name === condition.toUpperCase());
   const topology = useRack();
   const search = q?.trim();
@@ -36,26 +50,43 @@ export function NodeList({ detail: { summary: job } }: { detail: JobDetail }) {
     conditions,
     topology,
     by_name: sortedBy === "name",
+    order: sortedBy === "name" ? undefined : sortedBy.toUpperCase(),
+    reverse: isReversed,
     limit: kRows,
     page: from,
   });
+  const isStale = polled.data?.time.is_stale && !hasEnded(job);
   const columns: Column<JobNode>[] = [
     { title: "Node", kind: "name", sort: ["name", "ascending"], cell: (node) => <NodeLink name={node.name} /> },
     {
       title: "State",
       sort: ["worst", "descending"],
-      cell: (node) => <Status tone={kConditions[node.condition].tone}>{kConditions[node.condition].word}</Status>,
+      cell: ({ condition }) => {
+        const { tone, word } = kConditions[condition];
+        return isStale ? <Status tone="neutral">was {word}</Status> : <Status tone={tone}>{word}</Status>;
+      },
     },
 
     { title: "Rack", kind: "name", cell: (node) => node.topology.join(" / ") || kNone },
     { title: "Address", kind: "name", cell: (node) => node.address || kNone },
-    { title: "Ranks", kind: "number", cell: (node) => <RanksLink node={node} /> },
-    { title: "Step", kind: "number", cell: (node) => (node.reporting > 0 ? count(node.step) : kNone) },
+    { title: "Ranks", kind: "number", sort: ["rank", "ascending"], cell: (node) => <RanksLink node={node} /> },
+    {
+      title: "Step",
+      kind: "number",
+      sort: ["step", "ascending"],
+      cell: (node) => (node.reporting > 0 ? count(node.step) : kNone),
+    },
     { title: "Lag", kind: "number", cell: (node) => lagText(node.lag) },
     {
       title: "Last step",
       kind: "number",
-      cell: (node) => (node.reporting > 0 && !hasEnded(job) ? ago(node.step_age_us / 1000) : kNone),
+      cell: (node) => (node.reporting > 0 && !hasEnded(job) && !isStale ? ago(node.step_age_us / 1000) : kNone),
+    },
+    {
+      title: "Failures",
+      kind: "number",
+      sort: ["failures", "descending"],
+      cell: (node) => (node.failures > 0 ? count(node.failures) : kNone),
     },
     { title: "Note", kind: "prose", cell: (node) => node.note },
   ];
@@ -67,12 +98,14 @@ export function NodeList({ detail: { summary: job } }: { detail: JobDetail }) {
     <Loaded from={polled}>
       {({ nodes, matches, next_page }) => (
         <>
+          <CountedNote job={job} />
           <Table
             label="Nodes"
             rows={nodes}
             rowKey={(node) => node.name}
             view={polled.view}
-            {...{ columns, sortedBy, empty }}
+            columns={withoutCountedLag(columns, job)}
+            {...{ sortedBy, isReversed, empty }}
           />
           <Pager next={next_page}>
             {matches > nodes.length && `${count(nodes.length)} of ${plural(matches, "node")}`}
@@ -91,30 +124,34 @@ export function WorkerList({ detail }: { detail: JobDetail }) {
     <Loaded from={polled}>
       {({ ranks, matches, next_page }) => (
         <>
+          <CountedNote job={detail.summary} />
           <Table
             label="Workers"
             rows={ranks}
             rowKey={(worker) => String(worker.rank)}
             view={polled.view}
             sortedBy={sortedBy}
-            empty="No worker has reported a step."
-            columns={[
-              { title: "Rank", sort: ["rank", "ascending"], cell: (worker) => worker.rank },
-              { title: "Node", kind: "name", cell: (worker) => <NodeLink name={worker.node} /> },
-              { title: "Step", kind: "number", sort: ["step", "ascending"], cell: (worker) => count(worker.step) },
-              {
-                title: "Lag",
-                kind: "number",
-                cell: ({ is_straggler, lag }) =>
-                  is_straggler ? <Status tone="warning">{lagText(lag)} behind</Status> : lagText(lag),
-              },
-              { title: "Last step", kind: "number", cell: (worker) => ago(worker.step_age_us / 1000) },
-              {
-                title: "Data",
-                kind: "prose",
-                cell: (worker) => worker.data && <span className="key">{worker.data}</span>,
-              },
-            ]}
+            empty="No step of a worker is known."
+            columns={withoutCountedLag<(typeof ranks)[number]>(
+              [
+                { title: "Rank", sort: ["rank", "ascending"], cell: (worker) => worker.rank },
+                { title: "Node", kind: "name", cell: (worker) => <NodeLink name={worker.node} /> },
+                { title: "Step", kind: "number", sort: ["step", "ascending"], cell: (worker) => count(worker.step) },
+                {
+                  title: "Lag",
+                  kind: "number",
+                  cell: ({ is_straggler, lag }) =>
+                    is_straggler ? <Status tone="warning">{lagText(lag)} behind</Status> : lagText(lag),
+                },
+                { title: "Last step", kind: "number", cell: (worker) => ago(worker.step_age_us / 1000) },
+                {
+                  title: "Data",
+                  kind: "prose",
+                  cell: (worker) => worker.data && <span className="key">{worker.data}</span>,
+                },
+              ],
+              detail.summary,
+            )}
           />
           <Pager next={next_page}>
             {matches > ranks.length && `${count(ranks.length)} of ${plural(matches, "worker")}`}
