@@ -1,6 +1,6 @@
 # Bundles server/console/web, and makes the library rally_console_files, which embeds the result (files.h).
-option(RALLYPOINT_CONSOLE "embed the web console, which needs esbuild and React" ON)
-set(RALLY_NODE_MODULES /usr/share/nodejs CACHE PATH "the folder that has the modules react and react-dom")
+option(RALLYPOINT_CONSOLE "embed the web console, which needs esbuild, React and jsdiff" ON)
+set(RALLY_NODE_MODULES /usr/share/nodejs CACHE PATH "the folder that has the modules react, react-dom and diff")
 
 function(rally_console_needs path package)
   if(NOT EXISTS "${path}")
@@ -20,8 +20,11 @@ function(rally_console_files)
     rally_console_needs(${ESBUILD} esbuild)
     rally_console_needs(${RALLY_NODE_MODULES}/react node-react)
     rally_console_needs(${RALLY_NODE_MODULES}/react-dom node-react-dom)
+    rally_console_needs(${RALLY_NODE_MODULES}/diff node-diff)
     find_file(RALLY_REACT_LICENSE NAMES LICENSE copyright
       PATHS ${RALLY_NODE_MODULES}/react /usr/share/doc/node-react NO_DEFAULT_PATH NO_CMAKE_FIND_ROOT_PATH REQUIRED)
+    find_file(RALLY_DIFF_LICENSE NAMES LICENSE copyright
+      PATHS ${RALLY_NODE_MODULES}/diff /usr/share/doc/node-diff NO_DEFAULT_PATH NO_CMAKE_FIND_ROOT_PATH REQUIRED)
 
     set(names index.html console.js console.css icon.svg licenses.txt)
     set(types text/html text/javascript text/css image/svg+xml text/plain)
@@ -38,7 +41,7 @@ function(rally_console_files)
       COMMAND ${CMAKE_COMMAND} -E env NODE_PATH=${RALLY_NODE_MODULES} ${ESBUILD} console=${web}/main.tsx --outdir=${out}
         --bundle --minify --jsx=automatic --target=es2020 --log-level=warning "--define:process.env.NODE_ENV=\"production\""
       COMMAND ${CMAKE_COMMAND} -E copy ${web}/index.html ${web}/icon.svg ${out}
-      COMMAND ${CMAKE_COMMAND} -E copy ${RALLY_REACT_LICENSE} ${out}/licenses.txt
+      COMMAND ${CMAKE_COMMAND} -E cat ${RALLY_REACT_LICENSE} ${RALLY_DIFF_LICENSE} > licenses.txt
       COMMAND gzip -9 --no-name --keep --force ${names}
       WORKING_DIRECTORY ${out} DEPENDS ${sources} COMMENT "Bundling the web console" VERBATIM)
   endif()

@@ -68,6 +68,39 @@ def test_an_expired_token_asks_again_and_keeps_the_route(
     browser.wait_text("a secret")
 
 
+def test_a_draft_outlives_the_login_and_only_its_author_sees_it(
+    browser: Browser, make_cluster: MakeCluster, address_of: Callable[[Node], str]
+) -> None:
+    member = make_cluster(1, "--cors=none", "--bcrypt-cost=4").nodes[0]
+    V3(member).put("lr", "old\r\n")
+    root = Http(member.client_port).enable_auth()
+    root.add_user("ann", ("READWRITE", "a", "z"))
+
+    def end_login() -> None:
+        root.call("Auth/UserChangePassword", {"name": "ann", "password": "ann-password"})
+        browser.wait_text("Your unsaved value returns when you log in as ann.")
+
+    browser.open(address_of(member), "keys", key="lr")
+    browser.log_in("ann", "ann-password")
+    browser.click("button", "Edit")
+    browser.fill("textbox", "Value", "draft\n")
+    end_login()
+    browser.log_in("ann", "ann-password")
+    browser.click("button", "Save")
+    browser.wait_text("draft\\r")
+
+    browser.click("button", "New key")
+    browser.fill("textbox", "Name", "new")
+    browser.fill("textbox", "Value", "hers")
+    end_login()
+    browser.log_in("ann", "ann-password")
+    assert [browser.find("textbox", name).get_attribute("value") for name in ("Name", "Value")] == ["new", "hers"]
+    end_login()
+    browser.log_in("root", "root-password")
+    browser.find("button", "New key")
+    assert browser.look_for("dialog") is None
+
+
 def test_a_user_with_one_prefix_sees_only_that_over_tls(browser: Browser, make_cluster: MakeCluster) -> None:
     cluster = make_cluster(1, "--cors=none", tls=True, start=False)
     member = cluster.nodes[0]

@@ -25,7 +25,10 @@ const keyValue = message({
   version: number,
   lease: id,
 });
-export type KeyValue = Decoded<typeof keyValue>;
+export type KeyValue = Decoded<typeof keyValue> & {
+  /** Set if `value` is not exactly what is stored, which happens only in v2. It is the true size. */
+  storedBytes?: number;
+};
 
 /** Returns null if the key does not exist. Without a revision, it reads the newest. */
 export async function readKey(request: { key: Bytes; revision?: Id; keys_only?: boolean }): Promise<KeyValue | null> {
@@ -33,10 +36,50 @@ export async function readKey(request: { key: Bytes; revision?: Id; keys_only?: 
   return answer.kvs[0] ?? null;
 }
 
-async function changeUnlessChanged(seen: KeyValue, operation: object): Promise<boolean> {
+const kChangesMax = 10; // The caller asks for older ones.
+const kHistoryBytesMax = 256 * 1024; // After so many bytes of values, likewise.
+
+export interface KeyChange {
+  pair: KeyValue;
+  /** A revision at which `pair` can be read. Its own may be compacted. Undefined for the first of a history. */
+  readAt?: Id;
+  /** The value before. Undefined if `pair` created the key, or if a compaction has removed that value. */
+  before?: Bytes;
+}
+
+/**
+ * The changes that led to `newest`, newest first. They end at the key's creation, so no value is compared with that of
+ * a deleted key of the same name. `next` is the revision at which older changes begin.
+ */
+export async function readChanges(newest: KeyValue): Promise<{ changes: KeyChange[]; next?: Id }> {
+  const changes: KeyChange[] = [];
+  let change: KeyChange = { pair: newest };
+  for (let bytes = 0; changes.length < kChangesMax && bytes < kHistoryBytesMax; ) {
+    const readAt = addToId(change.pair.mod_revision, -1);
+    const older =
+      change.pair.version > 1 ? await readKey({ key: newest.key, revision: readAt }).catch(ifCompacted) : null;
+    changes.push({ ...change, before: older?.value });
+    if (!older) return { changes };
+    bytes += older.value.length;
+    change = { pair: older, readAt };
+  }
+  return { changes, next: change.readAt };
+}
+
+function ifCompacted(error: unknown): null {
+  if (error instanceof ApiError && error.code === kCode.outOfRange) return null;
+  throw error;
+}
+
+async function changeUnlessChanged(seen: Pick<KeyValue, "key" | "mod_revision">, operation: object): Promise<boolean> {
   const compare = { key: encode(seen.key), target: "MOD", result: "EQUAL", mod_revision: seen.mod_revision };
   return (await call("/v3/kv/txn", { compare: [compare], success: [operation] }, message({ succeeded: flag })))
     .succeeded;
+}
+
+/** Returns false, and writes nothing, if the key exists. */
+export function createKey(key: Bytes, value: Bytes): Promise<boolean> {
+  return changeUnlessChanged({ key, mod_revision: "0" }, { request_put: { key: encode(key), value: encode(value) } });
 }
 
 /** Keeps the lease. Returns false, and writes nothing, if the key has changed since `seen`. */

@@ -35,7 +35,10 @@ export function ChangeDialog({ title, action, isDestructive, isReady = true, sub
     setBusy(false);
     setProblem(refusal);
     refreshAll();
-    if (refusal === undefined) dialog.current?.close();
+    if (refusal !== undefined) return;
+    // The login form may have replaced the page meanwhile.
+    if (dialog.current) dialog.current.close();
+    else onClose();
   }
 
   return (

@@ -1,12 +1,16 @@
 // The login form. It covers the page and leaves the route alone, so the same page returns after a login.
 import { type FormEvent, useState } from "react";
 import { asApiError, logIn, loginReason } from "../api/client";
+import { draft } from "../state/draft";
+import { useStore } from "../state/store";
+import { visible } from "../text/escape";
 import { sentence } from "../text/format";
 import { isUnencrypted } from "./notices";
 import { Status } from "./status";
 
 export function Login({ reason }: { reason: "required" | "expired" | "chosen" }) {
   const [problem, setProblem] = useState<string>();
+  const author = useStore(draft)?.user;
 
   async function onSubmit(event: FormEvent<HTMLFormElement>) {
     event.preventDefault();
@@ -31,6 +35,11 @@ export function Login({ reason }: { reason: "required" | "expired" | "chosen" })
             ? "Your login has expired. Log in again to continue."
             : "Use the name and password of a user of this cluster."}
         </p>
+        {author !== undefined && (
+          <p>
+            Your unsaved value returns when you log in{author && ` as ${visible(author)}`}. Do not reload this page.
+          </p>
+        )}
         <label>
           User
           {/* biome-ignore lint/a11y/noAutofocus: The form is all that the page has. */}

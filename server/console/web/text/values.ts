@@ -1,13 +1,7 @@
-// The formats in which a value is shown and edited.
+// The formats in which a value is shown.
 import { type Bytes, showKey, toText, visibleLines } from "./escape";
 
 export type ValueFormat = "text" | "json" | "hex";
-
-/** Text that a text area returns unchanged. It would turn a carriage return into a line feed. */
-export function editableText(value: Bytes): string | undefined {
-  const text = toText(value);
-  return text !== undefined && visibleLines(text) === text ? text : undefined;
-}
 
 export function isJson(value: Bytes): boolean {
   try {
@@ -17,16 +11,31 @@ export function isJson(value: Bytes): boolean {
   }
 }
 
+/** Returns undefined for a binary value. */
+export function textOf(value: Bytes): string | undefined {
+  return value.includes("\0") ? undefined : toText(value);
+}
+
 export function bestFormat(value: Bytes): ValueFormat {
   if (isJson(value)) return "json";
-  return toText(value) === undefined || value.includes("\0") ? "hex" : "text";
+  return textOf(value) === undefined ? "hex" : "text";
+}
+
+const kJoinerInWord = /([^\p{ASCII}\p{C}\p{Z}](?:\u200c|\u200d))(?=[^\p{ASCII}\p{C}\p{Z}])/u;
+
+/** Like `visibleLines`, but keeps the joiners that belong to a Persian word or to an emoji. */
+export function readableText(text: string): string {
+  return text
+    .split(kJoinerInWord)
+    .map((part, index) => (index % 2 === 0 ? visibleLines(part) : part))
+    .join("");
 }
 
 const kJsonToken = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
 const kIndentMax = 20; // Deeper levels are not indented further, so that the output stays proportional to the input.
 
 /** Indents the tokens and does not parse them, because JavaScript would round numbers above 2^53. */
-function indentJson(text: string): string {
+export function indentJson(text: string): string {
   let depth = 0;
   const newLine = () => `\n${"  ".repeat(Math.max(0, Math.min(depth, kIndentMax)))}`;
   const parts = (text.match(kJsonToken) ?? []).map((token) => {
@@ -66,5 +75,5 @@ export function showValue(value: Bytes, format: ValueFormat, bytesMax: number): 
   const whole = toText(value);
   if (whole === undefined) return showKey(start);
   const text = toText(start) ?? whole.slice(0, bytesMax);
-  return visibleLines(format === "json" && isJson(value) ? indentJson(text) : text);
+  return readableText(format === "json" && isJson(value) ? indentJson(text) : text);
 }

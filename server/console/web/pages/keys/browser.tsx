@@ -11,6 +11,7 @@ import { linkHere, useRoute } from "../../state/route";
 import { showKey } from "../../text/escape";
 import { count, kNone, percent, plural, size } from "../../text/format";
 import { ApiChoice, KeysPanel, Path, prefixLink, shortKey, useKeyRoute } from "./frame";
+import { DraftButton, DraftDialog } from "./key_changes";
 import { KeyView } from "./key_view";
 
 const kRows = 100;
@@ -82,6 +83,7 @@ export function KeyBrowser() {
             <ApiChoice />
             <Choices label="View" parameter="view" chosen={flat ? "flat" : "tree"} choices={views} />
             <Filter label="Prefix" parameter="prefix" />
+            <DraftButton name={prefix} v2={v2} />
           </>
         }
       >
@@ -100,7 +102,9 @@ export function KeyBrowser() {
                     isSelected={(child) => !child.is_directory && child.key === key}
                     empty={next ? "None of the keys that were visited so far matches. The next page goes on." : none}
                   />
-                  <Pager next={showKey(next)} />
+                  <Pager next={showKey(next)}>
+                    {children.some((child) => child.is_partial) && "≥: counting stops after about a million keys."}
+                  </Pager>
                 </>
               )}
             </Loaded>
@@ -108,6 +112,7 @@ export function KeyBrowser() {
           {key && <KeyView key={`${v2} ${key}`} name={key} v2={v2} />}
         </div>
       </KeysPanel>
+      <DraftDialog />
     </>
   );
 }

@@ -12,7 +12,8 @@ import { choose, link, linkHere, useRoute } from "../../state/route";
 import { type Bytes, quoteKey, showKey } from "../../text/escape";
 import { count, hexId, size } from "../../text/format";
 import { bestFormat, isJson, showValue } from "../../text/values";
-import { DeleteDialog, EditDialog } from "./key_changes";
+import { DeleteDialog, DraftButton } from "./key_changes";
+import { KeyHistory } from "./key_history";
 import { KeyWatch } from "./key_watch";
 
 // Browsers lay out a megabyte of text slowly, so the rest waits for a click.
@@ -83,17 +84,37 @@ function KeyFacts({ pair, v2 }: { pair: KeyValue; v2: boolean }) {
         ["Created", pair.create_revision],
         ["Version", !v2 && count(pair.version)],
         ["Lease", !v2 && lease],
-        ["Size", size(pair.value.length)],
+        ["Size", size(pair.storedBytes ?? pair.value.length)],
       ]}
     />
+  );
+}
+
+function Content({ pair, v2 }: { pair: KeyValue; v2: boolean }) {
+  const show = choose(useRoute().parameters.show, ["value", "history"]);
+  const choices = [
+    { value: "value", title: "Value" },
+    { value: "history", title: "History" },
+  ];
+  return (
+    <>
+      {!v2 && <Choices label="Content" look="tabs" parameter="show" chosen={show} choices={choices} />}
+      {pair.storedBytes !== undefined && (
+        <p className="problem">
+          This value has bytes that are not UTF-8, and the v2 API returns U+FFFD for each. So what you see is not exact,
+          and it cannot be edited: saving would change those bytes.
+        </p>
+      )}
+      {!v2 && show === "history" ? <KeyHistory newest={pair} /> : <Value value={pair.value} />}
+    </>
   );
 }
 
 export function KeyView({ name, v2 }: { name: Bytes; v2: boolean }) {
   const { revision } = useRoute().parameters;
   const polled = useKey(name, v2, revision);
-  // A change compares with the revision that was on the screen when its dialog opened.
-  const [change, setChange] = useState<{ Dialog: typeof EditDialog; seen: KeyValue }>();
+  // A deletion compares with the revision that was on the screen when its dialog opened.
+  const [deleted, setDeleted] = useState<KeyValue>();
   const [isWatching, setWatching] = useState(false);
   const box = useRef<HTMLElement>(null);
   useEffect(() => {
@@ -112,10 +133,8 @@ export function KeyView({ name, v2 }: { name: Bytes; v2: boolean }) {
           )}
           {seen && !revision && (
             <>
-              <button type="button" onClick={() => setChange({ Dialog: EditDialog, seen })}>
-                Edit
-              </button>
-              <button type="button" className="risky" onClick={() => setChange({ Dialog: DeleteDialog, seen })}>
+              <DraftButton name={name} v2={v2} seen={seen} />
+              <button type="button" className="risky" onClick={() => setDeleted(seen)}>
                 Delete
               </button>
             </>
@@ -136,10 +155,12 @@ export function KeyView({ name, v2 }: { name: Bytes; v2: boolean }) {
             pair ? (
               <>
                 <KeyFacts pair={pair} v2={v2} />
-                <Value value={pair.value} />
+                <Content pair={pair} v2={v2} />
               </>
             ) : (
-              <p className="muted">This key does not exist.</p>
+              <p className="muted">
+                {revision ? "The key did not exist at this revision." : "This key does not exist."}
+              </p>
             )
           }
         </Loaded>
@@ -147,7 +168,7 @@ export function KeyView({ name, v2 }: { name: Bytes; v2: boolean }) {
       {isWatching && <KeyWatch name={name} />}
       {/* No argument of a program can have a zero byte. */}
       {!v2 && !name.includes("\0") && <RallypointCommand words={`get -- ${quoteKey(name)}`} />}
-      {change && <change.Dialog seen={change.seen} v2={v2} onClose={() => setChange(undefined)} />}
+      {deleted && <DeleteDialog seen={deleted} v2={v2} onClose={() => setDeleted(undefined)} />}
     </section>
   );
 }
