@@ -98,7 +98,7 @@ TEXTS = {
     "mixed": "a\r\nb\nlr=1\rc\r\r\n\nno final line end",
     "crlf-with-a-lone-cr": "a\rb\r\nlr=1\r\n\r",
     "old-mac": "a\rlr=1\r",
-    "has-the-sign": "\u240d\r\nlr=1\n",
+    "has-the-sign": "\u21b5\r\nlr=1\n",
     "joiners": f"\nlr=1 {PERSIAN}\u200f {EMOJI}\u00a0e\u0301\u2028\ufffd + %41 ;\t ",
 }
 

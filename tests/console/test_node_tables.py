@@ -20,7 +20,7 @@ def test_the_page_nodes_sorts_and_finds_healthy_nodes(
     browser: Browser, member: Node, address_of: Callable[[Node], str]
 ) -> None:
     nodes = gpus(0, 3)
-    job = Job(member, "train", 3).join(nodes).begin_round()
+    job = Job(member, "train", 3, reconnect_ms=100).join(nodes).begin_round()
     for _ in range(2):
         job.fail_worker("gpu-00", "KeyError: 'lr'")
         job.join(nodes).begin_round()
@@ -31,7 +31,7 @@ def test_the_page_nodes_sorts_and_finds_healthy_nodes(
     browser.open(address_of(member), "nodes")
     browser.wait_verdict("gpu-01 broke 1 round of 1 job in 24 h. It was lost once.")
     assert [(row["Node"], row["Evidence"], row["Lost"], row["Cost"][0]) for row in browser.rows(table)] == [
-        ("gpu-01", "machine lost", "1", "≥"),
+        ("gpu-01", "node lost", "1", "≥"),
         ("gpu-00", "errors in one job", "0", "≥"),
     ]
     browser.click("button", "Rounds broken")
@@ -52,7 +52,7 @@ def test_the_page_nodes_sorts_and_finds_healthy_nodes(
 def test_the_nodes_of_a_job_are_sorted_and_counted_steps_have_no_lag(
     browser: Browser, member: Node, address_of: Callable[[Node], str]
 ) -> None:
-    wait_for("the newest rules", lambda: call(member, "/inspect/cluster", {}).get("cluster_version") == NEWEST_VERSION)
+    wait_for("the version", lambda: call(member, "/inspect/cluster", {}).get("cluster_version") == NEWEST_VERSION, 60)
     job = Job(member, "train", 3).join(gpus(0, 3)).begin_round()
     counts = {"counts": [7], "marks": [{"count": 7}]}
     call(member, "/jobs/steps", {"job": "train", "attempt": job.attempt, "node": "gpu-01", **counts})

@@ -80,7 +80,7 @@ def test_every_field_of_a_job_is_text(browser: Browser, member: Node, address_of
     browser.wait_verdict(f'"{SHOWN}" matches 1 job, 1 node')
     assert_only_text(browser)
 
-    browser.click("button", "Job")
+    browser.click("link", "Job")
     browser.click("button", "Cancel job")
     browser.fill("textbox", "Type the job's name", SHOWN)
     browser.click("button", "Cancel the job")

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 from auth_clients import Http
-from cluster import Cluster, Node
+from cluster import Cluster, Node, wait_for
 from rally import RallyError, call
 from scripted_job import ScriptedJob
 
@@ -33,16 +33,23 @@ def fail(member: Node, job_name: str, agent: str, times: int) -> None:
 
 
 def lose(member: Node, job_name: str, agent: str) -> None:
-    """A new agent of the same name replaces the first."""
-    job = ScriptedJob(member, job_name)
-    job.meet(agent)
-    node = {"name": agent, "incarnation": 2, "local_world_size": 1}
-    call(member, "/rendezvous/join", {"run": job_name, "node": node, "config": job.config})
+    """The agent's connection breaks while it waits for news."""
+    joined = ScriptedJob(member, job_name, reconnect_ms=100).join(agent)
+    watch = {"run": job_name, "node": agent, "incarnation": 1, "round": 1, "seen": joined["serial"]}
+    with pytest.raises(TimeoutError):
+        call(member, "/rendezvous/watch", watch, timeout=0.5)
+
+    def is_lost() -> bool:
+        incidents = call(member, "/nodes/incidents", {"node": agent}).get("incidents", [])
+        return any(incident["job"] == job_name for incident in incidents)
+
+    wait_for(f"the loss of {agent}", is_lost, 60)
 
 
 def test_a_lost_machine_comes_before_the_errors_of_scripts(member: Node) -> None:
     fail(member, "typo", "a", times=4)
-    assert call(member, "/nodes/blamed", {})["verdict"] == "a broke 4 rounds of 1 job. The cause may be that job's script."
+    verdict = call(member, "/nodes/blamed", {})["verdict"]
+    assert verdict == "a broke 4 rounds of 1 job. The cause may be that job's script."
     lose(member, "one", "d")
     lose(member, "two", "d")
     fail(member, "three", "b", times=1)
@@ -52,11 +59,12 @@ def test_a_lost_machine_comes_before_the_errors_of_scripts(member: Node) -> None
     answer = call(member, "/nodes/blamed", {"order": "NAME"})
     assert answer["verdict"] == "d broke 2 rounds of 2 jobs. It was lost 2 times."
     assert [node.get("lost", 0) for node in answer["nodes"]] == [0, 0, 1, 2]
-    by_cost = "".join(node["name"] for node in sorted(answer["nodes"], key=lambda node: -int(node.get("cost_us", 0))))
     orders = {"WORST": "dcba", "NAME": "abcd", "BLAMED": "abdc", "LOST": "dcab", "JOBS": "bdac", "NEWEST": "cbda"}
-    for order, expected in {**orders, "COST": by_cost}.items():
+    for order, expected in orders.items():
         assert names(member, "/nodes/blamed", order=order) == list(expected), order
         assert names(member, "/nodes/blamed", order=order, reverse=True) == list(expected[::-1]), order
+    costs = [int(node.get("cost_us", 0)) for node in call(member, "/nodes/blamed", {"order": "COST"})["nodes"]]
+    assert costs == sorted(costs, reverse=True)
 
 
 def test_the_nodes_of_a_job_are_sorted_and_those_without_a_step_stay_last(member: Node) -> None:

@@ -13,7 +13,7 @@ export const kNodeOrders = ["worst", "name", "blamed", "lost", "jobs", "cost", "
 
 /** What the incidents say about the machine. */
 function Evidence({ node: { lost, jobs, departures } }: { node: BlamedNode }) {
-  if (lost > 0) return <Status tone="bad">machine lost</Status>;
+  if (lost > 0) return <Status tone="bad">node lost</Status>;
   if (jobs > 1) return <Status tone="warning">errors in {count(jobs)} jobs</Status>;
   if (jobs === 1) return <Status tone="neutral">errors in one job</Status>;
   return <Status tone="good">{departures > 0 ? "only stopped" : "no incident"}</Status>;

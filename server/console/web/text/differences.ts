@@ -10,8 +10,10 @@ const kLinesMax = 200; // Further changes are left out.
 const kContextCharacters = 100; // Around the changed part of a line. The rest is cut.
 const kChangedCharactersMax = 1000;
 const kChangedBytesMax = 256;
-// The search for common lines is quadratic. Beyond this, all lines from the first change to the last count as replaced.
-const kComparisonsMax = 50_000;
+// The search for common lines can take minutes. Beyond these limits, all lines from the first change to the last count
+// as replaced. A mismatch is expensive, because the library copies its path for each. They suffice for 200 changes.
+const kComparisonsMax = 3_000_000;
+const kMismatchesMax = 25_000;
 
 export interface DifferenceLine {
   kind: "same" | "removed" | "added" | "note";
@@ -43,10 +45,12 @@ function blocksOf(before: string[], after: string[]): Block[] {
   const [start, end] = commonEnds(before, after);
   const old = before.slice(start, before.length - end);
   const fresh = after.slice(start, after.length - end);
-  let comparisonsLeft = kComparisonsMax + old.length + fresh.length;
+  let comparisons = 0;
+  let mismatches = 0;
   // This release of the library has no limit of its own.
   const comparator = (a: string, b: string) => {
-    if (comparisonsLeft-- === 0) throw new RangeError("too many differences");
+    if (++comparisons > kComparisonsMax || (a !== b && ++mismatches > kMismatchesMax))
+      throw new RangeError("too many differences");
     return a === b;
   };
   let middle: Block[] = [

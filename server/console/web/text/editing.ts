@@ -5,7 +5,7 @@ import { type Bytes, toBytes, toText, visible } from "./escape";
 import { fromHex, toHex } from "./values";
 
 const kByteOrderMark = "\ufeff";
-const kReturnSigns = ["␍", "↵", "⏎", "¶"];
+const kReturnSigns = ["↵", "¶", "⏎", "␍"]; // Not all fonts have the last ones.
 const kLineEndNames = { "\r\n": "CRLF", "\r": "CR" };
 const kNamedCharactersMax = 6;
 
