@@ -18,6 +18,7 @@ PAGES = {
     "nodes": ("nodes", {}),
     "cluster": ("cluster", {}),
     "keys": ("keys", {"prefix": "config/", "key": "config/model"}),
+    "history": ("keys", {"prefix": "config/", "key": "config/model", "show": "history"}),
     "locks": ("keys", {"tab": "locks"}),
     "space": ("keys", {"tab": "space"}),
     "quotas": ("keys", {"tab": "quotas"}),

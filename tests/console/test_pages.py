@@ -183,7 +183,7 @@ def test_who_hammers_the_cluster(overview: Browser) -> None:
 def test_the_search_finds_jobs_nodes_and_keys(overview: Browser) -> None:
     overview.fill("searchbox", "Search", "gpu-0")
     ActionChains(overview.driver).send_keys(Keys.ENTER).perform()
-    overview.wait_verdict('"gpu-0" matches 0 jobs, 1 blamed node, 4 keys.')
+    overview.wait_verdict('"gpu-0" matches 0 jobs, 3 nodes, 4 keys.')
     overview.click("link", "nodes/gpu-02")
     overview.wait_text('"driver": "550.54"')
 
