@@ -41,6 +41,7 @@ class IncidentScan final : public JobScan {
     uint32_t jobs = 0;
     int64_t rounds = 0;
     int64_t cost_us = 0;
+    bool cost_is_lower_bound = false;
     std::vector<size_t> incidents;  ///< indexes, by job
     size_t last = 0;                ///< the index of the newest one, if it has any
     std::string last_blaming_job;
@@ -124,6 +125,7 @@ class IncidentScan final : public JobScan {
     incidents.push_back({&name, id, record.round(), record.ended_wall_us(), record.end(), cost});
     node.incidents.push_back(incidents.size() - 1);
     node.cost_us += cost.total_us();
+    if (cost.gaps_only || cost.repeated_unknown) node.cost_is_lower_bound = true;
     if (record.end() == v1::RoundRecord::NODE_LEFT) {
       ++node.departures;
     } else {
@@ -265,6 +267,7 @@ v1::BlamedNode shown_blamed_node(const std::string& name, const IncidentScan& sc
   shown.set_rounds(static_cast<uint32_t>(std::max(node.rounds, std::ssize(node.incidents))));
   shown.set_jobs(node.jobs);
   shown.set_cost_us(node.cost_us);
+  shown.set_cost_is_lower_bound(node.cost_is_lower_bound);
   if (!node.incidents.empty()) *shown.mutable_last() = shown_incident(scan.incidents[node.last], view);
   return shown;
 }

@@ -1,6 +1,7 @@
 // Single keys, by etcd's v3 gateway. Every write compares the revision that the user saw.
 import type { Bytes } from "../text/escape";
 import { ApiError, call, credentials, kCode } from "./client";
+import { lacksLeader } from "./cluster";
 import {
   addToId,
   bytes,
@@ -32,7 +33,8 @@ export type KeyValue = Decoded<typeof keyValue> & {
 
 /** Returns null if the key does not exist. Without a revision, it reads the newest. */
 export async function readKey(request: { key: Bytes; revision?: Id; keys_only?: boolean }): Promise<KeyValue | null> {
-  const answer = await call("/v3/kv/range", { ...request, key: encode(request.key) }, message({ kvs: list(keyValue) }));
+  const range = { ...request, key: encode(request.key), serializable: await lacksLeader() };
+  const answer = await call("/v3/kv/range", range, message({ kvs: list(keyValue) }));
   return answer.kvs[0] ?? null;
 }
 

@@ -106,6 +106,7 @@ const blamedNode = message({
   rounds: number,
   jobs: number,
   cost_us: number,
+  cost_is_lower_bound: flag,
   last: optional(incident),
 });
 export type BlamedNode = Decoded<typeof blamedNode>;

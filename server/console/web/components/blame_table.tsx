@@ -19,9 +19,9 @@ function Evidence({ node: { lost, jobs, departures } }: { node: BlamedNode }) {
   return <Status tone="good">{departures > 0 ? "only stopped" : "no incident"}</Status>;
 }
 
-export function costText({ cost_us, last }: BlamedNode): string {
+export function costText({ cost_us, cost_is_lower_bound, last }: BlamedNode): string {
   if (!last) return kNone;
-  return `${last.cost.gaps_only || last.cost.repeated_unknown ? "≥\u00a0" : ""}${duration(cost_us / 1000)}`;
+  return `${cost_is_lower_bound ? "≥\u00a0" : ""}${duration(cost_us / 1000)}`;
 }
 
 interface Props {
