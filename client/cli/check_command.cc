@@ -232,7 +232,8 @@ Run declare_check_perf(CLI::App& app) {
 
 std::vector<Command> check_commands() {
   return {{"check perf", "", "Checks that the cluster sustains a write load.",
-           "Writes values of 1 KiB and deletes them afterwards. The check passes if no write fails, the rate "
+           "Writes values of 1,024 bytes and deletes them afterwards. The check passes if no write fails, "
+           "the rate "
            "is above 90 % of the load, no write takes more than 0.5 s and the standard deviation is at most "
            "0.1 s. Otherwise the exit code is 1. The load max measures the highest rate with 500 writes in "
            "flight, which slows other clients. It ends early after 250000 writes or a quarter of the free "

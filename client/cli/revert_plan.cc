@@ -315,10 +315,10 @@ Status plan_from_backup(Session& session, const RevertRequest& request, const st
 
 Result<ValueSpool::Place> ValueSpool::add(std::string_view value) {
   if (newest_.size() + value.size() > kSpoolMemoryBytesMax && !move_to_file().is_ok())
-    return Status::failed_precondition(fmt::format(
-        "the values need a temporary file of more than {} MiB, and none can be written in {}; set "
-        "TMPDIR to a folder with twice their size free, or revert fewer keys at a time",
-        (file_bytes_ + newest_.size()) >> 20, fmt::join(folders_, ", ")));
+    return Status::failed_precondition(
+        fmt::format("the values need a temporary file of more than {}, and none can be written in {}; set "
+                    "TMPDIR to a folder with twice their size free, or revert fewer keys at a time",
+                    size_text(file_bytes_ + newest_.size()), fmt::join(folders_, ", ")));
   const Place place{file_bytes_ + newest_.size(), value.size()};
   newest_ += value;
   return place;

@@ -50,7 +50,7 @@ class Form {
     boost::system::error_code error;
     if (body.size() <= kBodyBytesMax) root_ = boost::json::parse(body, error);
     if (!root_.is_object())
-      status_ = Status::invalid_argument("the body must be a JSON object of at most 64 KiB");
+      status_ = Status::invalid_argument("the body must be a JSON object of at most 65 kB");
   }
 
   std::string text(const std::string& pointer) {

@@ -53,7 +53,7 @@ Result<std::string> read_key_file(const std::string& path) {
     return bad_token_option("cannot read " + path + ": " + std::generic_category().message(errno));
   text.resize(static_cast<size_t>(file.gcount()));
   if (text.empty() || text.size() > kKeyFileBytesMax)
-    return bad_token_option(path + " must have between 1 byte and 64 KiB");
+    return bad_token_option(path + " must have between 1 byte and 65 kB");
   return text;
 }
 

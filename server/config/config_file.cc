@@ -317,7 +317,7 @@ Result<std::vector<ConfigSetting>> read_config_file(const std::string& path) {
   const int error = std::ferror(file) != 0 ? errno : 0;
   std::fclose(file);
   if (error != 0) return unreadable(std::strerror(error));
-  if (text.size() > kConfigBytesMax) return unreadable("the file is larger than 1 MiB");
+  if (text.size() > kConfigBytesMax) return unreadable("the file is larger than 1 MB");
   return parse_config(text);
 }
 

@@ -45,8 +45,8 @@ Status check_lighthouse_share(const Quota* quota, const ServedByJob& served, siz
       if (bytes > bytes_max)
         return Status::resource_exhausted("the Lighthouses under the quota of the prefix '" +
                                           std::string(quota->prefix) + "' have reached their limit of " +
-                                          std::to_string(bytes_max >> 20) +
-                                          " MiB; stop other jobs, or send less data with each quorum");
+                                          std::to_string(bytes_max / 1'000'000) +
+                                          " MB; stop other jobs, or send less data with each quorum");
     }
   }
   return Status::ok();
@@ -214,8 +214,8 @@ Result<LighthouseLeader::Served*> LighthouseLeader::open(const std::string& job,
   const bool is_training = it != served_.end() && it->second.has_formed;
   if (bytes_ + waiters_.size() * kBytesPerWaiter > (is_training ? kBytesMax : kBytesSoftMax))
     return Status::resource_exhausted("the Lighthouses of this cluster have reached their limit of " +
-                                      std::to_string(kBytesSoftMax >> 20) +
-                                      " MiB; stop other jobs, or send less data with each quorum");
+                                      std::to_string(kBytesSoftMax / 1'000'000) +
+                                      " MB; stop other jobs, or send less data with each quorum");
   // A team with a quota leaves room for the others. Its own running jobs are refused last.
   if (const size_t share = kBytesSoftMax / 4 * (is_training ? 3 : 2); bytes_ > share)
     RALLY_RETURN_IF_ERROR(check_lighthouse_share(machine.quotas().of_run(job), served_, share));

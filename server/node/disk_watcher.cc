@@ -60,9 +60,9 @@ void make_spare_file(const std::string& data_dir, uint64_t bytes) {
 }
 
 std::string full_disk_advice(const std::string& data_dir, const MeasuredDisk& disk) {
-  const auto mebibytes = [](uint64_t bytes) { return std::to_string(bytes >> 20) + " MiB"; };
-  return "the disk of " + data_dir + " is full: " + mebibytes(disk.free_bytes) + " are free, and it needs " +
-         mebibytes(disk.plan.resume_bytes() + (1 << 20) - 1) +
+  const auto megabytes = [](uint64_t bytes) { return std::to_string(bytes / 1'000'000) + " MB"; };
+  return "the disk of " + data_dir + " is full: " + megabytes(disk.free_bytes) + " are free, and it needs " +
+         megabytes(disk.plan.resume_bytes() + 999'999) +
          "; free or add space on it, or delete keys and run 'rallypoint compact REVISION'";
 }
 

@@ -27,8 +27,9 @@ bool names_our_directory(const raft::Membership& membership, const raft::Config&
 
 std::string snapshot_progress_of(const Replica& replica) {
   if (const auto reception = replica.core.reception()) {
-    const std::string size = reception->size == 0 ? "" : " of " + std::to_string(reception->size >> 20);
-    return "receiving a snapshot: " + std::to_string(reception->bytes >> 20) + size + " MiB have arrived";
+    const std::string size = reception->size == 0 ? "" : " of " + std::to_string(reception->size / 1'000'000);
+    return "receiving a snapshot: " + std::to_string(reception->bytes / 1'000'000) + size +
+           " MB have arrived";
   }
   return replica.is_loading() ? "loading a snapshot" : "";
 }

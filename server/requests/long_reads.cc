@@ -180,7 +180,7 @@ Status LongReads::build_slice(Job& job, const ReadContext& context) {
   if (!progress.is_ok()) return progress.status();
   if (job.pieces.size() > kLongReadBytesMax)
     return Status::resource_exhausted(
-        "rallypoint: the answer is larger than 2 GiB; read fewer keys at a time");
+        "rallypoint: the answer is larger than 2 GB; read fewer keys at a time");
   if (job.pieces.memory_bytes() >= job.call.account.answer_bytes_max())
     return Status::resource_exhausted(kAnswerExceedsMemory);
   job.progress = *progress;

@@ -98,7 +98,7 @@ void SnapshotStreams::expire(Instant now, const RaftPosition& at) {
     if (!others_wait) client.due = now + kLagMax;
     if (now < client.due) continue;
     replies_.fail(client.call,
-                  Status::resource_exhausted("rallypoint: the snapshot was read at less than 1 MiB/s while "
+                  Status::resource_exhausted("rallypoint: the snapshot was read at less than 1 MB/s while "
                                              "other clients waited; save it again"),
                   at);
     return remove(id);

@@ -300,8 +300,8 @@ Status RocksEngine::compact_all(double moved_share, const std::function<bool()>&
   const auto reason_to_end = [&] {
     if (is_cancelled()) return defragment_cancelled();
     if (free_bytes() >= std::min(kDefragmentKeptBytes, free_before / 2)) return Status::ok();
-    return Status::resource_exhausted("rallypoint: defragmentation copies the data that is in use, and the " + std::to_string(free_before >> 20) +
-                                      " MiB that are free in " + directory_ + " are not enough; free space on this disk, or delete and compact more keys");
+    return Status::resource_exhausted("rallypoint: defragmentation copies the data that is in use, and the " + std::to_string(free_before / 1'000'000) +
+                                      " MB that are free in " + directory_ + " are not enough; free space on this disk, or delete and compact more keys");
   };
   RALLY_RETURN_IF_ERROR(reason_to_end());
   std::future<rocksdb::Status> compacted = std::async(std::launch::async, [&] { return compact_in_pieces(*db_, options, free_before / kPiecesPerFreeSpace); });

@@ -16,8 +16,8 @@ Status DumpFile::check_room() {
   const uint64_t kept = std::min(disk->total_bytes / 20, kKeptBytesMax);
   if (disk->free_bytes >= kept) return Status::ok();
   return Status::resource_exhausted("no snapshot is written to " + directory_ + ": only " +
-                                    std::to_string(disk->free_bytes >> 20) + " MiB are free there, and " +
-                                    std::to_string(kept >> 20) +
+                                    std::to_string(disk->free_bytes / 1'000'000) +
+                                    " MB are free there, and " + std::to_string(kept / 1'000'000) +
                                     " are kept for the log; free space on this disk, or ask another member");
 }
 

@@ -45,9 +45,9 @@ Status check_room(FileSystem& file_system, const std::string& folder, const std:
   uint64_t bytes = 0;
   for (const ListedFile& file : files) bytes += file.bytes;
   if (bytes <= space->free_bytes) return Status::ok();
-  return Status::resource_exhausted("the leader's snapshot has " + std::to_string((bytes >> 20) + 1) +
-                                    " MiB, but only " + std::to_string(space->free_bytes >> 20) +
-                                    " MiB are free in " + folder +
+  return Status::resource_exhausted("the leader's snapshot has " + std::to_string(bytes / 1'000'000 + 1) +
+                                    " MB, but only " + std::to_string(space->free_bytes / 1'000'000) +
+                                    " MB are free in " + folder +
                                     "; add space to this disk, or empty this member's data directory, which "
                                     "the snapshot replaces anyway; then "
                                     "start the member again");

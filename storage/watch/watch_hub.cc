@@ -159,7 +159,7 @@ void WatchHub::State::create(Stream& stream, const WatchCreateRequest& request, 
   if (stream.watchers.size() >= settings.watchers_per_stream_max)
     return refuse(stream, "rallypoint: too many watchers on one stream; open another stream", 0, keyspace, header);
   if (interest.key.size() + interest.range_end.size() > WatcherSet::kShortRangeBytes && set.long_range_bytes() >= settings.long_range_bytes_max)
-    return refuse(stream, "rallypoint: this member has too many watchers of keys above 1 KiB; use another member", 0, keyspace, header);
+    return refuse(stream, "rallypoint: this member has too many watchers of keys above 1 kB; use another member", 0, keyspace, header);
   if (watch_id == 0) {
     while (stream.find(stream.next_id) != nullptr) ++stream.next_id;
     watch_id = stream.next_id++;

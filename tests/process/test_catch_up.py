@@ -81,7 +81,7 @@ def test_status_shows_how_much_of_a_snapshot_has_arrived(make_cluster: MakeClust
         relays.slow_down(1_000_000)
         follower.start()
         cli = Cli(str(cluster.binary), f"127.0.0.1:{leader.client_port}")
-        progress = re.compile(r"receiving a snapshot: [1-9]\d* of \d\d+ MiB have arrived")
+        progress = re.compile(r"receiving a snapshot: [1-9]\d* of \d\d+ MB have arrived")
         wait_for("the progress", lambda: progress.search("".join(cli("status")[1:])), 30)
         relays.heal()
         expect_values(follower, values)

@@ -94,7 +94,7 @@ def test_the_lighthouses_of_a_team_leave_room_for_others(make_cluster: MakeClust
         return error_of(client, "Lighthouse/Quorum", {"job": job, "settings": settings, "member": member})
 
     refusal = next(filter(None, (quorum(f"a-{number}") for number in range(2000))))
-    assert "'/rallypoint/jobs/a-' have reached their limit of 32 MiB" in refusal
+    assert "'/rallypoint/jobs/a-' have reached their limit of 33 MB" in refusal
     assert quorum("a-0") == "" and quorum("b-0") == ""
 
 

@@ -235,7 +235,7 @@ TEST_F(RocksFiles, DefragmentingEndsBeforeTheDiskIsFull) {
   write_and_delete(*engine, 8'000);
   const Status refused = engine->defragment(never);
   EXPECT_EQ(refused.code(), Code::kResourceExhausted);
-  EXPECT_THAT(refused.message(), testing::HasSubstr("the 10 MiB that are free"));
+  EXPECT_THAT(refused.message(), testing::HasSubstr("the 10 MB that are free"));
   write_and_delete(*engine, 8'000);
   EXPECT_TRUE(engine->defragment(never).is_ok());
   EXPECT_TRUE(scan_all(*engine).is_ok());

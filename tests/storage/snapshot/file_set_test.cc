@@ -58,7 +58,7 @@ TEST(FileSet, IsRefusedAtOnceIfItDoesNotFit) {
   to.set_capacity(2 << 20);
   const Status status = write_file_set(to, stream, 1 << 20);
   EXPECT_EQ(status.code(), Code::kResourceExhausted);
-  EXPECT_TRUE(status.message().starts_with("the leader's snapshot has 3 MiB, but only 2 MiB are free"))
+  EXPECT_TRUE(status.message().starts_with("the leader's snapshot has 3 MB, but only 2 MB are free"))
       << status.message();
   EXPECT_TRUE(to.list("to").value().empty());
   to.set_capacity(3 << 20);

@@ -311,7 +311,7 @@ TEST(WatchHub, TheLongKeysOfAllWatchersAreLimited) {
   Store store({.long_range_bytes_max = 4000});
   for (const char letter : {'a', 'b', 'c'}) store.watch(1, {.key = std::string(2000, letter)});
   store.watch(2, {.key = "short"});
-  EXPECT_THAT(store.told(), ElementsAre("1/0 created @1", "1/1 created @1", ::testing::HasSubstr("keys above 1 KiB"), "2/0 created @1"));
+  EXPECT_THAT(store.told(), ElementsAre("1/0 created @1", "1/1 created @1", ::testing::HasSubstr("keys above 1 kB"), "2/0 created @1"));
   store.hub.close(1);
   store.watch(2, {.key = std::string(2000, 'c')});
   EXPECT_THAT(store.told(), ElementsAre("2/1 created @1"));
