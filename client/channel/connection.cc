@@ -2,6 +2,7 @@
 
 #include <nghttp2/nghttp2.h>
 
+#include <algorithm>
 #include <boost/asio/post.hpp>
 #include <boost/asio/write.hpp>
 #include <cstring>
@@ -37,6 +38,23 @@ nghttp2_nv fixed_field(std::string_view name, std::string_view value) {
 std::string timeout_field_value(Duration timeout) {
   if (timeout.us < 100'000) return std::to_string(timeout.us) + "u";
   return std::to_string(std::min<int64_t>((timeout.us - 1) / 1000 + 1, 99'999'999)) + "m";
+}
+
+/// Returns the reason of a member that is at its limit of connections (server/client_port/http_server.cc), or an empty text.
+std::string refusal_in(std::string_view answer) {
+  constexpr std::string_view kHeadEnd = "\r\n\r\n";
+  constexpr size_t kRefusalBytesMax = 300;
+  const size_t head_end = answer.find(kHeadEnd);
+  if (head_end == std::string_view::npos) return {};
+  const std::string_view body = answer.substr(head_end + kHeadEnd.size(), kRefusalBytesMax);
+  if (!body.starts_with("too many connections: ")) return {};
+  return {body.begin(), std::ranges::find_if(body, [](char c) { return c < ' ' || c > '~'; })};
+}
+
+Status http1_error(const std::string& member, int status, std::string_view answer) {
+  if (const std::string refusal = refusal_in(answer); !refusal.empty()) return Status::unavailable("member " + member + " has " + refusal);
+  return Status::unavailable("member " + member + " does not speak HTTP/2: it answered with HTTP status " + std::to_string(status) +
+                             " over HTTP/1; it may be overloaded, or be a proxy that does not pass gRPC on");
 }
 
 }  // namespace
@@ -361,8 +379,7 @@ void Connection::read() {
     if (self->closed_) return;
     if (error) return self->on_socket_error(error);
     if (const int status = self->has_settings_ ? 0 : http1_status_of({self->read_buffer_.get(), size}); status != 0)
-      return self->close(Status::unavailable("member " + self->where() + " does not speak HTTP/2: it answered with HTTP status " + std::to_string(status) +
-                                             " over HTTP/1; it may be overloaded, or be a proxy that does not pass gRPC on"));
+      return self->close(http1_error(self->where(), status, {self->read_buffer_.get(), size}));
     const ssize_t taken = nghttp2_session_mem_recv(self->session_, reinterpret_cast<const uint8_t*>(self->read_buffer_.get()), size);
     if (self->closed_) return;
     if (taken < 0) return self->close(Status::unavailable("member " + self->where() + " does not speak HTTP/2: " + nghttp2_strerror(static_cast<int>(taken))));

@@ -43,6 +43,7 @@ ChannelOptions channel_options(const GlobalOptions& global, std::vector<std::str
 /// The first row whose text occurs in an error gives its remedy. {0} is "--" or "--dest-".
 constexpr std::pair<std::string_view, std::string_view> kRemedies[] = {
     {"has not received the cluster's data", "Name a member that has it in {0}endpoints, or wait."},
+    {"too many connections", "Close other clients, or name another member in {0}endpoints."},
     {"user name is empty",
      "Authentication is enabled. Log in with {0}user=NAME, or use a client certificate."},
     {"authentication failed",
@@ -187,6 +188,7 @@ Outcome Context::failed(const Status& status, std::string_view before) const {
         outcome.hint = "The cluster may be too busy, or has just lost its leader. See `rallypoint doctor`.";
         break;
       }
+      if (status.message().find("too many connections") != std::string::npos) break;
       outcome.error = fmt::format("no answer from {}: {}", where, outcome.error);
       outcome.hint = "Check that a member runs there, and whether it uses http:// or https://.";
       if (option_prefix == "--") outcome.hint += " --endpoints=host:port,... selects other members.";

@@ -82,6 +82,10 @@ struct HttpServer::Parts {
   std::vector<std::thread> threads;
   size_t next_loop = 0;  // of loops[0]'s thread, like the next
   LogInterval refusal_log;
+  /// A client of a TLS port learns why it is refused only after a handshake. Each of those holds a copy of the pointer.
+  /// Further clients are closed without a reason, so that they take few descriptors.
+  static constexpr long kRefusingHandshakesMax = 4;
+  const std::shared_ptr<const bool> refusing_handshakes = std::make_shared<const bool>();
 
   Status fill_tables() {
     auto made = Gate::make(options, backend);
@@ -146,8 +150,12 @@ struct HttpServer::Parts {
     NetLoop& loop = loop_of(socket);
     next_loop = (next_loop + 1) % loops.size();
     if (const std::string why = admit(socket, service.kind == Service::Kind::kMetrics); !why.empty()) {
-      if (!service.tls.context && service.kind != Service::Kind::kTcpStore) refuse(socket, why);  // Others can't read the text.
-      return;
+      if (service.kind == Service::Kind::kTcpStore) return;  // Its clients can't read the text.
+      if (!service.tls.context) return refuse(net::Stream(std::move(socket)), why);
+      if (refusing_handshakes.use_count() > kRefusingHandshakesMax) return;
+      return handshaker.run(std::move(socket), service.tls, [why, counted = refusing_handshakes](Result<net::Stream> stream) {
+        if (stream.is_ok()) refuse(std::move(*stream), why);
+      });
     }
     if (service.tls.context)
       return handshaker.run(std::move(socket), service.tls, [this, &loop, &service](Result<net::Stream> stream) {
@@ -177,9 +185,9 @@ struct HttpServer::Parts {
     const uint64_t extra = is_status ? limits.status_connections_extra : 0;
     std::string why;
     if (counters.connections.load(std::memory_order_relaxed) >= limits.connections_max + extra)
-      why = "this node's limit is " + std::to_string(limits.connections_max) + " (option max-client-connections)";
+      why = "the limit is " + std::to_string(limits.connections_max) + " (--max-client-connections)";
     else if (const auto fd = static_cast<uint64_t>(socket.native_handle()); fd >= extra && fd - extra >= limits.descriptors_end)
-      why = "the last open files that this process may have are kept for its data (raise ulimit -n, or LimitNOFILE of its service)";
+      why = "the member is near its limit of open files (raise ulimit -n, or LimitNOFILE of its service)";
     if (why.empty()) {
       counters.connections.fetch_add(1, std::memory_order_relaxed);
       return why;
@@ -191,15 +199,16 @@ struct HttpServer::Parts {
     return why;
   }
 
-  void refuse(tcp::socket& socket, const std::string& why) {
+  /// client/channel/connection.cc recognizes the start of the body.
+  static void refuse(net::Stream stream, const std::string& why) {
     const std::string body = "too many connections: " + why + "\n";
     const std::string text = "HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain; charset=utf-8\r\n"
                              "Retry-After: 1\r\nConnection: close\r\nContent-Length: " +
                              std::to_string(body.size()) + "\r\n\r\n" + body;
     boost::system::error_code ignored;
-    socket.non_blocking(true, ignored);
-    socket.write_some(asio::buffer(text), ignored);  // fits the empty send buffer of a new socket
-    socket.shutdown(tcp::socket::shutdown_send, ignored);
+    stream.socket().non_blocking(true, ignored);
+    stream.write_some(asio::buffer(text), ignored);  // fits the empty send buffer of a new socket
+    stream.shutdown_send();
   }
 };
 
