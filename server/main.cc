@@ -17,6 +17,7 @@
 #include "server/config/cluster_options.h"
 #include "server/config/options.h"
 #include "server/config/options_table.h"
+#include "server/console/files.h"
 #include "server/node/node.h"
 #include "server/node/shared_loop.h"
 #include "server/node/supervisor.h"
@@ -59,6 +60,32 @@ std::string joined(const std::vector<Url>& urls) {
   std::string text;
   for (const Url& url : urls) text += (text.empty() ? "" : ",") + url.to_string();
   return text;
+}
+
+bool is_any_address(const Url& url) { return url.host == "0.0.0.0" || url.host == "::"; }
+
+/// Prefers the URL that clients are told to use. Browsers open neither 0.0.0.0 nor a Unix socket.
+void log_console_address(const Options& options) {
+  if (console_files().empty()) return;
+  std::vector<Url> urls = options.advertise_client_urls;
+  for (const auto* more : {&options.listen_client_http_urls, &options.listen_client_urls}) urls.insert(urls.end(), more->begin(), more->end());
+  const auto found = std::ranges::find_if(urls, [](const Url& url) { return url.port != 0; });
+  if (found == urls.end()) {
+    if (!urls.empty() && urls[0].is_unix())
+      log_info("the web console is at /console/ of a Unix socket; for a browser, add a TCP address with --listen-client-http-urls", {{"url", urls[0].to_string()}});
+    return;
+  }
+  const auto at = [&](const std::string& host) { return Url{found->scheme, host, found->port}.to_string() + "/console/"; };
+  if (!is_any_address(*found)) return log_info("open the web console in a browser", {{"url", at(found->host)}});
+  char host_name[256] = {};
+  ::gethostname(host_name, sizeof host_name - 1);
+  log_info("open the web console in a browser", {{"url", at(found->host == "::" ? "::1" : "127.0.0.1")}, {"from_other_machines", at(host_name)}});
+}
+
+/// The options do not know whether this build has the console.
+void add_console_to_help(std::string& output) {
+  if (output.starts_with(help_intro()) && !console_files().empty())
+    output.insert(help_intro().size(), "\nThe web console is at /console/ of each client URL, by default http://127.0.0.1:2379/console/");
 }
 
 /// True for `--limit 1 get key`, which etcdctl accepts, and false for `--name get`.
@@ -129,6 +156,7 @@ std::optional<int> run_node(const Options& options, storage::FileSystem& file_sy
   PasswordFiles password_files(users, static_cast<int>(options.bcrypt_cost), node, http.audit_log(), stop_member);
   password_files.start();
   log_info("ready to serve client requests", {{"urls", joined(options.listen_client_urls)}, {"peer_urls", joined(options.listen_peer_urls)}});
+  log_console_address(options);
   // This does not wait for a leader: members that are started one after the other would wait for each other.
   notify_systemd("READY=1");
 
@@ -166,6 +194,7 @@ int main(int argc, char** argv) {
     return client::cli::run(argc, argv, program_info());
   }
   ParsedOptions parsed = parse_options(argc, argv);
+  add_console_to_help(parsed.out);
   std::fputs(parsed.out.c_str(), stdout);
   std::fputs(parsed.error.c_str(), stderr);
   if (!parsed.options) return parsed.exit_code;

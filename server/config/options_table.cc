@@ -165,9 +165,9 @@ constexpr OptionRow kSupportedOptions[] = {
      "The log is truncated after this many entries, except for what --catch-up-log-bytes keeps. [10000]"},
     {"catch-up-log-bytes", "BYTES", kLimitsGroup,
      "The leader keeps so much of the log on its disk for a member that is away. A member that has missed "
-     "more gets a snapshot. [the size of the data, or 0 if that is below 16 MiB]"},
+     "more gets a snapshot. [the size of the data, or 0 if that is below 17 MB]"},
     {"max-request-bytes", "BYTES", kLimitsGroup,
-     "The largest request of a client after decoding, at most 32 MiB. [1572864]"},
+     "The largest request of a client after decoding, at most 33554432 (33 MB). [1572864]"},
     {"quota-backend-bytes", "BYTES", kLimitsGroup,
      "The limit for the keys and values of all revisions. Above it, puts fail until space is freed. The "
      "v2 tree and the jobs that have not ended may each take as much again. A negative number means no "
@@ -176,7 +176,8 @@ constexpr OptionRow kSupportedOptions[] = {
     {"watch-progress-notify-interval", "TIME", kLimitsGroup,
      "The time between progress notifications of an idle watch, such as 5s. [10m]"},
     {"memory-bytes", "BYTES", kLimitsGroup,
-     "The memory of this member, at least 64 MiB. Caches, requests and answers get shares of it. It does not "
+     "The memory of this member, at least 67108864 (67 MB). Caches, requests and answers get shares of it. "
+     "It does not "
      "limit the stored data. [the limit of the cgroup, or the memory of the machine]"},
     {"threads", "N", kLimitsGroup,
      "The number of threads that may be busy at once. With 1 or 2, one thread serves clients, peers and "
@@ -311,24 +312,24 @@ const OptionRow* find_option(std::string_view name) {
 }
 
 std::string_view help_intro() {
-  return "rallypoint: a replicated store that speaks etcd's v3 and v2 APIs, for PyTorch Elastic and others.\n"
-         "Without options it runs one node for clients on 127.0.0.1:2379, with data in "
-         "./default.rallypoint.\n"
-         "Each option is also an environment variable: --data-dir is ETCD_DATA_DIR or RALLYPOINT_DATA_DIR\n"
-         "(the command line wins). RALLYPOINT_EXIT_WITH_PARENT=1 ends the node with the process that started "
-         "it.\n"
-         "RALLYPOINT_ROOT_PASSWORD or ETCD_ROOT_PASSWORD founds a cluster with authentication.\n"
-         "With a command it is a client (rallypoint put greeting hello): rallypoint help lists the commands.";
+  return "rallypoint: a replicated store with etcd's v3 and v2 APIs, and a rendezvous for torchrun.\n"
+         "Without a command it starts a server, which is one member of a cluster. By default it serves\n"
+         "127.0.0.1:2379 and keeps its data in ./default.rallypoint.\n"
+         "With a command, such as `rallypoint status`, it is a client. `rallypoint help` lists the "
+         "commands.\n"
+         "Each option is also an environment variable: --data-dir is RALLYPOINT_DATA_DIR or ETCD_DATA_DIR.\n"
+         "RALLYPOINT_ROOT_PASSWORD or ETCD_ROOT_PASSWORD enables authentication in a new cluster.\n"
+         "RALLYPOINT_EXIT_WITH_PARENT=1 stops the server when the process that started it ends.";
 }
 
 std::string_view help_examples() {
   return R"(Examples:
-  One node:
+  One member:
     rallypoint --data-dir /tmp/one &
     curl http://127.0.0.1:2379/v2/keys/greeting -XPUT -d value=hello
     curl http://127.0.0.1:2379/
 
-  Three nodes on this machine (each in its own terminal, N = 1, 2, 3):
+  Three members on this machine (each in its own terminal, N = 1, 2, 3):
     rallypoint --name nN --data-dir /tmp/nN \
       --listen-client-urls http://127.0.0.1:N2379 --listen-peer-urls http://127.0.0.1:N2380 \
       --initial-cluster n1=http://127.0.0.1:12380,n2=http://127.0.0.1:22380,n3=http://127.0.0.1:32380

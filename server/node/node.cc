@@ -269,7 +269,7 @@ void Node::on_app(NodeId from, uint8_t type, Bytes payload) {
 }
 void Node::on_peer_lost(NodeId peer) { loop_->mailbox().post(PeerLost{peer}); }
 void Node::on_removed(NodeId peer) { loop_->mailbox().post(PeerRemovedUs{peer}); }
-void Node::on_peer_up(NodeId peer) { log_info("linked to a peer", {{"peer", id_text(peer)}}); }
+void Node::on_peer_up(NodeId peer) { log_info("connected to another member", {{"peer", id_text(peer)}}); }
 void Node::on_refused() { add_news([](NodeNews& news) { news.was_refused = true; }); }
 
 void Node::on_stranger(const Hello& hello) {

@@ -450,7 +450,10 @@ void NodeLoop::on_soft_state(const raft::SoftState& state) {
   set_log_term(state.term.value());
   applier_.update_leader_timers();
   if (replica_.is_leader() || leader_changed)
-    log_info("role", {{"role", raft::role_name(state.role)}, {"leader", id_text(state.leader)}});
+    log_info(replica_.is_leader()    ? "this member is the leader"
+             : replica_.has_leader() ? "this member follows the leader"
+                                     : "this member waits for the election of a leader",
+             {{"role", raft::role_name(state.role)}, {"leader", id_text(state.leader)}});
   if (leader_changed && replica_.has_leader()) {
     const NodeId former_leader = std::exchange(last_leader_, state.leader);
     if (replica_.is_leader()) membership_.size_keeper().on_elected(former_leader, replica_.now);

@@ -20,6 +20,7 @@ using Verdict = Lifecycle::Verdict;
 constexpr const char* kWaitingDirectory = "/waiting-member";
 /// A process that joins usually gets its identity in this time, and then opens its ports only once.
 constexpr Duration kAskFirstFor = Duration::seconds(1);
+constexpr Duration kFoundersExpectedWithin = Duration::seconds(60);
 /// The start waits for the first answers. Later, every second survey gives slow peers and DNS more time.
 constexpr Duration kQuickTimeout = Duration::millis(300);
 /// A member that misses its successor at its start may revive the old cluster.
@@ -282,11 +283,14 @@ Verdict Lifecycle::update(const pb::ClusterAnswer& report, const NodeNews& news,
 
 void Lifecycle::set_advice(std::string advice) {
   advice_ = std::move(advice);
-  // The members of a new cluster do not start at the same moment, which is not worth a warning.
   const bool is_early = enrollment_ ? enrollment_->waited(surveyed_at_) < kAskFirstFor : !is_running_;
-  if (is_early || advice_ == logged_advice_) return;
-  logged_advice_ = advice_;
-  if (!advice_.empty()) log_warning(advice_);
+  // The members of a new cluster do not start at the same moment, which is not worth a warning at first.
+  const bool awaits_founders = enrollment_ && advice_.starts_with("the first start waits ");
+  const bool is_overdue = awaits_founders && enrollment_->waited(surveyed_at_) >= kFoundersExpectedWithin;
+  const std::string line = is_overdue ? advice_ + "; this member has waited for over a minute" : advice_;
+  if (is_early || line == logged_advice_) return;
+  logged_advice_ = line;
+  if (!line.empty()) log(awaits_founders && !is_overdue ? LogLevel::kInfo : LogLevel::kWarning, line);
 }
 
 Verdict Lifecycle::restart_after(Change change) {

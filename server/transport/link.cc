@@ -26,6 +26,8 @@ constexpr int kImmediateDials = 3;
 /// After a partition, TCP may take seconds to repeat the lost packets of a handshake. A new dial is faster, so a handshake
 /// gets only TransportOptions::silence_max. But one in this many slow ones gets the whole time, in case the peer needs it, as for slow DNS.
 constexpr uint64_t kPatientHandshakeEvery = 3;
+/// Members do not start at the same moment, and founders open their ports anew. That is not worth a warning.
+constexpr Duration kQuietAtFirst = Duration::seconds(5);
 
 /// The host has no such kind of address: says nothing about the peer.
 bool is_local_trouble(const error_code& error) {
@@ -49,10 +51,11 @@ Link::Link(LoopContext& context, NodeId peer, Lane lane, Events& events)
       socket_(context.io),
       timer_(context.io),
       random_(context.options.self.value() * 0x9E3779B97F4A7C15 + peer.value() * kLanes +
-              static_cast<uint64_t>(lane)) {}
+              static_cast<uint64_t>(lane)),
+      quiet_until_(context.now + context.rounds(kQuietAtFirst)) {}
 
-std::string Link::name() const {
-  return "peer=" + id_text(peer_) + " lane=" + lane_name(lane_);
+void Link::warn(std::string_view fact, const std::string& reason) const {
+  log_warning(fact, {{"peer", id_text(peer_)}, {"for", lane_ == Lane::kUrgent ? "heartbeats" : "data"}, {"reason", reason}});
 }
 
 void Link::set_endpoints(std::vector<HostPort> endpoints) {
@@ -271,9 +274,9 @@ std::vector<HostPort> Link::own_endpoints() const {
 
 void Link::dial_failed(const std::string& why, bool refused) {
   immediate_dials_left_ = 0;
-  if (why != last_logged_) {
+  if (why != last_logged_ && context_.now >= quiet_until_) {
     last_logged_ = why;
-    log_warning(name() + " can not be reached, will go on trying: " + why);
+    warn("this member cannot reach another member, and keeps trying", why);
   }
   retry_after(next_backoff());
   // The first dial after a break may fail otherwise: a port that closes resets the connections in its queue.
@@ -322,8 +325,9 @@ Status Link::on_frame(Frame frame) {
   failures_ = 0;
   last_logged_.clear();
   context_.stats.links_up.fetch_add(1, std::memory_order_relaxed);
-  log_info(name() + " up at=" + connection_->remote() + (tls_.context ? " tls=true" : "") + " directory=" +
-           id_text(welcome->directory.value()));
+  quiet_until_ = 0;
+  log_debug("a link is up", {{"peer", id_text(peer_)}, {"lane", lane_name(lane_)}, {"address", connection_->remote()},
+                             {"tls", tls_.context != nullptr}, {"directory", id_text(welcome->directory.value())}});
   events_.on_link_up(peer_, lane_);
   return Status::ok();
 }
@@ -336,14 +340,14 @@ void Link::on_closed(const Status& why) {
     immediate_dials_left_ = kImmediateDials;
     context_.stats.links_up.fetch_sub(1, std::memory_order_relaxed);
     context_.stats.links_broken.fetch_add(1, std::memory_order_relaxed);
-    log_warning(name() + " broke, dialling again: " + why.message());
+    warn("a connection to another member broke, dialling again", why.message());
     events_.on_link_down(peer_, lane_);
     if (!closed_) dial();
   } else if (why.code() == Code::kFailedPrecondition) {
     immediate_dials_left_ = 0;
     if (why.message() != last_logged_) {
       last_logged_ = why.message();
-      log_warning(name() + " refuses this member, check the cluster token, names and peer URLs: " + why.message());
+      warn("another member refuses this one; check the cluster token, names and peer URLs", why.message());
     }
     retry_after(context_.options.refused_retry);
   } else if (immediate_dials_left_ > 1) {

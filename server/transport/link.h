@@ -92,7 +92,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   void dial_failed(const std::string& why, bool refused);
   void retry_after(Duration delay);
   Duration next_backoff();
-  [[nodiscard]] std::string name() const;
+  void warn(std::string_view fact, const std::string& reason) const;
 
   LoopContext& context_;
   const NodeId peer_;
@@ -131,6 +131,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   int immediate_dials_left_ = 0;         ///< > 0: the link has just broken and we ask whether the process is gone
   size_t failures_ = 0;                  ///< since it was last up
   std::string last_logged_;              ///< a peer that stays away is one line, not one per dial
+  uint64_t quiet_until_;                 ///< round of LoopContext::now before which a failed dial is not logged
 };
 
 }  // namespace rallypoint::server

@@ -258,7 +258,7 @@ void Transport::Loop::on_link_down(NodeId id, Lane) {
 void Transport::Loop::on_link_refused(NodeId id, Lane) {
   const auto it = peers_.find(id);
   if (it == peers_.end() || std::exchange(it->second.lost_told, true)) return;
-  log_warning("peer=" + id_text(id) + " is gone: its connection broke and its port refuses a new one");
+  log_warning("another member is down: its connection broke and its port refuses a new one", {{"peer", id_text(id)}});
   context_.handler.on_peer_lost(id);
 }
 
