@@ -79,10 +79,48 @@ Outcome run_command(const Command& command, const Words& words, const Process& p
   return run(context);
 }
 
+/// What people type who know other tools, and what they mean.
+constexpr std::pair<std::string_view, std::string_view> kGuessedCommands[] = {
+    {"set", "put"}, {"write", "put"}, {"read", "get"}, {"cat", "get"}, {"delete", "del"}, {"rm", "del"}, {"remove", "del"},
+    {"ls", "get --prefix --keys-only PREFIX"}, {"list", "get --prefix --keys-only PREFIX, or job list"}, {"keys", "get --prefix --keys-only PREFIX"},
+    {"health", "endpoint health"}, {"ping", "endpoint health"}, {"info", "status"}, {"cluster", "status"}, {"leader", "status"},
+    {"backup", "snapshot save"}, {"restore", "snapshot restore"}, {"du", "space"},
+    {"jobs", "job list"}, {"ps", "job list"}, {"runs", "job list"}, {"logs", "job history"}, {"cancel", "job cancel"},
+    {"members", "member list"}, {"nodes", "node list"}, {"users", "user list"}, {"roles", "role list"}, {"leases", "lease list"},
+    {"drain", "node drain"}, {"undrain", "node undrain"},
+    {"job status", "job show"}, {"job get", "job show"}, {"job info", "job show"}, {"job describe", "job show"},
+    {"job log", "job history"}, {"job logs", "job history"}, {"job events", "job history"}, {"job wait", "job watch"},
+    {"job kill", "job cancel"}, {"job stop", "job cancel"}, {"job checkpoint", "job save"}, {"job top", "top"},
+    {"member status", "status"}, {"member health", "endpoint health"}, {"node status", "node list"},
+    {"node cordon", "node drain"}, {"node uncordon", "node undrain"}, {"snapshot create", "snapshot save"},
+};
+
+/// Within a group of commands, one word of a row is taken for any other.
+const std::vector<Words>& command_synonyms() {
+  static const std::vector<Words> rows = {{"list", "ls"}, {"remove", "delete", "revoke", "cancel", "del", "rm"}, {"add", "grant", "create", "new"}, {"get", "show"}};
+  return rows;
+}
+
+/// Returns the command that was probably meant, or an empty text.
+std::string meant_command(const std::string& group, const std::string& word) {
+  const std::string prefix = group.empty() ? "" : group + ' ';
+  for (const auto& [typed, meant] : kGuessedCommands)
+    if (typed == prefix + word) return std::string(meant);
+  for (const Words& synonyms : command_synonyms())
+    for (const std::string& other : synonyms)
+      if (std::ranges::count(synonyms, word) != 0 && find_command(prefix + other) != nullptr) return prefix + other;
+  const std::string near = nearest(word, next_words(group));
+  return near.empty() ? near : prefix + near;
+}
+
 Outcome unknown_command(const std::string& group, const std::string& word) {
   const std::string blank = group.empty() ? "" : " ";
-  const std::string near = nearest(word, next_words(group));
-  const std::string suggestion = near.empty() ? "" : fmt::format("Did you mean {}{}{}? ", group, blank, near);
+  const std::string meant = meant_command(group, word);
+  std::string suggestion = meant.empty() ? "" : fmt::format("Did you mean {}? ", meant);
+  if (group.empty() && (word == "start" || word == "serve" || word == "server" || word == "run"))
+    suggestion = "rallypoint without a command starts a server, and torchrun starts jobs. ";
+  if (group.empty() && (word == "console" || word == "ui" || word == "dashboard"))
+    suggestion = "The web console needs no command: the start log of a member has its address. ";
   return {kExitError, fmt::format(R"(unknown command "{}" for "rallypoint{}{}")", word, blank, group),
           suggestion + "rallypoint help lists the commands."};
 }

@@ -174,9 +174,9 @@ void note_seats(const DrainPlan& plan, DrainResult& result) {
 
 void print_job_move(Context& c, const std::string& job, const JobMove& move) {
   if (move.has_saved)
-    fmt::print(c.out, "Job {} has left, and all its workers saved first.\n", visible(job));
+    fmt::print(c.out, "Job {} has moved off the drained nodes. All its workers saved first.\n", visible(job));
   else
-    fmt::print(c.out, "Job {} has left without a planned save{}{}\n", visible(job),
+    fmt::print(c.out, "Job {} has moved off the drained nodes without a planned save{}{}\n", visible(job),
                move.cause.empty() ? "." : ": ", visible(move.cause));
   c.out.flush();
 }

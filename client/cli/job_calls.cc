@@ -2,9 +2,20 @@
 
 #include <google/protobuf/util/json_util.h>
 
+#include <algorithm>
 #include <chrono>
 
+#include "raft/base/json_string.h"
+
 namespace rallypoint::client::cli {
+
+Result<v1::InspectClusterResponse> inspect_cluster(Session& session, Duration command_timeout) {
+  constexpr Method<v1::InspectClusterRequest, v1::InspectClusterResponse> kInspectCluster{"/rallypoint.v1.Inspect/Cluster"};
+  CallOptions options;
+  options.timeout = std::min(command_timeout, Duration::millis(3500));  // The member waits up to 3 s for the others.
+  options.fail_fast = true;
+  return session.call(kInspectCluster, v1::InspectClusterRequest(), options);
+}
 
 Result<std::vector<v1::Job>> list_jobs(Session& session, bool running) {
   std::vector<v1::Job> jobs;
@@ -40,7 +51,7 @@ Result<JobView> look_at_job(Session& session, const std::string& id) {
   ask_detail.set_job(id);
   auto detail = session.call(kJobDetail, ask_detail);
   if (!detail.is_ok() && detail.status().code() != Code::kUnimplemented) return detail.status();
-  if (detail.is_ok() && detail->has_diagnosis()) view.diagnosis = std::move(*detail->mutable_diagnosis());
+  if (detail.is_ok()) view.detail = std::move(*detail);
   return view;
 }
 
@@ -53,14 +64,16 @@ std::string rally_json(const google::protobuf::Message& message) {
 }
 
 std::string rally_json(const JobView& view) {
-  return "{\"job\":" + rally_json(view.job) + ",\"run\":" + (view.run ? rally_json(*view.run) : "null") + ",\"workers\":" + rally_json(view.workers) +
-         (view.diagnosis ? ",\"diagnosis\":" + rally_json(*view.diagnosis) : "") + '}';
+  std::string json = "{\"job\":" + rally_json(view.job) + ",\"run\":" + (view.run ? rally_json(*view.run) : "null") + ",\"workers\":" + rally_json(view.workers) + '}';
+  if (view.detail.has_diagnosis()) add_json_field(json, "diagnosis", rally_json(view.detail.diagnosis()));
+  if (view.detail.has_summary()) add_json_field(json, "summary", rally_json(view.detail.summary()));
+  if (!view.detail.verdict().empty()) add_json_field(json, "verdict", json_quoted(view.detail.verdict()));
+  return json;
 }
 
-std::string rally_json(const std::vector<v1::Job>& jobs) {
-  v1::ListJobsResponse all;
-  all.mutable_jobs()->Assign(jobs.begin(), jobs.end());
-  return rally_json(all);
+void add_json_field(std::string& object, std::string_view name, std::string_view value) {
+  object.pop_back();
+  object.append(object == "{" ? "\"" : ",\"").append(name).append("\":").append(value).append("}");
 }
 
 int64_t wall_now_us() {

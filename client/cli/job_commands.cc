@@ -39,15 +39,21 @@ Run declare_job_list(CLI::App& app) {
   return [running, wide](Context& c) -> Outcome {
     if (!c.arguments.empty()) return Outcome::bad_arguments("job list takes no argument", "rallypoint job show <id> shows one.");
     if (c.printer.is_json()) {
-      auto rows = list_jobs(c.session(), *running);
-      if (!rows.is_ok()) return c.failed(rows.status());
-      c.out << rally_json(*rows) << '\n';
+      const auto json = fetch_jobs_json(c.session(), *running);
+      if (!json.is_ok()) return c.failed(json.status());
+      c.out << *json << '\n';
       return {};
     }
-    auto jobs = summarize_jobs(c.session(), *running ? v1::JobSummariesRequest::UNFINISHED : v1::JobSummariesRequest::ALL, v1::JobSummariesRequest::ID, 0);
-    if (!jobs.is_ok()) return c.failed(jobs.status());
-    c.out << job_list(*jobs, c.printer.width, *wide ? JobColumns::kWide : JobColumns::kPlain);
-    return {};
+    const auto fetch = [&](Freshness freshness) {
+      return summarize_jobs(c.session(), *running ? v1::JobSummariesRequest::UNFINISHED : v1::JobSummariesRequest::ALL, v1::JobSummariesRequest::ID, 0, freshness);
+    };
+    auto jobs = fetch(Freshness::kCurrent);
+    const Status first = jobs.status();
+    if (is_unanswered(first)) jobs = fetch(Freshness::kLastKnown);
+    if (!jobs.is_ok()) return c.failed(first);
+    // "no jobs" would claim more than this member knows.
+    if (!jobs->time().is_stale() || !jobs->jobs().empty()) c.out << job_list(*jobs, c.printer.width, *wide ? JobColumns::kWide : JobColumns::kPlain);
+    return jobs->time().is_stale() ? c.failed(first) : Outcome{};
   };
 }
 
@@ -62,9 +68,12 @@ Run declare_show(CLI::App&) {
       c.out << rally_json(*view) << '\n';
       return {};
     }
-    auto page = fetch_job_page(c.session(), *id, 0);
-    if (!page.is_ok()) return no_job(c, page.status());
+    auto page = fetch_job_page(c.session(), *id, 0, Freshness::kCurrent);
+    const Status first = page.status();
+    if (is_unanswered(first)) page = fetch_job_page(c.session(), *id, 0, Freshness::kLastKnown);
+    if (!page.is_ok()) return no_job(c, first);
     c.out << job_page(*page, 0, c.printer.width);
+    if (page->detail.time().is_stale()) return c.failed(first);
     if (page->detail.data().empty()) return {};
     v1::ShowRequest show;  // The page has only the start of long data.
     show.set_job(*id);
@@ -266,15 +275,15 @@ Run declare_params(CLI::App& app) {
 
 std::vector<Command> job_commands() {
   return {
-      {"job list", "", "Lists the jobs.", "", "rallypoint job list --running --wide\nrallypoint job list -w json", declare_job_list, "Jobs"},
+      {"job list", "", "Lists the jobs.", "STATUS is the word that the console shows, such as failing or stalled, and CAUSE says why. STATE is only the phase of the job. ATTEMPT is an id within the cluster, and counts no restarts.", "rallypoint job list --running --wide\nrallypoint job list -w json", declare_job_list, "Jobs"},
       {"job show", "<job>", "Shows the state, goodput, nodes, ranks and steps of a job.", "", "rallypoint job show train-7", declare_show, "Jobs"},
       {"job watch", "<job>", "Prints the events of a job until it ends.", "The exit code is 0 if the job succeeded and 1 otherwise. With -w json, each line is one event.", "rallypoint job watch train-7",
        declare_job_watch, "Jobs"},
       {"job history", "<job>", "Prints the past events of a job.", "", "rallypoint job history train-7", declare_history, "Jobs"},
-      {"job rounds", "<job>", "Lists the rounds of a job, why they ended, and what that cost.", "With -w json, each cost is split into its four parts.", "rallypoint job rounds train-7",
+      {"job rounds", "<job>", "Lists the rounds of a job, why they ended, and what that cost.", "COST is the time from the last step of a round until the job had reached that step again. >= marks a lower bound. With -w json, each cost is split into its parts.", "rallypoint job rounds train-7",
        without_options<print_rounds>, "Jobs"},
       {"job incidents", "[node]", "Lists the nodes that broke rounds, across all jobs.",
-       "BLAMED counts the rounds that ended because the node was lost or its worker failed, beside the rounds that it was in. STOPPED counts those that ended because its agent was stopped. With a node's name, it lists each incident.",
+       "BLAMED says how many of the node's rounds ended because it was lost or its worker failed. LOST counts only the losses, which point to a bad machine. STOPPED counts the rounds that ended because its agent was stopped. With a node's name, it lists each incident.",
        "rallypoint job incidents --since=24h\nrallypoint job incidents gpu-07", declare_incidents, "Jobs"},
       {"job cancel", "<job>", "Cancels a job and notifies its agents.", "", "rallypoint job cancel train-7 --reason='wrong learning rate'", declare_cancel, "Jobs"},
       {"job token", "<job>", "Prints a token that is valid only for one job.", "The token gives no access to keys, and it expires with the job.",

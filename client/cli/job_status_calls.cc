@@ -1,9 +1,12 @@
 #include "client/cli/job_status_calls.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <map>
 
 #include "client/cli/job_calls.h"
+#include "raft/base/json_string.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -18,6 +21,16 @@ constexpr Method<v1::IncidentsRequest, v1::IncidentsResponse> kIncidents{
     "/rallypoint.v1.JobStatus/Incidents"};
 
 constexpr size_t kStatusPageRows = 200;
+/// A member of an older release ignores `allow_stale`, and delays the error by this time.
+constexpr Duration kLastKnownTimeout = Duration::seconds(2);
+
+template <class Request>
+CallOptions status_call_options(const Request& request) {
+  CallOptions options;
+  if (request.allow_stale()) options.timeout = kLastKnownTimeout;
+  options.fail_fast = request.allow_stale();
+  return options;
+}
 
 /// Returns the first answer, with the rows of the following pages appended. `rows` is the accessor of those.
 template <class M, class Row>
@@ -26,13 +39,14 @@ Result<typename M::Response> fetch_pages(Session& session, const M& method, type
                                          size_t rows_max = 0) {
   request.set_limit(
       static_cast<uint32_t>(rows_max == 0 ? kStatusPageRows : std::min(rows_max, kStatusPageRows)));
-  auto all = session.call(method, request);
+  auto all = session.call(method, request, status_call_options(request));
   if (!all.is_ok()) return all;
   auto& collected = *((*all).*rows)();
   while (!all->next_page().empty() && (rows_max == 0 || static_cast<size_t>(collected.size()) < rows_max)) {
     request.set_page(all->next_page());
-    auto page = session.call(method, request);
+    auto page = session.call(method, request, status_call_options(request));
     if (!page.is_ok()) return page;
+    if (page->time().is_stale()) all->mutable_time()->set_is_stale(true);
     collected.MergeFrom(*((*page).*rows)());
     all->set_next_page(page->next_page());
   }
@@ -117,9 +131,15 @@ Result<JobPage> fetch_older_page(Session& session, const std::string& job) {
 
 }  // namespace
 
+bool is_unanswered(const Status& status) {
+  return status.code() == Code::kUnavailable || status.code() == Code::kDeadlineExceeded;
+}
+
 Result<v1::JobSummariesResponse> summarize_jobs(Session& session, v1::JobSummariesRequest::Group group,
-                                                v1::JobSummariesRequest::Order order, size_t rows_max) {
+                                                v1::JobSummariesRequest::Order order, size_t rows_max,
+                                                Freshness freshness) {
   v1::JobSummariesRequest request;
+  request.set_allow_stale(freshness == Freshness::kLastKnown);
   request.set_group(group);
   request.set_order(order);
   auto jobs = fetch_pages(session, kJobSummaries, request, &v1::JobSummariesResponse::mutable_jobs, rows_max);
@@ -127,18 +147,44 @@ Result<v1::JobSummariesResponse> summarize_jobs(Session& session, v1::JobSummari
   return jobs;
 }
 
-Result<JobPage> fetch_job_page(Session& session, const std::string& job, size_t rows_max) {
+Result<JobPage> fetch_job_page(Session& session, const std::string& job, size_t rows_max,
+                               Freshness freshness) {
   v1::JobDetailRequest ask;
   ask.set_job(job);
-  auto detail = session.call(kJobDetail, ask);
+  ask.set_allow_stale(freshness == Freshness::kLastKnown);
+  auto detail = session.call(kJobDetail, ask, status_call_options(ask));
   if (is_older_member(detail)) return fetch_older_page(session, job);
   if (!detail.is_ok()) return detail.status();
   v1::JobNodesRequest request;
   request.set_job(job);
+  request.set_allow_stale(ask.allow_stale());
   const auto nodes = fetch_pages(session, kJobNodes, request, &v1::JobNodesResponse::mutable_nodes, rows_max);
   if (is_older_member(nodes)) return fetch_older_page(session, job);
   if (!nodes.is_ok()) return nodes.status();
   return JobPage{std::move(*detail), {nodes->nodes().begin(), nodes->nodes().end()}, nodes->matches()};
+}
+
+Result<std::string> fetch_jobs_json(Session& session, bool only_unfinished) {
+  const auto jobs = list_jobs(session, only_unfinished);
+  if (!jobs.is_ok()) return jobs.status();
+  v1::JobSummariesRequest request;
+  request.set_group(only_unfinished ? v1::JobSummariesRequest::UNFINISHED : v1::JobSummariesRequest::ALL);
+  request.set_order(v1::JobSummariesRequest::ID);
+  auto judged = fetch_pages(session, kJobSummaries, request, &v1::JobSummariesResponse::mutable_jobs);
+  if (is_older_member(judged)) judged = v1::JobSummariesResponse();
+  if (!judged.is_ok()) return judged.status();
+  std::map<std::string_view, const v1::JobSummary*> summaries;
+  for (const v1::JobSummary& summary : judged->jobs()) summaries[summary.id()] = &summary;
+  Words rows;
+  for (const v1::Job& job : *jobs) {
+    std::string& row = rows.emplace_back(rally_json(job));
+    if (const auto found = summaries.find(job.id()); found != summaries.end())
+      add_json_field(row, "summary", rally_json(*found->second));
+  }
+  std::string json = "{}";
+  if (!rows.empty()) add_json_field(json, "jobs", fmt::format("[{}]", fmt::join(rows, ",")));
+  if (!judged->verdict().empty()) add_json_field(json, "verdict", json_quoted(judged->verdict()));
+  return json;
 }
 
 Result<v1::JobRoundsResponse> fetch_rounds(Session& session, const std::string& job) {

@@ -12,10 +12,23 @@
 
 namespace rallypoint::client::cli {
 
+enum class Freshness : uint8_t {
+  kCurrent,    ///< The call waits for a leader.
+  kLastKnown,  ///< A member without a leader answers at once, and sets AnswerTime.is_stale.
+};
+
+/// True if a call has got no answer, so that the last known state is worth asking for.
+[[nodiscard]] bool is_unanswered(const Status& status);
+
 /// In the next functions, `rows_max` = 0 means all rows.
 Result<v1::JobSummariesResponse> summarize_jobs(Session& session, v1::JobSummariesRequest::Group group,
-                                                v1::JobSummariesRequest::Order order, size_t rows_max);
-Result<JobPage> fetch_job_page(Session& session, const std::string& job, size_t rows_max);
+                                                v1::JobSummariesRequest::Order order, size_t rows_max,
+                                                Freshness freshness = Freshness::kCurrent);
+Result<JobPage> fetch_job_page(Session& session, const std::string& job, size_t rows_max,
+                               Freshness freshness);
+
+/// The output of `job list -w json`. Each job has the server's `summary` of it.
+Result<std::string> fetch_jobs_json(Session& session, bool only_unfinished);
 
 /// These fail with Unimplemented at a member of an older release.
 Result<v1::JobRoundsResponse> fetch_rounds(Session& session, const std::string& job);

@@ -13,7 +13,7 @@
 namespace rallypoint::client::cli {
 namespace {
 
-constexpr size_t kCauseWidth = 100;
+constexpr size_t kCauseWidth = 200;
 constexpr size_t kSentenceWidth = 2000;
 
 std::string ago(int64_t then_us, int64_t now_us) {
@@ -30,6 +30,9 @@ std::string shown_state(const v1::JobSummary& job) {
   return is_stopped ? "stopped" : state_name(job.state());
 }
 
+/// Members of the oldest releases send no status.
+std::string shown_status(const v1::JobSummary& job) { return job.status().empty() ? shown_state(job) : shown(job.status(), 20); }
+
 /// The state of such a job is still "running".
 bool runs_badly(const v1::JobSummary& job) { return job.status() == "slow" || job.status() == "stalled"; }
 
@@ -37,18 +40,37 @@ std::string why_text(const v1::JobSummary& job) {
   return runs_badly(job) ? job.status() + ": " + job.why() : with_culprit(job.why(), job.culprit());
 }
 
-/// Rounding must not hide that something was lost.
-std::string goodput_text(const v1::JobSummary& job) {
-  if (!job.has_goodput()) return "";
-  const long percent = job.lost().total_us() == 0 ? 100 : std::min(std::lround(job.goodput() * 100), 99L);
-  return std::to_string(percent) + " %";
+/// Members up to cluster version 5 do not judge it. For them, this is the rule of rendezvous/job/job_figures.cc.
+v1::JobSummary::Certainty goodput_certainty(const v1::JobSummary& job) {
+  constexpr double kTellingGoodputMax = 0.8;
+  if (job.goodput_certainty() != v1::JobSummary::CERTAINTY_UNSPECIFIED) return job.goodput_certainty();
+  if (!job.lost().gaps_only()) return v1::JobSummary::MEASURED;
+  return job.goodput() < kTellingGoodputMax ? v1::JobSummary::AT_MOST : v1::JobSummary::UNKNOWN;
 }
 
-std::string lost_text(const v1::LostTime& lost) {
+/// `at_most` stands before an upper bound. Rounding must not hide that something was lost.
+std::string goodput_text(const v1::JobSummary& job, const char* at_most) {
+  const v1::JobSummary::Certainty certainty = goodput_certainty(job);
+  if (certainty != v1::JobSummary::MEASURED && certainty != v1::JobSummary::AT_MOST) return "unknown";
+  const long percent = job.lost().total_us() == 0 ? 100 : std::min(std::lround(job.goodput() * 100), 99L);
+  return fmt::format("{}{} %", certainty == v1::JobSummary::AT_MOST ? at_most : "", percent);
+}
+
+bool is_lower_bound(const v1::LostTime& lost) { return lost.gaps_only() || lost.repeated_unknown(); }
+
+/// For a cell. The total is a lower bound if this part of it is one.
+std::string cost_text(int64_t total_us, const v1::LostTime& part) { return (is_lower_bound(part) ? ">=" : "") + rough_time(total_us); }
+
+std::string lost_text(const v1::JobSummary& job) {
+  const v1::LostTime& lost = job.lost();
+  const std::string total = (is_lower_bound(lost) ? "at least " : "") + rough_time(lost.total_us());
   if (lost.gaps_only())
-    return rough_time(lost.total_us()) + (lost.detection_us() != 0 ? " in hangs and" : "") + " between rounds; job.report(step=...) in the workers shows the rest";
-  return fmt::format("{} (detection {}, rendezvous {}, start-up {}, repeated steps {})", rough_time(lost.total_us()), rough_time(lost.detection_us()),
-                     rough_time(lost.rendezvous_us()), rough_time(lost.startup_us()), rough_time(lost.repeated_us()));
+    return total + (lost.detection_us() != 0 ? " in hangs and" : "") + " between rounds" +
+           (job.steps().is_counted() ? "" : "; no step was seen, and job.report(step=...) in the workers would show the rest");
+  return fmt::format("{} (detection {}, rendezvous {}, start-up {}, repeated steps {}{})", total, rough_time(lost.detection_us()),
+                     rough_time(lost.rendezvous_us()), rough_time(lost.startup_us()),
+                     !lost.repeated_unknown() ? rough_time(lost.repeated_us()) : lost.repeated_us() == 0 ? "unknown" : "at least " + rough_time(lost.repeated_us()),
+                     lost.paused_us() == 0 ? "" : ", pauses " + rough_time(lost.paused_us()));
 }
 
 std::string node_state(const v1::JobNode& node) {
@@ -63,7 +85,10 @@ std::string node_state(const v1::JobNode& node) {
   return node.condition() == v1::JobNode::ENDED ? "ended" : node.condition() == v1::JobNode::FAILED ? "failed" : "gone";
 }
 
-Words node_cells(const v1::JobNode& node, bool has_ended) {
+/// The age of a step says nothing if the job has ended, or if the member does not know what has happened since.
+bool shows_ages(const v1::JobDetailResponse& detail) { return !is_final(detail.summary().state()) && !detail.time().is_stale(); }
+
+Words node_cells(const v1::JobNode& node, const v1::JobDetailResponse& detail) {
   std::string rank, ranks, step, lag, silent;
   if (node.workers() != 0) {
     rank = std::to_string(node.group_rank());
@@ -71,9 +96,9 @@ Words node_cells(const v1::JobNode& node, bool has_ended) {
   }
   if (node.reporting() != 0) {
     step = std::to_string(node.step());
-    lag = std::to_string(node.lag());
+    if (!detail.summary().steps().is_counted()) lag = std::to_string(node.lag());
   }
-  if (node.step_age_us() != 0 && !has_ended && node.condition() != v1::JobNode::DONE) silent = rough_time(node.step_age_us());
+  if (node.step_age_us() != 0 && shows_ages(detail) && node.condition() != v1::JobNode::DONE) silent = rough_time(node.step_age_us());
   return {shown(node.name(), 256), node_state(node), rank, ranks, step, lag, silent, shown(node.note(), 200)};
 }
 
@@ -102,7 +127,7 @@ void fit_to_width(Table& table, size_t width, std::initializer_list<const char*>
 
 Table node_table(const JobPage& job, size_t rows, size_t width) {
   Table table{{"NODE", "STATE", "RANK", "WORKERS", "STEP", "LAG", "SILENT", "NOTE"}, {}};
-  for (size_t i = 0; i < rows; ++i) table.rows.push_back(node_cells(job.nodes[i], is_final(job.detail.summary().state())));
+  for (size_t i = 0; i < rows; ++i) table.rows.push_back(node_cells(job.nodes[i], job.detail));
   erase_empty_columns(table);
   if (width != 0) fit_to_width(table, width, {"WORKERS", "SILENT", "RANK", "LAG"});
   return table;
@@ -110,43 +135,59 @@ Table node_table(const JobPage& job, size_t rows, size_t width) {
 
 std::string nodes_line(const v1::JobDetailResponse& detail) {
   const v1::JobSummary& job = detail.summary();
-  const std::string wanted = job.min_nodes() == job.max_nodes() ? std::to_string(job.max_nodes()) : fmt::format("{} to {}", job.min_nodes(), job.max_nodes());
-  std::string line = is_final(job.state()) ? fmt::format("nodes: {} in the last round", job.nodes()) : fmt::format("nodes: {} there, {} wanted", job.nodes(), wanted);
-  if (job.attempt() != 0) line += fmt::format("; {} ranks", job.world_size());
-  if (detail.failures() != 0) line += fmt::format("; {} of {} failures used up", detail.failures(), detail.config().restart_budget());
+  std::string line = fmt::format("nodes: {}", job.nodes());
+  if (is_final(job.state())) return line + " in the last round";
+  line += job.min_nodes() == job.max_nodes() ? fmt::format(" of {}", job.max_nodes()) : fmt::format(" (the job takes {} to {})", job.min_nodes(), job.max_nodes());
+  if (job.attempt() != 0) line += fmt::format("; world size {}", job.world_size());
+  // Most jobs end by torchrun's --max_restarts long before this budget matters.
+  if (const uint32_t budget = detail.config().restart_budget(); detail.failures() != 0 && detail.failures() >= budget / 2)
+    line += fmt::format("; restart_budget: {} of {} used", detail.failures(), budget);
   return line;
 }
 
-std::string steps_line(const v1::JobSummary& job) {
+std::string steps_line(const v1::JobDetailResponse& detail) {
+  const v1::JobSummary& job = detail.summary();
   const v1::JobSteps& steps = job.steps();
-  std::string line = fmt::format("steps: median {} of {} workers that {}", steps.median(), steps.workers(), job.attempt() == 0 ? "reported" : "report");
+  std::string line = fmt::format("steps: at step {}", steps.median());
+  if (steps.is_counted()) line += " of the optimizer";
+  if (steps.lowest() < steps.median()) line += fmt::format(", the slowest worker at {}", steps.lowest());
+  if (!steps.is_counted() && job.attempt() != 0 && steps.workers() < job.world_size())
+    line += fmt::format(" (reported by {} of {} workers)", steps.workers(), job.world_size());
   if (steps.per_second() != 0) line += fmt::format("; {:.{}f} per second", steps.per_second(), steps.per_second() < 1 ? 3 : 1);
-  if (steps.age_us() != 0 && !is_final(job.state())) line += "; the last one " + rough_time(steps.age_us()) + " ago";
+  if (steps.age_us() != 0 && shows_ages(detail)) line += "; the last one " + rough_time(steps.age_us()) + " ago";
   return line;
 }
 
-/// The last line says what is wrong, if anything is.
+std::string goodput_line(const v1::JobSummary& job) {
+  const bool is_known = goodput_certainty(job) != v1::JobSummary::UNKNOWN;
+  return fmt::format("goodput: {}{}; lost {}", goodput_text(job, "at most "), is_known ? " of " + rough_time(job.elapsed_us()) : "", lost_text(job));
+}
+
+/// Scripts find the reason by these labels. It is empty if all is well, and for the statuses that only the verdict explains.
+std::string reason_line(const v1::JobSummary& job) {
+  if (job.why().empty() || job.status() == "failing" || job.status() == "paused" || job.status() == "unknown") return "";
+  const bool waits = job.attempt() == 0 && !is_final(job.state());
+  const char* label = runs_badly(job) ? "" : waits ? "waits: " : is_final(job.state()) ? "cause: " : "note: ";
+  return label + shown(why_text(job), kSentenceWidth);
+}
+
 Words summary_lines(const v1::JobDetailResponse& detail) {
   const v1::JobSummary& job = detail.summary();
   Words page{fmt::format("{}  {}  for {}", shown(job.id(), 60), shown_state(job),
                          rough_time(std::max<int64_t>(detail.time().wall_us() - job.since_wall_us(), 0)))};
   if (job.round() != 0) page.back() += fmt::format("  round {}", job.round());
-  if (job.attempt() != 0)
-    page.back() += fmt::format("  attempt {}", job.attempt());  // none once it has ended
+  if (shown_status(job) != shown_state(job)) page.back() += "  status: " + shown_status(job);
+  if (!detail.verdict().empty()) page.push_back(shown(detail.verdict(), kSentenceWidth));
   if (detail.has_config()) page.push_back(nodes_line(detail));
-  if (job.has_steps()) page.push_back(steps_line(job));
-  if (job.lost().total_us() != 0)
-    page.push_back(fmt::format("goodput: {}{} of {}; lost {}", job.lost().gaps_only() ? "at most " : "", goodput_text(job), rough_time(job.elapsed_us()), lost_text(job.lost())));
+  if (job.has_steps()) page.push_back(steps_line(detail));
+  if (job.lost().total_us() != 0) page.push_back(goodput_line(job));
   if (job.restarts() != 0) {
     page.push_back(fmt::format("restarts: {}", job.restarts()));
     if (const v1::RoundRecord& last = detail.last_restart(); !last.cause().empty() && last.round() != job.round())
       page.back() += fmt::format("; round {} ended: {}", last.round(), shown(with_culprit(last.cause(), last.culprit()), 400));
   }
   if (!detail.differences().empty()) page.push_back("differences: " + shown(detail.differences(), kSentenceWidth));
-  if (job.why().empty()) return page;
-  const bool waits = job.attempt() == 0 && !is_final(job.state());
-  const char* label = runs_badly(job) ? "" : waits ? "waits: " : is_final(job.state()) ? "cause: " : "note: ";
-  page.push_back(label + shown(why_text(job), kSentenceWidth));
+  if (std::string reason = reason_line(job); !reason.empty()) page.push_back(std::move(reason));
   return page;
 }
 
@@ -185,7 +226,7 @@ bool is_final(v1::JobState state) {
 
 std::string job_list(const v1::JobSummariesResponse& jobs, size_t width, JobColumns which) {
   if (jobs.jobs().empty()) return "no jobs\n";
-  Table table{{"JOB", "STATE", "ROUND", "ATTEMPT", "CHANGED", "NODES", "STEP", "RESTARTS", "GOODPUT", "CAUSE"}, {}};
+  Table table{{"JOB", "STATE", "ROUND", "ATTEMPT", "CHANGED", "NODES", "STEP", "RESTARTS", "GOODPUT", "STATUS", "CAUSE"}, {}};
   for (const v1::JobSummary& job : jobs.jobs()) {
     // A forming job wants its minimum, and a running one could use its maximum.
     const uint32_t wanted = job.attempt() == 0 && job.nodes() < job.min_nodes() ? job.min_nodes() : job.max_nodes();
@@ -194,23 +235,25 @@ std::string job_list(const v1::JobSummariesResponse& jobs, size_t width, JobColu
                           ago(job.since_wall_us(), jobs.time().wall_us()),
                           wanted == 0 ? "-" : fmt::format("{}/{}", job.nodes(), wanted),
                           job.has_steps() ? std::to_string(job.steps().median()) : "-", std::to_string(job.restarts()),
-                          job.has_goodput() ? goodput_text(job) : "-", shown(why_text(job), kCauseWidth)});
+                          job.has_goodput() ? goodput_text(job, "<=") : "-", shown_status(job),
+                          shown(which == JobColumns::kScreen && runs_badly(job) ? job.why() : why_text(job), kCauseWidth)});
   }
   if (which == JobColumns::kPlain)
     for (const char* heading : {"NODES", "STEP", "RESTARTS", "GOODPUT"}) erase_column(table, heading);
   if (which != JobColumns::kScreen) return columns(table, width);
-  fit_to_width(table, width, {"ATTEMPT", "ROUND", "CHANGED", "RESTARTS", "STEP", "GOODPUT"});
+  fit_to_width(table, width, {"ATTEMPT", "STATE", "ROUND", "CHANGED", "RESTARTS", "STEP", "GOODPUT"});
   return columns(table);
 }
 
 std::string rounds_text(const v1::JobRoundsResponse& rounds, size_t width) {
-  Table table{{"ROUND", "BEGAN", "RAN", "NODES", "CHANGES", "STEPS", "COST", "END"}, {}};
+  Table table{{"ROUND", "BEGAN", "RAN", "NODES", "CHANGES", "STEPS", "COST", "PAUSED", "END"}, {}};
   for (auto round = rounds.rounds().rbegin(); round != rounds.rounds().rend(); ++round) {
     const int64_t ended_us = round->ended_us() != 0 ? round->ended_us() : rounds.time().cluster_us();
     table.rows.push_back({std::to_string(round->round()), wall_time(round->began_wall_us()), rough_time(ended_us - round->began_us()),
                           std::to_string(round->nodes()), changes_text(round->changes()),
                           round->first_report_us() == 0 ? "" : fmt::format("{}-{}", round->first_step(), round->last_step()),
-                          round->cost().total_us() == 0 ? "" : rough_time(round->cost().total_us()),
+                          round->cost().total_us() == 0 ? "" : cost_text(round->cost().total_us(), round->cost()),
+                          round->paused_us() == 0 ? "" : rough_time(round->paused_us()),
                           shown(with_location(with_culprit(round->cause(), round->culprit()), round->verdict()), 400) + (round->ended_us() == 0 || round->is_final() ? "" : " (provisional)")});
   }
   erase_empty_columns(table);
@@ -219,11 +262,13 @@ std::string rounds_text(const v1::JobRoundsResponse& rounds, size_t width) {
 }
 
 std::string blamed_nodes_text(const v1::BlamedNodesResponse& nodes, size_t width) {
-  Table table{{"NODE", "BLAMED", "STOPPED", "JOBS", "COST", "TOPOLOGY", "NOW IN", "LAST CAUSE"}, {}};
+  Table table{{"NODE", "BLAMED", "STOPPED", "JOBS", "COST", "TOPOLOGY", "NOW IN", "LOST", "LAST CAUSE"}, {}};
   for (const v1::BlamedNode& node : nodes.nodes())
     table.rows.push_back({shown(node.name(), 60), fmt::format("{} of {}", node.blamed(), node.rounds()), std::to_string(node.departures()),
-                          std::to_string(node.jobs()), rough_time(node.cost_us()), shown(fmt::format("{}", fmt::join(node.topology(), "/")), 60),
-                          shown(node.now_in(), 60), shown(node.last().cause(), kCauseWidth)});
+                          std::to_string(node.jobs()), cost_text(node.cost_us(), node.last().cost()), shown(fmt::format("{}", fmt::join(node.topology(), "/")), 60),
+                          shown(node.now_in(), 60), std::to_string(node.lost()), shown(node.last().cause(), kCauseWidth)});
+  // Members up to cluster version 5 do not count them, so their zeros would be wrong.
+  if (std::ranges::none_of(nodes.nodes(), &v1::BlamedNode::lost)) erase_column(table, "LOST");
   erase_empty_columns(table);
   return sentence(nodes.verdict(), width) + (table.rows.empty() ? "" : columns(table, width));
 }
@@ -232,13 +277,13 @@ std::string incidents_text(const v1::IncidentsResponse& incidents, size_t width)
   Table table{{"TIME", "JOB", "ROUND", "COST", "CAUSE"}, {}};
   for (const v1::Incident& incident : incidents.incidents())
     table.rows.push_back({wall_time(incident.wall_us()), shown(incident.job(), 60), std::to_string(incident.round()),
-                          rough_time(incident.cost().total_us()), shown(with_location(incident.cause(), incident.verdict()), 400)});
+                          cost_text(incident.cost().total_us(), incident.cost()), shown(with_location(incident.cause(), incident.verdict()), 400)});
   return sentence(incidents.verdict(), width) + (table.rows.empty() ? "" : columns(table, width));
 }
 
 std::string event_line(const v1::JobEvent& event) {
   std::string text = fmt::format("{}  {:<13}", wall_time(event.wall_us()), state_name(event.to()));
-  if (event.round() != 0) text += fmt::format("  round {}, attempt {}", event.round(), event.attempt());
+  if (event.round() != 0) text += fmt::format("  round {}", event.round());
   if (!event.cause().empty()) text += "  " + shown(with_culprit(event.cause(), event.culprit()), 400);
   text.erase(text.find_last_not_of(' ') + 1);
   return text;
@@ -253,9 +298,9 @@ std::string job_page(const JobPage& job, size_t lines, size_t width) {
     if (lines != 0) wrapped.resize(std::min(wrapped.size(), 1 + lines / 10));
     page.insert(page.end(), wrapped.begin(), wrapped.end());
   }
-  // A low terminal shows the state, the last line of the summary and as many nodes as possible.
+  // A low terminal shows the state, what is wrong, and as many nodes as possible.
   if (lines != 0 && page.size() + (rows == 0 ? 0 : 4) > lines && summary.size() > 1)
-    page = {summary.front(), summary.back()};
+    page = {summary.front(), reason_line(job.detail.summary()).empty() ? summary[1] : summary.back()};
   else if (rows != 0)
     page.emplace_back();
 

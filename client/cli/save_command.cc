@@ -33,13 +33,23 @@ Result<std::string> follow_save(Session& session, uint32_t number, v1::Run& run)
                      answer->newest().nodes());
 }
 
+/// The run records only that the round has ended. Its other fields say why.
+std::string save_failure_text(const v1::Run& run, uint64_t round) {
+  if (run.save_failure() != "the round has ended") return run.save_failure();
+  if (run.succeeded()) return "the job finished before all workers had saved";
+  const std::string& cause = run.ended_round() == round ? run.ended_cause() : run.cause();
+  const bool is_known = !cause.empty() && (run.ended_round() == round || run.last_round() == round);
+  return fmt::format("round {} ended before all workers had saved{}", round, is_known ? ": " + cause : "");
+}
+
 Outcome await_save(Context& c, v1::Run& run) {
   const uint32_t number = run.save().number();
+  const uint64_t round = run.last_round();
   const auto end = poll_cluster(c, {}, [&] { return follow_save(c.session(), number, run); });
   if (!end.is_ok()) return c.failed(end.status(), "the save was asked for, but its outcome is not known");
   if (*end != Polled::kDone) return {kExitInterrupted, "the wait was interrupted", "The save goes on."};
   if (run.save().saved_number() < number)
-    return {kExitError, "the save was called off: " + visible(run.save_failure()), {}};
+    return {kExitError, "the save was called off: " + visible(save_failure_text(run, round)), {}};
   return {};
 }
 
@@ -56,7 +66,10 @@ Outcome save_job(Context& c, const SaveOptions& options) {
   const auto begun = c.session().call_all(kAskForSave, {request}).front();
   if (!begun.is_ok()) {
     Outcome outcome = failed_or_too_old(c, begun.status(), "job save");
-    if (begun.status().code() == Code::kNotFound) outcome.hint = kShowJobs;
+    if (begun.status().code() == Code::kNotFound)
+      return {outcome.code,
+              fmt::format("there is no job '{}', or no agent has joined it yet", visible(request.run())),
+              kShowJobs};
     return outcome;
   }
   v1::RunResponse response = *begun;

@@ -62,7 +62,7 @@ Outcome show_cluster_status(Context& c) {
   // The survey dials each address once. This call waits until some member has started.
   const auto list = c.ask_status(c.session(), c.global.endpoints, kMemberList);
   if (!list.is_ok()) return c.failed(list.status());
-  const std::vector<Probe> probes = survey_members(c);
+  const std::vector<Probe> probes = survey_members(c, /*with_views=*/c.printer.is_simple());
   if (std::none_of(probes.begin(), probes.end(), [](const Probe& probe) { return probe.has_answered(); }))
     return c.failed(probes.front().error);
   const StatusReport report = judge_status(probes);
@@ -78,6 +78,8 @@ Outcome show_cluster_status(Context& c) {
 
 std::vector<Command> status_commands() {
   return {{"status", "", "Shows the role and progress of every member.",
+           "LIVE is the size of the newest revisions of the keys. WITH HISTORY adds the older ones, and is "
+           "what the quota counts. "
            "It asks all addresses of all endpoints, and all members that they list. The exit code is 1 "
            "without a majority or a leader, and if it or a member sees two "
            "clusters or two leaders. With -w, it prints the same as `endpoint status --cluster`.",

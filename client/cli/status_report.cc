@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <map>
+#include <optional>
 
 #include "client/cli/text.h"
 
@@ -75,7 +76,8 @@ class StatusJudge {
       newest_index_ = std::max(newest_index_, probe.status.raftindex());
       if (claims_leadership(probe)) leader_term_ = std::max(leader_term_, probe.status.raftterm());
     }
-    report_.table.head = {"NAME", "ID", "URL", "ROLE", "TERM", "APPLIED", "BEHIND", "ON DISK", "LIVE"};
+    report_.table.head = {"NAME",    "ID",     "URL",     "ROLE", "TERM",
+                          "APPLIED", "BEHIND", "ON DISK", "LIVE", "WITH HISTORY"};
     report_.unlisted = servers_;
   }
 
@@ -181,12 +183,40 @@ class StatusJudge {
       cells.emplace_back("refuses");
       report_.findings.push_back(fmt::format("{} refuses this client: {}", label, refusal->error.message()));
     } else {
-      cells.emplace_back("no answer");
+      const std::optional<std::string> time = time_down(member.id());
+      cells.emplace_back(time ? "down" : "no answer");
+      if (time)
+        report_.findings.push_back(
+            fmt::format("{} is down: it has given the other members no answer{}", label, *time));
       group = &down_;
     }
     if (!member.islearner()) group->push_back(label);
     cells.resize(report_.table.head.size());
     report_.table.rows.push_back(std::move(cells));
+  }
+
+  /// Returns nothing unless the members that answer agree that it is down. Perhaps only this client cannot
+  /// reach it. The text is empty if they do not know since when.
+  [[nodiscard]] std::optional<std::string> time_down(uint64_t id) const {
+    bool is_down = false;
+    int64_t known_us = 0, at_least_us = 0;
+    for (const Probe* server : servers_) {
+      if (!is_of_cluster(*server) || !server->view) continue;
+      for (const v1::InspectClusterResponse::Member& member : server->view->members()) {
+        if (member.id() != id) continue;
+        if (member.state() != v1::InspectClusterResponse::Member::DOWN) return std::nullopt;
+        is_down = true;
+        if (member.down_us() == 0) continue;
+        const int64_t down_us = member.down_us() + server->view->age_us();
+        if (member.was_never_up())
+          at_least_us = std::max(at_least_us, down_us);
+        else
+          known_us = known_us == 0 ? down_us : std::min(known_us, down_us);
+      }
+    }
+    if (!is_down) return std::nullopt;
+    if (known_us != 0) return " for " + rough_time(known_us);
+    return at_least_us != 0 ? " for at least " + rough_time(at_least_us) : "";
   }
 
   void add_unlisted(const Probe& server) {
@@ -223,6 +253,7 @@ class StatusJudge {
         {std::string(role), std::to_string(status.raftterm()), std::to_string(applied),
          is_of_cluster(server) ? std::to_string(newest_index_ - std::min(newest_index_, applied)) : "",
          size_text(static_cast<uint64_t>(status.dbsize())),
+         server.view ? size_text(server.view->storage().live_bytes()) : "unknown",
          size_text(static_cast<uint64_t>(status.dbsizeinuse()))});
     report_.table.rows.push_back(std::move(cells));
   }

@@ -7,6 +7,7 @@
 #include <tuple>
 
 #include "client/cli/command.h"
+#include "client/cli/job_calls.h"
 #include "client/endpoint.h"
 #include "client/net/resolver.h"
 
@@ -39,7 +40,7 @@ std::vector<Probe> probes_of_url(Context& c, const Probe& unasked) {
   return probes;
 }
 
-void ask_probe(Context& c, Probe& probe) {
+void ask_probe(Context& c, Probe& probe, bool with_view) {
   CallOptions one_dial;
   one_dial.fail_fast = true;
   auto session = c.session_to(probe.url, probe.address);
@@ -54,14 +55,17 @@ void ask_probe(Context& c, Probe& probe) {
   probe.status = std::move(*status);
   if (auto list = session->call(kMemberList, etcdserverpb::MemberListRequest(), one_dial); list.is_ok())
     probe.list = std::move(*list);
+  if (!with_view || !probe.has_data()) return;
+  if (auto view = inspect_cluster(*session, c.global.command_timeout); view.is_ok())
+    probe.view = std::move(*view);
 }
 
-void ask_urls(Context& c, const std::vector<Probe>& urls, std::vector<Probe>& probes) {
+void ask_urls(Context& c, const std::vector<Probe>& urls, std::vector<Probe>& probes, bool with_views) {
   std::vector<std::vector<Probe>> by_url(urls.size());
   run_in_parallel(urls.size(), [&](size_t url) {
     std::vector<Probe>& some = by_url[url];
     some = probes_of_url(c, urls[url]);
-    run_in_parallel(some.size(), [&](size_t i) { ask_probe(c, some[i]); });
+    run_in_parallel(some.size(), [&](size_t i) { ask_probe(c, some[i], with_views); });
   });
   for (const std::vector<Probe>& some : by_url) probes.insert(probes.end(), some.begin(), some.end());
 }
@@ -112,23 +116,27 @@ void ask_for_quorum(Context& c, std::vector<Probe>& probes) {
   }
 }
 
-}  // namespace
-
-std::vector<Probe> survey_endpoints(Context& c) {
+std::vector<Probe> ask_endpoints(Context& c, bool with_views) {
   std::vector<Probe> probes, unasked;
   for (const std::string& endpoint : c.global.endpoints) unasked.push_back({endpoint, {}, true});
-  ask_urls(c, unasked, probes);
+  ask_urls(c, unasked, probes, with_views);
   return probes;
 }
 
-std::vector<Probe> survey_members(Context& c) {
-  std::vector<Probe> probes = survey_endpoints(c);
+}  // namespace
+
+std::vector<Probe> survey_endpoints(Context& c) {
+  return ask_endpoints(c, /*with_views=*/false);
+}
+
+std::vector<Probe> survey_members(Context& c, bool with_views) {
+  std::vector<Probe> probes = ask_endpoints(c, with_views);
   for (int lists = 0; lists < kSurveyListsMax; ++lists) {
     const Probe* reference = find_reference(probes);
     if (reference == nullptr) break;
     const std::vector<Probe> unasked = take_listed_urls(c.global, reference->list, probes);
     if (unasked.empty()) break;
-    ask_urls(c, unasked, probes);
+    ask_urls(c, unasked, probes, with_views);
   }
   ask_for_quorum(c, probes);
   return probes;

@@ -3,10 +3,12 @@
 // operator's mistake the servers may belong to different clusters, or to none.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <vector>
 
 #include "raft/base/status.h"
+#include "rendezvous/inspect.pb.h"
 #include "storage/etcd_api/rpc.pb.h"
 
 namespace rallypoint::client::cli {
@@ -22,6 +24,7 @@ struct Probe {
   etcdserverpb::StatusResponse status = {};
   etcdserverpb::MemberListResponse list = {};  ///< Empty if that call has failed.
   bool leads_quorum = false;  ///< A read has proved its majority. It is tried only if few members answer.
+  std::optional<v1::InspectClusterResponse> view = {};  ///< Missing if it was not asked for, or was refused.
 
   [[nodiscard]] bool has_answered() const { return error.is_ok(); }
   /// 0 if the server has no identity yet. Its member id is provisional then.
@@ -31,8 +34,8 @@ struct Probe {
 };
 
 /// The addresses are asked at the same time, and each is dialled once.
-std::vector<Probe> survey_members(Context& c);
-/// The same without the listed members.
+std::vector<Probe> survey_members(Context& c, bool with_views);
+/// The same without the listed members and the views.
 std::vector<Probe> survey_endpoints(Context& c);
 
 /// Returns the probe whose member list describes the cluster, or null if no server has an identity. Among

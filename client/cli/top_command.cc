@@ -11,6 +11,7 @@
 #include "client/cli/options.h"
 #include "client/cli/terminal.h"
 #include "client/cli/visible_stream.h"
+#include "raft/base/json_string.h"
 #include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
@@ -26,39 +27,85 @@ struct TopOptions {
 
 /// Without a screen, this many of the jobs that ended last are listed.
 constexpr size_t kTopEndedJobsMax = 50;
+/// A lower screen has no room for the verdict above the list.
+constexpr size_t kTopVerdictLinesMin = 8;
+
+struct TopPage {
+  std::string text;
+  bool is_stale = false;
+};
+
+std::string top_paragraph(const std::string& text, size_t width) {
+  return text.empty() ? text : fmt::format("{}\n", fmt::join(wrap_lines(shown(text, 1000), width), "\n"));
+}
 
 std::string top_list(const v1::JobSummariesResponse& jobs, size_t lines, size_t width) {
+  std::string text = lines == 0 || lines >= kTopVerdictLinesMin || jobs.jobs().empty() ? top_paragraph(jobs.verdict(), width) : "";
+  if (jobs.jobs().empty()) return text.empty() ? "There are no jobs.\n" : text;
+  text += job_list(jobs, width, lines != 0 && width != 0 ? JobColumns::kScreen : JobColumns::kPlain);
   const uint32_t more = jobs.matches() - std::min(jobs.matches(), static_cast<uint32_t>(jobs.jobs_size()));
-  return job_list(jobs, width, lines != 0 && width != 0 ? JobColumns::kScreen : JobColumns::kPlain) + (more == 0 ? "" : fmt::format("and {} more jobs\n", more));
+  return text + (more == 0 ? "" : fmt::format("and {} more jobs\n", more));
+}
+
+/// The unfinished jobs and those that have just failed, the worst first.
+Result<v1::JobSummariesResponse> fetch_current_jobs(Session& session, size_t rows, Freshness freshness) {
+  using Request = v1::JobSummariesRequest;
+  auto unfinished = summarize_jobs(session, Request::UNFINISHED, Request::WORST, rows, freshness);
+  if (!unfinished.is_ok() || unfinished->just_failed() == 0) return unfinished;
+  // In this order, all other ended jobs come last.
+  const uint32_t count = unfinished->matches() + unfinished->just_failed();
+  auto all = summarize_jobs(session, Request::ALL, Request::WORST, rows == 0 ? count : std::min<size_t>(rows, count), freshness);
+  if (!all.is_ok()) return all;
+  while (all->jobs_size() > static_cast<int>(count)) all->mutable_jobs()->RemoveLast();
+  all->set_matches(count);
+  return all;
 }
 
 /// Describes the named job, or else the only running job, or else lists the jobs, the worst first.
-Result<std::string> fetch_page(Context& c, size_t lines, size_t width) {
+Result<TopPage> fetch_page(Context& c, size_t lines, size_t width, Freshness freshness) {
   using Request = v1::JobSummariesRequest;
   std::string job = c.arguments.empty() ? std::string() : c.arguments[0];
   if (job.empty()) {
-    const size_t rows = lines == 0 ? 0 : std::max<size_t>(lines, 6) - 3;
-    auto jobs = summarize_jobs(c.session(), Request::UNFINISHED, Request::WORST, rows);
+    const size_t rows = lines == 0 ? 0 : std::max<size_t>(lines, 6) - (lines >= kTopVerdictLinesMin ? 4 : 3);
+    auto jobs = fetch_current_jobs(c.session(), rows, freshness);
     if (!jobs.is_ok()) return jobs.status();
-    if (jobs->jobs().empty()) {
-      auto ended = summarize_jobs(c.session(), Request::ENDED, Request::WORST, rows == 0 ? kTopEndedJobsMax : rows);
-      if (!ended.is_ok()) return ended.status();
-      return fmt::format("no job runs; {} have ended\n", ended->matches()) +
-             (ended->jobs().empty() ? "" : top_list(*ended, lines, width));
-    }
-    if (jobs->jobs_size() > 1) return top_list(*jobs, lines, width) + "rallypoint top <job> shows one of them\n";
+    const bool runs_none = jobs->matches() == jobs->just_failed();
+    if (runs_none) jobs = summarize_jobs(c.session(), Request::ENDED, Request::WORST, rows == 0 ? kTopEndedJobsMax : rows, freshness);
+    if (!jobs.is_ok()) return jobs.status();
+    if (runs_none || jobs->jobs_size() != 1)
+      return TopPage{top_list(*jobs, lines, width) + (runs_none ? "" : "rallypoint top <job> shows one of them\n"), jobs->time().is_stale()};
     job = jobs->jobs(0).id();
   }
-  auto page = fetch_job_page(c.session(), job, lines);
+  auto page = fetch_job_page(c.session(), job, lines, freshness);
   if (!page.is_ok()) return page.status();
-  return job_page(*page, lines, width);
+  return TopPage{job_page(*page, lines, width), page->detail.time().is_stale()};
 }
 
-template <class Value>
-Outcome print_as_json(Context& c, const Result<Value>& result) {
-  if (!result.is_ok()) return c.failed(result.status());
-  c.out << rally_json(result.value()) << '\n';
-  return {};
+/// Returns why writes fail, or an empty text. The member's view may be older than a leader that has just answered.
+std::string outage_of(const v1::InspectClusterResponse& cluster, bool has_leader) {
+  return has_leader && cluster.leader_id() == 0 ? "" : cluster.outage();
+}
+
+Result<std::string> fetch_top_json(Context& c) {
+  std::string json;
+  if (c.arguments.empty()) {
+    auto jobs = fetch_jobs_json(c.session(), /*only_unfinished=*/true);
+    if (!jobs.is_ok()) return jobs;
+    json = std::move(*jobs);
+    const auto troubled = summarize_jobs(c.session(), v1::JobSummariesRequest::ATTENTION, v1::JobSummariesRequest::WORST, 0);
+    if (!troubled.is_ok()) return troubled.status();
+    Words failed;
+    for (const v1::JobSummary& job : troubled->jobs())
+      if (job.trouble() == v1::JobSummary::JUST_FAILED) failed.push_back(rally_json(job));
+    if (!failed.empty()) add_json_field(json, "just_failed", fmt::format("[{}]", fmt::join(failed, ",")));
+  } else {
+    const auto view = look_at_job(c.session(), c.arguments[0]);
+    if (!view.is_ok()) return view.status();
+    json = rally_json(*view);
+  }
+  if (const auto cluster = inspect_cluster(c.session(), c.global.command_timeout); cluster.is_ok())
+    if (const std::string outage = outage_of(*cluster, true); !outage.empty()) add_json_field(json, "outage", json_quoted(outage));
+  return json;
 }
 
 class Top {
@@ -82,25 +129,39 @@ class Top {
   }
 
  private:
-  /// Draws one page. An outage is not an error if the cluster has answered before.
+  /// Draws one page. An outage is not an error if the cluster has answered before, or if a screen shows the last known state.
   Status refresh() {
     const TerminalSize size = terminal_size(c_.out);
+    const auto outage_lines = static_cast<size_t>(std::ranges::count(outage_, '\n'));
+    const size_t lines = is_full_screen_ ? std::max<size_t>(size.lines, outage_lines + 2) - outage_lines - 1 : 0;
+    const bool is_first = page_.empty();
     const auto notice = c_.session().channel().make_timer();
     notice->set(c_.session().channel().now() + kTopNoticeDelay, [this] { report_silence(); });
-    auto page = fetch_page(c_, is_full_screen_ ? std::max<size_t>(size.lines, 2) - 1 : 0, size.width);
+    // The last known state is shown only after the wait for a leader has failed, so not during an election.
+    auto page = fetch_page(c_, lines, size.width, is_stale_ ? Freshness::kLastKnown : Freshness::kCurrent);
+    const Status first = page.status();
+    if (is_unanswered(first) && !is_stale_) page = fetch_page(c_, lines, size.width, Freshness::kLastKnown);
     notice->cancel();
+    is_stale_ = page.is_ok() && page->is_stale;
     const std::string title = "rallypoint top  " + wall_time(wall_now_us());
     if (page.is_ok()) {
-      page_ = std::move(*page);
-      draw(fmt::format("{}  member {}\n{}", title, c_.session().channel().endpoint(), page_));
-      return Status::ok();
+      const std::string member = c_.session().channel().endpoint();
+      update_outage(size.width);
+      page_ = outage_ + page->text;
+      draw(fmt::format("{}  member {}\n{}", title, member, page_));
+      return is_stale_ && is_first && !is_full_screen_ ? first : Status::ok();
     }
-    const Code code = page.status().code();
-    if (page_.empty() || (code != Code::kUnavailable && code != Code::kDeadlineExceeded))
-      return page.status();
-    page_ = fmt::format("no answer: {}\n", page.status().message());
+    if (is_first || !is_unanswered(first)) return first;
+    page_ = fmt::format("no answer: {}\n", first.message());
     draw(title + '\n' + page_);
     return Status::ok();
+  }
+
+  void update_outage(size_t width) {
+    if (!may_inspect_) return;
+    const auto cluster = inspect_cluster(c_.session(), c_.global.command_timeout);
+    may_inspect_ = cluster.status().code() != Code::kUnimplemented && cluster.status().code() != Code::kPermissionDenied;
+    outage_ = cluster.is_ok() ? top_paragraph(outage_of(*cluster, !is_stale_), width) : "";
   }
 
   void report_silence() {
@@ -140,6 +201,9 @@ class Top {
   const bool is_full_screen_;
   boost::asio::signal_set resized_;
   std::string page_;  ///< The text below the title. It is empty until the first answer.
+  std::string outage_;       ///< The first lines of the page.
+  bool is_stale_ = false;    ///< The page shows the last known state.
+  bool may_inspect_ = true;  ///< False for an older member, and for the token of a job.
 };
 
 Run declare_top(CLI::App& app) {
@@ -151,8 +215,10 @@ Run declare_top(CLI::App& app) {
       return Outcome::bad_arguments("top takes at most one argument, the id of a job",
                                     "`rallypoint job list` shows the jobs.");
     if (!c.printer.is_json()) return Top(c, *options).run();
-    if (c.arguments.empty()) return print_as_json(c, list_jobs(c.session(), true));
-    return print_as_json(c, look_at_job(c.session(), c.arguments[0]));
+    const auto json = fetch_top_json(c);
+    if (!json.is_ok()) return c.failed(json.status());
+    c.out << *json << '\n';
+    return {};
   };
 }
 
@@ -160,8 +226,8 @@ Run declare_top(CLI::App& app) {
 
 std::vector<Command> top_commands() {
   return {{"top", "[job]", "Shows a live view of nodes, ranks and steps.",
-           "Without an argument it shows the running job, or a list if there are several. Nodes with "
-           "problems come first, and so do jobs. Ctrl-C ends it.",
+           "Without an argument it shows the running job, or a list if there are several or one has just "
+           "failed. Jobs and nodes with problems come first. Ctrl-C ends it.",
            "rallypoint top\nrallypoint top train-7 --once", declare_top, "Jobs"}};
 }
 

@@ -270,7 +270,7 @@ def test_a_saved_snapshot_can_be_restored(ours, tmp_path, binary):
 
 def test_a_job_is_seen_from_its_first_node_to_its_end(ours):
     cluster = ours.cluster
-    assert ours.ok("job", "list") == "no jobs\n" and "no job runs" in ours.ok("top", "--once")
+    assert ours.ok("job", "list") == "no jobs\n" and "There are no jobs." in ours.ok("top", "--once")
     code, _, err = ours("job", "show", "train")
     assert code == 1 and "no job 'train'" in err and "job list" in err
     agents = [Agent("train", name, cluster.nodes, {"min_nodes": 2, "max_nodes": 2, "last_call_ms": "100"}) for name in ("a", "b")]
@@ -284,7 +284,7 @@ def test_a_job_is_seen_from_its_first_node_to_its_end(ours):
         for rank, step in ((0, 40), (1, 31)):
             call(cluster.nodes[0], "/jobs/report", {"job": "train", "attempt": attempt, "worker": {"rank": rank, "node": "ab"[rank], "step": str(step)}})
         page = ours.ok("top", "--once")
-        assert re.search(r"^train +running .* round 1  attempt \d+$", page, re.M) and "steps: median 40 of 2 workers" in page
+        assert re.search(r"^train +running .* round 1$", page, re.M) and "steps: at step 40, the slowest worker at 31" in page
         assert re.search(r"^a +seated +0 +0 +40 +0 ", page, re.M) and re.search(r"^b +seated +1 +1 +31 +9 ", page, re.M)
         shown = json.loads(ours.ok("job", "show", "train", "-w", "json"))
         assert shown["job"]["state"] == "JOB_RUNNING" and len(shown["run"]["members"]) == 2 and len(shown["workers"]["workers"]) == 2

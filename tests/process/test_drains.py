@@ -60,7 +60,7 @@ def test_a_drain_waits_for_the_save_and_for_the_end_of_the_workers(member: Node,
     assert code == 0 and out.splitlines() == [
         "JOB    SEATS THERE  EFFECT",
         "train  1            restarts on 2 nodes",
-        "Job train has left, and all its workers saved first.",
+        "Job train has moved off the drained nodes. All its workers saved first.",
         "The node b is drained and free.",
     ]
     job.meet("a", "c")
@@ -258,6 +258,12 @@ def test_job_save_tells_the_outcome_and_moves_nothing(member: Node, cli: Cli) ->
     job.confirm(save)
     run = job.ask("describe")["run"]
     assert (run["state"], run["last_round"], run["save"]["saved_number"]) == ("RUNNING", "1", 4)
+
+    command = cli.start("job", "save", "train")
+    job.agree()
+    call(member, "/rendezvous/fail", {"run": "train", "node": "b", "round": 1, "reason": "CUDA error"})
+    code, _, errors = ended(command)
+    assert code == 1 and "round 1 ended before all workers had saved: " in errors and "CUDA error" in errors
 
     running_job(member, "old", "a", agrees=False)
     assert "cannot agree on a save" in cli("job", "save", "old")[2]

@@ -39,7 +39,7 @@ def test_a_job_is_explained_from_its_wait_to_its_end(make_cluster: MakeCluster, 
     job.report(200)
     job.finish()
     page = cli.ok("job", "show", "train")
-    assert "steps: median 200 of 8 workers" in page and re.search(
+    assert "steps: at step 200" in page and re.search(
         r"^goodput: \d+ % of .* \(detection", page, re.MULTILINE
     )
     assert re.findall(r"^[ab] +(\w+)", page, re.MULTILINE) == ["done", "done"]

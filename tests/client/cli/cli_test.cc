@@ -42,6 +42,13 @@ TEST(Cli, AnUnknownCommandNamesTheNearestOne) {
   EXPECT_THAT(run_line({"lease", "grnt"}).err, HasSubstr("Did you mean lease grant?"));
 }
 
+TEST(Cli, ACommonGuessLeadsToTheCommandThatWasMeant) {
+  const std::vector<std::pair<std::vector<std::string>, std::string>> guesses = {
+      {{"set"}, "put"}, {{"health"}, "endpoint health"}, {{"backup"}, "snapshot save"}, {{"job", "ls"}, "job list"}, {{"job", "status"}, "job show"},
+      {{"member", "rm"}, "member remove"}, {{"user", "remove"}, "user delete"}, {{"lease", "create"}, "lease grant"}};
+  for (const auto& [typed, meant] : guesses) EXPECT_THAT(run_line(typed).err, HasSubstr("Did you mean " + meant + "?"));
+}
+
 TEST(Cli, AnUnknownOptionNamesTheNearestOne) {
   const Ended ended = run_line({"get", "a", "--prefxi"});
   EXPECT_EQ(ended.code, 1);

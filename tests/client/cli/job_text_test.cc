@@ -31,6 +31,7 @@ JobPage running(uint32_t nodes) {
   job.set_max_nodes(nodes);
   job.set_world_size(2 * nodes);
   job.mutable_steps()->set_workers(2 * nodes);
+  job.mutable_steps()->set_lowest(100);
   job.mutable_steps()->set_median(100);
   job.mutable_steps()->set_age_us(1'000'000);
   for (uint32_t i = 0; i < nodes; ++i) {
@@ -58,9 +59,9 @@ std::string list_of(const JobPage& page) {
 
 TEST(CliJobText, AHealthyJobShowsItsNodesByRank) {
   EXPECT_EQ(job_page(running(2), 0, 0),
-            "train  running  for 5.0 s  round 3  attempt 12\n"
-            "nodes: 2 there, 2 wanted; 4 ranks\n"
-            "steps: median 100 of 4 workers that report; the last one 1.0 s ago\n"
+            "train  running  for 5.0 s  round 3\n"
+            "nodes: 2 of 2; world size 4\n"
+            "steps: at step 100; the last one 1.0 s ago\n"
             "\n"
             "NODE    STATE   RANK  WORKERS  STEP  LAG  SILENT\n"
             "node-0  seated  0     0-1      100   0    1.0 s\n"
@@ -100,8 +101,8 @@ TEST(CliJobText, TheListAndThePageGiveTheSameReason) {
 TEST(CliJobText, OnlyAWideListHasMoreColumns) {
   v1::JobSummariesResponse jobs;
   *jobs.add_jobs() = running(2).detail.summary();
-  EXPECT_THAT(job_list(jobs), testing::StartsWith("JOB    STATE    ROUND  ATTEMPT  CHANGED    CAUSE\n"));
-  EXPECT_THAT(job_list(jobs, 0, JobColumns::kWide), HasSubstr("NODES  STEP  RESTARTS  GOODPUT  CAUSE\n"));
+  EXPECT_THAT(job_list(jobs), testing::StartsWith("JOB    STATE    ROUND  ATTEMPT  CHANGED    STATUS   CAUSE\n"));
+  EXPECT_THAT(job_list(jobs, 0, JobColumns::kWide), HasSubstr("NODES  STEP  RESTARTS  GOODPUT  STATUS   CAUSE\n"));
 }
 
 TEST(CliJobText, LostTimeIsSplitOrLabelledAsGaps) {
@@ -114,7 +115,62 @@ TEST(CliJobText, LostTimeIsSplitOrLabelledAsGaps) {
   job.mutable_lost()->set_total_us(3'000'000);
   EXPECT_THAT(job_page(page, 0, 0), HasSubstr("goodput: 99 % of 50 min; lost 3.0 s (detection 0.0 s, rendezvous 1.0 s, start-up 0.0 s, repeated steps 2.0 s)\n"));
   job.mutable_lost()->set_gaps_only(true);
-  EXPECT_THAT(job_page(page, 0, 0), HasSubstr("goodput: at most 99 % of 50 min; lost 3.0 s between rounds"));
+  EXPECT_THAT(job_page(page, 0, 0), AllOf(HasSubstr("goodput: unknown; lost at least 3.0 s between rounds"), HasSubstr("job.report(")));
+  job.set_goodput(0.5);
+  job.mutable_steps()->set_is_counted(true);
+  EXPECT_THAT(job_page(page, 0, 0), HasSubstr("goodput: at most 50 % of 50 min; lost at least 3.0 s between rounds\n"));
+}
+
+TEST(CliJobText, GoodputIsAsCertainAsTheServerSays) {
+  JobPage page = running(2);
+  v1::JobSummary& job = *page.detail.mutable_summary();
+  job.set_goodput(0.9);
+  job.mutable_lost()->set_paused_us(47'000'000);
+  job.mutable_lost()->set_total_us(47'000'000);
+  job.mutable_lost()->set_repeated_unknown(true);
+  const auto list_with = [&](v1::JobSummary::Certainty certainty) {
+    job.set_goodput_certainty(certainty);
+    v1::JobSummariesResponse jobs;
+    *jobs.add_jobs() = job;
+    return job_list(jobs, 0, JobColumns::kWide);
+  };
+  EXPECT_THAT(list_with(v1::JobSummary::MEASURED), HasSubstr("  90 %  "));
+  EXPECT_THAT(list_with(v1::JobSummary::AT_MOST), HasSubstr("  <=90 %  "));
+  EXPECT_THAT(list_with(v1::JobSummary::UNKNOWN), AllOf(HasSubstr("  unknown  "), Not(HasSubstr("%"))));
+  EXPECT_THAT(job_page(page, 0, 0), AllOf(HasSubstr("lost at least 47.0 s"), HasSubstr("repeated steps unknown, pauses 47.0 s)\n")));
+}
+
+TEST(CliJobText, ACostThatIsALowerBoundLooksLikeOne) {
+  v1::JobRoundsResponse rounds;
+  v1::RoundRecord& round = *rounds.add_rounds();
+  round.set_paused_us(47'000'000);
+  round.mutable_cost()->set_total_us(600'000);
+  EXPECT_THAT(rounds_text(rounds, 0), AllOf(HasSubstr("COST   PAUSED"), HasSubstr("  0.6 s  47.0 s")));
+  round.mutable_cost()->set_repeated_unknown(true);
+  EXPECT_THAT(rounds_text(rounds, 0), HasSubstr("  >=0.6 s  "));
+}
+
+TEST(CliJobText, CountedStepsHaveNoLag) {
+  JobPage page = running(2);
+  page.detail.mutable_summary()->mutable_steps()->set_is_counted(true);
+  page.detail.mutable_summary()->mutable_steps()->set_workers(2);
+  EXPECT_THAT(job_page(page, 0, 0), AllOf(HasSubstr("at step 100 of the optimizer;"), HasSubstr("STEP  SILENT")));
+}
+
+TEST(CliJobText, TheRestartBudgetIsShownFromItsHalfOn) {
+  JobPage page = running(2);
+  page.detail.set_failures(7);
+  EXPECT_THAT(job_page(page, 0, 0), Not(HasSubstr("budget")));
+  page.detail.set_failures(50);
+  EXPECT_THAT(job_page(page, 0, 0), HasSubstr("restart_budget: 50 of 100 used"));
+}
+
+TEST(CliJobText, OnlyLossesMakeAColumnLost) {
+  v1::BlamedNodesResponse nodes;
+  nodes.add_nodes()->set_blamed(3);
+  EXPECT_THAT(blamed_nodes_text(nodes, 0), Not(HasSubstr("LOST")));
+  nodes.mutable_nodes(0)->set_lost(2);
+  EXPECT_THAT(blamed_nodes_text(nodes, 0), AllOf(HasSubstr("COST   LOST"), HasSubstr("0.0 s  2")));
 }
 
 TEST(CliJobText, NoLineIsWiderThanTheScreen) {
@@ -148,7 +204,7 @@ TEST(CliJobText, AnEventIsOneLine) {
   event.set_round(3);
   event.set_attempt(12);
   event.set_wall_us(kNow);
-  EXPECT_EQ(event_line(event), "2027-01-15 08:00:00Z  restarting     round 3, attempt 12  exit code 9 (node-1)");
+  EXPECT_EQ(event_line(event), "2027-01-15 08:00:00Z  restarting     round 3  exit code 9 (node-1)");
 }
 
 TEST(JobPage, ASmallTerminalShowsTheWorstNodeAndItsProblem) {

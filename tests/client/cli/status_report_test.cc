@@ -121,6 +121,24 @@ TEST(StatusReport, AMemberThatRefusesTheClientIsNotCalledDown) {
   EXPECT_THAT(report.advice, AllOf(HasSubstr("do not answer: n3."), Not(HasSubstr("recover"))));
 }
 
+TEST(StatusReport, AMemberIsDownOnlyIfNoOtherMemberReachesIt) {
+  std::vector<Probe> probes = {healthy_probe(1), healthy_probe(2), {"http://n3", {}}};
+  const auto add_view = [](Probe& probe, int64_t down_us) {
+    v1::InspectClusterResponse::Member* member = probe.view.emplace().add_members();
+    member->set_id(0xa3);
+    member->set_state(v1::InspectClusterResponse::Member::DOWN);
+    member->set_down_us(down_us);
+    return member;
+  };
+  add_view(probes[0], 5'000'000)->set_was_never_up(true);
+  EXPECT_THAT(judge_status(probes).findings, ElementsAre(testing::EndsWith("for at least 5.0 s")));
+  v1::InspectClusterResponse::Member* second = add_view(probes[1], 12'000'000);
+  EXPECT_THAT(roles_in(judge_status(probes)), ElementsAre("leader", "follower", "down"));
+  EXPECT_THAT(judge_status(probes).findings, ElementsAre(testing::EndsWith("no answer for 12.0 s")));
+  second->set_state(v1::InspectClusterResponse::Member::UP);
+  EXPECT_THAT(roles_in(judge_status(probes)), ElementsAre("leader", "follower", "no answer"));
+}
+
 TEST(StatusReport, AMemberWhoseUrlIsUnknownIsNotCalledDown) {
   std::vector<Probe> probes = {healthy_probe(2)};
   probes[0].status.set_raftappliedindex(0);
