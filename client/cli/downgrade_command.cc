@@ -27,10 +27,11 @@ struct DowngradeLoss {
   ClusterVersion since;
   const char* text;
 };
-constexpr std::array<DowngradeLoss, 8> kDowngradeLosses{{
+constexpr std::array<DowngradeLoss, 9> kDowngradeLosses{{
     {ClusterVersion::k6,
      "the drains of nodes, which then get seats again, and planned saves that have begun"},
     {ClusterVersion::k6, "the keys that ended jobs have left in worker stores"},
+    {ClusterVersion::k6, "the rounds of jobs with counted steps, and the pauses of other jobs"},
     {ClusterVersion::k5, "the records of rounds, the diagnoses of jobs, and the facts and blames of nodes"},
     {ClusterVersion::k5, "the quorums of Lighthouses, which their groups form again"},
     {ClusterVersion::k5, "the marks of kept keys in worker stores, and the deadlines of queued jobs"},

@@ -106,7 +106,8 @@ void print_drain_plan(const Context& c, std::ostream& out, const DrainPlan& plan
     table.rows.push_back({shown(use.run(), 256), std::to_string(use.seated()), drain_effect_text(use)});
   if (!table.rows.empty()) out << columns(table, c.printer.width);
   if (!jobs_that_lack_nodes(plan).empty())
-    out << "A job that lacks nodes waits for others, until its agents give up after their join_timeout.\n";
+    out << "A job that lacks nodes waits for others. Its remaining agents give up after join_timeout;\n"
+           "drained agents wait without a limit.\n";
   for (const std::string& node : plan.unused())
     fmt::print(out, "No job has an agent on {}.\n", visible(node));
   out.flush();
