@@ -176,7 +176,7 @@ def test_a_drain_and_its_wait_outlast_a_restart_of_the_member(member: Node, cli:
     job.confirm(save)
     job.stand_by("b")
     code, out, _ = ended(drain)
-    assert code == 0 and "all its workers saved first" in out
+    assert code == 0 and "All its workers saved first" in out
 
     member.terminate()
     member.start().wait_healthy()

@@ -67,7 +67,10 @@ def test_the_commands_show_a_crash_loop_and_a_fresh_failure(make_cluster: MakeCl
     cli = Cli(binary, node.client_url)
     done = ScriptedJob(node, "done")
     done.meet("a")
+    done.fail("a", "CUDA error")
+    done.meet("a")
     done.finish()
+    assert ">=" in cli.ok("job", "rounds", "done") and ">=" in cli.ok("job", "incidents", "a")
     dead = ScriptedJob(node, "dead", restart_budget=0)
     dead.meet("a")
     dead.fail("a", "out of memory")
@@ -83,7 +86,6 @@ def test_the_commands_show_a_crash_loop_and_a_fresh_failure(make_cluster: MakeCl
     page = cli.ok("job", "show", "loop")
     assert "status: failing\nloop is in a crash loop: 3 rounds" in page
     assert "attempt" not in page + cli.ok("job", "history", "loop") and "budget" not in page
-    assert ">=" in cli.ok("job", "rounds", "loop") and ">=" in cli.ok("job", "incidents", "a")
     _, verdict, table = cli.ok("top", "--once").split("\n", 2)
     assert verdict == "2 jobs need attention."
     assert [(job, row["STATUS"]) for job, row in rows_of(table).items() if "STATUS" in row] == [

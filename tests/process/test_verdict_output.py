@@ -55,5 +55,5 @@ def test_a_stall_without_reports_is_lost_time(make_cluster: Callable[..., Cluste
     wait_for("the end of the round", has_ended, 60)
     job.meet("a", "b")
     page = cli.ok("job", "show", "train")
-    assert "all_reduce of group 0" in page and re.search(r"lost [1-9].* in hangs and between rounds", page)
+    assert "all_reduce of group 0" in page and re.search(r"lost at least [1-9].* in hangs and between rounds", page)
     assert '"detection_us":"2000000"' in cli.ok("job", "rounds", "train", "-w", "json").replace(" ", "")
