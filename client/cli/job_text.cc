@@ -58,8 +58,12 @@ std::string goodput_text(const v1::JobSummary& job, const char* at_most) {
 
 bool is_lower_bound(const v1::LostTime& lost) { return lost.gaps_only() || lost.repeated_unknown(); }
 
-/// For a cell. The total is a lower bound if this part of it is one.
-std::string cost_text(int64_t total_us, const v1::LostTime& part) { return (is_lower_bound(part) ? ">=" : "") + rough_time(total_us); }
+std::string cost_text(const v1::LostTime& cost) { return (is_lower_bound(cost) ? ">=" : "") + rough_time(cost.total_us()); }
+
+/// Members up to cluster version 5 tell only whether the last part of the sum is a lower bound.
+std::string cost_text(const v1::BlamedNode& node) {
+  return (node.cost_is_lower_bound() || is_lower_bound(node.last().cost()) ? ">=" : "") + rough_time(node.cost_us());
+}
 
 std::string lost_text(const v1::JobSummary& job) {
   const v1::LostTime& lost = job.lost();
@@ -252,7 +256,7 @@ std::string rounds_text(const v1::JobRoundsResponse& rounds, size_t width) {
     table.rows.push_back({std::to_string(round->round()), wall_time(round->began_wall_us()), rough_time(ended_us - round->began_us()),
                           std::to_string(round->nodes()), changes_text(round->changes()),
                           round->first_report_us() == 0 ? "" : fmt::format("{}-{}", round->first_step(), round->last_step()),
-                          round->cost().total_us() == 0 ? "" : cost_text(round->cost().total_us(), round->cost()),
+                          round->cost().total_us() == 0 ? "" : cost_text(round->cost()),
                           round->paused_us() == 0 ? "" : rough_time(round->paused_us()),
                           shown(with_location(with_culprit(round->cause(), round->culprit()), round->verdict()), 400) + (round->ended_us() == 0 || round->is_final() ? "" : " (provisional)")});
   }
@@ -265,7 +269,7 @@ std::string blamed_nodes_text(const v1::BlamedNodesResponse& nodes, size_t width
   Table table{{"NODE", "BLAMED", "STOPPED", "JOBS", "COST", "TOPOLOGY", "NOW IN", "LOST", "LAST CAUSE"}, {}};
   for (const v1::BlamedNode& node : nodes.nodes())
     table.rows.push_back({shown(node.name(), 60), fmt::format("{} of {}", node.blamed(), node.rounds()), std::to_string(node.departures()),
-                          std::to_string(node.jobs()), cost_text(node.cost_us(), node.last().cost()), shown(fmt::format("{}", fmt::join(node.topology(), "/")), 60),
+                          std::to_string(node.jobs()), cost_text(node), shown(fmt::format("{}", fmt::join(node.topology(), "/")), 60),
                           shown(node.now_in(), 60), std::to_string(node.lost()), shown(node.last().cause(), kCauseWidth)});
   // Members up to cluster version 5 do not count them, so their zeros would be wrong.
   if (std::ranges::none_of(nodes.nodes(), &v1::BlamedNode::lost)) erase_column(table, "LOST");
@@ -277,7 +281,7 @@ std::string incidents_text(const v1::IncidentsResponse& incidents, size_t width)
   Table table{{"TIME", "JOB", "ROUND", "COST", "CAUSE"}, {}};
   for (const v1::Incident& incident : incidents.incidents())
     table.rows.push_back({wall_time(incident.wall_us()), shown(incident.job(), 60), std::to_string(incident.round()),
-                          cost_text(incident.cost().total_us(), incident.cost()), shown(with_location(incident.cause(), incident.verdict()), 400)});
+                          cost_text(incident.cost()), shown(with_location(incident.cause(), incident.verdict()), 400)});
   return sentence(incidents.verdict(), width) + (table.rows.empty() ? "" : columns(table, width));
 }
 

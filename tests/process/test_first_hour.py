@@ -44,7 +44,10 @@ def test_the_address_of_the_console_is_one_that_a_browser_opens(
     listen = f"--listen-client-urls={node.client_url}"
     unix = f"--listen-client-urls=unix://{tmp_path}/socket"
     for options, expected in (
-        ([listen, f"--advertise-client-urls=http://0.0.0.0:{node.client_port}"], f"url={node.client_url}/console/ from"),
+        (
+            [listen, f"--advertise-client-urls=http://0.0.0.0:{node.client_port}"],
+            f"url={node.client_url}/console/ from",
+        ),
         ([unix, f"--listen-client-http-urls={node.client_url}"], f"url={node.client_url}/console/\n"),
         ([unix], "for a browser, add a TCP address"),
     ):
@@ -93,7 +96,9 @@ def test_the_commands_show_a_crash_loop_and_a_fresh_failure(make_cluster: MakeCl
         ("dead", "failed"),
     ]
 
-    listed, shown, top = (json.loads(cli.ok(*words.split(), "-w=json")) for words in ("job list", "job show loop", "top"))
+    listed, shown, top = (
+        json.loads(cli.ok(*words.split(), "-w=json")) for words in ("job list", "job show loop", "top")
+    )
     assert [job["summary"]["status"] for job in listed["jobs"]] == ["failed", "succeeded", "failing"]
     assert (listed["verdict"], shown["summary"]["trouble"]) == (verdict, "CRASH_LOOP")
     assert [job["id"] for job in top["jobs"] + top["just_failed"]] == ["loop", "dead"]
@@ -116,9 +121,10 @@ def test_without_a_quorum_jobs_are_shown_as_last_known(make_cluster: MakeCluster
         code, out, errors = cli(*words.split())
         assert code == 1 and "has no leader" in errors, errors
         assert re.search(r"^train +running .* unknown", out, re.MULTILINE) and "before that, the job was running" in out
+    wait_for("the outage", lambda: "so writes fail" in cli("top", "--once")[1].partition("\ntrain ")[0], 30)
     assert cli("job", "list", "-w=json")[:2] == (1, "")
     out = Cli(binary, survivor.client_url)("status")[1]
-    assert rows_of(out)["n2"]["ROLE"] == "down" and "n2 is down" in out
+    assert rows_of(out)["n2"]["ROLE"] == "down" and re.search(r"n2 is down: .* for .*\d s", out)
 
     patient = Cli(binary, survivor.client_url).start("job", "list", "--command-timeout=60s")
     with patient, cli.on_terminal("top") as top:

@@ -39,9 +39,7 @@ def test_a_job_is_explained_from_its_wait_to_its_end(make_cluster: MakeCluster, 
     job.report(200)
     job.finish()
     page = cli.ok("job", "show", "train")
-    assert "steps: at step 200" in page and re.search(
-        r"^goodput: \d+ % of .* \(detection", page, re.MULTILINE
-    )
+    assert "steps: at step 200" in page and re.search(r"^goodput: \d+ % of .* \(detection", page, re.MULTILINE)
     assert re.findall(r"^[ab] +(\w+)", page, re.MULTILINE) == ["done", "done"]
     assert re.search(r"^1 .* 5-180 .* CUDA error$", cli.ok("job", "rounds", "train"), re.MULTILINE)
     assert re.search(

@@ -148,6 +148,9 @@ TEST(CliJobText, ACostThatIsALowerBoundLooksLikeOne) {
   EXPECT_THAT(rounds_text(rounds, 0), AllOf(HasSubstr("COST   PAUSED"), HasSubstr("  0.6 s  47.0 s")));
   round.mutable_cost()->set_repeated_unknown(true);
   EXPECT_THAT(rounds_text(rounds, 0), HasSubstr("  >=0.6 s  "));
+  v1::BlamedNodesResponse nodes;
+  nodes.add_nodes()->set_cost_is_lower_bound(true);
+  EXPECT_THAT(blamed_nodes_text(nodes, 0), HasSubstr("  >=0.0 s"));
 }
 
 TEST(CliJobText, CountedStepsHaveNoLag) {
