@@ -47,7 +47,7 @@ class OnCall:
         self.browser.wait_verdict(job, why)
         shown = " ".join(self.cli.ok("job", "show", job).split())
         assert status in shown and why in shown, shown
-        assert re.search(rf"{job} .*{status}", self.cli.ok("top")), self.cli.ok("top")
+        assert re.search(rf"{job} .*{status}", self.cli.ok("top", "--once")), self.cli.ok("top", "--once")
         wait_for("the metric", lambda: self.has_metric(job, status), 30)
 
 
