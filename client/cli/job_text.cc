@@ -26,6 +26,7 @@ std::string with_culprit(const std::string& cause, const std::string& culprit) {
 
 /// A job without agents does not restart until somebody launches it again.
 std::string shown_state(const v1::JobSummary& job) {
+  if (job.status() == "unknown") return job.status();  // Scripts must not take a stale state for the present one.
   const bool is_stopped = job.trouble() == v1::JobSummary::NO_AGENTS && job.state() == v1::JOB_RESTARTING;
   return is_stopped ? "stopped" : state_name(job.state());
 }
@@ -103,7 +104,7 @@ Words node_cells(const v1::JobNode& node, const v1::JobDetailResponse& detail) {
     if (!detail.summary().steps().is_counted()) lag = std::to_string(node.lag());
   }
   if (node.step_age_us() != 0 && shows_ages(detail) && node.condition() != v1::JobNode::DONE) silent = rough_time(node.step_age_us());
-  return {shown(node.name(), 256), node_state(node), rank, ranks, step, lag, silent, shown(node.note(), 200)};
+  return {shown(node.name(), 256), detail.summary().status() == "unknown" ? "unknown" : node_state(node), rank, ranks, step, lag, silent, shown(node.note(), 200)};
 }
 
 void erase_column(Table& table, std::string_view heading) {
@@ -169,8 +170,8 @@ std::string goodput_line(const v1::JobSummary& job) {
 
 /// Scripts find the reason by these labels. It is empty if all is well, and for the statuses that only the verdict explains.
 std::string reason_line(const v1::JobSummary& job) {
-  if (job.why().empty() || job.status() == "failing" || job.status() == "paused" || job.status() == "unknown") return "";
   const bool waits = job.attempt() == 0 && !is_final(job.state());
+  if (job.why().empty() || (job.status() == "failing" && !waits) || job.status() == "paused" || job.status() == "unknown") return "";
   const char* label = runs_badly(job) ? "" : waits ? "waits: " : is_final(job.state()) ? "cause: " : "note: ";
   return label + shown(why_text(job), kSentenceWidth);
 }

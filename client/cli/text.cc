@@ -180,7 +180,9 @@ std::string shown(std::string_view bytes, size_t width) {
   std::string text = go_quoted(bytes);
   text = text.substr(1, text.size() - 2);
   // No quotes surround the text, so those in it need no escape. Each one follows its own backslash.
-  for (size_t at = 0; (at = text.find('"', at)) != std::string::npos;) text.erase(at - 1, 1);
+  size_t kept = 0;
+  for (const char letter : text) text[letter == '"' ? kept - 1 : kept++] = letter;
+  text.resize(kept);
   if (width_of(text) <= width) return text;
   size_t end = 0;
   for (size_t columns = 0; columns + 1 < width; ++columns) end += std::max<size_t>(utf8_length(std::string_view(text).substr(end)), 1);

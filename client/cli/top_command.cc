@@ -39,9 +39,10 @@ std::string top_paragraph(const std::string& text, size_t width) {
   return text.empty() ? text : fmt::format("{}\n", fmt::join(wrap_lines(shown(text, 1000), width), "\n"));
 }
 
-std::string top_list(const v1::JobSummariesResponse& jobs, size_t lines, size_t width) {
-  std::string text = lines == 0 || lines >= kTopVerdictLinesMin || jobs.jobs().empty() ? top_paragraph(jobs.verdict(), width) : "";
-  if (jobs.jobs().empty()) return text.empty() ? "There are no jobs.\n" : text;
+/// `title` stands above the list, if there is room.
+std::string top_list(const v1::JobSummariesResponse& jobs, const std::string& title, size_t lines, size_t width) {
+  std::string text = lines == 0 || lines >= kTopVerdictLinesMin || jobs.jobs().empty() ? top_paragraph(title, width) : "";
+  if (jobs.jobs().empty()) return text;
   text += job_list(jobs, width, lines != 0 && width != 0 ? JobColumns::kScreen : JobColumns::kPlain);
   const uint32_t more = jobs.matches() - std::min(jobs.matches(), static_cast<uint32_t>(jobs.jobs_size()));
   return text + (more == 0 ? "" : fmt::format("and {} more jobs\n", more));
@@ -72,8 +73,12 @@ Result<TopPage> fetch_page(Context& c, size_t lines, size_t width, Freshness fre
     const bool runs_none = jobs->matches() == jobs->just_failed();
     if (runs_none) jobs = summarize_jobs(c.session(), Request::ENDED, Request::WORST, rows == 0 ? kTopEndedJobsMax : rows, freshness);
     if (!jobs.is_ok()) return jobs.status();
+    std::string title = jobs->verdict();
+    if (runs_none && !jobs->time().is_stale())  // Scripts wait for this line.
+      title = fmt::format("no job runs; {} have ended", jobs->matches()) +
+              (jobs->just_failed() == 0 ? "" : fmt::format(", and {} failed in the last hour", jobs->just_failed()));
     if (runs_none || jobs->jobs_size() != 1)
-      return TopPage{top_list(*jobs, lines, width) + (runs_none ? "" : "rallypoint top <job> shows one of them\n"), jobs->time().is_stale()};
+      return TopPage{top_list(*jobs, title, lines, width) + (runs_none ? "" : "rallypoint top <job> shows one of them\n"), jobs->time().is_stale()};
     job = jobs->jobs(0).id();
   }
   auto page = fetch_job_page(c.session(), job, lines, freshness);
@@ -136,11 +141,12 @@ class Top {
     const size_t lines = is_full_screen_ ? std::max<size_t>(size.lines, outage_lines + 2) - outage_lines - 1 : 0;
     const bool is_first = page_.empty();
     const auto notice = c_.session().channel().make_timer();
-    notice->set(c_.session().channel().now() + kTopNoticeDelay, [this] { report_silence(); });
+    notice->set(c_.session().channel().now() + kTopNoticeDelay, [this] { if (!is_stale_) report_silence(); });
     // The last known state is shown only after the wait for a leader has failed, so not during an election.
-    auto page = fetch_page(c_, lines, size.width, is_stale_ ? Freshness::kLastKnown : Freshness::kCurrent);
+    // Each refresh waits anew, because that also tries the other members.
+    auto page = fetch_page(c_, lines, size.width, Freshness::kCurrent);
     const Status first = page.status();
-    if (is_unanswered(first) && !is_stale_) page = fetch_page(c_, lines, size.width, Freshness::kLastKnown);
+    if (is_unanswered(first)) page = fetch_page(c_, lines, size.width, Freshness::kLastKnown);
     notice->cancel();
     is_stale_ = page.is_ok() && page->is_stale;
     const std::string title = "rallypoint top  " + wall_time(wall_now_us());

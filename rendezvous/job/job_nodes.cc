@@ -115,13 +115,15 @@ bool do_names_fit(const std::vector<MapGroup>& groups, const NodeScan& scan) {
 }
 
 /// A node without a rank or a step comes last in both directions.
-int64_t number_in_order(const NodeScan::Node& node, const v1::JobNodesRequest& request) {
+int64_t number_in_order(const NodeScan::Node& node, const v1::JobNodesRequest& request,
+                        int64_t highest_step) {
   const int64_t last = request.reverse() ? INT64_MIN : INT64_MAX;
   switch (request.order()) {
     case v1::JobNodesRequest::RANK:
       return node.group_rank ? int64_t{*node.group_rank} : last;
     case v1::JobNodesRequest::STEP:
-      return node.reports.workers != 0 ? node.reports.lowest_step : last;
+      // The steps rise from one page to the next, but their distances stay.
+      return node.reports.workers != 0 ? -lag_of(node.reports.lowest_step, highest_step) : last;
     case v1::JobNodesRequest::FAILURES:
       return -int64_t{node.failures};
     default:
@@ -147,7 +149,7 @@ v1::JobNodesResponse page_of(const v1::JobNodesRequest& request, std::optional<P
     if (!contains_in_any_case(node.name, search) && !contains_in_any_case(node.topology, search)) continue;
     ++counts.at(static_cast<size_t>(node.condition));
     if (is_wanted.at(static_cast<size_t>(node.condition)) && matches++ >= request.skip())
-      page.offer(number_in_order(node, request), node.name, i);
+      page.offer(number_in_order(node, request, scan.figures().steps.highest), node.name, i);
   }
   v1::JobNodesResponse response;
   response.set_matches(matches);
@@ -188,7 +190,8 @@ v1::JobRanksResponse page_of(const v1::JobRanksRequest& request, std::optional<P
     std::array<char, 5> name{};
     for (size_t i = 0; i < name.size(); ++i)
       name[i] = static_cast<char>('a' + (rank.rank >> (16 - 4 * i) & 15));
-    page.offer(request.by_rank() ? 0 : rank.step, {name.data(), name.size()}, rank.rank);
+    page.offer(request.by_rank() ? 0 : -lag_of(rank.step, scan.figures().steps.highest),
+               {name.data(), name.size()}, rank.rank);
   }
   const JobFigures figures = measure_job(job, now);
   const int64_t now_us = is_final(figures.state) ? job.row().ended_us() : figures.present.now_us;

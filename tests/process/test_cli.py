@@ -270,7 +270,7 @@ def test_a_saved_snapshot_can_be_restored(ours, tmp_path, binary):
 
 def test_a_job_is_seen_from_its_first_node_to_its_end(ours):
     cluster = ours.cluster
-    assert ours.ok("job", "list") == "no jobs\n" and "There are no jobs." in ours.ok("top", "--once")
+    assert ours.ok("job", "list") == "no jobs\n" and "no job runs" in ours.ok("top", "--once")
     code, _, err = ours("job", "show", "train")
     assert code == 1 and "no job 'train'" in err and "job list" in err
     agents = [Agent("train", name, cluster.nodes, {"min_nodes": 2, "max_nodes": 2, "last_call_ms": "100"}) for name in ("a", "b")]

@@ -120,7 +120,7 @@ def test_without_a_quorum_jobs_are_shown_as_last_known(make_cluster: MakeCluster
     for words in ("job list", "job show train", "top --once"):
         code, out, errors = cli(*words.split())
         assert code == 1 and "has no leader" in errors, errors
-        assert re.search(r"^train +running .* unknown", out, re.MULTILINE) and "before that, the job was running" in out
+        assert re.search(r"^train +unknown .* unknown", out, re.MULTILINE) and "before that, the job was running" in out
     wait_for("the outage", lambda: "so writes fail" in cli("top", "--once")[1].partition("\ntrain ")[0], 30)
     assert cli("job", "list", "-w=json")[:2] == (1, "")
     out = Cli(binary, survivor.client_url)("status")[1]
@@ -128,7 +128,7 @@ def test_without_a_quorum_jobs_are_shown_as_last_known(make_cluster: MakeCluster
 
     patient = Cli(binary, survivor.client_url).start("job", "list", "--command-timeout=60s")
     with patient, cli.on_terminal("top") as top:
-        top.expect("status: unknown")
+        top.expect("train +unknown")
         other.start()
         top.expect("train runs in round 1")
         assert rows_of(patient.communicate(timeout=60)[0])["train"]["STATUS"] == "running"

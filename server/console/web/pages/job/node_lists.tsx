@@ -143,7 +143,11 @@ export function WorkerList({ detail }: { detail: JobDetail }) {
                   cell: ({ is_straggler, lag }) =>
                     is_straggler ? <Status tone="warning">{lagText(lag)} behind</Status> : lagText(lag),
                 },
-                { title: "Last step", kind: "number", cell: (worker) => ago(worker.step_age_us / 1000) },
+                {
+                  title: "Last step",
+                  kind: "number",
+                  cell: (worker) => (detail.time.is_stale ? kNone : ago(worker.step_age_us / 1000)),
+                },
                 {
                   title: "Data",
                   kind: "prose",

@@ -100,7 +100,8 @@ export function DraftDialog() {
       title={seen ? "Edit the key" : `Create a ${v2 ? "v2" : "v3"} key`}
       action={seen ? "Save" : "Create"}
       submit={() => save(edited)}
-      onClose={() => draft.set(undefined)}
+      // A slow save may end after its dialog was closed, and must not discard a later draft.
+      onClose={() => draft.get() === edited && draft.set(undefined)}
     >
       {seen ? (
         <p>
