@@ -43,7 +43,7 @@ void measure_nodes(const Run& run, JobFigures& figures) {
 void measure_rates(const v1::RoundRecord& round, JobFigures& figures) {
   const v1::RoundTally& tally = round.tally();
   figures.mean_steps_per_second =
-      per_second(tally.steps(), round.last_progress_us() - round.first_report_us());
+      per_second(tally.steps(), round.last_progress_us() - round.first_report_us() - round.paused_us());
   if (tally.usual_step_ns() != 0)
     figures.usual_steps_per_second = 1e9 / static_cast<double>(tally.usual_step_ns());
   if (round.ended_us() == 0 && !figures.present.is_stalled && !figures.has_lost_count)

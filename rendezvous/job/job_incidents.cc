@@ -113,7 +113,8 @@ class IncidentScan final : public JobScan {
     for (size_t i = 0; i < rounds.size(); ++i) {
       const v1::RoundRecord& record = rounds[i].record;
       if (record.culprit().empty() || !record.is_final() || !is_in_window(record)) continue;
-      if (costs.empty()) costs = job.rounds().costs({view.now.us, false});
+      if (costs.empty())
+        costs = job.rounds().costs({view.now.us, false, measure_job(job, view.now).present.only_crashes});
       add_incident(job, record, costs[i]);
     }
   }

@@ -102,7 +102,7 @@ std::string why_it_loops(const Job& job, const JobFigures& figures) {
       last.end() == v1::RoundRecord::WORKER_FAILED && !last.hung() && !last.error().empty();
   return std::to_string(figures.loop_rounds) + " rounds have failed in " + span_text(figures.loop_us) +
          (figures.present.only_crashes ? " without a step" : "") +
-         "; the last: " + (is_exception ? last.error() : last.cause());
+         "; the last cause: " + (is_exception ? last.error() : last.cause());
 }
 
 /// What is worth knowing about a job without trouble.
@@ -275,9 +275,9 @@ std::string verdict_on(const v1::JobSummary& job) {
                                       : " Its goodput is unknown, because no step was seen.");
   // Rounding must not hide that something was lost.
   const int64_t percent = std::min<int64_t>(std::llround(job.goodput() * 100), 99);
-  // The time without agents is counted only when one comes back, and a stall only if workers report.
-  const bool is_unharmed = job.restarts() == 0 && job.trouble() != v1::JobSummary::NO_AGENTS &&
-                           job.trouble() != v1::JobSummary::STALLED;
+  // Slow steps and the time without agents do not count as lost.
+  const bool is_unharmed = job.restarts() == 0 && (job.trouble() == v1::JobSummary::NONE ||
+                                                   job.trouble() == v1::JobSummary::JUST_FAILED);
   if (job.lost().total_us() == 0) return verdict + (is_unharmed ? " It has lost no time." : "");
   return verdict + (job.goodput_certainty() == v1::JobSummary::AT_MOST ? " At most " : " ") +
          std::to_string(percent) + " % of its time was useful.";

@@ -57,6 +57,9 @@ void count_pause(v1::RoundRecord& record, int64_t steps, int64_t at_us) {
   if (tally.long_steps() > kPausesInRowMax || record.caught_up_us() == 0 || gap_us <= work_us) return;
   record.set_paused_us(record.paused_us() + gap_us - work_us);
   record.set_pauses(record.pauses() + 1);
+  // The rates leave pauses out.
+  tally.set_older_us(tally.older_us() + gap_us - work_us);
+  tally.set_newer_us(tally.newer_us() + gap_us - work_us);
 }
 
 void count_advance(v1::RoundRecord& record, const TimedStep& next, ClusterVersion version) {

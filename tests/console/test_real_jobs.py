@@ -1,6 +1,6 @@
 """Unmodified scripts under torchrun go through faults, and the pages, the commands and the metrics all say so.
 
-RALLYPOINT_SCREENSHOTS=FOLDER keeps a picture of each page that the test reads.
+CONSOLE_SCREENSHOTS=FOLDER keeps a picture of each page that the test reads.
 """
 
 import contextlib
@@ -34,7 +34,7 @@ class OnCall:
     def look(self, name: str, page: str = "", **parameters: str) -> None:
         self.browser.open(self.address, page, **parameters)
         self.browser.wait_refreshes()
-        if folder := os.environ.get("RALLYPOINT_SCREENSHOTS"):
+        if folder := os.environ.get("CONSOLE_SCREENSHOTS"):
             self.browser.driver.save_screenshot(f"{folder}/{name}.png")
 
     def expect(self, job: str, status: str, why: str) -> None:
@@ -118,9 +118,9 @@ def check_account(person: OnCall, job: RealJob, figure: Callable[[str], None]) -
     )
     assert summary["goodput"] == pytest.approx(goodput, rel=0.05)
     assert summary["goodput_certainty"] == "MEASURED"
-    assert lost["total"] == pytest.approx(paused + restarted, rel=0.05)
+    assert lost.get("total", 0) == pytest.approx(paused + restarted, rel=0.05, abs=0.1)
     assert int(summary["steps"]["median"]) == steps[-1]["step"]
-    percent = f"{round(100 * summary['goodput'])} %"
+    percent = f"{min(round(100 * summary['goodput']), 99)} %" if lost else "lost no time"
     person.look(f"{job.run}-ended", "job", id=job.run)
     person.browser.wait_verdict("succeeded", percent)
     assert percent in person.cli.ok("job", "show", job.run)

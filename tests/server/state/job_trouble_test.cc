@@ -222,6 +222,8 @@ TEST_F(JobTrouble, WorkersThatAnOutageFreezesHavePaused) {
   count({{61, 68}, {81, 48}, {82, 0}});
   EXPECT_EQ(lost_seconds(&v1::LostTime::paused_us), 47);
   EXPECT_EQ(summary().elapsed_us(), 128 * kSecond);
+  EXPECT_DOUBLE_EQ(summary().steps().per_second(), 1);
+  EXPECT_DOUBLE_EQ(summary().steps().mean_per_second(), 1);
 
   id = "reports";
   meet({"a"});
@@ -262,11 +264,12 @@ TEST_F(JobTrouble, ACrashLoopNeedsAttentionUntilARoundLasts) {
     crash();
   }
   EXPECT_EQ(detail().verdict(),
-            "train is in a crash loop: 25 rounds have failed in 4 min without a step; the last: "
+            "train is in a crash loop: 25 rounds have failed in 4 min without a step; the last cause: "
             "FileNotFoundError: train.bin. 0 % of its time was useful.");
   EXPECT_EQ(rounds().rounds(1).cost().total_us(), 0);
   EXPECT_EQ(rounds().rounds(2).cost().total_us(), 10 * kSecond);
   EXPECT_EQ(summaries().attention(), 1U);
+  EXPECT_EQ(blamed().nodes(0).cost_us(), 250 * kSecond);
   const int64_t last = count_for(30, 1, 1);
   EXPECT_EQ(summary().status(), "failing");
   count_for(31, last, 1);
