@@ -10,9 +10,11 @@ namespace rallypoint::rendezvous {
 namespace {
 
 constexpr int64_t kReportIntervalUsMin = 2'000'000;
-/// Each reporting node lengthens the interval of all by this, so the cluster gets at most 125 reports a
-/// second.
-constexpr int64_t kReportIntervalUsPerNode = 8000;
+/// Each reporting node lengthens the interval of all by this, so the cluster gets at most 50 reports a
+/// second. Writes that come so seldom share no sync, and each costs three members about a millisecond.
+constexpr int64_t kReportIntervalUsPerNode = 20'000;
+/// From here on a job gets only one reporting node, because more would make the steps of all jobs older.
+constexpr uint64_t kBusyClusterNodes = kReportIntervalUsMin / kReportIntervalUsPerNode;
 /// Jobs report at multiples of this, so that reports of several jobs share a write to the log.
 constexpr int64_t kReportSlotUs = 250'000;
 /// A report may be so late, as during an election, before the job counts as silent.
@@ -157,6 +159,11 @@ Result<v1::CountStepsResponse> Job::apply(const v1::CountStepsRequest& request, 
   const v1::RoundRecord* round = rounds_.newest();
   if (round == nullptr || round->attempt() != request.attempt() || round->job_ended_us() != 0 ||
       (has_reports(*round) && !round->is_counted()) || !counts_.wants(request))
+    return response;
+  const v1::CountedSteps& counted = counts_.row();
+  if (world_.counting_nodes >= kBusyClusterNodes && counted.attempt() == request.attempt() &&
+      round->ended_us() == 0 &&
+      std::ranges::count(counted.nodes(), request.node(), &v1::CountedSteps::Node::name) == 0)
     return response;
   // Without the optimizer's own count, the steps go on from where the last round had got to.
   const int64_t steps_before = request.has_steps_before() ? request.steps_before() : round->step_to_reach();

@@ -5,12 +5,11 @@
 
 hook     The time that counting adds to optimizer.step(), with an optimizer that does nothing, 30 frames deep.
 cluster  The CPU time of three members together while 10,000 simulated nodes with 8 workers report as agents do, in jobs
-         of several sizes. The nodes have a connection each, and send no heartbeats. The idle time is shown beside it.
+         of several sizes. They share 300 connections of our library, and send no heartbeats. The idle time is shown beside it.
 """
 
 import argparse
 import asyncio
-import json
 import os
 import pathlib
 import resource
@@ -26,13 +25,14 @@ from torch_job import PACKAGE, PYTHON, package_environment
 
 os.environ.update(package_environment())
 sys.path.insert(0, str(PACKAGE))
+import rallypoint.aio
 from rallypoint._hangs import Diagnosis
-from rallypoint._steps import _SharedCounts, first_report_seconds
+from rallypoint._steps import _MARK_SECONDS, _SharedCounts, first_report_seconds
 
 NODES = 10_000
 STEPS_PER_SECOND = 4
 HOOK = """
-import statistics, sys, timeit, torch
+import statistics, sys, time, timeit, torch
 class Idle(torch.optim.Optimizer):
     def step(self):
         pass
@@ -44,7 +44,7 @@ def measure(depth, wanted):
         return measure(depth - 1, wanted)
     hooks.clear()
     hooks.update(wanted)
-    return timeit.timeit(optimizer.step, number=10_000) * 100
+    return timeit.timeit(optimizer.step, number=10_000, timer=time.thread_time) * 100
 pairs = [(measure(30, {}), measure(30, ours)) for _ in range(21)]
 added = statistics.median(counted - plain for plain, counted in pairs)
 print(f"counting adds {added:.1f} µs to {min(pairs)[0]:.1f} µs a step (the median of 21 pairs of 10,000 steps)")
@@ -63,37 +63,28 @@ def measure_hook() -> None:
 class Agent:
     reports = 0
 
-    def __init__(self, port: int, job: str, name: str) -> None:
-        self.port, self.job, self.name = port, job, name
-        self.streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+    def __init__(self, client: Any, job: str, name: str) -> None:
+        self.client, self.job, self.name = client, job, name
         self.joined: Any = None
 
-    async def call(self, path: str, request: dict[str, Any]) -> Any:
-        if self.streams is None or self.streams[0].at_eof():
-            self.streams = await asyncio.open_connection("127.0.0.1", self.port)
-        reader, writer = self.streams
-        body = json.dumps(request)
-        writer.write(f"POST /rallypoint/v1/{path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
-        head = (await reader.readuntil(b"\r\n\r\n")).decode().lower()
-        answer = await reader.readexactly(int(head.partition("content-length:")[2].split()[0]))
-        assert head.startswith("http/1.1 200"), answer
-        return json.loads(answer)
+    async def call(self, method: str, request: dict[str, Any]) -> Any:
+        return await self.client._native.request("/rallypoint.v1." + method, request, 60, True)
 
     async def join(self, size: int, delay: float) -> None:
         await asyncio.sleep(delay)
         config = {"min_nodes": size, "max_nodes": size, "heartbeat_ms": 86_400_000, "reconnect_ms": 86_400_000}
         node = {"name": self.name, "incarnation": 1, "local_world_size": 8}
-        self.joined = await self.call("rendezvous/join", {"run": self.job, "node": node, "config": config})
+        self.joined = await self.call("Rendezvous/Join", {"run": self.job, "node": node, "config": config})
 
     async def report(self, began: float, delay: float) -> None:
         wait, sent = delay + first_report_seconds(self.joined["seat"].get("group_rank", 0)), 1
         while wait:
             await asyncio.sleep(wait)
             count = 1 + int((time.monotonic() - began) * STEPS_PER_SECOND)
-            counts = [*range(sent, count, STEPS_PER_SECOND)][-63:] + [count]
+            counts = [*range(sent, count, int(_MARK_SECONDS * STEPS_PER_SECOND))][-63:] + [count]
             marks = [{"count": one, "age_us": (count - one) * 1_000_000 // STEPS_PER_SECOND} for one in counts]
             request = {"job": self.job, "attempt": self.joined["round"]["attempt"], "node": self.name}
-            answer = await self.call("jobs/steps", {**request, "counts": [count] * 8, "marks": marks})
+            answer = await self.call("Jobs/CountSteps", {**request, "counts": [count] * 8, "marks": marks})
             wait, sent = answer.get("next_ms", 0) / 1000, count
             Agent.reports += 1
 
@@ -105,7 +96,8 @@ async def load(cluster: Cluster, size: int, seconds: float) -> None:
         used = sum(node.cpu_seconds() for node in cluster.nodes) - cpu
         return f"{100 * used / length:.1f} % of a core for {(Agent.reports - reports) / length:.0f} reports/s"
 
-    agents = [Agent(cluster.nodes[i % 3].client_port, f"job{i // size}", f"node{i}") for i in range(NODES)]
+    clients = [rallypoint.aio.Client(f"127.0.0.1:{cluster.nodes[i % 3].client_port}") for i in range(300)]
+    agents = [Agent(clients[i % len(clients)], f"job{i // size}", f"node{i}") for i in range(NODES)]
     await asyncio.gather(*(agent.join(size, i / 2000) for i, agent in enumerate(agents)))
     await asyncio.sleep(5)
     idle = await measure(10)
@@ -117,6 +109,8 @@ async def load(cluster: Cluster, size: int, seconds: float) -> None:
     for task in tasks:
         if not task.cancel():
             task.result()
+    for client in clients:
+        await client.close()
 
 
 def main() -> None:

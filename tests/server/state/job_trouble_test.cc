@@ -118,15 +118,17 @@ TEST_F(JobTrouble, ReportsTakePrecedenceForTheRestOfTheLaunch) {
 TEST_F(JobTrouble, AFewNodesOfEachJobReportAndTheirPaceBoundsTheWrites) {
   Names names;
   for (int i = 0; i < 20; ++i) names.push_back("n" + std::to_string(i));
-  for (int job = 0; job < 50; ++job) {
+  for (int job = 0; job < 226; ++job) {
     id = "job" + std::to_string(job);
     meet(names);
-    for (size_t i = 0; i < names.size(); ++i) EXPECT_EQ(count({{1, 0}}, names[i]).next_ms() != 0, i < 16);
+    const size_t wanted = job < 6 ? 16 : job == 6 ? 4 : 1;
+    for (size_t i = 0; i < names.size(); ++i) EXPECT_EQ(count({{1, 0}}, names[i]).next_ms() != 0, i < wanted);
   }
   restart();
   pass(7);
+  id = "job0";
   const uint32_t next_ms = count({{70, 0}}, "n0").next_ms();
-  EXPECT_NEAR(next_ms, 50 * 16 * 8, 250);
+  EXPECT_NEAR(next_ms, (100 + 219) * 20, 250);
   EXPECT_EQ(count({{70, 0}}, "n1").next_ms(), next_ms);
   pass(12);  // A job is not stalled because the cluster has asked for few reports.
   EXPECT_EQ(summary().status(), "running");

@@ -109,6 +109,8 @@ class _Counter:
         self._count = 0
         self._updated: set[int] = set()  # the ids of first parameters
         self._state_reads = 0
+        self._first_optimizer = 0  # the id of the one that has begun the present step
+        self._depth = 2  # A scheduler puts one frame between step() and its caller.
         os.register_at_fork(after_in_child=self._switch_off)
 
     def _switch_off(self) -> None:
@@ -124,18 +126,23 @@ class _Counter:
 
     def _note_step(self, optimizer: Any, wrapper: FrameType) -> None:
         """`wrapper` is the frame of the function in which torch wraps each step()."""
-        is_nested, caller = False, wrapper.f_back
-        for _ in range(_CALLERS_MAX):
+        key = id(_first_parameter(optimizer))
+        is_new_step = key in self._updated or not self._updated
+        # Each frame costs half a microsecond, so later steps look only as far as the first ones had to.
+        is_usual = is_new_step and self._count > STEPS_WITH_READS and id(optimizer) == self._first_optimizer
+        is_nested, caller, wrapper_code = False, wrapper.f_back, wrapper.f_code
+        for depth in range(1, 1 + (self._depth if is_usual else _CALLERS_MAX)):
             if caller is None:
                 break
-            if caller.f_code.co_name in _INITIALIZERS:
+            code = caller.f_code
+            if code is wrapper_code:
+                is_nested, self._depth = True, max(self._depth, depth)
+                break
+            if code.co_name in _INITIALIZERS:
                 return
-            is_nested = is_nested or caller.f_code is wrapper.f_code
             caller = caller.f_back
         if self._slot is None:
             self._attach()
-        key = id(_first_parameter(optimizer))
-        is_new_step = key in self._updated or not self._updated
         # The state may be in the inner optimizer, as with ZeroRedundancyOptimizer.
         count = self._count + is_new_step
         if count <= STEPS_WITH_READS and self._state_reads < count * _READS_PER_STEP_MAX:
@@ -144,6 +151,7 @@ class _Counter:
             return
         if is_new_step:
             self._updated.clear()
+            self._first_optimizer = id(optimizer)
             now, slot = monotonic(), self._slot
             if count == 1:
                 slot[FIRST_TIME] = now
