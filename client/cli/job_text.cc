@@ -154,7 +154,7 @@ std::string steps_line(const v1::JobDetailResponse& detail) {
   const v1::JobSummary& job = detail.summary();
   const v1::JobSteps& steps = job.steps();
   std::string line = fmt::format("steps: at step {}", steps.median());
-  if (steps.is_counted()) line += " of the optimizer";
+  if (steps.is_counted()) line += job.lost().repeated_unknown() ? " of the optimizer, counted over all rounds" : " of the optimizer";
   if (steps.lowest() < steps.median()) line += fmt::format(", the slowest worker at {}", steps.lowest());
   if (!steps.is_counted() && job.attempt() != 0 && steps.workers() < job.world_size())
     line += fmt::format(" (reported by {} of {} workers)", steps.workers(), job.world_size());

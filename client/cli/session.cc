@@ -30,7 +30,7 @@ void Session::forget_signal() {
 }
 
 bool Session::run_until(const std::function<bool()>& done, Duration limit) {
-  auto work = boost::asio::make_work_guard(loop_);
+  auto work = keep_running();
   std::optional<boost::asio::steady_timer> timer;
   const auto over = std::make_shared<bool>(false);
   if (limit.us > 0) {

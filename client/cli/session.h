@@ -47,7 +47,7 @@ class Session {
         answers[i] = std::move(answer);
         --open;
       }));
-    const auto work = boost::asio::make_work_guard(loop_);
+    const auto work = keep_running();
     while (open > 0) loop_.run_one();
     return answers;
   }
@@ -70,6 +70,12 @@ class Session {
   boost::asio::io_context& loop() { return loop_; }
 
  private:
+  /// The loop has stopped if nothing was open after the last wait, as when no member could be reached.
+  boost::asio::executor_work_guard<boost::asio::io_context::executor_type> keep_running() {
+    loop_.restart();
+    return boost::asio::make_work_guard(loop_);
+  }
+
   boost::asio::io_context loop_;
   Channel channel_;
   std::optional<boost::asio::signal_set> signals_;

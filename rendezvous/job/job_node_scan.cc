@@ -94,7 +94,11 @@ std::string note_on(const NodeScan::Node& node, const v1::Member& row, const Job
   if (row.drained()) add_clause(note, "drained");
   if (row.unhealthy())
     add_clause(note, "not healthy" + (row.health_reason().empty() ? "" : ": " + row.health_reason()));
-  const std::string failures = count_text(static_cast<uint64_t>(row.failures_us_size()), "failure");
+  // A node remembers only as many failures as would leave it out.
+  const auto kept = static_cast<uint32_t>(row.failures_us_size());
+  const bool may_have_more =
+      row.excluded_until_us() == 0 && kept >= job.run()->row().config().flap_failures();
+  const std::string failures = (may_have_more ? "at least " : "") + count_text(kept, "failure");
   if (row.excluded_until_us() != 0)
     add_clause(note, "left out for " + span_text(row.excluded_until_us() - now_us) + " after " + failures);
   else if (row.failures_us_size() != 0)

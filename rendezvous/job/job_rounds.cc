@@ -53,6 +53,8 @@ void carry_account(const v1::RoundRecord& before, v1::RoundRecord& record) {
 /// The rules of cluster version 6 for the same.
 void carry_steps(const v1::RoundRecord& before, v1::RoundRecord& record) {
   record.set_is_counted(before.is_counted());
+  // Evaluations and checkpoints recur in the next round too.
+  if (before.is_counted()) record.mutable_tally()->set_longest_pause_us(before.tally().longest_pause_us());
   if (before.world_size() != record.world_size()) return;
   record.mutable_tally()->set_usual_step_ns(before.tally().usual_step_ns());
   record.mutable_tally()->set_usual_since_us(before.tally().usual_since_us());

@@ -56,7 +56,7 @@ std::string why_it_forms(const Run& run, int64_t now_us) {
   if (missing != 0) {
     if (absences.give_up_us != 0) add_clause(why, "gives up in " + span_text(absences.give_up_us - now_us));
   } else if (row.backoff_until_us() > now_us) {
-    add_clause(why, "pauses for " + span_text(row.backoff_until_us() - now_us) + " after " +
+    add_clause(why, "pauses for another " + span_text(row.backoff_until_us() - now_us) + " after " +
                         count_text(row.failures(), "failure"));
   } else if (absences.awaited.size() == 0) {
     add_clause(why, "starts in " + span_text(run.last_call_end_us() - now_us) + ", or when " +

@@ -131,7 +131,7 @@ Answer Run::ask_join(const v1::JoinRequest& request) const {
   if (row.has_challenger() && row.challenger().incarnation() == request.node().incarnation()) return wait();
   if (row.node().incarnation() != request.node().incarnation())
     return Answer::failed(Status::already_exists(
-        "run \"" + row_.id() + "\" already has a node \"" + row.node().name() + "\" with a living agent" +
+        "run \"" + row_.id() + "\" already has a node \"" + row.node().name() + "\" with another agent" +
         (row.node().address().empty() ? "" : " at " + row.node().address()) + "; node names must differ"));
   switch (row.state()) {
     case v1::WAITING:

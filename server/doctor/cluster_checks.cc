@@ -275,9 +275,8 @@ std::string alarm_remedy(const std::string& type, const Report& report) {
            disarm;
   if (has_full_quota(report))
     return "Reads, deletes, jobs and v2 keys still work. " + quota_remedy(report) + disarm;
-  return "The quota has room, so look for a full disk with `rallypoint status`, and compact if a large put "
-         "has raised it." +
-         disarm;
+  return "The last put did not fit into the quota, or a disk is full. `rallypoint status` shows both. " +
+         quota_remedy(report) + disarm;
 }
 
 std::string check_alarms(Check& check) {

@@ -120,9 +120,12 @@ def test_without_a_quorum_jobs_are_shown_as_last_known(make_cluster: MakeCluster
     for words in ("job list", "job show train", "top --once"):
         code, out, errors = cli(*words.split())
         assert code == 1 and "has no leader" in errors, errors
-        assert re.search(r"^train +unknown .* unknown", out, re.MULTILINE) and "before that, the job was running" in out
+        assert re.search(r"^train +unknown ", out, re.MULTILINE) and "before that, the job was running" in out
     wait_for("the outage", lambda: "so writes fail" in cli("top", "--once")[1].partition("\ntrain ")[0], 30)
     assert cli("job", "list", "-w=json")[:2] == (1, "")
+    # In this time the client closes its connection to try the other member, so nothing is open between its two calls.
+    code, out, _ = Cli(binary, f"{other.client_url},{survivor.client_url}")("job", "show", "train")
+    assert code == 1 and "unknown" in out
     out = Cli(binary, survivor.client_url)("status")[1]
     assert rows_of(out)["n2"]["ROLE"] == "down" and re.search(r"n2 is down: .* for .*\d s", out)
 

@@ -153,7 +153,7 @@ class World {
           start_or_go_on(agent);
         else if (agent.at == Agent::At::kIn && news(agent).newcomers() != 0 && !news(agent).deferred())
           join(agent);
-        else if (agent.at == Agent::At::kIn && why(agent.run).find(" to end, as ") != std::string::npos)
+        else if (agent.at == Agent::At::kIn && why(agent.run).find("does not grow") != std::string::npos)
           join(agent);  // some have finished, and this one never does: it fails
       }
     }

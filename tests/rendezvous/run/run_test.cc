@@ -363,7 +363,7 @@ TEST(Run, TwoAgentsUnderOneName) {
   s.pass(15);
   EXPECT_THAT(s.book.ask(Kind::kJoin, bytes),
               FailsWith(Code::kAlreadyExists,
-                        "run \"job\" already has a node \"a\" with a living agent at addr-a"));
+                        "run \"job\" already has a node \"a\" with another agent at addr-a"));
   EXPECT_EQ(s.run().row().state(), v1::RUNNING);
   EXPECT_THAT(s.send(Kind::kJoin, other), Waits());
   s.lose("a", "its connection broke");
