@@ -88,18 +88,17 @@ def write_screenshots(address: str, job: str) -> None:
 
 def main() -> None:
     with Cluster(3) as cluster, tempfile.TemporaryDirectory() as folder:
-        job = RealJob(cluster, pathlib.Path(folder), "ddp-example", "4", "stall_timeout=20")
+        job = RealJob(cluster, pathlib.Path(folder), "ddp-example", "4")
         try:
             for number in range(1, 5):
                 job.start_agent(f"node-{number}")
-            job.train_for(60)
-            job.start_agent("node-5")
-            job.train_for(12)
-            job.kill_agent("node-3")
-            job.train_for(70)
+            job.train_for(50)
             job.begin("hang")
-            job.wait_idle(22)
+            job.wait_idle(15)
             job.end("hang")
+            job.start_agent("node-5")
+            job.train_for(70)
+            job.kill_agent("node-3")
             job.train_for(75)
             write_screenshots(cluster.nodes[0].client_url, job.run)
         finally:
