@@ -73,7 +73,7 @@ def write_screenshots(address: str, job: str) -> None:
 
     browser = Browser()
     try:
-        browser.resize(1200, 841, scale=1.5)
+        browser.resize(1200, 872, scale=1.5)
         browser.open(address, "job", id=job)
         browser.wait_refreshes()
         for scheme in ("light", "dark"):
