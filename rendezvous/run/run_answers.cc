@@ -27,8 +27,8 @@ std::string parked_text(const v1::Member& row, const v1::RunConfig& config, int6
          seconds_text(config.flap_window_ms() * 1000);
 }
 
-/// The reason of a join timeout stores this text, and digests of cluster version 1 include it.
-std::string forming_text_of_version_1(const Run& run, uint32_t ready, const std::string& missing, int64_t now_us) {
+/// The reason of a join timeout stores this text, and the log of a release must give the text that it gave there.
+std::string forming_text_before_version_6(const Run& run, uint32_t ready, const std::string& missing, int64_t now_us) {
   const v1::Run& row = run.row();
   const std::string round = "round " + std::to_string(row.last_round());
   std::string text = nodes_text(ready) + " of " + std::to_string(row.config().min_nodes()) + " to " +
@@ -79,7 +79,7 @@ std::string Run::forming_text(int64_t now_us) const {
   const v1::RunConfig& config = row_.config();
   const uint32_t ready = candidates(), seated = counts().seated;
   const std::string missing = seated == 0 ? "" : missing_nodes_text(now_us);
-  if (world_.version < ClusterVersion::k2) return forming_text_of_version_1(*this, ready, missing, now_us);
+  if (!has_version_6()) return forming_text_before_version_6(*this, ready, missing, now_us);
   std::string text = ready_text(ready, config);
   if (seated != 0)
     add_clause(text, (seated == 1 ? "node " + missing + " has" : "nodes " + missing + " have") + " not rejoined yet");

@@ -170,7 +170,7 @@ void Run::settle_cause() {
 
 void Run::close_over_budget() {
   const std::string budget = std::to_string(row_.config().restart_budget());
-  const std::string text = world_.version < ClusterVersion::k2
+  const std::string text = !has_version_6()
                                ? "the restart budget of " + budget + " is spent; at last: "
                                : "the job has used up restart_budget=" + budget + "; the last failure: ";
   close_run("rallypoint", text + row_.cause(), false);

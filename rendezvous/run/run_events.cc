@@ -424,7 +424,7 @@ void Run::expire_node(NodeRecord& record) {
   wake(record);
   if (!is_late) return;
   const std::string waited = "waited " + seconds_text(row_.config().join_timeout_ms() * 1000) +
-                             (world_.version < ClusterVersion::k2 ? "; " : " (join_timeout) and gave up: ");
+                             (has_version_6() ? " (join_timeout) and gave up: " : "; ");
   remove_agent(record, Code::kDeadlineExceeded, waited + waiting_for(), Departure::kLeft);
 }
 

@@ -108,10 +108,10 @@ void Run::close_if_abandoned() {
   if (row_.empty_since_us() == 0) row_.set_empty_since_us(now_us());
   const int64_t limit = row_.config().abandon_ms() * 1000;
   if (limit == 0 || now_us() < row_.empty_since_us() + limit) return;
-  const bool is_version_1 = world_.version < ClusterVersion::k2;  // Its digests include the text.
-  std::string cause = is_version_1 ? "nobody has been there for " + seconds_text(limit)
+  const bool is_older = !has_version_6();  // The log of a release must give the texts that it gave there.
+  std::string cause = is_older ? "nobody has been there for " + seconds_text(limit)
                                    : "the job has had no agents for " + span_text(limit) + " (abandon_timeout)";
-  if (!row_.cause().empty()) cause += (is_version_1 ? "; at last: " : "; before that, ") + row_.cause();
+  if (!row_.cause().empty()) cause += (is_older ? "; at last: " : "; before that, ") + row_.cause();
   close_run("rallypoint", cause, false);
   row_.set_empty_since_us(0);
 }
@@ -163,14 +163,16 @@ void Run::announce_newcomers() {
 }
 
 std::string Run::resize_cause() const {
+  if (counts().ready == 0)
+    return has_version_6() ? "the job was about to grow, but the new nodes are gone" : "resized: the newcomers are gone again";
   if (world_.version < ClusterVersion::k5)
-    return counts().ready == 0 ? "resized: the newcomers are gone again"
-                               : "resized: " + std::to_string(counts().ready) + " newcomers wait";
-  if (counts().ready == 0) return "the job was about to grow, but the new nodes are gone";
+    return "resized: " + std::to_string(counts().ready) + " newcomers wait";
   NameList newcomers;
   for (const auto& [name, record] : roster_)
     if (record.row.state() == v1::WAITING && !record.is_parked()) newcomers.add(name);
-  return (newcomers.size() == 1 ? "the job grows by node " : "the job grows by nodes ") + newcomers.text();
+  if (has_version_6()) return (newcomers.size() == 1 ? "the job grows by node " : "the job grows by nodes ") + newcomers.text();
+  return "resized: " + count_text(newcomers.size(), "newcomer") +
+         (newcomers.size() == 1 ? " waits (" : " wait (") + newcomers.text() + ")";
 }
 
 /// When all survivors are back and no other node has come, nothing suggests that one will, and the whole job

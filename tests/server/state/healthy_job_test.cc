@@ -196,7 +196,7 @@ TEST_F(HealthyJob, ASpentBudgetEndsTheJobWithTheRootCause) {
   fail("a");
   lose("b");
   EXPECT_EQ(run().state(), v1::CLOSED);
-  EXPECT_EQ(run().cause(), "the job has used up restart_budget=0; the last failure: node b was lost: silent");
+  EXPECT_EQ(run().cause(), "the restart budget of 0 is spent; at last: node b was lost: silent");
 }
 
 TEST_F(HealthyJob, ANodeThatLeavesAfterAFailureChangesNeitherCauseNorBudget) {

@@ -192,7 +192,7 @@ TEST_F(JobStatus, AResizeHasACauseAlsoIfTheNextRoundBeginsAtOnce) {
   join("b");
   pass(5);
   rejoin({"a"});
-  EXPECT_THAT(causes(), ElementsAre("the job grows by node b"));
+  EXPECT_THAT(causes(), ElementsAre("resized: 1 newcomer waits (b)"));
   EXPECT_EQ(detail().last_restart().end(), v1::RoundRecord::RESIZED);
   EXPECT_EQ(blamed().matches(), 0U);
 }
