@@ -46,17 +46,22 @@ def _families(summary: Message) -> Iterator[_Family]:
     trouble = summary["trouble"]
     yield "stalled", "Whether workers have made no step for much longer than usual.", {"": trouble == "STALLED"}
     is_slow = trouble in ("STRAGGLER", "SLOWING")
-    yield "slow", "Whether the job has a straggler or runs at less than half of its mean rate.", {"": is_slow}
-    if "goodput" in summary:
-        yield "goodput_ratio", "The share of the job's time that was not lost.", {"": summary["goodput"]}
+    yield "slow", "Whether the job has a straggler or runs at less than half of its usual rate.", {"": is_slow}
+    if trouble != "NONE":
+        help_text = "1 for a job that needs attention, with the status that the console shows."
+        yield "needs_attention", help_text, {f',status="{summary["status"]}"': 1}
+    if "goodput" in summary and summary.get("goodput_certainty") != "UNKNOWN":
+        help_text = "The share of the job's time that was not lost. It is missing while it is unknown."
+        yield "goodput_ratio", help_text, {"": summary["goodput"]}
     if lost := summary.get("lost"):
-        parts = ("detection", "rendezvous", "startup", "repeated")
-        seconds = {f',part="{part}"': int(lost[f"{part}_us"]) / 1e6 for part in parts}
+        parts = ("detection", "rendezvous", "startup", "repeated", "paused")
+        seconds = {f',part="{part}"': int(lost.get(f"{part}_us", 0)) / 1e6 for part in parts}
         yield "lost_seconds", "Time that was lost since the job was launched, by part.", seconds
     if steps := summary.get("steps"):
         median = int(steps["median"])
         yield "step", "The median step of the workers.", {"": median}
-        yield "lag_steps", "How far the slowest worker is behind the median.", {"": median - int(steps["lowest"])}
+        if not steps.get("is_counted"):
+            yield "lag_steps", "How far the slowest worker is behind the median.", {"": median - int(steps["lowest"])}
         yield "steps_per_second", "The recent rate of the median step.", {"": steps["per_second"]}
         yield "step_age_seconds", "The time since any worker made a step.", {"": int(steps["age_us"]) / 1e6}
 
