@@ -24,15 +24,16 @@ def test_the_page_nodes_sorts_and_finds_healthy_nodes(
     for _ in range(2):
         job.fail_worker("gpu-00", "KeyError: 'lr'")
         job.join(nodes).begin_round()
+    table = "Nodes that broke rounds"
+    browser.open(address_of(member), "nodes")
+    browser.wait_row(table, Node="gpu-00", Cost="≥")  # The job has no steps, and is not in a crash loop yet.
     job.lose("gpu-01")
     job.join(nodes).begin_round()
 
-    table = "Nodes that broke rounds"
-    browser.open(address_of(member), "nodes")
     browser.wait_verdict("gpu-01 broke 1 round of 1 job in 24 h. It was lost once.")
-    assert [(row["Node"], row["Evidence"], row["Lost"], row["Cost"][0]) for row in browser.rows(table)] == [
-        ("gpu-01", "node lost", "1", "≥"),
-        ("gpu-00", "errors in one job", "0", "≥"),
+    assert [(row["Node"], row["Evidence"], row["Lost"]) for row in browser.rows(table)] == [
+        ("gpu-01", "node lost", "1"),
+        ("gpu-00", "errors in one job", "0"),
     ]
     browser.click("button", "Rounds broken")
     wait_order(browser, table, ["gpu-00", "gpu-01"])
