@@ -272,7 +272,7 @@ TEST(Options, PrintTheVersionAsEtcdDoes) {
 TEST(Options, HelpThatTeaches) {
   const ParsedOptions parsed = parse({"--help"});
   EXPECT_EQ(parsed.exit_code, 0);
-  EXPECT_THAT(parsed.out, AllOf(HasSubstr("--initial-cluster"), HasSubstr("Three nodes on this machine"), HasSubstr("torchrun")));
+  EXPECT_THAT(parsed.out, AllOf(HasSubstr("--initial-cluster"), HasSubstr("Three members on this machine"), HasSubstr("torchrun")));
   EXPECT_THAT(parsed.out, testing::Not(HasSubstr("--wal-dir"))) << "what has no effect is not advertised";
   EXPECT_EQ(parse({"-h"}).out, parsed.out);
 }

@@ -124,7 +124,8 @@ TEST_F(HangInquiry, ASuspectedHangIsShownWithoutReportsAndGoesWhenTheWorkersMove
   stand_still_for_ten_seconds();
   restart();
   EXPECT_EQ(summary().status(), "stalled");
-  EXPECT_THAT(detail().verdict(), testing::EndsWith("2 ranks wait."));
+  EXPECT_THAT(detail().verdict(),
+              testing::EndsWith("2 ranks wait. Its goodput is unknown, because no step was seen."));
   EXPECT_EQ(summary().culprit(), "n1");
   EXPECT_THAT(summary().why(), StartsWith("no progress for 10 s; rank 1 on node n1, at train.py:41 in load"));
   EXPECT_EQ(nodes().nodes(0).name(), "n1");

@@ -169,6 +169,9 @@ TEST(LeftoversModel, ALaunchFindsWhatItWouldInVersion5AndQuotasCountTheSame) {
     }
     SpaceUse use = now.use(prefix);
     use.leftover_bytes = 0;
+    // The records of rounds have more fields in version 6.
+    use.bytes -= static_cast<int64_t>(now.machine->rally().jobs().open_bytes() -
+                                      old.machine->rally().jobs().open_bytes());
     EXPECT_TRUE(use == old.use(prefix)) << "step " << step;
   }
   EXPECT_GT(launches_with_leftovers, 50);
