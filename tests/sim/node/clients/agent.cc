@@ -273,7 +273,7 @@ void Agent::settle() {
 }
 
 void Agent::give_way(const server::StateMachine& machine) {
-  if (at_ == At::kIn && describe_run(machine).find(" to end, as ") != std::string::npos) fail();
+  if (at_ == At::kIn && describe_run(machine).find("does not grow") != std::string::npos) fail();
 }
 
 std::string Agent::explain() const {
