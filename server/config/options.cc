@@ -13,11 +13,13 @@
 #include "server/config/backup_options.h"
 #include "server/config/cluster_options.h"
 #include "server/config/file_options.h"
+#include "server/config/image_defaults.h"
+#include "server/config/limit_options.h"
+#include "server/config/log_options.h"
 #include "server/config/options_table.h"
 #include "server/config/security_options.h"
 #include "server/config/variables.h"
 #include "server/system/cores.h"
-#include "server/system/memory.h"
 
 namespace rallypoint::server {
 namespace {
@@ -35,25 +37,6 @@ std::vector<std::string> double_dashes(const std::vector<std::string>& args) {
 }
 
 // ---- texts to values: each message names the option, the value, what is allowed ------------------------------
-
-/// etcd's two options: what is counted, and how much of it is kept.
-void take_auto_compaction(OptionValues values, AutoCompaction& out, OptionError& mistake) {
-  const char* const kRetention = "auto-compaction-retention";
-  std::string mode = "periodic";
-  if (const auto found = values.find("auto-compaction-mode"); found != values.end() && !found->second.empty()) mode = found->second;
-  if (mode != "periodic" && mode != "revision") return mistake.set("--auto-compaction-mode: \"" + mode + "\" is not one of periodic, revision");
-  const auto found = values.find(kRetention);
-  if (found == values.end() || found->second.empty() || option_text::parse_duration(found->second) == Duration{}) return;
-  uint64_t amount = 0;
-  if (mode == "revision") {
-    take_number(values, kRetention, 1, INT64_MAX, amount, mistake);
-    out = {AutoCompaction::Mode::kRevisions, static_cast<int64_t>(amount), {}};
-    return;
-  }
-  if (const auto hours = option_text::parse_unsigned(found->second)) found->second = std::to_string(*hours) + "h";
-  take_millis(values, kRetention, 1000, amount, mistake);
-  if (amount != 0) out = {AutoCompaction::Mode::kTime, 0, Duration::millis(static_cast<int64_t>(amount))};
-}
 
 void take_urls(const OptionValues& values, const char* name, std::vector<Url>& out, OptionError& mistake) {
   const auto found = values.find(name);
@@ -182,42 +165,6 @@ void complete(const OptionValues& values, Options& options, OptionError& mistake
   }
 }
 
-/// Without --election-timeout, followers wait for at least this many heartbeats.
-constexpr uint32_t kSilentHeartbeats = 6;
-
-void take_timing_and_limits(const OptionValues& values, Options& options, OptionError& mistake) {
-  uint64_t heartbeat = options.heartbeat_interval_ms, election = options.election_timeout_ms;
-  take_number(values, "heartbeat-interval", 1, 60'000, heartbeat, mistake);
-  take_number(values, "election-timeout", 5, 50'000, election, mistake);
-  options.heartbeat_interval_ms = static_cast<uint32_t>(heartbeat);
-  options.election_timeout_ms = static_cast<uint32_t>(election);
-  const uint32_t silence_ms = std::max(options.leader_silence_ms, kSilentHeartbeats * options.heartbeat_interval_ms);
-  options.leader_silence_ms = values.contains("election-timeout") || silence_ms >= election ? 0 : silence_ms;
-  // For several options etcd takes 0 as a request for the default.
-  if (signed_value(values, "snapshot-count") != 0) take_number(values, "snapshot-count", 1, UINT64_MAX, options.snapshot_count, mistake);
-  if (values.contains("catch-up-log-bytes")) take_number(values, "catch-up-log-bytes", 0, INT64_MAX, options.catch_up_log_bytes.emplace(), mistake);
-  // A log entry that fits into no frame between members (TransportOptions::frame_bytes_max) would end all replication.
-  take_number(values, "max-request-bytes", 1024, 32 << 20, options.max_request_bytes, mistake);
-  if (signed_value(values, "quota-backend-bytes").value_or(0) < 0) options.quota_backend_bytes = INT64_MAX;
-  else take_number(values, "quota-backend-bytes", 0, INT64_MAX, options.quota_backend_bytes, mistake);
-  if (options.quota_backend_bytes == 0) options.quota_backend_bytes = Options().quota_backend_bytes;
-  take_number(values, "max-txn-ops", 1, 100'000, options.max_txn_ops, mistake);
-  take_millis(values, "experimental-watch-progress-notify-interval", 100, options.watch_progress_notify_ms, mistake);
-  take_millis(values, "watch-progress-notify-interval", 100, options.watch_progress_notify_ms, mistake);
-  if (options.watch_progress_notify_ms == 0) options.watch_progress_notify_ms = Options().watch_progress_notify_ms;
-  options.memory_bytes = usable_memory_bytes();
-  take_number(values, "memory-bytes", 64 << 20, INT64_MAX, options.memory_bytes, mistake);
-  take_number(values, "threads", 1, 8192, options.threads, mistake);
-  take_number(values, "max-client-connections", 1, 1'000'000, options.max_client_connections, mistake);
-  if (signed_value(values, "max-concurrent-streams") != 0) take_number(values, "max-concurrent-streams", 1, UINT32_MAX, options.max_concurrent_streams, mistake);
-  take_millis(values, "grpc-keepalive-interval", 1, options.grpc_keepalive_interval_ms, mistake);
-  take_millis(values, "grpc-keepalive-timeout", 1, options.grpc_keepalive_timeout_ms, mistake);
-  if (options.grpc_keepalive_timeout_ms == 0) {  // As in etcd, this also switches pings off.
-    options.grpc_keepalive_interval_ms = 0;
-    options.grpc_keepalive_timeout_ms = Options().grpc_keepalive_timeout_ms;
-  }
-}
-
 void interpret(const OptionValues& values, Options& options, OptionError& mistake, std::vector<std::string>& warnings) {
   const auto take_text = [&](const char* name, std::string& out) {
     const auto found = values.find(name);
@@ -237,26 +184,19 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   take_text("name", options.name);
   take_text("data-dir", options.data_dir);
   take_text("initial-cluster-token", options.initial_cluster_token);
-  take_text("log-level", options.log_level);
-  options.log_level = option_text::to_lower(options.log_level);
-  if (options.log_level == "warning") options.log_level = "warn";
-  if (options.log_level == "panic" || options.log_level == "fatal" || options.log_level == "dpanic") options.log_level = "error";
-  const std::vector<std::string> levels = {"debug", "info", "warn", "error"};
-  if (std::find(levels.begin(), levels.end(), options.log_level) == levels.end())
-    mistake.set("--log-level: \"" + options.log_level + "\" is not one of debug, info, warn, error");
-  if (const auto found = values.find("log-outputs"); found != values.end()) {
-    options.log_outputs = option_text::split_list(found->second);
-    if (options.log_outputs.empty())
-      mistake.set("--log-outputs: nothing given; write stderr, stdout or a file's path, several with commas");
-  }
+  take_log_options(values, options, mistake, warnings);
   take_flag(values, "group-access", options.group_access, mistake);
-  take_timing_and_limits(values, options, mistake);
-  take_auto_compaction(values, options.auto_compaction, mistake);
+  take_limit_options(values, options, mistake, warnings);
   if (const auto found = values.find("metrics"); found != values.end()) {
     options.extensive_metrics = found->second == "extensive";
     if (!options.extensive_metrics && found->second != "basic") mistake.set("--metrics: \"" + found->second + "\" is not one of basic, extensive");
   }
   take_urls(values, "listen-metrics-urls", options.listen_metrics_urls, mistake);
+  take_flag(values, "anonymous-metrics", options.anonymous_metrics, mistake);
+  take_flag(values, "enable-grpc-gateway", options.serves_gateway, mistake);
+  take_flag(values, "enable-v2", options.serves_v2, mistake);
+  take_flag(values, "import-etcd-data", options.import_etcd_data, mistake);
+  take_flag(values, "strict-reconfig-check", options.strict_reconfig_check, mistake);
   take_tcpstore_urls(values, options.listen_tcpstore_urls, mistake);
   take_flag(values, "keep-store-keys", options.keep_store_keys, mistake);
   take_urls(values, "listen-client-urls", options.listen_client_urls, mistake);
@@ -304,17 +244,6 @@ void add_table_options(CLI::App& app, OptionValues& values) {
     }
     option->group(hidden ? "" : std::string(row.group));
   }
-}
-
-/// Adds what the container image sets where no flag or variable does.
-void add_image_defaults(OptionValues& values, OptionError& dropped) {
-  const bool has_certificate = values.contains("cert-file") || asks_for_security("auto-tls", text_value(values, "auto-tls"));
-  const bool advertises_tls = option_text::to_lower(text_value(values, "advertise-client-urls")).find("https:") != std::string::npos;
-  if (advertises_tls && !has_certificate && !values.contains("listen-client-urls"))
-    dropped.set("--advertise-client-urls: https needs --cert-file and --key-file. If a proxy ends TLS, set --listen-client-urls");
-  values.emplace("listen-client-urls", has_certificate ? "https://0.0.0.0:2379" : "http://0.0.0.0:2379");
-  values.emplace("cors", "none");
-  if (text_value(values, "auto-compaction-mode") != "revision") values.emplace("auto-compaction-retention", "1h");
 }
 
 /// Returns why a member with these options would be more open than it was asked to be, or an empty text.

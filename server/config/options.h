@@ -88,6 +88,8 @@ struct Options {
   Duration backup_interval = Duration::seconds(3600);
   uint64_t backup_keep = 24;                 ///< good files
   std::string restore_from;                  ///< a backup that takes the place of an empty new cluster
+  bool import_etcd_data = false;             ///< the first start takes over what etcd has left in data_dir
+  bool strict_reconfig_check = true;         ///< refuse changes of the membership that endanger the quorum
   uint64_t restore_bump_revision = 0;        ///< A restore adds it to the revision, and compacts up to there.
   uint32_t heartbeat_interval_ms = 100;      ///< 1 .. 60000
   uint32_t election_timeout_ms = 1000;       ///< at least 5 heartbeats, at most 50000
@@ -99,6 +101,9 @@ struct Options {
   uint64_t watch_progress_notify_ms = 600'000;  ///< between progress notes of a quiet watch
   bool extensive_metrics = false;            ///< besides, how long each RPC takes
   std::vector<Url> listen_metrics_urls;      ///< besides listen_client_urls; default: none
+  bool anonymous_metrics = false;            ///< those URLs serve the member's series without a login
+  bool serves_gateway = true;                ///< the JSON gateway, which the web console needs
+  bool serves_v2 = true;
   std::vector<TcpStoreUrl> listen_tcpstore_urls;  ///< default: none
   bool keep_store_keys = false;              ///< keys in the worker store of attempt 0 last until they are cleared
   std::vector<std::string> cors;             ///< origins whose pages may call from a browser; empty = all
@@ -114,6 +119,9 @@ struct Options {
   uint32_t net_threads = 0;                  ///< set only by tests; 0 = derive from planned_threads()
   std::string log_level = "info";            ///< debug, info, warn, error
   std::vector<std::string> log_outputs = {"stderr"};  ///< stderr, stdout or file paths
+  bool logs_json = false;
+  uint64_t warning_apply_us = 100'000;       ///< a request that takes longer to apply is logged
+  uint64_t warning_request_us = 300'000;     ///< likewise from its arrival to its answer
   bool exit_with_parent = false;             ///< RALLYPOINT_EXIT_WITH_PARENT=1: end when the parent process ends
   PortTls client_tls;                        ///< also for the metrics and TCPStore ports
   PortTls peer_tls;

@@ -40,6 +40,9 @@ constexpr OptionRow kSupportedOptions[] = {
      "Additional URLs for clients, which are not advertised. Every client URL serves both HTTP and gRPC."},
     {"listen-metrics-urls", "URLS", kMemberGroup,
      "Additional URLs that serve only /metrics, /health, /livez and /readyz."},
+    flag_row("anonymous-metrics", kMemberGroup,
+             "listen-metrics-urls serve this member's series without a login. Those of jobs and quotas "
+             "still need one."),
     {"listen-tcpstore-urls", "RUN=URL,...", kMemberGroup,
      "Ports for PyTorch's TCPStore protocol, each for the worker store of one run. A URL is tcp://HOST:PORT "
      "or tls://HOST:PORT. tcp+strict:// refuses PyTorch before 2.2. The protocol itself has no "
@@ -55,7 +58,9 @@ constexpr OptionRow kSupportedOptions[] = {
     flag_row("keep-store-keys", kMemberGroup,
              "This member writes keep into each command for the worker store of attempt 0, so that those "
              "keys last until they are cleared, as in release 0.1.0."),
-    flag_row("enable-v2", kMemberGroup, "Has no effect, because the v2 API is always on."),
+    flag_row("enable-v2", kMemberGroup, "With =false, this member does not serve the v2 API. [true]"),
+    flag_row("enable-grpc-gateway", kMemberGroup,
+             "With =false, this member serves neither the JSON gateway nor the web console. [true]"),
 
     {"initial-advertise-peer-urls", "URLS", kClusterGroup,
      "The URLs that the other members are told to use. [this member's URLs in initial-cluster, or "
@@ -66,6 +71,9 @@ constexpr OptionRow kSupportedOptions[] = {
      "new creates a cluster. existing joins a cluster after 'member add'. [new]"},
     {"initial-cluster-token", "TEXT", kClusterGroup,
      "Distinguishes clusters whose members have the same URLs. [etcd-cluster]"},
+    flag_row("import-etcd-data", kClusterGroup,
+             "Takes over the keys, leases and users that a stopped etcd has left in data-dir. The files of "
+             "etcd stay as they are. Give it to all members."),
 
     {"join", "HOST:PORT,...", kJoinGroup,
      "The peer addresses of some members. If the data directory is empty, this member asks to be added. With "
@@ -77,6 +85,8 @@ constexpr OptionRow kSupportedOptions[] = {
     {"wanted-size-file", "FILE", kJoinGroup,
      "A file with the wanted number of members, from 1 to 9. It may change at any time. The leader removes "
      "surplus members, the last by name first, and they wait until they are wanted again."},
+    flag_row("strict-reconfig-check", kJoinGroup,
+             "Refuses a change of the members that would endanger the quorum. [true]"),
 
     {"backup-dir", "PATH", kBackupGroup,
      "Saves dated backups in this directory, and verifies each. Give it to all members. They may share the "
@@ -199,6 +209,12 @@ constexpr OptionRow kSupportedOptions[] = {
 
     {"log-level", "LEVEL", kLogGroup, "One of debug, info, warn and error. [info]"},
     {"log-outputs", "LIST", kLogGroup, "Where the log goes: stderr, stdout or the paths of files. [stderr]"},
+    {"log-format", "console|json", kLogGroup,
+     "With json, each line is an object with etcd's fields level, ts and msg. [console]"},
+    {"warning-apply-duration", "TIME", kLogGroup,
+     "A request that takes longer to apply is logged with its key and its caller. [100ms]"},
+    {"warning-unary-request-duration", "TIME", kLogGroup,
+     "The same for the time from the arrival of a request to its answer. [300ms]"},
 
     {"experimental-watch-progress-notify-interval", "TIME", "",
      "The same as watch-progress-notify-interval."},
@@ -208,8 +224,6 @@ constexpr OptionRow kSupportedOptions[] = {
 
 constexpr const char* kIgnoredFlags[] = {"pre-vote",
                                          "enable-pprof",
-                                         "strict-reconfig-check",
-                                         "enable-grpc-gateway",
                                          "debug",
                                          "initial-election-tick-advance",
                                          "socket-reuse-port",
@@ -226,7 +240,6 @@ constexpr const char* kIgnoredOptions[] = {"wal-dir",
                                            "distributed-tracing-sampling-rate",
                                            "distributed-tracing-service-name",
                                            "logger",
-                                           "log-format",
                                            "grpc-keepalive-min-time",
                                            "feature-gates",
                                            "max-learners",
@@ -238,8 +251,6 @@ constexpr const char* kIgnoredOptions[] = {"wal-dir",
                                            "compact-hash-check-time",
                                            "compaction-batch-limit",
                                            "compaction-sleep-interval",
-                                           "warning-apply-duration",
-                                           "warning-unary-request-duration",
                                            "snapshot-catchup-entries",
                                            "raft-read-timeout",
                                            "raft-write-timeout",
