@@ -55,7 +55,7 @@ const std::vector<Arrow>& arrows() {
       {"client/", {"client/net/", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "rendezvous/drain.pb.h", "rendezvous/store.pb.h", "rendezvous/tcpstore/",
         "rendezvous/lighthouse.pb.h", "raft/base/"}},
       {"client/cli/", {"client/", "rendezvous/doctor.pb.h", "rendezvous/inspect.pb.h", "rendezvous/job_status.pb.h", "rendezvous/quota.pb.h", "rendezvous/tokens.pb.h", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "raft/base/",
-                        "storage/backup/backup.h", "storage/backup/backup_input.h", "storage/backup/backup_keys.h", "storage/fs/"}},
+                        "storage/backup/backup.h", "storage/backup/backup_hash.h", "storage/backup/backup_input.h", "storage/backup/backup_keys.h", "storage/fs/"}},
       {"server/state/",
        {"raft/", "storage/engine/engine.h", "storage/v2/", "storage/mvcc/", "storage/lease/", "storage/watch/", "storage/auth/",
         "storage/etcd_api/", "rendezvous/"}},

@@ -93,7 +93,9 @@ class LongHash final : public LongRead {
       const int64_t revision =
           is_hash_kv ? static_cast<const etcdserverpb::HashKVRequest&>(*request_.message).revision() : 0;
       RALLY_RETURN_IF_ERROR(keyspace.check_hash_revision(revision));
-      hasher_ = keyspace.open_hash(revision);
+      // Members of older releases must give the same number while they share a cluster with this one.
+      const bool is_etcds = is_hash_kv && context.machine.cluster_version() >= ClusterVersion::k6;
+      hasher_ = keyspace.open_hash(revision, is_etcds ? Keyspace::HashKind::kEtcd : Keyspace::HashKind::kSum);
       pinned_ = keyspace.compacted();
       fill_header(*response_.mutable_header(), context.header, keyspace.revision());
     }
@@ -108,6 +110,7 @@ class LongHash final : public LongRead {
     return Progress::kDone;
   }
   [[nodiscard]] int64_t pinned_revision() const override { return pinned_; }
+  [[nodiscard]] size_t bytes_held() const override { return hasher_ ? hasher_->bytes_held() : 0; }
 
  private:
   const V3Read request_;

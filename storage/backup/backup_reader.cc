@@ -138,7 +138,11 @@ class BackupReader {
       info_.revision = name->revision.main;
       const bool only_marks_revision = value.empty() && (name->is_delete || backup_.copy);
       if (!is_own || only_marks_revision) return Status::ok();
-      return see_state_row(mvcc::row_key(name->revision, name->is_delete), value);
+      const std::string row_key = mvcc::row_key(name->revision, name->is_delete);
+      const auto deleted = name->is_delete ? mvcc::parse_pair(value) : std::nullopt;
+      if (!deleted || deleted->mod_revision != 0) return see_state_row(row_key, value);
+      return see_state_row(row_key,
+                           mvcc::encode_pair({.key = deleted->key, .mod_revision = name->revision.main}));
     }
     if (!is_own || bucket != etcd_schema::kOwnRows) return Status::ok();
     while (!value.empty()) {

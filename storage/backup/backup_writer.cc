@@ -21,8 +21,9 @@ Status malformed_state_row(const std::string& kind) {
 
 class BackupWriter {
  public:
-  BackupWriter(DumpFile& file, const EngineView& view, const std::function<bool()>& is_cancelled)
-      : database_(file), view_(view), is_cancelled_(is_cancelled) {
+  BackupWriter(DumpFile& file, const EngineView& view, ClusterVersion version,
+               const std::function<bool()>& is_cancelled)
+      : database_(file), view_(view), version_(version), is_cancelled_(is_cancelled) {
     using namespace etcd_schema;  // NOLINT: for the names of the buckets
     for (const auto name : {kKeys, kMeta, kLeases, kAuth, kUsers, kRoles, kOwn, kOwnRows})
       database_.add_bucket(name);
@@ -70,7 +71,12 @@ class BackupWriter {
   Status add_row(std::string_view key, std::string_view value) {
     if (const auto name = mvcc::parse_row_key(key)) {
       last_written_revision_ = name->revision.main;
-      return put(etcd_schema::kKeys, etcd_schema::encode_revision(*name), value);
+      if (!name->is_delete || version_ < ClusterVersion::k6)
+        return put(etcd_schema::kKeys, mvcc::etcd_row_key(*name), value);
+      // In etcd's form, so that the same history has the same hash in both stores.
+      const auto pair = mvcc::parse_pair(value);
+      if (!pair) return malformed_state_row("keyspace");
+      return put(etcd_schema::kKeys, mvcc::etcd_row_key(*name), mvcc::etcd_delete_row(pair->key));
     }
     if (key == mvcc::kMetaRow) {
       if (value.size() < 16) return malformed_state_row("keyspace");
@@ -92,10 +98,9 @@ class BackupWriter {
   /// Compacted rows that this member has not deleted yet go with etcd's next compaction.
   Status add_revisions() {
     if (revision_ > last_written_revision_)
-      RALLY_RETURN_IF_ERROR(
-          put(etcd_schema::kKeys, etcd_schema::encode_revision({{revision_, 0}, true}), {}));
+      RALLY_RETURN_IF_ERROR(put(etcd_schema::kKeys, mvcc::etcd_row_key({{revision_, 0}, true}), {}));
     if (compacted_ == 0) return Status::ok();
-    const std::string compacted = etcd_schema::encode_revision({{compacted_, 0}, false});
+    const std::string compacted = mvcc::etcd_row_key({{compacted_, 0}, false});
     RALLY_RETURN_IF_ERROR(put(etcd_schema::kMeta, etcd_schema::kFinishedCompaction, compacted));
     return put(etcd_schema::kMeta, etcd_schema::kScheduledCompaction, compacted);
   }
@@ -138,6 +143,7 @@ class BackupWriter {
 
   EtcdDatabaseWriter database_;
   const EngineView& view_;
+  const ClusterVersion version_;
   const std::function<bool()>& is_cancelled_;
   std::string block_;  ///< of rows outside the keyspace
   uint64_t blocks_ = 0;
@@ -148,22 +154,22 @@ class BackupWriter {
   int64_t compacted_ = 0;
 };
 
-Result<bool> has_backups_in_etcds_format(const EngineView& view) {
+Result<ClusterVersion> cluster_version_in(const EngineView& view) {
   const auto row = view.get(etcd_schema::kStateMetaRow);
   if (!row.is_ok()) return row.status();
   pb::BackupStateMeta meta;
-  return row->has_value() && meta.ParseFromString(**row) &&
-         meta.version() >= static_cast<uint64_t>(ClusterVersion::k5);
+  if (!row->has_value() || !meta.ParseFromString(**row)) return ClusterVersion::k1;
+  return static_cast<ClusterVersion>(meta.version());
 }
 
 Status write_database(FileSystem& file_system, const std::string& directory, const std::string& path,
-                      const SnapshotPoint& point, const EngineView& view,
+                      const SnapshotPoint& point, const EngineView& view, ClusterVersion version,
                       const std::function<bool()>& is_cancelled) {
   const auto file = file_system.open(path, FileSystem::Mode::kCreateOrOpen);
   if (!file.is_ok()) return file.status();
   RALLY_RETURN_IF_ERROR((*file)->truncate(0));
   DumpFile dump(file_system, directory, **file, DumpFile::kBackupPieceBytes);
-  RALLY_RETURN_IF_ERROR(BackupWriter(dump, view, is_cancelled).write(point));
+  RALLY_RETURN_IF_ERROR(BackupWriter(dump, view, version, is_cancelled).write(point));
   return read_back_database(file_system, path, is_cancelled);
 }
 
@@ -172,15 +178,15 @@ Status write_database(FileSystem& file_system, const std::string& directory, con
 Result<std::string> write_backup(FileSystem& file_system, const std::string& directory,
                                  const SnapshotPoint& point, const EngineView& view,
                                  const std::function<bool()>& is_cancelled) {
-  const auto is_database = has_backups_in_etcds_format(view);
-  if (!is_database.is_ok()) return is_database.status();
-  if (!*is_database) {
+  const auto version = cluster_version_in(view);
+  if (!version.is_ok()) return version.status();
+  if (*version < ClusterVersion::k5) {
     const auto dump = write_snapshot(file_system, directory, point, view, is_cancelled);
     return dump.is_ok() ? Result<std::string>(dump->path) : dump.status();
   }
   RALLY_RETURN_IF_ERROR(file_system.create_directories(directory));
   std::string path = directory + "/backup.db";
-  Status written = write_database(file_system, directory, path, point, view, is_cancelled);
+  Status written = write_database(file_system, directory, path, point, view, *version, is_cancelled);
   if (written.is_ok()) return path;
   (void)file_system.remove(path);  // The disk may be full of it.
   return written;

@@ -1,6 +1,9 @@
 // What the buckets of a backup in etcd's format hold. Source: etcd's server/storage/schema. Pure.
 //
-//   key              main:be64 '_' sub:be64 ['t'] -> mvccpb.KeyValue      't' marks a delete
+//   key              main:be64 '_' sub:be64 ['t'] -> mvccpb.KeyValue      't' marks a delete, which has only
+//   its key
+//                                                                       (before cluster version 6 also its
+//                                                                       revision)
 //   meta             the compacted revision, and how far etcd has applied its log
 //   lease            id:be64 -> pb.EtcdLease
 //   auth             whether authentication is on, and the auth revision
@@ -21,7 +24,7 @@
 
 #include "raft/base/byte_order.h"
 #include "raft/base/crc32c.h"
-#include "storage/mvcc/row.h"
+#include "storage/mvcc/etcd_hash.h"
 
 namespace rallypoint::storage::etcd_schema {
 
@@ -44,16 +47,6 @@ inline constexpr std::string_view kStateMetaRow = "0meta";
 inline std::string encode_number(uint64_t number) {
   std::string bytes;
   append_big_endian(bytes, number);
-  return bytes;
-}
-
-inline std::string encode_revision(const mvcc::RowName& name) {
-  std::string bytes;
-  bytes.reserve(18);
-  append_big_endian(bytes, name.revision.main);
-  bytes += '_';
-  append_big_endian(bytes, name.revision.sub);
-  if (name.is_delete) bytes += 't';
   return bytes;
 }
 

@@ -177,17 +177,22 @@ class Keyspace {
   [[nodiscard]] size_t keys() const;        ///< that exist now
   /// For reads that need no values. Its iterators are valid until the next write or compact_slice().
   [[nodiscard]] const KeyIndex& index() const;
-  /// CRC-32C over the history above compacted() up to `revision` (0 = now): equal on all members that are equal.
+  enum class HashKind : uint8_t {
+    kSum,   ///< what releases before cluster version 6 answer; it needs no memory
+    kEtcd,  ///< etcd's number (etcd_hash.h), and its -1 for "never compacted"
+  };
+  /// Over the history above compacted() up to `revision` (0 = now): equal on all members that are equal.
   struct Hash { uint32_t hash = 0; int64_t revision = 0; int64_t compacted = 0; };
-  Result<Hash> hash_kv(int64_t revision) const;
+  Result<Hash> hash_kv(int64_t revision, HashKind kind = HashKind::kSum) const;
   /// The same in slices. Pins compacted() while it lives.
   class Hasher {
    public:
     virtual ~Hasher() = default;
     /// Returns the hash after the last slice.
     virtual std::optional<Hash> next() = 0;
+    [[nodiscard]] virtual size_t bytes_held() const { return 0; }
   };
-  [[nodiscard]] std::unique_ptr<Hasher> open_hash(int64_t revision) const;
+  [[nodiscard]] std::unique_ptr<Hasher> open_hash(int64_t revision, HashKind kind = HashKind::kSum) const;
   Status check_hash_revision(int64_t revision) const;
   /// Running digest of everything applied so far; O(1).
   [[nodiscard]] uint64_t digest() const;

@@ -27,6 +27,7 @@ struct Keyspace::State {
   bool has_unread_rows = false;
   mutable RowCache cache;
   mutable Counts counts;
+  mutable std::vector<Hash> given_hashes;  ///< the last answers of HashKind::kEtcd; not part of the state
 
   int64_t revision = 1;
   int64_t compacted = 0;

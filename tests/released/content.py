@@ -275,6 +275,7 @@ def ask(node: Node) -> dict[str, Any]:
         ask.v3("/kv/range", {**everything, "revision": revision})
     ask.v3("/kv/range", {**everything, "sort_target": "MOD", "sort_order": "DESCEND", "limit": 3})
     ask.v3("/maintenance/hashkv", {"revision": 0})
+    ask.v3("/maintenance/hash", {})
     ask.v3("/lease/leases", {})
     for lease in (LEASE, LEASE + 1, LEASE + 2):
         ask.v3("/lease/timetolive", {"ID": lease, "keys": True})

@@ -13,6 +13,7 @@ import pytest
 from make import HERE, answers_of, archives
 
 RELEASES = sorted(path for path in HERE.iterdir() if (path / "answers.json.xz").exists())
+HASH, HASH_KV = "/maintenance/hash {}", '/maintenance/hashkv {"revision": 0}'
 
 
 @pytest.mark.parametrize(
@@ -29,6 +30,8 @@ def test_answers_are_those_of_the_release(archive: pathlib.Path) -> None:
         for answer in [*recorded.values(), *answers.values()]:
             if isinstance(answer, dict):
                 answer.get("header", {}).pop("cluster_id", None)
+    if HASH not in recorded:  # Before cluster version 6, HashKV gave the number that Hash still gives.
+        answers[HASH_KV]["hash"] = answers.pop(HASH)["hash"]
     for question, answer in [*recorded.items(), *answers.items()]:
         if question.startswith("/rendezvous/watch"):
             answer.pop("long_grace", None)  # This newer field describes the members, not the data.

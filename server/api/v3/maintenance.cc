@@ -4,6 +4,7 @@
 // alone, returns when the space is free, and blocks nobody.
 // Downgrade speaks of cluster versions (raft/base/cluster_version.h), not of etcd's releases.
 
+#include <algorithm>
 #include <string>
 
 #include "server/api/v3/handler.h"
@@ -46,8 +47,9 @@ class StatusHandler final : public UnaryHandler {
     response.mutable_header()->ParseFromArray(header->data(), static_cast<int>(header->size()));
     response.set_version(kEtcdVersion);
     response.set_storageversion(kEtcdClusterVersion);
-    response.set_dbsize(static_cast<int64_t>(view.db_bytes));
-    response.set_dbsizeinuse(static_cast<int64_t>(view.db_bytes_in_use));
+    response.set_dbsize(std::max<int64_t>(static_cast<int64_t>(view.db_bytes), 1));
+    // JSON omits a zero, and scripts for etcd expect both fields.
+    response.set_dbsizeinuse(std::max<int64_t>(static_cast<int64_t>(view.db_bytes_in_use), 1));
     response.set_dbsizequota(view.quota_bytes);
     response.set_leader(view.leader_id);
     response.set_raftindex(view.commit_index);

@@ -215,7 +215,9 @@ Status validate(const pb::DowngradeRequest& request) {
 
 Status validate_stream(const pb::RangeRequest& request) {
   RALLY_RETURN_IF_ERROR(validate(request));
-  const bool natural = request.sort_target() == pb::RangeRequest::KEY && request.sort_order() != pb::RangeRequest::DESCEND;
+  // Like etcd, this accepts any target without an order.
+  const bool natural = request.sort_order() == pb::RangeRequest::NONE ||
+                       (request.sort_target() == pb::RangeRequest::KEY && request.sort_order() == pb::RangeRequest::ASCEND);
   if (!natural) return kStreamSortUnsupported;
   if (request.min_mod_revision() != 0 || request.max_mod_revision() != 0 || request.min_create_revision() != 0 ||
       request.max_create_revision() != 0)

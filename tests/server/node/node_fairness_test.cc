@@ -110,7 +110,8 @@ TEST_F(NodeFairness, OthersAreServedDuringALongTransactionAndAHash) {
   fill(2000, 1);
   const uint64_t txn = read(counts(8), V3Read::Kind::kTxn);
   const uint64_t hash = read(etcdserverpb::HashKVRequest(), V3Read::Kind::kHashKv);
-  const uint32_t hash_before = node.loop->machine().v3().keyspace().hash_kv(0)->hash;
+  const uint32_t hash_before =
+      node.loop->machine().v3().keyspace().hash_kv(0, mvcc::Keyspace::HashKind::kEtcd)->hash;
   cluster.step();
   cluster.step();
   etcdserverpb::PutRequest put;

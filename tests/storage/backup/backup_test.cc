@@ -36,7 +36,9 @@ class Backup : public testing::Test {
     mvcc::RowTally tally;
     for (int64_t main = 2; main < static_cast<int64_t>(revisions) + 2; ++main) {
       const bool is_delete = random.chance(1, 5);
-      const std::string row = mvcc::encode_pair({"key", 2, main, 1, text(), 0});
+      const std::string value = text();
+      const std::string row = mvcc::encode_pair(is_delete ? mvcc::Pair{.key = "key", .mod_revision = main}
+                                                          : mvcc::Pair{"key", 2, main, 1, value, 0});
       batch.put(mvcc::row_key({main, 0}, is_delete), row);
       tally.add({main, 0}, is_delete, crc32c(0, row));
       batch.put((random.chance(1, 2) ? "2/" : "w") + std::to_string(main) + text(), text());
@@ -94,7 +96,7 @@ class Backup : public testing::Test {
 TEST_F(Backup, BothFormatsGiveBackEveryRow) {
   for (uint64_t seed = 0; seed < 24; ++seed) {
     const bool is_dump = seed % 3 == 0;
-    const Rows rows = random_state(seed, is_dump ? ClusterVersion::k4 : ClusterVersion::k5, seed * seed / 4);
+    const Rows rows = random_state(seed, static_cast<ClusterVersion>(4 + seed % 3), seed * seed / 4);
     save(rows);
     storage::MemoryEngine engine;
     const auto loaded = storage::load_backup(files_, kPath, engine);

@@ -33,7 +33,8 @@ TEST(V3Validate, Range) {
 TEST(V3Validate, RangeStream) {
   EXPECT_EQ(validate_stream(RangeRequest()), invalid("key is not provided"));
   EXPECT_EQ(validate_stream(from_text<RangeRequest>("key: 'k' sort_order: ASCEND")), kOk);
-  for (const char* text : {"sort_order: DESCEND", "sort_target: MOD", "sort_target: VALUE sort_order: ASCEND", "min_mod_revision: 1",
+  EXPECT_EQ(validate_stream(from_text<RangeRequest>("key: 'k' sort_target: CREATE")), kOk);
+  for (const char* text : {"sort_order: DESCEND", "sort_target: VALUE sort_order: ASCEND", "min_mod_revision: 1",
                            "max_mod_revision: 1", "min_create_revision: 1", "max_create_revision: 1"})
     EXPECT_EQ(validate_stream(from_text<RangeRequest>("key: 'k' " + std::string(text))).code(), Code::kUnimplemented) << text;
 }
