@@ -72,8 +72,9 @@ constexpr std::pair<std::string_view, std::string_view> kRemedies[] = {
     {"is a future revision", "`rallypoint get anything -w json` shows the current revision."},
     {"lease not found", "The lease has expired or was revoked. `rallypoint lease list` shows the leases."},
     {"member not found", "`rallypoint member list` shows the names and ids."},
-    {"request is too large", "Send less data, or start the members with a larger --max-request-bytes."},
-    {"too many operations", "Split the transaction, or start the members with a larger --max-txn-ops."},
+    {"request is too large", "Send less data, or start the members with a larger --max-request-bytes. It is 1.5MiB by default and 32MiB at most."},
+    {"received message larger than max", "Send less data, or start the members with a larger --max-request-bytes. It is 1.5MiB by default and 32MiB at most."},
+    {"too many operations", "Split the transaction, or start the members with a larger --max-txn-ops. It is 128 by default and 100000 at most."},
 };
 
 bool is_wrong_password(const GlobalOptions& global, const std::string& password) {

@@ -11,6 +11,7 @@
 #include "client/cli/survey.h"
 #include "client/cli/table.h"
 #include "raft/base/option_text.h"
+#include "raft/base/typed_text.h"
 #include "rendezvous/doctor.pb.h"
 #include "storage/fs/replaced_file.h"
 
@@ -113,6 +114,8 @@ Outcome run_doctor(Context& context, const DoctorOptions& options) {
   if (!context.arguments.empty())
     return Outcome::bad_arguments("doctor takes no argument", "Name the members with --endpoints.");
   const bool prints_bundle = options.bundle == "-", saves_bundle = !options.bundle.empty() && !prints_bundle;
+  if (const std::string doubt = doubt_about_path(options.bundle); !doubt.empty())
+    context.err << "Warning: " << go_quoted(options.bundle) << ' ' << doubt << ".\n";
   if (saves_bundle)
     if (const auto file = storage::file_to_replace(options.bundle); !file.is_ok())
       return {kExitIo, file.status().message(), {}};

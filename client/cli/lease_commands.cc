@@ -24,9 +24,9 @@ Run declare_grant(CLI::App& app) {
   const auto id = std::make_shared<int64_t>(0);
   add_lease(app, "--id", *id, "The id in hexadecimal. By default the server chooses one.");
   return [id](Context& c) -> Outcome {
-    if (c.arguments.size() != 1) return Outcome::bad_arguments("lease grant command needs TTL argument", "Give the time to live in seconds, e.g.: rallypoint lease grant 60");
-    const auto ttl = to_int64(c.arguments[0]);
-    if (!ttl) return Outcome::bad_arguments("bad TTL (\"" + c.arguments[0] + "\" is not a whole number of seconds)");
+    if (c.arguments.size() != 1) return Outcome::bad_arguments("lease grant command needs TTL argument", "Give the time to live in seconds or with a unit, e.g.: rallypoint lease grant 60");
+    const auto ttl = quantity::parse_time_in(c.arguments[0], quantity::kSecond);
+    if (!ttl) return Outcome::bad_arguments("bad TTL (\"" + c.arguments[0] + "\" is not a number of seconds or a time such as 10m)");
     etcdserverpb::LeaseGrantRequest request;
     request.set_ttl(*ttl);
     request.set_id(*id);
@@ -109,7 +109,8 @@ Run declare_keep_alive(CLI::App& app) {
 
 std::vector<Command> lease_commands() {
   return {
-      {"lease grant", "<ttl>", "Creates a lease that lasts <ttl> seconds.", "Keys that are put with it are deleted when it ends.",
+      {"lease grant", "<ttl>", "Creates a lease that lasts for the time <ttl>.",
+       "<ttl> is a number of seconds, or a time such as 10m, which is rounded up to seconds. Keys that are put with the lease are deleted when it ends.",
        "rallypoint lease grant 60\n"
        "rallypoint put node/7 alive --lease=32695410dcc0ca06",
        declare_grant, "Leases"},

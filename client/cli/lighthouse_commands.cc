@@ -112,10 +112,10 @@ Run declare_lighthouse_serve(CLI::App& app) {
   const auto options = std::make_shared<LighthouseOptions>();
   add_number(app, "--min-replicas,--min_replicas", options->min_replicas,
              "The fewest replica groups that form a quorum. It is required.", 1);
-  add_number(app, "--join-timeout-ms,--join_timeout_ms", options->join_timeout_ms,
-             "How long a quorum waits for living groups that have not asked. [60000]", 0);
-  add_number(app, "--heartbeat-timeout-ms,--heartbeat_timeout_ms", options->heartbeat_timeout_ms,
-             "The silence after which a group is dead. [5000]", 1);
+  add_time_in(app, "--join-timeout-ms,--join_timeout_ms", options->join_timeout_ms, quantity::kMillisecond,
+              "How long a quorum waits for living groups that have not asked. [60s]", 0);
+  add_time_in(app, "--heartbeat-timeout-ms,--heartbeat_timeout_ms", options->heartbeat_timeout_ms,
+              quantity::kMillisecond, "The silence after which a group is dead. [5s]", 1);
   add_number(app, "--port", options->port, "The port on 127.0.0.1; 0 takes a free one. [29510]", 0);
   return [options](Context& context) { return serve_lighthouse(context, *options); };
 }

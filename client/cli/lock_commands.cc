@@ -148,7 +148,8 @@ Outcome queue_up(Context& c, const LockOptions& options, std::optional<std::stri
 
 Run declare_lock(CLI::App& app) {
   const auto options = std::make_shared<LockOptions>();
-  add_number(app, "--ttl", options->ttl, "Seconds until the lock is released if this process dies. [10]", 1);
+  add_time_in(app, "--ttl", options->ttl, quantity::kSecond,
+              "Time until the lock is released if this process dies, rounded up to seconds. [10s]", 1);
   add_duration(app, "--kill-after", options->kill_after,
                "Time between SIGTERM and SIGKILL when the lock is lost. [5s]");
   return [options](Context& c) -> Outcome {
@@ -183,7 +184,8 @@ Run declare_elect(CLI::App& app) {
   const auto listen = std::make_shared<bool>(false);
   const auto ttl = std::make_shared<int64_t>(10);
   app.add_flag("-l,--listen", *listen, "Print each new leader instead of campaigning.");
-  add_number(app, "--ttl", *ttl, "Seconds until the leadership ends if this process dies. [10]", 1);
+  add_time_in(app, "--ttl", *ttl, quantity::kSecond,
+              "Time until the leadership ends if this process dies, rounded up to seconds. [10s]", 1);
   return [listen, ttl](Context& c) -> Outcome {
     if (c.arguments.empty() || c.arguments.size() > 2)
       return Outcome::bad_arguments(

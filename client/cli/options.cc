@@ -79,7 +79,7 @@ Status parse_value(const std::string& text, bool& value) {
 Status parse_value(const std::string& text, Duration& value) {
   const auto parsed = to_duration(text);
   if (!parsed)
-    return Status::invalid_argument(go_quoted(text) + " is not a duration; write e.g. 5s, 500ms or 1m30s");
+    return Status::invalid_argument(go_quoted(text) + " is not a duration; write e.g. 5s, 500ms, 1m30s or 7d");
   value = *parsed;
   return Status::ok();
 }
@@ -161,6 +161,21 @@ void add_duration(CLI::App& app, const std::string& name, Duration& value, const
           throw CLI::ValidationError(name, status.message());
       },
       help, "TIME");
+}
+
+void add_time_in(CLI::App& app, const std::string& name, int64_t& value, Duration unit,
+                 const std::string& help, int64_t least) {
+  add(
+      app, name,
+      [name, unit, least, &value](const std::string& text) {
+        const auto count = quantity::parse_time_in(text, unit);
+        if (!count)
+          throw CLI::ValidationError(name, go_quoted(text) + " is not a number or a time such as 10s or 5m");
+        if (*count < least)
+          throw CLI::ValidationError(name, text + " is less than " + quantity::format_time({least * unit.us}));
+        value = *count;
+      },
+      help, unit == quantity::kSecond ? "SECONDS|TIME" : "MS|TIME");
 }
 
 void add_lease(CLI::App& app, const std::string& name, int64_t& value, const std::string& help) {

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "client/cli/command.h"
+#include "raft/base/quantity.h"
 
 namespace rallypoint::client::cli {
 
@@ -17,6 +18,8 @@ void parse_words(CLI::App& app, const Words& words);
 void add_number(CLI::App& app, const std::string& name, int64_t& value, const std::string& help, int64_t least = INT64_MIN);
 /// --name=5s
 void add_duration(CLI::App& app, const std::string& name, Duration& value, const std::string& help);
+/// --name=10 or --name=10s, for a value that counts whole `unit`s. It is rounded up, and at least `least`.
+void add_time_in(CLI::App& app, const std::string& name, int64_t& value, Duration unit, const std::string& help, int64_t least);
 /// A lease's id, in hexadecimal.
 void add_lease(CLI::App& app, const std::string& name, int64_t& value, const std::string& help);
 void add_text(CLI::App& app, const std::string& name, std::string& value, const std::string& help, const std::string& type = "TEXT");

@@ -5,9 +5,9 @@
 
 #include "client/cli/command.h"
 #include "client/cli/job_calls.h"
-#include "client/cli/size_input.h"
 #include "client/cli/table.h"
 #include "client/cli/text.h"
+#include "raft/base/quantity.h"
 #include "rendezvous/quota.pb.h"
 
 namespace rallypoint::client::cli {
@@ -31,6 +31,18 @@ constexpr std::array<QuotaOption, 4> kQuotaOptions{{
     {"--stores", "N", "The most worker stores of attempt 0.", &v1::SetQuotaRequest::set_stores},
 }};
 using TypedLimits = std::array<std::optional<std::string>, kQuotaOptions.size()>;
+
+constexpr uint64_t kQuotaLimitMax = uint64_t{1} << 62;
+/// A smaller quota was probably meant in MB or GB.
+constexpr int64_t kPlausibleQuotaBytesMin = 1000;
+
+/// Returns -1 for no limit.
+std::optional<int64_t> parse_quota_limit(const std::string& text) {
+  if (upper(text) == "NONE" || upper(text) == "UNLIMITED" || text == "-1") return -1;
+  const std::optional<uint64_t> limit = quantity::parse_size(text);
+  if (!limit || *limit > kQuotaLimitMax) return std::nullopt;
+  return static_cast<int64_t>(*limit);
+}
 
 std::string quota_amount_text(const QuotaUse& use, int64_t amount) {
   return use.resource().ends_with("bytes") ? size_text(static_cast<uint64_t>(amount))
@@ -105,6 +117,10 @@ std::string doubt_about_quota(const v1::SetQuotaRequest& request) {
   if (limits_jobs && !prefix.starts_with(kJobs) && !kJobs.starts_with(prefix))
     return "--jobs and --stores have no effect here. The jobs and stores named vision-* have the prefix "
            "/rallypoint/jobs/vision-.";
+  if (const std::string bytes = std::to_string(request.bytes());
+      request.bytes() > 0 && request.bytes() < kPlausibleQuotaBytesMin)
+    return "this quota allows only " + bytes + " bytes. You probably meant " + bytes + "MB or " + bytes +
+           "GB.";
   return {};
 }
 
@@ -115,8 +131,7 @@ Outcome set_quota(Context& context, const TypedLimits& typed) {
     return Outcome::bad_arguments("quota set needs a limit", "Give --bytes, --keys, --jobs or --stores.");
   for (size_t i = 0; i < typed.size(); ++i) {
     if (!typed[i]) continue;
-    const std::string word = upper(*typed[i]);
-    const auto limit = word == "NONE" || word == "UNLIMITED" || word == "-1" ? -1 : to_size(word);
+    const std::optional<int64_t> limit = parse_quota_limit(*typed[i]);
     if (!limit)
       return Outcome::bad_arguments(
           std::string(kQuotaOptions[i].name) + " is " + go_quoted(*typed[i]) +

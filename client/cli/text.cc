@@ -8,7 +8,7 @@
 #include <cmath>
 #include <utility>
 
-#include "raft/base/option_text.h"
+#include "raft/base/quantity.h"
 #include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
@@ -113,7 +113,7 @@ std::string with_hex_member_id(std::string text) {
 }
 
 std::optional<Duration> to_duration(std::string_view text) {
-  const auto time = option_text::parse_duration(text);
+  const auto time = quantity::parse_time(text);
   return time && time->us >= 0 ? time : std::nullopt;
 }
 

@@ -24,9 +24,9 @@ std::string member_id(uint64_t id);   ///< no leading zeros
 /// Rewrites the decimal id in the text of an alarm, "memberID:255 alarm:NOSPACE", as member_id() does.
 std::string with_hex_member_id(std::string text);
 
-/// As Go writes it: 300ms, 1.5s, 1h2m3s. nullopt for anything else, negative ones too.
+/// A time with a unit (raft/base/quantity.h). nullopt for anything else, negative ones too.
 std::optional<Duration> to_duration(std::string_view text);
-/// The same, of nanoseconds: 951.869µs, 1.5s, 2m0s.
+/// As Go writes nanoseconds: 951.869µs, 1.5s, 2m0s.
 std::string duration_text(int64_t nanoseconds);
 /// For people: "3.2 s", "5 min", "2 h", "4 d".
 std::string rough_time(int64_t microseconds);

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <charconv>
-#include <cmath>
 
 namespace rallypoint::option_text {
 namespace {
@@ -29,26 +28,6 @@ std::optional<uint64_t> parse_magnitude(std::string_view text) {
   const auto [stop, error] = std::from_chars(digits.data(), end, number, base);
   if (error != std::errc() || stop != end) return std::nullopt;
   return number;
-}
-
-/// Requires a text of digits and points. The locale of the application has no influence.
-std::optional<double> parse_decimal(std::string_view text) {
-  if (text.empty() || text == "." || std::count(text.begin(), text.end(), '.') > 1) return std::nullopt;
-  double number = 0;
-  for (const char c : text)
-    if (c != '.') number = number * 10 + (c - '0');
-  for (size_t i = std::min(text.find('.'), text.size()) + 1; i < text.size(); ++i) number /= 10;
-  return number;
-}
-
-std::optional<double> microseconds_in(std::string_view unit) {
-  if (unit == "ns") return 1e-3;
-  if (unit == "us" || unit == "\u00b5s" || unit == "\u03bcs") return 1;
-  if (unit == "ms") return 1e3;
-  if (unit == "s") return 1e6;
-  if (unit == "m") return 60e6;
-  if (unit == "h") return 3600e6;
-  return std::nullopt;
 }
 
 }  // namespace
@@ -89,27 +68,6 @@ std::optional<int64_t> parse_signed(std::string_view text) {
   const auto magnitude = parse_magnitude(text);
   if (!magnitude || *magnitude > uint64_t{INT64_MAX} + (is_negative ? 1 : 0)) return std::nullopt;
   return static_cast<int64_t>(is_negative ? 0 - *magnitude : *magnitude);
-}
-
-std::optional<Duration> parse_duration(std::string_view text) {
-  constexpr std::string_view kDigits = "0123456789.";
-  constexpr double kMicrosecondsMax = 9e18;
-  text = trim(text);
-  const bool is_negative = take_sign(text);
-  if (text == "0") return Duration{};
-  if (text.empty()) return std::nullopt;
-  double sum = 0;
-  while (!text.empty()) {
-    const size_t unit_begin = std::min(text.find_first_not_of(kDigits), text.size());
-    const size_t unit_end = std::min(text.find_first_of(kDigits, unit_begin), text.size());
-    const auto number = parse_decimal(text.substr(0, unit_begin));
-    const auto unit = microseconds_in(text.substr(unit_begin, unit_end - unit_begin));
-    if (!number || !unit) return std::nullopt;
-    sum += *number * *unit;
-    text.remove_prefix(unit_end);
-  }
-  if (sum > kMicrosecondsMax) return std::nullopt;
-  return Duration::micros(std::llround(is_negative ? -sum : sum));
 }
 
 std::optional<bool> parse_bool(std::string_view text) {

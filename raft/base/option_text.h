@@ -1,6 +1,6 @@
 // Parsers for the values of options, in the forms that etcd and etcdctl accept. Most forms are those of Go's
 // standard library. The server and the client share these functions, so both read a value alike.
-// A parser returns nothing if the text is malformed or out of range.
+// A parser returns nothing if the text is malformed or out of range. Sizes and times are in quantity.h.
 #pragma once
 
 #include <cstdint>
@@ -24,8 +24,6 @@ std::vector<std::string> split_list(std::string_view text);
 std::optional<uint64_t> parse_unsigned(std::string_view text);
 /// Reads the same forms with an optional minus sign.
 std::optional<int64_t> parse_signed(std::string_view text);
-/// Reads what Go's time.ParseDuration reads: 0, 300ms, 1.5h, -1m30s.
-std::optional<Duration> parse_duration(std::string_view text);
 /// Reads the booleans of Go and of YAML 1.1, in any case: true, t, 1, yes, y, on, and their opposites.
 std::optional<bool> parse_bool(std::string_view text);
 /// Returns the path of unix:///absolute, unix://relative or unix:path. It may be empty. "unix:2379" is a

@@ -14,6 +14,7 @@
 
 #include "raft/base/base64.h"
 #include "raft/base/option_text.h"
+#include "raft/base/quantity.h"
 #include "raft/base/saved_text.h"
 #include "server/auth/crypto.h"
 
@@ -122,7 +123,7 @@ Result<JwtKey> JwtKey::load(std::string_view option) {
   JwtKey key;
   key.audience_ = values["audience"];
   if (const std::string& ttl = values["ttl"]; !ttl.empty()) {
-    key.ttl_ = option_text::parse_duration(ttl).value_or(Duration());
+    key.ttl_ = quantity::parse_time(ttl).value_or(Duration());
     if (key.ttl_.us <= 0) return bad_token_option("ttl=" + ttl + " is not a positive duration such as 5m");
   }
   RALLY_RETURN_IF_ERROR(key.set_method(values["sign-method"]));

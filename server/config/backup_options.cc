@@ -1,24 +1,14 @@
 #include "server/config/backup_options.h"
 
 #include <filesystem>
-#include <optional>
 
-#include "raft/base/option_text.h"
+#include "raft/base/quantity.h"
 
 namespace rallypoint::server {
 namespace {
 
 constexpr uint64_t kBackupKeepMax = 10'000;
-constexpr uint64_t kBackupDaysMax = 366;
-constexpr int64_t kSecondsOfADay = 86'400;
-
-/// Go's durations have no days, but people write them for backups.
-std::optional<Duration> parse_backup_interval(const std::string& text) {
-  if (!text.ends_with('d')) return option_text::parse_duration(text);
-  const auto days = option_text::parse_unsigned(text.substr(0, text.size() - 1));
-  if (!days || *days > kBackupDaysMax) return std::nullopt;
-  return Duration::seconds(static_cast<int64_t>(*days) * kSecondsOfADay);
-}
+constexpr Duration kBackupIntervalMax{366 * quantity::kDay.us};
 
 bool has_backups_in_data_dir(const Options& options) {
   std::error_code ignored;
@@ -43,9 +33,8 @@ void take_backup_options(const OptionValues& values, Options& options, OptionErr
                        " lies within the data directory, so the backups are lost when that is emptied; "
                        "give a directory on another disk");
   if (const std::string text = text_value(values, "backup-interval"); !text.empty()) {
-    options.backup_interval = parse_backup_interval(text).value_or(Duration());
-    if (options.backup_interval < Duration::seconds(1) ||
-        options.backup_interval > Duration::seconds(kBackupDaysMax * kSecondsOfADay))
+    options.backup_interval = quantity::parse_time(text).value_or(Duration());
+    if (options.backup_interval < quantity::kSecond || options.backup_interval > kBackupIntervalMax)
       mistake.set("--backup-interval: \"" + text + "\" is not a time from 1s to 366d, such as 30m, 6h or 1d");
   }
   if (!text_value(values, "backup-keep").empty())

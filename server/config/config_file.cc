@@ -6,9 +6,7 @@
 #include <boost/json/parse.hpp>
 #include <boost/json/serialize.hpp>
 #include <cerrno>
-#include <cmath>
 #include <cstdio>
-#include <cstdlib>
 #include <cstring>
 #include <optional>
 #include <set>
@@ -125,24 +123,6 @@ bool lists_the_allowed(const OptionRow& row) {
   return row.value_name == "ORIGINS" || row.value_name == "NAMES" || row.value_name == "HOSTS";
 }
 
-/// Converts the forms of numbers that only a file has.
-std::string to_flag_value(const OptionRow& row, std::string text) {
-  const bool is_time = row.value_name == "TIME";
-  if (!is_time && row.value_name != "N" && row.value_name != "MS" && row.value_name != "BYTES") return text;
-  std::optional<int64_t> number = option_text::parse_signed(text);
-  if (!number && !text.empty()) {  // Templates write large numbers as 8.589934592e+09.
-    char* end = nullptr;
-    const double real = std::strtod(text.c_str(), &end);
-    if (*end == '\0' && std::trunc(real) == real && std::fabs(real) < 9e18)
-      number = static_cast<int64_t>(real);
-  }
-  if (!number) return text;
-  // The author of "grpc-keepalive-timeout: 20" did not mean nanoseconds, which would close every connection.
-  // Without a unit the value is refused.
-  if (is_time && *number > 0 && *number < 1'000'000) return text;
-  return std::to_string(*number) + (is_time ? "ns" : "");
-}
-
 /// Collects the settings of one YAML document.
 class ConfigDocument {
  public:
@@ -238,7 +218,7 @@ class ConfigDocument {
       const Result<std::string> text = read_value(value, option);
       if (!text.is_ok()) return text.status();
       const bool is_empty_list = value.type == YAML_SEQUENCE_NODE && text->empty();
-      setting.value = is_empty_list && lists_the_allowed(*row) ? kEmptyList : to_flag_value(*row, *text);
+      setting.value = is_empty_list && lists_the_allowed(*row) ? kEmptyList : *text;
     } else {
       unknown_.emplace_back(settings_.size(), &value);
     }

@@ -10,11 +10,13 @@
 #include "server/config/options_table.h"
 
 #include "raft/base/option_text.h"
+#include "raft/base/quantity.h"
 
 namespace rallypoint::server {
 namespace {
 
 constexpr size_t kMisspelledCharactersMax = 5;
+constexpr uint64_t kPlausibleNanosecondsMin = 1'000'000;
 
 bool has_tls_url(const std::string& urls) {
   const std::string text = option_text::to_lower(urls);
@@ -50,6 +52,22 @@ void note_unknown_key(const std::string& path, const ConfigSetting& setting, Opt
                                       " without indentation, or remove the key"});
 }
 
+/// In etcd's file, a plain number for a time counts nanoseconds. Returns the value as a flag would have it.
+std::string flag_value_of(const std::string& path, const ConfigSetting& setting, const OptionRow& row,
+                          std::vector<std::string>& warnings) {
+  const std::string& text = setting.value;
+  const bool is_negative = text.starts_with('-');
+  const auto number = quantity::parse_count(std::string_view(text).substr(is_negative ? 1 : 0));
+  if (row.value_name != "TIME" || !number) return text;
+  if (is_negative || *number == 0 || *number >= kPlausibleNanosecondsMin)
+    return (is_negative ? "-" : "") + std::to_string(*number) + "ns";
+  if (row.name == "backup-interval") return text;  // etcd has no such option, so it can be refused.
+  // The author of "grpc-keepalive-timeout: 20" did not mean nanoseconds, which would close every connection.
+  warnings.push_back(path + ", " + place_of(setting) + " is ignored, because " + text +
+                     " would count nanoseconds; add a unit, as in " + std::to_string(*number) + "s");
+  return "";
+}
+
 OptionValues values_of_settings(const std::string& path, const std::vector<ConfigSetting>& settings,
                                 OptionFindings& findings) {
   OptionValues values;
@@ -70,7 +88,8 @@ OptionValues values_of_settings(const std::string& path, const std::vector<Confi
                            " is empty, so everybody would be served; give a path, or remove the key");
     if (values.erase(name) != 0)
       findings.warnings.push_back(path + ", " + place_of(setting) + " replaces an earlier value");
-    if (!setting.value.empty()) values[name] = setting.value;
+    if (std::string value = flag_value_of(path, setting, *row, findings.warnings); !value.empty())
+      values[name] = std::move(value);
     if (!setting.is_merged) written.insert(name);
   }
   return values;

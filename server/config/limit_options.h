@@ -8,6 +8,7 @@
 
 namespace rallypoint::server {
 
-void take_limit_options(const OptionValues& values, Options& options, OptionError& mistake, std::vector<std::string>& warnings);
+void take_limit_options(const OptionValues& values, Options& options, OptionError& mistake,
+                        std::vector<std::string>& warnings);
 
 }  // namespace rallypoint::server

@@ -23,15 +23,10 @@ struct OptionError {
 
 /// Returns the trimmed text, which is empty if the option is absent.
 std::string text_value(const OptionValues& values, const std::string& name);
-/// Returns nothing if the option is absent or not a number.
-std::optional<int64_t> signed_value(const OptionValues& values, const char* name);
 
 void take_flag(const OptionValues& values, const std::string& name, bool& out, OptionError& mistake);
+/// Refuses a number out of range. quantity_options.h reads sizes, times, and counts that have a cap instead.
 void take_number(const OptionValues& values, const char* name, uint64_t low, uint64_t high, uint64_t& out,
-                 OptionError& mistake);
-/// Reads a time such as 100ms or 1m30s. As in etcd, a negative time counts as 0, and a short one is raised to
-/// `low`.
-void take_millis(const OptionValues& values, const char* name, uint64_t low, uint64_t& out,
                  OptionError& mistake);
 
 }  // namespace rallypoint::server

@@ -12,6 +12,7 @@
 #include "raft/base/url_text.h"
 #include "server/config/backup_options.h"
 #include "server/config/cluster_options.h"
+#include "server/config/doubtful_texts.h"
 #include "server/config/file_options.h"
 #include "server/config/image_defaults.h"
 #include "server/config/limit_options.h"
@@ -157,7 +158,7 @@ void complete(const OptionValues& values, Options& options, OptionError& mistake
   if (options.election_timeout_ms < 5 * options.heartbeat_interval_ms)
     mistake.set("--election-timeout: " + std::to_string(options.election_timeout_ms) +
                 " ms is less than 5 times --heartbeat-interval (" + std::to_string(options.heartbeat_interval_ms) +
-                " ms); raise it or lower the heartbeat interval");
+                " ms); a plain number counts milliseconds, so raise it or lower the heartbeat interval");
   if (const auto state = values.find("initial-cluster-state"); state != values.end()) {
     if (state->second != "new" && state->second != "existing")
       mistake.set("--initial-cluster-state: \"" + state->second + "\" is not one of new, existing");
@@ -183,13 +184,16 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   }
   take_text("name", options.name);
   take_text("data-dir", options.data_dir);
-  take_text("initial-cluster-token", options.initial_cluster_token);
+  if (const auto token = values.find("initial-cluster-token"); token != values.end()) {
+    options.initial_cluster_token = token->second;
+    if (token->second.empty()) warnings.emplace_back("--initial-cluster-token is empty; a variable in the command is probably not set");
+  }
   take_log_options(values, options, mistake, warnings);
   take_flag(values, "group-access", options.group_access, mistake);
   take_limit_options(values, options, mistake, warnings);
   if (const auto found = values.find("metrics"); found != values.end()) {
     options.extensive_metrics = found->second == "extensive";
-    if (!options.extensive_metrics && found->second != "basic") mistake.set("--metrics: \"" + found->second + "\" is not one of basic, extensive");
+    if (!options.extensive_metrics && found->second != "basic") warnings.push_back("--metrics: \"" + found->second + "\" is not one of basic, extensive, so basic is used");
   }
   take_urls(values, "listen-metrics-urls", options.listen_metrics_urls, mistake);
   take_flag(values, "anonymous-metrics", options.anonymous_metrics, mistake);
@@ -207,14 +211,21 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
       return served.scheme == url.scheme && served.port == url.port && (address(served) == address(url) || is_wildcard(served));
     });
   });
-  take_urls(values, "listen-peer-urls", options.listen_peer_urls, mistake);
+  const bool closes_peer_port = values.contains("listen-peer-urls") && values.at("listen-peer-urls").empty();
+  if (!closes_peer_port) take_urls(values, "listen-peer-urls", options.listen_peer_urls, mistake);
   take_urls(values, "advertise-client-urls", options.advertise_client_urls, mistake);
   take_urls(values, "initial-advertise-peer-urls", options.initial_advertise_peer_urls, mistake);
   options.wanted_size_file = text_value(values, "wanted-size-file");
-  take_initial_cluster(values, options.name, options.initial_cluster, mistake);
+  // As in etcd, a member with data needs no list. Without data, an empty one would found a cluster of one.
+  if (!text_value(values, "initial-cluster").empty() || !has_member_data(options.data_dir.empty() ? default_data_dir(options.name) : options.data_dir))
+    take_initial_cluster(values, options.name, options.initial_cluster, mistake);
   take_security_options(values, options, mistake, warnings);
   take_backup_options(values, options, mistake, warnings);
   if (mistake.text.empty()) complete(values, options, mistake, warnings);
+  if (!closes_peer_port) return;
+  if (!options.is_single_node()) return mistake.set("--listen-peer-urls: no URL given, but other members must reach this one; write e.g. --listen-peer-urls=http://10.0.0.1:2380");
+  options.listen_peer_urls.clear();
+  warnings.emplace_back("--listen-peer-urls is empty, so no other member can reach this one");
 }
 
 /// CLI11 converts the value of a flag later, and lets an exception of the standard library escape if it cannot.
@@ -318,19 +329,31 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   options.listen_client_urls = {{"http", "127.0.0.1", 2379}};
   options.listen_peer_urls = {{"http", "localhost", 2380}};
   OptionError mistake;
+  // A command such as `recover` must not change a directory that nobody has named.
+  if (use == OptionUse::kStart) remove_empty_flags(values, findings.warnings);
   const OptionVariables variables = read_variables(environment, values, findings);
   options.exit_with_parent = read_exit_with_parent(environment, findings.warnings);
   std::string source;
   if (const std::string path = values["config-file"]; !path.empty() && path != "false") {
     source = "--config-file " + path + ": ";
-    if (Status status = apply_config_file(path, variables, values, findings); !status.is_ok()) return fail(source + status.message());
+    if (Status status = apply_config_file(path, variables, values, findings); !status.is_ok()) {
+      const std::string doubt = doubt_about_option("config-file", path);
+      return fail(source + status.message() + (doubt.empty() ? "" : "\n" + doubt));
+    }
   } else if (has_image_defaults) {
     add_image_defaults(values, findings.dropped);
   }
   interpret(values, options, mistake, findings.warnings);
   read_root_password(environment, options, findings);
   const auto with_variables = [&](const std::string& error) { return error + (source.empty() ? name_variables_in(error, variables) : ""); };
-  if (!mistake.text.empty()) return fail(source + with_variables(mistake.text));
+  std::vector<std::string> doubts;
+  warn_of_doubtful_texts(values, source.empty() ? variables : OptionVariables(), doubts);
+  if (!mistake.text.empty()) {
+    std::string error = source + with_variables(mistake.text);
+    for (const std::string& doubt : doubts) error += "\n" + doubt;  // One of them is often the cause.
+    return fail(error);
+  }
+  findings.warnings.insert(findings.warnings.end(), doubts.begin(), doubts.end());
   if (use == OptionUse::kStart)
     if (const std::string error = find_dropped_security(options, values, findings); !error.empty()) return fail(with_variables(error));
   parsed.warnings = std::move(findings.warnings);

@@ -14,6 +14,7 @@ The options have etcd's names. Write `--name value` or `--name=value`, and separ
 Each option is also an environment variable: `--data-dir` is `RALLYPOINT_DATA_DIR` or `ETCD_DATA_DIR`. The command line
 takes precedence, then `RALLYPOINT_*`. With `RALLYPOINT_EXIT_WITH_PARENT=1`, the member ends when its parent process does.
 `RALLYPOINT_ROOT_PASSWORD` or `ETCD_ROOT_PASSWORD` founds a cluster with authentication.
+A SIZE is written like `8GiB`, `512Mi`, `1.5GB` or `4096`, and a TIME like `100ms`, `10m` or `1d12h`.
 )";
 
 std::string table_cell(std::string_view text) {

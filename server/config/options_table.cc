@@ -148,13 +148,13 @@ constexpr OptionRow kSupportedOptions[] = {
     {"cipher-suites", "LIST", kAllTlsGroup,
      "The IANA names of the cipher suites for TLS 1.2. Those of TLS 1.3 are always on. [ECDHE with AES-GCM "
      "or ChaCha20]"},
-    {"self-signed-cert-validity", "N", kAllTlsGroup,
-     "The number of years for which the certificates of auto-tls and peer-auto-tls are valid. [1]"},
+    {"self-signed-cert-validity", "YEARS|TIME", kAllTlsGroup,
+     "The time for which the certificates of auto-tls and peer-auto-tls are valid, rounded up to years. [1]"},
 
     {"auth-token", "TYPE", kAuthGroup,
      "The kind of tokens: simple, or jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=5m,audience=NAME. "
      "[simple]"},
-    {"auth-token-ttl", "N", kAuthGroup, "The number of seconds for which a simple token is valid. [300]"},
+    {"auth-token-ttl", "SECONDS|TIME", kAuthGroup, "The time for which a simple token is valid. [5m]"},
     {"bcrypt-cost", "N", kAuthGroup,
      "The cost of password hashes, from 4 to 31. Each step doubles the time of a login. [10]"},
     {"root-password-file", "FILE", kAuthGroup,
@@ -165,29 +165,29 @@ constexpr OptionRow kSupportedOptions[] = {
      "role metrics, which can read the training jobs and no other keys."},
     {"audit-log", "FILE", kAuthGroup, "Records who did what from which address, without values or secrets."},
 
-    {"heartbeat-interval", "MS", kLimitsGroup,
-     "The time between the leader's heartbeats. Choose about the round-trip time between members. [100]"},
-    {"election-timeout", "MS", kLimitsGroup,
+    {"heartbeat-interval", "MS|TIME", kLimitsGroup,
+     "The time between the leader's heartbeats. Choose about the round-trip time between members. [100ms]"},
+    {"election-timeout", "MS|TIME", kLimitsGroup,
      "Members start an election after this time without a message from the leader. It must be at least 5 "
      "heartbeats. If it is not set, followers replace a silent leader sooner: after 600 ms or 6 heartbeats, "
-     "whichever is longer, up to the default. [1000]"},
+     "whichever is longer, up to the default. [1s]"},
     {"snapshot-count", "N", kLimitsGroup,
      "The log is truncated after this many entries, except for what --catch-up-log-bytes keeps. [10000]"},
-    {"catch-up-log-bytes", "BYTES", kLimitsGroup,
+    {"catch-up-log-bytes", "SIZE", kLimitsGroup,
      "The leader keeps so much of the log on its disk for a member that is away. A member that has missed "
      "more gets a snapshot. [the size of the data, or 0 if that is below 17 MB]"},
-    {"max-request-bytes", "BYTES", kLimitsGroup,
-     "The largest request of a client after decoding, at most 33554432 (33 MB). [1572864]"},
-    {"quota-backend-bytes", "BYTES", kLimitsGroup,
+    {"max-request-bytes", "SIZE", kLimitsGroup,
+     "The largest request of a client after decoding. More than 32MiB counts as 32MiB. [1.5MiB]"},
+    {"quota-backend-bytes", "SIZE", kLimitsGroup,
      "The limit for the keys and values of all revisions. Above it, puts fail until space is freed. The "
      "v2 tree and the jobs that have not ended may each take as much again. A negative number means no "
-     "limit. [2147483648]"},
-    {"max-txn-ops", "N", kLimitsGroup, "The most operations in each list of a transaction. [128]"},
+     "limit. [2GiB]"},
+    {"max-txn-ops", "N", kLimitsGroup,
+     "The most operations in each list of a transaction. More than 100000 counts as 100000. [128]"},
     {"watch-progress-notify-interval", "TIME", kLimitsGroup,
      "The time between progress notifications of an idle watch, such as 5s. [10m]"},
-    {"memory-bytes", "BYTES", kLimitsGroup,
-     "The memory of this member, at least 67108864 (67 MB). Caches, requests and answers get shares of it. "
-     "It does not "
+    {"memory-bytes", "SIZE", kLimitsGroup,
+     "The memory of this member, at least 64MiB. Caches, requests and answers get shares of it. It does not "
      "limit the stored data. [the limit of the cgroup, or the memory of the machine]"},
     {"threads", "N", kLimitsGroup,
      "The number of threads that may be busy at once. With 1 or 2, one thread serves clients, peers and "
@@ -204,7 +204,8 @@ constexpr OptionRow kSupportedOptions[] = {
     {"auto-compaction-mode", "periodic|revision", kLimitsGroup,
      "Whether auto-compaction-retention is a time or a number of revisions. [periodic]"},
     {"auto-compaction-retention", "VALUE", kLimitsGroup,
-     "The history to keep: a time such as 10m, a number of hours, or a number of revisions. 0 keeps all. "
+     "The history to keep: a time such as 10m or 7d, a number of hours, or a number of revisions. 0 keeps "
+     "all. "
      "[0]"},
 
     {"log-level", "LEVEL", kLogGroup, "One of debug, info, warn and error. [info]"},
@@ -329,6 +330,7 @@ std::string_view help_intro() {
          "With a command, such as `rallypoint status`, it is a client. `rallypoint help` lists the "
          "commands.\n"
          "Each option is also an environment variable: --data-dir is RALLYPOINT_DATA_DIR or ETCD_DATA_DIR.\n"
+         "A SIZE is written like 8GiB, 512Mi, 1.5GB or 4096, and a TIME like 100ms, 10m or 1d12h.\n"
          "RALLYPOINT_ROOT_PASSWORD or ETCD_ROOT_PASSWORD enables authentication in a new cluster.\n"
          "RALLYPOINT_EXIT_WITH_PARENT=1 stops the server when the process that started it ends.";
 }

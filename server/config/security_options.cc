@@ -3,9 +3,18 @@
 #include <algorithm>
 
 #include "raft/base/option_text.h"
+#include "raft/base/quantity.h"
+#include "server/config/quantity_options.h"
 
 namespace rallypoint::server {
 namespace {
+
+constexpr Duration kCertificateYear{365 * quantity::kDay.us};
+constexpr int64_t kCertificateYearsMax = 1000;
+/// A larger number was probably meant as days.
+constexpr int64_t kPlausibleCertificateYearsMax = 100;
+/// From here on, a number of seconds that is whole minutes in milliseconds was probably meant that way.
+constexpr uint64_t kDoubtfulTokenSeconds = 120'000;
 
 /// etcd has two sets of TLS options, and names them in two ways.
 struct TlsOptionNames {
@@ -17,7 +26,7 @@ struct TlsOptionNames {
 class SecurityOptionReader {
  public:
   SecurityOptionReader(const OptionValues& values, OptionError& mistake, std::vector<std::string>& warnings)
-      : values_(values), mistake_(mistake), warnings_(warnings) {}
+      : values_(values), mistake_(mistake), warnings_(warnings), quantities_(values, mistake, warnings) {}
 
   void take_tls(Options& options) {
     const TlsOptionNames client{"", "client-"}, peer{"peer-", "peer-"};
@@ -29,7 +38,7 @@ class SecurityOptionReader {
       take_flag(values_, prefix + "peer-skip-client-san-verification",
                 options.peer_skip_client_san_verification, mistake_);
     if (options.client_tls.is_automatic || options.peer_tls.is_automatic)
-      take_number(values_, "self-signed-cert-validity", 1, 1000, options.self_signed_cert_years, mistake_);
+      take_certificate_years(options.self_signed_cert_years);
 
     check_urls("listen-client-urls", options.listen_client_urls, options.client_tls, client);
     check_urls("listen-peer-urls", options.listen_peer_urls, options.peer_tls, peer);
@@ -48,16 +57,11 @@ class SecurityOptionReader {
   }
 
   void take_authentication(Options& options) {
-    if (!text("auth-token").empty()) options.auth_token = text("auth-token");
+    if (!text("auth-token").empty()) options.auth_token = read_token_type();
     options.root_password_file = text("root-password-file");
     options.metrics_password_file = text("metrics-password-file");
     options.audit_log = text("audit-log");
-    if (const std::string ttl = text("auth-token-ttl"); !ttl.empty() && ttl != "0") {
-      if (const auto time = option_text::parse_duration(ttl); time && time->us >= 1'000'000)
-        options.auth_token_ttl = static_cast<uint64_t>(time->us / 1'000'000);
-      else
-        take_number(values_, "auth-token-ttl", 1, UINT32_MAX, options.auth_token_ttl, mistake_);
-    }
+    take_token_seconds(options.auth_token_ttl);
     OptionError bad_cost;  // etcd also starts with a cost that is out of range.
     take_number(values_, "bcrypt-cost", 4, 31, options.bcrypt_cost, bad_cost);
     if (!bad_cost.text.empty()) warnings_.push_back(bad_cost.text + "; the default is used");
@@ -69,6 +73,52 @@ class SecurityOptionReader {
   }
 
  private:
+  void take_certificate_years(uint64_t& out) {
+    const std::string name = "self-signed-cert-validity";
+    if (!quantities_.has(name)) return;
+    const int64_t years = quantity::parse_time_in(text(name), kCertificateYear).value_or(0);
+    if (years <= 0)
+      return quantities_.refuse(name, "is not a number of years above 0, or a time such as 730d");
+    out = static_cast<uint64_t>(std::min(years, kCertificateYearsMax));
+    if (years > kPlausibleCertificateYearsMax)
+      quantities_.warn(name, "makes certificates for " + std::to_string(out) + " years; for days, add a d");
+    else if (quantity::parse_time(text(name), kCertificateYear) != Duration{years * kCertificateYear.us})
+      quantities_.warn(name, "is rounded up to whole years, so " + std::to_string(years * 365) + "d is used");
+  }
+
+  void take_token_seconds(uint64_t& out) {
+    const std::string name = "auth-token-ttl";
+    if (text(name).empty()) return;
+    const auto time =
+        quantities_.read_time(name, {quantity::kSecond, Duration::seconds(UINT32_MAX), quantity::kSecond});
+    if (!time) return;
+    if (text(name).starts_with('-')) return quantities_.refuse(name, "is negative; write a time such as 5m");
+    if (time->us != 0) out = static_cast<uint64_t>(time->us / quantity::kSecond.us);
+    if (quantity::parse_count(text(name)) >= kDoubtfulTokenSeconds && out % 60'000 == 0 && out % 86'400 != 0)
+      quantities_.warn(name, "counts seconds, so tokens last " + quantity::format_time(*time) +
+                                 "; you probably meant " + quantity::format_time({time->us / 1000}));
+  }
+
+  /// Leaves out the settings that etcd accepts, but with which no token would work or which it ignores.
+  std::string read_token_type() {
+    std::vector<std::string> items = option_text::split_list(text("auth-token"));
+    if (items.size() > 1 && items[0] == "simple") {
+      warnings_.emplace_back("--auth-token: the settings after simple are ignored; see --auth-token-ttl");
+      return "simple";
+    }
+    const auto ends_at_once = [](const std::string& item) {
+      const auto time = item.starts_with("ttl=") ? quantity::parse_time(item.substr(4)) : std::nullopt;
+      return time && time->us <= 0;
+    };
+    if (items.size() < 2 || items[0] != "jwt" || std::erase_if(items, ends_at_once) == 0)
+      return text("auth-token");
+    warnings_.emplace_back(
+        "--auth-token: tokens would expire at once with this ttl, so the default 5m is used");
+    std::string rest;
+    for (const std::string& item : items) rest += (rest.empty() ? "" : ",") + item;
+    return rest;
+  }
+
   /// The result is empty if all are allowed. So a list without items becomes one that allows nothing more.
   [[nodiscard]] std::vector<std::string> read_allow_list(const std::string& name, const char* nothing) const {
     std::vector<std::string> list = option_text::split_list(text(name));
@@ -164,6 +214,7 @@ class SecurityOptionReader {
   const OptionValues& values_;
   OptionError& mistake_;
   std::vector<std::string>& warnings_;
+  QuantityOptions quantities_;
 };
 
 bool is_only_local(const Url& url) {

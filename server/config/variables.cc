@@ -7,6 +7,7 @@
 #include <optional>
 
 #include "raft/base/option_text.h"
+#include "server/config/doubtful_texts.h"
 #include "server/config/options_table.h"
 
 namespace rallypoint::server {
@@ -110,7 +111,7 @@ class VariableReader {
       std::string& value = values_[option];
       const std::string clean = without_padding(value);
       if (clean == value) {
-        if (has_shell_syntax(value))
+        if (has_shell_syntax(value) && doubt_about_option(option, value).empty())
           warn(name, "is used as it is written, although it has a quote, a comment, a line break, ~ or $");
       } else if (const char* reason = reason_to_keep_padding(option, value, values_)) {
         warn(name, std::string("keeps the quotes, spaces or line break around its value, because ") + reason);

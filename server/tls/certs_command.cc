@@ -7,6 +7,9 @@
 #include <map>
 
 #include "raft/base/option_text.h"
+#include "raft/base/quantity.h"
+#include "raft/base/typed_text.h"
+#include "raft/base/visible_text.h"
 #include "server/config/options.h"
 #include "server/tls/certificate_directory.h"
 
@@ -24,10 +27,11 @@ renew    Gives the named certificates, or all, new dates. Their keys stay the sa
 revoke   Adds the certificates to crl.pem, and deletes them and their keys.
 
   --dir PATH   The directory of the CA and the certificates. [certs]
-  --days N     How long the certificates are valid. The CA is valid for 10 years more. [730]
+  --days N     How long the certificates are valid: days, or a time such as 12w. The CA is
+               valid for 10 years more. [730]
 )";
 constexpr int kAuthorityExtraDays = 3650;
-constexpr uint64_t kCertificateDaysMax = 36500;
+constexpr int64_t kCertificateDaysMax = 36500;
 constexpr size_t kCommonNameBytesMax = 64;  // RFC 5280 A.1
 
 struct CertsArguments {
@@ -73,9 +77,10 @@ Status take_certs_option(const std::string& option, const std::string& value, Ce
   if (option == "--dir") {
     given.directory = value;
   } else if (option == "--days") {
-    const uint64_t days = option_text::parse_unsigned(value).value_or(0);
-    if (days == 0 || days > kCertificateDaysMax)
-      return Status::invalid_argument("--days: \"" + value + "\" is not a whole number from 1 to 36500");
+    const int64_t days = quantity::parse_time_in(value, quantity::kDay).value_or(0);
+    if (days <= 0 || days > kCertificateDaysMax)
+      return Status::invalid_argument("--days: \"" + value +
+                                      "\" is not a whole number from 1 to 36500, or a time such as 90d");
     given.days = static_cast<int>(days);
   } else if (option == "--member") {
     RALLY_RETURN_IF_ERROR(add_members(value, given));
@@ -199,6 +204,8 @@ Status create_certificates(CertificateDirectory& directory, CertsArguments given
 }
 
 Status execute_certs(const CertsArguments& given) {
+  if (const std::string doubt = doubt_about_path(given.directory); !doubt.empty())
+    std::fprintf(stderr, "Warning: --dir \"%s\" %s.\n", visible(given.directory).c_str(), doubt.c_str());
   CertificateDirectory directory(
       (std::filesystem::path(given.directory) / "").parent_path());  // It has no final slash.
   RALLY_RETURN_IF_ERROR(directory.open(given.verb == "create", given.days + kAuthorityExtraDays));

@@ -3,13 +3,14 @@
 #include <boost/json.hpp>
 
 #include "client/channel/grpc_status.h"
-#include "client/cli/size_input.h"
 #include "client/cli/text.h"
 #include "client/cli/txn_text.h"
 #include "client/endpoint.h"
 #include "raft/base/base64.h"
 #include "raft/base/json_string.h"
 #include "raft/base/option_text.h"
+#include "raft/base/quantity.h"
+#include "raft/base/typed_text.h"
 #include "raft/base/url_text.h"
 #include "raft/base/visible_text.h"
 #include "rendezvous/job/job_page.h"
@@ -49,21 +50,33 @@ void escapes(std::string_view text) {
   (void)cli::wrap_lines(text, text.size() % 20);
 }
 
+void quantities(std::string_view text) {
+  const auto size = quantity::parse_size(text);
+  if (size) RALLY_CHECK(quantity::parse_size(quantity::format_size(*size)) == size);
+  if (const auto count = quantity::parse_count(text)) RALLY_CHECK(size == count);
+  const auto time = quantity::parse_time(text, quantity::kSecond);
+  if (const auto with_unit = quantity::parse_time(text)) RALLY_CHECK(with_unit == time);
+  const auto seconds = quantity::parse_time_in(text, quantity::kSecond);
+  if (!time) return;
+  RALLY_CHECK(time->us >= 0 || text.find('-') != std::string_view::npos);
+  RALLY_CHECK(quantity::parse_time(quantity::format_time(*time)) == time);
+  RALLY_CHECK(seconds && std::abs(*seconds) * quantity::kSecond.us >= std::abs(time->us));
+}
+
 void numbers(std::string_view text) {
   if (const auto number = option_text::parse_unsigned(text))
     RALLY_CHECK(option_text::parse_unsigned(std::to_string(*number)) == number);
   if (const auto number = option_text::parse_signed(text))
     RALLY_CHECK(option_text::parse_signed(std::to_string(*number)) == number);
   if (const auto id = cli::to_lease_id(text)) RALLY_CHECK(cli::to_lease_id(cli::lease_id(*id)) == id);
-  if (const auto size = cli::to_size(text)) RALLY_CHECK(*size >= 0 && *size <= int64_t{1} << 62);
+  quantities(text);
   if (const auto timeout = server::parse_grpc_timeout(text)) RALLY_CHECK(timeout->us > 0);
-  if (const auto time = option_text::parse_duration(text); time && text.find('-') == std::string_view::npos)
-    RALLY_CHECK(time->us >= 0);
   uint64_t id = 0;
   (void)server::parse_hex(text, id);
   (void)option_text::parse_bool(text);
   (void)option_text::split_list(text);
   (void)cli::to_duration(text);
+  (void)doubt_about_path(text);
   (void)cli::with_hex_member_id(std::string(text));
 }
 

@@ -17,7 +17,7 @@ TEST(CliText, ADurationIsReadAsGoWritesIt) {
   EXPECT_THAT(to_duration("5s"), Optional(Duration::seconds(5)));
   EXPECT_THAT(to_duration("1m30.5s"), Optional(Duration::millis(90500)));
   EXPECT_THAT(to_duration("300ms"), Optional(Duration::millis(300)));
-  for (const char* wrong : {"", "5", "s", "5x", "-1s", "1.2.3s", ".s", "5 s"}) EXPECT_EQ(to_duration(wrong), std::nullopt) << wrong;
+  for (const char* wrong : {"", "5", "s", "5x", "-1s", "1.2.3s", ".s", "1M"}) EXPECT_EQ(to_duration(wrong), std::nullopt) << wrong;
 }
 
 TEST(CliText, ADurationIsWrittenAsGoDoes) {

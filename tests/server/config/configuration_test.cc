@@ -101,6 +101,20 @@ TEST_F(Configuration, FileHasEtcdsFormsOfNumbers) {
   EXPECT_EQ(accepted(from_file("auto-compaction-retention: 1")).auto_compaction.time,
             Duration::seconds(3600));
   EXPECT_EQ(accepted(from_file("name: 1e3")).name, "1e3");
+  EXPECT_EQ(accepted(from_file("quota-backend-bytes: -1.0")).quota_backend_bytes, uint64_t{INT64_MAX});
+  EXPECT_EQ(accepted(from_file("quota-backend-bytes: 8 GiB")).quota_backend_bytes, 8ULL << 30);
+  EXPECT_EQ(accepted(from_file("election-timeout: 2e+03")).election_timeout_ms, 2000U);
+  EXPECT_EQ(accepted(from_file("grpc-keepalive-interval: -1")).grpc_keepalive_interval_ms, 0U);
+  const ParsedOptions parsed = from_file("grpc-keepalive-timeout: 20");
+  EXPECT_EQ(accepted(parsed).grpc_keepalive_timeout_ms, Options().grpc_keepalive_timeout_ms);
+  EXPECT_THAT(parsed.warnings, testing::Contains(HasSubstr("as in 20s")));
+}
+
+TEST_F(Configuration, AnEmptyInitialClusterStopsOnlyAMemberWithoutData) {
+  const std::vector<std::string> flags = {"--data-dir=" + root_, "--initial-cluster="};
+  EXPECT_THAT(parse_options(flags, {}).error, HasSubstr("names no member"));
+  write("/identity", "");
+  accepted(parse_options(flags, {}));
 }
 
 TEST_F(Configuration, FileReplacesFlagsAndEnvironmentWithAWarning) {
@@ -127,7 +141,7 @@ TEST_F(Configuration, BadFileIsRefusedWithItsCause) {
       {"client-transport-security:\n  cert-file: x", "--cert-file: TLS"},
       {"peer-transport-security: {allowed-cn: [x]}", "--peer-cert-allowed-cn: TLS"},
       {"discovery-config: {token: x}", "--discovery-token"},
-      {"grpc-keepalive-timeout: 20", "such as 5s"},
+      {"backup-interval: 20", "such as 30m"},
       {"cors: *", "quotes"},
       {"root-pasword-file: x", "write root-password-file"},
       {"root-password: x", "write root-password-file"},
