@@ -10,6 +10,7 @@ from typing import Any
 
 from . import _native
 from ._library import Handle, lib
+from ._times import parse_seconds
 from .errors import DeadlineExceeded, InvalidArgument, RallypointError, Unavailable, error_of
 from .security import Security
 
@@ -30,7 +31,7 @@ _UNIMPLEMENTED = 12
 
 def _number(options: dict[str, Any], key: str, least: float, most: float) -> float:
     try:
-        number = float(options[key])
+        number = parse_seconds(options[key]) if key.endswith("_timeout") else float(options[key])
     except (TypeError, ValueError):
         number = math.nan
     if not least <= number <= most:

@@ -1,9 +1,11 @@
 """What --rdzv_conf may say: settings of the run, by names and units for people, and of the agent."""
 import difflib
+import math
 import re
 from typing import Any, Dict, List, Optional, Tuple
 
 from . import _lighthouse
+from ._times import parse_seconds
 from .errors import InvalidArgument
 
 # Key -> (field of the run's config, what it is).
@@ -81,18 +83,6 @@ _NODES = {
 }
 
 
-_UNIT_SECONDS = {"ms": 0.001, "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600}
-
-
-def _seconds(value: Any) -> float:
-    """Takes a number, or a duration such as 10m or 1h30m. Raises ValueError or TypeError."""
-    part = r"(\d+(?:\.\d*)?) *(ms|sec|s|min|m|h) *"
-    text = str(value).strip().lower()
-    if not re.fullmatch(f"(?:{part})+", text):
-        return float(value)
-    return sum(float(number) * _UNIT_SECONDS[unit] for number, unit in re.findall(part, text))
-
-
 def _unknown_key(key: str, config: Dict[str, Any]) -> InvalidArgument:
     allowed = sorted([*_SECONDS, *_NUMBERS, *_OTHERS])
     hint = ""
@@ -107,7 +97,7 @@ def _field(key: str, value: Any, numbers: Dict[str, Tuple[str, str]]) -> Optiona
     """(field of the run's config, its value), or None if the key is not one of the run's."""
     try:
         if key in _SECONDS:
-            return _SECONDS[key][0], int(_seconds(value) * 1000) or int(_seconds(value) > 0)  # 0 would mean no limit
+            return _SECONDS[key][0], int(parse_seconds(value) * 1000) or int(parse_seconds(value) > 0)  # 0 would mean no limit
         return (numbers[key][0], int(value)) if key in numbers else None
     except (TypeError, ValueError, OverflowError):
         raise InvalidArgument(f"{key}={value!r} is not a number ({(_SECONDS.get(key) or numbers[key])[1]})") from None
@@ -147,8 +137,8 @@ def _module_names(key: str, value: Any) -> List[str]:
 
 def _positive_seconds(key: str, value: Any) -> float:
     try:
-        if 0 < _seconds(value) < float("inf"):
-            return _seconds(value)
+        if 0 < parse_seconds(value) < float("inf"):
+            return parse_seconds(value)
     except (TypeError, ValueError):
         pass
     raise InvalidArgument(f"--rdzv_conf: {key}={value!r} is not a number of seconds above 0")
@@ -185,6 +175,8 @@ def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
             others[key] = str(value).strip().lower()
             if others[key] not in _CHOICES[key]:
                 raise InvalidArgument(f"--rdzv_conf: {key}={value!r} is not one of {', '.join(_CHOICES[key])}")
+        elif key == "keep_alive_interval" and not str(value).strip().isdecimal():
+            others[key] = _whole_number(key, math.ceil(_positive_seconds(key, value)), 65535)
         elif key in ("master_port", "keep_alive_interval", "keep_alive_max_attempt"):
             others[key] = _whole_number(key, value, 65535)
         elif key == "max_rounds_without_step":
