@@ -1,6 +1,8 @@
 """What the chart renders and refuses. These tests need only Helm, and no root."""
 
 import json
+import re
+import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -61,7 +63,11 @@ def test_templates_ask_the_cluster_nothing_and_have_no_hooks() -> None:
         ("replicas=7", "replicas"),
         ("replicaCount=3", "replicaCount"),
         ("tls.secret=t", "secret"),
-        ("storage.size=16GB", "size"),
+        ("storage.size=16Gigs", "size"),
+        ("storage.size=16", "counts bytes"),
+        ("backup.enabled=true,backup.interval=0s", "1s to 366d"),
+        ("backup.enabled=true,backup.interval=53w", "1s to 366d"),
+        ("preStopSeconds=6m", "1s to 5m"),
         ("image.pullPolicy=never", "pullPolicy"),
         ("webOrigins={console.example}", "webOrigins"),
         ("extraPods=3", "at most 2"),
@@ -179,3 +185,88 @@ def test_rules_and_dashboard_arrive_unchanged() -> None:
     )
     dashboard = objects["ConfigMap", "rp-rallypoint-dashboard"]["data"]["rallypoint.json"]
     assert json.loads(dashboard) == json.loads((CHART / "files/dashboard.json").read_text())
+
+
+def examples_of(kind: str) -> dict[str, int | None]:
+    """Returns the texts and results that the server's parser is tested with. None means refused."""
+    lines = (CHART.parents[2] / "tests/raft/base/testdata/quantities.txt").read_text(encoding="utf-8").splitlines()
+    rows = [line.split("|") for line in lines if line.startswith(f"{kind}|")]
+    return {text: None if result == "refused" else int(result) for _, text, result in rows}
+
+
+def test_the_schema_allows_the_sizes_and_times_of_the_server() -> None:
+    definitions = json.loads((CHART / "values.schema.json").read_text(encoding="utf-8"))["definitions"]
+    patterns = {
+        "size": definitions["size"]["pattern"],
+        "time": definitions["time"]["pattern"] + "|" + definitions["timeOrNumber"]["anyOf"][2]["pattern"],
+    }
+    differences = [
+        text
+        for kind, pattern in patterns.items()
+        for text, result in examples_of(kind).items()
+        if bool(re.search(pattern, text)) != (result is not None and result >= 0)
+    ]
+    assert differences == ["1e999", "90000000TB", "99999999999999999999d"]  # The templates check the range.
+    for values in ("storage.size=1e999", "storage.size=90000000TB", "autoCompactionRetention=99999999999999999999d"):
+        assert values.partition("=")[0] in run_helm(values).stderr
+
+
+def test_the_templates_read_sizes_and_times_as_the_server_does(tmp_path: Path) -> None:
+    (tmp_path / "templates").mkdir()
+    for name in ("Chart.yaml", "templates/_helpers.tpl", "templates/_quantities.tpl"):
+        shutil.copy(CHART / name, tmp_path / name)
+    (tmp_path / "templates/results.yaml").write_text("""
+size: [{{ range .Values.size }}{{ include "rallypoint.kubernetesSize" . | include "rallypoint.bytes" }},{{ end }}]
+time: [{{ range .Values.time }}{{ mulf (include "rallypoint.seconds" .) 1e6 | printf "%.0f" }},{{ end }}]""")
+    valid = {
+        kind: {text: result for text, result in examples_of(kind).items() if result is not None and result >= 0}
+        for kind in ("size", "time")
+    }
+    (tmp_path / "values.yaml").write_text(json.dumps({kind: list(rows) for kind, rows in valid.items()}))
+    results = yaml.safe_load(subprocess.check_output([fetch_helm(), "template", tmp_path], text=True))
+    assert {kind: dict(zip(rows, results[kind])) for kind, rows in valid.items()} == valid
+
+
+def test_kubernetes_and_prometheus_get_sizes_and_times_in_their_own_forms() -> None:
+    common = "backup.enabled=true,serviceMonitor.enabled=true,autoCompactionRetention=1w,resources.requests.memory=500m"
+    typed = "storage.size=16GiB,backup.size=500 gb,resources.limits.memory=2GB,serviceMonitor.interval=1.5m"
+    native = "storage.size=16Gi,backup.size=500G,resources.limits.memory=2G,serviceMonitor.interval=90000ms"
+    objects = render(f"{common},{typed},preStopSeconds=1m")
+    assert objects == render(f"{common},{native},preStopSeconds=60")
+    claims = objects["StatefulSet", "rp-rallypoint"]["spec"]["volumeClaimTemplates"]
+    assert [claim["spec"]["resources"]["requests"]["storage"] for claim in claims] == ["16Gi", "500G"]
+    assert pod_of(objects)["containers"][0]["resources"] == {
+        "requests": {"cpu": "200m", "memory": "500m"},
+        "limits": {"memory": "2G"},
+    }
+    assert pod_of(objects)["terminationGracePeriodSeconds"] == 90
+    assert objects["ServiceMonitor", "rp-rallypoint"]["spec"]["endpoints"][0]["interval"] == "90000ms"
+
+
+def test_a_parent_chart_can_leave_the_ids_to_openshift(tmp_path: Path) -> None:
+    shutil.copytree(CHART, tmp_path / "charts/rallypoint")
+    dependency = {"name": "rallypoint", "version": "*"}
+    parent = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
+
+    def security_context(openshift: bool) -> Any:
+        (tmp_path / "values.yaml").write_text(json.dumps({"rallypoint": {"openshift": openshift}}))
+        text = subprocess.check_output([fetch_helm(), "template", "rp", tmp_path], text=True)
+        [members] = [one for one in yaml.safe_load_all(text) if one and one["kind"] == "StatefulSet"]
+        return members["spec"]["template"]["spec"]["securityContext"]
+
+    ids = {"runAsUser": 65532, "runAsGroup": 65532, "fsGroup": 65532}
+    assert not ids.keys() & security_context(True).keys()
+    assert security_context(True) | ids == security_context(False)
+
+
+def test_with_anonymous_metrics_prometheus_needs_no_user() -> None:
+    values = f"{SECURED},serviceMonitor.enabled=true,anonymousMetrics=true"
+    objects = render(values)
+    assert variables_of(objects)["RALLYPOINT_ANONYMOUS_METRICS"] == "true"
+    assert "RALLYPOINT_ANONYMOUS_METRICS" not in variables_of(render())
+    [endpoint] = objects["ServiceMonitor", "rp-rallypoint"]["spec"]["endpoints"]
+    assert endpoint["port"] == "metrics" and "basicAuth" not in endpoint
+    # With a password, it also gets the series of jobs.
+    [endpoint] = render(f"{values},auth.metricsPasswordKey=m")["ServiceMonitor", "rp-rallypoint"]["spec"]["endpoints"]
+    assert endpoint["port"] == "client" and "basicAuth" in endpoint

@@ -1,4 +1,5 @@
 # deploy/KUBERNETES.md explains how to use these values.
+# Sizes are written like 16Gi, 16GiB or 500 MB, and times like 30s, 10m or 1d12h.
 
 # The number of members: 1, 3 or 5. Going down to 1 takes two upgrades; see extraPods.
 replicas: 3
@@ -64,13 +65,13 @@ restore:
   file: ""  # a path in that volume; by default the newest scheduled backup
   bumpRevision: 0  # such as 1000000000, if clients of the old cluster go on running
 
-# The history that is kept: a time such as 10m, or 0 for all.
+# The history that is kept: a time such as 10m or 7d, a number of hours, or 0 for all.
 autoCompactionRetention: 1h
 
 # The origins of further web pages that may call the members, such as the console behind an ingress: https://rallypoint.example.
 webOrigins: []
 
-# Further server options without their dashes, such as {quota-backend-bytes: 8589934592}. They override those of the chart.
+# Further server options without their dashes, such as {quota-backend-bytes: 8GiB}. They override those of the chart.
 options: {}
 
 service:
@@ -82,6 +83,9 @@ service:
 networkPolicy:
   enabled: true  # Only members reach the peer port. It needs a network plug-in that enforces policies.
   clientsFrom: []  # NetworkPolicy peers that may use the client and metrics ports; by default everybody
+
+# The metrics port serves the series of the member without a login. Those of jobs and quotas still need a user.
+anonymousMetrics: false
 
 # These need the Prometheus operator, and Grafana's sidecar for dashboards. Give them the labels by which yours selects.
 serviceMonitor:
@@ -106,7 +110,9 @@ affinity: {}  # by default the members prefer different nodes
 topologySpreadConstraints: []  # by default they prefer different zones
 podLabels: {}
 podAnnotations: {}
-# Any ids work. Set them to null where the platform assigns them, as OpenShift does.
+# Leaves out runAsUser, runAsGroup and fsGroup, because OpenShift assigns them.
+openshift: false
+# Any ids work.
 podSecurityContext:
   runAsUser: 65532
   runAsGroup: 65532

@@ -32,8 +32,9 @@ cannot change, so the members never see the size of such an upgrade.
 */}}
 {{- define "rallypoint.configMap" -}}
 {{- $ownBackups := and .Values.backup.enabled (not .Values.backup.existingClaim) -}}
-{{- $backups := ternary (list .Values.backup.size .Values.backup.className) list (not (not $ownBackups)) -}}
-{{- $fixed := list (include "rallypoint.scheme" .) (include "rallypoint.peerDomain" .) .Values.storage $backups -}}
+{{- $backups := ternary (list (include "rallypoint.kubernetesSize" .Values.backup.size) .Values.backup.className) list (not (not $ownBackups)) -}}
+{{- $storage := set (deepCopy .Values.storage) "size" (include "rallypoint.kubernetesSize" .Values.storage.size) -}}
+{{- $fixed := list (include "rallypoint.scheme" .) (include "rallypoint.peerDomain" .) $storage $backups -}}
 {{- include "rallypoint.name" . }}-{{ toJson $fixed | sha256sum | trunc 8 -}}
 {{- end -}}
 
@@ -63,6 +64,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 
 {{/* The rules between values, which a schema could not explain. */}}
 {{- define "rallypoint.check" -}}
+{{- include "rallypoint.checkQuantities" . -}}
 {{- $tls := include "rallypoint.tlsSecret" . -}}
 {{- with .Values -}}
 {{- if gt (add .replicas .extraPods) 5 -}}
@@ -79,8 +81,8 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- fail "with users but no TLS, anybody who reaches the peer port could join and read all data; set tls.existingSecret or joinSecret.existingSecret" -}}
 {{- else if and .auth.metricsPasswordKey (not .auth.existingSecret) -}}
 {{- fail "auth.metricsPasswordKey names a key of auth.existingSecret, which is not set" -}}
-{{- else if and .auth.existingSecret .serviceMonitor.enabled (not .auth.metricsPasswordKey) -}}
-{{- fail "Prometheus needs a user; add a password for it to auth.existingSecret, and name its key in auth.metricsPasswordKey" -}}
+{{- else if and .auth.existingSecret .serviceMonitor.enabled (not .auth.metricsPasswordKey) (not .anonymousMetrics) -}}
+{{- fail "Prometheus needs a user; add a password for it to auth.existingSecret, and name its key in auth.metricsPasswordKey, or set anonymousMetrics=true" -}}
 {{- else if and .backup.existingClaim (not .backup.enabled) -}}
 {{- fail "backup.existingClaim is set, but nothing would be saved; set backup.enabled=true" -}}
 {{- else if and (or .restore.file .restore.bumpRevision) (not .restore.existingClaim) -}}

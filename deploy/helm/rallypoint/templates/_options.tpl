@@ -20,7 +20,7 @@ initial-advertise-peer-urls: {{ $scheme }}://$(POD_NAME).{{ $domain }}:2380
 join: {{ join "," $peers }}
 allow-join: true
 wanted-size-file: /etc/rallypoint/cluster/size
-auto-compaction-retention: {{ .Values.autoCompactionRetention | quote }}
+auto-compaction-retention: {{ include "rallypoint.text" .Values.autoCompactionRetention | trim | quote }}
 cors: {{ join "," $origins | default "none" | quote }}
 {{- if .Values.joinSecret.existingSecret }}
 join-secret-file: /etc/rallypoint/join/secret
@@ -48,9 +48,12 @@ root-password-file: /etc/rallypoint/auth/root
 {{- if .Values.auth.metricsPasswordKey }}
 metrics-password-file: /etc/rallypoint/auth/metrics
 {{- end }}
+{{- if .Values.anonymousMetrics }}
+anonymous-metrics: true
+{{- end }}
 {{- if .Values.backup.enabled }}
 backup-dir: /backups
-backup-interval: {{ .Values.backup.interval | quote }}
+backup-interval: {{ trim .Values.backup.interval | quote }}
 backup-keep: {{ int64 .Values.backup.keep }}
 {{- end }}
 {{- if .Values.restore.existingClaim }}

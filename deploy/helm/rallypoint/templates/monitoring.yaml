@@ -17,7 +17,7 @@ spec:
       {{- include "rallypoint.selector" . | nindent 6 }}
       app.kubernetes.io/component: peers
   endpoints:
-    - interval: {{ .Values.serviceMonitor.interval }}
+    - interval: {{ include "rallypoint.prometheusTime" .Values.serviceMonitor.interval }}
       relabelings:
         # The rules and the dashboard select by these two.
         - {action: replace, targetLabel: job, replacement: rallypoint}
@@ -25,7 +25,7 @@ spec:
         # A member keeps its series when its pod gets another address.
         - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
       {{- /* The client port protects the password. But the chart has no client certificate that it could give to Prometheus. */}}
-      {{- if and $tls (not .Values.tls.requireClientCertificates) }}
+      {{- if and $tls (not .Values.tls.requireClientCertificates) (or .Values.auth.metricsPasswordKey (not .Values.anonymousMetrics)) }}
       port: client
       scheme: https
       tlsConfig:
@@ -34,7 +34,7 @@ spec:
       {{- else }}
       port: metrics
       {{- end }}
-      {{- if .Values.auth.existingSecret }}
+      {{- if .Values.auth.metricsPasswordKey }}
       basicAuth:
         username: {name: {{ $name }}-metrics-user, key: name}
         password: {name: {{ quote .Values.auth.existingSecret }}, key: {{ quote .Values.auth.metricsPasswordKey }}}

@@ -3,6 +3,9 @@
 {{- $tls := include "rallypoint.tlsSecret" . -}}
 {{- $backupClaim := .Values.backup.existingClaim | default (printf "backups-%s-0" $name) -}}
 {{- $sharesBackups := and .Values.backup.enabled (eq .Values.restore.existingClaim $backupClaim) -}}
+{{- $preStop := include "rallypoint.seconds" .Values.preStopSeconds | float64 | ceil | int -}}
+{{- /* Null values would remove the ids too, but they do not pass through a parent chart. */ -}}
+{{- $assignedIds := ternary (list "runAsUser" "runAsGroup" "fsGroup") list (not (not .Values.openshift)) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -30,10 +33,12 @@ spec:
       {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ add .Values.preStopSeconds 30 }}
+      terminationGracePeriodSeconds: {{ add $preStop 30 }}
       securityContext:
         {{- range $key, $value := .Values.podSecurityContext }}
+        {{- if not (has $key $assignedIds) }}
         {{ $key }}: {{ toJson $value }}
+        {{- end }}
         {{- end }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets:
@@ -111,8 +116,8 @@ spec:
             failureThreshold: 3
           lifecycle:
             preStop:
-              sleep: {seconds: {{ int .Values.preStopSeconds }}}
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+              sleep: {seconds: {{ $preStop }}}
+          resources: {{- include "rallypoint.resources" . | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
@@ -179,7 +184,7 @@ spec:
           rallypoint/peer-urls: {{ include "rallypoint.scheme" . }}://*.{{ include "rallypoint.peerDomain" . }}:2380
       spec:
         accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: {{ .Values.storage.size }}}}
+        resources: {requests: {storage: {{ include "rallypoint.kubernetesSize" .Values.storage.size | quote }}}}
         {{- with .Values.storage.className }}
         storageClassName: {{ quote . }}
         {{- end }}
@@ -190,7 +195,7 @@ spec:
         name: backups
       spec:
         accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: {{ .Values.backup.size }}}}
+        resources: {requests: {storage: {{ include "rallypoint.kubernetesSize" .Values.backup.size | quote }}}}
         {{- with .Values.backup.className }}
         storageClassName: {{ quote . }}
         {{- end }}
