@@ -13,6 +13,7 @@
 #include "client/cli/progress_line.h"
 #include "client/cli/text.h"
 #include "client/cli/visible_stream.h"
+#include "raft/base/typed_text.h"
 #include "storage/backup/backup.h"
 #include "storage/backup/backup_input.h"
 #include "storage/fs/bucket.h"
@@ -306,6 +307,8 @@ Outcome save_snapshot(Context& c) {
   if (c.arguments.size() != 1)
     return Outcome::bad_arguments("snapshot save expects one argument",
                                   "Name the file to write, e.g.: rallypoint snapshot save backup.db");
+  if (const std::string doubt = doubt_about_path(c.arguments[0]); !doubt.empty())
+    c.err << "Warning: " << go_quoted(c.arguments[0]) << ' ' << doubt << ".\n";
   const bool is_output = names_standard_output(c.arguments[0]);
   if (is_output && ::isatty(STDOUT_FILENO) == 1)
     return Outcome::bad_arguments("the standard output is a terminal, which would garble the backup",

@@ -226,7 +226,8 @@ std::optional<int> run_restore_command(const std::vector<std::string>& arguments
     return 2;
   }
   for (const std::string& warning : parsed.warnings)
-    if (given.names.contains("config-file") || warning.starts_with("the environment variable"))
+    if (given.names.contains("config-file") || warning.starts_with("the environment variable") ||
+        warning.starts_with("--data-dir") || warning.starts_with("--name"))
       std::fprintf(stderr, "note: %s\n", warning.c_str());
   for (const std::string& name : given.ignored)
     std::fprintf(stderr, "note: --%s has no effect here\n", name.c_str());
