@@ -4,6 +4,7 @@
 
 #include <cerrno>
 #include <cstring>
+#include <ctime>
 #include <filesystem>
 
 #include "server/auth/jwt.h"
@@ -11,6 +12,8 @@
 #include "server/config/file_options.h"
 #include "server/obs/logging.h"
 #include "server/startup/data_directory.h"
+#include "server/startup/etcd_choice.h"
+#include "server/startup/etcd_folder.h"
 #include "server/startup/etcdutl_import.h"
 #include "server/startup/password_files.h"
 #include "server/startup/stored_users.h"
@@ -33,14 +36,18 @@ class ConfigCheck {
     if (const Status status = check_writable("data-dir", directory, Entry::kDirectory); !status.is_ok())
       return add(status);
     storage::PosixFileSystem file_system;
-    if (const Result<bool> imports = needs_etcdutl_import(options_, file_system);
-        !imports.is_ok() || *imports)
-      return add(imports.status());
-    if (::access((directory + "/identity").c_str(), F_OK) == 0)
-      return add(check_state_is_readable(file_system, directory));
+    const Result<bool> imports = needs_etcdutl_import(options_, file_system);
+    if (!imports.is_ok()) return add(imports.status());
+    if (*imports)
+      return notes.push_back("a start imports the backup in " + etcd_folder_path(options_, file_system));
+    const bool has_identity = ::access((directory + "/identity").c_str(), F_OK) == 0;
+    const Result<EtcdFolder> folder =
+        examine_etcd_folder(options_, file_system, has_identity, std::time(nullptr));
+    if (!folder.is_ok()) return add(folder.status());
+    check_etcd_folder(*folder, has_identity);
+    if (has_identity) return add(check_state_is_readable(file_system, directory));
     add(check_nothing_to_lose(file_system, directory));
     add(check_no_failed_restore(file_system, directory));
-    if (directory == default_data_dir(options_.name)) add(check_etcds_default(file_system, options_.name));
   }
 
   void check_files() {
@@ -129,7 +136,7 @@ class ConfigCheck {
     if (auto warning = open_peer_port_warning(*tls)) warnings.push_back(std::move(*warning));
   }
 
-  std::vector<std::string> errors, warnings;
+  std::vector<std::string> errors, warnings, notes;
 
  private:
   /// A start creates the missing parents of a directory, but not those of a file.
@@ -137,6 +144,33 @@ class ConfigCheck {
 
   void add(const Status& status) {
     if (!status.is_ok()) errors.push_back(status.message());
+  }
+
+  void check_etcd_folder(const EtcdFolder& folder, bool has_identity) {
+    using Use = EtcdFolder::Use;
+    const bool is_alone = options_.initial_cluster.size() <= 1 && !options_.asks_to_join();
+    if (folder.use == Use::kIgnored) warnings.push_back(folder.note(options_));
+    if (folder.use == Use::kImported && has_identity) notes.push_back(folder.note(options_));
+    if (folder.use == Use::kImported && !has_identity)
+      (is_alone && options_.restore_from.empty() ? errors : warnings)
+          .push_back(folder.path +
+                     " was imported before, and the data that has replaced it is gone; a start only "
+                     "joins a running cluster or restores a backup");
+    if (folder.use == Use::kAbsent && options_.import_etcd_data && !has_identity)
+      warnings.push_back("--import-etcd-data finds no data of etcd in " + folder.path);
+    if (folder.use != Use::kOffered) return;
+    const std::string data = folder.path + " at revision " + std::to_string(folder.offer.revision());
+    if (is_alone) {
+      const Status choice = choose_etcd_data({{options_.name, &folder.offer}}).status();
+      return choice.is_ok() ? notes.push_back("a start imports " + data) : add(choice);
+    }
+    notes.push_back("a start offers " + data +
+                    "; when all founders answer, the newest data among them is imported");
+    if (folder.offer.v2_keys() != 0)
+      warnings.push_back(folder.path + " has v2 keys, which stop the import; save and delete them with etcd");
+    if (folder.offer.was_killed() && folder.offer.last_write() != 0)
+      warnings.push_back("etcd was killed on " + folder.path +
+                         ", which stops the import unless another founder has its last writes");
   }
 
   static Status check_writable(const std::string& option, const std::string& given, Entry entry) {
@@ -170,6 +204,7 @@ int run_config_check(const Options& options, std::vector<std::string> warnings, 
   check.check_ports();
   check.check_backup_paths();
   check.check_tls();
+  for (const std::string& note : check.notes) out << "note: " << note << '\n';
   for (const std::string& warning : check.warnings) out << "warning: " << warning << '\n';
   for (const std::string& error : check.errors) out << "error: " << error << '\n';
   if (check.errors.empty())

@@ -5,7 +5,6 @@
 
 #include "raft/base/damaged_data.h"
 #include "server/startup/crash_notes.h"
-#include "server/startup/etcdutl_import.h"
 #include "server/startup/identity.h"
 #include "server/system/checked_file.h"
 #include "storage/engine/rocks_version.h"
@@ -26,28 +25,6 @@ Result<std::vector<std::string>> names_in(storage::FileSystem& fs, const std::st
   auto names = fs.list(directory);
   if (names.is_ok()) std::erase_if(*names, [](const std::string& name) { return name.starts_with('.'); });
   return names;
-}
-
-/// `member` is what etcd calls so: a directory with its snap/ and wal/.
-Result<bool> is_etcds_member(storage::FileSystem& fs, const std::string& member) {
-  for (const char* part : {"/snap", "/wal"}) {
-    auto there = fs.exists(member + part);
-    if (!there.is_ok() || *there) return there;
-  }
-  return false;
-}
-
-Status etcd_found(storage::FileSystem& fs, const std::string& member) {
-  const std::string database = member + "/snap/db";
-  auto there = fs.exists(database);
-  if (!there.is_ok()) return there.status();
-  const std::string advice =
-      *there ? "To take its keys over: stop etcd, run `rallypoint snapshot restore " + database +
-                   " --data-dir NEW` with this member's other options, and start with --data-dir NEW"
-             : "It has no " + database + " from which keys could be taken over";
-  return Status::failed_precondition(member + " holds data of etcd, which a new store would leave unused. " +
-                                     advice +
-                                     ". To begin without the keys of etcd, give an empty --data-dir");
 }
 
 /// True if the state in use has a table file. That of a first start has none before the identity is written.
@@ -74,13 +51,6 @@ bool is_ours_in_state(const std::string& name) {
 }  // namespace
 
 Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& dir) {
-  auto below = is_etcds_member(fs, dir + "/member");
-  if (!below.is_ok()) return below.status();
-  if (*below && !is_taken_from_etcdutl(fs, dir, dir + "/member")) return etcd_found(fs, dir + "/member");
-  auto database = fs.exists(dir + "/snap/db");
-  if (!database.is_ok()) return database.status();
-  if (*database) return etcd_found(fs, dir);
-
   auto log = names_in(fs, dir + "/wal"), state = names_in(fs, dir + "/state");
   if (!log.is_ok()) return log.status();
   if (!state.is_ok()) return state.status();
@@ -134,14 +104,6 @@ Status check_no_failed_restore(storage::FileSystem& fs, const std::string& dir) 
   return Status::failed_precondition("a restore into " + dir +
                                      " has failed or was interrupted; run it again. To start without the "
                                      "backup's data, empty that directory");
-}
-
-Status check_etcds_default(storage::FileSystem& fs, const std::string& name) {
-  const std::string member = "./" + name + ".etcd/member";
-  auto there = is_etcds_member(fs, member);
-  if (!there.is_ok()) return there.status();
-  const bool is_unused = *there && !is_taken_from_etcdutl(fs, default_data_dir(name), member);
-  return is_unused ? etcd_found(fs, member) : Status::ok();
 }
 
 }  // namespace rallypoint::server

@@ -1,6 +1,6 @@
 // DataDirectory: what may stand in a data directory in which a member begins. Whoever begins removes what an
 // earlier try left that was cut short, and nobody looks at the rest any more. So these checks refuse a
-// directory whose data a user would miss.
+// directory whose data a user would miss. server/startup/etcd_folder.h has those for data of etcd.
 #pragma once
 
 #include <string>
@@ -11,7 +11,6 @@
 namespace rallypoint::server {
 
 /// For a directory without the file `identity`. FailedPrecondition says what is there, and what to do:
-///   - data of etcd, either below it or as its own content, unless it was imported (etcdutl_import.h)
 ///   - a log that a member has written to, or a state with rows: the identity was lost, not the member
 ///   - files in wal/ or state/ that are not ours and would be deleted
 Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& data_dir);
@@ -24,10 +23,6 @@ Status check_state_is_readable(storage::FileSystem& fs, const std::string& data_
 /// Removes what a first start or a restore has left that was cut short, and the notes about steps of a former
 /// log. Requires check_nothing_to_lose().
 Status clear_for_new_member(storage::FileSystem& fs, const std::string& data_dir);
-
-/// For a start without --data-dir: etcd's default directory of the same name must not hold data. Who puts
-/// this program in the place of etcd expects to find it.
-Status check_etcds_default(storage::FileSystem& fs, const std::string& name);
 
 /// Like clear_for_new_member(). With `must_succeed`, check_no_failed_restore() fails until the
 /// directory has an identity. --restore-from needs no such mark, because the next start repeats it.

@@ -9,6 +9,7 @@
 #include "raft/base/server_bug.h"
 #include "raft/base/url_text.h"
 #include "server/coordination/cluster_info.h"
+#include "server/startup/etcd_choice.h"
 
 namespace rallypoint::server {
 namespace {
@@ -172,7 +173,14 @@ bool Enrollment::may_found_empty() const {
 }
 
 bool Enrollment::may_found_anew() const {
-  return options_.initial_cluster_is_new && !inputs_.way_back && !inputs_.restored && !is_cluster_possible_;
+  const bool is_beside_etcd =
+      inputs_.etcd || (!inputs_.imported_folder.empty() && options_.restore_from.empty());
+  return options_.initial_cluster_is_new && !inputs_.way_back && !inputs_.restored && !is_cluster_possible_ &&
+         !is_beside_etcd;
+}
+
+bool Enrollment::agrees_to_import() const {
+  return !inputs_.way_back && !inputs_.restored && !is_cluster_possible_ && inputs_.imported_folder.empty();
 }
 
 pb::ClusterAnswer::Plan Enrollment::plan() const {
@@ -188,6 +196,9 @@ pb::ClusterAnswer::Plan Enrollment::plan() const {
     plan.set_chosen_file(choice_->file);
   }
   plan.set_goes_on_alone(goes_on_alone_);
+  if (inputs_.etcd) *plan.mutable_etcd() = *inputs_.etcd;
+  plan.set_agrees_to_import(agrees_to_import());
+  plan.set_has_imported(!inputs_.imported_folder.empty());
   return plan;
 }
 
@@ -246,6 +257,8 @@ Decision Enrollment::decide(const Survey& survey, Instant now) {
   if (inputs_.hold && inputs_.hold->cause() != pb::WayBack::REMOVED)
     return Decision::wait(inputs_.hold->advice(survey));
   if (std::optional<Decision> followed = follow_founder(survey)) return std::move(*followed);
+  if (inputs_.etcd && is_founder() && agrees_to_import()) return found(survey, now);
+  if (std::optional<Decision> waiting = wait_for_import(survey)) return std::move(*waiting);
   const Answer::Plan* const chooser = chosen_by(survey);
   if (chooser != nullptr && may_found_anew()) return {Decision::Kind::kRestore, chooser->chosen_file()};
   if (inputs_.restored || (is_founder() && may_found_anew())) return found(survey, now);
@@ -284,6 +297,10 @@ Decision Enrollment::join(Answers left, const Survey& survey, Instant now) {
                           "; name only members of the one that this member belongs to, or run 'rallypoint "
                           "retire --cluster ID' on the members of the others");
   }
+  if (const Status status =
+          inputs_.etcd ? check_not_newer_than_import(*inputs_.etcd, left.front()->info()) : Status::ok();
+      !status.is_ok())
+    return Decision::refuse(status.message());
   const Answer& cluster = offering_ = *left.front();
   const bool has_own_data = inputs_.restored || (inputs_.hold && has_data(inputs_.hold->data));
   if (has_own_data && leader_with_quorum(cluster.cluster_id(), survey) == nullptr) {
@@ -352,10 +369,22 @@ Decision Enrollment::wait_for_cluster(const Survey& survey, Instant now) const {
   if (inputs_.hold && !options_.asks_to_join() && options_.initial_cluster_is_new)
     return waited(now) < kWaitForNewerList ? Decision::wait(inputs_.hold->way.reason())
                                            : Decision::refuse(inputs_.hold->way.reason());
+  const std::string after_import = inputs_.imported_folder.empty()
+                                       ? ""
+                                       : inputs_.imported_folder +
+                                             " was imported before, and the data that has replaced it is "
+                                             "gone, so this member only joins a "
+                                             "running cluster. If none is left, restore a backup. To return "
+                                             "to the older data of that folder, "
+                                             "move all but member/ out of " +
+                                             options_.data_dir +
+                                             " on all members, and start them with --import-etcd-data";
   if (urls_to_ask().empty()) {
     std::string text =
-        "cannot fetch cluster info from peer urls: --initial-cluster names nobody but this node; list "
-        "the other members too, or give --join";
+        !after_import.empty()
+            ? after_import
+            : "cannot fetch cluster info from peer urls: --initial-cluster names nobody but this node; list "
+              "the other members too, or give --join";
     return waited(now) < kWaitForAddition ? Decision::wait(std::move(text))
                                           : Decision::refuse(std::move(text));
   }
@@ -377,6 +406,7 @@ Decision Enrollment::wait_for_cluster(const Survey& survey, Instant now) const {
   if (without_cluster.empty()) return Decision::wait(std::move(text));
   text += "; the members at " + list_in_words(without_cluster) +
           " have not founded their cluster yet, or have no data";
+  if (!after_import.empty()) return Decision::wait(text + ". " + after_import);
   if (inputs_.way_back) return Decision::wait(text + ". To found a new cluster, empty " + options_.data_dir);
   if (!options_.initial_cluster_is_new)
     return Decision::wait(text + ". To found one, give --initial-cluster-state new");

@@ -15,6 +15,10 @@
 // by name waits for the wanted size, and chooses the one process that restores its file
 // (server/startup/backup_choice.h). Then that founds as above, also if it is not among the founders.
 //
+// Importing. If a process has data of etcd, no empty cluster is founded either. When all founders wait and
+// agree, the one with the newest data imports it (server/startup/etcd_choice.h), and then founds as above.
+// --initial-cluster-state does not count, because etcd's users change it after the first start.
+//
 // It is pure, apart from Inputs::same_port.
 #pragma once
 
@@ -50,11 +54,13 @@ class Enrollment {
     std::optional<pb::Identity::Restored> restored = {};
     std::optional<pb::WayBack> way_back = {};
     std::optional<Hold> hold = {};  ///< If it is set, so is `way_back`.
+    std::optional<pb::EtcdOffer> etcd = {};
+    std::string imported_folder = {};  ///< of etcd, if data that has replaced it is gone
     /// Compares a name with an address, or with another name.
     std::function<bool(const std::string& url, const std::string& other)> same_port;
   };
   struct Decision {
-    enum class Kind : uint8_t { kWait, kRefuse, kFound, kJoin, kRestore, kVoteAgain };
+    enum class Kind : uint8_t { kWait, kRefuse, kFound, kJoin, kRestore, kImport, kVoteAgain };
     static Decision wait(std::string text) { return {Kind::kWait, std::move(text)}; }
     static Decision refuse(std::string text) { return {Kind::kRefuse, std::move(text)}; }
 
@@ -110,6 +116,7 @@ class Enrollment {
   [[nodiscard]] bool is_same_member(const Listed& a, const Listed& b) const;
   [[nodiscard]] const Listed* find_self(const pb::ClusterInfo& info) const;
   [[nodiscard]] bool may_found_empty() const;
+  [[nodiscard]] bool agrees_to_import() const;
   void learn(const Survey& survey, Instant now);
 
   // Joining (enrollment.cc)
@@ -130,6 +137,9 @@ class Enrollment {
   /// Nothing if no process has data to begin with.
   std::optional<Decision> choose_data(const Survey& survey, const Agreed& agreed, Instant now);
   Decision choose_restorer(const Answers& waiting, const Agreed& agreed);
+  [[nodiscard]] Decision choose_importer(const Survey& survey, const List& founders, Instant now) const;
+  /// Nothing unless data of etcd keeps this process from founding.
+  [[nodiscard]] std::optional<Decision> wait_for_import(const Survey& survey) const;
   [[nodiscard]] Decision first_membership(const Agreed& agreed, const List& absent) const;
   [[nodiscard]] uint64_t id_by_older_releases() const;
 

@@ -1,4 +1,4 @@
-// The part of Enrollment that founds a cluster, empty or from restored data.
+// The part of Enrollment that founds a cluster, empty, from restored data or from etcd's.
 #include <algorithm>
 #include <set>
 #include <utility>
@@ -8,6 +8,7 @@
 #include "server/coordination/cluster_info.h"
 #include "server/startup/backup_choice.h"
 #include "server/startup/enrollment.h"
+#include "server/startup/etcd_choice.h"
 
 namespace rallypoint::server {
 namespace {
@@ -128,6 +129,9 @@ std::string Enrollment::objection_of(const Listed& founder, const ClusterAnswer&
   }
   if (!answer.plan().restored().empty())
     return name + " has restored a backup, so this member joins when that one leads";
+  if (inputs_.etcd && answer.plan().has_imported())
+    return name + " has imported data of etcd before; its /readyz says how to go on";
+  if (inputs_.etcd && answer.plan().agrees_to_import()) return "";
   if (answer.token() != hash_of(token_)) return name + " has another --initial-cluster-token";
   const bool agrees =
       answer.plan().founds_empty() || answer.plan().backup() != ClusterAnswer::Plan::NO_BACKUP;
@@ -210,6 +214,7 @@ Decision Enrollment::found(const Survey& survey, Instant now) {
   if (const PeerAnswer* other = own ? nullptr : find_earlier_restorer(survey, plan(), self_.name()))
     return wait_because(other->answer.self().name() +
                         " goes on with the same backup, so this member joins when that one leads");
+  if (inputs_.etcd) return choose_importer(survey, list, now);
   if (!inputs_.restored)
     if (std::optional<Decision> chosen = choose_data(survey, agreed, now)) return std::move(*chosen);
   const auto decides = [&](const auto& one) { return !inputs_.restored || !one.second.second.is_zero(); };
@@ -287,6 +292,52 @@ Decision Enrollment::choose_restorer(const Answers& waiting, const Agreed& agree
   };
   const auto first = std::ranges::find_if(waiting, has_option);
   return first == waiting.end() ? wait_because("no member has a backup") : choose(**first, {});
+}
+
+Decision Enrollment::choose_importer(const Survey& survey, const List& founders, Instant now) const {
+  if (waited(now) < kWaitForCallers)
+    return Decision::wait(kFirstStartWaits + std::string(" a moment for members of an earlier cluster"));
+  std::vector<OfferedEtcdData> offers = {{self_.name(), &*inputs_.etcd}};
+  for (const Listed& founder : founders)
+    if (const ClusterAnswer* answer = answer_of(founder, survey);
+        answer != nullptr && answer->process() != inputs_.process && answer->plan().has_etcd())
+      offers.push_back({answer->self().name(), &answer->plan().etcd()});
+  bool has_backup = !offers_.empty();
+  for (const PeerAnswer& one : survey) {
+    if (has_restored(&one.answer))
+      return wait_because(
+          one.answer.self().name() +
+          " has restored a backup. To use it, restore it on a founder; otherwise stop that member");
+    has_backup |= !one.answer.plan().offers().empty() ||
+                  one.answer.plan().backup() == ClusterAnswer::Plan::EXISTING_FILE;
+  }
+  const Result<OfferedEtcdData> best =
+      has_backup
+          ? Status::failed_precondition(
+                "there is both data of etcd and a backup of --restore-from. To import the first, remove that "
+                "option from all members. To restore the second, move etcd's folder member/ away on all")
+          : choose_etcd_data(std::move(offers));
+  // If one of several ended, the others could only say that it is silent.
+  if (!best.is_ok())
+    return founders.size() == 1 ? Decision::refuse(best.status().message())
+                                : wait_because(best.status().message());
+  if (best->by == self_.name()) return {Decision::Kind::kImport};
+  return Decision::wait(kFirstStartWaits + (" until " + best->by + " has imported the data of etcd"));
+}
+
+std::optional<Decision> Enrollment::wait_for_import(const Survey& survey) const {
+  if (!agrees_to_import()) return std::nullopt;
+  if (inputs_.etcd)
+    return Decision::wait(
+        "this member has data of etcd, but is not among the founders, so it waits for a running cluster that "
+        "it "
+        "can join. To import its data, give all members an --initial-cluster that names it");
+  for (const PeerAnswer& one : survey)
+    if (one.answer.plan().has_etcd())
+      return Decision::wait(kFirstStartWaits +
+                            (" until the data of etcd at " + one.answer.self().name() +
+                             " is imported; the /readyz of that member says why it waits"));
+  return std::nullopt;
 }
 
 Decision Enrollment::first_membership(const Agreed& agreed, const List& absent) const {

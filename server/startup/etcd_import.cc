@@ -31,20 +31,6 @@ namespace schema = storage::etcd_schema;
 /// As many symbolic links as Linux follows.
 constexpr int kLinksMax = 40;
 
-/// etcd changes pages in place of the file under a reader's eyes; while it runs it holds this lock.
-Status check_unused(const std::string& path) {
-  const int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
-  if (file < 0) return Status::ok();  // who reads it next says why
-  const int error = ::flock(file, LOCK_SH | LOCK_NB) == 0 ? 0 : errno;
-  ::close(file);
-  if (error == 0) return Status::ok();
-  if (error != EWOULDBLOCK)
-    return Status::failed_precondition("can't lock " + path + ": " + std::strerror(error) +
-                                       "; copy it to a file system that supports flock");
-  return Status::failed_precondition(
-      path + " is in use by a running etcd; stop it first, or take a copy with `etcdctl snapshot save`");
-}
-
 /// etcd's member/wal, if `path` is a name of member/snap/db. Any part of the path may be a symbolic link, and
 /// so may snap itself.
 std::optional<std::string> find_etcd_log(const std::string& path) {
@@ -70,14 +56,13 @@ Status check_complete(storage::FileSystem& fs, const std::string& path,
                       const storage::EtcdDatabase& database) {
   const std::optional<std::string> log = find_etcd_log(path);
   if (!log) return Status::ok();
-  uint64_t applied = 0;
-  RALLY_RETURN_IF_ERROR(database.scan(schema::kMeta, [&](std::string_view key, std::string_view value) {
-    if (key == schema::kApplied && value.size() == 8) applied = big_endian_at<uint64_t>(value);
-    return Status::ok();
-  }));
-  const auto missing = count_etcd_writes(fs, *log, applied);
-  if (!missing.is_ok() || *missing == 0) return missing.status();
-  return Status::failed_precondition(path + " lacks the last " + std::to_string(*missing) +
+  const Result<EtcdSavedIndex> saved = read_saved_index(database);
+  if (!saved.is_ok()) return saved.status();
+  const Result<EtcdLog> entries = read_etcd_log(fs, *log, saved->index);
+  if (!entries.is_ok()) return entries.status();
+  const uint64_t missing = progress_of_etcd(*entries, *saved).later_writes;
+  if (missing == 0) return Status::ok();
+  return Status::failed_precondition(path + " lacks the last " + std::to_string(missing) +
                                      " writes: etcd was killed before it had brought "
                                      "them there from its log. Start etcd once more and stop it with "
                                      "SIGTERM; or, to go on without these writes, "
@@ -102,20 +87,35 @@ Status import_leases(const storage::EtcdDatabase& database, lease::Lessor& lease
 
 }  // namespace
 
+/// etcd changes pages in place of the file under a reader's eyes; while it runs it holds this lock.
+Status check_etcd_is_stopped(const std::string& path) {
+  const int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC);
+  if (file < 0) return Status::ok();  // who reads it next says why
+  const int error = ::flock(file, LOCK_SH | LOCK_NB) == 0 ? 0 : errno;
+  ::close(file);
+  if (error == 0) return Status::ok();
+  if (error != EWOULDBLOCK)
+    return Status::failed_precondition("can't lock " + path + ": " + std::strerror(error) +
+                                       "; copy it to a file system that supports flock");
+  return Status::failed_precondition(
+      path + " is in use by a running etcd; stop it first, or take a copy with `etcdctl snapshot save`");
+}
+
 Status check_etcd_has_no_more(storage::FileSystem& fs, const std::string& path) {
   if (!find_etcd_log(path)) return Status::ok();
-  RALLY_RETURN_IF_ERROR(check_unused(path));
+  RALLY_RETURN_IF_ERROR(check_etcd_is_stopped(path));
   const auto database = storage::EtcdDatabase::open(fs, path);
   return database.is_ok() ? check_complete(fs, path, *database) : database.status();
 }
 
-Result<uint64_t> import_etcd(storage::FileSystem& fs, const std::string& path, storage::Engine& engine) {
-  RALLY_RETURN_IF_ERROR(check_unused(path));
+Result<uint64_t> import_etcd(storage::FileSystem& fs, const std::string& path, storage::Engine& engine,
+                             bool checks_log) {
+  RALLY_RETURN_IF_ERROR(check_etcd_is_stopped(path));
   auto database = storage::EtcdDatabase::open(fs, path);
   if (!database.is_ok()) return database.status();
   RALLY_RETURN_IF_ERROR(
       storage::check_saved_database(fs, path, database->page_bytes(), /*needs_digest=*/false));
-  RALLY_RETURN_IF_ERROR(check_complete(fs, path, *database));
+  if (checks_log) RALLY_RETURN_IF_ERROR(check_complete(fs, path, *database));
 
   storage::WriteBatch batch;
   const Result<bool> has_auth = import_etcd_auth(*database, batch);

@@ -1,13 +1,7 @@
 // Starts a member from the directory that `etcdutl snapshot restore` has made of a backup of Rallypoint, so
 // that the restore scripts of etcd keep working. The result is that of `rallypoint snapshot restore` with the
-// members that etcdutl was given. A directory that etcd has run on is not imported.
-//
-// etcd's folder member/ is only read. The file `etcdutl-import` names the database that it held:
-//
-//   (no file) --> begun --(the restore writes the identity)--> done
-//
-// A start repeats an import that was only begun. The file stays when the member's data is set aside, so the
-// member never returns to the backup. All functions block.
+// members that etcdutl was given. It needs no option. A directory that etcd has run on needs one, and
+// server/startup/etcd_folder.h has the rules and the record that both ways share. All functions block.
 #pragma once
 
 #include <string>
@@ -18,12 +12,8 @@
 
 namespace rallypoint::server {
 
-inline constexpr const char* kEtcdutlImportFile = "etcdutl-import";
-
 /// Whether etcd's folder `member` holds a backup of Rallypoint, and etcd has never run on it.
 bool is_fresh_from_etcdutl(storage::FileSystem& fs, const std::string& member);
-/// Whether the import of what `member` holds now into `data_dir` was begun or done.
-bool is_taken_from_etcdutl(storage::FileSystem& fs, const std::string& data_dir, const std::string& member);
 
 /// Whether the next start imports. FailedPrecondition: it would ignore a restore, because the data directory
 /// already belongs to a member. It writes nothing.

@@ -30,7 +30,7 @@ bool is_members_file(std::string_view name) {
       "LOCK",       "DIVERGED", "new-root-password", kIdentityFile,    kFirstStartFile, kStoppedFile,
       kRecoverFile, kPeersFile, kLastCrashFile,      kLeftOutFile,     kRefusalFile};
   if (name.ends_with(".part") || name.ends_with(".new")) name = name.substr(0, name.rfind('.'));
-  return name.starts_with("diverged-") || name.starts_with("retired-") || name == "etcdutl-import" ||
+  return name.starts_with("diverged-") || name.starts_with("retired-") || name == kEtcdImportFile ||
          std::ranges::count(kNames, name) != 0;
 }
 

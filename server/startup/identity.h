@@ -24,6 +24,8 @@ inline constexpr const char* kRecoverFile = "RECOVER";
 inline constexpr const char* kRefusalFile = "last-refusal";
 /// The member's last answer to a query. It keeps the receipts over a restart.
 inline constexpr const char* kPeersFile = "known-peers";
+/// Which data of etcd the member's data has replaced (server/startup/etcd_folder.h).
+inline constexpr const char* kEtcdImportFile = "etcd-import";
 
 struct Identity {
   uint64_t cluster_id = 0;

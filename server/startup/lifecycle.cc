@@ -10,6 +10,7 @@
 #include "server/startup/data_directory.h"
 #include "server/startup/quarantine.h"
 #include "server/startup/refounding.h"
+#include "server/startup/restore.h"
 #include "server/system/checked_file.h"
 
 namespace rallypoint::server {
@@ -111,11 +112,10 @@ Status Lifecycle::load(Instant now) {
   if (node_) return load_member(now);  // finish() has just made it.
   RALLY_RETURN_IF_ERROR(complete_changes());
   has_other_data_ = file_.has_restored() || is_members(file_);
+  RALLY_RETURN_IF_ERROR(load_etcd_folder());
   if (!has_other_data_) {
     RALLY_RETURN_IF_ERROR(check_nothing_to_lose(fs_, dir_));
     RALLY_RETURN_IF_ERROR(check_no_failed_restore(fs_, dir_));
-    if (dir_ == default_data_dir(options_.name))
-      RALLY_RETURN_IF_ERROR(check_etcds_default(fs_, options_.name));
     RALLY_RETURN_IF_ERROR(fs_.remove_all(dir_ + "/" + kStoppedFile));
   }
   if (!is_members(file_)) return begin_waiting(now);
@@ -131,6 +131,31 @@ Status Lifecycle::load(Instant now) {
   if (!node.is_ok()) return node.status();
   node_.emplace(std::move(*node));
   return load_member(now);
+}
+
+Status Lifecycle::load_etcd_folder() {
+  using Use = EtcdFolder::Use;
+  auto folder =
+      examine_etcd_folder(options_, fs_, has_other_data_, tools_.unix_time ? tools_.unix_time() : 0);
+  if (!folder.is_ok()) return folder.status();
+  etcd_ = std::move(*folder);
+  if (etcd_.use == Use::kImported && etcd_.stage == ImportStage::kBegun)
+    RALLY_RETURN_IF_ERROR(record_import(fs_, dir_, ImportStage::kDone, etcd_.fingerprint));
+  if (std::exchange(was_loaded_, true)) return Status::ok();
+  if (etcd_.use == Use::kIgnored) log_warning(etcd_.note(options_));
+  if (etcd_.use == Use::kImported && etcd_.stage == ImportStage::kDone && has_other_data_)
+    log_info(etcd_.note(options_));
+  if (etcd_.use == Use::kAbsent && options_.import_etcd_data && !has_other_data_)
+    log_warning("--import-etcd-data finds no data of etcd at this member", {{"path", etcd_.path}});
+  if (etcd_.use == Use::kOffered)
+    log_info("found data of etcd", {{"path", etcd_.path},
+                                    {"cluster", id_text(etcd_.offer.cluster_id())},
+                                    {"applied", etcd_.offer.applied()},
+                                    {"revision", etcd_.offer.revision()}});
+  if (etcd_.offer.v2_keys() != 0)
+    log_warning("the data of etcd has v2 keys",
+                {{"count", etcd_.offer.v2_keys()}, {"first", etcd_.first_v2_keys}});
+  return Status::ok();
 }
 
 Status Lifecycle::load_member(Instant now) {
@@ -167,6 +192,8 @@ Status Lifecycle::begin_waiting(Instant now) {
                             .hold = hold_,
                             .same_port = tools_.same_port};
   if (file_.has_restored()) inputs.restored = file_.restored();
+  if (etcd_.use == EtcdFolder::Use::kOffered) inputs.etcd = etcd_.offer;
+  if (etcd_.use == EtcdFolder::Use::kImported && !has_other_data_) inputs.imported_folder = etcd_.path;
   enrollment_.emplace(options_, std::move(inputs), now);
   enrollment_->set_wanted_size(wanted_);
   return Status::ok();
@@ -322,6 +349,7 @@ Verdict Lifecycle::enroll(Enrollment::Decision decision) {
   if (decision.kind == Kind::kRefuse) return failure(Status::failed_precondition(std::move(decision.text)));
   if (decision.kind == Kind::kRestore)
     return restart_after([this, file = std::move(decision.text)] { return tools_.restore(file); });
+  if (decision.kind == Kind::kImport) return restart_after([this] { return import_etcd_data(); });
   if (decision.kind == Kind::kVoteAgain) {
     log_warning("this member's cluster goes on beside its recovered successor, so this member votes again");
     return restart_after([this] { return vote_again({hold_->way.successor()}); });
@@ -350,7 +378,30 @@ Verdict Lifecycle::enroll(Enrollment::Decision decision) {
   return restart_after([this, decision = std::move(decision)] { return take_identity(decision); });
 }
 
+Status Lifecycle::import_etcd_data() {
+  log_info("this member imports the data of etcd", {{"from", etcd_.path}});
+  const Result<Restored> restored = import_etcd_folder(options_, fs_, etcd_);
+  if (!restored.is_ok())
+    return {restored.status().code(), "can't import " + etcd_.path + ": " + restored.status().message()};
+  log_info("imported the data of etcd", {{"from", etcd_.path},
+                                         {"revision", restored->revision},
+                                         {"found", restored->contents},
+                                         {"left_out", restored->left_out}});
+  return Status::ok();
+}
+
+/// The cluster that this member joins takes the place of the data that it has offered.
+Status Lifecycle::replace_etcd_data(const Enrollment::Decision& decision) {
+  const pb::ClusterInfo cluster = cluster_info_of(decision.membership);
+  if (std::ranges::count(cluster.origins(), etcd_.offer.cluster_id(), &pb::Origin::cluster_id) == 0)
+    log_warning(
+        "this member's data of etcd is not imported, because the cluster that it joins has other data",
+        {{"path", etcd_.path}});
+  return record_import(fs_, dir_, ImportStage::kDone, etcd_.fingerprint);
+}
+
 Status Lifecycle::take_identity(const Enrollment::Decision& decision) {
+  if (etcd_.use == EtcdFolder::Use::kOffered) RALLY_RETURN_IF_ERROR(replace_etcd_data(decision));
   if (decision.kind == Enrollment::Decision::Kind::kFound && file_.has_restored()) {
     file_.set_first_membership(raft::encode_membership(decision.membership).to_string());
     std::string secret = decision.token_secret;

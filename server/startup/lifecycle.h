@@ -22,7 +22,7 @@
 //
 // A clone stops without a change. Stopping a process changes nothing. raft/receipts.h notices a rollback. In
 // WAITING and HELD, a node without data runs, so that probes and `status` work. --restore-from makes an empty
-// directory a restored one while it waits.
+// directory a restored one while it waits, and so does --import-etcd-data (server/startup/etcd_folder.h).
 //
 // The owner drives it like this. It has no clock and no network, so the simulation can drive it too.
 //
@@ -43,6 +43,7 @@
 
 #include "server/startup/bootstrap.h"
 #include "server/startup/enrollment.h"
+#include "server/startup/etcd_folder.h"
 #include "server/startup/operator_request.h"
 #include "server/startup/recovery_agreement.h"
 #include "server/startup/self_check.h"
@@ -119,6 +120,7 @@ class Lifecycle {
   using Change = std::function<Status()>;
 
   Status complete_changes();
+  Status load_etcd_folder();
   Status load_member(Instant now);
   Status begin_waiting(Instant now);
   Verdict restart_after(Change change);
@@ -129,6 +131,8 @@ class Lifecycle {
   // WAITING and HELD
   Verdict judge_waiting(const Survey& survey, Instant now);
   Verdict enroll(Enrollment::Decision decision);
+  Status import_etcd_data();
+  Status replace_etcd_data(const Enrollment::Decision& decision);
   Status take_identity(const Enrollment::Decision& decision);
   /// Makes the directory count as empty.
   Status give_up_identity();
@@ -172,6 +176,8 @@ class Lifecycle {
   std::optional<Enrollment> enrollment_;  ///< exactly in WAITING and HELD
   std::optional<Hold> hold_;              ///< exactly in HELD
   pb::Identity held_file_;
+  EtcdFolder etcd_;
+  bool was_loaded_ = false;
   RecoveryAgreement agreement_;
   uint64_t passed_to_ = 0;  ///< the member that has got this one's request to recover
   Instant passed_at_;

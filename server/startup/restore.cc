@@ -16,6 +16,7 @@
 #include "server/startup/backup_finder.h"
 #include "server/startup/data_directory.h"
 #include "server/startup/enrollment.h"
+#include "server/startup/etcd_choice.h"
 #include "server/startup/etcd_import.h"
 #include "server/startup/etcdutl_import.h"
 #include "server/startup/identity.h"
@@ -70,7 +71,7 @@ bool lies_within(const std::string& path, const std::string& directory) {
 
 Result<Source> open_directory(storage::FileSystem& fs, const std::string& path, const std::string& work_dir) {
   if (const Result<bool> is_etcds = fs.exists(path + "/member/snap/db");
-      is_etcds.is_ok() && *is_etcds && !is_taken_from_etcdutl(fs, path, path + "/member"))
+      is_etcds.is_ok() && *is_etcds && stage_of_import(fs, path, path + "/member") == ImportStage::kNone)
     return Status::failed_precondition(path + " is a data directory of etcd; restore its file " + path + "/member/snap/db");
   const auto dump = dump_stopped_member(fs, path, work_dir);
   if (!dump.is_ok()) return dump.status();
@@ -81,9 +82,9 @@ Result<Source> open_directory(storage::FileSystem& fs, const std::string& path, 
                 }};
 }
 
-Result<Source> open_source(storage::FileSystem& fs, const std::string& path, const std::string& work_dir) {
+Result<Source> open_source(storage::FileSystem& fs, const std::string& path, const std::string& work_dir, bool checks_log = true) {
   // After an import, the member's own data in that directory is the newer.
-  if (is_fresh_from_etcdutl(fs, path + "/member") && !is_taken_from_etcdutl(fs, path, path + "/member"))
+  if (is_fresh_from_etcdutl(fs, path + "/member") && stage_of_import(fs, path, path + "/member") == ImportStage::kNone)
     return open_source(fs, path + "/member/snap/db", work_dir);
   if (std::error_code error; std::filesystem::is_directory(path, error))
     return open_directory(fs, path, work_dir);
@@ -95,8 +96,8 @@ Result<Source> open_source(storage::FileSystem& fs, const std::string& path, con
                     const auto loaded = storage::load_backup(fs, path, engine);
                     return loaded.is_ok() ? Result<uint64_t>(loaded->rows) : loaded.status();
                   }};
-  Source source{{kImportTerm, kImportIndex, {}}, [&fs, path](storage::Engine& engine) { return import_etcd(fs, path, engine); }};
-  source.left_out += "; any v2 keys of etcd, which it does not keep in this file";
+  Source source{{kImportTerm, kImportIndex, {}}, [&fs, path, checks_log](storage::Engine& engine) { return import_etcd(fs, path, engine, checks_log); }};
+  if (checks_log) source.left_out += "; any v2 keys of etcd, which it does not keep in this file";
   if (backup->has_outdated_rows) source.left_out += "; the outdated v2 keys, runs, jobs and worker stores from before the move to etcd";
   return source;
 }
@@ -161,16 +162,18 @@ pb::Identity restored_identity(const Options& options, const Source& source, uin
   return identity;
 }
 
-Result<Restored> load_source(const Options& options, storage::FileSystem& fs, const std::string& snapshot) {
+/// `offer` is null, unless the founders have chosen this database of etcd.
+Result<Restored> load_source(const Options& options, storage::FileSystem& fs, const std::string& snapshot, const pb::EtcdOffer* offer = nullptr) {
   const std::string& dir = options.data_dir;
   const std::string work_dir = dir + "/restore.part";
   const auto remove_work_dir = [&fs](const std::string* path) { (void)fs.remove_all(*path); };
   const std::unique_ptr<const std::string, decltype(remove_work_dir)> work_dir_remover(&work_dir,
                                                                                        remove_work_dir);
-  const auto source = open_source(fs, snapshot, work_dir);
+  const auto source = open_source(fs, snapshot, work_dir, offer == nullptr);
   if (!source.is_ok()) return source.status();
   const storage::SnapshotPoint point{source->point.term, source->point.index, {}};
   pb::Identity identity = restored_identity(options, *source, cluster_in_name_of(snapshot));
+  if (offer != nullptr) *identity.mutable_restored()->add_origins() = origin_of(*offer);
   Restored restored{.index = point.index, .left_out = source->left_out};
 
   auto state = storage::StateDirectory::open(fs, dir + "/state");
@@ -213,6 +216,7 @@ Result<Restored> restore_locked(const Options& options, storage::FileSystem& fs,
   auto taken = fs.exists(dir + "/identity");
   if (!taken.is_ok()) return taken.status();
   if (*taken) return Status::failed_precondition("data directory " + dir + " belongs to a member already; give an empty --data-dir");
+  RALLY_RETURN_IF_ERROR(check_no_etcd_data(fs, dir));
   RALLY_RETURN_IF_ERROR(check_nothing_to_lose(fs, dir));
   RALLY_RETURN_IF_ERROR(begin_restore(fs, dir, must_succeed));
   if (std::error_code error; snapshot != "-" && std::filesystem::is_directory(snapshot, error)) return load_source(options, fs, snapshot);
@@ -233,8 +237,17 @@ Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& f
   return restore_locked(options, fs, snapshot, snapshot == "-" || ::access(snapshot.c_str(), F_OK) == 0);
 }
 
-Result<Restored> restore_with_lock_held(const Options& options, storage::FileSystem& fs, const std::string& snapshot) {
-  return restore_locked(options, fs, snapshot, true);
+Result<Restored> import_etcd_folder(Options options, storage::FileSystem& fs, const EtcdFolder& folder) {
+  options.restore_bump_revision = 0;  // It belongs to --restore-from.
+  const std::string& dir = options.data_dir;
+  const bool is_offered = folder.use == EtcdFolder::Use::kOffered;
+  RALLY_RETURN_IF_ERROR(check_nothing_to_lose(fs, dir));
+  // If etcd starts after this check, the record no longer matches, and the member does not serve the data.
+  if (const Result<std::string> now = fingerprint_of_etcd_folder(fs, folder.path); !now.is_ok() || *now != folder.fingerprint)
+    return Status::failed_precondition("it has changed since this member started; stop etcd, and start this member again");
+  RALLY_RETURN_IF_ERROR(record_import(fs, dir, ImportStage::kBegun, folder.fingerprint));
+  RALLY_RETURN_IF_ERROR(begin_restore(fs, dir, !is_offered));
+  return load_source(options, fs, folder.path + "/snap/db", is_offered ? &folder.offer : nullptr);
 }
 
 Status restore_at_start(const Options& options, storage::FileSystem& fs, const std::string& chosen) {

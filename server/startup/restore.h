@@ -14,6 +14,7 @@
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "server/config/options.h"
+#include "server/startup/etcd_folder.h"
 #include "storage/fs/file_system.h"
 
 namespace rallypoint::server {
@@ -34,8 +35,9 @@ struct Restored {
 /// or the file can't be read. DataLoss: the file is not a snapshot, is cut, or differs from its checksums.
 Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& file_system, const std::string& snapshot);
 
-/// The same for a caller that holds the directory's lock.
-Result<Restored> restore_with_lock_held(const Options& options, storage::FileSystem& file_system, const std::string& snapshot);
+/// The same for the database in etcd's folder, beside which it writes. The caller holds the directory's lock. It records the import as
+/// begun, and can be repeated after a crash. The log of a folder that is offered is not checked, because the founders have judged it.
+Result<Restored> import_etcd_folder(Options options, storage::FileSystem& file_system, const EtcdFolder& folder);
 
 /// The same for --restore-from. The caller holds the directory's lock. It logs the result. Without a `chosen` file, it says what is missing.
 Status restore_at_start(const Options& options, storage::FileSystem& file_system, const std::string& chosen);

@@ -140,7 +140,7 @@ void state_rows(std::string_view input) {
 void etcd_log(std::string_view segment) {
   Folder folder;
   folder.put("0000000000000000-0000000000000000.wal", segment);
-  RALLY_CHECK(server::count_etcd_writes(folder.files, folder.path, 1).is_ok());
+  RALLY_CHECK(server::read_etcd_log(folder.files, folder.path, 1).is_ok());
 }
 
 void packed_backup(std::string_view content) {

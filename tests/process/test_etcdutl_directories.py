@@ -89,9 +89,8 @@ def test_the_start_imports_all_once(make_cluster: MakeCluster, backup: Path) -> 
     (node.data_dir / "identity").unlink()
     for name in ("wal", "state"):
         shutil.rmtree(node.data_dir / name)
-    assert V3(node.start().wait_healthy()).get("k") is None
-    assert "To return to that backup, delete all else" in node.log_tail(99)
-    node.kill()
+    assert check_config(node) == 1 and node.start().wait_ended_by_itself(30) == 1
+    assert "move all but member/ out of" in node.log_tail(1)
     subprocess.run(
         "find . -mindepth 1 -maxdepth 1 ! -name member -exec rm -r {} +", shell=True, cwd=node.data_dir, check=True
     )

@@ -68,6 +68,34 @@ TEST_F(EnrollmentTest, OnlyTheFirstFounderByNameDrawsTheId) {
   EXPECT_EQ(decision.membership, enrollment_->expected_founding()->membership);
 }
 
+TEST_F(EnrollmentTest, DataOfEtcdKeepsOlderReleasesFromFoundingAndIsImportedBesideThem) {
+  pb::EtcdOffer offer;
+  offer.add_voters();
+  start("b", {"--initial-cluster-state=existing", "--restore-from=backups"}, {.etcd = offer});
+  // Release 167f408 founds or restores only if each other founder has one of these.
+  EXPECT_FALSE(enrollment_->plan().founds_empty());
+  EXPECT_EQ(enrollment_->plan().backup(), pb::ClusterAnswer::Plan::NO_BACKUP);
+  Survey survey = {waiting("a"), waiting("c")};
+  for (PeerAnswer& older : survey) {
+    older.answer.mutable_plan()->clear_etcd();
+    older.answer.mutable_plan()->clear_agrees_to_import();
+  }
+  const auto decide_later = [&] { return enrollment_->decide(survey, Instant() + kWaitForCallers); };
+  EXPECT_EQ(decide(survey).kind, EnrollmentKind::kWait);
+  EXPECT_EQ(decide_later().kind, EnrollmentKind::kImport);
+  survey[0].answer.mutable_plan()->add_offers();
+  EXPECT_THAT(decide_later().text, testing::HasSubstr("both data of etcd and a backup"));
+  survey[1].answer.mutable_plan()->set_has_imported(true);
+  EXPECT_THAT(decide_later().text, testing::HasSubstr("c has imported data of etcd before"));
+}
+
+TEST_F(EnrollmentTest, NoEmptyClusterIsFoundedWhileAnyProcessHasDataOfEtcd) {
+  start("a");
+  PeerAnswer guest = waiting("d");
+  guest.answer.mutable_plan()->mutable_etcd();
+  EXPECT_THAT(decide({waiting("b"), waiting("c"), guest}).text, testing::HasSubstr("data of etcd at d"));
+}
+
 TEST_F(EnrollmentTest, AFounderOfAnOlderReleaseIsFollowedOnlyIfItHasTheSameOptions) {
   start("a");
   PeerAnswer older{url_of("b"), {}, {}};

@@ -1,0 +1,313 @@
+"""--import-etcd-data on directories that a real etcd has left. ETCD_BIN chooses etcd's version (real_etcd.py)."""
+
+import fcntl
+import hashlib
+import os
+import shutil
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+import real_etcd
+from cluster import ETCD, Cluster, Node, request, wait_for
+from command_line import Cli
+from test_restore import alone, restore
+from v3 import V3, V3Error
+
+MakeCluster = Callable[..., Cluster]
+OPTION = "--import-etcd-data"
+IMPORTED = "imported the data of etcd"
+QUICK = ("--heartbeat-interval=20", "--election-timeout=200")
+
+
+@pytest.fixture(autouse=True)
+def only_ours(own: bool) -> None:
+    if not own:
+        pytest.skip("about the way from etcd")
+    real_etcd.require_server()
+
+
+def start_etcd(node: Node, *more: str, server: str = real_etcd.SERVER) -> Node:
+    words = [word for word in node.arguments()[1:] if word not in ("--enable-v2", OPTION)]
+    node.start([server, *words, *QUICK, *more]).process.may_end = True
+    return node
+
+
+def with_etcds_data(make_cluster: MakeCluster) -> Node:
+    node = make_cluster(1, OPTION, start=False).nodes[0]
+    V3(start_etcd(node).wait_healthy(60)).put("k", "etcd")
+    node.terminate(60)
+    return node
+
+
+def contents(node: Node) -> dict[Path, object]:
+    return {
+        path: (
+            path.stat().st_mtime_ns,
+            path.stat().st_ctime_ns,
+            path.is_file() and hashlib.md5(path.read_bytes()).digest(),
+        )
+        for path in [node.data_dir / "member", *(node.data_dir / "member").rglob("*")]
+    }
+
+
+def check_config(node: Node) -> tuple[int, str]:
+    done = subprocess.run([*node.arguments(), "--check-config"], check=False, capture_output=True, text=True)
+    return done.returncode, done.stdout
+
+
+def check_refused(node: Node, text: str) -> None:
+    code, said = check_config(node)
+    assert code == 1 and text in said, said
+    assert node.start().wait_ended_by_itself(30) == 1 and text in node.log_tail(1), node.log_tail()
+
+
+def remove_ours(node: Node, *kept: str) -> None:
+    node.kill()
+    for path in node.data_dir.iterdir():
+        if path.name not in ("member", *kept):
+            shutil.rmtree(path) if path.is_dir() else path.unlink()
+
+
+def count_imports(cluster: Cluster) -> list[int]:
+    return [node.log_tail(9999).count(IMPORTED) for node in cluster.nodes]
+
+
+def test_one_member_imports_all_once(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, "--bcrypt-cost=4", start=False).nodes[0]
+    store = V3(start_etcd(node, "--snapshot-count=5").wait_healthy(60))
+    for value in ("first", "second", "third"):
+        store.put("k", value)
+    store.put("leased", "v", lease=store.grant(3000, lease=7))
+    store.compact(3)
+    for words in ("user add reader:secret", "role add readers", "user grant-role reader readers"):
+        real_etcd.etcdctl(node).ok(*words.split())
+    # The database of etcd 3.4 does not count these two as applied.
+    store.grant(3000, lease=8)
+    store.delete("absent")
+    node.terminate(60)
+    before = contents(node)
+    check_refused(node, OPTION)
+    assert restore(node.cluster, node.data_dir / "member/snap/db", alone(node.cluster, "restored")).returncode == 0
+
+    node.more_arguments, node.cluster_state = [OPTION], "existing"
+    assert "a start imports" in check_config(node)[1]
+    node.start().wait_healthy(60)
+    assert (store.revision(), store.get("k"), store.get("k", revision=3)) == (5, "third", "second")
+    with pytest.raises(V3Error, match="compacted"):
+        store.get("k", revision=2)
+    assert store.range("leased")[0]["lease"] == "7" and store.time_to_live(8) > 0
+    assert "readers" in Cli(node.cluster.binary, node.client_url).ok("user", "get", "reader")
+    store.put("k", "newer")
+    for node.more_arguments in ([OPTION], []):
+        node.kill()
+        assert V3(node.start().wait_healthy(60)).get("k") == "newer"
+    assert count_imports(node.cluster) == [1] and contents(node) == before
+    node.kill()
+    shutil.rmtree(node.data_dir / "member")
+    assert V3(node.start().wait_healthy(60)).get("k") == "newer"
+
+
+def test_a_rollback_to_etcd_works_and_is_noticed(make_cluster: MakeCluster) -> None:
+    node = with_etcds_data(make_cluster)
+    V3(node.start().wait_healthy(60)).put("k", "ours")
+    node.terminate()
+    assert V3(start_etcd(node).wait_healthy(60)).get("k") == "etcd"
+    V3(node).put("k", "etcd again")
+    node.terminate(60)
+    check_refused(node, "etcd has run again")
+    os.rename(node.data_dir / "member", node.cluster.base / "away")
+    assert V3(node.start().wait_healthy(60)).get("k") == "ours"
+    remove_ours(node)
+    os.rename(node.cluster.base / "away", node.data_dir / "member")
+    assert V3(node.start().wait_healthy(60)).get("k") == "etcd again"
+
+
+def test_an_etcd_that_runs_or_was_killed_is_refused(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, OPTION, start=False).nodes[0]
+    V3(start_etcd(node, "--backend-batch-interval=1h").wait_healthy(60)).put("k", "only in the log")
+    node.kill()
+    with open(node.data_dir / "member/snap/db", "rb") as held:
+        fcntl.flock(held, fcntl.LOCK_EX)  # as etcd does
+        check_refused(node, "in use by a running etcd")
+    check_refused(node, "stop it with SIGTERM")
+    start_etcd(node).wait_healthy(60).terminate(60)
+    assert V3(node.start().wait_healthy(60)).get("k") == "only in the log"
+
+
+@pytest.mark.parametrize("entries_per_snapshot", [2, 1000])
+def test_only_v2_keys_that_exist_stop_the_import(make_cluster: MakeCluster, entries_per_snapshot: int) -> None:
+    real_etcd.require_server(ETCD)
+    node = make_cluster(1, OPTION, start=False).nodes[0]
+    options = ("--enable-v2", f"--snapshot-count={entries_per_snapshot}")
+
+    def delete(key: str, **query: str) -> int:
+        return request(node.client_port, "DELETE", "/v2/keys" + key, query=query).status
+
+    start_etcd(node, *options, server=ETCD).wait_healthy(60)
+    for key in ("/kept", "/gone", "/tree/a/b", "/compared"):
+        node.put(key, "v")
+    node.put("/refreshed", "v", ttl=1)
+    node.put("/refreshed", "", ttl=3000, refresh="true", prevExist="true")
+    node.put("/expired", "v", ttl=1)
+    node.put("/never", "v", prevExist="true")
+    posted = request(node.client_port, "POST", "/v2/keys/queue", form={"value": "v"}).json["node"]["key"]
+    assert [delete("/gone"), delete("/tree", recursive="true"), delete("/compared", prevValue="v"), delete(posted)] == [
+        200
+    ] * 4
+    assert delete("/kept", prevValue="other") == 412
+    wait_for("the end of a TTL", lambda: node.read("/expired").status == 404, 30)
+    node.terminate(60)
+    check_refused(node, "etcd has 2 v2 keys")
+    assert 'first="/kept /refreshed"' in node.log_tail()
+    assert restore(node.cluster, node.data_dir / "member/snap/db", alone(node.cluster, "restored")).returncode == 0
+    start_etcd(node, *options, server=ETCD).wait_healthy(60)
+    assert [delete("/kept"), delete("/refreshed")] == [200] * 2
+    node.terminate(60)
+    assert check_config(node)[0] == 0
+
+
+def test_an_interrupted_import_is_repeated_and_never_leaves_an_empty_store(make_cluster: MakeCluster) -> None:
+    node = with_etcds_data(make_cluster)
+    (node.data_dir / "identity.part").mkdir()  # The last step fails.
+    assert node.start().wait_ended_by_itself(30) == 1 and "can't import" in node.log_tail()
+    (node.data_dir / "identity.part").rmdir()
+    begun = (node.data_dir / "etcd-import").read_bytes()
+    node.cluster.arguments = []
+    check_refused(node, OPTION)
+    node.cluster.arguments = [OPTION]
+    V3(node.start().wait_healthy(60)).put("other", "ours")
+    node.kill()
+    (node.data_dir / "etcd-import").write_bytes(begun)  # as after a crash just behind that step
+    node.start().wait_healthy(60)
+    assert (V3(node).get("k"), V3(node).get("other")) == ("etcd", "ours")
+    remove_ours(node, "etcd-import")
+    code, said = check_config(node)
+    assert code == 1 and "was imported before" in said
+
+
+def test_data_of_ours_wins(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, OPTION).nodes[0]
+    V3(node).put("k", "ours")
+    node.kill()
+    os.rename(with_etcds_data(make_cluster).data_dir / "member", node.data_dir / "member")
+    assert V3(node.start().wait_healthy(60)).get("k") == "ours"
+    node.wait_logged("which is not imported")
+
+
+def test_a_snapshot_that_etcdutl_has_restored_to_etcds_default_directory(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    source = make_cluster(1, start=False).nodes[0]
+    V3(start_etcd(source).wait_healthy(60)).put("k", "saved")
+    real_etcd.etcdctl(source).ok("snapshot", "save", str(tmp_path / "etcd.db"))
+    source.kill()
+    real_etcd.etcdutl().ok("snapshot", "restore", str(tmp_path / "etcd.db"), f"--data-dir={tmp_path}/n1.etcd")
+    node = make_cluster(1, OPTION, start=False).nodes[0]
+    node.start([word for word in node.arguments() if word not in ("--data-dir", str(node.data_dir))], cwd=tmp_path)
+    assert V3(node.wait_healthy(60)).get("k") == "saved" and os.listdir(tmp_path / "n1.etcd") == ["member"]
+
+
+@pytest.fixture(scope="module")
+def etcd_of_three() -> Iterator[list[Path]]:
+    """The first member was killed before the last write."""
+    real_etcd.require_server()
+    cluster = Cluster(3, binary=real_etcd.SERVER)
+    first, second, third = cluster.nodes
+    try:
+        for node in (second, third):
+            start_etcd(node)
+        second.wait_healthy(60)
+        V3(start_etcd(first).wait_healthy(60)).put("k", "early")
+        first.kill()
+        V3(second.wait_healthy(60)).put("k", "late")
+        assert V3(third).get("k") == "late"
+        for node in (second, third):
+            node.terminate(60)
+        yield [node.data_dir / "member" for node in cluster.nodes]
+    finally:
+        cluster.stop()
+
+
+def founders_with(make_cluster: MakeCluster, *folders: Path | None) -> Cluster:
+    cluster = make_cluster(len(folders), start=False)
+    for node, folder in zip(cluster.nodes, folders, strict=True):
+        node.cluster_state, node.more_arguments = "existing", [OPTION]
+        node.data_dir.mkdir()
+        if folder:
+            subprocess.run(["cp", "-a", "--sparse=always", folder, node.data_dir], check=True)
+    return cluster
+
+
+def test_three_members_wait_for_each_other_and_take_the_newest_data(
+    make_cluster: MakeCluster, etcd_of_three: list[Path]
+) -> None:
+    cluster = founders_with(make_cluster, *etcd_of_three)
+    first, second, third = cluster.nodes
+    third.more_arguments = []
+    check_refused(third, OPTION)
+    first.start()
+    second.start().wait_logged("no answer from n3")
+    third.more_arguments = [OPTION]
+    third.start()
+    assert [V3(node.wait_healthy(60)).get("k") for node in cluster.nodes] == ["late"] * 3
+    assert count_imports(cluster) in ([0, 1, 0], [0, 0, 1])
+
+    V3(first).put("k", "ours")
+    for first.more_arguments, kept in (([], ["etcd-import"]), ([OPTION], [])):
+        wait_for(
+            "three voters",
+            lambda: not any(one.get("isLearner") for one in V3(second).post("/cluster/member/list")["members"]),
+            60,
+        )
+        remove_ours(first, *kept)
+        assert V3(first.start().wait_healthy(60)).get("k") == "ours"
+
+    for node in cluster.nodes:
+        node.kill()
+    remove_ours(first)
+    for node in (second, third):
+        remove_ours(node, "etcd-import")
+        node.cluster_state = "new"
+        node.start()
+    first.start().wait_logged("n2 has imported data of etcd before")
+    second.wait_logged("so this member only joins a running cluster")
+    assert sum(count_imports(cluster)) == 1 and not any(node.healthy() for node in cluster.nodes)
+
+
+@pytest.mark.parametrize("state", ["new", "existing"])
+def test_a_founder_with_an_empty_volume_gets_the_data(
+    make_cluster: MakeCluster, etcd_of_three: list[Path], state: str
+) -> None:
+    cluster = founders_with(make_cluster, None, etcd_of_three[0], etcd_of_three[2])
+    cluster.nodes[0].cluster_state, cluster.nodes[0].more_arguments = state, []
+    assert [V3(node).get("k") for node in cluster.start().nodes] == ["late"] * 3
+
+
+def test_one_of_three_members_does_not_import_alone(make_cluster: MakeCluster, etcd_of_three: list[Path]) -> None:
+    check_refused(founders_with(make_cluster, etcd_of_three[0]).nodes[0], "only 1 of etcd's 3 voting members")
+
+
+def test_a_folder_of_another_cluster_stops_the_import(make_cluster: MakeCluster, etcd_of_three: list[Path]) -> None:
+    cluster = founders_with(make_cluster, with_etcds_data(make_cluster).data_dir / "member", *etcd_of_three[1:])
+    for node in cluster.nodes:
+        node.start()
+    for node in cluster.nodes:
+        node.wait_logged("different etcd clusters")
+    first = cluster.nodes[0]
+    first.kill()
+    shutil.rmtree(first.data_dir / "member")
+    assert V3(first.start().wait_healthy(60)).get("k") == "late"
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="it runs the member as another user")
+def test_a_folder_must_be_readable_but_not_writable(make_cluster: MakeCluster) -> None:
+    node = with_etcds_data(make_cluster)
+    node.cluster.base.chmod(0o755)
+    node.data_dir.chmod(0o777)
+    node.cluster.binary = shutil.copy(node.cluster.binary, node.cluster.base)
+    nobody = {"user": 65534, "group": 65534, "extra_groups": []}
+    assert node.start(**nobody).wait_ended_by_itself() == 1 and "chown -R 65534" in node.log_tail(1)
+    subprocess.run(["chmod", "-R", "a=rX", node.data_dir / "member"], check=True)
+    assert V3(node.start(**nobody).wait_healthy(60)).get("k") == "etcd"
