@@ -82,6 +82,9 @@ class Machines:
             text = text if self.has_size else text.split("--wanted-size-file")[0]
         if text == "systemctl stop rallypoint":
             node.terminate()
+        elif text == "systemctl stop etcd":
+            node.process.may_end = True
+            node.terminate(60)
         elif text == "systemctl start etcd":
             self.start_etcd(node)
         elif text.startswith("rallypoint --name"):
@@ -227,11 +230,11 @@ def test_moving_from_etcd_and_back(machines: Machines) -> None:
     for node in nodes:
         machines.start_etcd(node)
     V3(nodes[0].wait_healthy(60)).put("k", "v")
-    machines.run("Move from etcd", slice(1))
+    machines.run("Move from etcd with a snapshot", slice(1))
     for node in nodes:
         node.kill()
         shutil.rmtree(node.data_dir.parent / "etcd")
-    machines.run("Move from etcd", slice(1, None))
+    machines.run("Move from etcd with a snapshot", slice(1, None))
     machines.check("abc")
     V3(nodes[0]).put("k", "changed")
     wait_for_newest_version(nodes[0])
@@ -241,6 +244,14 @@ def test_moving_from_etcd_and_back(machines: Machines) -> None:
     machines.run("Move back to etcd", slice(1, None))
     assert [V3(node.wait_healthy(60)).get("k") for node in nodes] == ["changed"] * 3
     assert names_at(nodes[0]) == {"a", "b", "c"}
+
+
+def test_moving_from_etcd_in_place(machines: Machines) -> None:
+    for node in machines["abc"]:
+        machines.start_etcd(node)
+    V3(machines.nodes["a"].wait_healthy(60)).put("k", "v")
+    machines.run("Move from etcd")
+    machines.check("abc")
 
 
 def test_freeing_a_full_quota(machines: Machines) -> None:
