@@ -117,9 +117,9 @@ Result<EtcdFolder> examine_etcd_folder(const Options& options, storage::FileSyst
   if (!has_identity) RALLY_RETURN_IF_ERROR(check_is_not_etcds_member(fs, dir));
   EtcdFolder folder{.path = etcd_folder_path(options, fs)};
   const std::string& member = folder.path;
-  if (!may_be_etcds_member(fs, member) || (has_identity && lacks_etcds_database(fs, member))) return folder;
   const ImportRecord record = read_import_record(fs, dir);
   folder.stage = record.stage;
+  if (!may_be_etcds_member(fs, member) || (has_identity && lacks_etcds_database(fs, member))) return folder;
   if (has_identity && record.stage == ImportStage::kNone) {
     folder.use = EtcdFolder::Use::kIgnored;
     return folder;

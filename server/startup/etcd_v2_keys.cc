@@ -23,16 +23,19 @@ constexpr std::string_view kPostedMark = "//";
 /// Each directory takes two levels. A deeper store counts as malformed.
 constexpr size_t kV2StoreDepthMax = 1000;
 
-/// Reads a time of RFC 3339, and rounds it up. Go writes the year 1 for none.
+/// Reads a time of RFC 3339. Go writes the year 1 for none.
 int64_t expiry_in_snapshot(const boost::json::value* time) {
   std::tm parts = {};
   const bool is_text = time != nullptr && time->is_string();
   const char* rest = is_text ? ::strptime(time->get_string().c_str(), "%Y-%m-%dT%H:%M:%S", &parts) : nullptr;
   if (rest == nullptr || parts.tm_year < 70 || parts.tm_year > 300) return kNeverExpires;
-  while (*rest == '.' || (*rest >= '0' && *rest <= '9')) ++rest;
+  int64_t nanos = 0;
+  if (*rest == '.') ++rest;
+  for (int64_t unit = kV2NanosPerSecond; *rest >= '0' && *rest <= '9'; ++rest)
+    nanos += (*rest - '0') * (unit /= 10);
   std::tm zone = {};
   if (::strptime(rest, "%z", &zone) == nullptr) return kNeverExpires;
-  return (::timegm(&parts) - zone.tm_gmtoff + 1) * kV2NanosPerSecond;
+  return (::timegm(&parts) - zone.tm_gmtoff) * kV2NanosPerSecond + nanos;
 }
 
 class EtcdV2Replay {

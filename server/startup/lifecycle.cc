@@ -141,6 +141,9 @@ Status Lifecycle::load_etcd_folder() {
   etcd_ = std::move(*folder);
   if (etcd_.use == Use::kImported && etcd_.stage == ImportStage::kBegun)
     RALLY_RETURN_IF_ERROR(record_import(fs_, dir_, ImportStage::kDone, etcd_.fingerprint));
+  // An identity that comes another way must not look like the result of that import.
+  if (!has_other_data_ && etcd_.stage == ImportStage::kBegun)
+    RALLY_RETURN_IF_ERROR(fs_.remove_all(dir_ + "/" + kEtcdImportFile));
   if (std::exchange(was_loaded_, true)) return Status::ok();
   if (etcd_.use == Use::kIgnored) log_warning(etcd_.note(options_));
   if (etcd_.use == Use::kImported && etcd_.stage == ImportStage::kDone && has_other_data_)

@@ -17,7 +17,7 @@ from v3 import V3, V3Error
 
 MakeCluster = Callable[..., Cluster]
 OPTION = "--import-etcd-data"
-IMPORTED = "imported the data of etcd"
+IMPORTED = '"imported the data of etcd"'
 QUICK = ("--heartbeat-interval=20", "--election-timeout=200")
 
 
@@ -187,6 +187,17 @@ def test_an_interrupted_import_is_repeated_and_never_leaves_an_empty_store(make_
     assert code == 1 and "was imported before" in said
 
 
+def test_an_import_that_was_given_up_does_not_count(make_cluster: MakeCluster) -> None:
+    node = with_etcds_data(make_cluster)
+    (node.data_dir / "identity.part").mkdir()
+    assert node.start().wait_ended_by_itself(30) == 1
+    (node.data_dir / "identity.part").rmdir()
+    os.rename(node.data_dir / "member", node.cluster.base / "away")
+    node.start().wait_healthy(60).kill()
+    os.rename(node.cluster.base / "away", node.data_dir / "member")
+    assert "which is not imported" in check_config(node)[1]
+
+
 def test_data_of_ours_wins(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, OPTION).nodes[0]
     V3(node).put("k", "ours")
@@ -283,6 +294,33 @@ def test_a_founder_with_an_empty_volume_gets_the_data(
     cluster = founders_with(make_cluster, None, etcd_of_three[0], etcd_of_three[2])
     cluster.nodes[0].cluster_state, cluster.nodes[0].more_arguments = state, []
     assert [V3(node).get("k") for node in cluster.start().nodes] == ["late"] * 3
+
+
+def test_nobody_imports_while_a_founder_has_data_of_ours(make_cluster: MakeCluster, etcd_of_three: list[Path]) -> None:
+    cluster = make_cluster(3, OPTION)
+    V3(cluster.nodes[0]).put("k", "ours")
+    for node, folder in zip(cluster.nodes[1:], etcd_of_three[1:], strict=True):
+        remove_ours(node)
+        subprocess.run(["cp", "-a", "--sparse=always", folder, node.data_dir], check=True)
+    cluster.nodes[0].kill()
+    for node in cluster.nodes:
+        node.start()
+    cluster.nodes[1].wait_logged("run 'rallypoint recover' on n1")
+    assert count_imports(cluster) == [0, 0, 0]
+
+
+def test_authentication_stays_on(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, OPTION, "--bcrypt-cost=4", start=False).nodes[0]
+    V3(start_etcd(node).wait_healthy(60)).put("k", "secret")
+    for words in ("user add root:pw", "role add root", "user grant-role root root", "auth enable"):
+        real_etcd.etcdctl(node).ok(*words.split())
+    with pytest.raises(V3Error):
+        V3(node).put("k", "The log has this put, but the database lacks nothing.")
+    node.terminate(60)
+    node.start().wait_healthy(60)
+    with pytest.raises(V3Error, match="user name is empty"):
+        V3(node).get("k")
+    assert "secret" in Cli(node.cluster.binary, node.client_url).ok("--user=root:pw", "get", "k")
 
 
 def test_one_of_three_members_does_not_import_alone(make_cluster: MakeCluster, etcd_of_three: list[Path]) -> None:
