@@ -35,6 +35,8 @@ endif()
 add_library(rally_flags INTERFACE)
 target_include_directories(rally_flags INTERFACE ${CMAKE_SOURCE_DIR} ${CMAKE_BINARY_DIR}/generated)
 target_compile_options(rally_flags INTERFACE -Wall -Wextra -Wno-missing-field-initializers -fno-omit-frame-pointer)
+# With the checkout's path in __FILE__, the compiler cache would not serve another checkout.
+target_compile_options(rally_flags INTERFACE -fmacro-prefix-map=${CMAKE_SOURCE_DIR}/=)
 if(RALLY_SANITIZE)
   target_compile_options(rally_flags INTERFACE -fsanitize=${RALLY_SANITIZE} -fno-sanitize-recover=all)
   target_link_options(rally_flags INTERFACE -fsanitize=${RALLY_SANITIZE})
