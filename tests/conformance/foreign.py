@@ -32,7 +32,7 @@ from certificates import Certificates  # noqa: E402,F401
 from cluster import find_binary, is_etcd, wait_for  # noqa: E402,F401
 
 CACHE = pathlib.Path(os.environ.get("RALLYPOINT_CACHE", "~/.cache/rallypoint")).expanduser()
-ETCD_MODULES_VERSION = "v3.6.16"  # of the current etcdctl, its tests, and the newer reference server
+ETCD_MODULES_VERSION = "v3.6.16"  # of the current etcdctl and the newer reference server
 PYTHON = "/usr/bin/python3"       # Debian's; another python3 may come first in PATH
 ISOLATED = "RALLYPOINT_ISOLATED"
 
@@ -71,11 +71,11 @@ def isolate():
 
 # ---- getting things by package name; nothing here runs after isolate() ----
 
-def go_program(package, module, version=ETCD_MODULES_VERSION, test=False):
-    """A program (or, with test, a package's compiled tests) of a Go module, built once and kept in the cache."""
+def go_program(package, module, version=ETCD_MODULES_VERSION):
+    """A program of a Go module, built once and kept in the cache."""
     name = package.rsplit("/", 1)[-1]
     name = module.rsplit("/", 2)[-2] if name.startswith("v") and name[1:].isdigit() else name
-    built = CACHE / "go" / version / (name + ".test" if test else name)
+    built = CACHE / "go" / version / name
     if built.exists() or isolated():
         return str(built)
     if not shutil.which("go"):
@@ -85,21 +85,10 @@ def go_program(package, module, version=ETCD_MODULES_VERSION, test=False):
     # A module of our own around it: `go install` refuses modules that have replace directives.
     with tempfile.TemporaryDirectory() as scratch:
         environment = dict(os.environ, GOFLAGS="-p=1 -mod=mod")
-        steps = [["go", "mod", "init", "scratch"], ["go", "get", *(["-t"] if test else []), f"{package}@{version}"]]
-        steps.append(["go", "test", "-c", "-tags", "e2e", "-o", str(built), package] if test
-                     else ["go", "build", "-o", str(built), package])
+        steps = [["go", "mod", "init", "scratch"], ["go", "get", f"{package}@{version}"], ["go", "build", "-o", str(built), package]]
         for step in steps:
             subprocess.run(step, cwd=scratch, env=environment, check=True, stderr=subprocess.DEVNULL if step[1] != "build" else None)
-        if test:
-            found = subprocess.run(["go", "list", "-f", "{{.Dir}}", package], cwd=scratch, env=environment, check=True,
-                                   capture_output=True, text=True)
-            (built.parent / f"{name}.folder").write_text(found.stdout.strip())
     return str(built)
-
-
-def go_test_folder(built):
-    """The folder that compiled tests expect to run in (their fixtures lie beside it)."""
-    return pathlib.Path(built.removesuffix(".test") + ".folder").read_text().strip()
 
 
 def python_environment(name, packages):
