@@ -47,7 +47,7 @@ BUILD_FLAGS = ["-gcflags=all=-N -l -dwarf=false", "-gcflags=std=-dwarf=false"]
 class Suite:
     module: str  # A folder in MODULES.
     package: str
-    files: tuple[str, ...] = ("*",)  # Of Kubernetes, only the files whose tests start a server.
+    files: tuple[str, ...] = ("*",)  # Most tests in the other files of Kubernetes start no server.
 
 
 SUITES = {
