@@ -1,9 +1,42 @@
 #include "server/config/image_defaults.h"
 
+#include <unistd.h>
+
+#include <cerrno>
+
 #include "raft/base/option_text.h"
-#include "server/config/near_misses.h"
+#include "server/config/file_options.h"
+#include "server/config/image_volumes.h"
 
 namespace rallypoint::server {
+namespace {
+
+constexpr const char* kBitnamisConfigFile = "/opt/bitnami/etcd/conf/etcd.yaml";
+
+/// ETCD_CFG_X is the key x of Bitnami's configuration file, and ETCD_CFG_CLIENT_X that of its TLS section.
+std::string without_bitnamis_prefix(const std::string& entry) {
+  constexpr std::string_view kAny = "ETCD_CFG_", kClient = "ETCD_CFG_CLIENT_";
+  if (!entry.starts_with(kAny)) return entry;
+  const bool is_in_section = entry.starts_with(kClient) && !entry.starts_with("ETCD_CFG_CLIENT_CERT_AUTH=");
+  return "ETCD_" + entry.substr(is_in_section ? kClient.size() : kAny.size());
+}
+
+/// A file that can't be read must stop the start, because it may ask for TLS.
+bool may_have_bitnamis_config_file() {
+  return ::access(kBitnamisConfigFile, F_OK) == 0 || errno == EACCES;
+}
+
+}  // namespace
+
+std::string value_of_variable(const std::vector<std::string>& environment, std::string_view name) {
+  for (const std::string& entry : environment)
+    if (entry.starts_with(name) && entry[name.size()] == '=') return entry.substr(name.size() + 1);
+  return {};
+}
+
+bool runs_in_image(const std::vector<std::string>& environment) {
+  return option_text::parse_bool(value_of_variable(environment, kImageVariable)).value_or(false);
+}
 
 void add_image_defaults(OptionValues& values, OptionError& dropped) {
   const bool has_certificate = values.contains("cert-file") || asks_for_security("auto-tls", text_value(values, "auto-tls"));
@@ -13,6 +46,64 @@ void add_image_defaults(OptionValues& values, OptionError& dropped) {
   values.emplace("listen-client-urls", has_certificate ? "https://0.0.0.0:2379" : "http://0.0.0.0:2379");
   values.emplace("cors", "none");
   if (text_value(values, "auto-compaction-mode") != "revision") values.emplace("auto-compaction-retention", "1h");
+}
+
+ImageOptions::ImageOptions(const std::vector<std::string>& environment, const OptionValues& flags,
+                           bool has_image_defaults)
+    : is_in_image_(runs_in_image(environment)) {
+  for (const std::string& entry : environment) {
+    if (entry.starts_with(std::string(kImageVariable) + "=")) continue;
+    const std::string known = is_in_image_ ? without_bitnamis_prefix(entry) : entry;
+    // The first of two entries wins.
+    environment_.insert(known == entry ? environment_.end() : environment_.begin(), known);
+  }
+  if (!is_in_image_) return;
+
+  const auto value = [&](const std::string& name) { return value_of_variable(environment, name); };
+  if (option_text::parse_bool(value("ETCD_START_FROM_SNAPSHOT")).value_or(false)) {
+    const std::string folder = value("ETCD_INIT_SNAPSHOTS_DIR");
+    add_unless_set("ETCD_RESTORE_FROM",
+                   (folder.empty() ? "/init-snapshot" : folder) + "/" + value("ETCD_INIT_SNAPSHOT_FILENAME"));
+    std::erase_if(environment_, [](const std::string& entry) {
+      return entry.starts_with("ETCD_START_FROM_SNAPSHOT=") || entry.starts_with("ETCD_INIT_SNAPSHOT");
+    });
+  }
+  if ((has_image_defaults || flags.empty()) && !flags.contains("config-file") &&
+      may_have_bitnamis_config_file())
+    add_unless_set("ETCD_CONFIG_FILE", kBitnamisConfigFile);
+  // Bitnami's scripts write this variable into the file. Without it, each member would found a cluster.
+  if (value_of_variable(environment_, "ETCD_CONFIG_FILE") == kBitnamisConfigFile) {
+    initial_cluster_ = value("ETCD_INITIAL_CLUSTER");
+    std::erase(environment_, "ETCD_INITIAL_CLUSTER=" + initial_cluster_);
+  }
+}
+
+void ImageOptions::add_unless_set(const std::string& name, const std::string& value) {
+  if (!value_of_variable(environment_, name).empty()) return;
+  std::erase(environment_, name + "=");
+  environment_.push_back(name + "=" + value);
+}
+
+void ImageOptions::complete(OptionValues& values) const {
+  if (!is_in_image_) return;
+  if (!initial_cluster_.empty()) values["initial-cluster"] = initial_cluster_;
+  const std::string given = values.contains("data-dir") ? values["data-dir"] : "";
+  const std::string name = values.contains("name") ? values["name"] : Options().name;
+  const bool is_from_variable = given == value_of_variable(environment_, "ETCD_DATA_DIR");
+  if (const auto chosen = choose_data_dir_in_image(given, name, is_from_variable))
+    values["data-dir"] = *chosen;
+}
+
+void ImageOptions::check_authentication(const Options& options, OptionFindings& findings) const {
+  const std::string allowed = value_of_variable(environment_, "ALLOW_NONE_AUTHENTICATION");
+  if (!is_in_image_ || option_text::parse_bool(allowed).value_or(true)) return;
+  if (options.requires_authentication() || options.client_tls.client_cert_auth) return;
+  const std::string text = "ALLOW_NONE_AUTHENTICATION is " + allowed + ", but root has no password";
+  // Its cluster may have enabled authentication with a command.
+  if (has_member_data(options.data_dir))
+    findings.warnings.push_back(text + " in a variable; check `rallypoint auth status`");
+  else
+    findings.dropped.set(text + "; set ETCD_ROOT_PASSWORD, or ALLOW_NONE_AUTHENTICATION=yes");
 }
 
 }  // namespace rallypoint::server
