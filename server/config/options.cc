@@ -331,7 +331,8 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   OptionError mistake;
   // A command such as `recover` must not change a directory that nobody has named.
   if (use == OptionUse::kStart) remove_empty_flags(values, findings.warnings);
-  const OptionVariables variables = read_variables(environment, values, findings);
+  const ImageOptions image(environment, values, has_image_defaults);
+  const OptionVariables variables = read_variables(image.environment(), values, findings);
   options.exit_with_parent = read_exit_with_parent(environment, findings.warnings);
   std::string source;
   if (const std::string path = values["config-file"]; !path.empty() && path != "false") {
@@ -343,8 +344,10 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   } else if (has_image_defaults) {
     add_image_defaults(values, findings.dropped);
   }
+  image.complete(values);
   interpret(values, options, mistake, findings.warnings);
   read_root_password(environment, options, findings);
+  image.check_authentication(options, findings);
   const auto with_variables = [&](const std::string& error) { return error + (source.empty() ? name_variables_in(error, variables) : ""); };
   std::vector<std::string> doubts;
   warn_of_doubtful_texts(values, source.empty() ? variables : OptionVariables(), doubts);

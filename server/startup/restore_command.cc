@@ -10,6 +10,7 @@
 #include <set>
 
 #include "raft/base/option_text.h"
+#include "server/config/image_defaults.h"
 #include "server/config/options.h"
 #include "server/config/options_table.h"
 #include "server/rpc/early_listen.h"
@@ -113,6 +114,7 @@ Result<uint64_t> revision_bump_of(const RestoreArguments& given) {
 std::vector<std::string> variables_of_restore(const RestoreArguments& given) {
   const std::vector<std::string> environment = process_environment();
   std::vector<std::string> taken;
+  if (runs_in_image(environment)) taken.push_back(std::string(kImageVariable) + "=1");
   std::set<std::string> names = given.names;
   for (const std::string option : {"name", "data-dir", "initial-cluster", "initial-cluster-token",
                                    "initial-advertise-peer-urls", "listen-peer-urls"}) {
