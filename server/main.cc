@@ -15,6 +15,9 @@
 #include "client/net/resolver.h"
 #include "raft/base/check.h"
 #include "server/config/cluster_options.h"
+#include "server/config/image_defaults.h"
+#include "server/config/image_volumes.h"
+#include "server/config/invocation.h"
 #include "server/config/options.h"
 #include "server/config/options_table.h"
 #include "server/console/files.h"
@@ -98,12 +101,25 @@ bool begins_with_command_option(const std::vector<std::string>& arguments) {
   return !is_for_server && client::cli::contains_command(arguments);
 }
 
-client::cli::ProgramInfo program_info() {
+client::cli::ProgramInfo program_info(const std::string& name) {
   client::cli::ProgramInfo info{kRallypointVersion, kEtcdVersion, {}, build_commit(), linked_openssl_version(), linked_rocksdb_version()};
   info.check_backup = check_restorable;
+  info.name = name;
   for (const OptionRow& row : option_table())
     if (row.kind == OptionRow::Kind::kTaken) info.server_options.emplace_back(row.name);
   return info;
+}
+
+/// Returns nothing if the arguments are those of a server.
+std::optional<int> run_any_command(const Invocation& invocation) {
+  const std::vector<std::string>& arguments = invocation.arguments;
+  if (invocation.program != "etcdutl")
+    for (const auto command : {run_certs_command, run_leave_out_command, run_recover_command, run_retire_or_revive_command})
+      if (const auto exit_code = command(arguments)) return exit_code;
+  if (const auto exit_code = run_restore_command(client::cli::without_global_options(arguments))) return exit_code;
+  if (invocation.program == "rallypoint" && !client::cli::is_command(arguments) && !begins_with_command_option(arguments)) return std::nullopt;
+  close_early_listeners();
+  return client::cli::run(arguments, program_info(invocation.program));
 }
 
 /// A failed check would print to stderr itself, and never reach its abort if that is a full pipe.
@@ -183,22 +199,27 @@ int main(int argc, char** argv) {
   open_standard_descriptors();
   net::use_only_hosts_file_and_dns();
   net::ignore_system_openssl_config();
-  const std::vector<std::string> arguments(argv + std::min(argc, 1), argv + argc);
-  if (const auto exit_code = run_certs_command(arguments)) return *exit_code;
-  if (const auto exit_code = run_leave_out_command(arguments)) return *exit_code;
-  if (const auto exit_code = run_recover_command(arguments)) return *exit_code;
-  if (const auto exit_code = run_retire_or_revive_command(arguments)) return *exit_code;
-  if (const auto exit_code = run_restore_command(client::cli::without_global_options(arguments))) return *exit_code;
-  if (client::cli::is_command(arguments) || begins_with_command_option(arguments)) {
-    close_early_listeners();
-    return client::cli::run(argc, argv, program_info());
+  const Result<Invocation> invocation = resolve_invocation({argv, argv + argc}, process_environment());
+  if (!invocation.is_ok()) {
+    std::fprintf(stderr, "rallypoint: %s\n", invocation.status().message().c_str());
+    return 2;
   }
-  ParsedOptions parsed = parse_options(argc, argv);
+  for (const std::string& entry : invocation->variables)
+    ::setenv(entry.substr(0, entry.find('=')).c_str(), entry.c_str() + entry.find('=') + 1, 1);
+  if (const auto exit_code = run_any_command(*invocation)) return *exit_code;
+  const std::vector<std::string> environment = process_environment();
+  ParsedOptions parsed = parse_options(invocation->arguments, environment);
   add_console_to_help(parsed.out);
   std::fputs(parsed.out.c_str(), stdout);
   std::fputs(parsed.error.c_str(), stderr);
   if (!parsed.options) return parsed.exit_code;
   const Options& options = *parsed.options;
+  const bool is_in_image = runs_in_image(environment);
+  const Status volumes = is_in_image ? check_volumes(options, parsed.warnings) : Status::ok();
+  if (parsed.only_checks && !volumes.is_ok()) {
+    std::cout << "error: " << volumes.message() << '\n';
+    return 1;
+  }
   if (parsed.only_checks) return run_config_check(options, parsed.warnings, std::cout);
   raise_descriptor_limit();
 
@@ -218,17 +239,19 @@ int main(int argc, char** argv) {
   set_check_failure_hook(log_and_abort);
   for (const std::string& warning : parsed.warnings) log_warning(warning);
 
+  if (!volumes.is_ok()) return fail(volumes);
+  const auto fail_to_read = [&](const Status& status) { return fail(is_in_image ? with_remedy_for_files(options, status) : status); };
   if (options.group_access) grant_group_access();
   const Result<MemberTls> tls = load_member_tls(options);
-  if (!tls.is_ok()) return fail(tls.status());
+  if (!tls.is_ok()) return fail_to_read(tls.status());
   if (const auto warning = open_peer_port_warning(*tls)) log_warning(*warning);
   const RevocationWatcher revocations(*tls);
   std::vector<std::string> secret_warnings;
   const Result<std::string> join_secret = read_join_secret(options, secret_warnings);
   for (const std::string& warning : secret_warnings) log_warning(warning);
-  if (!join_secret.is_ok()) return fail(join_secret.status());
+  if (!join_secret.is_ok()) return fail_to_read(join_secret.status());
   const auto users = read_users_from_files(options);
-  if (!users.is_ok()) return fail(users.status());
+  if (!users.is_ok()) return fail_to_read(users.status());
   storage::PosixFileSystem file_system;
   const auto lock = DirectoryLock::create(file_system, options.data_dir);
   if (!lock.is_ok()) return fail(lock.status());

@@ -8,6 +8,7 @@
 
 #include "client/cli/command_table.h"
 #include "client/cli/completion.h"
+#include "client/cli/etcdutl.h"
 #include "client/cli/help.h"
 #include "client/cli/options.h"
 #include "client/cli/terminal.h"
@@ -143,6 +144,32 @@ Outcome dispatch(const Words& arguments, const Process& process) {
   return {};
 }
 
+/// A probe with a wrong option and no command must fail.
+Outcome dispatch_as_etcds_tool(const Words& arguments, const Process& process) {
+  const std::string& tool = process.program.name;
+  const Words words = without_global_options(arguments);
+  const auto is_help = [](const std::string& word) { return word == "--help" || word == "-h"; };
+  const bool wants_help = words.empty() || words[0] == "help" || std::ranges::any_of(words, is_help);
+  if (words == Words{"--version"}) return dispatch({"version"}, process);
+  if (!wants_help && std::ranges::all_of(words, [](const std::string& word) { return word.starts_with('-'); }))
+    return {kExitError, "unknown flag: " + words[0].substr(0, words[0].find('=')), "`" + tool + " help` lists the commands."};
+  if (tool == "etcdctl") return dispatch(arguments, process);
+
+  if (wants_help || words == Words{"snapshot"}) {
+    print_etcdutl_help(process.out);
+    return {};
+  }
+  CommandLine line = take_command(arguments);
+  if (line.name.empty()) {
+    line.name = words[0];
+    line.rest.erase(std::ranges::find(line.rest, line.name));
+  } else if (line.name == "snapshot") {
+    line.name += " " + words[1];
+  }
+  const Command* command = find_etcdutl_command(line.name);
+  return command != nullptr ? run_command(*command, line.rest, process) : refuse_etcdutl_command(line.name);
+}
+
 }  // namespace
 
 Words without_global_options(const Words& arguments) {
@@ -173,14 +200,15 @@ int run(const Words& arguments, const Words& environment, std::istream& in, std:
   Outcome outcome;
   if (arguments.size() == 2 && arguments[0] == "__complete")
     print_completions(arguments[1], program, out);
+  else if (program.name != "rallypoint")
+    outcome = dispatch_as_etcds_tool(arguments, {program, environment, in, visible_out, visible_err});
   else
     outcome = dispatch(arguments, {program, environment, in, visible_out, visible_err});
   out.flush();
   return report(outcome, visible_err);
 }
 
-int run(int argc, char** argv, const ProgramInfo& program) {
-  const Words arguments(argv + std::min(argc, 1), argv + argc);
+int run(const Words& arguments, const ProgramInfo& program) {
   Words environment;
   for (char** entry = ::environ; entry != nullptr && *entry != nullptr; ++entry)
     environment.emplace_back(*entry);

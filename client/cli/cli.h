@@ -21,6 +21,7 @@ struct ProgramInfo {
   std::string openssl_version;
   std::string rocksdb_version;
   storage::BackupCheck check_backup = nullptr;  ///< Without it, no backup counts as verified.
+  std::string name = "rallypoint";              ///< or etcdctl or etcdutl
 };
 
 /// True if the first argument after the global options is a word, not an option of the server.
@@ -37,6 +38,6 @@ std::vector<std::string> without_global_options(const std::vector<std::string>& 
 int run(const std::vector<std::string>& arguments, const std::vector<std::string>& environment,
         std::istream& in, std::ostream& out, std::ostream& err, const ProgramInfo& program = {});
 /// Runs a command with the environment and the standard streams of the process.
-int run(int argc, char** argv, const ProgramInfo& program);
+int run(const std::vector<std::string>& arguments, const ProgramInfo& program);
 
 }  // namespace rallypoint::client::cli

@@ -81,6 +81,9 @@ Outcome print_version(Context& c) {
         R"({{"version":"{}","api_version":"{}","commit":"{}","openssl_version":"{}","rocksdb_version":"{}"}})"
         "\n",
         c.program.version, api, c.program.commit, c.program.openssl_version, c.program.rocksdb_version);
+  else if (c.program.name != "rallypoint")  // Scripts read the first two lines.
+    fmt::print(c.out, "{} version: {}\nAPI version: {}\nRallypoint: {}\n", c.program.name,
+               c.program.etcd_version, api, c.program.version);
   else
     fmt::print(c.out, "rallypoint version: {}\nAPI version: {}\nCommit: {}\nOpenSSL: {}\nRocksDB: {}\n",
                c.program.version, api, c.program.commit, c.program.openssl_version,
