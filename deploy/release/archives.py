@@ -21,9 +21,17 @@ class File:
 class Folder:
     mode: int = 0o755
     owner: int = 0
+    group: int | None = None  # None means the owner's.
 
 
-Tree = Mapping[str, File | Folder]
+@dataclass(frozen=True)
+class Link:
+    target: str
+    mode: int = 0o777
+    owner: int = 0
+
+
+Tree = Mapping[str, File | Folder | Link]
 
 
 def with_folders(tree: Tree) -> Tree:
@@ -41,8 +49,11 @@ def make_tar(tree: Tree, time: int) -> bytes:
             if isinstance(entry, File):
                 header.size = len(entry.content)
                 archive.addfile(header, io.BytesIO(entry.content))
+            elif isinstance(entry, Link):
+                header.type, header.linkname = tarfile.SYMTYPE, entry.target
+                archive.addfile(header)
             else:
-                header.type = tarfile.DIRTYPE
+                header.type, header.gid = tarfile.DIRTYPE, entry.owner if entry.group is None else entry.group
                 archive.addfile(header)
     return output.getvalue()
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import json
+import posixpath
 import re
 from time import gmtime, strftime
 
 from downloads import DEBIAN_ARCHITECTURES
 
-from .archives import File, Folder, Tree, compress, make_tar, with_folders
+from .archives import File, Folder, Link, Tree, compress, make_tar, with_folders
 from .binary import Binary
 from .refusal import Refusal
 
@@ -17,11 +18,26 @@ DEFAULT_REPOSITORY = "localhost/rallypoint"
 USER = 65532
 DATA = "/var/lib/rallypoint"
 MEDIA_TYPE = "application/vnd.oci.image."
+ETCD_NAMES = ("etcd", "etcdctl", "etcdutl")
+
+# server/config/invocation.h says what the binary does under these names.
+LINKS = (
+    *(f"{folder}/{name}" for folder in ("usr/local/bin", "opt/bitnami/etcd/bin") for name in ETCD_NAMES),
+    *(f"opt/bitnami/scripts/etcd/{name}.sh" for name in ("entrypoint", "run", "healthcheck")),
+    "bin/sh",
+)
+# Docker gives a new volume the owner and the mode of the image's folder. A `user:` without a group has the group 0.
+# server/config/image_volumes.cc knows this owner and mode.
+VOLUME_FOLDER = Folder(0o775, USER, group=0)
+VOLUME_FOLDERS = (
+    *("bitnami", "bitnami/etcd", "bitnami/etcd/data"),
+    *("data", "default.etcd", "etcd", "etcd-data", "var/etcd", "var/lib/etcd"),
+)
 
 # A user's own arguments replace --image-defaults, and a user's variables take precedence over what it sets.
 CONFIGURATION = {
     "User": f"{USER}:{USER}",
-    "Env": ["PATH=/"],
+    "Env": ["PATH=/usr/local/bin:/bin:/", "RALLYPOINT_IN_IMAGE=1"],
     "Entrypoint": ["/rallypoint"],
     "Cmd": ["--image-defaults"],
     "WorkingDir": DATA,
@@ -62,11 +78,17 @@ def describe(content: bytes, kind: str) -> dict[str, object]:
     return {"mediaType": MEDIA_TYPE + kind, "digest": digest_of(content), "size": len(content)}
 
 
+def list_etcds_paths() -> Tree:
+    """Returns the links and folders that files for etcd's image and for Bitnami's expect."""
+    links = {path: Link(posixpath.relpath("/rallypoint", posixpath.dirname(f"/{path}"))) for path in LINKS}
+    return {**links, **dict.fromkeys(VOLUME_FOLDERS, VOLUME_FOLDER), "tmp": Folder(0o1777)}
+
+
 def make_image(binary: Binary, name: str, time: int) -> bytes:
     repository, tag = split_name(name)
     tag = tag or binary.version
     root: Tree = {"rallypoint": File(binary.path.read_bytes(), 0o755), DATA[1:]: Folder(0o755, USER)}
-    files = make_tar(with_folders(root), time)
+    files = make_tar(with_folders({**root, **list_etcds_paths()}), time)
     layer = compress(files)
     platform = {"os": "linux", "architecture": DEBIAN_ARCHITECTURES[binary.architecture]}
     created = strftime("%Y-%m-%dT%H:%M:%SZ", gmtime(time))

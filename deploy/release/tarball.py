@@ -8,8 +8,9 @@ from pathlib import Path
 
 from downloads import REPOSITORY
 
-from .archives import File, compress, make_tar, with_folders
+from .archives import File, Link, Tree, compress, make_tar, with_folders
 from .binary import Binary
+from .image import ETCD_NAMES, list_etcds_paths
 from .libraries import read_licenses
 
 LOCAL_LINK = re.compile(r"!?\[(?P<text>[^\]]*)\]\((?P<path>[\w./-]+)(?P<anchor>#[^)]*)?\)")
@@ -19,6 +20,7 @@ A replicated key-value store that replaces etcd, and a rendezvous service for to
 
 `./rallypoint` starts one member on this machine, and `./rallypoint --help` lists the options.
 [Install a cluster](manual/INSTALL.md), and then [operate it](manual/OPERATIONS.md).
+Put the folder `etcd-names` into `PATH` for scripts that call `etcd`, `etcdctl` or `etcdutl`.
 """
 
 
@@ -52,7 +54,7 @@ def read_documents(library_list: str) -> dict[str, File]:
 
 
 def make_tarball(binary: Binary, library_list: str, time: int) -> bytes:
-    files = {
+    files: Tree = {
         "rallypoint": File(binary.path.read_bytes(), 0o755),
         "rallypoint.service": File((REPOSITORY / "deploy" / "rallypoint.service").read_bytes()),
         "README.md": File(README),
@@ -60,6 +62,8 @@ def make_tarball(binary: Binary, library_list: str, time: int) -> bytes:
         "completions/rallypoint.bash": File(binary.completion("bash")),
         "completions/_rallypoint": File(binary.completion("zsh")),
         "completions/rallypoint.fish": File(binary.completion("fish")),
+        **{f"etcd-names/{name}": Link("../rallypoint") for name in ETCD_NAMES},
+        "image-paths.tar": File(make_tar(with_folders(list_etcds_paths()), time)),  # For deploy/Containerfile.
         **read_documents(library_list),
     }
     return compress(make_tar(with_folders({f"{binary.stem}/{path}": file for path, file in files.items()}), time))

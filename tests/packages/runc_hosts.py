@@ -72,6 +72,9 @@ class Container:
     def stop(self) -> int:
         """Stops it as `docker stop` does, and returns its exit status."""
         output(*self._runc, "kill", self._id, "TERM")
+        return self.wait()
+
+    def wait(self) -> int:
         return self._process.wait(SECONDS_MAX)
 
     def close(self) -> None:

@@ -22,6 +22,8 @@ def test_archive_has_a_stripped_program_whose_symbols_are_apart(packed: Packed, 
     (folder,) = tmp_path.iterdir()
     program = folder / "rallypoint"
     assert output(program, "version") == output(binary, "version")
+    assert output(folder / "etcd-names/etcdctl", "version").startswith("etcdctl version: 3.")
+    assert [path.resolve() for path in folder.glob("etcd-names/etcd*")] == [program] * 3
     assert ".symtab" not in output("readelf", "--sections", program)
     assert (folder / "completions/rallypoint.bash").read_text() == output(binary, "completion", "bash")
     assert {"libssl", "librocksdb", "libc6", "Apache-2.0"} <= set(os.listdir(folder / "licenses"))

@@ -2,65 +2,24 @@
 
 import json
 import re
-import shutil
-from collections.abc import Sequence
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import yaml
 from cluster import REPOSITORY
-from runc_hosts import Container, Network, attempt, bind, output
-
-DATA = "/var/lib/rallypoint"
-
-
-def isolated(*command: str | Path) -> str:
-    """skopeo and buildah keep caches and locks in folders of the machine."""
-    script = 'for d in /run /var/lib /var/cache /etc/cni; do [ ! -d $d ] || mount -t tmpfs tmpfs $d; done; exec "$@"'
-    return output("unshare", "--mount", "--net", "sh", "-ec", script, "sh", *command)
-
-
-class Image:
-    def __init__(self, source: str, folder: Path) -> None:
-        self.folder, self.root = folder, folder / "root"
-        self.root.mkdir(parents=True)
-        isolated("skopeo", "copy", source, f"dir:{folder}/blobs")
-        manifest = json.loads((folder / "blobs/manifest.json").read_text())
-        self.settings = json.loads(self._blob(manifest["config"]).read_text())["config"]
-        for layer in manifest["layers"]:
-            output("tar", "--numeric-owner", "-xf", self._blob(layer), "-C", self.root)
-
-    def _blob(self, descriptor: dict[str, Any]) -> Path:
-        return self.folder / "blobs" / descriptor["digest"].removeprefix("sha256:")
-
-    def entries(self) -> list[str]:
-        return sorted(output("find", self.root, "-mindepth", "1", "-printf", "%P %U:%G %m\n").splitlines())
-
-    def run(
-        self, network: Network, number: int, volume: str, arguments: Sequence[str] = (), variables: Sequence[str] = ()
-    ) -> Container:
-        if not (self.folder / volume).exists():  # A new volume begins as a copy of the image's folder.
-            output("cp", "-a", self.root / DATA[1:], self.folder / volume)
-        uid, gid = map(int, self.settings["User"].split(":"))
-        process = {
-            "args": [*self.settings["Entrypoint"], *(arguments or self.settings["Cmd"])],
-            "env": [*self.settings["Env"], *variables],
-            "cwd": self.settings["WorkingDir"],
-            "user": {"uid": uid, "gid": gid},
-            "noNewPrivileges": True,
-            "capabilities": {},
-        }
-        return network.start(number, self.root, process, [bind(self.folder / volume, DATA)])
+from images import DATA, Image, isolated
+from runc_hosts import Container, Network, attempt, output
 
 
 def test_image_is_under_15_mb(image: Path) -> None:
     assert image.stat().st_size < 15_000_000
 
 
-def test_image_has_only_the_binary_and_the_data_folder(needs_namespaces: None, image: Path, tmp_path: Path) -> None:
-    expected = ["rallypoint 0:0 755", "var 0:0 755", "var/lib 0:0 755", "var/lib/rallypoint 65532:65532 755"]
-    assert Image(f"oci-archive:{image}", tmp_path / "oci").entries() == expected
-    assert Image(f"docker-archive:{image}", tmp_path / "docker").entries() == expected
+def test_image_has_only_the_binary_and_links_to_it(needs_namespaces: None, image: Path, tmp_path: Path) -> None:
+    loaded = Image(f"oci-archive:{image}", tmp_path / "oci")
+    assert {path.resolve() for path in loaded.root.rglob("*") if not path.is_dir()} == {loaded.root / "rallypoint"}
+    assert {"rallypoint 0:0 755", "var/lib/rallypoint 65532:65532 755"} <= set(loaded.entries())
+    assert Image(f"docker-archive:{image}", tmp_path / "docker").entries() == loaded.entries()
 
 
 def test_image_alone_serves_other_hosts_and_keeps_its_data(image: Path, network: Network, tmp_path: Path) -> None:
@@ -80,10 +39,12 @@ def test_image_alone_serves_other_hosts_and_keeps_its_data(image: Path, network:
     assert "environment variable" not in member.log.read_text()
 
 
-def test_containerfile_builds_the_same_image(needs_namespaces: None, image: Path, tmp_path: Path) -> None:
+def test_containerfile_builds_the_same_image(
+    needs_namespaces: None, image: Path, packed: Callable[[str, str], Path], tmp_path: Path
+) -> None:
     ours = Image(f"oci-archive:{image}", tmp_path / "ours")
     (tmp_path / "context").mkdir()
-    shutil.copy(ours.root / "rallypoint", tmp_path / "context")
+    output("tar", "-xf", packed("tar", "*[0-9].tar.gz"), "--strip-components=1", "-C", tmp_path / "context")
     buildah = ["buildah", "--storage-driver=vfs", f"--root={tmp_path}/storage", f"--runroot={tmp_path}/run"]
     target = f"oci:{tmp_path}/built"
     recipe = REPOSITORY / "deploy/Containerfile"
