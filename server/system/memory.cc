@@ -52,8 +52,12 @@ MemoryLimit tightest_memory_limit(const std::string& root) {
 
 uint64_t usable_memory_bytes(const std::string& root) {
   auto lowest = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES) * ::sysconf(_SC_PAGESIZE));
-  for (const CgroupDirectory& group : cgroup_directories("memory", root))
-    if (const uint64_t limit = read_cgroup_limit(group)) lowest = std::min(lowest, limit);
+  for (const CgroupDirectory& group : cgroup_directories("memory", root)) {
+    uint64_t high = 0;
+    std::ifstream(group.path + "/memory.high") >> high;
+    for (const uint64_t limit : {read_cgroup_limit(group), high})
+      if (limit != 0) lowest = std::min(lowest, limit);
+  }
   return lowest;
 }
 

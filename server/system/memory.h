@@ -16,7 +16,7 @@ struct MemoryLimit {
 
 /// Returns the limit that has the least free memory. `root` is put in front of all paths in /proc and /sys.
 MemoryLimit tightest_memory_limit(const std::string& root = "");
-/// Returns the lowest of these limits.
+/// Returns the lowest of these limits and of memory.high, above which the kernel slows the process down.
 uint64_t usable_memory_bytes(const std::string& root = "");
 
 }  // namespace rallypoint::server

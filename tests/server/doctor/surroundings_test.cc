@@ -120,7 +120,10 @@ TEST_F(Surroundings, TheTightestMemoryLimitCountsAndThePageCacheIsFree) {
   write("/v2/pod/memory.current", "9000\n");
   write("/v2/pod/memory.stat", "anon 6000\ninactive_file 2000\nactive_file 1000\n");
   EXPECT_EQ(tightest_memory_limit(root).bytes, 10000U);
+  write("/v2/pod/memory.high", "max\n");
   EXPECT_EQ(usable_memory_bytes(root), 10000U);
+  write("/v2/pod/member/memory.high", "8000\n");
+  EXPECT_EQ(usable_memory_bytes(root), 8000U);
   EXPECT_EQ(tightest_memory_limit(root).free_bytes, 4000U);
   write("/v1/old/memory.limit_in_bytes", "5000\n");
   write("/v1/old/memory.usage_in_bytes", "4900\n");
