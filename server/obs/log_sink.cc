@@ -22,43 +22,44 @@ void DescriptorSink::reopen_if_rotated() {
   const int file = ::open(path_.c_str(), O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NONBLOCK, 0644);
   if (file < 0) return;  // The old file is better than none.
   ::close(std::exchange(descriptor_, file));
-  is_inside_line_ = false;
+  unfinished_.clear();
 }
 
 void DescriptorSink::sink_it_(const spdlog::details::log_msg& message) {
   reopen_if_rotated();
-  // A line that was begun must be ended, or the next one would hang on to it.
-  std::string text = is_inside_line_ ? "\n" : "";
-  if (dropped_ != 0 && drop_note_) text += drop_note_(dropped_);
-  text.append(message.payload.data(), message.payload.size());
-  if (write_all(text.data(), text.size())) {
-    dropped_ = 0;
-  } else {
-    ++dropped_;
-    ++dropped_total_;
+  if (write_all(unfinished_)) {
+    std::string text = dropped_ != 0 && drop_note_ ? drop_note_(dropped_) : "";
+    text.append(message.payload.data(), message.payload.size());
+    const size_t size = text.size();
+    if (write_all(text) || text.size() < size) {
+      unfinished_ = std::move(text);
+      dropped_ = 0;
+      return;
+    }
   }
+  ++dropped_;
+  ++dropped_total_;
 }
 
-bool DescriptorSink::write_all(const char* data, size_t size) {
+bool DescriptorSink::write_all(std::string& text) {
   // poll() reports a pipe as writable when PIPE_BUF bytes fit, so a piece of that size does not block. The flag
   // O_NONBLOCK is no way: it would be set for everybody who shares the terminal.
-  while (size > 0) {
+  while (!text.empty()) {
     pollfd entry{descriptor_, POLLOUT, 0};
     // Only the first line waits for a blocked output, so the other outputs keep their speed.
     const int ready = ::poll(&entry, 1, dropped_ == 0 ? wait_ms_.load() : 0);
     if (ready < 0 && errno == EINTR) continue;
     if (ready <= 0 || (entry.revents & POLLOUT) == 0) return false;
-    const ssize_t written = ::write(descriptor_, data, std::min<size_t>(size, PIPE_BUF));
+    const ssize_t written = ::write(descriptor_, text.data(), std::min<size_t>(text.size(), PIPE_BUF));
     if (written < 0 && (errno == EINTR || errno == EAGAIN)) continue;
     if (written <= 0) return false;
-    is_inside_line_ = data[written - 1] != '\n';
-    data += written;
-    size -= static_cast<size_t>(written);
+    text.erase(0, static_cast<size_t>(written));
   }
   return true;
 }
 
 void DescriptorSink::flush_() {
+  write_all(unfinished_);
   std::lock_guard lock(mutex_);
   ++flush_count_;
   flushed_.notify_all();

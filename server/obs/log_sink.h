@@ -38,7 +38,8 @@ class DescriptorSink final : public spdlog::sinks::base_sink<spdlog::details::nu
 
  private:
   void reopen_if_rotated();
-  bool write_all(const char* data, size_t size);
+  /// Removes what it has written from `text`. True if that was all.
+  bool write_all(std::string& text);
 
   int descriptor_;
   bool owned_;
@@ -46,7 +47,7 @@ class DescriptorSink final : public spdlog::sinks::base_sink<spdlog::details::nu
   DropNote drop_note_;
   uint64_t dropped_ = 0;  ///< since the last line that was written
   std::atomic<uint64_t> dropped_total_{0};
-  bool is_inside_line_ = false;
+  std::string unfinished_;  ///< the rest of a line that was begun; a cut line would be no JSON
   std::atomic<int> wait_ms_{100};
   std::mutex mutex_;
   std::condition_variable flushed_;

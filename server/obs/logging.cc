@@ -7,13 +7,17 @@
 
 #include <atomic>
 #include <algorithm>
+#include <array>
 #include <cerrno>
+#include <cstdlib>
 #include <cstring>
 #include <ctime>
 #include <deque>
+#include <exception>
 #include <memory>
 #include <mutex>
 
+#include "raft/base/json_string.h"
 #include "raft/base/visible_text.h"
 #include "server/obs/log_sink.h"
 
@@ -28,7 +32,8 @@ constexpr size_t kRecentLinesMax = 500;
 constexpr size_t kRecentLineBytesMax = 1000;
 /// These fields describe members, files and errors of the system. They never have keys, values or secrets.
 constexpr std::string_view kShareableFields[] = {"address", "cluster", "data_dir", "error",  "file",   "for",  "from", "leader", "loops",   "member",
-                                                 "path",    "peer",    "peer_urls", "reason", "result", "role", "type", "url",    "urls", "version"};
+                                                 "path",    "peer",    "peer_urls", "reason", "result", "role", "type", "url",    "urls", "version",
+                                                 "code",    "took",    "expected-duration", "request", "response type", "time spent"};
 
 // What logs. Never destroyed: spdlog's thread would be joined then, and it may sit in a write. So each one keeps hold
 // of the one before it (there are several only in tests).
@@ -47,6 +52,7 @@ Logging* g_last_logging = nullptr;  // by init_logging() alone
 std::atomic<LogLevel> g_level{LogLevel::kInfo};
 std::atomic<uint64_t> g_term{0};
 std::atomic<bool> g_ends_with_error{false};
+std::atomic<bool> g_is_json{false};
 
 const char* level_name(LogLevel level) {
   switch (level) {
@@ -87,15 +93,22 @@ void append_value(std::string& out, std::string_view value) {
   append_quoted(out, value);
 }
 
-void append_time(std::string& out) {
+/// The present time by RFC 3339, as a C string.
+std::array<char, 48> log_time(bool has_microseconds) {
   timespec now{};
   clock_gettime(CLOCK_REALTIME, &now);
   std::tm parts{};
   gmtime_r(&now.tv_sec, &parts);
-  char text[48];
-  size_t size = std::strftime(text, sizeof text, "%Y-%m-%dT%H:%M:%S", &parts);
-  size += static_cast<size_t>(std::snprintf(text + size, sizeof text - size, ".%03ldZ ", now.tv_nsec / 1'000'000));
-  out.append(text, size);
+  std::array<char, 48> text{};
+  const size_t size = std::strftime(text.data(), text.size(), "%Y-%m-%dT%H:%M:%S", &parts);
+  std::snprintf(text.data() + size, text.size() - size, has_microseconds ? ".%06ldZ" : ".%03ldZ", now.tv_nsec / (has_microseconds ? 1000 : 1'000'000));
+  return text;
+}
+
+/// The file with its folder, as etcd names a caller.
+const char* short_file_name(LogPlace place) {
+  const std::string_view path = place.file_name();
+  return path.data() + (path.substr(0, path.rfind('/')).rfind('/') + 1);
 }
 
 std::string shareable_value(const LogField& field) {
@@ -113,10 +126,11 @@ void keep_recent_line(Logging& logging, std::string line) {
   logging.recent_lines.push_back(std::move(line));
 }
 
-std::string format_log_line(const Logging* logging, LogLevel level, std::string_view fact, std::initializer_list<LogField> fields, bool is_shared = false) {
+std::string format_text_line(const Logging* logging, LogLevel level, std::string_view fact, std::initializer_list<LogField> fields, bool is_shared = false) {
   std::string line;
   line.reserve(200);
-  append_time(line);
+  line += log_time(false).data();
+  line += ' ';
   line += level_name(level);
   line += ' ';
   append_quoted(line, fact);
@@ -130,7 +144,7 @@ std::string format_log_line(const Logging* logging, LogLevel level, std::string_
   }
   for (const LogField& field : fields) {
     line += ' ';
-    line += field.key;
+    for (const char c : field.key) line += c == ' ' ? '_' : c;
     line += '=';
     append_value(line, is_shared ? shareable_value(field) : field.value);
   }
@@ -138,7 +152,59 @@ std::string format_log_line(const Logging* logging, LogLevel level, std::string_
   return line;
 }
 
+std::string format_json_line(const Logging* logging, LogLevel level, std::string_view fact, std::initializer_list<LogField> fields, LogPlace place) {
+  constexpr const char* kEtcdLevels[] = {"debug", "info", "warn", "error"};
+  std::string line;
+  std::vector<std::string> keys;
+  const auto add = [&](const LogField& field) {
+    std::string key(field.key);
+    while (std::ranges::count(keys, key) != 0) key += '_';  // Collectors refuse a key that comes twice, or lose one value.
+    line += keys.empty() ? '{' : ',';
+    append_json_string(line, keys.emplace_back(std::move(key)));
+    line += ':';
+    const bool is_not_finite = field.value.ends_with("nan") || field.value.ends_with("inf");
+    // JSON alone would lose bytes that are no UTF-8, and let direction marks reach a terminal.
+    if (field.is_text || is_not_finite) return append_json_string(line, visible(field.value));
+    line += field.value;
+  };
+  add({"level", kEtcdLevels[static_cast<size_t>(level)]});
+  add({"ts", log_time(true).data()});
+  add({"caller", short_file_name(place) + (":" + std::to_string(place.line()))});
+  add({"msg", fact});
+  if (logging != nullptr) add({"node", logging->node});
+  if (const uint64_t term = g_term.load(std::memory_order_relaxed); term != 0) add({"term", term});
+  for (const LogField& field : fields) add(field);
+  return line + "}\n";
+}
+
+std::string format_log_line(const Logging* logging, LogLevel level, std::string_view fact, std::initializer_list<LogField> fields, LogPlace place) {
+  return g_is_json ? format_json_line(logging, level, fact, fields, place) : format_text_line(logging, level, fact, fields);
+}
+
+/// The standard library would print lines of its own.
+[[noreturn]] void log_uncaught_exception() {
+  std::string what = "unknown";
+  try {
+    if (const std::exception_ptr exception = std::current_exception()) std::rethrow_exception(exception);
+  } catch (const std::exception& error) {
+    what = error.what();
+  } catch (...) {
+    what = "an exception of an unknown type";
+  }
+  log_error("this member stops because of an internal error; report this line", {{"error", what}});
+  shutdown_logging();
+  std::abort();
+}
+
 }  // namespace
+
+void use_json_log(bool is_json) {
+  static const std::terminate_handler standard_handler = std::get_terminate();
+  g_is_json = is_json;
+  std::set_terminate(is_json ? log_uncaught_exception : standard_handler);
+}
+
+bool is_log_json() { return g_is_json; }
 
 bool is_standard_log_output(std::string_view output) {
   return output == "stderr" || output == "stdout" || output == "default" || output == "systemd/journal";
@@ -150,7 +216,7 @@ Status init_logging(std::string_view level, const std::vector<std::string>& outp
     return Status::invalid_argument("--log-level: \"" + std::string(level) + "\" is not one of debug, info, warn, error");
   auto logging = std::make_unique<Logging>();
   const auto drop_note = [owner = logging.get()](uint64_t count) {
-    return format_log_line(owner, LogLevel::kWarning, "log lines were dropped: nobody reads them", {{"count", count}});
+    return format_log_line(owner, LogLevel::kWarning, "log lines were dropped: nobody reads them", {{"count", count}}, LogPlace::current());
   };
   for (const std::string& output : outputs) {
     if (is_standard_log_output(output)) {
@@ -203,18 +269,26 @@ std::vector<std::string> recent_log_lines() {
 
 bool log_enabled(LogLevel level) { return level >= g_level.load(std::memory_order_relaxed); }
 
-void log(LogLevel level, std::string_view fact, std::initializer_list<LogField> fields) {
+void log_without_memory(const char* fact, LogPlace place) {
+  char line[512];
+  const int size = g_is_json ? std::snprintf(line, sizeof line, "{\"level\":\"error\",\"ts\":\"%s\",\"caller\":\"%s:%u\",\"msg\":\"%.300s\"}\n",
+                                             log_time(true).data(), short_file_name(place), static_cast<unsigned>(place.line()), fact)
+                             : std::snprintf(line, sizeof line, "rallypoint: %.300s\n", fact);
+  (void)!::write(STDERR_FILENO, line, std::min(static_cast<size_t>(size), sizeof line - 1));
+}
+
+void log(LogLevel level, std::string_view fact, std::initializer_list<LogField> fields, LogPlace place) {
   if (!log_enabled(level)) return;
   g_ends_with_error.store(level == LogLevel::kError, std::memory_order_relaxed);
   Logging* logging = g_logging.load();
-  const std::string line = format_log_line(logging, level, fact, fields);
+  const std::string line = format_log_line(logging, level, fact, fields, place);
   if (logging == nullptr) {
     DescriptorSink sink(STDERR_FILENO, false);
     sink.hurry();
     sink.log(spdlog::details::log_msg("", spdlog::level::info, spdlog::string_view_t(line.data(), line.size())));
     return;
   }
-  if (level != LogLevel::kDebug) keep_recent_line(*logging, format_log_line(logging, level, fact, fields, true));
+  if (level != LogLevel::kDebug) keep_recent_line(*logging, format_text_line(logging, level, fact, fields, true));
   logging->logger->log(spdlog::source_loc{}, spdlog::level::info, spdlog::string_view_t(line.data(), line.size()));
 }
 

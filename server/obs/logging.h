@@ -2,16 +2,19 @@
 //
 //   2026-12-01T08:00:00.123Z info  "ready to serve client requests" node=default urls=http://127.0.0.1:2379
 //
+// With use_json_log(), a line is an object that begins with etcd's fields level, ts, caller and msg.
+//
 // Lines go to a bounded queue (spdlog); when it is full the oldest is dropped and counted. One thread writes them. It
 // never waits long for a pipe that nobody reads, it drops instead, so a forgotten stderr=PIPE can't stall the node or
-// its exit. Values and secrets of clients are not logged; per request nothing above debug.
-// The cores do not log; only the shells (server/) do.
+// its exit. Values and secrets of clients are not logged; per request nothing above debug, except
+// in slow_log.h. The cores do not log; only the shells (server/) do.
 #pragma once
 
 #include <chrono>
 #include <concepts>
 #include <cstdint>
 #include <initializer_list>
+#include <source_location>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -23,7 +26,7 @@ namespace rallypoint::server {
 
 enum class LogLevel : uint8_t { kDebug, kInfo, kWarning, kError };
 
-/// A key and its value, formatted.
+/// A key and its value, formatted. Some keys of etcd have spaces, which only JSON keeps.
 struct LogField {
   std::string_view key;
   std::string value;
@@ -41,6 +44,9 @@ struct LogField {
 /// Before it is called, and after shutdown_logging(), lines are written to stderr as they come.
 /// `outputs`: "stderr", "stdout" or paths of files, which are appended to. `node` stands in every line.
 Status init_logging(std::string_view level, const std::vector<std::string>& outputs, std::string_view node);
+/// Makes every later line JSON, also those before init_logging() and that about an uncaught exception.
+void use_json_log(bool is_json = true);
+[[nodiscard]] bool is_log_json();
 /// False if this entry of `outputs` is the path of a file.
 bool is_standard_log_output(std::string_view output);
 /// The Raft term that every line states from now on; 0 = none known.
@@ -54,20 +60,23 @@ uint64_t dropped_log_lines();
 std::vector<std::string> recent_log_lines();
 
 [[nodiscard]] bool log_enabled(LogLevel level);
-void log(LogLevel level, std::string_view fact, std::initializer_list<LogField> fields = {});
+using LogPlace = std::source_location;
+void log(LogLevel level, std::string_view fact, std::initializer_list<LogField> fields = {}, LogPlace place = LogPlace::current());
+/// Writes one error line to stderr at once, and allocates nothing. `fact` must need no escapes.
+void log_without_memory(const char* fact, LogPlace place = LogPlace::current());
 
-inline void log_debug(std::string_view fact, std::initializer_list<LogField> fields = {}) {
-  if (log_enabled(LogLevel::kDebug)) log(LogLevel::kDebug, fact, fields);
+inline void log_debug(std::string_view fact, std::initializer_list<LogField> fields = {}, LogPlace place = LogPlace::current()) {
+  if (log_enabled(LogLevel::kDebug)) log(LogLevel::kDebug, fact, fields, place);
 }
-inline void log_info(std::string_view fact, std::initializer_list<LogField> fields = {}) {
-  log(LogLevel::kInfo, fact, fields);
+inline void log_info(std::string_view fact, std::initializer_list<LogField> fields = {}, LogPlace place = LogPlace::current()) {
+  log(LogLevel::kInfo, fact, fields, place);
 }
-inline void log_warning(std::string_view fact, std::initializer_list<LogField> fields = {}) {
-  log(LogLevel::kWarning, fact, fields);
+inline void log_warning(std::string_view fact, std::initializer_list<LogField> fields = {}, LogPlace place = LogPlace::current()) {
+  log(LogLevel::kWarning, fact, fields, place);
 }
 /// An error line says what the operator can do.
-inline void log_error(std::string_view fact, std::initializer_list<LogField> fields = {}) {
-  log(LogLevel::kError, fact, fields);
+inline void log_error(std::string_view fact, std::initializer_list<LogField> fields = {}, LogPlace place = LogPlace::current()) {
+  log(LogLevel::kError, fact, fields, place);
 }
 
 /// For a fact that may repeat many times a second: one line a minute, which says how often it was. For one thread.

@@ -1,11 +1,16 @@
 #include "server/obs/logging.h"
 
+#include <fcntl.h>
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 #include <unistd.h>
 
+#include <cmath>
 #include <fstream>
 #include <sstream>
+#include <thread>
+
+#include "server/obs/log_sink.h"
 
 namespace rallypoint::server {
 namespace {
@@ -44,6 +49,46 @@ TEST(Logging, WritesOneFactALineWithNodeAndTerm) {
   EXPECT_THAT(file.text(), EndsWith("Z info  \"ready to serve client requests\" node=n1 term=7 url=http://a:1 count=3 "
                                     "on=true why=\"two\\nlines\"\n"));
   EXPECT_THAT(file.text(), Not(HasSubstr("not shown")));
+}
+
+TEST(Logging, JsonStaysValidWithAnyBytesAndHasNoKeyTwice) {
+  TemporaryFile file;
+  use_json_log();
+  ASSERT_TRUE(init_logging("info", {file.path()}, "n1").is_ok());
+  log_warning("a \"fact\"", {{"node", "\xff\n"}, {"msg", 3}, {"on", true}, {"rate", std::nan("")}});
+  shutdown_logging();
+  use_json_log(false);
+  EXPECT_THAT(file.text(), AllOf(testing::StartsWith(R"({"level":"warn","ts":")"), HasSubstr(R"(Z","caller":"obs/logging_test.cc:)"),
+                                 EndsWith(R"("msg":"a \"fact\"","node":"n1","node_":"\\xff\\n","msg_":3,"on":true,"rate":"nan"})" "\n")));
+}
+
+TEST(LoggingDeathTest, LastWordsAreJsonToo) {
+  GTEST_FLAG_SET(death_test_style, "threadsafe");
+  const auto die = [] {
+    use_json_log();
+    log_without_memory("no memory");
+    std::thread([] { throw std::runtime_error("planted"); }).join();
+  };
+  EXPECT_DEATH(die(), "^\\{\"level\":\"error\".*\"msg\":\"no memory\"\\}\n\\{\"level\":\"error\".*\"error\":\"planted\"\\}\n");
+}
+
+TEST(Logging, ALineThatAFullPipeHasCutIsCompletedLater) {
+  int ends[2];
+  ASSERT_EQ(::pipe2(ends, O_NONBLOCK), 0);
+  const auto capacity = static_cast<size_t>(::fcntl(ends[1], F_GETPIPE_SZ));
+  DescriptorSink sink(ends[1], true, [](uint64_t count) { return std::to_string(count) + " dropped\n"; });
+  sink.hurry();
+  const auto write = [&](const std::string& line) { sink.log(spdlog::details::log_msg("", spdlog::level::info, line)); };
+  const auto read = [&] {
+    std::string text(capacity, ' ');
+    return text.substr(0, ::read(ends[0], text.data(), capacity));
+  };
+  write(std::string(capacity, 'x') + "end\n");
+  write("lost\n");
+  EXPECT_EQ(read().size(), capacity);
+  write("next\n");
+  EXPECT_EQ(read(), "end\n1 dropped\nnext\n");
+  ::close(ends[0]);
 }
 
 TEST(Logging, RefusesWhatItCanNotDo) {
