@@ -8,6 +8,7 @@
 
 #include "server/config/config_file.h"
 #include "server/config/options_table.h"
+#include "server/config/service_options.h"
 
 #include "raft/base/option_text.h"
 #include "raft/base/quantity.h"
@@ -102,6 +103,10 @@ void replace_outer_option(const std::string& path, const std::string& name, cons
   const bool is_units_default = variable == "RALLYPOINT_CORS" && value == "none";
   if (is_units_default && file.emplace(name, value).second) {
     findings.warnings.push_back("RALLYPOINT_CORS=none applies, because " + path + " does not set cors");
+    return;
+  }
+  if (closes_service(name, value) && file.emplace(name, value).second) {
+    findings.warnings.push_back("--" + name + "=" + value + " applies, because " + path + " does not set it");
     return;
   }
   const std::string in_file = text_value(file, name);

@@ -19,6 +19,7 @@
 #include "server/config/log_options.h"
 #include "server/config/options_table.h"
 #include "server/config/security_options.h"
+#include "server/config/service_options.h"
 #include "server/config/variables.h"
 #include "server/system/cores.h"
 
@@ -196,9 +197,6 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
     if (!options.extensive_metrics && found->second != "basic") warnings.push_back("--metrics: \"" + found->second + "\" is not one of basic, extensive, so basic is used");
   }
   take_urls(values, "listen-metrics-urls", options.listen_metrics_urls, mistake);
-  take_flag(values, "anonymous-metrics", options.anonymous_metrics, mistake);
-  take_flag(values, "enable-grpc-gateway", options.serves_gateway, mistake);
-  take_flag(values, "enable-v2", options.serves_v2, mistake);
   take_flag(values, "import-etcd-data", options.import_etcd_data, mistake);
   take_flag(values, "strict-reconfig-check", options.strict_reconfig_check, mistake);
   take_tcpstore_urls(values, options.listen_tcpstore_urls, mistake);
@@ -222,6 +220,7 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   take_security_options(values, options, mistake, warnings);
   take_backup_options(values, options, mistake, warnings);
   if (mistake.text.empty()) complete(values, options, mistake, warnings);
+  take_service_options(values, options, mistake, warnings);
   if (!closes_peer_port) return;
   if (!options.is_single_node()) return mistake.set("--listen-peer-urls: no URL given, but other members must reach this one; write e.g. --listen-peer-urls=http://10.0.0.1:2380");
   options.listen_peer_urls.clear();

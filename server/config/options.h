@@ -104,6 +104,7 @@ struct Options {
   bool anonymous_metrics = false;            ///< those URLs serve the member's series without a login
   bool serves_gateway = true;                ///< the JSON gateway, which the web console needs
   bool serves_v2 = true;
+  bool adds_learners = true;                 ///< false with --max-learners=0
   std::vector<TcpStoreUrl> listen_tcpstore_urls;  ///< default: none
   bool keep_store_keys = false;              ///< keys in the worker store of attempt 0 last until they are cleared
   std::vector<std::string> cors;             ///< origins whose pages may call from a browser; empty = all

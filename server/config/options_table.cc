@@ -59,6 +59,8 @@ constexpr OptionRow kSupportedOptions[] = {
              "This member writes keep into each command for the worker store of attempt 0, so that those "
              "keys last until they are cleared, as in release 0.1.0."),
     flag_row("enable-v2", kMemberGroup, "With =false, this member does not serve the v2 API. [true]"),
+    {"v2-deprecation", "STAGE", kMemberGroup,
+     "write-only and the later stages mean --enable-v2=false. No stage deletes the v2 keys. [not-yet]"},
     flag_row("enable-grpc-gateway", kMemberGroup,
              "With =false, this member serves neither the JSON gateway nor the web console. [true]"),
 
@@ -85,6 +87,8 @@ constexpr OptionRow kSupportedOptions[] = {
     {"wanted-size-file", "FILE", kJoinGroup,
      "A file with the wanted number of members, from 1 to 9. It may change at any time. The leader removes "
      "surplus members, the last by name first, and they wait until they are wanted again."},
+    {"max-learners", "N", kJoinGroup,
+     "With 0, this member refuses 'member add --learner'. A larger number than 1 counts as 1. [1]"},
     flag_row("strict-reconfig-check", kJoinGroup,
              "Refuses a change of the members that would endanger the quorum. [true]"),
 
@@ -219,6 +223,10 @@ constexpr OptionRow kSupportedOptions[] = {
 
     {"experimental-watch-progress-notify-interval", "TIME", "",
      "The same as watch-progress-notify-interval."},
+    {"experimental-warning-apply-duration", "TIME", "", "The same as warning-apply-duration."},
+    {"experimental-warning-unary-request-duration", "TIME", "",
+     "The same as warning-unary-request-duration."},
+    {"experimental-max-learners", "N", "", "The same as max-learners."},
     flag_row("experimental-peer-skip-client-san-verification", "",
              "The same as peer-skip-client-san-verification."),
 };
@@ -243,7 +251,6 @@ constexpr const char* kIgnoredOptions[] = {"wal-dir",
                                            "logger",
                                            "grpc-keepalive-min-time",
                                            "feature-gates",
-                                           "max-learners",
                                            "max-snapshots",
                                            "max-wals",
                                            "backend-batch-interval",
@@ -257,7 +264,6 @@ constexpr const char* kIgnoredOptions[] = {"wal-dir",
                                            "raft-write-timeout",
                                            "log-rotation-config-json",
                                            "log-package-levels",
-                                           "v2-deprecation",
                                            "backend-bbolt-freelist-type",
                                            "bootstrap-defrag-threshold-megabytes",
                                            "proxy-failure-wait",
