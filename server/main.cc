@@ -18,6 +18,7 @@
 #include "server/config/image_defaults.h"
 #include "server/config/image_volumes.h"
 #include "server/config/invocation.h"
+#include "server/config/log_options.h"
 #include "server/config/options.h"
 #include "server/config/options_table.h"
 #include "server/console/files.h"
@@ -70,6 +71,7 @@ bool is_any_address(const Url& url) { return url.host == "0.0.0.0" || url.host =
 /// Prefers the URL that clients are told to use. Browsers open neither 0.0.0.0 nor a Unix socket.
 void log_console_address(const Options& options) {
   if (console_files().empty()) return;
+  if (!options.serves_gateway) return log_info("the web console is off, because it needs the gateway that --enable-grpc-gateway=false closes");
   std::vector<Url> urls = options.advertise_client_urls;
   for (const auto* more : {&options.listen_client_http_urls, &options.listen_client_urls}) urls.insert(urls.end(), more->begin(), more->end());
   const auto found = std::ranges::find_if(urls, [](const Url& url) { return url.port != 0; });
@@ -167,12 +169,12 @@ std::optional<int> run_node(const Options& options, storage::FileSystem& file_sy
   if (Status status = node.cluster_id() == 0 ? Status::ok() : root_password.submit_if_requested(options, node, http.audit_log()); !status.is_ok()) return fail(status);
   close_early_listeners();
   node.doctor().set_client_port(http.counters(), http.rpcs());
+  log_info("the ports are open", {{"urls", joined(options.listen_client_urls)}, {"peer_urls", joined(options.listen_peer_urls)}});
+  log_console_address(options);
   http.start();
   node.start();
   PasswordFiles password_files(users, static_cast<int>(options.bcrypt_cost), node, http.audit_log(), stop_member);
   password_files.start();
-  log_info("ready to serve client requests", {{"urls", joined(options.listen_client_urls)}, {"peer_urls", joined(options.listen_peer_urls)}});
-  log_console_address(options);
   // This does not wait for a leader: members that are started one after the other would wait for each other.
   notify_systemd("READY=1");
 
@@ -211,7 +213,9 @@ int main(int argc, char** argv) {
   ParsedOptions parsed = parse_options(invocation->arguments, environment);
   add_console_to_help(parsed.out);
   std::fputs(parsed.out.c_str(), stdout);
-  std::fputs(parsed.error.c_str(), stderr);
+  use_json_log(parsed.options ? parsed.options->logs_json : !parsed.error.empty() && asks_for_json_log(invocation->arguments, environment));
+  if (is_log_json() && !parsed.error.empty()) log_error("can't start", {{"error", parsed.error.substr(0, parsed.error.rfind("\nTry"))}});
+  else std::fputs(parsed.error.c_str(), stderr);
   if (!parsed.options) return parsed.exit_code;
   const Options& options = *parsed.options;
   const bool is_in_image = runs_in_image(environment);

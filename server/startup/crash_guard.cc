@@ -47,16 +47,14 @@ bool is_lack_of_resources(const std::exception_ptr& exception) {
   }
 }
 
-/// The logger is not used, because it needs memory.
 [[noreturn]] void on_terminate() {
   if (!is_lack_of_resources(std::current_exception())) {
     former_terminate();
     std::abort();
   }
-  constexpr std::string_view kMessage =
-      "rallypoint: this member stops because it is out of memory, threads or file descriptors; raise its "
-      "limits and start it again. No acknowledged write is lost\n";
-  (void)!::write(STDERR_FILENO, kMessage.data(), kMessage.size());
+  log_without_memory(
+      "this member stops because it is out of memory, threads or file descriptors; raise its limits and "
+      "start it again. No acknowledged write is lost");
   ::_exit(1);
 }
 
