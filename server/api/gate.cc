@@ -70,7 +70,11 @@ class Gate::WaitingRequest final : public Exchange {
 class Gate::GuardedRoute final : public Handler {
  public:
   GuardedRoute(Gate& gate, Router::Route& route)
-      : gate_(gate), permission_(route.permission), handler_(std::move(route.handler)) {
+      : gate_(gate),
+        permission_(route.permission),
+        handler_(std::move(route.handler)),
+        without_login_(std::move(route.without_login)),
+        login_advice_(route.login_advice) {
     for (const char* method : {"GET ", "PUT ", "POST ", "DELETE ", "HEAD ", "OTHER "})
       names_.push_back(method + (route.prefix.empty() ? "(unknown path)" : route.prefix));
   }
@@ -79,14 +83,21 @@ class Gate::GuardedRoute final : public Handler {
     const Permission permission = request.is_get() ? permission_.to_read : permission_.to_change;
     Admission admission(gate_.authenticator_, gate_.backend_, responder, permission,
                         request.field("authorization"));
+    const bool is_admitted = admission.try_at_once();
+    // It needs no policy barrier, so it also works at once without a quorum.
+    if (!is_admitted && without_login_ && request.field("authorization").empty()) {
+      responder.count_as(name_of(request.method), request.target.size() + request.body.size());
+      return without_login_->handle(request, responder);
+    }
     const auto audited = permission == Permission::kOpen ? nullptr : audit(request, responder);
     const auto decided = [this, request, &responder, audited](const Admission& done, const Status& decision) {
       if (audited) audited->set_user(current_policy(gate_.backend_), responder.caller(), done);
       responder.count_as(name_of(request.method), request.target.size() + request.body.size());
-      if (!decision.is_ok()) return respond_v2_refusal(responder, decision, gate_.backend_.cluster_id());
+      if (!decision.is_ok())
+        return respond_v2_refusal(responder, decision, gate_.backend_.cluster_id(), login_advice_);
       handler_->handle(request, responder);
     };
-    if (admission.try_at_once()) return decided(admission, Status::ok());
+    if (is_admitted) return decided(admission, Status::ok());
 
     auto waiting = std::make_unique<WaitingRequest>(
         std::move(admission), [decided, &responder](const Admission& done, const Status& decision) {
@@ -116,6 +127,8 @@ class Gate::GuardedRoute final : public Handler {
   Gate& gate_;
   const RoutePermission permission_;
   const std::unique_ptr<Handler> handler_;
+  const std::unique_ptr<Handler> without_login_;
+  const std::string_view login_advice_;
   std::vector<std::string> names_;  ///< Among the busiest clients, by HTTP method.
 };
 

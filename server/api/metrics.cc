@@ -1,5 +1,6 @@
 #include "server/api/metrics.h"
 
+#include <google/protobuf/descriptor.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
@@ -12,6 +13,7 @@
 #include "server/config/options.h"
 #include "server/obs/logging.h"
 #include "server/obs/metrics_page.h"
+#include "server/obs/work_times.h"
 #include "server/rpc/net_loop.h"
 #include "server/rpc/rpc.h"
 #include "server/system/descriptors.h"
@@ -30,10 +32,11 @@ void append_process(MetricsPage& page, const ClusterView& view) {
   const auto page_bytes = static_cast<double>(sysconf(_SC_PAGESIZE));
   page.gauge("process_resident_memory_bytes", double(resident_pages) * page_bytes, "Resident memory size in bytes.");
   page.gauge("process_virtual_memory_bytes", double(total_pages) * page_bytes, "Virtual memory size in bytes.");
-  page.gauge("process_open_fds", double(count_open_descriptors()), "Number of open file descriptors.");
+  const size_t open_files = count_open_descriptors();
+  for (const char* name : {"process_open_fds", "os_fd_used"}) page.gauge(name, double(open_files), "Number of open file descriptors.");
   rlimit files{};
   getrlimit(RLIMIT_NOFILE, &files);
-  page.gauge("process_max_fds", double(files.rlim_cur), "Maximum number of open file descriptors.");
+  for (const char* name : {"process_max_fds", "os_fd_limit"}) page.gauge(name, double(files.rlim_cur), "Maximum number of open file descriptors.");
   page.gauge("process_start_time_seconds", double(view.start_unix_ns) / 1e9,
              "Start time of the process since unix epoch in seconds.");
 }
@@ -74,6 +77,49 @@ void append_rpcs(MetricsPage& page, const RpcTable& rpcs) {
   for (const auto& method : rpcs.methods()) page.histogram("grpc_server_handling_seconds", method->counts->took.picture(), labels(*method));
 }
 
+/// As in etcd, a series appears with its first request. The other labels must bring their commas.
+void append_by_success(MetricsPage& page, const std::string& name, const HistogramsBySuccess& histograms, const std::string& labels_before,
+                       const std::string& labels_after = "") {
+  for (const bool is_ok : {false, true})
+    if (const Histogram::Picture picture = histograms[is_ok].picture(); picture.count() != 0)
+      page.histogram(name, picture, labels_before + metric_label("success", is_ok ? "true" : "false") + labels_after);
+}
+
+/// etcd times the requests that read keys or go through its log, and names each after its message.
+std::string request_type_of(const RpcMethod& method) {
+  for (const std::string_view start : {"KV/", "Auth/", "Lease/LeaseGrant", "Lease/LeaseRevoke", "Maintenance/Alarm"})
+    if (method.path.starts_with("/etcdserverpb." + std::string(start))) return method.request->name().substr(0, method.request->name().rfind("Request"));
+  return "";
+}
+
+void append_durations(MetricsPage& page, const ClusterView& view, const RpcTable& rpcs) {
+  const std::string requests = "etcd_server_request_duration_seconds";
+  page.describe(requests, "histogram", "From the arrival of a request of etcd's v3 API to its answer.");
+  for (const auto& method : rpcs.methods()) {
+    const std::string type = request_type_of(*method);
+    if (type.empty()) continue;
+    append_by_success(page, requests, method->counts->answers, "", "," + metric_label("type", type));
+    append_by_success(page, requests, method->counts->read_only_txns, "", "," + metric_label("type", "ReadonlyTxn"));
+  }
+  for (const auto& [name, path] : {std::pair{"etcd_mvcc_hash_duration_seconds", "/etcdserverpb.Maintenance/Hash"},
+                                   std::pair{"etcd_mvcc_hash_rev_duration_seconds", "/etcdserverpb.Maintenance/HashKV"}}) {
+    const RpcMethod* method = rpcs.find(path);
+    if (method == nullptr) continue;
+    page.describe(name, "histogram", "From the request for a hash to its answer.");
+    page.histogram(name, method->counts->answers[true].picture());
+  }
+  page.gauge("etcd_disk_defrag_inflight", view.is_defragmenting, "Whether this member is being defragmented.");
+  page.describe("etcd_disk_backend_defrag_duration_seconds", "histogram", "How long the defragmentations took.");
+  page.histogram("etcd_disk_backend_defrag_duration_seconds", view.defragmentations);
+  if (view.work_times == nullptr) return;
+  const std::string applies = "etcd_server_apply_duration_seconds";
+  page.describe(applies, "histogram", "How long this member took to apply a committed write.");
+  for (size_t i = 0; i < std::size(kApplyLabels); ++i)
+    append_by_success(page, applies, view.work_times->applies[i], metric_label("op", kApplyLabels[i].op) + ",", "," + metric_label("version", kApplyLabels[i].version));
+  page.describe("etcd_server_range_duration_seconds", "histogram", "How long this member took to execute a range, without its wait for the leader.");
+  append_by_success(page, "etcd_server_range_duration_seconds", view.work_times->ranges, "");
+}
+
 void append_network(MetricsPage& page, const ClusterView& view, const HttpCounters& counters) {
   page.counter("etcd_network_client_grpc_received_bytes_total", double(counters.grpc_bytes_received.load()), "Bytes received from grpc clients.");
   page.counter("etcd_network_client_grpc_sent_bytes_total", double(counters.grpc_bytes_sent.load()), "Bytes sent to grpc clients.");
@@ -90,6 +136,12 @@ void append_network(MetricsPage& page, const ClusterView& view, const HttpCounte
   size_t active = 0;
   for (const Member& member : view.members) active += member.id != view.member_id && view.is_connected_to(member.id);
   page.gauge("etcd_network_active_peers", double(active), "Other members that answer on this member's links.");
+  page.describe("etcd_network_known_peers", "gauge", "1 for each member of the cluster, and 0 for each that was removed.");
+  const auto add_known = [&](uint64_t id, bool is_member) {
+    page.value("etcd_network_known_peers", is_member, "{" + metric_label("Local", to_hex(view.member_id)) + "," + metric_label("Remote", to_hex(id)) + "}");
+  };
+  for (const Member& member : view.members) add_known(member.id, true);
+  for (const uint64_t id : view.removed_members) add_known(id, false);
 }
 
 void append_memory(MetricsPage& page, const MemoryPools& pools) {
@@ -210,8 +262,11 @@ void append_metrics(std::string& out, const ClusterView& view, const HttpCounter
   page.describe("etcd_server_version", "gauge", "Which version is running. 1 for 'server_version' label.");
   page.value("etcd_server_version", 1, "{server_version=\"" + std::string(kEtcdVersion) + "\"}");
   page.describe("etcd_cluster_version", "gauge", "Which version is running. 1 for 'cluster_version' label.");
-  page.value("etcd_cluster_version", 1, "{cluster_version=\"" + std::string(kEtcdClusterVersion) + "\"}");
-  page.counter("etcd_server_slow_apply_total", double(view.slow_applies), "Batches of entries whose apply took more than 100 ms.");
+  const std::string_view cluster_version = kEtcdClusterVersion;
+  page.value("etcd_cluster_version", 1, "{" + metric_label("cluster_version", cluster_version.substr(0, cluster_version.rfind('.'))) + "}");
+  page.gauge("etcd_server_snapshot_apply_in_progress_total", view.is_loading_snapshot, "Whether this member is loading a snapshot from the leader.");
+  page.gauge("etcd_debugging_auth_revision", double(view.auth_revision), "The revision of the users and roles.");
+  page.counter("etcd_server_slow_apply_total", double(view.slow_applies), "Batches of entries whose apply took longer than --warning-apply-duration.");
   page.counter("etcd_server_slow_read_indexes_total", double(view.slow_reads), "Rounds for linearizable reads that had to be repeated.");
   page.counter("etcd_server_read_indexes_failed_total", double(view.failed_reads), "Linearizable reads that were not confirmed in time.");
   page.counter("etcd_server_heartbeat_send_failures_total", double(view.late_heartbeats), "Heartbeats of this leader that were late by more than an interval.");
@@ -227,6 +282,7 @@ void append_metrics(std::string& out, const ClusterView& view, const HttpCounter
   append_network(page, view, counters);
   if (view.memory) append_memory(page, *view.memory);
   append_rpcs(page, rpcs);
+  append_durations(page, view, rpcs);
   append_v2_counts(page, view.v2, view.v2_watchers);
 
   page.gauge("rallypoint_cluster_version", static_cast<double>(view.cluster_version), "The version of the replicated data, on which all members agreed.");

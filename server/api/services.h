@@ -10,11 +10,12 @@ namespace rallypoint::server {
 struct Authenticator;
 class RpcTable;
 struct HttpCounters;
+struct Options;
 
 /// What HTTP/1.1 serves; `rpcs` by the JSON gateway. All must outlive the router.
-void add_services(Router& router, Backend& backend, const RpcTable& rpcs, HttpCounters& counters, Authenticator& authenticator);
+void add_services(Router& router, const Options& options, Backend& backend, const RpcTable& rpcs, HttpCounters& counters, Authenticator& authenticator);
 
 /// How the node is, and nothing else: for ports of their own (listen-metrics-urls).
-void add_status_services(Router& router, Backend& backend, const RpcTable& rpcs, HttpCounters& counters);
+void add_status_services(Router& router, const Options& options, Backend& backend, const RpcTable& rpcs, HttpCounters& counters);
 
 }  // namespace rallypoint::server

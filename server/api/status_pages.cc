@@ -1,5 +1,7 @@
 #include "server/api/status_pages.h"
 
+#include <sys/resource.h>
+
 #include "server/api/health_pages.h"
 #include "server/api/text.h"
 #include "server/protocol/v2_json.h"
@@ -38,7 +40,7 @@ void VersionHandler::handle(const HttpRequest& request, Responder& responder) co
   if (!request.is_get()) return respond_method_not_allowed(responder, kReadOnly);
   std::string& body = responder.scratch();
   body += R"({"etcdserver":")" + std::string(kEtcdVersion) + R"(","etcdcluster":")" + kEtcdClusterVersion +
-          R"(","rallypoint":")" + kRallypointVersion + "\"}\n";
+          R"(","storage":")" + kEtcdClusterVersion + R"(","rallypoint":")" + kRallypointVersion + "\"}\n";
   responder.respond(ResponseHead(200, "application/json"), body);
 }
 
@@ -46,8 +48,21 @@ void MetricsHandler::handle(const HttpRequest& request, Responder& responder) co
   if (!request.is_get()) return respond_method_not_allowed(responder, kReadOnly);
   std::string& body = responder.scratch();
   append_metrics(body, backend_.cluster_view(), counters_, rpcs_);
-  backend_.append_job_metrics(body, responder.caller());
+  if (scope_ == Scope::kAll) backend_.append_job_metrics(body, responder.caller());
   responder.respond(ResponseHead(200, "text/plain; version=0.0.4; charset=utf-8"), body);
+}
+
+void DebugVarsHandler::handle(const HttpRequest& request, Responder& responder) const {
+  if (!request.is_get()) return respond_method_not_allowed(responder, kReadOnly);
+  const ClusterView view = backend_.cluster_view();
+  const char* state = view.is_leader() ? "StateLeader" : view.role == ViewRole::kCandidate ? "StateCandidate" : "StateFollower";
+  rlimit files{};
+  getrlimit(RLIMIT_NOFILE, &files);
+  std::string& body = responder.scratch();
+  body += R"({"file_descriptor_limit":)" + std::to_string(files.rlim_cur) + R"(,"raft.status":{"id":")" + to_hex(view.member_id) +
+          R"(","term":)" + std::to_string(view.raft_term) + R"(,"commit":)" + std::to_string(view.commit_index) + R"(,"lead":")" +
+          to_hex(view.leader_id) + R"(","raftState":")" + state + R"(","applied":)" + std::to_string(view.applied_index) + "}}\n";
+  responder.respond(ResponseHead(200, "application/json; charset=utf-8"), body);
 }
 
 void ElsewhereHandler::handle(const HttpRequest& request, Responder& responder) const {
@@ -81,8 +96,11 @@ void FrontPageHandler::handle(const HttpRequest& request, Responder& responder) 
             escape_html(join(member.client_urls)) + "</td><td>" + escape_html(join(member.peer_urls)) + "</td><td>" +
             (member.id == view.leader_id ? "leader" : member.is_learner ? "learner" : "") + "</td></tr>\n";
   }
-  body += "</table>\n<p>Look further: <a href=\"/v2/keys/?recursive=true&amp;sorted=true\">keys</a>, "
-          "<a href=\"/v2/members\">members</a>, <a href=\"/v2/stats/store\">store</a>, <a href=\"/health\">health</a>, "
+  body += "</table>\n<p>Look further: ";
+  if (serves_v2_)
+    body += "<a href=\"/v2/keys/?recursive=true&amp;sorted=true\">keys</a>, "
+            "<a href=\"/v2/members\">members</a>, <a href=\"/v2/stats/store\">store</a>, ";
+  body += "<a href=\"/health\">health</a>, "
           "<a href=\"/metrics\">metrics</a>, <a href=\"/version\">version</a>.</p>\n</body></html>\n";
   responder.respond(ResponseHead(200, "text/html; charset=utf-8"), body);
 }

@@ -1,4 +1,4 @@
-// What people and their tools look at: /version, /metrics and the front page; /health is in health_pages.h.
+// What people and their tools look at: /version, /metrics, /debug/vars and the front page; /health is in health_pages.h.
 // Stateless; any net loop. Source of the formats: etcd 3.4 to 3.6 as observed.
 #pragma once
 
@@ -16,13 +16,36 @@ class VersionHandler final : public Handler {
 
 class MetricsHandler final : public Handler {
  public:
-  MetricsHandler(const Backend& backend, const HttpCounters& counters, const RpcTable& rpcs) : backend_(backend), counters_(counters), rpcs_(rpcs) {}
+  enum class Scope : uint8_t { kAll, kOnlyMember };  ///< The member's series name no job, user or prefix.
+  MetricsHandler(const Backend& backend, const HttpCounters& counters, const RpcTable& rpcs, Scope scope = Scope::kAll)
+      : backend_(backend), counters_(counters), rpcs_(rpcs), scope_(scope) {}
   void handle(const HttpRequest& request, Responder& responder) const override;
 
  private:
   const Backend& backend_;
   const HttpCounters& counters_;
   const RpcTable& rpcs_;
+  const Scope scope_;
+};
+
+/// etcd's variables, without those of Go's runtime. The command line is left out, because it may contain secrets.
+class DebugVarsHandler final : public Handler {
+ public:
+  explicit DebugVarsHandler(const Backend& backend) : backend_(backend) {}
+  void handle(const HttpRequest& request, Responder& responder) const override;
+
+ private:
+  const Backend& backend_;
+};
+
+/// Stands for an API that an option has closed. The status is 404, as in etcd, and the text names the option.
+class ClosedHandler final : public Handler {
+ public:
+  explicit ClosedHandler(std::string_view why) : why_(why) {}
+  void handle(const HttpRequest&, Responder& responder) const override { respond_text(responder, 404, why_); }
+
+ private:
+  const std::string why_;
 };
 
 /// What nobody else serves: 404, or the way to the clean path. A client whose endpoint ends in a slash asks for //v2/keys.
@@ -33,11 +56,12 @@ class ElsewhereHandler final : public Handler {
 
 class FrontPageHandler final : public Handler {
  public:
-  explicit FrontPageHandler(const Backend& backend) : backend_(backend) {}
+  FrontPageHandler(const Backend& backend, bool serves_v2) : backend_(backend), serves_v2_(serves_v2) {}
   void handle(const HttpRequest& request, Responder& responder) const override;
 
  private:
   const Backend& backend_;
+  const bool serves_v2_;
 };
 
 }  // namespace rallypoint::server

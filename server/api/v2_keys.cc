@@ -1,5 +1,6 @@
 #include "server/api/v2_keys.h"
 
+#include "server/api/slow_calls.h"
 #include "server/api/text.h"
 #include "server/api/v2_auth.h"
 #include "server/protocol/v2_json.h"
@@ -25,10 +26,15 @@ V2KeysHandler::V2KeysHandler(Backend& backend) : backend_(backend) {}
 
 void V2KeysHandler::handle(const HttpRequest& http, Responder& responder) const {
   V2Request parsed = parse_v2_request(http.method, http.target, http.content_type, http.body);
+  responder.timing = {};
+  const auto timed = [&](Call call) {
+    responder.timing = {CountedCall::now(), http.method, http.path, http.target.size() + http.body.size(), call};
+    return call;
+  };
   if (auto* write = std::get_if<v2::WriteRequest>(&parsed)) {
-    responder.submit(V2Write{responder.for_write(responder.await(*this, false)), std::move(*write)});
+    responder.submit(V2Write{timed(responder.for_write(responder.await(*this, false))), std::move(*write)});
   } else if (auto* read = std::get_if<V2ReadTarget>(&parsed)) {
-    responder.submit(V2Read{responder.await(*this, false), std::move(read->request), read->linearizable});
+    responder.submit(V2Read{timed(responder.await(*this, false)), std::move(read->request), read->linearizable});
   } else if (auto* watch = std::get_if<v2::WatchRequest>(&parsed)) {
     responder.submit(V2Watch{responder.await(*this, true), std::move(*watch)});
   } else if (auto* error = std::get_if<v2::Error>(&parsed)) {
@@ -46,6 +52,7 @@ void V2KeysHandler::handle(const HttpRequest& http, Responder& responder) const 
 }
 
 void V2KeysHandler::on_reply(Reply&& reply, Responder& responder) const {
+  end_v2_timing(responder, reply, backend_);
   if (reply.registered && !responder.is_streaming()) {
     ResponseHead head(200, kJson);
     add_indexes(head, reply);

@@ -82,6 +82,11 @@ class Proposals {
     const auto it = writes_.find_call(call);
     return it != writes_.end() && it->second.kind == kind;
   }
+  /// Empty if nobody waits for this write.
+  [[nodiscard]] Call call_of(uint64_t sequence) {
+    const auto it = writes_.find(sequence);
+    return it != writes_.end() ? it->second.call : Call();
+  }
   [[nodiscard]] size_t waiting() const { return writes_.size(); }
   static constexpr size_t kBulkWriteBytes = 64 << 10;
   /// Of the bulk writes that are proposed and not applied. Later ones wait, for at most half of their time.

@@ -14,6 +14,7 @@
 #include "server/api/gate.h"
 #include "server/api/rally/services.h"
 #include "server/api/services.h"
+#include "server/api/slow_calls.h"
 #include "server/api/v3/services.h"
 #include "server/client_port/loop_group.h"
 #include "server/console/pages.h"
@@ -94,9 +95,10 @@ struct HttpServer::Parts {
     Authenticator& authenticator = gate->authenticator();
     register_v3_services(rpcs, {options.max_request_bytes, options.max_txn_ops, Duration::millis(options.election_timeout_ms), &authenticator});
     register_rally_services(rpcs, {options.max_request_bytes, &authenticator.tokens, &clients});
-    add_services(router, backend, rpcs, counters, authenticator);
-    add_status_services(metrics_router, backend, rpcs, counters);
+    add_services(router, options, backend, rpcs, counters, authenticator);
+    add_status_services(metrics_router, options, backend, rpcs, counters);
     for (const auto& method : rpcs.methods()) method->counts->is_timed = options.extensive_metrics && !method->held;
+    time_calls(rpcs, backend);
     gate->guard(rpcs);
     gate->guard(router);
     gate->guard(metrics_router);

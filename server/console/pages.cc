@@ -79,8 +79,9 @@ class BrowserRedirect final : public Handler {
 void add_console(Router& router) {
   std::vector<ConsoleFile> files = console_files();
   if (files.empty()) return;
-  router.add(std::string(kConsolePath), Permission::kOpen,
-             std::make_unique<ConsoleHandler>(std::move(files)));
+  if (std::ranges::count(router.routes(), kConsolePath, &Router::Route::prefix) == 0)
+    router.add(std::string(kConsolePath), Permission::kOpen,
+               std::make_unique<ConsoleHandler>(std::move(files)));
   for (Router::Route& route : router.routes())
     if (route.prefix == "/") route.handler = std::make_unique<BrowserRedirect>(std::move(route.handler));
 }

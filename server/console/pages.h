@@ -6,7 +6,7 @@
 namespace rallypoint::server {
 
 /// Also sends browsers from / to the console. Call it after the gate has guarded the routes, so that they are
-/// not asked for a password first.
+/// not asked for a password first. A route that says why the console is closed stays.
 void add_console(Router& router);
 
 }  // namespace rallypoint::server

@@ -7,6 +7,7 @@
 
 #include "raft/base/yield.h"
 #include "server/coordination/cluster_info.h"
+#include "server/node/work_timer.h"
 #include "server/obs/logging.h"
 #include "server/state/entry.h"
 #include "server/state/v3_kinds.h"
@@ -114,6 +115,8 @@ void Applier::apply() {
 
 Effects Applier::execute(const std::vector<raft::Entry>& entries) {
   Effects effects;
+  if (WorkTimer* timer = replica_.settings.timer)
+    timer->begin_batch({replica_.machine.get(), &effects, &observers_.requests.proposals()});
   const Instant began = replica_.time.monotonic();
   for (const raft::Entry& entry : entries) {
     replica_.stop_on_error(replica_.machine->apply(entry, effects));

@@ -86,6 +86,7 @@ void Maintenance::advance_defragmentation() {
   if (keyspace.has_rows_to_delete()) return;
   wants_defragmentation_ = false;
   is_defragmenting_ = true;
+  view_.begin_defragmentation();
   for (DefragmentCall& waiting : defragment_calls_) waiting.is_started = true;
   if (!replica_.callbacks.defragment) return on_defragmented(Status::ok());
   replica_.callbacks.defragment(replica_.machine->engine());
@@ -93,6 +94,7 @@ void Maintenance::advance_defragmentation() {
 
 void Maintenance::on_defragmented(const Status& status) {
   is_defragmenting_ = false;
+  view_.end_defragmentation(status.is_ok());
   if (status.code() == Code::kDataLoss) return stop_for_damage(status);
   if (status.code() == Code::kCancelled) {
     wants_defragmentation_ = true;

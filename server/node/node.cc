@@ -25,11 +25,16 @@ constexpr Duration kTick = Duration::millis(10);
 /// Further ones are dropped. They call again.
 constexpr size_t kCallersInNewsMax = 16;
 
-NodeSettings settings_from(const Options& options, const Identity& identity, const ClusterId& cluster_id, unsigned wanted_size, ApplyGuard* guard) {
+NodeSettings settings_from(const Options& options, const Identity& identity, const ClusterId& cluster_id, unsigned wanted_size, WorkTimer* timer) {
   NodeSettings settings;
   settings.wanted_size = wanted_size;
   settings.has_size_file = !options.wanted_size_file.empty();
-  settings.guard = guard;
+  settings.guard = timer;
+  settings.timer = timer;
+  settings.requests.v3.reads.range_observer = timer;
+  settings.slow_apply = Duration::micros(static_cast<int64_t>(options.warning_apply_us));
+  settings.requires_authentication = options.requires_authentication();
+  settings.adds_learners = options.adds_learners;
   settings.raft.id = identity.member;
   settings.raft.directory = identity.directory;
   settings.raft.heartbeat_ticks = std::max<Ticks>(1, options.heartbeat_interval_ms / 10);
@@ -86,6 +91,16 @@ ClusterFacts facts_of(const StateMachine& machine) {
   return facts;
 }
 
+/// Scripts and test harnesses for etcd wait for this text.
+void log_readiness(const Options& options) {
+  const auto listed = [](const std::vector<Url>& urls) {
+    std::string text;
+    for (const Url& url : urls) text += (text.empty() ? "" : ",") + url.to_string();
+    return text;
+  };
+  log_info("ready to serve client requests", {{"urls", listed(options.listen_client_urls)}, {"peer_urls", listed(options.listen_peer_urls)}});
+}
+
 void warn_of_little_memory(const MemoryPlan& plan, const StateMachine& machine, int64_t quota_bytes) {
   static_assert(rendezvous::WorkerStore::Limits().bytes_max == MemoryPlan::kWorkerStoreBytes);
   if (const size_t allowed = allowed_state_bytes(quota_bytes, list_limits(machine, quota_bytes)); allowed > plan.state_bytes())
@@ -117,6 +132,9 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   auto guard = CrashGuard::open(file_system, bootstrapped.directory);
   if (!guard.is_ok()) fatal(guard.status());
   crash_guard_ = std::move(*guard);
+  slow_log = std::make_shared<SlowLog>(Duration::micros(static_cast<int64_t>(options.warning_apply_us)),
+                                       Duration::micros(static_cast<int64_t>(options.warning_request_us)));
+  timer_ = std::make_unique<WorkTimer>(identity.member, *crash_guard_, *slow_log, clock_);
   progress_at_start_.set_logged_at_start(bootstrapped.wal->last_index().value());
   if (const auto& step = crash_guard_->last_crash()) progress_at_start_.set_last_crash(step->text());
   for (const auto& [step, command] : crash_guard_->left_out()) progress_at_start_.add_left_out(step.text());
@@ -139,7 +157,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
                              },
                              fatal, storage::rocks_engine_opener(memory->plan.block_cache_bytes, memory->plan.memtable_bytes), checked_view, link_state_files, storage::rocks_files_format()});
   loop_ = std::make_unique<NodeLoop>(
-      settings_from(options, identity, cluster_id_, surroundings_.wanted_size, crash_guard_.get()), std::move(bootstrapped.restored), std::move(bootstrapped.machine),
+      settings_from(options, identity, cluster_id_, surroundings_.wanted_size, timer_.get()), std::move(bootstrapped.restored), std::move(bootstrapped.machine),
       NodeLoop::Callbacks{
           .write =
               [this](std::vector<raft::Write>&& writes, bool may_wait) {
@@ -161,6 +179,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
             engine_worker_->release_engine([this, retired] { snapshotter_->retire(std::move(*retired)); });
           },
           .members_changed = [this](const StateMachine& machine) { transport_->set_cluster(facts_of(machine)); },
+          .ready = [this] { log_readiness(options_); },
           .removed = [this](const std::string& why) { add_news([&](NodeNews& news) { news.removal = why; }); },
           .rolled_back = [this] { add_news([](NodeNews& news) { news.is_rolled_back = true; }); },
           .contradicted = [this] { add_news([](NodeNews& news) { news.is_contradicted = true; }); },
@@ -251,6 +270,7 @@ ClusterView Node::cluster_view() const {
   ClusterView view = loop_->view();
   backups_->describe(view);
   view.memory = memory;
+  view.work_times = timer_->times();
   view.files = doctor_.files();
   const std::lock_guard lock(mutex_);
   view.wanted_size = surroundings_.wanted_size;

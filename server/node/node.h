@@ -16,6 +16,7 @@
 #include "server/node/engine_worker.h"
 #include "server/node/node_loop.h"
 #include "server/node/shared_loop.h"
+#include "server/node/work_timer.h"
 #include "server/obs/logging.h"
 #include "server/startup/bootstrap.h"
 #include "server/startup/crash_guard.h"
@@ -91,6 +92,7 @@ class Node final : public Backend, public TransportHandler {
   const Options options_;
   const SystemClock clock_;
   std::unique_ptr<CrashGuard> crash_guard_;
+  std::unique_ptr<WorkTimer> timer_;
   const ClusterId cluster_id_;
   const std::unique_ptr<SharedLoop> own_loop_;
   SharedLoop* const shared_;

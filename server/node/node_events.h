@@ -114,6 +114,8 @@ struct NodeCallbacks {
   std::function<void(std::unique_ptr<StateMachine>)> retire_state = [](auto) {};
   /// A membership change or a member's registration was applied.
   std::function<void(const StateMachine&)> members_changed;
+  /// The published view shows for the first time that this member can answer any request. Called once.
+  std::function<void()> ready = [] {};
   /// This member was removed from the cluster and must stop. Called once.
   std::function<void(const std::string& why)> removed;
   /// A peer has proved that the data directory was rolled back. The member no longer votes or applies

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "raft/base/yield.h"
+#include "server/node/work_timer.h"
 #include "server/obs/logging.h"
 
 namespace rallypoint::server {
@@ -183,6 +184,7 @@ void NodeLoop::tick(Instant last_active) {
   maintenance_.advance_defragmentation();
   maintenance_.check_state_if_due();
   if (elapsed.every(kSecondTicks)) log_compactor_.step();
+  if (elapsed.every(kSecondTicks) && replica_.settings.timer != nullptr) replica_.settings.timer->tick(now);
   if (elapsed.every(kTenthOfSecondTicks)) log_compactor_.limit_memory();
 }
 
@@ -302,7 +304,12 @@ bool NodeLoop::try_handle(const Request& request) {
   } else if (const auto* defragment = std::get_if<V3Defragment>(&request)) {
     maintenance_.defragment(*defragment);
   } else if (const auto* change = std::get_if<ChangeMember>(&request)) {
-    membership_.requests().take(*change, replica_.now);
+    if (change->kind == ChangeMember::Kind::kAdd && change->learner && !replica_.settings.adds_learners)
+      requests_.replies().fail(change->call,
+                               Status::failed_precondition("etcdserver: too many learner members in cluster"),
+                               replica_.position());
+    else
+      membership_.requests().take(*change, replica_.now);
   } else if (const auto* call = std::get_if<RallyCall>(&request); call && is_known_to_crash(*call)) {
     requests_.replies().fail(call->call, crashing_request_error(), replica_.position());
   } else {

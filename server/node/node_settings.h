@@ -16,6 +16,8 @@
 
 namespace rallypoint::server {
 
+class WorkTimer;
+
 struct NodeSettings {
   raft::Config raft;
   uint64_t seed = 0;           ///< seeds the election jitter
@@ -50,6 +52,10 @@ struct NodeSettings {
   StateSettings state;
   Requests::Limits requests;
   ApplyGuard* guard = nullptr;  ///< skips commands that crashed an earlier process; may be null
+  WorkTimer* timer = nullptr;   ///< If it is set, it is also the guard.
+  Duration slow_apply = Duration::millis(100);  ///< --warning-apply-duration
+  bool requires_authentication = false;         ///< no client is served while it is off
+  bool adds_learners = true;
 
   [[nodiscard]] Duration election_timeout() const { return Duration::micros(tick.us * raft.election_ticks); }
 };

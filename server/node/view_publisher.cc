@@ -12,9 +12,6 @@
 namespace rallypoint::server {
 namespace {
 
-/// The default of etcd's --warning-apply-duration.
-constexpr Duration kSlowApply = Duration::millis(100);
-
 /// False while the membership still names a data directory that this member has lost.
 bool names_our_directory(const raft::Membership& membership, const raft::Config& config) {
   const raft::Member* self = raft::find_member(membership, config.id);
@@ -121,7 +118,7 @@ void ViewPublisher::publish_with_same_members() {
   add_store(counted_);
   ++counted_.serial;
   log_alarm_changes(published_.alarms, counted_);  // Only this thread writes published_.
-  const std::lock_guard lock(mutex_);
+  std::unique_lock lock(mutex_);
   published_ = counted_;
   reported_.stage = stage();
   reported_.last = replica_.core.last_id();
@@ -131,6 +128,22 @@ void ViewPublisher::publish_with_same_members() {
   reported_.receipts = replica_.core.receipts();
   reported_.refusals.clear();
   if (replica_.is_leader()) reported_.refusals = size_keeper_.refusals();
+  lock.unlock();
+  report_if_ready();
+}
+
+/// A member without a reason to be unhealthy has applied its own registration. So a leader has committed an
+/// entry for it, and it has all earlier ones.
+void ViewPublisher::report_if_ready() {
+  if (was_ready_ || !counted_.has_leader() || !counted_.unhealthy_reason.empty() || is_catching_up_) return;
+  if (replica_.settings.requires_authentication && !requests_.published_policy().get()->enabled) return;
+  was_ready_ = true;
+  replica_.callbacks.ready();
+}
+
+void ViewPublisher::end_defragmentation(bool is_ok) {
+  if (is_ok && defragmenting_since_) counted_.defragmentations.add(replica_.now - *defragmenting_since_);
+  defragmenting_since_.reset();
 }
 
 void ViewPublisher::count_requests(const std::vector<Request>& batch) {
@@ -156,7 +169,7 @@ void ViewPublisher::count_sent(const raft::Message& message) {
 }
 
 void ViewPublisher::count_apply(Duration took) {
-  if (took > kSlowApply) ++counted_.slow_applies;
+  if (took > replica_.settings.slow_apply) ++counted_.slow_applies;
 }
 
 void ViewPublisher::count_state_check() {
@@ -221,6 +234,7 @@ void ViewPublisher::add_raft_state(ClusterView& view) const {
   view.applied_index = replica_.applied().value();
   view.unhealthy_reason = unhealthy_reason();
   view.snapshot_progress = snapshot_progress_of(replica_);
+  view.is_loading_snapshot = replica_.is_loading();
   view.difference = digests_.difference();
   view.downgrade_to.reset();
   if (const auto& downgrade = replica_.machine->downgrade()) view.downgrade_to = downgrade->to;
@@ -279,6 +293,8 @@ void ViewPublisher::add_store(ClusterView& view) const {
   view.alarms.clear();
   for (const auto& [alarm, by_quota] : machine.v3().alarms())
     view.alarms.push_back({alarm.first, alarm.second});
+  view.is_defragmenting = defragmenting_since_.has_value();
+  view.auth_revision = machine.auth().policy().revision;
   view.v2 = machine.tree().stats();
   view.has_client_data = holds_client_data(machine);
   view.v2_watchers = requests_.watchers();

@@ -8,6 +8,7 @@
 #include <atomic>
 #include <cstdint>
 #include <mutex>
+#include <optional>
 
 #include "server/coordination/follower_stats.h"
 #include "server/coordination/size_keeper.h"
@@ -42,11 +43,14 @@ class ViewPublisher {
   void count_late_heartbeat() { ++counted_.late_heartbeats; }
   void count_new_leader();
   void count_state_check();
+  void begin_defragmentation() { defragmenting_since_ = replica_.now; }
+  void end_defragmentation(bool is_ok);
 
  private:
   static constexpr Duration kInterval = Duration::millis(50);
 
   void publish_with_same_members();
+  void report_if_ready();
   void add_members(ClusterView& view) const;
   void add_raft_state(ClusterView& view) const;
   [[nodiscard]] pb::ClusterAnswer::Stage stage() const;
@@ -62,6 +66,8 @@ class ViewPublisher {
   ClusterView counted_;  ///< the next view; it is kept, so that publishing allocates no memory
   FollowerStats followers_;
   Instant published_at_;
+  std::optional<Instant> defragmenting_since_;
+  bool was_ready_ = false;
 
   std::atomic<int64_t> active_at_us_{0};
   std::atomic<bool> is_catching_up_{false};

@@ -55,4 +55,7 @@ class Histogram {
   std::atomic<uint64_t> sum_us_{0};
 };
 
+/// Of what has failed, and of what has succeeded.
+using HistogramsBySuccess = std::array<Histogram, 2>;
+
 }  // namespace rallypoint::server

@@ -40,6 +40,8 @@ namespace rallypoint::auth { struct Policy; }
 namespace rallypoint::server {
 
 class ReplySink;
+class SlowLog;
+struct WorkTimes;
 
 /// Whom to answer. `token` never repeats within a sink.
 struct Call {
@@ -242,7 +244,12 @@ struct ClusterView {
   uint64_t wal_bytes_written = 0;
   Histogram::Picture wal_syncs;      ///< of the log, each with the write before it
   Histogram::Picture commits;        ///< of applied changes to the engine
-  uint64_t slow_applies = 0;         ///< batches of entries that took more than 100 ms
+  uint64_t slow_applies = 0;         ///< batches of entries that took longer than --warning-apply-duration
+  std::shared_ptr<const WorkTimes> work_times;  ///< may be null
+  bool is_defragmenting = false;
+  Histogram::Picture defragmentations;
+  bool is_loading_snapshot = false;
+  uint64_t auth_revision = 0;
   uint64_t late_heartbeats = 0;      ///< as a leader, by more than an interval
   uint64_t slow_reads = 0;           ///< rounds for linearizable reads that had to be asked for again
   uint64_t failed_reads = 0;         ///< linearizable reads that were not confirmed in time
@@ -323,6 +330,8 @@ class Backend {
 
   /// It may be replaced only before clients connect.
   std::shared_ptr<MemoryPools> memory = std::make_shared<MemoryPools>();
+  /// Likewise. If it is null, no slow request is logged.
+  std::shared_ptr<SlowLog> slow_log;
 };
 
 // ---- answers: node -> net loop ------------------------------------------------------------------------------

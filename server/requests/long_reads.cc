@@ -48,14 +48,19 @@ bool LongReads::admit_at_once(const Call& call, size_t keys, size_t bytes) {
   return true;
 }
 
-void LongReads::add(const Call& call, std::unique_ptr<LongRead> read, const RaftPosition& at) {
+void LongReads::add(const Call& call, std::unique_ptr<LongRead> read, const RaftPosition& at,
+                    ObservedRange range) {
   if (!call.account.admits(Pool::kWaiting, 0))
     return replies_.fail(call, Status::resource_exhausted("etcdserver: too many requests"), at);
-  enqueue(add_job(call, std::move(read), 0));
+  Job& job = add_job(call, std::move(read), 0);
+  job.range = range;
+  enqueue(job);
 }
 
-void LongReads::start_now(const Call& call, std::unique_ptr<LongRead> read, const ReadContext& context) {
+void LongReads::start_now(const Call& call, std::unique_ptr<LongRead> read, const ReadContext& context,
+                          ObservedRange range) {
   Job& job = add_job(call, std::move(read), 0);
+  job.range = range;
   job.is_short = true;
   job.building = Charge(call.account, Pool::kAnswers);  // admit_at_once() looks at this pool.
   advance(job, context);
@@ -254,6 +259,7 @@ void LongReads::send(Job& job, const RaftPosition& at) {
   reply.raft_term = at.term.value();
   job.read->fill(reply, Bytes(job.pieces.take()));
   replies_.add(job.call, std::move(reply));
+  if (is_done) job.range.end(true);
   is_done ? remove(job) : dequeue(job);
 }
 
@@ -275,6 +281,7 @@ void LongReads::fail(Job& job, Status status, const RaftPosition& at) {
     status = Status::data_loss("the state of this member can't be read: " + status.message());
   if (job.answers_write) status = mvcc::answer_lost(status.message());
   replies_.fail(job.call, std::move(status), at);
+  job.range.end(false);
   remove(job);
 }
 

@@ -45,6 +45,26 @@ struct ReadTask {
   void run();
 };
 
+/// Hears when the execution of a range begins and ends, for the metrics. Nothing depends on its times.
+class RangeObserver {
+ public:
+  [[nodiscard]] virtual Instant begin_range() const = 0;
+  virtual void end_range(Instant began, bool is_ok) = 0;
+
+ protected:
+  ~RangeObserver() = default;
+};
+
+/// The execution of one range. The default one stands for any other read.
+struct ObservedRange {
+  RangeObserver* observer = nullptr;
+  Instant began = observer != nullptr ? observer->begin_range() : Instant();
+
+  void end(bool is_ok) const {
+    if (observer != nullptr) observer->end_range(began, is_ok);
+  }
+};
+
 class LongReads {
  public:
   struct Limits {
@@ -52,6 +72,7 @@ class LongReads {
     size_t at_once_keys_max = 128;
     bool has_workers = false;  ///< The owner runs the results of take_tasks().
     bool has_spare_cores = false;
+    RangeObserver* range_observer = nullptr;
   };
   /// A read fails when it has kept compaction from deleting rows for this long.
   static constexpr Duration kCompactionDelayMax = Duration::seconds(60);
@@ -71,9 +92,11 @@ class LongReads {
   void end_turn() { turn_bytes_ = 0; }
 
   /// The call gets its answer or an error, unless it is cancelled.
-  void add(const Call& call, std::unique_ptr<LongRead> read, const RaftPosition& at);
+  void add(const Call& call, std::unique_ptr<LongRead> read, const RaftPosition& at,
+           ObservedRange range = {});
   /// The same for a read that was admitted at once but needs the disk. It waits for no other read.
-  void start_now(const Call& call, std::unique_ptr<LongRead> read, const ReadContext& context);
+  void start_now(const Call& call, std::unique_ptr<LongRead> read, const ReadContext& context,
+                 ObservedRange range = {});
   /// The same for the answer of a write that was applied. Every error says that the write was executed.
   void add_write_answer(const Call& call, std::shared_ptr<mvcc::Reader> reader, const RaftPosition& at);
   /// The client of a stream is ready for the next part. Unknown calls are ignored, also by cancel().
@@ -114,6 +137,7 @@ class LongReads {
     Call call;
     std::shared_ptr<LongRead> read;
     Charge waiting, building;
+    ObservedRange range;
     bool answers_write = false;
     bool is_short = false;        ///< from start_now()
     uint64_t task = 0;            ///< the number of the task for which it waits; 0 = none

@@ -97,18 +97,20 @@ void V3Requests::read_keys(V3Read&& read, const RequestContext& context) {
   const mvcc::Keyspace& keyspace = context.machine.v3().keyspace();
   const RaftPosition& at = context.at;
   const bool is_txn = read.kind == V3Read::Kind::kTxn;
+  const ObservedRange range{is_txn ? nullptr : settings_.reads.range_observer};
   const size_t keys_max = settings_.reads.at_once_keys_max;
   const auto cost = is_txn ? keyspace.cost_of(as<TxnRequest>(read.message), keys_max)
                            : keyspace.cost_of(as<RangeRequest>(read.message), keys_max);
   if (!queues_.long_reads.admit_at_once(read.call, cost.keys, cost.bytes))
-    return read_in_slices(std::move(read), at);
+    return read_in_slices(std::move(read), at, range);
   if (!cost.is_cached && settings_.reads.has_workers) {
     const Call call = read.call;
     return queues_.long_reads.start_now(call, make_long_read(std::move(read), settings_.part_bytes),
-                                        {context.machine, {}, at, header(at)});
+                                        {context.machine, {}, at, header(at)}, range);
   }
   auto outcome = is_txn ? keyspace.read_txn(as<TxnRequest>(read.message), header(at))
                         : keyspace.range(as<RangeRequest>(read.message), header(at));
+  range.end(outcome.is_ok() && outcome->status.is_ok());
   if (!outcome.is_ok()) {
     // The member does not stop here. It stops when a write fails on the same disk.
     return queues_.replies.fail(
@@ -119,9 +121,9 @@ void V3Requests::read_keys(V3Read&& read, const RequestContext& context) {
   queues_.replies.add(read.call, Bytes(std::move(outcome->response)));
 }
 
-void V3Requests::read_in_slices(V3Read&& read, const RaftPosition& at) {
+void V3Requests::read_in_slices(V3Read&& read, const RaftPosition& at, ObservedRange range) {
   const Call call = read.call;
-  queues_.long_reads.add(call, make_long_read(std::move(read), settings_.part_bytes), at);
+  queues_.long_reads.add(call, make_long_read(std::move(read), settings_.part_bytes), at, range);
 }
 
 void V3Requests::read_alarms(const V3Read& read, const RequestContext& context) {

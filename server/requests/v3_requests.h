@@ -90,7 +90,7 @@ class V3Requests {
   }
   [[nodiscard]] etcdserverpb::ResponseHeader response_header(const RequestContext& context) const;
   void read_keys(V3Read&& read, const RequestContext& context);
-  void read_in_slices(V3Read&& read, const RaftPosition& at);
+  void read_in_slices(V3Read&& read, const RaftPosition& at, ObservedRange range = {});
   void read_alarms(const V3Read& read, const RequestContext& context);
   void start_watch_reads();
   void renew(const V3KeepAlive& renewal, Instant deadline, const RequestContext& context);

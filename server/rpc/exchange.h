@@ -146,6 +146,14 @@ class Responder : public Requester {
     meter_.flush(peer(), caller());
   }
 
+  /// What a handler without an exchange keeps for the log of slow requests. It is valid until the answer.
+  struct Timing {
+    Instant began;  ///< 0 = the request is not timed
+    std::string_view method, path;
+    size_t bytes = 0;
+    Call call;
+  } timing;
+
  protected:
   ~Responder() = default;
   void count_response(size_t bytes) { meter_.flush(peer(), caller(), bytes); }

@@ -47,6 +47,7 @@ Call GrpcCall::new_call() {
 }
 
 void GrpcCall::submit(Request&& request) {
+  counted_.on_submit(request);
   hand_over(request_charge_, request);
   core_.host_.submit(std::move(request));
 }

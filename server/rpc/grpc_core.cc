@@ -344,6 +344,7 @@ void GrpcCore::take_messages(GrpcCall& call) {
     else call.request_charge_.set(size);
     const std::string_view message(call.in_.data() + at + 5, size);
     at += 5 + size;
+    call.counted_.on_message(call, message);
     call.handler_->on_message(message);
   }
   if (call.finished_) at = call.in_.size();

@@ -28,8 +28,12 @@ class Router {
     RoutePermission permission;
     std::unique_ptr<Handler> handler;
     bool is_page;
+    /// If it is set, it serves the requests without a password or token that `permission` does not admit.
+    std::unique_ptr<Handler> without_login = nullptr;
+    std::string_view login_advice = {};  ///< It is added to the text of a 401.
   };
 
+  void add(Route route);
   void add(std::string prefix, RoutePermission permission, std::unique_ptr<Handler> handler) {
     add({std::move(prefix), permission, std::move(handler), false});
   }
@@ -42,7 +46,6 @@ class Router {
   std::vector<Route>& routes() { return routes_; }
 
  private:
-  void add(Route route);
   std::vector<Route> routes_;  // longest prefix first
 };
 

@@ -86,6 +86,7 @@ struct RpcMethod {
   bool client_streams = false;
   bool server_streams = false;
   bool held = false;  ///< one answer, but it may wait for what others do: a client that is gone must not keep its place
+  bool is_prompt = false;  ///< of a held one: it waits only for a majority, so it can be too slow
   bool is_finite = false;  ///< of a server stream: it has one answer in parts, and ends by itself
   size_t message_bytes_max = 0;  ///< of a request, if the method takes more than GrpcLimits::message_bytes_max
   Permission permission;  ///< it has no default, so a method without one does not compile

@@ -349,7 +349,7 @@ def test_a_wiped_member_treats_no_user_as_anonymous(make_cluster: Any) -> None:
     for node in others:
         node.pause()
     wiped.log_path.unlink()
-    wiped.start().wait_logged("ready to serve client requests")
+    wiped.start().wait_logged("the ports are open")
 
     # The TLS handshake ends only when the member has joined.
     connecting = ThreadPoolExecutor().submit(TcpStoreClient, store_port, tls=tls)

@@ -205,7 +205,7 @@ def test_of_two_clones_the_one_at_another_url_stops(cluster: Cluster, is_clone_f
     command = [*original.arguments(), *own_options(clone)[3:]]
     try:
         if is_clone_first:
-            clone.start(command).wait_logged("ready to serve")
+            clone.start(command).wait_logged("the ports are open")
         original.start().wait_healthy()
         if not is_clone_first:
             clone.start(command)

@@ -345,7 +345,7 @@ def test_the_cluster_view_follows_failures_and_needs_no_quorum(make_cluster: Mak
         view = view_with(ann, "UP DOWN DOWN")
         assert (view["verdict"], view["may_fail"]) == ("No quorum: 1 of 3 voters answer, so writes fail.", -1)
         last.terminate()
-        last.start().wait_logged("ready to serve")
+        last.start().wait_logged("the ports are open")
         wait_for("the member to answer", lambda: answers(last), 30)
         ann = Http(last.client_port, ann.credentials)
 

@@ -88,7 +88,7 @@ def test_a_step_is_not_left_out_if_a_restarted_member_may_have_applied_it(cluste
         node.kill()
     step = find_step(leader, b"acknowledged")
     leader.log_path.write_text("")
-    leader.start().wait_logged("ready to serve")
+    leader.start().wait_logged("the ports are open")
     note_crash(followers[0], step)
     status, said = leave_out(followers[0], step)
     assert status == 1 and re.search(f"{leader.peer_url} (may have|has) applied the step", said)

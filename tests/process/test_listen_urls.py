@@ -32,7 +32,7 @@ def member_in_own_network(command: list[str], folder: pathlib.Path) -> Iterator[
     with log.open("w") as file:
         member = subprocess.Popen(["unshare", "-rn", "sh", "-c", script, "sh", *command], cwd=folder, stderr=file)
     try:
-        wait_for("the start", lambda: "ready to serve" in log.read_text() or member.poll() is not None, 60)
+        wait_for("the start", lambda: "the ports are open" in log.read_text() or member.poll() is not None, 60)
         assert member.poll() is None, log.read_text()
         inside = ["nsenter", "-U", "-n", "--preserve-credentials", "-t", str(member.pid), "bash", "-c", CONNECT]
         yield lambda host, port: subprocess.run([*inside, host, str(port)], check=False).returncode == 0

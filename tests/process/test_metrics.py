@@ -1,9 +1,10 @@
-"""What etcd's own dashboards and alerts (its "mixin") read must be there, under the same labels, and tell the truth. The file
-passes on etcd, too: RALLYPOINT_BINARY=/usr/bin/etcd."""
+"""What etcd's own dashboards and alerts (its "mixin") read must be there, under the same labels, and tell the truth. All but
+the last test pass on etcd, too: RALLYPOINT_BINARY=/usr/bin/etcd."""
 import re
 
+import pytest
 from cluster import wait_for
-from v3 import V3
+from v3 import V3, V3Error
 
 # series -> the labels that the mixin's expressions name
 MIXIN = {
@@ -108,3 +109,34 @@ def test_a_probe_names_its_checks(cluster, own):
     assert b"serializable_read" not in leader.get("/readyz/linearizable_read").body
     assert [leader.get(path).status for path in ("/livez", "/readyz/serializable_read", "/readyz?exclude=linearizable_read", "/health?serializable=true",
                                                  "/health", "/readyz/nothing")] == [200, 200, 200, 200, 503, 404]
+
+
+def test_durations_have_etcds_labels(make_cluster):
+    cluster = make_cluster(2)
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    client = V3(leader)
+    for number in range(3):
+        client.put(f"key{number}", "x" * 200_000)
+    leader.put("/v2", "x")
+    client.range("none")
+    client.range("key", "kez")  # It is too large to be answered at once.
+    client.post("/kv/txn", {"success": [{"request_range": {"key": "aw=="}}]})
+    for refused in (lambda: client.put("k", "v", lease=7), lambda: client.range("k", revision=99)):
+        with pytest.raises(V3Error):
+            refused()
+    client.post("/maintenance/defragment")
+    V3(follower).hash_kv(0)
+    follower.read("/v2")
+
+    def counts(node, name, *labels):
+        return {" ".join(own[label] for label in labels): number for own, number in series(node)[f"etcd_server_{name}_duration_seconds_count"]}
+
+    assert counts(leader, "request", "type", "success") == {"Put true": 3, "Put false": 1, "Range true": 2, "Range false": 1, "ReadonlyTxn true": 1}
+    assert counts(leader, "range", "success") == {"true": 2, "false": 1}
+    for node in cluster.nodes:
+        assert counts(node, "apply", "version", "op", "success") == {"v3 Put true": 3, "v3 Put false": 1, "v2 PUT true": 1}
+    assert [value(leader, f"etcd_disk_{name}") for name in ("defrag_inflight", "backend_defrag_duration_seconds_count")] == [0, 1]
+    assert value(follower, "etcd_mvcc_hash_rev_duration_seconds_count") == 1
+    assert value(leader, "etcd_network_known_peers") == 2
+    assert value(leader, "etcd_cluster_version", cluster_version="3.5") == 1
+    assert leader.get("/version").json["storage"] == client.status()["storageVersion"]

@@ -106,7 +106,7 @@ def test_damage_that_a_quick_start_has_not_read_stops_the_member_soon_and_for_go
         node.log_path.unlink()
         assert node.start().wait_ended_by_itself(60) != 0
         assert ADVICE in node.log_tail()
-        assert ("ready to serve" in node.log_path.read_text()) == opens_its_ports
+        assert ("the ports are open" in node.log_path.read_text()) == opens_its_ports
 
 
 @pytest.mark.parametrize("suffix", [".sst", ".blob"])

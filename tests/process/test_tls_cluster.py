@@ -84,7 +84,7 @@ def test_auto_tls_keeps_its_certificates(make_cluster: Any) -> None:
     cluster = make_cluster(2, "--auto-tls", "--peer-auto-tls", tls=True, start=False)
     for node in cluster.nodes:
         node.tls_arguments = []
-        node.start().wait_logged("ready to serve")
+        node.start().wait_logged("the ports are open")
         node.tls = ssl.create_default_context(cafile=node.data_dir / "fixtures/client/cert.pem")
     node.kill()
     node.start().wait_healthy()

@@ -133,6 +133,7 @@ RpcMethod method_for(const RallySettings& settings) {
   method.response = Row::Response::descriptor();
   if constexpr (Row::kRow.kind != Kind::kNone) {
     method.held = true;
+    method.is_prompt = Row::kRow.answered == Answered::kAtOnce || Row::kRow.answered == Answered::kListing;
     // The worker store takes what PyTorch's own server takes, whatever the limit for other requests is.
     if (Row::kRow.kind == Kind::kStoreCall) method.message_bytes_max = rendezvous::StoreRequestLimits::kRequestBytesMax;
     method.make = [bytes_max = std::max(settings.request_bytes_max, method.message_bytes_max)](Rpc& rpc) {

@@ -155,7 +155,10 @@ class GatewayCall final : public Exchange, public Rpc {
     if (!printing_.empty()) run_aside(std::shared_ptr<PrintJob>(), 0);
     return call_;
   }
-  void submit(Request&& request) override { responder_.submit(std::move(request)); }
+  void submit(Request&& request) override {
+    counted_.on_submit(request);
+    responder_.submit(std::move(request));
+  }
   std::string_view metadata(std::string_view name) const override { return request_.field(name); }
   const ClientPeer& peer() const override { return responder_.peer(); }
   Account account() const override { return responder_.account(); }
@@ -185,6 +188,7 @@ class GatewayCall final : public Exchange, public Rpc {
     const auto job = std::exchange(parsing_, nullptr);
     for (const std::string& message : job->messages) {
       if (method_.client_streams) method_.counts->received.fetch_add(1, std::memory_order_relaxed);
+      counted_.on_message(*this, message);
       handler_->on_message(message);
       if (over_) return;
     }
