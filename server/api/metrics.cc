@@ -164,8 +164,8 @@ void append_memory(MetricsPage& page, const MemoryPools& pools) {
 void append_store(MetricsPage& page, const ClusterView& view) {
   const StoreView& store = view.store;
   // Etcd's quota is on the database's size, and the alerts compare the two; ours is on what the keys need, whatever the disk holds.
-  page.gauge("etcd_mvcc_db_total_size_in_bytes", double(view.db_bytes_in_use), "Bytes of keys and values of all versions: what the quota counts.");
-  page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", double(view.db_bytes_in_use), "The same.");
+  page.gauge("etcd_mvcc_db_total_size_in_bytes", double(std::max(view.db_bytes, view.db_bytes_in_use)), "Bytes of the database, with the space that defrag would free. It is at least the size in use.");
+  page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", double(view.db_bytes_in_use), "Bytes of keys and values of all versions: what the quota counts.");
   page.gauge("rallypoint_db_live_bytes", double(store.newest_bytes), "Of the bytes that the quota counts, those of the present version of each key.");
   page.gauge("rallypoint_db_bytes", double(view.db_bytes), "Bytes of the database, on disk and in memory.");
   page.counter("rallypoint_state_checks_total", double(view.state_checks), "Background checks that read all stored data and found it intact.");

@@ -4,6 +4,7 @@
 #include <filesystem>
 
 #include "raft/base/option_text.h"
+#include "raft/base/quantity.h"
 #include "server/config/config_file.h"
 
 namespace rallypoint::server {
@@ -19,7 +20,7 @@ void take_warning_time(const OptionValues& values, const std::string& name, uint
                        std::vector<std::string>& warnings) {
   for (const std::string& option : {"experimental-" + name, name}) {
     const std::string text = text_value(values, option);
-    const std::optional<Duration> time = option_text::parse_duration(text);
+    const std::optional<Duration> time = quantity::parse_time(text);
     if (!time && !text.empty())
       warnings.push_back("--" + option + ": \"" + text +
                          "\" is not a time such as 100ms or 1s, and is ignored");

@@ -198,7 +198,6 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   }
   take_urls(values, "listen-metrics-urls", options.listen_metrics_urls, mistake);
   take_flag(values, "import-etcd-data", options.import_etcd_data, mistake);
-  take_flag(values, "strict-reconfig-check", options.strict_reconfig_check, mistake);
   take_tcpstore_urls(values, options.listen_tcpstore_urls, mistake);
   take_flag(values, "keep-store-keys", options.keep_store_keys, mistake);
   take_urls(values, "listen-client-urls", options.listen_client_urls, mistake);
@@ -369,10 +368,6 @@ std::vector<std::string> process_environment() {
   std::vector<std::string> environment;
   for (char** entry = ::environ; entry != nullptr && *entry != nullptr; ++entry) environment.emplace_back(*entry);
   return environment;
-}
-
-ParsedOptions parse_options(int argc, char** argv) {
-  return parse_options(std::vector<std::string>(argv + std::min(argc, 1), argv + argc), process_environment());
 }
 
 unsigned planned_threads(const Options& options) {

@@ -89,7 +89,6 @@ struct Options {
   uint64_t backup_keep = 24;                 ///< good files
   std::string restore_from;                  ///< a backup that takes the place of an empty new cluster
   bool import_etcd_data = false;             ///< the first start takes over what etcd has left in data_dir
-  bool strict_reconfig_check = true;         ///< refuse changes of the membership that endanger the quorum
   uint64_t restore_bump_revision = 0;        ///< A restore adds it to the revision, and compacts up to there.
   uint32_t heartbeat_interval_ms = 100;      ///< 1 .. 60000
   uint32_t election_timeout_ms = 1000;       ///< at least 5 heartbeats, at most 50000
@@ -167,8 +166,6 @@ enum class OptionUse : uint8_t { kStart, kCommand };
 ParsedOptions parse_options(const std::vector<std::string>& args, const std::vector<std::string>& environment, OptionUse use = OptionUse::kStart);
 /// Returns ::environ in that form.
 std::vector<std::string> process_environment();
-/// Parses main's arguments and ::environ.
-ParsedOptions parse_options(int argc, char** argv);
 
 /// Returns --threads, or the usable cores if it is not set.
 unsigned planned_threads(const Options& options);

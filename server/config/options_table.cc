@@ -89,8 +89,6 @@ constexpr OptionRow kSupportedOptions[] = {
      "surplus members, the last by name first, and they wait until they are wanted again."},
     {"max-learners", "N", kJoinGroup,
      "With 0, this member refuses 'member add --learner'. A larger number than 1 counts as 1. [1]"},
-    flag_row("strict-reconfig-check", kJoinGroup,
-             "Refuses a change of the members that would endanger the quorum. [true]"),
 
     {"backup-dir", "PATH", kBackupGroup,
      "Saves dated backups in this directory, and verifies each. Give it to all members. They may share the "
@@ -310,6 +308,7 @@ std::vector<OptionRow> make_table() {
   // Existing deployments set these, so they must not stop a member.
   table.push_back(
       {"proxy", "VALUE", "", "this process is always a member, never a proxy", Kind::kIgnored, false});
+  table.push_back({"strict-reconfig-check", "", "", "a change of the members that would lose the quorum is always refused", Kind::kIgnored, true});
   for (const char* name : {"client-cert-file", "client-key-file"})
     table.push_back(
         {name, "FILE", "", "a member never connects to its own client port", Kind::kIgnored, false});

@@ -218,6 +218,8 @@ Node::~Node() {
 }
 
 Status Node::listen() {
+  if (options_.listen_peer_urls.empty() && first_facts_.peers.size() > 1)
+    return Status::failed_precondition("--listen-peer-urls is empty, but the other members of this cluster must reach this one; give its peer URL");
   Status status = transport_->listen();
   if (!status.is_ok() && options_.is_single_node() && cluster_id_ != 0 && first_facts_.peers.size() <= 1) {
     log_warning("the peer port can't be used; this node is alone, so it goes on", {{"error", status}});

@@ -122,7 +122,11 @@ std::string shareable_value(const LogField& field) {
 void keep_recent_line(Logging& logging, std::string line) {
   line.resize(std::min(line.size() - 1, kRecentLineBytesMax));
   const std::lock_guard lock(logging.recent_mutex);
-  if (logging.recent_lines.size() == kRecentLinesMax) logging.recent_lines.pop_front();
+  if (std::deque<std::string>& lines = logging.recent_lines; lines.size() == kRecentLinesMax) {
+    // An overloaded member logs slow requests all the time. They must not push out the lines that explain the overload.
+    const auto slow = std::ranges::find_if(lines, [](const std::string& one) { return one.find(" took too long") != one.npos || one.find("\"request stats\"") != one.npos; });
+    lines.erase(slow == lines.end() ? lines.begin() : slow);
+  }
   logging.recent_lines.push_back(std::move(line));
 }
 

@@ -55,7 +55,7 @@ class BackupHasher {
   Status scan_changes(void (BackupHasher::*see)(const mvcc::RowName&, Puts&, std::string_view)) {
     return database_.scan(etcd_schema::kKeys, [&](std::string_view key, std::string_view value) {
       const auto name = etcd_schema::parse_revision(key);
-      // A row without a value only marks a revision.
+      // A row without a value marks a revision. etcd takes it for a change of the empty key.
       const auto pair = value.empty() ? mvcc::Pair() : mvcc::parse_pair(value);
       if (!name || !pair) return malformed();
       result_.revision = std::max(result_.revision, std::min(name->revision.main, wanted_));
@@ -64,8 +64,8 @@ class BackupHasher {
     });
   }
 
-  void note_change(const mvcc::RowName& name, Puts& puts, std::string_view value) {
-    puts.at_wanted = name.is_delete || value.empty() ? 0 : name.revision.main;
+  void note_change(const mvcc::RowName& name, Puts& puts, std::string_view /*value*/) {
+    puts.at_wanted = name.is_delete ? 0 : name.revision.main;
     if (name.revision.main <= result_.compacted) puts.at_compacted = puts.at_wanted;
   }
 
