@@ -162,6 +162,7 @@ def test_no_empty_store_is_served_beside_etcds_data(
 ) -> None:
     directory = project.folder / "store" / below
     leave_etcds_files(directory)
+    (project.folder / "store").chmod(0o777)
     shutil.chown(directory, 1001)
     directory.chmod(mode)
     assert named in refusal(project, {"command": command, "volumes": [f"store:{target}"]})
@@ -235,3 +236,21 @@ def test_three_lines_take_over_bitnamis_volume(project: Project, network: Networ
     member.run("etcdctl", "put", "key", "newer")
     assert member.stop() == 0
     assert healthy(project, service).run("etcdctl", "get", "key") == "key\nnewer\n"
+
+
+@pytest.mark.parametrize(
+    "is_prepared, variables, place",
+    [
+        (False, {"RALLYPOINT_IN_IMAGE": "1"}, "./default.rallypoint"),
+        (True, {"RALLYPOINT_IN_IMAGE": "1"}, "/bitnami/etcd/data"),
+        (True, {}, "./default.rallypoint"),
+    ],
+)
+def test_without_mounts_a_prepared_folder_counts_only_in_the_image(
+    unpacked: Image, tmp_path: Path, is_prepared: bool, variables: dict[str, str], place: str
+) -> None:
+    output("cp", "-al", unpacked.root, tmp_path / "root")
+    if is_prepared:
+        (tmp_path / "root/bitnami/etcd").chmod(0o777)
+    enter = [str(shutil.which("unshare")), f"--root={tmp_path}/root", f"--wd={unpacked.settings['WorkingDir']}"]
+    assert f"data directory {place} is valid" in output(*enter, "/usr/local/bin/etcd", "--check-config", env=variables)
