@@ -39,13 +39,18 @@ bool runs_in_image(const std::vector<std::string>& environment) {
 }
 
 void add_image_defaults(OptionValues& values, OptionError& dropped) {
-  const bool has_certificate = values.contains("cert-file") || asks_for_security("auto-tls", text_value(values, "auto-tls"));
-  const bool advertises_tls = option_text::to_lower(text_value(values, "advertise-client-urls")).find("https:") != std::string::npos;
+  const bool has_certificate =
+      values.contains("cert-file") || asks_for_security("auto-tls", text_value(values, "auto-tls"));
+  const bool advertises_tls =
+      option_text::to_lower(text_value(values, "advertise-client-urls")).find("https:") != std::string::npos;
   if (advertises_tls && !has_certificate && !values.contains("listen-client-urls"))
-    dropped.set("--advertise-client-urls: https needs --cert-file and --key-file. If a proxy ends TLS, set --listen-client-urls");
+    dropped.set(
+        "--advertise-client-urls: https needs --cert-file and --key-file. If a proxy ends TLS, set "
+        "--listen-client-urls");
   values.emplace("listen-client-urls", has_certificate ? "https://0.0.0.0:2379" : "http://0.0.0.0:2379");
   values.emplace("cors", "none");
-  if (text_value(values, "auto-compaction-mode") != "revision") values.emplace("auto-compaction-retention", "1h");
+  if (text_value(values, "auto-compaction-mode") != "revision")
+    values.emplace("auto-compaction-retention", "1h");
 }
 
 ImageOptions::ImageOptions(const std::vector<std::string>& environment, const OptionValues& flags,
@@ -54,6 +59,7 @@ ImageOptions::ImageOptions(const std::vector<std::string>& environment, const Op
   for (const std::string& entry : environment) {
     if (entry.starts_with(std::string(kImageVariable) + "=")) continue;
     const std::string known = is_in_image_ ? without_bitnamis_prefix(entry) : entry;
+    has_bitnamis_settings_ = has_bitnamis_settings_ || known != entry;
     // The first of two entries wins.
     environment_.insert(known == entry ? environment_.end() : environment_.begin(), known);
   }
@@ -71,11 +77,17 @@ ImageOptions::ImageOptions(const std::vector<std::string>& environment, const Op
   if ((has_image_defaults || flags.empty()) && !flags.contains("config-file") &&
       may_have_bitnamis_config_file())
     add_unless_set("ETCD_CONFIG_FILE", kBitnamisConfigFile);
-  // Bitnami's scripts write this variable into the file. Without it, each member would found a cluster.
-  if (value_of_variable(environment_, "ETCD_CONFIG_FILE") == kBitnamisConfigFile) {
-    initial_cluster_ = value("ETCD_INITIAL_CLUSTER");
-    std::erase(environment_, "ETCD_INITIAL_CLUSTER=" + initial_cluster_);
-  }
+  uses_bitnamis_file_ = value_of_variable(environment_, "ETCD_CONFIG_FILE") == kBitnamisConfigFile;
+  if (!uses_bitnamis_file_) return;
+  // These say with which members and data the cluster begins. Bitnami's scripts read theirs beside the file.
+  for (const auto& [option, variable] : {std::pair("initial-cluster", "INITIAL_CLUSTER"),
+                                         {"restore-from", "RESTORE_FROM"},
+                                         {"import-etcd-data", "IMPORT_ETCD_DATA"}})
+    for (const std::string prefix : {"ETCD_", "RALLYPOINT_"}) {
+      const std::string text = value_of_variable(environment_, prefix + variable);
+      if (!text.empty()) beside_file_[option] = text;
+      std::erase(environment_, prefix + variable + "=" + text);
+    }
 }
 
 void ImageOptions::add_unless_set(const std::string& name, const std::string& value) {
@@ -86,7 +98,7 @@ void ImageOptions::add_unless_set(const std::string& name, const std::string& va
 
 void ImageOptions::complete(OptionValues& values) const {
   if (!is_in_image_) return;
-  if (!initial_cluster_.empty()) values["initial-cluster"] = initial_cluster_;
+  for (const auto& [option, text] : beside_file_) values[option] = text;
   const std::string given = values.contains("data-dir") ? values["data-dir"] : "";
   const std::string name = values.contains("name") ? values["name"] : Options().name;
   const bool is_from_variable = given == value_of_variable(environment_, "ETCD_DATA_DIR");
@@ -94,9 +106,25 @@ void ImageOptions::complete(OptionValues& values) const {
     values["data-dir"] = *chosen;
 }
 
+void ImageOptions::check(const Options& options, OptionFindings& findings) const {
+  if (!is_in_image_) return;
+  check_authentication(options, findings);
+  if (text_value(options.given, "config-file").empty() && may_have_bitnamis_config_file())
+    findings.warnings.push_back(
+        std::string(kBitnamisConfigFile) +
+        " is not read, because the container has arguments; remove them, or give --config-file");
+  // Earlier releases have ignored these settings, so they may have kept the data under another name.
+  if ((!uses_bitnamis_file_ && !has_bitnamis_settings_) || has_member_data(options.data_dir)) return;
+  if (const auto own = find_data_in_own_volume())
+    findings.dropped.set(
+        *own +
+        " holds data of Rallypoint, but etcd.yaml or the variables ETCD_CFG_* would begin a new store in " +
+        options.data_dir + "; remove them, or set data-dir in them to the first directory");
+}
+
 void ImageOptions::check_authentication(const Options& options, OptionFindings& findings) const {
   const std::string allowed = value_of_variable(environment_, "ALLOW_NONE_AUTHENTICATION");
-  if (!is_in_image_ || option_text::parse_bool(allowed).value_or(true)) return;
+  if (option_text::parse_bool(allowed).value_or(true)) return;
   if (options.requires_authentication() || options.client_tls.client_cert_auth) return;
   const std::string text = "ALLOW_NONE_AUTHENTICATION is " + allowed + ", but root has no password";
   // Its cluster may have enabled authentication with a command.

@@ -33,15 +33,18 @@ class ImageOptions {
   [[nodiscard]] const std::vector<std::string>& environment() const { return environment_; }
   /// Chooses the data directory (image_volumes.h). Call it after the configuration file was applied.
   void complete(OptionValues& values) const;
-  /// Notes if the variables forbid a member without authentication, and this is one.
-  void check_authentication(const Options& options, OptionFindings& findings) const;
+  /// Notes what the variables and the file ask for, but the member would not do.
+  void check(const Options& options, OptionFindings& findings) const;
 
  private:
+  void check_authentication(const Options& options, OptionFindings& findings) const;
   void add_unless_set(const std::string& name, const std::string& value);
 
   const bool is_in_image_;
   std::vector<std::string> environment_;
-  std::string initial_cluster_;  ///< It is set only if Bitnami's configuration file is used.
+  bool uses_bitnamis_file_ = false;
+  bool has_bitnamis_settings_ = false;  ///< variables ETCD_CFG_*
+  OptionValues beside_file_;            ///< from variables that hold in spite of Bitnami's file
 };
 
 }  // namespace rallypoint::server

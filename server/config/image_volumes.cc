@@ -211,6 +211,12 @@ std::optional<std::string> choose_data_dir_in_image(const std::string& given, co
   return std::nullopt;
 }
 
+std::optional<std::string> find_data_in_own_volume() {
+  for (const VolumePath& entry : entries_of_folder(kOwnVolume))
+    if (content_of_directory(entry) == DirectoryContent::kOurs) return entry;
+  return std::nullopt;
+}
+
 Status check_volumes(const Options& options, std::vector<std::string>& warnings) {
   const DirectoryContent content = content_of_directory(options.data_dir);
   RALLY_RETURN_IF_ERROR(check_rights_in_data_dir(options.data_dir, content));
@@ -229,7 +235,7 @@ Status check_volumes(const Options& options, std::vector<std::string>& warnings)
   }
   return Status::failed_precondition(
       finding + ", and a new store in " + options.data_dir +
-      " would leave it unused. To begin without its keys, do not mount it. " +
+      " would leave it unused. To begin without its keys, rename its folder member/ or do not mount it. " +
       (is_readable ? "To take them over, give --import-etcd-data and --data-dir=" + other->string()
                    : remedy_for_rights(nearest_visible(*other / "member"))));
 }

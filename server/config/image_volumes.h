@@ -31,4 +31,7 @@ Status check_volumes(const Options& options, std::vector<std::string>& warnings)
 /// Adds the remedy if `error` names a file of the options that this user may not read.
 Status with_remedy_for_files(const Options& options, const Status& error);
 
+/// Returns a data directory of ours in /var/lib/rallypoint, whatever its name.
+std::optional<std::string> find_data_in_own_volume();
+
 }  // namespace rallypoint::server

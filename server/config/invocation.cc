@@ -75,6 +75,7 @@ Result<ShellLine> command_of_shell(const CommandWords& arguments, const CommandW
 Result<Invocation> resolve_invocation(CommandWords words, CommandWords environment) {
   const bool is_in_image = runs_in_image(environment);
   const auto is_program = [&](const std::string& word) {
+    if (word.starts_with('-')) return false;  // such as --data-dir=/var/lib/etcd
     const std::string name = name_of_program(word);
     return is_name_of_binary(name) || (is_in_image && (is_name_of_shell(name) || name.ends_with(".sh")));
   };

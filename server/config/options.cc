@@ -345,7 +345,8 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   image.complete(values);
   interpret(values, options, mistake, findings.warnings);
   read_root_password(environment, options, findings);
-  image.check_authentication(options, findings);
+  options.given = values;
+  image.check(options, findings);
   const auto with_variables = [&](const std::string& error) { return error + (source.empty() ? name_variables_in(error, variables) : ""); };
   std::vector<std::string> doubts;
   warn_of_doubtful_texts(values, source.empty() ? variables : OptionVariables(), doubts);
@@ -358,7 +359,6 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   if (use == OptionUse::kStart)
     if (const std::string error = find_dropped_security(options, values, findings); !error.empty()) return fail(with_variables(error));
   parsed.warnings = std::move(findings.warnings);
-  options.given = std::move(values);
   parsed.only_checks = only_checks;
   parsed.options = std::move(options);
   return parsed;

@@ -308,7 +308,9 @@ std::vector<OptionRow> make_table() {
   // Existing deployments set these, so they must not stop a member.
   table.push_back(
       {"proxy", "VALUE", "", "this process is always a member, never a proxy", Kind::kIgnored, false});
-  table.push_back({"strict-reconfig-check", "", "", "a change of the members that would lose the quorum is always refused", Kind::kIgnored, true});
+  table.push_back({"strict-reconfig-check", "", "",
+                   "a change of the members that would lose the quorum is always refused", Kind::kIgnored,
+                   true});
   for (const char* name : {"client-cert-file", "client-key-file"})
     table.push_back(
         {name, "FILE", "", "a member never connects to its own client port", Kind::kIgnored, false});

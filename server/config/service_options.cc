@@ -34,7 +34,8 @@ void take_service_options(const OptionValues& values, Options& options, OptionEr
     warnings.emplace_back(
         "--v2-deprecation is ignored, because --enable-v2 asks for the v2 API; remove one of them");
   if (!options.serves_v2)
-    warnings.push_back(std::string(closes("enable-v2") ? "--enable-v2=false" : "--v2-deprecation") + " closes the v2 API, which torchrun's backends etcd and etcd-v2 need");
+    warnings.push_back(std::string(closes("enable-v2") ? "--enable-v2=false" : "--v2-deprecation") +
+                       " closes the v2 API, which torchrun's backends etcd and etcd-v2 need");
 
   for (const std::string option : {"experimental-max-learners", "max-learners"}) {
     const std::string text = text_value(values, option);

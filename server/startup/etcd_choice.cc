@@ -13,7 +13,7 @@ using EtcdOffers = std::vector<OfferedEtcdData>;
 
 std::string restore_in_spite(const OfferedEtcdData& best) {
   return "run `rallypoint snapshot restore " + best.offer->folder() + "/snap/db --data-dir NEW` on " +
-         best.by + ", and start all members with --data-dir NEW";
+         best.by + ", rename the folder member/ on all members, and start them with --data-dir NEW";
 }
 
 Status check_one_history(const EtcdOffers& offers, const OfferedEtcdData& best) {

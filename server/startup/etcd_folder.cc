@@ -74,8 +74,7 @@ Status etcd_found(storage::FileSystem& fs, const std::string& member, const std:
                                        how_to_start + ", or run `rallypoint snapshot restore " + database +
                                        " --data-dir NEW`";
   return Status::failed_precondition(member + " holds data of etcd, which a new store would leave unused. " +
-                                     advice +
-                                     ". To begin without the keys of etcd, give an empty --data-dir");
+                                     advice + ". To begin without the keys of etcd, rename that folder");
 }
 
 Status check_is_not_etcds_member(storage::FileSystem& fs, const std::string& data_dir) {

@@ -2,7 +2,7 @@
 // `etcd-import` in the data directory records which database the member's data has replaced:
 //
 //   (no file) --> begun --(the import writes the identity)--> done
-//       +-----------(the member joins a cluster)---------------^
+//       +-----------(it joins the importer)--------------------^
 //
 //   record            with an identity              without
 //   none, or begun    the member's data wins        --import-etcd-data offers the folder, or the start fails

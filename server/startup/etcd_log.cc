@@ -26,8 +26,8 @@ using google::protobuf::internal::WireFormatLite;
 // api/etcdserverpb/{etcdserver,raft_internal}.proto. A file TERM-INDEX.snap is a message of
 // server/etcdserver/api/snap/snappb/snap.proto.
 constexpr size_t kNameBytes = 16 + 1 + 16 + 4, kSizeBytes = 8;
-constexpr int kRecordType = 1, kRecordData = 3;
-constexpr uint64_t kIsMetadata = 1, kIsEntry = 2, kIsHardState = 3, kIsSnapshot = 5;
+constexpr int kRecordType = 1, kRecordCrc = 2, kRecordData = 3;
+constexpr uint64_t kIsMetadata = 1, kIsEntry = 2, kIsHardState = 3, kIsCrc = 4, kIsSnapshot = 5;
 constexpr int kEntryType = 1, kEntryTerm = 2, kEntryIndex = 3, kEntryData = 4;
 constexpr uint64_t kIsConfChange = 1;
 constexpr int kConfChangeType = 2, kConfChangeMember = 3, kConfChangeContext = 4;
@@ -91,24 +91,45 @@ bool is_write(std::string_view request) {
   return writes && has_header;
 }
 
-/// Stops at the end of the log, or at a record that is cut.
-void for_each_record(std::string_view segment,
-                     const std::function<void(uint64_t type, std::string_view data)>& seen) {
-  while (segment.size() >= kSizeBytes) {
-    auto size = little_endian_at<uint64_t>(segment);
+enum class EtcdSegmentEnd : uint8_t { kWhole, kTorn, kDamaged };
+
+/// A write that a power loss has torn leaves a sector of the record as it was allocated, full of zeros.
+bool has_unwritten_sector(std::string_view segment, size_t begin, size_t end) {
+  constexpr size_t kSectorBytes = 512;
+  for (size_t next = 0; begin < end; begin = next) {
+    next = std::min(end, (begin / kSectorBytes + 1) * kSectorBytes);
+    if (segment.substr(begin, next - begin).find_first_not_of('\0') == std::string_view::npos) return true;
+  }
+  return false;
+}
+
+/// Stops before the first record that is cut or has a wrong checksum. Each checksum continues the one before,
+/// also across segments. `crc` is the last one, or nothing if the previous segment was not read.
+EtcdSegmentEnd for_each_record(std::string_view segment, std::optional<uint32_t>& crc,
+                               const std::function<void(uint64_t type, std::string_view data)>& seen) {
+  for (size_t at = 0; at + kSizeBytes <= segment.size();) {
+    auto size = little_endian_at<uint64_t>(segment.substr(at));
     const uint64_t padding = size >> 63 != 0 ? size >> 56 & 7 : 0;
     size &= (uint64_t{1} << 56) - 1;
-    segment.remove_prefix(kSizeBytes);
-    if (size == 0 || size > segment.size()) return;
-    uint64_t type = 0;
+    at += kSizeBytes;
+    if (size == 0) break;
+    if (size > segment.size() - at) return EtcdSegmentEnd::kTorn;
+    uint64_t type = 0, stored = 0;
     std::string_view data;
-    for_each_field(segment.substr(0, size), [&](int field, uint64_t number, std::string_view bytes) {
+    for_each_field(segment.substr(at, size), [&](int field, uint64_t number, std::string_view bytes) {
       if (field == kRecordType) type = number;
+      if (field == kRecordCrc) stored = number;
       if (field == kRecordData) data = bytes;
     });
-    segment.remove_prefix(std::min<uint64_t>(size + padding, segment.size()));
+    const size_t end = std::min<uint64_t>(at + size + padding, segment.size());
+    if (type == kIsCrc && !crc) crc = static_cast<uint32_t>(stored);
+    crc = crc32c(crc.value_or(0), data);
+    if (*crc != stored)
+      return has_unwritten_sector(segment, at, end) ? EtcdSegmentEnd::kTorn : EtcdSegmentEnd::kDamaged;
     seen(type, data);
+    at = end;
   }
+  return EtcdSegmentEnd::kWhole;
 }
 
 /// Returns the number and the bytes of one field.
@@ -216,6 +237,7 @@ Result<EtcdLog> read_etcd_log(storage::FileSystem& fs, const std::string& direct
   std::erase_if(*names,
                 [](const std::string& name) { return name.size() != kNameBytes || !name.ends_with(".wal"); });
   std::sort(names->begin(), names->end());
+  std::optional<uint32_t> crc;
   for (size_t i = 0; i < names->size(); ++i) {
     // Nothing but earlier entries, if the next segment begins so early.
     uint64_t next = 0;
@@ -224,10 +246,16 @@ Result<EtcdLog> read_etcd_log(storage::FileSystem& fs, const std::string& direct
       std::from_chars(name.data() + 17, name.data() + 33, next, 16);
       if (next <= behind) continue;
     }
-    const Result<std::string> segment = read_etcds_file(fs, directory + "/" + (*names)[i]);
+    const std::string path = directory + "/" + (*names)[i];
+    const Result<std::string> segment = read_etcds_file(fs, path);
     if (!segment.is_ok()) return segment.status();
-    for_each_record(*segment,
-                    [&](uint64_t type, std::string_view data) { add_etcd_record(type, data, behind, log); });
+    const EtcdSegmentEnd end = for_each_record(*segment, crc, [&](uint64_t type, std::string_view data) {
+      add_etcd_record(type, data, behind, log);
+    });
+    if (end == EtcdSegmentEnd::kDamaged || (end == EtcdSegmentEnd::kTorn && i + 1 < names->size()))
+      return Status::data_loss(path +
+                               " is damaged, so it may hide writes that etcd's database lacks. To go on "
+                               "without them, copy snap/db to another folder and restore that copy");
   }
   return log;
 }
@@ -291,7 +319,8 @@ std::vector<std::string> members_of_unused_etcd_log(storage::FileSystem& fs, con
   std::vector<std::string> members;
   uint64_t term = 0;
   bool has_other_entry = false;
-  for_each_record(*segment, [&](uint64_t type, std::string_view data) {
+  std::optional<uint32_t> crc;
+  for_each_record(*segment, crc, [&](uint64_t type, std::string_view data) {
     if (type == kIsHardState) term = field_of_message(data, kHardStateTerm).first;
     if (type != kIsEntry) return;
     has_other_entry |= field_of_message(data, kEntryType).first != kIsConfChange;

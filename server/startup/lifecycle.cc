@@ -393,14 +393,15 @@ Status Lifecycle::import_etcd_data() {
   return Status::ok();
 }
 
-/// The cluster that this member joins takes the place of the data that it has offered.
+/// Records the import if the cluster that this member joins has begun with the data that it has offered.
 Status Lifecycle::replace_etcd_data(const Enrollment::Decision& decision) {
   const pb::ClusterInfo cluster = cluster_info_of(decision.membership);
-  if (std::ranges::count(cluster.origins(), etcd_.offer.cluster_id(), &pb::Origin::cluster_id) == 0)
-    log_warning(
-        "this member's data of etcd is not imported, because the cluster that it joins has other data",
-        {{"path", etcd_.path}});
-  return record_import(fs_, dir_, ImportStage::kDone, etcd_.fingerprint);
+  if (std::ranges::count(cluster.origins(), etcd_.offer.cluster_id(), &pb::Origin::cluster_id) != 0)
+    return record_import(fs_, dir_, ImportStage::kDone, etcd_.fingerprint);
+  log_warning("this member's data of etcd is not imported, because the cluster that it joins has other data",
+              {{"path", etcd_.path}});
+  // The folder may be the only copy of its keys, so nothing may say that it can be deleted.
+  return fs_.remove_all(dir_ + "/" + kEtcdImportFile);
 }
 
 Status Lifecycle::take_identity(const Enrollment::Decision& decision) {

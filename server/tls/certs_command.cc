@@ -79,7 +79,8 @@ Status take_certs_option(const std::string& option, const std::string& value, Ce
   } else if (option == "--days") {
     const int64_t days = quantity::parse_time_in(value, quantity::kDay).value_or(0);
     // 6m is more likely meant as months than as minutes.
-    const bool is_below_a_day = quantity::parse_time(value, quantity::kDay).value_or(Duration{}) < quantity::kDay;
+    const bool is_below_a_day =
+        quantity::parse_time(value, quantity::kDay).value_or(Duration{}) < quantity::kDay;
     if (is_below_a_day || days > kCertificateDaysMax)
       return Status::invalid_argument("--days: \"" + value +
                                       "\" is not a whole number from 1 to 36500, or a time such as 90d");

@@ -1,9 +1,6 @@
 // What the buckets of a backup in etcd's format hold. Source: etcd's server/storage/schema. Pure.
 //
-//   key              main:be64 '_' sub:be64 ['t'] -> mvccpb.KeyValue      't' marks a delete, which has only
-//   its key
-//                                                                       (before cluster version 6 also its
-//                                                                       revision)
+//   key              main:be64 '_' sub:be64 ['t'] -> mvccpb.KeyValue      't' marks a delete
 //   meta             the compacted revision, and how far etcd has applied its log
 //   lease            id:be64 -> pb.EtcdLease
 //   auth             whether authentication is on, and the auth revision
@@ -11,6 +8,8 @@
 //   authRoles        name -> authpb.Role
 //   rallypoint       "backup" -> pb.BackupRecord
 //   rallypoint_rows  number:be64 -> all rows outside the keyspace, in blocks as in snapshot_file.h
+//
+// From cluster version 6 on, a delete has only its key, as in etcd. Before, it also has its revision.
 //
 // etcd ignores the last two buckets, but keeps them. Our restore reads only them and "key", so leases and
 // users keep what etcd has no field for. The rows are packed into blocks because their keys may be longer

@@ -140,7 +140,8 @@ void state_rows(std::string_view input) {
 void etcd_log(std::string_view segment) {
   Folder folder;
   folder.put("0000000000000000-0000000000000000.wal", segment);
-  RALLY_CHECK(server::read_etcd_log(folder.files, folder.path, 1).is_ok());
+  const Status read = server::read_etcd_log(folder.files, folder.path, 1).status();
+  RALLY_CHECK(read.is_ok() || read.code() == Code::kDataLoss);
 }
 
 void packed_backup(std::string_view content) {

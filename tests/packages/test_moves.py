@@ -211,6 +211,19 @@ def test_bitnamis_configuration_file_replaces_the_open_defaults(project: Project
     assert stores_in(project) == ["store/data"]
 
 
+def test_bitnamis_configuration_file_cancels_no_restore(project: Project) -> None:
+    (project.folder / "etcd.yaml").write_text("name: from-file\n")
+    service = {**DYNAMO, "volumes": ["store:/bitnami/etcd", "./etcd.yaml:/opt/bitnami/etcd/conf/etcd.yaml"]}
+    restoring = with_variables(service, ETCD_START_FROM_SNAPSHOT="yes", ETCD_INIT_SNAPSHOT_FILENAME="missing.db")
+    assert "/init-snapshot/missing.db" in refusal(project, restoring)
+
+
+def test_bitnamis_settings_do_not_abandon_data_of_ours(project: Project) -> None:
+    service = {**DYNAMO, **PROBE, "volumes": ["store:/var/lib/rallypoint"]}
+    assert healthy(project, service).stop() == 0
+    assert "default.rallypoint holds data" in refusal(project, with_variables(service, ETCD_CFG_NAME="other"))
+
+
 def test_etcds_command_stays_on_loopback(project: Project, network: Network) -> None:
     healthy(project, {"command": "etcd", **PROBE})
     assert not is_open(network)

@@ -136,6 +136,22 @@ def test_an_etcd_that_runs_or_was_killed_is_refused(make_cluster: MakeCluster) -
     assert V3(node.start().wait_healthy(60)).get("k") == "only in the log"
 
 
+@pytest.mark.parametrize("damage", ["torn", "flipped"])
+def test_a_bad_record_hides_no_write_in_etcds_log(make_cluster: MakeCluster, damage: str) -> None:
+    node = make_cluster(1, OPTION, start=False).nodes[0]
+    V3(start_etcd(node, "--backend-batch-interval=1h").wait_healthy(60)).put("k", "only in the log")
+    node.kill()
+    with open(next((node.data_dir / "member/wal").glob("*.wal")), "r+b") as log:
+        written = log.read(1 << 20).rstrip(b"\0")
+        if damage == "torn":  # Only the size and the type of a further entry have reached the disk.
+            log.seek((len(written) + 7) // 8 * 8)
+            log.write((2048).to_bytes(8, "little") + b"\x08\x02")
+        else:
+            log.seek(written.index(b"only in the log"))
+            log.write(b"O")
+    check_refused(node, "stop it with SIGTERM" if damage == "torn" else ".wal is damaged")
+
+
 @pytest.mark.parametrize("entries_per_snapshot", [2, 1000])
 def test_only_v2_keys_that_exist_stop_the_import(make_cluster: MakeCluster, entries_per_snapshot: int) -> None:
     real_etcd.require_server(ETCD)
@@ -307,6 +323,15 @@ def test_nobody_imports_while_a_founder_has_data_of_ours(make_cluster: MakeClust
         node.start()
     cluster.nodes[1].wait_logged("run 'rallypoint recover' on n1")
     assert count_imports(cluster) == [0, 0, 0]
+
+
+def test_a_folder_beside_other_data_is_never_called_imported(make_cluster: MakeCluster, etcd_of_three: list[Path]) -> None:
+    node = make_cluster(3, OPTION).followers()[0]
+    remove_ours(node)
+    subprocess.run(["cp", "-a", "--sparse=always", etcd_of_three[1], node.data_dir], check=True)
+    node.start().wait_healthy(60).kill()
+    said = check_config(node)[1]
+    assert "which is not imported" in said and "can be deleted" not in said
 
 
 def test_authentication_stays_on(make_cluster: MakeCluster) -> None:

@@ -48,6 +48,8 @@ def run(binary: str, own: bool, tmp_path: Path) -> Run:
         ("etcdutl snapshot x", 1, 'unknown command "snapshot x"'),
         ("etcdutl hashkv", 128, "exactly one argument"),
         ("etcdutl hashkv missing.db", 1, "missing.db"),
+        ("rallypoint --data-dir=var/etcd --check-config", 0, "data directory var/etcd "),
+        ("rallypoint --data-dir=var/rallypoint --check-config", 0, "data directory var/rallypoint "),
         ("rallypoint sh -c etcd", 1, 'unknown command "sh"'),
     ],
 )
