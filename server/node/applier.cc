@@ -86,6 +86,7 @@ void Applier::enqueue(std::vector<raft::Entry>&& committed) {
 void Applier::apply() {
   StateMachine& machine = *replica_.machine;
   const ClusterVersion version_before = machine.cluster_version();
+  const size_t alarms_before = machine.v3().alarms().size();
   const std::vector<raft::Entry> entries = std::exchange(queue_, {});
   const Instant began = replica_.time.monotonic();
   is_applying_ = true;
@@ -110,6 +111,8 @@ void Applier::apply() {
     if (const Status same = observers_.digests.applied(mark); !same.is_ok())
       return replica_.callbacks.diverged(same);
   if (effects.members_changed) on_members_changed();
+  // A client whose write has raised or cleared an alarm may ask /health next.
+  if (machine.v3().alarms().size() != alarms_before) observers_.view.publish();
   log_version_changes(version_before, machine.cluster_version(), effects);
 }
 
