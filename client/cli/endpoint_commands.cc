@@ -198,7 +198,7 @@ std::vector<Command> endpoint_commands() {
        "rallypoint endpoint status --cluster -w table", declare_status_of_each, "Cluster"},
       {"endpoint health", "", "Checks that each endpoint serves reads.", "The exit code is 1 if an endpoint is unhealthy.",
        "rallypoint endpoint health --endpoints=10.0.0.1:2379,10.0.0.2:2379", declare_health, "Cluster"},
-      {"endpoint hashkv", "", "Prints a hash of each endpoint's history.", "Healthy members have the same hash at the same revision.", "rallypoint endpoint hashkv --cluster --rev=1000",
+      {"endpoint hashkv", "", "Prints a hash of each endpoint's history.", "Healthy members have the same hash at the same revision and compacted revision.", "rallypoint endpoint hashkv --cluster --rev=1000",
        declare_hash, "Cluster"},
       {"defrag", "", "Frees the disk space of deleted data.", "Members are processed one at a time and keep serving requests.", "rallypoint defrag --cluster", declare_defrag, "Cluster"},
       {"alarm list", "", "Shows the alarms.", "NOSPACE: the quota is used up. CORRUPT: a member's data differs.", "rallypoint alarm list", declare_alarm_list, "Cluster"},

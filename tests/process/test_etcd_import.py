@@ -325,7 +325,9 @@ def test_nobody_imports_while_a_founder_has_data_of_ours(make_cluster: MakeClust
     assert count_imports(cluster) == [0, 0, 0]
 
 
-def test_a_folder_beside_other_data_is_never_called_imported(make_cluster: MakeCluster, etcd_of_three: list[Path]) -> None:
+def test_a_folder_beside_other_data_is_never_called_imported(
+    make_cluster: MakeCluster, etcd_of_three: list[Path]
+) -> None:
     node = make_cluster(3, OPTION).followers()[0]
     remove_ours(node)
     subprocess.run(["cp", "-a", "--sparse=always", etcd_of_three[1], node.data_dir], check=True)
