@@ -230,7 +230,10 @@ Status check_volumes(const Options& options, std::vector<std::string>& warnings)
   const bool gets_data = !options.initial_cluster_is_new || !options.restore_from.empty() ||
                          (!options.join.empty() && options.wanted_size_file.empty());
   if (content == DirectoryContent::kOurs || gets_data) {
-    warnings.push_back(finding + "; it is not used, because the data directory is " + options.data_dir);
+    warnings.push_back(finding + "; it is not used, because the data directory is " + options.data_dir +
+                       (content == DirectoryContent::kOurs
+                            ? ". To import it instead, stop all members and move their data directories away"
+                            : ""));
     return Status::ok();
   }
   return Status::failed_precondition(

@@ -67,7 +67,8 @@ Result<ShellLine> command_of_shell(const CommandWords& arguments, const CommandW
     line = Status::invalid_argument("it runs " + line->words[0]);
   if (line.is_ok()) return line;
   return Status::invalid_argument("this image has no shell, and can't run this command, because " +
-                                  line.status().message() + "; `sh -c` takes one call of " + kImagePrograms);
+                                  line.status().message() + "; `sh -c` takes one call of " + kImagePrograms +
+                                  ", such as `etcdctl endpoint health`");
 }
 
 }  // namespace

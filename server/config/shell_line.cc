@@ -19,11 +19,12 @@ size_t length_of_shell_name(std::string_view text) {
   return static_cast<size_t>(end - text.begin());
 }
 
-/// True if `rest` has nothing but redirections to /dev/null and `|| exit 1`.
+/// True if `rest` has nothing but redirections to /dev/null, `|| exit 1`, `|| false` and a semicolon.
 bool is_dropped_ending(std::string_view rest) {
   std::string text(rest);
   std::erase_if(text, [](char c) { return c == ' ' || c == '\t'; });
-  if (text.ends_with("||exit1")) text.erase(text.rfind("||"));
+  if (text.ends_with(';')) text.pop_back();
+  if (text.ends_with("||exit1") || text.ends_with("||false")) text.erase(text.rfind("||"));
   for (const std::string_view part : {"&>/dev/null", "2>/dev/null", "1>/dev/null", ">/dev/null", "2>&1"})
     if (const size_t at = text.find(part); at != std::string::npos) text.erase(at, part.size());
   return text.empty();
@@ -36,7 +37,8 @@ class ShellLineReader {
 
   Result<ShellLine> read() {
     while (!rest_.empty()) {
-      if (quote_ == 0 && (!word_ || rest_[0] == '|' || rest_[0] == '>') && is_dropped_ending(rest_)) break;
+      if (quote_ == 0 && (!word_ || is_one_of(rest_[0], "|>;")) && is_dropped_ending(rest_)) break;
+      if (quote_ == 0 && skip_export()) continue;
       if (!word_ && line_.words.empty()) {
         const size_t length = length_of_shell_name(rest_);
         is_assignment_ = length != 0 && rest_.substr(length).starts_with('=');
@@ -44,6 +46,7 @@ class ShellLineReader {
       RALLY_RETURN_IF_ERROR(read_character());
     }
     if (quote_ != 0) return Status::invalid_argument("it has an open quote");
+    if (is_exporting_) return Status::invalid_argument("it has no command after `export`");
     end_word();
     if (!line_.words.empty() && line_.words[0] == "exec") line_.words.erase(line_.words.begin());
     if (line_.words.empty()) return Status::invalid_argument("it has no command");
@@ -51,6 +54,22 @@ class ShellLineReader {
   }
 
  private:
+  /// `export A=1 && command` has the effect of `A=1 command`, and the command's words can use $A.
+  bool skip_export() {
+    if (!line_.words.empty()) return false;
+    if (!word_ && rest_.starts_with("export ")) {
+      rest_.remove_prefix(std::string_view("export ").size());
+      return is_exporting_ = true;
+    }
+    const size_t separator = rest_.starts_with("&&") ? 2 : rest_.starts_with(';') ? 1 : 0;
+    if (!is_exporting_ || separator == 0 || (word_ && !is_assignment_)) return false;
+    end_word();
+    environment_.insert(environment_.begin(), line_.assignments.rbegin(), line_.assignments.rend());
+    rest_.remove_prefix(separator);
+    is_exporting_ = false;
+    return true;
+  }
+
   Status read_character() {
     const char c = take();
     if (c == quote_) {
@@ -103,10 +122,11 @@ class ShellLineReader {
   }
 
   std::string_view rest_;
-  const std::vector<std::string>& environment_;
+  std::vector<std::string> environment_;
   ShellLine line_;
   std::optional<std::string> word_;  ///< It is unset between words.
   bool is_assignment_ = false;
+  bool is_exporting_ = false;
   char quote_ = 0;  ///< The open quote, or 0.
 };
 

@@ -3,8 +3,8 @@
 // check.
 //
 // The rules are those of POSIX (XCU 2.2, 2.6.2, 2.9.1) for quotes, backslashes, $NAME, ${NAME}, assignments
-// before the command, and `exec`. Redirections to /dev/null and a final `|| exit 1` are dropped, because they
-// do not change whether the command succeeds. All other syntax is refused.
+// before the command, also with `export`, and `exec`. Redirections to /dev/null and a final `|| exit 1` are
+// dropped, because they do not change whether the command succeeds. All other syntax is refused.
 #pragma once
 
 #include <string>

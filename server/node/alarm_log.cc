@@ -19,7 +19,8 @@ void log_alarm_changes(const std::vector<ClusterView::Alarm>& before, const Clus
       log_error(
           "the alarm NOSPACE is raised, so puts fail with 'database space exceeded'; 'rallypoint status' "
           "names "
-          "the disks that are full");
+          "the disks that are full; if there is none, one write was larger than the quota has room for",
+          {{"used_bytes", view.db_bytes_in_use}, {"quota_bytes", view.quota_bytes}});
     else if (type == etcdserverpb::NOSPACE)
       log_error(
           "the quota is full (alarm NOSPACE), so puts fail with 'database space exceeded'; delete keys and "

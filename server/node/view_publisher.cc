@@ -137,6 +137,9 @@ void ViewPublisher::publish_with_same_members() {
 void ViewPublisher::report_if_ready() {
   if (was_ready_ || !counted_.has_leader() || !counted_.unhealthy_reason.empty() || is_catching_up_) return;
   if (replica_.settings.requires_authentication && !requests_.published_policy().get()->enabled) return;
+  // Until a new cluster has raised its version, it saves backups in an older format.
+  const StateMachine& machine = *replica_.machine;
+  if (!machine.downgrade() && machine.common_version(replica_.soft.term) > machine.cluster_version()) return;
   was_ready_ = true;
   replica_.callbacks.ready();
 }

@@ -94,7 +94,11 @@ class LongHash final : public LongRead {
           is_hash_kv ? static_cast<const etcdserverpb::HashKVRequest&>(*request_.message).revision() : 0;
       RALLY_RETURN_IF_ERROR(keyspace.check_hash_revision(revision));
       // Members of older releases must give the same number while they share a cluster with this one.
-      const bool is_etcds = is_hash_kv && context.machine.cluster_version() >= ClusterVersion::k6;
+      // A new cluster answers a moment before it has raised its version.
+      const StateMachine& machine = context.machine;
+      const ClusterVersion next =
+          machine.downgrade() ? ClusterVersion::k1 : machine.common_version(context.at.term);
+      const bool is_etcds = is_hash_kv && std::max(machine.cluster_version(), next) >= ClusterVersion::k6;
       hasher_ = keyspace.open_hash(revision, is_etcds ? Keyspace::HashKind::kEtcd : Keyspace::HashKind::kSum);
       pinned_ = keyspace.compacted();
       fill_header(*response_.mutable_header(), context.header, keyspace.revision());

@@ -206,7 +206,8 @@ Decision Enrollment::found(const Survey& survey, Instant now) {
   if (!missing.empty() && !RALLY_SERVER_BUG(kFoundsWithoutPeers))
     return Decision::wait(
         prefix + ", or one answers that has the data; no answer from " + list_in_words(missing) +
-        (inputs_.restored ? ". To go on alone, without them, run 'rallypoint recover' here" : ""));
+        (inputs_.restored ? ". To go on alone, without them, run 'rallypoint recover' here" : "") +
+        (inputs_.etcd ? ". Members of etcd can't answer, so replace etcd on all of them" : ""));
   if (!own && chosen_by(survey) == nullptr && (absent.empty() || !goes_on_alone_))
     return wait_because("this directory was restored, but the founders " +
                         members_in_words({list.begin(), list.end()}) +

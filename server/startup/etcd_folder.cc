@@ -125,7 +125,7 @@ Result<EtcdFolder> examine_etcd_folder(const Options& options, storage::FileSyst
   }
   const bool is_imported = has_identity || record.stage == ImportStage::kDone;
   if (lacks_etcds_database(fs, member) || (!is_imported && !options.import_etcd_data))
-    return etcd_found(fs, member, "--import-etcd-data");
+    return etcd_found(fs, member, "--import-etcd-data (ETCD_IMPORT_ETCD_DATA=true)");
   if (const Status rights = check_rights_to_read(member); !rights.is_ok())
     return Status(rights.code(),
                   rights.message() + (is_imported ? ". It was imported, so you can also move it away" : ""));

@@ -38,7 +38,7 @@ LOGS = TOP / "build" / "test-logs" / "conformance"
 TEST_SECONDS_MAX = 600  # Go then ends the test and prints its stacks.
 # A test also gets a process table of its own, so that all its processes end with it.
 UNSHARE = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
-TIMEOUT = re.compile(r"deadline ?exceeded|timed out|took too long|over allowed threshold", re.IGNORECASE)
+TIMEOUT = re.compile(r"deadline ?exceeded|timed out|case timeout|took too long|over allowed threshold", re.IGNORECASE)
 # Compiling takes longer than optimized tests would save. Only the standard library, which does the TLS, is optimized.
 BUILD_FLAGS = ["-gcflags=all=-N -l -dwarf=false", "-gcflags=std=-dwarf=false"]
 
