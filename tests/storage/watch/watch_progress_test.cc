@@ -94,6 +94,17 @@ TEST(WatchProgress, NotesComeWhenNothingElseWasSentForAnInterval) {
   EXPECT_THAT(store.told(), ElementsAre("1/0 @2"));
 }
 
+TEST(WatchProgress, ATickThatComesSlightlyEarlyDoesNotDoubleAShortInterval) {
+  Store store({.progress_every = Duration::millis(100)});
+  store.watch(1, {.key = "a", .progress = true});
+  store.told();
+  for (const int64_t ms : {101, 99, 100, 98}) {
+    store.now = store.now + Duration::millis(ms);
+    store.tick();
+    EXPECT_THAT(store.told(), ElementsAre("1/0 @1")) << ms;
+  }
+}
+
 TEST(WatchProgress, AWatcherThatNeverHadAnEventGetsNotes) {
   // etcd: PR 17566. Also one whose events are all filtered.
   Store store({.progress_every = Duration::seconds(100)});
