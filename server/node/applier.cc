@@ -111,8 +111,10 @@ void Applier::apply() {
     if (const Status same = observers_.digests.applied(mark); !same.is_ok())
       return replica_.callbacks.diverged(same);
   if (effects.members_changed) on_members_changed();
-  // A client whose write has raised or cleared an alarm may ask /health next.
-  if (machine.v3().alarms().size() != alarms_before) observers_.view.publish();
+  // A client whose write has raised or cleared an alarm may ask /health next. The line of readiness waits for
+  // the version.
+  if (machine.v3().alarms().size() != alarms_before || machine.cluster_version() != version_before)
+    observers_.view.publish();
   log_version_changes(version_before, machine.cluster_version(), effects);
 }
 

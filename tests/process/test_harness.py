@@ -64,4 +64,4 @@ def test_a_timeout_may_pass_the_second_time(output):
 
 
 def test_the_end_of_a_crashed_process_log_is_shown(output):
-    assert "its last words" in output and "ready to serve client requests" in output and "planted figure 7" in output
+    assert "its last words" in output and "the ports are open" in output and "planted figure 7" in output

@@ -39,6 +39,11 @@ def test_etcd_the_member_and_their_backups_agree(member: Node, etcd: Node, tmp_p
     ours, theirs = V3(member), V3(etcd)
     (tmp_path / "etcdutl").symlink_to(member.cluster.binary)
     tools = [str(path) for path in (tmp_path / "etcdutl", real_etcd.FOLDER / "etcdutl") if path.exists()]
+
+    def etcds_hash(revision: int) -> int:  # The gateway of etcd 3.4 lacks this call.
+        said = Cli(member.cluster.binary, etcd.client_url).ok("endpoint", "hashkv", f"--rev={revision}", "-w", "json")
+        return json.loads(said)[0]["HashKV"]["hash"]
+
     choice = random.Random(1)
     for store in (ours, theirs):
         store.grant(3000, lease=7)
@@ -58,12 +63,12 @@ def test_etcd_the_member_and_their_backups_agree(member: Node, etcd: Node, tmp_p
             for store in (ours, theirs):
                 store.post("/kv/compaction", {"revision": compacted, "physical": True})
         for revision in (0, *range(compacted + 1, newest + 1)):
-            assert ours.hash_kv(revision) == theirs.hash_kv(revision), f"step {step}, revision {revision}"
+            assert ours.hash_kv(revision) == etcds_hash(revision), f"step {step}, revision {revision}"
         for node in (member, etcd):
             backup = tmp_path / f"{step}-{node is member}.db"
             Cli(member.cluster.binary, node.client_url).ok("snapshot", "save", str(backup))
             for revision in (0, compacted + 1):
-                assert {hash_of_file(tool, backup, revision) for tool in tools} == {theirs.hash_kv(revision)}
+                assert {hash_of_file(tool, backup, revision) for tool in tools} == {etcds_hash(revision)}
 
 
 def test_older_cluster_versions_keep_their_number(member: Node) -> None:
