@@ -205,7 +205,7 @@ rally_library(rally_rendezvous SOURCES rendezvous/*.cc rendezvous/*/*.cc PROTOS 
   rendezvous/diagnosis.proto rendezvous/drain.proto rendezvous/quota.proto rendezvous/lighthouse.proto rendezvous/series.proto rendezvous/tokens.proto LINKS rally_base rally_protobuf)
 rally_library(rally_watch SOURCES storage/watch/*.cc LINKS rally_mvcc)
 rally_library(rally_snapshot SOURCES storage/snapshot/*.cc LINKS rally_fs rally_engine OpenSSL::SSL)
-rally_library(rally_backup SOURCES storage/backup/*.cc PROTOS storage/backup/backup.proto LINKS rally_snapshot rally_auth)
+rally_library(rally_backup SOURCES storage/backup/*.cc PROTOS storage/backup/backup.proto LINKS rally_snapshot rally_auth rally_mvcc)
 rally_library(rally_state SOURCES server/state/*.cc PROTOS server/state/command.proto
   LINKS rally_raft rally_v2 rally_mvcc rally_lease rally_auth rally_rendezvous rally_engine rally_protobuf)
 # The v3 services know the seams server/protocol/api.h and server/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
