@@ -2,6 +2,7 @@
 
 #include "raft/base/option_text.h"
 #include "raft/base/typed_text.h"
+#include "server/config/file_options.h"
 #include "server/config/options_table.h"
 
 namespace rallypoint::server {
@@ -36,8 +37,13 @@ void warn_of_doubtful_texts(const OptionValues& values, const OptionVariables& v
                             std::vector<std::string>& warnings) {
   for (const auto& [name, value] : values) {
     if (name == "config-file") continue;  // It was either read, or it is "false".
-    if (const std::string doubt = doubt_about_option(name, value); !doubt.empty())
-      warnings.push_back(doubt + name_variables_in(doubt, variables));
+    std::string doubt = doubt_about_option(name, value);
+    if (doubt.empty()) continue;
+    if (name == "data-dir" && has_member_data(value)) {
+      if (value != option_text::trim(value)) continue;  // read_variables() warns of that.
+      doubt += "; that directory has a member's data, so stop the member and move it too";
+    }
+    warnings.push_back(doubt + name_variables_in(doubt, variables));
   }
 }
 
