@@ -324,8 +324,8 @@ void WatchHub::tick(Instant now, const Keyspace& keyspace, const HeaderInfo& hea
   if (slow_watchers() == 0) state.window.clear();
   if (now < state.looked_for_progress + Duration::micros(state.settings.progress_every.us / 10)) return;
   state.looked_for_progress = now;
-  // This runs about every 100 ms. Without the allowance, a call that comes slightly early would double an interval of that length.
-  const Duration allowance = std::min(Duration::millis(50), Duration::micros(state.settings.progress_every.us / 2));
+  // This runs about every 100 ms. Without the allowance, a call that comes slightly early would nearly double a short interval.
+  const Duration allowance = Duration::millis(state.settings.progress_every <= Duration::millis(200) ? 50 : 0);
   state.note_progress(now - state.settings.progress_every + allowance, keyspace, header, now);
 }
 
