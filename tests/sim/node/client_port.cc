@@ -1,5 +1,6 @@
 #include "tests/sim/node/client_port.h"
 
+#include "tests/sim/node/history.h"
 #include "tests/sim/node/node.h"
 #include "tests/support/test_accounts.h"
 
@@ -147,9 +148,13 @@ void ClientPort::reply(size_t index, uint64_t life, server::Reply&& reply) {
   NODE_REQUIRE(!it->second.ended, property::kAnswers, "token", reply.token, "answered again by node", index + 1);
   it->second.ended = reply.final;
   auto shared = std::make_shared<server::Reply>(std::move(reply));
-  world_.scheduler.after(in_order(last_out_, index), [this, shared] {
+  // The checkers see a member's state only after a whole turn. So if it stops in this one, a reply that is ahead of them is lost.
+  auto is_lost = std::make_shared<bool>(false);
+  if (const SimNode& node = world_.node(index); node.machine().v3().keyspace().revision() > world_.history->last())
+    world_.scheduler.after({}, [this, is_lost, revision = node.machine().v3().keyspace().revision()] { *is_lost = revision > world_.history->last(); });
+  world_.scheduler.after(in_order(last_out_, index), [this, shared, is_lost] {
     auto call = calls_.find(shared->token);
-    if (call == calls_.end()) return;
+    if (call == calls_.end() || *is_lost) return;
     Handler handler = call->second.handler;
     if (shared->final) calls_.erase(call);
     handler(shared.get());
