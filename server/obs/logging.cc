@@ -35,6 +35,11 @@ constexpr std::string_view kShareableFields[] = {"address", "cluster", "data_dir
                                                  "path",    "peer",    "peer_urls", "reason", "result", "role", "type", "url",    "urls", "version",
                                                  "code",    "took",    "expected-duration", "request", "response type", "time spent"};
 
+struct RecentLine {
+  std::string text;
+  bool is_about_slowness = false;
+};
+
 // What logs. Never destroyed: spdlog's thread would be joined then, and it may sit in a write. So each one keeps hold
 // of the one before it (there are several only in tests).
 struct Logging {
@@ -44,7 +49,8 @@ struct Logging {
   std::vector<std::shared_ptr<DescriptorSink>> sinks;
   std::string node;
   std::mutex recent_mutex;
-  std::deque<std::string> recent_lines;
+  std::deque<RecentLine> recent_lines;
+  size_t lines_about_slowness = 0;  ///< among `recent_lines`
 };
 
 std::atomic<Logging*> g_logging{nullptr};
@@ -119,15 +125,20 @@ std::string shareable_value(const LogField& field) {
   return quote == std::string::npos ? field.value : field.value.substr(0, quote) + "(hidden)";
 }
 
-void keep_recent_line(Logging& logging, std::string line) {
+void keep_recent_line(Logging& logging, std::string_view fact, std::string line) {
   line.resize(std::min(line.size() - 1, kRecentLineBytesMax));
+  const bool is_about_slowness = fact.find(" took too long") != fact.npos || fact == "request stats";
   const std::lock_guard lock(logging.recent_mutex);
-  if (std::deque<std::string>& lines = logging.recent_lines; lines.size() == kRecentLinesMax) {
+  std::deque<RecentLine>& lines = logging.recent_lines;
+  if (lines.size() == kRecentLinesMax && logging.lines_about_slowness == 0) {
+    lines.pop_front();
+  } else if (lines.size() == kRecentLinesMax) {
     // An overloaded member logs slow requests all the time. They must not push out the lines that explain the overload.
-    const auto slow = std::ranges::find_if(lines, [](const std::string& one) { return one.find(" took too long") != one.npos || one.find("\"request stats\"") != one.npos; });
-    lines.erase(slow == lines.end() ? lines.begin() : slow);
+    lines.erase(std::ranges::find_if(lines, &RecentLine::is_about_slowness));
+    --logging.lines_about_slowness;
   }
-  logging.recent_lines.push_back(std::move(line));
+  lines.push_back({std::move(line), is_about_slowness});
+  logging.lines_about_slowness += is_about_slowness ? 1 : 0;
 }
 
 std::string format_text_line(const Logging* logging, LogLevel level, std::string_view fact, std::initializer_list<LogField> fields, bool is_shared = false) {
@@ -268,7 +279,9 @@ std::vector<std::string> recent_log_lines() {
   Logging* logging = g_logging.load();
   if (logging == nullptr) return {};
   const std::lock_guard lock(logging->recent_mutex);
-  return {logging->recent_lines.begin(), logging->recent_lines.end()};
+  std::vector<std::string> texts;
+  for (const RecentLine& line : logging->recent_lines) texts.push_back(line.text);
+  return texts;
 }
 
 bool log_enabled(LogLevel level) { return level >= g_level.load(std::memory_order_relaxed); }
@@ -292,7 +305,7 @@ void log(LogLevel level, std::string_view fact, std::initializer_list<LogField> 
     sink.log(spdlog::details::log_msg("", spdlog::level::info, spdlog::string_view_t(line.data(), line.size())));
     return;
   }
-  if (level != LogLevel::kDebug) keep_recent_line(*logging, format_text_line(logging, level, fact, fields, true));
+  if (level != LogLevel::kDebug) keep_recent_line(*logging, fact, format_text_line(logging, level, fact, fields, true));
   logging->logger->log(spdlog::source_loc{}, spdlog::level::info, spdlog::string_view_t(line.data(), line.size()));
 }
 

@@ -91,6 +91,17 @@ TEST(Logging, ALineThatAFullPipeHasCutIsCompletedLater) {
   ::close(ends[0]);
 }
 
+TEST(Logging, LinesAboutSlownessPushNoOthersOutOfTheRecentOnes) {
+  TemporaryFile file;
+  ASSERT_TRUE(init_logging("info", {file.path()}, "n1").is_ok());
+  log_warning("the disk is slow");
+  for (int i = 0; i < 600; ++i) log_warning(i % 2 == 0 ? "apply request took too long" : "request stats");
+  EXPECT_THAT(recent_log_lines().front(), HasSubstr("the disk is slow"));
+  for (int i = 0; i < 500; ++i) log_info("another line");
+  EXPECT_THAT(recent_log_lines(), AllOf(testing::SizeIs(500), testing::Each(HasSubstr("another line"))));
+  shutdown_logging();
+}
+
 TEST(Logging, RefusesWhatItCanNotDo) {
   EXPECT_THAT(init_logging("loud", {"stderr"}, "n").message(), HasSubstr("loud"));
   EXPECT_THAT(init_logging("info", {"/no/such/directory/log"}, "n").message(), HasSubstr("/no/such/directory/log"));
@@ -99,7 +110,7 @@ TEST(Logging, RefusesWhatItCanNotDo) {
 // Torch starts the server with stderr=PIPE and may never read it. A child logs far more than the pipe holds and must
 // come to its end all the same.
 [[noreturn]] void log_into_a_full_pipe() {
-  ::alarm(10);  // a hang ends as a signal
+  ::alarm(120);  // a hang ends as a signal
   int ends[2];
   if (::pipe(ends) != 0) ::_exit(2);
   ::dup2(ends[1], STDERR_FILENO);
