@@ -73,8 +73,11 @@ size_t take_digits(std::string_view& text, Decimal& number, bool is_fraction) {
 /// Takes 5, 1_000, 1.5, 1. and .5. Commas may only separate thousands, because 1,5 may mean 1.5.
 std::optional<Decimal> take_decimal(std::string_view& text, bool allows_commas) {
   Decimal number;
+  const size_t first_group = text.find_first_of("_,");
   size_t digits = take_digits(text, number, false);
-  while (allows_commas && digits >= 1 && digits <= 3 && take_prefix(text, ",")) {
+  const bool has_thousands =
+      first_group >= 1 && first_group <= std::min<size_t>(digits, 3) && (digits - first_group) % 3 == 0;
+  while (allows_commas && has_thousands && take_prefix(text, ",")) {
     const size_t group = take_digits(text, number, false);
     if (group == 0 || group % 3 != 0) return std::nullopt;
   }

@@ -2,6 +2,7 @@
 
 #include <filesystem>
 
+#include "raft/base/option_text.h"
 #include "raft/base/quantity.h"
 
 namespace rallypoint::server {
@@ -9,6 +10,13 @@ namespace {
 
 constexpr uint64_t kBackupKeepMax = 10'000;
 constexpr Duration kBackupIntervalMax{366 * quantity::kDay.us};
+
+/// Release 0.2.0 takes a number of days in any form of Go, such as 0x10d.
+std::optional<Duration> parse_backup_interval(std::string_view text) {
+  if (const auto time = quantity::parse_time(text); time || !text.ends_with('d')) return time;
+  const auto days = option_text::parse_unsigned(text.substr(0, text.size() - 1));
+  return days ? quantity::parse_time(std::to_string(*days) + "d") : std::nullopt;
+}
 
 bool has_backups_in_data_dir(const Options& options) {
   std::error_code ignored;
@@ -33,7 +41,7 @@ void take_backup_options(const OptionValues& values, Options& options, OptionErr
                        " lies within the data directory, so the backups are lost when that is emptied; "
                        "give a directory on another disk");
   if (const std::string text = text_value(values, "backup-interval"); !text.empty()) {
-    options.backup_interval = quantity::parse_time(text).value_or(Duration());
+    options.backup_interval = parse_backup_interval(text).value_or(Duration());
     if (options.backup_interval < quantity::kSecond || options.backup_interval > kBackupIntervalMax)
       mistake.set("--backup-interval: \"" + text + "\" is not a time from 1s to 366d, such as 30m, 6h or 1d");
   }

@@ -39,6 +39,11 @@ TEST(QuantityOptions, SizesAndTimesTakeUnits) {
   EXPECT_EQ(options.snapshot_count, 1'000'000U);
 }
 
+TEST(QuantityOptions, TheDaysBetweenBackupsKeepTheFormsOfGo) {
+  const Options options = start_with_warning({"--backup-dir=/b", "--backup-interval=0x10d"}, "", {});
+  EXPECT_EQ(options.backup_interval, Duration::seconds(16 * 86'400));
+}
+
 TEST(QuantityOptions, AValueThatCannotBeServedOrMeantGetsAWarning) {
   const struct {
     const char* flag;
