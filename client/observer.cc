@@ -8,7 +8,7 @@ namespace {
 
 constexpr Duration kPauseFirst = Duration::millis(20), kPauseMost = Duration::millis(1000);
 
-bool is_final(Code code) {
+bool ends_observation(Code code) {
   return code == Code::kInvalidArgument || code == Code::kPermissionDenied || code == Code::kUnauthenticated || code == Code::kUnimplemented;
 }
 
@@ -53,7 +53,7 @@ struct Observer::Parts : std::enable_shared_from_this<Parts> {
   void lost(const Status& status) {
     stream.reset();
     if (closed) return;
-    if (is_final(status.code())) {
+    if (ends_observation(status.code())) {
       closed = true;
       if (on_end) on_end(status);
       return;

@@ -17,7 +17,7 @@ constexpr Duration kHandshakeTimeout = Duration::seconds(10);
 constexpr char kTlsHandshakeRecord = 0x16;
 /// PyTorch's client explains the problem if it gets this number as the reply to its first PING.
 constexpr uint32_t kTlsRequiredReply = 0x7F4C5352;
-constexpr size_t kReadBytes = 64 << 10;
+constexpr size_t kSocketReadBytes = 64 << 10;
 /// Further writes of a connection stay in its decoder, where reads do not wait for them.
 constexpr size_t kLaterWritesMax = 1024;
 
@@ -68,7 +68,7 @@ void TcpStoreSession::read() {
   // Ready first, and then read: silent connections, of which old clients have one each, hold no buffer.
   socket_.async_wait_readable([self = shared_from_this()](error_code error) {
     if (error || self->closed_) return self->on_read(error, {});
-    thread_local std::vector<char> buffer(kReadBytes);
+    thread_local std::vector<char> buffer(kSocketReadBytes);
     const size_t bytes = self->socket_.read_some(asio::buffer(buffer), error);
     self->on_read(error, {buffer.data(), bytes});
   });

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "raft/base/json_string.h"
+#include "server/api/text.h"
 #include "server/protocol/v2_json.h"
 #include "server/rpc/net_loop.h"
 #include "storage/etcd_api/rpc.pb.h"
@@ -18,7 +19,6 @@
 namespace rallypoint::server {
 namespace {
 
-constexpr std::string_view kReadOnly = "GET, HEAD";
 /// The node has not moved for so long: it hangs, most likely on its disk. As long as etcd waits for a request.
 constexpr Duration kHangs = Duration::seconds(5);
 
@@ -43,14 +43,14 @@ std::string why_not_corrupt(const ClusterView& view) {
 }
 std::string why_no_member(const ClusterView& view) { return view.role == ViewRole::kLearner ? "not supported for learner" : ""; }
 
-struct Check {
+struct HealthCheck {
   std::string_view name;
   std::string (*problem)(const ClusterView&);  ///< empty = none
   bool is_of_life = false;
   bool reads = false;  ///< if the view shows no problem, a read decides
 };
 /// A member without a leader lives: a kubelet that killed it for that would help nobody.
-constexpr Check kChecks[] = {{"data_corruption", why_not_corrupt},
+constexpr HealthCheck kChecks[] = {{"data_corruption", why_not_corrupt},
                              {"serializable_read", why_not_local, true},
                              {"linearizable_read", why_not_healthy, false, true},
                              {"non_learner", why_no_member}};
@@ -144,7 +144,7 @@ void ProbeHandler::handle(const HttpRequest& request, Responder& responder) cons
   const std::vector<std::string> excluded = values_of(request, "exclude");
   std::vector<CheckResult> results;
   std::optional<size_t> awaits_read;  // an index into `results`
-  for (const Check& check : kChecks) {
+  for (const HealthCheck& check : kChecks) {
     if (kind_ == Kind::kLive && !check.is_of_life) continue;
     if (wanted.empty() ? std::find(excluded.begin(), excluded.end(), check.name) != excluded.end() : check.name != wanted) continue;
     std::string problem = check.problem(view);

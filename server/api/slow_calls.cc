@@ -18,7 +18,7 @@ bool waits_by_design(const RpcMethod& method) {
          std::ranges::count(kLongMethods, method.path) != 0;
 }
 
-std::string user_name_of(const Requester& requester, const Backend& backend) {
+std::string requester_name(const Requester& requester, const Backend& backend) {
   const std::shared_ptr<const auth::Policy> policy = backend.auth_policy();
   const auth::Principal* principal = policy != nullptr ? policy->find(requester.caller()) : nullptr;
   return principal != nullptr ? principal->user->name : "";
@@ -31,7 +31,7 @@ void log_slow_call(const RpcMethod& method, const EndedCall& call, const Backend
     return SlowRequest{std::string(method.path),
                        RequestSubject::of_message(*method.request, call.request_start),
                        call.request_bytes,
-                       user_name_of(*call.requester, backend),
+                       requester_name(*call.requester, backend),
                        call.requester->peer().address,
                        code_name(call.code)};
   };
@@ -70,7 +70,7 @@ void end_v2_timing(Responder& responder, const Reply& reply, const Backend& back
         std::string(timing.method).append(" ").append(kPrefix),
         RequestSubject::of_key(timing.path.substr(kPrefix.size())),
         timing.bytes,
-        user_name_of(responder, backend),
+        requester_name(responder, backend),
         responder.peer().address,
         error != nullptr ? std::to_string(http_status(*error)) : code_name(status_of(reply).code())};
   });

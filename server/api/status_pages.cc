@@ -12,8 +12,6 @@
 namespace rallypoint::server {
 namespace {
 
-constexpr std::string_view kReadOnly = "GET, HEAD";
-
 void append_row(std::string& out, std::string_view name, std::string_view value) {
   out += "<tr><th>";
   out += name;

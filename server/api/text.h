@@ -8,6 +8,10 @@
 
 namespace rallypoint::server {
 
+inline constexpr std::string_view kJson = "application/json";
+/// The HTTP methods of a page that only shows something.
+inline constexpr std::string_view kReadOnly = "GET, HEAD";
+
 /// Lower case, without leading zeros: how etcd writes ids.
 std::string to_hex(uint64_t id);
 /// The whole of `text` as a hexadecimal id; false if it is none.

@@ -9,7 +9,6 @@
 namespace rallypoint::server {
 namespace {
 
-constexpr std::string_view kJson = "application/json";
 constexpr int kRaftInternalError = 300;
 constexpr int kDuringLeaderElection = 301;
 

@@ -13,7 +13,6 @@
 namespace rallypoint::server {
 namespace {
 
-constexpr std::string_view kJson = "application/json";
 constexpr std::string_view kMembersPath = "/v2/members";
 
 void append_member(std::string& out, const Member& member) {

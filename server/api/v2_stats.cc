@@ -9,8 +9,6 @@
 namespace rallypoint::server {
 namespace {
 
-constexpr std::string_view kJson = "application/json";
-
 void append_field(std::string& out, std::string_view name, uint64_t value) {
   if (out.back() != '{') out += ',';
   out += '"';

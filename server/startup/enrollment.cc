@@ -14,7 +14,6 @@
 namespace rallypoint::server {
 namespace {
 
-using Answer = pb::ClusterAnswer;
 using Decision = Enrollment::Decision;
 
 /// The oldest caller is forgotten.
@@ -30,26 +29,26 @@ std::string urls_in_words(const pb::ClusterInfo::Member& member) {
 }
 
 /// The operator has given up the data of a member that was removed or retired.
-bool holds_wanted_data(const Answer& answer) {
+bool holds_wanted_data(const pb::ClusterAnswer& answer) {
   return has_data(answer.held()) && answer.cause() != pb::WayBack::REMOVED &&
          answer.cause() != pb::WayBack::RETIRED;
 }
 
 /// The best answer from each cluster that has data, except for those that `recover` has replaced and that
 /// have no leader.
-std::vector<const Answer*> clusters_in(const Survey& survey) {
-  const auto rank = [](const Answer& answer) {
+std::vector<const pb::ClusterAnswer*> clusters_in(const Survey& survey) {
+  const auto rank = [](const pb::ClusterAnswer& answer) {
     const bool leads = answer.leader() != 0 && answer.leader() == answer.self().id();
-    return std::tuple(leads, answer.leader() != 0 || answer.stage() == Answer::OLDER_RELEASE,
+    return std::tuple(leads, answer.leader() != 0 || answer.stage() == pb::ClusterAnswer::OLDER_RELEASE,
                       answer.applied());
   };
-  std::map<uint64_t, const Answer*> best;
+  std::map<uint64_t, const pb::ClusterAnswer*> best;
   for (const PeerAnswer& one : survey) {
     if (!has_data(one.answer)) continue;
-    const Answer*& known = best[one.answer.cluster_id()];
+    const pb::ClusterAnswer*& known = best[one.answer.cluster_id()];
     if (known == nullptr || rank(*known) < rank(one.answer)) known = &one.answer;
   }
-  std::vector<const Answer*> clusters;
+  std::vector<const pb::ClusterAnswer*> clusters;
   for (const auto& cluster : best)
     if (cluster.second->leader() != 0 || std::ranges::none_of(survey, [&](const auto& one) {
           return is_successor_of(one.answer, cluster.first);
@@ -184,11 +183,12 @@ bool Enrollment::agrees_to_import() const {
 }
 
 pb::ClusterAnswer::Plan Enrollment::plan() const {
-  Answer::Plan plan;
+  pb::ClusterAnswer::Plan plan;
   for (const Listed& founder : founders()) *plan.add_founders() = founder;
   plan.set_founds_empty(may_found_empty());
   if (may_found_anew() && !may_found_empty())
-    plan.set_backup(offers_.empty() ? Answer::Plan::MISSING_FILE : Answer::Plan::EXISTING_FILE);
+    plan.set_backup(offers_.empty() ? pb::ClusterAnswer::Plan::MISSING_FILE
+                                    : pb::ClusterAnswer::Plan::EXISTING_FILE);
   plan.mutable_offers()->Assign(offers_.begin(), offers_.end());
   if (inputs_.restored) plan.set_restored(inputs_.restored->hash());
   if (choice_) {
@@ -217,12 +217,13 @@ void Enrollment::learn(const Survey& survey, Instant now) {
       reached_self_at_ = one.url;
   }
   if (inputs_.restored) return;  // Its cluster is a new one, whatever still runs.
-  const Answer* newest = nullptr;
+  const pb::ClusterAnswer* newest = nullptr;
   for (const PeerAnswer& one : survey) {
     // A founder that has voted may have missed that the others have used the cluster's id.
-    const bool has_voted = one.answer.stage() == Answer::FOUNDING && one.answer.progress().last_term() != 0;
-    const bool knows_cluster = has_data(one.answer) || one.answer.stage() == Answer::JOINING || has_voted ||
-                               holds_wanted_data(one.answer);
+    const bool has_voted =
+        one.answer.stage() == pb::ClusterAnswer::FOUNDING && one.answer.progress().last_term() != 0;
+    const bool knows_cluster = has_data(one.answer) || one.answer.stage() == pb::ClusterAnswer::JOINING ||
+                               has_voted || holds_wanted_data(one.answer);
     if (knows_cluster && (newest == nullptr || newest->applied() < one.answer.applied()))
       newest = &data_of(one.answer);
   }
@@ -251,7 +252,7 @@ Decision Enrollment::decide(const Survey& survey, Instant now) {
   if (is_cluster_possible_) choice_.reset();
   if (inputs_.hold && inputs_.hold->may_vote_again(survey)) return {Decision::Kind::kVoteAgain};
   Answers clusters = clusters_in(survey);
-  std::erase_if(clusters, [&](const Answer* one) { return !may_join(*one, survey); });
+  std::erase_if(clusters, [&](const pb::ClusterAnswer* one) { return !may_join(*one, survey); });
   if (!clusters.empty()) return join(std::move(clusters), survey, now);
   unlisted_since_.reset();
   if (inputs_.hold && inputs_.hold->cause() != pb::WayBack::REMOVED)
@@ -259,7 +260,7 @@ Decision Enrollment::decide(const Survey& survey, Instant now) {
   if (std::optional<Decision> followed = follow_founder(survey)) return std::move(*followed);
   if (inputs_.etcd && is_founder() && agrees_to_import()) return found(survey, now);
   if (std::optional<Decision> waiting = wait_for_import(survey)) return std::move(*waiting);
-  const Answer::Plan* const chooser = chosen_by(survey);
+  const pb::ClusterAnswer::Plan* const chooser = chosen_by(survey);
   if (chooser != nullptr && may_found_anew()) return {Decision::Kind::kRestore, chooser->chosen_file()};
   if (inputs_.restored || (is_founder() && may_found_anew())) return found(survey, now);
   return wait_for_cluster(survey, now);
@@ -267,7 +268,7 @@ Decision Enrollment::decide(const Survey& survey, Instant now) {
 
 // ---- Joining
 
-bool Enrollment::may_join(const Answer& cluster, const Survey& survey) const {
+bool Enrollment::may_join(const pb::ClusterAnswer& cluster, const Survey& survey) const {
   if (inputs_.hold) return inputs_.hold->may_be_replaced_by(cluster, survey);
   if (!inputs_.restored) return true;
   if (cluster.info().restored_hash() != inputs_.restored->hash()) return false;
@@ -275,22 +276,22 @@ bool Enrollment::may_join(const Answer& cluster, const Survey& survey) const {
   const Listed* listed = find_self(cluster.info());
   return listed == nullptr
              ? options_.asks_to_join()
-             : std::ranges::count(cluster.voters(), listed->id(), &Answer::Binding::member) == 0;
+             : std::ranges::count(cluster.voters(), listed->id(), &pb::ClusterAnswer::Binding::member) == 0;
 }
 
 Decision Enrollment::join(Answers left, const Survey& survey, Instant now) {
   const auto prefer = [&](const auto& is_better) {
     if (std::ranges::any_of(left, is_better)) std::erase_if(left, std::not_fn(is_better));
   };
-  if (inputs_.hold) prefer([](const Answer* one) { return one->leader() != 0; });
+  if (inputs_.hold) prefer([](const pb::ClusterAnswer* one) { return one->leader() != 0; });
   if (inputs_.way_back) {
-    prefer([&](const Answer* one) { return one->cluster_id() == inputs_.way_back->cluster_id(); });
-    prefer([&](const Answer* one) { return one->cluster_id() == inputs_.way_back->successor(); });
+    prefer([&](const pb::ClusterAnswer* one) { return one->cluster_id() == inputs_.way_back->cluster_id(); });
+    prefer([&](const pb::ClusterAnswer* one) { return one->cluster_id() == inputs_.way_back->successor(); });
   }
   if (left.size() > 1) {
     std::vector<std::string> texts;
     texts.reserve(left.size());
-    for (const Answer* one : left)
+    for (const pb::ClusterAnswer* one : left)
       texts.push_back("cluster " + id_text(one->cluster_id()) + " has " +
                       members_in_words(one->info().members()));
     return Decision::wait("the peers are in different clusters: " + list_in_words(texts) +
@@ -301,7 +302,7 @@ Decision Enrollment::join(Answers left, const Survey& survey, Instant now) {
           inputs_.etcd ? check_not_newer_than_import(*inputs_.etcd, left.front()->info()) : Status::ok();
       !status.is_ok())
     return Decision::refuse(status.message());
-  const Answer& cluster = offering_ = *left.front();
+  const pb::ClusterAnswer& cluster = offering_ = *left.front();
   const bool has_own_data = inputs_.restored || (inputs_.hold && has_data(inputs_.hold->data));
   if (has_own_data && leader_with_quorum(cluster.cluster_id(), survey) == nullptr) {
     if (inputs_.hold && inputs_.hold->cause() != pb::WayBack::REMOVED &&
@@ -311,7 +312,7 @@ Decision Enrollment::join(Answers left, const Survey& survey, Instant now) {
                           " when it reaches its leader and a quorum" +
                           (cluster.leader() == 0 ? "; " + find_remains(cluster, survey).advice() : ""));
   }
-  if (cluster.leader() == 0 && cluster.stage() != Answer::OLDER_RELEASE) {
+  if (cluster.leader() == 0 && cluster.stage() != pb::ClusterAnswer::OLDER_RELEASE) {
     Survey with_self = survey;
     with_self.push_back({self_.peer_urls(0), Status::ok(), {}});
     return Decision::wait("this member has no data, and joins cluster " + id_text(cluster.cluster_id()) +
@@ -329,11 +330,11 @@ Decision Enrollment::join(Answers left, const Survey& survey, Instant now) {
   return decision;
 }
 
-Decision Enrollment::stay_outside(const Answer& cluster, Instant now) {
+Decision Enrollment::stay_outside(const pb::ClusterAnswer& cluster, Instant now) {
   const bool is_leader = cluster.leader() == cluster.self().id() && cluster.leader() != 0;
   if (options_.asks_to_join()) {
     const std::string prefix = "this member asks to join cluster " + id_text(cluster.cluster_id());
-    for (const Answer::Refusal& refusal : cluster.refusals())
+    for (const pb::ClusterAnswer::Refusal& refusal : cluster.refusals())
       if (refusal.process() == inputs_.process) return Decision::wait(prefix + ", but " + refusal.text());
     if (is_leader) return Decision::wait(prefix + ", and waits for its leader " + describe(cluster.self()));
     return Decision::wait(prefix +

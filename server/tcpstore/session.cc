@@ -12,7 +12,6 @@ namespace rallypoint::server {
 namespace asio = boost::asio;
 using boost::system::error_code;
 using tcpstore::Decoder;
-using tcpstore::Message;
 using tcpstore::Op;
 
 namespace {
@@ -114,7 +113,7 @@ void TcpStoreSession::resume() {
   read();
 }
 
-std::optional<Decoder::Got> TcpStoreSession::next(Message& message) {
+std::optional<Decoder::Got> TcpStoreSession::next(tcpstore::Message& message) {
   if (is_closed() || pause_for_node()) return std::nullopt;
   if (const Decoder::Got got = decoder_.next(message); got != Decoder::Got::kMessage) return got;
   input_charge_.set(0);
@@ -162,7 +161,7 @@ void TcpStoreSession::resume_after(Duration pause) {
   }));
 }
 
-void TcpStoreSession::ask_store(Message&& message) {
+void TcpStoreSession::ask_store(tcpstore::Message&& message) {
   request_ = begin_call(std::move(message));
   // The waits of many ranks must not fill the pool, because it would then refuse the write that they wait for.
   const size_t bytes = request_.ByteSizeLong();

@@ -12,7 +12,7 @@
 namespace rallypoint::storage {
 namespace {
 
-constexpr std::string_view kSuffix = ".log";
+constexpr std::string_view kSegmentSuffix = ".log";
 constexpr size_t kDigits = 16;
 constexpr size_t kReadBytes = 1 << 20;
 /// The smallest unit that a disk writes whole or not at all.
@@ -56,8 +56,8 @@ Result<std::string> read_used_part(const File& file, uint64_t file_bytes) {
 const char* const kDamagedLogAdvice = kDamagedDataAdvice;
 
 std::string segment_name(uint64_t number) {
-  char name[kDigits + kSuffix.size() + 1];
-  std::snprintf(name, sizeof name, "%016llx%s", static_cast<unsigned long long>(number), kSuffix.data());
+  char name[kDigits + kSegmentSuffix.size() + 1];
+  std::snprintf(name, sizeof name, "%016llx%s", static_cast<unsigned long long>(number), kSegmentSuffix.data());
   return name;
 }
 
@@ -66,7 +66,7 @@ std::string segment_path(const std::string& directory, uint64_t number) {
 }
 
 std::optional<uint64_t> parse_segment_name(std::string_view name) {
-  if (name.size() != kDigits + kSuffix.size() || !name.ends_with(kSuffix)) return std::nullopt;
+  if (name.size() != kDigits + kSegmentSuffix.size() || !name.ends_with(kSegmentSuffix)) return std::nullopt;
   uint64_t number = 0;
   const auto [end, error] = std::from_chars(name.data(), name.data() + kDigits, number, 16);
   if (error != std::errc() || end != name.data() + kDigits || segment_name(number) != name)

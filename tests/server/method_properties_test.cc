@@ -53,9 +53,9 @@ struct Observer final : Rpc, Backend, RequestAudit {
 
 /// A cluster of one version, in which the run "job" is in its first round. From version 4 on it has
 /// users, and from version 5 on a quota.
-class RunningCluster : public quota_test::Replica {
+class RunningCluster : public quota_test::StateReplica {
  public:
-  explicit RunningCluster(ClusterVersion version) : Replica({}, version) {
+  explicit RunningCluster(ClusterVersion version) : StateReplica({}, version) {
     EXPECT_EQ(write(quota_test::set_quota("/rallypoint/jobs/", "bytes: 9000000")).is_ok(),
               version >= ClusterVersion::k5);
     EXPECT_EQ(write(quota_test::join("job", "a")), Status::ok());

@@ -14,7 +14,6 @@ namespace rallypoint::server {
 namespace {
 
 using rendezvous::Answered;
-using rendezvous::Kind;
 using rendezvous::Logged;
 
 constexpr size_t kIdempotencyKeyMax = 128;
@@ -131,11 +130,11 @@ RpcMethod method_for(const RallySettings& settings) {
   method.gateway_paths = {Row::kRow.gateway_path};
   method.request = Request::descriptor();
   method.response = Row::Response::descriptor();
-  if constexpr (Row::kRow.kind != Kind::kNone) {
+  if constexpr (Row::kRow.kind != rendezvous::Kind::kNone) {
     method.held = true;
     method.is_prompt = Row::kRow.answered == Answered::kAtOnce || Row::kRow.answered == Answered::kListing;
     // The worker store takes what PyTorch's own server takes, whatever the limit for other requests is.
-    if (Row::kRow.kind == Kind::kStoreCall) method.message_bytes_max = rendezvous::StoreRequestLimits::kRequestBytesMax;
+    if (Row::kRow.kind == rendezvous::Kind::kStoreCall) method.message_bytes_max = rendezvous::StoreRequestLimits::kRequestBytesMax;
     method.make = [bytes_max = std::max(settings.request_bytes_max, method.message_bytes_max)](Rpc& rpc) {
       return std::make_unique<RallyHandler<Row>>(rpc, bytes_max);
     };

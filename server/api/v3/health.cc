@@ -43,9 +43,9 @@ class CheckHandler final : public UnaryHandler {
 };
 
 /// Says how it is at once, and then whenever that changes.
-class WatchHandler final : public V3Handler {
+class HealthWatchHandler final : public V3Handler {
  public:
-  WatchHandler(Rpc& rpc, const V3Settings& settings, const RpcTable& table) : V3Handler(rpc, settings), table_(table) {}
+  HealthWatchHandler(Rpc& rpc, const V3Settings& settings, const RpcTable& table) : V3Handler(rpc, settings), table_(table) {}
 
   void on_message(std::string_view message) override {
     health::HealthCheckRequest request;
@@ -77,7 +77,7 @@ Made make_health_check(Rpc& rpc, const V3Settings& settings, const RpcTable& tab
   return std::make_unique<CheckHandler>(rpc, settings, table);
 }
 Made make_health_watch(Rpc& rpc, const V3Settings& settings, const RpcTable& table) {
-  return std::make_unique<WatchHandler>(rpc, settings, table);
+  return std::make_unique<HealthWatchHandler>(rpc, settings, table);
 }
 
 }  // namespace rallypoint::server::v3

@@ -10,7 +10,7 @@
 namespace rallypoint::rendezvous {
 namespace {
 
-struct Twin {
+struct StoreTwin {
   std::map<std::string, std::string> keys;
   std::map<std::string, std::deque<std::string>> queues;
 
@@ -79,7 +79,7 @@ void run(uint64_t seed) {
   SCOPED_TRACE("RALLY_SEED=" + std::to_string(seed));
   Random random(seed);
   StoreFixture f;
-  std::map<std::pair<std::string, uint64_t>, Twin> twins;
+  std::map<std::pair<std::string, uint64_t>, StoreTwin> twins;
   std::map<std::string, uint64_t> attempts;
   const std::vector<std::string> names{"r", "rr", "s"};
   const auto pick = [&] { return "k" + std::to_string(random.below(6)); };
@@ -122,7 +122,7 @@ void run(uint64_t seed) {
 
 TEST(WorkerStoreModel, AnswersAsTheObviousTwin) {
   if (const char* seed = std::getenv("RALLY_SEED")) return run(std::strtoull(seed, nullptr, 10));
-  for (uint64_t seed = 1; seed <= 200 && !testing::Test::HasFailure(); ++seed) run(seed);
+  for (uint64_t seed = 1; seed <= 200 && !::testing::Test::HasFailure(); ++seed) run(seed);
 }
 
 }  // namespace

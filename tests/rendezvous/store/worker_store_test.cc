@@ -7,8 +7,8 @@
 namespace rallypoint::rendezvous {
 namespace {
 
-using testing::ElementsAre;
-using testing::HasSubstr;
+using ::testing::ElementsAre;
+using ::testing::HasSubstr;
 
 TEST(WorkerStore, KeysAreSetReadCountedListedAndDeleted) {
   StoreFixture f;
@@ -81,7 +81,7 @@ TEST(WorkerStore, CompareSetAnswersAsTorchsOwnServer) {
   EXPECT_EQ(f.call(v1::STORE_COMPARE_SET, {"k"}, {"b", "c"}), "a");
   EXPECT_EQ(f.call(v1::STORE_COMPARE_SET, {"k"}, {"a", ""}), ",found");
   EXPECT_EQ(f.call(v1::STORE_COMPARE_SET, {"k"}, {"", "d"}), "d,found");
-  EXPECT_THAT(f.touched, ElementsAre(testing::EndsWith("k")));
+  EXPECT_THAT(f.touched, ElementsAre(::testing::EndsWith("k")));
 }
 
 TEST(WorkerStore, AppendMakesOrLengthens) {
@@ -201,7 +201,7 @@ TEST(WorkerStore, AnAttemptTakesItsTableWithItAndTellsWhoWaits) {
   EXPECT_TRUE(f.touched.empty());
   f.store.end_attempt("job", 3, f.touched);
   ASSERT_EQ(f.touched.size(), 1u);
-  EXPECT_THAT(waits.keys, testing::Contains(f.touched.front()));
+  EXPECT_THAT(waits.keys, ::testing::Contains(f.touched.front()));
   EXPECT_EQ(text_of(f.ask(request)), "FailedPrecondition");
   f.restart();
   EXPECT_EQ(f.rows(), 1u) << "attempt 0 has a life of its own";
@@ -278,7 +278,7 @@ TEST(WorkerStore, DamagedRowsAreFound) {
   }
 }
 
-class StoreOfVersion3 : public testing::Test, protected StoreFixture {
+class StoreOfVersion3 : public ::testing::Test, protected StoreFixture {
  protected:
   void SetUp() override { change_version(ClusterVersion::k3); }
   void report(v1::StoreOperation operation, const std::string& port, int64_t period = 1, const std::string& process = "p") {

@@ -8,16 +8,14 @@
 namespace rallypoint::server {
 namespace {
 
-using Kind = ChangeMember::Kind;
-
 struct MemberRequestsTest : testing::Test {
   MemberRequestsTest() { requests.set_incarnation(7); }
-  void ask(Kind kind, uint64_t id = 0) {
+  void ask(ChangeMember::Kind kind, uint64_t id = 0) {
     ChangeMember change;
     change.call.token = ++token;
     change.kind = kind;
     change.id = id;
-    if (kind == Kind::kAdd) change.peer_urls = {"http://h:1"};
+    if (kind == ChangeMember::Kind::kAdd) change.peer_urls = {"http://h:1"};
     requests.take(std::move(change), now);
   }
   pb::MemberChange sent() {
@@ -54,7 +52,7 @@ struct MemberRequestsTest : testing::Test {
 };
 
 TEST_F(MemberRequestsTest, ItIsAnsweredWhenTheEntryIsApplied) {
-  ask(Kind::kAdd);
+  ask(ChangeMember::Kind::kAdd);
   const pb::MemberChange change = sent();
   EXPECT_TRUE(requests.take_due(now).empty()) << "under way";
   answer(change, Status::ok(), false);
@@ -72,7 +70,7 @@ TEST_F(MemberRequestsTest, NothingIsSentBeforeItHasAName) {
 }
 
 TEST_F(MemberRequestsTest, ANewLeaderIsAskedForTheVerySame) {
-  ask(Kind::kAdd);
+  ask(ChangeMember::Kind::kAdd);
   const pb::MemberChange first = sent();
   requests.send_again();
   EXPECT_EQ(sent().SerializeAsString(), first.SerializeAsString());
@@ -81,7 +79,7 @@ TEST_F(MemberRequestsTest, ANewLeaderIsAskedForTheVerySame) {
 }
 
 TEST_F(MemberRequestsTest, NotNowIsAskedAgainAndNoIsTheAnswer) {
-  ask(Kind::kRemove, 5);
+  ask(ChangeMember::Kind::kRemove, 5);
   answer(sent(), Status::unavailable("leadership is being handed over"), true);
   EXPECT_TRUE(requests.take_due(now).empty());
   now = now + Duration::millis(50);
@@ -91,7 +89,7 @@ TEST_F(MemberRequestsTest, NotNowIsAskedAgainAndNoIsTheAnswer) {
 }
 
 TEST_F(MemberRequestsTest, AnUnhealthyClusterIsCalledSoAfterAWhile) {
-  ask(Kind::kRemove, 5);
+  ask(ChangeMember::Kind::kRemove, 5);
   for (int i = 0; i < 100 && !requests.empty(); ++i) {
     for (const auto& change : requests.take_due(now)) answer(change, Status::unavailable("etcdserver: unhealthy cluster"), true);
     requests.tick(now);
@@ -102,12 +100,12 @@ TEST_F(MemberRequestsTest, AnUnhealthyClusterIsCalledSoAfterAWhile) {
 }
 
 TEST_F(MemberRequestsTest, WithoutAWordTheOutcomeIsUnknownAndWithoutALeaderNothingWasDone) {
-  ask(Kind::kRemove, 5);
+  ask(ChangeMember::Kind::kRemove, 5);
   (void)sent();
   now = now + Duration::seconds(11);
   requests.tick(now);
   EXPECT_TRUE(outcome().starts_with("OutcomeUnknown: "));
-  ask(Kind::kRemove, 5);
+  ask(ChangeMember::Kind::kRemove, 5);
   now = now + Duration::seconds(11);
   requests.tick(now);
   EXPECT_EQ(outcome(), "Unavailable: etcdserver: no leader");
@@ -115,7 +113,7 @@ TEST_F(MemberRequestsTest, WithoutAWordTheOutcomeIsUnknownAndWithoutALeaderNothi
 
 TEST_F(MemberRequestsTest, ARefusedCopyLeavesTheOutcomeOfAnotherCopyUnknown) {
   for (const bool leader_changes : {false, true}) {
-    ask(Kind::kRemove, 5);
+    ask(ChangeMember::Kind::kRemove, 5);
     (void)sent();
     if (leader_changes) requests.send_again();
     now = now + Duration::seconds(2);
@@ -128,7 +126,7 @@ TEST_F(MemberRequestsTest, ARefusedCopyLeavesTheOutcomeOfAnotherCopyUnknown) {
 
 TEST_F(MemberRequestsTest, AFinalRefusalWaitsForTheOtherCopiesAtTheSameLeader) {
   const Status behind = Status::failed_precondition("etcdserver: can only promote a learner member which is in sync with leader");
-  ask(Kind::kPromote, 5);
+  ask(ChangeMember::Kind::kPromote, 5);
   (void)sent();
   now = now + Duration::seconds(2);
   const pb::MemberChange change = sent();
@@ -137,7 +135,7 @@ TEST_F(MemberRequestsTest, AFinalRefusalWaitsForTheOtherCopiesAtTheSameLeader) {
   answer(change, behind, false);
   EXPECT_EQ(outcome(), behind.to_string());
 
-  ask(Kind::kPromote, 5);
+  ask(ChangeMember::Kind::kPromote, 5);
   (void)sent();
   requests.send_again();
   answer(sent(), behind, false);
@@ -145,21 +143,21 @@ TEST_F(MemberRequestsTest, AFinalRefusalWaitsForTheOtherCopiesAtTheSameLeader) {
 }
 
 TEST_F(MemberRequestsTest, ARemovedMemberAnswersItsOwnRemovalFromTheLeadersWord) {
-  ask(Kind::kRemove, 1);
+  ask(ChangeMember::Kind::kRemove, 1);
   answer(sent(), Status::ok(), false);
   EXPECT_EQ(outcome(), "OK");
-  ask(Kind::kRemove, 1);
+  ask(ChangeMember::Kind::kRemove, 1);
   (void)sent();
   requests.removed_self();
   EXPECT_EQ(outcome(), "OK");
-  ask(Kind::kUpdate, 2);
+  ask(ChangeMember::Kind::kUpdate, 2);
   (void)sent();
   requests.removed_self();
   EXPECT_TRUE(outcome().starts_with("OutcomeUnknown: "));
 }
 
 TEST_F(MemberRequestsTest, AnswersForOthersAndOfOldDoNothing) {
-  ask(Kind::kRemove, 5);
+  ask(ChangeMember::Kind::kRemove, 5);
   pb::MemberChange change = sent();
   change.mutable_by()->set_incarnation(6);
   answer(change, Status::not_found("x"), false);

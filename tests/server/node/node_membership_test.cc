@@ -7,7 +7,6 @@
 namespace rallypoint::server {
 namespace {
 
-using Kind = ChangeMember::Kind;
 using testing::StartsWith;
 
 TEST(NodeLoop, AMemberIsAddedThroughAFollowerAndVotesOnceItHasTheData) {
@@ -17,7 +16,7 @@ TEST(NodeLoop, AMemberIsAddedThroughAFollowerAndVotesOnceItHasTheData) {
   for (const auto& founder : cluster.nodes) EXPECT_FALSE(founder->loop->is_catching_up());
   cluster.leader()->put("/a", "x");
   TestNode& follower = cluster.follower();
-  const uint64_t add = follower.change_member(Kind::kAdd, 0, {"http://n4:2380"});
+  const uint64_t add = follower.change_member(ChangeMember::Kind::kAdd, 0, {"http://n4:2380"});
   ASSERT_TRUE(cluster.run_until([&] { return follower.answered(add); }));
   ASSERT_THAT(follower.answer(add), StartsWith("member "));
   ASSERT_EQ(follower.loop->view().members.size(), 4u) << "what it answered it shows";
@@ -42,7 +41,7 @@ TEST(NodeLoop, AChangeIsMadeOnceThoughTheLeaderDiesBeforeItsAnswer) {
     TestNodes cluster({1, 2, 3});
     ASSERT_TRUE(cluster.settle());
     TestNode& follower = cluster.follower();
-    const uint64_t add = follower.change_member(Kind::kAdd, 0, {"http://n4:2380"});
+    const uint64_t add = follower.change_member(ChangeMember::Kind::kAdd, 0, {"http://n4:2380"});
     for (int i = 0; i < lost_after; ++i) cluster.step();
     cluster.leader()->stopped = true;
     ASSERT_TRUE(cluster.run_until([&] { return follower.answered(add); }))
@@ -65,7 +64,7 @@ TEST(NodeLoop, OnlyThePresentLeaderCanRefuseAChange) {
     if (is_answer) refusal = sent;
     return is_answer;
   };
-  const uint64_t removal = follower.change_member(Kind::kRemove, 99);
+  const uint64_t removal = follower.change_member(ChangeMember::Kind::kRemove, 99);
   ASSERT_TRUE(cluster.run_until([&] { return refusal.has_value(); }));
   pb::MemberChangeAnswer of_other_term;
   ASSERT_TRUE(of_other_term.ParseFromString(refusal->payload.to_string()));
@@ -87,7 +86,7 @@ TEST(NodeLoop, AChangeThatTookEffectIsKnownByTheNextLeader) {
   TestNode& asker = cluster.follower();
   TestNode& old = *cluster.leader();
   cluster.lose = [&](const TestNode::Sent& sent) { return is_write_to(sent, asker.id); };
-  const uint64_t add = asker.change_member(Kind::kAdd, 0, {"http://n6:2380"});
+  const uint64_t add = asker.change_member(ChangeMember::Kind::kAdd, 0, {"http://n6:2380"});
   ASSERT_TRUE(cluster.run_until([&] { return old.loop->view().members.size() == 6; }));
   EXPECT_FALSE(asker.answered(add));
   old.stopped = true;
@@ -102,9 +101,10 @@ TEST(NodeLoop, AChangeThatTookEffectIsKnownByTheNextLeader) {
 TEST(NodeLoop, TwoChangesAtOnceAreMadeOneAfterTheOther) {
   TestNodes cluster({1, 2, 3});
   ASSERT_TRUE(cluster.settle());
-  const uint64_t first = cluster.node(1).change_member(Kind::kAdd, 0, {"http://n4:2380"});
-  const uint64_t second = cluster.node(2).change_member(Kind::kUpdate, 3, {"http://moved:2380"});
-  const uint64_t third = cluster.node(3).change_member(Kind::kAdd, 0, {"http://n4:2380"});
+  const uint64_t first = cluster.node(1).change_member(ChangeMember::Kind::kAdd, 0, {"http://n4:2380"});
+  const uint64_t second =
+      cluster.node(2).change_member(ChangeMember::Kind::kUpdate, 3, {"http://moved:2380"});
+  const uint64_t third = cluster.node(3).change_member(ChangeMember::Kind::kAdd, 0, {"http://n4:2380"});
   ASSERT_TRUE(cluster.run_until([&] {
     return cluster.node(1).answered(first) && cluster.node(2).answered(second) &&
            cluster.node(3).answered(third);
@@ -121,7 +121,7 @@ TEST(NodeLoop, TheListOfMembersShowsWhatIsCommitted) {
   ASSERT_TRUE(cluster.settle());
   TestNode& old = *cluster.leader();
   old.cut_off = true;
-  old.change_member(Kind::kAdd, 0, {"http://n4:2380"});
+  old.change_member(ChangeMember::Kind::kAdd, 0, {"http://n4:2380"});
   cluster.run(Duration::millis(50));
   EXPECT_EQ(old.loop->view().members.size(), 3u) << "it is in its log, but nobody else's";
 }
@@ -131,7 +131,7 @@ TEST(NodeLoop, ARemovedLeaderHandsOverFirstAndIsTold) {
   ASSERT_TRUE(cluster.settle());
   TestNode& old = *cluster.leader();
   const Instant asked = cluster.clock.now;
-  const uint64_t removal = old.change_member(Kind::kRemove, old.id.value());
+  const uint64_t removal = old.change_member(ChangeMember::Kind::kRemove, old.id.value());
   ASSERT_TRUE(cluster.run_until([&] { return old.answered(removal); }));
   EXPECT_EQ(old.answer(removal), "OK");
   TestNode* next = cluster.leader();
@@ -153,7 +153,7 @@ TEST(NodeLoop, ALeaderIsNotRemovedIfTheRestWouldBeNoMajority) {
   silent.stopped = true;
   cluster.run(Duration::seconds(2));
   // Without it two would be left, of which one is silent: no majority.
-  const uint64_t removal = leader.change_member(Kind::kRemove, leader.id.value());
+  const uint64_t removal = leader.change_member(ChangeMember::Kind::kRemove, leader.id.value());
   ASSERT_TRUE(cluster.run_until([&] { return leader.answered(removal); }));
   EXPECT_EQ(leader.answer(removal), "Unavailable: etcdserver: unhealthy cluster");
   EXPECT_NE(cluster.leader(), nullptr);
@@ -163,10 +163,10 @@ TEST(NodeLoop, ALearnerStaysOneUntilItIsPromoted) {
   TestNodes cluster({1, 2, 3});
   ASSERT_TRUE(cluster.settle());
   TestNode& through = cluster.follower();
-  const uint64_t add = through.change_member(Kind::kAdd, 0, {"http://n4:2380"}, true);
+  const uint64_t add = through.change_member(ChangeMember::Kind::kAdd, 0, {"http://n4:2380"}, true);
   ASSERT_TRUE(cluster.run_until([&] { return through.answered(add); }));
   const uint64_t id = std::stoull(through.answer(add).substr(7));
-  uint64_t promotion = through.change_member(Kind::kPromote, id);
+  uint64_t promotion = through.change_member(ChangeMember::Kind::kPromote, id);
   ASSERT_TRUE(cluster.run_until([&] { return through.answered(promotion); }));
   EXPECT_EQ(through.answer(promotion),
             "FailedPrecondition: etcdserver: can only promote a learner member which is in sync with leader");
@@ -175,7 +175,7 @@ TEST(NodeLoop, ALearnerStaysOneUntilItIsPromoted) {
   cluster.run(Duration::seconds(2));
   EXPECT_TRUE(learner.loop->view().find(id)->is_learner);
   EXPECT_EQ(learner.loop->view().role, ViewRole::kLearner);
-  promotion = through.change_member(Kind::kPromote, id);
+  promotion = through.change_member(ChangeMember::Kind::kPromote, id);
   ASSERT_TRUE(cluster.run_until([&] { return through.answered(promotion); }));
   EXPECT_EQ(through.answer(promotion), "OK");
   ASSERT_TRUE(cluster.run_until([&] { return !learner.loop->view().find(id)->is_learner; }));
@@ -187,7 +187,7 @@ TEST(NodeLoop, WithoutAQuorumAChangeIsAnsweredInTheEnd) {
   ASSERT_TRUE(cluster.settle());
   TestNode& alone = cluster.node(1);
   cluster.node(2).stopped = cluster.node(3).stopped = true;
-  const uint64_t add = alone.change_member(Kind::kAdd, 0, {"http://n4:2380"});
+  const uint64_t add = alone.change_member(ChangeMember::Kind::kAdd, 0, {"http://n4:2380"});
   const Instant asked = cluster.clock.now;
   ASSERT_TRUE(cluster.run_until([&] { return alone.answered(add); }));
   EXPECT_THAT(alone.answer(add), testing::AnyOf(StartsWith("OutcomeUnknown: "), StartsWith("Unavailable: ")));
@@ -200,7 +200,7 @@ TEST(NodeLoop, FramesThatSpeakForOthersOrAreMalformedDoNothing) {
   TestNode& leader = *cluster.leader();
   pb::MemberChange change;
   change.mutable_by()->set_node(cluster.follower().id.value() + 100);
-  change.set_kind(static_cast<uint32_t>(Kind::kRemove));
+  change.set_kind(static_cast<uint32_t>(ChangeMember::Kind::kRemove));
   change.set_id(cluster.follower().id.value());
   for (uint8_t type = 0; type < 10; ++type) {
     leader.post(PeerApp{cluster.follower().id, type, Bytes(change.SerializeAsString())});

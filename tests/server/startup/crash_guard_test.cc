@@ -17,7 +17,7 @@
 namespace rallypoint::server {
 namespace {
 
-constexpr NodeId kNode(1);
+constexpr NodeId kWriter(1);
 
 /// Sanitizers exit instead, after their report.
 bool crashed(int status) {
@@ -63,9 +63,9 @@ class CrashGuardTest : public testing::Test {
     auto machine = open_machine(std::make_shared<storage::MemoryEngine>());
     machine->set_guard(&crashing);
     Effects effects;
-    EXPECT_TRUE(machine->apply(entry_at(1, {registration(kNode, 5)}), effects).is_ok());
-    const Bytes before = write_command(kNode, 1, 1, put_request("/before", "1")),
-                behind = write_command(kNode, 1, 3, put_request("/behind", "3"));
+    EXPECT_TRUE(machine->apply(entry_at(1, {registration(kWriter, 5)}), effects).is_ok());
+    const Bytes before = write_command(kWriter, 1, 1, put_request("/before", "1")),
+                behind = write_command(kWriter, 1, 3, put_request("/behind", "3"));
     EXPECT_TRUE(machine->apply(entry_at(2, {before, deadly, behind}), effects).is_ok());
     machine->set_guard(nullptr);
     return machine;
@@ -79,7 +79,7 @@ class CrashGuardTest : public testing::Test {
     ASSERT_TRUE(add_left_out_step(files_, dir_, *note).is_ok());
   }
 
-  const Bytes put_ = write_command(kNode, 1, 2, put_request("/deadly", "2"));
+  const Bytes put_ = write_command(kWriter, 1, 2, put_request("/deadly", "2"));
   storage::PosixFileSystem files_;
   std::string dir_;
   std::unique_ptr<CrashGuard> guard_;
@@ -171,7 +171,7 @@ TEST_F(CrashGuardTest, AStepThatAnEarlierReleaseLeftOutStaysOut) {
 
 TEST_F(CrashGuardTest, AnEqualRequestIsRefusedOnceItsCommandIsLeftOut) {
   pb::Command command;
-  command.set_node(kNode.value());
+  command.set_node(kWriter.value());
   command.set_incarnation(1);
   command.set_sequence(2);
   command.mutable_rally_write()->set_kind(static_cast<uint32_t>(rendezvous::Kind::kJoin));

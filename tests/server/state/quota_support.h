@@ -119,9 +119,9 @@ inline pb::Command store_set(const std::string& run, const std::string& key, siz
   return store(run, "SET", "keys: '" + key + "' values: " + text_of_size(bytes));
 }
 
-class Replica {
+class StateReplica {
  public:
-  explicit Replica(const StateSettings& settings = {}, ClusterVersion version = ClusterVersion::k5)
+  explicit StateReplica(const StateSettings& settings = {}, ClusterVersion version = ClusterVersion::k5)
       : settings_(settings) {
     reopen();
     apply({registration(NodeId(1), 9)});

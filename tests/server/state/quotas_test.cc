@@ -25,7 +25,7 @@ const std::vector<std::string> kRuns = {"a", "ab", "abc", "b"};
 
 class RandomWrites {
  public:
-  RandomWrites(uint64_t seed, const Replica& replica) : random_(seed), replica_(replica) {}
+  RandomWrites(uint64_t seed, const StateReplica& replica) : random_(seed), replica_(replica) {}
 
   pb::Command next() {
     const uint64_t kind = random_.below(20);
@@ -132,11 +132,11 @@ class RandomWrites {
   }
 
   Random random_;
-  const Replica& replica_;
+  const StateReplica& replica_;
 };
 
 /// Counts the v3 keys from the rows of the engine, and the v2 keys by a walk over the whole tree.
-SpaceUse recount_keys(const Replica& replica, const std::string& prefix) {
+SpaceUse recount_keys(const StateReplica& replica, const std::string& prefix) {
   const int64_t compacted = replica.machine->v3().keyspace().compacted();
   SpaceUse use;
   std::map<std::string, int64_t> replaced_at;
@@ -157,7 +157,7 @@ SpaceUse recount_keys(const Replica& replica, const std::string& prefix) {
   return use;
 }
 
-void expect_same_use(const Replica& steady, const Replica& restarted) {
+void expect_same_use(const StateReplica& steady, const StateReplica& restarted) {
   for (const auto& [prefix, quota] : steady.machine->quotas().all()) {
     const SpaceUse other = restarted.use(prefix);
     for (const QuotaResource& resource : kQuotaResources)
@@ -182,7 +182,7 @@ TEST(Quotas, TheCountedUseEqualsARecountAndAllMembersDecideAlike) {
     StateSettings settings;
     if (seed % 2 == 0) settings.jobs = {.ended_max = 2, .ended_bytes_max = 20'000};
     // The first never restarts and keeps its compacted rows.
-    Replica steady(settings), restarted(settings);
+    StateReplica steady(settings), restarted(settings);
     steady.bytes_max = restarted.bytes_max = seed % 3 == 0 ? 6000 : 0;
     RandomWrites writes(seed, steady);
     Random random(seed + 1000);
@@ -216,11 +216,11 @@ TEST(Quotas, TheCountedUseEqualsARecountAndAllMembersDecideAlike) {
 }
 
 TEST(Quotas, TheyAreInTheDigestAndADowngradeFromVersion5RemovesThem) {
-  Replica with, without;
+  StateReplica with, without;
   ASSERT_EQ(with.write(set_quota("/a/", "keys: 0")), Status::ok());
   ASSERT_EQ(without.write(set_quota("/a/", "remove: true")).code(), Code::kNotFound);
   EXPECT_NE(with.machine->digest(), without.machine->digest());
-  for (Replica* replica : {&with, &without}) {
+  for (StateReplica* replica : {&with, &without}) {
     ASSERT_EQ(replica->write(downgrade_to_4()), Status::ok());
     EXPECT_EQ(replica->write(put("/a/x", 1)), Status::ok());
     EXPECT_EQ(replica->write(set_quota("/a/", "keys: 0")).code(), Code::kUnimplemented);
@@ -231,7 +231,7 @@ TEST(Quotas, TheyAreInTheDigestAndADowngradeFromVersion5RemovesThem) {
 }
 
 TEST(Quotas, ALimitThatIsLeftOutStaysAndBadOnesChangeNothing) {
-  Replica replica;
+  StateReplica replica;
   ASSERT_EQ(replica.write(set_quota("/a/", "keys: 3 bytes: 100 jobs: 1")), Status::ok());
   ASSERT_EQ(replica.write(set_quota("/a/", "bytes: -1 stores: 0")), Status::ok());
   EXPECT_EQ(replica.write(set_quota("/a/", "keys: 9 jobs: -2")).code(), Code::kInvalidArgument);

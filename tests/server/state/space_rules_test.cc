@@ -11,7 +11,7 @@ namespace {
 
 using testing::HasSubstr;
 
-class SpaceRulesTest : public testing::Test, protected Replica {
+class SpaceRulesTest : public testing::Test, protected StateReplica {
  protected:
   void must(const pb::Command& command) { ASSERT_EQ(write(command), Status::ok()); }
   std::string refusal(const pb::Command& command) {
@@ -123,7 +123,7 @@ TEST_F(SpaceRulesTest, EveryWriteOfJobsAndStoresMeetsTheQuota) {
   });
   for (size_t i = 0; i < fillers.size(); ++i) {
     SCOPED_TRACE(i);
-    Replica::operator=(Replica());
+    StateReplica::operator=(StateReplica());
     must(set_quota("/rallypoint/jobs/a", "bytes: 40000"));
     must(join("a", "n"));
     EXPECT_THAT(fill(fillers[i]), HasSubstr("the quota of the prefix '/rallypoint/jobs/a' is exceeded"));
@@ -136,7 +136,7 @@ TEST_F(SpaceRulesTest, EveryWriteOfJobsAndStoresMeetsTheQuota) {
 
 TEST_F(SpaceRulesTest, WithoutAQuotaJobsAndV2KeysMeetTheLimitOfTheMember) {
   for (const Filler& filler : job_fillers()) {
-    Replica::operator=(Replica());
+    StateReplica::operator=(StateReplica());
     bytes_max = 40'000;
     must(join("a", "n"));
     EXPECT_THAT(fill(filler), HasSubstr("out of space: the jobs that have not ended"));
@@ -199,7 +199,7 @@ TEST_F(SpaceRulesTest, AClosedRunCannotOutgrowItsQuota) {
     return rally<v1::HealthRequest>(Kind::kHealth, "run: 'a' node: '" + name + "'");
   };
   for (const Filler& filler : {add_node, Filler([](auto) { return enlarge_config(); })}) {
-    Replica::operator=(Replica());
+    StateReplica::operator=(StateReplica());
     must(set_quota("/rallypoint/jobs/a", "bytes: 40000"));
     must(join("a", "n"));
     must(move_job("a", "CANCELLED"));
@@ -236,7 +236,7 @@ TEST_F(SpaceRulesTest, LongCausesTakeNoMoreThanTheyCount) {
                                    "run: 'a' incarnation: 7 node: '" + node + "' reason: " + text);
   };
   for (const Filler& filler : {checkpoint, fail, leave}) {
-    Replica::operator=(Replica());
+    StateReplica::operator=(StateReplica());
     must(set_quota("", "bytes: 100000"));
     must(join("a", "n"));
     EXPECT_THAT(fill(filler), HasSubstr("is exceeded"));
@@ -280,7 +280,7 @@ TEST_F(SpaceRulesTest, TheQuotaWithTheMostEndedJobsLosesItsOwn) {
   for (const Limits& limits : {Limits{.ended_max = 10}, Limits{.ended_bytes_max = 90'000}}) {
     StateSettings settings;
     settings.jobs = limits;
-    Replica::operator=(Replica(settings));
+    StateReplica::operator=(StateReplica(settings));
     for (const char* prefix : {"/rallypoint/jobs/a", "/rallypoint/jobs/ab", "/rallypoint/jobs/b"})
       must(set_quota(prefix, "jobs: 1"));
     const auto run_job = [&](const std::string& id) {
@@ -324,7 +324,7 @@ TEST_F(SpaceRulesTest, TheLastThousandStoresAreForUsersWhoHoldFew) {
 TEST_F(SpaceRulesTest, AUserGetsHalfOfTheLeasesAndTheLastAreForThoseWhoHoldFew) {
   StateSettings settings;
   settings.v3.leases_max = 400;
-  Replica::operator=(Replica(settings));
+  StateReplica::operator=(StateReplica(settings));
   add_teams();
   log_in("vision");
   EXPECT_THAT(fill([](auto id) { return grant(1000 + std::stoul(id)); }),

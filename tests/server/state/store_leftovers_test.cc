@@ -120,11 +120,11 @@ TEST_F(Leftovers, TheMembersOptionKeepsKeysFromVersion6On) {
 TEST(LeftoversModel, ALaunchFindsWhatItWouldInVersion5AndQuotasCountTheSame) {
   using namespace quota_test;  // NOLINT: for the short forms of writes
   const std::string prefix = "/rallypoint/jobs/";
-  Replica old({}, ClusterVersion::k5), now({}, ClusterVersion::k6);
+  StateReplica old({}, ClusterVersion::k5), now({}, ClusterVersion::k6);
   const auto write = [&](const pb::Command& command) {
     EXPECT_EQ(now.write(command).code(), old.write(command).code());
   };
-  const auto contents = [](const Replica& replica) {
+  const auto contents = [](const StateReplica& replica) {
     std::string text;
     for (const char* read : {"operation: STORE_LIST", "operation: STORE_QUEUE_LENGTH keys: 'q'",
                              "operation: STORE_GET no_wait: true keys: ['a', 'b', 'c', 'd', 'e']"})
@@ -180,7 +180,7 @@ TEST(LeftoversModel, ALaunchFindsWhatItWouldInVersion5AndQuotasCountTheSame) {
 TEST(LeftoversModel, AChangeOfVersionCountsEachStoreOnceAndADowngradeRemovesThem) {
   using namespace quota_test;  // NOLINT: for the short forms of writes
   for (const char* to : {"5.0", "4.0"}) {
-    Replica replica;
+    StateReplica replica;
     const auto expect_same_after_restart = [&] {
       const uint64_t digest = replica.machine->digest();
       replica.reopen();

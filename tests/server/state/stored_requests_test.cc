@@ -23,14 +23,14 @@ pb::Command join_with_nested_groups(uint64_t incarnation) {
   return command;
 }
 
-bool is_description_readable(const Replica& replica) {
+bool is_description_readable(const StateReplica& replica) {
   const auto answer =
       replica.machine->rally().ask(Kind::kDescribe, encoded<v1::DescribeRequest>("run: 'job'"));
   v1::RunResponse response;
   return response.ParseFromString(answer.response) && response.newest().seats_size() == 1;
 }
 
-void expect_same_state_after_restart(Replica& replica) {
+void expect_same_state_after_restart(StateReplica& replica) {
   const uint64_t digest = replica.machine->digest();
   replica.reopen();
   EXPECT_EQ(replica.machine->digest(), digest);
@@ -38,7 +38,7 @@ void expect_same_state_after_restart(Replica& replica) {
 
 TEST(StoredRequests, AFailureBeforeTheFirstRoundIsRefusedAndAPlainReportStillPasses) {
   for (const ClusterVersion version : {ClusterVersion::k5, ClusterVersion::k6}) {
-    Replica replica({}, version);
+    StateReplica replica({}, version);
     ASSERT_EQ(replica.write(rally<v1::JoinRequest>(
                   Kind::kJoin,
                   "run: 'job' config {min_nodes: 2} node {name: 'a' incarnation: 1 local_world_size: 1}")),
@@ -52,7 +52,7 @@ TEST(StoredRequests, AFailureBeforeTheFirstRoundIsRefusedAndAPlainReportStillPas
 
 TEST(StoredRequests, UnknownFieldsOfEarlierVersionsLoadAndTheUpgradeRemovesThem) {
   for (const ClusterVersion version : {ClusterVersion::k1, ClusterVersion::k5}) {
-    Replica replica({}, version);
+    StateReplica replica({}, version);
     for (const uint64_t agent : {1, 2})
       ASSERT_EQ(replica.write(join_with_nested_groups(agent)), Status::ok());
     expect_same_state_after_restart(replica);
@@ -65,7 +65,7 @@ TEST(StoredRequests, UnknownFieldsOfEarlierVersionsLoadAndTheUpgradeRemovesThem)
 }
 
 TEST(StoredRequests, FromVersion6OnAnUnknownFieldChangesNothing) {
-  Replica with({}, ClusterVersion::k6), without({}, ClusterVersion::k6);
+  StateReplica with({}, ClusterVersion::k6), without({}, ClusterVersion::k6);
   pb::Command command = join_with_nested_groups(1);
   ASSERT_EQ(with.write(command), Status::ok());
   v1::JoinRequest request;
@@ -77,7 +77,7 @@ TEST(StoredRequests, FromVersion6OnAnUnknownFieldChangesNothing) {
 }
 
 TEST(StoredRequests, TheNodesOfARunStayBelowWhatOneRowOfASnapshotHolds) {
-  Replica replica({}, ClusterVersion::k6);
+  StateReplica replica({}, ClusterVersion::k6);
   v1::JoinRequest request;
   ASSERT_TRUE(request.ParseFromString(encoded<v1::JoinRequest>(
       "run: 'job' config {min_nodes: 100} node {incarnation: 1 local_world_size: 1}")));

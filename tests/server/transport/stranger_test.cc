@@ -7,7 +7,7 @@
 namespace rallypoint::server {
 namespace {
 
-std::string frame_bytes(FrameType type, const std::string& body) {
+std::string framed(FrameType type, const std::string& body) {
   FrameQueue queue(1 << 30, 10);
   queue.append(type, body, {});
   iovec piece;
@@ -15,14 +15,14 @@ std::string frame_bytes(FrameType type, const std::string& body) {
   return {static_cast<const char*>(piece.iov_base), piece.iov_len};
 }
 std::string hello_bytes(uint64_t from, uint64_t to, uint64_t cluster = kCluster, uint16_t version = kPeerProtocolVersion) {
-  return frame_bytes(FrameType::kHello, encode_hello({version, Lane::kUrgent, cluster, NodeId(from), NodeId(to), DirectoryId(1)}));
+  return framed(FrameType::kHello, encode_hello({version, Lane::kUrgent, cluster, NodeId(from), NodeId(to), DirectoryId(1)}));
 }
 std::string message_bytes(const raft::Message& message) {
   std::string body;
   std::vector<Bytes> payloads;
   raft::encode(message, body, payloads);
   for (const Bytes& payload : payloads) body.append(payload.view());
-  return frame_bytes(FrameType::kRaft, body);
+  return framed(FrameType::kRaft, body);
 }
 
 class TransportStranger : public ::testing::Test {
@@ -82,8 +82,8 @@ TEST_F(TransportStranger, GarbageEndsTheConnection) {
   EXPECT_EQ(answer_to(std::string(1000, '\xA5')), "");
   EXPECT_EQ(answer_to(std::string(12, '\0')), "");
   EXPECT_EQ(answer_to("GET /v2/machines HTTP/1.1\r\nHost: x\r\n\r\n"), "");
-  EXPECT_EQ(answer_to(frame_bytes(FrameType::kHello, std::string(4097, 'x'))), "");
-  EXPECT_EQ(answer_to(frame_bytes(FrameType::kHello, "short")), "");
+  EXPECT_EQ(answer_to(framed(FrameType::kHello, std::string(4097, 'x'))), "");
+  EXPECT_EQ(answer_to(framed(FrameType::kHello, "short")), "");
   EXPECT_EQ(answer_to(message_bytes(heartbeat(NodeId(1), NodeId(2), 1))), "");  // no hello before it
   EXPECT_TRUE(eventually([&] { return b.transport.stats().rejected == 6; }));
 }

@@ -16,7 +16,7 @@
 namespace rallypoint::storage {
 namespace {
 
-using Rows = std::map<std::string, std::string>;
+using PlainRows = std::map<std::string, std::string>;
 
 std::string make_directory() {
   std::string name = (std::filesystem::temp_directory_path() / "rallypoint-engine-XXXXXX").string();
@@ -58,8 +58,8 @@ class Bench {
   std::unique_ptr<Engine> engine_;
 };
 
-Rows rows_of(const EngineView& view, std::string_view from = "", std::string_view to = "") {
-  Rows rows;
+PlainRows rows_of(const EngineView& view, std::string_view from = "", std::string_view to = "") {
+  PlainRows rows;
   std::string before;
   const Status status = view.scan(from, to, [&](std::string_view key, std::string_view value) {
     EXPECT_TRUE(rows.empty() || before < key) << "in order";
@@ -82,7 +82,7 @@ uint64_t bytes_of_files(const std::string& directory, const std::string& ending)
 class AnyEngine : public ::testing::TestWithParam<std::string> {
  protected:
   AnyEngine() : engine_(GetParam() == "rocks") {}
-  void put(const Rows& rows) {
+  void put(const PlainRows& rows) {
     WriteBatch batch;
     for (const auto& [key, value] : rows) batch.put(key, value);
     ASSERT_TRUE(engine_->write(batch).is_ok());
@@ -95,9 +95,9 @@ TEST_P(AnyEngine, GetsAndScansWhatWasWritten) {
   EXPECT_EQ(*engine_->get("a"), "1");
   EXPECT_EQ(*engine_->get("b"), "");
   EXPECT_EQ(*engine_->get("nope"), std::nullopt);
-  EXPECT_EQ(rows_of(*engine_, "b", "c"), (Rows{{"b", ""}, {std::string("b\0x", 3), "3"}}));
-  EXPECT_EQ(rows_of(*engine_, "c"), (Rows{{"c", "4"}}));
-  EXPECT_EQ(rows_of(*engine_, "c", "b"), Rows());
+  EXPECT_EQ(rows_of(*engine_, "b", "c"), (PlainRows{{"b", ""}, {std::string("b\0x", 3), "3"}}));
+  EXPECT_EQ(rows_of(*engine_, "c"), (PlainRows{{"c", "4"}}));
+  EXPECT_EQ(rows_of(*engine_, "c", "b"), PlainRows());
   int seen = 0;
   ASSERT_TRUE(engine_->scan("", "", [&](auto, auto) { return ++seen < 2; }).is_ok());
   EXPECT_EQ(seen, 2);
@@ -114,14 +114,14 @@ TEST_P(AnyEngine, OperationsOfABatchTakeEffectInOrder) {
   batch.erase("c");
   batch.erase_range("z", "a");  // nothing
   ASSERT_TRUE(engine_->write(batch).is_ok());
-  EXPECT_EQ(rows_of(*engine_), (Rows{{"a", "again"}, {"bb", "after the range"}}));
+  EXPECT_EQ(rows_of(*engine_), (PlainRows{{"a", "again"}, {"bb", "after the range"}}));
 }
 
 TEST_P(AnyEngine, SnapshotIsUnaffectedByLaterWrites) {
   put({{"a", "1"}, {"b", "2"}});
   const auto view = engine_->snapshot();
   put({{"a", "changed"}, {"c", "new"}});
-  EXPECT_EQ(rows_of(*view), (Rows{{"a", "1"}, {"b", "2"}}));
+  EXPECT_EQ(rows_of(*view), (PlainRows{{"a", "1"}, {"b", "2"}}));
   EXPECT_EQ(*view->get("a"), "1");
   EXPECT_EQ(*view->get("c"), std::nullopt);
   EXPECT_EQ(*engine_->get("c"), "new");
@@ -136,7 +136,7 @@ TEST_P(AnyEngine, OnlyFlushedDataIsPersistedAndSurvivesACrash) {
   EXPECT_EQ(*engine_->get("applied"), "8");
   EXPECT_EQ(*engine_->get_persisted("applied"), "7");
   engine_.crash();
-  EXPECT_EQ(rows_of(*engine_), (Rows{{"a", "1"}, {"applied", "7"}}));
+  EXPECT_EQ(rows_of(*engine_), (PlainRows{{"a", "1"}, {"applied", "7"}}));
 }
 
 TEST_P(AnyEngine, AStartedFlushIsFollowedByOneThatWaits) {
@@ -148,8 +148,8 @@ TEST_P(AnyEngine, AStartedFlushIsFollowedByOneThatWaits) {
 
 TEST_P(AnyEngine, RandomBatchesMatchAMap) {
   Random random(11);
-  Rows model;
-  Rows flushed;
+  PlainRows model;
+  PlainRows flushed;
   const auto key = [&] { return "k" + std::to_string(random.below(60)); };
   for (int step = 0; step < 400; ++step) {
     WriteBatch batch;
