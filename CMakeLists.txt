@@ -19,12 +19,20 @@ endif()
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 set(RALLY_SANITIZE "" CACHE STRING "comma-separated sanitizers, e.g. address,undefined")
 option(RALLY_FUZZ "instrument the code for libFuzzer, and build its targets too (needs clang)" OFF)
-option(RALLY_UNITY "compile several files at a time: a third of the work for a whole build, more for a small change" OFF)
+option(RALLY_UNITY "compile many files at a time: far less work for a whole build, more for a small change" OFF)
 
-# For code that need not be fast: under sanitizers -O0 takes half of the time to compile.
-set(quick -O1)
+# For code that need not be fast. g++ compiles with -Og as quickly as with -O0; clang under sanitizers does not.
+set(quick -Og)
 if(RALLY_SANITIZE)
   set(quick -O0)
+endif()
+
+if(RALLY_UNITY)
+  # A batch needs up to 2.5 GB, so a machine with many cores and little memory compiles fewer at a time.
+  cmake_host_system_information(RESULT memory_mib QUERY TOTAL_PHYSICAL_MEMORY)
+  math(EXPR compilers_max "1 + (${memory_mib} - 1000) / 2500")
+  set_property(GLOBAL APPEND PROPERTY JOB_POOLS compilers=${compilers_max})
+  set(CMAKE_JOB_POOL_COMPILE compilers)
 endif()
 
 find_program(CCACHE ccache)
@@ -115,22 +123,54 @@ endfunction()
 # All headers that are generated from protos: what tests/lint needs of a build.
 add_custom_target(generated_headers)
 
-# Replaces those of `sources` that hold planted bugs (RALLY_SERVER_BUG_SOURCES) with one batch of their own.
-function(rally_batch_bug_sources name)
-  set(includes "")
+# The compiler needs up to 20 s for the headers of one source, so RALLY_UNITY compiles a library in a few large batches.
+# Therefore the private names of a library must differ, also from those in its other files.
+# This code is on no hot path, and its batches are compiled with ${quick}.
+set(RALLY_COLD_SOURCES "^(client/cli|server/(config|console|doctor|startup))/[a-z_]+[.]cc$"
+  "/(cluster_info|doctor|health|inspect|messages|quota|reflection|series|tokens)[.]pb[.]cc$")
+# These get a batch of their own, which limits the compiler's memory.
+set(RALLY_NETWORK_SOURCES "^server/(api|calls|client_port|rpc|tcpstore|tls|transport)/[a-z_0-9]+[.]cc$")
+
+# Replaces the list `sources` of a library with the files that include them in batches.
+function(rally_batch name)
+  list(JOIN RALLY_COLD_SOURCES "|" cold)
+  set(batches "")
   foreach(source IN LISTS sources)
     get_source_file_property(alone ${source} SKIP_UNITY_BUILD_INCLUSION)
-    if(source IN_LIST RALLY_SERVER_BUG_SOURCES AND NOT alone)
-      string(APPEND includes "#include \"${source}\"\n")
-      list(REMOVE_ITEM sources ${source})
+    if(alone OR NOT source MATCHES "[.]cc$")
+      list(APPEND batches ${source})
+      continue()
     endif()
+    set(batch ${name})
+    set(text "#include \"${source}\"\n")
+    if(source MATCHES "[.]pb[.]cc$")
+      string(APPEND batch _messages)
+      # protoc gives these two tables the same name in each file. The header has fields of these names.
+      string(REGEX REPLACE "cc$" "h" header ${source})
+      get_filename_component(stem ${source} NAME_WE)
+      string(CONCAT text "#include \"${header}\"\n#define schemas ${stem}_schemas\n"
+        "#define file_default_instances ${stem}_instances\n${text}#undef schemas\n#undef file_default_instances\n")
+    endif()
+    if(source IN_LIST RALLY_SERVER_BUG_SOURCES AND NOT RALLY_SANITIZE)
+      string(APPEND batch _bugs)
+    elseif(source MATCHES "${cold}" AND NOT source IN_LIST seams)
+      string(APPEND batch _cold)
+    elseif(source MATCHES "${RALLY_NETWORK_SOURCES}" AND NOT source IN_LIST seams)
+      string(APPEND batch _network)
+    endif()
+    list(APPEND names ${batch})
+    string(APPEND text_of_${batch} "${text}")
   endforeach()
-  if(includes)
-    set(batch ${CMAKE_BINARY_DIR}/generated/${name}_bug_sources.cc)
-    file(CONFIGURE OUTPUT ${batch} CONTENT "${includes}")
-    set_source_files_properties(${batch} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
-    set(sources ${sources} ${batch} PARENT_SCOPE)
-  endif()
+  list(REMOVE_DUPLICATES names)
+  foreach(batch IN LISTS names)
+    set(file ${CMAKE_BINARY_DIR}/generated/${batch}.cc)
+    file(CONFIGURE OUTPUT ${file} CONTENT "${text_of_${batch}}")
+    if(batch MATCHES "_cold$")
+      set_property(SOURCE ${file} PROPERTY COMPILE_OPTIONS ${quick})
+    endif()
+    list(APPEND batches ${file})
+  endforeach()
+  set(sources ${batches} PARENT_SCOPE)
 endfunction()
 
 # rally_library(name SOURCES globs... WITHOUT files... PROTOS files... LINKS targets...): a static library of all .cc files that match.
@@ -139,9 +179,6 @@ function(rally_library name)
   file(GLOB sources CONFIGURE_DEPENDS RELATIVE ${CMAKE_SOURCE_DIR} ${ARG_SOURCES})
   list(FILTER sources EXCLUDE REGEX "(^|/)main\\.cc$")
   list(REMOVE_ITEM sources ${ARG_WITHOUT})
-  if(RALLY_UNITY AND NOT RALLY_SANITIZE)
-    rally_batch_bug_sources(${name})
-  endif()
   foreach(proto IN LISTS ARG_PROTOS)
     get_filename_component(dir ${proto} DIRECTORY)
     string(REGEX REPLACE "\\.proto$" "" stem ${proto})
@@ -152,13 +189,14 @@ function(rally_library name)
       DEPENDS ${proto} VERBATIM)
     list(APPEND sources ${generated})
     target_sources(generated_headers PRIVATE ${generated})
-    set_source_files_properties(${generated} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
   endforeach()
+  if(RALLY_UNITY)
+    rally_batch(${name})
+  endif()
   if(sources)
     add_library(${name} STATIC ${sources})
     target_link_libraries(${name} PUBLIC rally_flags ${ARG_LINKS})
     target_compile_definitions(${name} PUBLIC ${ARG_DEFINES})
-    set_target_properties(${name} PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 10)
     if(RALLY_FUZZ)
       rally_instrument(${name})
     endif()
@@ -168,11 +206,8 @@ function(rally_library name)
   endif()
 endfunction()
 
-# These have a private name in common with a neighbour, so they are compiled alone in any case.
-set_source_files_properties(rendezvous/job/job_book.cc server/startup/enrollment.cc
-  rendezvous/store/store_table.cc server/api/health_pages.cc server/api/v2_members.cc
-  server/api/v2_stats.cc server/api/v3/health.cc server/coordination/digest_checker.cc server/coordination/lease_coordinator.cc server/rpc/early_listen.cc server/tcpstore/session.cc
-  PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+# It runs before the C library has started, and must see no other code.
+set_source_files_properties(server/rpc/early_listen.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 # These hold planted bugs (raft/base/server_bug.h). The simulation compiles them anew, so nothing else may be in their objects.
 set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop.cc server/coordination/agent_liveness.cc server/coordination/lease_coordinator.cc server/node/time_keeper.cc
@@ -222,9 +257,6 @@ rally_forward_former_paths(${CMAKE_BINARY_DIR}/generated)
 rally_library(rally_light SOURCES client/light/*.cc LINKS rally_client)
 target_compile_options(rally_light PRIVATE -O0)
 rally_library(rally_cli SOURCES client/cli/*.cc LINKS rally_client rally_backup rally_spdlog OpenSSL::SSL)
-# Each compilation that sees CLI11 generates code for all of it, which takes 10 s and more, and commands need no speed.
-set_target_properties(rally_cli PROPERTIES UNITY_BUILD_BATCH_SIZE 0)
-target_compile_options(rally_cli PRIVATE ${quick})
 include(server/console/bundle.cmake)
 rally_library(rally_server SOURCES server/api/*.cc server/calls/*.cc server/config/*.cc server/coordination/*.cc server/doctor/*.cc server/node/*.cc
   server/obs/*.cc server/requests/*.cc server/rpc/*.cc server/startup/*.cc server/system/*.cc server/tcpstore/*.cc server/threads/*.cc
@@ -236,21 +268,25 @@ rally_library(rally_server SOURCES server/api/*.cc server/calls/*.cc server/conf
 # are shared libraries here, which a wheel carries beside it. deploy/wheel builds the portable form.
 include(client/c/sources.cmake)
 add_library(rallypoint_c SHARED EXCLUDE_FROM_ALL ${rally_c_sources})
+set_target_properties(rallypoint_c PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 0)
+set(messages "[.]pb[.]cc|_messages(_cold)?[.]cc")
 foreach(target IN ITEMS rally_etcd_api rally_rendezvous)
   get_target_property(sources ${target} SOURCES)
-  list(FILTER sources INCLUDE REGEX "\\.pb\\.cc$")
+  list(FILTER sources INCLUDE REGEX "${messages}")
   list(APPEND rally_c_messages ${sources})
 endforeach()
+set_source_files_properties(${rally_c_messages} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 if(RALLY_UNITY AND NOT RALLY_SANITIZE)
   # A whole build compiles the client and the messages once, for both the binary and the library.
   set(shareable -fPIC -fno-semantic-interposition)
-  set_source_files_properties(${rally_c_messages} PROPERTIES COMPILE_OPTIONS "${shareable}")
+  set_property(SOURCE ${rally_c_messages} APPEND PROPERTY COMPILE_OPTIONS ${shareable})
   target_compile_options(rally_client PRIVATE ${shareable})
   target_sources(rallypoint_c PRIVATE $<TARGET_OBJECTS:rally_client>
-    "$<FILTER:$<TARGET_OBJECTS:rally_etcd_api>,INCLUDE,[.]pb[.]cc>" "$<FILTER:$<TARGET_OBJECTS:rally_rendezvous>,INCLUDE,[.]pb[.]cc>")
+    "$<FILTER:$<TARGET_OBJECTS:rally_etcd_api>,INCLUDE,${messages}>" "$<FILTER:$<TARGET_OBJECTS:rally_rendezvous>,INCLUDE,${messages}>")
   add_dependencies(rallypoint_c rally_client)
 else()
   target_sources(rallypoint_c PRIVATE ${rally_client_sources} ${rally_c_messages})
+  add_dependencies(rallypoint_c generated_headers)
 endif()
 target_link_libraries(rallypoint_c PRIVATE rally_flags Boost::headers protobuf::libprotobuf nghttp2 OpenSSL::SSL Threads::Threads)
 target_compile_definitions(rallypoint_c PRIVATE BOOST_JSON_NO_LIB BOOST_CONTAINER_NO_LIB)
@@ -265,6 +301,12 @@ if(TARGET rally_server AND EXISTS ${CMAKE_SOURCE_DIR}/server/main.cc)
     COMMAND ${CMAKE_COMMAND} -DSOURCE=${CMAKE_SOURCE_DIR} -DOUTPUT=${build_info} -P ${CMAKE_SOURCE_DIR}/server/system/build_info.cmake)
   add_executable(rallypoint server/main.cc ${build_info})
   target_link_libraries(rallypoint PRIVATE rally_server rally_cli)
+  if(RALLY_UNITY)
+    # The linker keeps the first copy of each inline function and template, so the optimized objects come first.
+    foreach(library IN ITEMS server state v3 api raft wal mvcc watch lease v2 engine fs auth rendezvous etcd_api snapshot backup net client base)
+      target_sources(rallypoint PRIVATE "$<FILTER:$<TARGET_OBJECTS:rally_${library}>,EXCLUDE,_cold[.]cc>")
+    endforeach()
+  endif()
   if(NOT RALLY_SANITIZE)  # glibc's name lookup by files and DNS works statically too; the linker's warning about getaddrinfo is known
     target_link_options(rallypoint PRIVATE -static)
     if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")

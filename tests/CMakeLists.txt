@@ -49,7 +49,7 @@ function(rally_tests name)
   add_executable(${name} ${sources})
   target_link_libraries(${name} PRIVATE rally_flags rally_test_flags ${ARG_LINKS} GTest::gmock GTest::gtest_main)
   target_compile_options(${name} PRIVATE ${test_optimization})
-  set_target_properties(${name} PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 14)
+  set_target_properties(${name} PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 0)
   if(RALLY_UNITY AND NOT RALLY_FUZZ)
     target_compile_options(${name} PRIVATE "SHELL:-include gmock/gmock.h")
   elseif(name STREQUAL "base_test")
@@ -69,9 +69,8 @@ function(rally_tests name)
   endif()
 endfunction()
 
-# These have a private name in common with a neighbour, so they are compiled alone in any case.
-set_source_files_properties(rendezvous/store/worker_store_model_test.cc rendezvous/store/worker_store_test.cc server/transport/stranger_test.cc
-  storage/snapshot/snapshot_test.cc server/api/v2_parse_test.cc server/api/v3/json_test.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+# Names of their neighbours hide names that these use, so they are compiled alone in any case.
+set_source_files_properties(server/api/v2_parse_test.cc server/api/v3/json_test.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 # tests/fuzz/*.cc: one libFuzzer program each.
 if(RALLY_FUZZ)
@@ -108,6 +107,7 @@ rally_tests(v3_test SOURCES server/api/v3/*_test.cc server/auth/*_test.cc suppor
 add_library(test_server STATIC support/fake_backend.cc support/http_server_fixture.cc support/http2_fixture.cc support/raw_client.cc support/raw_h2_client.cc)
 target_link_libraries(test_server PUBLIC rally_server GTest::gtest)
 set_target_properties(test_server PROPERTIES UNITY_BUILD ${RALLY_UNITY})
+target_compile_options(test_server PRIVATE ${quick})
 rally_tests(server_test SOURCES server/*/*_test.cc WITHOUT "/tests/server/(auth|doctor|obs|protocol|requests|state|transport|api/v2_parse)"
   LINKS test_server SKIP Http2Abuse.*)
 # These measure memory, so they get a process of their own.
@@ -131,7 +131,9 @@ add_executable(test_client_workload client/workload.cc)
 target_link_libraries(test_client_workload PRIVATE rally_flags rally_client)
 add_executable(test_client_driver client/cpp/driver.cc)
 target_link_libraries(test_client_driver PRIVATE rally_flags rally_light)
-target_compile_options(test_client_driver PRIVATE -O0)
+foreach(program IN ITEMS test_agent test_client_workload test_client_driver)
+  target_compile_options(${program} PRIVATE ${quick})
+endforeach()
 
 include(${CMAKE_CURRENT_SOURCE_DIR}/sim/sim.cmake OPTIONAL)
 add_custom_target(simulations)

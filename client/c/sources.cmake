@@ -6,6 +6,5 @@ file(GLOB rally_support_sources CONFIGURE_DEPENDS ${root}/client/net/*.cc ${root
 file(GLOB rally_c_sources CONFIGURE_DEPENDS ${root}/client/c/*.cc)
 list(APPEND rally_c_sources ${rally_support_sources})
 
-# These share private names with other files, or must be the first to include their headers.
-set_source_files_properties(${root}/client/observer.cc ${root}/client/store/tcpstore_session.cc ${root}/client/c/boost_json.cc
-  ${root}/client/c/rallypoint_c.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+# These must be the first to include their headers.
+set_source_files_properties(${root}/client/c/boost_json.cc ${root}/client/c/rallypoint_c.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
