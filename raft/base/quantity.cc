@@ -17,7 +17,7 @@ constexpr Wide kSignificandMax = Wide{1} << 68;
 constexpr Wide kProductMax = Wide{1} << 80;
 /// This leaves room to add a time to the wall clock.
 constexpr int64_t kTimeMicrosecondsMax = 9'000'000'000'000'000'000;
-constexpr size_t kExponentDigitsMax = 3;
+constexpr Wide kExponentMax = 999;
 
 /// The number `significand` times 10 to the power of `exponent`.
 struct Decimal {
@@ -94,7 +94,7 @@ std::optional<Decimal> take_scientific(std::string_view& text, bool allows_comma
   const bool is_negative = take_minus(rest);
   Decimal power;
   const size_t digits = take_digits(rest, power, false);
-  if (digits == 0 || digits > kExponentDigitsMax) return number;
+  if (digits == 0 || power.significand > kExponentMax) return number;
   number->exponent += (is_negative ? -1 : 1) * static_cast<int64_t>(power.significand);
   text = rest;
   return number;

@@ -33,6 +33,7 @@ TEST(Quantity, PlainNumbersKeepTheFormsOfGo) {
   }
   EXPECT_EQ(parse_size("0x1B"), 27U);
   EXPECT_EQ(parse_size("1_000,000"), 1'000'000U);
+  EXPECT_EQ(parse_size("1e0006"), 1'000'000U);
   EXPECT_EQ(parse_size("1_0,000"), std::nullopt);
   EXPECT_EQ(parse_time("0x1d", kSecond), Duration::seconds(29));
   for (const char* text : {"1.5", "1e-1", "1k", "-1", "1s", "++1"})
