@@ -28,9 +28,23 @@ if(RALLY_SANITIZE)
 endif()
 
 if(RALLY_UNITY)
-  # A batch needs up to 2.5 GB, so a machine with many cores and little memory compiles fewer at a time.
+  # A batch needs up to 2.5 GB, so with little memory Ninja compiles fewer at a time. A container may have less than its host.
   cmake_host_system_information(RESULT memory_mib QUERY TOTAL_PHYSICAL_MEMORY)
-  math(EXPR compilers_max "1 + (${memory_mib} - 1000) / 2500")
+  math(EXPR compilers_max "${memory_mib} / 2500")
+  foreach(file IN ITEMS /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes)
+    if(EXISTS ${file})
+      file(READ ${file} bytes)
+      if(bytes MATCHES "^[0-9]+")
+        math(EXPR fitting "${CMAKE_MATCH_0} / (2500 << 20)")
+        if(fitting LESS compilers_max)
+          set(compilers_max ${fitting})
+        endif()
+      endif()
+    endif()
+  endforeach()
+  if(compilers_max EQUAL 0)
+    set(compilers_max 1)
+  endif()
   set_property(GLOBAL APPEND PROPERTY JOB_POOLS compilers=${compilers_max})
   set(CMAKE_JOB_POOL_COMPILE compilers)
 endif()
@@ -126,8 +140,10 @@ add_custom_target(generated_headers)
 # The compiler needs up to 20 s for the headers of one source, so RALLY_UNITY compiles a library in a few large batches.
 # Therefore the private names of a library must differ, also from those in its other files.
 # This code is on no hot path, and its batches are compiled with ${quick}.
-set(RALLY_COLD_SOURCES "^(client/cli|server/(config|console|doctor|startup))/[a-z_]+[.]cc$"
+set(RALLY_COLD_SOURCES "^(client/cli|server/(config|console|doctor|startup))/"
   "/(cluster_info|doctor|health|inspect|messages|quota|reflection|series|tokens)[.]pb[.]cc$")
+# These lie in the same folders, but run for each request, or for each row of a backup or of etcd's log.
+set(RALLY_HOT_SOURCES "^server/(config/url|startup/(crash_guard|etcd_log|restore_check))[.]cc$")
 # These get a batch of their own, which limits the compiler's memory.
 set(RALLY_NETWORK_SOURCES "^server/(api|calls|client_port|rpc|tcpstore|tls|transport)/[a-z_0-9]+[.]cc$")
 
@@ -153,7 +169,7 @@ function(rally_batch name)
     endif()
     if(source IN_LIST RALLY_SERVER_BUG_SOURCES AND NOT RALLY_SANITIZE)
       string(APPEND batch _bugs)
-    elseif(source MATCHES "${cold}" AND NOT source IN_LIST seams)
+    elseif(source MATCHES "${cold}" AND NOT source MATCHES "${RALLY_HOT_SOURCES}")
       string(APPEND batch _cold)
     elseif(source MATCHES "${RALLY_NETWORK_SOURCES}" AND NOT source IN_LIST seams)
       string(APPEND batch _network)
@@ -300,13 +316,15 @@ if(TARGET rally_server AND EXISTS ${CMAKE_SOURCE_DIR}/server/main.cc)
   add_custom_target(build_info BYPRODUCTS ${build_info} COMMENT "Reading the commit" VERBATIM
     COMMAND ${CMAKE_COMMAND} -DSOURCE=${CMAKE_SOURCE_DIR} -DOUTPUT=${build_info} -P ${CMAKE_SOURCE_DIR}/server/system/build_info.cmake)
   add_executable(rallypoint server/main.cc ${build_info})
-  target_link_libraries(rallypoint PRIVATE rally_server rally_cli)
-  if(RALLY_UNITY)
-    # The linker keeps the first copy of each inline function and template, so the optimized objects come first.
+  if(RALLY_UNITY AND NOT RALLY_SANITIZE)
+    # The linker keeps the first copy of each inline function and template. So all optimized code comes before the cold
+    # batches, also that of the libraries.
     foreach(library IN ITEMS server state v3 api raft wal mvcc watch lease v2 engine fs auth rendezvous etcd_api snapshot backup net client base)
       target_sources(rallypoint PRIVATE "$<FILTER:$<TARGET_OBJECTS:rally_${library}>,EXCLUDE,_cold[.]cc>")
     endforeach()
+    target_link_libraries(rallypoint PRIVATE ${path_of_rocksdb} ${path_of_protobuf} stdc++)
   endif()
+  target_link_libraries(rallypoint PRIVATE rally_server rally_cli)
   if(NOT RALLY_SANITIZE)  # glibc's name lookup by files and DNS works statically too; the linker's warning about getaddrinfo is known
     target_link_options(rallypoint PRIVATE -static)
     if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")

@@ -78,7 +78,7 @@ def _compile() -> Path:
         )
     build = root / "build" / "release"
     if subprocess.call(["cmake", "--build", str(build), "--target", "rallypoint", "rallypoint_c"]) != 0:
-        _fail(f"the compiler failed as shown above; {_ADVICE}")
+        _fail(f"the compiler, which needs 3 GB of memory, failed as shown above; {_ADVICE}")
     return build
 
 
