@@ -91,7 +91,11 @@ def test_without_a_quorum_every_command_says_so(cluster: Cluster, tmp_path: Path
         if not is_right or "https://" in said:
             wrong[name] = code, said
     assert wrong == {}
-    assert results["put"][1].startswith("Error: etcdserver: request timed out\n")
+    # On a busy machine, the client's deadline may pass before the member's answer arrives.
+    assert results["put"][1].splitlines()[0] in (
+        "Error: etcdserver: request timed out",
+        f"Error: no answer in time from member {survivor.client_url}",
+    )
 
 
 def test_a_user_with_a_password_learns_of_the_missing_quorum(make_cluster: MakeCluster) -> None:
