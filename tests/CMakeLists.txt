@@ -121,7 +121,7 @@ rally_tests(transport_test SOURCES server/transport/*_test.cc LINKS rally_server
 
 rally_tests(client_test SOURCES client/*_test.cc client/*/*_test.cc client/support/*.cc WITHOUT /client/cli/ LINKS rally_client test_server)
 # The longest programs start first, so that no core waits for one of them at the end.
-set_tests_properties(client_test server_test rendezvous_test PROPERTIES COST 100)
+set_tests_properties(client_test server_test state_test methods_test PROPERTIES COST 100)
 rally_tests(cli_test SOURCES client/cli/*_test.cc LINKS rally_cli)
 # An agent of its own, for the process tests.
 add_executable(test_agent client/agent.cc)
