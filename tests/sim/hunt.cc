@@ -18,7 +18,7 @@ const PlantedBugs::Bug* find(const PlantedBugs& bugs, const std::string& name) {
 }
 
 struct Catch {
-  uint64_t seed = 0;  ///< seeds are 1, 2, 3 ..., so this is also how many it took
+  uint64_t seed = 0;
   std::string property;
 };
 
@@ -68,11 +68,12 @@ int find_planted_bugs(const PlantedBugs& bugs, const std::string& names, uint64_
       wanted.push_back(*bug);
     }
   }
-  std::printf("| bug | what the code does wrong | caught by | seeds needed |\n|---|---|---|---|\n");
+  std::printf("| bug | what the code does wrong | caught by | seed |\n|---|---|---|---|\n");
   size_t missed = 0;
   for (const PlantedBugs::Bug& bug : wanted) {
     if (!plant(bugs, bug.name)) return 2;
-    const auto found = hunt(seeds_max, jobs, broken_by);
+    const auto known = bug.known_seed != 0 && bug.known_seed <= seeds_max ? broken_by(bug.known_seed) : std::nullopt;
+    const auto found = known ? Catch{bug.known_seed, *known} : hunt(seeds_max, jobs, broken_by);
     if (!found) ++missed;
     std::printf("| %s | %s | %s | %s |\n", bug.name.c_str(), bug.description.c_str(), found ? found->property.c_str() : "NOT FOUND",
                 found ? std::to_string(found->seed).c_str() : ("> " + std::to_string(seeds_max)).c_str());

@@ -13,6 +13,7 @@ namespace rallypoint::sim {
 struct PlantedBugs {
   struct Bug {
     std::string name, description;
+    uint64_t known_seed = 0;  ///< It has caught the bug before, so it is tried before the search. 0 = none.
   };
   bool compiled_in = false;
   std::vector<Bug> all;
@@ -22,7 +23,7 @@ struct PlantedBugs {
 /// Switches the bug of that name on for this process; false (with a message) if there is none.
 bool plant(const PlantedBugs& bugs, const std::string& name);
 
-/// "all" or names with commas. Prints bug, property and seeds needed as a table; 1 if one was not found in `seeds_max` seeds, 2 for
+/// "all" or names with commas. Prints bug, property and seed as a table; 1 if one was not found in `seeds_max` seeds, 2 for
 /// bad names or a build without bugs. `broken_by`: the property that a seed breaks, if it breaks one.
 int find_planted_bugs(const PlantedBugs& bugs, const std::string& names, uint64_t seeds_max, unsigned jobs,
                       const std::function<std::optional<std::string>(uint64_t seed)>& broken_by);
