@@ -3,6 +3,7 @@
 #include <arpa/inet.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
+#include <openssl/x509v3.h>
 
 #include <algorithm>
 #include <array>
@@ -117,7 +118,14 @@ std::string certificate_date(const ASN1_TIME* time) {
 }  // namespace
 
 Result<Certificates> read_certificates(const std::string& path) {
-  return read_objects<X509>(path, "certificate", PEM_read_bio_X509_AUX, d2i_X509_bio);
+  Result<Certificates> certificates =
+      read_objects<X509>(path, "certificate", PEM_read_bio_X509_AUX, d2i_X509_bio);
+  if (!certificates.is_ok()) return certificates;
+  // OpenSSL decodes the extensions at their first use, and publishes them by an atomic that ThreadSanitizer
+  // cannot see. So that happens here, before threads share a certificate.
+  for (const auto& certificate : *certificates) X509_check_purpose(certificate.get(), -1, 0);
+  ERR_clear_error();
+  return certificates;
 }
 
 Result<RevocationLists> read_revocation_lists(const std::string& path) {
