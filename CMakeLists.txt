@@ -318,11 +318,11 @@ if(TARGET rally_server AND EXISTS ${CMAKE_SOURCE_DIR}/server/main.cc)
   add_executable(rallypoint server/main.cc ${build_info})
   if(RALLY_UNITY AND NOT RALLY_SANITIZE)
     # The linker keeps the first copy of each inline function and template. So all optimized code comes before the cold
-    # batches, also that of the libraries.
+    # batches, also that of the libraries. jemalloc comes before the C++ library, whose operator new is slower.
     foreach(library IN ITEMS server state v3 api raft wal mvcc watch lease v2 engine fs auth rendezvous etcd_api snapshot backup net client base)
       target_sources(rallypoint PRIVATE "$<FILTER:$<TARGET_OBJECTS:rally_${library}>,EXCLUDE,_cold[.]cc>")
     endforeach()
-    target_link_libraries(rallypoint PRIVATE ${path_of_rocksdb} ${path_of_protobuf} stdc++)
+    target_link_libraries(rallypoint PRIVATE ${path_of_rocksdb} ${path_of_protobuf} ${path_of_jemalloc} stdc++)
   endif()
   target_link_libraries(rallypoint PRIVATE rally_server rally_cli)
   if(NOT RALLY_SANITIZE)  # glibc's name lookup by files and DNS works statically too; the linker's warning about getaddrinfo is known
