@@ -33,8 +33,8 @@ def test_output_is_never_written_into_the_data(make_cluster, tmp_path, numbers):
     assert set(files.values()) == {"/dev/null"}, files
     for number in range(20):
         V3(node).put(f"k{number}", "kept")
+    wait_for("the log in the file that was asked for", lambda: "ready to serve" in (tmp_path / "log").read_text(), 20)
     node.terminate()
-    assert "ready to serve" in (tmp_path / "log").read_text(), "the file that was asked for has the log"
     node.start().wait_healthy()
     assert [V3(node).get(f"k{number}") for number in range(20)] == ["kept"] * 20
 

@@ -280,8 +280,9 @@ def test_runs_of_unmodified_torchrun_are_listed_by_name(make_cluster: MakeCluste
 
 @pytest.mark.parametrize("threads", [1, 4])
 def test_busiest_clients_cover_grpc_the_gateway_and_v2(make_cluster: MakeCluster, threads: int) -> None:
-    [node] = make_cluster(1, "--bcrypt-cost=4", f"--threads={threads}").nodes
-    wait_for("authentication", lambda: not error_of(Http(node.client_port), "Auth/RoleAdd", {"name": "r"}), 60)
+    [node] = make_cluster(1, "--bcrypt-cost=4", f"--threads={threads}", start=False).nodes
+    # Polls of its health would count as calls, and on a busy machine they would be among the busiest.
+    node.start().wait_logged("ready to serve")
     root = Http(node.client_port).enable_auth()
     root.add_user("ann", ("READWRITE", "/", "0"))
     token, put = root.log_in("ann"), {"key": b64("/k"), "value": b64("x" * 1000)}

@@ -276,6 +276,11 @@ class Node:
         wait_for(f"{self.name} healthy", condition, seconds)
         return self
 
+    def wait_version_raised(self):
+        """A new cluster is healthy a moment before it leaves version 1. It stays there if a member is stopped in that moment."""
+        line = b"\nrallypoint_cluster_version 1\n"
+        wait_for(f"{self.name} has left cluster version 1", lambda: line not in self.get("/metrics").body, START_SECONDS_MAX)
+
     def is_leader(self):
         try:
             answer = self.get("/v2/stats/self", timeout=0.5)
@@ -324,10 +329,14 @@ class Cluster:
         return node
 
     def start(self):
+        is_new = not any(node.data_dir.exists() for node in self.nodes)
         for node in self.nodes:
             node.start()
         for node in self.nodes:
             node.wait_healthy()
+        if is_new and not is_etcd(self.binary):
+            for node in self.nodes:
+                node.wait_version_raised()
         return self
 
     def stop(self):
