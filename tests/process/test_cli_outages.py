@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 from chains import Plan
-from cluster import Cluster, Node
+from cluster import Cluster, Node, WaitTimeout
 from command_line import Cli
+from self_managed import wait_for_reason
 
 MakeCluster = Callable[..., Cluster]
 NO_QUORUM = "has no leader: it is not in contact with a quorum"
@@ -74,11 +75,19 @@ def run_all(node: Node, folder: Path, *options: str, at_once: int = 24) -> dict[
         return dict(zip(names, pool.map(run, names)))
 
 
+def check_none_wrong(wrong: dict[str, tuple[int, str]]) -> None:
+    """A command waits only a second for the cause. If a busy member misses that, the test has timed out."""
+    if wrong and all(re.search("no answer (from http|in time)", said) for _, said in wrong.values()):
+        raise WaitTimeout(f"the member did not answer in time: {wrong}")
+    assert wrong == {}
+
+
 def test_without_a_quorum_every_command_says_so(cluster: Cluster, tmp_path: Path) -> None:
     survivor = cluster.nodes[0]
     for node in cluster.others(survivor):
         node.kill()
-    survivor.wait_logged("no answer from", 60)
+    # The log would not do: a founder that starts first also reports members that do not answer.
+    wait_for_reason(survivor, "1 of 3 voting members")
     results = run_all(survivor, tmp_path)
     wrong = {}
     for name, (code, said) in results.items():
@@ -90,7 +99,7 @@ def test_without_a_quorum_every_command_says_so(cluster: Cluster, tmp_path: Path
             is_right = code == EXIT_CODES.get(name, 1) and NO_QUORUM in said and "1 of 3 voting members" in said
         if not is_right or "https://" in said:
             wrong[name] = code, said
-    assert wrong == {}
+    check_none_wrong(wrong)
     # On a busy machine, the client's deadline may pass before the member's answer arrives.
     assert results["put"][1].splitlines()[0] in (
         "Error: etcdserver: request timed out",
@@ -104,9 +113,9 @@ def test_a_user_with_a_password_learns_of_the_missing_quorum(make_cluster: MakeC
     cli.ok("user", "add", "root:secret")
     cli.ok("auth", "enable")
     cluster.nodes[1].kill()
-    cluster.nodes[0].wait_logged("no answer from", 60)
+    wait_for_reason(cluster.nodes[0], "1 of 2 voting members")
     code, _, errors = cli("get", "a", "--user=root:secret", "--command-timeout=1s")
-    assert code == 1 and NO_QUORUM in errors
+    check_none_wrong({} if code == 1 and NO_QUORUM in errors else {"get": (code, errors)})
 
 
 def tls_options(folder: Path, prefix: str = "") -> list[str]:
@@ -146,11 +155,12 @@ def test_every_command_names_an_expired_certificate(
 
     # On a busy machine, more handshakes at once would miss the commands' timeouts.
     results = run_all(node, tmp_path, *options, "--command-timeout=3s", at_once=4)
-    assert {
+    wrong = {
         name: (code, said)
         for name, (code, said) in results.items()
         if code != EXIT_CODES.get(name, 1) or not re.search(cause, said)
-    } == {}
+    }
+    check_none_wrong(wrong)
 
     renew(plan, tmp_path / side)
     Cli(node.cluster.binary, node.client_url).ok("put", "a", "b", *options)
@@ -179,8 +189,9 @@ def test_expired_peer_certificates_are_named_as_the_reason_for_no_leader(
     cluster.nodes[0].wait_logged(cause, 60)
     cli = Cli(cluster.binary, cluster.nodes[0].client_url)
     for words in (["put", "a", "b"], ["job", "list"], ["status"], ["doctor"]):
-        _, out, errors = cli(*words, "--command-timeout=1s")
-        assert cause in out + errors and "expired" in out + errors, words
+        code, out, errors = cli(*words, "--command-timeout=1s")
+        said = out + errors
+        check_none_wrong({} if cause in said and "expired" in said else {words[0]: (code, said)})
         assert "rallypoint recover" not in errors
 
     for name in expired:
