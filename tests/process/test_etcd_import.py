@@ -161,11 +161,14 @@ def test_only_v2_keys_that_exist_stop_the_import(make_cluster: MakeCluster, entr
     def delete(key: str, **query: str) -> int:
         return request(node.client_port, "DELETE", "/v2/keys" + key, query=query).status
 
+    def refresh_in_time() -> bool:
+        node.put("/refreshed", "v", ttl=1)
+        return bool(node.put("/refreshed", "", ttl=3000, refresh="true", prevExist="true").status == 200)
+
     start_etcd(node, *options, server=ETCD).wait_healthy(60)
     for key in ("/kept", "/gone", "/tree/a/b", "/compared"):
         node.put(key, "v")
-    node.put("/refreshed", "v", ttl=1)
-    node.put("/refreshed", "", ttl=3000, refresh="true", prevExist="true")
+    wait_for("a refresh within the first TTL", refresh_in_time, 30)
     node.put("/expired", "v", ttl=1)
     node.put("/never", "v", prevExist="true")
     posted = request(node.client_port, "POST", "/v2/keys/queue", form={"value": "v"}).json["node"]["key"]
@@ -249,7 +252,8 @@ def etcd_of_three() -> Iterator[list[Path]]:
         V3(start_etcd(first).wait_healthy(60)).put("k", "early")
         first.kill()
         V3(second.wait_healthy(60)).put("k", "late")
-        assert V3(third).get("k") == "late"
+        # Elections are frequent with so short a timeout, and etcd fails a linearizable read that meets one.
+        wait_for("the last write on n3", lambda: V3(third).get("k", serializable=True) == "late", 60)
         for node in (second, third):
             node.terminate(60)
         yield [node.data_dir / "member" for node in cluster.nodes]

@@ -229,7 +229,9 @@ def test_moving_from_etcd_and_back(machines: Machines) -> None:
     machines.write_size_files()
     for node in nodes:
         machines.start_etcd(node)
-    V3(nodes[0].wait_healthy(60)).put("k", "v")
+    for node in nodes:  # Two are a quorum, while the third may not have made its files yet.
+        node.wait_healthy(60)
+    V3(nodes[0]).put("k", "v")
     machines.run("Move from etcd with a snapshot", slice(1))
     for node in nodes:
         node.kill()
@@ -249,7 +251,9 @@ def test_moving_from_etcd_and_back(machines: Machines) -> None:
 def test_moving_from_etcd_in_place(machines: Machines) -> None:
     for node in machines["abc"]:
         machines.start_etcd(node)
-    V3(machines.nodes["a"].wait_healthy(60)).put("k", "v")
+    for node in machines["abc"]:  # Two are a quorum, while the third may not have made its files yet.
+        node.wait_healthy(60)
+    V3(machines.nodes["a"]).put("k", "v")
     machines.run("Move from etcd")
     machines.check("abc")
 
