@@ -56,9 +56,9 @@ def test_a_token_ends_with_its_password_its_user_or_authentication(make_cluster:
 
 
 def test_a_simple_token_lasts_while_it_is_used(make_cluster: Any) -> None:
-    node, root = start(make_cluster, "--auth-token-ttl=2")
+    node, root = start(make_cluster, "--auth-token-ttl=5")
     used, unused, of_run = root.log_in("team"), root.log_in("root"), root.call("Rendezvous/Token", {"run": "r"})
-    end = time.monotonic() + 2.4
+    end = time.monotonic() + 5.4
     while time.monotonic() < end:
         assert try_token(node, used) == ""
         time.sleep(0.1)

@@ -131,7 +131,8 @@ def test_abandoned_watches_are_freed(make_cluster):
     check_fine(cluster)
 
 
-def test_garbage_on_the_peer_port_does_no_harm(cluster):
+def test_garbage_on_the_peer_port_does_no_harm(make_cluster):
+    cluster = make_cluster(3, "--election-timeout=5000")  # A busy machine must not move the leadership.
     leader = cluster.leader()
     term = leader.read("/x").headers.get("X-Raft-Term")
     for node in cluster.nodes:

@@ -12,6 +12,7 @@ from v3 import V3
 
 MakeCluster = Callable[..., Cluster]
 SMALL_MEMORY = "--memory-bytes=67108864"  # The log in memory then has at most 4 MiB.
+STEADY_LEADER = "--election-timeout=5000"  # The tests read the files of one leader, also on a busy machine.
 VALUE_BYTES = 500_000
 
 
@@ -46,7 +47,7 @@ def cut_log(leader: Node) -> None:
 
 
 def test_a_follower_returns_from_the_log_on_disk(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3, SMALL_MEMORY)
+    cluster = make_cluster(3, STEADY_LEADER, SMALL_MEMORY)
     write(cluster.leader(), "before", 40)
     leader, follower = stop_follower(cluster)
     values = write(leader, "missed", 30)
@@ -58,7 +59,7 @@ def test_a_follower_returns_from_the_log_on_disk(make_cluster: MakeCluster) -> N
 
 
 def test_a_follower_beyond_the_limit_gets_the_files_of_the_state(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3, SMALL_MEMORY, "--catch-up-log-bytes=1000000")
+    cluster = make_cluster(3, STEADY_LEADER, SMALL_MEMORY, "--catch-up-log-bytes=1000000")
     leader, follower = stop_follower(cluster)
     values = write(leader, "missed", 30)
     cut_log(leader)
@@ -73,7 +74,7 @@ def test_a_follower_beyond_the_limit_gets_the_files_of_the_state(make_cluster: M
 
 
 def test_status_shows_how_much_of_a_snapshot_has_arrived(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3, SMALL_MEMORY, "--catch-up-log-bytes=0", start=False)
+    cluster = make_cluster(3, STEADY_LEADER, SMALL_MEMORY, "--catch-up-log-bytes=0", start=False)
     with contextlib.closing(PeerRelays(cluster)) as relays:
         leader, follower = stop_follower(cluster.start())
         values = write(leader, "missed", 30)
@@ -89,7 +90,7 @@ def test_status_shows_how_much_of_a_snapshot_has_arrived(make_cluster: MakeClust
 
 
 def test_damaged_files_reach_no_follower(make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(3, SMALL_MEMORY, "--catch-up-log-bytes=0")
+    cluster = make_cluster(3, STEADY_LEADER, SMALL_MEMORY, "--catch-up-log-bytes=0")
     leader, follower = stop_follower(cluster)
     values = write(leader, "missed", 30)
     cut_log(leader)

@@ -70,7 +70,7 @@ def test_an_old_cluster_and_its_successor_both_serve_and_say_so_until_one_is_ret
     survivor.start()
     for node in cluster.nodes:
         node.wait_logged("two clusters take writes", 30)
-        assert "\nrallypoint_rival_cluster 1" in node.get("/metrics").body.decode()
+        wait_for("the metric", lambda n=node: b"\nrallypoint_rival_cluster 1" in n.get("/metrics").body, 30)
     advice = wait_for_status(others[0], "two clusters take writes")
     assert "rallypoint retire" in cli_of(survivor)("doctor")[1]
 

@@ -175,9 +175,9 @@ def test_a_member_that_missed_the_log_catches_up_by_a_snapshot_with_its_history(
 def test_a_ttl_outlives_the_leader_and_ends_on_time(cluster, figure):
     leader = cluster.leader()
     watcher = cluster.others(leader)[0]
+    began = time.monotonic()  # The TTL already runs while the put is synced and answered.
     stored = leader.put("/lease", "x", ttl=4)
     assert stored.status == 201
-    began = time.monotonic()
     events = []
     thread = threading.Thread(target=lambda: events.append((watcher.read("/lease", wait="true", waitIndex=stored.index + 1, timeout=20), time.monotonic())))
     thread.start()

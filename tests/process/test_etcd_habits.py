@@ -62,7 +62,8 @@ def test_clients_and_peers_use_unix_sockets(make_cluster: MakeCluster) -> None:
 
 
 def test_a_watch_may_start_before_the_first_election(make_cluster: MakeCluster) -> None:
-    first, second = make_cluster(2, start=False).nodes
+    # The watch ends after three election timeouts without a leader, and the second member may be slow to start.
+    first, second = make_cluster(2, "--election-timeout=5000", start=False).nodes
     first.start().wait_logged("the ports are open")
     body, headers = b'{"create_request":{"key":"aw=="}}', {"Grpc-Metadata-Hasleader": "true"}
     request = urllib.request.Request(first.client_url + "/v3/watch", body, headers)

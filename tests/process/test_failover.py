@@ -1,9 +1,11 @@
 """A leader that dies, stops or leaves: how long writes wait, and that each of them happens once."""
+import contextlib
+import json
 import statistics
 import threading
 import time
 
-from cluster import UNKNOWN_OUTCOME, wait_for
+from cluster import UNKNOWN_OUTCOME, http_connection, wait_for
 from load import AppendWriter, CounterWriter, check_counter, check_queue, write_until_done
 
 
@@ -158,14 +160,12 @@ def test_without_a_majority_nothing_is_acknowledged_and_all_goes_on_with_it(clus
 def test_a_watch_through_a_follower_goes_on_over_the_death_of_the_leader(cluster):
     leader = cluster.leader()
     follower = cluster.others(leader)[0]
-    events = []
-    thread = threading.Thread(target=lambda: events.append(follower.read("/watched", wait="true", timeout=30)))
-    thread.start()
-    time.sleep(0.3)
-    leader.kill()
-    write_until_done(cluster.others(leader)[1], "/watched")
-    thread.join(30)
-    assert events and events[0].json["node"]["key"] == "/watched"
+    with contextlib.closing(http_connection("127.0.0.1", follower.client_port, 30)) as connection:
+        connection.request("GET", "/v2/keys/watched?wait=true")
+        watch = connection.getresponse()  # The headers come when the watch has begun.
+        leader.kill()
+        write_until_done(cluster.others(leader)[1], "/watched")
+        assert json.load(watch)["node"]["key"] == "/watched"
 
 
 def test_reads_through_every_member_see_the_write_before_them(cluster, own):
