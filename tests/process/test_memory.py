@@ -62,4 +62,6 @@ def test_tcpstore_clients_that_stall_in_a_message_are_ended(member: tuple[Node, 
         client.send(SET, text("key"), number(2 * MIB), bytes(MIB))
     assert TcpStoreClient(port).add("small", 1) == 1
     wait_for("an end", lambda: "too many large requests" in node.log_tail(), 40)
+    # The member logs the end before it releases the memory.
+    wait_for("the release", lambda: parts(node, "used")["receiving"] < 5 * MIB, 20)
     assert parts(node, "used")["receiving"] == 4 * MIB

@@ -78,6 +78,8 @@ def test_restarts_change_nothing_and_a_changed_file_changes_the_password(
     before = root.ok("auth", "status")
     assert "true" in before
     cluster.go_away(0)
+    for node in cluster.nodes:
+        node.wait_healthy()  # A member that is still starting would refuse the empty file below.
     assert root.ok("auth", "status") == before
     code, _, error = root("auth", "disable")
     assert code != 0 and "restart all members without it" in error

@@ -59,6 +59,8 @@ def lost(agents):
 def test_a_killed_agent_is_known_to_all_and_its_name_keeps_its_rank(cluster, start, figure):
     agents = start(["n0", "n1", "n2", "n3", "n4"])
     wait_for("five meet", lambda: met(agents, 5), 15)
+    for agent in agents:
+        agent.news.clear()  # If one came late, the others have heard of the end of a smaller round.
     rank = agents[2].rounds[-1][2]
     began = time.monotonic()
     agents[2].die()

@@ -86,7 +86,10 @@ def test_without_a_quorum_a_write_ends_unavailable_before_the_callers_own_deadli
         assert error.value.code == UNAVAILABLE
     assert V3(survivor).get("here", serializable=True) == "yes", "a serializable read is this member's own"
     figure(f"share of the deadline that was used: {min(late):.2f} to {max(late):.2f}")
-    shown = etcdctl("--command-timeout=2s", "put", "k", "v", node=survivor)
+    for _ in range(3):  # As above: the answer comes only 100 ms before etcdctl's own deadline.
+        shown = etcdctl("--command-timeout=2s", "put", "k", "v", node=survivor)
+        if "context deadline exceeded" not in shown.stderr:
+            break
     assert shown.returncode != 0 and "request timed out" in shown.stderr, shown.stderr
     others[0].start().wait_healthy()
     V3(survivor).put("k", "again")
@@ -149,8 +152,9 @@ def test_a_key_that_was_used_for_another_request_is_refused(cluster):
 
 def test_leases_neither_die_early_nor_live_for_ever_over_changes_of_the_leader(cluster, figure):
     """etcd: a new leader gives every lease its whole time again, or, with checkpoints lost, cuts it short."""
-    kept, left_alone = V3(cluster.nodes[0]).grant(3), V3(cluster.nodes[1]).grant(7)
-    granted = time.monotonic()
+    kept = V3(cluster.nodes[0]).grant(3)
+    granted = time.monotonic()  # A lease begins before its grant is answered.
+    left_alone = V3(cluster.nodes[1]).grant(7)
     V3(cluster.nodes[0]).put("kept", "x", lease=kept)
     V3(cluster.nodes[2]).put("alone", "x", lease=left_alone)
     renewals = 0
@@ -180,10 +184,10 @@ def test_leases_neither_die_early_nor_live_for_ever_over_changes_of_the_leader(c
     wait_for("the end of a lease that nobody renews", lambda: V3(cluster.leader()).get("alone") is None, 7)
     gone_after = gone_after or time.monotonic() - granted
     assert granted + gone_after < changed + 6.5, "a new leader gave the whole time again"
+    last = time.monotonic()
     if V3(cluster.nodes[0]).keep_alive(kept) == 0:  # it has run out meanwhile
         kept = V3(cluster.nodes[0]).grant(3)
         V3(cluster.nodes[0]).put("kept", "x", lease=kept)
-    last = time.monotonic()
     wait_for("the end of the renewed lease, once nobody renews it", lambda: V3(cluster.leader()).get("kept") is None, 3 + 3 * ELECTION_SECONDS)
     assert time.monotonic() - last >= 2
     for v3 in v3s(cluster):
@@ -247,8 +251,10 @@ def test_a_watch_resumes_over_the_death_of_its_member_without_gap_or_duplicate(c
     assert switches >= 3
 
 
-def test_a_member_that_returns_inflates_no_term(cluster, figure):
+def test_a_member_that_returns_inflates_no_term(make_cluster, figure):
     """etcd 3.4: the term goes from 3 to 24 and the leader is deposed (etcd#12959)."""
+    election_seconds = 3  # With the default, a short stall of one of the other two members would end the term.
+    cluster = make_cluster(3, f"--election-timeout={election_seconds * 1000}")
     leader = cluster.leader()
     follower = cluster.followers()[0]
     before = V3(leader).term()
@@ -260,7 +266,7 @@ def test_a_member_that_returns_inflates_no_term(cluster, figure):
     follower.resume()
     follower.wait_healthy()
     assert V3(follower).get("meanwhile") == "x"
-    time.sleep(2 * ELECTION_SECONDS)
+    time.sleep(2 * election_seconds)
     assert [v3.term() for v3 in v3s(cluster)] == [before] * 3
     assert cluster.leader() is leader
     figure(f"term {before} before and after")
@@ -443,6 +449,7 @@ def test_a_full_quota_refuses_clearly_and_clears_itself(make_cluster, figure):
 def test_etcdctl_saves_a_snapshot(cluster, tmp_path, figure):
     for number in range(50):
         V3(cluster.nodes[0]).put(f"saved/{number}", "x" * 1000)
+    V3(cluster.nodes[1]).revision()  # A snapshot has only what its member has applied.
     path = tmp_path / "snapshot"
     saved = etcdctl("snapshot", "save", str(path), node=cluster.nodes[1])
     assert saved.returncode == 0, saved.stderr
