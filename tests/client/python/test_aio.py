@@ -175,9 +175,10 @@ import asyncio, sys
 sys.path.insert(0, sys.argv[1])
 from rallypoint import aio
 
-async def follow(job):
+async def follow(job, printed):
     async for value, _ in job.params.watch("lr"):
         print(value, flush=True)
+        printed.set()
 
 async def main():
     client = aio.Client(sys.argv[2])
@@ -185,7 +186,9 @@ async def main():
     await job.submit()
     await job.params.set("lr", 0.5)
     watch = await client.watch("k")
-    waits = [asyncio.ensure_future(wait) for wait in (follow(job), watch.next(), aio.Job(client, "other").wait())]
+    printed = asyncio.Event()
+    waits = [asyncio.ensure_future(wait) for wait in (follow(job, printed), watch.next(), aio.Job(client, "other").wait())]
+    await printed.wait()
     await asyncio.sleep(0.5)
     assert not any(task.done() for task in waits)
 

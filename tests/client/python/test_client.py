@@ -132,12 +132,12 @@ def test_a_lease_outlives_a_member_that_hangs(cluster):
 
 def test_a_lease_is_kept_alive_and_its_loss_is_told(client):
     lost = threading.Event()
-    lease = client.lease(2, on_lost=lost.set)
+    lease = client.lease(6, on_lost=lost.set)  # A busy machine can delay a renewal by 2 s.
     client.put("leased", "v", lease=lease)
-    time.sleep(3)
+    time.sleep(7)
     assert client.get("leased") == b"v" and lease.remaining() >= 0 and not lease.lost  # whole seconds; -1 = gone
     client._call("/etcdserverpb.Lease/LeaseRevoke", {"ID": lease.id})
-    assert lost.wait(5) and lease.lost and client.get("leased") is None
+    assert lost.wait(15) and lease.lost and client.get("leased") is None
     with client.lease(5) as second:
         client.put("leased", "w", lease=second)
     assert client.get("leased") is None

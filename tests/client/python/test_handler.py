@@ -164,8 +164,8 @@ def test_a_checkpoint_takes_no_longer_than_was_said(handler_of, client):
     job = rallypoint.Job(client, "run")
     wait_for("it runs", lambda: job.state == "RUNNING", 10)
     with job.checkpointing(at_most=1):
-        assert job.state == "CHECKPOINTING"
         wait_for("it runs again", lambda: job.state == "RUNNING", 10)
+        assert [event["to"] for event in job.history()][-2:] == ["CHECKPOINTING", "RUNNING"]
 
 
 def test_a_run_is_changed_while_it_runs(handler_of, client):

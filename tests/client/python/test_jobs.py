@@ -262,6 +262,7 @@ def test_every_operation_of_a_c10d_store(client):
     store.set_timeout(datetime.timedelta(seconds=0.3))
     with pytest.raises(TimeoutError):
         store.get("missing-key")
+    store.set_timeout(datetime.timedelta(seconds=60))  # Torch applies it to each answer, also to that of a write.
     thread, told = in_background(lambda: store.clone().wait(["late"], datetime.timedelta(seconds=10)))
     store.set("late", "")
     thread.join(10)
@@ -270,7 +271,7 @@ def test_every_operation_of_a_c10d_store(client):
     prefix.set("k", "v")
     assert prefix.get("k") == b"v" and store.get("p/k") == b"v" and prefix.add("n", 5) == 5 and store.get("p/n") == b"5"
     assert prefix.compare_set("k", "v", "w") == b"w"
-    prefix.wait(["k"], datetime.timedelta(seconds=1))
+    prefix.wait(["k"], datetime.timedelta(seconds=60))
     assert prefix.delete_key("k") and prefix.num_keys() == store.num_keys()
 
 

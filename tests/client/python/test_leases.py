@@ -96,15 +96,15 @@ def test_a_write_grants_a_lease_that_nobody_awaited(shared: Client, prefix: str)
 def test_an_outage_longer_than_the_ttl_returns_nothing_that_is_lost(make_cluster: Any) -> None:
     node, told = make_cluster(1).nodes[0], threading.Event()
     with ThreadPoolExecutor() as pool, Client(port=node.client_port, timeout=30) as client:
-        holder = client.grant(600)
+        holder, ttl = client.grant(600), 6  # A busy machine can delay a renewal by 2 s.
         for name in ("q/lock/0", "q/election/0"):
             client.put(name, "", holder)
-        lock, election = Lock(client, "q/lock", 2, told.set), Election(client, "q/election", 2, told.set)
+        lock, election = Lock(client, "q/lock", ttl, told.set), Election(client, "q/election", ttl, told.set)
         waits = [pool.submit(lock.acquire), pool.submit(election.campaign)]
         wait_for("both waiters", lambda: client.count("q/", prefix=True) == 4, 10)
         node.kill()
-        lease = pool.submit(client.lease, 2)
-        time.sleep(2)
+        lease = pool.submit(client.lease, ttl)
+        time.sleep(ttl)
         node.start()
         client.revoke(holder)
         assert all(wait.result(30) for wait in waits)

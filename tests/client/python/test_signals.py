@@ -28,8 +28,8 @@ def script(wait, before=""):
         client = rallypoint.Client(sys.argv[2])
         rallypoint.Job(client, "signals").submit()
         BEFORE
-        print("waits", flush=True)
         try:
+            print("waits", flush=True)
             WAIT
         except KeyboardInterrupt:
             print("interrupted", client.put("after", "1") > 0, flush=True)
