@@ -113,6 +113,24 @@ def test_what_did_the_restarts_cost(overview: Browser) -> None:
     overview.wait("the events of round 1", lambda: {row["Round"] for row in overview.rows("Events")} == {"1"})
 
 
+def test_a_leader_whose_clock_is_behind_hides_no_rendezvous(overview: Browser) -> None:
+    overview.script("""
+        const original = fetch;
+        window.fetch = async (url, options) => {
+            const response = await original(url, options);
+            if (!url.endsWith("/jobs/rounds")) return response;
+            const answer = await response.json();
+            answer.rounds[0].began_wall_us = String(answer.rounds[0].began_wall_us - 60e6);
+            return Response.json(answer);
+        };
+    """)
+    overview.click("link", "resnet")
+    bars = overview.wait(
+        "the bars", lambda: overview.script("return document.querySelector('path.rendezvous')?.getAttribute('d')")
+    )
+    assert bars.count("M") == 2
+
+
 def test_the_timeline_shows_a_failed_start_and_a_cancelled_stall_as_lost(
     browser: Browser, member: Node, address_of: Callable[[Node], str]
 ) -> None:

@@ -42,7 +42,9 @@ function phasesOfRound(round: Round, next: Round | undefined, now: Now): Phase[]
   const unreportedUs = launchHasReports ? lastProgressUs : round.began_wall_us;
   const firstReportUs = hasReports ? fromStart(round.first_report_us) : unreportedUs;
   const repeatedUs = round.caught_up_us ? fromStart(round.caught_up_us) : lastProgressUs;
-  const nextUs = round.job_ended_us ? fromEnd(round.job_ended_us) : (next?.began_wall_us ?? now.wall_us);
+  // The wall clock can show a shorter gap than cluster time, or none, for example under a new leader.
+  const nextBeganUs = next ? Math.max(next.began_wall_us, fromEnd(next.began_us)) : now.wall_us;
+  const nextUs = round.job_ended_us ? fromEnd(round.job_ended_us) : nextBeganUs;
   const ends: [Phase["kind"], number, number][] = [
     [isRestart || !hasReports ? "startup" : "launch", firstReportUs, round.round - (isRestart ? 1 : 0)],
     ["repeated", round.first_step < round.step_to_reach ? repeatedUs : firstReportUs, round.round - 1],
