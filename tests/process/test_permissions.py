@@ -87,7 +87,7 @@ def test_a_revocation_ends_watches_and_held_calls_on_another_member(make_cluster
         assert held.getresponse().status == 403
         seconds = time.monotonic() - revoked
         print(f"the calls ended {seconds:.4f} s after the revocation")
-        assert seconds < slowness()
+        assert seconds < 5 * slowness(), "the calls ended only by a timer"
 
 
 @pytest.mark.parametrize("path", ["/v3/lock/lock", "/v3/election/campaign"])

@@ -113,6 +113,7 @@ def test_a_bad_file_stops_only_the_start_that_needs_it(make_cluster: MakeCluster
     assert values(cluster) == {"saved"}
 
 
+@pytest.mark.alone  # The founder waits only briefly for a call from its peers.
 def test_a_wiped_sole_founder_returns_to_the_cluster_that_has_grown(make_cluster: MakeCluster, backup: Path) -> None:
     cluster = make_cluster(1, "--restore-from", str(backup))
     founder = cluster.nodes[0]

@@ -22,6 +22,7 @@ def step_times(directory: pathlib.Path) -> list[dict[int, float]]:
     return list(attempts.values())
 
 
+@pytest.mark.alone  # A report that is late by a few tenths of a second exceeds the tolerance.
 def test_the_account_agrees_with_the_logs_of_the_workers(
     make_cluster: Callable[..., Cluster], tmp_path: pathlib.Path, figure: Callable[[str], None]
 ) -> None:
