@@ -59,12 +59,15 @@ std::vector<VolumePath> entries_of_folder(const VolumePath& folder) {
   return entries;
 }
 
+bool has_etcds_folder(const VolumePath& directory) {
+  return is_present(directory / "member/snap") || is_present(directory / "member/wal");
+}
+
 DirectoryContent content_of_directory(const VolumePath& directory) {
   if (is_present(directory / "identity") || is_present(directory / "way-back") ||
       (is_present(directory / "state/CURRENT_STATE") && !is_present(directory / "first-start")))
     return DirectoryContent::kOurs;
-  if (is_present(directory / "member/snap") || is_present(directory / "member/wal"))
-    return DirectoryContent::kEtcds;
+  if (has_etcds_folder(directory)) return DirectoryContent::kEtcds;
   return error_of_access(directory / "member/snap", F_OK) == EACCES ? DirectoryContent::kUnreadable
                                                                     : DirectoryContent::kNoData;
 }
@@ -116,7 +119,8 @@ bool has_other_purpose(const VolumePath& place) {
          !entries_of_folder(place).empty();
 }
 
-/// Returns a directory other than the member's that has etcd's data, or may have it.
+/// Returns a directory other than the member's that has etcd's data, or may have it. For a member without
+/// data, one counts even if it was imported.
 std::optional<VolumePath> find_etcds_data_elsewhere(const Options& options) {
   std::vector<VolumePath> places;
   for (const VolumePath folder : kOthersWorkingDirs)
@@ -125,19 +129,35 @@ std::optional<VolumePath> find_etcds_data_elsewhere(const Options& options) {
   for (const char* volume : kSearchedVolumes) {
     places.emplace_back(volume);
     for (const VolumePath& entry : entries_of_folder(volume))
-      if (entry.filename() == "data" || entry.extension() == ".etcd" ||
-          content_of_directory(entry) == DirectoryContent::kEtcds)
+      if (entry.filename() == "data" || entry.extension() == ".etcd" || has_etcds_folder(entry))
         places.push_back(entry);
   }
   // The start deals with these.
   std::erase(places, absolute_and_normal(options.data_dir));
   if (options.data_dir == default_data_dir(options.name))
     std::erase(places, absolute_and_normal(options.name + ".etcd"));
+  const bool is_new = content_of_directory(options.data_dir) != DirectoryContent::kOurs;
   for (const VolumePath& place : places)
     if (const DirectoryContent content = content_of_directory(place);
-        content == DirectoryContent::kEtcds || content == DirectoryContent::kUnreadable)
+        content == DirectoryContent::kEtcds || content == DirectoryContent::kUnreadable ||
+        (is_new && has_etcds_folder(place)))
       return place;
   return std::nullopt;
+}
+
+/// An operator who adds a volume to a service expects it to keep the data. The data stays in our own volume,
+/// which `docker compose down` abandons if it is anonymous.
+void warn_of_unused_volume(const Options& options, std::vector<std::string>& warnings) {
+  const VolumePath directory = absolute_and_normal(options.data_dir);
+  if (options.data_dir != default_data_dir(options.name) || directory.parent_path() != kOwnVolume) return;
+  const ContainerVolumes volumes;
+  for (const VolumePath& place : others_data_dirs("", options.name))
+    if (volumes.contain(place) && content_of_directory(place) == DirectoryContent::kNoData &&
+        !has_other_purpose(place))
+      return warnings.push_back(
+          "the volume for " + place.string() + " is not used, because the member's data is in " +
+          directory.string() +
+          ". To keep it in that volume, stop the member and move the directory's content");
 }
 
 /// Returns `path`, or its nearest parent that exists and can be seen.
@@ -199,12 +219,12 @@ std::optional<std::string> choose_data_dir_in_image(const std::string& given, co
   }
   const std::vector<VolumePath> usual = others_data_dirs(given, name);
   std::vector<VolumePath> places = usual;
-  if (given.empty()) places.insert(places.end(), {"/var/lib/etcd", kOwnVolume});
+  if (given.empty())
+    places.insert(places.end(), {"/var/lib/etcd", kOwnVolume, absolute_and_normal(name + ".etcd")});
   for (const auto content :
        {DirectoryContent::kOurs, DirectoryContent::kEtcds, DirectoryContent::kUnreadable})
     for (const VolumePath& place : places)
       if (content_of_directory(place) == content) return place;
-  if (given.empty() && content_of_directory(name + ".etcd") != DirectoryContent::kNoData) return std::nullopt;
   if (absolute_and_normal(".") != kOwnVolume && volumes.contain(".")) return std::nullopt;
   for (const VolumePath& place : usual)
     if (volumes.contain(place) && !has_other_purpose(place)) return place;
@@ -220,11 +240,12 @@ std::optional<std::string> find_data_in_own_volume() {
 Status check_volumes(const Options& options, std::vector<std::string>& warnings) {
   const DirectoryContent content = content_of_directory(options.data_dir);
   RALLY_RETURN_IF_ERROR(check_rights_in_data_dir(options.data_dir, content));
+  if (content == DirectoryContent::kOurs) warn_of_unused_volume(options, warnings);
   // Members may share a volume, each with a directory of its own.
   if (content == DirectoryContent::kEtcds || is_present(options.data_dir + "/member")) return Status::ok();
   const std::optional<VolumePath> other = find_etcds_data_elsewhere(options);
   if (!other) return Status::ok();
-  const bool is_readable = content_of_directory(*other) == DirectoryContent::kEtcds;
+  const bool is_readable = has_etcds_folder(*other);
   const std::string finding =
       other->string() + (is_readable ? " holds data of etcd" : " may hold data of etcd, but can't be read");
   const bool gets_data = !options.initial_cluster_is_new || !options.restore_from.empty() ||
@@ -236,11 +257,13 @@ Status check_volumes(const Options& options, std::vector<std::string>& warnings)
                             : ""));
     return Status::ok();
   }
+  const std::string advice = content_of_directory(*other) == DirectoryContent::kOurs
+                                 ? "It also holds data of Rallypoint. To go on with that, give --data-dir="
+                                 : "To take them over, give --import-etcd-data and --data-dir=";
   return Status::failed_precondition(
       finding + ", and a new store in " + options.data_dir +
       " would leave it unused. To begin without its keys, rename its folder member/ or do not mount it. " +
-      (is_readable ? "To take them over, give --import-etcd-data and --data-dir=" + other->string()
-                   : remedy_for_rights(nearest_visible(*other / "member"))));
+      (is_readable ? advice + other->string() : remedy_for_rights(nearest_visible(*other / "member"))));
 }
 
 Status with_remedy_for_files(const Options& options, const Status& error) {

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "raft/base/option_text.h"
 #include "server/config/cluster_options.h"
 #include "server/config/image_defaults.h"
 #include "server/config/options.h"
@@ -27,10 +28,11 @@ bool is_name_of_shell(const std::string& name) {
 }
 
 /// Bitnami's entrypoint lets `etcd` listen on all addresses. A file for that image has one of these.
+/// ALLOW_NONE_AUTHENTICATION=no asks for protection, so it must not open the port.
 bool has_bitnamis_variables(const CommandWords& environment) {
-  return std::ranges::any_of(
-      std::initializer_list<const char*>{"ALLOW_NONE_AUTHENTICATION", "ETCD_ROOT_PASSWORD"},
-      [&](const char* name) { return !value_of_variable(environment, name).empty(); });
+  return option_text::parse_bool(value_of_variable(environment, "ALLOW_NONE_AUTHENTICATION"))
+             .value_or(false) ||
+         !value_of_variable(environment, "ETCD_ROOT_PASSWORD").empty();
 }
 
 /// Bitnami's healthcheck.sh finds the member's URL, certificate and password in the member's options.

@@ -69,7 +69,7 @@ class Project:
         process = {
             "args": [*words_of(service.get("entrypoint", settings["Entrypoint"])), *words_of(command)],
             "env": [*settings["Env"], *(f"{name}={value}" for name, value in service.get("environment", {}).items())],
-            "cwd": settings["WorkingDir"],
+            "cwd": service.get("working_dir", settings["WorkingDir"]),
             "user": {"uid": int(uid), "gid": int(gid or 0)},
             "capabilities": {},
         }

@@ -147,6 +147,38 @@ def test_our_data_keeps_its_place(project: Project) -> None:
     assert "/bitnami/etcd/data holds data of etcd" in member.log.read_text()
 
 
+def test_a_volume_that_is_added_later_gets_a_warning_until_it_has_the_data(project: Project) -> None:
+    own = {**DYNAMO, "volumes": ["own:/var/lib/rallypoint"]}
+    member = healthy(project, own)
+    member.run("etcdctl", "put", "key", "value")
+    assert member.stop() == 0
+    both = {**own, "volumes": [*own["volumes"], "store:/bitnami/etcd"]}
+    member = healthy(project, both)
+    assert member.stop() == 0
+    assert "the volume for /bitnami/etcd/data is not used" in member.log.read_text()
+    (project.folder / "own/default.rallypoint").rename(project.folder / "store/data")
+    assert healthy(project, both).run("etcdctl", "get", "key") == "key\nvalue\n"
+
+
+def test_etcds_default_directory_in_the_working_directory_is_used(project: Project) -> None:
+    member = healthy(project, {**DYNAMO, "volumes": ["store:/data"]})
+    member.run("etcdctl", "put", "key", "value")
+    member.run("etcdctl", "snapshot", "save", "/tmp/backup.db")
+    member.run("etcdutl", "snapshot", "restore", "/tmp/backup.db", "--data-dir=/data/default.etcd")
+    assert member.stop() == 0
+    service = {"command": "etcd", "working_dir": "/data", "volumes": ["store:/data"], **PROBE}
+    assert healthy(project, service).run("etcdctl", "get", "key") == "key\nvalue\n"
+
+
+def test_no_empty_store_is_served_beside_an_imported_directory(project: Project) -> None:
+    service = {**MILVUS, "user": 0}
+    assert healthy(project, service).stop() == 0
+    leave_etcds_files(project.folder / "store")
+    del service["command"]
+    assert "To go on with that, give --data-dir=/etcd" in refusal(project, service)
+    assert stores_in(project) == ["store"]
+
+
 @pytest.mark.parametrize(
     "command, target, below, mode, named",
     [
@@ -225,8 +257,11 @@ def test_bitnamis_settings_do_not_abandon_data_of_ours(project: Project) -> None
 
 
 def test_etcds_command_stays_on_loopback(project: Project, network: Network) -> None:
-    healthy(project, {"command": "etcd", **PROBE})
-    assert not is_open(network)
+    service = {"command": "etcd", "volumes": ["store:/var/lib/etcd"], **PROBE}
+    for variables in ({}, {"ALLOW_NONE_AUTHENTICATION": "no"}):
+        member = healthy(project, with_variables(service, **variables))
+        assert not is_open(network)
+        assert member.stop() == 0
 
 
 @pytest.mark.parametrize("variable", ["ETCD_IMPORT_ETCD_DATA", "RALLYPOINT_IMPORT_ETCD_DATA"])
