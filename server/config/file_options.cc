@@ -105,7 +105,8 @@ void replace_outer_option(const std::string& path, const std::string& name, cons
     findings.warnings.push_back("RALLYPOINT_CORS=none applies, because " + path + " does not set cors");
     return;
   }
-  if (closes_service(name, value) && file.emplace(name, value).second) {
+  // The file of an import is still etcd's, so it does not have that option.
+  if ((closes_service(name, value) || name == "import-etcd-data") && file.emplace(name, value).second) {
     findings.warnings.push_back("--" + name + "=" + value + " applies, because " + path + " does not set it");
     return;
   }

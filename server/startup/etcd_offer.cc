@@ -79,7 +79,9 @@ Result<pb::EtcdOffer> read_etcd_offer(storage::FileSystem& fs, const std::string
   const Result<EtcdLog> log = read_etcd_log(fs, member + "/wal", std::min(saved->index, snapshot->index));
   if (!log.is_ok() && log.status().code() != Code::kNotFound) return log.status();
   if (!log.is_ok() || log->cluster_id == 0)
-    return Status::failed_precondition(member + "/wal has no log. If etcd had a --wal-dir, link that there");
+    return Status::failed_precondition(member +
+                                       "/wal has no log. If etcd had a --wal-dir, move that folder there. A "
+                                       "link does too, if the folder lies outside the data directory");
   const Result<int64_t> revision = revision_of_etcd(*database);
   if (!revision.is_ok()) return revision.status();
   const auto v2_keys = find_etcd_v2_keys(*snapshot, log->v2_entries, now_unix_s);

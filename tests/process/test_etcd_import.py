@@ -124,6 +124,28 @@ def test_a_rollback_to_etcd_works_and_is_noticed(make_cluster: MakeCluster) -> N
     assert V3(node.start().wait_healthy(60)).get("k") == "etcd again"
 
 
+def test_a_log_in_a_folder_of_its_own_is_imported_after_the_advised_move(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, OPTION, start=False).nodes[0]
+    V3(start_etcd(node, f"--wal-dir={node.data_dir}/wal").wait_healthy(60)).put("k", "etcd")
+    node.terminate(60)
+    check_refused(node, "move that folder there")
+    os.rename(node.data_dir / "wal", node.data_dir / "member/wal")
+    assert V3(node.start().wait_healthy(60)).get("k") == "etcd"
+
+
+def test_the_option_applies_beside_etcds_configuration_file(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    node = with_etcds_data(make_cluster)
+    settings = {
+        "name": node.name,
+        "data-dir": node.data_dir,
+        "listen-client-urls": node.client_url,
+        "listen-peer-urls": node.peer_url,
+    }
+    (tmp_path / "etcd.yml").write_text("".join(f"{key}: {value}\n" for key, value in settings.items()))
+    node.start([node.cluster.binary, f"--config-file={tmp_path}/etcd.yml", OPTION])
+    assert V3(node.wait_healthy(60)).get("k") == "etcd"
+
+
 def test_an_etcd_that_runs_or_was_killed_is_refused(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, OPTION, start=False).nodes[0]
     V3(start_etcd(node, "--backend-batch-interval=1h").wait_healthy(60)).put("k", "only in the log")
