@@ -171,7 +171,7 @@ def test_etcds_default_directory_in_the_working_directory_is_used(project: Proje
 
 
 def test_no_empty_store_is_served_beside_an_imported_directory(project: Project) -> None:
-    service = {**MILVUS, "user": 0}
+    service = {**MILVUS, "volumes": ["store:/etcd"]}
     assert healthy(project, service).stop() == 0
     leave_etcds_files(project.folder / "store")
     del service["command"]
