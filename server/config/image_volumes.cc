@@ -23,7 +23,7 @@ constexpr const char* kOthersWorkingDirs[] = {"/var/lib/etcd", "/", "/opt/bitnam
 constexpr const char* kCustomaryDataDirs[] = {"/etcd-data", "/var/etcd"};
 /// etcd's data is looked for in these, and one level below them.
 constexpr const char* kSearchedVolumes[] = {"/bitnami/etcd", "/var/lib/etcd", "/etcd-data", "/var/etcd",
-                                            "/etcd",         "/data",         kOwnVolume};
+                                            "/etcd",         "/data",         kOwnVolume,   kBitnamisDataDir};
 /// The image or the engine provides these, so they are no volumes.
 constexpr std::string_view kSystemFolders[] = {
     "/dev", "/proc",    "/sys", "/run", "/tmp", "/etc", "/usr", "/bin", "/opt/bitnami", "/opt/bitnami/etcd",
@@ -239,12 +239,14 @@ std::optional<std::string> find_data_in_own_volume() {
 
 Status check_volumes(const Options& options, std::vector<std::string>& warnings) {
   const DirectoryContent content = content_of_directory(options.data_dir);
-  RALLY_RETURN_IF_ERROR(check_rights_in_data_dir(options.data_dir, content));
+  // Rights to an empty directory are of no use if it is the wrong one, so they are reported last.
+  Status rights = check_rights_in_data_dir(options.data_dir, content);
+  if (!rights.is_ok() && content != DirectoryContent::kNoData) return rights;
   if (content == DirectoryContent::kOurs) warn_of_unused_volume(options, warnings);
   // Members may share a volume, each with a directory of its own.
-  if (content == DirectoryContent::kEtcds || is_present(options.data_dir + "/member")) return Status::ok();
+  if (content == DirectoryContent::kEtcds || is_present(options.data_dir + "/member")) return rights;
   const std::optional<VolumePath> other = find_etcds_data_elsewhere(options);
-  if (!other) return Status::ok();
+  if (!other) return rights;
   const bool is_readable = has_etcds_folder(*other);
   const std::string finding =
       other->string() + (is_readable ? " holds data of etcd" : " may hold data of etcd, but can't be read");
@@ -255,15 +257,15 @@ Status check_volumes(const Options& options, std::vector<std::string>& warnings)
                        (content == DirectoryContent::kOurs
                             ? ". To import it instead, stop all members and move their data directories away"
                             : ""));
-    return Status::ok();
+    return rights;
   }
   const std::string advice = content_of_directory(*other) == DirectoryContent::kOurs
                                  ? "It also holds data of Rallypoint. To go on with that, give --data-dir="
-                                 : "To take them over, give --import-etcd-data and --data-dir=";
+                                 : "To take its keys over, give --import-etcd-data and --data-dir=";
   return Status::failed_precondition(
-      finding + ", and a new store in " + options.data_dir +
-      " would leave it unused. To begin without its keys, rename its folder member/ or do not mount it. " +
-      (is_readable ? advice + other->string() : remedy_for_rights(nearest_visible(*other / "member"))));
+      finding + ", and a new store in " + options.data_dir + " would leave it unused. " +
+      (is_readable ? advice + other->string() : remedy_for_rights(nearest_visible(*other / "member"))) +
+      ". To begin without its keys, rename its folder member/ or do not mount it");
 }
 
 Status with_remedy_for_files(const Options& options, const Status& error) {

@@ -170,8 +170,9 @@ def test_etcds_default_directory_in_the_working_directory_is_used(project: Proje
     assert healthy(project, service).run("etcdctl", "get", "key") == "key\nvalue\n"
 
 
-def test_no_empty_store_is_served_beside_an_imported_directory(project: Project) -> None:
-    service = {**MILVUS, "volumes": ["store:/etcd"]}
+@pytest.mark.parametrize("user", [65532, 1001])  # The second may not write the directory that would be used instead.
+def test_no_empty_store_is_served_beside_an_imported_directory(project: Project, user: int) -> None:
+    service = {**MILVUS, "volumes": ["store:/etcd"], "user": user}
     assert healthy(project, service).stop() == 0
     leave_etcds_files(project.folder / "store")
     del service["command"]
@@ -184,6 +185,7 @@ def test_no_empty_store_is_served_beside_an_imported_directory(project: Project)
     [
         ("--image-defaults", "/bitnami/etcd", "data", 0o777, "/bitnami/etcd/data/member"),
         ("--image-defaults", "/bitnami/etcd", "data", 0o700, 'user: "1001"'),
+        ("--image-defaults", "/bitnami/etcd/data", "data", 0o777, "--data-dir=/bitnami/etcd/data/data"),
         ("etcd", "/var/lib/etcd", "other.etcd", 0o777, "--data-dir=/var/lib/etcd/other.etcd"),
         ("etcd --data-dir=/var/lib/rallypoint", "/etcd-data", "", 0o777, "--data-dir=/etcd-data"),
         ("etcd --data-dir=/var/lib/rallypoint", "/a.etcd", "", 0o700, "/a.etcd may hold data of etcd"),
