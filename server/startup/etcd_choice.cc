@@ -51,9 +51,8 @@ Status check_has_confirmed_writes(const EtcdOffers& offers, const OfferedEtcdDat
         "the founders have the data of only " + std::to_string(voters.size() - absent.size()) +
         " of etcd's " + std::to_string(voters.size()) +
         " voting members, and the others may have later writes: " + members_in_words(absent) +
-        ". Start those with --import-etcd-data too, and give all the same --initial-cluster. If their data "
-        "is "
-        "lost, " +
+        ". Start those with --import-etcd-data and the --data-dir of etcd, and give all the same "
+        "--initial-cluster. If their data is lost, " +
         restore_in_spite(best));
   if (2 * (with_more + absent.size()) <= voters.size()) return Status::ok();
   const auto killed =

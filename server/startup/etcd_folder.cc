@@ -93,6 +93,38 @@ Status etcd_ran_again(const std::string& member, const std::string& data_dir) {
                                      data_dir + " on each, and start them with --import-etcd-data");
 }
 
+bool is_known_to_exist(storage::FileSystem& fs, const std::string& path) {
+  const Result<bool> exists = fs.exists(path);
+  return exists.is_ok() && *exists;
+}
+
+std::filesystem::path normal_data_dir(const Options& options) {
+  const std::filesystem::path path = std::filesystem::path(options.data_dir).lexically_normal();
+  return path.has_filename() ? path : path.parent_path();
+}
+
+/// --import-etcd-data may stay in the file of a service that begins anew, so it need not find data. But if
+/// etcd's data is close by, --data-dir or --name is more likely wrong.
+Status check_no_etcd_data_nearby(const Options& options, storage::FileSystem& fs) {
+  const std::filesystem::path own = normal_data_dir(options);
+  std::vector<std::string> folders = {options.data_dir};
+  // The directories beside that of a founder may belong to the other founders.
+  if (options.initial_cluster.size() <= 1 && !options.asks_to_join())
+    folders.push_back(own.has_parent_path() ? own.parent_path().string() : ".");
+  for (const std::string& folder : folders) {
+    Result<std::vector<std::string>> names = fs.list(folder);
+    if (!names.is_ok()) continue;
+    std::ranges::sort(*names);
+    for (const std::string& name : *names)
+      if (const std::string other = std::filesystem::path(folder) / name;
+          is_known_to_exist(fs, other + "/member/snap/db"))
+        return Status::failed_precondition("--import-etcd-data finds no data of etcd in " + options.data_dir +
+                                           ", but " + other + " has some. To use that, give --data-dir=" +
+                                           other + ". To begin without it, remove --import-etcd-data");
+  }
+  return Status::ok();
+}
+
 }  // namespace
 
 std::string EtcdFolder::note(const Options& options) const {
@@ -110,15 +142,36 @@ std::string etcd_folder_path(const Options& options, storage::FileSystem& fs) {
   return is_default && !may_be_etcds_member(fs, inside) ? "./" + options.name + ".etcd/member" : inside;
 }
 
+Status check_other_default_directory(const Options& options, storage::FileSystem& fs) {
+  std::filesystem::path other = normal_data_dir(options);
+  if (options.data_dir == default_data_dir(options.name)) {
+    other = options.name + ".etcd";
+  } else if (other.extension() != ".etcd" ||
+             !is_known_to_exist(fs, other.replace_extension(".rallypoint") / kEtcdImportFile)) {
+    return Status::ok();
+  }
+  if (!is_known_to_exist(fs, other / kIdentityFile)) return Status::ok();
+  return Status::failed_precondition(
+      other.string() + " holds data of Rallypoint, which a start in " + options.data_dir +
+      " would leave unused. To go on with it, give --data-dir=" + other.string() +
+      ". To begin without it, rename that directory");
+}
+
 Result<EtcdFolder> examine_etcd_folder(const Options& options, storage::FileSystem& fs, bool has_identity,
                                        int64_t now_unix_s) {
   const std::string& dir = options.data_dir;
   if (!has_identity) RALLY_RETURN_IF_ERROR(check_is_not_etcds_member(fs, dir));
+  if (!has_identity) RALLY_RETURN_IF_ERROR(check_other_default_directory(options, fs));
   EtcdFolder folder{.path = etcd_folder_path(options, fs)};
   const std::string& member = folder.path;
   const ImportRecord record = read_import_record(fs, dir);
   folder.stage = record.stage;
-  if (!may_be_etcds_member(fs, member) || (has_identity && lacks_etcds_database(fs, member))) return folder;
+  if (!may_be_etcds_member(fs, member)) {
+    if (options.import_etcd_data && !has_identity && options.restore_from.empty())
+      RALLY_RETURN_IF_ERROR(check_no_etcd_data_nearby(options, fs));
+    return folder;
+  }
+  if (has_identity && lacks_etcds_database(fs, member)) return folder;
   if (has_identity && record.stage == ImportStage::kNone) {
     folder.use = EtcdFolder::Use::kIgnored;
     return folder;

@@ -41,6 +41,9 @@ struct EtcdFolder {
 
 /// DATA-DIR/member. Without --data-dir it may also be that of etcd's default directory.
 std::string etcd_folder_path(const Options& options, storage::FileSystem& fs);
+/// For a member without data. An import of NAME.etcd writes into it with --data-dir, and into NAME.rallypoint
+/// without. FailedPrecondition: the other of the two has our data, which a second import would hide.
+Status check_other_default_directory(const Options& options, storage::FileSystem& fs);
 /// Applies the table above, and writes nothing. An error stops the start, and names the remedy.
 Result<EtcdFolder> examine_etcd_folder(const Options& options, storage::FileSystem& fs, bool has_identity,
                                        int64_t now_unix_s);

@@ -74,7 +74,10 @@ Result<bool> needs_etcdutl_import(const Options& options, storage::FileSystem& f
   // The default directory of etcd may be meant for etcd.
   if (has_identity && member != dir + "/member") return false;
   if (!is_fresh_from_etcdutl(fs, member)) return false;
-  if (!has_identity) return true;
+  if (!has_identity) {
+    RALLY_RETURN_IF_ERROR(check_other_default_directory(options, fs));
+    return true;
+  }
   return Status::failed_precondition(
       member + " holds a backup that etcdutl has restored, but " + dir +
       " also holds other data of a member. To start from the backup, run `mkdir NEW && mv " + member +

@@ -261,6 +261,33 @@ def test_a_snapshot_that_etcdutl_has_restored_to_etcds_default_directory(
     assert V3(node.wait_healthy(60)).get("k") == "saved" and os.listdir(tmp_path / "n1.etcd") == ["member"]
 
 
+@pytest.mark.parametrize("first, second", [("n1.etcd", None), (None, "n1.etcd/")])
+def test_a_change_between_the_default_directories_imports_nothing_again(
+    make_cluster: MakeCluster, first: str | None, second: str | None
+) -> None:
+    node = with_etcds_data(make_cluster)
+    base = node.cluster.base
+    os.rename(node.data_dir, base / "n1.etcd")
+    words = [word for word in node.arguments() if word not in ("--data-dir", str(node.data_dir))]
+
+    def start(data_dir: str | None) -> Node:
+        return node.start([*words, f"--data-dir={data_dir}"] if data_dir else words, cwd=base)
+
+    V3(start(first).wait_healthy(60)).put("k", "newer")
+    node.terminate()
+    assert start(second).wait_ended_by_itself(30) == 1
+    advised = first or "n1.rallypoint"
+    assert f"give --data-dir={advised}." in node.log_tail(1)
+    assert V3(start(advised).wait_healthy(60)).get("k") == "newer"
+
+
+@pytest.mark.parametrize("wrong", ["mistyped", "."])
+def test_a_wrong_data_directory_close_to_etcds_is_refused(make_cluster: MakeCluster, wrong: str) -> None:
+    node = with_etcds_data(make_cluster)
+    right, node.data_dir = node.data_dir, node.data_dir.parent / wrong
+    check_refused(node, f"give --data-dir={right}.")
+
+
 @pytest.fixture(scope="module")
 def etcd_of_three() -> Iterator[list[Path]]:
     """The first member was killed before the last write."""

@@ -74,7 +74,7 @@ class Machines:
         )
 
     def execute(self, text: str, node: Node) -> None:
-        if text.endswith("&& systemctl start rallypoint"):
+        if "&& systemctl start " in text:
             first, text = text.rsplit("&& ", 1)
             self.execute(first, node)
         if text == "systemctl start rallypoint":
