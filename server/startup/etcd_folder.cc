@@ -144,13 +144,12 @@ std::string etcd_folder_path(const Options& options, storage::FileSystem& fs) {
 
 Status check_other_default_directory(const Options& options, storage::FileSystem& fs) {
   std::filesystem::path other = normal_data_dir(options);
-  if (options.data_dir == default_data_dir(options.name)) {
-    other = options.name + ".etcd";
-  } else if (other.extension() != ".etcd" ||
-             !is_known_to_exist(fs, other.replace_extension(".rallypoint") / kEtcdImportFile)) {
+  const bool is_default = options.data_dir == default_data_dir(options.name);
+  if (!is_default && other.extension() != ".etcd") return Status::ok();
+  other.replace_extension(is_default ? ".etcd" : ".rallypoint");
+  // Earlier releases start beside a directory that no import has written, so only an import counts.
+  if (!is_known_to_exist(fs, other / kEtcdImportFile) || !is_known_to_exist(fs, other / kIdentityFile))
     return Status::ok();
-  }
-  if (!is_known_to_exist(fs, other / kIdentityFile)) return Status::ok();
   return Status::failed_precondition(
       other.string() + " holds data of Rallypoint, which a start in " + options.data_dir +
       " would leave unused. To go on with it, give --data-dir=" + other.string() +

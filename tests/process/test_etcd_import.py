@@ -281,6 +281,15 @@ def test_a_change_between_the_default_directories_imports_nothing_again(
     assert V3(start(advised).wait_healthy(60)).get("k") == "newer"
 
 
+def test_a_directory_with_etcds_default_name_stops_no_start_without_an_import(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1).nodes[0]
+    node.terminate()
+    os.rename(node.data_dir, node.cluster.base / "n1.etcd")
+    words = [word for word in node.arguments() if word not in ("--data-dir", str(node.data_dir))]
+    node.start(words, cwd=node.cluster.base).wait_healthy(60)
+    assert (node.cluster.base / "n1.rallypoint/identity").exists()
+
+
 @pytest.mark.parametrize("wrong", ["mistyped", "."])
 def test_a_wrong_data_directory_close_to_etcds_is_refused(make_cluster: MakeCluster, wrong: str) -> None:
     node = with_etcds_data(make_cluster)
