@@ -103,6 +103,12 @@ std::filesystem::path normal_data_dir(const Options& options) {
   return path.has_filename() ? path : path.parent_path();
 }
 
+Status wrong_data_dir(const std::string& data_dir, const std::string& other) {
+  return Status::failed_precondition("--import-etcd-data finds no data of etcd in " + data_dir + ", but " +
+                                     other + " has some. To use that, give --data-dir=" + other +
+                                     ". To begin without it, remove --import-etcd-data");
+}
+
 /// --import-etcd-data may stay in the file of a service that begins anew, so it need not find data. But if
 /// etcd's data is close by, --data-dir or --name is more likely wrong.
 Status check_no_etcd_data_nearby(const Options& options, storage::FileSystem& fs) {
@@ -118,9 +124,7 @@ Status check_no_etcd_data_nearby(const Options& options, storage::FileSystem& fs
     for (const std::string& name : *names)
       if (const std::string other = std::filesystem::path(folder) / name;
           is_known_to_exist(fs, other + "/member/snap/db"))
-        return Status::failed_precondition("--import-etcd-data finds no data of etcd in " + options.data_dir +
-                                           ", but " + other + " has some. To use that, give --data-dir=" +
-                                           other + ". To begin without it, remove --import-etcd-data");
+        return wrong_data_dir(options.data_dir, other);
   }
   return Status::ok();
 }
