@@ -57,7 +57,8 @@ std::optional<Answer> dispatch(Kind kind, std::string_view bytes, ClusterVersion
       if (!request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
         status = Status::invalid_argument(malformed_text);
       // Rows keep parts of requests, and a member of an earlier release proposes what a client has sent.
-      if (Row::kRow.logged != Logged::kNever && version >= ClusterVersion::k6) request.DiscardUnknownFields();
+      if (Row::kRow.logged != Logged::kNever && version >= since::kNoUnknownFields)
+        request.DiscardUnknownFields();
       if constexpr (!Row::kRow.path.empty())
         if (status.is_ok()) status = validate(request);
       answer = status.is_ok() ? handle(row, std::as_const(request)) : Answer::failed(std::move(status));

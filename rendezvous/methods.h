@@ -163,19 +163,19 @@ inline constexpr std::tuple kMethods{
     // Planned saves and moves
     write_row<v1::NoticeRequest, v1::RunResponse>(
         Kind::kNotice, "/rallypoint.v1.Rendezvous/Notice", "/rendezvous/notice", Handler::kRuns,
-        Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k6, Demand::kNothing, Kept::kRun),
+        Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, since::kPlannedMoves, Demand::kNothing, Kept::kRun),
     write_row<v1::SaveRequest, v1::RunResponse>(
         Kind::kSave, "/rallypoint.v1.Rendezvous/Save", "/rendezvous/save", Handler::kRuns,
-        Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k6, Demand::kHistory, Kept::kRun),
+        Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, since::kPlannedMoves, Demand::kHistory, Kept::kRun),
     write_row<v1::AgreeRequest, v1::AgreeResponse>(
         Kind::kAgree, "/rallypoint.v1.Rendezvous/Agree", "/rendezvous/agree", Handler::kRuns,
-        Rights::kWriteRun, Logged::kAlways, Answered::kHeld, ClusterVersion::k6, Demand::kNothing, Kept::kFlat),
+        Rights::kWriteRun, Logged::kAlways, Answered::kHeld, since::kPlannedMoves, Demand::kNothing, Kept::kFlat),
     write_row<v1::ConfirmRequest, v1::ConfirmResponse>(
         Kind::kConfirm, "/rallypoint.v1.Rendezvous/Confirm", "/rendezvous/confirm", Handler::kRuns,
-        Rights::kWriteRun, Logged::kAlways, Answered::kHeld, ClusterVersion::k6, Demand::kNothing, Kept::kFlat),
+        Rights::kWriteRun, Logged::kAlways, Answered::kHeld, since::kPlannedMoves, Demand::kNothing, Kept::kFlat),
     write_row<v1::SetDrainRequest, v1::SetDrainResponse>(
         Kind::kSetDrain, "/rallypoint.v1.Drains/Set", "/drains/set", Handler::kRuns,
-        Rights::kRoot, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k6, Demand::kNothing, Kept::kOwnSize),
+        Rights::kRoot, Logged::kAlways, Answered::kAtOnce, since::kPlannedMoves, Demand::kNothing, Kept::kOwnSize),
     read_row<v1::ListDrainsRequest, v1::ListDrainsResponse>(
         Kind::kListDrains, "/rallypoint.v1.Drains/List", "/drains/list", Handler::kRuns,
         Rights::kUser, Answered::kListing),
@@ -206,13 +206,13 @@ inline constexpr std::tuple kMethods{
         Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k1, Demand::kEstimated, Kept::kOwnSize),
     write_row<v1::CountStepsRequest, v1::CountStepsResponse>(
         Kind::kCountSteps, "/rallypoint.v1.Jobs/CountSteps", "/jobs/steps", Handler::kJobs,
-        Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k6, Demand::kHistory, Kept::kFlat),
+        Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, since::kCountedSteps, Demand::kHistory, Kept::kFlat),
     write_row<v1::BarrierRequest, v1::BarrierResponse>(
         Kind::kBarrier, "/rallypoint.v1.Jobs/Barrier", "/jobs/barrier", Handler::kJobs,
         Rights::kWriteRun, Logged::kAlways, Answered::kHeld, ClusterVersion::k1, Demand::kEstimated, Kept::kOwnSize),
     write_row<v1::EvidenceRequest, v1::EvidenceResponse>(
         Kind::kEvidence, "/rallypoint.v1.Jobs/Evidence", "/jobs/evidence", Handler::kJobs,
-        Rights::kWriteRun, Logged::kIfNeeded, Answered::kAtOnce, ClusterVersion::k5, Demand::kHistory, Kept::kFlat),
+        Rights::kWriteRun, Logged::kIfNeeded, Answered::kAtOnce, since::kVerdicts, Demand::kHistory, Kept::kFlat),
     read_row<v1::ListJobsRequest, v1::ListJobsResponse>(
         Kind::kListJobs, "/rallypoint.v1.Jobs/List", "/jobs/list", Handler::kJobs,
         Rights::kReadableRuns, Answered::kListing),
@@ -281,12 +281,12 @@ inline constexpr std::tuple kMethods{
         Kind::kShowLighthouse, "/rallypoint.v1.Lighthouse/Show", "/lighthouse/show", Handler::kLighthouse,
         Rights::kReadRun, Answered::kAtOnce),
     leader_row<v1::QuorumRecord>(
-        Kind::kQuorumRecord, Handler::kLighthouse, ClusterVersion::k5, Demand::kHistory),
+        Kind::kQuorumRecord, Handler::kLighthouse, since::kLighthouses, Demand::kHistory),
 
     // Quotas
     write_row<v1::SetQuotaRequest, v1::QuotasResponse>(
         Kind::kSetQuota, "/rallypoint.v1.Quotas/Set", "/quotas/set", Handler::kQuotas,
-        Rights::kRoot, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k5, Demand::kHistory, Kept::kFlat),
+        Rights::kRoot, Logged::kAlways, Answered::kAtOnce, since::kQuotas, Demand::kHistory, Kept::kFlat),
     read_row<v1::ListQuotasRequest, v1::QuotasResponse>(
         Kind::kListQuotas, "/rallypoint.v1.Quotas/List", "/quotas/list", Handler::kQuotas,
         Rights::kReadableRuns, Answered::kAtOnce),

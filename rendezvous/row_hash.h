@@ -34,7 +34,7 @@ std::string without_texts(std::string_view key, std::string_view value);
 uint64_t counted_text_bytes(std::string_view key, std::string_view value);
 
 inline uint64_t row_hash(std::string_view key, std::string_view value, ClusterVersion version) {
-  return version >= ClusterVersion::k2 ? row_hash(key, without_texts(key, value)) : row_hash(key, value);
+  return version >= since::kDigestsWithoutTexts ? row_hash(key, without_texts(key, value)) : row_hash(key, value);
 }
 
 }  // namespace rallypoint::rendezvous

@@ -57,7 +57,7 @@ class Rows {
     uint64_t bytes = 0;
   };
   void note(const std::string& key, std::string_view value) {
-    const std::string data = version_ >= ClusterVersion::k2 ? without_texts(key, value) : std::string(value);
+    const std::string data = version_ >= since::kDigestsWithoutTexts ? without_texts(key, value) : std::string(value);
     const Note now{row_hash(key, data), kSmallRowBytes + key.size() + data.size() + counted_text_bytes(key, value)};
     const Note old = std::exchange(notes_[key], now);
     digest_ += now.hash - old.hash;

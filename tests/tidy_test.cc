@@ -400,6 +400,16 @@ TEST(Tidy, TheSimulationCompilesEveryFileWithAPlantedBug) {
   }
 }
 
+TEST(Tidy, OnlyTheTableOfRulesNamesAClusterVersion) {
+  const std::regex numbered("ClusterVersion::k([2-9]|[1-9][0-9])");
+  for (const auto& [path, lines] : files()) {
+    if (path.starts_with("tests/") || path == "raft/base/cluster_version.h") continue;
+    for (const std::string& line : lines)
+      EXPECT_FALSE(line.find("ClusterVersion::k") != std::string::npos && std::regex_search(line, numbered))
+          << path << ": use a name of `since` in: " << line;
+  }
+}
+
 TEST(Tidy, TextsNameNobodysMachine) {
   Findings findings;
   for (const auto& [path, lines] : files())

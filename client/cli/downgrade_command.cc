@@ -18,9 +18,14 @@ using etcdserverpb::DowngradeRequest;
 
 /// A member cuts its log within seconds of the request.
 constexpr auto kReadyWithin = std::chrono::seconds(30);
-constexpr const char* kVersions =
-    "The version is that of the cluster, as the metric rallypoint_cluster_version shows it: 1.0 for release "
-    "0.1.0, and 5.0 for 0.2.0.";
+
+std::string versions_text() {
+  std::string pairs;
+  for (const auto& [release, version] : kReleaseVersions)
+    pairs += fmt::format("{}{} has {}", pairs.empty() ? "" : ", ", release, text_of(version));
+  return fmt::format("Name the older release, or its cluster version: {}. Early builds of 0.2.0 need 4.0.",
+                     pairs);
+}
 
 /// What a cluster loses when its version falls below `since`.
 struct DowngradeLoss {
@@ -28,16 +33,17 @@ struct DowngradeLoss {
   const char* text;
 };
 constexpr std::array<DowngradeLoss, 9> kDowngradeLosses{{
-    {ClusterVersion::k6,
+    {since::kPlannedMoves,
      "the drains of nodes, which then get seats again, and planned saves that have begun"},
-    {ClusterVersion::k6, "the keys that ended jobs have left in worker stores"},
-    {ClusterVersion::k6, "the rounds of jobs with counted steps, and the pauses of other jobs"},
-    {ClusterVersion::k5, "the records of rounds, the diagnoses of jobs, and the facts and blames of nodes"},
-    {ClusterVersion::k5, "the quorums of Lighthouses, which their groups form again"},
-    {ClusterVersion::k5, "the marks of kept keys in worker stores, and the deadlines of queued jobs"},
-    {ClusterVersion::k5, "when leases and worker stores were made, and the client addresses of leases"},
-    {ClusterVersion::k4, "which user owns a lease"},
-    {ClusterVersion::k3, "the causes of ended rounds, old barriers, and cache patterns of worker stores"},
+    {since::kLeftoverKeys, "the keys that ended jobs have left in worker stores"},
+    {since::kCountedSteps, "the rounds of jobs with counted steps, and the pauses of other jobs"},
+    {since::kRoundRecords, "the records of rounds, the diagnoses of jobs, and the facts and blames of nodes"},
+    {since::kLighthouses, "the quorums of Lighthouses, which their groups form again"},
+    {since::kStoreLifetimes, "the marks of kept keys in worker stores, and the deadlines of queued jobs"},
+    {since::kLeaseOrigins, "when leases and worker stores were made, and the client addresses of leases"},
+    {since::kLeaseOwners, "which user owns a lease"},
+    {since::kProvisionalCauses,
+     "the causes of ended rounds, old barriers, and cache patterns of worker stores"},
 }};
 
 /// It goes to stderr, because scripts read etcdctl's output.
@@ -46,13 +52,13 @@ void print_downgrade_losses(Context& c, ClusterVersion from, ClusterVersion to) 
   std::string losses;
   for (const DowngradeLoss& loss : kDowngradeLosses)
     if (falls_below(loss.since)) losses += fmt::format("  - {}\n", loss.text);
-  if (falls_below(ClusterVersion::k5) && from < ClusterVersion::k6)
+  if (falls_below(since::kQuotas) && from < since::kSuspendedQuotas)
     losses += "  - all quotas, which `rallypoint quota list` shows until then\n";
   if (!losses.empty())
     fmt::print(c.err,
                "`downgrade enable {}` deletes these, and `downgrade cancel` does not bring them back:\n{}",
                text_of(to), losses);
-  if (falls_below(ClusterVersion::k5) && from >= ClusterVersion::k6)
+  if (falls_below(since::kQuotas) && from >= since::kSuspendedQuotas)
     c.err << "The quotas do not apply meanwhile. They return when the cluster has version 6.0 again, after "
              "`downgrade cancel` or the next upgrade.\n";
 }
@@ -80,7 +86,7 @@ Outcome downgrade_failed(Context& c, const Status& status) {
     targets += (targets.empty() ? "" : ", ") + text_of(static_cast<ClusterVersion>(number));
   outcome.hint = targets.empty() ? "The cluster has version 1.0, which is the lowest."
                                  : fmt::format("The cluster has version {}, so the valid targets are {}. {}",
-                                               current, targets, kVersions);
+                                               current, targets, versions_text());
   return outcome;
 }
 
@@ -88,8 +94,13 @@ Outcome change(Context& c, DowngradeRequest::DowngradeAction action, const std::
   const size_t wanted = action == DowngradeRequest::CANCEL ? 0 : 1;
   if (c.arguments.size() != wanted)
     return Outcome::bad_arguments(wanted == 0 ? "too many arguments" : "TARGET_VERSION not provided",
-                                  kVersions);
-  const std::string target = wanted == 0 ? "" : c.arguments[0];
+                                  versions_text());
+  std::string target = wanted == 0 ? "" : c.arguments[0];
+  // The members know only cluster versions.
+  if (const auto version = cluster_version_of_release(target)) {
+    fmt::print(c.err, "Release {} has cluster version {}.\n", target, text_of(*version));
+    target = text_of(*version);
+  }
   auto response = call_downgrade(c, wanted == 0 ? action : DowngradeRequest::VALIDATE, target);
   if (!response.is_ok()) return downgrade_failed(c, response.status());
   const auto from = cluster_version_of(response->version());
@@ -138,13 +149,15 @@ Run declare_downgrade_cancel(CLI::App&) {
 }  // namespace
 
 std::vector<Command> downgrade_commands() {
+  static const std::string kVersions = versions_text();
+  static const std::string kEnable = kVersions +
+                                     " The command waits until all members are ready. The newer version "
+                                     "comes back when all members run the newer release again.";
   return {
       {"downgrade validate", "<version>", "Checks a downgrade, and lists what it would delete.", kVersions,
-       "rallypoint downgrade validate 1.0", declare_downgrade_validate, "Cluster"},
-      {"downgrade enable", "<version>", "Prepares the members for an older release.",
-       "Waits until all members are ready. The newer version comes back when all members run the newer "
-       "release again.",
-       "rallypoint downgrade enable 1.0", declare_downgrade_enable, "Cluster"},
+       "rallypoint downgrade validate 0.2.0", declare_downgrade_validate, "Cluster"},
+      {"downgrade enable", "<version>", "Prepares the members for an older release.", kEnable,
+       "rallypoint downgrade enable 0.2.0", declare_downgrade_enable, "Cluster"},
       {"downgrade cancel", "", "Cancels a downgrade.", "", "rallypoint downgrade cancel",
        declare_downgrade_cancel, "Cluster"},
   };

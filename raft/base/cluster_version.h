@@ -4,12 +4,13 @@
 // at the same entries.
 //
 // A change of rows, digests, answers that are kept, or messages between members takes effect only from its
-// version on:
+// version on. It gets a name in the table `since`, because no other file may name a version above 1:
 //
-//     if (version >= ClusterVersion::k2) { /* the new rule */ }
-//     else { /* what release 0.1.0 writes, to the byte */ }
+//     if (version >= since::kQuotas) { /* the new rule */ }
+//     else { /* what the earlier versions write, to the byte */ }
 #pragma once
 
+#include <array>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -30,6 +31,153 @@ inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k6;
 /// Of any release: members name sets of versions by bits.
 inline constexpr uint32_t kClusterVersionsMax = 31;
 
+/// Each rule, with the version from which on it holds. The version of a released rule never changes.
+namespace since {
+
+// Leases
+/// Renewals are log entries, and leases expire by the cluster time.
+inline constexpr ClusterVersion kLeaseTimeInLog = ClusterVersion::k2;
+/// A lease records the user who owns it.
+inline constexpr ClusterVersion kLeaseOwners = ClusterVersion::k4;
+/// A change of the version keeps the deadlines of leases.
+inline constexpr ClusterVersion kLeaseDeadlinesKept = ClusterVersion::k4;
+/// A lease records when it was granted, and to which address.
+inline constexpr ClusterVersion kLeaseOrigins = ClusterVersion::k5;
+
+// Answers that are kept for retries
+/// They are kept per client, until it confirms them.
+inline constexpr ClusterVersion kAnswersPerClient = ClusterVersion::k2;
+/// A join needs none, because its agent's incarnation identifies it.
+inline constexpr ClusterVersion kJoinsByIncarnation = ClusterVersion::k2;
+/// An answer records the user who may repeat its request.
+inline constexpr ClusterVersion kAnswerOwners = ClusterVersion::k4;
+/// Equal keys of different users name different answers.
+inline constexpr ClusterVersion kAnswersPerUser = ClusterVersion::k5;
+
+// The state and its copies
+/// Digests and counted sizes leave out texts for people.
+inline constexpr ClusterVersion kDigestsWithoutTexts = ClusterVersion::k2;
+/// All members know the request to lower the version.
+inline constexpr ClusterVersion kDowngrades = ClusterVersion::k2;
+/// Runs and jobs change to another such version without a reload.
+inline constexpr ClusterVersion kStableRunRows = ClusterVersion::k3;
+/// A transaction visits a limited number of keys, and defers large reads.
+inline constexpr ClusterVersion kBoundedTransactions = ClusterVersion::k4;
+/// Stored causes and error texts are shortened.
+inline constexpr ClusterVersion kBoundedTexts = ClusterVersion::k5;
+/// Ended jobs and the v2 history are limited by their bytes.
+inline constexpr ClusterVersion kRetentionLimits = ClusterVersion::k5;
+/// Backups have etcd's format.
+inline constexpr ClusterVersion kEtcdBackups = ClusterVersion::k5;
+/// Each member answers the doctor's pings and questions.
+inline constexpr ClusterVersion kDoctorReports = ClusterVersion::k5;
+/// Rows keep no unknown fields of a request.
+inline constexpr ClusterVersion kNoUnknownFields = ClusterVersion::k6;
+/// HashKV and the deletions in backups equal etcd's.
+inline constexpr ClusterVersion kEtcdHashes = ClusterVersion::k6;
+/// A follower chooses the format of its snapshot.
+inline constexpr ClusterVersion kSnapshotFormats = ClusterVersion::k6;
+
+// Users and quotas
+/// There are users, roles and permissions.
+inline constexpr ClusterVersion kAuthentication = ClusterVersion::k4;
+/// A change of a v2 permission applies only the bits that it grants or revokes.
+inline constexpr ClusterVersion kPermissionBits = ClusterVersion::k5;
+/// A user without a password cannot be given one.
+inline constexpr ClusterVersion kCertificateUsers = ClusterVersion::k5;
+/// Run tokens end with their job, or when they are revoked.
+inline constexpr ClusterVersion kEndingRunTokens = ClusterVersion::k5;
+/// The state machine checks quotas and the space limit.
+inline constexpr ClusterVersion kQuotas = ClusterVersion::k5;
+/// A downgrade suspends the quotas instead of deleting them.
+inline constexpr ClusterVersion kSuspendedQuotas = ClusterVersion::k6;
+
+// Rounds
+/// A new leader waits longer for a silent agent.
+inline constexpr ClusterVersion kLongGrace = ClusterVersion::k3;
+/// A newcomer must stay for a while before a running round ends for it.
+inline constexpr ClusterVersion kDelayedGrowth = ClusterVersion::k3;
+/// A run without seated agents starts afresh, with their configuration.
+inline constexpr ClusterVersion kNewLaunches = ClusterVersion::k3;
+/// The wait for a lost node shortens the last call.
+inline constexpr ClusterVersion kQuickReplacement = ClusterVersion::k5;
+/// A run keeps what agents report about their machines.
+inline constexpr ClusterVersion kNodeFacts = ClusterVersion::k5;
+/// A failed node check may create its run.
+inline constexpr ClusterVersion kEarlyHealthReports = ClusterVersion::k5;
+/// The nodes of a run have a limit in bytes.
+inline constexpr ClusterVersion kRunBytesLimit = ClusterVersion::k6;
+/// There are drains, notices and saves that all ranks agree on.
+inline constexpr ClusterVersion kPlannedMoves = ClusterVersion::k6;
+/// Causes name the setting that ended a wait, in full sentences.
+inline constexpr ClusterVersion kPlainTexts = ClusterVersion::k6;
+
+// Causes and blame
+/// A round records how it ended, and later reports may correct that.
+inline constexpr ClusterVersion kProvisionalCauses = ClusterVersion::k3;
+/// A healthy round refills the restart budget.
+inline constexpr ClusterVersion kBudgetRefill = ClusterVersion::k3;
+/// Failures are weighed, and hangs are diagnosed from evidence.
+inline constexpr ClusterVersion kVerdicts = ClusterVersion::k5;
+/// A run counts blames, and replaces or parks suspects.
+inline constexpr ClusterVersion kBlame = ClusterVersion::k5;
+/// A node that finishes too early is the culprit.
+inline constexpr ClusterVersion kEarlyExitVerdicts = ClusterVersion::k6;
+/// Verdicts allow for waits that the workers cannot show.
+inline constexpr ClusterVersion kNcclVerdicts = ClusterVersion::k6;
+/// A run ends after too many rounds without a step.
+inline constexpr ClusterVersion kRoundsWithoutStep = ClusterVersion::k6;
+/// The state machine refuses a worker's failure without a round.
+inline constexpr ClusterVersion kFailureNeedsRound = ClusterVersion::k6;
+
+// Jobs
+/// A worker's report cannot replace a newer one.
+inline constexpr ClusterVersion kNumberedReports = ClusterVersion::k2;
+/// The workers of a finished node are no stragglers.
+inline constexpr ClusterVersion kFinishedWorkers = ClusterVersion::k3;
+/// Only open barriers count for the limit, and old ones are dropped.
+inline constexpr ClusterVersion kEndedBarriers = ClusterVersion::k3;
+/// A job records its rounds and their goodput.
+inline constexpr ClusterVersion kRoundRecords = ClusterVersion::k5;
+/// A queued job ends if no agent comes.
+inline constexpr ClusterVersion kQueueDeadlines = ClusterVersion::k5;
+/// Each closed run has a job, and is forgotten with it.
+inline constexpr ClusterVersion kJobsOfAllRuns = ClusterVersion::k5;
+/// Only a straggler's first lag and its recovery are events.
+inline constexpr ClusterVersion kStragglerEvents = ClusterVersion::k5;
+/// The cluster is a Lighthouse for torchft.
+inline constexpr ClusterVersion kLighthouses = ClusterVersion::k5;
+/// Agents count steps, and a job accounts for pauses and outages.
+inline constexpr ClusterVersion kCountedSteps = ClusterVersion::k6;
+
+// Worker stores
+/// There are cache patterns, and keys that end with the clients of a port.
+inline constexpr ClusterVersion kStorePorts = ClusterVersion::k3;
+/// The limits in bytes are higher.
+inline constexpr ClusterVersion kLargeStores = ClusterVersion::k3;
+/// Keys end with their job unless they are marked as kept.
+inline constexpr ClusterVersion kStoreLifetimes = ClusterVersion::k5;
+/// Keys outlast their job until their room is needed.
+inline constexpr ClusterVersion kLeftoverKeys = ClusterVersion::k6;
+
+}  // namespace since
+
+/// The newest version that is known to keep the rule of the same name in `since`.
+namespace until {
+inline constexpr ClusterVersion kStableRunRows = ClusterVersion::k6;
+}  // namespace until
+
+struct ReleaseVersion {
+  std::string_view release;
+  ClusterVersion version;  ///< the newest one that the release knows
+};
+/// deploy/UPGRADES.md shows this table. Early builds of release 0.2.0 know only version 4.
+inline constexpr std::array<ReleaseVersion, 3> kReleaseVersions{{
+    {"0.1.0", ClusterVersion::k1},
+    {"0.2.0", ClusterVersion::k5},
+    {"0.3.0", ClusterVersion::k6},
+}};
+
 /// "2.0", as it is named in calls of etcd's API, where versions have a dot.
 inline std::string text_of(ClusterVersion version) {
   return std::to_string(static_cast<uint32_t>(version)) + ".0";
@@ -40,6 +188,13 @@ inline std::optional<ClusterVersion> cluster_version_of(std::string_view text) {
     const auto version = static_cast<ClusterVersion>(number);
     if (text == text_of(version) || text == text_of(version) + ".0") return version;
   }
+  return std::nullopt;
+}
+/// Of "0.2.0", "v0.2.0" or "0.2"; nothing if there is no such release.
+inline std::optional<ClusterVersion> cluster_version_of_release(std::string_view text) {
+  if (text.starts_with('v')) text.remove_prefix(1);
+  for (const auto& [release, version] : kReleaseVersions)
+    if (release == text || release == std::string(text) + ".0") return version;
   return std::nullopt;
 }
 

@@ -122,7 +122,7 @@ void Job::extend_queue_time(const Moment& moment) {
 }
 
 int64_t Job::queue_deadline() const {
-  if (world_.version < ClusterVersion::k5 || row_.state() != v1::JOB_QUEUED) return 0;
+  if (world_.version < since::kQueueDeadlines || row_.state() != v1::JOB_QUEUED) return 0;
   return std::max<int64_t>(row_.queued_until_us(), 1);
 }
 
@@ -142,7 +142,7 @@ void Job::follow_cause(const v1::Run& run, const Moment& moment) {
       earlier.clear_culprit();
       world_.rows.put(event_key(row_.id(), earlier.number()), earlier.SerializeAsString());
     }
-  } else if (row_.attempt() == 0 || run.state() != v1::RUNNING || (run.ended_culprit().empty() && world_.version < ClusterVersion::k5)) {
+  } else if (row_.attempt() == 0 || run.state() != v1::RUNNING || (run.ended_culprit().empty() && world_.version < since::kVerdicts)) {
     return;
   }
   row_.set_attempt(0);
@@ -150,14 +150,14 @@ void Job::follow_cause(const v1::Run& run, const Moment& moment) {
 }
 
 void Job::follow_time(const Moment& moment) {
-  if (world_.version < ClusterVersion::k6) return;
+  if (world_.version < since::kCountedSteps) return;
   rounds_.follow_clock(moment);
   if (const Run* its_run = run()) rounds_.note_announced_pause(is_paused(*its_run), moment);
 }
 
 const Run* Job::recorded_run(const Moment& moment) {
   follow_time(moment);
-  const Run* recorded = world_.version >= ClusterVersion::k5 ? run() : nullptr;
+  const Run* recorded = world_.version >= since::kRoundRecords ? run() : nullptr;
   if (recorded != nullptr && rounds_.adopt_running_round(*recorded, moment)) {
     const Progress::Steps steps = progress_.steps();
     rounds_.note_step(steps.median, steps.median_since_us);
@@ -208,7 +208,7 @@ void Job::follow(const v1::Run& run, uint32_t seats, const Moment& moment) {
 
 Status Job::submit(const v1::SubmitRequest& request, const Moment& moment) {
   if (is_final(row_.state())) {
-    const bool has_no_run = world_.version >= ClusterVersion::k5 && world_.runs != nullptr && world_.runs->find(row_.id()) == nullptr;
+    const bool has_no_run = world_.version >= since::kJobsOfAllRuns && world_.runs != nullptr && world_.runs->find(row_.id()) == nullptr;
     return Status::already_exists("job '" + row_.id() + "' has ended (" + name_of(row_.state()) + "); " +
                                   (has_no_run ? "start its agents" : "reopen its run") + ", or choose another id");
   }
@@ -290,7 +290,7 @@ Status Job::check_attempt(uint64_t attempt) const {
 Result<v1::ReportResponse> Job::apply(const v1::ReportRequest& request, const Moment& moment) {
   RALLY_RETURN_IF_ERROR(check_attempt(request.attempt()));
   const uint32_t rank = request.worker().rank();
-  const bool knows_numbers = moment.version >= ClusterVersion::k2;
+  const bool knows_numbers = moment.version >= since::kNumberedReports;
   if (const auto known = workers_.find(rank); knows_numbers && request.number() != 0 && known != workers_.end() && known->second->attempt() == request.attempt() &&
                                               known->second->reporter() == request.reporter() && known->second->number() >= request.number())
     return v1::ReportResponse();
@@ -307,7 +307,7 @@ Result<v1::ReportResponse> Job::apply(const v1::ReportRequest& request, const Mo
     worker.set_reporter(request.reporter());
     worker.set_number(request.number());
   }
-  if (world_.version >= ClusterVersion::k3) worker.clear_finished();
+  if (world_.version >= since::kFinishedWorkers) worker.clear_finished();
   worker.set_reported_us(moment.now.us);
   worker.set_attempt(request.attempt());
   worker.set_progressed_us(moved ? moment.now.us : before->since_us);
@@ -327,7 +327,7 @@ void Job::write(const v1::Worker& worker) { world_.rows.put(worker_key(row_.id()
 
 /// A worker whose node has finished makes no more steps. Returns true if this call has marked it.
 bool Job::mark_if_finished(std::shared_ptr<v1::Worker>& worker) {
-  if (world_.version < ClusterVersion::k3 || world_.runs == nullptr || worker->finished() || worker->attempt() != row_.attempt()) return false;
+  if (world_.version < since::kFinishedWorkers || world_.runs == nullptr || worker->finished() || worker->attempt() != row_.attempt()) return false;
   const Run* run = world_.runs->find(row_.id());
   if (run == nullptr || !run->has_finished(worker->node())) return false;
   edit_row(worker).set_finished(true);
@@ -400,7 +400,7 @@ void Job::count_workers() {
   remember_steps();
 }
 void Job::count(const v1::Worker& worker) {
-  const bool finished = worker.finished() && world_.version >= ClusterVersion::k3;
+  const bool finished = worker.finished() && world_.version >= since::kFinishedWorkers;
   if (worker.attempt() == row_.attempt()) progress_.report(worker.rank(), {worker.step(), worker.progressed_us(), worker.behind(), finished});
 }
 
@@ -488,12 +488,12 @@ bool Job::loaded() {
   return events_.size() <= row_.events() && !events_.empty() && events_.back().number() == row_.events();
 }
 void Job::drop_newer_fields() {
-  if (world_.version < ClusterVersion::k6) {
+  if (world_.version < since::kCountedSteps) {
     diagnosis_.drop_version_6_fields();
     rounds_.drop_version_6_fields();
     counts_.clear();
   }
-  if (world_.version >= ClusterVersion::k5) return;
+  if (world_.version >= since::kRoundRecords) return;
   rounds_.clear();
   diagnosis_.clear();
   if (row_.queued_until_us() == 0) return;

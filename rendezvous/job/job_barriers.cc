@@ -22,7 +22,7 @@ Status JobBarriers::arrive(const v1::BarrierRequest& request, const Moment& mome
     return Status::resource_exhausted(
         "attempt " + std::to_string(request.attempt()) + " of job '" + job_ + "' has used " +
         std::to_string(open) + " barriers, which is the most" +
-        (moment.version >= ClusterVersion::k3
+        (moment.version >= since::kEndedBarriers
              ? " that may be open at once; complete them, or give them a timeout"
              : ""));
   Barrier& barrier = barriers_[request.name()];
@@ -71,7 +71,7 @@ void JobBarriers::end(Barrier& barrier, const Moment& moment, Touched& touched) 
   deadlines_.erase({barrier.row.deadline_us(), barrier.row.name()});
   open_.erase(barrier.row.name());
   touched.push_back(row_key(job_, barrier.row.name()));
-  if (moment.version >= ClusterVersion::k3) {
+  if (moment.version >= since::kEndedBarriers) {
     barrier.row.set_end_order(ended_.empty() ? 1 : ended_.rbegin()->first + 1);
     index_ended(barrier);
   }
@@ -166,7 +166,7 @@ bool JobBarriers::finish_load(ClusterVersion version) {
     if (!barrier.row.broken() && !barrier.is_complete()) {
       open_.emplace(it->first, &barrier);
       if (barrier.row.deadline_us() != 0) deadlines_.emplace(barrier.row.deadline_us(), it->first);
-    } else if (version >= ClusterVersion::k3) {
+    } else if (version >= since::kEndedBarriers) {
       index_ended(barrier);
     } else if (barrier.parties.empty()) {
       // This is a downgrade, and older releases take a barrier without parties for damage.

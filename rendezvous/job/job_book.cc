@@ -74,7 +74,7 @@ Answer JobBook::none(std::string_view job) {
 Result<JobBook::Jobs::iterator> JobBook::find_or_add(const std::string& id, const Moment& moment, NewJob kind) {
   if (const auto it = jobs_.find(id); it != jobs_.end()) return it;
   // A closed run is forgotten with its job, so it must get one.
-  const bool needs_room = kind != NewJob::kOfClosedRun || world_.version < ClusterVersion::k5;
+  const bool needs_room = kind != NewJob::kOfClosedRun || world_.version < since::kJobsOfAllRuns;
   if (needs_room && jobs_.size() - ended_.size() >= limits_.jobs_max)
     return Status::resource_exhausted("there are " + std::to_string(jobs_.size() - ended_.size()) + " jobs that have not ended; cancel those that are not needed any more");
   v1::Job row;
@@ -162,7 +162,7 @@ void JobBook::forget_surplus() {
 uint64_t JobBook::ended_bytes() const { return ended_bytes_ + (world_.runs == nullptr ? 0 : world_.runs->closed_bytes()); }
 
 bool JobBook::has_too_many_bytes(uint64_t freed) const {
-  return world_.version >= ClusterVersion::k5 && ended_.size() > 1 && ended_bytes() - freed > limits_.ended_bytes_max;
+  return world_.version >= since::kRetentionLimits && ended_.size() > 1 && ended_bytes() - freed > limits_.ended_bytes_max;
 }
 
 void JobBook::forget_slice() {
@@ -392,7 +392,7 @@ Status JobBook::load(const storage::EngineView& view) {
   just_ended_.clear();  // They had ended before.
   ++ended_changes_;     // A downgrade removes their records.
   runs_without_job_.clear();
-  if (version_ < ClusterVersion::k5 || world_.runs == nullptr) return Status::ok();
+  if (version_ < since::kJobsOfAllRuns || world_.runs == nullptr) return Status::ok();
   for (const auto& [id, run] : world_.runs->runs())
     if (!run.is_open && !jobs_.contains(id)) runs_without_job_.insert(id);
   return Status::ok();

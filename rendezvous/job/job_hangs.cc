@@ -16,7 +16,7 @@ bool is_time(int64_t at_us, const Moment& moment) {
 }  // namespace
 
 const Run* Job::diagnosed_run() const {
-  const Run* found = world_.version >= ClusterVersion::k5 && !is_final(row_.state()) ? run() : nullptr;
+  const Run* found = world_.version >= since::kVerdicts && !is_final(row_.state()) ? run() : nullptr;
   return found != nullptr && row_.attempt() != 0 && found->row().attempt() == row_.attempt() ? found
                                                                                              : nullptr;
 }
@@ -33,7 +33,7 @@ const v1::Diagnosis* Job::suspicion() const {
 // ---- Calls of agents
 
 Result<const Run*> Job::run_of_attempt(uint64_t attempt) const {
-  if (world_.version < ClusterVersion::k5)
+  if (world_.version < since::kVerdicts)
     return Status::unimplemented("the diagnosis of hangs needs cluster version 5.0; upgrade all members");
   RALLY_RETURN_IF_ERROR(check_attempt(attempt));
   if (const Run* run = diagnosed_run()) return run;
@@ -96,7 +96,7 @@ Answer Job::take_evidence(const v1::EvidenceRequest& request, const Moment& mome
     // A worker that moves without making a step must not put off hang_ms. Its node's evidence becomes empty.
     const uint32_t seat = run.find_seat(request.node(), row_.round()).value().seat.group_rank();
     v1::NodeEvidence evidence = request.evidence();
-    if (world_.version < ClusterVersion::k6) clear_version_6_fields(evidence);
+    if (world_.version < since::kNcclVerdicts) clear_version_6_fields(evidence);
     diagnosis_.add_evidence(run, seat, std::move(evidence), moment.now);
   }
   return evidence_answer(changes);
@@ -186,7 +186,7 @@ std::optional<Job::Hang> Job::conclude_inquiry(const Run& run, bool is_overdue, 
   if (!is_overdue && !is_time(stall_deadline(run, since_us), moment)) return std::nullopt;
   excuse(now_us);  // The deadline must not stay due until the run has acted.
   std::string reason = (is_overdue ? "no step for " : "no progress for ") + seconds_text(now_us - since_us);
-  if (!is_overdue && world_.version >= ClusterVersion::k6)
+  if (!is_overdue && world_.version >= since::kPlainTexts)
     reason += judged.is_starting ? " during the start; raise stall_timeout if the start takes longer"
                                  : " (stall_timeout)";
   return Hang{row_.id(), judged.verdict.node(), reason, row_.round(), judged.verdict};

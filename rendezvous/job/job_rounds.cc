@@ -158,7 +158,7 @@ void JobRounds::open(const Run& run, const Moment& moment) {
     record.set_restarts(job_.state() == v1::JOB_FORMING ? 0 : static_cast<uint32_t>(round.number() - 1));
   else if (newest()->job_ended_us() == 0)
     carry_account(*newest(), record);
-  if (version_ >= ClusterVersion::k6) {
+  if (version_ >= since::kCountedSteps) {
     record.mutable_tally()->set_wall_offset_us(moment.wall_us - moment.now.us);
     if (record.tally().has_lost_before()) carry_steps(*newest(), record);
   }
@@ -176,7 +176,7 @@ void JobRounds::follow_end(const v1::Run& run, const Moment& moment) {
   if (rounds_.empty() || newest()->job_ended_us() != 0) return;
   v1::RoundRecord& record = rounds_.back().record;
   // An outage may have moved the time in the record.
-  const bool is_known = version_ >= ClusterVersion::k6
+  const bool is_known = version_ >= since::kCountedSteps
                             ? (record.deserted_us() != 0) == (run.empty_since_us() != 0)
                             : record.deserted_us() == run.empty_since_us();
   if (run.state() != v1::CLOSED && !is_known) {
@@ -245,7 +245,7 @@ void JobRounds::note_counted_steps(const std::vector<TimedStep>& steps, bool are
 }
 
 void JobRounds::follow_clock(const Moment& moment) {
-  if (version_ < ClusterVersion::k6 || rounds_.empty() || newest()->job_ended_us() != 0) return;
+  if (version_ < since::kCountedSteps || rounds_.empty() || newest()->job_ended_us() != 0) return;
   v1::RoundTally& tally = *rounds_.back().record.mutable_tally();
   const int64_t offset_us = moment.wall_us - moment.now.us;
   const int64_t gain_us = tally.has_wall_offset_us() ? offset_us - tally.wall_offset_us() : INT64_MAX;
@@ -259,7 +259,7 @@ void JobRounds::follow_clock(const Moment& moment) {
 }
 
 void JobRounds::note_announced_pause(bool is_paused, const Moment& moment) {
-  if (version_ < ClusterVersion::k6 || rounds_.empty() || newest()->ended_us() != 0) return;
+  if (version_ < since::kCountedSteps || rounds_.empty() || newest()->ended_us() != 0) return;
   v1::RoundRecord& record = rounds_.back().record;
   if (is_paused == (record.tally().excused_until_us() == INT64_MAX)) return;
   record.mutable_tally()->set_excused_until_us(is_paused ? INT64_MAX : moment.now.us);

@@ -34,13 +34,13 @@ void Job::note_stragglers(const Moment& moment) {
     worker.set_behind(true);
     progress_.report(rank, {worker.step(), worker.progressed_us(), true});
     write(worker);
-    if (count_straggler(worker, 1) == 1 || world_.version < ClusterVersion::k5)
+    if (count_straggler(worker, 1) == 1 || world_.version < since::kStragglerEvents)
       become(row_.state(), straggler_cause(worker, progress_.median()), worker.node(), moment);
   }
 }
 
 void Job::note_recovery(const v1::Worker& worker, const Moment& moment) {
-  if (world_.version >= ClusterVersion::k5)
+  if (world_.version >= since::kStragglerEvents)
     become(row_.state(), straggler_name(worker) + " has caught up", {}, moment);
 }
 

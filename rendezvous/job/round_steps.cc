@@ -66,7 +66,7 @@ void count_advance(v1::RoundRecord& record, const TimedStep& next, ClusterVersio
   v1::RoundTally& tally = *record.mutable_tally();
   // Some programs count steps from the start of each epoch.
   const int64_t steps = std::max<int64_t>(next.step - record.last_step(), 0);
-  if (version >= ClusterVersion::k6) count_pause(record, steps, next.at_us);
+  if (version >= since::kCountedSteps) count_pause(record, steps, next.at_us);
   const int64_t advances = record.is_counted() ? steps : 1;
   tally.set_advances(tally.advances() + static_cast<uint64_t>(advances));
   tally.set_steps(std::min(tally.steps() + steps, kRecordedStepMax));
@@ -75,7 +75,7 @@ void count_advance(v1::RoundRecord& record, const TimedStep& next, ClusterVersio
   tally.set_recent_pause_us(std::max(tally.recent_pause_us(), pause_us));
   tally.set_newer_pause_us(std::max(tally.newer_pause_us(), pause_us));
   if (next.at_us - tally.newer_us() < kRateWindowUs) return;
-  if (version >= ClusterVersion::k6) follow_usual_rate(tally, next.at_us);
+  if (version >= since::kCountedSteps) follow_usual_rate(tally, next.at_us);
   tally.set_recent_pause_us(tally.newer_pause_us());
   tally.clear_newer_pause_us();
   tally.set_older_steps(tally.newer_steps());

@@ -50,7 +50,7 @@ class HangJudge {
  public:
   HangJudge(const v1::Round& round, const EvidenceBySeat& evidence, const std::set<uint32_t>& finished,
             ClusterVersion version)
-      : round_(round), has_version_6_(version >= ClusterVersion::k6), ranks_(round.world_size()) {
+      : round_(round), allows_for_nccl_(version >= since::kNcclVerdicts), ranks_(round.world_size()) {
     exited_.set_state(WorkerFacts::EXITED);
     for (const auto& [seat, node] : evidence)
       if (!finished.contains(seat)) add_node(node);
@@ -60,7 +60,7 @@ class HangJudge {
         ranks_[seat.first_rank() + i].facts = &exited_;
     }
     excuse_slow_movers();
-    if (has_version_6_)
+    if (allows_for_nccl_)
       for (const auto& [key, group] : groups_) doubt_guessed_waits(group);
     for (auto& [key, group] : groups_) find_waits(group);
     for (const auto& [key, group] : groups_) mark_awaited(group);
@@ -162,7 +162,7 @@ class HangJudge {
         enter(position.group(), position.entered());
         Group& group = *groups[position.group()];
         // A flight recorder would list a finished operation. Without one, a wait for NCCL is invisible.
-        const bool lacks_recorder = has_version_6_ && worker.operations().empty() && !is_start(group);
+        const bool lacks_recorder = allows_for_nccl_ && worker.operations().empty() && !is_start(group);
         if (!worker.knows_operations() || lacks_recorder) group.counters.push_back(worker.rank());
       }
       bool is_blocked = worker.in_communication();
@@ -278,7 +278,8 @@ class HangJudge {
                                 : unknown_verdict(mismatch->text);
     }
     if (!late_.empty()) return verdict_on_late_ranks();
-    if (auto verdict = has_version_6_ ? verdict_on_passed_ranks() : std::nullopt) return *std::move(verdict);
+    if (auto verdict = allows_for_nccl_ ? verdict_on_passed_ranks() : std::nullopt)
+      return *std::move(verdict);
     if (!unseen_.empty()) return verdict_on_unseen_ranks();
     // A silent rank may itself wait for a rank that seems to have no part in the hang.
     if (!silent_.empty())
@@ -324,7 +325,7 @@ class HangJudge {
 
   [[nodiscard]] v1::Verdict verdict_on_unseen_ranks() const {
     const auto has_exited = [&](uint32_t rank) { return ranks_[rank].state() == WorkerFacts::EXITED; };
-    if (!has_version_6_ || !silent_.empty() || !share_node(unseen_) ||
+    if (!allows_for_nccl_ || !silent_.empty() || !share_node(unseen_) ||
         !std::ranges::all_of(unseen_, has_exited))
       return unknown_verdict(missing_text());
     return name(v1::Verdict::AWAITED, unseen_,
@@ -468,7 +469,7 @@ class HangJudge {
   }
 
   const v1::Round& round_;
-  const bool has_version_6_;
+  const bool allows_for_nccl_;
   WorkerFacts exited_;  ///< stands for each worker of a finished node
   std::vector<Rank> ranks_;
   std::map<std::string, Group> groups_;  ///< by name and members

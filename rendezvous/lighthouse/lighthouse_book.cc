@@ -34,7 +34,7 @@ Status LighthouseBook::load(const storage::EngineView& view) {
     yield_point();
     rows_.loaded(key, value);
     const int size = static_cast<int>(value.size());
-    if (version_ < ClusterVersion::k5) {
+    if (version_ < since::kLighthouses) {
       rows_.erase(std::string(key));
     } else if (key == kRestoredRow) {
       is_restored_ = true;
@@ -52,7 +52,7 @@ Status LighthouseBook::load(const storage::EngineView& view) {
 
 Answer LighthouseBook::apply(Kind kind, std::string_view request, const Moment& moment,
                              Touched& /*touched*/) {
-  if (kind != Kind::kQuorumRecord || version_ < ClusterVersion::k5) return ask(kind, request);
+  if (kind != Kind::kQuorumRecord || version_ < since::kLighthouses) return ask(kind, request);
   v1::QuorumRecord record;
   if (!record.ParseFromArray(request.data(), static_cast<int>(request.size())))
     return Answer::failed(Status::invalid_argument("malformed QuorumRecord"));

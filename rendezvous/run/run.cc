@@ -51,7 +51,7 @@ void Run::wake_all() {
 
 Result<NodeRecord*> Run::find_or_add(const std::string& node) {
   NodeRecord* const known = roster_.find(node);
-  if (world_.version >= ClusterVersion::k6 &&
+  if (world_.version >= since::kRunBytesLimit &&
       counts().bytes >= (known != nullptr ? kKnownNodeBytesMax : kNewNodeBytesMax))
     return Status::resource_exhausted("the nodes of run \"" + row_.id() + "\" take " +
                                       std::to_string(counts().bytes) + " of " + std::to_string(kNewNodeBytesMax) +
@@ -147,7 +147,7 @@ Status Run::loaded() {
 }
 
 bool Run::drop_version_5_fields() {
-  if (world_.version >= ClusterVersion::k5) return false;
+  if (world_.version >= since::kVerdicts) return false;
   const size_t bytes = row_.ByteSizeLong();
   clear_verdict();
   bool has_changed = row_.ByteSizeLong() != bytes;
@@ -167,7 +167,7 @@ bool Run::drop_version_5_fields() {
 }
 
 bool Run::drop_unknown_fields() {
-  if (world_.version < ClusterVersion::k6) return false;
+  if (world_.version < since::kNoUnknownFields) return false;
   bool has_changed = has_unknown_fields(row_.config());
   if (has_changed) {
     row_.mutable_config()->DiscardUnknownFields();
@@ -194,7 +194,7 @@ bool Run::drop_unknown_fields() {
 bool Run::drop_newer_fields() {
   const bool had_version_6_fields = drop_version_6_fields();
   const bool had_later_fields = drop_version_5_fields() || had_version_6_fields;
-  if (has_version_3()) return had_later_fields;
+  if (has(since::kProvisionalCauses)) return had_later_fields;
   const size_t bytes = row_.ByteSizeLong();
   clear_end();
   row_.clear_cause_final_us();

@@ -172,8 +172,7 @@ class Run {
   static std::string node_key(std::string_view id, std::string_view node);
 
  private:
-  [[nodiscard]] bool has_version_3() const { return world_.version >= ClusterVersion::k3; }
-  [[nodiscard]] bool has_version_6() const { return world_.version >= ClusterVersion::k6; }
+  [[nodiscard]] bool has(ClusterVersion rule) const { return world_.version >= rule; }
   [[nodiscard]] int64_t now_us() const { return event_time_.us; }
 
   // run.cc

@@ -79,7 +79,7 @@ std::string Run::forming_text(int64_t now_us) const {
   const v1::RunConfig& config = row_.config();
   const uint32_t ready = candidates(), seated = counts().seated;
   const std::string missing = seated == 0 ? "" : missing_nodes_text(now_us);
-  if (!has_version_6()) return forming_text_before_version_6(*this, ready, missing, now_us);
+  if (!has(since::kPlainTexts)) return forming_text_before_version_6(*this, ready, missing, now_us);
   std::string text = ready_text(ready, config);
   if (seated != 0)
     add_clause(text, (seated == 1 ? "node " + missing + " has" : "nodes " + missing + " have") + " not rejoined yet");

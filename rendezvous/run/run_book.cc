@@ -123,7 +123,7 @@ RunBook::Runs::iterator RunBook::create(const std::string& id, const std::string
 
 /// A node that fails its check reports that before it joins, and it may be the first of its run.
 Answer RunBook::write(const v1::HealthRequest& request, const Moment& moment) {
-  if (world_.version >= ClusterVersion::k5 && request.has_create_for_job_key() && !runs_.contains(request.run())) {
+  if (world_.version >= since::kEarlyHealthReports && request.has_create_for_job_key() && !runs_.contains(request.run())) {
     if (Status wrong = validate_text("create_for_job_key", request.create_for_job_key()); !wrong.is_ok())
       return Answer::failed(std::move(wrong));
     if (runs_.size() >= kRunsMax) return Answer::failed(too_many_runs());
@@ -299,7 +299,7 @@ uint64_t RunBook::digest() const {
 Status RunBook::load(const storage::EngineView& view) {
   if (can_change_in_place(world_.version, version_)) {
     world_.version = version_;
-    if (version_ < ClusterVersion::k6) world_.drains.erase_all(rows_, digest_);
+    if (version_ < since::kPlannedMoves) world_.drains.erase_all(rows_, digest_);
     for (auto& named : runs_) {
       yield_point();
       if (named.second.run->drop_version_6_fields()) changed(named);
@@ -344,7 +344,7 @@ Status RunBook::load(const storage::EngineView& view) {
     world_.drains.load(row);
     return Status::ok();
   }));
-  if (version_ < ClusterVersion::k6) world_.drains.erase_all(rows_, digest_);
+  if (version_ < since::kPlannedMoves) world_.drains.erase_all(rows_, digest_);
   RALLY_RETURN_IF_ERROR(read("rr", v1::Run(), [&](std::string_view, const v1::Run& row) {
     runs_.emplace(row.id(), Entry{std::make_unique<Run>(row, world_)});
     return Status::ok();

@@ -69,7 +69,7 @@ void Run::replace_cause(const std::string& culprit, const std::string& reason, D
 
 /// Copies the cause to fields that outlast the start of the next round.
 void Run::record_end(v1::RoundEnd::Kind kind) {
-  if (!has_version_3()) return;
+  if (!has(since::kProvisionalCauses)) return;
   row_.set_ended_round(row_.last_round());
   row_.set_ended_kind(kind);
   row_.set_ended_cause(row_.cause());
@@ -102,7 +102,7 @@ v1::RoundEnd Run::round_end() const {
 /// Marks the cause of the round that has just broken as provisional. `reporter` was seated in that round.
 void Run::mark_cause_provisional(Doubt doubt, const NodeRecord& reporter) {
   row_.set_cause_doubt(doubt);
-  if (!has_version_3()) return;
+  if (!has(since::kProvisionalCauses)) return;
   // Twice the limit, because a new leader restarts every agent's silence limit.
   row_.set_cause_final_us(now_us() + 2 * timeouts(reporter.row).silent_ms() * 1000);
 }
@@ -154,7 +154,7 @@ void Run::settle_cause() {
   if (becomes_final) finalize_cause();
   if (row_.failures() <= row_.config().restart_budget()) row_.clear_over_budget();  // the budget was raised
   if (row_.over_budget() && row_.cause_final_us() == 0) close_over_budget();
-  if (!becomes_final || !has_version_6() || row_.state() != v1::FORMING ||
+  if (!becomes_final || !has(since::kEarlyExitVerdicts) || row_.state() != v1::FORMING ||
       row_.ended_kind() != v1::RoundEnd::WORKER_FAILED || nodes_present() >= row_.config().min_nodes())
     return;
   // A culprit that has finished too early does not come back. A lost node has the same code, but it has
@@ -170,14 +170,14 @@ void Run::settle_cause() {
 
 void Run::close_over_budget() {
   const std::string budget = std::to_string(row_.config().restart_budget());
-  const std::string text = !has_version_6()
+  const std::string text = !has(since::kPlainTexts)
                                ? "the restart budget of " + budget + " is spent; at last: "
                                : "the job has used up restart_budget=" + budget + "; the last failure: ";
   close_run("rallypoint", text + row_.cause(), false);
 }
 
 void Run::refill_budget() {
-  if (!has_version_3() || row_.state() != v1::RUNNING) return;
+  if (!has(since::kBudgetRefill) || row_.state() != v1::RUNNING) return;
   // The time that it takes to detect a hang is no evidence of a healthy round.
   if (row_.refill_us() == 0) row_.set_refill_us(now_us() + (kRefillMs + row_.config().hang_ms()) * 1000);
   while (row_.failures() != 0 && row_.refill_us() <= now_us()) {

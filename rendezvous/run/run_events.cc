@@ -76,7 +76,7 @@ std::optional<v1::RunConfig> Run::offer_config(const v1::RunConfig& requested) {
 void Run::evict_for(NodeRecord& record, const v1::Node& node) {
   // The text goes into the job's history, where its size does not count.
   constexpr size_t kShownAddressBytesMax = 300;
-  const std::string address = world_.version >= ClusterVersion::k5
+  const std::string address = world_.version >= since::kBoundedTexts
                                   ? shortened(node.address(), kShownAddressBytesMax)
                                   : node.address();
   roster_.edit(record, clear_challenge);
@@ -125,8 +125,9 @@ Result<Run::Next> Run::admit(const v1::JoinRequest& request, const std::optional
   enqueue_agent(record, node);
   set_facts(record, request);
   if (is_new_agent) set_requested_config(record, wanted);
-  if (has_version_6()) row_.set_max_rounds_without_step(std::min(request.max_rounds_without_step(), 100U));
-  if (has_version_3() && row_.state() == v1::FORMING && request.after_round() != 0 &&
+  if (has(since::kRoundsWithoutStep))
+    row_.set_max_rounds_without_step(std::min(request.max_rounds_without_step(), 100U));
+  if (has(since::kNewLaunches) && row_.state() == v1::FORMING && request.after_round() != 0 &&
       request.after_round() == row_.last_round())
     roster_.edit(record, [](v1::Member& row) {
       row.set_survivor(true);
@@ -151,7 +152,7 @@ void Run::enqueue_agent(NodeRecord& record, const v1::Node& node) {
       row_.state() != v1::RUNNING || counts().seated + counts().ready < row_.config().max_nodes();
   const int64_t delay_ms =
       std::min(row_.config().last_call_ms(), row_.config().reconnect_ms() + kNewcomerStaysMs);
-  const bool is_delayed = has_version_3() && row_.state() == v1::RUNNING && delay_ms != 0;
+  const bool is_delayed = has(since::kDelayedGrowth) && row_.state() == v1::RUNNING && delay_ms != 0;
   roster_.edit(record, [&](v1::Member& row) {
     *row.mutable_node() = node;
     row.clear_gone_reason();
@@ -175,10 +176,10 @@ void Run::enqueue_agent(NodeRecord& record, const v1::Node& node) {
 
 /// Keeps what the node's agent or its challenger has reported.
 void Run::set_facts(NodeRecord& record, const v1::JoinRequest& request) {
-  if (world_.version < ClusterVersion::k5) return;
+  if (world_.version < since::kNodeFacts) return;
   const bool is_challenger = record.row.node().incarnation() != request.node().incarnation();
   roster_.edit(record, [&](v1::Member& row) {
-    const bool agrees = has_version_6() && request.agrees_on_saves();
+    const bool agrees = has(since::kPlannedMoves) && request.agrees_on_saves();
     is_challenger ? row.set_challenger_agrees_on_saves(agrees) : row.set_agrees_on_saves(agrees);
     if (!request.has_facts()) return is_challenger ? row.clear_challenger_facts() : row.clear_facts();
     *(is_challenger ? row.mutable_challenger_facts() : row.mutable_facts()) = bounded_facts(request.facts());
@@ -203,7 +204,7 @@ void Run::challenge(NodeRecord& record, const v1::Node& node) {
 /// The challenger does not get the name, so the config that it asked for must not take effect.
 void Run::dismiss_challenger(v1::Member& row) const {
   clear_challenge(row);
-  if (has_version_3()) row.clear_wanted();
+  if (has(since::kNewLaunches)) row.clear_wanted();
 }
 
 /// Dismisses this agent if it is the node's challenger, and returns whether it was.
@@ -266,7 +267,7 @@ Status Run::apply(const v1::FailRequest& request, const Moment& moment) {
     auto found = find_agent(request.node(), 0);
     if (!found.is_ok()) return found.status();
     NodeRecord& record = **found;
-    const bool has_verdicts = world_.version >= ClusterVersion::k5;
+    const bool has_verdicts = world_.version >= since::kVerdicts;
     const bool is_weighed = has_verdicts && request.has_failure();
     const std::optional<SeatInRound> place = find_seat(request.node(), request.round());
     // Before the first round, a report without `failure` has always been accepted. It changes nothing.
@@ -307,7 +308,7 @@ Status Run::apply(const v1::PromiseRequest& request, const Moment& moment) {
     auto found = find_agent(request.node(), request.incarnation());
     if (!found.is_ok()) return found.status();
     if ((*found)->row.state() == v1::DONE) return Next::kNothing;
-    if (world_.version >= ClusterVersion::k5 && request.stopped_round() != 0) {
+    if (world_.version >= since::kVerdicts && request.stopped_round() != 0) {
       if ((*found)->row.state() != v1::SEATED || request.stopped_round() != row_.last_round())
         return Next::kNothing;
       if (row_.state() == v1::RUNNING) break_round_on_request(**found);
@@ -424,7 +425,7 @@ void Run::expire_node(NodeRecord& record) {
   wake(record);
   if (!is_late) return;
   const std::string waited = "waited " + seconds_text(row_.config().join_timeout_ms() * 1000) +
-                             (has_version_6() ? " (join_timeout) and gave up: " : "; ");
+                             (has(since::kPlainTexts) ? " (join_timeout) and gave up: " : "; ");
   remove_agent(record, Code::kDeadlineExceeded, waited + waiting_for(), Departure::kLeft);
 }
 

@@ -22,8 +22,7 @@ constexpr int64_t kHealthyRoundMs = 3'600'000;
 const NodeRecord* Run::find_blamed() const {
   const bool is_fault =
       row_.ended_kind() == v1::RoundEnd::WORKER_FAILED || row_.ended_kind() == v1::RoundEnd::NODE_LOST;
-  if (world_.version < ClusterVersion::k5 || !is_fault || row_.ended_round() != row_.last_round())
-    return nullptr;
+  if (world_.version < since::kBlame || !is_fault || row_.ended_round() != row_.last_round()) return nullptr;
   return roster_.find(row_.ended_culprit());
 }
 
@@ -39,7 +38,7 @@ bool Run::does_fault_follow_rank(const NodeRecord& blamed, Instant now) const {
 
 /// Runs when the next round begins, because the culprit can change until then.
 void Run::count_blame() {
-  if (world_.version < ClusterVersion::k5 || round_ == nullptr) return;
+  if (world_.version < since::kBlame || round_ == nullptr) return;
   if (was_round_healthy(event_time_))
     for (auto& [name, record] : roster_)
       if (!record.row.predecessor().empty())
@@ -55,7 +54,7 @@ void Run::count_blame() {
 
 /// Notes who takes the rank of each suspect that loses its seat. The rows still describe the last round.
 void Run::record_replacements(const Seating& seating) {
-  if (world_.version < ClusterVersion::k5 || round_ == nullptr) return;
+  if (world_.version < since::kBlame || round_ == nullptr) return;
   for (const v1::Seat& seat : seating.seats) {
     NodeRecord& record = *roster_.find(seat.node().name());
     if (record.row.last_round() == row_.last_round()) continue;

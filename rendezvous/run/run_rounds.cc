@@ -84,7 +84,7 @@ void Run::change_state(v1::RunState to) {
 /// only new agents are left and all asked for another config, the run adopts that of the first.
 void Run::adopt_requested_config() {
   if (counts().requesting_config == 0 || counts().requesting_config != nodes_present()) return;
-  if (has_version_3() && counts().seated != 0) return;  // a seated agent is not new
+  if (has(since::kNewLaunches) && counts().seated != 0) return;  // a seated agent is not new
   const v1::Member* first = nullptr;
   for (const auto& [name, record] : roster_)
     if (record.is_present() && (first == nullptr || record.row.join_order() < first->join_order()))
@@ -108,7 +108,7 @@ void Run::close_if_abandoned() {
   if (row_.empty_since_us() == 0) row_.set_empty_since_us(now_us());
   const int64_t limit = row_.config().abandon_ms() * 1000;
   if (limit == 0 || now_us() < row_.empty_since_us() + limit) return;
-  const bool is_older = !has_version_6();  // The log of a release must give the texts that it gave there.
+  const bool is_older = !has(since::kPlainTexts);  // The log of a release must give the texts that it gave there.
   std::string cause = is_older ? "nobody has been there for " + seconds_text(limit)
                                    : "the job has had no agents for " + span_text(limit) + " (abandon_timeout)";
   if (!row_.cause().empty()) cause += (is_older ? "; at last: " : "; before that, ") + row_.cause();
@@ -156,7 +156,7 @@ void Run::announce_newcomers() {
   if (newcomers == row_.announced_newcomers() && deferred == row_.announced_deferred()) return;
   row_.set_announced_newcomers(newcomers);
   row_.set_announced_deferred(deferred);
-  if (has_version_3() && newcomers && !deferred)
+  if (has(since::kDelayedGrowth) && newcomers && !deferred)
     row_.set_resize_until_us(now_us() + row_.config().rejoin_ms() * 1000);
   row_.set_serial(row_.serial() + 1);
   wake_all();
@@ -164,13 +164,13 @@ void Run::announce_newcomers() {
 
 std::string Run::resize_cause() const {
   if (counts().ready == 0)
-    return has_version_6() ? "the job was about to grow, but the new nodes are gone" : "resized: the newcomers are gone again";
-  if (world_.version < ClusterVersion::k5)
+    return has(since::kPlainTexts) ? "the job was about to grow, but the new nodes are gone" : "resized: the newcomers are gone again";
+  if (world_.version < since::kRoundRecords)
     return "resized: " + std::to_string(counts().ready) + " newcomers wait";
   NameList newcomers;
   for (const auto& [name, record] : roster_)
     if (record.row.state() == v1::WAITING && !record.is_parked()) newcomers.add(name);
-  if (has_version_6()) return (newcomers.size() == 1 ? "the job grows by node " : "the job grows by nodes ") + newcomers.text();
+  if (has(since::kPlainTexts)) return (newcomers.size() == 1 ? "the job grows by node " : "the job grows by nodes ") + newcomers.text();
   return "resized: " + count_text(newcomers.size(), "newcomer") +
          (newcomers.size() == 1 ? " waits (" : " wait (") + newcomers.text() + ")";
 }
@@ -184,7 +184,7 @@ void Run::shorten_last_call() {
   if (row_.short_call_us() != 0) return;
   int64_t call_ms = std::max(row_.config().last_call_ms() / 10, kShortCallMsMin);
   // The job has waited for a lost node already, and a replacement could have come in that time.
-  if (world_.version >= ClusterVersion::k5 && row_.ended_kind() == v1::RoundEnd::NODE_LOST)
+  if (world_.version >= since::kQuickReplacement && row_.ended_kind() == v1::RoundEnd::NODE_LOST)
     call_ms -= std::min(call_ms, row_.config().reconnect_ms());
   row_.set_short_call_us(now_us() + call_ms * 1000);
 }
@@ -210,7 +210,7 @@ bool Run::is_round_due() const {
   if (counts().seated != 0)
     return last_call_is_over && row_.rejoin_until_us() <= now_us() && counts().promised == 0;
   // The size of an earlier launch says nothing about how many nodes will come now.
-  const bool is_new_launch = round_ == nullptr || (has_version_3() && counts().survivors == 0);
+  const bool is_new_launch = round_ == nullptr || (has(since::kNewLaunches) && counts().survivors == 0);
   const bool has_previous_size = !is_new_launch && candidates() >= round_->nodes();
   return last_call_is_over || has_previous_size || candidates() >= row_.config().max_nodes();
 }
@@ -286,7 +286,7 @@ void Run::leave_out_nodes(uint64_t round, Seating& seating) {
                   "did not come back for round " + std::to_string(round) + " in time");
     } else if (record.is_present() && record.is_parked()) {
       // As a newcomer it would stop even a full round when its parking ends.
-      if (world_.version >= ClusterVersion::k5)
+      if (world_.version >= since::kBlame)
         roster_.edit(record, [](v1::Member& row) { row.set_state(v1::SPARE); });
       v1::Decision& decision = seating.decisions.emplace_back();
       decision.set_node(name);
@@ -384,7 +384,7 @@ void Run::break_round(const std::string& cause, const std::string& culprit, v1::
   wake_all();
   if (!is_failure || row_.failures() <= row_.config().restart_budget()) return;
   if (RALLY_SERVER_BUG(kBudgetOffByOne) && row_.failures() == row_.config().restart_budget() + 1) return;
-  if (has_version_3())
+  if (has(since::kProvisionalCauses))
     row_.set_over_budget(true);  // see settle_cause()
   else
     close_over_budget();
@@ -398,7 +398,7 @@ void Run::mark_absent(NodeRecord& record, Code code, const std::string& reason) 
     row.clear_survivor();
     row.clear_announce_us();
     // It must fit into the fixed amount of a node. The cause of the round has the whole text.
-    row.set_gone_reason(world_.version >= ClusterVersion::k5 ? shortened(reason, kNodeRowBytes / 2) : reason);
+    row.set_gone_reason(world_.version >= since::kBoundedTexts ? shortened(reason, kNodeRowBytes / 2) : reason);
     row.set_gone_code(static_cast<int>(code));
     clear_promise(row);
     clear_agent_state(row);
@@ -417,7 +417,7 @@ void Run::remove_agent(NodeRecord& record, Code code, const std::string& reason,
   const std::string cause = "node " + name + " " + reason;
   if (breaks) {
     break_round(cause, name, is_failure ? v1::RoundEnd::NODE_LOST : v1::RoundEnd::NODE_LEFT);
-  } else if (had_seat && has_version_3()) {
+  } else if (had_seat && has(since::kProvisionalCauses)) {
     reconsider_cause(record, cause, departure);
   } else {
     if (is_failure) note_failure(record);

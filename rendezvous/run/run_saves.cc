@@ -139,7 +139,7 @@ void Run::complete_save() {
 
 /// Calls a late save off, and begins the save for a drain or a resize.
 void Run::settle_save() {
-  if (!has_version_6() || row_.state() != v1::RUNNING) return;
+  if (!has(since::kPlannedMoves) || row_.state() != v1::RUNNING) return;
   if (is_saving() && nodes_finished() != 0) call_off_save("a node has finished");
   if (is_saving() && row_.save().deadline_us() <= now_us())
     call_off_save(late_savers_text() +
@@ -347,7 +347,7 @@ std::optional<v1::PreviewDrainResponse::Use> Run::preview_drain(
 // ---- Rows
 
 bool Run::drop_version_6_fields() {
-  if (has_version_6()) return false;
+  if (has(since::kPlannedMoves)) return false;
   bool has_changed = row_.has_save() || !row_.leaving_node().empty() || row_.max_rounds_without_step() != 0;
   row_.clear_max_rounds_without_step();
   row_.clear_save();

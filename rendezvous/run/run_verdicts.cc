@@ -110,8 +110,9 @@ void Run::weigh_failure(NodeRecord& record, const SeatInRound& place, const v1::
   const bool is_unexplained = failure.is_consequence() && (suspicion == nullptr || !names_node(*suspicion));
   if (!failure.is_consequence()) {
     verdict = verdict_on_failure(request, place.seat);
-  } else if (const v1::Seat* seat =
-                 is_unexplained && has_version_6() ? only_finished_seat(*this, place.round) : nullptr) {
+  } else if (const v1::Seat* seat = is_unexplained && has(since::kEarlyExitVerdicts)
+                                        ? only_finished_seat(*this, place.round)
+                                        : nullptr) {
     verdict = verdict_on_early_exit(*seat);
     cause = verdict.text() + "; then " + cause;
   } else if (suspicion != nullptr) {

@@ -29,7 +29,7 @@ std::string attempt_value(uint64_t attempt) {
 }
 
 bool honours_keep(const v1::StoreRequest& request, ClusterVersion version) {
-  return request.keep() && request.attempt() == 0 && version >= ClusterVersion::k5;
+  return request.keep() && request.attempt() == 0 && version >= since::kStoreLifetimes;
 }
 
 /// A STORE_COMPARE_SET may write nothing, so compare_set() keeps its key itself.
@@ -70,7 +70,7 @@ void WorkerStore::begin_attempt(const std::string& name, uint64_t attempt, Touch
   drop(run, touched);
   run.attempt = attempt;
   run.table = std::make_unique<StoreTable>(name, attempt);
-  if (version_ >= ClusterVersion::k5) run.table->set_created(wall_us, rows_);
+  if (version_ >= since::kStoreLifetimes) run.table->set_created(wall_us, rows_);
   tables_digest_ += run.table->digest();
   const std::string row = attempt_row(name), value = attempt_value(attempt);
   attempts_digest_ += row_hash(row, value);
@@ -127,7 +127,7 @@ Result<StoreTable*> WorkerStore::table_for(const v1::StoreRequest& request) {
     return Status::resource_exhausted(
         "there are " + std::to_string(runs_.size()) +
         " runs with a worker store already" +
-        (version_ >= ClusterVersion::k5 ? kHowToFreeStores : "; clear one that is not needed any more"));
+        (version_ >= since::kStoreLifetimes ? kHowToFreeStores : "; clear one that is not needed any more"));
   if (*found != nullptr) return const_cast<StoreTable*>(*found);
   Run& run = runs_[request.run()];
   run.loose = std::make_unique<StoreTable>(request.run(), 0);
@@ -140,7 +140,7 @@ Answer WorkerStore::apply(Kind kind, std::string_view bytes, const Moment& momen
     return Answer::failed(Status::invalid_argument("malformed StoreRequest"));
   if (Status status = validate(request); !status.is_ok()) return Answer::failed(std::move(status));
   // A downgrade may have come between the proposal and its entry.
-  if (version_ < ClusterVersion::k3 && request.operation() > v1::STORE_ATTEMPT)
+  if (version_ < since::kStorePorts && request.operation() > v1::STORE_ATTEMPT)
     return Answer::failed(unknown_operation(request.operation()));
   auto table = table_for(request);
   if (!table.is_ok()) return Answer::failed(table.status());
@@ -149,16 +149,16 @@ Answer WorkerStore::apply(Kind kind, std::string_view bytes, const Moment& momen
   const bool had_items = (*table)->keys() + (*table)->queue_items() != 0;
   Answer answer = write(**table, request, moment.now, touched);
   // A clear also drops the time of creation. That changes the digest, but nothing that a client has written.
-  const bool cleared_nothing = version_ >= ClusterVersion::k5 && request.operation() == v1::STORE_CLEAR &&
+  const bool cleared_nothing = version_ >= since::kStoreLifetimes && request.operation() == v1::STORE_CLEAR &&
                                !had_items && (*table)->revoked_patterns() == revoked_before;
-  if (version_ >= ClusterVersion::k3 && request.from_port() && request.attempt() == 0 &&
+  if (version_ >= since::kStorePorts && request.from_port() && request.attempt() == 0 &&
       (*table)->digest() != digest_before && !cleared_nothing)
     mark_written_by_port(**table, rows_);
   if (honours_keep(request, version_) && answer.status.is_ok()) {
     keep_written(**table, request, rows_);
     answer = confirm_keep(std::move(answer));
   }
-  if (version_ >= ClusterVersion::k5 && !(*table)->created_wall_us() &&
+  if (version_ >= since::kStoreLifetimes && !(*table)->created_wall_us() &&
       (request.attempt() != 0 || !(*table)->is_empty()))
     (*table)->set_created(std::max<int64_t>(moment.wall_us, 1), rows_);
   if ((*table)->revoked_patterns() != revoked_before) {
@@ -194,7 +194,7 @@ Answer WorkerStore::ask(Kind kind, std::string_view bytes) const {
 
 Status WorkerStore::room_for(const StoreTable& table, const v1::StoreRequest& request) const {
   Limits limits = limits_;
-  if (version_ < ClusterVersion::k3) {
+  if (version_ < since::kLargeStores) {
     limits.bytes_max = std::min(limits.bytes_max, kVersion2StoreBytesMax);
     limits.table.bytes_max = std::min(limits.table.bytes_max, kVersion2TableBytesMax);
   }
@@ -206,13 +206,13 @@ Status WorkerStore::room_for(const StoreTable& table, const v1::StoreRequest& re
   if (bytes_ + bytes > limits.bytes_max + static_cast<uint64_t>(use_.leftover_bytes))
     return Status::resource_exhausted(
         "the worker stores of this cluster are full: " + std::to_string(bytes_) + " bytes of at most " +
-        std::to_string(limits.bytes_max) + (version_ >= ClusterVersion::k5 ? kHowToFreeStores : ""));
+        std::to_string(limits.bytes_max) + (version_ >= since::kStoreLifetimes ? kHowToFreeStores : ""));
   return table.room_for(static_cast<size_t>(std::max(request.keys_size(), request.values_size())), bytes,
                         limits.table);
 }
 
 bool WorkerStore::changes_ports(const StoreTable& table, const v1::StoreRequest& request) const {
-  if (version_ < ClusterVersion::k3) return false;
+  if (version_ < since::kStorePorts) return false;
   // While an attempt is under way, new clients use its table and not this one.
   if (attempt_of(request.run()) != 0 && !is_attached(table, request)) return false;
   return request.operation() != v1::STORE_ATTACH || !is_attached(table, request);
@@ -371,7 +371,7 @@ Answer WorkerStore::read(const StoreTable& table, const v1::StoreRequest& reques
     case v1::STORE_QUEUE_LENGTH:
       return number_answer(table.queue_length(request.keys(0)));
     case v1::STORE_CACHE:
-      return version_ >= ClusterVersion::k3 ? ask_cache(table, request) : Answer::done({});
+      return version_ >= since::kStorePorts ? ask_cache(table, request) : Answer::done({});
     case v1::STORE_FETCH:
       return ask_fetch(table, request);
     case v1::STORE_ATTACH:
@@ -408,8 +408,8 @@ bool WorkerStore::load_table_row(std::string_view key, std::string_view value) {
   if (attempt != 0 && attempt != attempt_of(name)) return false;
   // The rows do not say when a pattern was revoked, so leases may still be running.
   if (rest.starts_with('c')) runs_[name].last_revocation = ++revocations_;
-  if ((version_ < ClusterVersion::k3 && (rest.starts_with('c') || rest.starts_with('p'))) ||
-      (version_ < ClusterVersion::k5 && (rest.starts_with('t') || rest.starts_with('x')))) {
+  if ((version_ < since::kStorePorts && (rest.starts_with('c') || rest.starts_with('p'))) ||
+      (version_ < since::kStoreLifetimes && (rest.starts_with('t') || rest.starts_with('x')))) {
     rows_.erase(std::string(key));  // older releases can't read these rows
     // Versions 3 and 4 can't spare single keys. So all stay, until a client of a port writes again.
     if (const auto run = runs_.find(name); rest.starts_with('x') && run != runs_.end() && run->second.loose)
@@ -422,7 +422,7 @@ bool WorkerStore::load_table_row(std::string_view key, std::string_view value) {
 }
 
 void WorkerStore::migrate(StoreTable& table) {
-  if (version_ < ClusterVersion::k5 || table.created_wall_us()) return;
+  if (version_ < since::kStoreLifetimes || table.created_wall_us()) return;
   if (table.attempt() == 0 && !is_written_by_port(table)) table.keep_all(rows_);
   table.set_created(0, rows_);
 }
@@ -430,9 +430,9 @@ void WorkerStore::migrate(StoreTable& table) {
 Status WorkerStore::load(const storage::EngineView& view) {
   // Versions 5 and 6 have the same rows but for the leftovers. Both have quotas, which count what is reported.
   const ClusterVersion before = std::exchange(loaded_version_, version_);
-  if (before == version_ || std::min(before, version_) < ClusterVersion::k5)
+  if (before == version_ || std::min(before, version_) < since::kStoreLifetimes)
     RALLY_RETURN_IF_ERROR(read_rows(view));
-  if (version_ < ClusterVersion::k6)
+  if (version_ < since::kLeftoverKeys)
     for (auto it = runs_.begin(); it != runs_.end();) erase_leftovers((it++)->first);
   return Status::ok();
 }

@@ -86,7 +86,7 @@ class WorkerStore final : public Part {
   /// What counts against Limits::runs_max: the runs with a table, apart from inherited ones. From cluster
   /// version 5 on only tables of attempt 0 count, because the limit of runs bounds the others.
   [[nodiscard]] int64_t counted_stores() const {
-    return (version_ >= ClusterVersion::k5 ? use_.stores : static_cast<int64_t>(runs_.size())) -
+    return (version_ >= since::kStoreLifetimes ? use_.stores : static_cast<int64_t>(runs_.size())) -
            static_cast<int64_t>(inherited_);
   }
   [[nodiscard]] int64_t stores_max() const { return static_cast<int64_t>(limits_.runs_max); }

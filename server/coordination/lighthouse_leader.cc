@@ -79,7 +79,7 @@ void LighthouseLeader::notice_pause(Instant now) {
 void LighthouseLeader::on_questions(NodeId from, const Bytes& bytes, const StateMachine& machine,
                                     Instant now) {
   v1::LighthouseQuestions questions;
-  if (term_.is_zero() || machine.cluster_version() < ClusterVersion::k5 ||
+  if (term_.is_zero() || machine.cluster_version() < since::kLighthouses ||
       !questions.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
     return;
   for (const Question& question : questions.questions()) {
@@ -245,7 +245,7 @@ void LighthouseLeader::count_bytes(Served& served) {
 // ---- Quorums
 
 void LighthouseLeader::step(const StateMachine& machine, Instant now, int64_t wall_unix_ns) {
-  if (machine.cluster_version() < ClusterVersion::k5) return set_term(Term(), now);
+  if (machine.cluster_version() < since::kLighthouses) return set_term(Term(), now);
   if (now - swept_at_ >= kRepeatInterval) sweep(now);
   if (now - ticked_at_ >= kQuorumTick) {
     ticked_at_ = now;

@@ -42,7 +42,7 @@ bool Check::is_older_release(const Examined& member) const {
   for (const Examined* reporter : reporters_)
     for (const Report::Peer& peer : reporter->report().peers())
       if (peer.id() == member.id() && peer.has_answered()) return false;
-  return newest().cluster_version() < static_cast<uint32_t>(ClusterVersion::k5);
+  return newest().cluster_version() < static_cast<uint32_t>(since::kDoctorReports);
 }
 
 void Check::add(v1::Finding::Severity severity, const std::string& text, const std::string& remedy) {
@@ -77,34 +77,106 @@ std::string count_text(uint64_t count, const std::string& noun) {
   return fmt::format("{} {}{}", count, noun, count == 1 ? "" : "s");
 }
 
+// The checks in the order of their output. Scripts depend on the names.
+// deploy/reference/generate makes CHECKS.md from the comments. It replaces a name in braces by the value of
+// that constant, so the manual has the thresholds that the checks use.
+constexpr std::pair<const char*, std::string (*)(Check&)> kDoctorChecks[] = {
+    // Checks: All members and endpoints belong to one cluster.
+    // Error: The endpoints or the peer URLs lead to different clusters, a member has no cluster yet, a
+    //   member's data differs, or a cluster and its recovered successor both take writes.
+    {"cluster", check_cluster},
+    // Checks: All members know the same leader.
+    // Error: There is no leader, or the members disagree.
+    {"leader", check_leader},
+    // Checks: All members answer and can serve clients.
+    // Error: A member can't be reached, has never started, or can't serve.
+    // Warning: A member is connected, but sends no report within {kReportTimeout}.
+    {"members", check_members},
+    // Checks: A majority of the voters runs, and one more may fail.
+    // Error: No majority of the voters answers.
+    // Warning: The next failure stops the cluster. A voter that is catching up does not count.
+    // Note: The cluster has one voter.
+    {"quorum", check_quorum},
+    // Checks: Each member applies the log in time.
+    // Warning: A member has not applied an entry {kMeasureTimeout} after its commit.
+    {"lag", check_lag},
+    // Checks: All members run the same release.
+    // Warning: The releases differ, a member's release has no doctor, or a downgrade is not finished.
+    // Note: The cluster version is lower than all members allow.
+    {"versions", check_versions},
+    // Checks: The disks sync the log quickly. It covers the last one to two periods of {kSyncPeriod}.
+    // Warning: The mean of at least {kSyncsMin} syncs is above {kSyncMeanMaxUs}, or the 99th percentile of at
+    //   least {kSyncsForP99Min} syncs is above {kSyncP99MaxUs}.
+    {"syncs", check_syncs},
+    // Checks: The running members reach each other quickly.
+    // Warning: Two members have no link, one does not answer within {kMeasureTimeout}, or
+    //   {kRoundTripsPerElection} round trips take longer than `--election-timeout`.
+    {"network", check_network},
+    // Checks: The clocks of the members agree.
+    // Warning: Two clocks differ by more than {kClockDifferenceMaxSeconds}.
+    {"clocks", check_clocks},
+    // Checks: Each member can accept more clients.
+    // Error: A member has reached its limit of open files or `--max-client-connections`.
+    // Warning: A member uses {kNearlyFull} of one of these limits.
+    {"descriptors", check_descriptors},
+    // Checks: Each member has free memory, on its machine or in its cgroup.
+    // Warning: Less than a tenth of the memory and less than {kAmpleMemoryBytes} are free.
+    // Note: The quotas let clients store more data than fits into the memory.
+    {"memory", check_memory},
+    // Checks: Each data directory has room to receive a snapshot.
+    // Error: Less than {kDiskFreeMinBytes} are free.
+    // Warning: Less than {kDiskReserveBytes} plus twice the size of the data are free.
+    {"disk", check_disk},
+    // Checks: The file system of each data directory keeps synced data.
+    // Warning: It is in memory, as tmpfs is, or it is mounted with {kSyncDefeatingOptions}.
+    // Note: It is an overlay, as in a container without a volume.
+    {"filesystem", check_file_system},
+    // Checks: The v3 keys fit into `--quota-backend-bytes`.
+    // Error: The quota is full.
+    // Warning: {kNearlyFull} of the quota are used.
+    {"quota", check_quota},
+    // Checks: The quotas of prefixes and the other limits of the cluster have room.
+    // Error: A limit of the cluster is reached.
+    // Warning: {kNearlyFullLimit} of such a limit or of the quota of a prefix are used.
+    {"limits", check_limits},
+    // Checks: No alarm is raised.
+    // Error: The alarm NOSPACE or CORRUPT is raised.
+    {"alarms", check_alarms},
+    // Checks: Old revisions are compacted, by the members or regularly by a client.
+    // Warning: Only some members compact automatically. Or nothing compacts, most data is old revisions, and
+    //   there are more than {kUncompactedRevisionsMax} revisions or half of the quota is used.
+    // Note: Automatic compaction is off, and the called member has seen fewer than {kRegularCompactions}
+    //   compactions by clients, or two are overdue.
+    {"compaction", check_compaction},
+    // Checks: The certificates and CAs that the members use are valid.
+    // Error: One has expired, or is not valid yet.
+    // Warning: One expires within {kCertificateWarningSeconds}.
+    {"certificates", check_certificates},
+    // Checks: The ports that other machines can reach use TLS.
+    // Warning: Such a client, peer or TCPStore port has no TLS, or such a peer port does not verify its
+    //   callers.
+    {"tls", check_tls},
+    // Checks: Authentication is on.
+    // Warning: It is off, and other machines can connect without a certificate.
+    // Note: It is off.
+    {"users", check_users},
+    // Checks: The scheduled backups are made.
+    // Warning: The newest backup is older than two intervals. Or there is none after two intervals or after
+    //   {kFirstBackupSeconds}.
+    // Note: No backups are scheduled, or the first one has not been saved yet.
+    {"backup", check_backup},
+};
+
+// Checks: With `--wanted-size-file`, the cluster has the size that the files ask for.
+// Warning: A file has no valid number, or the files differ.
+// Note: The number of voters is not the wanted size. This is normal while the cluster grows or shrinks.
+constexpr const char* kSizeCheck = "size";
+
 }  // namespace doctor
 
 void add_findings(const v1::ExamineRequest& request, v1::ExamineResponse& response,
                   bool is_compacted_regularly) {
   using namespace doctor;
-  // Scripts depend on these names.
-  constexpr std::pair<const char*, std::string (*)(Check&)> kDoctorChecks[] = {
-      {"cluster", check_cluster},
-      {"leader", check_leader},
-      {"members", check_members},
-      {"quorum", check_quorum},
-      {"lag", check_lag},
-      {"versions", check_versions},
-      {"syncs", check_syncs},
-      {"network", check_network},
-      {"clocks", check_clocks},
-      {"descriptors", check_descriptors},
-      {"memory", check_memory},
-      {"disk", check_disk},
-      {"filesystem", check_file_system},
-      {"quota", check_quota},
-      {"limits", check_limits},
-      {"alarms", check_alarms},
-      {"compaction", check_compaction},
-      {"certificates", check_certificates},
-      {"tls", check_tls},
-      {"users", check_users},
-      {"backup", check_backup}};
   const Check all("", request, response);
   for (Examined& member : *response.mutable_members())
     member.set_is_running(member.has_report() || all.is_older_release(member));
@@ -117,7 +189,7 @@ void add_findings(const v1::ExamineRequest& request, v1::ExamineResponse& respon
 }
 
 void add_size_findings(const std::vector<SizeFile>& files, v1::ExamineResponse& response) {
-  doctor::Check check("size", v1::ExamineRequest::default_instance(), response);
+  doctor::Check check(doctor::kSizeCheck, v1::ExamineRequest::default_instance(), response);
   const int before = response.findings_size();
   std::set<unsigned> sizes;
   std::vector<std::string> texts;

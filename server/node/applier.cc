@@ -191,7 +191,7 @@ void Applier::update_leader_timers() {
   if (!leads && agents.is_promoted()) agents.demote();
 
   // From cluster version 2 on, leases expire by the cluster time in the log.
-  const bool times_leases = leads && replica_.machine->cluster_version() < ClusterVersion::k2;
+  const bool times_leases = leads && replica_.machine->cluster_version() < since::kLeaseTimeInLog;
   lease::Lessor& lessor = replica_.machine->v3().lessor();
   if (times_leases && !lessor.is_promoted())
     lessor.promote(replica_.now, replica_.settings.election_timeout());

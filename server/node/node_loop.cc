@@ -481,7 +481,7 @@ void NodeLoop::make_snapshot(uint32_t format) {
   applier_.write_changes();
   snapshot_retry_.began(replica_.now);
   // Below version 6 the follower may restart with an older release before it has installed the snapshot.
-  if (replica_.machine->cluster_version() < ClusterVersion::k6) format = 0;
+  if (replica_.machine->cluster_version() < since::kSnapshotFormats) format = 0;
   replica_.callbacks.make_snapshot(replica_.machine->engine(), replica_.machine->applied(), format);
 }
 

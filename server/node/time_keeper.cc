@@ -78,7 +78,7 @@ Instant newest_stamp_in_log(const Replica& replica) {
 /// True if the length of a running round counts for a job's goodput.
 bool has_accounted_round(const StateMachine& machine) {
   const rendezvous::JobBook& jobs = machine.rally().jobs();
-  return machine.cluster_version() >= ClusterVersion::k5 &&
+  return machine.cluster_version() >= since::kRoundRecords &&
          jobs.count(v1::JOB_RUNNING) + jobs.count(v1::JOB_DEGRADED) + jobs.count(v1::JOB_CHECKPOINTING) != 0;
 }
 

@@ -16,7 +16,7 @@ bool is_v3_write_of(V3WriteKind kind, const Request& request) {
 }
 
 bool lacks_cluster_version(const Request& request, const StateMachine& machine) {
-  return machine.cluster_version() < ClusterVersion::k4 && is_v3_write_of(V3WriteKind::kAuth, request);
+  return machine.cluster_version() < since::kAuthentication && is_v3_write_of(V3WriteKind::kAuth, request);
 }
 
 bool is_needless_run_token(const Request& request, const StateMachine& machine) {

@@ -56,7 +56,7 @@ void LighthouseCalls::leader_changed() {
 
 std::vector<Bytes> LighthouseCalls::take_questions(const StateMachine& machine) {
   std::vector<Bytes> messages;
-  if ((unsent_.empty() && ended_.empty()) || machine.cluster_version() < ClusterVersion::k5) return messages;
+  if ((unsent_.empty() && ended_.empty()) || machine.cluster_version() < since::kLighthouses) return messages;
   v1::LighthouseQuestions questions;
   for (const uint64_t id : std::exchange(ended_, {})) questions.add_questions()->set_id(id);
   size_t bytes = 0;
@@ -123,7 +123,7 @@ void LighthouseCalls::tick(const RequestContext& context, bool is_registered) {
     const auto it = next++;
     OpenCall& open = it->second;
     const Duration unheard = context.now - open.acknowledged_at;
-    if (version < ClusterVersion::k5 && is_registered && unheard >= kLighthouseVersionWait) {
+    if (version < since::kLighthouses && is_registered && unheard >= kLighthouseVersionWait) {
       fail(it,
            Status::failed_precondition("a Lighthouse needs cluster version 5.0, and this cluster has " +
                                        text_of(version) + "; upgrade all members, and cancel any downgrade"),

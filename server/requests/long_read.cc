@@ -98,7 +98,7 @@ class LongHash final : public LongRead {
       const StateMachine& machine = context.machine;
       const ClusterVersion next =
           machine.downgrade() ? ClusterVersion::k1 : machine.common_version(context.at.term);
-      const bool is_etcds = is_hash_kv && std::max(machine.cluster_version(), next) >= ClusterVersion::k6;
+      const bool is_etcds = is_hash_kv && std::max(machine.cluster_version(), next) >= since::kEtcdHashes;
       hasher_ = keyspace.open_hash(revision, is_etcds ? Keyspace::HashKind::kEtcd : Keyspace::HashKind::kSum);
       pinned_ = keyspace.compacted();
       fill_header(*response_.mutable_header(), context.header, keyspace.revision());

@@ -29,7 +29,7 @@ constexpr Duration kPoolWaitMax = Duration::seconds(5);
 
 /// True if every member that can become the leader waits liveness::grace() for a silent agent.
 bool has_long_grace(const StateMachine& machine) {
-  return machine.cluster_version() >= ClusterVersion::k3;
+  return machine.cluster_version() >= since::kLongGrace;
 }
 
 /// Adds has_long_grace() to the response. Fields that are appended to an encoded message become part of it.
@@ -81,15 +81,15 @@ Status check_version(const RallyCall& call, const StateMachine& machine) {
   if (const rendezvous::Method& method = rendezvous::method_of(call.kind);
       method.logged == rendezvous::Logged::kAlways && version < method.since)
     return needs(method.path, method.since);
-  if (version >= ClusterVersion::k6) return Status::ok();
+  if (version >= since::kFailureNeedsRound) return Status::ok();
   // The state machine refuses this one too, but members of cluster version 5 would crash on it.
   if (const auto fail = request_of<v1::FailRequest>(call, kFail); fail.has_failure() && fail.round() == 0)
     return Status::failed_precondition(
         "round is 0, but the failure of a worker needs the number of its round");
-  if (version >= ClusterVersion::k5) return Status::ok();
+  if (version >= since::kVerdicts) return Status::ok();
   if (request_of<v1::ConfigureRequest>(call, kConfigure).config().has_stall_ms())
-    return needs("stall_ms", ClusterVersion::k5);  // They would store that field twice.
-  return request_of<v1::StoreRequest>(call, kStoreCall).keep() ? needs("keep", ClusterVersion::k5)
+    return needs("stall_ms", since::kVerdicts);  // They would store that field twice.
+  return request_of<v1::StoreRequest>(call, kStoreCall).keep() ? needs("keep", since::kStoreLifetimes)
                                                                : Status::ok();
 }
 

@@ -230,7 +230,7 @@ void Requests::write_applied(const Proposals::Waiter& waiter, Effects::Answer& a
     // The command has no effect if a downgrade or `auth enable` came first. The clients try again.
     const auto* outcome = std::get_if<mvcc::Outcome>(&answer.outcome);
     const bool was_refused = outcome != nullptr && !outcome->status.is_ok();
-    if (was_refused || context.machine.cluster_version() < ClusterVersion::k2)
+    if (was_refused || context.machine.cluster_version() < since::kLeaseTimeInLog)
       return renewals_.failed(waiter.call.token, context.at);
     return renewals_.applied(waiter.call.token, context.machine, context.at);
   }

@@ -37,7 +37,8 @@ void V3Requests::admit(V3Write&& write, const RequestContext& context) {
 void V3Requests::admit(V3Read&& read, const RequestContext& context, const v2::Clock& clock) {
   const Call call = read.call;
   const Instant until = deadline(read.timeout, context.now);
-  if (read.kind == V3Read::Kind::kLeaseTimeToLive && context.machine.cluster_version() < ClusterVersion::k2) {
+  if (read.kind == V3Read::Kind::kLeaseTimeToLive &&
+      context.machine.cluster_version() < since::kLeaseTimeInLog) {
     const auto& request = as<etcdserverpb::LeaseTimeToLiveRequest>(read.message);
     const auto kind =
         request.keys() ? LeaseCoordinator::Kind::kTimeLeftAndKeys : LeaseCoordinator::Kind::kTimeLeft;
@@ -140,7 +141,7 @@ void V3Requests::read_alarms(const V3Read& read, const RequestContext& context) 
 }
 
 void V3Requests::renew(const V3KeepAlive& renewal, Instant deadline, const RequestContext& context) {
-  if (context.machine.cluster_version() < ClusterVersion::k2)
+  if (context.machine.cluster_version() < since::kLeaseTimeInLog)
     return lease_coordinator_.ask({renewal.call, renewal.lease, LeaseCoordinator::Kind::kRenew, deadline});
   // Renewals share a command, so their permissions are checked at a read index first. Without authentication
   // that step is skipped, and the command is refused if `auth enable` precedes it in the log.
@@ -172,7 +173,7 @@ void V3Requests::take_over_lease_questions(const RequestContext& context) {
 }
 
 void V3Requests::entries_applied(const Effects& effects, const RequestContext& context) {
-  if (context.machine.cluster_version() < ClusterVersion::k2) {
+  if (context.machine.cluster_version() < since::kLeaseTimeInLog) {
     lease_coordinator_.applied(effects.leases_changed, context.machine, context.at);
   } else if (!lease_coordinator_.is_idle()) {
     take_over_lease_questions(context);

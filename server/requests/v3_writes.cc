@@ -82,7 +82,7 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
   pb::V3Write body;
   body.set_kind(static_cast<uint32_t>(write.kind));
   if (!write.secret.empty()) body.set_secret(write.secret);
-  if (!write.client_address.empty() && context.machine.cluster_version() >= ClusterVersion::k5)
+  if (!write.client_address.empty() && context.machine.cluster_version() >= since::kLeaseOrigins)
     body.set_client_address(write.client_address);
   WriteKey{write.idempotency_key, write.session.answered_below, write.session.first_sent}.put_into(body);
   std::string command = encode_write_command(body, write.message.view(), settings_.quota_bytes);
@@ -199,7 +199,7 @@ Status V3Writes::enforce_quota(const V3Write& write, const RequestContext& conte
   // A put that its own quota refuses must not raise the alarm for everybody.
   const bool may_have_quota =
       write.kind != V3WriteKind::kLeaseGrant && !context.machine.quotas().all().empty();
-  const bool is_checked_in_log = context.machine.cluster_version() >= ClusterVersion::k5;
+  const bool is_checked_in_log = context.machine.cluster_version() >= since::kQuotas;
   if (is_checked_in_log && (may_be_retry || may_have_quota)) return Status::ok();
   // Below version 5, it is the alarm that refuses a retry without a kept answer.
   raise_quota_alarm(context);

@@ -121,7 +121,7 @@ Result<uint64_t> import_etcd(storage::FileSystem& fs, const std::string& path, s
   const Result<bool> has_auth = import_etcd_auth(*database, batch);
   if (!has_auth.is_ok()) return has_auth.status();
   // An older release must not open data that authentication protects.
-  const ClusterVersion version = *has_auth ? ClusterVersion::k4 : ClusterVersion::k1;
+  const ClusterVersion version = *has_auth ? since::kAuthentication : ClusterVersion::k1;
   lease::Lessor leases({});
   RALLY_RETURN_IF_ERROR(import_leases(*database, leases, version, batch));
 

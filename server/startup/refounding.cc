@@ -58,7 +58,7 @@ Status replace_members(storage::Engine& engine, const raft::Membership& membersh
   for (const std::string_view table : {rows::kMember, rows::kSession, rows::kAlarm})
     batch.erase_range(std::string(table), rows::end_of(table));
   // The lost history may have used further quorum ids.
-  if (meta.version() >= static_cast<uint64_t>(ClusterVersion::k5))
+  if (meta.version() >= static_cast<uint64_t>(since::kLighthouses))
     batch.put(std::string(rendezvous::LighthouseBook::kRestoredRow), "");
   RALLY_RETURN_IF_ERROR(engine.write(batch));
   return engine.flush();

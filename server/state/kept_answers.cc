@@ -17,7 +17,7 @@ constexpr size_t kSmallResponse = 200;
 constexpr size_t kKeptTextBytesMax = 2000;
 
 mvcc::Outcome with_bounded_text(mvcc::Outcome outcome, ClusterVersion version) {
-  if (version >= ClusterVersion::k5 && outcome.status.message().size() > kKeptTextBytesMax)
+  if (version >= since::kBoundedTexts && outcome.status.message().size() > kKeptTextBytesMax)
     outcome.status = Status(outcome.status.code(), rendezvous::shortened(outcome.status.message(), kKeptTextBytesMax));
   return outcome;
 }
@@ -37,17 +37,17 @@ typename Map::mapped_type oldest_of_user(const Map& items, uint64_t user) {
 }  // namespace
 
 size_t KeptAnswers::response_bytes(const Kept& kept) const {
-  return kept.counts_as != 0 && version_ >= ClusterVersion::k2 ? kept.counts_as : kept.outcome.response.size();
+  return kept.counts_as != 0 && version_ >= since::kDigestsWithoutTexts ? kept.counts_as : kept.outcome.response.size();
 }
 
 size_t KeptAnswers::bytes_of(const Answers::value_type& answer) const {
-  const size_t text = version_ >= ClusterVersion::k2 ? 0 : answer.second.outcome.status.message().size();
+  const size_t text = version_ >= since::kDigestsWithoutTexts ? 0 : answer.second.outcome.status.message().size();
   return 2 * answer.first.size() + response_bytes(answer.second) + text + 160;
 }
 
 /// What an answer tells of the state is in the state's own digest.
 uint64_t KeptAnswers::digest_of(uint64_t request_hash, const mvcc::Outcome& outcome) const {
-  return request_hash * 31 + (version_ >= ClusterVersion::k2 ? static_cast<uint64_t>(outcome.status.code()) : crc32c(0, outcome.response));
+  return request_hash * 31 + (version_ >= since::kDigestsWithoutTexts ? static_cast<uint64_t>(outcome.status.code()) : crc32c(0, outcome.response));
 }
 
 uint64_t KeptAnswers::hash_of(std::string_view request) {
@@ -66,15 +66,15 @@ std::optional<KeptAnswers::Place> KeptAnswers::parse(std::string_view text) {
 }
 
 std::optional<KeptAnswers::Place> KeptAnswers::place_of(const WriteKey& key) const {
-  if (version_ < ClusterVersion::k2 || key.answered_below == 0) return std::nullopt;
+  if (version_ < since::kAnswersPerClient || key.answered_below == 0) return std::nullopt;
   return parse(key.text);
 }
 
 void KeptAnswers::set_version(ClusterVersion version, Instant now) {
-  const bool is_raised = version_ < ClusterVersion::k2 && version >= ClusterVersion::k2;
+  const bool is_raised = version_ < since::kAnswersPerClient && version >= since::kAnswersPerClient;
   // Before version 5 a client could make such a session itself.
-  if ((version_ >= ClusterVersion::k5) != (version >= ClusterVersion::k5)) end_separate_sessions();
-  if (version_ >= ClusterVersion::k2 && version < ClusterVersion::k2) dissolve_sessions();
+  if ((version_ >= since::kAnswersPerUser) != (version >= since::kAnswersPerUser)) end_separate_sessions();
+  if (version_ >= since::kAnswersPerClient && version < since::kAnswersPerClient) dissolve_sessions();
   if (is_raised) {
     // Nobody has noted what was dropped. In a list that is half empty, only what was older than the window.
     const bool is_half_empty = order_.empty() || (plain_.answers < settings_.answers_max / 2 && plain_.bytes < settings_.bytes_max / 2);
@@ -82,10 +82,10 @@ void KeptAnswers::set_version(ClusterVersion version, Instant now) {
     raised_at_ = now;
     is_dropped_at_unwritten_ = true;
   }
-  if (version < ClusterVersion::k4)
+  if (version < since::kAnswerOwners)
     for (Answers::value_type& answer : by_key_)
       if (std::exchange(answer.second.owner, 0) != 0) write(answer);
-  if (version < ClusterVersion::k5)
+  if (version < since::kAnswersPerUser)
     for (Answers::value_type& answer : by_key_)
       if (std::exchange(answer.second.user, 0) != 0) write(answer);
   version_ = version;
@@ -119,7 +119,7 @@ void KeptAnswers::end_separate_sessions() {
 const KeptAnswers::Answers::value_type* KeptAnswers::find_own(std::string_view text, uint64_t owner) const {
   auto it = by_key_.find(std::string(text));
   if (it != by_key_.end() && is_same_owner(it->second.owner, owner)) return &*it;
-  if (owner == 0 || version_ < ClusterVersion::k5) return nullptr;
+  if (owner == 0 || version_ < since::kAnswersPerUser) return nullptr;
   it = by_key_.find(separate_name(owner, text));
   return it == by_key_.end() || it->second.owner != owner ? nullptr : &*it;
 }
@@ -127,20 +127,20 @@ const KeptAnswers::Answers::value_type* KeptAnswers::find_own(std::string_view t
 const KeptAnswers::Session* KeptAnswers::find_own_session(const std::string& name, uint64_t owner) const {
   const auto it = sessions_.find(name);
   if (it == sessions_.end()) return nullptr;
-  const bool is_own = version_ < ClusterVersion::k5 || is_same_owner(it->second.answers.rbegin()->second->second.owner, owner);
+  const bool is_own = version_ < since::kAnswersPerUser || is_same_owner(it->second.answers.rbegin()->second->second.owner, owner);
   return is_own ? &it->second : nullptr;
 }
 
 std::string KeptAnswers::stored_key(const WriteKey& key) const {
   std::string text(key.text);
-  const auto place = version_ >= ClusterVersion::k5 && key.owner != 0 ? place_of(key) : std::nullopt;
+  const auto place = version_ >= since::kAnswersPerUser && key.owner != 0 ? place_of(key) : std::nullopt;
   if (!place) return text;
   const bool is_taken = by_key_.contains(text) || (sessions_.contains(place->session) && find_own_session(place->session, key.owner) == nullptr);
   return is_taken || sessions_.contains(separate_name(key.owner, place->session)) ? separate_name(key.owner, text) : text;
 }
 
 const mvcc::Outcome* KeptAnswers::find(const WriteKey& key, uint64_t request_hash, Instant now) const {
-  if (version_ >= ClusterVersion::k5 && key.text.find('\n') != std::string_view::npos) {
+  if (version_ >= since::kAnswersPerUser && key.text.find('\n') != std::string_view::npos) {
     static const mvcc::Outcome kLineFeed{Status::invalid_argument("rallypoint: an idempotency key must not contain a line feed"), {}};
     return &kLineFeed;
   }
@@ -161,7 +161,7 @@ bool KeptAnswers::is_lost(const WriteKey& key, Instant now) const {
   if (!place) return false;
   const Instant first_sent = now - key.first_sent - Duration::micros(key.first_sent.us / 100) - settings_.first_sent_margin;
   const Session* named = find_own_session(place->session, key.owner);
-  const Session* separate = key.owner == 0 || version_ < ClusterVersion::k5 ? nullptr : find_own_session(separate_name(key.owner, place->session), key.owner);
+  const Session* separate = key.owner == 0 || version_ < since::kAnswersPerUser ? nullptr : find_own_session(separate_name(key.owner, place->session), key.owner);
   for (const Session* session : {named, separate})
     if (session != nullptr && place->sequence < session->floor) return true;
   const Session* newest = separate != nullptr ? separate : named;
@@ -180,8 +180,8 @@ bool KeptAnswers::has_answer(const std::string& key, uint64_t owner) const {
 }
 
 void KeptAnswers::keep(const WriteKey& key, uint64_t request_hash, const mvcc::Outcome& outcome, Instant now, size_t counts_as) {
-  if (version_ < ClusterVersion::k2) counts_as = 0;
-  const uint64_t user = version_ >= ClusterVersion::k5 ? key.user : 0;
+  if (version_ < since::kDigestsWithoutTexts) counts_as = 0;
+  const uint64_t user = version_ >= since::kAnswersPerUser ? key.user : 0;
   const auto [it, is_new] = by_key_.emplace(stored_key(key), Kept{next_serial_++, request_hash, with_bounded_text(outcome, version_), now, counts_as, key.owner, user});
   RALLY_CHECK(is_new);
   write(*it);
@@ -295,7 +295,7 @@ void KeptAnswers::end_session(Sessions::value_type& session) {
 }
 
 void KeptAnswers::drop_plain(Answers::value_type& answer) {
-  if (version_ >= ClusterVersion::k2 && answer.second.at <= raised_at_ && parse(answer.first)) note_dropped(answer.second.at);
+  if (version_ >= since::kAnswersPerClient && answer.second.at <= raised_at_ && parse(answer.first)) note_dropped(answer.second.at);
   order_.erase(answer.second.serial);
   drop(answer);
 }

@@ -34,7 +34,7 @@ void add_cluster_limits(const StateMachine& machine, int64_t bytes_max, std::vec
   const mvcc::Keyspace& keyspace = machine.v3().keyspace();
   add("v3_bytes", keyspace.live_bytes(), bytes_max).old_bytes =
       keyspace.live_bytes() - static_cast<int64_t>(keyspace.newest_bytes());
-  if (machine.cluster_version() < ClusterVersion::k5) return;
+  if (machine.cluster_version() < since::kRetentionLimits) return;
   const RallyState& rally = machine.rally();
   const rendezvous::JobBook& jobs = rally.jobs();
   add("leases", machine.v3().lessor().size(), machine.v3().leases_max());
@@ -47,7 +47,7 @@ void add_cluster_limits(const StateMachine& machine, int64_t bytes_max, std::vec
   add("run_tokens", machine.auth().lifetimes().size(), auth::AuthStore::kRunPrincipalsMax);
   add("ended_job_bytes", jobs.ended_bytes(), jobs.limits().ended_bytes_max).drops_oldest = true;
   add("ended_jobs", jobs.size() - jobs.unfinished().size(), jobs.limits().ended_max).drops_oldest = true;
-  if (machine.cluster_version() >= ClusterVersion::k6)
+  if (machine.cluster_version() >= since::kLeftoverKeys)
     add("leftover_bytes", rally.store().use().leftover_bytes, rally.store().leftover_bytes_max())
         .drops_oldest = true;
   add("lighthouse_bytes", rally.lighthouses().bytes(), rendezvous::LighthouseBook::kBytesMax).drops_oldest =
@@ -62,7 +62,7 @@ void add_cluster_limits(const StateMachine& machine, int64_t bytes_max, std::vec
 
 /// Each shows the user who holds the most. This visits all users and tokens, so it runs only on request.
 void add_user_limits(const StateMachine& machine, std::vector<LimitUse>& limits) {
-  if (!machine.auth().policy().enabled || machine.cluster_version() < ClusterVersion::k5) return;
+  if (!machine.auth().policy().enabled || machine.cluster_version() < since::kQuotas) return;
   int64_t leases = 0, tokens = 0;
   for (const auto& [name, user] : machine.auth().policy().users)
     if (!user->rights->is_root)

@@ -138,7 +138,7 @@ int64_t jobs_or_runs(const RallyState& rally) {
 
 SpaceRules::SpaceRules(const StateMachine& machine, const pb::Command& command)
     : machine_(machine),
-      is_in_force_(machine.cluster_version() >= ClusterVersion::k5),
+      is_in_force_(machine.cluster_version() >= since::kQuotas),
       caller_(auth::Caller{command.caller()}),
       bytes_max_(command.bytes_max() > 0 ? command.bytes_max() : INT64_MAX) {}
 

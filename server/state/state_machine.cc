@@ -33,7 +33,7 @@ size_t counted_bytes(rendezvous::Kind kind, const std::string& response, Cluster
     }
     case rendezvous::Kept::kRun: {
       v1::RunResponse run;
-      if (version < ClusterVersion::k5 || !run.ParseFromString(response)) return kWithoutData;
+      if (version < since::kRetentionLimits || !run.ParseFromString(response)) return kWithoutData;
       return kWithoutData + rendezvous::counted_bytes(run.run()) - rendezvous::kMainRowBytes;
     }
     case rendezvous::Kept::kFlat:
@@ -136,13 +136,13 @@ Status StateMachine::apply_commands(const raft::Entry& entry, Effects& effects) 
   time_.cluster_time = std::max(time_.cluster_time, decoded->time.cluster_time);
   if (decoded->version > version_) {
     downgrade_.reset();  // a member that ran an older release meanwhile has forgotten it
-    const bool reaches_5 = version_ < ClusterVersion::k5 && decoded->version >= ClusterVersion::k5;
+    const bool tokens_begin_to_end = version_ < since::kEndingRunTokens && decoded->version >= since::kEndingRunTokens;
     RALLY_RETURN_IF_ERROR(change_version(decoded->version));
-    if (reaches_5) end_principals_of_ended_jobs();
+    if (tokens_begin_to_end) end_principals_of_ended_jobs();
   }
   time_.wall_unix_ns = decoded->time.wall_unix_ns;
   const v2::Clock now{time_.cluster_time, time_.wall_unix_ns};
-  if (version_ < ClusterVersion::k2 || decoded->commands.empty()) RALLY_RETURN_IF_ERROR(end_overdue(now, effects));
+  if (version_ < since::kLeaseTimeInLog || decoded->commands.empty()) RALLY_RETURN_IF_ERROR(end_overdue(now, effects));
   v3_->set_wall_time(now.wall_unix_ns / 1000);
   v3_->expire(now.cluster_time);
   auth_.expire(now.cluster_time);
@@ -214,11 +214,11 @@ Status StateMachine::apply_v3(const pb::Command& command, const raft::Entry& ent
     const pb::V3Write& write = command.v3_write();
     const auto kind = static_cast<V3WriteKind>(write.kind());
     // At version 1 there may be members that do not know it. They keep an answer for a key.
-    if (kind == V3WriteKind::kDowngrade && (version_ >= ClusterVersion::k2 || write.idempotency_key().empty())) {
+    if (kind == V3WriteKind::kDowngrade && (version_ >= since::kDowngrades || write.idempotency_key().empty())) {
       effects.answers.push_back({node, command.incarnation(), command.sequence(), apply_downgrade(write, entry)});
       return Status::ok();
     }
-    if (version_ >= ClusterVersion::k4 && (kind == V3WriteKind::kAuth || kind == V3WriteKind::kRunToken)) {
+    if (version_ >= since::kAuthentication && (kind == V3WriteKind::kAuth || kind == V3WriteKind::kRunToken)) {
       effects.answers.push_back({node, command.incarnation(), command.sequence(), kind == V3WriteKind::kAuth ? apply_auth(command, entry) : apply_run_token(command)});
       return Status::ok();
     }
@@ -256,7 +256,7 @@ mvcc::Outcome StateMachine::apply_downgrade(const pb::V3Write& write, const raft
     const bool is_again = downgrade_ && to == downgrade_->to;
     if (downgrade_ && !is_again) return {Status::failed_precondition("etcdserver: cluster has a downgrade job in progress"), {}};
     if (!is_again && (!to || *to >= version_)) return {Status::invalid_argument("etcdserver: invalid downgrade target version"), {}};
-    if (auth_.policy().enabled && to < ClusterVersion::k4)
+    if (auth_.policy().enabled && to < since::kAuthentication)
       return {Status::failed_precondition("rallypoint: cluster versions below 4.0 have no authentication; run 'auth disable' first"), {}};
     if (!is_again) downgrade_ = Downgrade{*to, entry.index};
   } else {
@@ -276,7 +276,7 @@ rendezvous::Answer StateMachine::apply_rally(const pb::RallyWrite& write, Author
   const WriteKey key = WriteKey::of(write, author);
   const auto kind = static_cast<rendezvous::Kind>(write.kind());
   // A join is known by its agent's incarnation, and its answer may be large.
-  const bool is_known = version_ >= ClusterVersion::k2 && kind == rendezvous::Kind::kJoin;
+  const bool is_known = version_ >= since::kJoinsByIncarnation && kind == rendezvous::Kind::kJoin;
   if (key.text.empty() || is_known) return execute_rally(write, entry, space, effects);
   const mvcc::Outcome waits{Status(Code::kOutcomeUnknown, "it waits"), {}};
   const uint64_t hash = KeptAnswers::hash_of(write.request()) + write.kind() + kRallyHash;
@@ -303,16 +303,16 @@ rendezvous::Moment StateMachine::moment(const raft::Entry& entry) const {
 Status StateMachine::change_version(ClusterVersion version) {
   RALLY_RETURN_IF_ERROR(write_batch());
   // Only at version 6 do all members know suspended quotas. Others would apply this entry differently.
-  const bool was_at_6 = std::exchange(version_, version) >= ClusterVersion::k6;
-  if (was_at_6 && version < ClusterVersion::k5) {
+  const bool could_suspend = std::exchange(version_, version) >= since::kSuspendedQuotas;
+  if (could_suspend && version < since::kQuotas) {
     quotas_.suspend();
     dirty_ = true;  // The same entry may raise the version again.
   }
-  if (version < ClusterVersion::k5) quotas_.clear();
+  if (version < since::kQuotas) quotas_.clear();
   v3_->set_version(version, time_.cluster_time);
   rally_.set_version(version);
   RALLY_RETURN_IF_ERROR(rally_.load(*engine_));
-  if (was_at_6 || version < ClusterVersion::k6) return Status::ok();
+  if (could_suspend || version < since::kSuspendedQuotas) return Status::ok();
   return quotas_.resume(*engine_, {v3_->keyspace(), tree_, rally_});
 }
 
@@ -398,7 +398,7 @@ uint64_t StateMachine::digest() const { return tree_.digest() * 1000003 + runnin
 uint64_t StateMachine::running_digest() const {
   uint64_t sum = (tree_.index() * 31 + sessions_.digest()) * 31 + v3_->digest();
   sum = sum * 31 + rally_.digest() + quotas_.digest();
-  if (version_ >= ClusterVersion::k4) sum += auth_.digest();
+  if (version_ >= since::kAuthentication) sum += auth_.digest();
   for (const auto& [node, attributes] : attributes_) sum = sum * 1000003 + node.value() + crc32c(0, attributes.name);
   return sum;
 }

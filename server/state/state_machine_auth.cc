@@ -35,7 +35,7 @@ mvcc::Outcome malformed_auth_command() {
 
 bool StateMachine::authorize(const pb::Command& command, Effects& effects) const {
   Status status = AccessRules(*this, auth::Caller{command.caller()}).check_command(command);
-  if (status.is_ok() && version_ >= ClusterVersion::k5 && outlives_its_job(command, *this))
+  if (status.is_ok() && version_ >= since::kEndingRunTokens && outlives_its_job(command, *this))
     status =
         Status(Code::kPermissionDenied, "etcdserver: permission denied: the job of this token has ended");
   if (status.is_ok()) return true;
@@ -52,7 +52,7 @@ Author StateMachine::author_of(const pb::Command& command) const {
 }
 
 mvcc::Outcome StateMachine::apply_auth(const pb::Command& command, const raft::Entry& entry) {
-  if (downgrade_ && downgrade_->to < ClusterVersion::k4)
+  if (downgrade_ && downgrade_->to < since::kAuthentication)
     return {Status::failed_precondition("etcdserver: cluster has a downgrade job in progress"), {}};
   const pb::V3Write& write = command.v3_write();
   pb::AuthCommand changes;
@@ -88,7 +88,7 @@ void StateMachine::update_run_principals() {
   for (const std::string& run : rally_.take_changed_runs())
     auth_.follow_run(run, is_run_open(rally_, run), time_.cluster_time);
   for (const std::string& job : rally_.take_ended_jobs())
-    if (version_ >= ClusterVersion::k5) auth_.end_pending(job, Instant{INT64_MAX}, time_.cluster_time);
+    if (version_ >= since::kEndingRunTokens) auth_.end_pending(job, Instant{INT64_MAX}, time_.cluster_time);
 }
 
 /// A token that was issued after the end of its job is meant for the next launch, and stays.

@@ -28,7 +28,7 @@ v2::Outcome StateMachine::execute_v2(const v2::WriteRequest& request, const v2::
   if (const Status status = space.check(request); !status.is_ok())
     return v2::Error{v2::kNoSpaceCode, status.message(), tree_.index()};
   v2::Outcome outcome = tree_.apply(request, now);
-  if (version_ >= ClusterVersion::k5) tree_.limit_history(kV2HistoryBytesMax);
+  if (version_ >= since::kRetentionLimits) tree_.limit_history(kV2HistoryBytesMax);
   return outcome;
 }
 
@@ -36,7 +36,7 @@ rendezvous::Answer StateMachine::execute_rally(const pb::RallyWrite& write, cons
                                                const SpaceRules& space, Effects& effects) {
   using rendezvous::Answer;
   const auto kind = static_cast<rendezvous::Kind>(write.kind());
-  if (kind != rendezvous::Kind::kSetQuota || version_ < ClusterVersion::k5) {
+  if (kind != rendezvous::Kind::kSetQuota || version_ < since::kQuotas) {
     if (Status status = space.check_rally(kind, write.request()); !status.is_ok())
       return Answer::failed(std::move(status));
     return rally_.apply(write, moment(entry), effects.touched);

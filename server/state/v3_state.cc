@@ -85,8 +85,8 @@ Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* hea
   if (kind != V3WriteKind::kAlarm && has_alarm(etcdserverpb::CORRUPT)) return Outcome{Status::data_loss("etcdserver: corrupt cluster"), {}};
   const bool full = has_alarm(etcdserverpb::NOSPACE);
   // A kept answer is replicated state, and older members keep all of it.
-  const mvcc::WriteRules rules{.defers_large_answer = version_ >= ClusterVersion::k4 || write.idempotency_key().empty(),
-                               .limits_visits = version_ >= ClusterVersion::k4,
+  const mvcc::WriteRules rules{.defers_large_answer = version_ >= since::kBoundedTransactions || write.idempotency_key().empty(),
+                               .limits_visits = version_ >= since::kBoundedTransactions,
                                .check_puts = [space](auto puts) { return space != nullptr ? space->check_puts(puts) : Status::ok(); }};
   switch (kind) {
     case V3WriteKind::kPut: {
@@ -182,7 +182,7 @@ Outcome V3State::alarm(const pb::V3Write& write, const HeaderInfo* header) {
 }
 
 Status V3State::apply(const pb::LeaseExpiry& expiry, uint64_t entry_term) {
-  if (version_ >= ClusterVersion::k2) return Status::ok();  // proposed before
+  if (version_ >= since::kLeaseTimeInLog) return Status::ok();  // proposed before
   if ((expiry.term() != entry_term && !RALLY_SERVER_BUG(kExpiryOfAnyTerm)) || expiry.ids_size() != expiry.grants_size()) return Status::ok();
   for (int i = 0; i < expiry.ids_size(); ++i)
     if (auto keys = lessor_.expire(expiry.ids(i), expiry.grants(i)); keys && !RALLY_SERVER_BUG(kExpiryKeepsKeys))
@@ -191,13 +191,13 @@ Status V3State::apply(const pb::LeaseExpiry& expiry, uint64_t entry_term) {
 }
 
 void V3State::apply(const pb::LeaseCheckpoints& checkpoints, uint64_t entry_term) {
-  if (version_ >= ClusterVersion::k2) return;
+  if (version_ >= since::kLeaseTimeInLog) return;
   if (checkpoints.term() != entry_term || checkpoints.ids_size() != checkpoints.remaining_s_size() || checkpoints.ids_size() != checkpoints.grants_size()) return;
   for (int i = 0; i < checkpoints.ids_size(); ++i) lessor_.checkpoint(checkpoints.ids(i), checkpoints.grants(i), checkpoints.remaining_s(i));
 }
 
 void V3State::apply(const pb::LeaseRenewals& renewals, Instant now) {
-  if (version_ < ClusterVersion::k2) return;
+  if (version_ < since::kLeaseTimeInLog) return;
   for (const int64_t id : renewals.ids()) lessor_.prolong(id, now);
 }
 

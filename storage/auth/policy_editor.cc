@@ -35,7 +35,7 @@ class PolicyEditor {
       : policy_(policy), secret_(secret), command_(command), version_(version) {}
 
   Status apply(const pb::AuthChange& change) {
-    if (version_ >= ClusterVersion::k5 && (change.granted_bits() | change.revoked_bits()) != 0)
+    if (version_ >= since::kPermissionBits && (change.granted_bits() | change.revoked_bits()) != 0)
       return change_bits(change);
     switch (change.change_case()) {
       case pb::AuthChange::kEnable:
@@ -108,7 +108,7 @@ class PolicyEditor {
     const auto user = edit_user(request.name());
     if (!user) return user_not_found();
     const bool is_first_password = user->password_hash.empty() && !request.hashedpassword().empty();
-    if (version_ >= ClusterVersion::k5 && is_first_password && !command_.is_from_file())
+    if (version_ >= since::kCertificateUsers && is_first_password && !command_.is_from_file())
       return Status::failed_precondition(
           "rallypoint: this user was added with --no-password and can only use a certificate; to give it a "
           "password, delete it and add it again");
@@ -205,7 +205,7 @@ class PolicyEditor {
   /// It does not count as a revision, which would end the JWTs of other services.
   Status revoke_run_tokens(const pb::RevokeRunTokens& request) {
     // Older members do not know the change, and keep an answer with this code.
-    if (version_ < ClusterVersion::k5)
+    if (version_ < since::kEndingRunTokens)
       return Status::invalid_argument(
           "rallypoint: revoking tokens needs cluster version 5.0, but the cluster has " + text_of(version_) +
           "; start all members with this release, and cancel any downgrade");

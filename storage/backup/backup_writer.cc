@@ -71,7 +71,7 @@ class BackupWriter {
   Status add_row(std::string_view key, std::string_view value) {
     if (const auto name = mvcc::parse_row_key(key)) {
       last_written_revision_ = name->revision.main;
-      if (!name->is_delete || version_ < ClusterVersion::k6)
+      if (!name->is_delete || version_ < since::kEtcdHashes)
         return put(etcd_schema::kKeys, mvcc::etcd_row_key(*name), value);
       // In etcd's form, so that the same history has the same hash in both stores.
       const auto pair = mvcc::parse_pair(value);
@@ -180,7 +180,7 @@ Result<std::string> write_backup(FileSystem& file_system, const std::string& dir
                                  const std::function<bool()>& is_cancelled) {
   const auto version = cluster_version_in(view);
   if (!version.is_ok()) return version.status();
-  if (*version < ClusterVersion::k5) {
+  if (*version < since::kEtcdBackups) {
     const auto dump = write_snapshot(file_system, directory, point, view, is_cancelled);
     return dump.is_ok() ? Result<std::string>(dump->path) : dump.status();
   }

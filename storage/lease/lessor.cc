@@ -74,7 +74,7 @@ struct Lessor::State {
   DeadlineHeap<Named, ExpiryTraits> expiries;
   DeadlineHeap<Named, CheckpointTraits> checkpoints;
 
-  [[nodiscard]] bool replicates_time() const { return version >= ClusterVersion::k2; }
+  [[nodiscard]] bool replicates_time() const { return version >= since::kLeaseTimeInLog; }
   /// The field of a row that tells how long it lives.
   [[nodiscard]] int64_t time_in_row(const Lease& lease) const { return replicates_time() ? lease.expires.us : lease.remaining_s; }
   [[nodiscard]] uint64_t digest_of(int64_t id, const Lease& lease) const {
@@ -119,17 +119,17 @@ struct Lessor::State {
 void Lessor::set_version(ClusterVersion version, Instant now) {
   State& state = *state_;
   if (state.version == version) return;
-  if (version < ClusterVersion::k5)
+  if (version < since::kLeaseOrigins)
     for (auto& named : state.leases)
       if (named.second.origin) state.change(named, [](State::Lease& lease) { lease.origin.reset(); });
-  if (version < ClusterVersion::k4) {
+  if (version < since::kLeaseOwners) {
     for (auto& named : state.leases)
       if (named.second.owner != 0) state.change(named, [](State::Lease& lease) { lease.owner = 0; });
     state.owned.clear();
     if (!state.leases.empty()) state.owned[0] = static_cast<int64_t>(state.leases.size());
   }
   // Between versions 2 and 3, released members give every lease its full time again. Later changes keep the deadlines.
-  if (std::min(state.version, version) >= ClusterVersion::k2 && std::max(state.version, version) >= ClusterVersion::k4) {
+  if (std::min(state.version, version) >= since::kLeaseTimeInLog && std::max(state.version, version) >= since::kLeaseDeadlinesKept) {
     state.version = version;
     return;
   }
@@ -199,7 +199,7 @@ Result<int64_t> Lessor::grant(int64_t id, int64_t ttl_s, Instant now, uint64_t o
   lease.grant = ++state.grants;
   lease.owner = owner;
   ++state.owned[owner];
-  if (state.version >= ClusterVersion::k5 && origin.is_known()) lease.origin = std::make_unique<Origin>(std::move(origin));
+  if (state.version >= since::kLeaseOrigins && origin.is_known()) lease.origin = std::make_unique<Origin>(std::move(origin));
   state.grants_changed = true;
   if (state.replicates_time()) {
     lease.expires = State::after(now, lease.granted_s);

@@ -1,9 +1,18 @@
 """What `rallypoint downgrade` keeps, and what it says beforehand."""
 
+import re
 from collections.abc import Callable
 
-from cluster import Cluster, wait_for, wait_for_newest_version
+from cluster import REPOSITORY, Cluster, wait_for, wait_for_newest_version
 from command_line import Cli
+
+
+def test_manual_maps_releases_as_the_command_does(binary: str) -> None:
+    said = " ".join(Cli(binary, "http://127.0.0.1:1").ok("downgrade", "enable", "--help").split())
+    manual = (REPOSITORY / "deploy" / "UPGRADES.md").read_text()
+    pairs = re.findall(r"(\d+\.\d+\.\d+) has (\d+\.0)", said)
+    assert pairs == re.findall(r"(?m)^\| `?(\d+\.\d+\.\d+)`? \| `?(\d+\.0)`? \|", manual)
+    assert pairs[-1][0] == Cli(binary, "http://127.0.0.1:1").ok("version").split()[2]
 
 
 def test_quotas_return_and_losses_and_targets_are_named(make_cluster: Callable[..., Cluster]) -> None:
@@ -11,13 +20,14 @@ def test_quotas_return_and_losses_and_targets_are_named(make_cluster: Callable[.
     wait_for_newest_version(node)
     cli = Cli(node.cluster.binary, node.client_url)
     cli.ok("quota", "set", "/team/", "--keys", "1")
-    for wrong in ("9.0", "6.0", "five"):
+    for wrong in ("9.0", "6.0", "five", "0.3.0", "0.4.0"):
         code, _, said = cli("downgrade", "enable", wrong)
         assert code != 0 and "valid targets are 5.0, 4.0, 3.0, 2.0, 1.0" in said
-    said = cli("downgrade", "validate", "5.0")[2]
-    assert "ended jobs" in said and "Lighthouses" not in said and "quotas" not in said
-    for action in ("validate", "enable"):
-        code, out, said = cli("downgrade", action, "1.0")
+    for target in ("5.0", "0.2.0", "v0.2"):
+        said = cli("downgrade", "validate", target)[2]
+        assert "ended jobs" in said and "Lighthouses" not in said and "quotas" not in said
+    for action, target in (("validate", "1.0"), ("enable", "0.1.0")):
+        code, out, said = cli("downgrade", action, target)
         assert code == 0 and out.startswith(f"Downgrade {action} success, cluster version 6.0\n")
         assert "Lighthouses" in said and "quotas do not apply meanwhile" in said
 
