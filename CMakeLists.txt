@@ -1,7 +1,7 @@
 # Rallypoint. One library target per folder; a target links only what its arrow (ARCHITECTURE.md) allows, so a
 # forbidden include fails to link or to find its header. CMakePresets.json has the presets.
 cmake_minimum_required(VERSION 3.25)
-project(rallypoint VERSION 0.2.0 LANGUAGES CXX)
+project(rallypoint VERSION 0.3.0 LANGUAGES CXX)
 
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
