@@ -309,7 +309,7 @@ class Membership:
 
     def _ask_for_seat(self) -> Message:
         """Returns a JoinResponse."""
-        self._check.before_join()
+        self._check.before_join(self.round.number)
         while True:
             with self._changed:
                 self._join_answer = None

@@ -14,14 +14,11 @@ from __future__ import annotations
 import contextlib
 import logging
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from ._command import Command, Outcome
 from ._torch_versions import rendezvous_api
 from .errors import NotFound, RallypointError
-
-if TYPE_CHECKING:
-    from ._membership import Membership
 
 log = logging.getLogger("rallypoint.torchrun")
 
@@ -45,11 +42,26 @@ def _reason_of(outcome: Outcome) -> str:
     return f"{_REASON_PREFIX} ({outcome.failure})" + (said and f": {said}")
 
 
+class CheckedNode(Protocol):
+    """All that a check needs of the node that owns it. The check changes none of these fields."""
+
+    run: str
+    name: str
+    incarnation: int
+    join_seconds: float
+    has_seat: bool  # The node may lose its seat while the command runs.
+    end_cause: str | None  # None until the node's last round is over
+
+    def call(self, method: str, request: dict[str, Any], timeout: float) -> object: ...
+
+    def call_patiently(self, method: str, request: dict[str, Any]) -> object: ...
+
+
 class NodeCheck:
-    def __init__(self, membership: Membership, job_key: str, options: dict[str, Any]) -> None:
+    def __init__(self, node: CheckedNode, job_key: str, options: dict[str, Any]) -> None:
         """Without a check_command, this object only withdraws what an earlier agent of the node has reported."""
         self.failure = ""  # the reason, if the last result was a failure
-        self._membership, self._job_key = membership, job_key
+        self._node, self._job_key = node, job_key
         self._text = str(options.get("check_command", "")).strip()
         self._seconds: float = min(options.get("check_timeout", _CHECK_SECONDS), _CHECK_SECONDS_MAX)
         self._command: Command | None = None
@@ -66,7 +78,7 @@ class NodeCheck:
         """Starts the command unless it runs. The node must have no workers."""
         if not self._text or self._command is not None:
             return
-        variables = {"RALLYPOINT_RUN": self._membership.run, "RALLYPOINT_NODE": self._membership.name}
+        variables = {"RALLYPOINT_RUN": self._node.run, "RALLYPOINT_NODE": self._node.name}
         try:
             self._command = Command(self._text, self._seconds, variables)
             self._command.end_with_agent()
@@ -78,18 +90,18 @@ class NodeCheck:
         if command is not None:
             command.close()
 
-    def before_join(self) -> None:
+    def before_join(self, last_round: int) -> None:
         """Runs the command. Returns when the node has passed, or when the cluster knows that it has failed."""
-        membership = self._membership
+        node = self._node
         self.start()
         # While the round lasts, the other nodes may not know yet that they have to stop their workers.
-        self._wait(0.0 if membership.end_cause is None else _PROMISE_AFTER_SECONDS)
-        if self._command is not None and membership.has_seat:
-            self._promise(self._command.seconds_left + _MARGIN_SECONDS)
+        self._wait(0.0 if node.end_cause is None else _PROMISE_AFTER_SECONDS)
+        if self._command is not None and node.has_seat:
+            self._promise(last_round, self._command.seconds_left + _MARGIN_SECONDS)
         self._wait(_QUIET_SECONDS)
         if self._command is not None:
             text = "run %s: this node joins when its check_command has ended, in at most %.0f s"
-            log.warning(text, membership.run, self._command.seconds_left)
+            log.warning(text, node.run, self._command.seconds_left)
         while self._command is not None:
             self._wait(self._seconds)
         while not self._report():  # Before cluster version 5, only a join creates the run.
@@ -119,8 +131,8 @@ class NodeCheck:
         """An unhealthy node has no join timeout in the cluster. Beside a running job it may wait, as spares do."""
         self._forming_since = self._forming_since or time.monotonic()
         waited = time.monotonic() - self._forming_since
-        if waited >= self._membership.join_seconds:
-            text = f"node {self._membership.name} has had no seat for {waited:.0f} s (join_timeout): {self.failure}"
+        if waited >= self._node.join_seconds:
+            text = f"node {self._node.name} has had no seat for {waited:.0f} s (join_timeout): {self.failure}"
             raise rendezvous_api().RendezvousTimeoutError(text)
 
     def _advance(self) -> None:
@@ -134,7 +146,7 @@ class NodeCheck:
             self._take(outcome)
 
     def _take(self, outcome: Outcome) -> None:
-        run, had_failed = self._membership.run, bool(self.failure)
+        run, had_failed = self._node.run, bool(self.failure)
         self.failure = outcome.failure and _reason_of(outcome)
         if self.failure or had_failed:
             self._is_reported = False
@@ -148,25 +160,25 @@ class NodeCheck:
         text = "run %s: this node gets no seat, because %s; check_command (%s) runs again in %.0f s"
         log.warning(text, run, self.failure, self._text, self._retry_seconds)
 
-    def _promise(self, seconds: float) -> None:
+    def _promise(self, stopped_round: int, seconds: float) -> None:
         """Makes the next round wait for this node beyond rejoin_timeout."""
-        membership = self._membership
-        request = {"run": membership.run, "node": membership.name, "incarnation": membership.incarnation}
-        request.update(for_ms=int(seconds * 1000), reason="its check runs", stopped_round=membership.round.number)
+        node = self._node
+        request = {"run": node.run, "node": node.name, "incarnation": node.incarnation}
+        request.update(for_ms=int(seconds * 1000), reason="its check runs", stopped_round=stopped_round)
         with contextlib.suppress(RallypointError):  # The node may have lost its seat.
-            membership.call("Rendezvous/Promise", request, 5.0)
+            node.call("Rendezvous/Promise", request, 5.0)
 
     def _report(self) -> bool:
         """Tells the cluster the last result. Returns False if that is a failure and the run does not exist."""
         if self._is_reported:
             return True
-        membership = self._membership
-        request = {"run": membership.run, "node": membership.name, "healthy": not self.failure}
+        node = self._node
+        request = {"run": node.run, "node": node.name, "healthy": not self.failure}
         if self.failure:
             valid_ms = int((self._retry_seconds + self._seconds + _MARGIN_SECONDS) * 1000)
             request.update(reason=self.failure, valid_ms=valid_ms, create_for_job_key=self._job_key)
         try:
-            membership.call_patiently("Rendezvous/Health", request)
+            node.call_patiently("Rendezvous/Health", request)
         except NotFound:
             if self.failure:
                 return False
