@@ -1,5 +1,6 @@
 // Reads the JSON of the gateway, which omits zeros and sends 64-bit numbers as strings. A message is described once, and
 // the description gives both its decoder and its type. No other module sees the raw JSON.
+// tests/console/test_schemas.py compares each description with its proto.
 import { type Bytes, visible, visibleLines } from "../text/escape";
 
 export type Decoder<Value> = (json: unknown) => Value;
@@ -19,7 +20,10 @@ export const name: Decoder<string> = (json) => String(json ?? "");
 export const text: Decoder<string> = (json) => visible(name(json));
 export const lines: Decoder<string> = (json) => visibleLines(name(json));
 
-/** The first value is the enum's zero. It also stands for values of a newer release. */
+/**
+ * The first value is the enum's zero, unless the schema leaves out a zero named *_UNSPECIFIED.
+ * It also stands for values of a newer release.
+ */
 export function oneOf<Value extends string>(zero: Value, ...others: Value[]): Decoder<Value> {
   return (json) => others.find((value) => value === json) ?? zero;
 }
