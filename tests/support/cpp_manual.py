@@ -1,4 +1,4 @@
-"""Turns the C++ blocks of client/README.md into programs outside the repository, and checks what they print."""
+"""Builds and runs the C++ examples of client/examples, and checks that they print what their comments say."""
 
 import dataclasses
 import pathlib
@@ -7,61 +7,59 @@ import subprocess
 
 from cluster import REPOSITORY, Cluster
 
-SIGNATURE = "Status example(Client& client, const std::string& endpoint);"
-MAIN = """
-int main(int, char** argv) {
-  const std::vector examples = {NAMES};
-  Client client({.endpoints = {argv[1]}, TIMEOUT});
-  const Status status = examples.at(std::stoi(argv[2]))(client, argv[1]);
-  std::cerr << status << std::endl;
-  return status.is_ok() ? 0 : 1;
-}
-"""
-TIMEOUTS = {
-    "light": ".timeout = std::chrono::milliseconds(std::stoi(argv[3]))",
-    "full": ".call_timeout = Duration::millis(std::stoi(argv[3]))",
-}
+EXAMPLES = REPOSITORY / "client" / "examples"
+INCLUDE = re.compile(r"(?m)^#include .*\n")
 
 
 @dataclasses.dataclass
-class Program:
+class Example:
     name: str
-    preamble: str
-    examples: list[str]
+    text: str
 
-    def write(self, folder: pathlib.Path) -> pathlib.Path:
-        text = self.examples[0]
-        if self.preamble:
-            names = [f"example_{number}" for number in range(len(self.examples))]
-            text = self.preamble
-            for name, body in zip(names, self.examples, strict=True):
-                text += f"{SIGNATURE[:-1].replace('example', name)} {{\n{body}}}\n"
-            text += MAIN.replace("NAMES", ", ".join(names)).replace("TIMEOUT", TIMEOUTS[self.name])
-        path = folder / f"{self.name}.cc"
-        path.write_text(text)
-        return path
+    @property
+    def api(self) -> str:
+        return "light" if "<rallypoint.h>" in self.text else "full"
+
+    def command(self, folder: pathlib.Path, endpoint: str, *, merged: bool = True) -> list[str]:
+        return [str(folder / self.api), self.name, endpoint] if merged else [str(folder / self.name), endpoint]
 
 
-def read_programs() -> list[Program]:
-    first, *blocks = re.findall(r"(?s)```cpp\n(.*?)```", (REPOSITORY / "client" / "README.md").read_text())
-    programs = [Program("first", "", [first])]
-    for block in blocks:
-        if SIGNATURE in block:
-            programs.append(Program("light" if "<rallypoint.h>" in block else "full", block, []))
-        else:
-            programs[-1].examples.append(block)
-    assert [program.name for program in programs] == ["first", "light", "full"]
-    return programs
+def read_examples() -> list[Example]:
+    return [Example(path.stem, path.read_text()) for path in sorted(EXAMPLES.glob("*.cc"))]
 
 
-def check_examples(folder: pathlib.Path) -> None:
+def blocks_of(manual: str, language: str) -> list[str]:
+    return re.findall(rf"(?s)```{language}\n(.*?)```", (REPOSITORY / manual).read_text())
+
+
+def write_merged(folder: pathlib.Path) -> list[pathlib.Path]:
+    """Writes one program for each API, whose first argument names the example.
+
+    Most of the compiler's time goes into the headers, so each example gets a namespace instead of a file.
+    """
+    sources = []
+    for api in ("light", "full"):
+        includes, bodies, calls = "#include <string_view>\n", "", ""
+        for example in read_examples():
+            if example.api == api:
+                space = f"example_{example.name}"
+                includes += "".join(INCLUDE.findall(example.text))
+                bodies += f"namespace {space} {{\n{INCLUDE.sub('', example.text)}}}\n"
+                calls += (
+                    f'if (std::string_view(argv[1]) == "{example.name}") return {space}::main(argc - 1, argv + 1);\n'
+                )
+        sources.append(folder / f"{api}.cc")
+        sources[-1].write_text(f"{includes}{bodies}int main(int argc, char** argv) {{\n{calls}return 2;\n}}\n")
+    return sources
+
+
+def check_examples(folder: pathlib.Path, *, merged: bool = True) -> None:
     """Runs each example of the programs in the folder. It must succeed, and print what its comments say."""
     with Cluster(1) as plain, Cluster(1, tls=True) as secure:
         (plain.base / "certs").symlink_to(secure.certificates.directory)
-        for program in read_programs():
-            for number, example in enumerate(program.examples):
-                cluster = secure if "ca_file" in example else plain
-                command = [str(folder / program.name), cluster.nodes[0].client_url, str(number), "10000"]
-                ran = subprocess.run(command, cwd=plain.base, capture_output=True, text=True, timeout=60, check=False)
-                expected = re.findall(r"// prints: (.*)", example)
-                assert (ran.returncode, ran.stdout.splitlines()) == (0, expected), f"{example}\n{ran}"
+        for example in read_examples():
+            cluster = secure if "ca_file" in example.text else plain
+            command = example.command(folder, cluster.nodes[0].client_url, merged=merged)
+            ran = subprocess.run(command, cwd=plain.base, capture_output=True, text=True, timeout=60, check=False)
+            expected = re.findall(r"// prints: (.*)", example.text)
+            assert expected and (ran.returncode, ran.stdout.splitlines()) == (0, expected), f"{example.name}: {ran}"

@@ -11,7 +11,7 @@ import subprocess
 
 import pytest
 from cluster import REPOSITORY, Cluster
-from cpp_manual import check_examples, read_programs
+from cpp_manual import EXAMPLES, blocks_of, check_examples, write_merged
 
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(1800)]
 
@@ -80,9 +80,9 @@ def flags(prefix: pathlib.Path) -> list[str]:
 @pytest.mark.parametrize("way", WAYS)
 def test_a_cmake_project_runs_the_manual(way: str, scratch: pathlib.Path, prefix: pathlib.Path) -> None:
     lines = ["cmake_minimum_required(VERSION 3.25)", "project(app CXX)", WAYS[way]]
-    for program in read_programs():
-        lines.append(f"add_executable({program.name} {program.write(scratch).name})")
-        lines.append(f"target_link_libraries({program.name} PRIVATE rallypoint::client)")
+    for source in write_merged(scratch):
+        lines.append(f"add_executable({source.stem} {source.name})")
+        lines.append(f"target_link_libraries({source.stem} PRIVATE rallypoint::client)")
     (scratch / "CMakeLists.txt").write_text("\n".join(lines))
     shutil.rmtree(scratch / "build")
     choices = {"find_package": [f"-DCMAKE_PREFIX_PATH={prefix}"], "FetchContent": ["-DBUILD_SHARED_LIBS=ON"]}
@@ -91,9 +91,27 @@ def test_a_cmake_project_runs_the_manual(way: str, scratch: pathlib.Path, prefix
     check_examples(scratch / "build")
 
 
+def build_project(folder: pathlib.Path, prefix: pathlib.Path) -> pathlib.Path:
+    run("cmake", "-S", folder, "-B", folder / "build", *OPTIONS, f"-DCMAKE_PREFIX_PATH={prefix}")
+    run("cmake", "--build", folder / "build")
+    return folder / "build"
+
+
+def test_a_copy_of_the_examples_is_a_project(prefix: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    check_examples(build_project(shutil.copytree(EXAMPLES, tmp_path / "examples"), prefix), merged=False)
+
+
+def test_the_first_project_of_the_manual_runs(prefix: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    (tmp_path / "CMakeLists.txt").write_text(blocks_of("client/README.md", "cmake")[0])
+    (tmp_path / "hello.cc").write_text(blocks_of("client/README.md", "cpp")[0])
+    program = build_project(tmp_path, prefix) / "hello"
+    with Cluster(1) as cluster:
+        assert subprocess.check_output([program, cluster.nodes[0].client_url], text=True) == "hello\n"
+
+
 def test_pkg_config_runs_the_manual(flags: list[str], tmp_path: pathlib.Path) -> None:
-    for program in read_programs():
-        run("g++", program.write(tmp_path), "-o", tmp_path / program.name, *flags)
+    for source in write_merged(tmp_path):
+        run("g++", source, "-o", source.with_suffix(""), *flags)
     check_examples(tmp_path)
 
 
