@@ -1,6 +1,6 @@
 """The recipes of OPERATIONS.md, BACKUPS.md and DISASTERS.md in deploy/ work as written, and each has at most three commands.
 
-Only addresses and paths are replaced, and this file plays the part of systemctl.
+Only addresses, paths and the interval of backups are replaced, and this file plays the part of systemctl.
 """
 
 import os
@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 import pytest
 from cluster import ETCD, REPOSITORY, Cluster, Node, wait_for, wait_for_newest_version
+from command_line import Cli
 from real_etcd import require_server
 from self_managed import SelfManaged, cluster_id_at, names_at, own_options, wait_for_reason
 from v3 import V3, V3Error
@@ -50,7 +51,8 @@ class Machines:
 
     def localize(self, text: str, node: Node) -> str:
         text = text.replace("$IP", f"10.0.0.{node.number}").replace("$NAME", node.name)
-        text = text.replace("$LIST", self.members_for_etcd())
+        text = text.replace("$LIST", self.members_for_etcd()).replace("/mnt", str(self.cluster.base))
+        text = text.replace("--backup-interval 6h", "--backup-interval 1s")  # The first one would wait for 20 s.
         text = text.replace("/var/lib", str(node.data_dir.parent)).replace("/etc/rallypoint", str(node.data_dir.parent))
         for other in self.nodes.values():
             text = text.replace(f"10.0.0.{other.number}:2379", f"127.0.0.1:{other.client_port}")
@@ -182,6 +184,23 @@ def test_recovering_and_restoring(machines: Machines) -> None:
     machines.run("Restore a whole cluster")
     machines.check("abcde")
     assert cluster_id_at(first) != recovered_id
+
+
+def test_scheduling_backups_and_restoring_at_the_start(machines: Machines) -> None:
+    first, folder = machines.nodes["a"], machines.cluster.base / "backups"
+    machines.run("Schedule backups")
+    machines.group.wait_for_members(*machines["abc"])
+    V3(first).put("k", "v")
+    revision, command = str(V3(first).revision()), Cli(machines.cluster.binary, first.client_url)
+
+    def is_newest_current() -> bool:
+        newest = max(folder.glob("*.db"), key=lambda path: int(path.stem.rpartition("-")[2]), default=None)
+        return newest is not None and command("snapshot", "status", str(newest))[1].split(", ")[1:2] == [revision]
+
+    wait_for("a backup with the key", is_newest_current, 60)
+    machines.erase("abc")
+    machines.run("Restore at the start")
+    machines.check("abc")
 
 
 def test_undoing_a_delete(machines: Machines) -> None:
