@@ -228,7 +228,8 @@ set_source_files_properties(server/rpc/early_listen.cc PROPERTIES SKIP_UNITY_BUI
 # These hold planted bugs (raft/base/server_bug.h). The simulation compiles them anew, so nothing else may be in their objects.
 set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop.cc server/coordination/agent_liveness.cc server/coordination/lease_coordinator.cc server/node/time_keeper.cc
   server/requests/access_gate.cc server/state/access_rules.cc server/state/kept_answers.cc server/state/sessions.cc server/state/v3_state.cc
-  storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run/run_answers.cc rendezvous/run/run_events.cc rendezvous/run/run_rounds.cc
+  storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run/run_answers.cc rendezvous/run/run_events.cc
+  rendezvous/run/run_agents.cc rendezvous/run/run_budget.cc rendezvous/run/run_newcomers.cc rendezvous/run/run_seating.cc
   server/requests/rally_requests.cc storage/mvcc/keyspace_range.cc storage/wal/wal_recovery.cc storage/snapshot/state_directory.cc
   server/coordination/member_requests.cc server/node/snapshot_retry.cc server/requests/readiness.cc
   raft/following.cc raft/receipts.cc server/coordination/size_keeper.cc server/startup/enrollment_founding.cc server/startup/enrollment.cc

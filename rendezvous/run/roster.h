@@ -106,6 +106,12 @@ class Roster {
 
   [[nodiscard]] const Nodes& nodes() const { return nodes_; }
   [[nodiscard]] const Counts& counts() const { return counts_; }
+  /// The nodes that could get a seat now.
+  [[nodiscard]] uint32_t candidates() const { return counts_.ready + counts_.spares; }
+  /// The nodes that have an agent.
+  [[nodiscard]] uint32_t nodes_present() const {
+    return candidates() + counts_.parked + counts_.seated + counts_.done;
+  }
   [[nodiscard]] size_t size() const { return nodes_.size(); }
   auto begin() { return nodes_.begin(); }
   auto end() { return nodes_.end(); }

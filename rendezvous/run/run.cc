@@ -1,7 +1,6 @@
 #include "rendezvous/run/run.h"
 
-#include <algorithm>
-#include <cstdio>
+#include <utility>
 
 #include "raft/base/check.h"
 #include "raft/base/yield.h"
@@ -9,99 +8,54 @@
 #include "rendezvous/row_hash.h"
 
 namespace rallypoint::rendezvous {
-namespace {
 
-/// Bounds the nodes that a run remembers. At the bound it forgets those that never had a seat, or refuses new
-/// names.
-uint64_t known_nodes_max(const v1::RunConfig& config) {
-  return uint64_t{4} * config.max_nodes() + 1000;
-}
-/// A node that had no seat in this many rounds is forgotten, with its rank.
-constexpr uint64_t kRoundsRemembered = 8;
-/// A round has all its nodes in one row, and a snapshot takes rows of up to 1 GiB. So from cluster version 6
-/// on, a run refuses new names when its nodes have the first size, and known ones at the second.
-constexpr uint64_t kNewNodeBytesMax = 512 << 20;
-constexpr uint64_t kKnownNodeBytesMax = 768 << 20;
+Run::Run(v1::Run row, RunWorld& world)
+    : row_(std::move(row)),
+      roster_(row_),
+      context_(row_, roster_, world),
+      round_(row_, roster_),
+      settings_(row_, roster_, context_),
+      deadlines_(row_, roster_, context_, round_),
+      agents_(row_, roster_, context_, round_, deadlines_),
+      budget_(row_, roster_, context_),
+      verdicts_(row_, context_, round_),
+      causes_(row_, roster_, context_, round_, deadlines_, budget_, verdicts_),
+      suspects_(row_, roster_, context_, round_),
+      seating_(row_, roster_, context_, round_, deadlines_, agents_, causes_, suspects_),
+      newcomers_(row_, roster_, context_, round_),
+      saves_(row_, roster_, context_, round_, newcomers_),
+      rounds_(row_, roster_, context_, round_, deadlines_, agents_, budget_, verdicts_, causes_, seating_,
+              newcomers_, saves_),
+      answers_(row_, roster_, context_, round_, deadlines_, agents_, verdicts_, suspects_, saves_) {}
 
-bool has_unknown_fields(const google::protobuf::Message& message) {
-  return !message.GetReflection()->GetUnknownFields(message).empty();
-}
+// ---- Settling
 
-}  // namespace
-
-std::string seconds_text(int64_t us) {
-  char text[32];
-  std::snprintf(text, sizeof text, "%.1f s", static_cast<double>(us) / 1e6);
-  return text;
-}
-
-Run::Run(v1::Run row, RunWorld& world) : row_(std::move(row)), world_(world), roster_(row_) {}
-
-// ---- Nodes
-
-void Run::wake(const NodeRecord& record) {
-  world_.touched->push_back(node_key(row_.id(), record.row.node().name()));
-}
-
-void Run::wake_all() {
-  world_.touched->push_back(row_key(row_.id()));
-  for (const auto& [name, record] : roster_)
-    if (record.is_present() || record.row.has_challenger()) wake(record);
+/// Makes the transitions that an event has made due. Only take_event() calls it. The steps that may close the
+/// run or change its config come before a round can start.
+void Run::settle() {
+  settle_cause();
+  settings_.adopt_requested_config();
+  if (const auto cause = deadlines_.track_abandonment()) rounds_.give_up(*cause);
+  newcomers_.promote_spares();
+  if (const auto end = saves_.settle_save()) rounds_.break_round(*end);
+  deadlines_.update_last_call();
+  if (seating_.is_round_due()) start_round_or_give_up();
+  newcomers_.announce_newcomers(/*is_round_ending=*/saves_.is_saving() || saves_.has_notice());
+  budget_.refill_budget();
+  deadlines_.schedule_check();
 }
 
-Result<NodeRecord*> Run::find_or_add(const std::string& node) {
-  NodeRecord* const known = roster_.find(node);
-  if (world_.version >= since::kRunBytesLimit &&
-      counts().bytes >= (known != nullptr ? kKnownNodeBytesMax : kNewNodeBytesMax))
-    return Status::resource_exhausted("the nodes of run \"" + row_.id() + "\" take " +
-                                      std::to_string(counts().bytes) + " of " + std::to_string(kNewNodeBytesMax) +
-                                      " bytes; give them a shorter address, topology and data, and another run id");
-  if (known != nullptr) return known;
-  if (roster_.size() >= known_nodes_max(row_.config())) {
-    forget_absent_nodes(/*also_never_seated=*/true);
-    if (roster_.size() >= known_nodes_max(row_.config()))
-      return Status::resource_exhausted(
-          "run \"" + row_.id() + "\" knows " + std::to_string(roster_.size()) + " nodes, " +
-          std::to_string(counts().ready + counts().spares + counts().parked) +
-          " of them wait: no more are taken; its max_nodes is " + std::to_string(row_.config().max_nodes()));
-  }
-  return &roster_.add(node);
+void Run::settle_cause() {
+  const bool became_final = causes_.finalize_if_due();
+  if (const auto cause = budget_.settle_budget()) rounds_.give_up(*cause);
+  if (!became_final) return;
+  if (const auto cause = causes_.check_early_exit()) rounds_.give_up(*cause);
 }
 
-Result<NodeRecord*> Run::find_agent(std::string_view node, uint64_t incarnation) {
-  NodeRecord* record = roster_.find(node);
-  if (record == nullptr || !record->is_present())
-    return Status::not_found(
-        "node \"" + std::string(node) + "\" is not in run \"" + row_.id() + "\"" +
-        (record != nullptr && !record->row.gone_reason().empty() ? ": it " + record->row.gone_reason() : ""));
-  if (incarnation != 0 && record->row.node().incarnation() != incarnation)
-    return Status::failed_precondition("node \"" + std::string(node) + "\" of run \"" + row_.id() +
-                                       "\" is another agent by now, at " + record->row.node().address());
-  return record;
-}
-
-std::optional<SeatInRound> Run::find_seat(std::string_view node, uint64_t round) const {
-  const NodeRecord* record = roster_.find(node);
-  if (record == nullptr || round_ == nullptr || round_->number() != round || record->row.last_round() != round ||
-      record->row.last_rank() >= static_cast<uint32_t>(round_->seats_size()))
-    return std::nullopt;
-  return SeatInRound{*round_, round_->seats(static_cast<int>(record->row.last_rank()))};
-}
-
-/// Nodes with a health report, a cool-down or a recent failure are kept, so that these still count.
-void Run::forget_absent_nodes(bool also_never_seated) {
-  const int64_t window_start_us = now_us() - row_.config().flap_window_ms() * 1000;
-  roster_.erase_if([&](const NodeRecord& record) {
-    const v1::Member& row = record.row;
-    const bool is_old = row.last_round() + kRoundsRemembered <= row_.last_round() ||
-                        (also_never_seated && row.last_round() == 0);
-    const bool failed_recently = !row.failures_us().empty() && *row.failures_us().rbegin() > window_start_us;
-    return is_old && !record.is_present() && !row.has_challenger() && !record.is_parked() && !failed_recently;
-  });
-}
-
-int64_t Run::next_deadline() const {
-  return earliest_set({roster_.next_deadline(), row_.check_us()});
+void Run::start_round_or_give_up() {
+  if (const auto cause = budget_.check_step_limit()) return rounds_.give_up(*cause);
+  rounds_.start_round();
+  agents_.forget_absent_nodes(/*also_never_seated=*/false);
 }
 
 // ---- Rows
@@ -111,15 +65,17 @@ uint64_t Run::bytes() const {
   // limit for the number of ended jobs bounds those of closed runs.
   constexpr uint64_t kCausesBytes = 3 * 4096;
   const uint64_t causes = row_.state() == v1::CLOSED ? 0 : kCausesBytes;
-  return counted_bytes(row_) + causes + round_bytes_ + counts().bytes;
+  return counted_bytes(row_) + causes + round_.bytes() + roster_.counts().bytes;
 }
 
 std::string Run::row_key(std::string_view id) {
-  return "rr" + std::string(id);
+  return RunContext::row_key(id);
 }
+
 std::string Run::round_key(std::string_view id) {
-  return "ro" + std::string(id);
+  return NewestRound::row_key(id);
 }
+
 std::string Run::node_key(std::string_view id, std::string_view node) {
   return Roster::row_key(id, node);
 }
@@ -127,52 +83,47 @@ std::string Run::node_key(std::string_view id, std::string_view node) {
 Status Run::load_member(v1::Member row) {
   if (row.node().name().empty() || roster_.find(row.node().name()) != nullptr)
     return Status::data_loss("a member row of run \"" + row_.id() + "\" is malformed");
-  roster_.load(std::move(row), world_.version);
+  roster_.load(std::move(row), context_.world().version);
   return Status::ok();
 }
 
 Status Run::load_round(v1::Round round) {
-  round_hash_ = row_hash(round_key(row_.id()), round.SerializeAsString(), world_.version);
-  round_ = std::make_shared<const v1::Round>(std::move(round));
+  round_.load(std::move(round), context_.world().version);
   return Status::ok();
 }
 
 Status Run::loaded() {
   row_changed_ = false;
-  row_hash_ = row_hash(row_key(row_.id()), row_.SerializeAsString(), world_.version);
-  if (row_.last_round() != 0 && (round_ == nullptr || round_->number() != row_.last_round()))
+  row_hash_ = row_hash(row_key(row_.id()), row_.SerializeAsString(), context_.world().version);
+  if (row_.last_round() != 0 && (!round_.exists() || round_->number() != row_.last_round()))
     return Status::data_loss("the newest round of run \"" + row_.id() + "\" is missing from the state");
-  encode_round();
   return Status::ok();
 }
 
+bool Run::drop_version_6_fields() {
+  if (context_.has(since::kPlannedMoves)) return false;
+  const bool had_step_limit = budget_.drop_step_limit();
+  const bool has_changed = saves_.drop_saves() || had_step_limit;
+  if (!has_changed) return false;
+  row_changed_ = true;
+  // Nodes that were drained may complete a round, and newcomers may have waited for a save.
+  deadlines_.check_at_once();
+  return true;
+}
+
 bool Run::drop_version_5_fields() {
-  if (world_.version >= since::kVerdicts) return false;
+  if (context_.has(since::kVerdicts)) return false;
   const size_t bytes = row_.ByteSizeLong();
-  clear_verdict();
-  bool has_changed = row_.ByteSizeLong() != bytes;
-  if (has_changed) row_changed_ = true;
-  for (auto& [name, record] : roster_) {
-    const v1::Member& node = record.row;
-    if (!node.has_facts() && !node.has_challenger_facts() && !has_blame(node)) continue;
-    has_changed = true;
-    roster_.edit(record, [](v1::Member& row) {
-      row.clear_facts();
-      row.clear_challenger_facts();
-      clear_blame(row);
-    });
-  }
-  compared_facts_.reset();
-  return has_changed;
+  verdicts_.clear_verdict();
+  const bool has_row_changed = row_.ByteSizeLong() != bytes;
+  if (has_row_changed) row_changed_ = true;
+  return agents_.drop_facts_and_blames() || has_row_changed;
 }
 
 bool Run::drop_unknown_fields() {
-  if (world_.version < since::kNoUnknownFields) return false;
-  bool has_changed = has_unknown_fields(row_.config());
-  if (has_changed) {
-    row_.mutable_config()->DiscardUnknownFields();
-    row_changed_ = true;
-  }
+  if (!context_.has(since::kNoUnknownFields)) return false;
+  bool has_changed = settings_.drop_unknown_config_fields();
+  if (has_changed) row_changed_ = true;
   for (auto& [name, record] : roster_) {
     const v1::Member& node = record.row;
     if (!has_unknown_fields(node.node()) && !has_unknown_fields(node.challenger()) &&
@@ -181,33 +132,25 @@ bool Run::drop_unknown_fields() {
     has_changed = true;
     roster_.edit(record, [](v1::Member& row) { row.DiscardUnknownFields(); });
   }
-  const auto has_unknown_node = [](const v1::Seat& seat) { return has_unknown_fields(seat.node()); };
-  if (round_ == nullptr || std::ranges::none_of(round_->seats(), has_unknown_node)) return has_changed;
-  const auto round = std::make_shared<v1::Round>(*round_);
-  round->DiscardUnknownFields();
-  round_ = round;
-  round_changed_ = true;
-  encode_round();
-  return true;
+  return round_.drop_unknown_fields() || has_changed;
 }
 
 bool Run::drop_newer_fields() {
   const bool had_version_6_fields = drop_version_6_fields();
   const bool had_later_fields = drop_version_5_fields() || had_version_6_fields;
-  if (has(since::kProvisionalCauses)) return had_later_fields;
+  if (context_.has(since::kProvisionalCauses)) return had_later_fields;
   const size_t bytes = row_.ByteSizeLong();
-  clear_end();
-  row_.clear_cause_final_us();
-  row_.clear_over_budget();
-  row_.clear_short_call_us();
-  row_.clear_resize_until_us();
-  row_.clear_refill_us();
+  causes_.clear_end();
+  causes_.end_provisional();
+  budget_.drop_refill_and_excess();
+  deadlines_.drop_short_call();
+  newcomers_.drop_resize();
   row_changed_ = row_changed_ || row_.ByteSizeLong() != bytes;
   for (auto& [name, record] : roster_) {
     const int64_t announce_us = record.row.announce_us();
     if (announce_us == 0 && !record.row.survivor()) continue;
     // The newcomer still has to be announced. The older rules do that when the run settles next.
-    if (announce_us != 0) row_.set_check_us(announce_us);
+    if (announce_us != 0) deadlines_.check_at(announce_us);
     row_changed_ = true;
     roster_.edit(record, [](v1::Member& row) {
       row.clear_announce_us();
@@ -224,70 +167,47 @@ void Run::erase_rows(storage::WriteBatch& batch, uint64_t& digest) const {
     batch.erase(std::move(key));
   };
   erase(row_key(row_.id()), row_hash_);
-  if (round_ != nullptr) erase(round_key(row_.id()), round_hash_);
+  if (round_.exists()) erase(round_key(row_.id()), round_.hash());
   for (const auto& [name, record] : roster_) erase(node_key(row_.id(), name), record.row_hash);
 }
 
 void Run::collect(storage::WriteBatch& batch, uint64_t& digest) {
-  const auto put = [&](std::string key, std::string value, uint64_t& hash) {
-    digest -= hash;
-    digest += hash = row_hash(key, value, world_.version);
-    batch.put(std::move(key), std::move(value));
-  };
+  const ClusterVersion version = context_.world().version;
   // Deletions come first, because a forgotten node may have joined again.
   roster_.collect_erased(batch, digest);
-  if (std::exchange(row_changed_, false)) put(row_key(row_.id()), row_.SerializeAsString(), row_hash_);
-  if (std::exchange(round_changed_, false))
-    put(round_key(row_.id()), round_->SerializeAsString(), round_hash_);
-  roster_.collect_changed(batch, digest, world_.version);
+  if (std::exchange(row_changed_, false))
+    put_hashed_row(row_key(row_.id()), row_, version, row_hash_, batch, digest);
+  round_.collect(batch, digest, version);
+  roster_.collect_changed(batch, digest, version);
 }
 
 // ---- Invariants
 
-void Run::check_nodes() const {
-  std::set<uint32_t> ranks;
-  for (const auto& [name, record] : roster_) {
-    const v1::Member& row = record.row;
-    RALLY_CHECK(row.has_challenger() == (row.challenge_until_us() != 0), "node", name);
-    RALLY_CHECK(!row.survivor() || (row.state() == v1::WAITING && row_.state() == v1::FORMING), "node", name);
-    RALLY_CHECK(row.announce_us() == 0 || (record.is_present() && row_.state() == v1::RUNNING), "node", name);
-    RALLY_CHECK(record.is_present() || row.promise_until_us() == 0, "an absent node has a promise", name);
-    RALLY_CHECK(row.drained() == (record.is_present() && world_.drains.covers(row.node())), "node", name);
-    if (row.state() != v1::SEATED && row.state() != v1::DONE) continue;
-    RALLY_CHECK(row.last_round() == row_.last_round() && row_.last_round() != 0,
-                "a seat in another round than the newest", name);
-    RALLY_CHECK(ranks.insert(row.last_rank()).second, "two nodes with rank", row.last_rank());
-    RALLY_CHECK(row.last_rank() < round_->nodes() &&
-                    round_->seats(static_cast<int>(row.last_rank())).node().name() == name,
-                "the round does not have the seat of node", name);
-  }
-}
-
 void Run::check_invariants() const {
   roster_.check_invariants();
-  check_nodes();
+  agents_.check_nodes();
   RALLY_CHECK(row_.cause_final_us() == 0 ||
-                  (row_.state() == v1::FORMING && counts().seated != 0 && row_.failures() != 0),
+                  (row_.state() == v1::FORMING && roster_.counts().seated != 0 && row_.failures() != 0),
               "run", row_.id());
   RALLY_CHECK(!row_.over_budget() || row_.cause_final_us() != 0, "run", row_.id());
-  RALLY_CHECK(!is_saving() || (row_.state() == v1::RUNNING && row_.save().answers() < round_->nodes()), "run",
-              row_.id());
+  RALLY_CHECK(!saves_.is_saving() || (row_.state() == v1::RUNNING && row_.save().answers() < round_->nodes()),
+              "run", row_.id());
   switch (row_.state()) {
     case v1::FORMING:
-      RALLY_CHECK(row_.attempt() == 0 && (row_.broken() || row_.last_round() == 0) && counts().done == 0 &&
-                      counts().spares == 0,
+      RALLY_CHECK(row_.attempt() == 0 && (row_.broken() || row_.last_round() == 0) &&
+                      roster_.counts().done == 0 && roster_.counts().spares == 0,
                   "run", row_.id());
-      RALLY_CHECK((row_.last_call_us() != 0) == (candidates() >= row_.config().min_nodes()), "run",
+      RALLY_CHECK((row_.last_call_us() != 0) == (roster_.candidates() >= row_.config().min_nodes()), "run",
                   row_.id());
       break;
     case v1::RUNNING:
       RALLY_CHECK(row_.attempt() != 0 && !row_.broken() && row_.attempt() == round_->attempt() &&
-                      counts().seated != 0,
-                  "run", row_.id(), "attempt", row_.attempt(), "seated", counts().seated, "done",
-                  counts().done);
+                      roster_.counts().seated != 0,
+                  "run", row_.id(), "attempt", row_.attempt(), "seated", roster_.counts().seated, "done",
+                  roster_.counts().done);
       break;
     default:
-      RALLY_CHECK(row_.attempt() == 0 && nodes_present() == 0, "run", row_.id());
+      RALLY_CHECK(row_.attempt() == 0 && roster_.nodes_present() == 0, "run", row_.id());
       break;
   }
 }

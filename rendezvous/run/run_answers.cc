@@ -1,10 +1,10 @@
-// Run: the answers to Join, Watch and Describe.
+#include "rendezvous/run/run_answers.h"
+
 #include <algorithm>
 
 #include "raft/base/check.h"
 #include "raft/base/server_bug.h"
 #include "rendezvous/job_words.h"
-#include "rendezvous/run/run.h"
 
 namespace rallypoint::rendezvous {
 namespace {
@@ -27,9 +27,10 @@ std::string parked_text(const v1::Member& row, const v1::RunConfig& config, int6
          seconds_text(config.flap_window_ms() * 1000);
 }
 
-/// The reason of a join timeout stores this text, and the log of a release must give the text that it gave there.
-std::string forming_text_before_version_6(const Run& run, uint32_t ready, const std::string& missing, int64_t now_us) {
-  const v1::Run& row = run.row();
+/// The reason of a join timeout stores this text, and the log of a release must give the text that it gave
+/// there.
+std::string forming_text_before_version_6(const v1::Run& row, int64_t last_call_end_us, uint32_t ready,
+                                          const std::string& missing, int64_t now_us) {
   const std::string round = "round " + std::to_string(row.last_round());
   std::string text = nodes_text(ready) + " of " + std::to_string(row.config().min_nodes()) + " to " +
                      std::to_string(row.config().max_nodes()) + " there";
@@ -38,15 +39,16 @@ std::string forming_text_before_version_6(const Run& run, uint32_t ready, const 
     if (row.backoff_until_us() > now_us)
       text += "; a pause of " + seconds_text(row.backoff_until_us() - now_us) + " after " +
               std::to_string(row.failures()) + " failures";
-    if (run.last_call_end_us() > now_us)
-      text += "; last call for another " + seconds_text(run.last_call_end_us() - now_us);
+    if (last_call_end_us > now_us)
+      text += "; last call for another " + seconds_text(last_call_end_us - now_us);
   }
   if (!row.cause().empty()) text += "; " + round + " broke: " + row.cause();
   return text;
 }
 
 std::string ready_text(uint32_t ready, const v1::RunConfig& config) {
-  const std::string text = (ready == 0 ? "no node" : nodes_text(ready)) + (ready > 1 ? " are ready" : " is ready");
+  const std::string text =
+      (ready == 0 ? "no node" : nodes_text(ready)) + (ready > 1 ? " are ready" : " is ready");
   if (ready >= config.min_nodes()) return text + ", which is enough";
   return text + ", but the job needs " + (config.min_nodes() == config.max_nodes() ? "" : "at least ") +
          std::to_string(config.min_nodes());
@@ -54,79 +56,15 @@ std::string ready_text(uint32_t ready, const v1::RunConfig& config) {
 
 }  // namespace
 
-Status Run::closed_status() const {
-  return Status::failed_precondition(
-      "run \"" + row_.id() + "\" was closed" + (row_.closed_by().empty() ? "" : " by " + row_.closed_by()) +
-      (row_.cause().empty() ? "" : ": " + row_.cause()) + "; reopen it, or use another run id");
-}
-
-/// The nodes of the broken round that have not rejoined.
-std::string Run::missing_nodes_text(int64_t now_us) const {
-  std::string names;
-  size_t count = 0;
-  for (const auto& [name, record] : roster_) {
-    if (record.row.state() != v1::SEATED || ++count > kNamesMax) continue;
-    names += (count == 1 ? "" : ", ") + name;
-    if (record.row.promise_until_us() != 0)
-      names += " (busy for " + seconds_text(record.row.promise_until_us() - now_us) + ": " +
-               record.row.promise_reason() + ")";
-  }
-  if (count > kNamesMax) names += " and " + std::to_string(count - kNamesMax) + " more";
-  return names;
-}
-
-std::string Run::forming_text(int64_t now_us) const {
-  const v1::RunConfig& config = row_.config();
-  const uint32_t ready = candidates(), seated = counts().seated;
-  const std::string missing = seated == 0 ? "" : missing_nodes_text(now_us);
-  if (!has(since::kPlainTexts)) return forming_text_before_version_6(*this, ready, missing, now_us);
-  std::string text = ready_text(ready, config);
-  if (seated != 0)
-    add_clause(text, (seated == 1 ? "node " + missing + " has" : "nodes " + missing + " have") + " not rejoined yet");
-  if (ready >= config.min_nodes()) {
-    if (row_.backoff_until_us() > now_us)
-      add_clause(text, "after " + count_text(row_.failures(), "failure") + " the job pauses for another " +
-                           span_text(row_.backoff_until_us() - now_us) + " (backoff)");
-    else if (seated == 0 && ready < config.max_nodes() && last_call_end_us() > now_us)
-      add_clause(text, "the job waits another " + span_text(last_call_end_us() - now_us) +
-                           " in case more nodes join (last_call_timeout)");
-  }
-  if (!row_.cause().empty())
-    add_clause(text, "round " + std::to_string(row_.last_round()) + " has ended: " + row_.cause());
-  return text;
-}
-
-std::string Run::newcomers_text() const {
-  if (counts().ready == 0) return {};
-  const std::string text = count_text(counts().ready, "new node") + (counts().ready == 1 ? " waits" : " wait");
-  if (nodes_finished() != 0)
-    return text + ", but the job does not grow any more, because " + nodes_text(nodes_finished()) +
-           (nodes_finished() == 1 ? " has" : " have") + " finished";
-  return text + " until the running nodes restart their workers" +
-         (counts().promised != 0 ? ", which they do after a checkpoint" : "");
-}
-
-std::string Run::waiting_for(Instant now) const {
-  if (row_.state() == v1::CLOSED) return {};
-  const int64_t now_us = std::max(now, event_time_).us;
-  std::string text = row_.state() == v1::RUNNING ? newcomers_text() : forming_text(now_us);
-  if (counts().parked == 0) return text;
-  size_t count = 0;
-  for (const auto& [name, record] : roster_) {
-    if (!record.is_present() || !record.is_parked() || ++count > kNamesMax) continue;
-    text += (text.empty() ? "" : "; ") + parked_text(record.row, row_.config(), now_us);
-  }
-  return text;
-}
-
-Answer Run::ask_join(const v1::JoinRequest& request) const {
+Answer RunAnswers::ask_join(const v1::JoinRequest& request) const {
   const NodeRecord* record = roster_.find(request.node().name());
-  if (row_.state() == v1::CLOSED) return Answer::failed(closed_status());
+  if (row_.state() == v1::CLOSED) return Answer::failed(context_.closed_status());
   if (record == nullptr) return Answer::log();
   const v1::Member& row = record->row;
   const auto wait = [&] {
-    return Answer::wait({node_key(row_.id(), row.node().name())},
-                        "a round of run \"" + row_.id() + "\"; " + ready_text(candidates(), row_.config()));
+    return Answer::wait(
+        {Roster::row_key(row_.id(), row.node().name())},
+        "a round of run \"" + row_.id() + "\"; " + ready_text(roster_.candidates(), row_.config()));
   };
   if (row.has_challenger() && row.challenger().incarnation() == request.node().incarnation()) return wait();
   if (row.node().incarnation() != request.node().incarnation())
@@ -152,33 +90,7 @@ Answer Run::ask_join(const v1::JoinRequest& request) const {
   }
 }
 
-Answer Run::seat_answer(const v1::Member& row, const v1::JoinRequest& request) const {
-  const std::optional<SeatInRound> place = find_seat(row.node().name(), row.last_round());
-  RALLY_CHECK(place.has_value(), "run", row_.id());
-  v1::JoinResponse own;
-  *own.mutable_seat() = place->seat;
-  own.set_reason(row.decision());
-  own.set_differences(compare_facts().text());
-  if (request.after_round() != 0 && row_.ended_round() + 1 == round_->number())
-    *own.mutable_previous() = round_end();
-  // Later entries may have brought newcomers or ended the round. This answer does not say so. Serial 0 then
-  // makes the next Watch return at once.
-  own.set_serial(RALLY_SERVER_BUG(kSeatClaimsNews) ||
-                         (row_.state() == v1::RUNNING && !row_.announced_newcomers() && !is_saving())
-                     ? row_.serial()
-                     : 0);
-  own.set_heartbeat_ms(round_->heartbeat_ms());
-  own.set_reconnect_ms(round_->reconnect_ms());
-  // The round is encoded once for all agents. Protobuf merges concatenated messages.
-  if (request.members() && round_full_.empty()) {
-    v1::JoinResponse full;
-    *full.mutable_round() = *round_;
-    round_full_ = full.SerializeAsString();
-  }
-  return Answer::done((request.members() ? round_full_ : round_head_) + own.SerializeAsString());
-}
-
-Answer Run::ask_watch(const v1::WatchRequest& request) const {
+Answer RunAnswers::ask_watch(const v1::WatchRequest& request) const {
   if (request.round() > row_.last_round())
     return Answer::failed(Status::invalid_argument("round " + std::to_string(request.round()) + " of run \"" +
                                                    row_.id() + "\" is not there yet; the newest is " +
@@ -189,7 +101,7 @@ Answer Run::ask_watch(const v1::WatchRequest& request) const {
   response.set_closed(row_.state() == v1::CLOSED);
   response.set_cause(row_.cause());
   response.set_culprit(row_.culprit());
-  if (row_.announced_newcomers()) response.set_newcomers(counts().ready);
+  if (row_.announced_newcomers()) response.set_newcomers(roster_.counts().ready);
   response.set_deferred(row_.announced_deferred());
   if (row_.save().phase() == v1::SaveState::AGREEING) response.set_save(row_.save().number());
   const NodeRecord* record = request.node().empty() ? nullptr : roster_.find(request.node());
@@ -210,38 +122,84 @@ Answer Run::ask_watch(const v1::WatchRequest& request) const {
   // A caller that is up to date waits. Its open call shows that the agent is alive.
   if (response.lost() || response.serial() != request.seen())
     return Answer::done(response.SerializeAsString());
-  return Answer::wait({request.node().empty() ? row_key(row_.id()) : node_key(row_.id(), request.node())});
+  return Answer::wait(
+      {request.node().empty() ? RunContext::row_key(row_.id()) : Roster::row_key(row_.id(), request.node())});
 }
 
-Run::Timeouts Run::timeouts(const v1::Member& record) const {
-  Timeouts timeouts{row_.config().heartbeat_ms(), row_.config().reconnect_ms()};
-  if (record.state() != v1::SEATED) return timeouts;
-  return {std::max(timeouts.heartbeat_ms, round_->heartbeat_ms()),
-          std::max(timeouts.reconnect_ms, round_->reconnect_ms())};
-}
-
-const FactComparison& Run::compare_facts() const {
-  if (compared_facts_) return *compared_facts_;
-  FactComparison& comparison = compared_facts_.emplace();
-  for (const auto& [name, record] : roster_) {
-    const bool had_seat = record.row.last_round() != 0 && record.row.last_round() == row_.last_round();
-    if (record.row.has_facts() && (nodes_present() == 0 ? had_seat : record.is_present()))
-      comparison.add(name, record.row.facts());
+Answer RunAnswers::describe(const v1::DescribeRequest& request, Instant now) const {
+  const NodeRecord* own = roster_.find(request.node());
+  if (own != nullptr && row_.cause_final_us() != 0 && request.cause_of_round() == row_.ended_round() &&
+      request.node() == verdicts_.charged_node())
+    return Answer::wait(
+        {RunContext::row_key(row_.id())},
+        "the other nodes of round " + std::to_string(row_.ended_round()) + " to rejoin or to be found lost");
+  v1::RunResponse response;
+  *response.mutable_run() = row_;
+  if (!request.brief()) {
+    for (const auto& [name, record] : roster_) *response.add_members() = record.row;
+  } else if (own != nullptr) {
+    *response.add_members() = own->row;
   }
-  comparison.finish();
-  return comparison;
+  response.set_waiting_for(waiting_text(own, now));
+  if (round_.exists()) *response.mutable_newest() = request.brief() ? round_.brief_round() : *round_.get();
+  if (row_.ended_round() != 0) *response.mutable_ended() = round_end();
+  if (own != nullptr && (request.node() == row_.ended_culprit() || request.node() == row_.ended_reporter()) &&
+      suspects_.will_culprit_be_replaced(std::max(now, context_.now())))
+    response.mutable_ended()->set_replaced(true);
+  if (request.brief()) response.set_nodes_present(roster_.nodes_present());
+  return Answer::done(response.SerializeAsString());
 }
 
-bool Run::has_finished(std::string_view node) const {
-  const NodeRecord* record = roster_.find(node);
-  // Any other way to give up a seat breaks the round. The node is not DONE any more if its agent was started
-  // again.
-  return record != nullptr && row_.state() == v1::RUNNING && record->row.last_round() == row_.last_round() &&
-         record->row.state() != v1::SEATED;
+std::string RunAnswers::waiting_for(Instant now) const {
+  if (row_.state() == v1::CLOSED) return {};
+  const int64_t now_us = std::max(now, context_.now()).us;
+  std::string text = row_.state() == v1::RUNNING ? newcomers_text() : forming_text(now_us);
+  if (roster_.counts().parked == 0) return text;
+  size_t count = 0;
+  for (const auto& [name, record] : roster_) {
+    if (!record.is_present() || !record.is_parked() || ++count > kNamesMax) continue;
+    text += (text.empty() ? "" : "; ") + parked_text(record.row, row_.config(), now_us);
+  }
+  return text;
+}
+
+Answer RunAnswers::seat_answer(const v1::Member& row, const v1::JoinRequest& request) const {
+  const std::optional<SeatInRound> place = round_.find_seat(row.node().name(), row.last_round());
+  RALLY_CHECK(place.has_value(), "run", row_.id());
+  v1::JoinResponse own;
+  *own.mutable_seat() = place->seat;
+  own.set_reason(row.decision());
+  own.set_differences(agents_.compare_facts().text());
+  if (request.after_round() != 0 && row_.ended_round() + 1 == round_->number())
+    *own.mutable_previous() = round_end();
+  // Later entries may have brought newcomers or ended the round. This answer does not say so. Serial 0 then
+  // makes the next Watch return at once.
+  own.set_serial(RALLY_SERVER_BUG(kSeatClaimsNews) ||
+                         (row_.state() == v1::RUNNING && !row_.announced_newcomers() && !saves_.is_saving())
+                     ? row_.serial()
+                     : 0);
+  own.set_heartbeat_ms(round_->heartbeat_ms());
+  own.set_reconnect_ms(round_->reconnect_ms());
+  // Protobuf merges concatenated messages.
+  return Answer::done(round_.encoded(request.members()) + own.SerializeAsString());
+}
+
+v1::RoundEnd RunAnswers::round_end() const {
+  v1::RoundEnd end;
+  end.set_round(row_.ended_round());
+  end.set_kind(row_.ended_kind());
+  end.set_cause(row_.ended_cause());
+  end.set_culprit(row_.ended_culprit());
+  end.set_replaced(suspects_.was_culprit_replaced());
+  end.set_is_final(row_.cause_final_us() == 0);
+  end.set_hung(row_.ended_hung());
+  end.set_reporter(row_.ended_reporter());
+  if (row_.has_ended_verdict()) *end.mutable_verdict() = row_.ended_verdict();
+  return end;
 }
 
 /// What the node waits for; with null, what the run waits for.
-std::string Run::waiting_text(const NodeRecord* record, Instant now) const {
+std::string RunAnswers::waiting_text(const NodeRecord* record, Instant now) const {
   if (record != nullptr && record->row.state() == v1::SEATED && record->row.has_challenger())
     return "another agent is already running as node " + record->row.node().name() +
            "; this one takes its place only if that one is lost";
@@ -258,28 +216,53 @@ std::string Run::waiting_text(const NodeRecord* record, Instant now) const {
   return *waiting_for_;
 }
 
-Answer Run::describe(const v1::DescribeRequest& request, Instant now) const {
-  const NodeRecord* own = roster_.find(request.node());
-  if (own != nullptr && row_.cause_final_us() != 0 && request.cause_of_round() == row_.ended_round() &&
-      request.node() == charged_node())
-    return Answer::wait(
-        {row_key(row_.id())},
-        "the other nodes of round " + std::to_string(row_.ended_round()) + " to rejoin or to be found lost");
-  v1::RunResponse response;
-  *response.mutable_run() = row_;
-  if (!request.brief()) {
-    for (const auto& [name, record] : roster_) *response.add_members() = record.row;
-  } else if (own != nullptr) {
-    *response.add_members() = own->row;
+/// The nodes of the broken round that have not rejoined.
+std::string RunAnswers::missing_nodes_text(int64_t now_us) const {
+  std::string names;
+  size_t count = 0;
+  for (const auto& [name, record] : roster_) {
+    if (record.row.state() != v1::SEATED || ++count > kNamesMax) continue;
+    names += (count == 1 ? "" : ", ") + name;
+    if (record.row.promise_until_us() != 0)
+      names += " (busy for " + seconds_text(record.row.promise_until_us() - now_us) + ": " +
+               record.row.promise_reason() + ")";
   }
-  response.set_waiting_for(waiting_text(own, now));
-  if (round_ != nullptr) *response.mutable_newest() = request.brief() ? brief_round() : *round_;
-  if (row_.ended_round() != 0) *response.mutable_ended() = round_end();
-  if (own != nullptr && (request.node() == row_.ended_culprit() || request.node() == row_.ended_reporter()) &&
-      will_culprit_be_replaced(std::max(now, event_time_)))
-    response.mutable_ended()->set_replaced(true);
-  if (request.brief()) response.set_nodes_present(nodes_present());
-  return Answer::done(response.SerializeAsString());
+  if (count > kNamesMax) names += " and " + std::to_string(count - kNamesMax) + " more";
+  return names;
+}
+
+std::string RunAnswers::forming_text(int64_t now_us) const {
+  const v1::RunConfig& config = row_.config();
+  const uint32_t ready = roster_.candidates(), seated = roster_.counts().seated;
+  const std::string missing = seated == 0 ? "" : missing_nodes_text(now_us);
+  if (!context_.has(since::kPlainTexts))
+    return forming_text_before_version_6(row_, deadlines_.last_call_end_us(), ready, missing, now_us);
+  std::string text = ready_text(ready, config);
+  if (seated != 0)
+    add_clause(text, (seated == 1 ? "node " + missing + " has" : "nodes " + missing + " have") +
+                         " not rejoined yet");
+  if (ready >= config.min_nodes()) {
+    if (row_.backoff_until_us() > now_us)
+      add_clause(text, "after " + count_text(row_.failures(), "failure") + " the job pauses for another " +
+                           span_text(row_.backoff_until_us() - now_us) + " (backoff)");
+    else if (seated == 0 && ready < config.max_nodes() && deadlines_.last_call_end_us() > now_us)
+      add_clause(text, "the job waits another " + span_text(deadlines_.last_call_end_us() - now_us) +
+                           " in case more nodes join (last_call_timeout)");
+  }
+  if (!row_.cause().empty())
+    add_clause(text, "round " + std::to_string(row_.last_round()) + " has ended: " + row_.cause());
+  return text;
+}
+
+std::string RunAnswers::newcomers_text() const {
+  if (roster_.counts().ready == 0) return {};
+  const std::string text =
+      count_text(roster_.counts().ready, "new node") + (roster_.counts().ready == 1 ? " waits" : " wait");
+  if (round_.nodes_finished() != 0)
+    return text + ", but the job does not grow any more, because " + nodes_text(round_.nodes_finished()) +
+           (round_.nodes_finished() == 1 ? " has" : " have") + " finished";
+  return text + " until the running nodes restart their workers" +
+         (roster_.counts().promised != 0 ? ", which they do after a checkpoint" : "");
 }
 
 }  // namespace rallypoint::rendezvous

@@ -1,4 +1,4 @@
-// Run: the root cause of a broken round, the failures of nodes, and the restart budget.
+// RunCauses: the root cause of a broken round.
 //
 // When a machine dies, the workers of all other nodes fail at once, and the death is noticed seconds later.
 // So from cluster version 3 on, a failed worker is at first only the provisional cause:
@@ -9,120 +9,157 @@
 //                                    +-- a death would be known by now ----> final: the worker
 //
 // The blamed agent waits for the result, because it decides whether torchrun spends a restart.
-#include <algorithm>
-#include <string>
+#include "rendezvous/run/run_causes.h"
 
-#include "rendezvous/run/run.h"
+#include <algorithm>
+
+#include "rendezvous/job/evidence.h"
 
 namespace rallypoint::rendezvous {
 namespace {
 
-/// A round that runs for this long takes one failure back. It is longer than PyTorch's timeouts for
-/// collectives (10 and 30 minutes), so that a job that hangs in every round still uses up its budget.
-constexpr int64_t kRefillMs = 3'600'000;
 /// Time that the blamed agent has to rejoin once it knows the cause. Its workers have already ended.
 constexpr int64_t kBlamedRejoinMs = 5000;
+/// Failures that are closer than this cannot be told apart, and the first report stays.
+constexpr int64_t kRequestDelayUs = 50'000;
+/// An agent may notice an exit this much later than other workers lose their connections to it.
+constexpr int64_t kExitNoticedUs = 2'000'000;
 
 }  // namespace
 
-/// Counts a failure of the node. Too many within the flap window start its cool-down.
-void Run::note_failure(NodeRecord& record) {
-  const v1::RunConfig& config = row_.config();
-  roster_.edit(record, [&](v1::Member& row) {
-    auto& failures = *row.mutable_failures_us();
-    const int64_t from = now_us() - config.flap_window_ms() * 1000;
-    failures.erase(failures.begin(),
-                   std::find_if(failures.begin(), failures.end(), [&](int64_t at) { return at > from; }));
-    // Only the newest flap_failures are kept.
-    if (failures.size() >= static_cast<int>(config.flap_failures()))
-      failures.erase(failures.begin(),
-                     failures.begin() + 1 + failures.size() - static_cast<int>(config.flap_failures()));
-    failures.Add(now_us());
-    if (config.cool_down_ms() != 0 && failures.size() >= static_cast<int>(config.flap_failures()))
-      row.set_excluded_until_us(now_us() + config.cool_down_ms() * 1000);
-  });
+void RunCauses::record_break(const RoundBreak& end) {
+  row_.set_cause(end.cause);
+  row_.set_culprit(end.culprit);
+  row_.set_cause_doubt(kLost);
+  record_end(end.kind);
 }
 
-/// Takes back the node's newest failure, because it was the consequence of another one.
-void Run::revoke_failure(NodeRecord& record) {
-  roster_.edit(record, [&](v1::Member& row) {
-    if (row.failures_us_size() != 0) row.mutable_failures_us()->RemoveLast();
-    if (row.failures_us_size() < static_cast<int>(row_.config().flap_failures()))
-      row.clear_excluded_until_us();
-  });
+void RunCauses::mark_cause_provisional(Doubt doubt, const NodeRecord& reporter) {
+  row_.set_cause_doubt(doubt);
+  if (!context_.has(since::kProvisionalCauses)) return;
+  // Twice the limit, because a new leader restarts every agent's silence limit.
+  row_.set_cause_final_us(context_.now_us() + 2 * deadlines_.timeouts(reporter.row).silent_ms() * 1000);
+}
+
+bool RunCauses::is_better_cause(const v1::FailRequest& request, int64_t raised_us) const {
+  if (row_.ended_round() != row_.last_round()) return false;
+  if (row_.cause_doubt() == kAsked) return true;
+  const v1::WorkerFailure& failure = request.failure();
+  if (row_.cause_doubt() != kWorkerFailed || row_.ended_hung() || failure.is_consequence()) return false;
+  if (row_.cause_final_us() == 0 && request.node() != verdicts_.charged_node()) return false;
+  if (row_.ended_reporter().empty()) return raised_us + kRequestDelayUs < row_.ended_raised_us();
+  // Python shows an exception only after all `finally` blocks, so its time may be known only roughly.
+  return failure.has_exception() || raised_us <= row_.ended_raised_us() + kExitNoticedUs;
+}
+
+void RunCauses::adopt_finding(NodeRecord& reporter, const FailureFinding& finding) {
+  replace_cause(finding.verdict.node(), finding.cause, kWorkerFailed);
+  if (names_node(finding.verdict)) budget_.note_failure(reporter);
+  record_end(v1::RoundEnd::WORKER_FAILED);
+}
+
+void RunCauses::note_plain_failure(NodeRecord& record, const std::string& reason) {
+  if (!set_root_cause(record, reason, kWorkerFailed)) return;
+  budget_.note_failure(record);
+  record_end(v1::RoundEnd::WORKER_FAILED);
+}
+
+void RunCauses::note_departure(NodeRecord& record, const std::string& cause, Departure departure,
+                               bool had_seat) {
+  if (had_seat && context_.has(since::kProvisionalCauses)) return reconsider_cause(record, cause, departure);
+  const bool is_failure = departure == Departure::kLost;
+  if (is_failure) budget_.note_failure(record);
+  if (had_seat && row_.culprit() != record.row.node().name() && set_root_cause(record, cause, kLost) &&
+      !is_failure)
+    budget_.take_back_failure();
+}
+
+bool RunCauses::finalize_if_due() {
+  const uint32_t unheard = roster_.counts().seated - (is_culprit_seated() ? 1 : 0);
+  const bool becomes_final =
+      row_.cause_final_us() != 0 && (unheard == 0 || row_.cause_final_us() <= context_.now_us());
+  if (becomes_final) finalize_cause();
+  return becomes_final;
+}
+
+std::optional<std::string> RunCauses::check_early_exit() const {
+  if (!context_.has(since::kEarlyExitVerdicts) || row_.state() != v1::FORMING ||
+      row_.ended_kind() != v1::RoundEnd::WORKER_FAILED ||
+      roster_.nodes_present() >= row_.config().min_nodes())
+    return std::nullopt;
+  // A culprit that has finished too early does not come back. A lost node has the same code, but it has
+  // rejoined since the round began, or its loss would be the cause.
+  const NodeRecord* culprit = roster_.find(row_.ended_culprit());
+  if (culprit != nullptr && !culprit->is_present() &&
+      culprit->row.gone_code() == static_cast<int>(Code::kAborted) &&
+      culprit->row.joined_us() <= round_->began_us())
+    return row_.cause() + "; too few nodes remain, because node " + row_.ended_culprit() + " had finished";
+  return std::nullopt;
+}
+
+bool RunCauses::is_culprit_seated() const {
+  const NodeRecord* culprit = roster_.find(verdicts_.charged_node());
+  return culprit != nullptr && culprit->row.state() == v1::SEATED;
+}
+
+void RunCauses::end_provisional() {
+  row_.clear_cause_final_us();
+}
+
+void RunCauses::record_close(const std::string& cause) {
+  row_.set_cause(cause);
+}
+
+void RunCauses::clear_cause() {
+  row_.clear_cause();
+  row_.clear_culprit();
+  row_.clear_cause_doubt();
+}
+
+void RunCauses::clear_end() {
+  row_.clear_ended_round();
+  row_.clear_ended_kind();
+  row_.clear_ended_cause();
+  row_.clear_ended_culprit();
+  verdicts_.clear_verdict();
 }
 
 /// Makes this node the culprit of the broken round if its cause is more certain. Returns whether it did.
-bool Run::set_root_cause(const NodeRecord& record, const std::string& reason, Doubt doubt) {
+bool RunCauses::set_root_cause(const NodeRecord& record, const std::string& reason, Doubt doubt) {
   if (row_.state() != v1::FORMING || !row_.broken() || row_.cause_doubt() <= doubt) return false;
   replace_cause(record.row.node().name(), reason, doubt);
   return true;
 }
 
-void Run::replace_cause(const std::string& culprit, const std::string& reason, Doubt doubt) {
+void RunCauses::replace_cause(const std::string& culprit, const std::string& reason, Doubt doubt) {
   row_.set_cause_doubt(doubt);
-  if (NodeRecord* before = roster_.find(row_.culprit())) revoke_failure(*before);
+  if (NodeRecord* before = roster_.find(row_.culprit())) budget_.revoke_failure(*before);
   row_.set_cause(reason);
   row_.set_culprit(culprit);
-  world_.touched->push_back(row_key(row_.id()));  // The job copies the cause.
+  context_.wake_run();  // The job copies the cause.
 }
 
 /// Copies the cause to fields that outlast the start of the next round.
-void Run::record_end(v1::RoundEnd::Kind kind) {
-  if (!has(since::kProvisionalCauses)) return;
+void RunCauses::record_end(v1::RoundEnd::Kind kind) {
+  if (!context_.has(since::kProvisionalCauses)) return;
   row_.set_ended_round(row_.last_round());
   row_.set_ended_kind(kind);
   row_.set_ended_cause(row_.cause());
   row_.set_ended_culprit(row_.culprit());
-  clear_verdict();
+  verdicts_.clear_verdict();
 }
 
-void Run::clear_end() {
-  row_.clear_ended_round();
-  row_.clear_ended_kind();
-  row_.clear_ended_cause();
-  row_.clear_ended_culprit();
-  clear_verdict();
-}
-
-v1::RoundEnd Run::round_end() const {
-  v1::RoundEnd end;
-  end.set_round(row_.ended_round());
-  end.set_kind(row_.ended_kind());
-  end.set_cause(row_.ended_cause());
-  end.set_culprit(row_.ended_culprit());
-  end.set_replaced(was_culprit_replaced());
-  end.set_is_final(row_.cause_final_us() == 0);
-  end.set_hung(row_.ended_hung());
-  end.set_reporter(row_.ended_reporter());
-  if (row_.has_ended_verdict()) *end.mutable_verdict() = row_.ended_verdict();
-  return end;
-}
-
-/// Marks the cause of the round that has just broken as provisional. `reporter` was seated in that round.
-void Run::mark_cause_provisional(Doubt doubt, const NodeRecord& reporter) {
-  row_.set_cause_doubt(doubt);
-  if (!has(since::kProvisionalCauses)) return;
-  // Twice the limit, because a new leader restarts every agent's silence limit.
-  row_.set_cause_final_us(now_us() + 2 * timeouts(reporter.row).silent_ms() * 1000);
-}
-
-bool Run::is_culprit_seated() const {
-  const NodeRecord* culprit = roster_.find(charged_node());
-  return culprit != nullptr && culprit->row.state() == v1::SEATED;
-}
-
-void Run::finalize_cause() {
+void RunCauses::finalize_cause() {
   if (row_.cause_final_us() == 0) return;
   row_.clear_cause_final_us();
-  world_.touched->push_back(row_key(row_.id()));
+  context_.wake_run();
   if (!is_culprit_seated()) return;
-  const int64_t until_us = now_us() + std::min(row_.config().rejoin_ms(), kBlamedRejoinMs) * 1000;
-  row_.set_rejoin_until_us(std::max(row_.rejoin_until_us(), until_us));
+  const int64_t until_us = context_.now_us() + std::min(row_.config().rejoin_ms(), kBlamedRejoinMs) * 1000;
+  deadlines_.extend_rejoin(until_us);
 }
 
 /// A node of the broken round is gone before it has rejoined. Decides whether that is the root cause.
-void Run::reconsider_cause(NodeRecord& record, const std::string& cause, Departure departure) {
+void RunCauses::reconsider_cause(NodeRecord& record, const std::string& cause, Departure departure) {
   const bool is_culprit = row_.culprit() == record.row.node().name();
   const bool is_lost = departure == Departure::kLost;
   // The workers that failed during a resize may have failed because of this node.
@@ -139,52 +176,10 @@ void Run::reconsider_cause(NodeRecord& record, const std::string& cause, Departu
     record_end(is_lost ? v1::RoundEnd::NODE_LOST : v1::RoundEnd::NODE_LEFT);
   }
   if (is_lost) {
-    note_failure(record);
+    budget_.note_failure(record);
   } else if (replaces) {
-    row_.set_failures(row_.failures() - 1);
-    row_.clear_backoff_until_us();
-    row_.clear_over_budget();
+    budget_.take_back_failure();
   }
-}
-
-void Run::settle_cause() {
-  const uint32_t unheard = counts().seated - (is_culprit_seated() ? 1 : 0);
-  const bool becomes_final =
-      row_.cause_final_us() != 0 && (unheard == 0 || row_.cause_final_us() <= now_us());
-  if (becomes_final) finalize_cause();
-  if (row_.failures() <= row_.config().restart_budget()) row_.clear_over_budget();  // the budget was raised
-  if (row_.over_budget() && row_.cause_final_us() == 0) close_over_budget();
-  if (!becomes_final || !has(since::kEarlyExitVerdicts) || row_.state() != v1::FORMING ||
-      row_.ended_kind() != v1::RoundEnd::WORKER_FAILED || nodes_present() >= row_.config().min_nodes())
-    return;
-  // A culprit that has finished too early does not come back. A lost node has the same code, but it has
-  // rejoined since the round began, or its loss would be the cause.
-  const NodeRecord* culprit = roster_.find(row_.ended_culprit());
-  if (culprit != nullptr && !culprit->is_present() &&
-      culprit->row.gone_code() == static_cast<int>(Code::kAborted) &&
-      culprit->row.joined_us() <= round_->began_us())
-    close_run("rallypoint",
-              row_.cause() + "; too few nodes remain, because node " + row_.ended_culprit() + " had finished",
-              false);
-}
-
-void Run::close_over_budget() {
-  const std::string budget = std::to_string(row_.config().restart_budget());
-  const std::string text = !has(since::kPlainTexts)
-                               ? "the restart budget of " + budget + " is spent; at last: "
-                               : "the job has used up restart_budget=" + budget + "; the last failure: ";
-  close_run("rallypoint", text + row_.cause(), false);
-}
-
-void Run::refill_budget() {
-  if (!has(since::kBudgetRefill) || row_.state() != v1::RUNNING) return;
-  // The time that it takes to detect a hang is no evidence of a healthy round.
-  if (row_.refill_us() == 0) row_.set_refill_us(now_us() + (kRefillMs + row_.config().hang_ms()) * 1000);
-  while (row_.failures() != 0 && row_.refill_us() <= now_us()) {
-    row_.set_failures(row_.failures() - 1);
-    row_.set_refill_us(row_.refill_us() + kRefillMs * 1000);
-  }
-  if (row_.failures() == 0) row_.clear_refill_us();
 }
 
 }  // namespace rallypoint::rendezvous

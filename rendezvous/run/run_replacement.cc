@@ -1,4 +1,5 @@
-// Run: a node that is blamed repeatedly gives its seat to a spare. These are rules of cluster version 5.
+// RunSuspects: a node that is blamed repeatedly gives its seat to a spare. These are rules of cluster
+// version 5.
 //
 // A node that has ended kSuspectBlames rounds is a suspect. It gets a seat only if no other node can take it.
 // The limit is low, because each failure of a worker costs all agents one of their few restarts.
@@ -6,9 +7,7 @@
 // A fault of the script may follow a rank, and would then use up all spares. So a node that takes the rank of
 // a suspect remembers that predecessor until the run has had a healthy round. If workers fail on the third
 // node in a row, the rank is at fault: that node stays, and its predecessors are no suspects any more.
-#include <string>
-
-#include "rendezvous/run/run.h"
+#include "rendezvous/run/run_replacement.h"
 
 namespace rallypoint::rendezvous {
 namespace {
@@ -18,43 +17,30 @@ constexpr int64_t kHealthyRoundMs = 3'600'000;
 
 }  // namespace
 
-/// The node that is blamed for the end of the newest round. Null if there is none.
-const NodeRecord* Run::find_blamed() const {
+const NodeRecord* RunSuspects::find_blamed() const {
   const bool is_fault =
       row_.ended_kind() == v1::RoundEnd::WORKER_FAILED || row_.ended_kind() == v1::RoundEnd::NODE_LOST;
-  if (world_.version < since::kBlame || !is_fault || row_.ended_round() != row_.last_round()) return nullptr;
+  if (!context_.has(since::kBlame) || !is_fault || row_.ended_round() != row_.last_round()) return nullptr;
   return roster_.find(row_.ended_culprit());
 }
 
-bool Run::was_round_healthy(Instant now) const {
-  return now.us - round_->began_us() >= (kHealthyRoundMs + row_.config().hang_ms()) * 1000;
-}
-
-bool Run::does_fault_follow_rank(const NodeRecord& blamed, Instant now) const {
-  const NodeRecord* predecessor = roster_.find(blamed.row.predecessor());
-  return row_.ended_kind() == v1::RoundEnd::WORKER_FAILED && !was_round_healthy(now) &&
-         predecessor != nullptr && !predecessor->row.predecessor().empty();
-}
-
-/// Runs when the next round begins, because the culprit can change until then.
-void Run::count_blame() {
-  if (world_.version < since::kBlame || round_ == nullptr) return;
-  if (was_round_healthy(event_time_))
+void RunSuspects::count_blame() {
+  if (!context_.has(since::kBlame) || !round_.exists()) return;
+  if (was_round_healthy(context_.now()))
     for (auto& [name, record] : roster_)
       if (!record.row.predecessor().empty())
         roster_.edit(record, [](v1::Member& row) { row.clear_predecessor(); });
   if (find_blamed() == nullptr) return;
   NodeRecord& blamed = *roster_.find(row_.ended_culprit());
-  if (!does_fault_follow_rank(blamed, event_time_))
+  if (!does_fault_follow_rank(blamed, context_.now()))
     return roster_.edit(blamed, [](v1::Member& row) { row.set_blames(row.blames() + 1); });
   NodeRecord* second = roster_.find(blamed.row.predecessor());
   for (NodeRecord* predecessor : {second, roster_.find(second->row.predecessor())})
     if (predecessor != nullptr) roster_.edit(*predecessor, [](v1::Member& row) { row.clear_blames(); });
 }
 
-/// Notes who takes the rank of each suspect that loses its seat. The rows still describe the last round.
-void Run::record_replacements(const Seating& seating) {
-  if (world_.version < since::kBlame || round_ == nullptr) return;
+void RunSuspects::record_replacements(const Seating& seating) {
+  if (!context_.has(since::kBlame) || !round_.exists()) return;
   for (const v1::Seat& seat : seating.seats) {
     NodeRecord& record = *roster_.find(seat.node().name());
     if (record.row.last_round() == row_.last_round()) continue;
@@ -70,14 +56,12 @@ void Run::record_replacements(const Seating& seating) {
   }
 }
 
-bool Run::was_culprit_replaced() const {
+bool RunSuspects::was_culprit_replaced() const {
   const NodeRecord* culprit = roster_.find(row_.ended_culprit());
   return culprit != nullptr && culprit->row.replaced_in_round() == row_.ended_round() + 1;
 }
 
-/// Predicts the next round for the blamed agent, which has to know before it whether to spend a restart.
-/// O(n).
-bool Run::will_culprit_be_replaced(Instant now) const {
+bool RunSuspects::will_culprit_be_replaced(Instant now) const {
   const NodeRecord* blamed = find_blamed();
   if (blamed == nullptr || row_.state() != v1::FORMING) return false;
   const uint32_t blames = blamed->row.blames() + (does_fault_follow_rank(*blamed, now) ? 0 : 1);
@@ -88,6 +72,16 @@ bool Run::will_culprit_be_replaced(Instant now) const {
         (!record.is_suspect() || record.row.last_round() == row_.last_round()))
       ++preferred;
   return preferred >= row_.config().max_nodes();
+}
+
+bool RunSuspects::was_round_healthy(Instant now) const {
+  return now.us - round_->began_us() >= (kHealthyRoundMs + row_.config().hang_ms()) * 1000;
+}
+
+bool RunSuspects::does_fault_follow_rank(const NodeRecord& blamed, Instant now) const {
+  const NodeRecord* predecessor = roster_.find(blamed.row.predecessor());
+  return row_.ended_kind() == v1::RoundEnd::WORKER_FAILED && !was_round_healthy(now) &&
+         predecessor != nullptr && !predecessor->row.predecessor().empty();
 }
 
 }  // namespace rallypoint::rendezvous

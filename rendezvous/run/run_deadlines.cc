@@ -1,0 +1,123 @@
+#include "rendezvous/run/run_deadlines.h"
+
+#include <algorithm>
+
+#include "rendezvous/job_words.h"
+
+namespace rallypoint::rendezvous {
+namespace {
+
+/// After a loss the last call is a tenth of last_call_ms, but is not shortened to less than this.
+constexpr int64_t kShortCallMsMin = 3000;
+
+}  // namespace
+
+int64_t RunDeadlines::next_deadline() const {
+  return earliest_set({roster_.next_deadline(), row_.check_us()});
+}
+
+int64_t RunDeadlines::last_call_end_us() const {
+  return row_.short_call_us() == 0 ? row_.last_call_us()
+                                   : std::min(row_.last_call_us(), row_.short_call_us());
+}
+
+AgentTimeouts RunDeadlines::timeouts(const v1::Member& record) const {
+  AgentTimeouts timeouts{row_.config().heartbeat_ms(), row_.config().reconnect_ms()};
+  if (record.state() != v1::SEATED) return timeouts;
+  return {std::max(timeouts.heartbeat_ms, round_->heartbeat_ms()),
+          std::max(timeouts.reconnect_ms, round_->reconnect_ms())};
+}
+
+bool RunDeadlines::is_empty() const {
+  return row_.state() == v1::FORMING && roster_.nodes_present() == 0;
+}
+
+void RunDeadlines::update_last_call() {
+  if (row_.state() != v1::FORMING) return;
+  shorten_last_call();
+  if (roster_.candidates() < row_.config().min_nodes())
+    row_.set_last_call_us(0);
+  else if (row_.last_call_us() == 0)
+    row_.set_last_call_us(context_.now_us() + row_.config().last_call_ms() * 1000);
+}
+
+void RunDeadlines::begin_rejoin() {
+  row_.set_rejoin_until_us(context_.now_us() + row_.config().rejoin_ms() * 1000);
+}
+
+void RunDeadlines::extend_rejoin(int64_t until_us) {
+  row_.set_rejoin_until_us(std::max(row_.rejoin_until_us(), until_us));
+}
+
+void RunDeadlines::end_waits() {
+  row_.clear_last_call_us();
+  row_.clear_short_call_us();
+  row_.clear_rejoin_until_us();
+}
+
+/// If all agents are lost or stopped at once, nobody ends the run, and callers that wait for the job's end
+/// would wait for ever.
+std::optional<std::string> RunDeadlines::track_abandonment() {
+  if (!is_empty()) {
+    row_.set_empty_since_us(0);
+    return std::nullopt;
+  }
+  if (row_.empty_since_us() == 0) row_.set_empty_since_us(context_.now_us());
+  const int64_t limit = row_.config().abandon_ms() * 1000;
+  if (limit == 0 || context_.now_us() < row_.empty_since_us() + limit) return std::nullopt;
+  const bool is_older =
+      !context_.has(since::kPlainTexts);  // The log of a release must give the texts that it gave there.
+  std::string cause = is_older ? "nobody has been there for " + seconds_text(limit)
+                               : "the job has had no agents for " + span_text(limit) + " (abandon_timeout)";
+  if (!row_.cause().empty()) cause += (is_older ? "; at last: " : "; before that, ") + row_.cause();
+  row_.set_empty_since_us(0);
+  return cause;
+}
+
+void RunDeadlines::schedule_check() {
+  row_.set_check_us(next_check_us());
+}
+
+void RunDeadlines::check_at(int64_t time_us) {
+  row_.set_check_us(time_us);
+}
+
+void RunDeadlines::check_at_once() {
+  if (row_.state() != v1::CLOSED) row_.set_check_us(1);
+  if (row_.state() == v1::FORMING && roster_.candidates() >= row_.config().min_nodes() &&
+      row_.last_call_us() == 0)
+    row_.set_last_call_us(1);
+}
+
+void RunDeadlines::drop_short_call() {
+  row_.clear_short_call_us();
+}
+
+/// When all survivors are back and no other node has come, nothing suggests that one will, and the whole job
+/// is idle meanwhile.
+void RunDeadlines::shorten_last_call() {
+  const bool applies = roster_.counts().seated == 0 && roster_.counts().survivors == roster_.candidates() &&
+                       roster_.candidates() >= row_.config().min_nodes();
+  if (!applies) return row_.clear_short_call_us();
+  if (row_.short_call_us() != 0) return;
+  int64_t call_ms = std::max(row_.config().last_call_ms() / 10, kShortCallMsMin);
+  // The job has waited for a lost node already, and a replacement could have come in that time.
+  if (context_.has(since::kQuickReplacement) && row_.ended_kind() == v1::RoundEnd::NODE_LOST)
+    call_ms -= std::min(call_ms, row_.config().reconnect_ms());
+  row_.set_short_call_us(context_.now_us() + call_ms * 1000);
+}
+
+/// When the run must settle again if no event comes; 0 = never.
+int64_t RunDeadlines::next_check_us() const {
+  int64_t next = row_.state() == v1::RUNNING ? earliest_set({row_.refill_us(), row_.save().deadline_us()})
+                                             : row_.cause_final_us();
+  if (row_.state() == v1::FORMING && row_.last_call_us() != 0)
+    for (const int64_t at :
+         {row_.last_call_us(), row_.short_call_us(), row_.backoff_until_us(), row_.rejoin_until_us()})
+      if (at > context_.now_us() && (next == 0 || at < next)) next = at;
+  if (row_.empty_since_us() != 0 && row_.config().abandon_ms() != 0)
+    next = row_.empty_since_us() + row_.config().abandon_ms() * 1000;
+  return next;
+}
+
+}  // namespace rallypoint::rendezvous
