@@ -88,7 +88,7 @@ def make_files(arguments: argparse.Namespace, scratch: Path) -> Iterator[tuple[s
     if chosen != {"chart"}:
         if "wheel" in chosen or not arguments.binary:
             prepare_compiling(arguments)
-        wheel_sources = wheel.fetch_sources() if "wheel" in chosen else ""
+        wheel_sources = wheel.fetch_sources(arguments.architecture or "x86_64") if "wheel" in chosen else ""
         if arguments.binary:
             program, table = arguments.binary, "# The binary was given with --binary, so its packages are unknown.\n"
         else:

@@ -7,26 +7,28 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from build_wheels import build_wheel
+from build_wheels import build_wheel, unpack_openssl
 from downloads import read_group, unpack_sources
 
 from .binary import Binary
+from .libraries import find_libraries
 from .refusal import Refusal
 
 
-def fetch_sources() -> str:
+def fetch_sources(architecture: str) -> str:
     """Returns the lines for the list of libraries. The wheel's client library is always made from the newest sources."""
     try:
-        folder = unpack_sources("source-wheel")
+        folder, openssl = unpack_sources("source-wheel"), unpack_openssl(architecture)
     except subprocess.CalledProcessError as error:
         raise Refusal(
-            "the wheel needs source packages that apt could not fetch, for the reason above; try again later or with "
+            "the wheel needs packages that apt could not fetch, for the reason above; try again later or with "
             "another mirror, or leave the wheel out: deploy/package tar deb image chart"
         ) from error
     files = [name for name in (folder / ".inputs").read_text().split() if name.endswith(".dsc")]
     sources = [name.removesuffix(".dsc").replace("_", " ") for name in files]
+    sources += [f"{library.package} {library.version}" for library in find_libraries(openssl) if "ssl" in library.package]
     sources += [name.replace("==", " ") for name in read_group("pypi-wheel") if name.startswith("ziglang")]
-    return "\n# The wheel's client library has these sources, and Boost from above.\n" + "\n".join(sources) + "\n"
+    return "\n# The wheel's client library has these packages, and Boost from above.\n" + "\n".join(sources) + "\n"
 
 
 def make_wheel(binary: Binary, time: int) -> tuple[str, bytes]:

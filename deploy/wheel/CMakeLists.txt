@@ -1,10 +1,11 @@
 # The portable client library: one file that needs only the C library. build_wheels.py configures this for each platform.
-# Debian's protobuf, nghttp2 and OpenSSL need Debian's glibc, so they are compiled here from their source packages. The library exports
+# Debian's protobuf and nghttp2 need Debian's glibc, so they are compiled here from their source packages. The library exports
 # only rp_*, so its protobuf and C++ runtime do not meet those of PyTorch.
 cmake_minimum_required(VERSION 3.25)
 project(rallypoint_portable LANGUAGES C CXX)
 
-set(SOURCE_PACKAGES "" CACHE PATH "the folder that holds protobuf/, nghttp2/ and openssl/")
+set(SOURCE_PACKAGES "" CACHE PATH "the folder that holds protobuf/ and nghttp2/")
+set(OPENSSL_PACKAGE "" CACHE PATH "the folder into which Debian's libssl-dev for this architecture was unpacked")
 string(REGEX MATCH "x86_64|aarch64" architecture "${CMAKE_C_COMPILER_ARG1}")
 get_filename_component(repository ../.. ABSOLUTE)
 set(generated ${CMAKE_BINARY_DIR}/generated)
@@ -40,25 +41,12 @@ foreach(folder IN ITEMS boost nghttp2)
 endforeach()
 target_include_directories(nghttp2 SYSTEM PUBLIC ${CMAKE_BINARY_DIR}/include)
 
-# OpenSSL's own build knows its assembly code. It is limited to what TLS 1.2 and 1.3 need, and it loads neither modules nor
-# the machine's openssl.cnf, which belong to another OpenSSL.
-include(ExternalProject)
-set(openssl ${CMAKE_BINARY_DIR}/openssl)
-set(unused shared module dso engine autoload-config legacy tests ui-console async comp dgram dtls ssl3 tls1 tls1_1 cmp cms ct
-  ocsp srp srtp ts ec2m dsa aria bf blake2 camellia cast des idea md4 mdc2 ocb rc2 rc4 rmd160 scrypt seed siphash siv sm2 sm3 sm4
-  whirlpool)
-list(TRANSFORM unused PREPEND no-)
-set(jobs $ENV{CMAKE_BUILD_PARALLEL_LEVEL})
-if(NOT jobs)
-  cmake_host_system_information(RESULT jobs QUERY NUMBER_OF_LOGICAL_CORES)
-endif()
-ExternalProject_Add(openssl_build SOURCE_DIR ${SOURCE_PACKAGES}/openssl BINARY_DIR ${openssl}
-  CONFIGURE_COMMAND perl <SOURCE_DIR>/Configure linux-${architecture} ${unused} --openssldir=/etc/ssl
-    "CC=${CMAKE_C_COMPILER} ${CMAKE_C_COMPILER_ARG1}" "AR=${CMAKE_C_COMPILER} ar" "RANLIB=${CMAKE_C_COMPILER} ranlib"
-    "CFLAGS=-O2 -g0 -w -fPIC -ffunction-sections -fdata-sections"
-  BUILD_COMMAND make -s -j${jobs} build_libs
-  BUILD_BYPRODUCTS ${openssl}/libssl.a ${openssl}/libcrypto.a
-  INSTALL_COMMAND "")
+# Debian's archives of OpenSSL need no function of a recent glibc. Mirrors carry them as soon as a security update appears,
+# which is not true for its sources.
+set(openssl ${OPENSSL_PACKAGE}/usr/lib/${architecture}-linux-gnu)
+add_library(openssl OBJECT openssl.c)
+target_include_directories(openssl SYSTEM PUBLIC ${OPENSSL_PACKAGE}/usr/include ${OPENSSL_PACKAGE}/usr/include/${architecture}-linux-gnu)
+target_link_libraries(openssl PUBLIC ${openssl}/libssl.a ${openssl}/libcrypto.a)
 
 file(GLOB protos CONFIGURE_DEPENDS RELATIVE ${repository} ${repository}/storage/etcd_api/*.proto ${repository}/rendezvous/*.proto)
 foreach(proto IN LISTS protos)
@@ -71,9 +59,7 @@ endforeach()
 include(${repository}/client/c/sources.cmake)
 set_source_files_properties(${messages} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 add_library(rallypoint_c SHARED ${rally_client_sources} ${rally_c_sources} ${messages})
-set_target_properties(rallypoint_c PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 10)
+set_target_properties(rallypoint_c PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 0)
 target_include_directories(rallypoint_c PRIVATE ${repository} ${generated})
-target_include_directories(rallypoint_c SYSTEM PRIVATE ${openssl}/include ${SOURCE_PACKAGES}/openssl/include)
-add_dependencies(rallypoint_c openssl_build)
-target_link_libraries(rallypoint_c PRIVATE libprotobuf nghttp2 ${openssl}/libssl.a ${openssl}/libcrypto.a)
+target_link_libraries(rallypoint_c PRIVATE libprotobuf nghttp2 openssl)
 target_link_options(rallypoint_c PRIVATE -O2 -s -Wl,--gc-sections -Wl,-z,defs -Wl,--version-script=${repository}/client/c/rallypoint_c.map)

@@ -29,10 +29,14 @@ def configure(source: Path, folder: Path, **variables: str | Path) -> None:
     run("cmake", "-GNinja", "-S", source, "-B", folder, *(f"-D{name}={value}" for name, value in variables.items()))
 
 
+def unpack_openssl(architecture: str) -> Path:
+    return unpack_root("openssl", architecture, read_group("unpack-wheel"))
+
+
 def configure_library(target: str) -> Path:
     os.environ.setdefault("ZIG_GLOBAL_CACHE_DIR", str(CACHE / "zig"))
     zig = next(install_tools().glob("lib/*/site-packages/ziglang/zig"))
-    sources = unpack_sources("source-wheel")
+    sources, openssl = unpack_sources("source-wheel"), unpack_openssl(target.split("-")[0])
 
     def make(folder: Path) -> None:
         configure(
@@ -46,10 +50,11 @@ def configure_library(target: str) -> Path:
             CMAKE_C_COMPILER_ID_TEST_FLAGS_FIRST="-c",
             CMAKE_CXX_COMPILER_ID_TEST_FLAGS_FIRST="-c",
             SOURCE_PACKAGES=sources,
+            OPENSSL_PACKAGE=openssl,
         )
 
     # Unpacked files keep their old dates, so the build would not notice a new version of them.
-    return make_once(f"library-{target}", (sources / ".inputs").read_text().splitlines(), make)
+    return make_once(f"library-{target}", [(folder / ".inputs").read_text() for folder in (sources, openssl)], make)
 
 
 def server_root(architecture: str) -> Path:
