@@ -249,6 +249,8 @@ int main(int argc, char** argv) {
   const Result<MemberTls> tls = load_member_tls(options);
   if (!tls.is_ok()) return fail_to_read(tls.status());
   if (const auto warning = open_peer_port_warning(*tls)) log_warning(*warning);
+  for (const CertificateValidity& certificate : certificates_in_use(*tls))
+    if (const auto warning = renewal_warning(certificate)) log_warning(*warning);
   const RevocationWatcher revocations(*tls);
   std::vector<std::string> secret_warnings;
   const Result<std::string> join_secret = read_join_secret(options, secret_warnings);

@@ -23,9 +23,6 @@
 namespace rallypoint::server {
 namespace {
 
-/// The doctor warns as early.
-constexpr int64_t kRenewalWarningDays = 30;
-
 class ConfigCheck {
  public:
   ConfigCheck(const Options& options, std::vector<std::string> known_warnings)
@@ -122,14 +119,12 @@ class ConfigCheck {
     if (!tls.is_ok()) return add(tls.status());
     for (const CertificateValidity& certificate : certificates_in_use(*tls)) {
       const std::string subject = "the certificate of the " + certificate.use;
-      constexpr int64_t kDay = int64_t{24} * 3600;
-      const int64_t days = (certificate.expires_in_seconds + kDay - 1) / kDay;
       if (certificate.expires_in_seconds <= 0)
         errors.push_back(subject + " has expired; renew it");
       else if (certificate.starts_in_seconds > 0)
         errors.push_back(subject + " is not valid yet; check the clock");
-      else if (days <= kRenewalWarningDays)
-        warnings.push_back(subject + " expires within " + std::to_string(days) + " days; renew it");
+      else if (auto warning = renewal_warning(certificate))
+        warnings.push_back(std::move(*warning));
     }
     for (std::string& mismatch : certificate_mismatches(options, *tls))
       warnings.push_back(std::move(mismatch));

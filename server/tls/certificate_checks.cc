@@ -86,6 +86,14 @@ std::vector<CertificateValidity> certificates_in_use(const MemberTls& tls) {
   return all;
 }
 
+std::optional<std::string> renewal_warning(const CertificateValidity& certificate) {
+  constexpr int64_t kDaySeconds = int64_t{24} * 3600, kWarningDays = 30;
+  const int64_t days = (certificate.expires_in_seconds + kDaySeconds - 1) / kDaySeconds;
+  if (certificate.expires_in_seconds <= 0 || days > kWarningDays) return std::nullopt;
+  return "the certificate of the " + certificate.use + " expires within " + std::to_string(days) +
+         (days == 1 ? " day" : " days") + "; renew it";
+}
+
 std::vector<std::string> certificate_mismatches(const Options& options, const MemberTls& tls) {
   std::vector<std::string> all;
   check_hosts(material_of(tls.clients).own.chain, options.advertise_client_urls, "cert-file", all);

@@ -23,6 +23,9 @@ struct CertificateValidity {
 /// Returns the validity of each own chain, and of the CA that each port depends on.
 std::vector<CertificateValidity> certificates_in_use(const MemberTls& tls);
 
+/// Returns a warning if the certificate is still valid, but for at most 30 days. The doctor warns as early.
+std::optional<std::string> renewal_warning(const CertificateValidity& certificate);
+
 /// Returns why clients or peers may refuse this member although its certificates are valid.
 std::vector<std::string> certificate_mismatches(const Options& options, const MemberTls& tls);
 

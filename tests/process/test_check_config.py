@@ -105,3 +105,14 @@ def test_a_doubtful_value_is_a_warning(binary: str, tmp_path: pathlib.Path) -> N
 def test_variables_of_the_python_package_cause_no_warning(binary: str, tmp_path: pathlib.Path) -> None:
     out = check(binary, tmp_path, RALLYPOINT_BINARY="x", RALLYPOINT_C_LIBRARY="x", RALLYPOINT_OTHER="x")[1]
     assert "_OTHER" in out and "RALLYPOINT_BINARY" not in out and "_C_LIBRARY" not in out
+
+
+def test_a_start_warns_of_a_certificate_that_expires_soon(make_cluster: Any) -> None:
+    cluster = make_cluster(1, start=False)
+    certificates = Certificates(cluster.binary, cluster.base / "certs")
+    certificates.run("create", "--member", "a=127.0.0.1", "--days=1")
+    cert, key = certificates.pair("a")
+    node = cluster.nodes[0]
+    node.client_url = node.client_url.replace("http:", "https:")
+    node.more_arguments = [f"--cert-file={cert}", f"--key-file={key}"]
+    node.start().wait_logged("the certificate of the client port expires within 1 day; renew it")
