@@ -66,8 +66,7 @@ constexpr std::pair<std::string_view, std::string_view> kRemedies[] = {
      "{0}key."},
     {"space exceeded",
      "The quota is full, or the disks that `rallypoint status` names. "
-     "Delete unneeded keys, then run: rallypoint compact <revision>; rallypoint defrag; rallypoint alarm "
-     "disarm"},
+     "Delete unneeded keys, then run `rallypoint compact <revision>`. The alarm clears itself; see deploy/QUOTAS.md."},
     {"has been compacted", "The history of that revision was discarded. Use a newer revision."},
     {"is a future revision", "`rallypoint get anything -w json` shows the current revision."},
     {"lease not found", "The lease has expired or was revoked. `rallypoint lease list` shows the leases."},

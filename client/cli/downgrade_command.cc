@@ -23,8 +23,10 @@ std::string versions_text() {
   std::string pairs;
   for (const auto& [release, version] : kReleaseVersions)
     pairs += fmt::format("{}{} has {}", pairs.empty() ? "" : ", ", release, text_of(version));
-  return fmt::format("Name the older release, or its cluster version: {}. Early builds of 0.2.0 need 4.0.",
-                     pairs);
+  return fmt::format(
+      "Name the older release, or its cluster version: {}. Commit 88545e8 also calls itself 0.1.0, and has "
+      "4.0.",
+      pairs);
 }
 
 /// What a cluster loses when its version falls below `since`.

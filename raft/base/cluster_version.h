@@ -171,7 +171,7 @@ struct ReleaseVersion {
   std::string_view release;
   ClusterVersion version;  ///< the newest one that the release knows
 };
-/// deploy/UPGRADES.md shows this table. Early builds of release 0.2.0 know only version 4.
+/// deploy/UPGRADES.md shows this table. Commit 88545e8 also calls itself 0.1.0, and knows version 4.
 inline constexpr std::array<ReleaseVersion, 3> kReleaseVersions{{
     {"0.1.0", ClusterVersion::k1},
     {"0.2.0", ClusterVersion::k5},
