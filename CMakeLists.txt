@@ -6,6 +6,7 @@ project(rallypoint VERSION 0.3.0 LANGUAGES CXX)
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 set(CMAKE_CXX_EXTENSIONS OFF)
+set(CMAKE_CXX_SCAN_FOR_MODULES OFF)  # Newer CMake would preprocess each source twice.
 
 # Other projects get only the client library (client/README.md).
 include(CMakeDependentOption)
@@ -77,46 +78,11 @@ set(without_pointer_checks -fno-sanitize=alignment,null,vptr,object-size)
 if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")
   target_compile_options(rally_flags INTERFACE -fpch-instantiate-templates)
 else()
-  target_compile_options(rally_flags INTERFACE -fpch-preprocess)
+  # g++ first collects its garbage at 128 MB, although a source of ours needs several times as much.
+  target_compile_options(rally_flags INTERFACE -fpch-preprocess --param=ggc-min-heapsize=1048576)
 endif()
 
-# Static libraries throughout: the product is one file, and a start does not wait for the dynamic loader, which took
-# most of it (server/rpc/early_listen.h).
-set(OPENSSL_USE_STATIC_LIBS ON)
-set(Boost_USE_STATIC_LIBS ON)
-find_package(Threads REQUIRED)
-find_package(Protobuf REQUIRED)
-find_package(OpenSSL REQUIRED)
-if(POLICY CMP0167)
-  cmake_policy(SET CMP0167 NEW)  # Boost brings its own package file; CMake 3.30 warns without this.
-endif()
-find_package(Boost 1.81 REQUIRED COMPONENTS json url)
-# Without this check, a missing header-only library would fail the build only after minutes.
-foreach(header IN ITEMS spdlog/spdlog.h fmt/format.h CLI/CLI.hpp)
-  get_filename_component(name ${header} DIRECTORY)
-  find_path(path_of_${name} ${header} REQUIRED)
-endforeach()
-
-# rally_static(name archives... [DEFINES ...]): an interface target of archives. The packages' own targets name shared
-# libraries of what they depend on.
-function(rally_static name)
-  add_library(${name} INTERFACE)
-  foreach(archive IN LISTS ARGN)
-    find_library(path_of_${archive} NAMES lib${archive}.a REQUIRED)
-    target_link_libraries(${name} INTERFACE ${path_of_${archive}})
-  endforeach()
-endfunction()
-rally_static(rally_rocksdb rocksdb snappy lz4 zstd bz2 z)
-target_link_libraries(rally_rocksdb INTERFACE Threads::Threads ${CMAKE_DL_LIBS})
-rally_static(rally_protobuf protobuf z)  # the full runtime: the JSON gateway needs descriptors
-target_link_libraries(rally_protobuf INTERFACE Threads::Threads)
-rally_static(rally_nghttp2 nghttp2)
-rally_static(rally_jemalloc jemalloc)
-rally_static(rally_yaml yaml)
-rally_static(rally_crypt crypt)
-# Debian has no static spdlog and fmt; header-only they are.
-add_library(rally_spdlog INTERFACE)
-target_compile_definitions(rally_spdlog INTERFACE SPDLOG_FMT_EXTERNAL FMT_HEADER_ONLY)
+include(server/libraries.cmake)
 
 # CI compiles the preset asan from nothing, so that build is made cheap: it is not optimized, and it reads the headers of
 # the libraries once. rally_instrument(target) prepares a target of it for libFuzzer.
@@ -141,6 +107,8 @@ add_custom_target(generated_headers)
 # Therefore the private names of a library must differ, also from those in its other files.
 # This code is on no hot path, and its batches are compiled with ${quick}.
 set(RALLY_COLD_SOURCES "^(client/cli|server/(config|console|doctor|startup))/"
+  "^server/(api/(status_pages|v2_auth_forms|v2_members|v2_stats)|backups/[a-z_]+|system/(cores|directory_owner|mounts|private_files|systemd))[.]cc$"
+  "^server/tls/(certificate_checks|certificate_directory|certs_command|issuer|member_tls|revocation_watcher)[.]cc$"
   "/(cluster_info|doctor|health|inspect|messages|quota|reflection|series|tokens)[.]pb[.]cc$")
 # These lie in the same folders, but run for each request, or for each row of a backup or of etcd's log.
 set(RALLY_HOT_SOURCES "^server/(config/url|startup/(crash_guard|etcd_log|restore_check))[.]cc$")
@@ -244,7 +212,7 @@ endif()
 rally_library(rally_fs SOURCES storage/fs/*.cc LINKS rally_base)
 rally_library(rally_wal SOURCES storage/wal/*.cc LINKS rally_fs rally_raft)
 rally_library(rally_engine SOURCES storage/engine/*.cc LINKS rally_base rally_rocksdb)
-if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+if(RALLY_STATIC AND CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
   target_link_options(rally_engine INTERFACE -Wl,--wrap=_ZN7rocksdb6crc32c6ExtendEjPKcm)  # storage/engine/rocks_engine.cc
 endif()
 rally_library(rally_v2 SOURCES storage/v2/*.cc LINKS rally_base)
@@ -305,7 +273,7 @@ else()
   target_sources(rallypoint_c PRIVATE ${rally_client_sources} ${rally_c_messages})
   add_dependencies(rallypoint_c generated_headers)
 endif()
-target_link_libraries(rallypoint_c PRIVATE rally_flags Boost::headers protobuf::libprotobuf nghttp2 OpenSSL::SSL Threads::Threads)
+target_link_libraries(rallypoint_c PRIVATE rally_flags Boost::headers protobuf::libprotobuf rallypoint::nghttp2 OpenSSL::SSL Threads::Threads)
 target_compile_definitions(rallypoint_c PRIVATE BOOST_JSON_NO_LIB BOOST_CONTAINER_NO_LIB)
 target_link_options(rallypoint_c PRIVATE -static-libgcc -Wl,--disable-new-dtags -Wl,--version-script=${CMAKE_SOURCE_DIR}/client/c/rallypoint_c.map)
 if(NOT RALLY_SANITIZE)
@@ -323,14 +291,18 @@ if(TARGET rally_server AND EXISTS ${CMAKE_SOURCE_DIR}/server/main.cc)
     foreach(library IN ITEMS server state v3 api raft wal mvcc watch lease v2 engine fs auth rendezvous etcd_api snapshot backup net client base)
       target_sources(rallypoint PRIVATE "$<FILTER:$<TARGET_OBJECTS:rally_${library}>,EXCLUDE,_cold[.]cc>")
     endforeach()
-    target_link_libraries(rallypoint PRIVATE ${path_of_rocksdb} ${path_of_protobuf} ${path_of_jemalloc} stdc++)
+    if(RALLY_STATIC)
+      target_link_libraries(rallypoint PRIVATE ${path_of_rocksdb} ${path_of_protobuf} ${path_of_jemalloc} stdc++)
+    endif()
   endif()
   target_link_libraries(rallypoint PRIVATE rally_server rally_cli)
-  if(NOT RALLY_SANITIZE)  # glibc's name lookup by files and DNS works statically too; the linker's warning about getaddrinfo is known
-    target_link_options(rallypoint PRIVATE -static)
+  if(RALLY_STATIC AND NOT RALLY_SANITIZE)
+    rally_link_statically(rallypoint)
     if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
       target_link_options(rallypoint PRIVATE -Wl,-e,rallypoint_entry)  # server/rpc/early_listen.h
     endif()
+  endif()
+  if(NOT RALLY_SANITIZE)
     target_link_libraries(rallypoint PRIVATE rally_jemalloc)  # the sanitizers bring their own
   endif()
 endif()

@@ -58,7 +58,7 @@ CallId call(Channel& channel, const M& method, const typename M::Request& reques
   return channel.call(method.path, request.SerializeAsString(), std::move(options), [done = std::move(done)](Status status, std::string bytes) {
     if (!status.is_ok()) return done(std::move(status));
     typename M::Response response;
-    if (!parse_answer(bytes, response)) return done(Status::internal("the answer is malformed: " + response.GetTypeName()));
+    if (!parse_answer(bytes, response)) return done(Status::internal("the answer is malformed: " + std::string(response.GetTypeName())));
     done(std::move(response));
   });
 }

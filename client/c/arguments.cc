@@ -118,7 +118,7 @@ Result<std::string> decode(const google::protobuf::Message& prototype, const std
   const ForkGuard guard;
   const std::unique_ptr<google::protobuf::Message> message(prototype.New());
   if (!parse_answer(bytes, *message))
-    return Status::internal("the answer is malformed: " + message->GetTypeName());
+    return Status::internal("the answer is malformed: " + std::string(message->GetTypeName()));
   return to_json(*message);
 }
 

@@ -44,13 +44,17 @@ Result<MethodTypes> find_method(std::string_view path) {
 Status from_json(std::string_view text, google::protobuf::Message& message) {
   const auto status = google::protobuf::util::JsonStringToMessage({text.data(), text.size()}, &message);
   if (status.ok()) return Status::ok();
-  return Status::invalid_argument(message.GetTypeName() + ": " + std::string(status.message()));
+  return Status::invalid_argument(std::string(message.GetTypeName()) + ": " + std::string(status.message()));
 }
 
 std::string to_json(const google::protobuf::Message& message) {
   google::protobuf::util::JsonPrintOptions options;
   options.preserve_proto_field_names = true;
+#if GOOGLE_PROTOBUF_VERSION >= 5026000
+  options.always_print_fields_with_no_presence = true;
+#else
   options.always_print_primitive_fields = true;
+#endif
   std::string text;
   const auto status = google::protobuf::util::MessageToJsonString(message, &text, options);
   if (status.ok()) return text;

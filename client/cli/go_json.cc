@@ -70,7 +70,7 @@ void append_go_json_fields(std::string& out, const Message& message, bool hex_id
     if (!std::exchange(first, false)) out += ',';
     const auto* oneof = field->real_containing_oneof();
     if (oneof != nullptr) out += '"' + go_name(oneof->name()) + "\":{\"" + go_name(field->name()) + "\":";
-    else out += '"' + field->name() + "\":";
+    else out += '"' + std::string(field->name()) + "\":";
     if (field->is_repeated()) {
       out += '[';
       for (int i = 0; i < message.GetReflection()->FieldSize(message, field); ++i) {

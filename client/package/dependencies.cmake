@@ -5,6 +5,11 @@ if(NOT TARGET Boost::headers)
   find_package(Boost 1.81 REQUIRED)
 endif()
 if(NOT TARGET protobuf::libprotobuf)
+  # From version 22 on, protobuf needs Abseil, which only its own package names. Debian's protobuf has no such package.
+  # A conda installation that is merely in PATH must not replace the system's protobuf.
+  find_package(Protobuf CONFIG QUIET NO_SYSTEM_ENVIRONMENT_PATH)
+endif()
+if(NOT TARGET protobuf::libprotobuf)
   find_package(Protobuf REQUIRED)
 endif()
 if(NOT TARGET rallypoint::nghttp2)

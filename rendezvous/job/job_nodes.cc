@@ -218,7 +218,7 @@ SlicedAnswer answer_from_scan(const Request& request, const Job& job, ScanContex
   if (!after.is_ok()) return after.status();
   const NodeScan* scan = scan_nodes_of(job, context);
   if (scan == nullptr) return needs_another_slice();
-  const std::string key = request.GetTypeName() + ' ' + request.SerializeAsString();
+  const std::string key = std::string(request.GetTypeName()) + ' ' + request.SerializeAsString();
   const auto make = [&] { return page_of(request, std::move(*after), *scan, job, context.view().now); };
   const auto known = scan->answers.find(key);
   const std::string page = known != scan->answers.end() ? known->second : make().SerializeAsString();

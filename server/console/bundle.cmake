@@ -1,6 +1,10 @@
 # Bundles server/console/web, and makes the library rally_console_files, which embeds the result (files.h).
 option(RALLYPOINT_CONSOLE "embed the web console, which needs esbuild, React and jsdiff" ON)
-set(RALLY_NODE_MODULES /usr/share/nodejs CACHE PATH "the folder that has the modules react, react-dom and diff")
+set(node_modules /usr/share/nodejs)
+if(DEFINED ENV{RALLY_NODE_MODULES})  # deploy/conda-env sets it.
+  set(node_modules $ENV{RALLY_NODE_MODULES})
+endif()
+set(RALLY_NODE_MODULES ${node_modules} CACHE PATH "the folder that has the modules react, react-dom and diff")
 
 function(rally_console_needs path package)
   if(NOT EXISTS "${path}")

@@ -29,7 +29,8 @@ constexpr size_t kBytesPerWaiter = 1024;
 
 template <class Request>
 Status parse_lighthouse_request(const std::string& bytes, Request& request) {
-  if (!request.ParseFromString(bytes)) return Status::invalid_argument("malformed " + request.GetTypeName());
+  if (!request.ParseFromString(bytes))
+    return Status::invalid_argument("malformed " + std::string(request.GetTypeName()));
   return rendezvous::validate(request);
 }
 

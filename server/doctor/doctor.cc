@@ -59,8 +59,8 @@ void Doctor::examine(const Call& call, Bytes request) {
   const bool is_posted = post([call, bytes = std::move(request)](Examinations& examinations) {
     v1::ExamineRequest parsed;
     if (!parsed.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())))
-      return reply_to_examination(
-          call, Status::internal("grpc: error unmarshalling request: malformed " + parsed.GetTypeName()));
+      return reply_to_examination(call, Status::internal("grpc: error unmarshalling request: malformed " +
+                                                         std::string(parsed.GetTypeName())));
     examinations.examine(std::move(parsed), [call](const Result<v1::ExamineResponse>& result) {
       reply_to_examination(call, result);
     });

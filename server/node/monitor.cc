@@ -90,7 +90,8 @@ Result<Bytes> Monitor::read_series(const auth::Policy& policy, auth::Caller call
                                    std::string_view request) const {
   v1::SeriesRequest parsed;
   if (!parsed.ParseFromArray(request.data(), static_cast<int>(request.size())))
-    return Status::internal("grpc: error unmarshalling request: malformed " + parsed.GetTypeName());
+    return Status::internal("grpc: error unmarshalling request: malformed " +
+                            std::string(parsed.GetTypeName()));
   // As in /metrics, the token of a run does not see the member.
   if (parsed.member()) RALLY_RETURN_IF_ERROR(policy.check_user(caller));
   const auto may_read = [&](std::string_view job) {

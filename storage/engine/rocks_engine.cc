@@ -21,6 +21,7 @@
 #include "raft/base/damaged_data.h"
 #include "raft/base/file_modes.h"
 #include "raft/base/yield.h"
+#include "storage/engine/rocks_open.h"
 #include "storage/engine/rocks_reclaimer.h"
 #include "storage/engine/rocks_scan.h"
 #include "storage/engine/rocks_tuning.h"
@@ -145,11 +146,11 @@ RocksEngine::~RocksEngine() = default;
 Result<std::unique_ptr<RocksEngine>> RocksEngine::open(const std::string& directory,
                                                        const RocksOptions& options) {
   RALLY_RETURN_IF_ERROR(check_rocks_version(directory));
-  rocksdb::DB* db = nullptr;
-  const rocksdb::Status status = rocksdb::DB::Open(make_options(directory, options), directory, &db);
+  std::unique_ptr<rocksdb::DB> db;
+  const rocksdb::Status status = open_rocks(make_options(directory, options), directory, RocksAccess::kWrite, db);
   if (!status.ok()) return from_rocks(status, directory);
-  std::unique_ptr<RocksEngine> engine(new RocksEngine(directory, options, std::unique_ptr<rocksdb::DB>(db)));
-  engine->reclaimer_ = std::make_unique<RocksReclaimer>(*db);
+  std::unique_ptr<RocksEngine> engine(new RocksEngine(directory, options, std::move(db)));
+  engine->reclaimer_ = std::make_unique<RocksReclaimer>(*engine->db_);
   return engine;
 }
 
@@ -159,9 +160,9 @@ Result<std::unique_ptr<const Engine>> RocksEngine::checkpoint(const std::string&
   RALLY_RETURN_IF_ERROR(from_rocks(std::unique_ptr<rocksdb::Checkpoint>(made)->CreateCheckpoint(directory), directory_));
   rocksdb::Options rocks = make_options(directory, options_);
   rocks.max_open_files = 32;  // A scan needs few, and the descriptors belong to the state in use.
-  rocksdb::DB* db = nullptr;
-  RALLY_RETURN_IF_ERROR(from_rocks(rocksdb::DB::OpenForReadOnly(rocks, directory, &db), directory));
-  return std::unique_ptr<const Engine>(new RocksEngine(directory, options_, std::unique_ptr<rocksdb::DB>(db)));
+  std::unique_ptr<rocksdb::DB> db;
+  RALLY_RETURN_IF_ERROR(from_rocks(open_rocks(rocks, directory, RocksAccess::kReadOnly, db), directory));
+  return std::unique_ptr<const Engine>(new RocksEngine(directory, options_, std::move(db)));
 }
 
 Status RocksEngine::note_damage(Status status) const {

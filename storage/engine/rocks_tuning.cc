@@ -6,6 +6,7 @@
 #include <rocksdb/slice_transform.h>
 #include <rocksdb/sst_partitioner.h>
 #include <rocksdb/table.h>
+#include <rocksdb/version.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
 
@@ -191,9 +192,14 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   // the manifest in use: each flush or compaction writes a new one and switches to it by a rename, which
   // costs two more syncs.
   rocks.max_manifest_file_size = 1;
+#if ROCKSDB_MAJOR * 100 + ROCKSDB_MINOR >= 1009
+  rocks.max_manifest_space_amp_pct = 0;  // Otherwise RocksDB raises that limit by itself.
+#endif
   rocks.avoid_flush_during_shutdown = true;  // the log has it; closing is quick
   rocks.skip_stats_update_on_db_open = true;
+#if ROCKSDB_MAJOR < 11
   rocks.skip_checking_sst_file_sizes_on_db_open = true;
+#endif
   rocks.allow_mmap_reads = false;
   // One writer: no queue of writers, no concurrent memtable to pay for.
   rocks.allow_concurrent_memtable_write = false;

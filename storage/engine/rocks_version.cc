@@ -11,6 +11,8 @@
 #include <sstream>
 #include <system_error>
 
+#include "storage/engine/rocks_open.h"
+
 namespace rallypoint::storage {
 namespace {
 
@@ -45,10 +47,8 @@ rocksdb::Status open_all_tables(const std::string& directory) {
   options.paranoid_checks = true;
   options.max_open_files = -1;
   options.max_file_opening_threads = 1;
-  rocksdb::DB* opened = nullptr;
-  rocksdb::Status status = rocksdb::DB::OpenForReadOnly(options, directory, &opened);
-  const std::unique_ptr<rocksdb::DB> db(opened);
-  return status;
+  std::unique_ptr<rocksdb::DB> db;
+  return open_rocks(options, directory, RocksAccess::kReadOnly, db);
 }
 
 bool may_be_unknown_format(const rocksdb::Status& status) {

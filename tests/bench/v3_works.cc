@@ -38,7 +38,7 @@ void wait_until(Client& client, const std::function<bool()>& condition, const ch
 template <typename Message>
 const Message& parsed(std::string_view bytes) {
   static Message message;
-  if (!message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) give_up("an answer that is no " + message.GetTypeName());
+  if (!message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) give_up("an answer that is no " + std::string(message.GetTypeName()));
   return message;
 }
 

@@ -3,6 +3,7 @@
 import os
 import re
 import subprocess
+import sys
 
 import pytest
 from cluster import REPOSITORY, slowness
@@ -26,7 +27,7 @@ FAILED = {  # test -> what its line says
 def output(tmp_path_factory):
     """Of a run of tests/support/planted.py."""
     folder = tmp_path_factory.mktemp("planted")
-    command = ["/usr/bin/python3", "tests/support/run_tests.py", "--jobs", "2", "tests/support/planted.py"]
+    command = [sys.executable, "tests/support/run_tests.py", "--jobs", "2", "tests/support/planted.py"]
     ended = subprocess.run(
         command,
         cwd=REPOSITORY,

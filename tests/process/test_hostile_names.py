@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+import sys
 import unicodedata
 from typing import Any
 
@@ -70,7 +71,7 @@ for name in ("rallypoint", "rallypoint.store", "rallypoint.torchrun"):
 raise rallypoint.NotFound({NAME!r})
 """
     done = subprocess.run(
-        ["/usr/bin/python3", "-c", program], cwd=REPOSITORY / "client/python", check=False, capture_output=True
+        [sys.executable, "-c", program], cwd=REPOSITORY / "client/python", check=False, capture_output=True
     )
     text = done.stderr.decode()
     assert text.count("n\\x1b]0;title\\x07\\x9b2J\\u202e") >= 4

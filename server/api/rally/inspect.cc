@@ -35,8 +35,8 @@ class InspectHandler : public RpcHandler {
   void on_message(std::string_view message) final {
     std::unique_ptr<Message> request(prototype_.New());
     if (!request->ParseFromArray(message.data(), static_cast<int>(message.size())))
-      return rpc_.finish(
-          Status::internal("grpc: error unmarshalling request: malformed " + request->GetTypeName()));
+      return rpc_.finish(Status::internal("grpc: error unmarshalling request: malformed " +
+                                          std::string(request->GetTypeName())));
     Status status =
         kind_ == V3Read::Kind::kInspect ? validate_inspection(*request) : check_knows_users(rpc_.backend());
     if (!status.is_ok()) return rpc_.finish(std::move(status));

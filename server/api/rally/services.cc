@@ -56,7 +56,7 @@ class RallyHandler final : public RpcHandler {
                                                   " are allowed (option max-request-bytes)"));
     if (!request.ParseFromArray(message.data(), static_cast<int>(message.size())))
       return rpc_.finish(
-          Status::internal("grpc: error unmarshalling request: malformed " + request.GetTypeName()));
+          Status::internal("grpc: error unmarshalling request: malformed " + std::string(request.GetTypeName())));
     // Parts of a request are stored, or passed on to other clients, and nothing could check these fields.
     request.DiscardUnknownFields();
     if (Status status = check_request(request); !status.is_ok()) return rpc_.finish(std::move(status));

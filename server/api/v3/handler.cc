@@ -33,7 +33,7 @@ bool V3Handler::admit() {
 
 bool V3Handler::parse(std::string_view bytes, google::protobuf::Message& message) {
   if (message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return true;
-  fail(Status::internal("grpc: error unmarshalling request: malformed " + message.GetTypeName()));
+  fail(Status::internal("grpc: error unmarshalling request: malformed " + std::string(message.GetTypeName())));
   return false;
 }
 

@@ -29,7 +29,7 @@ constexpr size_t kParseStepBytes = 4 << 10;
 constexpr std::string_view kSpace = " \t\r\n";
 
 Status wrong(const FieldDescriptor& field, std::string_view what) {
-  return Status::invalid_argument("json: " + field.full_name() + " " + std::string(what));
+  return Status::invalid_argument("json: " + std::string(field.full_name()) + " " + std::string(what));
 }
 
 // ---- in -----------------------------------------------------------------------------------------------------

@@ -54,7 +54,7 @@ def test_missing_tools_are_named(sdist: Path, hook: str) -> None:
 
 
 def test_missing_library_is_named(sdist: Path) -> None:
-    lists = sdist / "cpp" / "CMakeLists.txt"
+    lists = sdist / "cpp" / "server" / "libraries.cmake"
     lists.write_text(lists.read_text().replace("rally_rocksdb rocksdb", "rally_rocksdb absent"))
     assert "no usable libabsent.a;" in read_refusal(sdist)
 

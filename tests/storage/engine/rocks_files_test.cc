@@ -11,6 +11,7 @@
 
 #include "raft/base/random.h"
 #include "storage/engine/rocks_engine.h"
+#include "storage/engine/rocks_open.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -36,9 +37,8 @@ class RocksFiles : public testing::Test {
     options.compression = rocksdb::kNoCompression;
     options.enable_blob_files = true;
     options.min_blob_size = kBlobValueBytes;
-    rocksdb::DB* opened = nullptr;
-    ASSERT_TRUE(rocksdb::DB::Open(options, directory_, &opened).ok());
-    const std::unique_ptr<rocksdb::DB> db(opened);
+    std::unique_ptr<rocksdb::DB> db;
+    ASSERT_TRUE(open_rocks(options, directory_, RocksAccess::kWrite, db).ok());
     for (int level = 3; level >= 0; --level) {
       write_generation(*db, level);
       ASSERT_TRUE(db->Flush({}).ok());

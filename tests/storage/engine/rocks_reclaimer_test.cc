@@ -11,6 +11,7 @@
 
 #include "raft/base/check.h"
 #include "storage/engine/rocks_engine.h"
+#include "storage/engine/rocks_open.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -140,9 +141,8 @@ TEST_F(Reclaimer, EmptiesTheFilesOfAnOlderRelease) {
   {
     rocksdb::Options options;
     options.create_if_missing = options.enable_blob_files = true;
-    rocksdb::DB* opened = nullptr;
-    ASSERT_TRUE(rocksdb::DB::Open(options, directory_, &opened).ok());
-    const std::unique_ptr<rocksdb::DB> db(opened);
+    std::unique_ptr<rocksdb::DB> db;
+    ASSERT_TRUE(open_rocks(options, directory_, RocksAccess::kWrite, db).ok());
     const WriteBatch rows = rows_of_file(0);
     for (const auto& row : rows.operations()) ASSERT_TRUE(db->Put({}, row.key, row.value).ok());
     for (int row = 0; row < kRows; ++row) {

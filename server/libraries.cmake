@@ -1,0 +1,80 @@
+# Finds the server's libraries, and makes a target rally_NAME for each. deploy/BUILDING.md states the supported versions.
+#
+# With RALLY_STATIC the product is one file, and a start does not wait for the dynamic loader, which took most of it
+# (server/rpc/early_listen.h). Debian's CMake packages name shared libraries, so the archives are listed here.
+# Without RALLY_STATIC, the libraries' own CMake packages say what to link.
+find_library(path_of_rocksdb NAMES librocksdb.a)
+find_library(path_of_protobuf NAMES libprotobuf.a)
+if(NOT DEFINED RALLY_STATIC)  # The default is not cached, because the archives may be installed after a failed attempt.
+  set(RALLY_STATIC OFF)
+  if(path_of_rocksdb AND path_of_protobuf)
+    set(RALLY_STATIC ON)
+  endif()
+endif()
+
+set(OPENSSL_USE_STATIC_LIBS ${RALLY_STATIC})
+set(Boost_USE_STATIC_LIBS ${RALLY_STATIC})
+if(POLICY CMP0167)
+  cmake_policy(SET CMP0167 NEW)  # Boost brings its own package file; CMake 3.30 warns without this.
+endif()
+find_package(Boost 1.81 REQUIRED COMPONENTS json url)
+if(RALLY_STATIC)
+  find_package(Protobuf REQUIRED)
+endif()
+include(client/package/dependencies.cmake)
+# Without this check, a missing header-only library would fail the build only after minutes.
+foreach(header IN ITEMS spdlog/spdlog.h fmt/format.h CLI/CLI.hpp)
+  get_filename_component(name ${header} DIRECTORY)
+  find_path(path_of_${name} ${header} REQUIRED)
+  list(APPEND header_folders ${path_of_${name}})
+endforeach()
+# Debian has no static spdlog and fmt, so only their headers are used.
+add_library(rally_spdlog INTERFACE)
+target_include_directories(rally_spdlog SYSTEM INTERFACE ${header_folders})
+target_compile_definitions(rally_spdlog INTERFACE SPDLOG_FMT_EXTERNAL FMT_HEADER_ONLY)
+
+# rally_link(name libraries...): an interface target of libraries that are found by their file names.
+function(rally_link name)
+  add_library(${name} INTERFACE)
+  foreach(library IN LISTS ARGN)
+    if(RALLY_STATIC)
+      find_library(path_of_${library} NAMES lib${library}.a REQUIRED)
+      target_link_libraries(${name} INTERFACE ${path_of_${library}})
+    else()
+      find_library(shared_path_of_${library} NAMES ${library} REQUIRED)
+      target_link_libraries(${name} INTERFACE ${shared_path_of_${library}})
+    endif()
+  endforeach()
+endfunction()
+
+if(RALLY_STATIC)
+  rally_link(rally_rocksdb rocksdb snappy lz4 zstd bz2 z)
+  rally_link(rally_protobuf protobuf z)  # the full runtime: the JSON gateway needs descriptors
+else()
+  find_package(RocksDB CONFIG REQUIRED)  # Given a version, it would accept only that major version.
+  if(RocksDB_VERSION VERSION_LESS 7.8)
+    message(FATAL_ERROR "Rallypoint needs RocksDB 7.8 or later, and found ${RocksDB_VERSION}. See deploy/BUILDING.md.")
+  endif()
+  rally_link(rally_rocksdb zstd z)  # Backups need these two as well.
+  target_link_libraries(rally_rocksdb INTERFACE $<IF:$<TARGET_EXISTS:RocksDB::rocksdb-shared>,RocksDB::rocksdb-shared,RocksDB::rocksdb>)
+  rally_link(rally_protobuf)
+  target_link_libraries(rally_protobuf INTERFACE protobuf::libprotobuf)
+endif()
+target_link_libraries(rally_rocksdb INTERFACE Threads::Threads ${CMAKE_DL_LIBS})
+target_link_libraries(rally_protobuf INTERFACE Threads::Threads)
+# These have no CMake package in most distributions.
+rally_link(rally_nghttp2 nghttp2)
+rally_link(rally_jemalloc jemalloc)
+rally_link(rally_yaml yaml)
+rally_link(rally_crypt crypt)
+
+# rally_link_statically(program)
+function(rally_link_statically program)
+  target_link_options(${program} PRIVATE -static)
+  # glibc makes the linker warn that these three would load its shared libraries. Here they never do: names are looked up
+  # only in files and DNS (client/net/resolver.cc), and OpenSSL reads no configuration, so it loads no module.
+  # A reference through an alias gets no warning.
+  foreach(function IN ITEMS getaddrinfo gethostbyname dlopen)
+    target_link_options(${program} PRIVATE LINKER:--wrap=${function},--defsym=__wrap_${function}=__real_${function})
+  endforeach()
+endfunction()
