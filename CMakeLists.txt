@@ -114,6 +114,12 @@ set(RALLY_COLD_SOURCES "^(client/cli|server/(config|console|doctor|startup))/"
 set(RALLY_HOT_SOURCES "^server/(config/url|startup/(crash_guard|etcd_log|restore_check))[.]cc$")
 # These get a batch of their own, which limits the compiler's memory.
 set(RALLY_NETWORK_SOURCES "^server/(api|calls|client_port|rpc|tcpstore|tls|transport)/[a-z_0-9]+[.]cc$")
+# protoc uses these names in each file. With another version of it, the messages are not batched.
+if(Protobuf_VERSION MATCHES "^3[.]21[.]")
+  set(RALLY_PRIVATE_MESSAGE_NAMES schemas file_default_instances)
+elseif(Protobuf_VERSION MATCHES "^35[.]")
+  set(RALLY_PRIVATE_MESSAGE_NAMES schemas file_message_globals _static_init2_)
+endif()
 
 # Replaces the list `sources` of a library with the files that include them in batches.
 function(rally_batch name)
@@ -121,7 +127,7 @@ function(rally_batch name)
   set(batches "")
   foreach(source IN LISTS sources)
     get_source_file_property(alone ${source} SKIP_UNITY_BUILD_INCLUSION)
-    if(alone OR NOT source MATCHES "[.]cc$")
+    if(alone OR NOT source MATCHES "[.]cc$" OR (source MATCHES "[.]pb[.]cc$" AND NOT RALLY_PRIVATE_MESSAGE_NAMES))
       list(APPEND batches ${source})
       continue()
     endif()
@@ -129,11 +135,12 @@ function(rally_batch name)
     set(text "#include \"${source}\"\n")
     if(source MATCHES "[.]pb[.]cc$")
       string(APPEND batch _messages)
-      # protoc gives these two tables the same name in each file. The header has fields of these names.
       string(REGEX REPLACE "cc$" "h" header ${source})
       get_filename_component(stem ${source} NAME_WE)
-      string(CONCAT text "#include \"${header}\"\n#define schemas ${stem}_schemas\n"
-        "#define file_default_instances ${stem}_instances\n${text}#undef schemas\n#undef file_default_instances\n")
+      foreach(private IN LISTS RALLY_PRIVATE_MESSAGE_NAMES)
+        set(text "#define ${private} ${stem}_${private}\n${text}#undef ${private}\n")
+      endforeach()
+      string(PREPEND text "#include \"${header}\"\n")  # It has fields of these names.
     endif()
     if(source IN_LIST RALLY_SERVER_BUG_SOURCES AND NOT RALLY_SANITIZE)
       string(APPEND batch _bugs)

@@ -60,6 +60,10 @@ else()
   rally_link(rally_protobuf)
   target_link_libraries(rally_protobuf INTERFACE protobuf::libprotobuf)
 endif()
+if(Protobuf_VERSION VERSION_GREATER_EQUAL 22)
+  # It would warn wherever we encode a message, or parse what we have encoded. Builds with the older one keep the warning.
+  target_compile_options(rally_protobuf INTERFACE -Wno-unused-result)
+endif()
 target_link_libraries(rally_rocksdb INTERFACE Threads::Threads ${CMAKE_DL_LIBS})
 target_link_libraries(rally_protobuf INTERFACE Threads::Threads)
 # These have no CMake package in most distributions.

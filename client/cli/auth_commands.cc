@@ -1,5 +1,6 @@
 // The commands `user`, `role` and `auth`. Their arguments and output are etcdctl's.
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include "client/auth_methods.h"
 #include "client/cli/command.h"

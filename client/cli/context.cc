@@ -1,5 +1,6 @@
 // Implements Context of command.h: credentials, sessions and the descriptions of failed calls.
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <cerrno>

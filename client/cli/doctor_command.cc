@@ -1,6 +1,7 @@
 // The command `doctor`. The checks run in the server (rendezvous/doctor.proto); this file prints the
 // findings.
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <fstream>

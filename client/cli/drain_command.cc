@@ -1,6 +1,7 @@
 // node drain: shows what happens to each job, asks if that may be a mistake, drains, and waits for the moves.
 #include <fmt/format.h>
 #include <fmt/ostream.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <map>

@@ -1,6 +1,7 @@
 // endpoint status, health, hashkv; defrag, alarm, move-leader: what is asked of members one by one.
 #include <fmt/format.h>
 #include <fmt/ostream.h>
+#include <fmt/ranges.h>
 
 #include <chrono>
 #include <thread>

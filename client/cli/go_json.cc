@@ -16,7 +16,7 @@ using google::protobuf::Message;
 using google::protobuf::Reflection;
 
 /// response_put -> ResponsePut
-std::string go_name(const std::string& name) {
+std::string go_name(std::string_view name) {
   std::string out;
   bool capital = true;
   for (const char c : name) {

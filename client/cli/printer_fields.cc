@@ -1,6 +1,7 @@
 // -w fields: a line "Name" : value for each field; and -w protobuf, the answer's own bytes.
 #include <fmt/format.h>
 #include <fmt/ostream.h>
+#include <fmt/ranges.h>
 
 #include "client/cli/printer.h"
 #include "client/cli/text.h"

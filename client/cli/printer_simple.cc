@@ -1,6 +1,7 @@
 // -w simple: the default, for people; and -w table, which has frames around four of its lists.
 #include <fmt/format.h>
 #include <fmt/ostream.h>
+#include <fmt/ranges.h>
 
 #include "client/cli/printer.h"
 #include "client/cli/table.h"

@@ -1,6 +1,7 @@
 #include "client/cli/revert_plan.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <openssl/sha.h>
 
 #include <algorithm>

@@ -1,5 +1,6 @@
 // The command `top`: a page about the jobs that is redrawn periodically.
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <boost/asio/signal_set.hpp>

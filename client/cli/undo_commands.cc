@@ -1,6 +1,7 @@
 // The commands `history` and `revert`: their options and texts. key_history.h, revert_plan.h and
 // revert_writer.h do the work.
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <array>

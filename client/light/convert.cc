@@ -68,8 +68,10 @@ etcdserverpb::DeleteRangeRequest to_request(std::string_view key, const DeleteOp
 etcdserverpb::TxnRequest to_request(const Txn& txn) {
   etcdserverpb::TxnRequest request;
   for (const Condition& condition : txn.conditions) *request.add_compare() = to_compare(condition);
-  for (const Operation& operation : txn.on_success) request.add_success()->ParseFromString(operation.encoded);
-  for (const Operation& operation : txn.on_failure) request.add_failure()->ParseFromString(operation.encoded);
+  for (const Operation& operation : txn.on_success)
+    (void)request.add_success()->ParseFromString(operation.encoded);
+  for (const Operation& operation : txn.on_failure)
+    (void)request.add_failure()->ParseFromString(operation.encoded);
   return request;
 }
 

@@ -88,7 +88,7 @@ void append_by_success(MetricsPage& page, const std::string& name, const Histogr
 /// etcd times the requests that read keys or go through its log, and names each after its message.
 std::string request_type_of(const RpcMethod& method) {
   for (const std::string_view start : {"KV/", "Auth/", "Lease/LeaseGrant", "Lease/LeaseRevoke", "Maintenance/Alarm"})
-    if (method.path.starts_with("/etcdserverpb." + std::string(start))) return method.request->name().substr(0, method.request->name().rfind("Request"));
+    if (method.path.starts_with("/etcdserverpb." + std::string(start))) return std::string(method.request->name().substr(0, method.request->name().rfind("Request")));
   return "";
 }
 

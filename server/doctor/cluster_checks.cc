@@ -1,5 +1,6 @@
 // The checks of check.h that compare members, or that judge the replicated data.
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <cctype>

@@ -1,5 +1,6 @@
 // The checks of check.h that judge each member by its own report.
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <set>

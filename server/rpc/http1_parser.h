@@ -89,6 +89,8 @@ class Http1Parser final : public boost::beast::http::basic_parser<true> {
       default: request_.add_field({text.data(), text.size()}, {value.data(), value.size()}); break;
     }
   }
+  // Newer versions of Beast require this method, and older ones lack it, so it has no `override`.
+  void on_trailer_field_impl(boost::beast::http::field, string_view, string_view, error_code&) {}
   void on_header_impl(error_code&) override {}
   void on_body_init_impl(const boost::optional<uint64_t>& length, error_code&) override {
     // Already checked against the limit, so a small promise can't make us reserve much.

@@ -1,6 +1,7 @@
 #include "server/rpc/net_loop.h"
 
 #include <sys/resource.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #include <ctime>
@@ -114,7 +115,7 @@ void NetLoop::run_aside(std::function<void()> work, bool is_very_long) {
   if (side.thread.joinable()) return;
   side.thread = std::thread([this, &side] {
     // The event loops go first when they share a core with this thread.
-    const auto thread = static_cast<id_t>(::gettid());
+    const auto thread = static_cast<id_t>(::syscall(SYS_gettid));  // glibc 2.28 has no gettid().
     ::setpriority(PRIO_PROCESS, thread, ::getpriority(PRIO_PROCESS, thread) + 10);
     for (;;)
       for (const auto& next : side.work.take()) {

@@ -223,7 +223,7 @@ void append_json(std::string& out, const Message& message) {
   out += '{';
   for (size_t i = 0; i < fields.size(); ++i) {
     if (i != 0) out += ',';
-    out += '"' + fields[i]->name() + "\":";
+    out += '"' + std::string(fields[i]->name()) + "\":";
     if (!fields[i]->is_repeated()) {
       append_value(out, message, *fields[i], -1);
       continue;

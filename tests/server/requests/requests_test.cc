@@ -239,15 +239,23 @@ TEST_F(RequestsTest, AnInstalledSnapshotEndsWatchesAndLeavesCoveredWritesUnknown
   EXPECT_EQ(requests.writes_waiting(), 1u);
 }
 
+size_t allocated_bytes() {
+#if __GLIBC_PREREQ(2, 33)
+  return mallinfo2().uordblks;
+#else
+  return static_cast<unsigned>(mallinfo().uordblks);
+#endif
+}
+
 TEST_F(RequestsTest, WritesThatTimedOutBehindAnOpenOneLeaveNothing) {
   Proposals& proposals = requests.proposals();
   proposals.add({}, Proposals::Kind::kInternal, "open", now + Duration::seconds(3600));
-  const size_t before = mallinfo2().uordblks;
+  const size_t before = allocated_bytes();
   for (int i = 0; i < 5000; ++i) {
     proposals.add({}, Proposals::Kind::kInternal, "late", now);
     requests.expire(now + Duration::millis(1), at());
   }
-  EXPECT_LT(mallinfo2().uordblks, before + 20'000);
+  EXPECT_LT(allocated_bytes(), before + 20'000);
   EXPECT_EQ(requests.take_proposals(now).size(), 1u);
 }
 
