@@ -7,10 +7,17 @@ find_library(path_of_rocksdb NAMES librocksdb.a)
 find_library(path_of_protobuf NAMES libprotobuf.a)
 if(NOT DEFINED RALLY_STATIC)  # The default is not cached, because the archives may be installed after a failed attempt.
   set(RALLY_STATIC OFF)
-  if(path_of_rocksdb AND path_of_protobuf)
+  get_filename_component(archives "${path_of_protobuf}" DIRECTORY)
+  # A protobuf with a CMake package is not Debian's, and may need further archives.
+  if(path_of_rocksdb AND path_of_protobuf AND NOT EXISTS ${archives}/cmake/protobuf)
     set(RALLY_STATIC ON)
   endif()
 endif()
+if(DEFINED RALLY_WAS_STATIC AND NOT RALLY_WAS_STATIC STREQUAL RALLY_STATIC)
+  unset(OPENSSL_SSL_LIBRARY CACHE)
+  unset(OPENSSL_CRYPTO_LIBRARY CACHE)
+endif()
+set(RALLY_WAS_STATIC ${RALLY_STATIC} CACHE INTERNAL "the kind of the cached libraries")
 
 set(OPENSSL_USE_STATIC_LIBS ${RALLY_STATIC})
 set(Boost_USE_STATIC_LIBS ${RALLY_STATIC})

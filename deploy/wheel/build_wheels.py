@@ -68,7 +68,7 @@ def server_root(architecture: str) -> Path:
 def configure_server(architecture: str) -> Path:
     """The server is linked statically, so one build serves glibc and musl."""
     if architecture == "x86_64":
-        run("cmake", "--preset", "release", cwd=REPOSITORY)
+        run("cmake", "--preset", "release", "-DRALLY_STATIC=ON", cwd=REPOSITORY)
         return REPOSITORY / "build" / "release"
     folder = CACHE / f"server-{architecture}"
     triplet = f"{architecture}-linux-gnu"
@@ -82,6 +82,7 @@ def configure_server(architecture: str) -> Path:
         # The compiler would prefer its own copies of glibc and libstdc++, which get no security updates.
         CMAKE_EXE_LINKER_FLAGS=f"-B{root}/usr/lib/{triplet} -L{root}/usr/lib/gcc/{triplet}/12",
         RALLY_UNITY="ON",
+        RALLY_STATIC="ON",
     )
     return folder
 

@@ -78,6 +78,7 @@ class Http1Parser final : public boost::beast::http::basic_parser<true> {
     body_limit(body_limit_.sent_bytes_max());
   }
   void on_field_impl(boost::beast::http::field name, string_view text, string_view value, error_code&) override {
+    if (is_header_done()) return;  // A trailer is no header (RFC 9110 6.5.1), but older versions of Beast pass it here.
     switch (name) {
       case boost::beast::http::field::host:
         ++request_.hosts;

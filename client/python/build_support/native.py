@@ -134,6 +134,8 @@ def install_binaries(destination: Path) -> None:
     server, library = read_elf(build / _SERVER), read_elf(build / _LIBRARY)
     if server.architecture != library.architecture:
         _fail(f"the server is for {server.architecture} and the library for {library.architecture}")
+    if server.libraries:
+        print(f"warning: {build / _SERVER} is not static, so it runs only where its libraries are", file=sys.stderr)
     shutil.rmtree(destination, ignore_errors=True)
     destination.mkdir(parents=True)
     copy_licenses(destination / "licenses")

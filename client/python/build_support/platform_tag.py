@@ -56,6 +56,8 @@ def derive_tag(paths: Iterable[Path]) -> str:
     """Returns the most widely installable tag for these files, which must have one architecture."""
     files = [read_elf(path) for path in paths]
     architecture = files[0].architecture
+    if any(name.startswith("librocksdb") for file in files for name in file.libraries):
+        return f"linux_{architecture}"  # The server is not static, and the wheel does not carry its libraries.
     if any(name == "libc.so" or name.startswith("libc.musl-") for file in files for name in file.libraries):
         return f"musllinux_1_2_{architecture}"  # musl's symbols have no versions
     minors = {_find_glibc_minor(version) for file in files for version in file.versions}

@@ -122,6 +122,14 @@ TEST_F(Http1Session, TakesAChunkedBody) {
   EXPECT_THAT(client.ask(get("/version")), StartsWith("HTTP/1.1 200"));
 }
 
+TEST_F(Http1Session, ATrailerIsNoHeader) {
+  backend.answer_at_once = true;
+  start();
+  EXPECT_THAT(connect().ask("PUT /v2/keys/c HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n9\r\nvalue=abc\r\n0\r\n"
+                            "Content-Type: application/x-www-form-urlencoded\r\n\r\n"),
+              HasSubstr("\"value\":\"\""));
+}
+
 TEST_F(Http1Session, SendsContinueToAClientThatWaitsForIt) {
   backend.answer_at_once = true;
   start();
