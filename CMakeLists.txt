@@ -1,5 +1,5 @@
-# Rallypoint. One library target per folder; a target links only what its arrow (ARCHITECTURE.md) allows, so a
-# forbidden include fails to link or to find its header. CMakePresets.json has the presets.
+# Rallypoint. The libraries are few and large, because each one costs the compiler the time for all its headers.
+# tests/tidy_test.cc checks the finer layers of ARCHITECTURE.md. CMakePresets.json has the presets.
 cmake_minimum_required(VERSION 3.25)
 project(rallypoint VERSION 0.3.0 LANGUAGES CXX)
 
@@ -52,7 +52,8 @@ endif()
 
 find_program(CCACHE ccache)
 if(CCACHE)
-  set(CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_COMMAND} -E env CCACHE_BASEDIR=${CMAKE_SOURCE_DIR} CCACHE_NOHASHDIR=1 CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime ${CCACHE})
+  # With CCACHE_DEPEND, a miss does not run the preprocessor a second time.
+  set(CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_COMMAND} -E env CCACHE_DEPEND=1 CCACHE_BASEDIR=${CMAKE_SOURCE_DIR} CCACHE_NOHASHDIR=1 CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime ${CCACHE})
 endif()
 
 add_library(rally_flags INTERFACE)
@@ -78,8 +79,7 @@ set(without_pointer_checks -fno-sanitize=alignment,null,vptr,object-size)
 if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")
   target_compile_options(rally_flags INTERFACE -fpch-instantiate-templates)
 else()
-  # g++ first collects its garbage at 128 MB, although a source of ours needs several times as much.
-  target_compile_options(rally_flags INTERFACE -fpch-preprocess --param=ggc-min-heapsize=1048576)
+  target_compile_options(rally_flags INTERFACE -fpch-preprocess)
 endif()
 
 include(server/libraries.cmake)
@@ -217,29 +217,23 @@ if(NOT RALLY_SANITIZE)
   rally_library(rally_raft_planted SOURCES raft/*.cc PROTOS raft/raft.proto LINKS rally_base rally_protobuf DEFINES RALLY_PLANTED_BUGS=1)
 endif()
 rally_library(rally_fs SOURCES storage/fs/*.cc LINKS rally_base)
-rally_library(rally_wal SOURCES storage/wal/*.cc LINKS rally_fs rally_raft)
-rally_library(rally_engine SOURCES storage/engine/*.cc LINKS rally_base rally_rocksdb)
-if(RALLY_STATIC AND CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
-  target_link_options(rally_engine INTERFACE -Wl,--wrap=_ZN7rocksdb6crc32c6ExtendEjPKcm)  # storage/engine/rocks_engine.cc
-endif()
-rally_library(rally_v2 SOURCES storage/v2/*.cc LINKS rally_base)
 rally_library(rally_etcd_api SOURCES storage/etcd_api/*.cc PROTOS storage/etcd_api/mvcc.proto storage/etcd_api/kv.proto storage/etcd_api/auth.proto
   storage/etcd_api/rpc.proto storage/etcd_api/lock.proto storage/etcd_api/election.proto storage/etcd_api/health.proto storage/etcd_api/reflection.proto LINKS rally_protobuf)
-rally_library(rally_mvcc SOURCES storage/mvcc/*.cc LINKS rally_etcd_api rally_base)
-rally_library(rally_auth SOURCES storage/auth/*.cc PROTOS storage/auth/auth_command.proto storage/auth/auth_rows.proto LINKS rally_etcd_api rally_base)
-rally_library(rally_lease SOURCES storage/lease/*.cc LINKS rally_base)
+rally_library(rally_storage SOURCES storage/auth/*.cc storage/backup/*.cc storage/engine/*.cc storage/lease/*.cc storage/mvcc/*.cc
+  storage/snapshot/*.cc storage/v2/*.cc storage/wal/*.cc storage/watch/*.cc
+  PROTOS storage/auth/auth_command.proto storage/auth/auth_rows.proto storage/backup/backup.proto
+  LINKS rally_fs rally_raft rally_etcd_api rally_rocksdb OpenSSL::SSL)
+if(RALLY_STATIC AND CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+  target_link_options(rally_storage INTERFACE -Wl,--wrap=_ZN7rocksdb6crc32c6ExtendEjPKcm)  # storage/engine/rocks_engine.cc
+endif()
 rally_library(rally_rendezvous SOURCES rendezvous/*.cc rendezvous/*/*.cc PROTOS rendezvous/rendezvous.proto rendezvous/job.proto rendezvous/job_status.proto rendezvous/store.proto rendezvous/doctor.proto rendezvous/inspect.proto
   rendezvous/diagnosis.proto rendezvous/drain.proto rendezvous/quota.proto rendezvous/lighthouse.proto rendezvous/series.proto rendezvous/tokens.proto LINKS rally_base rally_protobuf)
-rally_library(rally_watch SOURCES storage/watch/*.cc LINKS rally_mvcc)
-rally_library(rally_snapshot SOURCES storage/snapshot/*.cc LINKS rally_fs rally_engine OpenSSL::SSL)
-rally_library(rally_backup SOURCES storage/backup/*.cc PROTOS storage/backup/backup.proto LINKS rally_snapshot rally_auth rally_mvcc)
 rally_library(rally_state SOURCES server/state/*.cc PROTOS server/state/command.proto
-  LINKS rally_raft rally_v2 rally_mvcc rally_lease rally_auth rally_rendezvous rally_engine rally_protobuf)
-# The v3 services know the seams server/protocol/api.h and server/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
+  LINKS rally_storage rally_rendezvous)
+# The v3 services and our own know the seams server/protocol/api.h and server/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
 set(seams server/rpc/rpc.cc server/rpc/client_table.cc server/config/url.cc server/protocol/v2_json.cc)
-rally_library(rally_v3 SOURCES server/api/v3/*.cc server/auth/*.cc ${seams} LINKS rally_auth rally_crypt rally_etcd_api rally_v2 rally_base Boost::headers Boost::json OpenSSL::SSL)
-# Our own services: likewise.
-rally_library(rally_api SOURCES server/api/rally/*.cc LINKS rally_v3 rally_rendezvous)
+rally_library(rally_api SOURCES server/api/v3/*.cc server/auth/*.cc ${seams} server/api/rally/*.cc
+  LINKS rally_storage rally_rendezvous rally_crypt Boost::headers Boost::json OpenSSL::SSL)
 rally_library(rally_net SOURCES client/net/*.cc LINKS rally_base OpenSSL::SSL Boost::headers Threads::Threads)
 rally_library(rally_client SOURCES client/*.cc client/channel/*.cc client/lighthouse/*.cc client/sessions/*.cc client/store/*.cc
   LINKS rally_net rally_etcd_api rally_rendezvous rally_base rally_nghttp2 Boost::headers Threads::Threads)
@@ -248,17 +242,20 @@ rally_forward_former_paths(${CMAKE_BINARY_DIR}/generated)
 # Only tests link this one. Users get the light API from client/package.
 rally_library(rally_light SOURCES client/light/*.cc LINKS rally_client)
 target_compile_options(rally_light PRIVATE -O0)
-rally_library(rally_cli SOURCES client/cli/*.cc LINKS rally_client rally_backup rally_spdlog OpenSSL::SSL)
+rally_library(rally_cli SOURCES client/cli/*.cc LINKS rally_client rally_storage rally_spdlog OpenSSL::SSL)
 include(server/console/bundle.cmake)
 rally_library(rally_server SOURCES server/api/*.cc server/calls/*.cc server/config/*.cc server/coordination/*.cc server/doctor/*.cc server/node/*.cc
   server/obs/*.cc server/requests/*.cc server/rpc/*.cc server/startup/*.cc server/system/*.cc server/tcpstore/*.cc server/threads/*.cc
   server/backups/*.cc server/client_port/*.cc server/console/*.cc server/tls/*.cc server/transport/*.cc
   WITHOUT ${seams}
   PROTOS server/coordination/cluster_info.proto server/doctor/messages.proto
-  LINKS rally_console_files rally_net rally_yaml rally_v3 rally_api rally_state rally_watch rally_wal rally_backup rally_nghttp2 Boost::headers Boost::json Boost::url OpenSSL::SSL rally_spdlog Threads::Threads)
+  LINKS rally_console_files rally_net rally_yaml rally_api rally_state rally_nghttp2 Boost::headers Boost::json Boost::url OpenSSL::SSL rally_spdlog Threads::Threads)
 # The client library behind a C interface, for bindings (client/c/rallypoint_c.h). It is not part of `all`. protobuf and nghttp2
 # are shared libraries here, which a wheel carries beside it. deploy/wheel builds the portable form.
 include(client/c/sources.cmake)
+if(RALLY_UNITY AND NOT RALLY_SANITIZE)
+  list(FILTER rally_c_sources EXCLUDE REGEX "/client/net/[^/]*$")
+endif()
 add_library(rallypoint_c SHARED EXCLUDE_FROM_ALL ${rally_c_sources})
 set_target_properties(rallypoint_c PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 0)
 set(messages "[.]pb[.]cc|_messages(_cold)?[.]cc")
@@ -273,7 +270,8 @@ if(RALLY_UNITY AND NOT RALLY_SANITIZE)
   set(shareable -fPIC -fno-semantic-interposition)
   set_property(SOURCE ${rally_c_messages} APPEND PROPERTY COMPILE_OPTIONS ${shareable})
   target_compile_options(rally_client PRIVATE ${shareable})
-  target_sources(rallypoint_c PRIVATE $<TARGET_OBJECTS:rally_client>
+  target_compile_options(rally_net PRIVATE ${shareable})
+  target_sources(rallypoint_c PRIVATE $<TARGET_OBJECTS:rally_client> $<TARGET_OBJECTS:rally_net>
     "$<FILTER:$<TARGET_OBJECTS:rally_etcd_api>,INCLUDE,${messages}>" "$<FILTER:$<TARGET_OBJECTS:rally_rendezvous>,INCLUDE,${messages}>")
   add_dependencies(rallypoint_c rally_client)
 else()
@@ -295,7 +293,7 @@ if(TARGET rally_server AND EXISTS ${CMAKE_SOURCE_DIR}/server/main.cc)
   if(RALLY_UNITY AND NOT RALLY_SANITIZE)
     # The linker keeps the first copy of each inline function and template. So all optimized code comes before the cold
     # batches, also that of the libraries. jemalloc comes before the C++ library, whose operator new is slower.
-    foreach(library IN ITEMS server state v3 api raft wal mvcc watch lease v2 engine fs auth rendezvous etcd_api snapshot backup net client base)
+    foreach(library IN ITEMS server state api raft storage fs rendezvous etcd_api net client base)
       target_sources(rallypoint PRIVATE "$<FILTER:$<TARGET_OBJECTS:rally_${library}>,EXCLUDE,_cold[.]cc>")
     endforeach()
     if(RALLY_STATIC)

@@ -21,7 +21,11 @@ constexpr size_t kArenaBytes = 2048;
 class StackArena {
  public:
   StackArena() : arena_(block_, sizeof(block_)) {}
+#if GOOGLE_PROTOBUF_VERSION >= 5026000
+  pb::MessageHead* make_head() { return google::protobuf::Arena::Create<pb::MessageHead>(&arena_); }
+#else  // Here Create() would not put the message's fields into the arena.
   pb::MessageHead* make_head() { return google::protobuf::Arena::CreateMessage<pb::MessageHead>(&arena_); }
+#endif
 
  private:
   alignas(8) char block_[kArenaBytes];

@@ -86,6 +86,6 @@ function(rally_link_statically program)
   # only in files and DNS (client/net/resolver.cc), and OpenSSL reads no configuration, so it loads no module.
   # A reference through an alias gets no warning.
   foreach(function IN ITEMS getaddrinfo gethostbyname dlopen)
-    target_link_options(${program} PRIVATE LINKER:--wrap=${function},--defsym=__wrap_${function}=__real_${function})
+    target_link_libraries(${program} PRIVATE -Wl,--wrap=${function},--defsym=__wrap_${function}=__real_${function})
   endforeach()
 endfunction()

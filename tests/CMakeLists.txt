@@ -89,20 +89,20 @@ rally_tests(base_test ONE_THREAD SOURCES raft/base/*_test.cc LINKS rally_base)
 rally_tests(tidy_test ONE_THREAD SOURCES tidy_test.cc)
 rally_tests(raft_test ONE_THREAD SOURCES raft/*_test.cc raft/support/*.cc LINKS rally_raft)
 rally_tests(storage_test SOURCES storage/engine/*_test.cc storage/fs/*_test.cc storage/snapshot/*_test.cc storage/wal/*_test.cc
-  LINKS rally_wal rally_engine rally_snapshot)
+  LINKS rally_storage)
 # The v2 parser and encoder are pure, so they are tested with the tree and not with the whole server.
 rally_tests(v2_test ONE_THREAD SOURCES storage/v2/*_test.cc server/protocol/*_test.cc server/api/v2_parse_test.cc
-  ${CMAKE_SOURCE_DIR}/server/protocol/v2_json.cc ${CMAKE_SOURCE_DIR}/server/api/v2_parse.cc LINKS rally_v2)
-rally_tests(mvcc_test ONE_THREAD SOURCES storage/mvcc/*_test.cc LINKS rally_mvcc rally_engine)
-rally_tests(lease_test ONE_THREAD SOURCES storage/lease/*_test.cc LINKS rally_lease rally_engine)
+  ${CMAKE_SOURCE_DIR}/server/protocol/v2_json.cc ${CMAKE_SOURCE_DIR}/server/api/v2_parse.cc LINKS rally_storage)
+rally_tests(mvcc_test ONE_THREAD SOURCES storage/mvcc/*_test.cc LINKS rally_storage)
+rally_tests(lease_test ONE_THREAD SOURCES storage/lease/*_test.cc LINKS rally_storage)
 rally_tests(rendezvous_test ONE_THREAD SOURCES rendezvous/*_test.cc rendezvous/*/*_test.cc sim/seeds.cc WITHOUT /tcpstore/
-  LINKS rally_rendezvous rally_engine)
+  LINKS rally_rendezvous rally_storage)
 rally_tests(tcpstore_test ONE_THREAD SOURCES rendezvous/tcpstore/*_test.cc LINKS rally_rendezvous)
-rally_tests(watch_test ONE_THREAD SOURCES storage/watch/*_test.cc LINKS rally_watch rally_engine)
+rally_tests(watch_test ONE_THREAD SOURCES storage/watch/*_test.cc LINKS rally_storage)
 rally_tests(state_test ONE_THREAD SOURCES server/state/*_test.cc server/requests/*_test.cc storage/auth/*_test.cc storage/backup/*_test.cc
   LINKS rally_server)
 # The v3 services against a scripted node and transport.
-rally_tests(v3_test SOURCES server/api/v3/*_test.cc server/auth/*_test.cc support/fake_backend.cc LINKS rally_v3)
+rally_tests(v3_test SOURCES server/api/v3/*_test.cc server/auth/*_test.cc support/fake_backend.cc LINKS rally_api)
 # Fixtures of the server's tests, which those of the client use as well.
 add_library(test_server STATIC support/fake_backend.cc support/http_server_fixture.cc support/http2_fixture.cc support/raw_client.cc support/raw_h2_client.cc)
 target_link_libraries(test_server PUBLIC rally_server GTest::gtest)

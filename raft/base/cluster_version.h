@@ -101,6 +101,12 @@ inline constexpr ClusterVersion kDelayedGrowth = ClusterVersion::k3;
 inline constexpr ClusterVersion kNewLaunches = ClusterVersion::k3;
 /// The wait for a lost node shortens the last call.
 inline constexpr ClusterVersion kQuickReplacement = ClusterVersion::k5;
+/// An agent reports when the workers of an ended round have stopped.
+inline constexpr ClusterVersion kStoppedWorkers = ClusterVersion::k5;
+/// A node that is parked when a round begins becomes a spare.
+inline constexpr ClusterVersion kParkedSpares = ClusterVersion::k5;
+/// The cause of a resize names the new nodes.
+inline constexpr ClusterVersion kNamedNewcomers = ClusterVersion::k5;
 /// A run keeps what agents report about their machines.
 inline constexpr ClusterVersion kNodeFacts = ClusterVersion::k5;
 /// A failed node check may create its run.
@@ -159,6 +165,8 @@ inline constexpr ClusterVersion kLargeStores = ClusterVersion::k3;
 inline constexpr ClusterVersion kStoreLifetimes = ClusterVersion::k5;
 /// Keys outlast their job until their room is needed.
 inline constexpr ClusterVersion kLeftoverKeys = ClusterVersion::k6;
+/// A member may mark the keys of a request as kept.
+inline constexpr ClusterVersion kKeepForOldClients = ClusterVersion::k6;
 
 }  // namespace since
 

@@ -150,7 +150,7 @@ Status Run::apply(const v1::PromiseRequest& request, const Moment& moment) {
     auto found = agents_.find_agent(request.node(), request.incarnation());
     if (!found.is_ok()) return found.status();
     if ((*found)->row.state() == v1::DONE) return AfterEvent::kNothing;
-    if (context_.has(since::kVerdicts) && request.stopped_round() != 0) {
+    if (context_.has(since::kStoppedWorkers) && request.stopped_round() != 0) {
       if ((*found)->row.state() != v1::SEATED || request.stopped_round() != row_.last_round())
         return AfterEvent::kNothing;
       if (row_.state() == v1::RUNNING) rounds_.break_round_on_request(**found);

@@ -35,7 +35,7 @@ std::string RunNewcomers::resize_cause() const {
   if (roster_.counts().ready == 0)
     return context_.has(since::kPlainTexts) ? "the job was about to grow, but the new nodes are gone"
                                             : "resized: the newcomers are gone again";
-  if (!context_.has(since::kRoundRecords))
+  if (!context_.has(since::kNamedNewcomers))
     return "resized: " + std::to_string(roster_.counts().ready) + " newcomers wait";
   NameList newcomers;
   for (const auto& [name, record] : roster_)

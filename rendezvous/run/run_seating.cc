@@ -78,7 +78,7 @@ void RunSeating::leave_out_nodes(uint64_t round, Seating& seating) {
                           "did not come back for round " + std::to_string(round) + " in time");
     } else if (record.is_present() && record.is_parked()) {
       // As a newcomer it would stop even a full round when its parking ends.
-      if (context_.has(since::kBlame))
+      if (context_.has(since::kParkedSpares))
         roster_.edit(record, [](v1::Member& row) { row.set_state(v1::SPARE); });
       v1::Decision& decision = seating.decisions.emplace_back();
       decision.set_node(name);

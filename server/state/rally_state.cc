@@ -52,7 +52,7 @@ Answer RallyState::apply(const pb::RallyWrite& write, const rendezvous::Moment& 
     return Answer::failed(Status::unimplemented("a request of kind " + std::to_string(write.kind()) +
                                                 " is of a later release"));
   const size_t first = touched.size();
-  const bool adds_keep = write.keep() && kind == Kind::kStoreCall && moment.version >= since::kLeftoverKeys;
+  const bool adds_keep = write.keep() && kind == Kind::kStoreCall && moment.version >= since::kKeepForOldClients;
   Answer answer = adds_keep ? part->apply(kind, with_keep(write.request()), moment, touched)
                             : part->apply(kind, write.request(), moment, touched);
   if (kind == Kind::kMoveJob && answer.status.is_ok()) close_cancelled(write, moment, touched);

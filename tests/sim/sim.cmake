@@ -3,9 +3,9 @@
 file(GLOB sim_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_LIST_DIR}/*.cc raft/support/invariants.cc)
 if(RALLY_SANITIZE)
   add_executable(rallypoint_sim ${sim_sources})
-  target_link_libraries(rallypoint_sim PRIVATE rally_wal rally_raft Threads::Threads)
+  target_link_libraries(rallypoint_sim PRIVATE rally_storage rally_raft Threads::Threads)
 else()
-  # rally_wal's own Raft link must not bring the clean core along, so the log is built in here.
+  # rally_storage's own Raft link must not bring the clean core along, so the log is built in here.
   file(GLOB sim_wal_sources CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/storage/wal/*.cc)
   add_executable(rallypoint_sim ${sim_sources} ${sim_wal_sources})
   target_link_libraries(rallypoint_sim PRIVATE rally_raft_planted rally_fs Threads::Threads)
@@ -40,7 +40,9 @@ if(NOT RALLY_SANITIZE)
   set_source_files_properties(${sources_with_bugs} PROPERTIES UNITY_GROUP members)
   # Linked like the product, for speed.
   target_link_libraries(rallypoint_node_sim PRIVATE rally_jemalloc)
-  target_link_options(rallypoint_node_sim PRIVATE -static)
+  if(RALLY_STATIC)
+    rally_link_statically(rallypoint_node_sim)
+  endif()
   target_compile_definitions(rallypoint_node_sim PRIVATE RALLY_SERVER_BUGS=1)
   add_test(NAME node_sim_planted_bugs COMMAND rallypoint_node_sim --bugs all --seeds-max 3000 --jobs 2)
   set_tests_properties(node_sim_planted_bugs PROPERTIES LABELS fast TIMEOUT 1200 COST 100)
