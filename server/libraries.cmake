@@ -79,13 +79,17 @@ rally_link(rally_jemalloc jemalloc)
 rally_link(rally_yaml yaml)
 rally_link(rally_crypt crypt)
 
-# rally_link_statically(program)
+# glibc makes the linker warn of functions that would load its shared libraries into a static program.
 function(rally_link_statically program)
-  target_link_options(${program} PRIVATE -static)
-  # glibc makes the linker warn that these three would load its shared libraries. Here they never do: names are looked up
-  # only in files and DNS (client/net/resolver.cc), and OpenSSL reads no configuration, so it loads no module.
-  # A reference through an alias gets no warning.
-  foreach(function IN ITEMS getaddrinfo gethostbyname dlopen)
-    target_link_libraries(${program} PRIVATE -Wl,--wrap=${function},--defsym=__wrap_${function}=__real_${function})
-  endforeach()
+  # OpenSSL and RocksDB mention these two, but nothing here calls them. So they are replaced by functions that fail.
+  set(stubs ${CMAKE_BINARY_DIR}/generated/static_stubs.cc)
+  file(CONFIGURE OUTPUT ${stubs} CONTENT [[
+extern "C" void* __wrap_dlopen(const char*, int) { return nullptr; }
+extern "C" void* __wrap_gethostbyname(const char*) { return nullptr; }
+]])
+  target_sources(${program} PRIVATE ${stubs})
+  target_link_options(${program} PRIVATE -static -Wl,--wrap=dlopen,--wrap=gethostbyname)
+  # getaddrinfo() loads nothing, because names are looked up only in files and DNS (client/net/resolver.cc).
+  # An alias gets no warning if it follows the objects that use it.
+  target_link_libraries(${program} PRIVATE -Wl,--wrap=getaddrinfo,--defsym=__wrap_getaddrinfo=__real_getaddrinfo)
 endfunction()

@@ -1,6 +1,6 @@
 // What the watch hub alone costs: 10,000 watchers on 100 streams, all on one key; puts published one at a time and in
 // batches; watchers of distinct keys and of distinct prefixes. Prints microseconds of CPU per (watcher, event), and bytes per
-// idle watcher. The yardstick is issue 3's fan-out: etcd spends 3.1 s of CPU per million events, all included.
+// idle watcher. For comparison, etcd spends 3.1 s of CPU per million events, all included.
 //   watch_bench [seconds per row]
 #include <malloc.h>
 
