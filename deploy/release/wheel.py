@@ -26,7 +26,9 @@ def fetch_sources(architecture: str) -> str:
         ) from error
     files = [name for name in (folder / ".inputs").read_text().split() if name.endswith(".dsc")]
     sources = [name.removesuffix(".dsc").replace("_", " ") for name in files]
-    sources += [f"{library.package} {library.version}" for library in find_libraries(openssl) if "ssl" in library.package]
+    sources += [
+        f"{library.package} {library.version}" for library in find_libraries(openssl) if "ssl" in library.package
+    ]
     sources += [name.replace("==", " ") for name in read_group("pypi-wheel") if name.startswith("ziglang")]
     return "\n# The wheel's client library has these packages, and Boost from above.\n" + "\n".join(sources) + "\n"
 
