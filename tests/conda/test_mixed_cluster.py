@@ -1,6 +1,6 @@
 """Members that were built with different libraries work in one cluster.
 
-RALLYPOINT_BINARY is the static binary with Debian's libraries, and RALLYPOINT_CONDA_BINARY the one of the preset conda.
+RALLYPOINT_BINARY is of the preset conda, and RALLYPOINT_STATIC_BINARY has Debian's libraries.
 """
 
 import json
@@ -23,7 +23,9 @@ TWO_MARKS_SECONDS = 22
 
 @pytest.fixture
 def builds(binary: str) -> dict[str, str]:
-    found = {"debian": binary, "conda": os.environ["RALLYPOINT_CONDA_BINARY"]}
+    if not os.environ.get("RALLYPOINT_STATIC_BINARY"):
+        pytest.skip("it needs a static binary: run 'RALLYPOINT_BINARY=FILE tests/run conda'")
+    found = {"debian": os.path.abspath(os.environ["RALLYPOINT_STATIC_BINARY"]), "conda": binary}
     versions = [json.loads(subprocess.check_output([path, "version", "-w", "json"])) for path in found.values()]
     assert versions[0]["rocksdb_version"] != versions[1]["rocksdb_version"], "both binaries are of one build"
     return found

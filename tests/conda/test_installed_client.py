@@ -1,0 +1,29 @@
+"""Another project builds with the installed C++ client, and with the environment's current protobuf and Boost."""
+
+import os
+import shutil
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+from cluster import REPOSITORY, Cluster
+
+# The first uses the light API. The second uses the full one, whose headers include protobuf.
+PROGRAMS = ("hello", "calls")
+
+
+def test_the_examples_build_and_run(binary: str, make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
+    def run(*command: str | Path) -> str:
+        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, cwd=tmp_path).stdout
+
+    build, prefix = Path(binary).parent, tmp_path / "prefix"
+    run("cmake", "--install", build, "--component", "client", "--prefix", prefix)
+    shutil.copytree(REPOSITORY / "client" / "examples", tmp_path / "project")
+    run("cmake", "-GNinja", "-S", "project", "-B", "build", f"-DCMAKE_PREFIX_PATH={prefix}")
+    run("cmake", "--build", "build", "--target", *PROGRAMS)
+
+    libraries = run("ldd", "build/calls")
+    assert f"{os.environ['CONDA_PREFIX']}/lib/libprotobuf.so" in libraries
+    address = f"127.0.0.1:{make_cluster(1).nodes[0].client_port}"
+    assert run("build/hello", address) == "hello\n"
+    assert run("build/calls", address)
