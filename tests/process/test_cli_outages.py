@@ -103,6 +103,7 @@ def test_without_a_quorum_every_command_says_so(cluster: Cluster, tmp_path: Path
     # On a busy machine, the client's deadline may pass before the member's answer arrives.
     assert results["put"][1].splitlines()[0] in (
         "Error: etcdserver: request timed out",
+        "Error: context deadline exceeded",
         f"Error: no answer in time from member {survivor.client_url}",
     )
 

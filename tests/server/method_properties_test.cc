@@ -171,7 +171,8 @@ TEST_F(Methods, AreThoseOfTheProtos) {
     for (int i = 0; i < file->service_count(); ++i)
       for (int j = 0; j < file->service(i)->method_count(); ++j, ++declared) {
         const auto& rpc = *file->service(i)->method(j);
-        const RpcMethod* method = table.find("/" + rpc.service()->full_name() + "/" + rpc.name());
+        const RpcMethod* method =
+            table.find("/" + std::string(rpc.service()->full_name()) + "/" + std::string(rpc.name()));
         ASSERT_NE(method, nullptr) << rpc.full_name();
         EXPECT_EQ(method->request, rpc.input_type());
         EXPECT_EQ(method->response, rpc.output_type());
@@ -192,8 +193,8 @@ TEST_F(Methods, AreThoseThatTheClientsCall) {
       ASSERT_NE(table.find((*it)[1].str()), nullptr) << (*it)[1];
     for (std::sregex_iterator it(text.begin(), text.end(), constant), end; it != end; ++it, ++constants) {
       const RpcMethod& method = *table.find((*it)[3].str());
-      EXPECT_EQ(method.request->name(), (*it)[1]);
-      EXPECT_EQ(method.response->name(), (*it)[2]);
+      EXPECT_EQ(method.request->name(), (*it)[1].str());
+      EXPECT_EQ(method.response->name(), (*it)[2].str());
       // A write needs an idempotency key. A held one is known by its caller, and a token may be made twice.
       Observer observer;
       method.make(observer)->on_message(

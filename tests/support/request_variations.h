@@ -134,7 +134,8 @@ inline std::vector<Request> typical_requests(const Descriptor& type, const Facts
   for (int i = 0; i < count; ++i) {
     Message& request = *requests.emplace_back(new_message(type));
     fill(request, facts, 0, i);
-    if (operation != nullptr) set_value(request, *operation, operation->enum_type()->value(i)->name());
+    if (operation != nullptr)
+      set_value(request, *operation, std::string(operation->enum_type()->value(i)->name()));
     if (&type == v1::StoreRequest::descriptor()) shape(static_cast<v1::StoreRequest&>(request));
   }
   return requests;

@@ -224,7 +224,7 @@ TEST_F(Permissions, EveryRequestOfRallypointV1NamesItsRunInField1) {
                            v1::StoreRequest::descriptor()->file()}) {
     for (int i = 0; i < file->service(0)->method_count(); ++i) {
       const auto* request = file->service(0)->method(i)->input_type();
-      const std::string field = request->FindFieldByNumber(1)->name();
+      const std::string field(request->FindFieldByNumber(1)->name());
       const bool is_filtered = request->name() == "ListJobsRequest" || request->name() == "ListStoresRequest";
       EXPECT_TRUE(field == "run" || field == "job" || is_filtered) << request->name();
     }

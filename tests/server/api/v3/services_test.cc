@@ -26,7 +26,7 @@ TEST_F(V3Services, TheTableHoldsWhatTheProtosDeclare) {
     for (int s = 0; s < file->service_count(); ++s) {
       for (int m = 0; m < file->service(s)->method_count(); ++m) {
         const auto* method = file->service(s)->method(m);
-        const std::string path = "/" + file->service(s)->full_name() + "/" + method->name();
+        const std::string path = "/" + std::string(file->service(s)->full_name()) + "/" + std::string(method->name());
         const RpcMethod* row = table.find(path);
         ASSERT_NE(row, nullptr) << path;
         EXPECT_EQ(row->request, method->input_type()) << path;

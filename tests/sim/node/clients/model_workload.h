@@ -77,7 +77,7 @@ class ModelWorkload : public Workload {
   static Call rally_call(rendezvous::Kind kind, const google::protobuf::Message& request, bool logged,
                          Duration timeout = Duration::seconds(3)) {
     Call call;
-    call.text = request.GetDescriptor()->name() + " " + request.ShortDebugString();
+    call.text = std::string(request.GetDescriptor()->name()) + " " + request.ShortDebugString();
     call.reads_only = !logged;
     call.is_repeated = logged;
     call.make = [=, bytes = Bytes(request.SerializeAsString())](server::Call caller) {
