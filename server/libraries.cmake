@@ -78,6 +78,14 @@ rally_link(rally_nghttp2 nghttp2)
 rally_link(rally_jemalloc jemalloc)
 rally_link(rally_yaml yaml)
 rally_link(rally_crypt crypt)
+if(NOT RALLY_STATIC)
+  # conda-forge's jemalloc does not replace aligned_alloc(), which Asio uses. Its free() would crash on glibc's memory.
+  file(CONFIGURE OUTPUT ${CMAKE_BINARY_DIR}/generated/aligned_alloc.cc CONTENT [[
+#include <malloc.h>
+extern "C" void* aligned_alloc(size_t alignment, size_t size) noexcept { return memalign(alignment, size); }
+]])
+  target_sources(rally_jemalloc INTERFACE ${CMAKE_BINARY_DIR}/generated/aligned_alloc.cc)
+endif()
 
 # glibc makes the linker warn of functions that would load its shared libraries into a static program.
 function(rally_link_statically program)
