@@ -8,10 +8,9 @@ import tempfile
 from pathlib import Path
 
 from build_wheels import build_wheel, unpack_openssl
-from downloads import read_group, unpack_sources
+from downloads import output_of, read_group, unpack_sources
 
 from .binary import Binary
-from .libraries import find_libraries
 from .refusal import Refusal
 
 
@@ -26,9 +25,8 @@ def fetch_sources(architecture: str) -> str:
         ) from error
     files = [name for name in (folder / ".inputs").read_text().split() if name.endswith(".dsc")]
     sources = [name.removesuffix(".dsc").replace("_", " ") for name in files]
-    sources += [
-        f"{library.package} {library.version}" for library in find_libraries(openssl) if "ssl" in library.package
-    ]
+    query = ["dpkg-query", f"--admindir={openssl}/var/lib/dpkg", "--show", "--showformat=${Package} ${Version}"]
+    sources += [output_of(*query, name) for name in read_group("unpack-wheel")]
     sources += [name.replace("==", " ") for name in read_group("pypi-wheel") if name.startswith("ziglang")]
     return "\n# The wheel's client library has these packages, and Boost from above.\n" + "\n".join(sources) + "\n"
 
