@@ -231,7 +231,9 @@ class Node:
 
     def wait_ended(self, seconds=10.0):
         """To the millisecond, where Popen.wait() looks at growing intervals."""
-        if self.process.poll() is None:
+        if not hasattr(os, "pidfd_open"):  # conda-forge's Python is built for older kernels.
+            self.process.wait(seconds)
+        elif self.process.poll() is None:
             process = os.pidfd_open(self.process.pid)
             select.select([process], [], [], seconds)
             os.close(process)

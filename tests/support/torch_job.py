@@ -12,7 +12,7 @@ import time
 from cluster import REPOSITORY, WaitTimeout, find_c_library, wait_for
 from processes import Process
 
-PYTHON = os.environ.get("RALLYPOINT_TORCH_PYTHON", "/usr/bin/python3")  # one with torch and etcd (deploy/torch-python)
+PYTHON = os.environ.get("RALLYPOINT_TORCH_PYTHON", sys.executable)  # one with torch and etcd (deploy/torch-python)
 TRAIN = REPOSITORY / "deploy" / "quickstart_train.py"
 PACKAGE = REPOSITORY / "client" / "python"
 

@@ -10,13 +10,14 @@ import pathlib
 import re
 import signal
 import subprocess
+import sys
 import time
 
 from cluster import WaitTimeout, wait_for
 from processes import Process
 from torch_job import PACKAGE, package_environment
 
-PYTHON = os.environ.get("RALLYPOINT_TORCH_PYTHON", "/usr/bin/python3")
+PYTHON = os.environ.get("RALLYPOINT_TORCH_PYTHON", sys.executable)
 EXAMPLE = PACKAGE / "examples" / "elastic_training.py"
 
 
