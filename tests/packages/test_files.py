@@ -29,7 +29,7 @@ def test_archive_has_a_stripped_program_whose_symbols_are_apart(packed: Packed, 
     assert {"libssl", "librocksdb", "libc6", "Apache-2.0"} <= set(os.listdir(folder / "licenses"))
     assert (folder / "LICENSE").is_file() and (folder / "manual/INSTALL.md").is_file()
     for page in [folder / "README.md", *folder.glob("manual/**/*.md")]:
-        for link in re.findall(r"\]\(([^):#]+)[)#]", page.read_text()):
+        for link in re.findall(r"\]\(([^):#\s]+)[)#]", page.read_text()):  # A C++ lambda has a space.
             assert (page.parent / link).is_file(), page
 
     output("tar", "-xf", packed("tar", "*.debug.tar.gz"), "-C", tmp_path)
