@@ -27,6 +27,7 @@
 #include "server/node/supervisor.h"
 #include "server/obs/logging.h"
 #include "server/rpc/early_listen.h"
+#include "server/rpc/listener.h"
 #include "server/client_port/http_server.h"
 #include "server/startup/config_check.h"
 #include "server/startup/etcdutl_import.h"
@@ -140,6 +141,22 @@ std::optional<int> run_any_command(const Invocation& invocation) {
 [[noreturn]] void stop_member(const Status& error) {
   log_error("this member stops", {{"error", error}});
   exit_at_once(1);
+}
+
+/// A member that is alone founds its cluster before it listens. A start that then failed would leave a cluster of one behind.
+Status reserve_client_ports(const Options& options) {
+  std::vector<std::pair<const char*, Url>> ports;
+  for (const Url& url : options.listen_client_urls) ports.emplace_back("listen-client-urls", url);
+  for (const Url& url : options.listen_client_http_urls) ports.emplace_back("listen-client-http-urls", url);
+  for (const Url& url : options.listen_metrics_urls) ports.emplace_back("listen-metrics-urls", url);
+  boost::asio::io_context context;
+  for (const auto& [option, url] : ports) {
+    if (url.is_unix() || url.port == 0) continue;
+    auto acceptors = bind_url(context, url, option, false);
+    if (!acceptors.is_ok()) return acceptors.status();
+    for (auto& acceptor : *acceptors) keep_listening(acceptor);
+  }
+  return Status::ok();
 }
 
 /// Runs one node with its ports. It returns nothing if the data directory has changed its identity, so that another node follows.
@@ -262,6 +279,7 @@ int main(int argc, char** argv) {
   const auto lock = DirectoryLock::create(file_system, options.data_dir);
   if (!lock.is_ok()) return fail(lock.status());
   if (Status status = import_from_etcdutl(options, file_system); !status.is_ok()) return fail(status);
+  if (Status status = may_have_cluster(options) ? Status::ok() : reserve_client_ports(options); !status.is_ok()) return fail(status);
   Supervisor supervisor(options, file_system, *tls, stop_signals, *join_secret);
   for (;;)
     if (const auto exit_code = run_node(options, file_system, *tls, *users, supervisor)) return *exit_code;

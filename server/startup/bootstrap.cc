@@ -185,8 +185,12 @@ Result<pb::ClusterAnswer> describe_stopped_member(storage::FileSystem& fs, const
 /// The directory's own word goes first, as in etcd: members may have come, gone and moved since it was written. But
 /// options that name none of the members that it has ever known are a mistake.
 Status check_options(const Options& options, const Identity& found, const pb::ClusterInfo& info) {
-  if (options.initial_cluster.size() > 1 && info.members_size() > 1 && info.removed().empty() && !options.asks_to_join() &&
-      !names_a_known_member(options, info, found.member))
+  const bool expects_founders = options.initial_cluster.size() > 1 && info.removed().empty() && !options.asks_to_join();
+  if (expects_founders && info.members_size() == 1)
+    log_warning("this data directory holds a cluster of one member, so --initial-cluster is ignored; add the others with "
+                "`rallypoint member add`, or give an empty --data-dir to found a new cluster with them",
+                {{"data_dir", options.data_dir}});
+  if (expects_founders && info.members_size() > 1 && !names_a_known_member(options, info, found.member))
     return Status::failed_precondition("data directory " + options.data_dir + " belongs to cluster " + id_text(found.cluster_id) +
                                        ", but --initial-cluster names none of its other members; give this cluster's members there, or an "
                                        "empty --data-dir for a new cluster");

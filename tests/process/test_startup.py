@@ -74,6 +74,17 @@ def test_a_port_in_use_is_named(binary, tmp_path, only_own):
         port = holder.getsockname()[1]
         command = single(binary, tmp_path / "data", "--listen-client-urls", f"http://127.0.0.1:{port}")
         check_refused(command, str(port))
+    assert not (tmp_path / "data" / "identity").exists(), "the next start could not found a larger cluster"
+
+
+def test_a_cluster_of_one_says_that_it_ignores_the_other_founders(make_cluster, only_own):
+    (node,) = make_cluster(1).nodes
+    assert node.put("/kept", "x").status == 201
+    node.terminate()
+    founders = f"{node.name}={node.peer_url},other=http://127.0.0.1:{free_ports(1)[0]}"
+    node.start([*node.arguments(), "--initial-cluster", founders]).wait_logged("--initial-cluster is ignored")
+    node.wait_healthy()
+    assert node.read("/kept").value == "x"
 
 
 def test_a_data_directory_that_is_a_file_is_named(binary, tmp_path, only_own):
