@@ -5,6 +5,7 @@
 
 #include <CLI/CLI.hpp>
 #include <algorithm>
+#include <cerrno>
 #include <csignal>
 #include <map>
 
@@ -226,14 +227,16 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   warnings.emplace_back("--listen-peer-urls is empty, so no other member can reach this one");
 }
 
-/// CLI11 converts the value of a flag later, and lets an exception of the standard library escape if it cannot.
+/// CLI11 converts the value of a flag later. If it cannot, Debian's version lets an exception escape, and newer ones set
+/// errno and count the flag as false.
 std::string check_flag_value(const std::string& text) {
+  errno = 0;
   try {
     CLI::detail::to_flag_value(text);
-    return "";
   } catch (const std::logic_error&) {
-    return "\"" + text + "\" is not one of true, false";
+    errno = EINVAL;
   }
+  return errno == 0 ? "" : "\"" + text + "\" is not one of true, false";
 }
 
 void add_table_options(CLI::App& app, OptionValues& values) {
@@ -274,6 +277,9 @@ ParsedOptions fail(std::string message) {
 
 ParsedOptions parse_options(const std::vector<std::string>& args, const std::vector<std::string>& environment, OptionUse use) {
   CLI::App app{std::string(help_intro()), "rallypoint"};
+#if CLI11_VERSION_MAJOR > 2 || CLI11_VERSION_MINOR >= 6
+  app.get_formatter()->enable_description_formatting(false);  // It would break the lines a second time.
+#endif
   app.set_help_flag();  // ours below, so that nothing is printed from inside
   app.allow_extras();
   app.footer(std::string(help_examples()));

@@ -133,6 +133,10 @@ GrpcCore::GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits, 
   nghttp2_option_set_no_http_messaging(option, 1);
   // The library would close the connection at its limit of resets. count_reset() only slows the client down.
   nghttp2_option_set_stream_reset_rate_limit(option, UINT32_MAX, UINT32_MAX);
+#if NGHTTP2_VERSION_NUM >= 0x014300
+  // It would also close the connection for data on closed streams, which a client sends until it has read our reset.
+  nghttp2_option_set_glitch_rate_limit(option, UINT32_MAX, UINT32_MAX);
+#endif
   // It would keep as many closed streams as may be open at once, for a tree of priorities that gRPC's clients do not use.
   nghttp2_option_set_no_closed_streams(option, 1);
   nghttp2_option_set_no_auto_window_update(option, 1);  // data() says what the client may send more
@@ -144,7 +148,11 @@ GrpcCore::GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits, 
   nghttp2_option_del(option);
   const nghttp2_settings_entry settings[] = {{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, limits_.streams_max},
                                              {NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE, limits_.stream_window_bytes},
-                                             {NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE, static_cast<uint32_t>(limits_.header_bytes_max)}};
+                                             {NGHTTP2_SETTINGS_MAX_HEADER_LIST_SIZE, static_cast<uint32_t>(limits_.header_bytes_max)},
+#if NGHTTP2_VERSION_NUM >= 0x014100
+                                             {NGHTTP2_SETTINGS_NO_RFC7540_PRIORITIES, 1},  // begin_headers() needs it.
+#endif
+  };
   nghttp2_submit_settings(session_, NGHTTP2_FLAG_NONE, settings, std::size(settings));
   nghttp2_session_set_local_window_size(session_, NGHTTP2_FLAG_NONE, 0, limits_.connection_window_bytes);
 }
@@ -197,6 +205,11 @@ bool GrpcCore::pause_if_too_fast() {
 
 int GrpcCore::begin_headers(int32_t stream) {
   if (stopping_) return NGHTTP2_ERR_TEMPORAL_CALLBACK_FAILURE;
+#if NGHTTP2_VERSION_NUM >= 0x014100
+  // From 1.65 on, nghttp2 sends one answer after the other by default, so a large range would delay watches and heartbeats.
+  const nghttp2_extpri interleaved{.urgency = NGHTTP2_EXTPRI_DEFAULT_URGENCY, .inc = 1};
+  nghttp2_session_change_extpri_stream_priority(session_, stream, &interleaved, /*ignore_client_signal=*/1);
+#endif
   head_.clear();
   auto call = std::make_unique<GrpcCall>(*this, stream);
   nghttp2_session_set_stream_user_data(session_, stream, call.get());

@@ -282,4 +282,4 @@ def test_a_process_group_of_gloo_meets_through_the_proxies(start):
         thread.start()
     for thread in threads:
         thread.join(60)
-    assert [output.strip() for output in outputs] == ["sum 10"] * 4
+    assert [output.splitlines()[-1] for output in outputs] == ["sum 10"] * 4  # A newer Gloo prints a line before it.

@@ -51,8 +51,8 @@ def dns(namespaces: None) -> Iterator[NameServer]:
 
 @pytest.fixture
 def root(request: pytest.FixtureRequest, tmp_path: Path, binary: str, dns: NameServer) -> Root:
-    if slowness() > 1:
-        pytest.skip("a binary with sanitizers is not static")
+    if run(["ldd", binary]).returncode == 0:
+        pytest.skip("only a static binary runs in an empty root")
     if libraries := getattr(request, "param", None):
         shutil.copytree(libraries, tmp_path / "root", symlinks=True)
     made = Root(tmp_path / "root", binary)

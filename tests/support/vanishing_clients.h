@@ -200,8 +200,11 @@ class VanishingClients : public testing::Test {
   }
 
   /// Of HTTP without numbers, which differ from call to call: revisions, times.
-  static size_t length_of(const std::string& heard) {
+  static size_t length_of(std::string_view heard) {
     if (!heard.starts_with("HTTP")) return heard.size();
+    // The member sends this line only if the body has not begun to arrive.
+    constexpr std::string_view kContinue = "HTTP/1.1 100 Continue\r\n\r\n";
+    if (heard.starts_with(kContinue)) heard.remove_prefix(kContinue.size());
     size_t length = 0;
     for (const char c : heard) length += c < '0' || c > '9' ? 1 : 0;
     return length;

@@ -2,6 +2,7 @@
 // kept.
 #include "raft/base/random.h"
 #include "tests/server/state/store_lifetime_support.h"
+#include "tests/support/message_text.h"
 
 namespace rallypoint::server {
 namespace {
@@ -196,8 +197,8 @@ TEST_F(StoreLifetime, TheListHasSizeAgeAndJobAndKeepsTheStoresOfARunOnOnePage) {
   ASSERT_EQ(page.stores_size(), 2);
   EXPECT_TRUE(page.more());
   const std::string end = " created_wall_us: " + std::to_string(created) + " job_state: \"RUNNING\"";
-  EXPECT_EQ(page.stores(0).ShortDebugString(), "run: \"b\" keys: 1 queue_items: 2 bytes: 8 kept: 1" + end);
-  EXPECT_EQ(page.stores(1).ShortDebugString(), "run: \"b\" attempt: 1" + end);
+  EXPECT_EQ(one_line_text(page.stores(0)), "run: \"b\" keys: 1 queue_items: 2 bytes: 8 kept: 1" + end);
+  EXPECT_EQ(one_line_text(page.stores(1)), "run: \"b\" attempt: 1" + end);
   EXPECT_EQ(list("b", 1).stores(0).run(), "c");
   EXPECT_FALSE(list("b", 1).more());
 }

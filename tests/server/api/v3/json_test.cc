@@ -7,6 +7,7 @@
 #include <string>
 
 #include "storage/etcd_api/rpc.pb.h"
+#include "tests/support/message_text.h"
 
 namespace rallypoint::server::v3 {
 namespace {
@@ -26,7 +27,7 @@ template <class Message>
 std::string from_json(std::string_view text) {
   Message message;
   const Status status = parse_json(text, message);
-  return status.is_ok() ? message.ShortDebugString() : status.to_string();
+  return status.is_ok() ? one_line_text(message) : status.to_string();
 }
 
 TEST(V3JsonIn, AStepOfTheParserMayEndAtAnyByte) {
