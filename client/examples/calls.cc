@@ -13,8 +13,9 @@ Status run(Client& client) {
   RALLY_RETURN_IF_ERROR(client.call(kListJobs, v1::ListJobsRequest()).status());
 
   std::promise<Status> written;
-  client.async_call(kPut, put_request("greeting", "hello"),
-                    [&](const Result<pb::PutResponse>& answer) { written.set_value(answer.status()); });
+  client.async_call(
+      kPut, put_request("greeting", "hello"),
+      [&](const Result<etcdserverpb::PutResponse>& answer) { written.set_value(answer.status()); });
   RALLY_RETURN_IF_ERROR(written.get_future().get());
 
   auto found = client.async_call(kRange, range_request("greeting"), boost::asio::use_future).get();

@@ -2,6 +2,9 @@
 find_package(Threads REQUIRED)
 find_package(OpenSSL 3.0 REQUIRED)
 if(NOT TARGET Boost::headers)
+  find_package(Boost 1.81 CONFIG QUIET NO_SYSTEM_ENVIRONMENT_PATH)  # CMake 3.30 warns of the search below.
+endif()
+if(NOT TARGET Boost::headers)
   find_package(Boost 1.81 REQUIRED)
 endif()
 if(NOT TARGET protobuf::libprotobuf)

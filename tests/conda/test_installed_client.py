@@ -14,7 +14,9 @@ PROGRAMS = ("hello", "calls")
 
 def test_the_examples_build_and_run(binary: str, make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     def run(*command: str | Path) -> str:
-        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, cwd=tmp_path).stdout
+        done = subprocess.run(command, check=False, capture_output=True, text=True, cwd=tmp_path)
+        assert done.returncode == 0 and "CMake Warning" not in done.stderr, done.stdout + done.stderr
+        return done.stdout
 
     build, prefix = Path(binary).parent, tmp_path / "prefix"
     run("cmake", "--install", build, "--component", "client", "--prefix", prefix)

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import Cluster, Node, slowness, wait_for
+from cluster import Cluster, Node, is_static, slowness, wait_for
 from containers import NameServer, Root
 
 MakeCluster = Callable[..., Cluster]
@@ -51,7 +51,7 @@ def dns(namespaces: None) -> Iterator[NameServer]:
 
 @pytest.fixture
 def root(request: pytest.FixtureRequest, tmp_path: Path, binary: str, dns: NameServer) -> Root:
-    if run(["ldd", binary]).returncode == 0:
+    if not is_static(binary):
         pytest.skip("only a static binary runs in an empty root")
     if libraries := getattr(request, "param", None):
         shutil.copytree(libraries, tmp_path / "root", symlinks=True)

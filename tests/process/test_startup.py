@@ -12,7 +12,7 @@ import time
 
 import pytest
 
-from cluster import UNKNOWN_OUTCOME, free_ports, request, slowness, wait_for
+from cluster import UNKNOWN_OUTCOME, free_ports, is_static, request, wait_for
 from load import KeyWriter
 
 
@@ -157,8 +157,8 @@ def test_localhost_is_served_on_ipv4_and_ipv6(binary, tmp_path):
 def test_torch_finds_the_port_bound_by_the_first_system_calls(binary, tmp_path, only_own):
     """PyTorch's EtcdServer tries for a millisecond, then sleeps a second. A process that is stopped right after its first
     system calls is as slow as can be: what connects must be taken all the same."""
-    if slowness() > 1:
-        pytest.skip("a sanitizer makes system calls of its own before the binary's first ones")
+    if not is_static(binary):
+        pytest.skip("the dynamic loader makes system calls of its own before the binary's first ones")
     client, peer = free_ports(2)
     command = [binary, "--enable-v2", "--data-dir", str(tmp_path / "data"),
                "--listen-client-urls", f"http://localhost:{client}", "--advertise-client-urls", f"http://localhost:{client}",

@@ -267,8 +267,8 @@ def test_gloo_trains_on_while_the_leader_is_killed(stores, tmp_path, figure):
         for rank in ranks:
             out, err = rank.communicate(timeout=60)
             assert rank.returncode == 0, err
-            assert out.startswith("done"), out
-        figure(f"keys before and after: {before}, {watcher.num_keys()}; {out.strip()} rounds")
+            assert out.splitlines()[-1].startswith("done"), out  # A newer Gloo prints lines before it.
+        figure(f"keys before and after: {before}, {watcher.num_keys()}; {out.splitlines()[-1]} rounds")
     finally:
         for rank in ranks:
             if rank.poll() is None:

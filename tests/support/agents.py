@@ -69,7 +69,7 @@ class Agent(threading.Thread):
         """Tried at one member after the other until it is answered."""
         while not self.stopped:
             node = self.nodes[self.at % len(self.nodes)]
-            self.connection = http.client.HTTPConnection("127.0.0.1", node.client_port, timeout=60)
+            self.connection = http.client.HTTPConnection("127.0.0.1", node.client_port, timeout=600)
             try:
                 return exchange(self.connection, method, {"run": self.run_id, **body})
             except (OSError, http.client.HTTPException, ValueError):

@@ -62,6 +62,10 @@ def is_etcd(binary):
     return os.path.basename(binary) == "etcd"
 
 
+def is_static(binary):
+    return subprocess.run(["ldd", binary], capture_output=True).returncode != 0
+
+
 @functools.cache
 def slowness():
     """What limits of time are multiplied by: more than 1 if the binary was built with sanitizers."""

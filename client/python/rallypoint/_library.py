@@ -7,6 +7,7 @@ import functools
 import itertools
 import os
 import pathlib
+import re
 import threading
 from collections.abc import Callable
 from ctypes import c_char_p, c_double, c_int, c_int64, c_uint64, c_void_p
@@ -62,10 +63,28 @@ def packaged_path(variable: str, name: str) -> str:
     return os.environ.get(variable) or str(pathlib.Path(__file__).parent / "_lib" / name)
 
 
+def _meets_another_protobuf(path: str) -> bool:
+    """True if the library needs a shared protobuf, and the process exports another version, as conda's PyTorch does."""
+    if not hasattr(ctypes.CDLL(None), "_ZN6google8protobuf23ShutdownProtobufLibraryEv") or not os.path.isfile(path):
+        return False
+    with open(path, "rb") as file:
+        needed = re.search(rb"\0(libprotobuf\.so[.\d]*)\0", file.read(1 << 20))
+    if needed is None:
+        return False
+    try:
+        ctypes.CDLL(needed[1].decode(), mode=os.RTLD_NOLOAD)
+    except OSError:
+        return True
+    return False
+
+
 def _load() -> ctypes.CDLL:
     path = packaged_path("RALLYPOINT_C_LIBRARY", "librallypoint_c.so")
+    # Our protobuf would call the other one's functions, and crash. Otherwise this flag is left out, because it also
+    # bypasses a preloaded allocator.
+    mode = getattr(os, "RTLD_DEEPBIND", 0) if _meets_another_protobuf(path) else ctypes.DEFAULT_MODE
     try:
-        return ctypes.CDLL(path)
+        return ctypes.CDLL(path, mode)
     except OSError as error:
         runtime = pathlib.Path(path).parent / "runtime"
         if not runtime.is_dir():
@@ -73,7 +92,7 @@ def _load() -> ctypes.CDLL:
         try:
             for name in ("libgcc_s.so.1", "libstdc++.so.6"):  # The machine may lack them.
                 ctypes.CDLL(str(runtime / name), mode=ctypes.RTLD_GLOBAL)
-            return ctypes.CDLL(path)
+            return ctypes.CDLL(path, mode)
         except OSError:
             raise OSError(f"{error}; install a portable wheel (client/python/INSTALL.md)") from None
 

@@ -20,8 +20,10 @@ def option_row(line: str) -> list[str]:
 
 def command_line_table(binary: str) -> str:
     """The manual of the binary leaves out these flags."""
-    lines = find(r"^About:\n(.*?)\n\n", run(binary, "--help"), "the output of --help")[1].splitlines()
-    flags = [line.split(maxsplit=1) for line in lines]
+    text = find(r"^About:\n(.*?)\n\n", run(binary, "--help"), "the output of --help")[1]
+    # A newer CLI11 wraps the meanings, and aligns the long names.
+    lines = re.sub(r"(?<=-h,) +", "", re.sub(r"\s*\n {30,}", " ", text)).splitlines()
+    flags = [line.strip().split(maxsplit=1) for line in lines]
     rows = [[f"`{flag.replace(',', ', ')}`", markdown.prose(meaning)] for flag, meaning in flags]
     return markdown.table(["flag", "meaning"], rows)
 
