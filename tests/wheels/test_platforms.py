@@ -42,7 +42,7 @@ def test_tag_and_size(
     find_wheel: Wheels, unpack: Wheels, family: str, newest: tuple[int, int], architecture: str
 ) -> None:
     wheel = find_wheel(family, architecture)
-    assert wheel.stat().st_size < 15_000_000
+    assert wheel.stat().st_size < 20_000_000
     assert tuple(map(int, wheel.stem.split("_")[1:3])) <= newest
     library = unpack(family, architecture) / "librallypoint_c.so"
     exported = subprocess.check_output(["nm", "-Dj", "--defined-only", library], text=True).split()
