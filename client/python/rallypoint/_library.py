@@ -63,28 +63,27 @@ def packaged_path(variable: str, name: str) -> str:
     return os.environ.get(variable) or str(pathlib.Path(__file__).parent / "_lib" / name)
 
 
-def _meets_another_protobuf(path: str) -> bool:
-    """True if the library needs a shared protobuf, and the process exports another version, as conda's PyTorch does."""
-    if not hasattr(ctypes.CDLL(None), "_ZN6google8protobuf23ShutdownProtobufLibraryEv") or not os.path.isfile(path):
-        return False
-    with open(path, "rb") as file:
-        needed = re.search(rb"\0(libprotobuf\.so[.\d]*)\0", file.read(1 << 20))
-    if needed is None:
-        return False
+def _refuse_second_protobuf(path: str) -> None:
+    """Two shared protobufs from version 22 on use each other's tables, so the process would crash."""
+    name = rb"libprotobuf\.so\.\d+\.\d+\.\d+"
     try:
-        ctypes.CDLL(needed[1].decode(), mode=os.RTLD_NOLOAD)
+        with open(path, "rb") as file:
+            needed = re.search(name, file.read(1 << 20))  # Before version 22, the name has only one number.
+        mapped = pathlib.Path("/proc/self/maps").read_bytes() if needed else b""
     except OSError:
-        return True
-    return False
+        return
+    if needed and b"/libabsl_" in mapped and (others := set(re.findall(name, mapped)) - {needed[0]}):
+        raise OSError(
+            f"{path} needs {needed[0].decode()}, but this process has loaded {min(others).decode()}, and the two do "
+            "not work together; build it with that version, or install a portable wheel (client/python/INSTALL.md)"
+        )
 
 
 def _load() -> ctypes.CDLL:
     path = packaged_path("RALLYPOINT_C_LIBRARY", "librallypoint_c.so")
-    # Our protobuf would call the other one's functions, and crash. Otherwise this flag is left out, because it also
-    # bypasses a preloaded allocator.
-    mode = getattr(os, "RTLD_DEEPBIND", 0) if _meets_another_protobuf(path) else ctypes.DEFAULT_MODE
+    _refuse_second_protobuf(path)
     try:
-        return ctypes.CDLL(path, mode)
+        return ctypes.CDLL(path)
     except OSError as error:
         runtime = pathlib.Path(path).parent / "runtime"
         if not runtime.is_dir():
@@ -92,7 +91,7 @@ def _load() -> ctypes.CDLL:
         try:
             for name in ("libgcc_s.so.1", "libstdc++.so.6"):  # The machine may lack them.
                 ctypes.CDLL(str(runtime / name), mode=ctypes.RTLD_GLOBAL)
-            return ctypes.CDLL(path, mode)
+            return ctypes.CDLL(path)
         except OSError:
             raise OSError(f"{error}; install a portable wheel (client/python/INSTALL.md)") from None
 
