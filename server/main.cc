@@ -8,6 +8,7 @@
 #include <cstdlib>
 #include <iostream>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -145,17 +146,32 @@ std::optional<int> run_any_command(const Invocation& invocation) {
 
 /// A member that is alone founds its cluster before it listens. A start that then failed would leave a cluster of one behind.
 Status reserve_client_ports(const Options& options) {
-  std::vector<std::pair<const char*, Url>> ports;
-  for (const Url& url : options.listen_client_urls) ports.emplace_back("listen-client-urls", url);
-  for (const Url& url : options.listen_client_http_urls) ports.emplace_back("listen-client-http-urls", url);
-  for (const Url& url : options.listen_metrics_urls) ports.emplace_back("listen-metrics-urls", url);
+  std::vector<Url> store_urls;
+  for (const TcpStoreUrl& store : options.listen_tcpstore_urls) store_urls.push_back(store.url);
+  const std::pair<const char*, const std::vector<Url>&> lists[] = {{"listen-client-urls", options.listen_client_urls},
+                                                                   {"listen-client-http-urls", options.listen_client_http_urls},
+                                                                   {"listen-metrics-urls", options.listen_metrics_urls},
+                                                                   {"listen-tcpstore-urls", store_urls}};
   boost::asio::io_context context;
-  for (const auto& [option, url] : ports) {
-    if (url.is_unix() || url.port == 0) continue;
-    auto acceptors = bind_url(context, url, option, false);
-    if (!acceptors.is_ok()) return acceptors.status();
-    for (auto& acceptor : *acceptors) keep_listening(acceptor);
+  using Sockets = std::vector<boost::asio::ip::tcp::acceptor>;
+  std::vector<Sockets> of_peers, reserved;
+  const auto has_fixed_port = [](const Url& url) { return !url.is_unix() && url.port != 0; };
+  // As at each later start, the peer ports come first, and a member that is alone can do without them.
+  for (const Url& url : options.listen_peer_urls) {
+    if (!has_fixed_port(url)) continue;
+    if (auto sockets = bind_url(context, url, "listen-peer-urls", false); sockets.is_ok()) of_peers.push_back(std::move(*sockets));
   }
+  for (const auto& [option, urls] : lists) {
+    std::set<std::pair<std::string, uint16_t>> seen;  // One port may serve both http and https.
+    for (const Url& url : urls) {
+      if (!has_fixed_port(url) || !seen.emplace(url.host, url.port).second) continue;
+      auto sockets = bind_url(context, url, option, false);
+      if (!sockets.is_ok()) return sockets.status();
+      reserved.push_back(std::move(*sockets));
+    }
+  }
+  for (Sockets& sockets : reserved)
+    for (auto& socket : sockets) keep_listening(socket);
   return Status::ok();
 }
 

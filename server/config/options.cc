@@ -248,7 +248,7 @@ void add_table_options(CLI::App& app, OptionValues& values) {
       option = app.add_flag_function(
           name, [&values, &row](int64_t count) { values[std::string(row.name)] = count > 0 ? "true" : "false"; },
           std::string(row.help));
-      option->check(check_flag_value);
+      option->check(check_flag_value)->multi_option_policy(CLI::MultiOptionPolicy::TakeLast);
     } else {
       option = app.add_option_function<std::string>(
           name, [&values, &row](const std::string& text) { values[std::string(row.name)] = text; }, std::string(row.help));

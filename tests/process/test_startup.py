@@ -77,6 +77,14 @@ def test_a_port_in_use_is_named(binary, tmp_path, only_own):
     assert not (tmp_path / "data" / "identity").exists(), "the next start could not found a larger cluster"
 
 
+@pytest.mark.parametrize("option", ["--listen-peer-urls=", "--listen-metrics-urls=", "--listen-tcpstore-urls=job="])
+def test_a_port_that_two_options_name_founds_no_cluster(binary, tmp_path, only_own, option):
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    scheme = "tcp" if "tcpstore" in option else "http"
+    check_refused(single(binary, tmp_path / "data", f"--listen-client-urls=http://{address}", f"{option}{scheme}://{address}"), address)
+    assert not (tmp_path / "data" / "identity").exists()
+
+
 def test_a_cluster_of_one_says_that_it_ignores_the_other_founders(make_cluster, only_own):
     (node,) = make_cluster(1).nodes
     assert node.put("/kept", "x").status == 201

@@ -65,10 +65,10 @@ def packaged_path(variable: str, name: str) -> str:
 
 def _refuse_second_protobuf(path: str) -> None:
     """Two shared protobufs from version 22 on use each other's tables, so the process would crash."""
-    name = rb"libprotobuf\.so\.\d+\.\d+\.\d+"
+    name = rb"libprotobuf\.so\.\d+\.\d+\.0\b"  # Earlier versions have names such as .so.32 and .so.32.0.12.
     try:
         with open(path, "rb") as file:
-            needed = re.search(name, file.read(1 << 20))  # Before version 22, the name has only one number.
+            needed = re.search(name, file.read(1 << 20))
         mapped = pathlib.Path("/proc/self/maps").read_bytes() if needed else b""
     except OSError:
         return

@@ -173,6 +173,11 @@ TEST(Options, NameAFlagWhoseValueIsNoBoolean) {
   EXPECT_THAT(parse({"--client-cert-auth=False", "--pre-vote=on", "--pre-vote=1"}).error, IsEmpty());
 }
 
+TEST(Options, TheLastValueOfARepeatedFlagCounts) {
+  EXPECT_THAT(parse({"--client-cert-auth=false", "--client-cert-auth"}).error, HasSubstr("--trusted-ca-file"));
+  EXPECT_THAT(parse({"--client-cert-auth", "--client-cert-auth", "--client-cert-auth=false"}).error, IsEmpty());
+}
+
 TEST(Options, AcceptEveryExperimentOfEtcdWithItsValue) {
   const ParsedOptions parsed = parse({"--experimental-enable-lease-checkpoint", "--experimental-compaction-batch-limit", "1000",
                                       "--experimental-corrupt-check-time=1h", "--name=n1"});
