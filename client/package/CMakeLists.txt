@@ -68,8 +68,9 @@ install(FILES ${root}/LICENSE ${root}/client/README.md DESTINATION ${CMAKE_INSTA
 set(config_folder ${CMAKE_INSTALL_LIBDIR}/cmake/rallypoint)
 write_basic_package_version_file(rallypoint-config-version.cmake COMPATIBILITY SameMajorVersion)
 install(EXPORT rallypoint-targets NAMESPACE rallypoint:: DESTINATION ${config_folder})
-install(FILES rallypoint-config.cmake dependencies.cmake ${CMAKE_CURRENT_BINARY_DIR}/rallypoint-config-version.cmake
-  DESTINATION ${config_folder})
+configure_file(rallypoint-config.cmake.in rallypoint-config.cmake @ONLY)
+install(FILES ${CMAKE_CURRENT_BINARY_DIR}/rallypoint-config.cmake ${CMAKE_CURRENT_BINARY_DIR}/rallypoint-config-version.cmake
+  dependencies.cmake DESTINATION ${config_folder})
 
 # The paths are relative to the file, so that `cmake --install --prefix` works and the result can be moved.
 file(RELATIVE_PATH libraries_to_headers ${CMAKE_INSTALL_FULL_LIBDIR} ${CMAKE_INSTALL_FULL_INCLUDEDIR})
