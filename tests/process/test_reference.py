@@ -77,7 +77,9 @@ def test_each_check_of_the_doctor_is_described(make_cluster: Callable[..., Clust
 
 
 def test_each_option_and_json_path_is_listed(binary: str) -> None:
-    options = re.findall(r"(?m)^  (?:-h,)? {0,12}(--[\w-]+)", subprocess.check_output([binary, "--help"], text=True))
+    # A line of an example may begin with an option of another program.
+    listing, _examples = subprocess.check_output([binary, "--help"], text=True).split("\nExamples:")
+    options = re.findall(r"(?m)^  (?:-h,)? {0,12}(--[\w-]+)", listing)
     assert "--backup-interval" in options
     assert set(options) <= set(re.findall(r"(?m)^\| (?:<a .*?</a>)?`(?:-h, )?(--[\w-]+)", page("OPTIONS.md")))
     assert set(gateway_paths().values()) <= set(re.findall(r"`(?:POST )?(/[\w/-]+)`", page("RPCS.md")))
