@@ -52,8 +52,10 @@ endif()
 
 find_program(CCACHE ccache)
 if(CCACHE)
-  set(CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_COMMAND} -E env CCACHE_BASEDIR=${CMAKE_SOURCE_DIR} CCACHE_NOHASHDIR=1 CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime ${CCACHE})
+  set(CMAKE_CXX_COMPILER_LAUNCHER CCACHE_BASEDIR=${CMAKE_SOURCE_DIR} CCACHE_NOHASHDIR=1 CCACHE_SLOPPINESS=pch_defines,time_macros,include_file_mtime,include_file_ctime ${CCACHE})
 endif()
+# The compiler is faster with its heap in transparent huge pages. A glibc before 2.35 ignores this.
+list(PREPEND CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_COMMAND} -E env GLIBC_TUNABLES=glibc.malloc.hugetlb=1)
 
 add_library(rally_flags INTERFACE)
 target_include_directories(rally_flags INTERFACE ${CMAKE_SOURCE_DIR} ${CMAKE_BINARY_DIR}/generated)
@@ -79,6 +81,10 @@ if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")
   target_compile_options(rally_flags INTERFACE -fpch-instantiate-templates)
 else()
   target_compile_options(rally_flags INTERFACE -fpch-preprocess)
+  if(RALLY_UNITY)
+    # g++ would spend a tenth of its time collecting garbage. This lets it begin at 1.8 GB, within the memory of a batch.
+    target_compile_options(rally_flags INTERFACE --param=ggc-min-heapsize=1200000 --param=ggc-min-expand=50)
+  endif()
 endif()
 
 include(server/libraries.cmake)
