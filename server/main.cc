@@ -8,7 +8,6 @@
 #include <cstdlib>
 #include <iostream>
 #include <optional>
-#include <set>
 #include <string>
 #include <vector>
 
@@ -28,8 +27,8 @@
 #include "server/node/supervisor.h"
 #include "server/obs/logging.h"
 #include "server/rpc/early_listen.h"
-#include "server/rpc/listener.h"
 #include "server/client_port/http_server.h"
+#include "server/client_port/reserved_ports.h"
 #include "server/startup/config_check.h"
 #include "server/startup/etcdutl_import.h"
 #include "server/startup/leave_out_command.h"
@@ -142,37 +141,6 @@ std::optional<int> run_any_command(const Invocation& invocation) {
 [[noreturn]] void stop_member(const Status& error) {
   log_error("this member stops", {{"error", error}});
   exit_at_once(1);
-}
-
-/// A member that is alone founds its cluster before it listens. A start that then failed would leave a cluster of one behind.
-Status reserve_client_ports(const Options& options) {
-  std::vector<Url> store_urls;
-  for (const TcpStoreUrl& store : options.listen_tcpstore_urls) store_urls.push_back(store.url);
-  const std::pair<const char*, const std::vector<Url>&> lists[] = {{"listen-client-urls", options.listen_client_urls},
-                                                                   {"listen-client-http-urls", options.listen_client_http_urls},
-                                                                   {"listen-metrics-urls", options.listen_metrics_urls},
-                                                                   {"listen-tcpstore-urls", store_urls}};
-  boost::asio::io_context context;
-  using Sockets = std::vector<boost::asio::ip::tcp::acceptor>;
-  std::vector<Sockets> of_peers, reserved;
-  const auto has_fixed_port = [](const Url& url) { return !url.is_unix() && url.port != 0; };
-  // As at each later start, the peer ports come first, and a member that is alone can do without them.
-  for (const Url& url : options.listen_peer_urls) {
-    if (!has_fixed_port(url)) continue;
-    if (auto sockets = bind_url(context, url, "listen-peer-urls", false); sockets.is_ok()) of_peers.push_back(std::move(*sockets));
-  }
-  for (const auto& [option, urls] : lists) {
-    std::set<std::pair<std::string, uint16_t>> seen;  // One port may serve both http and https.
-    for (const Url& url : urls) {
-      if (!has_fixed_port(url) || !seen.emplace(url.host, url.port).second) continue;
-      auto sockets = bind_url(context, url, option, false);
-      if (!sockets.is_ok()) return sockets.status();
-      reserved.push_back(std::move(*sockets));
-    }
-  }
-  for (Sockets& sockets : reserved)
-    for (auto& socket : sockets) keep_listening(socket);
-  return Status::ok();
 }
 
 /// Runs one node with its ports. It returns nothing if the data directory has changed its identity, so that another node follows.

@@ -127,6 +127,8 @@ int take_early_listener(const sockaddr* address) {
   return descriptor == nullptr || *descriptor == 0 ? -1 : std::exchange(*descriptor, 0);
 }
 
+bool has_early_listener(uint16_t port) { return htons(port) == g_early.port && (g_early.v4 != 0 || g_early.v6 != 0); }
+
 void close_early_listeners() {
   for (int* descriptor : {&g_early.v4, &g_early.v6})
     if (*descriptor != 0) ::close(std::exchange(*descriptor, 0));

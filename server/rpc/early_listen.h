@@ -13,10 +13,15 @@
 
 #include <sys/socket.h>
 
+#include <cstdint>
+
 namespace rallypoint::server {
 
 /// A descriptor that listens on exactly this address already, or -1. The caller owns it from then on.
 int take_early_listener(const sockaddr* address);
+
+/// True if this port was bound early, and nobody has taken it yet.
+bool has_early_listener(uint16_t port);
 
 /// Closes what nobody took.
 void close_early_listeners();

@@ -186,7 +186,7 @@ Result<pb::ClusterAnswer> describe_stopped_member(storage::FileSystem& fs, const
 /// options that name none of the members that it has ever known are a mistake.
 Status check_options(const Options& options, const Identity& found, const pb::ClusterInfo& info) {
   const bool expects_founders = options.initial_cluster.size() > 1 && info.removed().empty() && !options.asks_to_join();
-  if (expects_founders && info.members_size() == 1)
+  if (expects_founders && info.members_size() == 1 && info.members(0).id() == found.member.value())
     log_warning("this data directory holds a cluster of one member, so --initial-cluster is ignored; add the others with "
                 "`rallypoint member add`, or give an empty --data-dir to found a new cluster with them",
                 {{"data_dir", options.data_dir}});

@@ -85,6 +85,30 @@ def test_a_port_that_two_options_name_founds_no_cluster(binary, tmp_path, only_o
     assert not (tmp_path / "data" / "identity").exists()
 
 
+def test_a_repeated_client_url_founds_no_cluster(binary, tmp_path, only_own):
+    url = f"http://127.0.0.1:{free_ports(1)[0]}"
+    check_refused(single(binary, tmp_path / "data", f"--listen-client-urls={url},{url}"), url)
+    assert not (tmp_path / "data" / "identity").exists()
+
+
+@pytest.mark.parametrize("options", [
+    "--listen-peer-urls http://localhost:{client}",
+    "--listen-tcpstore-urls=job=tcp://127.0.0.1:{store},job=tcp://localhost:{store}",
+], ids=["early listener", "two names"])
+def test_a_first_start_accepts_the_shared_ports_that_a_later_one_accepts(make_cluster, binary, only_own, options):
+    if "peer" in options and not (is_static(binary) and os.uname().machine == "x86_64"):
+        pytest.skip("only the static binary for x86-64 listens early")
+    (node,) = make_cluster(1).nodes
+    node.terminate()
+    arguments = [*node.arguments(), *options.format(client=node.client_port, store=free_ports(1)[0]).split()]
+    arguments[arguments.index("--listen-client-urls") + 1] = f"http://localhost:{node.client_port}"
+    for start in ("later", "first"):
+        node.start(arguments).wait_healthy()
+        assert node.put("/start", start).status == 201
+        node.terminate()
+        shutil.rmtree(node.data_dir)
+
+
 def test_a_cluster_of_one_says_that_it_ignores_the_other_founders(make_cluster, only_own):
     (node,) = make_cluster(1).nodes
     assert node.put("/kept", "x").status == 201
