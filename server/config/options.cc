@@ -55,7 +55,7 @@ void take_urls(const OptionValues& values, const char* name, std::vector<Url>& o
   out = std::move(urls);
 }
 
-void take_tcpstore_urls(const OptionValues& values, std::vector<TcpStoreUrl>& out, OptionError& mistake) {
+void take_tcpstore_urls(const OptionValues& values, std::vector<TcpStoreUrl>& out, OptionError& mistake, std::vector<std::string>& warnings) {
   const auto found = values.find("listen-tcpstore-urls");
   if (found == values.end()) return;
   const std::string example = "; write e.g. --listen-tcpstore-urls=my-run=tcp://127.0.0.1:29500";
@@ -73,6 +73,10 @@ void take_tcpstore_urls(const OptionValues& values, std::vector<TcpStoreUrl>& ou
     if (!url.is_ok()) return wrong("has no host and port that can be listened on");
     entry.url = std::move(*url);
     entry.url.scheme = scheme.substr(0, 3);
+    for (const TcpStoreUrl& other : out)
+      if (other.run != entry.run && other.url.port != 0 && other.url.port == entry.url.port && other.url.host == entry.url.host)
+        warnings.push_back("--listen-tcpstore-urls: the runs " + other.run + " and " + entry.run + " share " + entry.url.to_string() +
+                           ", so a worker may reach the store of either; give each run its own port");
     out.push_back(std::move(entry));
   }
 }
@@ -199,7 +203,7 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   }
   take_urls(values, "listen-metrics-urls", options.listen_metrics_urls, mistake);
   take_flag(values, "import-etcd-data", options.import_etcd_data, mistake);
-  take_tcpstore_urls(values, options.listen_tcpstore_urls, mistake);
+  take_tcpstore_urls(values, options.listen_tcpstore_urls, mistake, warnings);
   take_flag(values, "keep-store-keys", options.keep_store_keys, mistake);
   take_urls(values, "listen-client-urls", options.listen_client_urls, mistake);
   take_urls(values, "listen-client-http-urls", options.listen_client_http_urls, mistake);
@@ -239,6 +243,9 @@ std::string check_flag_value(const std::string& text) {
   return errno == 0 ? "" : "\"" + text + "\" is not one of true, false";
 }
 
+/// CLI11's errors would not name an option that is hidden, so this group is hidden only when the help is printed.
+constexpr const char* kHiddenGroup = "hidden";
+
 void add_table_options(CLI::App& app, OptionValues& values) {
   for (const OptionRow& row : option_table()) {
     const std::string name = "--" + std::string(row.name);
@@ -254,7 +261,7 @@ void add_table_options(CLI::App& app, OptionValues& values) {
           name, [&values, &row](const std::string& text) { values[std::string(row.name)] = text; }, std::string(row.help));
       option->type_name(std::string(row.value_name))->multi_option_policy(CLI::MultiOptionPolicy::TakeLast);
     }
-    option->group(hidden ? "" : std::string(row.group));
+    option->group(hidden ? kHiddenGroup : std::string(row.group));
   }
 }
 
@@ -305,6 +312,8 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   }
   ParsedOptions parsed;
   if (help || manual) {
+    for (CLI::Option* option : app.get_options())
+      if (option->get_group() == kHiddenGroup) option->group("");
     parsed.out = help ? app.help() : options_manual();
     return parsed;
   }

@@ -170,7 +170,14 @@ TEST(Options, MayHaveAnEmptyValue) {
 TEST(Options, NameAFlagWhoseValueIsNoBoolean) {
   for (const std::string value : {"a", "flase", "99999999999999999999"})
     EXPECT_THAT(parse({"--client-cert-auth=" + value}).error, HasSubstr("--client-cert-auth: \"" + value + "\" is not one of true, false"));
+  EXPECT_THAT(parse({"--pre-vote=flase"}).error, HasSubstr("--pre-vote: \"flase\""));
   EXPECT_THAT(parse({"--client-cert-auth=False", "--pre-vote=on", "--pre-vote=1"}).error, IsEmpty());
+}
+
+TEST(Options, WarnOfTwoRunsOnOneStorePort) {
+  const auto has_warning = testing::Contains(HasSubstr("the runs a and b share tcp://127.0.0.1:29500"));
+  EXPECT_THAT(parse({"--listen-tcpstore-urls=a=tcp://127.0.0.1:29500,b=tcp://127.0.0.1:29500"}).warnings, has_warning);
+  EXPECT_THAT(parse({"--listen-tcpstore-urls=a=tcp://127.0.0.2:29500,b=tcp://127.0.0.1:29500"}).warnings, testing::Not(has_warning));
 }
 
 TEST(Options, TheLastValueOfARepeatedFlagCounts) {
