@@ -347,9 +347,10 @@ class StatusJudge {
           report_.advice = fmt::format("{} reports: {}", name_and_place(*server), error);
           return;
         }
-        // Members that are only refused or have moved must not be taken for lost.
+        // Members that are only refused, have moved or have restored a backup must not be taken for lost.
         const bool do_members_run =
             error.starts_with("no leader: a certificate") ||
+            error.find("stop it and restore the same file there") != std::string::npos ||
             (error.starts_with("no leader: ") && error.find("a new peer URL at") != std::string::npos);
         if (!report_.error.empty() && leaders_.empty() && do_members_run)
           report_.advice = fmt::format("{} reports: {}", name_and_place(*server), error);

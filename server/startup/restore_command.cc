@@ -179,8 +179,8 @@ int restore_and_report(const Options& options, const std::string& file) {
   if (!restored.is_ok()) {
     const std::string cause = is_backup_directory(file_system, file)
                                   ? file +
-                                        " is a directory of scheduled backups; name one of its files. The "
-                                        "highest number is the newest"
+                                        " is a directory of scheduled backups; name one of its files. Among "
+                                        "those with one cluster id, the highest number is the newest"
                                   : restored.status().message();
     std::fprintf(stderr, "can't restore: %s\n", cause.c_str());
     return 1;

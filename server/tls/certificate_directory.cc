@@ -38,7 +38,11 @@ Status CertificateDirectory::open(bool may_create, int authority_days) {
   if (is_new_) RALLY_RETURN_IF_ERROR(create_authority(authority_days));
   const Result<net::KeyPair> authority = net::read_key_pair(path("ca.crt"), path("ca.key"));
   const std::string advice = "; a CA is never replaced, so choose another --dir for a new one";
-  if (!authority.is_ok()) return Status::failed_precondition(authority.status().message() + advice);
+  if (!authority.is_ok()) {
+    // A member's folder has only the CA's certificate.
+    const char* const hint = has("ca.key") ? "" : "; run this command where the CA's key is";
+    return Status::failed_precondition(authority.status().message() + hint + advice);
+  }
   authority_ = *authority;
   if (const std::string problem = net::validity_problem(*authority_.chain[0]); !problem.empty())
     return Status::failed_precondition(path("ca.crt") + " " + problem + advice);

@@ -279,6 +279,23 @@ def test_restored_members_go_on_without_a_missing_one_which_joins_later(cluster:
     assert_one_cluster([*present, late.start()], "v")
 
 
+def test_status_does_not_advise_to_recover_from_a_member_that_a_restore_left_out(cluster: Cluster) -> None:
+    *restored, forgotten = cluster.nodes
+    backup = save(forgotten, "v")
+    forgotten.kill()
+    wipe(*restored)
+    forgotten.start()
+    for node in restored:
+        restore(node, backup)
+        node.start()
+    for node in restored:
+        wait_for_reason(node, "restore the same file there")
+    assert "one of the survivors" not in wait_for_status(forgotten, "restore the same file there")
+    wipe(forgotten)
+    restore(forgotten, backup)
+    assert_one_cluster([*restored, forgotten.start()], "v")
+
+
 def test_restoring_the_same_file_again_is_not_overruled_by_the_cluster_that_began_with_it(cluster: Cluster) -> None:
     backup = save(cluster.nodes[0], "v")
     for _ in range(2):

@@ -137,3 +137,4 @@ def test_certs_never_replaces_a_key_and_explains_mistakes(binary: str, tmp_path:
     assert {path.stat().st_mode & 0o777 for path in tmp_path.glob("*.key")} == {0o600}
     (tmp_path / "ca.key").unlink()
     assert "a CA is never replaced" in error_of("create --client bob")
+    assert "where the CA's key is" in error_of("renew")
