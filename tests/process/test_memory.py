@@ -12,12 +12,16 @@ from tcpstore import SET, TcpStoreClient, number, text
 MIB = 1 << 20
 
 
-@pytest.fixture
-def member(make_cluster: Any) -> tuple[Node, int]:
+def start_member(make_cluster: Any, *options: str) -> tuple[Node, int]:
     """Its receiving and waiting pools have 8 MiB each. The number is its TCPStore port."""
     (port,) = free_ports(1)
     arguments = [f"--memory-bytes={64 * MIB}", f"--listen-tcpstore-urls=run=tcp://127.0.0.1:{port}"]
-    return make_cluster(1, *arguments).nodes[0], port
+    return make_cluster(1, *arguments, *options).nodes[0], port
+
+
+@pytest.fixture
+def member(make_cluster: Any) -> tuple[Node, int]:
+    return start_member(make_cluster)
 
 
 def parts(node: Node, kind: str) -> dict[str, float]:
@@ -55,8 +59,9 @@ def test_tcpstore_clients_wait_for_memory_and_none_fails(member: tuple[Node, int
     wait_for("empty pools", lambda: sum(parts(node, "used").values()) == 0, 20)
 
 
-def test_tcpstore_clients_that_stall_in_a_message_are_ended(member: tuple[Node, int]) -> None:
-    node, port = member
+@pytest.mark.parametrize("threads", [1, 8])
+def test_tcpstore_clients_that_stall_in_a_message_are_ended(make_cluster: Any, threads: int) -> None:
+    node, port = start_member(make_cluster, f"--threads={threads}")
     stalled = [TcpStoreClient(port) for _ in range(5)]
     for client in stalled:
         client.send(SET, text("key"), number(2 * MIB), bytes(MIB))
@@ -64,4 +69,6 @@ def test_tcpstore_clients_that_stall_in_a_message_are_ended(member: tuple[Node, 
     wait_for("an end", lambda: "too many large requests" in node.log_tail(), 40)
     # The member logs the end before it releases the memory.
     wait_for("the release", lambda: parts(node, "used")["receiving"] < 5 * MIB, 20)
-    assert parts(node, "used")["receiving"] == 4 * MIB
+    # Several net loops may see the excess at once, and then each of them ends a client.
+    if threads == 1:
+        assert parts(node, "used")["receiving"] == 4 * MIB
