@@ -8,6 +8,7 @@
 
 #include "client/cli/job_calls.h"
 #include "raft/base/json_string.h"
+#include "raft/base/wrapping.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -122,7 +123,7 @@ Result<JobPage> fetch_older_page(Session& session, const std::string& job) {
     if (const auto it = steps.find(node.name()); it != steps.end()) {
       node.set_reporting(1);
       node.set_step(it->second);
-      node.set_lag(std::max<int64_t>(view->workers.median_step() - it->second, 0));
+      node.set_lag(std::max<int64_t>(wrapping_subtract(view->workers.median_step(), it->second), 0));
     }
   }
   std::ranges::stable_partition(page.nodes, [](const v1::JobNode& node) { return !node.note().empty(); });

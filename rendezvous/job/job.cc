@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "raft/base/byte_order.h"
+#include "raft/base/wrapping.h"
 #include "raft/base/yield.h"
 #include "rendezvous/counted_bytes.h"
 #include "rendezvous/run/run_book.h"
@@ -312,7 +313,7 @@ Result<v1::ReportResponse> Job::apply(const v1::ReportRequest& request, const Mo
   worker.set_attempt(request.attempt());
   worker.set_progressed_us(moved ? moment.now.us : before->since_us);
   // Caught up: half the distance, or one at the edge would be told of again and again.
-  worker.set_behind(was_behind && worker.step() + row_.straggler_steps() / 2 < median);
+  worker.set_behind(was_behind && wrapping_add(worker.step(), row_.straggler_steps() / 2) < median);
   progress_.report(rank, {worker.step(), worker.progressed_us(), worker.behind()});
   write(worker);
   rounds_.note_step(progress_.median(), moment.now.us);

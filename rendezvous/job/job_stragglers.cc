@@ -1,5 +1,6 @@
 // Job: the workers that are behind the median. From cluster version 5 on, a node has one event when its first
 // worker falls behind, and one when its last worker has caught up. Earlier versions write one event per rank.
+#include "raft/base/wrapping.h"
 #include "rendezvous/job/job.h"
 #include "rendezvous/run/run.h"
 
@@ -11,8 +12,9 @@ std::string straggler_name(const v1::Worker& worker) {
 }
 
 std::string straggler_cause(const v1::Worker& worker, int64_t median) {
-  return "rank " + std::to_string(worker.rank()) + " is " + std::to_string(median - worker.step()) +
-         " steps behind the median, " + std::to_string(median);
+  return "rank " + std::to_string(worker.rank()) + " is " +
+         std::to_string(wrapping_subtract(median, worker.step())) + " steps behind the median, " +
+         std::to_string(median);
 }
 
 }  // namespace

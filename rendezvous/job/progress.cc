@@ -1,6 +1,7 @@
 #include "rendezvous/job/progress.h"
 
 #include "raft/base/check.h"
+#include "raft/base/wrapping.h"
 
 namespace rallypoint::rendezvous {
 
@@ -80,7 +81,7 @@ std::optional<uint32_t> Progress::slowest(const std::function<bool(uint32_t)>& a
 std::vector<uint32_t> Progress::stragglers(int64_t steps) const {
   std::vector<uint32_t> found;
   for (const auto& [step, rank] : by_step_) {
-    if (step + steps > median()) break;
+    if (wrapping_add(step, steps) > median()) break;
     if (!workers_.at(rank).behind && !workers_.at(rank).finished) found.push_back(rank);
   }
   return found;

@@ -126,6 +126,16 @@ TEST_F(HangTest, APromiseOfAnyNodeExcusesAll) {
   EXPECT_TRUE(run().broken()) << "five seconds after the end of the promise";
 }
 
+// Members of earlier releases write these events, and all members must have the same state.
+TEST_F(HangTest, ExtremeStepsGiveTheEventsOfEarlierReleases) {
+  meet(0, 10);
+  report(0, 1);
+  report(1, INT64_MIN);
+  EXPECT_EQ(job().cause(), "rank 1 is -9223372036854775807 steps behind the median, 1");
+  report(1, INT64_MAX);
+  EXPECT_EQ(job().cause(), "rank 0 is 9223372036854775806 steps behind the median, 9223372036854775807");
+}
+
 TEST_F(HangTest, AStragglerIsToldOnceUntilItHasCaughtUp) {
   meet(0, 10);
   const uint64_t before = job().events();
