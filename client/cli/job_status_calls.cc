@@ -177,7 +177,7 @@ Result<std::string> fetch_jobs_json(Session& session, bool only_unfinished) {
   if (!judged.is_ok()) return judged.status();
   std::map<std::string_view, const v1::JobSummary*> summaries;
   for (const v1::JobSummary& summary : judged->jobs()) summaries[summary.id()] = &summary;
-  Words rows;
+  std::vector<std::string> rows;
   for (const v1::Job& job : *jobs) {
     std::string& row = rows.emplace_back(rally_json(job));
     if (const auto found = summaries.find(job.id()); found != summaries.end())

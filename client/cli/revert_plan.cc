@@ -8,6 +8,7 @@
 #include <map>
 #include <utility>
 
+#include "client/cli/text.h"
 #include "storage/backup/backup.h"
 #include "storage/backup/backup_keys.h"
 #include "storage/fs/posix_file_system.h"

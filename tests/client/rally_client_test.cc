@@ -6,6 +6,7 @@
 
 #include "client/rendezvous_client.h"
 #include "client/tcpstore_proxy.h"
+#include "rendezvous/methods.h"
 #include "rendezvous/store.pb.h"
 #include "tests/client/support/member.h"
 

@@ -1,6 +1,7 @@
 // All calls of rendezvous/job.proto on a job without a run: parameters, reports, barriers, history and its
 // cancellation. run_workload.cc checks how a job follows its run.
 #include "rendezvous/job.pb.h"
+#include "rendezvous/methods.h"
 #include "tests/sim/node/clients/model_workload.h"
 
 namespace rallypoint::node_sim {

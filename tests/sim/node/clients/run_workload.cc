@@ -1,5 +1,6 @@
 // Three nodes compete for two seats, fail, spend the restart budget, promise checkpoints and report their
 // health. The run and its job are checked against RunModel. Agents that die are the subject of agent.h.
+#include "rendezvous/methods.h"
 #include "tests/sim/node/clients/model_workload.h"
 #include "tests/sim/node/clients/run_model.h"
 
