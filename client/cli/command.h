@@ -16,6 +16,7 @@
 #include "client/cli/printer.h"
 #include "client/cli/session.h"
 #include "client/cli/text.h"
+#include "raft/base/compat.h"
 
 namespace rallypoint::client::cli {
 
@@ -53,6 +54,7 @@ struct GlobalOptions {
   Duration command_timeout = Duration::seconds(5);
   std::string write_out = "simple";
   bool hex = false;
+  Compat compat = Compat::kNone;
   bool help = false;
 
   std::string cacert, cert, key, server_name;

@@ -24,14 +24,14 @@ CLI::Option* add(CLI::App& app, const std::string& name, std::function<void(cons
 struct GlobalRow {
   std::string_view name;
   std::variant<std::string GlobalOptions::*, bool GlobalOptions::*, Duration GlobalOptions::*,
-               Words GlobalOptions::*>
+               Words GlobalOptions::*, Compat GlobalOptions::*>
       field;
   std::string_view type;  ///< Empty for a flag.
   const char* help;
 };
 
 /// Rows are applied in this order, in which "user" must precede the passwords and tokens.
-constexpr std::array<GlobalRow, 16> kGlobals = {{
+constexpr std::array<GlobalRow, 17> kGlobals = {{
     {"endpoints", &GlobalOptions::endpoints, "HOST:PORT,...",
      "The members to use. May be repeated. [127.0.0.1:2379]"},
     {"dial-timeout", &GlobalOptions::dial_timeout, "TIME",
@@ -41,6 +41,8 @@ constexpr std::array<GlobalRow, 16> kGlobals = {{
     {"write-out", &GlobalOptions::write_out, "simple|json|fields|table|protobuf",
      "The output format. [simple]"},
     {"hex", &GlobalOptions::hex, "", "Print keys and values in hexadecimal. With -w fields, and in the JSON of members, print ids that way."},
+    {"compat", &GlobalOptions::compat, "0.2|0.3|none",
+     "Print the columns and words of that release, for scripts that read them. [none]"},
     {"cacert", &GlobalOptions::cacert, "FILE", "Verify the members with these CA certificates."},
     {"cert", &GlobalOptions::cert, "FILE", "Present this client certificate."},
     {"key", &GlobalOptions::key, "FILE", "The private key of --cert."},
@@ -89,6 +91,13 @@ Status parse_value(const std::string& text, Words& endpoints) {
   return endpoints.empty()
              ? Status::invalid_argument(go_quoted(text) + " names no member; write host:port,host:port")
              : Status::ok();
+}
+
+Status parse_value(const std::string& text, Compat& value) {
+  const Result<Compat> parsed = parse_compat(text);
+  if (!parsed.is_ok()) return parsed.status();
+  value = *parsed;
+  return Status::ok();
 }
 
 Status set_global(GlobalOptions& options, const GlobalRow& row, const std::string& text) {
