@@ -7,6 +7,8 @@ process. Answers of one release to the same data are compared with those of anot
 import contextlib
 import json
 import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import lighthouse_clients
@@ -201,6 +203,35 @@ def write_version_5(node: Node) -> None:
         replicas.quorum(lighthouse_clients.member("replica"))
 
 
+def write_version_6(node: Node) -> None:
+    """Drains, a save that waits for its confirmation, a notice, counted steps and leftovers."""
+    call(node, "/drains/set", {"drained": True, "nodes": ["idle", "repaired"], "reason": "a fan"})
+    call(node, "/drains/set", {"drained": False, "nodes": ["repaired"]})
+
+    def by_both(action: Callable[[str], Any]) -> None:
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(action, "st"))
+
+    by_both(lambda name: join(node, "saving", name, config={**PATIENT, "min_nodes": 2}, agrees_on_saves=True))
+    call(node, "/rendezvous/save", {"run": "saving", "reason": "before the weekend"})
+    offer = {"run": "saving", "round": 1, "save": 1, "calls": 10, "save_ms": DAY_MS}
+    by_both(lambda name: call(node, "/rendezvous/agree", {**offer, "node": name}))
+
+    meet(node, "leaving", "lm", {"min_nodes": 2})
+    call(node, "/rendezvous/notice", {"run": "leaving", "node": "m", "incarnation": ord("m")})
+
+    attempt = join(node, "counted", "c", config={**PATIENT, "min_nodes": 1}, max_rounds_without_step=3)["attempt"]
+    for steps in (1, 20):
+        counts = {"counts": [steps, steps], "marks": [{"count": steps}], "steps_before": 0}
+        call(node, "/jobs/steps", {"job": "counted", "attempt": attempt, "node": "c", **counts})
+
+    meet(node, "left", "e", {"min_nodes": 1})
+    store(node, "SET", ["result"], ["step-900"], run="left")
+    store(node, "QUEUE_PUSH", ["results"], ["item"], run="left")
+    call(node, "/rendezvous/leave", {"run": "left", "node": "e", "finished": True})
+    store(node, "SET", ["next input"], ["v"], run="left")
+
+
 def write(node: Node, version: int) -> None:
     """`version` is the member's cluster version."""
     write_v2(node)
@@ -208,6 +239,8 @@ def write(node: Node, version: int) -> None:
     write_rally(node)
     if version >= 5:
         write_version_5(node)
+    if version >= 6:
+        write_version_6(node)
     # Last, since nothing more can be put: an alarm that somebody raised.
     V3(node).post("/maintenance/alarm", {"action": "ACTIVATE", "memberID": "1", "alarm": "NOSPACE"})
 
@@ -263,6 +296,19 @@ def ask_version_5(ask: Questions) -> None:
     ask.rally("/jobs/submit", job="team-2")
 
 
+def ask_version_6(ask: Questions) -> None:
+    ask.rally("/drains/list")
+    for job in ("saving", "leaving", "counted", "left"):
+        ask.rally("/rendezvous/describe", run=job)
+        ask.rally("/jobs/history", job=job)
+    steps = call(ask.node, "/jobs/detail", {"job": "counted"})["summary"]["steps"]
+    ask.file("counted steps", [steps["median"], steps["is_counted"]])
+    ask.rally("/store/call", run="left", operation="STORE_LIST")
+    ask.rally("/store/call", run="left", operation="STORE_QUEUE_LENGTH", keys=[encode("results")])
+    call(ask.node, "/rendezvous/reopen", {"run": "left"})
+    ask.file("keys of the next launch", store(ask.node, "LIST", run="left"))
+
+
 def ask(node: Node) -> dict[str, Any]:
     ask = Questions(node)
     ask.v2("/keys/?recursive=true&quorum=true")
@@ -314,6 +360,8 @@ def ask(node: Node) -> dict[str, Any]:
     ask.v3("/maintenance/alarm", {"action": "DEACTIVATE"})
     if V3(node).get("team/a") is not None:
         ask_version_5(ask)
+    if any(job["id"] == "counted" for job in ask.answers["/jobs/list {}"]["jobs"]):
+        ask_version_6(ask)
     ask.v3("/kv/put", {"key": encode("next"), "value": encode("x")})
     ask.file("next v2 index", node.put("/next", "x").json)
     ask.file("next attempt", meet(node, "next", "n", {"min_nodes": 1})["attempt"])
