@@ -1,6 +1,9 @@
 // job list, show, watch, history, rounds, incidents, cancel, params.
 #include <fmt/format.h>
 
+#include <algorithm>
+#include <tuple>
+
 #include "client/cli/command.h"
 #include "client/cli/job_calls.h"
 #include "client/cli/job_status_calls.h"
@@ -31,6 +34,9 @@ Outcome no_job(const Context& c, const Status& status) {
 /// Exit codes for scripts: whether it went well.
 Outcome outcome_of(const v1::Job& job) { return {!is_final(job.state()) || job.state() == v1::JOB_SUCCEEDED ? kExitOk : kExitError, {}, {}}; }
 
+/// Release 0.2.0 printed only the error, and its scripts do not know the state "unknown".
+bool shows_last_known(const Context& c, const Status& status) { return is_unanswered(status) && c.global.compat > Compat::k0_2; }
+
 Run declare_job_list(CLI::App& app) {
   const auto running = std::make_shared<bool>(false);
   app.add_flag("--running", *running, "List only the jobs that have not ended.");
@@ -49,10 +55,10 @@ Run declare_job_list(CLI::App& app) {
     };
     auto jobs = fetch(Freshness::kCurrent);
     const Status first = jobs.status();
-    if (is_unanswered(first)) jobs = fetch(Freshness::kLastKnown);
+    if (shows_last_known(c, first)) jobs = fetch(Freshness::kLastKnown);
     if (!jobs.is_ok()) return c.failed(first);
     // "no jobs" would claim more than this member knows.
-    if (!jobs->time().is_stale() || !jobs->jobs().empty()) c.out << job_list(*jobs, c.printer.width, *wide ? JobColumns::kWide : JobColumns::kPlain);
+    if (!jobs->time().is_stale() || !jobs->jobs().empty()) c.out << job_list(*jobs, c.printer.width, *wide ? JobColumns::kWide : JobColumns::kPlain, c.global.compat);
     return jobs->time().is_stale() ? c.failed(first) : Outcome{};
   };
 }
@@ -70,9 +76,9 @@ Run declare_show(CLI::App&) {
     }
     auto page = fetch_job_page(c.session(), *id, 0, Freshness::kCurrent);
     const Status first = page.status();
-    if (is_unanswered(first)) page = fetch_job_page(c.session(), *id, 0, Freshness::kLastKnown);
+    if (shows_last_known(c, first)) page = fetch_job_page(c.session(), *id, 0, Freshness::kLastKnown);
     if (!page.is_ok()) return no_job(c, first);
-    c.out << job_page(*page, 0, c.printer.width);
+    c.out << job_page(*page, 0, c.printer.width, c.global.compat);
     if (page->detail.time().is_stale()) return c.failed(first);
     if (page->detail.data().empty()) return {};
     v1::ShowRequest show;  // The page has only the start of long data.
@@ -87,13 +93,13 @@ Run declare_show(CLI::App&) {
 }
 
 template <class Response>
-Outcome print_status(Context& c, const Result<Response>& response, std::string (*text)(const Response&, size_t)) {
+Outcome print_status(Context& c, const Result<Response>& response, std::string (*text)(const Response&, size_t, Compat)) {
   if (!response.is_ok()) {
     Outcome outcome = no_job(c, response.status());
     if (response.status().code() == Code::kUnimplemented) outcome.hint = "This member runs an older release. Upgrade the cluster.";
     return outcome;
   }
-  c.out << (c.printer.is_json() ? rally_json(*response) + '\n' : text(*response, c.printer.width));
+  c.out << (c.printer.is_json() ? rally_json(*response) + '\n' : text(*response, c.printer.width, c.global.compat));
   return {};
 }
 
@@ -103,14 +109,30 @@ Outcome print_rounds(Context& c) {
   return id ? print_status(c, fetch_rounds(c.session(), *id), rounds_text) : wrong;
 }
 
+// These two give the answers of release 0.2.0 also if only the command has --compat, and the member does not.
+Outcome print_blamed_nodes(Context& c, Duration window) {
+  auto blamed = fetch_blamed_nodes(c.session(), window);
+  if (blamed.is_ok() && c.global.compat <= Compat::k0_2) {
+    const auto order = [](const v1::BlamedNode* node) { return std::tuple(-int64_t{node->blamed()}, -node->cost_us() / 1000, std::string_view(node->name())); };
+    auto& nodes = *blamed->mutable_nodes();
+    std::sort(nodes.pointer_begin(), nodes.pointer_end(), [&](const v1::BlamedNode* a, const v1::BlamedNode* b) { return order(a) < order(b); });
+  }
+  return print_status(c, blamed, blamed_nodes_text);
+}
+
+Outcome print_incidents(Context& c, const std::string& node, Duration window) {
+  auto incidents = fetch_incidents(c.session(), node, window);
+  if (incidents.is_ok() && c.global.compat <= Compat::k0_2 && !incidents->node().has_last()) incidents->clear_node();
+  return print_status(c, incidents, incidents_text);
+}
+
 Run declare_incidents(CLI::App& app) {
   const auto window = std::make_shared<Duration>();
   add_duration(app, "--since", *window, "Count only the rounds of this time, such as 24h. [all that are kept]");
   return [window](Context& c) -> Outcome {
     if (c.arguments.size() > 1 || (c.arguments.size() == 1 && c.arguments[0].empty()))
       return Outcome::bad_arguments("job incidents takes at most one argument, the name of a node", "`rallypoint job incidents` shows the nodes.");
-    if (c.arguments.empty()) return print_status(c, fetch_blamed_nodes(c.session(), *window), blamed_nodes_text);
-    return print_status(c, fetch_incidents(c.session(), c.arguments[0], *window), incidents_text);
+    return c.arguments.empty() ? print_blamed_nodes(c, *window) : print_incidents(c, c.arguments[0], *window);
   };
 }
 
@@ -123,7 +145,7 @@ Result<uint64_t> show_events(Context& c, const std::string& id, uint64_t after) 
     auto response = c.session().call(kJobHistory, request);
     if (!response.is_ok()) return response.status();
     for (const v1::JobEvent& event : response->events()) {
-      c.out << (c.printer.is_json() ? rally_json(event) : event_line(event)) << '\n';
+      c.out << (c.printer.is_json() ? rally_json(event) : event_line(event, c.global.compat)) << '\n';
       request.set_after(event.number());
     }
     c.out.flush();
@@ -220,7 +242,7 @@ Outcome list_params(Context& c, const std::string& job) {
   }
   Table table{{"NAME", "VERSION", "VALUE"}, {}};
   for (const v1::Param& param : response->params())
-    if (!param.erased()) table.rows.push_back({shown(param.name(), 60), std::to_string(param.version()), shown(param.value(), 100)});
+    if (!param.erased()) table.rows.push_back({shown(param.name(), 60), std::to_string(param.version()), shown(param.value(), 100, c.global.compat)});
   c.out << (table.rows.empty() ? "no parameters\n" : columns(table, c.printer.width));
   return {};
 }

@@ -14,8 +14,9 @@
 namespace rallypoint::client::cli {
 namespace {
 
-constexpr size_t kCauseWidth = 200;
 constexpr size_t kSentenceWidth = 2000;
+
+size_t cause_width(Compat compat) { return compat <= Compat::k0_2 ? 100 : 200; }
 
 std::string ago(int64_t then_us, int64_t now_us) {
   return then_us == 0 ? "" : rough_time(std::max<int64_t>(now_us - then_us, 0)) + " ago";
@@ -50,20 +51,27 @@ v1::JobSummary::Certainty goodput_certainty(const v1::JobSummary& job) {
   return job.goodput() < kTellingGoodputMax ? v1::JobSummary::AT_MOST : v1::JobSummary::UNKNOWN;
 }
 
-/// `at_most` stands before an upper bound. Rounding must not hide that something was lost.
+/// Rounding must not hide that something was lost.
+std::string goodput_percent(const v1::JobSummary& job) {
+  return fmt::format("{} %", job.lost().total_us() == 0 ? 100 : std::min(std::lround(job.goodput() * 100), 99L));
+}
+
+/// `at_most` stands before an upper bound.
 std::string goodput_text(const v1::JobSummary& job, const char* at_most) {
   const v1::JobSummary::Certainty certainty = goodput_certainty(job);
   if (certainty != v1::JobSummary::MEASURED && certainty != v1::JobSummary::AT_MOST) return "unknown";
-  const long percent = job.lost().total_us() == 0 ? 100 : std::min(std::lround(job.goodput() * 100), 99L);
-  return fmt::format("{}{} %", certainty == v1::JobSummary::AT_MOST ? at_most : "", percent);
+  return (certainty == v1::JobSummary::AT_MOST ? at_most : "") + goodput_percent(job);
 }
 
 bool is_lower_bound(const v1::LostTime& lost) { return lost.gaps_only() || lost.repeated_unknown(); }
 
-std::string cost_text(const v1::LostTime& cost) { return (is_lower_bound(cost) ? ">=" : "") + rough_time(cost.total_us()); }
+std::string cost_text(const v1::LostTime& cost, Compat compat) {
+  return (is_lower_bound(cost) && compat > Compat::k0_2 ? ">=" : "") + rough_time(cost.total_us());
+}
 
 /// Members up to cluster version 5 tell only whether the last part of the sum is a lower bound.
-std::string cost_text(const v1::BlamedNode& node) {
+std::string cost_text(const v1::BlamedNode& node, Compat compat) {
+  if (compat <= Compat::k0_2) return rough_time(node.cost_us());
   return (node.cost_is_lower_bound() || is_lower_bound(node.last().cost()) ? ">=" : "") + rough_time(node.cost_us());
 }
 
@@ -94,7 +102,7 @@ std::string node_state(const v1::JobNode& node) {
 /// The age of a step says nothing if the job has ended, or if the member does not know what has happened since.
 bool shows_ages(const v1::JobDetailResponse& detail) { return !is_final(detail.summary().state()) && !detail.time().is_stale(); }
 
-Words node_cells(const v1::JobNode& node, const v1::JobDetailResponse& detail) {
+Words node_cells(const v1::JobNode& node, const v1::JobDetailResponse& detail, Compat compat) {
   std::string rank, ranks, step, lag, silent;
   if (node.workers() != 0) {
     rank = std::to_string(node.group_rank());
@@ -102,10 +110,10 @@ Words node_cells(const v1::JobNode& node, const v1::JobDetailResponse& detail) {
   }
   if (node.reporting() != 0) {
     step = std::to_string(node.step());
-    if (!detail.summary().steps().is_counted()) lag = std::to_string(node.lag());
+    if (!detail.summary().steps().is_counted() || compat <= Compat::k0_2) lag = std::to_string(node.lag());
   }
   if (node.step_age_us() != 0 && shows_ages(detail) && node.condition() != v1::JobNode::DONE) silent = rough_time(node.step_age_us());
-  return {shown(node.name(), 256), detail.summary().status() == "unknown" ? "unknown" : node_state(node), rank, ranks, step, lag, silent, shown(node.note(), 200)};
+  return {shown(node.name(), 256), detail.summary().status() == "unknown" ? "unknown" : node_state(node), rank, ranks, step, lag, silent, shown(node.note(), 200, compat)};
 }
 
 void erase_column(Table& table, std::string_view heading) {
@@ -131,9 +139,9 @@ void fit_to_width(Table& table, size_t width, std::initializer_list<const char*>
     if (columns(table).find('\n') + text_room > width) erase_column(table, heading);
 }
 
-Table node_table(const JobPage& job, size_t rows, size_t width) {
+Table node_table(const JobPage& job, size_t rows, size_t width, Compat compat) {
   Table table{{"NODE", "STATE", "RANK", "WORKERS", "STEP", "LAG", "SILENT", "NOTE"}, {}};
-  for (size_t i = 0; i < rows; ++i) table.rows.push_back(node_cells(job.nodes[i], job.detail));
+  for (size_t i = 0; i < rows; ++i) table.rows.push_back(node_cells(job.nodes[i], job.detail, compat));
   erase_empty_columns(table);
   if (width != 0) fit_to_width(table, width, {"WORKERS", "SILENT", "RANK", "LAG"});
   return table;
@@ -151,6 +159,15 @@ std::string nodes_line(const v1::JobDetailResponse& detail) {
   return line;
 }
 
+/// The end of the line of steps.
+std::string pace_text(const v1::JobDetailResponse& detail) {
+  const v1::JobSteps& steps = detail.summary().steps();
+  std::string line;
+  if (steps.per_second() != 0) line += fmt::format("; {:.{}f} per second", steps.per_second(), steps.per_second() < 1 ? 3 : 1);
+  if (steps.age_us() != 0 && shows_ages(detail)) line += "; the last one " + rough_time(steps.age_us()) + " ago";
+  return line;
+}
+
 std::string steps_line(const v1::JobDetailResponse& detail) {
   const v1::JobSummary& job = detail.summary();
   const v1::JobSteps& steps = job.steps();
@@ -159,9 +176,7 @@ std::string steps_line(const v1::JobDetailResponse& detail) {
   if (steps.lowest() < steps.median()) line += fmt::format(", the slowest worker at {}", steps.lowest());
   if (!steps.is_counted() && job.attempt() != 0 && steps.workers() < job.world_size())
     line += fmt::format(" (reported by {} of {} workers)", steps.workers(), job.world_size());
-  if (steps.per_second() != 0) line += fmt::format("; {:.{}f} per second", steps.per_second(), steps.per_second() < 1 ? 3 : 1);
-  if (steps.age_us() != 0 && shows_ages(detail)) line += "; the last one " + rough_time(steps.age_us()) + " ago";
-  return line;
+  return line + pace_text(detail);
 }
 
 std::string goodput_line(const v1::JobSummary& job) {
@@ -169,31 +184,59 @@ std::string goodput_line(const v1::JobSummary& job) {
   return fmt::format("goodput: {}{}; lost {}", goodput_text(job, "at most "), is_known ? " of " + rough_time(job.elapsed_us()) : "", lost_text(job));
 }
 
-/// Scripts find the reason by these labels. It is empty if all is well, and for the statuses that only the verdict explains.
-std::string reason_line(const v1::JobSummary& job) {
-  const bool waits = job.attempt() == 0 && !is_final(job.state());
-  if (job.why().empty() || (job.status() == "failing" && !waits) || job.status() == "paused" || job.status() == "unknown") return "";
-  const char* label = runs_badly(job) ? "" : waits ? "waits: " : is_final(job.state()) ? "cause: " : "note: ";
-  return label + shown(why_text(job), kSentenceWidth);
+std::string nodes_line_of_0_2(const v1::JobDetailResponse& detail) {
+  const v1::JobSummary& job = detail.summary();
+  const std::string wanted = job.min_nodes() == job.max_nodes() ? std::to_string(job.max_nodes()) : fmt::format("{} to {}", job.min_nodes(), job.max_nodes());
+  std::string line = fmt::format("nodes: {} {}", job.nodes(), is_final(job.state()) ? "in the last round" : "there, " + wanted + " wanted");
+  if (job.attempt() != 0) line += fmt::format("; {} ranks", job.world_size());
+  if (detail.failures() != 0) line += fmt::format("; {} of {} failures used up", detail.failures(), detail.config().restart_budget());
+  return line;
 }
 
-Words summary_lines(const v1::JobDetailResponse& detail) {
+std::string steps_line_of_0_2(const v1::JobDetailResponse& detail) {
+  const v1::JobSummary& job = detail.summary();
+  return fmt::format("steps: median {} of {} workers that {}{}", job.steps().median(), job.steps().workers(),
+                     job.attempt() == 0 ? "reported" : "report", pace_text(detail));
+}
+
+std::string goodput_line_of_0_2(const v1::JobSummary& job) {
+  const v1::LostTime& lost = job.lost();
+  const std::string sum = fmt::format("{} of {}; lost {}", goodput_percent(job), rough_time(job.elapsed_us()), rough_time(lost.total_us()));
+  if (lost.gaps_only())
+    return fmt::format("goodput: at most {}{} between rounds; job.report(step=...) in the workers shows the rest", sum,
+                       lost.detection_us() != 0 ? " in hangs and" : "");
+  return fmt::format("goodput: {} (detection {}, rendezvous {}, start-up {}, repeated steps {})", sum, rough_time(lost.detection_us()),
+                     rough_time(lost.rendezvous_us()), rough_time(lost.startup_us()), rough_time(lost.repeated_us()));
+}
+
+/// Scripts find the reason by these labels. It is empty if all is well, and for the statuses that only the verdict explains.
+std::string reason_line(const v1::JobSummary& job, Compat compat) {
+  const bool waits = job.attempt() == 0 && !is_final(job.state());
+  const bool is_in_verdict = (job.status() == "failing" && !waits) || job.status() == "paused" || job.status() == "unknown";
+  if (job.why().empty() || (is_in_verdict && compat > Compat::k0_2)) return "";
+  const char* label = runs_badly(job) ? "" : waits ? "waits: " : is_final(job.state()) ? "cause: " : "note: ";
+  return label + shown(why_text(job), kSentenceWidth, compat);
+}
+
+Words summary_lines(const v1::JobDetailResponse& detail, Compat compat) {
   const v1::JobSummary& job = detail.summary();
   Words page{fmt::format("{}  {}  for {}", shown(job.id(), 60), shown_state(job),
                          rough_time(std::max<int64_t>(detail.time().wall_us() - job.since_wall_us(), 0)))};
   if (job.round() != 0) page.back() += fmt::format("  round {}", job.round());
-  if (shown_status(job) != shown_state(job)) page.back() += "  status: " + shown_status(job);
-  if (!detail.verdict().empty()) page.push_back(shown(detail.verdict(), kSentenceWidth));
-  if (detail.has_config()) page.push_back(nodes_line(detail));
-  if (job.has_steps()) page.push_back(steps_line(detail));
-  if (job.lost().total_us() != 0) page.push_back(goodput_line(job));
+  const bool is_0_2 = compat <= Compat::k0_2;
+  if (is_0_2 && job.attempt() != 0) page.back() += fmt::format("  attempt {}", job.attempt());
+  if (!is_0_2 && shown_status(job) != shown_state(job)) page.back() += "  status: " + shown_status(job);
+  if (!is_0_2 && !detail.verdict().empty()) page.push_back(shown(detail.verdict(), kSentenceWidth));
+  if (detail.has_config()) page.push_back(is_0_2 ? nodes_line_of_0_2(detail) : nodes_line(detail));
+  if (job.has_steps()) page.push_back(is_0_2 ? steps_line_of_0_2(detail) : steps_line(detail));
+  if (job.lost().total_us() != 0) page.push_back(is_0_2 ? goodput_line_of_0_2(job) : goodput_line(job));
   if (job.restarts() != 0) {
     page.push_back(fmt::format("restarts: {}", job.restarts()));
     if (const v1::RoundRecord& last = detail.last_restart(); !last.cause().empty() && last.round() != job.round())
-      page.back() += fmt::format("; round {} ended: {}", last.round(), shown(with_culprit(last.cause(), last.culprit()), 400));
+      page.back() += fmt::format("; round {} ended: {}", last.round(), shown(with_culprit(last.cause(), last.culprit()), 400, compat));
   }
-  if (!detail.differences().empty()) page.push_back("differences: " + shown(detail.differences(), kSentenceWidth));
-  if (std::string reason = reason_line(job); !reason.empty()) page.push_back(std::move(reason));
+  if (!detail.differences().empty()) page.push_back("differences: " + shown(detail.differences(), kSentenceWidth, compat));
+  if (std::string reason = reason_line(job, compat); !reason.empty()) page.push_back(std::move(reason));
   return page;
 }
 
@@ -230,8 +273,9 @@ bool is_final(v1::JobState state) {
   return state == v1::JOB_SUCCEEDED || state == v1::JOB_FAILED || state == v1::JOB_CANCELLED;
 }
 
-std::string job_list(const v1::JobSummariesResponse& jobs, size_t width, JobColumns which) {
+std::string job_list(const v1::JobSummariesResponse& jobs, size_t width, JobColumns which, Compat compat) {
   if (jobs.jobs().empty()) return "no jobs\n";
+  const bool is_0_2 = compat <= Compat::k0_2;
   Table table{{"JOB", "STATE", "ROUND", "ATTEMPT", "CHANGED", "NODES", "STEP", "RESTARTS", "GOODPUT", "STATUS", "CAUSE"}, {}};
   for (const v1::JobSummary& job : jobs.jobs()) {
     // A forming job wants its minimum, and a running one could use its maximum.
@@ -241,63 +285,67 @@ std::string job_list(const v1::JobSummariesResponse& jobs, size_t width, JobColu
                           ago(job.since_wall_us(), jobs.time().wall_us()),
                           wanted == 0 ? "-" : fmt::format("{}/{}", job.nodes(), wanted),
                           job.has_steps() ? std::to_string(job.steps().median()) : "-", std::to_string(job.restarts()),
-                          job.has_goodput() ? goodput_text(job, "<=") : "-", shown_status(job),
-                          shown(which == JobColumns::kScreen && runs_badly(job) ? job.why() : why_text(job), kCauseWidth)});
+                          !job.has_goodput() ? "-" : is_0_2 ? goodput_percent(job) : goodput_text(job, "<="), shown_status(job),
+                          shown(which == JobColumns::kScreen && !is_0_2 && runs_badly(job) ? job.why() : why_text(job), cause_width(compat), compat)});
   }
+  if (is_0_2) erase_column(table, "STATUS");
   if (which == JobColumns::kPlain)
     for (const char* heading : {"NODES", "STEP", "RESTARTS", "GOODPUT"}) erase_column(table, heading);
   if (which != JobColumns::kScreen) return columns(table, width);
-  fit_to_width(table, width, {"ATTEMPT", "STATE", "ROUND", "CHANGED", "RESTARTS", "STEP", "GOODPUT"});
+  if (!is_0_2) fit_to_width(table, width, {"ATTEMPT", "STATE", "ROUND", "CHANGED", "RESTARTS", "STEP", "GOODPUT"});
+  else fit_to_width(table, width, {"ATTEMPT", "ROUND", "CHANGED", "RESTARTS", "STEP", "GOODPUT"});
   return columns(table);
 }
 
-std::string rounds_text(const v1::JobRoundsResponse& rounds, size_t width) {
+std::string rounds_text(const v1::JobRoundsResponse& rounds, size_t width, Compat compat) {
   Table table{{"ROUND", "BEGAN", "RAN", "NODES", "CHANGES", "STEPS", "COST", "PAUSED", "END"}, {}};
   for (auto round = rounds.rounds().rbegin(); round != rounds.rounds().rend(); ++round) {
     const int64_t ended_us = round->ended_us() != 0 ? round->ended_us() : rounds.time().cluster_us();
     table.rows.push_back({std::to_string(round->round()), wall_time(round->began_wall_us()), rough_time(ended_us - round->began_us()),
                           std::to_string(round->nodes()), changes_text(round->changes()),
                           round->first_report_us() == 0 ? "" : fmt::format("{}-{}", round->first_step(), round->last_step()),
-                          round->cost().total_us() == 0 ? "" : cost_text(round->cost()),
+                          round->cost().total_us() == 0 ? "" : cost_text(round->cost(), compat),
                           round->paused_us() == 0 ? "" : rough_time(round->paused_us()),
-                          shown(with_location(with_culprit(round->cause(), round->culprit()), round->verdict()), 400) + (round->ended_us() == 0 || round->is_final() ? "" : " (provisional)")});
+                          shown(with_location(with_culprit(round->cause(), round->culprit()), round->verdict()), 400, compat) + (round->ended_us() == 0 || round->is_final() ? "" : " (provisional)")});
   }
+  if (compat <= Compat::k0_2) erase_column(table, "PAUSED");
   erase_empty_columns(table);
   const std::string note = rounds.note().empty() ? "" : sentence(rounds.note(), width);
   return !table.rows.empty() ? note + columns(table, width) : note.empty() ? "no round has begun\n" : note;
 }
 
-std::string blamed_nodes_text(const v1::BlamedNodesResponse& nodes, size_t width) {
+std::string blamed_nodes_text(const v1::BlamedNodesResponse& nodes, size_t width, Compat compat) {
   Table table{{"NODE", "BLAMED", "STOPPED", "JOBS", "COST", "TOPOLOGY", "NOW IN", "LOST", "LAST CAUSE"}, {}};
   for (const v1::BlamedNode& node : nodes.nodes())
     table.rows.push_back({shown(node.name(), 60), fmt::format("{} of {}", node.blamed(), node.rounds()), std::to_string(node.departures()),
-                          std::to_string(node.jobs()), cost_text(node), shown(fmt::format("{}", fmt::join(node.topology(), "/")), 60),
-                          shown(node.now_in(), 60), std::to_string(node.lost()), shown(node.last().cause(), kCauseWidth)});
+                          std::to_string(node.jobs()), cost_text(node, compat), shown(fmt::format("{}", fmt::join(node.topology(), "/")), 60),
+                          shown(node.now_in(), 60), std::to_string(node.lost()), shown(node.last().cause(), cause_width(compat), compat)});
   // Members up to cluster version 5 do not count them, so their zeros would be wrong.
-  if (std::ranges::none_of(nodes.nodes(), &v1::BlamedNode::lost)) erase_column(table, "LOST");
+  if (compat <= Compat::k0_2 || std::ranges::none_of(nodes.nodes(), &v1::BlamedNode::lost)) erase_column(table, "LOST");
   erase_empty_columns(table);
   return sentence(nodes.verdict(), width) + (table.rows.empty() ? "" : columns(table, width));
 }
 
-std::string incidents_text(const v1::IncidentsResponse& incidents, size_t width) {
+std::string incidents_text(const v1::IncidentsResponse& incidents, size_t width, Compat compat) {
   Table table{{"TIME", "JOB", "ROUND", "COST", "CAUSE"}, {}};
   for (const v1::Incident& incident : incidents.incidents())
     table.rows.push_back({wall_time(incident.wall_us()), shown(incident.job(), 60), std::to_string(incident.round()),
-                          cost_text(incident.cost()), shown(with_location(incident.cause(), incident.verdict()), 400)});
+                          cost_text(incident.cost(), compat), shown(with_location(incident.cause(), incident.verdict()), 400, compat)});
   return sentence(incidents.verdict(), width) + (table.rows.empty() ? "" : columns(table, width));
 }
 
-std::string event_line(const v1::JobEvent& event) {
+std::string event_line(const v1::JobEvent& event, Compat compat) {
   std::string text = fmt::format("{}  {:<13}", wall_time(event.wall_us()), state_name(event.to()));
   if (event.round() != 0) text += fmt::format("  round {}", event.round());
-  if (!event.cause().empty()) text += "  " + shown(with_culprit(event.cause(), event.culprit()), 400);
+  if (event.round() != 0 && compat <= Compat::k0_2) text += fmt::format(", attempt {}", event.attempt());
+  if (!event.cause().empty()) text += "  " + shown(with_culprit(event.cause(), event.culprit()), 400, compat);
   text.erase(text.find_last_not_of(' ') + 1);
   return text;
 }
 
-std::string job_page(const JobPage& job, size_t lines, size_t width) {
+std::string job_page(const JobPage& job, size_t lines, size_t width, Compat compat) {
   size_t rows = job.nodes.size();
-  const Words summary = summary_lines(job.detail);
+  const Words summary = summary_lines(job.detail, compat);
   Words page;
   for (const std::string& text : summary) {
     Words wrapped = wrap_lines(text, width);
@@ -306,7 +354,7 @@ std::string job_page(const JobPage& job, size_t lines, size_t width) {
   }
   // A low terminal shows the state, what is wrong, and as many nodes as possible.
   if (lines != 0 && page.size() + (rows == 0 ? 0 : 4) > lines && summary.size() > 1)
-    page = {summary.front(), reason_line(job.detail.summary()).empty() ? summary[1] : summary.back()};
+    page = {summary.front(), compat > Compat::k0_2 && reason_line(job.detail.summary(), compat).empty() ? summary[1] : summary.back()};
   else if (rows != 0)
     page.emplace_back();
 
@@ -315,7 +363,7 @@ std::string job_page(const JobPage& job, size_t lines, size_t width) {
     rows = std::min(rows, std::max(lines, page.size() + 3) - page.size() - 2);
   if (rows != 0) {
     const Words table =
-        wrap_lines(lines == 0 ? columns(node_table(job, rows, 0), width) : columns(node_table(job, rows, width)), 0);
+        wrap_lines(lines == 0 ? columns(node_table(job, rows, 0, compat), width) : columns(node_table(job, rows, width, compat)), 0);
     page.insert(page.end(), table.begin(), table.end());
   }
   if (rows < total) page.push_back(fmt::format("and {} more nodes", total - rows));

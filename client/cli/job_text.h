@@ -1,11 +1,15 @@
 // Jobs as people read them: a list, one job with its nodes and ranks, its rounds, a line of its history, and the incidents of
 // nodes. The server decides what is wrong and words it (rendezvous/job_status.proto), so the console says the same. Pure.
+//
+// Scripts read these texts, so their columns and labels are fixed (tests/client/cli/released_tables_test.cc).
+// With Compat::k0_2 they are those of release 0.2.0.
 #pragma once
 
 #include <cstdint>
 #include <string>
 #include <vector>
 
+#include "raft/base/compat.h"
 #include "rendezvous/job.pb.h"
 #include "rendezvous/job_status.pb.h"
 
@@ -26,13 +30,13 @@ enum class JobColumns : uint8_t {
   kWide,    ///< also nodes, step, restarts and goodput
   kScreen,  ///< as many of those as fit, with one line for each job
 };
-std::string job_list(const v1::JobSummariesResponse& jobs, size_t width = 0, JobColumns which = JobColumns::kPlain);
-std::string event_line(const v1::JobEvent& event);
+std::string job_list(const v1::JobSummariesResponse& jobs, size_t width = 0, JobColumns which = JobColumns::kPlain, Compat compat = Compat::kNone);
+std::string event_line(const v1::JobEvent& event, Compat compat = Compat::kNone);
 /// A page of at most `lines` lines of at most `width` columns (0 = as many as it takes).
-std::string job_page(const JobPage& job, size_t lines, size_t width);
-std::string rounds_text(const v1::JobRoundsResponse& rounds, size_t width);
-std::string blamed_nodes_text(const v1::BlamedNodesResponse& nodes, size_t width);
-std::string incidents_text(const v1::IncidentsResponse& incidents, size_t width);
+std::string job_page(const JobPage& job, size_t lines, size_t width, Compat compat = Compat::kNone);
+std::string rounds_text(const v1::JobRoundsResponse& rounds, size_t width, Compat compat = Compat::kNone);
+std::string blamed_nodes_text(const v1::BlamedNodesResponse& nodes, size_t width, Compat compat = Compat::kNone);
+std::string incidents_text(const v1::IncidentsResponse& incidents, size_t width, Compat compat = Compat::kNone);
 
 /// 2026-01-31 12:00:00Z
 std::string wall_time(int64_t us);

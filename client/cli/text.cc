@@ -176,12 +176,12 @@ std::string hex_escaped(std::string_view bytes) {
   return out;
 }
 
-std::string shown(std::string_view bytes, size_t width) {
+std::string shown(std::string_view bytes, size_t width, Compat compat) {
   std::string text = go_quoted(bytes);
   text = text.substr(1, text.size() - 2);
   // No quotes surround the text, so those in it need no escape. Each one follows its own backslash.
   size_t kept = 0;
-  for (const char letter : text) text[letter == '"' ? kept - 1 : kept++] = letter;
+  for (const char letter : text) text[letter == '"' && compat > Compat::k0_2 ? kept - 1 : kept++] = letter;
   text.resize(kept);
   if (width_of(text) <= width) return text;
   size_t end = 0;

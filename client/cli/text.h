@@ -8,6 +8,7 @@
 #include <string_view>
 #include <vector>
 
+#include "raft/base/compat.h"
 #include "raft/base/units.h"
 
 namespace rallypoint::client::cli {
@@ -36,8 +37,8 @@ bool is_utf8(std::string_view bytes);
 std::string go_quoted(std::string_view bytes);
 /// \x61\x62 of every byte.
 std::string hex_escaped(std::string_view bytes);
-/// Printable, on one line, at most `width` columns: for tables that people look at.
-std::string shown(std::string_view bytes, size_t width);
+/// Printable, on one line, at most `width` columns: for tables that people look at. Release 0.2.0 escaped quotes.
+std::string shown(std::string_view bytes, size_t width, Compat compat = Compat::kNone);
 /// For a message that quotes names: control characters become question marks, except for line feeds.
 std::string printable(std::string text);
 /// "1.1 MB": powers of 1000.

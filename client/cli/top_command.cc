@@ -41,10 +41,10 @@ std::string top_paragraph(const std::string& text, size_t width) {
 }
 
 /// `title` stands above the list, if there is room.
-std::string top_list(const v1::JobSummariesResponse& jobs, const std::string& title, size_t lines, size_t width) {
+std::string top_list(const v1::JobSummariesResponse& jobs, const std::string& title, size_t lines, size_t width, Compat compat) {
   std::string text = lines == 0 || lines >= kTopVerdictLinesMin || jobs.jobs().empty() ? top_paragraph(title, width) : "";
   if (jobs.jobs().empty()) return text;
-  text += job_list(jobs, width, lines != 0 && width != 0 ? JobColumns::kScreen : JobColumns::kPlain);
+  text += job_list(jobs, width, lines != 0 && width != 0 ? JobColumns::kScreen : JobColumns::kPlain, compat);
   const uint32_t more = jobs.matches() - std::min(jobs.matches(), static_cast<uint32_t>(jobs.jobs_size()));
   return text + (more == 0 ? "" : fmt::format("and {} more jobs\n", more));
 }
@@ -74,17 +74,17 @@ Result<TopPage> fetch_page(Context& c, size_t lines, size_t width, Freshness fre
     const bool runs_none = jobs->matches() == jobs->just_failed();
     if (runs_none) jobs = summarize_jobs(c.session(), Request::ENDED, Request::WORST, rows == 0 ? kTopEndedJobsMax : rows, freshness);
     if (!jobs.is_ok()) return jobs.status();
-    std::string title = jobs->verdict();
+    std::string title = c.global.compat <= Compat::k0_2 && !jobs->time().is_stale() ? "" : jobs->verdict();
     if (runs_none && !jobs->time().is_stale())  // Scripts wait for this line.
       title = fmt::format("no job runs; {} have ended", jobs->matches()) +
               (jobs->just_failed() == 0 ? "" : fmt::format(", and {} failed in the last hour", jobs->just_failed()));
     if (runs_none || jobs->jobs_size() != 1)
-      return TopPage{top_list(*jobs, title, lines, width) + (runs_none ? "" : "rallypoint top <job> shows one of them\n"), jobs->time().is_stale()};
+      return TopPage{top_list(*jobs, title, lines, width, c.global.compat) + (runs_none ? "" : "rallypoint top <job> shows one of them\n"), jobs->time().is_stale()};
     job = jobs->jobs(0).id();
   }
   auto page = fetch_job_page(c.session(), job, lines, freshness);
   if (!page.is_ok()) return page.status();
-  return TopPage{job_page(*page, lines, width), page->detail.time().is_stale()};
+  return TopPage{job_page(*page, lines, width, c.global.compat), page->detail.time().is_stale()};
 }
 
 /// Returns why writes fail, or an empty text. The member's view may be older than a leader that has just answered.
