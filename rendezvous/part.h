@@ -21,6 +21,7 @@
 #include <vector>
 
 #include "raft/base/cluster_version.h"
+#include "raft/base/compat.h"
 #include "raft/base/space_use.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
@@ -35,6 +36,7 @@ struct Moment {
   int64_t wall_us = 0;  ///< for display only
   uint64_t term = 0;    ///< of the entry
   ClusterVersion version = ClusterVersion::k1;  ///< the rules in force
+  Compat compat = Compat::kNone;  ///< of the member that received the request; kNone at a deadline
 };
 
 struct Answer {

@@ -34,7 +34,8 @@ struct DowngradeLoss {
   ClusterVersion since;
   const char* text;
 };
-constexpr std::array<DowngradeLoss, 9> kDowngradeLosses{{
+constexpr std::array<DowngradeLoss, 10> kDowngradeLosses{{
+    {since::kCompatRuns, "the marks that members with --compat=0.2 have set on runs"},
     {since::kPlannedMoves,
      "the drains of nodes, which then get seats again, and planned saves that have begun"},
     {since::kLeftoverKeys, "the keys that ended jobs have left in worker stores"},
@@ -61,8 +62,8 @@ void print_downgrade_losses(Context& c, ClusterVersion from, ClusterVersion to) 
                "`downgrade enable {}` deletes these, and `downgrade cancel` does not bring them back:\n{}",
                text_of(to), losses);
   if (falls_below(since::kQuotas) && from >= since::kSuspendedQuotas)
-    c.err << "The quotas do not apply meanwhile. They return when the cluster has version 6.0 again, after "
-             "`downgrade cancel` or the next upgrade.\n";
+    c.err << "The quotas do not apply meanwhile. They return when the cluster has version 6.0 or later, "
+             "after `downgrade cancel` or the next upgrade.\n";
 }
 
 Result<etcdserverpb::DowngradeResponse> call_downgrade(Context& c, DowngradeRequest::DowngradeAction action,

@@ -25,9 +25,10 @@ enum class ClusterVersion : uint32_t {
   k4 = 4,  ///< users, roles and permissions
   k5 = 5,  ///< quotas, limits on what is kept, verdicts, Lighthouses, backups in etcd's format
   k6 = 6,  ///< rows without unknown fields, a limit for the nodes of a run, keys that outlast their job
+  k7 = 7,  ///< a member's --compat in its commands
 };
 
-inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k6;
+inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k7;
 /// Of any release: members name sets of versions by bits.
 inline constexpr uint32_t kClusterVersionsMax = 31;
 
@@ -168,11 +169,17 @@ inline constexpr ClusterVersion kLeftoverKeys = ClusterVersion::k6;
 /// A member may mark the keys of a request as kept.
 inline constexpr ClusterVersion kKeepForOldClients = ClusterVersion::k6;
 
+// Programs for earlier releases
+/// A member with --compat=0.2 marks its writes. A job that such a write ends leaves no keys.
+inline constexpr ClusterVersion kCompatWrites = ClusterVersion::k7;
+/// A marked write marks its run, which then leaves no keys, and stays open if a node finishes too early.
+inline constexpr ClusterVersion kCompatRuns = ClusterVersion::k7;
+
 }  // namespace since
 
 /// The newest version that is known to keep the rule of the same name in `since`.
 namespace until {
-inline constexpr ClusterVersion kStableRunRows = ClusterVersion::k6;
+inline constexpr ClusterVersion kStableRunRows = ClusterVersion::k7;
 }  // namespace until
 
 struct ReleaseVersion {

@@ -208,14 +208,14 @@ std::string status_of(const JobFigures& figures) {
   return name;
 }
 
-JobFigures measure_job(const Job& job, Instant now) {
+JobFigures measure_job(const Job& job, Instant now, Compat compat) {
   JobFigures figures;
   figures.state = job.row().state();
   figures.present.now_us = now.us;
   const bool has_begun = has_launch_begun(job);
   const v1::RoundRecord* round = has_begun ? job.rounds().newest() : nullptr;
   const bool has_ended = is_final(figures.state);
-  if (has_just_failed(job.row(), now)) figures.trouble = v1::JobSummary::JUST_FAILED;
+  if (has_just_failed(job.row(), now, compat)) figures.trouble = v1::JobSummary::JUST_FAILED;
   if (has_begun) figures.steps = job.steps();
   figures.is_counted = round != nullptr && round->is_counted();
   if (figures.steps.last_step_us != 0)

@@ -54,7 +54,8 @@ struct JobFigures {
 
 /// A job that has failed at this time or later needs attention. The result changes once a minute.
 [[nodiscard]] int64_t just_failed_since_us(Instant now);
-[[nodiscard]] inline bool has_just_failed(const v1::Job& job, Instant now) {
+[[nodiscard]] inline bool has_just_failed(const v1::Job& job, Instant now, Compat compat) {
+  if (compat <= Compat::k0_2) return false;  // In that release, no ended job has trouble.
   return job.state() == v1::JOB_FAILED && job.ended_us() >= just_failed_since_us(now);
 }
 
@@ -63,7 +64,7 @@ struct JobFigures {
 
 /// `now` is cluster time, and not before the last applied entry. Takes O(log n), and in a crash loop
 /// O(rounds).
-[[nodiscard]] JobFigures measure_job(const Job& job, Instant now);
+[[nodiscard]] JobFigures measure_job(const Job& job, Instant now, Compat compat = Compat::kNone);
 
 /// How far `step` is behind `median`; 0 if it is not.
 [[nodiscard]] inline int64_t lag_of(int64_t step, int64_t median) {

@@ -279,18 +279,20 @@ std::string within_text(int64_t window_ms) {
 
 /// Signs of a bad machine come first. A loss counts twice, and each job after the first counts once. A script
 /// can fail any number of times in its own job, so the number of failures and their cost only break ties.
-int64_t blame_order(const IncidentScan::Node& node) {
+/// Release 0.2.0 ordered by those two alone.
+int64_t blame_order(const IncidentScan::Node& node, Compat compat) {
   constexpr int kCountBits = 14, kCostBits = 34;
   const auto capped = [](int64_t value, int bits) {
     return std::clamp<int64_t>(value, 0, (int64_t{1} << bits) - 1);
   };
   const int64_t signs = capped(2 * int64_t{node.lost} + node.jobs - 1, kCountBits);
-  return -((signs << kCountBits | capped(node.blamed, kCountBits)) << kCostBits |
-           capped(node.cost_us / 1000 + (node.incidents.empty() ? 0 : 1), kCostBits));
+  const int64_t blame = compat <= Compat::k0_2 ? capped(node.blamed, 2 * kCountBits)
+                                               : signs << kCountBits | capped(node.blamed, kCountBits);
+  return -(blame << kCostBits | capped(node.cost_us / 1000 + (node.incidents.empty() ? 0 : 1), kCostBits));
 }
 
 int64_t number_in_order(const IncidentScan::Node& node, const IncidentScan& scan,
-                        v1::BlamedNodesRequest::Order order) {
+                        v1::BlamedNodesRequest::Order order, Compat compat) {
   switch (order) {
     case v1::BlamedNodesRequest::NAME:
       return 0;
@@ -307,7 +309,7 @@ int64_t number_in_order(const IncidentScan::Node& node, const IncidentScan& scan
     case v1::BlamedNodesRequest::NEWEST:
       return node.incidents.empty() ? 0 : -scan.incidents[node.last].wall_us;
     default:
-      return blame_order(node);
+      return blame_order(node, compat);
   }
 }
 
@@ -321,18 +323,23 @@ std::string evidence_text(const IncidentScan::Node& node) {
 /// The verdict on the worst of the nodes that it is shown.
 class BlameVerdict {
  public:
+  explicit BlameVerdict(Compat compat) : compat_(compat) {}
   void consider(const std::string& name, const IncidentScan::Node& node) {
-    if (node.blamed == 0 || (worst_ != nullptr && blame_order(*worst_) <= blame_order(node))) return;
+    if (node.blamed == 0 ||
+        (worst_ != nullptr && blame_order(*worst_, compat_) <= blame_order(node, compat_)))
+      return;
     name_ = name;
     worst_ = &node;
   }
   [[nodiscard]] std::string text(const std::string& nobody, int64_t window_ms) const {
     if (worst_ == nullptr) return nobody + within_text(window_ms);
     return name_ + " broke " + count_text(worst_->blamed, "round") + " of " +
-           count_text(worst_->jobs, "job") + within_text(window_ms) + evidence_text(*worst_);
+           count_text(worst_->jobs, "job") + within_text(window_ms) +
+           (compat_ <= Compat::k0_2 ? "" : evidence_text(*worst_));
   }
 
  private:
+  const Compat compat_;
   std::string name_;
   const IncidentScan::Node* worst_ = nullptr;
 };
@@ -350,13 +357,13 @@ SlicedAnswer answer_call(const v1::BlamedNodesRequest& request, ScanContext& con
   if (scan == nullptr) return needs_another_slice();
   v1::BlamedNodesResponse response;
   PageSelection page(std::move(*after), request.limit(), request.reverse());
-  BlameVerdict verdict;
+  BlameVerdict verdict(context.view().compat);
   for (const auto& [name, node] : scan->nodes) {
     if (!contains_in_any_case(name, request.search()) &&
         !contains_in_any_case(node.topology, request.search()))
       continue;
     response.set_matches(response.matches() + 1);
-    page.offer(number_in_order(node, *scan, request.order()), name);
+    page.offer(number_in_order(node, *scan, request.order(), context.view().compat), name);
     verdict.consider(name, node);
   }
   response.set_verdict(
@@ -374,12 +381,13 @@ SlicedAnswer answer_call(const v1::IncidentsRequest& request, ScanContext& conte
   auto after = Position::of_token(request.page());
   if (!after.is_ok()) return after.status();
   const IncidentScan* scan = scan_incidents(request.window_ms(), {}, context);
-  if (scan != nullptr && !request.node().empty() && !scan->nodes.contains(request.node()))
+  const bool finds_healthy = !request.node().empty() && context.view().compat > Compat::k0_2;
+  if (scan != nullptr && finds_healthy && !scan->nodes.contains(request.node()))
     scan = scan_incidents(request.window_ms(), {request.node(), true}, context);
   if (scan == nullptr) return needs_another_slice();
   v1::IncidentsResponse response;
   PageSelection page(std::move(*after), request.limit());
-  BlameVerdict verdict;
+  BlameVerdict verdict(context.view().compat);
   const auto add_node = [&](const std::string& name, const IncidentScan::Node& node) {
     verdict.consider(name, node);
     response.set_matches(response.matches() + static_cast<uint32_t>(node.incidents.size()));

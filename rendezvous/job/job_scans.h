@@ -33,6 +33,8 @@ struct JobsView {
   /// Empty if the caller may read all jobs.
   std::function<bool(std::string_view)> filter;
   bool is_stale = false;  ///< see v1.AnswerTime
+  /// Of this member. It is the same for all callers, so they can share scans.
+  Compat compat = Compat::kNone;
 
   [[nodiscard]] bool may_read(std::string_view job) const { return !filter || filter(job); }
 };

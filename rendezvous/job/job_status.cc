@@ -80,7 +80,7 @@ v1::Diagnosis shown_diagnosis(v1::Diagnosis diagnosis) {
 }
 
 SlicedAnswer answer_call(const v1::JobDetailRequest& request, const Job& job, ScanContext& context) {
-  const JobFigures figures = measure_job(job, context.view().now);
+  const JobFigures figures = measure_job(job, context.view().now, context.view().compat);
   v1::JobDetailResponse response;
   *response.mutable_summary() = summarize_job(job, figures, context.view().is_stale);
   response.set_verdict(verdict_on(response.summary()));

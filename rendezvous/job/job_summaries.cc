@@ -112,7 +112,7 @@ class SummaryScan final : public JobScan {
   void visit(std::string_view id, v1::JobState state, const Job& job, const JobsView& view) {
     JobFigures figures;
     if (!of_ended_) figures = measure(job, view);
-    if (state == v1::JOB_FAILED && has_just_failed(job.row(), view.now))
+    if (state == v1::JOB_FAILED && has_just_failed(job.row(), view.now, view.compat))
       figures.trouble = v1::JobSummary::JUST_FAILED;
     // No job is known to be healthy while the cluster has no leader.
     const bool has_trouble = figures.trouble != v1::JobSummary::NONE || (view.is_stale && !of_ended_);
@@ -128,7 +128,7 @@ class SummaryScan final : public JobScan {
 
   JobFigures measure(const Job& job, const JobsView& view) {
     spend(kMeasureWork);
-    return measure_job(job, view.now);
+    return measure_job(job, view.now, view.compat);
   }
 
   const SummariesRequest request_;
@@ -192,7 +192,7 @@ SlicedAnswer answer_call(const v1::JobSummariesRequest& request, ScanContext& co
     const Job* job = view.jobs.find(row.position.name);
     if (job == nullptr || !view.may_read(row.position.name) || !listed.insert(job).second)
       return std::optional<v1::JobSummary>();
-    return std::optional(summarize_job(*job, measure_job(*job, view.now), view.is_stale));
+    return std::optional(summarize_job(*job, measure_job(*job, view.now, view.compat), view.is_stale));
   }));
   add_job_counts(*unfinished, *ended, response);
   response.set_verdict(

@@ -100,6 +100,13 @@ Status Run::loaded() {
   return Status::ok();
 }
 
+bool Run::drop_version_7_fields() {
+  if (context_.has(since::kCompatRuns) || !row_.compat_0_2()) return false;
+  settings_.clear_compat();
+  row_changed_ = true;
+  return true;
+}
+
 bool Run::drop_version_6_fields() {
   if (context_.has(since::kPlannedMoves)) return false;
   const bool had_step_limit = budget_.drop_step_limit();
@@ -136,8 +143,9 @@ bool Run::drop_unknown_fields() {
 }
 
 bool Run::drop_newer_fields() {
+  const bool had_version_7_fields = drop_version_7_fields();
   const bool had_version_6_fields = drop_version_6_fields();
-  const bool had_later_fields = drop_version_5_fields() || had_version_6_fields;
+  const bool had_later_fields = drop_version_5_fields() || had_version_6_fields || had_version_7_fields;
   if (context_.has(since::kProvisionalCauses)) return had_later_fields;
   const size_t bytes = row_.ByteSizeLong();
   causes_.clear_end();

@@ -142,6 +142,8 @@ class Run {
   bool drop_version_5_fields();
   /// The same for a downgrade to version 5.
   bool drop_version_6_fields();
+  /// The same for a downgrade to version 6.
+  bool drop_version_7_fields();
   /// From cluster version 6 on, removes the unknown fields that earlier versions have stored with a node or a
   /// config. It may be called between any two events. True if a row changed.
   bool drop_unknown_fields();
@@ -192,6 +194,7 @@ Status Run::take_event(const Moment& moment, Change&& change) {
   answers_.forget_waiting_text();
   row_changed_ = true;
   const Result<AfterEvent> next = change();
+  if (next.is_ok()) settings_.note_compat(moment.compat);
   if (next.is_ok() && *next == AfterEvent::kSettle) settle();
   context_.end_event();
   return next.status();

@@ -30,7 +30,7 @@
 namespace rallypoint::rendezvous {
 
 /// True if a change between these versions need not read the rows of runs and jobs again, which would take seconds for a
-/// large state. Versions 3 to 6 have the same digests and keep the same things in memory.
+/// large state. Versions 3 to 7 have the same digests and keep the same things in memory.
 inline bool can_change_in_place(ClusterVersion from, ClusterVersion to) {
   return from != to && std::min(from, to) >= since::kStableRunRows && std::max(from, to) <= until::kStableRunRows;
 }

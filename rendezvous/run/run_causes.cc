@@ -83,7 +83,7 @@ bool RunCauses::finalize_if_due() {
 }
 
 std::optional<std::string> RunCauses::check_early_exit() const {
-  if (!context_.has(since::kEarlyExitVerdicts) || row_.state() != v1::FORMING ||
+  if (!context_.has(since::kEarlyExitVerdicts) || row_.compat_0_2() || row_.state() != v1::FORMING ||
       row_.ended_kind() != v1::RoundEnd::WORKER_FAILED ||
       roster_.nodes_present() >= row_.config().min_nodes())
     return std::nullopt;

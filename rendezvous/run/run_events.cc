@@ -181,6 +181,7 @@ Status Run::apply(const v1::ReopenRequest& request, const Moment& moment) {
                                          "\"): close it first, or use another run id");
     }
     settings_.set_job_key(request.job_key());
+    settings_.clear_compat();
     rounds_.reopen();
     return AfterEvent::kSettle;
   });

@@ -70,6 +70,10 @@ void RunSettings::set_job_key(const std::string& job_key) {
   if (!job_key.empty()) row_.set_job_key(job_key);
 }
 
+void RunSettings::note_compat(Compat compat) {
+  if (compat <= Compat::k0_2 && context_.has(since::kCompatRuns)) row_.set_compat_0_2(true);
+}
+
 bool RunSettings::drop_unknown_config_fields() {
   if (!has_unknown_fields(row_.config())) return false;
   row_.mutable_config()->DiscardUnknownFields();

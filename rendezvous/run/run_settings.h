@@ -1,7 +1,7 @@
 // RunSettings: what a run asks of the agents that join, and its config. A new agent may ask for another
 // config than the run has. That wish is kept with its node until the run can adopt it.
 //
-// It alone writes these fields of v1::Run: config, job_key and dialect.
+// It alone writes these fields of v1::Run: config, job_key, dialect and compat_0_2.
 //
 // Pure; owned by Run, which also owns all arguments of the constructor.
 #pragma once
@@ -33,6 +33,11 @@ class RunSettings {
   Result<AfterEvent> configure(const v1::ConfigureRequest& request);
   /// For a run that is reopened. An empty key leaves the present one.
   void set_job_key(const std::string& job_key);
+  /// Stores the --compat of an accepted write. The run must remember it, because a deadline or a write
+  /// through another member may end the round or the job.
+  void note_compat(Compat compat);
+  /// For a run that is reopened, and for a downgrade.
+  void clear_compat() { row_.clear_compat_0_2(); }
   /// True if the config had any.
   bool drop_unknown_config_fields();
 

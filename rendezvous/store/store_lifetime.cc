@@ -4,14 +4,14 @@
 
 namespace rallypoint::rendezvous {
 
-void WorkerStore::end_job(std::string_view run, Instant now) {
+void WorkerStore::end_job(std::string_view run, Instant now, bool may_leave_keys) {
   if (version_ < since::kStoreLifetimes) return;
   change_loose(run, [&](StoreTable& table) {
     const bool was_written_by_port = is_written_by_port(table);
     detach_silent_ports(table, now, rows_);
     // Such keys end with the last client of a port, and the next launch must not find them.
     const bool has_lost_its_clients = was_written_by_port && !is_written_by_port(table);
-    if (version_ < since::kLeftoverKeys || has_lost_its_clients ||
+    if (version_ < since::kLeftoverKeys || !may_leave_keys || has_lost_its_clients ||
         counted_leftover_bytes(table.unkept()) > leftover_bytes_max())
       return table.erase_unkept(rows_);
     table.mark_leftovers(rows_);

@@ -428,7 +428,7 @@ void WorkerStore::migrate(StoreTable& table) {
 }
 
 Status WorkerStore::load(const storage::EngineView& view) {
-  // Versions 5 and 6 have the same rows but for the leftovers. Both have quotas, which count what is reported.
+  // Versions 5 to 7 have the same rows but for the leftovers. All have quotas, which count what is reported.
   const ClusterVersion before = std::exchange(loaded_version_, version_);
   if (before == version_ || std::min(before, version_) < since::kStoreLifetimes)
     RALLY_RETURN_IF_ERROR(read_rows(view));

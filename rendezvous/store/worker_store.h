@@ -57,7 +57,8 @@ class WorkerStore final : public Part {
   [[nodiscard]] uint64_t attempt_of(std::string_view run) const;
   /// The job of the run has ended. What is not kept in the table of attempt 0 becomes leftovers. It is removed
   /// in cluster version 5, and if it exceeds leftover_bytes_max() by itself. Does nothing before version 5.
-  void end_job(std::string_view run, Instant now);
+  /// Without `may_leave_keys`, the keys that are not kept end at once.
+  void end_job(std::string_view run, Instant now, bool may_leave_keys = true);
   [[nodiscard]] bool has_leftovers(std::string_view run) const;
   void erase_leftovers(std::string_view run);
   /// The run whose table of attempt 0 has accepted a request from the log since the last call; empty = none.

@@ -205,6 +205,8 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   take_flag(values, "import-etcd-data", options.import_etcd_data, mistake);
   take_tcpstore_urls(values, options.listen_tcpstore_urls, mistake, warnings);
   take_flag(values, "keep-store-keys", options.keep_store_keys, mistake);
+  if (const auto compat = parse_compat(text_value(values, "compat")); compat.is_ok()) options.compat = *compat;
+  else mistake.set("--compat: " + compat.status().message());
   take_urls(values, "listen-client-urls", options.listen_client_urls, mistake);
   take_urls(values, "listen-client-http-urls", options.listen_client_http_urls, mistake);
   const auto address = [](const Url& url) { return url.host == "localhost" ? "127.0.0.1" : url.host; };

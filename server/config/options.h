@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "client/net/tls_settings.h"
+#include "raft/base/compat.h"
 #include "raft/base/status.h"
 #include "server/config/auto_compaction.h"
 #include "server/config/option_values.h"
@@ -106,6 +107,7 @@ struct Options {
   bool adds_learners = true;                 ///< false with --max-learners=0
   std::vector<TcpStoreUrl> listen_tcpstore_urls;  ///< default: none
   bool keep_store_keys = false;              ///< keys in the worker store of attempt 0 last until they are cleared
+  Compat compat = Compat::kNone;
   std::vector<std::string> cors;             ///< origins whose pages may call from a browser; empty = all
   std::vector<std::string> host_whitelist;   ///< further names under which plain HTTP is served; empty = all
   uint64_t max_concurrent_streams = 10'000;  ///< gRPC calls at a time on one connection

@@ -58,6 +58,9 @@ constexpr OptionRow kSupportedOptions[] = {
     flag_row("keep-store-keys", kMemberGroup,
              "This member writes keep into each command for the worker store of attempt 0, so that those "
              "keys last until they are cleared, as in release 0.1.0."),
+    {"compat", "0.2|0.3|none", kMemberGroup,
+     "This member treats jobs as that release did, for programs that rely on it. Give all members the same "
+     "value. deploy/UPGRADES.md lists the differences. [none]"},
     flag_row("enable-v2", kMemberGroup, "With =false, this member does not serve the v2 API. [true]"),
     {"v2-deprecation", "STAGE", kMemberGroup,
      "write-only and the later stages mean --enable-v2=false. No stage deletes the v2 keys. [not-yet]"},

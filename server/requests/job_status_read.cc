@@ -12,10 +12,11 @@ namespace {
 
 class JobStatusRead final : public LongRead {
  public:
-  JobStatusRead(RallyCall call, Instant now, rendezvous::JobScans& scans, bool is_stale)
+  JobStatusRead(RallyCall call, Instant now, rendezvous::JobScans& scans, bool is_stale, Compat compat)
       : call_(std::move(call)),
         now_(now),
         is_stale_(is_stale),
+        compat_(compat),
         scans_(scans),
         work_(call_.kind, call_.message.to_string()) {}
 
@@ -28,7 +29,7 @@ class JobStatusRead final : public LongRead {
     const Instant now = is_stale_ ? machine.cluster_time()
                                   : std::max({now_, machine.cluster_time(), context.clock.cluster_time});
     rendezvous::JobsView view{
-        machine.rally().jobs(), now, context.clock.wall_unix_ns / 1000, "all", nullptr, is_stale_};
+        machine.rally().jobs(), now, context.clock.wall_unix_ns / 1000, "all", nullptr, is_stale_, compat_};
     if (!policy.allows_everything(caller)) {
       view.rights = std::to_string(static_cast<uint64_t>(caller)) + " at " + std::to_string(policy.revision);
       view.filter = [&](std::string_view job) {
@@ -47,6 +48,7 @@ class JobStatusRead final : public LongRead {
   const RallyCall call_;
   const Instant now_;
   const bool is_stale_;
+  const Compat compat_;
   rendezvous::JobScans& scans_;
   rendezvous::JobStatusCall work_;
 };
@@ -54,8 +56,8 @@ class JobStatusRead final : public LongRead {
 }  // namespace
 
 std::unique_ptr<LongRead> make_job_status_read(RallyCall call, Instant now, rendezvous::JobScans& scans,
-                                               bool is_stale) {
-  return std::make_unique<JobStatusRead>(std::move(call), now, scans, is_stale);
+                                               bool is_stale, Compat compat) {
+  return std::make_unique<JobStatusRead>(std::move(call), now, scans, is_stale, compat);
 }
 
 }  // namespace rallypoint::server

@@ -11,6 +11,6 @@ namespace rallypoint::server {
 
 /// `now` is the cluster time of the call. `scans` must outlive the slices of the read.
 std::unique_ptr<LongRead> make_job_status_read(RallyCall call, Instant now, rendezvous::JobScans& scans,
-                                               bool is_stale);
+                                               bool is_stale, Compat compat);
 
 }  // namespace rallypoint::server

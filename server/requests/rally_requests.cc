@@ -140,7 +140,8 @@ void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
   if (!has_leader_ && allows_stale_answer(open.request))
     return move_to_long_reads(open, context, /*is_stale=*/true);
   // This member may not have applied the raise of the version yet, so a refusal waits for a read index.
-  if (open.request.logged && check_version(open.request, context.machine).is_ok()) return propose(open, now);
+  if (open.request.logged && check_version(open.request, context.machine).is_ok())
+    return propose(open, context);
   set_state(open, State::kConfirming);
   queues_.reads.add({{}, WaitingRead::RallyCallId{open.id}, step_deadline(open, now)}, open.request.patient);
 }
@@ -158,17 +159,17 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   Status allowed = check_rally_access(request, machine);
   if (allowed.is_ok() && is_new) allowed = check_version(request, machine);
   if (!allowed.is_ok()) return fail_read(id, std::move(allowed), context.now, context.at);
-  if (is_new && request.logged) return propose(open, context.now);
+  if (is_new && request.logged) return propose(open, context);
   if (!request.logged && !request.idempotency_key.empty()) {
     // An earlier try may have written. If so, the log returns its kept answer.
     const KeptAnswers& kept = machine.v3().kept_answers();
     WriteKey key = write_key(open, context.now);
     key.owner = machine.auth().policy().owner_of(request.call.caller);
     key.user = machine.auth().policy().user_id_of(request.call.caller);
-    if (kept.has_answer(request.idempotency_key, key.owner)) return propose(open, context.now);
+    if (kept.has_answer(request.idempotency_key, key.owner)) return propose(open, context);
     const bool is_lost = kept.is_lost(key, machine.cluster_time());
     if (!kept.has(request.idempotency_key, key.owner) && is_uncertain_pop(request, is_lost))
-      return propose(open, context.now);
+      return propose(open, context);
     // If it has not yet, it may still get into the log just before this call.
     if (!is_lost && request.session.first_sent.us != 0) request.session.first_sent = kSentJustBefore;
   }
@@ -198,7 +199,7 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
     case Answer::What::kDone:
       return reply(open, std::move(answer), context);
     case Answer::What::kLog:
-      return propose(open, context.now);
+      return propose(open, context);
     case Answer::What::kWait:
       return park(open, std::move(answer));
   }
@@ -217,13 +218,14 @@ void RallyRequests::move_to_long_reads(OpenCall& open, const RequestContext& con
   };
   auto read = rendezvous::method_of(open.request.kind).handler == rendezvous::Handler::kJobStatus
                   ? make_job_status_read(open.request, cluster_now(context.machine, context.now), job_scans_,
-                                         is_stale)
+                                         is_stale, settings_.compat)
                   : make_long_read(std::move(evaluate));
   queues_.long_reads.add(open.request.call, std::move(read), context.at);
   close(open, context.now, AgentLiveness::End::kAnswered);
 }
 
-void RallyRequests::propose(OpenCall& open, Instant now) {
+void RallyRequests::propose(OpenCall& open, const RequestContext& context) {
+  const Instant now = context.now;
   set_state(open, State::kProposed);
   pb::Command command;
   command.set_bytes_max(settings_.quota_bytes);
@@ -231,6 +233,8 @@ void RallyRequests::propose(OpenCall& open, Instant now) {
   write->set_kind(static_cast<uint32_t>(open.request.kind));
   write->set_request(open.request.message.data(), open.request.message.size());
   write->set_keep(settings_.keeps_store_keys && open.request.kind == rendezvous::Kind::kStoreCall);
+  write->set_compat_0_2(settings_.compat <= Compat::k0_2 &&
+                        context.machine.cluster_version() >= since::kCompatWrites);
   if (open.request.kind < rendezvous::Kind::kSubmit || !RALLY_SERVER_BUG(kJobWritesRepeat))
     write_key(open, now).put_into(*write);
   queues_.proposals.add(open.request.call, Proposals::Kind::kRally, command.SerializeAsString(),

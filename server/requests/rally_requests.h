@@ -36,6 +36,7 @@ class RallyRequests {
     Duration timeout = Duration::seconds(7);  ///< of the states kConfirming and kProposed
     int64_t quota_bytes = INT64_MAX;          ///< of the jobs that have not ended
     bool keeps_store_keys = false;            ///< --keep-store-keys
+    Compat compat = Compat::kNone;            ///< --compat
   };
   RallyRequests(const Settings& settings, RequestQueues& queues, AgentLiveness& agents)
       : settings_(settings), queues_(queues), agents_(agents), store_replies_(queues.replies) {}
@@ -99,7 +100,7 @@ class RallyRequests {
 
   /// Changes the state, and keeps parked_by_key_, paused_ and parked_by_deadline_ up to date.
   void set_state(OpenCall& open, State state);
-  void propose(OpenCall& open, Instant now);
+  void propose(OpenCall& open, const RequestContext& context);
   void park(OpenCall& open, rendezvous::Answer answer);
   /// Parks the call until its connection has room for an answer.
   void pause(OpenCall& open);

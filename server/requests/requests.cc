@@ -49,7 +49,8 @@ Requests::Requests(NodeId self, const Limits& limits)
       agents_(self, limits.session),
       v2_({limits.request_timeout, limits.v3.reads.at_once_keys_max, limits.memory_quota_bytes}, queues_),
       v3_(self, with_planted_bug(limits.v3), queues_, lease_coordinator_, renewals_),
-      rally_({limits.v3.timeout, limits.memory_quota_bytes, limits.keeps_store_keys}, queues_, agents_) {}
+      rally_({limits.v3.timeout, limits.memory_quota_bytes, limits.keeps_store_keys, limits.compat}, queues_,
+             agents_) {}
 
 void Requests::start(const raft::Config& config, const raft::Core& core, const RequestContext& context) {
   follow_policy(context);

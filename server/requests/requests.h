@@ -45,6 +45,7 @@ class Requests {
     int64_t memory_quota_bytes = int64_t{2} << 30;  ///< of the v2 tree, and of the jobs that have not ended
     uint64_t session = 0;                           ///< random per process
     bool keeps_store_keys = false;                  ///< --keep-store-keys
+    Compat compat = Compat::kNone;                  ///< --compat
   };
   Requests(NodeId self, const Limits& limits);
 

@@ -44,8 +44,9 @@ Status RallyState::load(const storage::EngineView& view) {
   return Status::ok();
 }
 
-Answer RallyState::apply(const pb::RallyWrite& write, const rendezvous::Moment& moment,
+Answer RallyState::apply(const pb::RallyWrite& write, rendezvous::Moment moment,
                          rendezvous::Touched& touched) {
+  if (write.compat_0_2() && moment.version >= since::kCompatWrites) moment.compat = Compat::k0_2;
   const auto kind = static_cast<Kind>(write.kind());
   Part* part = part_of(kind);
   if (part == nullptr)
@@ -127,7 +128,11 @@ void RallyState::follow_runs(const rendezvous::Moment& moment, rendezvous::Touch
     jobs_.follow(run->row(), seats, moment, touched);
     if (run->row().state() != v1::CLOSED) store_.erase_leftovers(last);  // It is launched again.
   }
-  for (const std::string& job : jobs_.take_ended()) store_.end_job(ended_jobs_.emplace_back(job), moment.now);
+  for (const std::string& job : jobs_.take_ended()) {
+    const rendezvous::Run* run = runs_.find(job);
+    const bool is_for_0_2 = moment.compat <= Compat::k0_2 || (run != nullptr && run->row().compat_0_2());
+    store_.end_job(ended_jobs_.emplace_back(job), moment.now, /*may_leave_keys=*/!is_for_0_2);
+  }
   for (const std::string& job : jobs_.take_forgotten()) {
     runs_.forget(job, touched);
     store_.erase_leftovers(job);  // What was written since its end belongs to another program.

@@ -38,7 +38,7 @@ class RallyState {
   void set_time(Instant now) { runs_.set_time(now); }
   Status load(const storage::EngineView& view);
   /// A request of a kind that nobody knows is an answer, too: Unimplemented.
-  rendezvous::Answer apply(const pb::RallyWrite& write, const rendezvous::Moment& moment,
+  rendezvous::Answer apply(const pb::RallyWrite& write, rendezvous::Moment moment,
                            rendezvous::Touched& touched);
   [[nodiscard]] rendezvous::Answer ask(rendezvous::Kind kind, std::string_view request) const;
   /// Answers a v1.ListStoresRequest with the stores of the runs whose names pass the filter.

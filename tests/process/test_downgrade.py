@@ -20,15 +20,17 @@ def test_quotas_return_and_losses_and_targets_are_named(make_cluster: Callable[.
     wait_for_newest_version(node)
     cli = Cli(node.cluster.binary, node.client_url)
     cli.ok("quota", "set", "/team/", "--keys", "1")
-    for wrong in ("9.0", "6.0", "five", "0.3.0", "0.4.0"):
+    for wrong in ("9.0", "7.0", "five", "0.4.0"):
         code, _, said = cli("downgrade", "enable", wrong)
-        assert code != 0 and "valid targets are 5.0, 4.0, 3.0, 2.0, 1.0" in said
+        assert code != 0 and "valid targets are 6.0, 5.0, 4.0, 3.0, 2.0, 1.0" in said
+    said = cli("downgrade", "validate", "0.3.0")[2]
+    assert "--compat=0.2" in said and "ended jobs" not in said
     for target in ("5.0", "0.2.0", "v0.2"):
         said = cli("downgrade", "validate", target)[2]
         assert "ended jobs" in said and "Lighthouses" not in said and "quotas" not in said
     for action, target in (("validate", "1.0"), ("enable", "0.1.0")):
         code, out, said = cli("downgrade", action, target)
-        assert code == 0 and out.startswith(f"Downgrade {action} success, cluster version 6.0\n")
+        assert code == 0 and out.startswith(f"Downgrade {action} success, cluster version 7.0\n")
         assert "Lighthouses" in said and "quotas do not apply meanwhile" in said
 
     cli.ok("put", "/team/a", "v")

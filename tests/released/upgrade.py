@@ -120,12 +120,15 @@ class Upgrade:
         self.job.node = self.cluster.leader()
         for step, agents in ((1, "ab"), (50, "a"), (50, "b")):
             self.job.report(step, *agents)
+        self.job.node = self.cluster.nodes[0]
         self.job.fail("b", "planted")
         self.job.meet("a", "b")
         self.job.report(40)
 
     def start_as(self, node: Node, binary: str) -> None:
-        node.start([binary, *node.arguments()[1:]])
+        # One member's setting must not make the states differ, and a downgrade must remove its marks.
+        compat = ["--compat=0.2"] if binary == self.new and node is self.cluster.nodes[0] else []
+        node.start([binary, *node.arguments()[1:], *compat])
 
     def replace(self, binary: str, between: Callable[[], None]) -> None:
         for node in self.cluster.nodes:

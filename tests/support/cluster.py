@@ -412,7 +412,7 @@ def established_connections():
     return counts
 
 
-NEWEST_VERSION = 6
+NEWEST_VERSION = 7
 
 
 def wait_for_newest_version(node):

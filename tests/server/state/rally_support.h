@@ -21,6 +21,7 @@ class RallyStateTest : public testing::Test {
     pb::RallyWrite write;
     write.set_kind(static_cast<uint32_t>(kind));
     write.set_request(request.SerializeAsString());
+    write.set_compat_0_2(has_compat_0_2);
     last_touched.clear();
     return state->apply(write, {now, now.us + wall_offset_us, 1, version}, last_touched);
   }
@@ -61,6 +62,7 @@ class RallyStateTest : public testing::Test {
   Instant now{1'000'000};
   int64_t wall_offset_us = 0;  ///< It grows in an outage, in which cluster time stands still.
   ClusterVersion version = ClusterVersion::k1;
+  bool has_compat_0_2 = false;  ///< of the member that receives the requests
   rendezvous::Touched last_touched;  ///< by the newest apply()
 };
 
