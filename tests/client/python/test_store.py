@@ -2,6 +2,8 @@
 
 import datetime
 import gc
+import re
+import subprocess
 import sys
 from collections.abc import Callable
 from typing import Any
@@ -9,10 +11,12 @@ from typing import Any
 import pytest
 import rallypoint
 import torch.distributed as dist
-from cluster import Cluster, wait_for
+from cluster import NEWEST_VERSION, REPOSITORY, Cluster, request, wait_for
 from programs import environment, output_of
+from rally import call
 from rallypoint import Client
 from rallypoint.store import Store, StoreTimeout
+from scripted_job import ScriptedJob
 
 
 class Recording(Store):
@@ -148,3 +152,44 @@ def test_keep_is_refused_below_cluster_version_5(make_cluster: Callable[..., Clu
         with pytest.raises(RuntimeError):
             dist.PrefixStore("p", store).add("n", 1)
         assert Store(client, "run").num_keys() == 0
+
+
+def test_the_driver_of_the_manual_reads_no_old_result(
+    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    manual = (REPOSITORY / "client" / "python" / "TORCHRUN.md").read_text().partition("### Avoid an old result")[2]
+    driver = re.findall(r"```python\n(.*?)```", manual, re.DOTALL)[0]
+    node = make_cluster(1).nodes[0]
+    with Client(node.client_url) as client:
+        store = Store(client, "my-job", timeout=30)
+
+        def run_job(result: str) -> None:
+            job = ScriptedJob(node, "my-job", min_nodes=1)
+            job.meet("a")
+            store.set("result", result)
+            job.finish()
+
+        def launch_again(_command: list[str]) -> None:
+            assert not store.check(["result"]), "the driver would read it before the agent has come"
+            call(node, "/rendezvous/reopen", {"run": "my-job"})
+            run_job("second")
+
+        run_job("first")
+        assert store.get("result") == b"first"
+        with monkeypatch.context() as patch:
+            patch.setattr(subprocess, "Popen", launch_again)
+            exec(driver, {"store": store})  # noqa: S102 (our own manual)
+    assert capsys.readouterr().out == "b'second'\n"
+
+
+@pytest.mark.parametrize("compat", ["", "0.2"])
+def test_an_embedded_server_takes_compat_from_the_environment(monkeypatch: pytest.MonkeyPatch, compat: str) -> None:
+    monkeypatch.setenv("RALLYPOINT_COMPAT", compat)
+    with rallypoint.Server() as server:
+        line = f"\nrallypoint_cluster_version {NEWEST_VERSION}\n".encode()
+        wait_for("the cluster version", lambda: line in request(server.get_port(), "GET", "/metrics").body, 30)
+        job, store = rallypoint.Job(server.client, "job"), Store(server.client, "job")
+        job.submit()
+        store.set("result", "v")
+        job.cancel()
+        assert store.check(["result"]) == (compat == "")
