@@ -26,6 +26,15 @@ const char* code_name(Code code) {
   return "Code?";
 }
 
+Status Status::of(Reason reason) {
+#define RALLY_ETCD_STATUS(value, name, code, text) \
+  if (reason == Reason::value) return {Code::code, text, reason};
+  RALLY_ETCD_REASONS(RALLY_ETCD_STATUS)
+#undef RALLY_ETCD_STATUS
+  RALLY_CHECK(reason == Reason::kNone, "reason", reason_name(reason));
+  return ok();
+}
+
 std::string Status::to_string() const {
   if (is_ok()) return "OK";
   return std::string(code_name(code_)) + ": " + message_;

@@ -3,6 +3,7 @@
 // propose). It is never reported as a failure.
 //
 // The message names the thing, its value, what is allowed and what to do next. No exception crosses a unit.
+// Code that must tell two errors of one code apart reads reason(), and never the message.
 #pragma once
 
 #include <ostream>
@@ -11,6 +12,7 @@
 #include <variant>
 
 #include "raft/base/check.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint {
 
@@ -42,9 +44,11 @@ const char* code_name(Code code);
 class [[nodiscard]] Status {
  public:
   Status() = default;
-  Status(Code code, std::string message) : code_(code), message_(std::move(message)) {}
+  Status(Code code, std::string message, Reason reason = Reason::kNone) : code_(code), reason_(reason), message_(std::move(message)) {}
 
   static Status ok() { return {}; }
+  /// The error with etcd's code and text. The reason must be one of RALLY_ETCD_REASONS.
+  static Status of(Reason reason);
   static Status invalid_argument(std::string m) { return {Code::kInvalidArgument, std::move(m)}; }
   static Status not_found(std::string m) { return {Code::kNotFound, std::move(m)}; }
   static Status already_exists(std::string m) { return {Code::kAlreadyExists, std::move(m)}; }
@@ -59,15 +63,19 @@ class [[nodiscard]] Status {
 
   [[nodiscard]] bool is_ok() const { return code_ == Code::kOk; }
   [[nodiscard]] Code code() const { return code_; }
+  [[nodiscard]] Reason reason() const { return reason_; }
+  Status with_reason(Reason reason) && { return {code_, std::move(message_), reason}; }
   [[nodiscard]] const std::string& message() const { return message_; }
   /// "DataLoss: segment 3 ..." for logs; "OK" when fine.
   [[nodiscard]] std::string to_string() const;
 
-  friend bool operator==(const Status&, const Status&) = default;
+  /// Ignores the reason, which is not stored. So members compare alike before and after a restart.
+  friend bool operator==(const Status& a, const Status& b) { return a.code_ == b.code_ && a.message_ == b.message_; }
   friend std::ostream& operator<<(std::ostream& out, const Status& status) { return out << status.to_string(); }
 
  private:
   Code code_ = Code::kOk;
+  Reason reason_ = Reason::kNone;  ///< It fits into the padding before the message.
   std::string message_;
 };
 
