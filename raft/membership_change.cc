@@ -98,7 +98,7 @@ void change(CoreState& state, ChangeMembership event) {
           "etcdserver: can only promote a learner member which is in sync with leader"));
   // A membership whose majority does not answer could never be committed, nor taken back by another change.
   if (voters_changed(current, *after) > 0 && !replication::quorum_is_alive(state, *after))
-    return refuse(Status::unavailable("etcdserver: unhealthy cluster"));
+    return refuse(Status::of(Reason::kUnhealthyCluster));
   if (event.set_context) after->context = std::move(event.context);
   start(state, std::move(after).value(), event.tag);
 }

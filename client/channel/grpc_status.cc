@@ -3,6 +3,7 @@
 #include <charconv>
 
 #include "raft/base/byte_order.h"
+#include "raft/base/known_texts.h"
 
 namespace rallypoint::client {
 namespace {
@@ -73,12 +74,13 @@ void GrpcStatus::take(std::string_view name, std::string_view value) {
   else if (name == "content-type") has_other_type_ = !value.starts_with("application/grpc");
   else if (name == "grpc-status") code_ = number();
   else if (name == "grpc-message") message_ = decoded(value);
+  else if (name == kReasonTrailer) reason_ = value;
 }
 
 std::optional<Status> GrpcStatus::result(std::string_view source) const {
   if (code_) {
     if (*code_ == 0) return Status::ok();
-    return Status(*code_ < 0 || *code_ > 16 ? Code::kUnknown : static_cast<Code>(*code_), message_);
+    return known_texts::received_error(*code_ < 0 || *code_ > 16 ? Code::kUnknown : static_cast<Code>(*code_), message_, reason_);
   }
   if (page_status() == 0) return std::nullopt;
   const char* advice = http_ >= 500 ? "a proxy there may have no working member" : "check the endpoint, and that a proxy there passes gRPC on over HTTP/2";

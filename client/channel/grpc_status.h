@@ -42,6 +42,7 @@ class GrpcStatus {
   bool has_other_type_ = false;  ///< the content type is not gRPC's
   std::optional<int> code_;
   std::string message_;
+  std::string reason_;
 };
 
 }  // namespace rallypoint::client

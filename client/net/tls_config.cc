@@ -88,6 +88,12 @@ ChainVerdict find_trusted_chain(X509_STORE_CTX& store, const std::string& host) 
   return verdict;
 }
 
+Reason reason_of_rejection(int error, bool is_authority) {
+  if (error == X509_V_ERR_CERT_HAS_EXPIRED)
+    return is_authority ? Reason::kAuthorityExpired : Reason::kCertificateExpired;
+  return error == X509_V_ERR_CERT_NOT_YET_VALID ? Reason::kCertificateNotYetValid : Reason::kBadCertificate;
+}
+
 std::string describe_rejection(int error, const X509& certificate, const std::string& server) {
   switch (error) {
     case X509_V_ERR_CERT_HAS_EXPIRED:
@@ -323,6 +329,7 @@ int TlsConfig::verify_chain(X509_STORE_CTX* store, void* self) {
   stream.failure_ = stream.other_side() + (is_authority ? "'s CA certificate \"" : "'s certificate \"") +
                     common_name_of(*verdict.culprit).substr(0, kQuotedNameBytesMax) + "\" " +
                     describe_rejection(verdict.error, *verdict.culprit, stream.server_);
+  stream.failure_reason_ = reason_of_rejection(verdict.error, is_authority);
   return 0;
 }
 

@@ -4,6 +4,7 @@
 #include <sys/socket.h>
 
 #include <cerrno>
+#include <tuple>
 
 #include "client/net/tls_config.h"
 
@@ -95,7 +96,7 @@ TlsStream::Progress TlsStream::classify(int result) {
   if (reason == SSL_ERROR_ZERO_RETURN) {
     input_ended_ = true;
   } else if (reason != SSL_ERROR_WANT_READ && reason != SSL_ERROR_WANT_WRITE) {
-    if (failure_.empty()) failure_ = describe_error();
+    if (failure_.empty()) std::tie(failure_, failure_reason_) = describe_error();
     ERR_clear_error();
     error_ = EPROTO;
   }
@@ -103,26 +104,29 @@ TlsStream::Progress TlsStream::classify(int result) {
   return reason == SSL_ERROR_WANT_WRITE ? Progress::kWantsWrite : Progress::kWantsRead;
 }
 
-std::string TlsStream::describe_error() const {
+std::pair<std::string, Reason> TlsStream::describe_error() const {
   const int reason = ERR_GET_LIB(ERR_peek_error()) == ERR_LIB_SSL ? ERR_GET_REASON(ERR_peek_error()) : 0;
   switch (reason) {
     case SSL_R_WRONG_VERSION_NUMBER:
     case SSL_R_HTTP_REQUEST:
-      return other_side() + " does not use TLS on this port; check http:// and https:// in the URL";
+      return {other_side() + " does not use TLS on this port; check http:// and https:// in the URL",
+              Reason::kNone};
     case SSL_R_PEER_DID_NOT_RETURN_A_CERTIFICATE:
-      return "the client sent no certificate";
+      return {"the client sent no certificate", Reason::kBadCertificate};
     case SSL_R_TLSV13_ALERT_CERTIFICATE_REQUIRED:
-      return "the server requires a client certificate";
+      return {"the server requires a client certificate", Reason::kBadCertificate};
     case SSL_R_SSLV3_ALERT_BAD_CERTIFICATE:
     case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED:
     case SSL_R_SSLV3_ALERT_CERTIFICATE_REVOKED:
     case SSL_R_SSLV3_ALERT_CERTIFICATE_UNKNOWN:
     case SSL_R_SSLV3_ALERT_UNSUPPORTED_CERTIFICATE:
     case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
-      return other_side() +
-             " refused our certificate: " + SSL_alert_desc_string_long(reason - SSL_AD_REASON_OFFSET);
+      return {other_side() +
+                  " refused our certificate: " + SSL_alert_desc_string_long(reason - SSL_AD_REASON_OFFSET),
+              reason == SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED ? Reason::kOwnCertificateExpired
+                                                              : Reason::kOwnCertificateRefused};
     default:
-      return "TLS failed: " + take_openssl_error();
+      return {"TLS failed: " + take_openssl_error(), Reason::kNone};
   }
 }
 
@@ -148,6 +152,7 @@ TlsStream::Progress TlsStream::handshake() {
 void TlsStream::fail_if_revoked() {
   if (!revocable_chain_ || !revocable_chain_->is_revoked || error_ != 0) return;
   failure_ = other_side() + "'s certificate is revoked";
+  failure_reason_ = Reason::kBadCertificate;
   error_ = EPROTO;
 }
 

@@ -9,7 +9,10 @@
 #include <cstdint>
 #include <memory>
 #include <string>
+#include <utility>
 #include <vector>
+
+#include "raft/base/reason.h"
 
 struct bio_st;
 struct ssl_st;
@@ -48,6 +51,8 @@ class TlsStream {
 
   /// Describes the error of TLS. It is empty if there was none, or if only the socket failed.
   [[nodiscard]] const std::string& failure() const { return failure_; }
+  /// It is kNone unless the error is about a certificate.
+  [[nodiscard]] Reason failure_reason() const { return failure_reason_; }
   /// On a server, these describe the client's verified certificate. They are empty if it has none.
   [[nodiscard]] std::string common_name() const;
   [[nodiscard]] std::vector<std::string> hosts() const;
@@ -64,7 +69,8 @@ class TlsStream {
   Progress classify(int result);
   void fail_if_revoked();
   [[nodiscard]] std::string other_side() const { return server_.empty() ? "the client" : "the server"; }
-  [[nodiscard]] std::string describe_error() const;
+  /// Describes the error in OpenSSL's queue.
+  [[nodiscard]] std::pair<std::string, Reason> describe_error() const;
   static int read_socket(bio_st* bio, char* data, int size);
   static int write_socket(bio_st* bio, const char* data, int size);
 
@@ -78,6 +84,7 @@ class TlsStream {
   bool has_input_ = false;
   bool socket_drained_ = false;  ///< The current call does not read the socket again.
   bool input_ended_ = false;
+  Reason failure_reason_ = Reason::kNone;
   std::string server_;  ///< It is "host:port" on a client, and empty on a server.
   std::string host_;    ///< The server's certificate must be valid for it. It is empty on a server.
   std::string failure_;

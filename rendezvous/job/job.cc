@@ -285,7 +285,8 @@ Status Job::check_attempt(uint64_t attempt) const {
   return Status::failed_precondition("attempt " + std::to_string(attempt) + " of job '" + row_.id() + "' " +
                                      (row_.attempt() == 0 ? "is over, or has never begun: none is under way"
                                       : attempt < row_.attempt() ? "is over: attempt " + std::to_string(row_.attempt()) + " is under way"
-                                                                 : "has not begun: attempt " + std::to_string(row_.attempt()) + " is under way"));
+                                                                 : "has not begun: attempt " + std::to_string(row_.attempt()) + " is under way"))
+      .with_reason(row_.attempt() == 0 || attempt < row_.attempt() ? Reason::kAttemptOver : Reason::kNone);
 }
 
 Result<v1::ReportResponse> Job::apply(const v1::ReportRequest& request, const Moment& moment) {

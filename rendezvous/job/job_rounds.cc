@@ -5,6 +5,7 @@
 #include <unordered_set>
 
 #include "raft/base/byte_order.h"
+#include "raft/base/known_texts.h"
 #include "rendezvous/counted_bytes.h"
 #include "rendezvous/job_words.h"
 #include "rendezvous/run/run.h"
@@ -92,22 +93,13 @@ void set_round_ended(v1::RoundRecord& record, const Moment& moment) {
   record.set_ended_wall_us(moment.wall_us);
 }
 
-/// True if stall_ms has ended the round, in the words of Job::conclude_inquiry(). Then at least that time was
-/// lost, even if no report shows it.
+/// True if stall_ms has ended the round. Then at least that time was lost, even if no report shows it.
 bool has_reached_stall_limit(const v1::RoundRecord& record) {
-  return record.hung() && record.cause().find("no progress for ") != std::string::npos;
+  return record.hung() && known_texts::names_stall_limit(record.cause());
 }
 
-/// The agent's text in a cause that Run::fail() has worded.
 std::string_view worker_error_in(const v1::Run& run) {
-  const bool has_reporter = !run.ended_reporter().empty();
-  const std::string prefix =
-      "a worker on node " + (has_reporter ? run.ended_reporter() : run.ended_culprit()) + " failed: ";
-  const std::string_view cause = run.ended_cause();
-  const size_t start = has_reporter                ? cause.rfind(prefix)
-                       : cause.starts_with(prefix) ? 0
-                                                   : std::string_view::npos;
-  return start == std::string_view::npos ? std::string_view() : cause.substr(start + prefix.size());
+  return known_texts::worker_error_in(run.ended_cause(), run.ended_reporter(), run.ended_culprit());
 }
 
 }  // namespace

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cmath>
 
+#include "raft/base/known_texts.h"
 #include "rendezvous/job_words.h"
 #include "rendezvous/run/run.h"
 
@@ -210,7 +211,7 @@ std::string predicate_of(const v1::JobSummary& job) {
     case v1::JOB_FAILED:
       return "failed" + why;
     case v1::JOB_CANCELLED:
-      return job.why() == "cancelled" ? "was cancelled" : "was cancelled" + why;
+      return known_texts::is_plain_cancellation(job.why()) ? "was cancelled" : "was cancelled" + why;
     case v1::JOB_CHECKPOINTING:
       return "writes a checkpoint in " + round + " on " + nodes;
     case v1::JOB_DEGRADED:

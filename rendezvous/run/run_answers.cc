@@ -86,7 +86,10 @@ Answer RunAnswers::ask_join(const v1::JoinRequest& request) const {
       if (row.gone_code() == static_cast<int>(Code::kAborted) || row.gone_code() == 0) return Answer::log();
       return Answer::failed(
           Status(static_cast<Code>(row.gone_code()),
-                 "node \"" + row.node().name() + "\" of run \"" + row_.id() + "\" " + row.gone_reason()));
+                 "node \"" + row.node().name() + "\" of run \"" + row_.id() + "\" " + row.gone_reason(),
+                 // Only the closing of a run dismisses a node with this code.
+                 row.gone_code() == static_cast<int>(Code::kFailedPrecondition) ? Reason::kRunClosed
+                                                                                : Reason::kNone));
   }
 }
 

@@ -29,9 +29,11 @@ void RunContext::wake_all() const {
 }
 
 Status RunContext::closed_status() const {
-  return Status::failed_precondition(
-      "run \"" + row_.id() + "\" was closed" + (row_.closed_by().empty() ? "" : " by " + row_.closed_by()) +
-      (row_.cause().empty() ? "" : ": " + row_.cause()) + "; reopen it, or use another run id");
+  return Status::failed_precondition("run \"" + row_.id() + "\" was closed" +
+                                     (row_.closed_by().empty() ? "" : " by " + row_.closed_by()) +
+                                     (row_.cause().empty() ? "" : ": " + row_.cause()) +
+                                     "; reopen it, or use another run id")
+      .with_reason(Reason::kRunClosed);
 }
 
 std::string RunContext::row_key(std::string_view id) {

@@ -1,5 +1,6 @@
 // Run: the public events. Each one checks the request and passes it to the parts, and then the run settles.
 #include "raft/base/check.h"
+#include "raft/base/known_texts.h"
 #include "raft/base/server_bug.h"
 #include "rendezvous/run/run.h"
 
@@ -8,10 +9,9 @@ namespace {
 
 constexpr int64_t kPromiseMsMax = 24 * 3600 * 1000;
 
-/// Plug-ins that do not know stopped_first give this reason after a signal. They stop their workers before
-/// they leave.
+/// Plug-ins that do not know stopped_first also stop their workers before they leave.
 bool was_stopped_first(const v1::LeaveRequest& request) {
-  return request.stopped_first() || request.reason() == "its agent was stopped";
+  return request.stopped_first() || known_texts::is_leave_after_signal(request.reason());
 }
 
 }  // namespace
@@ -111,7 +111,8 @@ Status Run::apply(const v1::FailRequest& request, const Moment& moment) {
     if (request.round() < row_.last_round() || row_.state() == v1::CLOSED)
       return Status::failed_precondition("round " + std::to_string(request.round()) + " of run \"" +
                                          row_.id() + "\" is over; the newest is " +
-                                         std::to_string(row_.last_round()));
+                                         std::to_string(row_.last_round()))
+          .with_reason(Reason::kRoundOver);
     auto found = agents_.find_agent(request.node(), 0);
     if (!found.is_ok()) return found.status();
     NodeRecord& record = **found;

@@ -218,7 +218,8 @@ Status RunPlannedSaves::check_saver(const std::string& node, uint64_t round) con
       roster_.find(node)->row.state() == v1::SEATED)
     return Status::ok();
   return Status::failed_precondition("round " + std::to_string(round) + " of run \"" + row_.id() +
-                                     "\" is over for that node");
+                                     "\" is over for that node")
+      .with_reason(Reason::kRoundOver);
 }
 
 bool RunPlannedSaves::is_in_phase(uint32_t save, v1::SaveState::Phase phase) const {

@@ -79,10 +79,10 @@ Status StoreTable::room_for(size_t entries, uint64_t bytes, const Limits& limits
   if (used.entries + entries > limits.entries_max)
     return Status::resource_exhausted(table + std::to_string(used.entries) +
                                       " keys and queue items of at most " +
-                                      std::to_string(limits.entries_max));
+                                      std::to_string(limits.entries_max)).with_reason(Reason::kStoreFull);
   if (used.bytes + bytes > limits.bytes_max)
     return Status::resource_exhausted(table + std::to_string(used.bytes) + " bytes of at most " +
-                                      std::to_string(limits.bytes_max));
+                                      std::to_string(limits.bytes_max)).with_reason(Reason::kStoreFull);
   return Status::ok();
 }
 

@@ -113,10 +113,12 @@ Result<const StoreTable*> WorkerStore::find(const v1::StoreRequest& request) con
       "attempt " + std::to_string(request.attempt()) + " of run '" + printable(request.run()) + "' ";
   if (current == 0)
     return Status::failed_precondition(which +
-                                       "is over, or has never begun: no attempt of that run is under way");
+                                       "is over, or has never begun: no attempt of that run is under way")
+        .with_reason(Reason::kAttemptOver);
   return Status::failed_precondition(
       which + (request.attempt() < current ? "is over: attempt " : "has not begun: attempt ") +
-      std::to_string(current) + " is under way");
+      std::to_string(current) + " is under way")
+        .with_reason(request.attempt() < current ? Reason::kAttemptOver : Reason::kNone);
 }
 
 Result<StoreTable*> WorkerStore::table_for(const v1::StoreRequest& request) {
@@ -206,7 +208,8 @@ Status WorkerStore::room_for(const StoreTable& table, const v1::StoreRequest& re
   if (bytes_ + bytes > limits.bytes_max + static_cast<uint64_t>(use_.leftover_bytes))
     return Status::resource_exhausted(
         "the worker stores of this cluster are full: " + std::to_string(bytes_) + " bytes of at most " +
-        std::to_string(limits.bytes_max) + (version_ >= since::kStoreLifetimes ? kHowToFreeStores : ""));
+        std::to_string(limits.bytes_max) + (version_ >= since::kStoreLifetimes ? kHowToFreeStores : ""))
+        .with_reason(version_ >= since::kStoreLifetimes ? Reason::kAllStoresFull : Reason::kStoreFull);
   return table.room_for(static_cast<size_t>(std::max(request.keys_size(), request.values_size())), bytes,
                         limits.table);
 }

@@ -44,8 +44,7 @@ void append_number(std::string& out, uint64_t number, size_t bytes) {
 }
 
 std::string explain_refusal(const Status& status) {
-  if (status.code() != Code::kResourceExhausted || status.message().find(" full: ") == std::string::npos) return status.message();
-  if (status.message().find("rallypoint store clear") != std::string::npos) return status.message();
+  if (status.reason() != Reason::kStoreFull) return status.message();
   return status.message() +
          "; delete keys that are no longer needed, set GLOO_ENABLE_RANK_AS_SEQUENCE_NUMBER=1 for large gloo groups, or "
          "empty a run without rounds with 'rallypoint store clear RUN'";

@@ -11,6 +11,7 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/known_texts.h"
 #include "server/api/gate.h"
 #include "server/api/v3/handler.h"
 
@@ -112,10 +113,8 @@ std::optional<Code> result_of_watch_request(std::string_view response) {
   Response created;
   created.ParseFromArray(response.data(), static_cast<int>(response.size()));
   if (!created.canceled()) return Code::kOk;
-  for (const Code refusal : {Code::kPermissionDenied, Code::kUnauthenticated})
-    if (created.cancel_reason().starts_with(std::string("rpc error: code = ") + code_name(refusal)))
-      return refusal;
-  return Code::kInvalidArgument;
+  const Code code = known_texts::watch_refusal(created.cancel_reason()).code();
+  return code == Code::kCancelled ? Code::kInvalidArgument : code;
 }
 
 }  // namespace

@@ -287,7 +287,7 @@ void append_metrics(std::string& out, const ClusterView& view, const HttpCounter
 
   page.gauge("rallypoint_cluster_version", static_cast<double>(view.cluster_version), "The version of the replicated data, on which all members agreed.");
   page.gauge("rallypoint_state_differs", !view.difference.empty(), "Whether the data differs from that of members of another release.");
-  page.gauge("rallypoint_rival_cluster", view.advice.starts_with(kRivalAdvice), "Whether a cluster and its recovered successor both take writes.");
+  page.gauge("rallypoint_rival_cluster", view.advice_cause == Reason::kRivalCluster, "Whether a cluster and its recovered successor both take writes.");
   append_size(page, view);
   if (view.files) append_files(page, *view.files);
   page.counter("rallypoint_requests_total", double(view.requests), "Requests of all protocols about keys, leases, jobs and members.");

@@ -124,7 +124,7 @@ void V2AuthHandler::handle(const HttpRequest& request, Responder& responder) con
 
 bool is_auth_refusal(const Status& status) {
   return status.code() == Code::kPermissionDenied || status.code() == Code::kUnauthenticated ||
-         status.message() == v3::kUserEmpty.text || status.message() == v3::kAuthFailed.text;
+         status.reason() == Reason::kUserEmpty || status.reason() == Reason::kAuthFailed;
 }
 
 v2::Error insufficient_credentials() {
@@ -140,8 +140,8 @@ void respond_v2_refusal(Responder& responder, const Status& status, uint64_t clu
   }
   int http_status = v3::http_status_of(status.code());
   if (status.code() == Code::kFailedPrecondition) http_status = 409;
-  if (status == v3::kUserNotFound || status == v3::kRoleNotFound) http_status = 404;
-  if (status == v3::kInvalidAuthManagement) http_status = 403;
+  if (status.reason() == Reason::kUserNotFound || status.reason() == Reason::kRoleNotFound) http_status = 404;
+  if (status.reason() == Reason::kInvalidAuthManagement) http_status = 403;
   std::string body = R"({"message":)";
   append_json_string(body, status.message());
   respond_auth_json(responder, http_status, body + "}\n", cluster_id);

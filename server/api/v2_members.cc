@@ -146,8 +146,8 @@ void V2MembersHandler::on_reply(Reply&& reply, Responder& responder) const {
     return respond_message(responder, was_member ? 410 : 404,
                            (was_member ? "Member permanently removed: " : "No such member: ") + to_hex(reply.etcd_index));
   }
-  if (status->message() == "etcdserver: Peer URLs already exists") return respond_message(responder, 409, "membership: peerURL exists");
-  if (status->message() == "etcdserver: member ID already exist") return respond_message(responder, 409, "membership: ID exists");
+  if (status->reason() == Reason::kPeerUrlExists) return respond_message(responder, 409, "membership: peerURL exists");
+  if (status->reason() == Reason::kMemberExists) return respond_message(responder, 409, "membership: ID exists");
   // etcd says "Internal Server Error" and keeps the reason to itself.
   respond_message(responder, status->code() == Code::kInvalidArgument ? 400 : 500, status->message());
 }

@@ -109,14 +109,15 @@ std::optional<Status> Admission::on_reply(const Reply& reply) {
   const auth::Policy& policy = current_policy(backend_);
   Status status = status_of(reply);
   if (awaits_authentication(policy))
-    return Status::unavailable(status.is_ok() || checked_login_ ? kAuthenticationPending : status.message());
+    return status.is_ok() || checked_login_ ? Status::unavailable(kAuthenticationPending)
+                                            : Status(Code::kUnavailable, status.message(), status.reason());
   if (checked_login_) {
     if (status.is_ok()) return confirm(decide(policy, *checked_login_));
     return policy.enabled ? confirm(std::move(status)) : Status::ok();
   }
   barrier_ = std::move(status);
   if (!barrier_.is_ok() && may_lack_our_user(is_catching_up, policy))
-    return Status::unavailable(barrier_.message());
+    return Status::unavailable(barrier_.message()).with_reason(barrier_.reason());
   if (password_) {
     const auth::User* user = policy.find_user(password_->user);
     checked_login_ = user != nullptr ? user->login : auth::Caller::kAnonymous;
@@ -130,7 +131,7 @@ std::optional<Status> Admission::on_reply(const Reply& reply) {
 
 Status Admission::confirm(Status decision) const {
   if (decision.is_ok() || barrier_.is_ok()) return decision;
-  return Status::unavailable(barrier_.message());
+  return Status::unavailable(barrier_.message()).with_reason(barrier_.reason());
 }
 
 }  // namespace rallypoint::server

@@ -16,7 +16,7 @@ constexpr int kRecentMax = 32;
 /// etcd's default of --max-learners.
 constexpr size_t kLearnersMax = 1;
 
-Status not_found() { return Status::not_found("etcdserver: member not found"); }
+Status not_found() { return Status::of(Reason::kMemberNotFound); }
 Status not_enough_started() {
   return Status::failed_precondition("etcdserver: re-configuration failed due to not enough started members");
 }
@@ -168,9 +168,9 @@ Result<raft::ChangeMembership> plan_change(const pb::MemberChange& change, const
   const auto kind = static_cast<Kind>(change.kind());
   if (kind == Kind::kAdd) {
     if (change.peer_urls().empty()) return Status::invalid_argument("etcdserver: given member URLs are invalid");
-    if (urls_taken(info, change, 0)) return Status::failed_precondition("etcdserver: Peer URLs already exists");
+    if (urls_taken(info, change, 0)) return Status::of(Reason::kPeerUrlExists);
     if (id.is_zero() || raft::find_member(current, id) != nullptr || was_removed(info, id))
-      return Status::failed_precondition("etcdserver: member ID already exist");
+      return Status::of(Reason::kMemberExists);
     if (change.learner()) {
       if (current.learners.size() - current.returning.size() >= kLearnersMax)
         return Status::failed_precondition("etcdserver: too many learner members in cluster");
@@ -187,7 +187,7 @@ Result<raft::ChangeMembership> plan_change(const pb::MemberChange& change, const
     switch (kind) {
       case Kind::kUpdate: {
         if (change.peer_urls().empty()) return Status::invalid_argument("etcdserver: given member URLs are invalid");
-        if (urls_taken(info, change, change.id())) return Status::failed_precondition("etcdserver: Peer URLs already exists");
+        if (urls_taken(info, change, change.id())) return Status::of(Reason::kPeerUrlExists);
         if (auto* member = find(info, change.id())) *member->mutable_peer_urls() = change.peer_urls();
         plan.changes.push_back({raft::ChangeMembership::Kind::kSetContext, id, {}});
         break;

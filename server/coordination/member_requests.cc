@@ -1,5 +1,6 @@
 #include "server/coordination/member_requests.h"
 
+#include "raft/base/known_texts.h"
 #include "raft/base/server_bug.h"
 #include "server/coordination/cluster_info.h"
 
@@ -56,11 +57,11 @@ void MemberRequests::answered(const pb::MemberChangeAnswer& answer, Instant now)
     if (removes_self) finish(it, Status::ok());
     return;
   }
-  Status status(static_cast<Code>(answer.code()), answer.text());
+  Status status = known_texts::received_error(static_cast<Code>(answer.code()), answer.text());
   if (waiting.open_copies > 0) --waiting.open_copies;
   // A leader gives one of etcd's reasons only when it has committed an entry of its term and no change is in progress.
   // Then the entries of earlier leaders are either applied or lost.
-  if (!answer.again() || status.message().starts_with("etcdserver: ")) waiting.has_older_copy = false;
+  if (!answer.again() || known_texts::is_etcd_error(status)) waiting.has_older_copy = false;
   if (RALLY_SERVER_BUG(kPendingChangeRefused)) waiting.open_copies = 0, waiting.has_older_copy = false;
   if (!answer.again() && !waiting.may_take_effect()) return finish(it, std::move(status));
   waiting.refusal = std::move(status);
@@ -93,14 +94,14 @@ void MemberRequests::tick(Instant now) {
   for (auto it = waiting_.begin(); it != waiting_.end();) {
     const auto next = std::next(it);
     Waiting& waiting = it->second;
-    const bool unhealthy = !waiting.may_take_effect() && waiting.refusal.message() == "etcdserver: unhealthy cluster";
+    const bool unhealthy = !waiting.may_take_effect() && waiting.refusal.reason() == Reason::kUnhealthyCluster;
     if (waiting.deadline < now || (unhealthy && waiting.unhealthy_at < now)) {
       if (waiting.may_take_effect())
         finish(it, Status::outcome_unknown("the cluster did not answer in time; the change may still be made: look at the list of members"));
       else if (!waiting.refusal.is_ok())
         finish(it, waiting.refusal);
       else
-        finish(it, Status::unavailable("etcdserver: no leader"));
+        finish(it, Status::of(Reason::kNoLeader));
     }
     it = next;
   }

@@ -1,5 +1,6 @@
 #include "server/coordination/membership_coordinator.h"
 
+#include "raft/base/known_texts.h"
 #include "server/coordination/cluster_info.h"
 
 namespace rallypoint::server {
@@ -9,7 +10,7 @@ namespace {
 /// unreachable.
 bool is_temporary_refusal(const Status& status) {
   return status.code() == Code::kUnavailable ||
-         (status.code() == Code::kFailedPrecondition && !status.message().starts_with("etcdserver: "));
+         (status.code() == Code::kFailedPrecondition && !known_texts::is_etcd_error(status));
 }
 
 }  // namespace

@@ -15,6 +15,9 @@ namespace rallypoint::server::doctor {
 using Examined = v1::ExaminedMember;
 using Report = v1::MemberReport;
 
+/// It takes the place of a remedy that would fail without a quorum.
+inline constexpr const char* kRestoreQuorumFirst = "Restore the quorum first, and then run the doctor again.";
+
 class Check {
  public:
   Check(const char* name, const v1::ExamineRequest& request, v1::ExamineResponse& response,
@@ -33,6 +36,13 @@ class Check {
   [[nodiscard]] std::string name_of(uint64_t id) const;
   /// True if the member is connected and has no report because its release has no doctor.
   [[nodiscard]] bool is_older_release(const Examined& member) const;
+  /// True if a member knows a leader, and a majority of the voters can be reached.
+  [[nodiscard]] bool has_quorum() const;
+  /// Each remedy that needs a quorum must pass through this function, or depend on has_quorum().
+  [[nodiscard]] std::string with_quorum(const std::string& remedy,
+                                        const char* otherwise = kRestoreQuorumFirst) const {
+    return has_quorum() ? remedy : otherwise;
+  }
 
   /// A finding about the cluster.
   void add(v1::Finding::Severity severity, const std::string& text, const std::string& remedy);
@@ -86,6 +96,6 @@ std::string check_tls(Check& check);
 /// Says what takes the space, and how to free it.
 std::string quota_remedy(const Report& report);
 /// `type` is the name of an alarm. `report` must describe its member's store and disk.
-std::string alarm_remedy(const std::string& type, const Report& report);
+std::string alarm_remedy(const std::string& type, const Report& report, bool has_quorum);
 
 }  // namespace rallypoint::server::doctor

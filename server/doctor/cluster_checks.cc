@@ -8,6 +8,7 @@
 #include <map>
 #include <set>
 
+#include "raft/base/known_texts.h"
 #include "server/doctor/check.h"
 #include "server/protocol/api.h"
 #include "server/system/disk_plan.h"
@@ -41,14 +42,16 @@ std::string groups_text(const Groups& groups) {
 /// An advice has the form "cause; what to do".
 void add_advice(Check& check, const Examined& member) {
   const std::string& advice = member.report().advice();
+  const Reason reason = known_texts::condition(advice, member.report().advice_reason());
   // This one ends with a command, which must stay as it is.
-  if (advice.starts_with(kRivalAdvice))
+  if (reason == Reason::kRivalCluster && advice.size() > kRivalAdvice.size())
     return check.add(v1::Finding::ERROR, member, advice.substr(0, kRivalAdvice.size() - 1),
                      advice.substr(kRivalAdvice.size()));
   const size_t separator = advice.find("; ");
   std::string remedy = separator == std::string::npos ? "check that all members run, and their peer URLs."
                                                       : advice.substr(separator + 2) + ".";
   remedy[0] = static_cast<char>(std::toupper(static_cast<unsigned char>(remedy[0])));
+  if (reason == Reason::kDiskFull) remedy = check.with_quorum(remedy, "Free or add space on it.");
   check.add(v1::Finding::ERROR, member, advice.substr(0, separator) + ".", remedy);
 }
 
@@ -80,7 +83,7 @@ void add_space_alarm(Check& check, const Report::Alarm& alarm) {
         check.name_of(member->id()));
   else if (has_full_quota(report))
     text = "The quota is full (alarm NOSPACE), so puts and lease grants fail.";
-  check.add(v1::Finding::ERROR, text, alarm_remedy(alarm.type(), report));
+  check.add(v1::Finding::ERROR, text, alarm_remedy(alarm.type(), report, check.has_quorum()));
 }
 
 }  // namespace
@@ -104,10 +107,13 @@ std::string check_cluster(Check& check) {
     if (endpoint.cluster_id() != 0)
       clusters[fmt::format("{:x}", endpoint.cluster_id())].push_back(endpoint.address());
   if (clusters.size() > 1)
-    check.add(v1::Finding::ERROR,
-              "The endpoints belong to different clusters: " + groups_text(clusters) + ".",
-              "Correct --endpoints. If they should be one cluster, keep the one with the right data, and add "
-              "the other members to it with `rallypoint member add` and empty data directories.");
+    check.add(
+        v1::Finding::ERROR, "The endpoints belong to different clusters: " + groups_text(clusters) + ".",
+        check.with_quorum(
+            "Correct --endpoints. If they should be one cluster, keep the one with the right data, and add "
+            "the other members to it with `rallypoint member add` and empty data directories.",
+            "Correct --endpoints. If they should be one cluster, first restore the quorum of the one with "
+            "the right data."));
   return fmt::format("Cluster {:x} has {}.", check.newest().cluster_id(),
                      count_text(check.members().size(), "member"));
 }
@@ -131,7 +137,8 @@ std::string check_leader(Check& check) {
 }
 
 bool is_catching_up(const Examined& member) {
-  return member.has_report() && member.report().problem().starts_with("catching up");
+  const Reason reason = known_texts::condition(member.report().problem(), member.report().problem_reason());
+  return reason == Reason::kCatchingUp || reason == Reason::kCatchingUpUnregistered;
 }
 
 std::string check_members(Check& check) {
@@ -145,10 +152,12 @@ std::string check_members(Check& check) {
       check.add(v1::Finding::WARNING, member, "it is connected, but sent no report.",
                 "Check its load and its disk, and that it can reach the peer URLs of the others.");
     else
-      check.add(v1::Finding::ERROR, member, down_text(member),
-                fmt::format("Start it, or check its peer URL if it runs. If it is lost for good, run "
-                            "`rallypoint member remove {:x}`.",
-                            member.id()));
+      check.add(
+          v1::Finding::ERROR, member, down_text(member),
+          "Start it, or check its peer URL if it runs." +
+              check.with_quorum(
+                  fmt::format(" If it is lost for good, run `rallypoint member remove {:x}`.", member.id()),
+                  ""));
   }
   return "All members answer.";
 }
@@ -171,7 +180,7 @@ std::string check_quorum(Check& check) {
                     count_text(-spare, "more voter")));
   else if (voters == 1)
     check.add(v1::Finding::NOTE, "The cluster has one voter, and stops when it fails.",
-              "Add two members with `rallypoint member add` to survive a failure.");
+              check.with_quorum("Add two members with `rallypoint member add` to survive a failure."));
   else if (catching_up > 0 && spare <= catching_up)
     check.add(v1::Finding::WARNING,
               fmt::format("{}, but {} of them must catch up before any may fail.", counts, catching_up),
@@ -179,7 +188,7 @@ std::string check_quorum(Check& check) {
   else if (spare == 0)
     check.add(v1::Finding::WARNING, counts + ", so the next failure stops the cluster.",
               running < voters ? "Bring the missing members back before you restart another one."
-                               : "Add a third member with `rallypoint member add`.");
+                               : check.with_quorum("Add a third member with `rallypoint member add`."));
   return fmt::format("{}, so {} more may fail.", counts, spare - catching_up);
 }
 
@@ -202,9 +211,11 @@ std::string check_versions(Check& check) {
     check.add(v1::Finding::WARNING, "The releases differ: " + groups_text(releases) + ".",
               "Finish the upgrade: restart the members with the same binary, one after the other.");
   if (newest.is_downgraded() && newest.cluster_version() < newest.newest_cluster_version())
-    check.add(v1::Finding::WARNING,
-              fmt::format("A downgrade holds the cluster at version {}.", newest.cluster_version()),
-              "Restart the members with the older binary, or run `rallypoint downgrade cancel`.");
+    check.add(
+        v1::Finding::WARNING,
+        fmt::format("A downgrade holds the cluster at version {}.", newest.cluster_version()),
+        check.with_quorum("Restart the members with the older binary, or run `rallypoint downgrade cancel`.",
+                          "Restart the members with the older binary."));
   else if (newest.cluster_version() < common_version && newest.cluster_id() != 0)
     check.add(v1::Finding::NOTE,
               fmt::format("The cluster version is {}, but all members know {}.", newest.cluster_version(),
@@ -264,7 +275,9 @@ std::string check_clocks(Check& check) {
                      : "The clocks differ by at most " + time_text(largest) + ".";
 }
 
-std::string alarm_remedy(const std::string& type, const Report& report) {
+std::string alarm_remedy(const std::string& type, const Report& report, bool has_quorum) {
+  if (!has_quorum)
+    return (has_full_disk(report) ? "Free or add disk space. " : "") + std::string(kRestoreQuorumFirst);
   const std::string disarm = " If the alarm stays, run `rallypoint alarm disarm`.";
   if (type != "NOSPACE")
     return "Jobs and v2 keys still work. Save a snapshot of each member, and restart the member whose data "
@@ -290,7 +303,7 @@ std::string check_alarms(Check& check) {
                             "do lease grants.",
                             alarm.member_id() == 0 ? "the members" : check.name_of(alarm.member_id()),
                             alarm.type()),
-                alarm_remedy(alarm.type(), check.newest()));
+                alarm_remedy(alarm.type(), check.newest(), check.has_quorum()));
   }
   return "No alarm is raised.";
 }
@@ -341,7 +354,7 @@ std::string check_users(Check& check) {
             open.empty() ? "Authentication is off, so every client that can connect has all rights."
                          : fmt::format("Authentication is off, so anybody who reaches {} has all rights.",
                                        fmt::join(open, " or ")),
-            "Run `rallypoint user add root` and `rallypoint auth enable`.");
+            check.with_quorum("Run `rallypoint user add root` and `rallypoint auth enable`."));
   return "";
 }
 

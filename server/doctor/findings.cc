@@ -46,6 +46,17 @@ bool Check::is_older_release(const Examined& member) const {
   return newest().cluster_version() < static_cast<uint32_t>(since::kDoctorReports);
 }
 
+bool Check::has_quorum() const {
+  int voters = 0, reachable = 0;
+  bool has_leader = false;
+  for (const Examined& member : members()) {
+    voters += member.is_voter();
+    reachable += member.is_voter() && (member.has_report() || member.is_connected());
+    has_leader |= member.report().leader_id() != 0;
+  }
+  return has_leader && 2 * reachable > voters;
+}
+
 void Check::add(v1::Finding::Severity severity, const std::string& text, const std::string& remedy) {
   v1::Finding& finding = *response_.add_findings();
   finding.set_severity(severity);

@@ -58,7 +58,7 @@ std::string check_limits(Check& check) {
               fmt::format("{} is {} its limit for {}: {} of {} are used.", owner,
                           limit.used() < limit.limit() ? "near" : "at", limit.resource(),
                           limit_amount_text(limit, limit.used()), limit_amount_text(limit, limit.limit())),
-              limit_remedy(limit, is_compacted));
+              check.with_quorum(limit_remedy(limit, is_compacted)));
   }
   return "The quotas for prefixes and the other limits have room.";
 }

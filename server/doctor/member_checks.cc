@@ -173,9 +173,9 @@ std::string check_quota(Check& check) {
                         bytes_text(report.old_bytes()));
   if (used_share(fullest) >= 1)
     check.add(v1::Finding::ERROR, "The quota is full, so puts and lease grants fail. " + text,
-              quota_remedy(report));
+              check.with_quorum(quota_remedy(report)));
   else if (used_share(fullest) >= kNearlyFull)
-    check.add(v1::Finding::WARNING, text, quota_remedy(report));
+    check.add(v1::Finding::WARNING, text, check.with_quorum(quota_remedy(report)));
   return text;
 }
 

@@ -38,6 +38,9 @@ void report_raft(const ClusterView& view, v1::MemberReport& report) {
   // A member without a cluster has its advice in unhealthy_reason.
   if (view.cluster_id != 0) report.set_problem(printable_text(why_not_healthy(with_leader)));
   report.set_advice(printable_text(view.cluster_id != 0 ? view.advice : view.unhealthy_reason));
+  report.set_advice_reason(reason_name(view.cluster_id != 0 ? view.advice_cause : view.unhealthy_cause));
+  // A local problem, such as a stalled disk, takes the place of unhealthy_reason.
+  if (report.problem() == view.unhealthy_reason) report.set_problem_reason(reason_name(view.unhealthy_cause));
   report.set_difference(printable_text(view.difference));
   report.set_release(kRallypointVersion);
   report.set_cluster_version(static_cast<uint32_t>(view.cluster_version));
@@ -78,7 +81,7 @@ void report_alarms(const ClusterView& view, v1::MemberReport& report) {
     v1::MemberReport::Alarm& alarm = *report.add_alarms();
     alarm.set_member_id(raised.member_id);
     alarm.set_type(alarm_name(raised.type));
-    alarm.set_remedy(doctor::alarm_remedy(alarm.type(), report));
+    alarm.set_remedy(doctor::alarm_remedy(alarm.type(), report, view.has_leader()));
   }
 }
 

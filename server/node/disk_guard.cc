@@ -147,7 +147,7 @@ bool DiskGuard::refuse_growth(const Request& request) {
     if (may_repeat_a_write(*write, machine)) return false;
     Status refusal;
     if (adds_data(*write))
-      refusal = Status::resource_exhausted(std::string(kNoSpaceMessage));
+      refusal = Status::of(Reason::kNoSpace);
     else
       refusal = check_room_to_delete(*write, machine.v3().keyspace(), least_free_bytes());
     if (refusal.is_ok()) return false;
@@ -159,7 +159,8 @@ bool DiskGuard::refuse_growth(const Request& request) {
                                  {machine, replica_.now, replica_.position()});
   } else if (const auto* call = std::get_if<RallyCall>(&request)) {
     if (!adds_data(*call, machine.rally()) || may_repeat_a_write(*call, machine)) return false;
-    replies.fail(call->call, Status::resource_exhausted(kFullDisksText), replica_.position());
+    replies.fail(call->call, Status::resource_exhausted(kFullDisksText).with_reason(Reason::kNoSpace),
+                 replica_.position());
   } else {
     return false;
   }

@@ -277,9 +277,19 @@ ClusterView Node::cluster_view() const {
   view.files = doctor_.files();
   const std::lock_guard lock(mutex_);
   view.wanted_size = surroundings_.wanted_size;
-  if (view.cluster_id == 0 && !surroundings_.advice.empty()) view.unhealthy_reason = surroundings_.advice;
-  else if (!view.has_leader() || !surroundings_.advice.starts_with(kNoLeaderAdvice)) view.advice = surroundings_.advice;
-  if (view.advice.empty()) view.advice = disk_watcher_->advice();
+  view.lifecycle_state = lifecycle_state_of(surroundings_.description);
+  const Advice& advice = surroundings_.advice;
+  if (view.cluster_id == 0 && !advice.text.empty()) {
+    view.unhealthy_reason = advice.text;
+    view.unhealthy_cause = advice.reason;
+  } else if (!view.has_leader() || !ends_with_leader(advice.reason)) {
+    view.advice = advice.text;
+    view.advice_cause = advice.reason;
+  }
+  if (view.advice.empty()) {
+    view.advice = disk_watcher_->advice();
+    view.advice_cause = view.advice.empty() ? Reason::kNone : Reason::kDiskFull;
+  }
   if (options_.requires_authentication() && view.has_leader() && view.unhealthy_reason.empty())
     if (const auto policy = auth_policy(); policy == nullptr || !policy->enabled) view.unhealthy_reason = kAuthenticationPending;
   return view;
@@ -353,7 +363,7 @@ bool Node::must_stop() const {
   return news_.ends_member();
 }
 
-void Node::describe(pb::ClusterAnswer description, std::string advice, uint64_t cluster_id) {
+void Node::describe(pb::ClusterAnswer description, Advice advice, uint64_t cluster_id) {
   const bool is_founded = cluster_id != cluster_id_;
   {
     const std::lock_guard lock(mutex_);

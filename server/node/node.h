@@ -21,6 +21,7 @@
 #include "server/startup/bootstrap.h"
 #include "server/startup/crash_guard.h"
 #include "server/startup/lifecycle.h"
+#include "server/startup/survey.h"
 #include "server/threads/read_workers.h"
 #include "server/threads/snapshotter.h"
 #include "server/transport/transport.h"
@@ -31,7 +32,7 @@ namespace rallypoint::server {
 struct NodeSurroundings {
   MemberTls tls = {};
   pb::ClusterAnswer description = {};  ///< these two until describe()
-  std::string advice = {};
+  Advice advice = {};
   JoinPolicy join_policy = {};
   unsigned wanted_size = 0;
   std::function<void()> on_news = [] {};  ///< from any thread
@@ -58,7 +59,7 @@ class Node final : public Backend, public TransportHandler {
   /// True if the news ends this node for certain.
   [[nodiscard]] bool must_stop() const;
   /// The first cluster id other than 0 makes a waiting founder a member.
-  void describe(pb::ClusterAnswer description, std::string advice, uint64_t cluster_id);
+  void describe(pb::ClusterAnswer description, Advice advice, uint64_t cluster_id);
   void set_wanted_size(unsigned members);
 
   void submit(std::vector<Request>&& requests) override;

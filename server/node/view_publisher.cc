@@ -212,21 +212,37 @@ void ViewPublisher::add_members(ClusterView& view) const {
   view.removed_members.assign(cluster.removed().begin(), cluster.removed().end());
 }
 
-const char* ViewPublisher::unhealthy_reason() const {
+const char* unhealthy_text(Reason cause) {
+  switch (cause) {
+    case Reason::kAwaitsFounders:
+      return "the first start waits until all members of --initial-cluster run";
+    case Reason::kCatchingUpUnregistered:
+      return "catching up, and not registered with a leader yet";
+    case Reason::kUnregisteredWithoutVote:
+      return "not registered with a leader yet; this member does not vote yet";
+    case Reason::kUnregistered:
+      return "not registered with a leader yet";
+    case Reason::kCatchingUp:
+      return "catching up with the leader; this member does not vote yet";
+    default:
+      return "";
+  }
+}
+
+Reason ViewPublisher::unhealthy_cause() const {
   const raft::Membership& membership = replica_.machine->applied().membership;
-  if (replica_.machine->founding() == 0 && membership.voters.size() > 1)
-    return "the first start waits until all members of --initial-cluster run";
+  if (replica_.machine->founding() == 0 && membership.voters.size() > 1) return Reason::kAwaitsFounders;
   const bool awaits_vote =
       !names_our_directory(membership, replica_.settings.raft) || will_vote(membership, replica_.id());
   // Without a leader, `status` must know who can elect one.
   if (requests_.incarnation() == 0) {
-    if (replica_.has_leader() && !replica_.is_leader())
-      return "catching up, and not registered with a leader yet";
-    return awaits_vote && !replica_.has_leader() && !membership.voters.empty()
-               ? "not registered with a leader yet; this member does not vote yet"
-               : "not registered with a leader yet";
+    if (replica_.has_leader() && !replica_.is_leader()) return Reason::kCatchingUpUnregistered;
+    if (awaits_vote && !replica_.has_leader() && !membership.voters.empty())
+      return Reason::kUnregisteredWithoutVote;
+    return Reason::kUnregistered;
   }
-  return awaits_vote ? "catching up with the leader; this member does not vote yet" : "";
+  if (awaits_vote) return Reason::kCatchingUp;
+  return Reason::kNone;
 }
 
 void ViewPublisher::add_raft_state(ClusterView& view) const {
@@ -235,7 +251,8 @@ void ViewPublisher::add_raft_state(ClusterView& view) const {
   view.raft_term = replica_.soft.term.value();
   view.commit_index = replica_.core.commit().value();
   view.applied_index = replica_.applied().value();
-  view.unhealthy_reason = unhealthy_reason();
+  view.unhealthy_cause = unhealthy_cause();
+  view.unhealthy_reason = unhealthy_text(view.unhealthy_cause);
   view.snapshot_progress = snapshot_progress_of(replica_);
   view.is_loading_snapshot = replica_.is_loading();
   view.difference = digests_.difference();

@@ -56,7 +56,7 @@ class ViewPublisher {
   [[nodiscard]] pb::ClusterAnswer::Stage stage() const;
   void add_traffic(ClusterView& view) const;
   void add_store(ClusterView& view) const;
-  [[nodiscard]] const char* unhealthy_reason() const;
+  [[nodiscard]] Reason unhealthy_cause() const;
 
   const Replica& replica_;
   const Requests& requests_;
@@ -82,5 +82,8 @@ class ViewPublisher {
     std::map<uint64_t, std::string> refusals;
   } reported_;
 };
+
+/// The sentence for a cause that ViewPublisher finds, or "". Released clients read these sentences.
+const char* unhealthy_text(Reason cause);
 
 }  // namespace rallypoint::server

@@ -18,6 +18,7 @@
 #include <mutex>
 
 #include "raft/base/json_string.h"
+#include "raft/base/known_texts.h"
 #include "raft/base/visible_text.h"
 #include "server/obs/log_sink.h"
 
@@ -127,7 +128,7 @@ std::string shareable_value(const LogField& field) {
 
 void keep_recent_line(Logging& logging, std::string_view fact, std::string line) {
   line.resize(std::min(line.size() - 1, kRecentLineBytesMax));
-  const bool is_about_slowness = fact.find(" took too long") != fact.npos || fact == "request stats";
+  const bool is_about_slowness = known_texts::is_about_slowness(fact);
   const std::lock_guard lock(logging.recent_mutex);
   std::deque<RecentLine>& lines = logging.recent_lines;
   if (lines.size() == kRecentLinesMax && logging.lines_about_slowness == 0) {

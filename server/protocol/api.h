@@ -275,6 +275,10 @@ struct ClusterView {
   uint64_t serial = 0;               ///< grows with each new picture
   /// Empty = healthy. Otherwise why this member can't serve, e.g. "data directory is damaged".
   std::string unhealthy_reason;
+  /// The reasons of `unhealthy_reason` and `advice`, if they have one.
+  Reason unhealthy_cause = Reason::kNone, advice_cause = Reason::kNone;
+  /// One of the WAITING and HELD states. It is kNone for a member of a cluster.
+  Reason lifecycle_state = Reason::kNone;
   /// Empty, or how this member's state differs from that of members of another release.
   std::string difference;
   /// Empty, or what is wrong with the other members, and the next command. It is up to a few seconds old.

@@ -17,35 +17,41 @@ struct FixedError {
   operator Status() const { return {code, std::string(text)}; }  // NOLINT: a constant that is a Status wherever one is asked for
 };
 
+/// The same for an error whose code and text are in the table of reasons.
+struct ReasonedError {
+  Reason reason;
+  operator Status() const { return Status::of(reason); }  // NOLINT
+};
+
 inline constexpr FixedError kEmptyKey{Code::kInvalidArgument, "etcdserver: key is not provided"};
 inline constexpr FixedError kKeyNotFound{Code::kInvalidArgument, "etcdserver: key not found"};  // also of an empty RequestOp
 inline constexpr FixedError kValueProvided{Code::kInvalidArgument, "etcdserver: value is provided"};
 inline constexpr FixedError kLeaseProvided{Code::kInvalidArgument, "etcdserver: lease is provided"};
-inline constexpr FixedError kTooManyOps{Code::kInvalidArgument, "etcdserver: too many operations in txn request"};
+inline constexpr ReasonedError kTooManyOps{Reason::kTooManyOperations};
 inline constexpr FixedError kDuplicateKey{Code::kInvalidArgument, "etcdserver: duplicate key given in txn request"};
 inline constexpr FixedError kInvalidSortOption{Code::kInvalidArgument, "etcdserver: invalid sort option"};
 inline constexpr FixedError kMemberBadUrls{Code::kInvalidArgument, "etcdserver: given member URLs are invalid"};
-inline constexpr FixedError kRequestTooLarge{Code::kInvalidArgument, "etcdserver: request is too large"};
-inline constexpr FixedError kUserEmpty{Code::kInvalidArgument, "etcdserver: user name is empty"};
-inline constexpr FixedError kAuthFailed{Code::kInvalidArgument, "etcdserver: authentication failed, invalid user ID or password"};
-inline constexpr FixedError kInvalidAuthManagement{Code::kInvalidArgument, "etcdserver: invalid auth management"};
-inline constexpr FixedError kWrongDowngradeFormat{Code::kInvalidArgument, "etcdserver: wrong downgrade target version format"};
-inline constexpr FixedError kInvalidDowngradeTarget{Code::kInvalidArgument, "etcdserver: invalid downgrade target version"};
+inline constexpr ReasonedError kRequestTooLarge{Reason::kRequestTooLarge};
+inline constexpr ReasonedError kUserEmpty{Reason::kUserEmpty};
+inline constexpr ReasonedError kAuthFailed{Reason::kAuthFailed};
+inline constexpr ReasonedError kInvalidAuthManagement{Reason::kInvalidAuthManagement};
+inline constexpr ReasonedError kWrongDowngradeFormat{Reason::kWrongDowngradeFormat};
+inline constexpr ReasonedError kInvalidDowngradeTarget{Reason::kInvalidDowngradeTarget};
 inline constexpr FixedError kLeaseTtlTooLarge{Code::kOutOfRange, "etcdserver: too large lease TTL"};
-inline constexpr FixedError kTooManyRequests{Code::kResourceExhausted, "etcdserver: too many requests"};
-inline constexpr FixedError kLeaseNotFound{Code::kNotFound, "etcdserver: requested lease not found"};
-inline constexpr FixedError kMemberNotFound{Code::kNotFound, "etcdserver: member not found"};
-inline constexpr FixedError kMemberExists{Code::kFailedPrecondition, "etcdserver: member ID already exist"};
-inline constexpr FixedError kPeerUrlExists{Code::kFailedPrecondition, "etcdserver: Peer URLs already exists"};
-inline constexpr FixedError kUserNotFound{Code::kFailedPrecondition, "etcdserver: user name not found"};
-inline constexpr FixedError kRoleNotFound{Code::kFailedPrecondition, "etcdserver: role name not found"};
-inline constexpr FixedError kAuthNotEnabled{Code::kFailedPrecondition, "etcdserver: authentication is not enabled"};
+inline constexpr ReasonedError kTooManyRequests{Reason::kTooManyRequests};
+inline constexpr ReasonedError kLeaseNotFound{Reason::kLeaseNotFound};
+inline constexpr ReasonedError kMemberNotFound{Reason::kMemberNotFound};
+inline constexpr ReasonedError kMemberExists{Reason::kMemberExists};
+inline constexpr ReasonedError kPeerUrlExists{Reason::kPeerUrlExists};
+inline constexpr ReasonedError kUserNotFound{Reason::kUserNotFound};
+inline constexpr ReasonedError kRoleNotFound{Reason::kRoleNotFound};
+inline constexpr ReasonedError kAuthNotEnabled{Reason::kAuthNotEnabled};
 inline constexpr FixedError kNotLeader{Code::kFailedPrecondition, "etcdserver: not leader"};
 inline constexpr FixedError kBadTransferee{Code::kFailedPrecondition, "etcdserver: bad leader transferee"};
 inline constexpr FixedError kNoDowngrade{Code::kFailedPrecondition, "etcdserver: no inflight downgrade job"};
-inline constexpr FixedError kPermissionDenied{Code::kPermissionDenied, "etcdserver: permission denied"};
-inline constexpr FixedError kInvalidAuthToken{Code::kUnauthenticated, "etcdserver: invalid auth token"};
-inline constexpr FixedError kNoLeader{Code::kUnavailable, "etcdserver: no leader"};
+inline constexpr ReasonedError kPermissionDenied{Reason::kPermissionDenied};
+inline constexpr ReasonedError kInvalidAuthToken{Reason::kInvalidAuthToken};
+inline constexpr ReasonedError kNoLeader{Reason::kNoLeader};
 inline constexpr FixedError kTimeout{Code::kUnavailable, "etcdserver: request timed out"};
 inline constexpr FixedError kWatchCanceled{Code::kCancelled, "etcdserver: watch canceled"};
 

@@ -99,8 +99,7 @@ void AccessGate::wait(Request&& request, const RequestContext& context) {
   if (!call.account.admits(Pool::kWaiting, bytes) || RALLY_SERVER_BUG(kStaleRefusal)) {
     Status status = check_access(request, context.machine);
     // Other allowed requests still wait. The limit on open calls bounds them.
-    if (status.is_ok() && watch != nullptr)
-      status = Status::resource_exhausted("etcdserver: too many requests");
+    if (status.is_ok() && watch != nullptr) status = Status::of(Reason::kTooManyRequests);
     if (!status.is_ok()) {
       cancel(call);
       return queues_.replies.fail(call, std::move(status), context.at);

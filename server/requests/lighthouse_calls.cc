@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "raft/base/known_texts.h"
 #include "raft/base/liveness.h"
 #include "server/coordination/lighthouse_leader.h"
 #include "server/state/access_rules.h"
@@ -92,9 +93,10 @@ void LighthouseCalls::on_answers(const Bytes& bytes, const RequestContext& conte
         continue;
       }
       // The caller may have lost its permission while the call waited.
-      Status status = answer.code() != 0 ? Status(static_cast<Code>(answer.code()), answer.text())
-                                         : AccessRules(context.machine, open.call.caller)
-                                               .check_rally(open.request.kind, open.request.message.view());
+      Status status = answer.code() != 0
+                          ? known_texts::received_error(static_cast<Code>(answer.code()), answer.text())
+                          : AccessRules(context.machine, open.call.caller)
+                                .check_rally(open.request.kind, open.request.message.view());
       if (status.is_ok()) {
         replies_.add(open.call, response);
       } else {
@@ -126,7 +128,8 @@ void LighthouseCalls::tick(const RequestContext& context, bool is_registered) {
     if (version < since::kLighthouses && is_registered && unheard >= kLighthouseVersionWait) {
       fail(it,
            Status::failed_precondition("a Lighthouse needs cluster version 5.0, and this cluster has " +
-                                       text_of(version) + "; upgrade all members, and cancel any downgrade"),
+                                       text_of(version) + "; upgrade all members, and cancel any downgrade")
+               .with_reason(Reason::kClusterVersionTooLow),
            context.at);
     } else if (open.request.movable && unheard >= liveness::kLeaderlessMax) {
       fail(it, no_leader_for_lighthouse(), context.at);

@@ -51,7 +51,7 @@ bool LongReads::admit_at_once(const Call& call, size_t keys, size_t bytes) {
 void LongReads::add(const Call& call, std::unique_ptr<LongRead> read, const RaftPosition& at,
                     ObservedRange range) {
   if (!call.account.admits(Pool::kWaiting, 0))
-    return replies_.fail(call, Status::resource_exhausted("etcdserver: too many requests"), at);
+    return replies_.fail(call, Status::of(Reason::kTooManyRequests), at);
   Job& job = add_job(call, std::move(read), 0);
   job.range = range;
   enqueue(job);
@@ -295,7 +295,7 @@ void LongReads::expire(int64_t compacted, Instant now, const RaftPosition& at) {
     if (now - job.kept_since.value_or(now) >= kFormerStateMax)
       fail(job, Status::unavailable(kStateWasReplaced), at);
     else if (now - job.delays_compaction_since.value_or(now) >= kCompactionDelayMax)
-      fail(job, {Code::kOutOfRange, "etcdserver: mvcc: required revision has been compacted"}, at);
+      fail(job, Status::of(Reason::kCompacted), at);
     else if (now - job.parked_since.value_or(now) >= kParkedMax)
       fail(job,
            {Code::kDeadlineExceeded, "rallypoint: the next part of the range was not read for 10 minutes"},

@@ -75,8 +75,8 @@ Status check_version(const RallyCall& call, const StateMachine& machine) {
   const ClusterVersion version = machine.cluster_version();
   const auto needs = [&](std::string_view what, ClusterVersion since) {
     return Status::failed_precondition(std::string(what) + " needs cluster version " + text_of(since) +
-                                       ", and this cluster has " + text_of(version) +
-                                       "; upgrade all members");
+                                       ", and this cluster has " + text_of(version) + "; upgrade all members")
+        .with_reason(Reason::kClusterVersionTooLow);
   };
   if (const rendezvous::Method& method = rendezvous::method_of(call.kind);
       method.logged == rendezvous::Logged::kAlways && version < method.since)

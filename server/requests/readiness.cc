@@ -65,7 +65,8 @@ void Readiness::update(const StateMachine& machine, bool is_registered) {
 Status Readiness::refusal() const {
   if (state_ == State::kWithoutData)
     return Status::unavailable(
-        "rallypoint: this member has not received the cluster's data yet; ask another member");
+               "rallypoint: this member has not received the cluster's data yet; ask another member")
+        .with_reason(Reason::kNoClusterData);
   return Status::unavailable(
       "rallypoint: this member has restarted and needs a leader to confirm the end of its log; ask another "
       "member, or start a majority of the members");

@@ -129,7 +129,7 @@ bool Requests::refuse_for_memory(const Request& request, const RaftPosition& at)
   if (!is_write && bytes < MemoryPlan::kSmallRequestBytes) return false;
   // Agents and workers retry after Unavailable, and exit after any other code.
   const Status status = rally ? Status::unavailable("too many writes wait for a majority")
-                              : Status::resource_exhausted("etcdserver: too many requests");
+                              : Status::of(Reason::kTooManyRequests);
   queues_.replies.fail(call, status, at);
   return true;
 }

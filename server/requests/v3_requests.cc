@@ -211,8 +211,7 @@ void V3Requests::policy_changed(const PolicyChange& change, const RequestContext
   for (const Call& call : queues_.long_reads.revocable_calls()) {
     if (!change.may_restrict(call.caller)) continue;
     queues_.long_reads.cancel(call);
-    queues_.replies.fail(call, Status::invalid_argument("etcdserver: revision of auth store is old"),
-                         context.at);
+    queues_.replies.fail(call, Status::of(Reason::kOldAuthRevision), context.at);
   }
 }
 

@@ -110,7 +110,7 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
 }
 
 void V3Writes::write_applied(Call call, mvcc::Outcome outcome, const RequestContext& context) {
-  if (outcome.status.message() == kNoSpaceMessage && is_nearly_full(context.machine))
+  if (outcome.status.reason() == Reason::kNoSpace && is_nearly_full(context.machine))
     raise_quota_alarm(context);
   if (!outcome.status.is_ok()) return fail_write(call, std::move(outcome.status), context.at);
   const bool is_abandoned = abandoned_.erase(call_key(call)) != 0;
@@ -203,7 +203,7 @@ Status V3Writes::enforce_quota(const V3Write& write, const RequestContext& conte
   if (is_checked_in_log && (may_be_retry || may_have_quota)) return Status::ok();
   // Below version 5, it is the alarm that refuses a retry without a kept answer.
   raise_quota_alarm(context);
-  return may_be_retry ? Status::ok() : Status::resource_exhausted(std::string(kNoSpaceMessage));
+  return may_be_retry ? Status::ok() : Status::of(Reason::kNoSpace);
 }
 
 void V3Writes::raise_quota_alarm(const RequestContext& context) {

@@ -342,7 +342,7 @@ void GrpcCore::take_messages(GrpcCall& call) {
     }
     if (const size_t most = std::max(limits_.message_bytes_max, call.method_->message_bytes_max); size > most) {
       cancel(call);
-      call.finish(Status::resource_exhausted("grpc: received message larger than max (" + std::to_string(size) + " vs. " + std::to_string(most) + ")"));
+      call.finish(Status::resource_exhausted("grpc: received message larger than max (" + std::to_string(size) + " vs. " + std::to_string(most) + ")").with_reason(Reason::kRequestTooLarge));
       break;
     }
     if (call.in_.size() - at - 5 < size) break;

@@ -40,6 +40,12 @@ std::string percent_encoded(std::string_view text) {
   return out;
 }
 
+/// Of grpc-status, grpc-message and the reason, those at the end are left out if they are empty.
+size_t count_status_fields(const Status& status) {
+  if (status.reason() != Reason::kNone) return 3;
+  return status.message().empty() ? 1 : 2;
+}
+
 }  // namespace
 
 void GrpcCore::refuse_non_grpc(GrpcCall& call) {
@@ -54,8 +60,9 @@ void GrpcCore::respond(GrpcCall& call) {
     const std::string code = std::to_string(on_the_wire(call.status_.code()));
     const std::string text = percent_encoded(call.status_.message());
     const nghttp2_nv headers[] = {constant(":status", "200"), constant("content-type", "application/grpc"),
-                                  copied("grpc-status", code), copied("grpc-message", text)};
-    nghttp2_submit_response(session_, call.stream_, headers, text.empty() ? 3 : 4, nullptr);
+                                  copied("grpc-status", code), copied("grpc-message", text),
+                                  constant(kReasonTrailer, reason_name(call.status_.reason()))};
+    nghttp2_submit_response(session_, call.stream_, headers, 2 + count_status_fields(call.status_), nullptr);
     return;
   }
   const nghttp2_nv headers[] = {constant(":status", "200"), constant("content-type", "application/grpc")};
@@ -97,8 +104,9 @@ void GrpcCore::submit_trailers(GrpcCall& call) {
   }
   const std::string code = std::to_string(on_the_wire(call.status_.code()));
   const std::string text = percent_encoded(call.status_.message());
-  const nghttp2_nv trailers[] = {copied("grpc-status", code), copied("grpc-message", text)};
-  nghttp2_submit_trailer(session_, call.stream_, trailers, text.empty() ? 1 : 2);
+  const nghttp2_nv trailers[] = {copied("grpc-status", code), copied("grpc-message", text),
+                                 constant(kReasonTrailer, reason_name(call.status_.reason()))};
+  nghttp2_submit_trailer(session_, call.stream_, trailers, count_status_fields(call.status_));
 }
 
 int GrpcCore::send_data(GrpcCall& call, const uint8_t* frame_head, size_t length) {

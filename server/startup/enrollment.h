@@ -61,7 +61,9 @@ class Enrollment {
   };
   struct Decision {
     enum class Kind : uint8_t { kWait, kRefuse, kFound, kJoin, kRestore, kImport, kVoteAgain };
-    static Decision wait(std::string text) { return {Kind::kWait, std::move(text)}; }
+    static Decision wait(std::string text, Reason reason = Reason::kNone) {
+      return {.kind = Kind::kWait, .text = std::move(text), .reason = reason};
+    }
     static Decision refuse(std::string text) { return {Kind::kRefuse, std::move(text)}; }
 
     Kind kind = Kind::kWait;
@@ -71,6 +73,7 @@ class Enrollment {
     raft::Membership membership = {};  ///< with which the log begins; one that joins knows no voters
     std::string token_secret = {};     ///< if it follows the founder of a restored cluster
     bool may_be_last_copy = false;     ///< of the held data, if it joins
+    Reason reason = Reason::kNone;     ///< why it waits
   };
 
   /// `options` must outlive this object.

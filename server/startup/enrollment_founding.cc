@@ -30,8 +30,13 @@ raft::Membership unbound_voters(pb::ClusterInfo info) {
   return membership;
 }
 
-Decision wait_because(const std::string& cause) {
-  return Decision::wait(kFirstStartWaits + (", because " + cause));
+Decision wait_because(const std::string& cause, Reason reason = Reason::kNone) {
+  return Decision::wait(kFirstStartWaits + (", because " + cause), reason);
+}
+
+/// Such a wait is normal, and ends by itself when all founders run.
+Decision await_founders(const std::string& how_long) {
+  return Decision::wait(kFirstStartWaits + how_long, Reason::kAwaitsFounders);
 }
 
 bool has_restored(const ClusterAnswer* answer) {
@@ -104,10 +109,6 @@ std::optional<Decision> Enrollment::follow_founder(const Survey& survey) const {
 std::string Enrollment::objection_of(const Listed& founder, const ClusterAnswer& answer,
                                      const List& founders) const {
   const std::string name = describe(founder);
-  if (answer.stage() != ClusterAnswer::WAITING && inputs_.restored)
-    return name + " is a member of cluster " + id_text(answer.cluster_id()) +
-           "; stop it and restore the same file there, or empty " + options_.data_dir +
-           " to join that cluster";
   if (answer.stage() != ClusterAnswer::WAITING)
     return name + " founds a cluster with another --initial-cluster or --initial-cluster-token";
   if (!founder.name().empty() && founder.name() != answer.self().name())
@@ -189,6 +190,11 @@ Decision Enrollment::found(const Survey& survey, Instant now) {
       continue;
     }
     answered_at_[list[i].peer_urls(0)] = now;
+    if (answer->stage() != ClusterAnswer::WAITING && inputs_.restored)
+      return wait_because(describe(list[i]) + " is a member of cluster " + id_text(answer->cluster_id()) +
+                              "; stop it and restore the same file there, or empty " + options_.data_dir +
+                              " to join that cluster",
+                          Reason::kRestoreConflict);
     if (const std::string objection = objection_of(list[i], *answer, list); !objection.empty())
       return wait_because(objection);
     if (!own && has_restored(answer))
@@ -198,13 +204,11 @@ Decision Enrollment::found(const Survey& survey, Instant now) {
     if (!agreed.try_emplace(answer->self().name(), answer->self(), directory).second)
       return wait_because("two founders are named " + answer->self().name() + "; give each its own --name");
   }
-  const std::string prefix =
-      kFirstStartWaits + std::string(list.front().name().empty()
-                                         ? " until all founders of --join run"
-                                         : " until all members of --initial-cluster run");
+  const std::string prefix = list.front().name().empty() ? " until all founders of --join run"
+                                                         : " until all members of --initial-cluster run";
   lacks_founders_ = !missing.empty() || !absent.empty();
   if (!missing.empty() && !RALLY_SERVER_BUG(kFoundsWithoutPeers))
-    return Decision::wait(
+    return await_founders(
         prefix + ", or one answers that has the data; no answer from " + list_in_words(missing) +
         (inputs_.restored ? ". To go on alone, without them, run 'rallypoint recover' here" : "") +
         (inputs_.etcd ? ". Members of etcd can't answer, so replace etcd on all of them" : ""));
@@ -220,7 +224,7 @@ Decision Enrollment::found(const Survey& survey, Instant now) {
     if (std::optional<Decision> chosen = choose_data(survey, agreed, now)) return std::move(*chosen);
   const auto decides = [&](const auto& one) { return !inputs_.restored || !one.second.second.is_zero(); };
   if (const std::string& first = std::ranges::find_if(agreed, decides)->first; first != self_.name())
-    return Decision::wait(prefix + " and reach each other; " + first + " has not confirmed that yet");
+    return await_founders(prefix + " and reach each other; " + first + " has not confirmed that yet");
   return first_membership(agreed, absent);
 }
 
@@ -244,7 +248,7 @@ std::optional<Decision> Enrollment::choose_data(const Survey& survey, const Agre
   const bool may_have_grown = founders().size() < std::max<size_t>(wanted_, listed_.size()) ||
                               (listed_.size() == 1 && options_.allow_join);
   if ((restores || may_have_grown) && waited(now) < kWaitForCallers)
-    return Decision::wait(kFirstStartWaits + std::string(" a moment for members of an earlier cluster"));
+    return await_founders(" a moment for members of an earlier cluster");
   if (!restores) return std::nullopt;
   if (choice_ && by_name.contains(choice_->name) && by_name[choice_->name]->process() != choice_->process)
     choice_.reset();
@@ -296,8 +300,7 @@ Decision Enrollment::choose_restorer(const Answers& waiting, const Agreed& agree
 }
 
 Decision Enrollment::choose_importer(const Survey& survey, const List& founders, Instant now) const {
-  if (waited(now) < kWaitForCallers)
-    return Decision::wait(kFirstStartWaits + std::string(" a moment for members of an earlier cluster"));
+  if (waited(now) < kWaitForCallers) return await_founders(" a moment for members of an earlier cluster");
   std::vector<OfferedEtcdData> offers = {{self_.name(), &*inputs_.etcd}};
   for (const Listed& founder : founders)
     if (const ClusterAnswer* answer = answer_of(founder, survey);
@@ -323,7 +326,7 @@ Decision Enrollment::choose_importer(const Survey& survey, const List& founders,
     return founders.size() == 1 ? Decision::refuse(best.status().message())
                                 : wait_because(best.status().message());
   if (best->by == self_.name()) return {Decision::Kind::kImport};
-  return Decision::wait(kFirstStartWaits + (" until " + best->by + " has imported the data of etcd"));
+  return await_founders(" until " + best->by + " has imported the data of etcd");
 }
 
 std::optional<Decision> Enrollment::wait_for_import(const Survey& survey) const {
@@ -335,9 +338,8 @@ std::optional<Decision> Enrollment::wait_for_import(const Survey& survey) const 
         "can join. To import its data, give all members an --initial-cluster that names it");
   for (const PeerAnswer& one : survey)
     if (one.answer.plan().has_etcd())
-      return Decision::wait(kFirstStartWaits +
-                            (" until the data of etcd at " + one.answer.self().name() +
-                             " is imported; the /readyz of that member says why it waits"));
+      return await_founders(" until the data of etcd at " + one.answer.self().name() +
+                            " is imported; the /readyz of that member says why it waits");
   return std::nullopt;
 }
 

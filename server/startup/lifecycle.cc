@@ -104,7 +104,7 @@ Status Lifecycle::load(Instant now) {
   callers_.clear();
   rival_urls_.clear();
   moved_urls_.clear();
-  advice_.clear();
+  advice_ = {};
   own_.Clear();
   is_running_ = is_in_doubt_ = has_seen_leader_ = false;
   surveys_ = 0;
@@ -311,13 +311,14 @@ Verdict Lifecycle::update(const pb::ClusterAnswer& report, const NodeNews& news,
   return enrollment_ ? Verdict() : update_member(report, news, now);
 }
 
-void Lifecycle::set_advice(std::string advice) {
+void Lifecycle::set_advice(Advice advice) {
   advice_ = std::move(advice);
   const bool is_early = enrollment_ ? enrollment_->waited(surveyed_at_) < kAskFirstFor : !is_running_;
   // The members of a new cluster do not start at the same moment, which is not worth a warning at first.
-  const bool awaits_founders = enrollment_ && advice_.starts_with("the first start waits ");
+  const bool awaits_founders = enrollment_ && advice_.reason == Reason::kAwaitsFounders;
   const bool is_overdue = awaits_founders && enrollment_->waited(surveyed_at_) >= kFoundersExpectedWithin;
-  const std::string line = is_overdue ? advice_ + "; this member has waited for over a minute" : advice_;
+  const std::string line =
+      is_overdue ? advice_.text + "; this member has waited for over a minute" : advice_.text;
   if (is_early || line == logged_advice_) return;
   logged_advice_ = line;
   if (!line.empty()) log(awaits_founders && !is_overdue ? LogLevel::kInfo : LogLevel::kWarning, line);
@@ -358,7 +359,7 @@ Verdict Lifecycle::enroll(Enrollment::Decision decision) {
     return restart_after([this] { return vote_again({hold_->way.successor()}); });
   }
   if (decision.kind == Kind::kWait) {
-    set_advice(std::move(decision.text));
+    set_advice({std::move(decision.text), decision.reason});
     return {};
   }
   log_info(decision.kind == Kind::kJoin
@@ -374,7 +375,7 @@ Verdict Lifecycle::enroll(Enrollment::Decision decision) {
     if (written.is_ok()) written = fs_.remove_all(dir_ + "/" + kFirstStartFile);
     if (!written.is_ok()) return failure(std::move(written));
     enrollment_.reset();
-    advice_.clear();
+    advice_ = {};
     leader_seen_at_ = surveyed_at_;
     return {};
   }

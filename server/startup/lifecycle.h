@@ -112,7 +112,8 @@ class Lifecycle {
   /// Completes NodeLoop::report() to this process's answer, by pb::ClusterAnswer::MergeFrom().
   [[nodiscard]] pb::ClusterAnswer description() const;
   /// Whom it waits for, or what is wrong with the others. It may be empty.
-  [[nodiscard]] const std::string& advice() const { return advice_; }
+  [[nodiscard]] const std::string& advice() const { return advice_.text; }
+  [[nodiscard]] Reason advice_reason() const { return advice_.reason; }
   [[nodiscard]] bool is_waiting() const { return enrollment_.has_value(); }
   [[nodiscard]] uint64_t cluster_id() const { return is_waiting() ? 0 : file_.cluster_id(); }
 
@@ -125,7 +126,7 @@ class Lifecycle {
   Status begin_waiting(Instant now);
   Verdict restart_after(Change change);
   static Verdict failure(Status error) { return {Verdict::Kind::kFail, std::move(error)}; }
-  void set_advice(std::string advice);
+  void set_advice(Advice advice);
   [[nodiscard]] std::string query(Instant now) const;
 
   // WAITING and HELD
@@ -192,7 +193,7 @@ class Lifecycle {
   std::vector<std::string> rival_urls_;    ///< Other clusters have answered there in the last survey.
   std::vector<std::string> moved_urls_;
   Change change_;
-  std::string advice_;
+  Advice advice_;
   std::string logged_advice_;
 
   uint64_t surveys_ = 0;  ///< since load()

@@ -45,7 +45,7 @@ Lifecycle::Verdict Lifecycle::update_member(const pb::ClusterAnswer& report, con
   if (own_.leader() != 0) {
     leader_seen_at_ = now;
     has_seen_leader_ = true;
-    if (advice_.starts_with(kNoLeaderAdvice)) set_advice({});
+    if (ends_with_leader(advice_.reason)) set_advice({});
   }
   is_in_doubt_ |= news.was_refused || !news.callers.empty() || has_request();
 
@@ -93,8 +93,8 @@ Lifecycle::Verdict Lifecycle::judge_member(const Survey& survey, Instant now) {
   if (Status kept = keep_beside(finding.kept_beside); !kept.is_ok()) return failure(std::move(kept));
   // The command that the advice names reads the new URLs from the file.
   if (std::exchange(moved_urls_, finding.moved_urls) != finding.moved_urls && is_running_) store_peers();
-  if (is_running_) set_advice(std::move(finding.text));
-  is_in_doubt_ |= !advice_.empty();
+  if (is_running_) set_advice({std::move(finding.text), finding.reason});
+  is_in_doubt_ |= !advice_.text.empty();
   return {};
 }
 

@@ -86,7 +86,7 @@ Result<Lifecycle::Verdict> Lifecycle::carry_out(const OperatorRequest& request, 
     return Status::failed_precondition("it does not fit the state of this member");
   if (!enrollment_->may_found_anew())
     return Status::failed_precondition("a member may have the data of a cluster, or this one only joins; " +
-                                       advice_);
+                                       advice_.text);
   for (const PeerAnswer& one : survey)
     if (!one.answer.plan().restored().empty() || one.answer.plan().chosen_process() != 0)
       return Status::failed_precondition("a backup is being restored already, as " + one.url + " reports");

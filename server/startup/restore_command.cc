@@ -9,6 +9,7 @@
 #include <cstdio>
 #include <set>
 
+#include "raft/base/known_texts.h"
 #include "raft/base/option_text.h"
 #include "server/config/image_defaults.h"
 #include "server/config/options.h"
@@ -228,8 +229,7 @@ std::optional<int> run_restore_command(const std::vector<std::string>& arguments
     return 2;
   }
   for (const std::string& warning : parsed.warnings)
-    if (given.names.contains("config-file") || warning.starts_with("the environment variable") ||
-        warning.starts_with("--data-dir") || warning.starts_with("--name"))
+    if (given.names.contains("config-file") || known_texts::matters_to_restore(warning))
       std::fprintf(stderr, "note: %s\n", warning.c_str());
   for (const std::string& name : given.ignored)
     std::fprintf(stderr, "note: --%s has no effect here\n", name.c_str());

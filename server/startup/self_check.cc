@@ -43,18 +43,18 @@ std::string rival_advice(const pb::ClusterAnswer& own, const pb::ClusterAnswer& 
          retire_command(first.cluster_id()) + " or " + retire_command(second.cluster_id());
 }
 
-std::string advice_with_leader(const pb::ClusterAnswer& own, const Survey& survey) {
+Advice advice_with_leader(const pb::ClusterAnswer& own, const Survey& survey) {
   std::string text;
   for (const PeerAnswer& one : survey) {
     if (!is_rival(own, one.answer) || RALLY_SERVER_BUG(kRivalUnreported)) continue;
-    if (one.answer.leader() != 0) return rival_advice(own, one.answer);
+    if (one.answer.leader() != 0) return {rival_advice(own, one.answer), Reason::kRivalCluster};
     // The survivors of a recovery yield by themselves.
     if (is_successor_of(own, one.answer.cluster_id()) && contains_log_of(own.info(), one.answer)) continue;
     text = "another cluster answers at " + one.url +
            ", and takes writes if it gets a leader; to give it up, run " +
            retire_command(one.answer.cluster_id()) + " on its members";
   }
-  return text;
+  return {text};
 }
 
 std::string replacement_in_words(const pb::ClusterAnswer& own, const pb::ClusterAnswer& successor) {
@@ -70,13 +70,15 @@ std::string replacement_in_words(const pb::ClusterAnswer& own, const pb::Cluster
          "cluster, run " + retire_command(own.cluster_id()) + other_way;
 }
 
-std::string advice_without_leader(const pb::ClusterAnswer& own, const Remains& remains,
-                                  const Survey& survey) {
-  if (std::string text = certificate_advice(survey); !text.empty()) return text;
-  if (own.stage() != pb::ClusterAnswer::FOUNDING || !remains.survivors.empty()) return remains.advice();
+Advice advice_without_leader(const pb::ClusterAnswer& own, const Remains& remains, const Survey& survey) {
+  if (std::string text = certificate_advice(survey); !text.empty())
+    return {text, Reason::kPeerCertificateOutOfDate};
+  if (own.stage() != pb::ClusterAnswer::FOUNDING || !remains.survivors.empty())
+    return {remains.advice(), remains.moved.empty() ? Reason::kAwaitsLeader : Reason::kPeersMoved};
   if (remains.silent.empty()) return {};
-  return std::string(kNoLeaderAdvice) + "the first election needs all founders; no answer from " +
-         list_in_words(remains.silent);
+  return {std::string(kNoLeaderAdvice) + "the first election needs all founders; no answer from " +
+              list_in_words(remains.silent),
+          Reason::kAwaitsLeader};
 }
 
 bool is_orphaned(const pb::ClusterAnswer& own, const Remains& remains, const Survey& survey) {
@@ -130,13 +132,16 @@ Finding check_self(const pb::ClusterAnswer& own, bool has_seen_leader, const Sur
           RALLY_SERVER_BUG(kServingClusterYields))
         return {Kind::kSuperseded, finding.text, &successor};
       finding.text.insert(0, kNoLeaderAdvice);
+      finding.reason = Reason::kAwaitsLeader;
     }
   }
   if (own.info().members_size() > 1 && is_orphaned(own, remains, survey))
     return {Kind::kOrphaned, "no peer has the data of cluster " + id_text(own.cluster_id())};
-  if (finding.text.empty())
-    finding.text =
-        own.leader() != 0 ? advice_with_leader(own, survey) : advice_without_leader(own, remains, survey);
+  if (!finding.text.empty()) return finding;
+  Advice advice =
+      own.leader() != 0 ? advice_with_leader(own, survey) : advice_without_leader(own, remains, survey);
+  finding.text = std::move(advice.text);
+  finding.reason = advice.reason;
   return finding;
 }
 

@@ -226,6 +226,28 @@ Status Remains::check_recovery_by(uint64_t member) const {
   return Status::ok();
 }
 
+Reason lifecycle_state_of(const pb::ClusterAnswer& answer) {
+  if (answer.has_held()) {
+    switch (answer.cause()) {
+      case pb::WayBack::REMOVED:
+        return Reason::kHeldRemoved;
+      case pb::WayBack::SUPERSEDED:
+        return Reason::kHeldSuperseded;
+      case pb::WayBack::RETIRED:
+        return Reason::kHeldRetired;
+      case pb::WayBack::OLDER_COPY:
+        return Reason::kHeldOlderCopy;
+      case pb::WayBack::DIFFERS:
+        return Reason::kHeldDiffers;
+      default:
+        return Reason::kHeld;
+    }
+  }
+  if (!answer.has_plan()) return Reason::kNone;
+  if (!answer.plan().restored().empty()) return Reason::kWaitingRestored;
+  return answer.plan().has_etcd() ? Reason::kWaitingWithEtcdData : Reason::kWaitingEmpty;
+}
+
 std::string Remains::advice() const {
   std::string text = std::string(kNoLeaderAdvice) + std::to_string(surviving_voters) + " of " +
                      std::to_string(voters) + " voting members answer and have the data";

@@ -57,6 +57,15 @@ std::string members_in_words(const google::protobuf::RepeatedPtrField<pb::Cluste
 /// "a", "a and b", "a, b and c".
 std::string list_in_words(const std::vector<std::string>& names);
 
+/// What a process tells the operator: whom it waits for, or what is wrong with the others. It may be empty.
+struct Advice {
+  std::string text = {};
+  Reason reason = Reason::kNone;
+};
+
+/// The state of the process that gives this answer: one of WAITING and HELD, or kNone for a member.
+Reason lifecycle_state_of(const pb::ClusterAnswer& answer);
+
 /// Remains::advice() begins with this.
 inline constexpr std::string_view kNoLeaderAdvice = "no leader: ";
 

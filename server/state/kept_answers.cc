@@ -4,6 +4,7 @@
 #include <charconv>
 
 #include "raft/base/crc32c.h"
+#include "raft/base/known_texts.h"
 #include "raft/base/server_bug.h"
 #include "rendezvous/job_words.h"
 #include "server/state/command.pb.h"
@@ -18,7 +19,7 @@ constexpr size_t kKeptTextBytesMax = 2000;
 
 mvcc::Outcome with_bounded_text(mvcc::Outcome outcome, ClusterVersion version) {
   if (version >= since::kBoundedTexts && outcome.status.message().size() > kKeptTextBytesMax)
-    outcome.status = Status(outcome.status.code(), rendezvous::shortened(outcome.status.message(), kKeptTextBytesMax));
+    outcome.status = Status(outcome.status.code(), rendezvous::shortened(outcome.status.message(), kKeptTextBytesMax), outcome.status.reason());
   return outcome;
 }
 
@@ -391,7 +392,7 @@ Status KeptAnswers::load(const storage::EngineView& view) {
       damage = Status::data_loss("a kept answer in the state is malformed");
       return false;
     }
-    const Kept kept{rows::number_of(key), row.request_hash(), {Status(static_cast<Code>(row.code()), row.text()), row.response()}, {row.cluster_time_us()}, row.counts_as(), row.owner(), row.user()};
+    const Kept kept{rows::number_of(key), row.request_hash(), {known_texts::received_error(static_cast<Code>(row.code()), row.text()), row.response()}, {row.cluster_time_us()}, row.counts_as(), row.owner(), row.user()};
     next_serial_ = std::max({next_serial_, kept.serial + 1, row.session_used() + 1});
     Answers::value_type& answer = *by_key_.emplace(row.key(), kept).first;
     if (const auto place = parse(row.key()); place && row.session_floor() != 0) {

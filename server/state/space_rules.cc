@@ -44,11 +44,12 @@ std::string quota_remedy(const Quota& quota, std::string_view resource) {
 
 Status quota_exceeded(const Quota& quota, const QuotaResource& resource, int64_t growth) {
   return Status::resource_exhausted(
-      "rallypoint: the quota of the prefix '" + std::string(quota.prefix) +
-      "' is exceeded: " + std::to_string(quota.use.*resource.amount) + " of " +
-      std::to_string(quota.limit.*resource.amount) + " " + std::string(resource.name) + " are used" +
-      (growth > 0 ? ", and this write needs " + std::to_string(growth) + " more" : "") + "; " +
-      quota_remedy(quota, resource.name));
+             "rallypoint: the quota of the prefix '" + std::string(quota.prefix) +
+             "' is exceeded: " + std::to_string(quota.use.*resource.amount) + " of " +
+             std::to_string(quota.limit.*resource.amount) + " " + std::string(resource.name) + " are used" +
+             (growth > 0 ? ", and this write needs " + std::to_string(growth) + " more" : "") + "; " +
+             quota_remedy(quota, resource.name))
+      .with_reason(Reason::kPrefixQuota);
 }
 
 Status memory_exceeded(std::string_view what, int64_t used, int64_t limit, std::string_view remedy) {
@@ -164,7 +165,7 @@ Status SpaceRules::check_puts(std::span<const etcdserverpb::PutRequest* const> p
   }
   RALLY_RETURN_IF_ERROR(growth.check());
   if (bytes == 0 || keyspace.has_room(bytes, bytes_max_)) return Status::ok();
-  return Status::resource_exhausted(std::string(kNoSpaceMessage));
+  return Status::of(Reason::kNoSpace);
 }
 
 Status SpaceRules::check_grant() const {
@@ -244,8 +245,9 @@ Status SpaceRules::check_store_reserves(const SpaceUse& growth) const {
       "'rallypoint store list' shows the stores, and 'rallypoint store clear RUN' removes one";
   if (exceeds_limit(store.use().bytes, growth.bytes, store.bytes_max()))
     return Status::resource_exhausted(
-        "the worker stores of this cluster are full: " + std::to_string(store.use().bytes) +
-        " bytes of at most " + std::to_string(store.bytes_max()) + "; " + remedy);
+               "the worker stores of this cluster are full: " + std::to_string(store.use().bytes) +
+               " bytes of at most " + std::to_string(store.bytes_max()) + "; " + remedy)
+        .with_reason(Reason::kAllStoresFull);
   const auth::User* user = restricted_user();
   if (user == nullptr) return Status::ok();
   if (growth.stores > 0 && is_in_reserve(store.counted_stores(), store.stores_max()) &&

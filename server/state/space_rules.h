@@ -17,8 +17,6 @@
 
 namespace rallypoint::server {
 
-/// The text of etcd's error for a full keyspace.
-inline constexpr std::string_view kNoSpaceMessage = "etcdserver: mvcc: database space exceeded";
 /// The oldest events of the v2 history go while it is larger. Since cluster version 5.
 inline constexpr int64_t kV2HistoryBytesMax = 64 << 20;
 /// A user other than root may hold one in so many of the leases of the cluster.

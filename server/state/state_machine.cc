@@ -254,8 +254,8 @@ mvcc::Outcome StateMachine::apply_downgrade(const pb::V3Write& write, const raft
   if (request.action() == etcdserverpb::DowngradeRequest::ENABLE) {
     const auto to = cluster_version_of(request.version());
     const bool is_again = downgrade_ && to == downgrade_->to;
-    if (downgrade_ && !is_again) return {Status::failed_precondition("etcdserver: cluster has a downgrade job in progress"), {}};
-    if (!is_again && (!to || *to >= version_)) return {Status::invalid_argument("etcdserver: invalid downgrade target version"), {}};
+    if (downgrade_ && !is_again) return {Status::of(Reason::kDowngradeInProgress), {}};
+    if (!is_again && (!to || *to >= version_)) return {Status::of(Reason::kInvalidDowngradeTarget), {}};
     if (auth_.policy().enabled && to < since::kAuthentication)
       return {Status::failed_precondition("rallypoint: cluster versions below 4.0 have no authentication; run 'auth disable' first"), {}};
     if (!is_again) downgrade_ = Downgrade{*to, entry.index};

@@ -36,8 +36,8 @@ mvcc::Outcome malformed_auth_command() {
 bool StateMachine::authorize(const pb::Command& command, Effects& effects) const {
   Status status = AccessRules(*this, auth::Caller{command.caller()}).check_command(command);
   if (status.is_ok() && version_ >= since::kEndingRunTokens && outlives_its_job(command, *this))
-    status =
-        Status(Code::kPermissionDenied, "etcdserver: permission denied: the job of this token has ended");
+    status = Status(Code::kPermissionDenied, "etcdserver: permission denied: the job of this token has ended",
+                    Reason::kPermissionDenied);
   if (status.is_ok()) return true;
   Effects::Answer answer{NodeId(command.node()), command.incarnation(), command.sequence(),
                          mvcc::Outcome{status, {}}};
@@ -53,7 +53,7 @@ Author StateMachine::author_of(const pb::Command& command) const {
 
 mvcc::Outcome StateMachine::apply_auth(const pb::Command& command, const raft::Entry& entry) {
   if (downgrade_ && downgrade_->to < since::kAuthentication)
-    return {Status::failed_precondition("etcdserver: cluster has a downgrade job in progress"), {}};
+    return {Status::of(Reason::kDowngradeInProgress), {}};
   const pb::V3Write& write = command.v3_write();
   pb::AuthCommand changes;
   if (!changes.ParseFromString(write.request())) return malformed_auth_command();

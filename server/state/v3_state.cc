@@ -15,7 +15,7 @@ using mvcc::Outcome;
 constexpr int kLeasesPerEntry = 1000;
 
 Status malformed() { return Status::invalid_argument("etcdserver: malformed request"); }
-Status no_space() { return Status::resource_exhausted(std::string(kNoSpaceMessage)); }
+Status no_space() { return Status::of(Reason::kNoSpace); }
 
 template <class Message>
 bool parse(Message& message, std::string_view bytes) {

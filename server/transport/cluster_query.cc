@@ -44,7 +44,7 @@ class QueryAttempt {
   [[nodiscard]] bool is_connected() const { return is_connected_; }
   [[nodiscard]] Result<Bytes> result(const HostPort& endpoint) const {
     if (answer_) return *answer_;
-    return {Status(is_connected_ ? Code::kFailedPrecondition : Code::kUnavailable, endpoint + ": " + why_)};
+    return {Status(is_connected_ ? Code::kFailedPrecondition : Code::kUnavailable, endpoint + ": " + why_, stream_.failure_reason())};
   }
 
  private:

@@ -95,10 +95,9 @@ Status Policy::check_run(Caller caller, Access access, std::string_view run) con
 }
 
 Status Policy::refusal(Caller caller) const {
-  if (caller == Caller::kAnonymous) return Status::invalid_argument("etcdserver: user name is empty");
-  if (caller != Caller::kUnknownName && find(caller) == nullptr)
-    return Status(Code::kUnauthenticated, "etcdserver: invalid auth token");
-  return Status(Code::kPermissionDenied, "etcdserver: permission denied");
+  if (caller == Caller::kAnonymous) return Status::of(Reason::kUserEmpty);
+  if (caller != Caller::kUnknownName && find(caller) == nullptr) return Status::of(Reason::kInvalidAuthToken);
+  return Status::of(Reason::kPermissionDenied);
 }
 
 }  // namespace rallypoint::auth

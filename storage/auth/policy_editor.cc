@@ -7,13 +7,13 @@ namespace rallypoint::auth {
 namespace {
 
 Status user_not_found() {
-  return Status::failed_precondition("etcdserver: user name not found");
+  return Status::of(Reason::kUserNotFound);
 }
 Status role_not_found() {
-  return Status::failed_precondition("etcdserver: role name not found");
+  return Status::of(Reason::kRoleNotFound);
 }
 Status invalid_management() {
-  return Status::invalid_argument("etcdserver: invalid auth management");
+  return Status::of(Reason::kInvalidAuthManagement);
 }
 
 Status limit_reached(size_t limit, const std::string& things) {
@@ -22,6 +22,7 @@ Status limit_reached(size_t limit, const std::string& things) {
 }
 
 Status check_name(const std::string& kind, const std::string& name) {
+  if (name.empty() && kind == "user") return Status::of(Reason::kUserEmpty);
   if (name.empty()) return Status::invalid_argument("etcdserver: " + kind + " name is empty");
   if (name.size() <= kNameBytesMax) return Status::ok();
   return Status::invalid_argument("rallypoint: the " + kind + " name has " + std::to_string(name.size()) +
@@ -73,9 +74,8 @@ class PolicyEditor {
   Status enable() {
     if (policy_.enabled) return Status::ok();
     const User* root = policy_.find_user(kRoot);
-    if (root == nullptr) return Status::failed_precondition("etcdserver: root user does not exist");
-    if (!root->roles.contains(kRoot))
-      return Status::failed_precondition("etcdserver: root user does not have root role");
+    if (root == nullptr) return Status::of(Reason::kNoRootUser);
+    if (!root->roles.contains(kRoot)) return Status::of(Reason::kNoRootRole);
     policy_.enabled = true;
     policy_.secret = secret_;
     return Status::ok();
@@ -85,8 +85,7 @@ class PolicyEditor {
 
   Status add_user(const etcdserverpb::AuthUserAddRequest& request) {
     RALLY_RETURN_IF_ERROR(check_name("user", request.name()));
-    if (policy_.users.contains(request.name()))
-      return Status::failed_precondition("etcdserver: user name already exists");
+    if (policy_.users.contains(request.name())) return Status::of(Reason::kUserExists);
     if (policy_.users.size() >= kUsersMax) return limit_reached(kUsersMax, "users");
     const auto user = std::make_shared<User>();
     user->name = request.name();
@@ -132,15 +131,13 @@ class PolicyEditor {
     if (policy_.enabled && name == kRoot && role == kRoot) return invalid_management();
     const auto user = edit_user(name);
     if (!user) return user_not_found();
-    if (user->roles.erase(role) == 0)
-      return Status::failed_precondition("etcdserver: role is not granted to the user");
+    if (user->roles.erase(role) == 0) return Status::of(Reason::kRoleNotGranted);
     return count_revision();
   }
 
   Status add_role(const std::string& name) {
     RALLY_RETURN_IF_ERROR(check_name("role", name));
-    if (policy_.roles.contains(name))
-      return Status::failed_precondition("etcdserver: role name already exists");
+    if (policy_.roles.contains(name)) return Status::of(Reason::kRoleExists);
     if (policy_.roles.size() >= kRolesMax) return limit_reached(kRolesMax, "roles");
     policy_.roles[name] = std::make_shared<Role>();
     return count_revision();
@@ -197,8 +194,7 @@ class PolicyEditor {
   }
 
   Status erase_permission(Role& role, const std::pair<std::string, std::string>& range) {
-    if (role.permissions.erase(range) == 0)
-      return Status::failed_precondition("etcdserver: permission is not granted to the role");
+    if (role.permissions.erase(range) == 0) return Status::of(Reason::kPermissionNotGranted);
     return count_revision();
   }
 

@@ -20,6 +20,7 @@
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
 #include "raft/base/file_modes.h"
+#include "raft/base/known_texts.h"
 #include "raft/base/yield.h"
 #include "storage/engine/rocks_open.h"
 #include "storage/engine/rocks_reclaimer.h"
@@ -60,11 +61,11 @@ Status from_rocks(const rocksdb::Status& status, const std::string& directory) {
     return Status::resource_exhausted(message + "; free space on this disk, then start the node again");
   }
   // RocksDB reports a missing table as corruption, but not a missing file of large values.
-  if (status.IsCorruption() || (status.IsPathNotFound() && message.find(".blob: ") != std::string::npos)) {
+  if (status.IsCorruption() || (status.IsPathNotFound() && known_texts::names_blob_file(message))) {
     return Status::data_loss(message + "; " + kDamagedDataAdvice);
   }
   // RocksDB keeps only the text of errno.
-  if (status.IsIOError() && message.find(std::generic_category().message(EIO)) != std::string::npos) {
+  if (status.IsIOError() && known_texts::names_device_error(message)) {
     return Status::data_loss(message + "; the disk fails, look into the kernel log and replace it");
   }
   return Status::internal(message);

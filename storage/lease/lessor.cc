@@ -215,7 +215,7 @@ Result<int64_t> Lessor::grant(int64_t id, int64_t ttl_s, Instant now, uint64_t o
 Result<std::vector<std::string>> Lessor::revoke(int64_t id) {
   State& state = *state_;
   auto it = state.leases.find(id);
-  if (it == state.leases.end()) return Status::not_found("etcdserver: requested lease not found");
+  if (it == state.leases.end()) return Status::of(Reason::kLeaseNotFound);
   ++state.counts.revoked;
   std::vector<std::string> keys = this->keys(id);
   state.digest -= state.digest_of(id, it->second);

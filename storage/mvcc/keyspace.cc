@@ -12,8 +12,8 @@
 namespace rallypoint::mvcc {
 
 Status key_missing() { return Status::invalid_argument("etcdserver: key is not provided"); }
-Status compacted_error() { return {Code::kOutOfRange, "etcdserver: mvcc: required revision has been compacted"}; }
-Status future_error() { return {Code::kOutOfRange, "etcdserver: mvcc: required revision is a future revision"}; }
+Status compacted_error() { return Status::of(Reason::kCompacted); }
+Status future_error() { return Status::of(Reason::kFutureRevision); }
 
 void append_header(std::string& out, const HeaderInfo& header, int64_t revision) {
   wire::append_message(out, 1, {});
@@ -148,7 +148,7 @@ Result<Outcome> Keyspace::put(const etcdserverpb::PutRequest& request, const Hea
   const bool exists = old != nullptr && old->exists();
   if (request.ignore_value() && !request.value().empty()) return Outcome{Status::invalid_argument("etcdserver: value is provided"), {}};
   if (request.ignore_lease() && request.lease() != 0) return Outcome{Status::invalid_argument("etcdserver: lease is provided"), {}};
-  if (request.lease() != 0 && !state.leases.exists(request.lease())) return Outcome{Status::not_found("etcdserver: requested lease not found"), {}};
+  if (request.lease() != 0 && !state.leases.exists(request.lease())) return Outcome{Status::of(Reason::kLeaseNotFound), {}};
   if ((request.ignore_value() || request.ignore_lease()) && !exists) return Outcome{Status::invalid_argument("etcdserver: key not found"), {}};
   Bytes before;
   if (exists && (request.ignore_value() || (request.prev_kv() && header != nullptr))) {

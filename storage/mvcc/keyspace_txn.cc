@@ -54,7 +54,7 @@ bool holds_for(const Keyspace::State& state, const Compare& compare, const KeyEn
 Status check_txn_size(const Keyspace::State& state, const TxnRequest& request) {
   const size_t limit = state.settings.txn_operations_max;
   if (static_cast<size_t>(request.compare_size()) > limit || static_cast<size_t>(request.success_size()) > limit || static_cast<size_t>(request.failure_size()) > limit)
-    return Status::invalid_argument("etcdserver: too many operations in txn request");
+    return Status::of(Reason::kTooManyOperations);
   return Status::ok();
 }
 
@@ -137,7 +137,7 @@ Status check(const Keyspace::State& state, const PutRequest& put) {
     const KeyEntry* entry = state.index.find(put.key());
     if (entry == nullptr || !entry->exists()) return Status::invalid_argument("etcdserver: key not found");
   }
-  if (put.lease() != 0 && !state.leases.exists(put.lease())) return Status::not_found("etcdserver: requested lease not found");
+  if (put.lease() != 0 && !state.leases.exists(put.lease())) return Status::of(Reason::kLeaseNotFound);
   return Status::ok();
 }
 

@@ -177,7 +177,7 @@ class AuthenticateHandler final : public UnaryHandler {
     const auth::Policy& policy = current_policy(rpc_.backend());
     // Clients go on without a token after kAuthNotEnabled, so a member that may be behind must not say it.
     if (!policy.enabled && (is_catching_up || !policy.users.empty()) && !barrier_ && !status_of(reply).is_ok())
-      return finish(Status::unavailable(status_of(reply).message()));
+      return finish(Status::unavailable(status_of(reply).message()).with_reason(status_of(reply).reason()));
     if (!policy.enabled || settings_.authenticator == nullptr) return finish(kAuthNotEnabled);
     const auth::User* user = policy.find_user(name_);
     const std::string_view hash = user != nullptr ? user->password_hash : std::string_view();
@@ -191,7 +191,7 @@ class AuthenticateHandler final : public UnaryHandler {
     }
     // Without the barrier, the password may be too new for this member.
     if (bytes == nullptr)
-      return finish(barrier_->is_ok() ? status_of(reply) : Status::unavailable(barrier_->message()));
+      return finish(barrier_->is_ok() ? status_of(reply) : Status::unavailable(barrier_->message()).with_reason(barrier_->reason()));
     // The password may have changed during the check.
     if (user == nullptr || bytes->view() != hash) return finish(kAuthFailed);
     const Result<std::string> token =

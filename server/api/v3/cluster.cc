@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "raft/base/known_texts.h"
 #include "server/api/v3/handler.h"
 #include "server/api/v3/make.h"
 #include "server/config/options.h"
@@ -68,7 +69,7 @@ std::vector<std::string> parse_urls(const Urls& texts) {
 
 /// Codes of the node as etcd's, where it has not said so itself.
 Status as_of_members(const Status& status) {
-  if (status.message().starts_with("etcdserver: ")) return status;
+  if (known_texts::is_etcd_error(status)) return status;
   switch (status.code()) {
     case Code::kNotFound: return kMemberNotFound;
     case Code::kAlreadyExists: return kPeerUrlExists;

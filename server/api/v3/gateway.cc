@@ -41,13 +41,17 @@ std::string_view reason_of(int http_status) {
   }
 }
 
-void respond_error(Responder& responder, int http_status, Code code, std::string_view message) {
+std::string reason_field(Reason reason) {
+  return reason == Reason::kNone ? "" : R"(,"reason":")" + std::string(reason_name(reason)) + '"';
+}
+
+void respond_error(Responder& responder, int http_status, Code code, std::string_view message, Reason reason = Reason::kNone) {
   std::string& body = responder.scratch();
   body += R"({"error":)";
   append_json_string(body, message);
   body += R"(,"message":)";
   append_json_string(body, message);
-  body += R"(,"code":)" + std::to_string(static_cast<int>(code)) + R"(,"details":[]})";
+  body += R"(,"code":)" + std::to_string(static_cast<int>(code)) + R"(,"details":[])" + reason_field(reason) + "}";
   responder.respond(ResponseHead(http_status, kJson), body);
 }
 
@@ -236,7 +240,7 @@ class GatewayCall final : public Exchange, public Rpc {
     meter_.flush(peer(), caller());
     if (status.is_ok() && unreadable_) status = Status::internal(std::string(kNoUtf8));
     if (!responder_.is_streaming()) {
-      if (!status.is_ok()) return respond_error(responder_, http_status_of(status.code()), status.code(), status.message());
+      if (!status.is_ok()) return respond_error(responder_, http_status_of(status.code()), status.code(), status.message(), status.reason());
       if (!method_.server_streams) return responder_.respond_shared(ResponseHead(200, kJson), std::exchange(answer_, {}), /*is_exclusive=*/true);
       responder_.begin_stream(ResponseHead(200, kJson));
     } else if (!status.is_ok()) {
@@ -254,7 +258,7 @@ class GatewayCall final : public Exchange, public Rpc {
     const std::string code = std::to_string(static_cast<int>(status.code()));
     std::string line = R"({"error":{"grpc_code":)" + code + R"(,"http_code":)" + std::to_string(http_status) + R"(,"message":)";
     append_json_string(line, status.message());
-    line += R"(,"http_status":")" + std::string(reason_of(http_status)) + R"(","code":)" + code + R"(,"details":[]}})" + "\n";
+    line += R"(,"http_status":")" + std::string(reason_of(http_status)) + R"(","code":)" + code + R"(,"details":[])" + reason_field(status.reason()) + "}}\n";
     return line;
   }
 

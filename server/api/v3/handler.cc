@@ -1,5 +1,6 @@
 #include "server/api/v3/handler.h"
 
+#include "raft/base/known_texts.h"
 #include "server/api/key_session.h"
 
 namespace rallypoint::server::v3 {
@@ -16,7 +17,7 @@ bool awaits_first_leader(const ClusterView& view) { return view.leader_changes =
 
 Status as_seen_by_client(Status status) {
   if (status.code() != Code::kOutcomeUnknown) return status;
-  return {kTimeout.code, status.message().starts_with("etcdserver: ") ? status.message() : std::string(kTimeout.text)};
+  return {kTimeout.code, known_texts::is_etcd_error(status) ? status.message() : std::string(kTimeout.text)};
 }
 
 void fill_header(etcdserverpb::ResponseHeader& header, const ClusterView& view) {

@@ -84,8 +84,8 @@ class TxnHandler final : public UnaryHandler {
   }
 
   static Status too_deeply_nested() {
-    return Status::invalid_argument(std::string(kTooManyOps.text) + ": transactions may be nested " + std::to_string(kTxnLevelsMax) +
-                                    " levels deep; flatten this one, or send several");
+    return Status::invalid_argument(Status(kTooManyOps).message() + ": transactions may be nested " + std::to_string(kTxnLevelsMax) +
+                                    " levels deep; flatten this one, or send several").with_reason(Reason::kTooManyOperations);
   }
 
   /// protobuf gives up on deep nesting as on any malformed message; a client should hear what is wrong with it.

@@ -61,19 +61,30 @@ class StatusHandler final : public UnaryHandler {
       downgrade.set_enabled(view.cluster_version == *view.downgrade_to);  // so it can be waited for
       downgrade.set_targetversion(rallypoint::text_of(*view.downgrade_to));
     }
-    if (!view.has_leader()) response.add_errors(std::string(kNoLeader.text));
-    if (!view.unhealthy_reason.empty()) response.add_errors(view.unhealthy_reason);
-    if (!view.snapshot_progress.empty()) response.add_errors(view.snapshot_progress);
-    if (!view.advice.empty()) response.add_errors(view.advice);
-    if (!view.difference.empty()) response.add_errors(view.difference);
-    for (const ClusterView::Alarm& alarm : view.alarms) response.add_errors(text_of(alarm));
+    add_condition(view, response);
     answer(response);
   }
 
  private:
   void handle(std::string_view message) override {
     auto request = std::make_unique<pb::StatusRequest>();
-    if (parse(message, *request)) submit_read(V3Read::Kind::kStatus, std::move(request), false);
+    if (!parse(message, *request)) return;
+    with_condition_ = request->with_condition();
+    submit_read(V3Read::Kind::kStatus, std::move(request), false);
+  }
+  void add_condition(const ClusterView& view, pb::StatusResponse& response) const {
+    if (with_condition_) response.mutable_condition()->set_state(reason_name(view.lifecycle_state));
+    const auto add = [&](const std::string& text, Reason reason = Reason::kNone) {
+      if (text.empty()) return;
+      response.add_errors(text);
+      if (with_condition_) response.mutable_condition()->add_reasons(reason_name(reason));
+    };
+    if (!view.has_leader()) add(Status::of(Reason::kNoLeader).message(), Reason::kNoLeader);
+    add(view.unhealthy_reason, view.unhealthy_cause);
+    add(view.snapshot_progress);
+    add(view.advice, view.advice_cause);
+    add(view.difference);
+    for (const ClusterView::Alarm& alarm : view.alarms) add(text_of(alarm));
   }
   /// As Go prints the message.
   static std::string text_of(const ClusterView::Alarm& alarm) {
@@ -82,6 +93,8 @@ class StatusHandler final : public UnaryHandler {
     if (alarm.type != 0) text += "alarm:" + pb::AlarmType_Name(static_cast<pb::AlarmType>(alarm.type)) + " ";
     return text;
   }
+
+  bool with_condition_ = false;  ///< etcd's clients get only etcd's fields.
 };
 
 /// Of this member's own state: a hash is for comparing members with each other.

@@ -2,6 +2,8 @@
 
 #include <charconv>
 
+#include "raft/base/known_texts.h"
+
 namespace rallypoint::server::v3 {
 
 namespace pb = etcdserverpb;
@@ -82,8 +84,8 @@ void StepsHandler::on_writable() {
 }
 
 Status status_of_canceled_watch(const pb::WatchResponse& response) {
-  for (const FixedError& refusal : {kUserEmpty, kInvalidAuthToken, kPermissionDenied})
-    if (response.cancel_reason().ends_with(refusal.text)) return refusal;
+  const Reason reason = known_texts::watch_refusal(response.cancel_reason()).reason();
+  if (reason == Reason::kUserEmpty || reason == Reason::kInvalidAuthToken || reason == Reason::kPermissionDenied) return Status::of(reason);
   return Status::unavailable(response.cancel_reason());
 }
 

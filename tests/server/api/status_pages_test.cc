@@ -63,6 +63,7 @@ TEST_F(SidePages, AProbeEndsAlthoughTheNodeDoesNotAnswerItsRead) {
 
 TEST_F(SidePages, ARivalClusterShowsInTheMetricsButTheMemberStaysReady) {
   backend.view.advice = std::string(kRivalAdvice) + "retire one";
+  backend.view.advice_cause = Reason::kRivalCluster;
   EXPECT_THAT(ask(get("/metrics")), HasSubstr("\nrallypoint_rival_cluster 1\n"));
   EXPECT_THAT(ask(get("/readyz")), StartsWith("HTTP/1.1 200"));
   EXPECT_THAT(ask(get("/health")), StartsWith("HTTP/1.1 200"));
@@ -152,13 +153,13 @@ TEST_F(SidePages, WhyAMemberCanNotBeChangedIsSaidAsInEtcd) {
     FakeBackend::answer(change->call, std::move(reply));
     return client.read_answer();
   };
-  EXPECT_THAT(answer_to("DELETE", "/v2/members/88", 0x88, Status::not_found("etcdserver: member not found")),
+  EXPECT_THAT(answer_to("DELETE", "/v2/members/88", 0x88, Status::of(Reason::kMemberNotFound)),
               AllOf(StartsWith("HTTP/1.1 404"), HasSubstr(R"({"message":"No such member: 88"})"), HasSubstr("X-Etcd-Cluster-Id: cdf818194e3a8c32")));
-  EXPECT_THAT(answer_to("DELETE", "/v2/members/77", 0x77, Status::not_found("etcdserver: member not found")),
+  EXPECT_THAT(answer_to("DELETE", "/v2/members/77", 0x77, Status::of(Reason::kMemberNotFound)),
               AllOf(StartsWith("HTTP/1.1 410"), HasSubstr(R"({"message":"Member permanently removed: 77"})")));
-  EXPECT_THAT(answer_to("POST", "/v2/members", 0x99, Status::failed_precondition("etcdserver: Peer URLs already exists")),
+  EXPECT_THAT(answer_to("POST", "/v2/members", 0x99, Status::of(Reason::kPeerUrlExists)),
               AllOf(StartsWith("HTTP/1.1 409"), HasSubstr(R"({"message":"membership: peerURL exists"})")));
-  EXPECT_THAT(answer_to("PUT", "/v2/members/99", 0x99, Status::unavailable("etcdserver: unhealthy cluster")),
+  EXPECT_THAT(answer_to("PUT", "/v2/members/99", 0x99, Status::of(Reason::kUnhealthyCluster)),
               AllOf(StartsWith("HTTP/1.1 500"), HasSubstr("etcdserver: unhealthy cluster")));
   EXPECT_THAT(answer_to("DELETE", "/v2/members/99", 0x99,
                         Status::failed_precondition("etcdserver: re-configuration failed due to not enough started members")),

@@ -232,6 +232,37 @@ TEST(Findings, AllMembersCauseEach) {
   }
 }
 
+TEST(Findings, NoRemedyNeedsAQuorumWhileThereIsNone) {
+  Patient patient;
+  patient.change_all([](Report& report) {
+    report.set_has_authentication(false);
+    report.set_is_downgraded(true);
+    report.set_cluster_version(4);
+    report.set_quota_used_bytes(report.quota_bytes());
+    report.add_alarms()->set_type("NOSPACE");
+    report.add_nearly_full_limits()->set_prefix("/a/");
+    report.set_advice("no room; run 'rallypoint compact REVISION'");
+    report.set_advice_reason("DISK_FULL");
+  });
+  const auto expect_commands = [&](bool are_advised) {
+    v1::ExamineResponse response = patient.reports;
+    add_findings(patient.request, response, false);
+    std::string remedies;
+    for (const v1::Finding& finding : response.findings()) remedies += finding.remedy() + '\n';
+    for (const std::string command :
+         {"member", "user", "auth", "downgrade", "alarm", "compact", "space", "quota"})
+      EXPECT_EQ(remedies.find("rallypoint " + command) != std::string::npos, are_advised)
+          << command << remedies;
+  };
+  patient.silence(2, false);
+  expect_commands(true);
+  patient.change_all([](Report& report) { report.set_leader_id(0); });
+  expect_commands(false);
+  patient.change_all([](Report& report) { report.set_leader_id(1); });  // It has not stepped down yet.
+  patient.silence(1, false);
+  expect_commands(false);
+}
+
 TEST(Findings, AClientThatCompactsRegularlyNeedsNoAdvice) {
   Patient patient;
   patient.change_all([](Report& r) { r.set_compacts_automatically(false), r.set_revision(2'000'000); });

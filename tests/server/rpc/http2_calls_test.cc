@@ -160,10 +160,10 @@ TEST_F(Http2Calls, AStreamThatFailsInTheMiddleSaysSoInTheTrailers) {
   auto read = backend.next<V3Read>();
   answer(read->call, pairs(1), false);
   ASSERT_TRUE(backend.next<V3More>());
-  answer(read->call, Status(Code::kOutOfRange, "etcdserver: mvcc: required revision has been compacted"));
+  answer(read->call, Status::of(Reason::kCompacted));
   const auto& got = client.wait(stream);
   EXPECT_EQ(got.messages().size(), 1u);
-  EXPECT_THAT(got.trailers, ElementsAre(Pair("grpc-status", "11"), Pair("grpc-message", "etcdserver: mvcc: required revision has been compacted")));
+  EXPECT_THAT(got.trailers, ElementsAre(Pair("grpc-status", "11"), Pair("grpc-message", "etcdserver: mvcc: required revision has been compacted"), Pair("rallypoint-reason", "COMPACTED")));
 }
 
 TEST_F(Http2Calls, AWatchGoesBothWaysUntilItIsReset) {

@@ -3,6 +3,7 @@
 
 #include <gmock/gmock.h>
 
+#include "raft/base/known_texts.h"
 #include "server/coordination/cluster_info.h"
 
 namespace rallypoint::server {
@@ -66,6 +67,26 @@ TEST_F(EnrollmentTest, OnlyTheFirstFounderByNameDrawsTheId) {
   EXPECT_EQ(decision.kind, EnrollmentKind::kFound);
   EXPECT_EQ(decision.cluster_id, 0xD1CEU);
   EXPECT_EQ(decision.membership, enrollment_->expected_founding()->membership);
+}
+
+// `rallypoint status` of release 0.3.0 searches these words.
+TEST_F(EnrollmentTest, ARestoredMemberWaitsWithTheReleasedSentences) {
+  pb::Identity::Restored restored;
+  restored.set_hash("h");
+  start("a", {}, {.restored = restored});
+  const Enrollment::Decision alone = decide({silent("b"), silent("c")});
+  EXPECT_EQ(alone.reason, Reason::kAwaitsFounders);
+  EXPECT_EQ(known_texts::state_in(alone.text), Reason::kWaitingRestored);
+  PeerAnswer other = member("b", 7, {"a", "b", "c"});
+  const Enrollment::Decision conflict = decide({other, silent("c")});
+  EXPECT_THAT(conflict.text, testing::HasSubstr("stop it and restore the same file there"));
+  EXPECT_EQ(conflict.reason, Reason::kRestoreConflict);
+  EXPECT_EQ(known_texts::condition(conflict.text), conflict.reason);
+  other.answer.mutable_info()->set_restored_hash("h");
+  other.answer.set_leader(0);
+  const std::string joins = decide({other, silent("c")}).text;
+  EXPECT_THAT(joins, testing::HasSubstr("keeps its data"));
+  EXPECT_EQ(known_texts::state_in(joins), Reason::kHeld);
 }
 
 TEST_F(EnrollmentTest, DataOfEtcdKeepsOlderReleasesFromFoundingAndIsImportedBesideThem) {

@@ -64,7 +64,7 @@ TEST_F(SpaceRulesTest, APutThatKeepsItsValueCountsThatValue) {
   must(set_quota("/a/", "bytes: 10000"));
   refusal(put("/a/x", 0, " ignore_value: true"));
   bytes_max = 15'000;
-  EXPECT_EQ(refusal(put("/b/x", 0, " ignore_value: true")), kNoSpaceMessage);
+  EXPECT_EQ(refusal(put("/b/x", 0, " ignore_value: true")), "etcdserver: mvcc: database space exceeded");
 }
 
 TEST_F(SpaceRulesTest, AWriteMustFitIntoEachOfNestedQuotas) {
@@ -380,9 +380,9 @@ class FullKeyspaceTest : public RequestsTest {
   }
   void expect_only_a_true_retry_to_pass() {
     EXPECT_EQ(send_put("first", {}), "");
-    EXPECT_EQ(send_put("new", Duration::millis(1)), kNoSpaceMessage);
+    EXPECT_EQ(send_put("new", Duration::millis(1)), "etcdserver: mvcc: database space exceeded");
     EXPECT_TRUE(machine->v3().has_alarm(etcdserverpb::NOSPACE));
-    EXPECT_EQ(send_put("", Duration::millis(1)), kNoSpaceMessage);
+    EXPECT_EQ(send_put("", Duration::millis(1)), "etcdserver: mvcc: database space exceeded");
     EXPECT_EQ(send_put("first", Duration::millis(1)), "");
     EXPECT_EQ(machine->v3().keyspace().revision(), 2);
   }
