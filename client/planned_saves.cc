@@ -165,7 +165,7 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
       const auto self = weak.lock();
       if (self == nullptr || turn != self->turn_ || std::exchange(self->call_, 0) == 0) return;
       if (answer.is_ok()) return on_answer(*answer);
-      if (answer.status().message().ends_with("is over for that node")) return self->end_round();
+      if (answer.status().reason() == Reason::kRoundOver) return self->end_round();
       if (self->stage_ == Stage::kConfirming) return self->release(0);
       self->end_round();
       self->agent_.fail("the outcome of a save is not known: " + answer.status().message(),

@@ -65,16 +65,22 @@ struct TcpStoreProxy::Parts : std::enable_shared_from_this<Parts> {
       }
       Timer& pause = &acceptor == &self->first ? *self->first_pause : *self->second_pause;
       pause.set(self->channel.now() + kAcceptPause, [self = self.get(), &acceptor] { self->accept(acceptor); });
-      if (error == asio::error::no_descriptors && self->settings.on_refused)
-        self->settings.on_refused("the agent has no file descriptor left for another worker's connection; raise 'ulimit -n'");
+      if (error == asio::error::no_descriptors)
+        self->report_refusal("the agent has no file descriptor left for another worker's connection; raise 'ulimit -n'", Reason::kNone);
     });
+  }
+  void report_refusal(const std::string& why, Reason reason) const {
+    if (settings.on_refused) settings.on_refused(why);
+    if (settings.on_refused_with_reason) settings.on_refused_with_reason(why, reason);
   }
   void take(tcp::socket socket) {
     TcpStoreSession::Hooks hooks;
     hooks.on_closed = [weak = weak_from_this()](TcpStoreSession& session) {
       if (const auto self = weak.lock()) self->sessions.erase(session.shared_from_this());
     };
-    hooks.on_refused = settings.on_refused;
+    hooks.on_refused = [weak = weak_from_this()](const std::string& why, Reason reason) {
+      if (const auto self = weak.lock()) self->report_refusal(why, reason);
+    };
     auto session = std::make_shared<TcpStoreSession>(std::move(socket), store, settings.dialect, settings.limits, std::move(hooks));
     if (bare_keys) session->use_bare_keys();
     sessions.insert(session);

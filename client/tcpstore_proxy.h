@@ -42,6 +42,8 @@ class TcpStoreProxy {
     Tls tls = {};
     /// What the clients write stays until it is cleared (StoreRequest.keep). Only for attempt 0.
     bool keep = false;
+    /// Like on_refused, with the reason of the cluster's error, if there is one.
+    std::function<void(const std::string& why, Reason reason)> on_refused_with_reason = {};
   };
 
   /// Listens on IPv4, and on IPv6 if the machine has it; accepts after begin(). Unavailable: the port is taken.

@@ -1,5 +1,6 @@
 // The C interface: agents and their TCPStore ports.
 #include <array>
+#include <map>
 #include <utility>
 
 #include "client/c/handles.h"
@@ -22,8 +23,8 @@ struct rp_store {
 
   rp_client* client = nullptr;
   std::unique_ptr<TcpStoreProxy> proxy;
-  std::shared_ptr<std::set<std::string>> errors =
-      std::make_shared<std::set<std::string>>();  ///< Only the loop uses it.
+  std::shared_ptr<std::map<std::string, Reason>> errors =
+      std::make_shared<std::map<std::string, Reason>>();  ///< Only the loop uses it.
 };
 
 namespace {
@@ -42,6 +43,7 @@ std::string news_as_json(const RendezvousClient::News& news, const RendezvousCli
   add("count", std::to_string(news.count));
   add("deferred", news.deferred ? "true" : "false");
   add("by_server", news.by_server ? "true" : "false");
+  if (news.status.reason() != Reason::kNone) add("reason", json_quoted(reason_name(news.status.reason())));
   if (news.what == What::kJoined) add("round", to_json(session.round()));
   return text + "}";
 }
@@ -83,8 +85,8 @@ rp_store* open_store(rp_client* client, TcpStoreProxy::Settings settings, int64_
   auto store = std::make_unique<rp_store>();
   store->client = client;
   settings.port = static_cast<uint16_t>(port);
-  settings.on_refused = [errors = store->errors](const std::string& why) {
-    if (errors->size() < rp_store::kErrorsMax) errors->insert(why);
+  settings.on_refused_with_reason = [errors = store->errors](const std::string& why, Reason reason) {
+    if (errors->size() < rp_store::kErrorsMax) errors->emplace(why, reason);
   };
   Status status;
   client->loop.run([&] {
@@ -198,9 +200,20 @@ rp_store* rp_store_open(rp_client* client, const char* settings, char** out) {
 char* rp_store_errors(rp_store* store) {
   std::string lines;
   store->client->loop.run([&] {
-    for (const std::string& why : std::exchange(*store->errors, {})) lines += why + "\n";
+    for (const auto& [why, reason] : std::exchange(*store->errors, {})) lines += why + "\n";
   });
   return copy_out(lines);
+}
+
+char* rp_store_refusals(rp_store* store) {
+  std::string items;
+  store->client->loop.run([&] {
+    for (const auto& [why, reason] : std::exchange(*store->errors, {})) {
+      if (!items.empty()) items += ',';
+      items += "{\"message\":" + json_quoted(why) + ",\"reason\":" + json_quoted(reason_name(reason)) + "}";
+    }
+  });
+  return copy_out("[" + items + "]");
 }
 
 int rp_store_port(rp_store* store) {

@@ -53,6 +53,8 @@ Status unknown_argument(const std::string& what, std::string_view name,
   return Status::invalid_argument(what + ": " + json_quoted(name) + " is not one of " + names);
 }
 
+thread_local Reason last_returned_reason = Reason::kNone;
+
 }  // namespace
 
 Duration to_duration(double seconds) {
@@ -68,7 +70,12 @@ char* copy_out(std::string_view text) {
   return out;
 }
 
+Reason last_reason() {
+  return last_returned_reason;
+}
+
 int return_code(const Status& status, char** out) {
+  last_returned_reason = status.reason();
   *out = copy_out(status.message());
   return static_cast<int>(status.code());
 }
@@ -80,6 +87,7 @@ int return_text(const Result<std::string>& text, char** out) {
 }
 
 std::nullptr_t return_null(const Status& status, char** out) {
+  last_returned_reason = status.reason();
   *out = copy_out(status.message());
   return nullptr;
 }

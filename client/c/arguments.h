@@ -24,6 +24,8 @@ char* copy_out(std::string_view text);
 /// These write the status's message to *out. They are for functions that return a code or a handle.
 int return_code(const Status& status, char** out);
 std::nullptr_t return_null(const Status& status, char** out);
+/// The reason of the last status that this thread has returned through these functions.
+Reason last_reason();
 /// Writes the text or the error to *out, and returns the code.
 int return_text(const Result<std::string>& text, char** out);
 

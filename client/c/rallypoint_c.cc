@@ -107,6 +107,10 @@ void rp_client::cancel(const OperationPointer& operation) {
   finish(operation, Status(Code::kCancelled, is_shut_down ? "the client was closed" : "cancelled"));
 }
 
+const char* rp_last_reason(void) {
+  return reason_name(last_reason());
+}
+
 void rp_free(char* text) {
   std::free(text);
 }

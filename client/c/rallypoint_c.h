@@ -29,6 +29,10 @@ typedef struct rp_lighthouse rp_lighthouse;
 typedef struct rp_poller rp_poller;
 
 void rp_free(char* text);
+// Call it right after a function has returned a gRPC status code or null, on the same thread. It returns the reason of that error,
+// such as "RUN_CLOSED", or "" if there is none (raft/base/reason.h). Do not free it. The JSON of a stream's end and of an agent's news
+// has the field "reason" instead, if there is one.
+const char* rp_last_reason(void);
 
 // options: {"endpoints": ["host:port"], "dial_timeout_ms", "call_timeout_ms", "for_agents": true}. With for_agents it has the
 // keepalive that an agent's fence counts on. Null: *out says what is wrong.
@@ -118,6 +122,8 @@ rp_store* rp_store_open(rp_client* client, const char* settings, char** out);
 // Why the port has ended connections of workers since the last call, one reason a line; "" = it has not. The protocol has no
 // errors, so the caller should log them. It does not wait. At most 16 different reasons are kept.
 char* rp_store_errors(rp_store* store);
+// Takes the same errors as JSON: [{"message", "reason"}]. The reason "ATTEMPT_OVER" is normal during a restart.
+char* rp_store_refusals(rp_store* store);
 int rp_store_port(rp_store* store);
 void rp_store_begin(rp_store* store, uint64_t attempt);
 // Before rp_store_begin(): the port removes the "/" that torch's client puts before each key, and adds it to listed keys.

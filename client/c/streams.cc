@@ -39,10 +39,11 @@ struct WatchDelivery {
     if (operation->inbox.has_ended()) return;
     if (news.what == What::kEnded) return client->finish(operation, news.status);
     if (news.what == What::kCompacted)
-      return client->finish(operation,
-                            Status(Code::kOutOfRange, "revision " + std::to_string(next_revision) +
-                                                          " has been compacted; the oldest that is left is " +
-                                                          std::to_string(news.revision)));
+      return client->finish(operation, Status(Code::kOutOfRange,
+                                              "revision " + std::to_string(next_revision) +
+                                                  " has been compacted; the oldest that is left is " +
+                                                  std::to_string(news.revision),
+                                              Reason::kCompacted));
     etcdserverpb::WatchResponse response;
     if (news.what == What::kInterrupted) {
       if (has_started) return;
@@ -102,8 +103,10 @@ int return_item(rp_stream* stream, const Inbox::Item& item, char** out) {
     *out = copy_out("");
     return RP_TIMEOUT;
   }
+  const std::string reason = reason_name(item.end->reason());
   *out = copy_out("{\"code\":" + std::to_string(static_cast<int>(item.end->code())) +
-                  ",\"message\":" + json_quoted(item.end->message()) + "}");
+                  ",\"message\":" + json_quoted(item.end->message()) +
+                  (reason.empty() ? "" : ",\"reason\":" + json_quoted(reason)) + "}");
   return RP_END;
 }
 

@@ -10,6 +10,7 @@
 
 #include "client/channel/grpc_status.h"
 #include "client/net/unix_socket.h"
+#include "raft/base/known_texts.h"
 
 namespace rallypoint::client {
 
@@ -47,12 +48,12 @@ std::string refusal_in(std::string_view answer) {
   const size_t head_end = answer.find(kHeadEnd);
   if (head_end == std::string_view::npos) return {};
   const std::string_view body = answer.substr(head_end + kHeadEnd.size(), kRefusalBytesMax);
-  if (!body.starts_with("too many connections: ")) return {};
+  if (!known_texts::is_connection_limit(body)) return {};
   return {body.begin(), std::ranges::find_if(body, [](char c) { return c < ' ' || c > '~'; })};
 }
 
 Status http1_error(const std::string& member, int status, std::string_view answer) {
-  if (const std::string refusal = refusal_in(answer); !refusal.empty()) return Status::unavailable("member " + member + " has " + refusal);
+  if (const std::string refusal = refusal_in(answer); !refusal.empty()) return Status::unavailable("member " + member + " has " + refusal).with_reason(Reason::kTooManyConnections);
   return Status::unavailable("member " + member + " does not speak HTTP/2: it answered with HTTP status " + std::to_string(status) +
                              " over HTTP/1; it may be overloaded, or be a proxy that does not pass gRPC on");
 }
@@ -202,9 +203,9 @@ std::string Connection::describe_security() const {
 }
 
 void Connection::on_socket_error(const error_code& error) {
-  if (!ready_ && socket_.has_tls_failure()) return close(Status(Code::kUnauthenticated, "no TLS connection to member " + where() + ": " + socket_.describe(error)));
+  if (!ready_ && socket_.has_tls_failure()) return close(Status(Code::kUnauthenticated, "no TLS connection to member " + where() + ": " + socket_.describe(error), socket_.failure_reason()));
   const char* hint = ready_ ? "" : tls_ ? "; if it does not use TLS, write http://" : "; if it uses TLS, write https://";
-  close(Status::unavailable("the connection to member " + where() + " broke: " + socket_.describe(error) + hint));
+  close(Status::unavailable("the connection to member " + where() + " broke: " + socket_.describe(error) + hint).with_reason(socket_.failure_reason()));
 }
 
 void Connection::on_goaway(uint32_t code, std::string_view text) {

@@ -193,11 +193,12 @@ void Dialer::on_dial_failed(Target& target, Status status) {
   hooks_.log(is_significant && !is_repeated ? LogLevel::kWarning : LogLevel::kDebug,
              target.failure.message());
   if (is_significant) {
-    last_failure_ = Status::unavailable(describe_failure(target.route));
+    last_failure_ =
+        Status::unavailable(describe_failure(target.route)).with_reason(failure_reason(target.route));
     // A member that is down must not hide a certificate error, which the user has to correct.
     for (const Target& other : targets_)
       if (other.failure_number > failures_at_connect_ && other.failure.code() == Code::kUnauthenticated)
-        last_failure_ = Status::unavailable(other.failure.message());
+        last_failure_ = Status::unavailable(other.failure.message()).with_reason(other.failure.reason());
     if (have_all_failed_since(failures_at_connect_)) set_state(ConnectionState::kDisconnected);
     owner_.on_dial_failed();
   }
@@ -266,6 +267,14 @@ std::string Dialer::describe_failure(size_t route) const {
     if (text.find(message) == std::string::npos) text += (text.empty() ? "" : "; ") + message;
   }
   return text;
+}
+
+Reason Dialer::failure_reason(std::optional<size_t> route) const {
+  for (const Target& target : targets_) {
+    if ((route && target.route != *route) || target.failure_number <= failures_at_connect_) continue;
+    if (target.failure.reason() != Reason::kNone) return target.failure.reason();
+  }
+  return Reason::kNone;
 }
 
 std::string Dialer::describe_failures() const {

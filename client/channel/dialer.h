@@ -80,6 +80,8 @@ class Dialer {
   [[nodiscard]] const Status& last_failure() const { return last_failure_; }
   /// Lists the last error of each endpoint.
   [[nodiscard]] std::string describe_failures() const;
+  /// The first reason among the failures since the last connection: of one route, or of all.
+  [[nodiscard]] Reason failure_reason(std::optional<size_t> route = {}) const;
 
  private:
   using Address = boost::asio::ip::address;

@@ -153,9 +153,9 @@ void Dispatcher::on_dial_failed() {
     if (!call.may_be_executed) call.status = Status::ok();  // The dial's error is newer.
     if (!dialer_.have_all_failed_since(call.dial_failures_before)) continue;
     if (is_hopeless) {
-      finish(call, Status(Code::kUnauthenticated, dialer_.describe_failures()));
+      finish(call, Status(Code::kUnauthenticated, dialer_.describe_failures(), dialer_.failure_reason()));
     } else if (call.options.fail_fast) {
-      finish(call, Status::unavailable(dialer_.describe_failures()));
+      finish(call, Status(Code::kUnavailable, dialer_.describe_failures(), dialer_.failure_reason()));
     } else if (call.kind == ChannelCall::Kind::kStream) {
       finish(call, dialer_.last_failure());
     }
@@ -187,7 +187,8 @@ void Dispatcher::on_login_ended(const Status& status) {
     if (status.is_ok()) {
       dispatch(call);
     } else if (is_temporary) {
-      retry_later(call, Status::unavailable("the login failed: " + status.message()));
+      retry_later(call, Status::unavailable("the login failed: " + status.message())
+                            .with_reason(Reason::kLoginUnavailable));
     } else {
       finish(call, status);
     }
@@ -245,7 +246,8 @@ void Dispatcher::on_page(const Connection* connection, StreamSink::End& end) {
 
 /// A member executes no call whose token it rejects, so every call may be sent again.
 void Dispatcher::retry_with_new_token(ChannelCall& call, Status rejection) {
-  const Status reason = Status::unavailable("the client must log in again: " + rejection.message());
+  const Status reason = Status::unavailable("the client must log in again: " + rejection.message())
+                            .with_reason(rejection.reason());
   // The owner of a stream or a heartbeat must learn of the gap, and starts the next one itself.
   if (call.kind == ChannelCall::Kind::kStream || call.options.contact) return finish(call, reason);
   if (timers_.now() - call.last_sent >= kTokenAcceptedAfter) call.token_rejections = 0;
@@ -303,7 +305,8 @@ void Dispatcher::on_deadline(ChannelCall& call) {
            Status(Code::kDeadlineExceeded, "no answer in time from member " + connection->where() + before));
     on_answer_overdue(connection.get());
   } else if (call.state == State::kAwaitingLogin) {
-    finish(call, Status(Code::kDeadlineExceeded, "no answer in time to the login"));
+    finish(call,
+           Status(Code::kDeadlineExceeded, "no answer in time to the login", Reason::kLoginUnavailable));
     on_answer_overdue(dialer_.connection().get());
   } else if (!call.status.is_ok()) {
     finish(call, call.status);

@@ -13,15 +13,9 @@ namespace {
 /// A member closes the connection if the headers of a call are much longer.
 constexpr size_t kTokenBytesMax = 8192;
 
-/// etcd's API tells most errors apart only by their text.
-bool error_mentions(const Status& error, std::string_view text) {
-  return error.message().find(text) != std::string::npos;
-}
-
 bool is_token_rejection(const Status& error) {
-  return error_mentions(error, "etcdserver: invalid auth token") ||
-         error_mentions(error, "etcdserver: user name is empty") ||
-         error_mentions(error, "etcdserver: revision of auth store is old");
+  return error.reason() == Reason::kInvalidAuthToken || error.reason() == Reason::kUserEmpty ||
+         error.reason() == Reason::kOldAuthRevision;
 }
 
 }  // namespace
@@ -64,7 +58,7 @@ bool Login::renew(Stamp used, const Status& error) {
 template <class Response>
 Status Login::take_token(const Status& status, const std::string& bytes) {
   // A server that lacks the method needs no such token.
-  if (status.code() == Code::kUnimplemented || error_mentions(status, "authentication is not enabled"))
+  if (status.code() == Code::kUnimplemented || status.reason() == Reason::kAuthNotEnabled)
     return Status::ok();
   // Users or roles have changed during the login, so the next one can succeed.
   if (!credentials_.user.empty() && is_token_rejection(status)) return Status::unavailable(status.message());

@@ -67,7 +67,7 @@ Result<std::vector<Route>> make_routes(const std::vector<std::string>& endpoints
     if (!error) routes.back().address = known;
     if (!routes.back().endpoint.uses_tls.value_or(tls != TlsOptions())) continue;
     auto context = find_tls_context(tls);
-    RALLY_RETURN_IF_ERROR(context.status());
+    if (!context.is_ok()) return context.status().with_reason(Reason::kBadCertificate);
     routes.back().tls = std::move(*context);
   }
   return routes;

@@ -248,7 +248,7 @@ Status grant_root_role(Session& session) {
   pb::AuthRoleAddRequest role;
   role.set_name(kRootName);
   const Status added = session.call(kRoleAdd, role).status();
-  if (!added.is_ok() && !added.message().ends_with("already exists")) return added;
+  if (!added.is_ok() && added.reason() != Reason::kRoleExists) return added;
   pb::AuthUserGrantRoleRequest grant;
   grant.set_user(kRootName);
   grant.set_role(kRootName);
@@ -258,7 +258,7 @@ Status grant_root_role(Session& session) {
 Outcome enable_auth(Context& c) {
   if (!c.arguments.empty()) return Outcome::bad_arguments("auth enable takes no arguments");
   Status status = c.session().call(kAuthEnable, {}).status();
-  if (status.message() == "etcdserver: root user does not have root role") {
+  if (status.reason() == Reason::kNoRootRole) {
     status = grant_root_role(c.session());
     if (status.is_ok()) status = c.session().call(kAuthEnable, {}).status();
   }

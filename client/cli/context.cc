@@ -10,6 +10,7 @@
 #include "client/cli/command.h"
 #include "client/cli/outage.h"
 #include "client/cli/terminal.h"
+#include "raft/base/known_texts.h"
 #include "raft/base/saved_text.h"
 #include "raft/base/visible_text.h"
 
@@ -41,40 +42,39 @@ ChannelOptions channel_options(const GlobalOptions& global, std::vector<std::str
   return options;
 }
 
-/// The first row whose text occurs in an error gives its remedy. {0} is "--" or "--dest-".
-constexpr std::pair<std::string_view, std::string_view> kRemedies[] = {
-    {"has not received the cluster's data", "Name a member that has it in {0}endpoints, or wait."},
-    {"too many connections", "Close other clients, or name another member in {0}endpoints."},
-    {"user name is empty",
+/// The remedy for each reason. {0} is "--" or "--dest-".
+constexpr std::pair<Reason, std::string_view> kRemedies[] = {
+    {Reason::kNoClusterData, "Name a member that has it in {0}endpoints, or wait."},
+    {Reason::kTooManyConnections, "Close other clients, or name another member in {0}endpoints."},
+    {Reason::kUserEmpty,
      "Authentication is enabled. Log in with {0}user=NAME, or use a client certificate."},
-    {"authentication failed",
+    {Reason::kAuthFailed,
      "Check {0}user and the password. root can set a new one with `rallypoint user passwd`. If root "
      "cannot log in, write a password into DATA_DIR/new-root-password and restart that member."},
-    {"invalid auth token", "The token has expired or belongs to another cluster. Log in with {0}user=NAME."},
-    {"etcdserver: permission denied",
+    {Reason::kInvalidAuthToken, "The token has expired or belongs to another cluster. Log in with {0}user=NAME."},
+    {Reason::kPermissionDenied,
      "No role of this user allows it. See `rallypoint user get NAME --detail`."},
-    {"root user does not exist", "Create it first: rallypoint user add root"},
-    {"user name not found", "`rallypoint user list` shows the users."},
-    {"user name already exists", "`rallypoint user passwd` changes the password of an existing user."},
-    {"role name not found", "`rallypoint role list` shows the roles, and `rallypoint role add` creates one."},
-    {"role is not granted", "`rallypoint user get NAME` shows the roles of a user."},
-    {"permission is not granted",
+    {Reason::kNoRootUser, "Create it first: rallypoint user add root"},
+    {Reason::kUserNotFound, "`rallypoint user list` shows the users."},
+    {Reason::kUserExists, "`rallypoint user passwd` changes the password of an existing user."},
+    {Reason::kRoleNotFound, "`rallypoint role list` shows the roles, and `rallypoint role add` creates one."},
+    {Reason::kRoleNotGranted, "`rallypoint user get NAME` shows the roles of a user."},
+    {Reason::kPermissionNotGranted,
      "Name the range exactly as it was granted. See `rallypoint role get NAME`."},
-    {"invalid auth management",
+    {Reason::kInvalidAuthManagement,
      "The user root must keep the role root while authentication is enabled, and a range must not be empty."},
-    {"certificate",
+    {Reason::kBadCertificate,
      "{0}cacert must name the CA of the members. If they require a client certificate, add {0}cert and "
      "{0}key."},
-    {"space exceeded",
+    {Reason::kNoSpace,
      "The quota is full, or the disks that `rallypoint status` names. "
      "Delete unneeded keys, then run `rallypoint compact <revision>`. The alarm clears itself; see deploy/QUOTAS.md."},
-    {"has been compacted", "The history of that revision was discarded. Use a newer revision."},
-    {"is a future revision", "`rallypoint get anything -w json` shows the current revision."},
-    {"lease not found", "The lease has expired or was revoked. `rallypoint lease list` shows the leases."},
-    {"member not found", "`rallypoint member list` shows the names and ids."},
-    {"request is too large", "Send less data, or start the members with a larger --max-request-bytes. It is 1.5MiB by default and 32MiB at most."},
-    {"received message larger than max", "Send less data, or start the members with a larger --max-request-bytes. It is 1.5MiB by default and 32MiB at most."},
-    {"too many operations", "Split the transaction, or start the members with a larger --max-txn-ops. It is 128 by default and 100000 at most."},
+    {Reason::kCompacted, "The history of that revision was discarded. Use a newer revision."},
+    {Reason::kFutureRevision, "`rallypoint get anything -w json` shows the current revision."},
+    {Reason::kLeaseNotFound, "The lease has expired or was revoked. `rallypoint lease list` shows the leases."},
+    {Reason::kMemberNotFound, "`rallypoint member list` shows the names and ids."},
+    {Reason::kRequestTooLarge, "Send less data, or start the members with a larger --max-request-bytes. It is 1.5MiB by default and 32MiB at most."},
+    {Reason::kTooManyOperations, "Split the transaction, or start the members with a larger --max-txn-ops. It is 128 by default and 100000 at most."},
 };
 
 bool is_wrong_password(const GlobalOptions& global, const std::string& password) {
@@ -84,7 +84,7 @@ bool is_wrong_password(const GlobalOptions& global, const std::string& password)
   etcdserverpb::AuthenticateRequest request;
   request.set_name(global.user);
   request.set_password(password);
-  return Session(std::move(options)).call(kLogin, request).status().message().starts_with("etcdserver: authentication failed");
+  return Session(std::move(options)).call(kLogin, request).status().reason() == Reason::kAuthFailed;
 }
 
 /// Reads the file as a member does. Earlier releases took its first line as it is, so a user may have that password.
@@ -154,8 +154,7 @@ std::unique_ptr<Session> Context::session_to(const std::string& endpoint, const 
 }
 
 std::unique_ptr<Session> Context::session_after_failed_login(const Status& error, const Words& endpoints, const std::string& address) const {
-  const bool is_temporary = error.code() == Code::kUnavailable || error.code() == Code::kDeadlineExceeded;
-  if (!is_temporary || error.message().find("the login") == std::string::npos) return nullptr;
+  if (error.reason() != Reason::kLoginUnavailable) return nullptr;
   ChannelOptions options = channel_options(global, endpoints, address);
   options.credentials = {};
   return std::make_unique<Session>(std::move(options));
@@ -179,17 +178,16 @@ Result<std::vector<std::string>> Context::members(bool all) {
 
 Outcome Context::failed(const Status& status, std::string_view before) const {
   Outcome outcome{kExitError, visible(status.message()), {}};
-  const bool from_server =
-      status.message().starts_with("etcdserver:") || status.message().starts_with("rallypoint:");
+  const Reason reason = is_about_certificate(status.reason()) ? Reason::kBadCertificate : status.reason();
   const std::string where = fmt::format("{}", fmt::join(global.endpoints, ", "));
   switch (status.code()) {
     case Code::kUnavailable:
     case Code::kDeadlineExceeded:
-      if (from_server) {
+      if (known_texts::names_server(status)) {
         outcome.hint = "The cluster may be too busy, or has just lost its leader. See `rallypoint doctor`.";
         break;
       }
-      if (status.message().find("too many connections") != std::string::npos) break;
+      if (reason == Reason::kTooManyConnections) break;
       outcome.error = fmt::format("no answer from {}: {}", where, outcome.error);
       outcome.hint = "Check that a member runs there, and whether it uses http:// or https://.";
       if (option_prefix == "--") outcome.hint += " --endpoints=host:port,... selects other members.";
@@ -205,15 +203,15 @@ Outcome Context::failed(const Status& status, std::string_view before) const {
       break;
   }
   const auto* remedy = std::find_if(std::begin(kRemedies), std::end(kRemedies), [&](const auto& row) {
-    return status.message().find(row.first) != std::string::npos;
+    return row.first == reason;
   });
   if (remedy != std::end(kRemedies)) outcome.hint = fmt::format(fmt::runtime(remedy->second), option_prefix);
   const bool is_unanswered = status.code() == Code::kUnavailable || status.code() == Code::kDeadlineExceeded ||
                              status.code() == Code::kOutcomeUnknown;
-  if (remedy == std::end(kRemedies) ? is_unanswered : remedy->first == "certificate")
+  if (remedy == std::end(kRemedies) ? is_unanswered : reason == Reason::kBadCertificate)
     if (std::string cause = explain_outage(*this); !cause.empty())
       outcome = {outcome.code, visible(status.message()), std::move(cause)};
-  if (status.message().starts_with("etcdserver: authentication failed")) outcome.code = kExitBadConnection;
+  if (status.reason() == Reason::kAuthFailed) outcome.code = kExitBadConnection;
   if (!before.empty()) outcome.error = fmt::format("{} ({})", before, outcome.error);
   return outcome;
 }

@@ -77,9 +77,10 @@ Result<etcdserverpb::DowngradeResponse> call_downgrade(Context& c, DowngradeRequ
 /// The errors have etcd's texts, which name no version. But the answer for the lowest target does.
 Outcome downgrade_failed(Context& c, const Status& status) {
   Outcome outcome = c.failed(status);
-  if (status.message().find("downgrade job in progress") != std::string::npos)
+  if (status.reason() == Reason::kDowngradeInProgress)
     outcome.hint = "Run `rallypoint downgrade cancel` first.";
-  if (status.message().find("downgrade target version") == std::string::npos) return outcome;
+  if (status.reason() != Reason::kInvalidDowngradeTarget && status.reason() != Reason::kWrongDowngradeFormat)
+    return outcome;
   const auto lowest = call_downgrade(c, DowngradeRequest::VALIDATE, text_of(ClusterVersion::k1));
   if (!lowest.is_ok() && lowest.status().code() != Code::kInvalidArgument) return outcome;
   const std::string current = lowest.is_ok() ? lowest->version() : text_of(ClusterVersion::k1);

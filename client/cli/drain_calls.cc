@@ -4,6 +4,8 @@
 
 #include <set>
 
+#include "raft/base/known_texts.h"
+
 namespace rallypoint::client::cli {
 
 Result<DrainsByNode> list_drains(Session& session) {
@@ -37,14 +39,10 @@ Outcome failed_or_too_old(const Context& c, const Status& status, std::string_vi
     return {kExitError,
             fmt::format("{} needs cluster version 6.0, and this member does not know it", command),
             "It runs an older release, or it is etcd. Upgrade all members."};
+  if (status.reason() != Reason::kClusterVersionTooLow) return c.failed(status);
   // The member names the RPC, which the user has not typed.
-  const size_t needs = status.message().find(" needs cluster version ");
-  if (status.code() == Code::kFailedPrecondition && status.message().starts_with("/rallypoint.") &&
-      needs != std::string::npos)
-    return {kExitError,
-            std::string(command) + status.message().substr(needs, status.message().find(';') - needs),
-            kUpgrade};
-  return c.failed(status);
+  const std::string_view needs = known_texts::version_needed_by_rpc(status.message());
+  return {kExitError, needs.empty() ? status.message() : fmt::format("{}{}", command, needs), kUpgrade};
 }
 
 }  // namespace rallypoint::client::cli

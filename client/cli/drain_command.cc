@@ -15,6 +15,7 @@
 #include "client/cli/table.h"
 #include "client/cli/terminal.h"
 #include "raft/base/json_string.h"
+#include "raft/base/known_texts.h"
 #include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
@@ -197,7 +198,7 @@ Result<std::string> follow_moves(Context& c, DrainResult& result) {
     if (!cause.is_ok()) return cause.status();
     move.has_left = true;
     move.cause = *cause;
-    move.has_saved = cause->ends_with("; all workers saved first");  // rendezvous/run/run_saves.cc
+    move.has_saved = known_texts::is_move_after_save(*cause);
     if (!c.printer.is_json()) print_job_move(c, job, move);
   }
   // Without its drain, a node would be awaited for ever, or be called free although it can get a seat.

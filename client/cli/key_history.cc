@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "client/cli/watching.h"
+#include "raft/base/known_texts.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -88,7 +89,9 @@ class HistoryWindow {
     outage_.reset();
     if (response.canceled()) {
       compacted = response.compact_revision();
-      if (compacted == 0) refusal_ = Status::failed_precondition(response.cancel_reason());
+      if (compacted == 0)
+        refusal_ = Status::failed_precondition(response.cancel_reason())
+                       .with_reason(known_texts::watch_refusal(response.cancel_reason()).reason());
     } else if (response.events().empty()) {
       has_progress_ |= response.header().revision() >= last_;
     } else {

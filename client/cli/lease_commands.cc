@@ -97,7 +97,7 @@ Run declare_keep_alive(CLI::App& app) {
     c.session().run_until([&] { return lost() || shown.code != kExitOk || (renewed && *only_once); });
     if (!lost()) return shown;
     const bool gone = keeper.session().status().code() == Code::kNotFound;
-    Outcome outcome = c.failed(gone ? Status::not_found("etcdserver: requested lease not found") : keeper.session().status());
+    Outcome outcome = c.failed(gone ? Status::of(Reason::kLeaseNotFound) : keeper.session().status());
     outcome.code = kExitBadConnection;
     if (*only_once || !gone) return outcome;
     if (c.printer.is_simple()) c.out << "lease " << lease_id(*id) << " expired or revoked.\n";

@@ -142,8 +142,11 @@ Outcome queue_up(Context& c, const LockOptions& options, std::optional<std::stri
   if (!lease.is_ok()) return c.failed(lease.status());
   Outcome outcome = take_and_hold(c, **lease, proposal, options.kill_after);
   c.session().forget_signal();
-  if ((*lease)->status().is_ok()) (void)(*lease)->revoke();
-  return outcome.error.ends_with("session expired") ? with_outage(c, std::move(outcome)) : outcome;
+  const Status lease_status = (*lease)->status();
+  if (lease_status.is_ok()) (void)(*lease)->revoke();
+  // If no member has renewed the lease in time, an outage is the likely cause.
+  const bool was_not_renewed = lease_status.code() == Code::kDeadlineExceeded && !outcome.error.empty();
+  return was_not_renewed ? with_outage(c, std::move(outcome)) : outcome;
 }
 
 Run declare_lock(CLI::App& app) {

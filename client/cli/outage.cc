@@ -24,8 +24,8 @@ std::string explain_missing_leader(const Probe& probe) {
       "The member at {} has no leader: it is not in contact with a quorum, a majority of the voting "
       "members.\n",
       visible(probe.url));
-  for (const std::string& error : probe.status.errors())
-    if (error != "etcdserver: no leader") text += fmt::format("It reports: {}\n", visible(error));
+  for (const auto& [reason, error] : probe.conditions())
+    if (reason != Reason::kNoLeader) text += fmt::format("It reports: {}\n", visible(error));
   return text + "`rallypoint status` shows all members.";
 }
 
@@ -43,23 +43,22 @@ std::string explain_own_certificate(const Context& c) {
 }
 
 std::string explain_handshake(const Context& c, const Probe& probe) {
-  const auto says = [&](std::string_view words) {
-    return probe.error.message().find(words) != std::string::npos;
-  };
+  const Reason reason = probe.error.reason();
   const std::string url = visible(probe.url);
-  if (says("\" expired on ") && says("'s CA certificate \""))
+  if (reason == Reason::kAuthorityExpired)
     return fmt::format(
         "The CA of the member at {} has expired. Renew it in {}cacert and in the members' files, which they "
         "reload by themselves.",
         url, c.option_prefix);
-  if (says("\" expired on "))
+  if (reason == Reason::kCertificateExpired)
     return fmt::format(
         "The certificate of the member at {} has expired. Replace its --cert-file with a renewed one, which "
         "it "
         "reloads by itself.",
         url);
-  if (!says("refused our certificate")) return {};
-  if (std::string own = explain_own_certificate(c); !own.empty() || !says("certificate expired")) return own;
+  if (reason == Reason::kOwnCertificateRefused) return explain_own_certificate(c);
+  if (reason != Reason::kOwnCertificateExpired) return {};
+  if (std::string own = explain_own_certificate(c); !own.empty()) return own;
   return fmt::format(
       "This client's certificate is valid, so the CA in --trusted-ca-file of the member at {} has expired, "
       "or "

@@ -137,16 +137,14 @@ class RevertWriter {
   /// Prepares another attempt, and removes the writes that can never succeed. Returns the error if nothing
   /// helps.
   Status adapt_to(const Status& error, Batch& batch) {
-    const auto mentions = [&](std::string_view text) {
-      return error.message().find(text) != std::string::npos;
-    };
-    if (mentions("etcdserver: too many operations") && batch.size() > 1) {
+    const Reason reason = error.reason();
+    if (reason == Reason::kTooManyOperations && batch.size() > 1) {
       batch_keys_max_ = std::min(batch_keys_max_, batch.size() / 2);
-    } else if (mentions("etcdserver: request is too large") || mentions("received message larger than max")) {
+    } else if (reason == Reason::kRequestTooLarge) {
       shrink_or_drop(batch);
-    } else if (mentions("etcdserver: requested lease not found")) {
+    } else if (reason == Reason::kLeaseNotFound) {
       return drop_ended_leases(error, batch);
-    } else if (mentions("etcdserver: too many requests") && ++busy_answers_ < kRevertBusyAnswersMax) {
+    } else if (reason == Reason::kTooManyRequests && ++busy_answers_ < kRevertBusyAnswersMax) {
       session_.pause(kReopenPause);
     } else {
       return error;

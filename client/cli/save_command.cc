@@ -6,6 +6,7 @@
 #include "client/cli/job_calls.h"
 #include "client/cli/options.h"
 #include "client/cli/polling.h"
+#include "raft/base/known_texts.h"
 #include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
@@ -35,7 +36,7 @@ Result<std::string> follow_save(Session& session, uint32_t number, v1::Run& run)
 
 /// The run records only that the round has ended. Its other fields say why.
 std::string save_failure_text(const v1::Run& run, uint64_t round) {
-  if (run.save_failure() != "the round has ended") return run.save_failure();
+  if (!known_texts::is_end_of_round(run.save_failure())) return run.save_failure();
   if (run.succeeded()) return "the job finished before all workers had saved";
   const std::string& cause = run.ended_round() == round ? run.ended_cause() : run.cause();
   const bool is_known = !cause.empty() && (run.ended_round() == round || run.last_round() == round);

@@ -50,6 +50,7 @@ Outcome print_status_of_each(Context& c, const std::vector<Probe>& probes, const
     else
       fmt::print(c.err, "Failed to get the status of endpoint {} ({})\n", probe->url, probe->error.message());
   }
+  for (EndpointStatus& one : all) one.status.clear_condition();  // etcdctl has no such field.
   for (const std::string& finding : report.findings) c.err << finding << '\n';
   Outcome outcome = printed(c.printer.status(all));
   if (outcome.code != kExitOk || all.size() == shown.size()) return outcome;
@@ -62,10 +63,11 @@ Outcome show_cluster_status(Context& c) {
   // The survey dials each address once. This call waits until some member has started.
   const auto list = c.ask_status(c.session(), c.global.endpoints, kMemberList);
   if (!list.is_ok()) return c.failed(list.status());
-  const std::vector<Probe> probes = survey_members(c, /*with_views=*/c.printer.is_simple());
+  const bool with_views = c.printer.is_simple() && c.global.compat > Compat::k0_2;
+  const std::vector<Probe> probes = survey_members(c, with_views);
   if (std::none_of(probes.begin(), probes.end(), [](const Probe& probe) { return probe.has_answered(); }))
     return c.failed(probes.front().error);
-  const StatusReport report = judge_status(probes);
+  const StatusReport report = judge_status(probes, c.global.compat);
   Outcome outcome;
   if (c.printer.is_simple())
     print_status_page(c, report);

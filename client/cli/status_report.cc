@@ -12,12 +12,6 @@
 namespace rallypoint::client::cli {
 namespace {
 
-bool has_status_error(const Probe& probe, std::string_view text) {
-  const auto& errors = probe.status.errors();
-  return std::any_of(errors.begin(), errors.end(),
-                     [&](const std::string& error) { return error.find(text) != std::string::npos; });
-}
-
 bool claims_leadership(const Probe& probe) {
   return probe.cluster() != 0 && probe.status.leader() == probe.member();
 }
@@ -67,8 +61,8 @@ std::string name_and_place(const Probe& probe) {
 
 class StatusJudge {
  public:
-  explicit StatusJudge(const std::vector<Probe>& probes)
-      : probes_(probes), reference_(find_reference(probes)) {
+  StatusJudge(const std::vector<Probe>& probes, Compat compat)
+      : probes_(probes), reference_(find_reference(probes)), has_table_of_0_2_(compat <= Compat::k0_2) {
     for (const Probe& probe : probes_) {
       const auto is_same = [&](const Probe* other) { return is_same_server(*other, probe); };
       if (probe.has_answered() && std::none_of(servers_.begin(), servers_.end(), is_same))
@@ -77,8 +71,8 @@ class StatusJudge {
       newest_index_ = std::max(newest_index_, probe.status.raftindex());
       if (claims_leadership(probe)) leader_term_ = std::max(leader_term_, probe.status.raftterm());
     }
-    report_.table.head = {"NAME",    "ID",     "URL",     "ROLE", "TERM",
-                          "APPLIED", "BEHIND", "ON DISK", "LIVE", "WITH HISTORY"};
+    report_.table.head = {"NAME", "ID", "URL", "ROLE", "TERM", "APPLIED", "BEHIND", "ON DISK", "LIVE"};
+    if (!has_table_of_0_2_) report_.table.head.emplace_back("WITH HISTORY");
     report_.unlisted = servers_;
   }
 
@@ -107,9 +101,12 @@ class StatusJudge {
   /// A member that has restarted with its data is not registered either until there is a leader, but it
   /// votes. It may still name a leader that has just died.
   [[nodiscard]] bool is_catching_up(const Probe& probe) const {
-    return has_status_error(probe, "does not vote yet") ||
-           (has_status_error(probe, "not registered with a leader") && leader_term_ != 0 &&
-            probe.status.leader() != 0 && probe.status.leader() != probe.member());
+    if (probe.has_condition(Reason::kCatchingUp) || probe.has_condition(Reason::kUnregisteredWithoutVote))
+      return true;
+    const bool is_unregistered =
+        probe.has_condition(Reason::kUnregistered) || probe.has_condition(Reason::kCatchingUpUnregistered);
+    return is_unregistered && leader_term_ != 0 && probe.status.leader() != 0 &&
+           probe.status.leader() != probe.member();
   }
 
   template <class Test>
@@ -184,7 +181,7 @@ class StatusJudge {
       cells.emplace_back("refuses");
       report_.findings.push_back(fmt::format("{} refuses this client: {}", label, refusal->error.message()));
     } else {
-      const std::optional<std::string> time = time_down(member.id());
+      const std::optional<std::string> time = has_table_of_0_2_ ? std::nullopt : time_down(member.id());
       cells.emplace_back(time ? "down" : "no answer");
       if (time)
         report_.findings.push_back(
@@ -229,15 +226,8 @@ class StatusJudge {
                {name, server.cluster() == 0 ? "" : member_id(server.member()), place_of(server)}, role);
   }
 
-  /// The words are those of the server's advice for a member that doubts its data.
-  static bool keeps_data(const Probe& server) {
-    return std::ranges::any_of(server.status.errors(), [](const std::string& error) {
-      return error.find("keeps its data") != std::string::npos;
-    });
-  }
-
   [[nodiscard]] const char* role_of(const Probe& server, bool is_learner) const {
-    if (!server.has_data()) return keeps_data(server) ? "keeps data" : "no data";
+    if (!server.has_data()) return server.keeps_data() && !has_table_of_0_2_ ? "keeps data" : "no data";
     if (claims_leadership(server)) return server.status.raftterm() == leader_term_ ? "leader" : "old leader";
     if (is_learner) return "learner";
     return is_catching_up(server) ? "catching up" : "follower";
@@ -253,9 +243,11 @@ class StatusJudge {
         cells.end(),
         {std::string(role), std::to_string(status.raftterm()), std::to_string(applied),
          is_of_cluster(server) ? std::to_string(newest_index_ - std::min(newest_index_, applied)) : "",
-         size_text(static_cast<uint64_t>(status.dbsize())),
-         server.view ? size_text(server.view->storage().live_bytes()) : "unknown",
-         size_text(static_cast<uint64_t>(status.dbsizeinuse()))});
+         size_text(static_cast<uint64_t>(status.dbsize()))});
+    // In release 0.2.0, LIVE included the history.
+    if (!has_table_of_0_2_)
+      cells.push_back(server.view ? size_text(server.view->storage().live_bytes()) : "unknown");
+    cells.push_back(size_text(static_cast<uint64_t>(status.dbsizeinuse())));
     report_.table.rows.push_back(std::move(cells));
   }
 
@@ -316,7 +308,7 @@ class StatusJudge {
 
   void judge_quorum() {
     if (reference_ == nullptr) {
-      report_.error = find_probe(keeps_data) != nullptr
+      report_.error = std::ranges::any_of(probes_, &Probe::keeps_data)
                           ? "no cluster: the members that answer keep their data, but do not vote"
                           : "no cluster: the members that answer have no data";
       report_.advice =
@@ -338,20 +330,18 @@ class StatusJudge {
     }
   }
 
-  /// The members know causes that a client cannot see. The first text is kRivalAdvice of the server.
+  /// The members know causes that a client cannot see.
   void heed_members() {
     for (const Probe* server : servers_)
-      for (const std::string& error : server->status.errors()) {
-        if (error.starts_with("two clusters take writes: ")) {
+      for (const auto& [reason, error] : server->conditions()) {
+        if (reason == Reason::kRivalCluster) {
           if (report_.error.empty()) report_.error = "two clusters take writes";
           report_.advice = fmt::format("{} reports: {}", name_and_place(*server), error);
           return;
         }
         // Members that are only refused, have moved or have restored a backup must not be taken for lost.
-        const bool do_members_run =
-            error.starts_with("no leader: a certificate") ||
-            error.find("stop it and restore the same file there") != std::string::npos ||
-            (error.starts_with("no leader: ") && error.find("a new peer URL at") != std::string::npos);
+        const bool do_members_run = reason == Reason::kPeerCertificateOutOfDate ||
+                                    reason == Reason::kPeersMoved || reason == Reason::kRestoreConflict;
         if (!report_.error.empty() && leaders_.empty() && do_members_run)
           report_.advice = fmt::format("{} reports: {}", name_and_place(*server), error);
       }
@@ -385,6 +375,7 @@ class StatusJudge {
 
   const std::vector<Probe>& probes_;
   const Probe* const reference_;
+  const bool has_table_of_0_2_;
   std::vector<const Probe*> servers_;  ///< One probe for each server that has answered.
   uint64_t newest_index_ = 0;
   uint64_t leader_term_ = 0;
@@ -396,8 +387,8 @@ class StatusJudge {
 
 }  // namespace
 
-StatusReport judge_status(const std::vector<Probe>& probes) {
-  StatusReport report = StatusJudge(probes).judge();
+StatusReport judge_status(const std::vector<Probe>& probes, Compat compat) {
+  StatusReport report = StatusJudge(probes, compat).judge();
   const auto clean = [](Words& texts) {
     for (std::string& text : texts) text = printable(std::move(text));
   };

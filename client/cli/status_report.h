@@ -7,6 +7,7 @@
 
 #include "client/cli/survey.h"
 #include "client/cli/table.h"
+#include "raft/base/compat.h"
 
 namespace rallypoint::client::cli {
 
@@ -23,6 +24,6 @@ struct StatusReport {
 };
 
 /// The report refers to `probes`.
-StatusReport judge_status(const std::vector<Probe>& probes);
+StatusReport judge_status(const std::vector<Probe>& probes, Compat compat = Compat::kNone);
 
 }  // namespace rallypoint::client::cli

@@ -10,6 +10,7 @@
 #include "client/cli/job_calls.h"
 #include "client/endpoint.h"
 #include "client/net/resolver.h"
+#include "raft/base/known_texts.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -43,12 +44,13 @@ std::vector<Probe> probes_of_url(Context& c, const Probe& unasked) {
 void ask_probe(Context& c, Probe& probe, bool with_view) {
   CallOptions one_dial;
   one_dial.fail_fast = true;
+  etcdserverpb::StatusRequest request;
+  request.set_with_condition(true);
   auto session = c.session_to(probe.url, probe.address);
-  auto status = session->call(kStatus, etcdserverpb::StatusRequest(), one_dial);
+  auto status = session->call(kStatus, request, one_dial);
   if (auto anonymous = c.session_after_failed_login(status.status(), {probe.url}, probe.address)) {
     session = std::move(anonymous);
-    if (auto second = session->call(kStatus, etcdserverpb::StatusRequest(), one_dial); second.is_ok())
-      status = std::move(second);
+    if (auto second = session->call(kStatus, request, one_dial); second.is_ok()) status = std::move(second);
   }
   probe.error = status.status();
   if (!status.is_ok()) return;
@@ -124,6 +126,29 @@ std::vector<Probe> ask_endpoints(Context& c, bool with_views) {
 }
 
 }  // namespace
+
+bool Probe::keeps_data() const {
+  // Each state that a later release adds counts as one with data, which is the safe assumption.
+  if (const std::string& state = status.condition().state(); status.has_condition())
+    return !state.empty() && reason_named(state) != Reason::kWaitingEmpty;
+  return std::ranges::any_of(status.errors(), [](const std::string& error) {
+    return known_texts::state_in(error) != Reason::kNone;
+  });
+}
+
+std::vector<std::pair<Reason, std::string>> Probe::conditions() const {
+  const auto& names = status.condition().reasons();
+  std::vector<std::pair<Reason, std::string>> all;
+  for (int i = 0; i < status.errors_size(); ++i) {
+    const std::string& text = status.errors(i);
+    all.emplace_back(i < names.size() ? reason_named(names[i]) : known_texts::condition(text), text);
+  }
+  return all;
+}
+
+bool Probe::has_condition(Reason reason) const {
+  return std::ranges::any_of(conditions(), [&](const auto& one) { return one.first == reason; });
+}
 
 std::vector<Probe> survey_endpoints(Context& c) {
   return ask_endpoints(c, /*with_views=*/false);

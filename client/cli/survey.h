@@ -5,6 +5,7 @@
 
 #include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "raft/base/status.h"
@@ -31,6 +32,11 @@ struct Probe {
   [[nodiscard]] uint64_t cluster() const { return status.header().cluster_id(); }
   [[nodiscard]] uint64_t member() const { return status.header().member_id(); }
   [[nodiscard]] bool has_data() const { return cluster() != 0 && status.raftappliedindex() != 0; }
+  /// True if it has data but is in no cluster: it doubts the data, or waits to found a cluster with it.
+  [[nodiscard]] bool keeps_data() const;
+  /// The errors of `status`, each with its reason.
+  [[nodiscard]] std::vector<std::pair<Reason, std::string>> conditions() const;
+  [[nodiscard]] bool has_condition(Reason reason) const;
 };
 
 /// The addresses are asked at the same time, and each is dialled once.

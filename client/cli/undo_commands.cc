@@ -261,7 +261,7 @@ void print_revert_result(Context& c, const RevertPlan& plan, const RevertResult&
 
 Outcome planning_failed(const Context& c, const RevertRequest& request, const Status& status) {
   Outcome outcome = c.failed(status);
-  if (status.code() == Code::kOutOfRange && status.message().ends_with("has been compacted")) {
+  if (status.reason() == Reason::kCompacted) {
     outcome.error =
         fmt::format("revision {} is compacted, so the cluster no longer has its keys", request.revision);
     outcome.hint = "Use --from-backup=FILE, or choose a revision that `rallypoint history` lists.";
@@ -282,7 +282,7 @@ Outcome writing_outcome(const Context& c, const RevertRequest& request, const Re
   if (!outcome.hint.empty()) outcome.hint += '\n';
   // The usual remedy for a lack of space is a compaction, which would discard the very keys that are wanted.
   if (result.status.code() == Code::kResourceExhausted && request.backup.empty() &&
-      !result.status.message().ends_with("too many requests"))
+      result.status.reason() != Reason::kTooManyRequests)
     outcome.hint.insert(
         0, fmt::format("Do not compact yet: that discards revision {}. Run `rallypoint snapshot save FILE` "
                        "first, and add --from-backup=FILE to this command after the compaction.\n",

@@ -2,10 +2,11 @@
 
 #include <chrono>
 
+#include "raft/base/known_texts.h"
+
 namespace rallypoint::client::cli {
 
 namespace {
-constexpr std::string_view kNoLeader = "etcdserver: no leader";  ///< a member's word that another one may do better
 
 bool passing(Code code) { return code == Code::kUnavailable || code == Code::kUnknown || code == Code::kOk || code == Code::kInternal || code == Code::kCancelled; }
 }  // namespace
@@ -48,7 +49,7 @@ void Watching::ask_progress() {
 void Watching::on_message(std::string_view bytes) {
   etcdserverpb::WatchResponse response;
   if (!response.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return on_end(Status::internal("the member sent a malformed watch response"));
-  if (response.canceled() && stream_->renew_token(Status(Code::kCancelled, response.cancel_reason()))) {
+  if (response.canceled() && stream_->renew_token(Status(Code::kCancelled, response.cancel_reason(), known_texts::watch_refusal(response.cancel_reason()).reason()))) {
     stream_->cancel();
     return on_end(Status::unavailable(response.cancel_reason()));
   }
@@ -80,7 +81,7 @@ void Watching::on_message(std::string_view bytes) {
 }
 
 void Watching::on_end(const Status& status) {
-  const bool was_reached = was_open_ || status.message() == kNoLeader;
+  const bool was_reached = was_open_ || status.reason() == Reason::kNoLeader;
   if ((!was_reached && session_.channel().now() >= open_deadline_) || !passing(status.code())) {
     failed_ = status.is_ok() ? Status::unavailable("the server closed the watch") : status;
     return;

@@ -19,6 +19,8 @@ using client::Hooks;
 using client::LogLevel;
 using client::TlsOptions;
 using rallypoint::Code;
+using rallypoint::Reason;
+using rallypoint::reason_name;
 using rallypoint::Result;
 using rallypoint::Status;
 

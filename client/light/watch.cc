@@ -60,8 +60,10 @@ class Watch::State {
 
   static Status error_of(const client::WatchNews& news) {
     if (news.what != What::kCompacted) return news.status;
-    return {Code::kOutOfRange, "the history before revision " + std::to_string(news.revision) +
-                                   " was compacted; read the keys and watch again"};
+    return {Code::kOutOfRange,
+            "the history before revision " + std::to_string(news.revision) +
+                " was compacted; read the keys and watch again",
+            Reason::kCompacted};
   }
 
   /// Returns nothing for news that the user need not see.

@@ -49,7 +49,7 @@ void LeaseSession::on_message(std::string_view bytes, Instant now) {
   if (response.id() != id_ || asked_.empty()) return;
   const Instant asked = asked_.front();
   asked_.pop_front();
-  if (response.ttl() <= 0) return lose(Status::not_found("lease " + std::to_string(id_) + " has expired or was revoked"));
+  if (response.ttl() <= 0) return lose(Status::not_found("lease " + std::to_string(id_) + " has expired or was revoked").with_reason(Reason::kLeaseNotFound));
   losses_ = 0;
   last_loss_ = Status::ok();
   ttl_ = Duration::seconds(response.ttl());

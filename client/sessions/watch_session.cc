@@ -4,6 +4,7 @@
 #include <iterator>
 
 #include "client/kv.h"
+#include "raft/base/known_texts.h"
 
 namespace rallypoint::client {
 
@@ -29,12 +30,8 @@ bool is_final(Code code) {
 
 /// The protocol has only a text for the end of one watch.
 Status refusal(const std::string& reason) {
-  const auto mentions = [&](const char* text) { return reason.find(text) != std::string::npos; };
-  Code code = Code::kCancelled;
-  if (mentions("permission denied")) code = Code::kPermissionDenied;
-  else if (mentions("invalid auth token")) code = Code::kUnauthenticated;
-  else if (mentions("range is empty") || mentions("code = InvalidArgument")) code = Code::kInvalidArgument;
-  return Status(code, "the server ended the watch: " + (reason.empty() ? "it gives no reason" : reason));
+  const Status told = known_texts::watch_refusal(reason);
+  return Status(told.code(), "the server ended the watch: " + (reason.empty() ? "it gives no reason" : reason), told.reason());
 }
 
 }  // namespace

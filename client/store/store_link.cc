@@ -65,7 +65,8 @@ CallId StoreLink::send(const v1::StoreRequest& request, StoreDone done, size_t l
   if (keep_)
     done = [done = std::move(done)](Result<v1::StoreResponse> answer) {
       if (!answer.is_ok() || answer->kept()) return done(std::move(answer));
-      done(Status::failed_precondition("keep needs cluster version 5.0; upgrade all members"));
+      done(Status::failed_precondition("keep needs cluster version 5.0; upgrade all members")
+               .with_reason(Reason::kClusterVersionTooLow));
     };
   const CallId id = client::call(channel_of(lane), kStoreCall, request, std::move(options), std::move(done));
   return id | CallId{lane} << kLaneShift;

@@ -186,8 +186,12 @@ void TcpStoreSession::answered(Result<v1::StoreResponse> answer) {
   call_ = 0;
   if (answer.is_ok() && bare_keys_ && op_ == Op::kListKeys)
     for (std::string& key : *answer->mutable_values()) key.insert(0, 1, '/');
-  if (answer.is_ok()) finish_call(*answer);
-  else end(tcpstore::explain_refusal(answer.status()));
+  if (answer.is_ok()) {
+    finish_call(*answer);
+  } else {
+    refusal_reason_ = answer.status().reason();
+    end(tcpstore::explain_refusal(answer.status()));
+  }
   resume();
 }
 
@@ -217,7 +221,7 @@ void TcpStoreSession::linger() { return input_ended_ ? finish() : socket_.shutdo
 
 void TcpStoreSession::on_end(const std::string& why) {
   if (closed_) return;
-  if (!why.empty() && hooks_.on_refused) hooks_.on_refused(why);
+  if (!why.empty() && hooks_.on_refused) hooks_.on_refused(why, refusal_reason_);
   timer_->set(now() + kLinger, [self = shared_from_this()] { self->finish(); });
 }
 

@@ -110,6 +110,7 @@ def test_retire_refuses_without_another_cluster_and_can_be_undone(cluster: Clust
     assert "nothing was changed" in cli_of(node)(*retire)[2]
     cli_of(node).ok(*retire, "--yes")
     advice = wait_for_reason(node.start(), "was retired")
+    assert ". It keeps its data, " in advice, "`status` of release 0.3.0 reads these words"
     assert "keeps data" in wait_for_status(node, "keep their data, but do not vote")
     follow(advice, "revive", node)
     assert_one_cluster(cluster.nodes, "v")

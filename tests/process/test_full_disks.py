@@ -109,9 +109,9 @@ def test_growth_is_refused_and_deleting_frees_the_disks(disks: Disks) -> None:
         node.wait_logged(f"the disk of {node.data_dir} is full")
         assert f"the disk of {node.data_dir} is full" in "".join(disks.cli("status")[1:])
         assert "disks of the members are full" in node.put("/v2", LARGE).body.decode()
-    with pytest.raises(RallyError, match="disks of the members are full"):
+    with pytest.raises(RallyError, match="rallypoint: database space exceeded: the disks of the members are full"):
         call(first, "/jobs/submit", {"job": "new"})
-    with pytest.raises(RallyError, match="disks of the members are full"):
+    with pytest.raises(RallyError, match="rallypoint: database space exceeded: the disks of the members are full"):
         store(first, "SET", ["k"], ["v"])
     assert "`rallypoint status`" in disks.cli("lease", "grant", "60")[2]
     assert first.put("/v2", "").status == 200

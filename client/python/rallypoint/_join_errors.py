@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Any
 
+from ._known_texts import is_plain_cancellation
 from ._torch_versions import rendezvous_api
 from ._visible import visible
 from .errors import AlreadyExists, Cancelled, DeadlineExceeded, PermissionDenied, RallypointError, Unavailable
@@ -19,7 +20,7 @@ class JobEnd:
     cause: str
 
     def __str__(self) -> str:
-        has_cause = self.cause not in ("", "cancelled")  # A cancellation without a reason has that word.
+        has_cause = self.cause and not is_plain_cancellation(self.cause)
         return f"job {self.job} {_VERBS[self.state]}" + (f": {visible(self.cause)}" if has_cause else "")
 
     def error(self) -> Any:

@@ -21,6 +21,7 @@ _OUT = ctypes.POINTER(c_void_p)
 # Name -> the type of the result, then those of the arguments.
 _SIGNATURES: dict[str, tuple[Any, ...]] = {
     "rp_free": (None, c_void_p),
+    "rp_last_reason": (c_char_p,),
     "rp_open": (c_void_p, c_char_p, _OUT),
     "rp_shutdown": (None, c_void_p),
     "rp_close": (None, c_void_p),
@@ -48,7 +49,7 @@ _SIGNATURES: dict[str, tuple[Any, ...]] = {
     "rp_agent_close": (None, c_void_p),
     "rp_store_open": (c_void_p, c_void_p, c_char_p, _OUT),
     "rp_store_port": (c_int, c_void_p),
-    "rp_store_errors": (c_void_p, c_void_p),
+    "rp_store_refusals": (c_void_p, c_void_p),
     "rp_store_use_bare_keys": (None, c_void_p),
     "rp_store_begin": (None, c_void_p, c_uint64),
     "rp_store_close": (None, c_void_p),
@@ -128,7 +129,7 @@ def checked(function: Any, *arguments: Any) -> str:
     """Like invoke(), for a function that returns a status code."""
     code, text = invoke(function, *arguments)
     if code:
-        raise error_of(code, text)
+        raise error_of(code, text, lib().rp_last_reason().decode())
     return text
 
 

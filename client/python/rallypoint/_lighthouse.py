@@ -91,9 +91,9 @@ class AgentLighthouse:
             cause = str(error)
             if error.code == _UNIMPLEMENTED:
                 cause = "this cluster has no Lighthouse; upgrade all members"
-            elif "permission denied" in cause:
+            elif error.reason == "PERMISSION_DENIED":
                 cause += "; the agent needs the rights on a job of that name, which a token for another run lacks"
-            raise error_of(error.code, f"--rdzv_conf: lighthouse={settings['job']}: {cause}") from None
+            raise error_of(error.code, f"--rdzv_conf: lighthouse={settings['job']}: {cause}", error.reason) from None
 
     def close(self) -> None:
         if self._port is None:

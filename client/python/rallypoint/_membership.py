@@ -17,6 +17,7 @@ from typing import Any
 from . import _native
 from ._join_errors import JobEnd, access_error, refusal_error, silence_error
 from ._join_notices import JoinNotices
+from ._known_texts import is_worker_failure
 from ._node_check import NodeCheck
 from ._node_facts import node_facts
 from ._torch_versions import rendezvous_api
@@ -319,7 +320,7 @@ class Membership:
             finally:
                 self._check.cancel()
             if news["what"] == "refused":
-                raise self._refusal(news["code"], news["text"])
+                raise self._refusal(news["code"], news["text"], news.get("reason", ""))
             if not self._check.failure:
                 return dict(news["round"])
             # The round began just before the cluster heard of the failure, or its report has expired in an outage.
@@ -359,11 +360,11 @@ class Membership:
             self._notices.waiting(answer, own)
             self._check.observe(answer["run"], own)
 
-    def _refusal(self, code: int, text: str) -> Any:
+    def _refusal(self, code: int, text: str, reason: str) -> Any:
         """Returns the exception for a refused join."""
         if code != DeadlineExceeded.code:
             self.was_refused = True
-        if code != FailedPrecondition.code or "was closed" not in text:
+        if reason != "RUN_CLOSED":
             return refusal_error(code, text)
         if (end := self._job_end()) is None:  # A new launch has opened it meanwhile.
             return rendezvous_api().RendezvousClosedError(visible(text))
@@ -383,7 +384,7 @@ class Membership:
                 events = self.call("Jobs/History", {"job": self.run, "after": max(0, newest - 4)})["events"]
                 for event in reversed(events):
                     if event["to"] == "JOB_RESTARTING":
-                        kind = "WORKER_FAILED" if event["cause"].startswith("a worker on node") else ""
+                        kind = "WORKER_FAILED" if is_worker_failure(event["cause"]) else ""
                         return {"cause": event["cause"], "kind": kind}
         return {}
 

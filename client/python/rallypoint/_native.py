@@ -96,7 +96,7 @@ class Native:
         }
         pointer, text = invoke(lib().rp_open, _encoded({**options, **self.security.channel_options()}))
         if not pointer:
-            raise InvalidArgument(text)
+            raise error_of(InvalidArgument.code, text, lib().rp_last_reason().decode())
         return Handle(pointer, lib().rp_close, lib().rp_shutdown)
 
     def close(self) -> None:
@@ -216,7 +216,8 @@ class Stream:
             raise error_of(code, text)
         message: Message = json.loads(text)
         if code == END:
-            raise error_of(message["code"] or Unavailable.code, message["message"] or "the stream ended")
+            text = message["message"] or "the stream ended"
+            raise error_of(message["code"] or Unavailable.code, text, message.get("reason", ""))
         return message
 
     async def receive(self, timeout: float | None = None) -> Message:
@@ -275,10 +276,11 @@ class StorePort:
         with self._handle as pointer:
             lib().rp_store_use_bare_keys(pointer)
 
-    def errors(self) -> list[str]:
-        """Why the port has closed connections since the last call."""
+    def errors(self) -> dict[str, str]:
+        """Why the port has closed connections since the last call. It maps each message to its reason."""
         with self._handle as pointer:
-            return take_text(lib().rp_store_errors(pointer)).splitlines()
+            refusals = json.loads(take_text(lib().rp_store_refusals(pointer)))
+        return {refusal["message"]: refusal["reason"] for refusal in refusals}
 
     def begin(self, attempt: int) -> None:
         with self._handle as pointer:

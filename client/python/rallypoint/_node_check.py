@@ -17,6 +17,7 @@ import time
 from typing import Any, Protocol
 
 from ._command import Command, Outcome
+from ._known_texts import CHECK_FAILED, is_failed_check
 from ._torch_versions import rendezvous_api
 from .errors import NotFound, RallypointError
 
@@ -30,7 +31,6 @@ _RETRY_SECONDS_MIN, _RETRY_SECONDS_MAX = 2.0, 300.0
 _PROMISE_AFTER_SECONDS = 1.0
 _QUIET_SECONDS = 5.0  # The user is told of a check that takes longer.
 _MARGIN_SECONDS = 60.0  # Promises and reports last this much longer than they have to.
-_REASON_PREFIX = "its check failed"
 _REASON_LINES, _REASON_CHARACTERS_MAX = 3, 300
 
 
@@ -39,7 +39,7 @@ def _reason_of(outcome: Outcome) -> str:
     lines = [" ".join(line.split()) for line in outcome.output.splitlines() if line.strip()]
     said = " | ".join(lines[-_REASON_LINES:])[-_REASON_CHARACTERS_MAX:]
     said = "".join(character for character in said if character.isprintable())
-    return f"{_REASON_PREFIX} ({outcome.failure})" + (said and f": {said}")
+    return f"{CHECK_FAILED} ({outcome.failure})" + (said and f": {said}")
 
 
 class CheckedNode(Protocol):
@@ -120,7 +120,7 @@ class NodeCheck:
 
     def observe(self, run: dict[str, Any], own: dict[str, Any] | None) -> None:
         """Takes the rows of the run and of this agent from an answer to Describe."""
-        if own and not self.failure and own["health_reason"].startswith(_REASON_PREFIX):
+        if own and not self.failure and is_failed_check(own["health_reason"]):
             self.report_again()  # An earlier agent of this node has failed the check.
         if self.failure and run["state"] == "FORMING":
             self._check_patience()

@@ -27,8 +27,8 @@ class LoggingPort(_native.StorePort):
 
     def log_errors(self) -> None:
         with contextlib.suppress(Cancelled):  # The port was closed.
-            for line in dict.fromkeys(self.errors()):
-                level = logging.DEBUG if "is over" in line else logging.ERROR  # Each restart ends an attempt.
+            for line, reason in self.errors().items():
+                level = logging.DEBUG if reason == "ATTEMPT_OVER" else logging.ERROR  # Each restart ends an attempt.
                 log.log(level, "run %s: the store closed a connection: %s", self._run, line)
 
     def close(self) -> None:

@@ -3,9 +3,13 @@ from ._visible import visible
 
 
 class RallypointError(Exception):
-    """An error of the service or of the way to it. `code` is gRPC's number, `message` says what was wrong and what is allowed."""
+    """An error of the service or of the way to it. `code` is gRPC's number, `message` says what was wrong and what is allowed.
+
+    `reason` tells errors of one code apart, such as "PREFIX_QUOTA" and "NO_SPACE". It is empty if there is none.
+    """
 
     code = 2
+    reason = ""
 
     def __init__(self, message: str, code: "int | None" = None) -> None:
         super().__init__(message)
@@ -84,11 +88,13 @@ class Unauthenticated(RallypointError):
 _BY_CODE = {kind.code: kind for kind in (Cancelled, InvalidArgument, DeadlineExceeded, NotFound, AlreadyExists, ResourceExhausted,
                                          FailedPrecondition, Aborted, OutOfRange, Unavailable, PermissionDenied, Unauthenticated)}
 # etcd reports these with the code of InvalidArgument.
-_LOGIN_ERRORS = ("etcdserver: authentication failed", "etcdserver: user name is empty")
+_LOGIN_REASONS = ("AUTH_FAILED", "USER_EMPTY")
 
 
-def error_of(code: int, message: str) -> RallypointError:
+def error_of(code: int, message: str, reason: str = "") -> RallypointError:
     """The exception for a status."""
-    if code == InvalidArgument.code and any(text in message for text in _LOGIN_ERRORS):
-        return Unauthenticated(message)
-    return _BY_CODE.get(code, RallypointError)(message, code)
+    if code == InvalidArgument.code and reason in _LOGIN_REASONS:
+        code = Unauthenticated.code
+    error = _BY_CODE.get(code, RallypointError)(message, code)
+    error.reason = reason
+    return error

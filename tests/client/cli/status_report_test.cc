@@ -139,6 +139,42 @@ TEST(StatusReport, AMemberIsDownOnlyIfNoOtherMemberReachesIt) {
   EXPECT_THAT(roles_in(judge_status(probes)), ElementsAre("leader", "follower", "no answer"));
 }
 
+TEST(StatusReport, TheReasonsOfAMemberCountAndNotItsWords) {
+  std::vector<Probe> probes = {healthy_probe(1), healthy_probe(2), probe_without_identity(3)};
+  probes[0].status.add_errors("two clusters take writes: no");
+  probes[0].status.mutable_condition()->add_reasons("");
+  probes[1].status.add_errors("other words");
+  probes[1].status.mutable_condition()->add_reasons("CATCHING_UP");
+  probes[2].status.mutable_condition()->set_state("WAITING_RESTORED");
+  EXPECT_THAT(roles_in(judge_status(probes)), ElementsAre("leader", "catching up", "keeps data"));
+  EXPECT_THAT(judge_status(probes).error, HasSubstr("no majority"));
+}
+
+// Scripts read these tables. New facts go into JSON, or behind a new option.
+TEST(StatusReport, TheReleasedTablesAreFixed) {
+  std::vector<Probe> probes = {healthy_probe(1), probe_without_identity(2), {"http://n3", {}}};
+  probes[0].status.set_dbsize(3'000'000);
+  probes[0].status.set_dbsizeinuse(2'000'000);
+  probes[0].view.emplace().mutable_storage()->set_live_bytes(1'000'000);
+  v1::InspectClusterResponse::Member& down = *probes[0].view->add_members();
+  down.set_id(0xa3);
+  down.set_state(v1::InspectClusterResponse::Member::DOWN);
+  probes[1].status.mutable_condition()->set_state("HELD_OLDER_COPY");
+  for (const Compat compat : {Compat::kNone, Compat::k0_3})
+    EXPECT_EQ(columns(judge_status(probes, compat).table, 0),
+              "NAME  ID  URL        ROLE        TERM  APPLIED  BEHIND  ON DISK  LIVE     WITH HISTORY\n"
+              "n1    a1  http://n1  leader      2     10       0       3.0 MB   1.0 MB   2.0 MB\n"
+              "n2    a2  http://n2  keeps data  0     0                0 B      unknown  0 B\n"
+              "n3    a3  http://n3  down\n");
+  const StatusReport old = judge_status(probes, Compat::k0_2);
+  EXPECT_EQ(columns(old.table, 0),
+            "NAME  ID  URL        ROLE       TERM  APPLIED  BEHIND  ON DISK  LIVE\n"
+            "n1    a1  http://n1  leader     2     10       0       3.0 MB   2.0 MB\n"
+            "n2    a2  http://n2  no data    0     0                0 B      0 B\n"
+            "n3    a3  http://n3  no answer\n");
+  EXPECT_THAT(old.findings, ElementsAre());
+}
+
 TEST(StatusReport, AMemberWhoseUrlIsUnknownIsNotCalledDown) {
   std::vector<Probe> probes = {healthy_probe(2)};
   probes[0].status.set_raftappliedindex(0);

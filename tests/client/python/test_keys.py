@@ -6,7 +6,8 @@ import http
 
 import pytest
 import rallypoint
-from rallypoint import Client
+from rallypoint import Client, _native
+from rallypoint.security import Security, Tls
 
 
 def test_numbers_are_stored_as_text_and_other_objects_are_refused(shared: Client, prefix: str) -> None:
@@ -20,6 +21,16 @@ def test_numbers_are_stored_as_text_and_other_objects_are_refused(shared: Client
     for call in (shared.get, shared.delete, shared.watch, shared.range):
         with pytest.raises(TypeError, match="a key must be"):
             call(5)
+
+
+def test_an_error_has_its_reason(shared: Client) -> None:
+    with pytest.raises(rallypoint.OutOfRange) as future:
+        shared.get("k", revision=10**9)
+    with pytest.raises(rallypoint.InvalidArgument) as empty:
+        shared.delete("")
+    with pytest.raises(rallypoint.RallypointError) as unreadable:
+        _native.Native(["https://127.0.0.1:1"], security=Security(Tls(__file__))).probe(5)
+    assert [one.value.reason for one in (future, empty, unreadable)] == ["FUTURE_REVISION", "", "BAD_CERTIFICATE"]
 
 
 def test_the_empty_prefix_means_all_keys(shared: Client) -> None:

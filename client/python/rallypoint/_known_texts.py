@@ -1,0 +1,20 @@
+"""The only Python code that decides by the words of the cluster. These words are in replicated records.
+
+Errors have a `reason` instead. The C library also finds it for etcd and older members (raft/base/known_texts.h).
+"""
+
+CHECK_FAILED = "its check failed"  # Agents of all releases begin the health_reason of a failed check with this.
+
+
+def is_failed_check(health_reason: str) -> bool:
+    return health_reason.startswith(CHECK_FAILED)
+
+
+def is_worker_failure(cause: str) -> bool:
+    """Clusters before version 3 report why a round has ended only in words."""
+    return cause.startswith("a worker on node ")
+
+
+def is_plain_cancellation(cause: str) -> bool:
+    """Returns True for the cause of a job that was cancelled without one."""
+    return cause == "cancelled"
