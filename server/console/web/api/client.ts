@@ -2,6 +2,7 @@
 // request at a time. All URLs are relative, so the console works below any path of a proxy.
 import { remembered, Store } from "../state/store";
 import { visible } from "../text/escape";
+import { reasonOfText } from "./known_texts";
 import { type Decoder, message, name } from "./wire";
 
 /** gRPC's codes, as far as the console tells them apart. */
@@ -29,6 +30,8 @@ export class ApiError extends Error {
     text: string,
     /** False if nothing came from the member itself. */
     readonly isFromMember = true,
+    /** A name of raft/base/reason.h, or "". */
+    readonly reason = "",
   ) {
     super(visible(text.replace(/^etcdserver: /, "")));
   }
@@ -104,12 +107,13 @@ export async function call<Value>(path: string, request: object, decode: Decoder
   const { status, json } = await send(path, { method: "POST", headers, body });
   if (status === 200) return decode(json);
   const { code = kCode.unknown, message: text = `status ${status}` } = json as { code?: number; message?: string };
+  const { reason = reasonOfText(text) } = json as { reason?: string };
   // etcd's API reports missing credentials as an invalid argument.
-  if (code === kCode.unauthenticated || text === "etcdserver: user name is empty") {
+  if (code === kCode.unauthenticated || reason === "USER_EMPTY") {
     askForLogin();
-    throw new ApiError(kCode.unauthenticated, text);
+    throw new ApiError(kCode.unauthenticated, text, true, reason);
   }
-  throw new ApiError(code, text);
+  throw new ApiError(code, text, true, reason);
 }
 
 export async function logIn(user: string, password: string): Promise<void> {

@@ -1,6 +1,6 @@
 // Single keys of etcd's v2 API, in the form of v3 keys. The index takes the place of the revision.
 import { type Bytes, toBytes } from "../text/escape";
-import { ApiError, askForLogin, kCode, send } from "./client";
+import { ApiError, kCode, send } from "./client";
 import type { KeyValue } from "./keys";
 import { readChildren } from "./listings";
 import { id, message, name, number, text } from "./wire";
@@ -37,7 +37,6 @@ async function request(method: string, key: Bytes, query = "", body?: string) {
   if (result.errorCode === kNotADirectory)
     throw new ApiError(kCode.unknown, `${result.cause} is a key and not a folder`);
   // v2 gives this status for missing rights too. The shell's poll notices an expired token.
-  if (status === 401 && /token/.test(result.message)) askForLogin();
   if (status === 401 || status === 403) throw new ApiError(kCode.permissionDenied, result.message);
   throw new ApiError(status >= 500 ? kCode.unavailable : kCode.unknown, result.message);
 }

@@ -18,10 +18,10 @@ export function Login({ reason }: { reason: "required" | "expired" | "chosen" })
     try {
       await logIn(String(form.get("user")), String(form.get("password")));
     } catch (thrown) {
-      const { message } = asApiError(thrown);
-      if (message === "authentication is not enabled") loginReason.set(undefined);
-      else if (message.startsWith("authentication failed")) setProblem("The user name or the password is wrong.");
-      else setProblem(`The login failed: ${sentence(message)}`);
+      const error = asApiError(thrown);
+      if (error.reason === "AUTH_NOT_ENABLED") loginReason.set(undefined);
+      else if (error.reason === "AUTH_FAILED") setProblem("The user name or the password is wrong.");
+      else setProblem(`The login failed: ${sentence(error.message)}`);
     }
   }
 
