@@ -2,6 +2,9 @@
 
 #include <atomic>
 #include <cstdio>
+#include <cstdlib>
+#include <fstream>
+#include <map>
 #include <mutex>
 #include <sstream>
 #include <thread>
@@ -46,6 +49,23 @@ std::optional<Catch> hunt(uint64_t seeds_max, unsigned jobs, const std::function
   return best;
 }
 
+using KnownSeeds = std::map<std::string, uint64_t>;
+
+KnownSeeds read_known_seeds(const PlantedBugs& bugs) {
+  KnownSeeds seeds;
+  std::ifstream file(bugs.seeds_file);
+  for (std::string name; file >> name;) file >> seeds[name];
+  return seeds;
+}
+
+bool write_known_seeds(const PlantedBugs& bugs, const KnownSeeds& seeds) {
+  std::ofstream file(bugs.seeds_file);
+  for (const PlantedBugs::Bug& bug : bugs.all)
+    if (seeds.contains(bug.name)) file << bug.name << ' ' << seeds.at(bug.name) << '\n';
+  if (!file.flush()) std::fprintf(stderr, "%s cannot be written; run this in the top folder\n", bugs.seeds_file.c_str());
+  return file.good();
+}
+
 }  // namespace
 
 bool plant(const PlantedBugs& bugs, const std::string& name) {
@@ -69,11 +89,13 @@ int find_planted_bugs(const PlantedBugs& bugs, const std::string& names, uint64_
     }
   }
   std::printf("| bug | what the code does wrong | caught by | seed |\n|---|---|---|---|\n");
-  size_t missed = 0;
+  KnownSeeds seeds = read_known_seeds(bugs);
+  size_t missed = 0, outdated = 0;
   for (const PlantedBugs::Bug& bug : wanted) {
     if (!plant(bugs, bug.name)) return 2;
-    const auto known = bug.known_seed != 0 && bug.known_seed <= seeds_max ? broken_by(bug.known_seed) : std::nullopt;
-    const auto found = known ? Catch{bug.known_seed, *known} : hunt(seeds_max, jobs, broken_by);
+    const auto known = seeds.contains(bug.name) ? broken_by(seeds.at(bug.name)) : std::nullopt;
+    const auto found = known ? Catch{seeds.at(bug.name), *known} : hunt(seeds_max, jobs, broken_by);
+    if (found && !known) ++outdated, seeds[bug.name] = found->seed;
     if (!found) ++missed;
     std::printf("| %s | %s | %s | %s |\n", bug.name.c_str(), bug.description.c_str(), found ? found->property.c_str() : "NOT FOUND",
                 found ? std::to_string(found->seed).c_str() : ("> " + std::to_string(seeds_max)).c_str());
@@ -81,6 +103,11 @@ int find_planted_bugs(const PlantedBugs& bugs, const std::string& names, uint64_
   }
   bugs.activate("");
   std::printf("\n%zu of %zu planted bugs found\n", wanted.size() - missed, wanted.size());
+  if (std::getenv("RALLY_RECORD_SEEDS") != nullptr) {
+    if (!write_known_seeds(bugs, seeds)) return 2;
+  } else if (outdated != 0) {
+    std::printf("%zu recorded seeds are outdated or missing, which costs time; renew them with: RALLY_RECORD_SEEDS=1 tests/run sim\n", outdated);
+  }
   return missed == 0 ? 0 : 1;
 }
 

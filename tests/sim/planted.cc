@@ -20,6 +20,7 @@ PlantedBugs bugs_of_raft() {
                        if (name == info.name) raft::active_planted_bug = info.bug;
                    }};
   for (const raft::PlantedBugInfo& info : raft::planted_bugs()) bugs.all.push_back({info.name, info.description});
+  bugs.seeds_file = "tests/sim/known_seeds.txt";
   return bugs;
 }
 

@@ -1,7 +1,5 @@
 #include "tests/sim/node/planted.h"
 
-#include <map>
-
 #include "raft/base/server_bug.h"
 #include "tests/sim/hunt.h"
 #include "tests/sim/node/cluster.h"
@@ -22,13 +20,8 @@ sim::PlantedBugs bugs_of_server() {
                           for (const ServerBugInfo& info : server_bugs())
                             if (name == info.name) active_server_bug = info.bug;
                         }};
-  // The search for these takes minutes. A seed that no longer catches its bug only costs that time again.
-  const std::map<std::string, uint64_t> known_seeds = {
-      {"checkpoints-come-late", 320}, {"snapshot-keeps-clock", 1564}, {"snapshot-retried-late", 202},
-      {"take-over-keeps-node", 140}, {"v2-watch-skips-snapshot", 87}, {"rival-unreported", 167},
-      {"restored-hashes-ignored", 486}, {"old-cluster-revives", 114}, {"first-backup-wins", 290}};
-  for (const ServerBugInfo& info : server_bugs())
-    bugs.all.push_back({info.name, info.description, known_seeds.contains(info.name) ? known_seeds.at(info.name) : 0});
+  for (const ServerBugInfo& info : server_bugs()) bugs.all.push_back({info.name, info.description});
+  bugs.seeds_file = "tests/sim/node/known_seeds.txt";
   return bugs;
 }
 
