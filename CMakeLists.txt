@@ -20,7 +20,11 @@ endif()
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 set(RALLY_SANITIZE "" CACHE STRING "comma-separated sanitizers, e.g. address,undefined")
 option(RALLY_FUZZ "instrument the code for libFuzzer, and build its targets too (needs clang)" OFF)
-option(RALLY_UNITY "compile many files at a time: far less work for a whole build, more for a small change" OFF)
+option(RALLY_UNITY "compile many files at a time: far less work for a whole build, more for a small change" ON)
+# A plain `cmake -B build` gives the same code as the preset release.
+if(NOT CMAKE_BUILD_TYPE AND NOT CMAKE_CONFIGURATION_TYPES AND NOT CMAKE_CXX_FLAGS MATCHES "(^| )-O")
+  string(PREPEND CMAKE_CXX_FLAGS "-O2 -g1 ")
+endif()
 
 # For code that need not be fast. g++ compiles with -Og as quickly as with -O0; clang under sanitizers does not.
 set(quick -Og)
@@ -29,14 +33,14 @@ if(RALLY_SANITIZE)
 endif()
 
 if(RALLY_UNITY)
-  # A batch needs up to 2.5 GB, so with little memory Ninja compiles fewer at a time. A container may have less than its host.
+  # A batch needs up to 3 GB, so with little memory Ninja compiles fewer at a time. A container may have less than its host.
   cmake_host_system_information(RESULT memory_mib QUERY TOTAL_PHYSICAL_MEMORY)
-  math(EXPR compilers_max "${memory_mib} / 2500")
+  math(EXPR compilers_max "${memory_mib} / 3000")
   foreach(file IN ITEMS /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes)
     if(EXISTS ${file})
       file(READ ${file} bytes)
       if(bytes MATCHES "^[0-9]+")
-        math(EXPR fitting "${CMAKE_MATCH_0} / (2500 << 20)")
+        math(EXPR fitting "${CMAKE_MATCH_0} / (3000 << 20)")
         if(fitting LESS compilers_max)
           set(compilers_max ${fitting})
         endif()
@@ -220,6 +224,7 @@ rally_library(rally_raft SOURCES raft/*.cc PROTOS raft/raft.proto LINKS rally_ba
 # The same core with the planted bugs compiled in: for tests/sim only, never in the product.
 if(NOT RALLY_SANITIZE)
   rally_library(rally_raft_planted SOURCES raft/*.cc PROTOS raft/raft.proto LINKS rally_base rally_protobuf DEFINES RALLY_PLANTED_BUGS=1)
+  add_dependencies(rally_raft_planted rally_raft)  # Both generate raft.pb.h, which make must not do twice at once.
 endif()
 rally_library(rally_fs SOURCES storage/fs/*.cc LINKS rally_base)
 rally_library(rally_etcd_api SOURCES storage/etcd_api/*.cc PROTOS storage/etcd_api/mvcc.proto storage/etcd_api/kv.proto storage/etcd_api/auth.proto
@@ -255,7 +260,7 @@ rally_library(rally_server SOURCES server/api/*.cc server/calls/*.cc server/conf
   WITHOUT ${seams}
   PROTOS server/coordination/cluster_info.proto server/doctor/messages.proto
   LINKS rally_console_files rally_net rally_yaml rally_api rally_state rally_nghttp2 Boost::headers Boost::json Boost::url OpenSSL::SSL rally_spdlog Threads::Threads)
-# The client library behind a C interface, for bindings (client/c/rallypoint_c.h). It is not part of `all`. protobuf and nghttp2
+# The client library behind a C interface, for bindings (client/c/rallypoint_c.h). Only the tests add it to `all`. protobuf and nghttp2
 # are shared libraries here, which a wheel carries beside it. deploy/wheel builds the portable form.
 include(client/c/sources.cmake)
 if(RALLY_UNITY AND NOT RALLY_SANITIZE)

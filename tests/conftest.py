@@ -1,6 +1,9 @@
 """Fixtures of all tests that drive real processes, and how a process that crashed fails its test. RALLYPOINT_BINARY chooses the
 binary; Debian's etcd works too, as a check of the tests."""
+import importlib.util
+import os
 import subprocess
+import sys
 
 import processes
 import pytest
@@ -19,6 +22,14 @@ def binary():
 def own(binary):
     """True on Rallypoint: what is promised beyond etcd is demanded only there."""
     return not is_etcd(binary)
+
+
+@pytest.fixture
+def no_foreign_variables(monkeypatch):
+    """For tests that count warnings: a member warns of variables that name no option, such as those of tests/run."""
+    for name in set(os.environ) - {"RALLYPOINT_BINARY", "RALLYPOINT_THREADS"}:
+        if name.startswith(("RALLYPOINT_", "ETCD_")):
+            monkeypatch.delenv(name)
 
 
 @pytest.fixture
@@ -52,6 +63,15 @@ def cluster(make_cluster):
 
 
 def pytest_configure(config):
+    # Either mistake would otherwise show as an error in each file.
+    if not importlib.util.find_spec("h2"):
+        raise pytest.UsageError(f"{sys.executable} lacks modules that the tests import, such as h2; "
+                                "run `deploy/install-packages test torch`, and use `/usr/bin/python3 -m pytest`")
+    try:
+        if not config.option.file_or_dir:  # Some folders need no binary.
+            find_binary()
+    except SystemExit as error:
+        raise pytest.UsageError(str(error)) from None
     processes.watch_all()
     config.pluginmanager.register(thread_modes)
 

@@ -5,16 +5,25 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   test:
+    name: ${{ matrix.part || 'test' }}
+    strategy:
+      fail-fast: false
+      matrix:
+        # A change gets all of .ci/run. The parts that need builds of their own run each night.
+        part: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["upgrade", "tsan", "dev"]' || '[""]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
@@ -30,15 +39,15 @@ jobs:
         with:
           fetch-depth: 0 # The tests compare with earlier releases.
           persist-credentials: false
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: test-logs
+          name: ${{ matrix.part || 'test' }}-logs
           path: build/test-logs
 
   package:
-    if: github.ref_type == 'tag'
+    if: github.event_name == 'push' && github.ref_type == 'tag'
     needs: test
     runs-on: ubuntu-24.04
     timeout-minutes: 180

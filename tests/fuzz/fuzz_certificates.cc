@@ -7,8 +7,9 @@
 #include "client/net/tls_chain.h"
 #include "client/net/tls_files.h"
 #include "tests/fuzz/parsers.h"
+#include "tests/fuzz/targets.h"
 
-namespace rallypoint::fuzz {
+namespace rallypoint::fuzz::certificates_target {
 namespace {
 
 using namespace net;
@@ -71,8 +72,10 @@ void chain(std::string_view input) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   return run_chosen(data, size, {file, chain});
 }
 
-}  // namespace rallypoint::fuzz
+const Target kTarget("certificates", test_input);
+
+}  // namespace rallypoint::fuzz::certificates_target

@@ -23,9 +23,10 @@
 #include "storage/snapshot/etcd_pages.h"
 #include "storage/snapshot/snapshot_format.h"
 #include "tests/fuzz/parsers.h"
+#include "tests/fuzz/targets.h"
 #include "tests/support/memory_engine.h"
 
-namespace rallypoint::fuzz {
+namespace rallypoint::fuzz::files_target {
 namespace {
 
 namespace format = storage::snapshot_format;
@@ -164,10 +165,12 @@ void small_files(std::string_view content) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   return run_chosen(data, size,
                     {raw_dump, dump_of_blocks, raw_database, database_of_pairs, state_rows, etcd_log,
                      packed_backup, small_files});
 }
 
-}  // namespace rallypoint::fuzz
+const Target kTarget("files", test_input);
+
+}  // namespace rallypoint::fuzz::files_target

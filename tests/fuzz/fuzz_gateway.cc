@@ -11,9 +11,11 @@
 #include "server/api/rally/services.h"
 #include "server/api/v3/gateway.h"
 #include "server/api/v3/services.h"
+#include "tests/fuzz/targets.h"
 #include "tests/server/api/v3/fake_responder.h"
 
-using namespace rallypoint;
+namespace rallypoint::fuzz::gateway_target {
+
 using namespace rallypoint::server;
 
 namespace {
@@ -90,7 +92,7 @@ void as_json(const RpcMethod& method, std::string_view body, const std::string& 
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   static NullBackend backend;
   static const RpcTable* const table = [] {
     auto* made = new RpcTable;
@@ -109,3 +111,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   else as_json(method, bytes, etcd, etcd_gateway);
   return 0;
 }
+
+const Target kTarget("gateway", test_input);
+
+}  // namespace rallypoint::fuzz::gateway_target

@@ -10,8 +10,10 @@
 #include "server/api/v3/services.h"
 #include "server/rpc/grpc_core.h"
 #include "tests/fuzz/choose.h"
+#include "tests/fuzz/targets.h"
 
-using namespace rallypoint;
+namespace rallypoint::fuzz::http2_target {
+
 using namespace rallypoint::server;
 
 namespace {
@@ -194,8 +196,12 @@ class Connection final : public GrpcCore::Host, public Backend {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   Choose choose(data, size);
   Connection(choose).run();
   return 0;
 }
+
+const Target kTarget("http2", test_input);
+
+}  // namespace rallypoint::fuzz::http2_target

@@ -11,9 +11,10 @@
 #include "storage/auth/auth_store.h"
 #include "storage/etcd_api/kv.pb.h"
 #include "tests/fuzz/parsers.h"
+#include "tests/fuzz/targets.h"
 #include "tests/storage/auth/auth_changes.h"
 
-namespace rallypoint::fuzz {
+namespace rallypoint::fuzz::json_target {
 namespace {
 
 /// What is read can be written and read again, equal.
@@ -77,11 +78,13 @@ void token(std::string_view text) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   using Kind = server::v2_auth::Target::Kind;
   return run_chosen(data, size,
                     {request<etcdserverpb::TxnRequest>, request<v1::JoinRequest>, request<v1::StoreRequest>,
                      stream_of_requests, v2_auth_form<Kind::kUser>, v2_auth_form<Kind::kRole>, token});
 }
 
-}  // namespace rallypoint::fuzz
+const Target kTarget("json", test_input);
+
+}  // namespace rallypoint::fuzz::json_target

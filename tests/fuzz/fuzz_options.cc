@@ -12,13 +12,14 @@
 #include "server/system/memory.h"
 #include "server/system/mounts.h"
 #include "tests/fuzz/parsers.h"
+#include "tests/fuzz/targets.h"
 
 /// Replaces the C library's function, so that no invented name is sent to a name server.
 extern "C" int getaddrinfo(const char*, const char*, const addrinfo*, addrinfo**) {
   return EAI_NONAME;
 }
 
-namespace rallypoint::fuzz {
+namespace rallypoint::fuzz::options_target {
 namespace {
 
 void check_options(const std::vector<std::string>& arguments, const std::vector<std::string>& variables) {
@@ -79,8 +80,10 @@ void kernel_files(std::string_view input) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   return run_chosen(data, size, {config_text, config_file, arguments, variables, small_files, kernel_files});
 }
 
-}  // namespace rallypoint::fuzz
+const Target kTarget("options", test_input);
+
+}  // namespace rallypoint::fuzz::options_target

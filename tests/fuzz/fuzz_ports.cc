@@ -10,8 +10,9 @@
 #include "server/rpc/http_counters.h"
 #include "server/threads/loop_executor.h"
 #include "tests/fuzz/parsers.h"
+#include "tests/fuzz/targets.h"
 
-namespace rallypoint::fuzz {
+namespace rallypoint::fuzz::ports_target {
 namespace {
 
 namespace asio = boost::asio;
@@ -133,8 +134,10 @@ void lighthouse_listener(std::string_view input) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   return run_chosen(data, size, {client_port, lighthouse_listener});
 }
 
-}  // namespace rallypoint::fuzz
+const Target kTarget("ports", test_input);
+
+}  // namespace rallypoint::fuzz::ports_target

@@ -3,10 +3,12 @@
 // and two replicas agree.
 #include "raft/base/check.h"
 #include "rendezvous/run/run_book.h"
+#include "tests/fuzz/targets.h"
 #include "tests/support/memory_engine.h"
 #include "tests/fuzz/choose.h"
 
-using namespace rallypoint;
+namespace rallypoint::fuzz::runs_target {
+
 using namespace rallypoint::rendezvous;
 
 namespace {
@@ -118,7 +120,7 @@ std::string come_back(const RunBook& book) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   RunBook one, other;
   storage::MemoryEngine engine;
   Moment moment{Instant{1'000'000}, 1, 1};
@@ -159,3 +161,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   loaded.check_invariants();
   return 0;
 }
+
+const Target kTarget("runs", test_input);
+
+}  // namespace rallypoint::fuzz::runs_target

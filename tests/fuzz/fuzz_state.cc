@@ -4,9 +4,11 @@
 #include <map>
 
 #include "tests/fuzz/choose.h"
+#include "tests/fuzz/targets.h"
 #include "tests/support/scenes.h"
 
-using namespace rallypoint;
+namespace rallypoint::fuzz::state_target {
+
 using namespace rallypoint::server;
 
 namespace {
@@ -39,7 +41,7 @@ std::string choose_request(Choose& choose, const RpcMethod& method, const variat
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   static auto& member = *new MemberInMemory();
   static auto& images = *new std::map<std::pair<size_t, ClusterVersion>, MemberInMemory::Image>();
   Choose choose(data, size);
@@ -67,3 +69,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   RALLY_CHECK(status.is_ok() && !testing::Test::HasFailure(), "status", status);
   return 0;
 }
+
+const Target kTarget("state", test_input);
+
+}  // namespace rallypoint::fuzz::state_target

@@ -3,10 +3,12 @@
 #include "raft/base/check.h"
 #include "rendezvous/store/store_request.h"
 #include "rendezvous/store/worker_store.h"
+#include "tests/fuzz/targets.h"
 #include "tests/support/memory_engine.h"
 #include "tests/fuzz/choose.h"
 
-using namespace rallypoint;
+namespace rallypoint::fuzz::store_target {
+
 using namespace rallypoint::rendezvous;
 
 namespace {
@@ -27,7 +29,7 @@ void take(WorkerStore& store, const std::string& bytes, Touched& touched) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   WorkerStore::Limits limits;
   limits.table = {.entries_max = 50, .bytes_max = 5000};
   limits.runs_max = 4;
@@ -68,3 +70,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   RALLY_CHECK(again.digest() == one.digest() && again.bytes() == one.bytes() && again.runs() == one.runs(), "the rows hold another state", one.digest());
   return 0;
 }
+
+const Target kTarget("store", test_input);
+
+}  // namespace rallypoint::fuzz::store_target

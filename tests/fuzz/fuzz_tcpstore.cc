@@ -4,8 +4,10 @@
 #include "rendezvous/store/worker_store.h"
 #include "rendezvous/tcpstore/decoder.h"
 #include "rendezvous/tcpstore/translate.h"
+#include "tests/fuzz/targets.h"
 
-using namespace rallypoint;
+namespace rallypoint::fuzz::tcpstore_target {
+
 using namespace rallypoint::tcpstore;
 
 namespace {
@@ -47,7 +49,7 @@ std::string run(std::string_view bytes, size_t piece, Dialect dialect, rendezvou
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   if (size < 2) return 0;
   const auto dialect = static_cast<Dialect>(data[0] % 4);
   const size_t piece = 1 + data[1] % 16;
@@ -58,3 +60,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   RALLY_CHECK(whole == pieces, "read otherwise in pieces of", piece);
   return 0;
 }
+
+const Target kTarget("tcpstore", test_input);
+
+}  // namespace rallypoint::fuzz::tcpstore_target

@@ -24,8 +24,9 @@
 #include "server/transport/address.h"
 #include "storage/wal/segment.h"
 #include "tests/fuzz/parsers.h"
+#include "tests/fuzz/targets.h"
 
-namespace rallypoint::fuzz {
+namespace rallypoint::fuzz::text_target {
 namespace {
 
 namespace cli = client::cli;
@@ -135,10 +136,12 @@ void txn_request(std::string_view line) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   return run_chosen(
       data, size,
       {base64, escapes, numbers, addresses, web_origins, names, grpc_answer, txn_compare, txn_request});
 }
 
-}  // namespace rallypoint::fuzz
+const Target kTarget("text", test_input);
+
+}  // namespace rallypoint::fuzz::text_target

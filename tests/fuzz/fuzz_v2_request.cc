@@ -9,9 +9,9 @@
 #include "raft/base/check.h"
 #include "server/api/v2_parse.h"
 #include "storage/v2/v2_tree.h"
+#include "tests/fuzz/targets.h"
 
-using namespace rallypoint;
-
+namespace rallypoint::fuzz::v2_request_target {
 namespace {
 
 void check_path(std::string_view path) {
@@ -33,7 +33,7 @@ std::string_view take_line(std::string_view& rest) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   if (size == 0) return 0;
   constexpr std::array<std::string_view, 6> kMethods = {"GET", "PUT", "POST", "DELETE", "HEAD", "PATCH"};
   const std::string_view method = kMethods[data[0] % kMethods.size()];
@@ -64,3 +64,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   }
   return 0;
 }
+
+const Target kTarget("v2_request", test_input);
+
+}  // namespace rallypoint::fuzz::v2_request_target

@@ -10,10 +10,12 @@
 #include "server/api/v3/services.h"
 #include "server/requests/requests.h"
 #include "server/state/command.pb.h"
+#include "tests/fuzz/targets.h"
 #include "tests/support/memory_engine.h"
 #include "tests/fuzz/choose.h"
 
-using namespace rallypoint;
+namespace rallypoint::fuzz::v3_request_target {
+
 using namespace rallypoint::server;
 
 namespace {
@@ -257,8 +259,12 @@ Backend& Caller::backend() { return node_; }
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   Choose choose(data, size);
   Node().run(choose);
   return 0;
 }
+
+const Target kTarget("v3_request", test_input);
+
+}  // namespace rallypoint::fuzz::v3_request_target

@@ -10,10 +10,11 @@
 #include "raft/base/crc32c.h"
 #include "storage/fs/memory_file_system.h"
 #include "storage/wal/wal.h"
+#include "tests/fuzz/targets.h"
 
+namespace rallypoint::fuzz::wal_target {
 namespace {
 
-using namespace rallypoint;           // NOLINT
 using namespace rallypoint::storage;  // NOLINT
 
 constexpr DirectoryId kDirectory{7};
@@ -56,7 +57,7 @@ std::string disguise(std::string_view bytes) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* bytes, size_t size) {
+int test_input(const uint8_t* bytes, size_t size) {
   if (size == 0) return 0;
   const std::string_view rest(reinterpret_cast<const char*>(bytes) + 1, size - 1);
   MemoryFileSystem files;
@@ -70,3 +71,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* bytes, size_t size) {
   RALLY_CHECK(again->start == opened->start && !again->torn_tail_repaired);
   return 0;
 }
+
+const Target kTarget("wal", test_input);
+
+}  // namespace rallypoint::fuzz::wal_target

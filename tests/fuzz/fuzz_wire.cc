@@ -13,9 +13,9 @@
 #include "server/transport/frame.h"
 #include "server/transport/frame_reader.h"
 #include "tests/fuzz/parsers.h"
+#include "tests/fuzz/targets.h"
 
-using namespace rallypoint;
-
+namespace rallypoint::fuzz::wire_target {
 namespace {
 
 void raft_message(const Bytes& bytes) {
@@ -78,9 +78,13 @@ void frames(const Bytes& bytes) {
 
 }  // namespace
 
-extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+int test_input(const uint8_t* data, size_t size) {
   if (size == 0) return 0;
   constexpr void (*kDecoders[])(const Bytes&) = {raft_message, membership, forwarded_commands, greeting, entry, frames};
   kDecoders[data[0] % std::size(kDecoders)](Bytes::copy_of({reinterpret_cast<const char*>(data) + 1, size - 1}));
   return 0;
 }
+
+const Target kTarget("wire", test_input);
+
+}  // namespace rallypoint::fuzz::wire_target

@@ -1,4 +1,4 @@
-// What the targets share that hold several parsers. Each program costs a link, so small parsers share one,
+// What the targets share that hold several parsers. Small parsers share a target and its corpus,
 // and the first byte of an input chooses among them.
 #pragma once
 

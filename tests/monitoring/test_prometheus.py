@@ -92,7 +92,7 @@ ALERTS_OF_EACH_MEMBER += " DiskSpaceLow DiskAlmostFull CertificateExpiresSoon Ce
 
 def program(name: str) -> Path:
     path = REPOSITORY / "build/prometheus/usr/bin" / name
-    assert path.exists(), f"{path} is missing; run tests/monitoring/unpack-prometheus"
+    assert path.exists(), f"{path} is missing; run `tests/run monitoring`"
     return path
 
 

@@ -120,6 +120,7 @@ def assert_round_goes_on(cluster, agents):
 
 
 @pytest.mark.parametrize("paused", ["agents", "members"])
+@pytest.mark.slow
 def test_a_pause_of_ten_seconds_stops_no_agent(cluster, start, figure, paused):
     agents = [start(f"n{i}", 4, 4, *(["--resumable"] if paused == "members" else [])) for i in range(4)]
     meet(agents)
@@ -181,6 +182,7 @@ def test_finished_agents_close_the_run_and_reopening_lets_the_next_attempt_in(st
 # ---- the TCPStore proxy beside each agent ----
 
 
+@pytest.mark.slow
 def test_torchs_own_client_works_through_the_proxies(start):
     agents = [start(f"n{i}", 2, 2) for i in range(2)]
     meet(agents)
@@ -260,6 +262,7 @@ def test_workers_of_an_attempt_that_is_over_are_cut_off(start):
     assert not fresh.check("id"), "nothing of the attempt before is seen"
 
 
+@pytest.mark.slow
 def test_a_process_group_of_gloo_meets_through_the_proxies(start):
     agents = [start(f"n{i}", 2, 2) for i in range(2)]
     meet(agents)

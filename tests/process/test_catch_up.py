@@ -5,6 +5,7 @@ import os
 import re
 from collections.abc import Callable
 
+import pytest
 from cluster import Cluster, Node, wait_for, wait_for_newest_version
 from command_line import Cli
 from peer_relays import PeerRelays
@@ -46,6 +47,7 @@ def cut_log(leader: Node) -> None:
     wait_for("the end of the first log segments", is_cut, 60)
 
 
+@pytest.mark.slow
 def test_a_follower_returns_from_the_log_on_disk(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, STEADY_LEADER, SMALL_MEMORY)
     write(cluster.leader(), "before", 40)
@@ -73,6 +75,7 @@ def test_a_follower_beyond_the_limit_gets_the_files_of_the_state(make_cluster: M
     assert len({V3(node).post("/maintenance/hashkv", {"revision": 30})["hash"] for node in cluster.nodes}) == 1
 
 
+@pytest.mark.slow
 def test_status_shows_how_much_of_a_snapshot_has_arrived(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, STEADY_LEADER, SMALL_MEMORY, "--catch-up-log-bytes=0", start=False)
     with contextlib.closing(PeerRelays(cluster)) as relays:
@@ -89,6 +92,7 @@ def test_status_shows_how_much_of_a_snapshot_has_arrived(make_cluster: MakeClust
         assert "snapshot" not in cli.ok("status")
 
 
+@pytest.mark.slow
 def test_damaged_files_reach_no_follower(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, STEADY_LEADER, SMALL_MEMORY, "--catch-up-log-bytes=0")
     leader, follower = stop_follower(cluster)

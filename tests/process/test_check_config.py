@@ -97,6 +97,7 @@ def test_clients_and_peers_need_different_ports(binary: str, tmp_path: pathlib.P
     assert (code, "use the same port" in out) == (int(clashes), clashes)
 
 
+@pytest.mark.usefixtures("no_foreign_variables")
 def test_a_doubtful_value_is_a_warning(binary: str, tmp_path: pathlib.Path) -> None:
     code, out = check(binary, tmp_path, "--auto-compaction-retention=1d", "--quota-backend-bytes=8")
     assert code == 0 and out.count("warning:") == 1 and "probably meant 8GiB" in out

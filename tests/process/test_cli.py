@@ -77,6 +77,7 @@ def first_error(err):
 
 @pytest.mark.skipif(ETCDCTL is None, reason="etcdctl is not installed")
 @pytest.mark.parametrize("output", ["simple", "json", "fields"])
+@pytest.mark.slow
 def test_output_and_exit_codes_are_etcdctls(make_cluster, binary, output):
     theirs, mine = (Cli(program, endpoints(make_cluster(1))) for program in (ETCDCTL, binary))
     different = []

@@ -243,6 +243,7 @@ def test_top_fits_a_small_terminal_and_reports_an_outage(make_cluster: MakeClust
         ("fish --no-config --private", "rallypoint completion fish | source"),
     ],
 )
+@pytest.mark.slow
 def test_the_tab_key_completes(binary: str, tmp_path: Path, shell: str, setup: str) -> None:
     if not shutil.which(shell.split()[0]):
         pytest.skip(f"{shell.split()[0]} is not installed")

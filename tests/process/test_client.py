@@ -61,6 +61,7 @@ def test_writes_once_and_events_once_while_members_are_killed(cluster, workload,
     figure(f"{seen['puts']} puts, {seen['interruptions']} interruptions of the watch, slowest put {seen['slowest_ms']} ms")
 
 
+@pytest.mark.slow
 def test_writes_once_and_events_once_while_members_freeze(cluster, workload, figure, own):
     if not own:
         pytest.skip("etcd does not know idempotency keys")

@@ -103,6 +103,7 @@ def test_idle_clients_do_not_take_the_descriptors_that_the_data_needs(make_clust
     wait_for("a new client is served", node.healthy, 10)
 
 
+@pytest.mark.slow
 def test_a_member_starts_with_few_descriptors(make_cluster):
     # Each loop with a thread of its own needs descriptors too. 128 are too few for 8 threads and these idle peers.
     cluster = make_cluster(3, start=False, environment={"RALLYPOINT_THREADS": "4"})

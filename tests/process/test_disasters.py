@@ -56,6 +56,7 @@ def recover_beside(survivor: Node, others: list[Node]) -> None:
 
 
 @pytest.mark.parametrize("kept", ["later", "recovered"])
+@pytest.mark.slow
 def test_an_old_cluster_and_its_successor_both_serve_and_say_so_until_one_is_retired(
     cluster: Cluster, kept: str
 ) -> None:
@@ -142,6 +143,7 @@ def test_a_drill_calls_no_former_peer(cluster: Cluster) -> None:
 # ---- Data moves aside only for a leader
 
 
+@pytest.mark.slow
 def test_after_a_rollback_of_all_volumes_no_data_moves_before_the_advised_recover(cluster: Cluster) -> None:
     copies = []
     for node in cluster.nodes:
@@ -255,6 +257,7 @@ def test_one_recover_repairs_new_addresses_of_all_members(make_cluster: MakeClus
     group.wait_for_members(*new)
 
 
+@pytest.mark.slow
 def test_a_grown_cluster_is_restored_on_all_its_machines(make_cluster: MakeCluster) -> None:
     group = managed_cluster(make_cluster, 5)
     backup = save(group.nodes[0], "v")
@@ -328,6 +331,7 @@ def start_with_own_folders(group: SelfManaged, *nodes: Node) -> None:
         node.start([*own_options(node), *group.options, f"--restore-from={folder_of(node)}"])
 
 
+@pytest.mark.slow
 def test_the_newest_backup_of_all_wanted_members_wins(make_cluster: MakeCluster) -> None:
     group = managed_cluster(make_cluster, 5)
     first, *_, last = group.nodes
@@ -378,6 +382,7 @@ def test_a_foreign_backup_in_the_own_backup_directory_is_not_restored(make_clust
     assert node.wait_healthy(30).read("/k").value == "foreign"
 
 
+@pytest.mark.slow
 def test_survivors_that_start_after_the_empty_founders_keep_their_data(make_cluster: MakeCluster) -> None:
     group = managed_cluster(make_cluster, 5)
     founders, survivors = group.nodes[:3], group.nodes[3:]

@@ -3,6 +3,7 @@ import random
 import threading
 import time
 
+import pytest
 from cluster import wait_for
 from load import AppendWriter, CounterWriter, KeyWriter, about_data, check_counter, check_queue
 
@@ -88,6 +89,7 @@ def test_kill_nine_of_a_single_node_loses_nothing(make_cluster, own, figure):
     figure(finish_and_check(cluster, own, *work))
 
 
+@pytest.mark.slow
 def test_kill_nine_loops_across_snapshots_lose_nothing(make_cluster, own, figure):
     cluster = make_cluster(3, "--snapshot-count", "100")
     dice = random.Random(2)
@@ -152,24 +154,27 @@ def test_restart_of_a_single_node_keeps_data_index_and_history(make_cluster):
     check_restart(cluster, lambda: cluster.nodes[0].terminate())
 
 
-def test_a_member_that_missed_the_log_catches_up_by_a_snapshot_with_its_history(make_cluster):
+def test_a_member_that_missed_the_log_catches_up_by_a_snapshot_with_its_history(make_cluster, own):
+    writes = 1200 if own else 6000  # etcd keeps 5000 entries for a follower.
     cluster = make_cluster(3, "--snapshot-count", "100")
     behind = cluster.followers()[0]
     behind.kill()
     writer = KeyWriter("missed", cluster.others(behind))
     writer.start()
-    wait_for("6000 writes", lambda: len(writer.acknowledged) >= 6000 or writer.error, 300)
+    wait_for(f"{writes} writes", lambda: len(writer.acknowledged) >= writes or writer.error, 300)
     writer.finish()
+    cluster.leader().kill()  # Only a leader keeps the log for a follower that is away.
     behind.start().wait_healthy()
 
     def caught_up():
-        answer = behind.read("/load/missed/6000")
+        answer = behind.read(f"/load/missed/{writes}")
         return answer.status == 200
     wait_for(f"{behind} caught up", caught_up, 30)
     writer.check(behind)
-    event = cluster.leader().read("/load/missed/6000").json["node"]
+    assert not own or any("made a snapshot" in node.log_path.read_text() for node in cluster.nodes)
+    event = cluster.leader().read(f"/load/missed/{writes}").json["node"]
     seen = behind.read("/load/missed", wait="true", recursive="true", waitIndex=str(event["modifiedIndex"])).json
-    assert seen["node"]["key"] == "/load/missed/6000", "the history came with the snapshot"
+    assert seen["node"]["key"] == f"/load/missed/{writes}", "the history came with the snapshot"
 
 
 def test_a_ttl_outlives_the_leader_and_ends_on_time(cluster, figure):

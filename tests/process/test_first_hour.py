@@ -23,6 +23,7 @@ def rows_of(table: str) -> dict[str, dict[str, str]]:
     return {row[0]: dict(zip(head, row)) for row in rows}
 
 
+@pytest.mark.usefixtures("no_foreign_variables")
 def test_members_that_start_one_after_the_other_log_no_warning(make_cluster: MakeCluster, binary: str) -> None:
     nodes = make_cluster(3, start=False).nodes
     for node in nodes[:2]:

@@ -122,6 +122,7 @@ def test_growth_is_refused_and_deleting_frees_the_disks(disks: Disks) -> None:
     assert [V3(node).get("1/1") for node in disks.nodes] == [LARGE] * 3
 
 
+@pytest.mark.slow
 def test_a_delete_that_would_fill_the_disks_is_made_in_parts(disks: Disks) -> None:
     first, prefix = disks.nodes[0], "k" * 1000
     for batch in range(150):
@@ -158,6 +159,7 @@ def test_one_full_disk_stops_writes_only_if_its_member_is_needed(disks: Disks) -
 
 
 @pytest.mark.parametrize("is_stopped", [True, False])
+@pytest.mark.slow
 def test_members_delete_although_another_program_took_all_space(disks: Disks, is_stopped: bool) -> None:
     for number in range(80):
         wait_for("a write", lambda key=f"unneeded/{number}": is_written(disks.nodes[0], key), 30)

@@ -8,6 +8,8 @@ import sys
 import pytest
 from cluster import REPOSITORY, slowness
 
+pytestmark = pytest.mark.alone  # Each job would run the fixture again.
+
 FAILED = {  # test -> what its line says
     # A sanitizer turns the signal into an exit status.
     "test_a_member_crashes": ", which no test sent" if slowness() == 1 else "rallypoint[",

@@ -35,6 +35,7 @@ def hash_of_file(program: str, path: Path, revision: int) -> int:
     return json.loads(Cli(program, "127.0.0.1:1").ok("hashkv", str(path), f"--rev={revision}", "-w", "json"))["hash"]
 
 
+@pytest.mark.slow
 def test_etcd_the_member_and_their_backups_agree(member: Node, etcd: Node, tmp_path: Path) -> None:
     ours, theirs = V3(member), V3(etcd)
     (tmp_path / "etcdutl").symlink_to(member.cluster.binary)

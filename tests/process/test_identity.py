@@ -415,6 +415,7 @@ def test_a_failed_restore_does_not_start_as_an_empty_cluster(make_cluster: MakeC
     assert_one_cluster([node.start()], "saved")
 
 
+@pytest.mark.slow
 def test_members_that_were_restored_and_started_alone_report_each_other(cluster: Cluster) -> None:
     first, second, _ = cluster.nodes
     backup = save(first, "saved")

@@ -126,6 +126,7 @@ def test_notes_of_an_earlier_release_hold_only_for_their_own_log(make_cluster):
     assert (node.data_dir / "crashes").read_bytes() == b""
 
 
+@pytest.mark.slow
 def test_followers_that_run_out_of_memory_keep_the_write(make_cluster):
     if slowness() > 1:
         pytest.skip("sanitizers do not work with a limit on the address space")

@@ -4,6 +4,7 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
 from auth_clients import Http, basic, error_of
 from cluster import Cluster, Node, wait_for, wait_for_newest_version
 from command_line import Cli
@@ -81,6 +82,7 @@ def test_a_health_report_needs_room_for_its_job_and_its_node(make_cluster: MakeC
     assert report("a-1", "n") == ""
 
 
+@pytest.mark.slow
 def test_the_lighthouses_of_a_team_leave_room_for_others(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).nodes[0]
     wait_for_newest_version(node)

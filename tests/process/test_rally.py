@@ -79,6 +79,7 @@ def test_bad_requests_are_told_what_is_wrong(cluster):
         assert error.value.code == CODES["INVALID_ARGUMENT"] and text in error.value.message
 
 
+@pytest.mark.slow
 def test_a_member_that_comes_back_far_behind_has_the_store_by_snapshot(make_cluster):
     cluster = make_cluster(3, "--snapshot-count", "50")
     behind = cluster.followers()[0]

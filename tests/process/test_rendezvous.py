@@ -78,6 +78,7 @@ def test_a_killed_agent_is_known_to_all_and_its_name_keeps_its_rank(cluster, sta
     assert ranks["n2"] == rank or ranks["n2"] == 4, ranks  # the world shrank in between, so who had to move may have its place
 
 
+@pytest.mark.slow
 def test_no_servers_death_is_an_agents_death(cluster, start, figure):
     agents = start([f"n{i}" for i in range(6)])
     wait_for("six meet", lambda: met(agents, 6), 15)

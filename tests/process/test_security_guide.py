@@ -58,6 +58,7 @@ def test_etcdctl_takes_the_same_commands(binary: str, tmp_path: pathlib.Path) ->
     run_guide(binary, tmp_path, 4, "etcdctl")
 
 
+@pytest.mark.slow
 def test_the_guide_works_up_to_training(binary: str, tmp_path: pathlib.Path) -> None:
     if importlib.util.find_spec("torch") is None or slowness() > 1:
         pytest.skip("needs PyTorch, and a binary without sanitizers")

@@ -98,6 +98,7 @@ def test_a_new_member_replaces_a_stopped_one_of_its_name(make_cluster: MakeClust
     assert len(new.get("/v2/members").json["members"]) == 3
 
 
+@pytest.mark.slow
 def test_a_cluster_grows_replaces_every_member_and_shrinks_under_load(make_cluster: MakeCluster) -> None:
     managed = SelfManaged(make_cluster(10, *QUICK, start=False), 1)
     first, last = managed.nodes[0], managed.nodes[5:8]

@@ -392,6 +392,7 @@ def test_a_saved_snapshot_leaves_the_log_its_room(make_cluster, small_disk, bina
     assert subprocess.run(save, capture_output=True, text=True, timeout=60).returncode == 0
 
 
+@pytest.mark.slow
 def test_a_member_with_a_full_disk_does_not_stop_the_others(make_cluster, small_disk, only_own):
     cluster = make_cluster(3, start=False)
     victim = cluster.nodes[0]

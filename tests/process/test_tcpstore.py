@@ -245,6 +245,7 @@ GLOO = """
 """
 
 
+@pytest.mark.slow
 def test_gloo_trains_on_while_the_leader_is_killed(stores, tmp_path, figure):
     """Four ranks, each at another member but none at the leader; groups are made through the store all the while."""
     leader = stores.leader()

@@ -5,13 +5,13 @@ import os
 import pathlib
 import random
 import re
-import shutil
 import socket
 import ssl
 import subprocess
 from collections.abc import Iterable, Iterator
 
 import pytest
+import real_etcd
 from certificates import Certificates
 from chains import FAULTS, ODDITIES, OPENSSL_ODDITIES, WEAKNESSES, Plan, Variant, has_long_exponent
 from cluster import free_ports, request, wait_for
@@ -101,6 +101,7 @@ def openssl_accepts(chain: pathlib.Path, purpose: str) -> bool:
     return subprocess.run(command, cwd=chain, capture_output=True, check=False).returncode == 0
 
 
+@pytest.mark.slow
 def test_each_oddity_is_accepted_and_each_fault_is_named(binary: str, tmp_path: pathlib.Path) -> None:
     good = [write_chain(tmp_path, name, [variant]) for name, variant in (ODDITIES | OPENSSL_ODDITIES).items()]
     # The oddity makes OpenSSL refuse the chain for a reason that is not the true one.
@@ -124,8 +125,9 @@ def test_a_sent_ca_with_a_slow_key_is_not_tried(binary: str, tmp_path: pathlib.P
     assert re.search("CA certificate .* too weak or unusual", client_refusal(binary, chain) or "accepted")
 
 
-@pytest.mark.skipif(not shutil.which("etcd"), reason="etcd is not installed")
+@pytest.mark.slow
 def test_random_chains_get_the_verdict_of_etcd_or_openssl(binary: str, tmp_path: pathlib.Path) -> None:
+    real_etcd.require_server()
     choose = random.Random(1)
     recipes = {}
     for number in range(RANDOM_CHAINS):
@@ -135,7 +137,7 @@ def test_random_chains_get_the_verdict_of_etcd_or_openssl(binary: str, tmp_path:
     verdicts = set()
     with (
         server_that_trusts(binary, binary, list(recipes), tmp_path / "ours") as ours,
-        server_that_trusts("etcd", binary, list(recipes), tmp_path / "etcd") as theirs,
+        server_that_trusts(real_etcd.SERVER, binary, list(recipes), tmp_path / "etcd") as theirs,
     ):
         for chain, names in recipes.items():
             is_strong = not WEAKNESSES.keys() & names

@@ -109,6 +109,7 @@ def retry_until_done(cluster, start, action, seconds=30):
             time.sleep(0.02)
 
 
+@pytest.mark.slow
 def test_an_idempotency_key_makes_a_retry_safe_over_the_death_of_leaders(cluster, figure):
     """etcd has none: a client that tries again writes twice, or gives up (etcd#18424)."""
     writes, tries = 6 * [0], []
@@ -251,6 +252,7 @@ def test_a_watch_resumes_over_the_death_of_its_member_without_gap_or_duplicate(c
     assert switches >= 3
 
 
+@pytest.mark.slow
 def test_a_member_that_returns_inflates_no_term(make_cluster, figure):
     """etcd 3.4: the term goes from 3 to 24 and the leader is deposed (etcd#12959)."""
     election_seconds = 3  # With the default, a short stall of one of the other two members would end the term.
@@ -272,6 +274,7 @@ def test_a_member_that_returns_inflates_no_term(make_cluster, figure):
     figure(f"term {before} before and after")
 
 
+@pytest.mark.slow
 def test_a_big_range_streams_in_bounded_memory(make_cluster, figure):
     """etcd: the whole answer in memory, several times (etcd#12342). 1024 MB with RALLYPOINT_RANGE_MB=1024."""
     megabytes = int(os.environ.get("RALLYPOINT_RANGE_MB", "200"))

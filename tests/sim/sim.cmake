@@ -9,18 +9,8 @@ else()
   file(GLOB sim_wal_sources CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/storage/wal/*.cc)
   add_executable(rallypoint_sim ${sim_sources} ${sim_wal_sources})
   target_link_libraries(rallypoint_sim PRIVATE rally_raft_planted rally_fs Threads::Threads)
-  add_dependencies(rallypoint_sim rally_raft)  # both generate raft.pb.h
-  add_test(NAME sim_planted_bugs COMMAND rallypoint_sim --bugs all --seeds-max 1000 --jobs 2)
-  set_tests_properties(sim_planted_bugs PROPERTIES LABELS fast TIMEOUT 600 PROCESSORS 2)
 endif()
 set_target_properties(rallypoint_sim PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 0)
-
-add_test(NAME sim_short COMMAND rallypoint_sim --seeds 1:300 --jobs 2)
-set_tests_properties(sim_short PROPERTIES LABELS fast PROCESSORS 2)
-add_test(NAME sim_ci COMMAND rallypoint_sim --seeds 1000:1500 --jobs 2)
-set_tests_properties(sim_ci PROPERTIES LABELS slow TIMEOUT 1200 PROCESSORS 2)
-add_test(NAME sim_same_seed_same_trace COMMAND rallypoint_sim --seed 7)
-set_tests_properties(sim_same_seed_same_trace PROPERTIES LABELS fast)
 
 # Whole members in one thread (node/), likewise. The sources that hold planted bugs (RALLY_SERVER_BUG_SOURCES) are compiled
 # anew here, and the linker takes these before it looks into the libraries.
@@ -44,29 +34,12 @@ if(NOT RALLY_SANITIZE)
     rally_link_statically(rallypoint_node_sim)
   endif()
   target_compile_definitions(rallypoint_node_sim PRIVATE RALLY_SERVER_BUGS=1)
-  add_test(NAME node_sim_planted_bugs COMMAND rallypoint_node_sim --bugs all --seeds-max 3000 --jobs 2)
-  set_tests_properties(node_sim_planted_bugs PROPERTIES LABELS fast TIMEOUT 1200 COST 100)
 endif()
 # CLI11 takes long to compile, so it is kept out of the batches that change often.
 set_source_files_properties(${CMAKE_CURRENT_LIST_DIR}/node/main.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON COMPILE_OPTIONS ${quick})
-add_test(NAME node_sim_short COMMAND rallypoint_node_sim --seeds 1:150 --jobs 2)
-set_tests_properties(node_sim_short PROPERTIES LABELS fast TIMEOUT 600 PROCESSORS 2)
-add_test(NAME node_sim_ci COMMAND rallypoint_node_sim --seeds 1000:400 --jobs 2)
-set_tests_properties(node_sim_ci PROPERTIES LABELS slow TIMEOUT 1200 PROCESSORS 2)
-add_test(NAME node_sim_operators COMMAND rallypoint_node_sim --mode operators --seeds 1:400 --jobs 2)
-set_tests_properties(node_sim_operators PROPERTIES LABELS fast TIMEOUT 600 PROCESSORS 2)
-add_test(NAME node_sim_steady_hour COMMAND rallypoint_node_sim --mode steady --seeds 1:1)
-add_test(NAME node_sim_power_losses COMMAND rallypoint_node_sim --mode power-losses --seeds 1:5)
-set_tests_properties(node_sim_steady_hour node_sim_power_losses PROPERTIES LABELS slow TIMEOUT 600)
-add_test(NAME node_sim_same_seed_same_trace COMMAND rallypoint_node_sim --seed 7)
-add_test(NAME node_sim_operators_same_trace COMMAND rallypoint_node_sim --mode operators --seed 7)
-set_tests_properties(node_sim_same_seed_same_trace node_sim_operators_same_trace PROPERTIES LABELS fast)
 
 # Agents on whole members (liveness/README.md). Unlike the unit tests it is optimized, because it also runs 10,000 agents.
 file(GLOB liveness_sim_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_LIST_DIR}/liveness/*.cc)
 add_executable(rallypoint_liveness_sim ${liveness_sim_sources})
 target_link_libraries(rallypoint_liveness_sim PRIVATE rally_server rally_client GTest::gtest_main)
 set_target_properties(rallypoint_liveness_sim PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 0)
-add_test(NAME liveness_sim COMMAND rallypoint_liveness_sim)
-# It has one thread and takes long, so it starts first, beside the search for planted bugs.
-set_tests_properties(liveness_sim PROPERTIES LABELS fast TIMEOUT 600 COST 200)

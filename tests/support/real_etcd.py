@@ -1,6 +1,6 @@
 """A real etcd with its tools, for tests that move data between it and Rallypoint.
 
-ETCD_BIN names a folder with etcd, etcdctl and, from 3.5 on, etcdutl. The default is Debian's /usr/bin.
+ETCD_BIN names a folder with etcd, etcdctl and, from 3.5 on, etcdutl. The default is Debian's, which tests/run unpacks.
 """
 
 import os
@@ -17,9 +17,8 @@ FIRST_VERSION_WITH_ETCDS_FORMAT = 5
 
 
 def require_server(path: str = SERVER) -> None:
-    """The default tests do not install the package, because it starts a service on etcd's ports."""
     if not Path(path).exists():
-        pytest.skip(f"it needs {path}: deploy/install-packages cluster")
+        pytest.skip(f"it needs {path}: tests/support/unpack-packages unpack-etcd etcd")
 
 
 def etcdctl(node: Node) -> Cli:

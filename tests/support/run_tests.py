@@ -4,6 +4,7 @@
     tests/support/run_tests.py tests/process tests/client/python     all but the tests that are marked `long`
     tests/support/run_tests.py tests/process/test_v3.py -k watch     what is not known here goes to pytest
     --long       the `long` ones too
+    -m MARKS     only those with these marks, as in pytest
     --jobs N     how many at a time; the default is for machines where most tests wait most of their time
 
 A test that passes the second time counts as passed, and is listed as flaky with its first error. Only a timeout earns a second
@@ -33,7 +34,7 @@ from typing import Any
 
 import pytest
 
-TESTS = pathlib.Path(__file__).resolve().parents[1]
+TOP = pathlib.Path(__file__).resolve().parents[2]
 SECOND_RUNS_MAX = 12  # more than so many failures have one cause, and it is not time
 ERROR_CHARACTERS_MAX = 300
 USUAL = ["-v", "--tb=short", "-rN", "--durations=10", "--durations-min=5", "-p", "no:cacheprovider"]
@@ -57,7 +58,7 @@ class Recorder:
     def pytest_runtest_logreport(self, report: Any) -> None:
         result = self.results.setdefault(report.nodeid, Result())
         if report.skipped:
-            result.skipped = report.longrepr[2].removeprefix("Skipped: ")
+            result.skipped = skip_reason(report)
         elif report.failed and not result.final:
             result.error = first_line(report)
             if mode := getattr(report, "thread_mode", None):
@@ -69,6 +70,12 @@ class Recorder:
     def pytest_collectreport(self, report: Any) -> None:
         if report.failed:
             self.results[report.nodeid] = Result(error=first_line(report), final=True)
+        elif report.skipped:
+            self.results[report.nodeid] = Result(skipped=skip_reason(report))
+
+
+def skip_reason(report: Any) -> str:
+    return report.longrepr[2].removeprefix("Skipped: ") or "it gave no reason"
 
 
 def first_line(report: Any) -> str:
@@ -87,17 +94,20 @@ def run(jobs: int, arguments: list[str]) -> dict[str, Result]:
 
 
 def path(name: str) -> str:
-    """pytest names tests relative to the folder of its pytest.ini."""
-    return os.path.relpath(TESTS / name)
+    """pytest names tests relative to the folder of its .pytest.ini."""
+    return os.path.relpath(TOP / name)
 
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--jobs", type=int, default=(os.cpu_count() or 1) + 1)
     parser.add_argument("--long", action="store_true")
+    parser.add_argument("-m", dest="marks")
     options, rest = parser.parse_known_args(arguments)
     began = time.monotonic()
     usual = "" if options.long else "not long and "
+    if options.marks:
+        usual += f"({options.marks}) and "
     results = run(options.jobs, ["-m", usual + "not alone", *rest])
     results |= run(1, ["-m", usual + "alone", *rest])
     failed = [name for name, result in results.items() if result.error and not result.final]

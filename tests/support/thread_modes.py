@@ -22,7 +22,7 @@ def threads_of(item: Any) -> str:
     fixtures = item._fixtureinfo.name2fixturedefs.values()
     shares = any(definitions[-1].scope == "module" for definitions in fixtures)
     name = item.nodeid.partition("::")[0] if shares else item.nodeid
-    return FORCED or (SHARED, SEPARATE)[zlib.crc32(name.encode()) % 2]
+    return FORCED or (SHARED, SEPARATE)[zlib.crc32(name.removeprefix("tests/").encode()) % 2]
 
 
 @pytest.hookimpl(tryfirst=True)

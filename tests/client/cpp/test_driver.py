@@ -141,6 +141,7 @@ def test_a_client_continues_when_authentication_starts_and_tokens_end(make_clust
     assert log.count("logged in") == 2 and "secret" not in log, log
 
 
+@pytest.mark.sample
 def test_a_lost_leader_is_told_and_can_campaign_again(make_cluster: MakeCluster, start: Start) -> None:
     url = make_cluster(1).nodes[0].client_url
     client = start(url)

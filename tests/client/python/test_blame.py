@@ -3,6 +3,7 @@
 import pathlib
 from typing import Any
 
+import pytest
 from cluster import REPOSITORY, wait_for
 from test_supervision import Nodes, Start, start  # noqa: F401 (fixture)
 from test_worker_probe import RESET
@@ -55,6 +56,7 @@ def diagnosis_of(nodes: Nodes) -> dict[str, Any]:
     return answer.get("diagnosis") or {}
 
 
+@pytest.mark.current_torch
 def test_hangs_are_shown_and_only_the_limit_of_the_user_ends_one(start: Start) -> None:  # noqa: F811
     nodes = start("2", "ab", conf="suspect_after=1")
     names = nodes.by_rank()

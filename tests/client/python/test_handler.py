@@ -53,6 +53,7 @@ def joined(*handlers):
 
 
 @pytest.mark.skipif(not finds_plug_ins(), reason="torch 2.5 or newer with the package installed in its environment: RALLYPOINT_TORCH_PYTHON")
+@pytest.mark.current_torch
 def test_torch_finds_it_by_its_entry_point():
     """What PyTorch's own test of out-of-tree plug-ins asks of one, in a process that has not touched the package."""
     code = ("import torch.distributed.elastic.rendezvous as r; r._register_out_of_tree_handlers();"

@@ -45,6 +45,7 @@ def example(name, *arguments):
     return subprocess.Popen([sys.executable, str(EXAMPLES / name), *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=environment)
 
 
+@pytest.mark.sample
 def test_params_have_versions_and_are_watched(job):
     params = job.params
     assert params.get("lr", 0.3) == (0.3, 0)
@@ -238,6 +239,7 @@ def test_gloo_meets_over_the_c10d_store(endpoints):
     assert told == [(0, [6.0] * 4, 4.0), (1, [6.0] * 4, 2.0), (2, [6.0] * 4, 4.0)]
 
 
+@pytest.mark.sample
 def test_every_operation_of_a_c10d_store(client):
     import torch.distributed as dist
     from rallypoint.store import Store

@@ -53,6 +53,8 @@ def seated_node(job: MovingJob, round_number: int, rank: int) -> str:
     return str(next(event["node"] for event in job.events("start", round_number) if event["rank"] == rank))
 
 
+@pytest.mark.current_torch
+@pytest.mark.sample
 def test_a_save_a_drain_and_a_signal_lose_no_step(start: Start) -> None:
     job = start("2", "abc", workers=2)
     assert job.save()["save"]["phase"] == "SAVED"

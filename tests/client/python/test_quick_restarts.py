@@ -6,6 +6,7 @@ import pathlib
 import signal
 
 import test_supervision
+import pytest
 from cluster import wait_for
 from rallypoint._processes import descendants
 from test_supervision import Nodes, Start, is_frozen
@@ -24,6 +25,7 @@ def waiting_interpreter(nodes: Training, name: str) -> int:
     return wait_for(f"an interpreter of {name} waits", find, 180)
 
 
+@pytest.mark.current_torch
 def test_waiting_interpreters_become_workers_and_end_with_their_agent(start: Start) -> None:
     nodes = start("1", "", conf="warm_imports=colorsys", restarts=1)
     nodes.launcher.append("--monitor_interval=600")  # The end of the round must end this pause.

@@ -185,6 +185,7 @@ def test_the_etcd_backends_of_pytorch_log_in_by_certificate(secured: Secured, ba
 
 @pytest.mark.skipif("RALLYPOINT_TORCH_PYTHON" not in os.environ, reason="needs PyTorch 2.16: RALLYPOINT_TORCH_PYTHON")
 @pytest.mark.parametrize("mode", ["PSK", "PSK_FILE", "CERT"])
+@pytest.mark.current_torch
 def test_the_store_follows_the_tls_variables_of_pytorch(secured: Secured, tmp_path: pathlib.Path, mode: str) -> None:
     output = output_of([PYTHON, "-c", "import importlib.metadata as m; print(m.version('torch'))"])
     if tuple(map(int, output.split(".")[:2])) < (2, 16):

@@ -21,7 +21,7 @@ std::string http(const std::string& method, const std::string& target, const std
 std::string get(const std::string& target) {
   return http("GET", target);
 }
-std::string put(const std::string& target, const std::string& value) {
+std::string http_put(const std::string& target, const std::string& value) {
   return http("PUT", target, "value=" + value, "Content-Type: application/x-www-form-urlencoded\r\n");
 }
 
@@ -30,7 +30,8 @@ TEST_F(VanishingClients, Http1) {
   const std::string get_large = get("/v2/keys/large");
   member.node().put("/large", std::string(1 << 20, 'v'));
   let_vanish({
-      {"a write and a read behind it", port, put("/v2/keys/a", "1") + get("/v2/keys/a"), R"("action":"get")"},
+      {"a write and a read behind it", port, http_put("/v2/keys/a", "1") + get("/v2/keys/a"),
+       R"("action":"get")"},
       {"errors", port,
        get("/v2/keys/none") + http("DELETE", "/v2/members/123") + get("/nowhere") +
            http("OPTIONS", "/v2/keys"),
@@ -44,7 +45,7 @@ TEST_F(VanishingClients, Http1) {
       {"a body that is too large", port,
        http("PUT", "/v2/keys/a", "", "Content-Length: 9999999\r\n") + std::string(1000, 'x'),
        "413 Request Entity Too Large"},
-      {"a large value", port, put("/v2/keys/b", std::string(100'000, 'v')), "vvvv"},
+      {"a large value", port, http_put("/v2/keys/b", std::string(100'000, 'v')), "vvvv"},
       {"more than the sockets take", port, get_large + get_large + get_large + get_large, "vvvv"},
   });
 }

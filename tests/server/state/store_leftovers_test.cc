@@ -192,7 +192,7 @@ TEST(LeftoversModel, AChangeOfVersionCountsEachStoreOnceAndADowngradeRemovesThem
     replica.apply({}, ClusterVersion::k6);
     EXPECT_EQ(replica.use("/rallypoint/").keys, 1);
     expect_same_after_restart();
-    const auto downgrade = v3<etcdserverpb::DowngradeRequest>(
+    const auto downgrade = quota_test::v3<etcdserverpb::DowngradeRequest>(
         V3WriteKind::kDowngrade, std::string("action: ENABLE version: '") + to + "'");
     for (const auto& command : {move_job("job", "CANCELLED"), store_set("job", "input", 1), downgrade})
       EXPECT_EQ(replica.write(command), Status::ok());

@@ -6,7 +6,7 @@
 #include "server/transport/frame_reader.h"
 #include "tests/server/transport/support.h"
 
-namespace rallypoint::server {
+namespace rallypoint::server::transport_test {
 namespace {
 
 /// Takes at most `bytes_max` bytes out of the queue, as a kernel with little room would.
@@ -222,4 +222,4 @@ TEST(Address, TextsAreSplitAndBadOnesNamed) {
 }
 
 }  // namespace
-}  // namespace rallypoint::server
+}  // namespace rallypoint::server::transport_test

@@ -5,7 +5,7 @@
 #include "server/transport/frame_queue.h"
 #include "tests/server/transport/support.h"
 
-namespace rallypoint::server {
+namespace rallypoint::server::transport_test {
 namespace {
 
 std::string random_text(Random& random, size_t size) {
@@ -363,4 +363,4 @@ TEST(Transport, StopsWithTrafficUnderWay) {
 }
 
 }  // namespace
-}  // namespace rallypoint::server
+}  // namespace rallypoint::server::transport_test

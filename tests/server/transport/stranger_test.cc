@@ -4,7 +4,7 @@
 #include "server/transport/frame_queue.h"
 #include "tests/server/transport/support.h"
 
-namespace rallypoint::server {
+namespace rallypoint::server::transport_test {
 namespace {
 
 std::string framed(FrameType type, const std::string& body) {
@@ -138,4 +138,4 @@ TEST_F(TransportStranger, AFloodOfConnectionsIsCappedAndMembersStillComeIn) {
 }
 
 }  // namespace
-}  // namespace rallypoint::server
+}  // namespace rallypoint::server::transport_test

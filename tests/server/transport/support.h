@@ -24,7 +24,7 @@
 #include "server/transport/frame.h"
 #include "server/transport/transport.h"
 
-namespace rallypoint::server {
+namespace rallypoint::server::transport_test {
 
 /// How long a test waits for what must happen; only a broken build ever waits so long.
 constexpr auto kPatience = std::chrono::seconds(30);
@@ -170,4 +170,4 @@ class RawPeer {
   boost::asio::ip::tcp::socket socket_;
 };
 
-}  // namespace rallypoint::server
+}  // namespace rallypoint::server::transport_test

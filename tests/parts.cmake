@@ -1,0 +1,170 @@
+# The table of all tests. CTest and tests/run both read it. A part is a subject, and a check is one command of a part.
+#
+# rally_part(NAME "line of the help" [PRESET name] [TARGETS ...] [NEEDS ...] [ENV ...]) sets these for the checks below it.
+# rally_check(NAME TIER COST [options] COMMAND ... | PYTEST ...) registers a test of CTest, with its part, tier and needs as labels.
+#   TIER     `default` runs in tests/run, `ci` is added by .ci/run, and `extra` runs only with its part or with `all`.
+#   COST     is the rough time in seconds on 2 cores. CTest starts the dearest checks first.
+#   PRESET   is the build that has the check. The default is `release`, which includes a build without a preset.
+#   TARGETS  are built first.
+#   NEEDS    are rows of runner/needs.py.
+#   ENV      sets variables that the user has not set.
+#   CORES    is the number of cores that it uses, or ALL. PYTEST implies ALL.
+#   PYTEST   takes arguments of support/run_tests.py.
+include(${CMAKE_CURRENT_LIST_DIR}/runner/table.cmake)
+
+set(threaded_programs client_test server_test state_test storage_test)  # These tests, or the code that they call, start threads.
+set(unit_programs ${threaded_programs} rendezvous_test raft_test lease_test)
+set(raft_sim ${programs}/rallypoint_sim)
+set(node_sim ${programs}/rallypoint_node_sim)
+set(sanitizers ASAN_OPTIONS=detect_leaks=1:strict_string_checks=1:malloc_context_size=12 UBSAN_OPTIONS=print_stacktrace=1)
+set(plug_in tests/client/python)
+# The process tests mostly wait, so more of them run at once.
+math(EXPR process_jobs "${cores} + 3")
+
+function(unit_checks prefix tier left_out)  # The further arguments are the programs.
+  foreach(program IN LISTS ARGN)
+    rally_check(${prefix}${program} ${tier} 30 COMMAND ${programs}/${program} --gtest_filter=-Http2Abuse.*:${left_out})
+  endforeach()
+  # These measure memory, so they get a process of their own.
+  rally_check(${prefix}memory_test ${tier} 5 COMMAND ${programs}/server_test --gtest_filter=Http2Abuse.*)
+endfunction()
+
+function(short_simulations prefix sample_tier tier)
+  rally_check(${prefix}sim_short ${tier} 5 CORES 2 TARGETS rallypoint_sim COMMAND ${raft_sim} --seeds 1:300 --jobs 2)
+  rally_check(${prefix}sim_same_seed_same_trace ${tier} 1 TARGETS rallypoint_sim COMMAND ${raft_sim} --seed 7)
+  set(members TARGETS rallypoint_node_sim COMMAND ${node_sim})
+  rally_check(${prefix}node_sim_short ${sample_tier} 15 CORES 2 ${members} --seeds 1:150 --jobs 2)
+  rally_check(${prefix}node_sim_same_seed_same_trace ${sample_tier} 1 ${members} --seed 7)
+  rally_check(${prefix}node_sim_operators ${tier} 30 CORES 2 ${members} --mode operators --seeds 1:400 --jobs 2)
+  rally_check(${prefix}node_sim_operators_same_trace ${sample_tier} 1 ${members} --mode operators --seed 7)
+  rally_check(${prefix}node_sim_steady_hour ${tier} 5 ${members} --mode steady --seeds 1:1)
+  rally_check(${prefix}node_sim_power_losses ${tier} 5 ${members} --mode power-losses --seeds 1:5)
+  rally_check(${prefix}liveness_sim ${tier} 60 TARGETS rallypoint_liveness_sim COMMAND ${programs}/rallypoint_liveness_sim)
+endfunction()
+
+function(planted_bugs prefix tier)
+  rally_check(${prefix}sim_planted_bugs ${tier} 5 TARGETS rallypoint_sim COMMAND ${raft_sim} --bugs all --seeds-max 1000 --jobs 2)
+  rally_check(${prefix}node_sim_planted_bugs ${tier} 15 TARGETS rallypoint_node_sim COMMAND ${node_sim} --bugs all --seeds-max 3000 --jobs 2)
+endfunction()
+
+function(long_simulations prefix tier)
+  rally_check(${prefix}sim_ci ${tier} 25 CORES 2 TARGETS rallypoint_sim COMMAND ${raft_sim} --seeds 1000:1500 --jobs 2)
+  rally_check(${prefix}node_sim_ci ${tier} 40 CORES 2 TARGETS rallypoint_node_sim COMMAND ${node_sim} --seeds 1000:400 --jobs 2)
+endfunction()
+
+rally_part(process "* real members: kill -9, bad input, full disks, old data, and the move from etcd" TARGETS product NEEDS torch etcd)
+rally_check(process default 400 PYTEST tests/process tests/released -m "not slow" --jobs ${process_jobs})
+rally_check(process-slow ci 100 NEEDS shells PYTEST tests/process tests/released -m slow --jobs ${process_jobs})
+
+rally_part(clients "* the Python package, the plug-in and the C++ client" TARGETS product NEEDS torch)
+rally_check(clients-sample default 30 PYTEST ${plug_in} tests/client/cpp -m sample)
+rally_check(clients ci 400 PYTEST ${plug_in} tests/client/cpp -m "not sample")
+
+rally_part(torch "* PyTorch's launcher with its own backends for etcd" TARGETS product NEEDS torch)
+rally_check(torch default 60 PYTEST tests/conformance/torch_elastic.py)
+
+rally_part(faults "* clusters under faults of networks, disks, clocks and operators; needs root" TARGETS product NEEDS namespaces fuse tun go etcd)
+set(faults COMMAND tests/faults/run --peer none)
+rally_check(faults-sample default 30 CORES ALL ${faults} --faults all,-operator-* --minutes 0.2 --seed 2)
+rally_check(faults-units ci 30 CORES ALL ENV CGO_ENABLED=0 COMMAND env -C tests/faults /usr/bin/go test -v ./...)
+rally_check(faults-beside-etcd ci 110 CORES ALL ENV RALLYPOINT_THREADS=1
+  COMMAND tests/faults/run --faults all,-operator-* --minutes 1.5 --seed 1)
+rally_check(faults-threads ci 100 ENV RALLYPOINT_THREADS=4 ${faults} --faults all,-operator-* --minutes 1.5 --seed 1)
+rally_check(faults-operators ci 105 ${faults} --faults all,-member-*,-upgrade,-bit-flip --minutes 1.8 --seed 11 --rate 5)
+rally_check(faults-refounding ci 95 ${faults} --faults all,-member-*,-upgrade,-bit-flip,-operator-*,refound-* --minutes 1.5 --seed 12)
+# The checker applies its strict limit for noticing a dead agent only while no fault is active.
+rally_check(faults-deaths ci 40 ${faults} --faults none --workload rendezvous --minutes 0.5)
+
+# The model of the rendezvous runs a part of its seeds, because the test code is not optimized.
+rally_part(unit "* the unit tests" TARGETS unit_tests ENV RALLY_SIM_SCALE=20)
+unit_checks("" default "" ${unit_programs})
+
+rally_part(sim "* the simulations, and whether they find every planted bug")
+short_simulations("" default ci)
+planted_bugs("" ci)
+long_simulations("" ci)
+
+rally_part(current-torch "+ the plug-in on a current PyTorch, which takes 5.4 GB; CI runs the main scenarios" TARGETS product NEEDS current-torch)
+rally_check(current-torch-main ci 150 PYTEST ${plug_in} -m current_torch)
+rally_files_matching(torch_tests "(import|from) (torch|training)[ .]?" ${plug_in}/test_*.py)
+rally_check(current-torch extra 900 PYTEST ${torch_tests} -m "not current_torch")
+
+rally_part(artifacts "+ the archive, the image and the compose file; with `all`, the Debian package" TARGETS product NEEDS containers etcd)
+rally_check(artifacts ci 60 PYTEST tests/packages --jobs 1)  # Each further job would pack the binary again.
+
+rally_part(console "+ the web console in Chromium" TARGETS product NEEDS torch chromium npm)
+rally_check(console ci 150 PYTEST tests/console --jobs 2)  # Each job starts a browser, and plays the scene of jobs for itself.
+
+rally_part(monitoring "+ the alert rules and the dashboard with a real Prometheus" TARGETS product NEEDS prometheus)
+rally_check(monitoring ci 30 PYTEST tests/monitoring)
+
+rally_part(proxies "+ members behind a real HAProxy" TARGETS product NEEDS haproxy)
+rally_check(proxies ci 30 PYTEST tests/proxies)
+
+rally_part(buckets "+ backups in a mounted bucket; needs root and micromamba" TARGETS product NEEDS namespaces fuse micromamba s3fs)
+rally_check(buckets ci 30 PYTEST tests/buckets --jobs 1)  # Each job would fetch the server.
+
+rally_part(lint "+ the linters and type checkers, on the files that are newer than release 0.1.0" TARGETS generated_headers NEEDS linters go npm)
+rally_check(lint ci 200 CORES ALL COMMAND tests/lint)
+
+rally_part(asan "+ the shorter unit tests under AddressSanitizer and UBSan" PRESET asan TARGETS unit_tests NEEDS clang ENV ${sanitizers} RALLY_SIM_SCALE=2)
+file(STRINGS ${top}/tests/long_under_sanitizers.txt long_tests REGEX "^[^#]")
+list(JOIN long_tests ":" long_tests)
+unit_checks(asan- ci "Tidy*:${long_tests}" ${unit_programs})  # The tests of tidy_test.cc run no code of the product.
+
+rally_part(fuzz "+ each libFuzzer target on its corpus, and on inputs from a fixed seed" PRESET asan TARGETS rallypoint_fuzz NEEDS clang)
+file(GLOB fuzzers ${top}/tests/fuzz/fuzz_*.cc)
+list(TRANSFORM fuzzers REPLACE ".*/fuzz_([^/]*)[.]cc$" "\\1")
+foreach(name IN LISTS fuzzers)
+  rally_check(fuzz_${name} ci 10 COMMAND tests/fuzz/run ${programs}/rallypoint_fuzz ${name})
+endforeach()
+
+rally_part(upgrade "  a rolling upgrade from the last release and back, under load; it builds that release" TARGETS product NEEDS last-release)
+rally_check(upgrade extra 200 CORES ALL COMMAND sh -c "exec tests/released/upgrade.py \"$RALLYPOINT_RELEASED_BINARY\"")
+
+rally_part(fast "  the unit tests and short simulations in the preset dev, which rebuilds quickly" PRESET dev TARGETS unit_tests ALSO_IN dev)
+unit_checks(dev- extra "" ${unit_programs})
+short_simulations(dev- extra extra)
+planted_bugs(dev- extra)
+
+rally_part(dev "  `fast`, the long simulations and the process tests in that preset, which compiles each file alone" PRESET dev TARGETS all)
+long_simulations(dev- extra)
+rally_check(dev-process extra 400 NEEDS torch etcd PYTEST tests/process -m "not slow" --jobs ${process_jobs})
+
+set(sanitized_processes TARGETS rallypoint test_drivers NEEDS torch etcd shells release PYTEST tests/process tests/client/cpp/test_driver.py)
+rally_part(sanitized "  all unit tests, short simulations and process tests under AddressSanitizer and UBSan" PRESET sanitized NEEDS clang)
+rally_check(sanitized extra 2000 ${sanitized_processes})
+block()
+  list(APPEND part_TARGETS unit_tests)
+  list(APPEND part_ENV ${sanitizers} RALLY_SIM_SCALE=20)
+  unit_checks(sanitized- extra "Tidy*" ${unit_programs})
+  short_simulations(sanitized- extra extra)
+endblock()
+
+# By default, each process that has threads would sleep for a second at its end.
+rally_part(tsan "  the unit tests with threads, and the process tests, under ThreadSanitizer" PRESET tsan TARGETS ${threaded_programs} NEEDS clang
+  ENV "TSAN_OPTIONS=atexit_sleep_ms=0:suppressions='${top}/tests/tsan_suppressions.txt'")
+unit_checks(tsan- extra "" ${threaded_programs})
+rally_check(tsan extra 2000 ENV RALLYPOINT_THREADS=8 ${sanitized_processes})
+
+rally_part(package "  the C++ client in other projects: find_package, pkg-config, add_subdirectory, FetchContent" TARGETS product)
+rally_check(package extra 600 PYTEST tests/client/cpp/package.py)
+
+rally_part(conda "  the build with current libraries; alone, it needs only micromamba, mamba or conda" PRESET conda
+  TARGETS product unit_tests rallypoint_client NEEDS conda ENV RALLY_SIM_SCALE=20)
+unit_checks(conda- extra "" ${unit_programs})
+# The plug-in refuses to load, because this PyTorch has another protobuf. tests/conda checks that.
+rally_check(conda extra 500 PYTEST tests/process tests/released -k "not test_the_guide_works_up_to_training" --jobs ${process_jobs})
+rally_check(conda-builds extra 200 NEEDS release static-binary PYTEST tests/conda)
+
+rally_part(conformance "  the own tests of PyTorch and python-etcd; with root and micromamba, of etcd and Kubernetes" TARGETS product NEEDS suites)
+rally_check(pytorch extra 600 CORES ALL NEEDS torch COMMAND tests/conformance/pytorch_suite.sh)
+rally_check(python-etcd extra 100 CORES ALL COMMAND tests/conformance/python_etcd_suite.sh)
+rally_check(go-expectations extra 5 PYTEST tests/conformance/test_go_expectations.py --jobs 1)
+rally_check(go-suites extra 3000 CORES ALL NEEDS namespaces micromamba COMMAND tests/conformance/go_suites.py)
+
+rally_part(kubernetes "  the Helm chart on a real Kubernetes; needs micromamba, and without root it is only rendered" TARGETS product
+  NEEDS micromamba kubernetes-tools)
+rally_check(chart extra 30 PYTEST tests/kubernetes/test_rendering.py --jobs 1)
+rally_check(kubernetes extra 2000 NEEDS namespaces cgroups torch last-release
+  PYTEST tests/kubernetes --ignore tests/kubernetes/test_rendering.py --jobs 1)  # There is one node.

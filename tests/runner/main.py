@@ -1,0 +1,206 @@
+"""The body of tests/run: it installs and builds what the chosen checks need, calls CTest, and prints a summary."""
+
+import dataclasses
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterable, Sequence
+
+from needs import NEEDS, TOP
+from results import LOGS, Result
+
+CORES = str(len(os.sched_getaffinity(0)))
+
+
+@dataclasses.dataclass
+class Check:
+    """A row of tests/parts.cmake. Its first label is its part."""
+
+    name: str
+    preset: str
+    labels: list[str]
+    targets: list[str]
+    needs: list[str]
+
+
+def environment_of(preset: str) -> list[str]:
+    return ["deploy/conda-env"] if preset == "conda" else []
+
+
+def read_table(preset: str = "release") -> list[Check]:
+    text = subprocess.check_output([*environment_of(preset), "cmake", "-P", "tests/parts.cmake"], cwd=TOP, text=True)
+    rows = [line.removeprefix("-- ").split("|") for line in text.splitlines()]
+    return [Check(row[0], row[1], *(column.replace(";", " ").split() for column in row[2:])) for row in rows]
+
+
+def distinct(lists: Iterable[Iterable[str]]) -> list[str]:
+    return list(dict.fromkeys(item for items in lists for item in items))
+
+
+def build_script(preset: str, targets: Sequence[str], configures: bool = True) -> str:
+    cmake = [*environment_of(preset), "cmake"]
+    commands = [[*cmake, "--preset", preset]] if configures else []
+    if targets:
+        commands.append([*cmake, "--build", f"build/{preset}", "-j", CORES, "--target", *targets])
+    return " && ".join(map(shlex.join, commands))
+
+
+def targets_of(checks: Iterable[Check], preset: str) -> list[str]:
+    return distinct(check.targets for check in checks if check.preset == preset)
+
+
+def heading(text: str) -> None:
+    print(f"\n== {text} ({time.strftime('%H:%M:%S')})")
+
+
+class Step:
+    """An installation or a build, in a process group that ends with the `with` block."""
+
+    def __init__(self, name: str, script: str) -> None:
+        self.result = Result(name)
+        with self.result.log.open("w") as log:
+            self.process = subprocess.Popen(
+                script, shell=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0
+            )
+
+    def __enter__(self) -> "Step":  # noqa: PYI034 (there is no subclass)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self.process.returncode is None:
+            os.killpg(self.process.pid, signal.SIGTERM)
+
+    def wait(self) -> Result:
+        """The result has all CPU time of the step, but only the seconds that the run has waited for it."""
+        began = time.monotonic()
+        _, status, usage = os.wait4(self.process.pid, 0)
+        self.process.returncode = os.waitstatus_to_exitcode(status)
+        self.result.seconds, self.result.cpu_seconds = time.monotonic() - began, usage.ru_utime + usage.ru_stime
+        if status != 0:
+            self.result.add_failure(str(self.process.args))
+            print(*self.result.log.read_text(errors="replace").splitlines()[-40:], sep="\n")
+        return self.result
+
+
+class Run:
+    def __init__(self) -> None:
+        self.began = time.monotonic()
+        self.results: dict[str, list[Result]] = {}  # The keys are the rows of the summary.
+
+    def add(self, row: str, result: Result) -> bool:
+        self.results.setdefault(row, []).append(result)
+        return not result.failed
+
+    def step(self, row: str, subject: str, script: str) -> bool:
+        heading(f"{row}: {subject}")
+        with Step(f"{row}-{subject}", script) as step:
+            return self.add(row, step.wait())
+
+    def skip_impossible(self, checks: list[Check]) -> list[Check]:
+        """Returns the others. Nothing is installed or built for a check that this machine cannot run."""
+        lacking = [need for need in distinct(check.needs for check in checks) if NEEDS[need].is_out_of_reach()]
+        possible = []
+        for check in checks:
+            if missing := [need for need in check.needs if need in lacking]:
+                result = Result(check.name)
+                result.add_skip(check.name, f"it needs {NEEDS[missing[0]].text}")
+                self.add(check.labels[0], result)
+            else:
+                possible.append(check)
+        return possible
+
+    def install(self, checks: list[Check]) -> None:
+        """A failure counts, but the run goes on, because each check looks for its needs itself."""
+        needs = distinct(check.needs for check in checks)
+        if groups := distinct(NEEDS[need].groups for need in needs):
+            # It keeps the terminal, because sudo may ask for a password.
+            result, before = Result("packages"), os.times()
+            if subprocess.call(["deploy/install-packages", *groups]) != 0:
+                result.add_failure(f"deploy/install-packages {' '.join(groups)}")
+            result.seconds = os.times().elapsed - before.elapsed
+            result.cpu_seconds = sum(os.times()[:4]) - sum(before[:4])
+            self.add("install", result)
+        for need in needs:
+            if NEEDS[need].fetch:
+                self.step("install", need, shlex.join(NEEDS[need].fetch))
+
+    def test(self, checks: list[Check], preset: str) -> None:
+        checks = [check for check in checks if check.preset == preset]
+        if not checks:
+            return
+        heading("test: " + " ".join(distinct(check.labels[:1] for check in checks)))
+        for check in checks:
+            Result.forget(check.name)
+        names = "|".join(check.name for check in checks)
+        options = ["-C", "all", "-j", CORES, "--output-on-failure", "--no-label-summary", "-R", f"^({names})$"]
+        subprocess.call([*environment_of(preset), "ctest", "--test-dir", f"build/{preset}", *options])
+        for check in checks:
+            self.add(check.labels[0], Result.load(check.name))
+
+    def build_and_test(self, checks: list[Check], has_apt: bool) -> None:
+        first = [check for check in checks if check.targets == ["product"]]
+        later = [check for check in checks if check not in first]
+        builds = {check.preset: targets_of(later, check.preset) for check in later}
+        if first or (has_apt and any("release" in check.needs for check in later)):
+            targets = [] if os.environ.get("RALLYPOINT_BINARY") else ["product"]
+            if not self.step("build", "product", build_script("release", targets)):
+                return
+        if first:
+            # The tests of processes often wait, so the later builds use the idle time. They run again to report errors.
+            # The release is not configured again, because CTest is about to read its files.
+            early = "; ".join(build_script(preset, builds[preset], preset != "release") for preset in builds)
+            with Step("build-early", shlex.join(["chrt", "--idle", "0", "sh", "-c", early]) + " || true") as step:
+                self.test(first, "release")
+                if builds:
+                    heading("build: what has begun beside the tests")
+                self.add("build", step.wait())
+        for preset, targets in builds.items():
+            if self.step("build", preset, build_script(preset, targets)):
+                self.test(later, preset)
+
+    def summarize(self) -> int:
+        """Returns the exit status."""
+        minutes, seconds = divmod(round(time.monotonic() - self.began), 60)
+        heading(f"summary, {minutes} min {seconds} s")
+        results = [result for row in self.results.values() for result in row]
+        print(f"   {'':15}{'passed':>7}{'seconds':>9}{'CPU seconds':>13}")
+        for name, row in self.results.items():
+            took, cpu = sum(result.seconds for result in row), sum(result.cpu_seconds for result in row)
+            print(f"   {name:15}{sum(result.passed for result in row) or '':7}{took:9.0f}{cpu:13.0f}")
+        for result in sorted(results, key=lambda result: result.failed > 0):
+            for note in result.notes:
+                print(f"   {result.name}: {note[:400]}")
+            if result.failed and result.log.exists():
+                print(f"   {result.name}: see {os.path.relpath(result.log)}")
+        passed, failed = sum(result.passed for result in results), sum(result.failed for result in results)
+        if passed + failed == 0:
+            print("   nothing ran")
+            failed = 1
+        print(f"{passed} passed, {failed} failed, {sum(result.skipped for result in results)} skipped")
+        return 1 if failed else 0
+
+
+def main(labels: list[str]) -> int:
+    LOGS.mkdir(parents=True, exist_ok=True)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    has_apt = labels != ["conda"]
+    checks = read_table("release" if has_apt else "conda")
+    if "all" in labels:
+        os.environ["RALLYPOINT_LONG_TESTS"] = "1"
+    else:
+        checks = [check for check in checks if set(check.labels) & set(labels or ["default"])]
+    run = Run()
+    checks = run.skip_impossible(checks)
+    run.install(checks)
+    run.build_and_test(checks, has_apt)
+    return run.summarize()
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main(sys.argv[1:]))
+    except KeyboardInterrupt:
+        sys.exit(128 + signal.SIGINT)
