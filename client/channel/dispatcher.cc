@@ -182,13 +182,16 @@ void Dispatcher::on_login_ended(const Status& status) {
   const Code code = status.code();
   const bool is_temporary =
       code == Code::kUnavailable || code == Code::kDeadlineExceeded || code == Code::kResourceExhausted;
+  // The member would refuse the waiting calls for these reasons too, and each has its own remedy.
+  const bool refuses_all =
+      status.reason() == Reason::kNoClusterData || status.reason() == Reason::kTooManyConnections;
+  const Reason reason = refuses_all ? status.reason() : Reason::kLoginUnavailable;
   for (const CallId id : std::exchange(awaiting_login_, {})) {
     ChannelCall& call = *calls_.at(id);
     if (status.is_ok()) {
       dispatch(call);
     } else if (is_temporary) {
-      retry_later(call, Status::unavailable("the login failed: " + status.message())
-                            .with_reason(Reason::kLoginUnavailable));
+      retry_later(call, Status::unavailable("the login failed: " + status.message()).with_reason(reason));
     } else {
       finish(call, status);
     }

@@ -154,7 +154,7 @@ std::unique_ptr<Session> Context::session_to(const std::string& endpoint, const 
 }
 
 std::unique_ptr<Session> Context::session_after_failed_login(const Status& error, const Words& endpoints, const std::string& address) const {
-  if (error.reason() != Reason::kLoginUnavailable) return nullptr;
+  if (error.reason() != Reason::kLoginUnavailable && error.reason() != Reason::kNoClusterData) return nullptr;
   ChannelOptions options = channel_options(global, endpoints, address);
   options.credentials = {};
   return std::make_unique<Session>(std::move(options));

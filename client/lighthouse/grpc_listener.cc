@@ -199,14 +199,16 @@ class GrpcListener::Peer : public std::enable_shared_from_this<Peer> {
     const std::string text = status_header_of(status.message());
     const std::array headers = {response_header(":status", "200"),
                                 response_header("content-type", "application/grpc"),
-                                response_header("grpc-status", code), response_header("grpc-message", text)};
+                                response_header("grpc-status", code), response_header("grpc-message", text),
+                                response_header(kReasonTrailer, reason_name(status.reason()))};
     if (status.is_ok()) {
       append_grpc_message(call->body, message);
       nghttp2_data_provider body{};
       body.read_callback = read_body;
       nghttp2_submit_response(session_, id, headers.data(), 2, &body);
     } else {
-      nghttp2_submit_response(session_, id, headers.data(), headers.size(), nullptr);
+      const size_t count = headers.size() - (status.reason() == Reason::kNone ? 1 : 0);
+      nghttp2_submit_response(session_, id, headers.data(), count, nullptr);
     }
     // nghttp2 must not be asked to send from inside its callbacks.
     boost::asio::post(socket_.get_executor(), [self = shared_from_this()] { self->write(); });

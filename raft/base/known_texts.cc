@@ -28,6 +28,12 @@ constexpr KnownText kErrorTexts[] = {
     {Reason::kPrefixQuota, "rallypoint: the quota of the prefix '*"},
     {Reason::kNoClusterData, "rallypoint: this member has not received the cluster's data yet*"},
     {Reason::kClusterVersionTooLow, "/rallypoint.* needs cluster version #.#, and this cluster has #.#; *"},
+    {Reason::kClusterVersionTooLow, "keep needs cluster version #.#*"},
+    {Reason::kClusterVersionTooLow, "stall_ms needs cluster version #.#*"},
+    {Reason::kClusterVersionTooLow, "a Lighthouse needs cluster version #.#*"},
+    {Reason::kClusterVersionTooLow, "the diagnosis of hangs needs cluster version #.#*"},
+    {Reason::kClusterVersionTooLow, "rallypoint: revoking tokens needs cluster version #.#*"},
+    {Reason::kClusterVersionTooLow, "rallypoint: users and roles need cluster version #.#*"},
     {Reason::kStoreFull, "the worker store of run '*', attempt #, is full: # * of at most #"},
     {Reason::kStoreFull, "the worker stores of this cluster are full: # bytes of at most #"},
     {Reason::kAllStoresFull, "the worker stores of this cluster are full: # bytes of at most #; *"},
@@ -153,7 +159,7 @@ bool is_connection_limit(std::string_view body) {
 }
 
 std::string_view version_needed_by_rpc(std::string_view text) {
-  if (look_up(kErrorTexts, text) != Reason::kClusterVersionTooLow) return {};
+  if (!text.starts_with('/') || look_up(kErrorTexts, text) != Reason::kClusterVersionTooLow) return {};
   text.remove_prefix(text.find(' '));
   return text.substr(0, text.find(';'));
 }

@@ -34,7 +34,8 @@ const v1::Diagnosis* Job::suspicion() const {
 
 Result<const Run*> Job::run_of_attempt(uint64_t attempt) const {
   if (world_.version < since::kVerdicts)
-    return Status::unimplemented("the diagnosis of hangs needs cluster version 5.0; upgrade all members");
+    return Status::unimplemented("the diagnosis of hangs needs cluster version 5.0; upgrade all members")
+        .with_reason(Reason::kClusterVersionTooLow);
   RALLY_RETURN_IF_ERROR(check_attempt(attempt));
   if (const Run* run = diagnosed_run()) return run;
   return Status::failed_precondition("job '" + row_.id() + "' has no running round");

@@ -51,7 +51,7 @@ bool Check::has_quorum() const {
   bool has_leader = false;
   for (const Examined& member : members()) {
     voters += member.is_voter();
-    reachable += member.is_voter() && (member.has_report() || member.is_connected());
+    reachable += member.is_voter() && (member.has_report() || is_older_release(member));
     has_leader |= member.report().leader_id() != 0;
   }
   return has_leader && 2 * reachable > voters;

@@ -137,9 +137,10 @@ bool AccessGate::answer_here(const Waiting& waiting, const RequestContext& conte
   Status status = check_access(waiting.request, context.machine);
   if (lacks_cluster_version(waiting.request, context.machine))
     status = Status::failed_precondition(
-        "rallypoint: users and roles need cluster version 4.0, but the cluster has " +
-        text_of(context.machine.cluster_version()) +
-        "; start all members with this release, and cancel any downgrade");
+                 "rallypoint: users and roles need cluster version 4.0, but the cluster has " +
+                 text_of(context.machine.cluster_version()) +
+                 "; start all members with this release, and cancel any downgrade")
+                 .with_reason(Reason::kClusterVersionTooLow);
   if (status.is_ok()) return false;
   if (std::holds_alternative<V3WatchMessage>(waiting.request)) {
     v3_.refuse_watch(waiting.call, status, context);

@@ -203,8 +203,9 @@ class PolicyEditor {
     // Older members do not know the change, and keep an answer with this code.
     if (version_ < since::kEndingRunTokens)
       return Status::invalid_argument(
-          "rallypoint: revoking tokens needs cluster version 5.0, but the cluster has " + text_of(version_) +
-          "; start all members with this release, and cancel any downgrade");
+                 "rallypoint: revoking tokens needs cluster version 5.0, but the cluster has " +
+                 text_of(version_) + "; start all members with this release, and cancel any downgrade")
+          .with_reason(Reason::kClusterVersionTooLow);
     if (request.run().empty() && request.user().empty() && request.id() == 0)
       return Status::invalid_argument("rallypoint: name the run, the user or the id of the tokens to revoke");
     const size_t count = std::erase_if(policy_.principals, [&](const auto& entry) {

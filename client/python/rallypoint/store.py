@@ -15,7 +15,7 @@ from . import _native, _torch_versions
 from ._store_port import LoggingPort
 from ._waiting import run as _run
 from .client import Client
-from .errors import DeadlineExceeded, FailedPrecondition, InvalidArgument
+from .errors import DeadlineExceeded, FailedPrecondition, InvalidArgument, error_of
 from .keys import Text, Value, decode, encode_key, encode_value
 from .security import Security
 
@@ -102,7 +102,8 @@ class _Operations:
 
     def _checked(self, answer: _native.Message) -> _native.Message:
         if self._keep and not answer["kept"]:
-            raise FailedPrecondition("keep needs cluster version 5.0, and this cluster has ignored it; upgrade all members")
+            message = "keep needs cluster version 5.0, and this cluster has ignored it; upgrade all members"
+            raise error_of(FailedPrecondition.code, message, "CLUSTER_VERSION_TOO_LOW")
         return answer
 
     def _ask(self, operation: str, keys: Iterable[Text] = (), values: Iterable[Value] = (), timeout: Optional[float] = None, **more: Any) -> Any:

@@ -5,8 +5,8 @@ import os
 import pathlib
 import signal
 
-import test_supervision
 import pytest
+import test_supervision
 from cluster import wait_for
 from rallypoint._processes import descendants
 from test_supervision import Nodes, Start, is_frozen

@@ -261,6 +261,10 @@ TEST(Findings, NoRemedyNeedsAQuorumWhileThereIsNone) {
   patient.change_all([](Report& report) { report.set_leader_id(1); });  // It has not stepped down yet.
   patient.silence(1, false);
   expect_commands(false);
+  patient.change_all([](Report& report) { report.set_cluster_version(5); });
+  patient.silence(2, false);
+  patient.silence(1, true);  // It is frozen, so its connection stays.
+  expect_commands(false);
 }
 
 TEST(Findings, AClientThatCompactsRegularlyNeedsNoAdvice) {
