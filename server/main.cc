@@ -172,6 +172,8 @@ std::optional<int> run_node(const Options& options, storage::FileSystem& file_sy
   node.doctor().set_client_port(http.counters(), http.rpcs());
   log_info("the ports are open", {{"urls", joined(options.listen_client_urls)}, {"peer_urls", joined(options.listen_peer_urls)}});
   log_console_address(options);
+  if (options.compat <= Compat::k0_2)
+    log_info("--compat=0.2 is set, so the keys of a worker store end with their job unless they are kept");
   http.start();
   node.start();
   PasswordFiles password_files(users, static_cast<int>(options.bcrypt_cost), node, http.audit_log(), stop_member);

@@ -17,4 +17,16 @@ Result<Compat> parse_compat(std::string_view text) {
                                   "written for, or 0.2 for an older one");
 }
 
+const char* compat_name(Compat compat) {
+  switch (compat) {
+    case Compat::k0_2:
+      return "0.2";
+    case Compat::k0_3:
+      return "0.3";
+    case Compat::kNone:
+      break;
+  }
+  return "";
+}
+
 }  // namespace rallypoint

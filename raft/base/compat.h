@@ -24,5 +24,7 @@ enum class Compat : uint8_t {
 /// Reads "0.2", "0.2.0" or "v0.2". An empty text and "none" mean kNone.
 /// Fails with InvalidArgument, whose message lists the allowed values.
 Result<Compat> parse_compat(std::string_view text);
+/// Returns "0.2", or "" for kNone.
+const char* compat_name(Compat compat);
 
 }  // namespace rallypoint

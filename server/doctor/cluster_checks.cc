@@ -86,6 +86,19 @@ void add_space_alarm(Check& check, const Report::Alarm& alarm) {
   check.add(v1::Finding::ERROR, text, alarm_remedy(alarm.type(), report, check.has_quorum()));
 }
 
+void compare_compat(Check& check) {
+  Groups values;
+  for (const Examined* member : check.reporters()) {
+    const std::string& compat = member->report().compat();
+    values[compat.empty() ? "none" : compat].push_back(check.name_of(member->id()));
+  }
+  // The other values do not change how a member treats jobs.
+  if (values.size() > 1 && values.contains(compat_name(Compat::k0_2)))
+    check.add(v1::Finding::WARNING, "The values of --compat differ: " + groups_text(values) + ".",
+              "Give all members the same value. Until then, the keys of a job end with it only if its agents "
+              "use a member with 0.2.");
+}
+
 }  // namespace
 
 std::string check_cluster(Check& check) {
@@ -209,7 +222,9 @@ std::string check_versions(Check& check) {
   const Report& newest = check.newest();
   if (releases.size() > 1)
     check.add(v1::Finding::WARNING, "The releases differ: " + groups_text(releases) + ".",
-              "Finish the upgrade: restart the members with the same binary, one after the other.");
+              fmt::format("Finish the {}: restart the members with the same binary, one after the other.",
+                          newest.is_downgraded() ? "downgrade or upgrade" : "upgrade"));
+  compare_compat(check);
   if (newest.is_downgraded() && newest.cluster_version() < newest.newest_cluster_version())
     check.add(
         v1::Finding::WARNING,
@@ -221,7 +236,8 @@ std::string check_versions(Check& check) {
               fmt::format("The cluster version is {}, but all members know {}.", newest.cluster_version(),
                           common_version),
               "It rises by itself when all members are in contact with a leader.");
-  return fmt::format("Release {}, cluster version {}.", newest.release(), newest.cluster_version());
+  return fmt::format("Release {}, cluster version {}{}.", newest.release(), newest.cluster_version(),
+                     newest.compat().empty() ? "" : ", --compat=" + newest.compat());
 }
 
 std::string check_network(Check& check) {

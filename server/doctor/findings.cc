@@ -113,7 +113,8 @@ constexpr std::pair<const char*, std::string (*)(Check&)> kDoctorChecks[] = {
     // Warning: A member has not applied an entry {kMeasureTimeout} after its commit.
     {"lag", check_lag},
     // Checks: All members run the same release.
-    // Warning: The releases differ, a member's release has no doctor, or a downgrade is not finished.
+    // Warning: The releases differ, a member's release has no doctor, a downgrade is not finished, or only
+    //   some members have `--compat=0.2`.
     // Note: The cluster version is lower than all members allow.
     {"versions", check_versions},
     // Checks: The disks sync the log quickly. It covers the last one to two periods of {kSyncPeriod}.

@@ -187,6 +187,7 @@ v1::MemberReport own_report(const ReportSources& sources, const ClusterView& vie
   const Options& options = sources.options;
   v1::MemberReport report;
   report.set_election_timeout_us(Duration::millis(options.election_timeout_ms).us);
+  report.set_compat(compat_name(options.compat));
   report.set_compacts_automatically(options.auto_compaction.mode != AutoCompaction::Mode::kOff);
   report_raft(view, report);
   report_syncs(view.wal_syncs, old_syncs, report);

@@ -56,6 +56,11 @@ def test_a_driver_waits_for_the_new_result(site: Site) -> None:
         assert driver.result()["values"] == [encode("of round 2" if site.is_0_2 else "of round 1")]
 
 
+def test_the_log_and_the_doctor_show_the_setting(site: Site) -> None:
+    assert ("--compat=0.2 is set" in site.node.log_path.read_text()) == site.is_0_2
+    assert (", --compat=0.2." in json.dumps(call(site.node, "/doctor/examine", {}))) == site.is_0_2
+
+
 def test_the_cause_follows_the_time_in_job_list(site: Site) -> None:
     launch(site.node, "listed", "a")
     assert re.findall(r"(?m)^listed .* ago *(.*)$", site.cli.ok("job", "list")) == ["" if site.is_0_2 else "running"]
