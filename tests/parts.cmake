@@ -71,7 +71,7 @@ rally_check(faults-beside-etcd ci 110 CORES ALL ENV RALLYPOINT_THREADS=1
   COMMAND tests/faults/run --faults all,-operator-* --minutes 1.5 --seed 1)
 rally_check(faults-threads ci 100 ENV RALLYPOINT_THREADS=4 ${faults} --faults all,-operator-* --minutes 1.5 --seed 1)
 rally_check(faults-operators ci 105 ${faults} --faults all,-member-*,-upgrade,-bit-flip --minutes 1.8 --seed 11 --rate 5)
-rally_check(faults-refounding ci 95 ${faults} --faults all,-member-*,-upgrade,-bit-flip,-operator-*,refound-* --minutes 1.5 --seed 12)
+rally_check(faults-refounding ci 95 ${faults} --faults all,-member-*,-upgrade,-bit-flip,-operator-*,refound-* --workload ledger --minutes 1.5 --seed 12)
 # The checker applies its strict limit for noticing a dead agent only while no fault is active.
 rally_check(faults-deaths ci 40 ${faults} --faults none --workload rendezvous --minutes 0.5)
 
