@@ -96,7 +96,7 @@ namespace rallypoint {
 enum class Reason : uint8_t { kNone, RALLY_REASONS(RALLY_REASON_VALUE) };
 #undef RALLY_REASON_VALUE
 
-/// The gRPC trailer that has the name of an error's reason.
+/// The gRPC trailer, or the header of the JSON gateway, that has the name of an error's reason.
 inline constexpr std::string_view kReasonTrailer = "rallypoint-reason";
 
 /// Returns a constant such as "NO_LEADER", or "" for kNone.

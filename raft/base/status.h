@@ -44,7 +44,7 @@ const char* code_name(Code code);
 class [[nodiscard]] Status {
  public:
   Status() = default;
-  Status(Code code, std::string message, Reason reason = Reason::kNone) : code_(code), reason_(reason), message_(std::move(message)) {}
+  Status(Code code, std::string message, Reason reason = Reason::kNone) : code_(code), reason_{reason}, message_(std::move(message)) {}
 
   static Status ok() { return {}; }
   /// The error with etcd's code and text. The reason must be one of RALLY_ETCD_REASONS.
@@ -63,19 +63,24 @@ class [[nodiscard]] Status {
 
   [[nodiscard]] bool is_ok() const { return code_ == Code::kOk; }
   [[nodiscard]] Code code() const { return code_; }
-  [[nodiscard]] Reason reason() const { return reason_; }
+  [[nodiscard]] Reason reason() const { return reason_.value; }
   Status with_reason(Reason reason) && { return {code_, std::move(message_), reason}; }
   [[nodiscard]] const std::string& message() const { return message_; }
   /// "DataLoss: segment 3 ..." for logs; "OK" when fine.
   [[nodiscard]] std::string to_string() const;
 
   /// Ignores the reason, which is not stored. So members compare alike before and after a restart.
-  friend bool operator==(const Status& a, const Status& b) { return a.code_ == b.code_ && a.message_ == b.message_; }
+  friend bool operator==(const Status&, const Status&) = default;
   friend std::ostream& operator<<(std::ostream& out, const Status& status) { return out << status.to_string(); }
 
  private:
+  struct UncomparedReason {
+    Reason value;
+    bool operator==(const UncomparedReason&) const { return true; }
+  };
+
   Code code_ = Code::kOk;
-  Reason reason_ = Reason::kNone;  ///< It fits into the padding before the message.
+  UncomparedReason reason_{Reason::kNone};  ///< It fits into the padding before the message.
   std::string message_;
 };
 

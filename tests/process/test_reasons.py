@@ -12,8 +12,9 @@ MakeCluster = Callable[..., Cluster]
 
 
 def refusal(node: Node, name: str, body: Any) -> tuple[str | None, str]:
-    answer = Http(node.client_port).request("POST", gateway_paths()[name], body).json
-    return answer.get("reason"), answer["message"]
+    answer = Http(node.client_port).request("POST", gateway_paths()[name], body)
+    assert set(answer.json) == {"error", "message", "code", "details"}, "etcd's clients may refuse other fields"
+    return answer.headers.get("rallypoint-reason"), answer.json["message"]
 
 
 def test_errors_have_reasons_and_a_key_does_not_change_the_advice(make_cluster: MakeCluster) -> None:

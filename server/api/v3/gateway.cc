@@ -41,18 +41,17 @@ std::string_view reason_of(int http_status) {
   }
 }
 
-std::string reason_field(Reason reason) {
-  return reason == Reason::kNone ? "" : R"(,"reason":")" + std::string(reason_name(reason)) + '"';
-}
-
+/// The reason is a header, because clients of etcd may refuse a body with unknown fields.
 void respond_error(Responder& responder, int http_status, Code code, std::string_view message, Reason reason = Reason::kNone) {
   std::string& body = responder.scratch();
   body += R"({"error":)";
   append_json_string(body, message);
   body += R"(,"message":)";
   append_json_string(body, message);
-  body += R"(,"code":)" + std::to_string(static_cast<int>(code)) + R"(,"details":[])" + reason_field(reason) + "}";
-  responder.respond(ResponseHead(http_status, kJson), body);
+  body += R"(,"code":)" + std::to_string(static_cast<int>(code)) + R"(,"details":[]})";
+  ResponseHead head(http_status, kJson);
+  if (reason != Reason::kNone) head.add(kReasonTrailer, reason_name(reason));
+  responder.respond(head, body);
 }
 
 /// A net loop's queue for jobs of this size. It lives as long as it has jobs. One thread may serve several loops.
@@ -258,7 +257,7 @@ class GatewayCall final : public Exchange, public Rpc {
     const std::string code = std::to_string(static_cast<int>(status.code()));
     std::string line = R"({"error":{"grpc_code":)" + code + R"(,"http_code":)" + std::to_string(http_status) + R"(,"message":)";
     append_json_string(line, status.message());
-    line += R"(,"http_status":")" + std::string(reason_of(http_status)) + R"(","code":)" + code + R"(,"details":[])" + reason_field(status.reason()) + "}}\n";
+    line += R"(,"http_status":")" + std::string(reason_of(http_status)) + R"(","code":)" + code + R"(,"details":[]}})" + "\n";
     return line;
   }
 

@@ -64,6 +64,7 @@ export function credentials(): Record<string, string> {
 export interface Answer {
   status: number;
   json: unknown;
+  sentReason: string | null;
 }
 
 let lastInQueue: Promise<unknown> = Promise.resolve();
@@ -85,7 +86,7 @@ async function exchange(path: string, init: RequestInit): Promise<Answer> {
     const response = await fetch(`..${path}`, { ...init, headers, cache: "no-store", signal: abort.signal });
     body = await response.text();
     status = response.status;
-    return { status, json: JSON.parse(body) };
+    return { status, json: JSON.parse(body), sentReason: response.headers.get("rallypoint-reason") };
   } catch {
     if (status === 0) throw new ApiError(kCode.unavailable, "the member does not answer", false);
     if (status >= 500) throw new ApiError(kCode.unavailable, `a proxy answers with status ${status}`, false);
@@ -104,10 +105,10 @@ export function askForLogin(): void {
 export async function call<Value>(path: string, request: object, decode: Decoder<Value>): Promise<Value> {
   const headers = { "Content-Type": "application/json", "Grpc-Timeout": kServerTimeout };
   const body = JSON.stringify(kJobStatusPath.test(path) ? { ...request, allow_stale: true } : request);
-  const { status, json } = await send(path, { method: "POST", headers, body });
+  const { status, json, sentReason } = await send(path, { method: "POST", headers, body });
   if (status === 200) return decode(json);
   const { code = kCode.unknown, message: text = `status ${status}` } = json as { code?: number; message?: string };
-  const { reason = reasonOfText(text) } = json as { reason?: string };
+  const reason = sentReason ?? reasonOfText(text);
   // etcd's API reports missing credentials as an invalid argument.
   if (code === kCode.unauthenticated || reason === "USER_EMPTY") {
     askForLogin();

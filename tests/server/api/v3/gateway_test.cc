@@ -210,10 +210,10 @@ TEST_F(V3Gateway, AnErrorInTheMiddleOfAStreamIsALineOfItsOwn) {
   ask("/v3/watch", R"({"create_request":{"key":"aw=="}})");
   take<V3WatchMessage>();
   reply(part(0, {}), false);
-  reply(Status::of(Reason::kNoLeader));
+  reply(Status::unavailable("etcdserver: no leader"));
   EXPECT_EQ(http.body,
             "{\"result\":{}}\n"
-            R"({"error":{"grpc_code":14,"http_code":503,"message":"etcdserver: no leader","http_status":"Service Unavailable","code":14,"details":[],"reason":"NO_LEADER"}})"
+            R"({"error":{"grpc_code":14,"http_code":503,"message":"etcdserver: no leader","http_status":"Service Unavailable","code":14,"details":[]}})"
             "\n");
   EXPECT_TRUE(http.ended);
 }
