@@ -8,6 +8,7 @@
 #include <map>
 #include <set>
 
+#include "raft/base/compat.h"
 #include "raft/base/known_texts.h"
 #include "server/doctor/check.h"
 #include "server/protocol/api.h"
