@@ -215,7 +215,7 @@ set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop
   storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run/run_answers.cc rendezvous/run/run_events.cc
   rendezvous/run/run_agents.cc rendezvous/run/run_budget.cc rendezvous/run/run_newcomers.cc rendezvous/run/run_seating.cc
   server/requests/rally_requests.cc storage/mvcc/keyspace_range.cc storage/wal/wal_recovery.cc storage/snapshot/state_directory.cc
-  server/coordination/member_requests.cc server/node/snapshot_retry.cc server/requests/readiness.cc
+  server/coordination/member_requests.cc server/node/snapshot_retry.cc server/node/write_cost.cc server/threads/snapshotter.cc server/requests/readiness.cc
   raft/following.cc raft/receipts.cc server/coordination/size_keeper.cc server/startup/enrollment_founding.cc server/startup/enrollment.cc
   server/startup/lifecycle.cc server/startup/lifecycle_requests.cc server/startup/self_check.cc)
 

@@ -28,6 +28,8 @@ struct Config {
   /// What this node can receive; a node that states a higher number can receive the same. 0 is that of older releases,
   /// which also take only one piece at a time. Other numbers are the driver's.
   uint32_t snapshot_format = 0;
+  /// A received snapshot is installed only after the driver has accepted it with SnapshotChecked (snapshotting.h).
+  bool checks_snapshots = false;
   /// A follower that has applied nothing of its log, as while it loads a snapshot, takes no entries beyond this.
   size_t unapplied_bytes_max = 512 << 20;
   [[nodiscard]] Status validate() const;
@@ -35,6 +37,8 @@ struct Config {
   /// After this long without an answer something under way counts as lost: as long as a slow disk may take in
   /// good order, since what is sent twice for nothing is bulk.
   [[nodiscard]] Ticks resend_ticks() const { return election_ticks; }
+  /// A snapshot that makes no progress for this long is deleted, at both ends.
+  [[nodiscard]] Ticks snapshot_expiry_ticks() const { return 30 * election_ticks; }
   /// A follower that has heard its leader within this time neither campaigns nor votes.
   [[nodiscard]] Ticks silence_ticks() const {
     return leader_silence_ticks != 0 ? leader_silence_ticks : election_ticks;

@@ -158,6 +158,7 @@ struct Dispatch {
   void operator()(const LeaderGone& event) const { election::on_leader_gone(state, event); }
   void operator()(SnapshotReady& event) const { snapshotting::on_ready(state, std::move(event)); }
   void operator()(SnapshotBytes& event) const { snapshotting::on_bytes(state, std::move(event)); }
+  void operator()(const SnapshotChecked& event) const { snapshotting::on_checked(state, event); }
   void operator()(LogEntries& event) const { replication::on_entries_read(state, std::move(event)); }
   void operator()(const Compact& event) const { snapshotting::on_compact(state, event); }
   void operator()(ChangeMembership& event) const { membership_change::change(state, std::move(event)); }
@@ -201,6 +202,7 @@ void Core::step(Event event) {
 
 void Core::tick() {
   ++state_->now;
+  snapshotting::expire_incoming(*state_);
   if (has_unstored_commit(*state_) && is_disk_idle(*state_)) state_->hard_state_dirty = true;
   if (state_->role == Role::kLeader)
     replication::on_tick(*state_);
@@ -256,6 +258,10 @@ const std::vector<Receipt>& Core::receipts() const {
 }
 bool Core::keeps_entries() const {
   return !state_->kept.empty();
+}
+Index Core::match_of(NodeId follower) const {
+  const Progress* progress = state_->find_follower(follower);
+  return progress != nullptr ? progress->match : Index();
 }
 std::optional<Core::Reception> Core::reception() const {
   const auto& incoming = state_->snapshots.incoming;

@@ -97,6 +97,11 @@ struct SnapshotBytes {
   bool failed = false;
 };
 
+/// Whether a received snapshot may be installed. The driver answers SnapshotChunk::Then::kCheck with it, and may refuse earlier.
+struct SnapshotChecked {
+  uint64_t reception = 0;
+  bool is_accepted = false;
+};
 /// The entries that LogRead asked for, from `first` on. None = they can't be read; the follower gets a snapshot.
 struct LogEntries {
   NodeId to;
@@ -134,7 +139,7 @@ struct TransferLeadership {
 };
 
 using Event = std::variant<MessageReceived, Propose, Read, Persisted, Applied, LeaderGone, SnapshotReady,
-                           SnapshotBytes, LogEntries, Compact, ChangeMembership, TransferLeadership>;
+                           SnapshotBytes, SnapshotChecked, LogEntries, Compact, ChangeMembership, TransferLeadership>;
 
 // ---- effects
 // ------------------------------------------------------------------------------------------------
@@ -234,6 +239,8 @@ class Core {
   [[nodiscard]] const std::vector<Receipt>& receipts() const;
   /// True if entries before first_index() are kept on the disk.
   [[nodiscard]] bool keeps_entries() const;
+  /// At a leader: up to where the log of this follower is known to equal its own. Otherwise 0.
+  [[nodiscard]] Index match_of(NodeId follower) const;
   struct Reception {
     uint64_t bytes = 0;
     uint64_t size = 0;  ///< 0 = unknown

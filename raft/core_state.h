@@ -93,8 +93,12 @@ struct SnapshotState {
     Term term;
     uint64_t next_offset = 0;  ///< handed to the log loop up to here
     uint64_t size = 0;
+    uint64_t advanced_at = 0;  ///< the tick of the last piece
   };
   std::optional<Incoming> incoming;
+  uint64_t receptions = 0;               ///< the number of `incoming`
+  std::optional<SnapshotMeta> checking;  ///< `incoming` is complete, and the driver verifies it
+  uint64_t refuses_until = 0;            ///< no piece is taken before this tick
   bool installing = false;             ///< the last piece is with the log loop; the log will begin anew
   std::vector<SnapshotChunk> chunks;   ///< each for one of the next writes
   bool compact_dirty = false;          ///< the next write tells the log's new start

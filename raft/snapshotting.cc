@@ -54,6 +54,18 @@ void end_transfer(CoreState& state, Progress& follower, bool installed) {
   follower.transfer.reset();
 }
 
+void drop_incoming(CoreState& state) {
+  SnapshotState& snapshots = state.snapshots;
+  if (snapshots.incoming.has_value() && state.config.checks_snapshots) snapshots.chunks.emplace_back().then = SnapshotChunk::Then::kDiscard;
+  snapshots.incoming.reset();
+}
+
+/// False if another term has begun, or if the log has got all that the snapshot covers.
+bool is_incoming_needed(const CoreState& state) {
+  const SnapshotState::Incoming& incoming = *state.snapshots.incoming;
+  return incoming.term == state.term && state.log.commit() < incoming.id.index && !state.log.matches(incoming.id);
+}
+
 }  // namespace
 
 void serve(CoreState& state, Progress& follower) {
@@ -184,11 +196,12 @@ void on_install(CoreState& state, const Message& message, InstallSnapshot reques
       !validate_membership(request.meta.membership).is_ok())
     return;
   if (snapshots.installing) return;  // answered when the install is done
+  if (snapshots.checking.has_value() || state.now < snapshots.refuses_until) return;
   if (!over_newer && (id.index <= state.log.commit() || state.log.matches(id))) {
     // We hold all that it covers: committed on the leader, so committed here.
     if (state.log.commit_to(id.index)) state.trace(trace::CommitAdvanced{id.index});
     state.matched = std::max(state.matched, id.index);
-    snapshots.incoming.reset();
+    drop_incoming(state);
     return state.send_when_durable(message.from, InstallSnapshotReply{id, 0, true, blank});
   }
   auto& incoming = snapshots.incoming;
@@ -200,13 +213,36 @@ void on_install(CoreState& state, const Message& message, InstallSnapshot reques
   const bool begins = request.offset == 0;
   if (!begins && request.offset != expected && !RALLY_PLANTED_BUG(kSnapshotIgnoresOffset))
     return state.send_when_durable(message.from, InstallSnapshotReply{id, expected, false, blank});
-  incoming = SnapshotState::Incoming{id, message.from, message.term, request.offset + request.data.size(), request.size};
-  const bool last = request.last;
-  snapshots.chunks.push_back({std::move(request.meta), request.offset, std::move(request.data), last});
+  incoming = SnapshotState::Incoming{id, message.from, message.term, request.offset + request.data.size(), request.size, state.now};
+  if (begins) ++snapshots.receptions;
+  const bool is_checked = request.last && state.config.checks_snapshots, last = request.last && !is_checked;
+  if (is_checked) snapshots.checking = request.meta;
+  snapshots.chunks.push_back({std::move(request.meta), request.offset, std::move(request.data), last,
+                              is_checked ? SnapshotChunk::Then::kCheck : SnapshotChunk::Then::kWait, snapshots.receptions, request.size});
+  if (is_checked) return;
   if (last) snapshots.installing = true;
   const InstallSnapshotReply reply{id, incoming->next_offset, last, blank};
   if (RALLY_PLANTED_BUG(kSnapshotAckBeforePersisted)) return state.send(message.from, reply);
   state.send_when_durable(message.from, reply);
+}
+
+void on_checked(CoreState& state, const SnapshotChecked& event) {
+  SnapshotState& snapshots = state.snapshots;
+  if (event.reception != snapshots.receptions || !snapshots.incoming.has_value() || snapshots.installing) return;
+  std::optional<SnapshotMeta> meta = std::exchange(snapshots.checking, std::nullopt);
+  if (!event.is_accepted) snapshots.refuses_until = state.now + state.config.resend_ticks();
+  const bool follows = state.role == Role::kFollower && !state.is_contradicted && !state.is_older_copy;
+  if (!event.is_accepted || !meta.has_value() || !follows || !is_incoming_needed(state)) return drop_incoming(state);
+  const SnapshotState::Incoming& incoming = *snapshots.incoming;
+  snapshots.chunks.push_back({std::move(*meta), incoming.next_offset, {}, true});
+  snapshots.installing = true;
+  state.send_when_durable(incoming.from, InstallSnapshotReply{incoming.id, incoming.next_offset, true, !state.is_bound()});
+}
+
+void expire_incoming(CoreState& state) {
+  const SnapshotState& snapshots = state.snapshots;
+  if (!state.config.checks_snapshots || !snapshots.incoming.has_value() || snapshots.checking.has_value() || snapshots.installing) return;
+  if (!is_incoming_needed(state) || state.now - snapshots.incoming->advanced_at >= state.config.snapshot_expiry_ticks()) drop_incoming(state);
 }
 
 void installed(CoreState& state, SnapshotMeta meta) {

@@ -17,6 +17,10 @@
 // always begins anew: two snapshots of the same point, by two leaders, need not be equal byte for byte. While
 // the last piece is with the log loop the follower takes no appends and does not campaign, since its log is
 // about to be replaced.
+//
+// With Config::checks_snapshots, the driver verifies a complete snapshot before it is installed. That takes long, so the follower
+// votes meanwhile. If the driver refuses it, for damage or lack of room, the follower keeps its log and state. After a pause it
+// asks for offset 0, which leaders of all releases understand.
 #pragma once
 
 #include "raft/core_state.h"
@@ -38,6 +42,9 @@ void on_compact(CoreState& state, const Compact& event);
 void forget_kept(CoreState& state, Index index);
 // Follower.
 void on_install(CoreState& state, const Message& message, InstallSnapshot request);
+void on_checked(CoreState& state, const SnapshotChecked& event);
+/// Has the pieces of a transfer deleted when it has stopped or is of no more use. Called at each tick.
+void expire_incoming(CoreState& state);
 /// The last piece is durable and verified.
 void installed(CoreState& state, SnapshotMeta meta);
 

@@ -90,6 +90,10 @@ struct SnapshotChunk {
   uint64_t offset = 0;  ///< bytes before this piece
   Bytes data;
   bool last = false;  ///< after it the snapshot is complete, to be verified and installed
+  /// With Config::checks_snapshots, the last data comes with kCheck, and `last` is set on an empty piece after the check.
+  enum class Then : uint8_t { kWait, kCheck, kDiscard } then = Then::kWait;
+  uint64_t reception = 0;  ///< the number of the transfer, which grows whenever one begins
+  uint64_t size = 0;       ///< of the whole snapshot; 0 = unknown
 };
 
 /// One hand-over to the log loop. The parts take effect in the order of the fields, all or a prefix of them;

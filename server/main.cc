@@ -23,6 +23,7 @@
 #include "server/config/options_table.h"
 #include "server/console/files.h"
 #include "server/node/node.h"
+#include "server/node/room_wait.h"
 #include "server/node/shared_loop.h"
 #include "server/node/supervisor.h"
 #include "server/obs/logging.h"
@@ -143,12 +144,28 @@ std::optional<int> run_any_command(const Invocation& invocation) {
   exit_at_once(1);
 }
 
-/// Runs one node with its ports. It returns nothing if the data directory has changed its identity, so that another node follows.
-std::optional<int> run_node(const Options& options, storage::FileSystem& file_system, const MemberTls& tls, const std::vector<UserFromFile>& users,
-                            Supervisor& supervisor) {
+/// Returns when the data directory should be opened again. The client port answers meanwhile.
+Status wait_for_room(const Options& options, const MemberTls& tls, Supervisor& supervisor, RoomWait& wait) {
+  const SystemClock clock;
+  if (wait.is_over(clock.monotonic())) return Status::ok();
+  HttpServer http(options, wait);
+  RALLY_RETURN_IF_ERROR(http.listen(tls));
+  close_early_listeners();
+  http.start();
+  notify_systemd("READY=1");
+  while (!wait.is_over(clock.monotonic()))
+    if (supervisor.sleep(Duration::millis(100))) exit_at_once(0);
+  http.stop();
+  return Status::ok();
+}
+
+/// Runs one node with its ports. It returns OK if the data directory has changed its identity, so that another node follows.
+/// Otherwise the node could not start, or its disk had no room.
+Status run_node(const Options& options, storage::FileSystem& file_system, const MemberTls& tls, const std::vector<UserFromFile>& users,
+                Supervisor& supervisor, RoomWait& room_wait) {
   auto bootstrapped = supervisor.prepare_node();
   if (supervisor.signal_number() != 0) exit_at_once(0);
-  if (!bootstrapped.is_ok()) return fail(bootstrapped.status());
+  if (!bootstrapped.is_ok()) return bootstrapped.status();
   const unsigned threads = planned_threads(options);
   std::optional<SharedLoop> shared;
   if (SharedLoop::pays_off(threads)) shared.emplace();
@@ -162,12 +179,12 @@ std::optional<int> run_node(const Options& options, storage::FileSystem& file_sy
                         {"loops", shared ? "shared" : "separate"},
                         {"cores", usable_cores()}});
   Node node(options, file_system, std::move(*bootstrapped), shared ? &*shared : nullptr, supervisor.surroundings());
-  if (Status status = node.listen(); !status.is_ok()) return fail(status);
+  RALLY_RETURN_IF_ERROR(node.listen());
   HttpServer http(options, node, shared ? &shared->executor() : nullptr);
-  if (Status status = http.listen(tls); !status.is_ok()) return fail(status);
-  if (Status status = tcpstore::listen(http, options); !status.is_ok()) return fail(status);
+  RALLY_RETURN_IF_ERROR(http.listen(tls));
+  RALLY_RETURN_IF_ERROR(tcpstore::listen(http, options));
   RootPasswordReset root_password;
-  if (Status status = node.cluster_id() == 0 ? Status::ok() : root_password.submit_if_requested(options, node, http.audit_log()); !status.is_ok()) return fail(status);
+  RALLY_RETURN_IF_ERROR(node.cluster_id() == 0 ? Status::ok() : root_password.submit_if_requested(options, node, http.audit_log()));
   close_early_listeners();
   node.doctor().set_client_port(http.counters(), http.rpcs());
   log_info("the ports are open", {{"urls", joined(options.listen_client_urls)}, {"peer_urls", joined(options.listen_peer_urls)}});
@@ -183,7 +200,7 @@ std::optional<int> run_node(const Options& options, storage::FileSystem& file_sy
 
   using Kind = Lifecycle::Verdict::Kind;
   const Lifecycle::Verdict verdict = supervisor.watch(node);
-  if (verdict.kind == Kind::kFail) stop_member(verdict.error);
+  if (verdict.kind == Kind::kFail && !storage::is_lack_of_room(verdict.error)) stop_member(verdict.error);
   if (verdict.kind == Kind::kLeave) {
     log_info("stopping", {{"signal", supervisor.signal_number()}});
     notify_systemd("STOPPING=1");
@@ -195,7 +212,8 @@ std::optional<int> run_node(const Options& options, storage::FileSystem& file_sy
   if (supervisor.signal_number() != 0 && verdict.kind == Kind::kLeave) supervisor.take_last_news(node);
   if (verdict.kind == Kind::kLeave) exit_at_once(0);
   if (shared) shared->executor().discard_work();
-  return std::nullopt;
+  if (verdict.kind == Kind::kFail) room_wait.remember(node, node.unflushed_bytes());
+  return verdict.error;
 }
 
 }  // namespace
@@ -267,6 +285,10 @@ int main(int argc, char** argv) {
   if (Status status = import_from_etcdutl(options, file_system); !status.is_ok()) return fail(status);
   if (Status status = may_have_cluster(options) ? Status::ok() : reserve_client_ports(options); !status.is_ok()) return fail(status);
   Supervisor supervisor(options, file_system, *tls, stop_signals, *join_secret);
-  for (;;)
-    if (const auto exit_code = run_node(options, file_system, *tls, *users, supervisor)) return *exit_code;
+  RoomWait room_wait(file_system, options.data_dir);
+  for (;;) {
+    Status status = run_node(options, file_system, *tls, *users, supervisor, room_wait);
+    if (room_wait.begin(status, SystemClock().monotonic())) status = wait_for_room(options, *tls, supervisor, room_wait);
+    if (!status.is_ok()) return fail(status);
+  }
 }

@@ -81,7 +81,7 @@ add_library(test_server STATIC support/fake_backend.cc support/http_server_fixtu
 target_link_libraries(test_server PUBLIC rally_server GTest::gtest)
 set_target_properties(test_server PROPERTIES UNITY_BUILD ${RALLY_UNITY})
 target_compile_options(test_server PRIVATE ${quick})
-rally_tests(server_test SOURCES server/*/*_test.cc server/api/v3/*_test.cc
+rally_tests(server_test SOURCES server/*/*_test.cc server/api/v3/*_test.cc sim/node/table_engine.cc
   WITHOUT "/tests/server/(doctor|obs|protocol|requests|state|api/v2_parse)" LINKS test_server)
 rally_tests(client_test SOURCES client/*_test.cc client/*/*_test.cc client/support/*.cc LINKS rally_cli test_server)
 

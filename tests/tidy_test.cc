@@ -40,7 +40,7 @@ const std::vector<Arrow>& arrows() {
       {"raft/", {"raft/base/"}},
       {"storage/fs/", {"raft/base/"}},
       {"storage/wal/", {"storage/fs/", "raft/"}},
-      {"storage/engine/", {"raft/base/"}},
+      {"storage/engine/", {"storage/fs/disk_budget.h", "raft/base/"}},
       {"storage/snapshot/", {"storage/fs/", "storage/engine/", "raft/base/"}},
       {"storage/etcd_api/", {}},
       {"storage/v2/", {"storage/engine/engine.h", "raft/base/"}},
@@ -85,7 +85,7 @@ const std::vector<Arrow>& arrows() {
       {"server/tcpstore/", {"server/protocol/", "server/client_port/", "server/api/", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
         "rendezvous/", "client/net/", "raft/base/"}},
       {"server/doctor/", {"server/protocol/", "server/api/", "server/rpc/http_counters.h", "server/config/", "server/obs/", "server/system/",
-        "server/threads/mailbox.h", "server/tls/", "storage/auth/", "rendezvous/doctor.", "raft/base/"}},
+        "server/threads/mailbox.h", "server/tls/", "storage/auth/", "storage/fs/disk_budget.h", "rendezvous/doctor.", "raft/base/"}},
       // The node loop and its parts.
       {"server/calls/", {"server/protocol/", "server/state/", "raft/base/"}},
       {"server/coordination/", {"server/calls/", "server/protocol/", "server/state/", "server/config/auto_compaction.h",
@@ -101,7 +101,8 @@ const std::vector<Arrow>& arrows() {
         "server/requests/readiness.h", "server/tls/member_tls.h", "server/tls/certificate_checks.h", "storage/", "raft/"}},
       {"server/node/", {"server/backups/", "server/doctor/doctor.h", "storage/etcd_api/", "storage/mvcc/key_index.h", "storage/mvcc/wire_fields.h", "server/startup/", "server/requests/", "server/coordination/", "server/calls/", "server/auth/",
         "server/protocol/", "server/transport/", "server/threads/", "server/config/", "server/system/", "server/obs/",
-        "server/state/", "storage/auth/", "storage/engine/engine.h", "storage/engine/rocks_engine.h", "storage/engine/rocks_version.h", "rendezvous/", "raft/"}},
+        "server/state/", "storage/auth/", "storage/engine/engine.h", "storage/engine/rocks_engine.h", "storage/engine/rocks_version.h",
+        "storage/fs/disk_budget.h", "storage/v2/v2_node.h", "rendezvous/", "raft/"}},
       {"server/main.cc", {"server/", "storage/", "client/cli/cli.h", "client/net/", "raft/"}},
   };
   return all;

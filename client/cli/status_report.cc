@@ -38,6 +38,11 @@ bool is_refusal_of_client(const Probe& probe) {
   return code != Code::kOk && code != Code::kUnavailable && code != Code::kDeadlineExceeded;
 }
 
+/// True for a member that has its data, but cannot open it until its disk has room.
+bool lacks_room(const Probe& probe) {
+  return probe.status.condition().state() == reason_name(Reason::kDiskFull);
+}
+
 bool lists_url(const etcdserverpb::Member& member, const std::string& url) {
   return std::find(member.clienturls().begin(), member.clienturls().end(), url) != member.clienturls().end();
 }
@@ -88,7 +93,10 @@ class StatusJudge {
                           leaders_.empty()       ? "nobody leads"
                           : leaders_.size() == 1 ? leaders_[0] + " leads"
                                                  : fmt::format("{} lead", fmt::join(leaders_, " and ")));
-    if (!find_split()) judge_quorum();
+    if (!find_split()) {
+      judge_quorum();
+      heed_full_disks();
+    }
     heed_members();
     return std::move(report_);
   }
@@ -147,7 +155,7 @@ class StatusJudge {
     const Probe* server = find_server_of(member);
     if (server == nullptr) return add_missing_member(member, label, cells);
     std::erase_if(report_.unlisted, [&](const Probe* other) { return is_same_server(*other, *server); });
-    const bool can_vote = server->has_data() && !is_catching_up(*server);
+    const bool can_vote = !lacks_room(*server) && server->has_data() && !is_catching_up(*server);
     if (!member.islearner())
       (can_vote ? voting_ : server->has_data() ? catching_up_ : empty_).push_back(label);
     if (member.clienturls_size() > 0 && !lists_url(member, server->url) && server->cluster() != 0)
@@ -219,14 +227,15 @@ class StatusJudge {
 
   void add_unlisted(const Probe& server) {
     const std::string name = own_name(server);
-    const char* role = server.cluster() == 0   ? role_of(server, false)
-                       : is_of_cluster(server) ? "not listed"
-                                               : "other cluster";
+    const char* role = server.cluster() == 0 || lacks_room(server) ? role_of(server, false)
+                       : is_of_cluster(server)                     ? "not listed"
+                                                                   : "other cluster";
     add_server(server, name.empty() ? place_of(server) : name,
                {name, server.cluster() == 0 ? "" : member_id(server.member()), place_of(server)}, role);
   }
 
   [[nodiscard]] const char* role_of(const Probe& server, bool is_learner) const {
+    if (lacks_room(server)) return "no room";
     if (!server.has_data()) return server.keeps_data() && !has_table_of_0_2_ ? "keeps data" : "no data";
     if (claims_leadership(server)) return server.status.raftterm() == leader_term_ ? "leader" : "old leader";
     if (is_learner) return "learner";
@@ -328,6 +337,21 @@ class StatusJudge {
           "An election takes a few seconds. If this lasts, check that the members reach each other's peer "
           "URLs, and that this client reaches all client URLs.";
     }
+  }
+
+  /// Such members return by themselves, and a recovery without them could lose writes.
+  void heed_full_disks() {
+    Words waiting;
+    for (const Probe* server : servers_)
+      if (lacks_room(*server)) waiting.push_back(name_and_place(*server));
+    if (waiting.empty() || report_.error.empty()) return;
+    if (voters_ == 0) report_.summary = "no member that answers serves its data";
+    report_.error = "no majority: nothing can be written or read consistently";
+    report_.advice =
+        fmt::format("These members have their data, and go on when you free space on their disks: {}.",
+                    fmt::join(waiting, ", "));
+    if (!down_.empty())
+      report_.advice += fmt::format("\nStart the members that do not answer: {}.", fmt::join(down_, ", "));
   }
 
   /// The members know causes that a client cannot see.

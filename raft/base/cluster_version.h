@@ -25,7 +25,7 @@ enum class ClusterVersion : uint32_t {
   k4 = 4,  ///< users, roles and permissions
   k5 = 5,  ///< quotas, limits on what is kept, verdicts, Lighthouses, backups in etcd's format
   k6 = 6,  ///< rows without unknown fields, a limit for the nodes of a run, keys that outlast their job
-  k7 = 7,  ///< a member's --compat in its commands
+  k7 = 7,  ///< a member's --compat in its commands, rules for full and damaged disks
 };
 
 inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k7;
@@ -174,6 +174,17 @@ inline constexpr ClusterVersion kKeepForOldClients = ClusterVersion::k6;
 inline constexpr ClusterVersion kCompatWrites = ClusterVersion::k7;
 /// A marked write marks its run, which then leaves no keys, and stays open if a node finishes too early.
 inline constexpr ClusterVersion kCompatRuns = ClusterVersion::k7;
+
+// Full and damaged disks
+/// A follower verifies the files of a snapshot, so the leader need not read them twice.
+inline constexpr ClusterVersion kVerifiedSnapshots = ClusterVersion::k7;
+/// A LeaseExpiry ends overdue leases out of turn, while others wait for room on the disks.
+inline constexpr ClusterVersion kPartialExpiry = ClusterVersion::k7;
+/// The leader logs a refusal in the place of a write for which the disks have no room.
+inline constexpr ClusterVersion kLoggedRefusals = ClusterVersion::k7;
+/// During the alarm NOSPACE, the history of v2 events keeps few bytes, so that deleted values leave the
+/// disks.
+inline constexpr ClusterVersion kShortV2History = ClusterVersion::k7;
 
 }  // namespace since
 

@@ -49,6 +49,16 @@ class DeadlineQueue {
     return key;
   }
 
+  /// Visits the keys that are due at `now`, in any order.
+  template <class Visit>
+  void visit_due(Instant now, const Visit& visit, size_t place = 0) const {
+    if (place >= heap_.size() || now < heap_.c[place].first) return;
+    const auto& [deadline, key] = heap_.c[place];
+    if (deadline_of(key) == deadline) visit(key);
+    visit_due(now, visit, 2 * place + 1);
+    visit_due(now, visit, 2 * place + 2);
+  }
+
  private:
   using Item = std::pair<Instant, Key>;
   struct Later {
@@ -70,7 +80,10 @@ class DeadlineQueue {
     heap_ = Heap(Later{}, std::move(items));
   }
 
-  using Heap = std::priority_queue<Item, std::vector<Item>, Later>;
+  struct Heap : std::priority_queue<Item, std::vector<Item>, Later> {
+    using std::priority_queue<Item, std::vector<Item>, Later>::priority_queue;
+    using std::priority_queue<Item, std::vector<Item>, Later>::c;
+  };
   std::unordered_map<Key, Instant, Hash> deadlines_;
   Heap heap_;
 };

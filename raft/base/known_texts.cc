@@ -172,14 +172,6 @@ Reason state_in(std::string_view text) {
   return look_up(kStateTexts, text);
 }
 
-bool names_blob_file(std::string_view rocksdb_error) {
-  return rocksdb_error.find(".blob: ") != std::string_view::npos;
-}
-
-bool names_device_error(std::string_view rocksdb_error) {
-  return rocksdb_error.find(std::generic_category().message(EIO)) != std::string_view::npos;
-}
-
 bool is_about_slowness(std::string_view log_line) {
   return log_line.find(" took too long") != std::string_view::npos || log_line == "request stats";
 }

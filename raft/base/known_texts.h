@@ -38,9 +38,6 @@ Reason state_in(std::string_view text);
 
 // ---- Texts within one process, which quote no client
 
-/// RocksDB has no codes for these two errors.
-bool names_blob_file(std::string_view rocksdb_error);
-bool names_device_error(std::string_view rocksdb_error);
 /// True for the log lines about slow requests and syncs, which have etcd's words.
 bool is_about_slowness(std::string_view log_line);
 /// True for a warning about the options that may change the place or the name of a restored member.

@@ -69,6 +69,9 @@ enum class ServerBug : int {
   kHealthEndsEarly,
   kServesBeforeReplay,
   kServesWithoutData,
+  kDeleteCostByPrefix,
+  kSnapshotNeverExpires,
+  kReceivedFilesUnchecked,
   // These need the operator as a fault.
   kFoundsWithoutPeers,
   kIdFromOptions,

@@ -48,8 +48,10 @@ Result<std::vector<std::string>> parse_peer_urls(std::string_view body) {
 
 void V2MachinesHandler::handle(const HttpRequest& request, Responder& responder) const {
   if (!request.is_get()) return respond_method_not_allowed(responder, "GET, HEAD");
+  const ClusterView view = backend_.cluster_view();
+  if (view.lacks_member_list()) return respond_text(responder, 503, view.unhealthy_reason + "\n");
   std::vector<std::string> urls;  // etcd: sorted as texts
-  for (const Member& member : backend_.cluster_view().members) urls.insert(urls.end(), member.client_urls.begin(), member.client_urls.end());
+  for (const Member& member : view.members) urls.insert(urls.end(), member.client_urls.begin(), member.client_urls.end());
   std::sort(urls.begin(), urls.end());
   std::string& body = responder.scratch();
   for (const std::string& url : urls) {
@@ -72,6 +74,7 @@ void V2MembersHandler::respond_message(Responder& responder, int status, std::st
 }
 
 void V2MembersHandler::handle(const HttpRequest& request, Responder& responder) const {
+  if (const ClusterView view = backend_.cluster_view(); view.lacks_member_list()) return respond_message(responder, 503, view.unhealthy_reason);
   std::string_view rest = request.path.substr(kMembersPath.size());
   if (rest.starts_with('/')) rest.remove_prefix(1);
   if (request.is_get()) return get(rest, responder);

@@ -68,7 +68,8 @@ bool Admission::may_lack_our_user(bool is_catching_up, const auth::Policy& polic
 
 bool Admission::awaits_authentication(const auth::Policy& policy) const {
   // An operator can still ask for the status of a member that has no cluster.
-  return authenticator_.is_required && !policy.enabled && permission_ != Permission::kAuthenticated;
+  return (authenticator_.is_required || !backend_.knows_users()) && !policy.enabled &&
+         permission_ != Permission::kAuthenticated;
 }
 
 auth::Caller Admission::identify(const auth::Policy& policy) const {

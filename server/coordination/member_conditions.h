@@ -1,5 +1,5 @@
 // MemberConditions: what the members tell each other about their machines, outside of the log: the number in
-// the size file, and whether the disk is full.
+// the size file, and the room on the disk.
 //
 // A member tells all others of a change at once, and repeats that once per election timeout. A member with
 // nothing to say is silent, as older releases are. A report that is not repeated expires.

@@ -12,7 +12,7 @@
 #include "raft/base/known_texts.h"
 #include "server/doctor/check.h"
 #include "server/protocol/api.h"
-#include "server/system/disk_plan.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server::doctor {
 namespace {
@@ -64,7 +64,8 @@ std::string down_text(const Examined& member) {
 }
 
 bool has_full_disk(const Report& report) {
-  return report.disk_bytes() != 0 && report.disk_free_bytes() < DiskPlan{report.disk_bytes()}.resume_bytes();
+  return report.disk_bytes() != 0 &&
+         storage::DiskBudget{report.disk_bytes(), report.disk_free_bytes()}.is_short();
 }
 
 bool has_full_quota(const Report& report) {
@@ -168,7 +169,7 @@ std::string check_members(Check& check) {
     else
       check.add(
           v1::Finding::ERROR, member, down_text(member),
-          "Start it, or check its peer URL if it runs." +
+          "Start it. If it runs, check its peer URL, and whether `rallypoint status` shows a full disk." +
               check.with_quorum(
                   fmt::format(" If it is lost for good, run `rallypoint member remove {:x}`.", member.id()),
                   ""));

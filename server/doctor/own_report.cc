@@ -1,7 +1,6 @@
 #include "server/doctor/own_report.h"
 
 #include <sys/resource.h>
-#include <sys/statvfs.h>
 
 #include <algorithm>
 #include <filesystem>
@@ -19,6 +18,7 @@
 #include "server/system/mounts.h"
 #include "server/tls/certificate_checks.h"
 #include "storage/auth/policy.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {
 namespace {
@@ -106,10 +106,9 @@ void report_process(const ReportSources& sources, v1::MemberReport& report) {
 
 FilesView look_at_disk(const std::string& path) {
   FilesView files;
-  if (struct statvfs disk{}; ::statvfs(path.c_str(), &disk) == 0) {
-    files.disk_bytes = disk.f_blocks * disk.f_frsize;
-    const bool has_inodes = disk.f_files == 0 || disk.f_favail > 0;
-    files.disk_free_bytes = has_inodes ? disk.f_bavail * disk.f_frsize : 0;
+  if (const auto disk = storage::DiskBudget::of(path); disk.is_known()) {
+    files.disk_bytes = disk.total_bytes;
+    files.disk_free_bytes = disk.free_bytes;
   }
   return files;
 }

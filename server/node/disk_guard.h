@@ -1,48 +1,92 @@
-// DiskGuard: refuses writes that add data while the disks are full, and has deleted data leave the disk.
+// DiskGuard: what a running member does when disks fill. It reports this member's room to the others, and has
+// deleted data leave the disk. The budget is in storage/fs/disk_budget.h.
 //
 // The leader stops growth when a voter's disk is full, and the voters that answer and have room are no
-// majority. It tells the members, and raises the alarm NOSPACE, which older releases obey too. The members
-// refuse a write before they propose it, because an entry that is refused in the log has already taken space.
-// So none of this is a replicated rule.
+// majority. It tells the members, and raises the alarm NOSPACE, which older releases obey too. If a majority
+// has room, a leader with a full disk hands over instead.
 //
-// Owned by the node loop, single-threaded.
+// A follower without room for an entry or a snapshot waits. It still votes and serves serializable reads.
+//
+// None of this is a replicated rule. Owned by the node loop, single-threaded.
 #pragma once
 
-#include <cstdint>
 #include <optional>
+#include <string>
 
 #include "server/coordination/member_conditions.h"
 #include "server/coordination/size_keeper.h"
 #include "server/node/maintenance.h"
 #include "server/node/replica.h"
+#include "server/node/write_admission.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {
 
 class DiskGuard {
  public:
   DiskGuard(Replica& replica, Requests& requests, MemberConditions& conditions, const SizeKeeper& contacts,
-            Maintenance& maintenance)
+            Maintenance& maintenance, WriteAdmission& admission)
       : replica_(replica),
         requests_(requests),
         conditions_(conditions),
         contacts_(contacts),
-        maintenance_(maintenance) {}
+        maintenance_(maintenance),
+        admission_(admission) {}
 
-  void on_disk_changed(const DiskChanged& disk);
-  /// Call this at every tick.
+  /// These two require that the engine has all applied changes.
+  void on_measured(const storage::DiskBudget& budget);
   void tick();
+
   [[nodiscard]] bool stops_growth() const {
     return conditions_.of(replica_.soft.leader, replica_.now).stops_growth();
   }
   /// Returns true if it has failed the request.
-  bool refuse_growth(const Request& request);
+  bool refuse(const Request& request);
+  /// How many bytes deleting compacted rows may write in this tick. 0 if it must wait.
+  [[nodiscard]] uint64_t room_to_compact() const;
+  /// True if there is hardly room for a delete, but still for a flush.
+  [[nodiscard]] bool is_exhausted() const;
+  /// At the leader: an applied entry for which a follower has no room, although a snapshot would fit. 0 if
+  /// there is none.
+  [[nodiscard]] Index find_entry_to_skip() const;
+  /// Empty, or what lacks room and what to do.
+  [[nodiscard]] std::string advice() const;
+
+  /// True if the message must pass take_entries().
+  [[nodiscard]] bool limits_entries_of(const raft::Message& message) const;
+  /// Removes the entries for which the disk has no room. Returns false if none is left.
+  bool take_entries(raft::Message& message);
+  void on_snapshot_staged(const StagedSnapshot& snapshot);
+  /// True if this follower has waited so long that its clients should ask another member.
+  [[nodiscard]] bool is_waiting() const {
+    return wait_ && replica_.now - wait_->since >= election_timeouts(2);
+  }
 
  private:
+  struct Wait {
+    uint64_t needed_bytes = 0;  ///< of free space
+    bool is_for_snapshot = false;
+    Instant since;
+    Instant refused_at;  ///< the last time
+  };
+  /// The extremes since the last defragmentation was requested at the index `applied`.
+  struct Reclaimed {
+    int64_t data_bytes_max = 0;
+    uint64_t engine_bytes_min = 0;
+    Index applied;
+  };
+
+  [[nodiscard]] bool is_full() const { return full_since_ || wait_; }
+  [[nodiscard]] Duration election_timeouts(int64_t count) const {
+    return Duration::micros(count * replica_.settings.election_timeout().us);
+  }
+  void report_room();
+  void wait_for(uint64_t needed_bytes, bool is_for_snapshot);
+  void end_wait();
   /// At the leader: a voter whose disk is full, unless a majority has room.
   [[nodiscard]] std::optional<NodeId> find_reason_to_stop() const;
-  /// Among the voters whose disks are full.
-  [[nodiscard]] uint64_t least_free_bytes() const;
   void raise_alarm(NodeId member);
+  void hand_over_if_needed();
   void reclaim_space();
 
   Replica& replica_;
@@ -50,10 +94,19 @@ class DiskGuard {
   MemberConditions& conditions_;
   const SizeKeeper& contacts_;  ///< It knows which members the leader hears.
   Maintenance& maintenance_;
-  DiskChanged disk_;
+  WriteAdmission& admission_;
+
+  storage::DiskBudget budget_;
+  /// What the engine may have written since budget_ was measured, or has yet to write.
+  uint64_t unflushed_bytes_max_ = 0;
+  // The engine at the last report, unless the room was ample.
+  std::optional<uint64_t> last_engine_bytes_;
+  uint64_t last_unflushed_bytes_ = 0;
+  std::optional<Instant> full_since_;
+  std::optional<Wait> wait_;
   Instant next_alarm_at_;
-  /// The most data since the last defragmentation. Empty until the first one on a full disk.
-  std::optional<int64_t> data_bytes_max_;
+  Instant next_hand_over_at_;
+  std::optional<Reclaimed> reclaimed_;  ///< empty until the first defragmentation on a full disk
 };
 
 }  // namespace rallypoint::server

@@ -1,4 +1,4 @@
-// DiskWatcher: measures the free space of the data disk, and keeps the spare file.
+// DiskWatcher: decides when the data disk is measured, and keeps the spare file.
 //
 // The spare file holds space that the member gives to itself when another program has filled the disk, so
 // that it can still start, delete and compact. Only a disk with little free space has one.
@@ -12,22 +12,21 @@
 #include <string>
 #include <thread>
 
-#include "server/node/node_events.h"
+#include "raft/base/units.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {
 
+void release_spare_file(const std::string& data_dir);
 /// Deletes the spare file if the disk has too little room for a start.
 void release_spare_file_if_needed(const std::string& data_dir);
 
 class DiskWatcher {
  public:
-  /// `report` gets each change, on any thread. The first measurement is made before this returns.
-  DiskWatcher(std::string data_dir, std::function<void(DiskChanged)> report);
+  /// `measure_disk` is called on any thread, and for the first time before this returns.
+  DiskWatcher(std::string data_dir, std::function<storage::DiskBudget()> measure_disk);
   DiskWatcher(const DiskWatcher&) = delete;
   ~DiskWatcher();
-
-  /// Empty, or that the disk is full and what to do. Any thread may ask.
-  [[nodiscard]] std::string advice() const;
 
  private:
   /// Returns the time until the next measurement.
@@ -35,12 +34,11 @@ class DiskWatcher {
   void run(Duration pause);
 
   const std::string data_dir_;
-  const std::function<void(DiskChanged)> report_;
-  DiskChanged reported_;
+  const std::function<storage::DiskBudget()> measure_disk_;
   uint64_t last_free_bytes_ = UINT64_MAX;
+  uint64_t calm_measurements_ = 0;
 
-  mutable std::mutex mutex_;  ///< guards the following two
-  std::string advice_;
+  std::mutex mutex_;  ///< guards is_stopping_
   bool is_stopping_ = false;
   std::condition_variable stopped_;
   std::thread thread_;

@@ -8,6 +8,9 @@ constexpr uint64_t kSmallStateBytes = 16 << 20;
 /// While a follower gets a snapshot faster than the clients write, the log grows by less than the state. As
 /// much again covers the times in which the snapshot is made and loaded.
 constexpr uint64_t kReturningStates = 2, kReturningBytesMin = uint64_t{1} << 30;
+/// A failed compaction of the engine exhausts the disk for fewer steps. A shorter log is not worth a flush.
+constexpr unsigned kExhaustedStepsMin = 3;
+constexpr uint64_t kExhaustedLogBytesMin = 256 << 10;
 
 }  // namespace
 
@@ -21,7 +24,15 @@ void LogCompactor::on_snapshot_installed(Index index) {
   bytes_ = 0;
 }
 
-void LogCompactor::step() {
+void LogCompactor::set_may_keep(bool may_keep) {
+  may_keep_ = may_keep;
+  if (!may_keep && replica_.core.keeps_entries()) compact_to(compacted_);
+}
+
+void LogCompactor::step(bool is_disk_exhausted) {
+  exhausted_steps_ = is_disk_exhausted ? exhausted_steps_ + 1 : 0;
+  if (exhausted_steps_ >= kExhaustedStepsMin && bytes_ >= kExhaustedLogBytesMin && required_ <= compacted_)
+    discard_soon(replica_.applied());
   const StateMachine& machine = *replica_.machine;
   // An older release cannot read the entry that raised the cluster version.
   if (const auto& downgrade = machine.downgrade(); downgrade && replica_.applied() > downgrade->at)
@@ -52,7 +63,7 @@ void LogCompactor::discard_flushed() {
 
 void LogCompactor::compact_to(Index index) {
   raft::Compact event{.index = index, .forget_to = required_};
-  if (replica_.is_leader() && replica_.callbacks.read_log && !is_disk_full_) {
+  if (replica_.is_leader() && replica_.callbacks.read_log && may_keep_) {
     const uint64_t state_bytes = replica_.machine->engine()->bytes_used();
     event.absent_bytes_max =
         replica_.settings.catch_up_log_bytes.value_or(state_bytes < kSmallStateBytes ? 0 : state_bytes);

@@ -33,9 +33,12 @@ class LogCompactor {
     unreadable_ = std::max(unreadable_, index);
     discard_soon(index);
   }
-  void set_disk_full(bool is_full) { is_disk_full_ = is_full; }
-  /// Called once a second.
-  void step();
+  /// Whether the disk has room for kept entries. Only Raft drops them, so it knows which followers need a
+  /// snapshot.
+  void set_may_keep(bool may_keep);
+  /// Called once a second. If the disk stays `exhausted`, no applied entry is kept, because no further write
+  /// would make a compaction due.
+  void step(bool is_disk_exhausted);
   /// Called ten times a second. Large writes fill the log within a second, and make the engine flush by
   /// itself.
   void limit_memory();
@@ -64,7 +67,8 @@ class LogCompactor {
   std::deque<EntrySize> sizes_;  ///< of the applied entries after compacted_
   uint64_t bytes_ = 0;           ///< the sum of sizes_
   bool flush_started_ = false;
-  bool is_disk_full_ = false;
+  unsigned exhausted_steps_ = 0;  ///< in a row
+  bool may_keep_ = true;
 };
 
 }  // namespace rallypoint::server

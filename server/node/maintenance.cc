@@ -21,6 +21,8 @@ constexpr Duration kDeletingTimeMax = Duration::millis(6), kRequestCost = Durati
 /// put leaves at most two rows to delete: its own, and that of its key's delete.
 constexpr size_t kPutsPerSlice = kDeletedRowsPerSlice / 4;
 constexpr size_t kDeletingSlicesMax = 32;
+/// A further slice needs this much room, for its marks and for a few blocks of summaries.
+constexpr uint64_t kSliceRoomBytes = 256 << 10;
 constexpr Duration kAutoCompactionTimeout = Duration::seconds(60);
 }  // namespace
 
@@ -72,7 +74,7 @@ void Maintenance::defragment(const V3Defragment& request) {
   wants_defragmentation_ = true;
 }
 
-void Maintenance::advance_defragmentation() {
+void Maintenance::advance_defragmentation(bool is_urgent) {
   std::erase_if(defragment_calls_, [this](const DefragmentCall& waiting) {
     if (!waiting.deadline || replica_.now < *waiting.deadline) return false;
     fail(waiting.call,
@@ -83,11 +85,11 @@ void Maintenance::advance_defragmentation() {
   });
   if (!wants_defragmentation_ || is_defragmenting_ || replica_.is_loading()) return;
   const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
-  if (keyspace.has_rows_to_delete()) return;
-  wants_defragmentation_ = false;
+  if (keyspace.has_rows_to_delete() && !is_urgent) return;
+  wants_defragmentation_ = keyspace.has_rows_to_delete();
   is_defragmenting_ = true;
   view_.begin_defragmentation();
-  for (DefragmentCall& waiting : defragment_calls_) waiting.is_started = true;
+  for (DefragmentCall& waiting : defragment_calls_) waiting.is_started = !wants_defragmentation_;
   if (!replica_.callbacks.defragment) return on_defragmented(Status::ok());
   replica_.callbacks.defragment(replica_.machine->engine());
 }
@@ -167,7 +169,8 @@ void Maintenance::propose_auto_compaction() {
   log_info("automatic compaction", {{"revision", *revision}});
 }
 
-void Maintenance::delete_compacted_rows() {
+void Maintenance::delete_compacted_rows(uint64_t room_bytes) {
+  if (room_bytes == 0) return;
   const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
   // An installed snapshot makes the count begin again.
   const uint64_t all_puts = keyspace.counts().puts;
@@ -180,8 +183,10 @@ void Maintenance::delete_compacted_rows() {
   const size_t slices_min = 1 + puts / kPutsPerSlice;
   // The summaries of few rows can be spread over many blocks, so an idle member uses all its time.
   const size_t slices_max = requests == 0 ? kDeletingSlicesMax : 1 + backlog / kBacklogPerSlice;
-  for (size_t slices = 1; slices <= kDeletingSlicesMax; ++slices) {
-    const auto has_more = replica_.machine->compact_slice(kDeletedRowsPerSlice);
+  const size_t slices_with_room = std::clamp<uint64_t>(room_bytes / kSliceRoomBytes, 1, kDeletingSlicesMax);
+  for (size_t slices = 1; slices <= slices_with_room; ++slices) {
+    const auto has_more =
+        replica_.machine->compact_slice(kDeletedRowsPerSlice, room_bytes / slices_with_room);
     replica_.stop_on_error(has_more.status());
     has_rows_to_delete_ = has_more.is_ok() && *has_more;
     if (!has_rows_to_delete_) return;

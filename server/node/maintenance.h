@@ -45,6 +45,7 @@ class Maintenance {
   [[nodiscard]] std::optional<Instant> defragmentation_failed_at() const {
     return defragmentation_failed_at_;
   }
+  [[nodiscard]] bool is_defragmenting() const { return is_defragmenting_; }
   void on_defragmented(const Status& status);
   void cancel(Call call);
   /// Fails the calls that wait for a defragmentation.
@@ -64,9 +65,10 @@ class Maintenance {
 
   // The loop calls these at every tick.
   void propose_auto_compaction();
-  void delete_compacted_rows();
+  void delete_compacted_rows(uint64_t room_bytes);
   void answer_leader_moves();
-  void advance_defragmentation();
+  /// Unless it `is_urgent`, a defragmentation waits until all compacted rows are deleted.
+  void advance_defragmentation(bool is_urgent = false);
   void check_state_if_due();
 
   [[nodiscard]] bool is_idle() const { return !has_rows_to_delete_ && moves_.empty(); }

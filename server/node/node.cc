@@ -8,12 +8,9 @@
 
 #include "raft/base/descriptor_shares.h"
 #include "server/coordination/cluster_info.h"
-#include "server/node/state_files.h"
 #include "server/startup/quarantine.h"
 #include "server/startup/restore_check.h"
 #include "server/state/limit_list.h"
-#include "server/state/state_check.h"
-#include "server/system/disk_plan.h"
 #include "storage/engine/rocks_version.h"
 
 namespace rallypoint::server {
@@ -25,7 +22,7 @@ constexpr Duration kTick = Duration::millis(10);
 /// Further ones are dropped. They call again.
 constexpr size_t kCallersInNewsMax = 16;
 
-NodeSettings settings_from(const Options& options, const Identity& identity, const ClusterId& cluster_id, unsigned wanted_size, WorkTimer* timer) {
+NodeSettings settings_from(const Options& options, unsigned wanted_size, WorkTimer* timer) {
   NodeSettings settings;
   settings.wanted_size = wanted_size;
   settings.has_size_file = !options.wanted_size_file.empty();
@@ -35,31 +32,25 @@ NodeSettings settings_from(const Options& options, const Identity& identity, con
   settings.slow_apply = Duration::micros(static_cast<int64_t>(options.warning_apply_us));
   settings.requires_authentication = options.requires_authentication();
   settings.adds_learners = options.adds_learners;
-  settings.raft.id = identity.member;
-  settings.raft.directory = identity.directory;
   settings.raft.heartbeat_ticks = std::max<Ticks>(1, options.heartbeat_interval_ms / 10);
   settings.raft.election_ticks = std::max<Ticks>(settings.raft.heartbeat_ticks + 1, options.election_timeout_ms / 10);
   settings.raft.leader_silence_ticks = options.leader_silence_ms / 10;
   settings.raft.disk_stall_ticks = 3 * settings.raft.election_ticks;
   settings.seed = random_id();
-  settings.nonce = registration_nonce(identity.directory, random_id());
-  settings.cluster_id = cluster_id;
+  settings.nonce = random_id();
   settings.tick = kTick;
   settings.compact_entries = options.snapshot_count;
   settings.keep_entries = std::max<uint64_t>(1, options.snapshot_count / 2);
   const MemoryPlan plan{options.memory_bytes};
-  settings.compact_bytes = std::min<uint64_t>(plan.log_bytes, DiskPlan::of(options.data_dir).log_bytes_max());
+  settings.compact_bytes = plan.log_bytes;
   settings.catch_up_log_bytes = options.catch_up_log_bytes;
   settings.raft.unapplied_bytes_max = plan.held_log_bytes;
-  settings.raft.snapshot_format = storage::rocks_files_format();
   settings.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
   settings.requests.v3.reads.has_workers = true;
   settings.requests.v3.watch.prefetch_bytes = 2 << 20;
   settings.requests.v3.reads.has_spare_cores = !SharedLoop::pays_off(planned_threads(options));
   settings.auto_compaction = options.auto_compaction;
-  settings.name = identity.name;
-  settings.state.cluster_id = cluster_id;
-  settings.requests.v3.cluster_id = cluster_id;
+  settings.data_dir = options.data_dir;
   settings.requests.session = random_id() | 1;
   settings.requests.v3.timeout = Duration::millis(5000 + 2 * int64_t{options.election_timeout_ms});
   settings.requests.v3.quota_bytes = static_cast<int64_t>(options.quota_backend_bytes);
@@ -140,76 +131,59 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   if (const auto& step = crash_guard_->last_crash()) progress_at_start_.set_last_crash(step->text());
   for (const auto& [step, command] : crash_guard_->left_out()) progress_at_start_.add_left_out(step.text());
 
-  log_ = std::make_unique<LogLoop>(
-      file_system, std::move(bootstrapped.wal), bootstrapped.state_directory->snapshots(),
-      LogLoop::Callbacks{[this](raft::WriteNumber n) { loop_->mailbox().post(raft::Persisted{n}); },
-                         [this](const raft::SnapshotMeta& meta) { snapshotter_->load(meta); }, fatal},
-      clock_);
-  snapshotter_ = std::make_unique<Snapshotter>(
-      file_system, std::move(*bootstrapped.state_directory),
-      Snapshotter::Callbacks{[this](raft::SnapshotReady ready) { loop_->mailbox().post(std::move(ready)); },
-                             [this](raft::SnapshotBytes bytes) { loop_->mailbox().post(std::move(bytes)); },
-                             [this](SnapshotPart part) { loop_->mailbox().post(std::move(part)); },
-                             [this](const Status& status) { loop_->mailbox().post(SnapshotFailed{status}); },
-                             [this](std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
-                               auto machine = StateMachine::open(std::move(engine), meta.membership, loop_->state_settings());
-                               if (machine.is_ok()) loop_->mailbox().post(SnapshotInstalled{std::move(*machine), meta});
-                               return machine.status();
-                             },
-                             fatal, storage::rocks_engine_opener(memory->plan.block_cache_bytes, memory->plan.memtable_bytes), checked_view, link_state_files, storage::rocks_files_format()});
-  loop_ = std::make_unique<NodeLoop>(
-      settings_from(options, identity, cluster_id_, surroundings_.wanted_size, timer_.get()), std::move(bootstrapped.restored), std::move(bootstrapped.machine),
-      NodeLoop::Callbacks{
-          .write =
-              [this](std::vector<raft::Write>&& writes, bool may_wait) {
-                if (own_loop_ == nullptr && may_wait && log_->write_now(writes)) return true;
-                log_->submit(std::move(writes));
-                return false;
-              },
-          .send = [this](std::vector<raft::Message>&& messages) { transport_->send(std::move(messages)); },
+  const storage::EngineKind rocks{storage::rocks_engine_opener(memory->plan.block_cache_bytes, memory->plan.memtable_bytes),
+                                  storage::RocksEngine::open_read_only, storage::rocks_files_format()};
+  member_ = std::make_unique<LocalMember>(settings_from(options, surroundings_.wanted_size, timer_.get()), std::move(bootstrapped),
+                                          MemberEnvironment{clock_, file_system, rocks, network(), executor(), reports(file_system)});
+  // Net loops post even before start(). An event from the loop's own thread needs no wake-up, because a turn follows anyway.
+  member_->loop().mailbox().set_waker([&executor = shared_->executor()] {
+    if (!executor.is_attached_thread()) executor.post([] {});
+  });
+  disk_watcher_ = std::make_unique<DiskWatcher>(options_.data_dir, [this] { return member_->measure_disk(); });
+}
+
+MemberNetwork Node::network() {
+  return {.send = [this](std::vector<raft::Message>&& messages) { transport_->send(std::move(messages)); },
           .send_app = [this](NodeId to, uint8_t type, Bytes payload) { transport_->send_app(to, type, std::move(payload)); },
-          .make_snapshot = [this](auto engine, const raft::SnapshotMeta& meta, uint32_t format) { snapshotter_->make(std::move(engine), meta, format); },
-          .read_snapshot = [this](const raft::SnapshotRead& read) { snapshotter_->read(read); },
-          .read_log = [this](const raft::LogRead& read) {
-            read_workers_.post([this, read] { loop_->mailbox().post(log_->read(read)); }, /*is_long=*/false);
-          },
-          .save_snapshot = [this](const SnapshotJob& job, auto engine, const raft::SnapshotMeta& meta) { snapshotter_->serve(job, std::move(engine), meta); },
-          .retire_state = [this](std::unique_ptr<StateMachine> machine) {
-            // The snapshotter must hold the last reference, because it removes the directory after closing the state.
-            auto retired = std::make_shared<std::shared_ptr<StateMachine>>(std::move(machine));
-            engine_worker_->release_engine([this, retired] { snapshotter_->retire(std::move(*retired)); });
-          },
           .members_changed = [this](const StateMachine& machine) { transport_->set_cluster(facts_of(machine)); },
-          .ready = [this] { log_readiness(options_); },
+          .serve = [this] { shared_->serve_sockets(); },
+          .flush = [this] { shared_->executor().run_posted(); },
+          .stats = &transport_->stats()};
+}
+
+MemberExecutor Node::executor() {
+  return {.run_read = [this](std::function<void()> read, bool is_long) { read_workers_.post(std::move(read), is_long); },
+          .may_write_inline = [this](const auto&) { return own_loop_ == nullptr; },
+          .check_state = [this](auto engine, bool is_urgent) { engine_worker_->check(std::move(engine), is_urgent); },
+          .defragment = [this](auto engine) { engine_worker_->defragment(std::move(engine)); },
+          .release_engine = [this](std::function<void()> then) { engine_worker_->release_engine(std::move(then)); }};
+}
+
+MemberReports Node::reports(storage::FileSystem& file_system) {
+  return {.ready = [this] { log_readiness(options_); },
           .removed = [this](const std::string& why) { add_news([&](NodeNews& news) { news.removal = why; }); },
           .rolled_back = [this] { add_news([](NodeNews& news) { news.is_rolled_back = true; }); },
           .contradicted = [this] { add_news([](NodeNews& news) { news.is_contradicted = true; }); },
           .diverged = [this, &file_system](const Status& status) {
             pb::WayBack cluster;
             cluster.set_cluster_id(cluster_id_);
-            cluster.set_member_id(loop_->id().value());
-            *cluster.mutable_info() = cluster_info_of(loop_->machine().applied().membership);
+            cluster.set_member_id(member_->loop().id().value());
+            *cluster.mutable_info() = cluster_info_of(member_->loop().machine().applied().membership);
             if (Status left = leave_quarantine_note(file_system, options_.data_dir, status.message(), cluster); !left.is_ok())
               log_error("can't mark the data directory as diverged; move it away before this member starts again", {{"error", left}});
             fatal(Status::data_loss(status.message() + "; restart this member: it then sets its data aside when the leader offers its own"));
           },
-          .fatal = fatal,
-          .serve = [this] { shared_->serve_sockets(); },
-          .flush = [this] { shared_->executor().run_posted(); },
-          .check_state = [this](auto engine, bool is_urgent) { engine_worker_->check(std::move(engine), is_urgent); },
-          .defragment = [this](auto engine) { engine_worker_->defragment(std::move(engine)); },
-          .run_read_task = [this](ReadTask task) {
-            const bool is_long = task.is_long();
-            read_workers_.post([this, task = std::move(task)]() mutable { task.run(), loop_->mailbox().post(std::move(task)); }, is_long);
-          },
-          .log_stats = &log_->stats(),
-          .peer_stats = &transport_->stats()},
-      clock_);
-  // Net loops post even before start(). An event from the loop's own thread needs no wake-up, because a turn follows anyway.
-  loop_->mailbox().set_waker([&executor = shared_->executor()] {
-    if (!executor.is_attached_thread()) executor.post([] {});
-  });
-  disk_watcher_ = std::make_unique<DiskWatcher>(options_.data_dir, [this](DiskChanged disk) { loop_->mailbox().post(disk); });
+          .failed = [this](const Status& status) { on_failure(status); }};
+}
+
+void Node::on_failure(const Status& status) {
+  if (!storage::is_lack_of_room(status)) fatal(status);
+  add_news([&](NodeNews&) { lack_of_room_ = status; });
+}
+
+Status Node::lack_of_room() const {
+  const std::lock_guard lock(mutex_);
+  return lack_of_room_;
 }
 
 Node::~Node() {
@@ -230,36 +204,36 @@ Status Node::listen() {
 }
 
 void Node::start() {
-  log_->start();
-  snapshotter_->start();
-  engine_worker_ = std::make_unique<EngineWorker>([this](NodeEvent event) { loop_->mailbox().post(std::move(event)); });
+  member_->log().start();
+  member_->snapshotter().start();
+  engine_worker_ = std::make_unique<EngineWorker>([this](NodeEvent event) { member_->post(std::move(event)); });
   if (cluster_id_ != 0) transport_->set_cluster(first_facts_);
   transport_->start();
   doctor_.start();
-  shared_->start(*loop_);
+  shared_->start(*member_);
   backups_->start();
 }
 
 void Node::stop() {
   if (!shared_->is_running()) return;
   doctor_.stop();
-  loop_->mailbox().post(Shutdown{});
+  member_->post(Shutdown{});
   shared_->join();
   transport_->stop();
-  log_->stop();
+  member_->log().stop();
   read_workers_.stop();
   engine_worker_.reset();
-  snapshotter_->stop();
+  member_->snapshotter().stop();
   backups_->stop();  // last, because its directory may hang
 }
 
 void Node::submit(std::vector<Request>&& requests) {
   ++batches_submitted_;
-  loop_->mailbox().post(std::move(requests));
+  member_->post(std::move(requests));
 }
 
 void Node::set_wanted_size(unsigned members) {
-  loop_->mailbox().post(WantedSize{members});
+  member_->post(WantedSize{members});
   const std::lock_guard lock(mutex_);
   surroundings_.wanted_size = members;
 }
@@ -270,7 +244,7 @@ bool Node::examine(const Call& call, const Bytes& request) {
 }
 
 ClusterView Node::cluster_view() const {
-  ClusterView view = loop_->view();
+  ClusterView view = member_->loop().view();
   backups_->describe(view);
   view.memory = memory;
   view.work_times = timer_->times();
@@ -282,26 +256,22 @@ ClusterView Node::cluster_view() const {
   if (view.cluster_id == 0 && !advice.text.empty()) {
     view.unhealthy_reason = advice.text;
     view.unhealthy_cause = advice.reason;
-  } else if (!view.has_leader() || !ends_with_leader(advice.reason)) {
+  } else if (!advice.text.empty() && (!view.has_leader() || !ends_with_leader(advice.reason))) {
     view.advice = advice.text;
     view.advice_cause = advice.reason;
-  }
-  if (view.advice.empty()) {
-    view.advice = disk_watcher_->advice();
-    view.advice_cause = view.advice.empty() ? Reason::kNone : Reason::kDiskFull;
   }
   if (options_.requires_authentication() && view.has_leader() && view.unhealthy_reason.empty())
     if (const auto policy = auth_policy(); policy == nullptr || !policy->enabled) view.unhealthy_reason = kAuthenticationPending;
   return view;
 }
 
-void Node::on_messages(std::vector<raft::Message>&& messages) { loop_->mailbox().post(std::move(messages)); }
+void Node::on_messages(std::vector<raft::Message>&& messages) { member_->post(std::move(messages)); }
 void Node::on_app(NodeId from, uint8_t type, Bytes payload) {
   if (type == kDoctorMessage) return doctor_.receive(from, std::move(payload));
-  loop_->mailbox().post(PeerApp{from, type, std::move(payload)});
+  member_->post(PeerApp{from, type, std::move(payload)});
 }
-void Node::on_peer_lost(NodeId peer) { loop_->mailbox().post(PeerLost{peer}); }
-void Node::on_removed(NodeId peer) { loop_->mailbox().post(PeerRemovedUs{peer}); }
+void Node::on_peer_lost(NodeId peer) { member_->post(PeerLost{peer}); }
+void Node::on_removed(NodeId peer) { member_->post(PeerRemovedUs{peer}); }
 void Node::on_peer_up(NodeId peer) { log_info("connected to another member", {{"peer", id_text(peer)}}); }
 void Node::on_refused() { add_news([](NodeNews& news) { news.was_refused = true; }); }
 
@@ -321,7 +291,7 @@ std::string Node::answer(std::string_view question, bool is_tls) {
   bool asks_to_join = false;
   {
     const std::lock_guard lock(mutex_);  // so that both parts are from before the founding, or both from after it
-    answer = loop_->report();
+    answer = member_->loop().report();
     answer.MergeFrom(surroundings_.description);
     asks_to_join = news_.take_query(request, answer);
   }
@@ -331,7 +301,7 @@ std::string Node::answer(std::string_view question, bool is_tls) {
   for (const std::string& text : request.member().peer_urls())
     if (const Result<Url> url = Url::parse(text); !url.is_ok()) status = url.status();
   if (status.is_ok()) {
-    loop_->mailbox().post(JoinRequested{std::move(request)});
+    member_->post(JoinRequested{std::move(request)});
   } else {
     pb::ClusterAnswer::Refusal& refusal = *answer.add_refusals();
     refusal.set_process(request.process());
@@ -355,12 +325,12 @@ NodeNews Node::take_news() {
 
 bool Node::has_news() const {
   const std::lock_guard lock(mutex_);
-  return news_.ends_member() || news_.was_refused || !news_.callers.empty();
+  return news_.ends_member() || !lack_of_room_.is_ok() || news_.was_refused || !news_.callers.empty();
 }
 
 bool Node::must_stop() const {
   const std::lock_guard lock(mutex_);
-  return news_.ends_member();
+  return news_.ends_member() || !lack_of_room_.is_ok();
 }
 
 void Node::describe(pb::ClusterAnswer description, Advice advice, uint64_t cluster_id) {

@@ -1,4 +1,4 @@
-// Node: a whole member of the cluster in one process. Owns the loops and their threads, wires them together, and is
+// Node: a whole member of the cluster in one process. It gives a LocalMember threads, sockets and RocksDB, and is
 // the Backend of the client port. Which loop runs on which thread is decided here and nowhere else:
 //   node and peer loop 1 (SharedLoop) · log loop 1 · snapshotter 1 · engine worker 1 · doctor 1 · read workers N
 // The net loops have threads of their own (HttpServer). On few cores there is one, on the thread of the node loop.
@@ -14,7 +14,7 @@
 #include "server/doctor/doctor.h"
 #include "server/node/disk_watcher.h"
 #include "server/node/engine_worker.h"
-#include "server/node/node_loop.h"
+#include "server/node/local_member.h"
 #include "server/node/shared_loop.h"
 #include "server/node/work_timer.h"
 #include "server/obs/logging.h"
@@ -23,7 +23,6 @@
 #include "server/startup/lifecycle.h"
 #include "server/startup/survey.h"
 #include "server/threads/read_workers.h"
-#include "server/threads/snapshotter.h"
 #include "server/transport/transport.h"
 
 namespace rallypoint::server {
@@ -53,29 +52,33 @@ class Node final : public Backend, public TransportHandler {
   [[nodiscard]] Doctor& doctor() { return doctor_; }
 
   // For the supervisor. See Lifecycle for the values.
-  [[nodiscard]] pb::ClusterAnswer report() const { return loop_->report(); }
+  [[nodiscard]] pb::ClusterAnswer report() const { return member_->loop().report(); }
   [[nodiscard]] NodeNews take_news();
   [[nodiscard]] bool has_news() const;
   /// True if the news ends this node for certain.
   [[nodiscard]] bool must_stop() const;
+  /// OK, or the write that the disk had no room for. Then the node must be stopped (room_wait.h).
+  [[nodiscard]] Status lack_of_room() const;
+  /// What the engine had yet to write. Call it after stop().
+  [[nodiscard]] uint64_t unflushed_bytes() const { return member_->loop().machine().engine()->unflushed_bytes(); }
   /// The first cluster id other than 0 makes a waiting founder a member.
   void describe(pb::ClusterAnswer description, Advice advice, uint64_t cluster_id);
   void set_wanted_size(unsigned members);
 
   void submit(std::vector<Request>&& requests) override;
-  [[nodiscard]] Batches batches() const override { return {batches_submitted_, loop_->batches_taken()}; }
+  [[nodiscard]] Batches batches() const override { return {batches_submitted_, member_->loop().batches_taken()}; }
   [[nodiscard]] ClusterView cluster_view() const override;
   [[nodiscard]] uint64_t cluster_id() const override { return cluster_id_; }
   [[nodiscard]] ClusterId shared_cluster_id() const override { return cluster_id_; }
-  [[nodiscard]] std::shared_ptr<const auth::Policy> auth_policy() const override { return loop_->published_policy().get(); }
-  [[nodiscard]] uint64_t auth_serial() const override { return loop_->published_policy().serial(); }
-  [[nodiscard]] bool is_catching_up() const override { return loop_->is_catching_up(); }
+  [[nodiscard]] std::shared_ptr<const auth::Policy> auth_policy() const override { return member_->loop().published_policy().get(); }
+  [[nodiscard]] uint64_t auth_serial() const override { return member_->loop().published_policy().serial(); }
+  [[nodiscard]] bool is_catching_up() const override { return member_->loop().is_catching_up(); }
   bool examine(const Call& call, const Bytes& request) override;
   [[nodiscard]] Result<Bytes> read_series(auth::Caller caller, std::string_view request) const override {
-    return loop_->monitor().read_series(*auth_policy(), caller, request);
+    return member_->loop().monitor().read_series(*auth_policy(), caller, request);
   }
   void append_job_metrics(std::string& out, auth::Caller caller) const override {
-    loop_->monitor().append_job_metrics(out, *auth_policy(), caller);
+    member_->loop().monitor().append_job_metrics(out, *auth_policy(), caller);
   }
 
  private:
@@ -88,6 +91,10 @@ class Node final : public Backend, public TransportHandler {
   void on_refused() override;
   [[nodiscard]] std::string answer(std::string_view question, bool is_tls) override;
   void add_news(const std::function<void(NodeNews&)>& change);
+  MemberNetwork network();
+  MemberExecutor executor();
+  MemberReports reports(storage::FileSystem& file_system);
+  void on_failure(const Status& status);
   [[noreturn]] static void fatal(const Status& status);
 
   const Options options_;
@@ -97,20 +104,19 @@ class Node final : public Backend, public TransportHandler {
   const ClusterId cluster_id_;
   const std::unique_ptr<SharedLoop> own_loop_;
   SharedLoop* const shared_;
-  std::unique_ptr<LogLoop> log_;
-  std::unique_ptr<Snapshotter> snapshotter_;
   std::unique_ptr<Transport> transport_;
-  std::unique_ptr<NodeLoop> loop_;
+  std::unique_ptr<LocalMember> member_;
   ReadWorkers read_workers_{std::clamp(planned_threads(options_), 2U, 16U)};
   std::unique_ptr<EngineWorker> engine_worker_;  ///< from start() to stop()
   std::unique_ptr<BackupThread> backups_;
-  std::unique_ptr<DiskWatcher> disk_watcher_;  ///< after loop_, to which it posts
+  std::unique_ptr<DiskWatcher> disk_watcher_;  ///< after member_, to which it posts
   std::atomic<uint64_t> batches_submitted_ = 0;
   ClusterFacts first_facts_;
   pb::ClusterAnswer::Progress progress_at_start_;
   mutable std::mutex mutex_;
   NodeSurroundings surroundings_;  ///< mutex_ guards its description, advice and wanted size
   NodeNews news_;                  ///< guarded by mutex_
+  Status lack_of_room_;            ///< likewise
   Doctor doctor_{{options_, *this, clock_, surroundings_.tls},
                  [this](NodeId to, Bytes message) { transport_->send_app(to, kDoctorMessage, std::move(message)); }};
 };

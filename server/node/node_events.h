@@ -1,5 +1,5 @@
-// The input and output of a node loop. Events arrive in its mailbox, and it acts through callbacks. Node
-// connects both to threads, disks and sockets; the simulation connects them to models of these.
+// The input and output of a node loop. Events arrive in its mailbox, and it acts through callbacks.
+// LocalMember connects both to the other parts of a member.
 #pragma once
 
 #include <cstdint>
@@ -16,6 +16,7 @@
 #include "server/requests/snapshot_streams.h"
 #include "server/state/state_machine.h"
 #include "server/threads/log_loop.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {
 
@@ -60,14 +61,10 @@ struct JoinRequested {
 struct WantedSize {
   unsigned members = 0;
 };
-/// The free space of the data disk has crossed a limit (server/system/disk_plan.h).
-struct DiskChanged {
-  bool is_full = false;          ///< less than the reserve is free
-  bool has_room_to_work = true;  ///< enough is free for a defragmentation to begin
-  uint64_t free_bytes = 0;       ///< only of a full disk, in whole MiB
-
-  bool operator==(const DiskChanged&) const = default;
+struct DiskMeasured {
+  storage::DiskBudget budget;
 };
+
 /// The snapshotter has loaded a snapshot from the leader. The log already begins after it.
 struct SnapshotInstalled {
   std::unique_ptr<StateMachine> machine;
@@ -92,7 +89,7 @@ using NodeEvent =
     std::variant<std::vector<Request>, std::vector<raft::Message>, PeerApp, PeerLost, PeerRemovedUs,
                  raft::Persisted, SnapshotInstalled, raft::SnapshotReady, raft::SnapshotBytes,
                  raft::LogEntries, SnapshotPart, SnapshotFailed, StateChecked, Defragmented, JoinRequested,
-                 WantedSize, DiskChanged, ReadTask, Shutdown>;
+                 WantedSize, DiskMeasured, StagedSnapshot, ReadTask, Shutdown>;
 
 /// All are called on the loop's thread. Unless a comment says otherwise, they must be set and must not block.
 struct NodeCallbacks {
@@ -101,8 +98,8 @@ struct NodeCallbacks {
   std::function<bool(std::vector<raft::Write>&&, bool may_wait)> write;
   std::function<void(std::vector<raft::Message>&&)> send;
   std::function<void(NodeId to, uint8_t type, Bytes payload)> send_app;
-  /// These two serve a follower that needs a snapshot. `format` is the highest that it can receive.
-  std::function<void(std::shared_ptr<storage::Engine>, const raft::SnapshotMeta&, uint32_t format)>
+  /// These two serve a follower that needs a snapshot.
+  std::function<void(std::shared_ptr<storage::Engine>, const raft::SnapshotMeta&, const SnapshotOrder&)>
       make_snapshot;
   std::function<void(const raft::SnapshotRead&)> read_snapshot;
   /// Serves one from the log on the disk; raft::LogEntries arrives later. If it is null, no entries are kept.
@@ -125,7 +122,7 @@ struct NodeCallbacks {
   std::function<void()> contradicted = [] {};
   /// This member's state differs from the majority's. It must stop and never use this data again.
   std::function<void(const Status&)> diverged;
-  /// This member must stop at once.
+  /// This member must stop at once. It does not return.
   std::function<void(const Status&)> fatal;
   /// Reads and writes the sockets in the middle of a turn. May be null.
   std::function<void()> serve = nullptr;

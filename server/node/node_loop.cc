@@ -7,6 +7,7 @@
 #include "raft/base/yield.h"
 #include "server/node/work_timer.h"
 #include "server/obs/logging.h"
+#include "server/protocol/errors.h"
 
 namespace rallypoint::server {
 namespace {
@@ -54,7 +55,7 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
       digests_(id(), settings.digest_period, settings.state.newest),
       log_compactor_(replica_),
       view_(replica_, requests_, digests_, log_compactor_, membership_.size_keeper()),
-      proposer_(replica_, requests_, time_keeper_),
+      proposer_(replica_, requests_, time_keeper_, admission_),
       applier_(replica_, {requests_, membership_.requests(), digests_, time_keeper_, log_compactor_, view_}),
       peers_(replica_, requests_, proposer_, membership_, conditions_, digests_,
              [this] { process_output(); }),
@@ -65,6 +66,7 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
   if (settings.has_size_file || settings.wanted_size != 0) set_wanted_size(settings.wanted_size);
   requests_.set_interceptor([this](const Request& request) { return try_handle(request); });
   requests_.start(settings.raft, replica_.core, {*replica_.machine, replica_.now, replica_.position()});
+  disk_guard_.on_measured(settings.disk);
   view_.publish();
 }
 
@@ -163,6 +165,7 @@ void NodeLoop::tick(Instant last_active) {
   membership_.requests().tick(now);
   peers_.exchange_digests();
   disk_guard_.tick();
+  view_.set_disk_advice(disk_guard_.advice(), disk_guard_.is_waiting());
   peers_.send_condition();
   if (elapsed.every(kSecondTicks)) peers_.compare_sizes();
   maintenance_.propose_auto_compaction();
@@ -179,11 +182,12 @@ void NodeLoop::tick(Instant last_active) {
     if (elapsed.every(kTenthOfSecondTicks)) keep_size();
   }
   tick_snapshots(elapsed);
-  maintenance_.delete_compacted_rows();
+  maintenance_.delete_compacted_rows(disk_guard_.room_to_compact());
   maintenance_.answer_leader_moves();
   maintenance_.advance_defragmentation();
   maintenance_.check_state_if_due();
-  if (elapsed.every(kSecondTicks)) log_compactor_.step();
+  if (elapsed.every(kSecondTicks)) log_compactor_.discard_soon(disk_guard_.find_entry_to_skip());
+  if (elapsed.every(kSecondTicks)) log_compactor_.step(disk_guard_.is_exhausted());
   if (elapsed.every(kSecondTicks) && replica_.settings.timer != nullptr) replica_.settings.timer->tick(now);
   if (elapsed.every(kTenthOfSecondTicks)) log_compactor_.limit_memory();
 }
@@ -237,8 +241,9 @@ void NodeLoop::send_replies() {
   peers_.send_lease_answers();
   peers_.serve_lighthouses();  // Steps 2 and 4 may have committed or confirmed a quorum.
   requests_.v3().answer_progress(machine, replica_.position());
-  for (const SnapshotJob& job : requests_.v3().snapshots().take_jobs(replica_.applied())) {
+  for (SnapshotJob& job : requests_.v3().snapshots().take_jobs(replica_.applied())) {
     applier_.write_changes();
+    job.bytes_min = dump_bytes_min();
     replica_.callbacks.save_snapshot(job, machine.engine(), machine.applied());
   }
   requests_.flush();
@@ -297,8 +302,11 @@ void NodeLoop::handle(std::vector<Request>& batch) {
 }
 
 bool NodeLoop::try_handle(const Request& request) {
-  if (const Call* call = is_outside(replica_) ? call_that_needs_leader(request) : nullptr) {
-    requests_.replies().fail(*call, requests_.readiness().refusal(), replica_.position());
+  const bool waits_for_room = disk_guard_.is_waiting();
+  if (const Call* call = waits_for_room || is_outside(replica_) ? call_that_needs_leader(request) : nullptr) {
+    requests_.replies().fail(*call,
+                             waits_for_room ? v3::waiting_for_room_error() : requests_.readiness().refusal(),
+                             replica_.position());
   } else if (const auto* move = std::get_if<V3MoveLeader>(&request)) {
     maintenance_.move_leader(*move);
   } else if (const auto* defragment = std::get_if<V3Defragment>(&request)) {
@@ -314,7 +322,7 @@ bool NodeLoop::try_handle(const Request& request) {
     requests_.replies().fail(call->call, crashing_request_error(), replica_.position());
   } else {
     if (const auto* cancellation = std::get_if<CancelCall>(&request)) maintenance_.cancel(cancellation->call);
-    return disk_guard_.refuse_growth(request);
+    return disk_guard_.refuse(request);
   }
   return true;
 }
@@ -329,6 +337,7 @@ void NodeLoop::handle(std::vector<raft::Message>& messages) {
   for (raft::Message& message : messages) {
     view_.count_received(message);
     load_.count(message, replica_.now);
+    if (disk_guard_.limits_entries_of(message) && !disk_guard_.take_entries(message)) continue;
     replica_.core.step(raft::MessageReceived{std::move(message)});
   }
 }
@@ -350,9 +359,15 @@ void NodeLoop::handle(JoinRequested& join) {
   if (replica_.is_leader()) membership_.size_keeper().on_request(std::move(join.request), replica_.now);
 }
 
-void NodeLoop::handle(DiskChanged& disk) {
-  disk_guard_.on_disk_changed(disk);
-  log_compactor_.set_disk_full(disk.is_full);
+void NodeLoop::handle(DiskMeasured& disk) {
+  applier_.write_changes();
+  disk_guard_.on_measured(disk.budget);
+  log_compactor_.set_may_keep(disk.budget.room(storage::DiskUse::kDeferrable) != 0);
+}
+
+void NodeLoop::handle(StagedSnapshot& snapshot) {
+  disk_guard_.on_snapshot_staged(snapshot);
+  replica_.core.step(raft::SnapshotChecked{snapshot.reception, snapshot.status.is_ok()});
 }
 
 void NodeLoop::handle(SnapshotInstalled& snapshot) {
@@ -384,105 +399,6 @@ void NodeLoop::handle(Shutdown&) {
   shutdown_deadline_ =
       transfers ? replica_.now + kShutdownTransferTimeout : replica_.now - Duration::micros(1);
   if (transfers) replica_.core.step(raft::TransferLeadership{NodeId()});
-}
-
-// ---- The output of the core
-
-/// Entries are applied only when nothing is left to write or send, so that disks and peers need not wait.
-void NodeLoop::process_output() {
-  for (;;) {
-    raft::Output output =
-        deferred_output_.empty() ? replica_.core.take_output() : std::exchange(deferred_output_, {});
-    if (!output.empty()) {
-      dispatch(output);
-      continue;
-    }
-    if (!applier_.can_apply()) return;
-    replica_.callbacks.flush();
-    applier_.apply();
-  }
-}
-
-void NodeLoop::dispatch(raft::Output& output) {
-  if (!output.writes.empty()) write_log(output);
-  if (!output.messages.empty()) send_messages(output);
-  if (output.soft_state) on_soft_state(*output.soft_state);
-  for (const raft::MembershipResult& result : output.membership_results) membership_.decided(result);
-  applier_.enqueue(std::move(output.committed));
-  for (const raft::ReadResult& read : output.reads) {
-    if (read.status.is_ok())
-      requests_.confirm_read_batch(read.id, read.index);
-    else
-      requests_.retry_read_batch(read.id);
-  }
-  for (const raft::TransferResult& result : output.transfer_results)
-    maintenance_.on_transfer_result(result.status);
-  if (output.is_older_copy) replica_.callbacks.rolled_back();
-  if (output.is_contradicted) replica_.callbacks.contradicted();
-  if (output.snapshot_wanted) make_snapshot(output.snapshot_format);
-  for (const raft::SnapshotRead& read : output.snapshot_reads) replica_.callbacks.read_snapshot(read);
-  for (const raft::LogRead& read : output.log_reads) replica_.callbacks.read_log(read);
-}
-
-void NodeLoop::write_log(raft::Output& output) {
-  // A member that receives a snapshot lags, although its commit index does not show it.
-  const auto is_chunk = [](const raft::Write& write) { return write.chunk.has_value(); };
-  if (std::any_of(output.writes.begin(), output.writes.end(), is_chunk)) applier_.note_lag();
-  for (const raft::Write& write : output.writes) applier_.look_ahead(write.entries);
-  // The loop may wait for the disk only if no peer waits for a message from it in the meantime.
-  const bool may_wait = output.messages.empty() && (!replica_.is_leader() || replica_.has_single_voter());
-  const raft::WriteNumber last = output.writes.back().number;
-  const bool is_durable = replica_.callbacks.write(std::move(output.writes), may_wait);
-  if (is_durable) replica_.core.step(raft::Persisted{last});
-}
-
-/// Commit notices are kept back for send_replies().
-void NodeLoop::send_messages(raft::Output& output) {
-  std::vector<raft::Message>& messages = output.messages;
-  for (const raft::Message& message : messages) view_.count_sent(message);
-  const auto is_commit_notice = [&](const raft::Message& message) {
-    const auto* heartbeat = std::get_if<raft::Heartbeat>(&message.body);
-    return heartbeat != nullptr && heartbeat->round == 0 && !output.committed.empty();
-  };
-  const auto notices = std::stable_partition(messages.begin(), messages.end(), std::not_fn(is_commit_notice));
-  std::move(notices, messages.end(), std::back_inserter(commit_notices_));
-  messages.erase(notices, messages.end());
-  if (!messages.empty()) replica_.callbacks.send(std::move(messages));
-}
-
-void NodeLoop::on_soft_state(const raft::SoftState& state) {
-  const bool leader_changed = state.leader != replica_.soft.leader || state.term != replica_.soft.term;
-  replica_.soft = state;
-  if (!replica_.is_leader()) time_keeper_.stop_leading();
-  set_log_term(state.term.value());
-  applier_.update_leader_timers();
-  if (replica_.is_leader() || leader_changed)
-    log_info(replica_.is_leader()    ? "this member is the leader"
-             : replica_.has_leader() ? "this member follows the leader"
-                                     : "this member waits for the election of a leader",
-             {{"role", raft::role_name(state.role)}, {"leader", id_text(state.leader)}});
-  if (leader_changed && replica_.has_leader()) {
-    const NodeId former_leader = std::exchange(last_leader_, state.leader);
-    if (replica_.is_leader()) membership_.size_keeper().on_elected(former_leader, replica_.now);
-    view_.count_new_leader();
-    time_keeper_.on_new_leader(replica_);
-    digests_.leader_changed();
-    conditions_.send_again();
-    proposer_.on_new_leader();
-    membership_.requests().send_again();
-    proposer_.propose();
-  }
-  view_.publish();
-}
-
-void NodeLoop::make_snapshot(uint32_t format) {
-  if (applier_.can_apply()) applier_.apply();
-  if (replica_.is_loading()) return snapshot_retry_.postponed(replica_.now);
-  applier_.write_changes();
-  snapshot_retry_.began(replica_.now);
-  // Below version 6 the follower may restart with an older release before it has installed the snapshot.
-  if (replica_.machine->cluster_version() < since::kSnapshotFormats) format = 0;
-  replica_.callbacks.make_snapshot(replica_.machine->engine(), replica_.machine->applied(), format);
 }
 
 }  // namespace rallypoint::server

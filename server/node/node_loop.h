@@ -46,7 +46,7 @@ class NodeLoop {
   NodeLoop(const NodeSettings& settings, raft::RestoredState restored, std::unique_ptr<StateMachine> machine,
            Callbacks callbacks, const Clock& time);
 
-  /// Runs one turn. SharedLoop and the simulation call this whenever wants_turn().
+  /// Runs one turn. LocalMember calls this whenever wants_turn().
   void turn() { turn(mailbox_.try_take()); }
   [[nodiscard]] bool wants_turn() const {
     return busy_ || !mailbox_.is_empty() || next_tick() <= replica_.time.monotonic();
@@ -119,7 +119,8 @@ class NodeLoop {
   void handle(Defragmented& defragmented) { maintenance_.on_defragmented(defragmented.status); }
   void handle(JoinRequested& join);
   void handle(WantedSize& size) { set_wanted_size(size.members); }
-  void handle(DiskChanged& disk);
+  void handle(DiskMeasured& disk);
+  void handle(StagedSnapshot& snapshot);
   void handle(ReadTask& task) {
     requests_.long_reads().on_task_done(std::move(task), {machine(), {}, replica_.position(), {}});
   }
@@ -135,6 +136,7 @@ class NodeLoop {
   void send_messages(raft::Output& output);
   void on_soft_state(const raft::SoftState& state);
   void make_snapshot(uint32_t format);
+  [[nodiscard]] uint64_t dump_bytes_min() const { return machine().v3().keyspace().live_bytes(); }
 
   [[nodiscard]] v2::Clock ttl_clock() const {
     return {time_keeper_.cluster_time(replica_.now), replica_.time.wall_unix_ns()};
@@ -148,11 +150,13 @@ class NodeLoop {
   DigestChecker digests_;
   LogCompactor log_compactor_;
   ViewPublisher view_;
+  WriteAdmission admission_{replica_, requests_.proposals(), conditions_};
   Proposer proposer_;
   Applier applier_;
   PeerMessages peers_;
   Maintenance maintenance_;
-  DiskGuard disk_guard_{replica_, requests_, conditions_, membership_.size_keeper(), maintenance_};
+  DiskGuard disk_guard_{replica_,     requests_, conditions_, membership_.size_keeper(),
+                        maintenance_, admission_};
   TickPlanner ticks_;
   SlicePacer pacer_;
   LoadMeter load_;

@@ -75,17 +75,23 @@ void NodeLoop::serve_serializable_ranges(Instant now) {
   start_read_tasks();
 }
 
-/// All other events stay, in their order.
+/// Measurements of the disk would be out of date after the turn. All other events stay, in their order.
 void NodeLoop::handle_raft_events_only(std::deque<NodeEvent>& events) {
   for (NodeEvent& event : std::exchange(events, {})) {
     if (auto* lost = std::get_if<PeerLost>(&event); lost != nullptr && lost->heard_in.is_zero())
       lost->heard_in = replica_.core.soft_state().term;
-    if (auto* messages = std::get_if<std::vector<raft::Message>>(&event))
-      handle(*messages);
-    else if (auto* persisted = std::get_if<raft::Persisted>(&event))
+    if (auto* messages = std::get_if<std::vector<raft::Message>>(&event)) {
+      // The cost of an entry cannot be estimated from a state that is half changed.
+      std::vector<raft::Message> urgent, deferred;
+      for (raft::Message& message : *messages)
+        (disk_guard_.limits_entries_of(message) ? deferred : urgent).push_back(std::move(message));
+      handle(urgent);
+      if (!deferred.empty()) events.emplace_back(std::move(deferred));
+    } else if (auto* persisted = std::get_if<raft::Persisted>(&event)) {
       handle(*persisted);
-    else
+    } else if (!std::holds_alternative<DiskMeasured>(event)) {
       events.push_back(std::move(event));
+    }
   }
 }
 

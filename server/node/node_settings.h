@@ -13,6 +13,7 @@
 #include "server/coordination/digest_checker.h"
 #include "server/requests/requests.h"
 #include "server/state/state_machine.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {
 
@@ -47,6 +48,8 @@ struct NodeSettings {
   uint32_t slices_per_turn_max = 256;
 
   uint64_t nonce = 0;  ///< random per process; identifies its registration
+  std::string data_dir;
+  storage::DiskBudget disk;  ///< until a DiskMeasured event
   std::string name;
   std::vector<std::string> client_urls;
   StateSettings state;

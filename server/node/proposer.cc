@@ -77,7 +77,8 @@ void Proposer::append(std::vector<Bytes> commands) {
   logged_.remove_repeated(forwarded_, replica_.core, *replica_.machine);
   std::move(forwarded_.begin(), forwarded_.end(), std::back_inserter(commands));
   forwarded_.clear();
-  time_keeper_.propose_if_due(replica_);
+  time_keeper_.propose_if_due(replica_, admission_);
+  admission_.admit(commands);
   if (commands.empty()) return;
   appended_at_ = replica_.now;
   raft::Propose proposal;
@@ -87,6 +88,7 @@ void Proposer::append(std::vector<Bytes> commands) {
   });
   // If the core rejects the proposal, retry_lost() finds that the log lacks the commands.
   replica_.core.step(std::move(proposal));
+  admission_.on_proposed();
 }
 
 void Proposer::register_if_due() {

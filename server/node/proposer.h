@@ -10,13 +10,14 @@
 #include "server/coordination/logged_commands.h"
 #include "server/node/replica.h"
 #include "server/node/time_keeper.h"
+#include "server/node/write_admission.h"
 
 namespace rallypoint::server {
 
 class Proposer {
  public:
-  Proposer(Replica& replica, Requests& requests, TimeKeeper& time_keeper)
-      : replica_(replica), requests_(requests), time_keeper_(time_keeper) {}
+  Proposer(Replica& replica, Requests& requests, TimeKeeper& time_keeper, WriteAdmission& admission)
+      : replica_(replica), requests_(requests), time_keeper_(time_keeper), admission_(admission) {}
 
   /// Keeps the commands of a follower for the next propose().
   void on_forwarded(NodeId from, const Bytes& payload);
@@ -37,6 +38,7 @@ class Proposer {
   Replica& replica_;
   Requests& requests_;
   TimeKeeper& time_keeper_;
+  WriteAdmission& admission_;
   LoggedCommands logged_;
   std::vector<Bytes> forwarded_;
   Instant appended_at_;

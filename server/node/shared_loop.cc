@@ -5,7 +5,7 @@
 #include <boost/asio/steady_timer.hpp>
 #include <chrono>
 
-#include "server/node/node_loop.h"
+#include "server/node/local_member.h"
 
 namespace rallypoint::server {
 namespace {
@@ -39,20 +39,21 @@ bool SharedLoop::pays_off(unsigned threads) {
   return threads <= kFewCores;
 }
 
-void SharedLoop::start(NodeLoop& node) {
-  thread_ = std::thread([this, &node] { run(node); });
+void SharedLoop::start(LocalMember& member) {
+  thread_ = std::thread([this, &member] { run(member); });
 }
 
 void SharedLoop::join() {
   if (thread_.joinable()) thread_.join();
 }
 
-void SharedLoop::run(NodeLoop& node) {
+void SharedLoop::run(LocalMember& member) {
+  NodeLoop& node = member.loop();
   ::prctl(PR_SET_TIMERSLACK, kTimerSlackNs);
   ::prctl(PR_SET_NAME, "node");
   executor_.attach_thread();
   boost::asio::steady_timer slice_timer(executor_.context());
-  while (!node.is_done()) {
+  while (!member.is_done()) {
     sleep_for_larger_batch(node);
     if (!node.wants_turn() && !executor_.has_posted()) {
       const std::chrono::steady_clock::time_point until(std::chrono::microseconds(node.next_tick().us));
@@ -65,7 +66,7 @@ void SharedLoop::run(NodeLoop& node) {
     }
     serve_sockets();
     if (!node.wants_turn()) continue;
-    node.turn();
+    member.turn();
     executor_.run_posted();
   }
   serve_sockets();

@@ -14,6 +14,7 @@
 
 namespace rallypoint::server {
 
+class LocalMember;
 class NodeLoop;
 
 class SharedLoop {
@@ -27,8 +28,8 @@ class SharedLoop {
 
   /// For the transport and the net loop. They close their sockets after join().
   LoopExecutor& executor() { return executor_; }
-  /// Starts the thread. `node` must live until join() has returned.
-  void start(NodeLoop& node);
+  /// Starts the thread. `member` must live until join() has returned.
+  void start(LocalMember& member);
   /// Serves the ready sockets and runs the posted work. The node loop also calls this during a long turn.
   void serve_sockets();
   /// Waits for the thread. The node loop must have been sent a Shutdown event.
@@ -36,7 +37,7 @@ class SharedLoop {
   [[nodiscard]] bool is_running() const { return thread_.joinable(); }
 
  private:
-  void run(NodeLoop& node);
+  void run(LocalMember& member);
   void sleep_for_larger_batch(NodeLoop& node);
 
   const bool has_net_loop_;

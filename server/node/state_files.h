@@ -1,4 +1,4 @@
-// Prepares the engine's files as a snapshot for a follower (storage/snapshot/file_set.h).
+// Reads a folder with an engine's files, which a leader sends as a snapshot (storage/snapshot/file_set.h).
 #pragma once
 
 #include <functional>
@@ -9,10 +9,10 @@
 
 namespace rallypoint::server {
 
-/// Makes `folder` a copy of the state, of hard links, and returns what that state has applied. It reads and
-/// checks the whole copy, so that no follower gets damaged data. It takes long, and the writer goes on
-/// meanwhile. Requires a RocksEngine. Cancelled: `is_cancelled`, which is asked often, has returned true.
-Result<raft::SnapshotMeta> link_state_files(storage::Engine& engine, const std::string& folder,
+/// Returns what the state in `folder` has applied. With `verifies`, it first reads and checks all of it,
+/// which takes long. Cancelled: `is_cancelled`, which is asked often, has returned true.
+Result<raft::SnapshotMeta> read_state_files(const storage::EngineOpener& open_read_only,
+                                            const std::string& folder, bool verifies,
                                             const std::function<bool()>& is_cancelled);
 
 }  // namespace rallypoint::server

@@ -14,8 +14,8 @@
 #include "server/startup/backup_finder.h"
 #include "server/startup/peer_questions.h"
 #include "server/startup/restore.h"
-#include "server/system/disk_plan.h"
 #include "storage/engine/rocks_engine.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {
 namespace {
@@ -28,7 +28,7 @@ Lifecycle::Tools real_tools(storage::FileSystem& fs, const Options& options, std
   Storage kept{storage::rocks_engine_opener(plan.block_cache_bytes, plan.memtable_bytes)};
   kept.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
   kept.log.segment_bytes =
-      std::min(kept.log.segment_bytes, DiskPlan::of(options.data_dir).log_segment_bytes_max());
+      std::min(kept.log.segment_bytes, storage::DiskBudget::of(fs, options.data_dir).log_segment_bytes_max());
   const auto open_guard = [&fs, data_dir = options.data_dir]() -> Result<std::unique_ptr<ApplyGuard>> {
     auto guard = CrashGuard::open(fs, data_dir);
     if (!guard.is_ok()) return guard.status();
@@ -140,6 +140,8 @@ Lifecycle::Verdict Supervisor::watch(Node& node) {
     }
     if (read_size()) node.set_wanted_size(wanted_size_);
     verdict = lifecycle_.update(node.report(), node.take_news(), clock_.monotonic());
+    if (Status error = node.lack_of_room(); verdict.kind == Kind::kGoOn && !error.is_ok())
+      verdict = {Kind::kFail, std::move(error)};
     if (verdict.kind == Kind::kGoOn) verdict = ask_peers();
     if (verdict.kind == Kind::kGoOn)
       node.describe(lifecycle_.description(), {lifecycle_.advice(), lifecycle_.advice_reason()},

@@ -28,12 +28,12 @@ class Supervisor {
   Lifecycle::Verdict watch(Node& node);
   /// After a signal has stopped the node: stores its last receipts.
   void take_last_news(Node& node);
+  /// Returns true if a stop signal has come. It also returns early if the node has news.
+  bool sleep(Duration time);
   /// The signal that has ended watch(), or 0.
   [[nodiscard]] int signal_number() const { return signal_number_; }
 
  private:
-  /// Returns true if a stop signal has come. It also returns early if the node has news.
-  bool sleep(Duration time);
   Lifecycle::Verdict ask_peers();
   /// Returns true if it has changed.
   bool read_size();

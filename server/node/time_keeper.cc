@@ -82,6 +82,13 @@ bool has_accounted_round(const StateMachine& machine) {
          jobs.count(v1::JOB_RUNNING) + jobs.count(v1::JOB_DEGRADED) + jobs.count(v1::JOB_CHECKPOINTING) != 0;
 }
 
+Bytes time_mark(const Clock& time) {
+  pb::Command command;
+  command.mutable_time_mark()->set_machine(time.machine());
+  command.mutable_time_mark()->set_monotonic_us(time.monotonic().us);
+  return Bytes(command.SerializeAsString());
+}
+
 Index propose(Replica& replica, Bytes entry) {
   replica.core.step(raft::Propose{{{0, std::move(entry)}}});
   return replica.core.last_index();
@@ -133,7 +140,7 @@ void TimeKeeper::on_new_leader(const Replica& replica) {
   last_mark_.reset();
 }
 
-void TimeKeeper::propose_if_due(Replica& replica) {
+void TimeKeeper::propose_if_due(Replica& replica, WriteAdmission& admission) {
   if (!replica.is_established_leader() || replica.applied() < last_empty_entry_) return;
   if (stall(replica.now) >= kOutageStall) return;  // The clock learns of the outage only when it is over.
   StateMachine& machine = *replica.machine;
@@ -146,11 +153,14 @@ void TimeKeeper::propose_if_due(Replica& replica) {
   const bool lowers = downgrade && downgrade->to < current;  // Any entry does that.
   const auto deadline = machine.next_deadline();
   const bool overdue = deadline && *deadline <= clock_.now(replica.now) && clock_.may_end_leases(replica.now);
-  if (raises || lowers || overdue)
+  if ((raises || lowers || overdue) && admission.admit_expiry(clock_.now(replica.now)))
     last_empty_entry_ =
         propose(replica, encode_entry(stamp(replica), {}, raises ? common : ClusterVersion::k1));
+  else if (raises)  // An entry with a command ends no lease.
+    last_empty_entry_ = propose(replica, encode_entry(stamp(replica), {time_mark(replica.time)}, common));
   else if ((deadline || has_accounted_round(machine)) && last_mark_entry_ <= replica.applied())
     propose_mark_if_due(replica, deadline.value_or(Instant{INT64_MAX}));
+  admission.on_proposed();
 }
 
 /// Leases and v2 keys must expire to the second. Each leader change may delay other deadlines by a twentieth
@@ -162,10 +172,7 @@ void TimeKeeper::propose_mark_if_due(Replica& replica, Instant deadline) {
   if (last_mark_ && now < *last_mark_ + std::clamp(tolerance, ClusterClock::kStampEvery, kMarkIntervalMax))
     return;
   last_mark_ = now;
-  pb::Command command;
-  command.mutable_time_mark()->set_machine(replica.time.machine());
-  command.mutable_time_mark()->set_monotonic_us(replica.time.monotonic().us);
-  last_mark_entry_ = propose(replica, encode_entry(stamp(replica), {Bytes(command.SerializeAsString())}));
+  last_mark_entry_ = propose(replica, encode_entry(stamp(replica), {time_mark(replica.time)}));
 }
 
 }  // namespace rallypoint::server

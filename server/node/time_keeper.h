@@ -14,6 +14,7 @@
 
 #include "server/coordination/cluster_clock.h"
 #include "server/node/replica.h"
+#include "server/node/write_admission.h"
 #include "server/state/entry.h"
 
 namespace rallypoint::server {
@@ -45,7 +46,7 @@ class TimeKeeper {
   void on_new_leader(const Replica& replica);
   void stop_leading() { clock_.leave_office(); }
   /// Proposes an empty entry or a time mark if one is due. At most one of each is in flight.
-  void propose_if_due(Replica& replica);
+  void propose_if_due(Replica& replica, WriteAdmission& admission);
 
  private:
   void propose_mark_if_due(Replica& replica, Instant deadline);

@@ -5,6 +5,7 @@
 
 #include "server/coordination/cluster_info.h"
 #include "server/node/alarm_log.h"
+#include "server/protocol/errors.h"
 #include "server/startup/stored_users.h"
 #include "server/state/limit_list.h"
 #include "server/transport/transport.h"
@@ -214,6 +215,8 @@ void ViewPublisher::add_members(ClusterView& view) const {
 
 const char* unhealthy_text(Reason cause) {
   switch (cause) {
+    case Reason::kDiskFull:
+      return v3::kWaitsForRoomText;
     case Reason::kAwaitsFounders:
       return "the first start waits until all members of --initial-cluster run";
     case Reason::kCatchingUpUnregistered:
@@ -230,6 +233,7 @@ const char* unhealthy_text(Reason cause) {
 }
 
 Reason ViewPublisher::unhealthy_cause() const {
+  if (waits_for_room_) return Reason::kDiskFull;
   const raft::Membership& membership = replica_.machine->applied().membership;
   if (replica_.machine->founding() == 0 && membership.voters.size() > 1) return Reason::kAwaitsFounders;
   const bool awaits_vote =

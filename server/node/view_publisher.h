@@ -35,6 +35,12 @@ class ViewPublisher {
   /// Shows health checks that the loop is making progress.
   void set_active_at(Instant now) { active_at_us_.store(now.us, std::memory_order_relaxed); }
 
+  void set_disk_advice(std::string text, bool waits_for_room) {
+    counted_.advice_cause = text.empty() ? Reason::kNone : Reason::kDiskFull;
+    counted_.advice = std::move(text);
+    waits_for_room_ = waits_for_room;
+  }
+
   void count_requests(const std::vector<Request>& batch);
   void count_received(const raft::Message& message);
   void count_sent(const raft::Message& message);
@@ -68,6 +74,7 @@ class ViewPublisher {
   Instant published_at_;
   std::optional<Instant> defragmenting_since_;
   bool was_ready_ = false;
+  bool waits_for_room_ = false;
 
   std::atomic<int64_t> active_at_us_{0};
   std::atomic<bool> is_catching_up_{false};

@@ -277,7 +277,7 @@ struct ClusterView {
   std::string unhealthy_reason;
   /// The reasons of `unhealthy_reason` and `advice`, if they have one.
   Reason unhealthy_cause = Reason::kNone, advice_cause = Reason::kNone;
-  /// One of the WAITING and HELD states. It is kNone for a member of a cluster.
+  /// One of the WAITING and HELD states. For a member of a cluster it is kNone, or kDiskFull while it has no room to start.
   Reason lifecycle_state = Reason::kNone;
   /// Empty, or how this member's state differs from that of members of another release.
   std::string difference;
@@ -288,6 +288,8 @@ struct ClusterView {
 
   [[nodiscard]] bool has_leader() const { return leader_id != 0; }
   [[nodiscard]] bool is_leader() const { return leader_id != 0 && leader_id == member_id; }
+  /// True if the disk has had no room to open the state. An empty list would make clients forget their endpoints.
+  [[nodiscard]] bool lacks_member_list() const { return members.empty() && unhealthy_cause == Reason::kDiskFull; }
   [[nodiscard]] bool is_connected_to(uint64_t id) const {
     for (const PeerView& peer : peers)
       if (peer.id == id) return peer.is_connected;
@@ -329,6 +331,8 @@ class Backend {
   [[nodiscard]] virtual uint64_t auth_serial() const { return 0; }
   /// True until a new, wiped or restarted member is ready. It may lack users meanwhile. It takes no lock.
   [[nodiscard]] virtual bool is_catching_up() const { return false; }
+  /// False while the data directory cannot be opened, so that nobody knows whether authentication is on.
+  [[nodiscard]] virtual bool knows_users() const { return true; }
   /// Starts Doctor.Examine without the node loop. One Reply follows, with Bytes or a Status. False if the backend has no doctor.
   virtual bool examine(const Call& /*call*/, const Bytes& /*request*/) { return false; }
 

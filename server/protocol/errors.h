@@ -69,4 +69,11 @@ inline constexpr FixedError kUnknownDowngradeAction{Code::kInvalidArgument, "etc
 inline constexpr FixedError kStreamSortUnsupported{Code::kUnimplemented, "etcdserver: RangeStream has no sort order but the keys' own"};
 inline constexpr FixedError kStreamFilterUnsupported{Code::kUnimplemented, "etcdserver: RangeStream has no revision bounds"};
 
+inline constexpr const char* kWaitsForRoomText = "this member waits for room on its disk";
+
+/// The call was not executed, and another member may serve it.
+inline Status waiting_for_room_error() {
+  return {Code::kUnavailable, std::string("rallypoint: ") + kWaitsForRoomText + "; 'rallypoint status' says how much it needs", Reason::kDiskFull};
+}
+
 }  // namespace rallypoint::server::v3

@@ -147,6 +147,11 @@ Result<Bootstrapped> create_member(storage::FileSystem& fs, const std::string& d
   return node;
 }
 
+void remove_temporary_files(storage::FileSystem& fs, const std::string& dir) {
+  (void)fs.remove_all(dir + "/wal/" + storage::KeptEntries::kFolderName);
+  (void)storage::remove_unfinished_snapshots(fs, dir + "/state/snapshot");
+}
+
 Result<pb::ClusterAnswer> describe_log(const Identity& identity, const raft::SnapshotMeta& start, const std::vector<raft::Entry>& entries,
                                        Index commit) {
   raft::Membership membership = start.membership;

@@ -53,6 +53,9 @@ Result<Bootstrapped> open_member(storage::FileSystem& fs, const std::string& dir
 Result<Bootstrapped> create_member(storage::FileSystem& fs, const std::string& dir, const Identity& identity, const raft::Membership& first,
                                    const Storage& storage);
 
+/// Deletes unfinished snapshots and the log that was kept for followers, as far as it can. No node may use the directory.
+void remove_temporary_files(storage::FileSystem& fs, const std::string& dir);
+
 /// What the member of this log would answer to a query, as far as the log tells.
 Result<pb::ClusterAnswer> describe_log(const Identity& identity, const raft::SnapshotMeta& start, const std::vector<raft::Entry>& entries,
                                        Index commit);

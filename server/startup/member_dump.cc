@@ -59,7 +59,8 @@ Result<storage::SnapshotInfo> dump_stopped_member(storage::FileSystem& fs, const
     return Status::failed_precondition(
         "the member of " + data_dir +
         " had not received the cluster's data; restore another member or a backup");
-  return storage::write_snapshot(fs, work_dir, point_of(machine.applied()), *checked_view(*machine.engine()));
+  return storage::write_snapshot(fs, work_dir, point_of(machine.applied()), *checked_view(*machine.engine()),
+                                 nullptr, storage::DiskUse::kEssential);
 }
 
 }  // namespace rallypoint::server

@@ -10,6 +10,7 @@
 #include "server/startup/crash_notes.h"
 #include "server/startup/identity.h"
 #include "server/system/checked_file.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {
 namespace {
@@ -21,9 +22,8 @@ constexpr size_t kReasonBytesMax = 1000;
 /// What a disk must have free for the member to come back beside `copy_bytes` of old data. The cluster's
 /// data, of about that size, is there twice for a moment: the snapshot that arrives and the state that is
 /// made of it. The rest is for the log.
-uint64_t room_needed(uint64_t copy_bytes, const storage::FileSystem::Space& disk) {
-  constexpr uint64_t kLogBytesMax = 256 << 20;
-  return 2 * copy_bytes + std::min(disk.total_bytes / 20, kLogBytesMax);
+uint64_t room_needed(uint64_t copy_bytes, const storage::DiskBudget& disk) {
+  return 2 * copy_bytes + disk.reserve_bytes() / 2;
 }
 
 std::string note_of(const std::string& directory) {
@@ -149,15 +149,14 @@ Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, c
     if (!bytes.is_ok()) return bytes.status();
     done.bytes += *bytes;
   }
-  auto space = fs.space(data_dir);
-  if (!space.is_ok()) return space.status();
-  done.free_bytes = space->free_bytes;
+  const auto disk = storage::DiskBudget::of(fs, data_dir);
+  done.free_bytes = disk.is_known() ? disk.free_bytes : 0;
   done.reason = reason_noted_in(fs, data_dir);
 
   // The identity first: without it nothing here counts. The note last: until then this begins again.
   constexpr std::array kContent = {kIdentityFile,  "wal",      "state",      kLeftOutFile,
                                    kLastCrashFile, kPeersFile, kStoppedFile, "DIVERGED"};
-  if (!done.is_kept && done.free_bytes < room_needed(done.bytes, *space)) {
+  if (!done.is_kept && disk.free_bytes < room_needed(done.bytes, disk)) {
     RALLY_RETURN_IF_ERROR(fs.remove_all(aside));
     for (const char* name : kContent) RALLY_RETURN_IF_ERROR(fs.remove_all(data_dir + "/" + name));
     return std::optional(done);

@@ -62,6 +62,7 @@ Status AccessRules::check_command(const pb::Command& command) const {
     case pb::Command::kLeaseCheckpoints:
     case pb::Command::kDigestReport:
     case pb::Command::kTimeMark:
+    case pb::Command::kRefusedWrite:
     case pb::Command::BODY_NOT_SET:
       return Status::ok();
   }

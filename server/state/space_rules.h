@@ -17,6 +17,9 @@
 
 namespace rallypoint::server {
 
+inline constexpr const char* kFullDisksText =
+    "rallypoint: database space exceeded: the disks of the members are full; 'rallypoint status' names them";
+
 /// The oldest events of the v2 history go while it is larger. Since cluster version 5.
 inline constexpr int64_t kV2HistoryBytesMax = 64 << 20;
 /// A user other than root may hold one in so many of the leases of the cluster.

@@ -18,6 +18,8 @@ namespace rallypoint::server {
 namespace {
 /// A keyspace of this size is read in a few hundredths of a second.
 constexpr int64_t kCheckedAtStartBytesMax = 8 << 20;
+/// It is a replicated rule, and holds all 1,000 events if values are small.
+constexpr int64_t kShortV2HistoryBytes = 4 << 20;
 /// Keeps requests of our API apart from v3's under one idempotency key.
 constexpr uint64_t kRallyHash = 0x52414C4C59;
 
@@ -160,6 +162,7 @@ Status StateMachine::apply_commands(const raft::Entry& entry, Effects& effects) 
     RALLY_RETURN_IF_ERROR(apply_command(command, entry, now, is_left_out, effects));
   }
   if (guard_ != nullptr) guard_->end();
+  if (version_ >= since::kShortV2History && v3_->has_alarm(etcdserverpb::NOSPACE)) tree_.limit_history(kShortV2HistoryBytes);
   return Status::ok();
 }
 
@@ -190,6 +193,10 @@ Status StateMachine::apply_command(std::string_view bytes, const raft::Entry& en
   }
   if (sessions_.admit(node, command.incarnation(), command.sequence(), command.low_water()) != Sessions::Verdict::kApply) return Status::ok();
   if (is_left_out) return Status::ok();  // nobody waits for an answer: the process that did has crashed
+  if (command.has_refused_write()) {
+    effects.answers.push_back(refusal_of(command));
+    return Status::ok();
+  }
   if (auth_.policy().enabled && !authorize(command, effects)) return Status::ok();
   if (command.body_case() == pb::Command::kRallyWrite) {
     rendezvous::Answer answer = apply_rally(command.rally_write(), author_of(command), entry, SpaceRules(*this, command), effects);
@@ -230,6 +237,11 @@ Status StateMachine::apply_v3(const pb::Command& command, const raft::Entry& ent
     answer = std::move(*outcome);
     if (v3_->keyspace().compacted() != compacted) quotas_.count_compaction(effects.compacted = v3_->keyspace().compacted());
     if (kind == V3WriteKind::kLeaseGrant || kind == V3WriteKind::kLeaseRevoke) effects.leases_changed = true;
+  } else if (command.has_lease_expiry() && version_ >= since::kPartialExpiry) {
+    if (command.lease_expiry().with_v2_keys())
+      for (v2::EventPtr& event : tree_.expire({time_.cluster_time, time_.wall_unix_ns})) effects.events.push_back(std::move(event));
+    RALLY_RETURN_IF_ERROR(v3_->end_leases(command.lease_expiry(), time_.cluster_time));
+    effects.leases_changed = true;
   } else if (command.body_case() == pb::Command::kLeaseExpiry) {
     RALLY_RETURN_IF_ERROR(v3_->apply(command.lease_expiry(), entry.term.value()));
     effects.leases_changed = true;
@@ -376,8 +388,8 @@ Status StateMachine::write_batch() {
   return Status::ok();
 }
 
-Result<bool> StateMachine::compact_slice(size_t rows_max) {
-  auto more = v3_->keyspace().compact_slice(rows_max);
+Result<bool> StateMachine::compact_slice(size_t rows_max, uint64_t bytes_max) {
+  auto more = v3_->keyspace().compact_slice(rows_max, bytes_max);
   if (!more.is_ok() || !*more) return more;
   dirty_ = true;
   RALLY_RETURN_IF_ERROR(write_batch());

@@ -100,7 +100,7 @@ class StateMachine {
   Status write_batch();
 
   /// A slice of the keyspace's physical compaction; written with the next batch, or at once if none is due.
-  Result<bool> compact_slice(size_t rows_max);
+  Result<bool> compact_slice(size_t rows_max, uint64_t bytes_max = UINT64_MAX);
 
   // Reads. All of them show the state as applied, written or not.
   [[nodiscard]] v2::Tree& tree() { return tree_; }
@@ -163,6 +163,7 @@ class StateMachine {
   // state_machine_quotas.cc
   void connect_meters();
   void take_v3_events(Effects& effects);
+  [[nodiscard]] Effects::Answer refusal_of(const pb::Command& command) const;
   v2::Outcome execute_v2(const v2::WriteRequest& request, const v2::Clock& now, const SpaceRules& space);
   rendezvous::Answer execute_rally(const pb::RallyWrite& write, const raft::Entry& entry, const SpaceRules& space, Effects& effects);
 

@@ -23,6 +23,16 @@ void StateMachine::take_v3_events(Effects& effects) {
   for (mvcc::Event& event : events) effects.v3_events.push_back(std::move(event));
 }
 
+Effects::Answer StateMachine::refusal_of(const pb::Command& command) const {
+  Effects::Answer answer{NodeId(command.node()), command.incarnation(), command.sequence(),
+                         mvcc::Outcome{Status::of(Reason::kNoSpace), {}}};
+  if (command.refused_write() == pb::Command::kV2Write)
+    answer.outcome = v2::Outcome(v2::Error{v2::kNoSpaceCode, kFullDisksText, tree_.index()});
+  if (command.refused_write() == pb::Command::kRallyWrite)
+    answer.outcome = rendezvous::Answer::failed({Code::kResourceExhausted, kFullDisksText, Reason::kNoSpace});
+  return answer;
+}
+
 v2::Outcome StateMachine::execute_v2(const v2::WriteRequest& request, const v2::Clock& now,
                                      const SpaceRules& space) {
   if (const Status status = space.check(request); !status.is_ok())

@@ -11,9 +11,6 @@ namespace {
 using mvcc::HeaderInfo;
 using mvcc::Outcome;
 
-/// That end in one entry: it takes milliseconds to apply. A constant of the replicated rules.
-constexpr int kLeasesPerEntry = 1000;
-
 Status malformed() { return Status::invalid_argument("etcdserver: malformed request"); }
 Status no_space() { return Status::of(Reason::kNoSpace); }
 
@@ -209,6 +206,12 @@ Result<bool> V3State::end_leases(Instant now) {
     if (!RALLY_SERVER_BUG(kExpiryKeepsKeys)) RALLY_RETURN_IF_ERROR(keyspace_->delete_keys(*keys));
   }
   return ended != 0;
+}
+
+Status V3State::end_leases(const pb::LeaseExpiry& expiry, Instant now) {
+  for (const int64_t id : expiry.ids())
+    if (const auto keys = lessor_.end_if_overdue(id, now)) RALLY_RETURN_IF_ERROR(keyspace_->delete_keys(*keys));
+  return Status::ok();
 }
 
 void V3State::collect_changes(storage::WriteBatch& batch) {

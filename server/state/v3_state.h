@@ -32,6 +32,8 @@ class V3State {
     KeptAnswers::Settings answers;
     int64_t leases_max = 2'000'000;  ///< beyond, a grant fails; since cluster version 5
   };
+  /// So many leases end in one entry, which takes milliseconds to apply. It is a replicated rule.
+  static constexpr int kLeasesPerEntry = 1000;
   using Alarm = std::pair<uint64_t, int>;  ///< member, etcdserverpb::AlarmType
 
   static Result<std::unique_ptr<V3State>> open(std::shared_ptr<storage::Engine> engine, const Settings& settings, ClusterVersion version,
@@ -50,6 +52,8 @@ class V3State {
   /// Ends leases whose time is over, in the order in which it was, but no more than one entry should; from cluster version 2 on. False
   /// if there were none.
   Result<bool> end_leases(Instant now);
+  /// The same for the leases that `expiry` names.
+  Status end_leases(const pb::LeaseExpiry& expiry, Instant now);
   /// The wall time of the entry that is applied next. New leases record it.
   void set_wall_time(int64_t unix_us) { wall_unix_us_ = unix_us; }
   /// Cluster time goes on.

@@ -7,6 +7,7 @@
 #include "raft/base/server_bug.h"
 #include "server/obs/logging.h"
 #include "server/threads/snapshot_point.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {
 namespace {
@@ -55,8 +56,8 @@ bool LogLoop::write_now(std::vector<raft::Write>& writes) {
     for (const raft::Entry& entry : write.entries) bytes += entry.payload.size();
   }
   std::unique_lock lock(log_mutex_, std::try_to_lock);
-  if (!lock || bytes > kQuickBytes || usual_ > kQuick || time_.monotonic() < slow_until_) return false;
-  if (Status status = append(writes); !status.is_ok()) return callbacks_.fatal(status), false;
+  if (!lock || has_failed_ || bytes > kQuickBytes || usual_ > kQuick || time_.monotonic() < slow_until_) return false;
+  if (Status status = append(writes); !status.is_ok()) return fail(status), false;
   written_now_ = true;
   lock.unlock();
   if (asleep_.exchange(false)) post({});
@@ -69,10 +70,11 @@ void LogLoop::run() {
     std::vector<Item> items =
         more_to_prepare ? mailbox_.take_until(SteadyClock::now() + kIdle) : mailbox_.take();
     std::lock_guard lock(log_mutex_);
+    if (has_failed_) return;
     if (items.empty()) {
       const bool busy = std::exchange(written_now_, false);
       auto more = busy ? prepare() : tidy_up();
-      if (!more.is_ok()) return callbacks_.fatal(more.status());
+      if (!more.is_ok()) return fail(more.status());
       more_to_prepare = *more || busy;
       asleep_ = !more_to_prepare;
       continue;
@@ -80,6 +82,11 @@ void LogLoop::run() {
     more_to_prepare = true;
     if (!run(std::move(items))) return;
   }
+}
+
+void LogLoop::fail(const Status& status) {
+  has_failed_ = true;
+  callbacks_.fatal(status);
 }
 
 Result<bool> LogLoop::tidy_up() {
@@ -92,14 +99,15 @@ Result<bool> LogLoop::prepare() {
   if (!has_unneeded.is_ok()) return has_unneeded;
   auto more = wal_->prepare_next();
   if (more.is_ok() && *has_unneeded) more = true;
-  const bool full = more.status().code() == Code::kResourceExhausted;
-  if (full && !disk_full_) log_warning("no room for the next log segment: this node stops when the present one is full; free disk space", {{"error", more.status()}});
+  const bool full = more.status().code() == Code::kResourceExhausted && wal_->failure().is_ok();
+  if (full && !disk_full_) log_warning("no room for the next log segment: this member must wait when the present one is full; free disk space", {{"error", more.status()}});
   disk_full_ = full;
   return full ? Result<bool>(false) : more;
 }
 
 /// false: the loop ends.
 bool LogLoop::run(std::vector<Item> items) {
+  if (has_failed_) return false;
   bool stop = false;
   std::vector<raft::Write> writes;
   for (Item& item : items) {
@@ -107,7 +115,7 @@ bool LogLoop::run(std::vector<Item> items) {
     if (writes.empty()) writes = std::move(item.writes);
     else std::move(item.writes.begin(), item.writes.end(), std::back_inserter(writes));
   }
-  if (Status status = handle(writes); !status.is_ok()) return callbacks_.fatal(status), false;
+  if (Status status = handle(writes); !status.is_ok()) return fail(status), false;
   queued_ -= static_cast<int>(items.size());
   return !stop;
 }
@@ -122,7 +130,7 @@ Status LogLoop::handle(std::vector<raft::Write>& writes) {
     const raft::SnapshotChunk chunk = *run.back().chunk;
     const raft::WriteNumber number = run.back().number;
     run.clear();
-    RALLY_RETURN_IF_ERROR(stage(chunk));
+    RALLY_RETURN_IF_ERROR(take_chunk(chunk));
     callbacks_.persisted(number);
   }
   if (run.empty()) return Status::ok();
@@ -158,6 +166,39 @@ Status LogLoop::append(const std::vector<raft::Write>& run) {
   return cut == nullptr ? Status::ok() : wal_->release(cut->compact_to->index, cut->keep_after);
 }
 
+Status LogLoop::take_chunk(const raft::SnapshotChunk& chunk) {
+  using Then = raft::SnapshotChunk::Then;
+  if (chunk.last) return install(chunk);
+  if (chunk.then == Then::kDiscard || (chunk.offset == 0 && receiver_ != nullptr)) discard_staged();
+  const bool follows_failure = chunk.offset != 0 && receiver_ == nullptr;
+  if (chunk.then == Then::kDiscard || follows_failure) return Status::ok();
+
+  StagedSnapshot staged{chunk.reception, chunk.meta, std::max<uint64_t>(chunk.size, chunk.offset + chunk.data.size())};
+  if (chunk.offset == 0 && !chunk.data.view().starts_with(storage::kFileSetMagic)) {
+    // A dump must also be loaded. If need be, the next start deletes the old state for that.
+    const Result<uint64_t> old_bytes = file_system_.size_of_all(snapshots_.substr(0, snapshots_.rfind('/')));
+    if (old_bytes.is_ok()) staged.bytes += storage::bytes_above(staged.bytes, *old_bytes);
+  }
+  const auto budget = storage::DiskBudget::of(file_system_, snapshots_);
+  staged.status = budget.check(storage::DiskUse::kEssential, "the leader's snapshot", staged.bytes, chunk.offset);
+  if (staged.status.is_ok()) staged.status = stage(chunk);
+  if (staged.status.is_ok()) {
+    if (chunk.then != Then::kCheck) return Status::ok();
+    const Result<std::string> folder = receiver_->complete();
+    staged.status = folder.status();
+    if (folder.is_ok()) staged.folder = *folder;
+  }
+  if (!staged.status.is_ok()) discard_staged();
+  callbacks_.staged(std::move(staged));
+  return Status::ok();
+}
+
+void LogLoop::discard_staged() {
+  if (std::exchange(receiver_, nullptr) == nullptr) return;
+  if (const Status status = storage::SnapshotReceiver::discard(file_system_, snapshots_); !status.is_ok())
+    log_warning("an unfinished snapshot can't be removed", {{"error", status}});
+}
+
 Status LogLoop::stage(const raft::SnapshotChunk& chunk) {
   const storage::SnapshotPoint point = point_of(chunk.meta);
   if (chunk.offset == 0 || receiver_ == nullptr || !(receiver_->point() == point)) {
@@ -168,8 +209,11 @@ Status LogLoop::stage(const raft::SnapshotChunk& chunk) {
     receiver_ = std::move(*begun);
     log_info("receiving a snapshot", {{"index", chunk.meta.index.value()}});
   }
-  RALLY_RETURN_IF_ERROR(receiver_->append(chunk.offset, chunk.data.view()));
-  if (!chunk.last) return Status::ok();
+  return receiver_->append(chunk.offset, chunk.data.view());
+}
+
+Status LogLoop::install(const raft::SnapshotChunk& chunk) {
+  RALLY_RETURN_IF_ERROR(stage(chunk));
   auto file = std::exchange(receiver_, nullptr)->finish();
   if (!file.is_ok()) return file.status();
   RALLY_RETURN_IF_ERROR(wal_->restart_at(chunk.meta));

@@ -1,13 +1,13 @@
 // LogLoop: makes the core's writes durable. One thread that owns the Wal: everything that queued during the last sync
-// goes into one write and one fdatasync, so batch size follows load by itself. A snapshot that comes in is staged and checked
-// here too, in the order of its writes; after its last piece the log begins behind it. Its state is loaded by the snapshotter:
+// goes into one write and one fdatasync, so batch size follows load by itself. A snapshot that comes in is staged
+// here too, in the order of its writes; after its last piece the log begins behind it. Its state is verified and loaded by the snapshotter:
 // that takes seconds, in which this member must go on to vote and to take entries.
 //
 // Where node and log share few cores, a follower's writes are made durable by the node loop itself (write_now): a hand-over
 // there and back costs as much as the write. The log's thread keeps the house then.
 //
-// It never retries and never goes on after an error: a failed write or sync, or a damaged snapshot on our own disk,
-// ends the process through `fatal`.
+// After a failed write or sync of the log it tells `fatal`, and writes nothing any more. An error in a snapshot that is not
+// installed yet only ends that transfer.
 #pragma once
 
 #include <atomic>
@@ -22,6 +22,7 @@
 #include "server/obs/histogram.h"
 #include "server/system/clock.h"
 #include "server/threads/mailbox.h"
+#include "server/threads/staged_snapshot.h"
 #include "storage/snapshot/snapshot_transfer.h"
 #include "storage/wal/wal.h"
 
@@ -39,7 +40,9 @@ class LogLoop {
     /// A snapshot is here, whole and durable, and the log begins behind it: its state must be loaded now, or at the next start.
     /// Before the persisted() of its last chunk.
     std::function<void(const raft::SnapshotMeta&)> received;
-    std::function<void(const Status&)> fatal;  ///< does not return control to normal work
+    std::function<void(const Status&)> fatal;
+    /// All data of a snapshot is durable, or its transfer has failed. It is called at most once for each transfer.
+    std::function<void(StagedSnapshot)> staged = [](const auto&) {};
   };
   /// `snapshots`: the directory for those that come in. `time` must outlive the loop.
   LogLoop(storage::FileSystem& file_system, std::unique_ptr<storage::Wal> wal, std::string snapshots, Callbacks callbacks, const Clock& time);
@@ -75,7 +78,11 @@ class LogLoop {
   Result<bool> prepare();
   Status handle(std::vector<raft::Write>& writes);
   Status append(const std::vector<raft::Write>& run);
+  void fail(const Status& status);
+  Status take_chunk(const raft::SnapshotChunk& chunk);
   Status stage(const raft::SnapshotChunk& chunk);
+  Status install(const raft::SnapshotChunk& chunk);
+  void discard_staged();
 
   storage::FileSystem& file_system_;
   std::unique_ptr<storage::Wal> wal_;
@@ -90,6 +97,7 @@ class LogLoop {
   bool written_now_ = false;        ///< by write_now(), since the thread looked last; under log_mutex_
   Duration usual_;                  ///< of an append and sync, lately; likewise
   Instant slow_until_;              ///< the disk has stalled; likewise
+  bool has_failed_ = false;         ///< likewise
   bool disk_full_ = false;  ///< the last house-keeping found no room
   LogStats stats_;
   std::thread thread_;

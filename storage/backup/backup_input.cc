@@ -2,7 +2,6 @@
 
 #include <fcntl.h>
 #include <sys/stat.h>
-#include <sys/statvfs.h>
 #include <unistd.h>
 #include <zlib.h>
 #include <zstd.h>
@@ -12,6 +11,8 @@
 #include <string_view>
 #include <system_error>
 #include <utility>
+
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -213,9 +214,8 @@ Result<std::unique_ptr<BackupInput>> BackupInput::create(const std::string& name
 
 Status BackupInput::append(std::string_view bytes) {
   const auto written = static_cast<uint64_t>(::lseek(temporary_, 0, SEEK_CUR));
-  struct statvfs disk {};
   const bool has_room =
-      ::fstatvfs(temporary_, &disk) != 0 || disk.f_bavail * disk.f_frsize >= written + 2 * bytes.size();
+      DiskBudget::of(path_of_descriptor(temporary_)).free_bytes >= written + 2 * bytes.size();
   if (has_room && write_whole(temporary_, bytes)) return Status::ok();
   return Status::failed_precondition("can't write a temporary copy of " + name_ + ": " +
                                      (has_room ? errno_text() : "the disk has too little room"));

@@ -95,6 +95,10 @@ class Engine : public EngineView {
   /// the size of each verified file, and ends the work by returning false.
   virtual Status verify_files(const std::function<bool(uint64_t bytes)>& /*goes_on*/) const { return Status::ok(); }
 
+  /// Flushes, and makes the new `folder` a copy of the state that shares its files by hard links, under the same names. Any thread
+  /// may call it.
+  virtual Status link_files(const std::string& /*folder*/) { return Status::unimplemented("this engine has no files"); }
+
   /// True if a read has failed with DataLoss since the last call.
   virtual bool take_damage_seen() { return false; }
   /// Counts as such a read, for damage that only the caller can see. Any thread may call it.
@@ -104,9 +108,20 @@ class Engine : public EngineView {
   virtual void forget_damage() {}
   /// Space that it takes, for display: files, and what waits in memory to become files.
   [[nodiscard]] virtual uint64_t bytes_used() const { return 0; }
+  /// The part of it that the disk has yet to take.
+  [[nodiscard]] virtual uint64_t unflushed_bytes() const { return 0; }
 };
 
 /// Opens the engine in a directory, or makes an empty one there: RocksDB's in the product, one in memory in a simulator.
 using EngineOpener = std::function<Result<std::shared_ptr<Engine>>(const std::string& directory)>;
+
+/// One implementation of Engine.
+struct EngineKind {
+  EngineOpener open;
+  /// Opens the result of link_files(), or a copy of it, without changing it. Null if the engine has no files.
+  EngineOpener open_read_only = nullptr;
+  /// Members with at least this number can read its files (raft::Config::snapshot_format).
+  uint32_t files_format = 0;
+};
 
 }  // namespace rallypoint::storage

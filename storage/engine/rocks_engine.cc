@@ -18,10 +18,10 @@
 
 #include "raft/base/check.h"
 #include "raft/base/crc32c.h"
-#include "raft/base/damaged_data.h"
 #include "raft/base/file_modes.h"
-#include "raft/base/known_texts.h"
 #include "raft/base/yield.h"
+#include "storage/engine/rocks_errors.h"
+#include "storage/engine/rocks_file_guard.h"
 #include "storage/engine/rocks_open.h"
 #include "storage/engine/rocks_reclaimer.h"
 #include "storage/engine/rocks_scan.h"
@@ -38,10 +38,10 @@ namespace {
 
 /// Operations that may take longer than anybody should wait for this thread.
 constexpr size_t kLongBatch = 50'000;
-/// A defragmentation looks this often whether it must end.
-constexpr std::chrono::milliseconds kDefragmentPoll{5};
-/// It ends when less than this is free, or less than half of what was free before it: the log must never find the disk full.
-constexpr uint64_t kDefragmentKeptBytes = 256 << 20;
+/// A batch of so many memtables is flushed at once.
+constexpr size_t kOversizedBatchFactor = 4;
+/// Work that waits looks this often whether it can go on or must end.
+constexpr std::chrono::milliseconds kEnginePoll{5};
 /// It compacts so much at a time that the free space would hold this many copies.
 constexpr uint64_t kPiecesPerFreeSpace = 8;
 /// It copies the large values only if more than one part in so many of their files is unused.
@@ -49,27 +49,11 @@ constexpr uint64_t kUnusedBlobShare = 50;
 /// After so many passes over a part of them, it leaves the rest.
 constexpr int kBlobPassesMax = 64;
 
+constexpr char kHistoryPrefix = 'k';  // storage/mvcc/row.h
 /// An empty file beside the tables, because RocksDB takes no writes after it has met damage itself.
 constexpr const char* kDamageNote = "/DAMAGE_SEEN";
 
 Status defragment_cancelled() { return {Code::kCancelled, "the defragmentation was cancelled"}; }
-
-Status from_rocks(const rocksdb::Status& status, const std::string& directory) {
-  if (status.ok()) return Status::ok();
-  const std::string message = "state in " + directory + ": " + status.ToString();
-  if (status.IsNoSpace() || status.subcode() == rocksdb::Status::kNoSpace) {
-    return Status::resource_exhausted(message + "; free space on this disk, then start the node again");
-  }
-  // RocksDB reports a missing table as corruption, but not a missing file of large values.
-  if (status.IsCorruption() || (status.IsPathNotFound() && known_texts::names_blob_file(message))) {
-    return Status::data_loss(message + "; " + kDamagedDataAdvice);
-  }
-  // RocksDB keeps only the text of errno.
-  if (status.IsIOError() && known_texts::names_device_error(message)) {
-    return Status::data_loss(message + "; the disk fails, look into the kernel log and replace it");
-  }
-  return Status::internal(message);
-}
 
 /// Runs work that may wait for the disk, while this thread sees to its other duties.
 rocksdb::Status with_yields(const std::function<rocksdb::Status()>& work) {
@@ -139,31 +123,34 @@ class RocksEngine::View final : public EngineView {
   const rocksdb::Snapshot* snapshot_ = nullptr;
 };
 
-RocksEngine::RocksEngine(std::string directory, RocksOptions options, std::unique_ptr<rocksdb::DB> db)
-    : directory_(std::move(directory)), options_(std::move(options)), db_(std::move(db)) {}
-
+RocksEngine::RocksEngine(std::string directory, RocksOptions options)
+    : directory_(std::move(directory)), options_(std::move(options)), guard_(std::make_unique<RocksFileGuard>(directory_, options_.measure_disk)) {}
 RocksEngine::~RocksEngine() = default;
 
 Result<std::unique_ptr<RocksEngine>> RocksEngine::open(const std::string& directory,
                                                        const RocksOptions& options) {
   RALLY_RETURN_IF_ERROR(check_rocks_version(directory));
-  std::unique_ptr<rocksdb::DB> db;
-  const rocksdb::Status status = open_rocks(make_options(directory, options), directory, RocksAccess::kWrite, db);
-  if (!status.ok()) return from_rocks(status, directory);
-  std::unique_ptr<RocksEngine> engine(new RocksEngine(directory, options, std::move(db)));
-  engine->reclaimer_ = std::make_unique<RocksReclaimer>(*engine->db_);
+  std::unique_ptr<RocksEngine> engine(new RocksEngine(directory, options));
+  const rocksdb::Options rocks = make_options(directory, options, *engine->guard_);
+  RALLY_RETURN_IF_ERROR(from_rocks(open_rocks(rocks, directory, RocksAccess::kWrite, engine->db_), directory));
+  engine->guard_->on_opened(*engine->db_);
+  engine->reclaimer_ = std::make_unique<RocksReclaimer>(*engine->db_, *engine->guard_);
   return engine;
 }
 
-Result<std::unique_ptr<const Engine>> RocksEngine::checkpoint(const std::string& directory) {
+Result<std::shared_ptr<Engine>> RocksEngine::open_read_only(const std::string& directory) {
+  std::unique_ptr<RocksEngine> engine(new RocksEngine(directory, {.block_cache_bytes = 1 << 20, .history_prefix = kHistoryPrefix}));
+  rocksdb::Options rocks = make_options(directory, engine->options_, *engine->guard_);
+  rocks.create_if_missing = false;
+  rocks.max_open_files = 32;  // A scan needs few, and the descriptors belong to the state in use.
+  RALLY_RETURN_IF_ERROR(from_rocks(open_rocks(rocks, directory, RocksAccess::kReadOnly, engine->db_), directory));
+  return std::shared_ptr<Engine>(std::move(engine));
+}
+
+Status RocksEngine::link_files(const std::string& folder) {
   rocksdb::Checkpoint* made = nullptr;
   RALLY_RETURN_IF_ERROR(from_rocks(rocksdb::Checkpoint::Create(db_.get(), &made), directory_));
-  RALLY_RETURN_IF_ERROR(from_rocks(std::unique_ptr<rocksdb::Checkpoint>(made)->CreateCheckpoint(directory), directory_));
-  rocksdb::Options rocks = make_options(directory, options_);
-  rocks.max_open_files = 32;  // A scan needs few, and the descriptors belong to the state in use.
-  std::unique_ptr<rocksdb::DB> db;
-  RALLY_RETURN_IF_ERROR(from_rocks(open_rocks(rocks, directory, RocksAccess::kReadOnly, db), directory));
-  return std::unique_ptr<const Engine>(new RocksEngine(directory, options_, std::move(db)));
+  return from_rocks(std::unique_ptr<rocksdb::Checkpoint>(made)->CreateCheckpoint(folder), directory_);
 }
 
 Status RocksEngine::note_damage(Status status) const {
@@ -203,6 +190,7 @@ Status RocksEngine::scan(std::string_view from, std::string_view to, const Visit
 }
 
 Status RocksEngine::write(const WriteBatch& batch) {
+  RALLY_RETURN_IF_ERROR(note_damage(from_rocks(guard_->failure(), directory_)));
   size_t bytes = 16;
   for (const auto& operation : batch.operations()) bytes += operation.key.size() + operation.content().size() + 8;
   rocksdb::WriteBatch rocks(bytes);
@@ -226,12 +214,19 @@ Status RocksEngine::write(const WriteBatch& batch) {
         break;
     }
   }
+  RALLY_RETURN_IF_ERROR(write_rows(rocks));
+  guard_->on_written(bytes);
+  // RocksDB would begin the flush only at the next write, and the disk may have lost the room for it by then.
+  return bytes > kOversizedBatchFactor * options_.memtable_bytes ? start_flush() : Status::ok();
+}
+
+Status RocksEngine::write_rows(rocksdb::WriteBatch& rocks) {
   rocksdb::WriteOptions options;
   options.disableWAL = true;
-  if (batch.operations().size() < kLongBatch) {
+  if (rocks.Count() < kLongBatch) {
     options.no_slowdown = true;
     const rocksdb::Status status = db_->Write(options, &rocks);
-    if (!status.IsIncomplete()) return note_damage(from_rocks(status, directory_));
+    if (classify(status) != RocksError::kTransient) return note_damage(from_rocks(status, directory_));
     options.no_slowdown = false;
   }
   // A batch that takes a second or more, or one that must wait for a slow disk to take what came before.
@@ -248,11 +243,17 @@ Status RocksEngine::start_flush() {
   rocksdb::FlushOptions options;
   options.wait = false;
   options.allow_write_stall = true;
-  return from_rocks(db_->Flush(options), directory_);
+  const rocksdb::Status status = db_->Flush(options);
+  // RocksDB refuses while earlier flushes hold up its writes. Callers learn from get_persisted() what is durable.
+  return from_rocks(classify(status) == RocksError::kTransient ? guard_->failure() : status, directory_);
 }
 
 Status RocksEngine::flush() {
-  return from_rocks(db_->Flush(rocksdb::FlushOptions()), directory_);
+  for (;; std::this_thread::sleep_for(kEnginePoll)) {
+    const rocksdb::Status status = db_->Flush(rocksdb::FlushOptions());
+    RALLY_RETURN_IF_ERROR(from_rocks(guard_->failure(), directory_));
+    if (classify(status) != RocksError::kTransient) return from_rocks(status, directory_);
+  }
 }
 
 Result<std::optional<std::string>> RocksEngine::get_persisted(std::string_view key) const {
@@ -272,7 +273,8 @@ Status RocksEngine::defragment(const std::function<bool()>& is_cancelled) {
     db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileGarbageSize, &unused);
     if (unused <= all / kUnusedBlobShare) break;
     // If the disk has no room for a copy of all large values, each pass moves only those in the oldest files.
-    const uint64_t free = free_bytes(), room = free - std::min(kDefragmentKeptBytes, free / 3 * 2);
+    const DiskBudget budget = guard_->budget();
+    const uint64_t room = std::max(budget.room(DiskUse::kDeferrable) / 4 * 3, budget.room(DiskUse::kEssential) / 3);
     const bool fits = all - unused <= room;
     RALLY_RETURN_IF_ERROR(compact_all(fits ? 1 : static_cast<double>(room) / static_cast<double>(all), is_cancelled));
     if (fits) break;
@@ -286,7 +288,7 @@ Status RocksEngine::wait_for_views(const std::function<bool()>& is_cancelled) {
   for (const uint64_t first_new = next_view_; !open_views_.empty() && *open_views_.begin() < first_new; lock.lock()) {
     lock.unlock();
     if (is_cancelled()) return defragment_cancelled();
-    std::this_thread::sleep_for(kDefragmentPoll);
+    std::this_thread::sleep_for(kEnginePoll);
   }
   return Status::ok();
 }
@@ -298,31 +300,22 @@ Status RocksEngine::compact_all(double moved_share, const std::function<bool()>&
   options.blob_garbage_collection_policy =
       moved_share > 0 ? rocksdb::BlobGarbageCollectionPolicy::kForce : rocksdb::BlobGarbageCollectionPolicy::kDisable;
   options.blob_garbage_collection_age_cutoff = moved_share;
-  const uint64_t free_before = free_bytes();
-  const auto reason_to_end = [&] {
-    if (is_cancelled()) return defragment_cancelled();
-    if (free_bytes() >= std::min(kDefragmentKeptBytes, free_before / 2)) return Status::ok();
-    return Status::resource_exhausted("rallypoint: defragmentation copies the data that is in use, and the " + std::to_string(free_before / 1'000'000) +
-                                      " MB that are free in " + directory_ + " are not enough; free space on this disk, or delete and compact more keys");
-  };
-  RALLY_RETURN_IF_ERROR(reason_to_end());
-  std::future<rocksdb::Status> compacted = std::async(std::launch::async, [&] { return compact_in_pieces(*db_, options, free_before / kPiecesPerFreeSpace); });
+  if (is_cancelled()) return defragment_cancelled();
+  const DiskBudget before = guard_->budget();
+  std::future<rocksdb::Status> compacted =
+      std::async(std::launch::async, [&] { return compact_in_pieces(*db_, options, before.room(DiskUse::kEssential) / kPiecesPerFreeSpace); });
   do {
-    const Status reason = reason_to_end();
-    if (reason.is_ok()) continue;
+    if (!is_cancelled()) continue;
     db_->DisableManualCompaction();
     compacted.wait();
     db_->EnableManualCompaction();
     (void)delete_unused_files(*db_);
-    return reason;
-  } while (compacted.wait_for(kDefragmentPoll) != std::future_status::ready);
-  return from_rocks(compacted.get(), directory_);
-}
-
-uint64_t RocksEngine::free_bytes() const {
-  if (options_.free_bytes) return options_.free_bytes();
-  std::error_code unknown;  // Then the result is the largest number.
-  return std::filesystem::space(directory_, unknown).available;
+    return defragment_cancelled();
+  } while (compacted.wait_for(kEnginePoll) != std::future_status::ready);
+  const Status status = from_rocks(compacted.get(), directory_);
+  if (!is_lack_of_room(status) || !before.is_known()) return status;
+  return lack_of_room("rallypoint: defragmentation copies the data that is in use, and the " + std::to_string(before.free_bytes / 1'000'000) +
+                      " MB that are free in " + directory_ + " are not enough; free space on this disk, or delete and compact more keys");
 }
 
 Status RocksEngine::verify_files(const std::function<bool(uint64_t bytes)>& goes_on) const {
@@ -337,7 +330,7 @@ Status RocksEngine::verify_files(const std::function<bool(uint64_t bytes)>& goes
       db_->GetLiveFilesMetaData(&now);
       const auto is_same = [&](const rocksdb::LiveFileMetaData& other) { return other.file_number == table.file_number; };
       if (std::none_of(now.begin(), now.end(), is_same)) continue;  // A compaction has replaced it.
-      return from_rocks(status.IsPathNotFound() ? rocksdb::Status::Corruption(status.ToString()) : status, directory_);
+      return from_rocks(status, directory_);
     }
     if (!goes_on(table.size)) break;
   }
@@ -352,14 +345,16 @@ uint64_t RocksEngine::bytes_used() const {
   return tables + values + memory;
 }
 
+uint64_t RocksEngine::unflushed_bytes() const { return guard_->unflushed_bytes(); }
+
 Result<std::shared_ptr<Engine>> open_rocks_engine(const std::string& directory) {
   return rocks_engine_opener(RocksOptions().block_cache_bytes)(directory);
 }
 
 std::function<Result<std::shared_ptr<Engine>>(const std::string&)> rocks_engine_opener(size_t cache_bytes, size_t memtable_bytes_max) {
   return [cache_bytes, memtable_bytes_max](const std::string& directory) -> Result<std::shared_ptr<Engine>> {
-    const size_t memtable_bytes = std::min<uint64_t>(memtable_bytes_max, table_bytes_max(directory));
-    auto engine = RocksEngine::open(directory, {.memtable_bytes = memtable_bytes, .block_cache_bytes = cache_bytes, .history_prefix = 'k'});  // storage/mvcc/row.h
+    const size_t memtable_bytes = std::min<uint64_t>(memtable_bytes_max, DiskBudget::of(directory).table_bytes_max());
+    auto engine = RocksEngine::open(directory, {.memtable_bytes = memtable_bytes, .block_cache_bytes = cache_bytes, .history_prefix = kHistoryPrefix});
     if (!engine.is_ok()) return engine.status();
     return std::shared_ptr<Engine>(std::move(*engine));
   };

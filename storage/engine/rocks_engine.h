@@ -3,9 +3,8 @@
 // everything.
 //
 // write(), start_flush() and flush() belong to the node loop; snapshots, get() and get_persisted() may be used from
-// any thread. A background error (full disk, damaged table) comes back from every later write(); the node
-// must stop then, or, for a full disk, may be started again once there is room. One other thread
-// may run defragment() or verify_files().
+// any thread. After a failed flush or a damaged table, every write() fails until the database is opened again
+// (rocks_file_guard.h). One other thread may run defragment() or verify_files().
 #pragma once
 
 #include <atomic>
@@ -16,14 +15,17 @@
 #include <string>
 
 #include "storage/engine/engine.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rocksdb {
 class DB;
 struct ReadOptions;
+class WriteBatch;
 }
 
 namespace rallypoint::storage {
 
+class RocksFileGuard;
 class RocksReclaimer;
 
 struct RocksOptions {
@@ -34,8 +36,8 @@ struct RocksOptions {
   size_t block_cache_bytes = 32 << 20;
   /// The first byte of keys that no erase_range() has ever covered. A scan reads these rows once, and others twice (rocks_scan.h).
   std::optional<char> history_prefix = std::nullopt;
-  /// Tests replace the question how many bytes of the disk are free.
-  std::function<uint64_t()> free_bytes = nullptr;
+  /// Tests replace the measurement of the disk. Several threads call it.
+  std::function<DiskBudget()> measure_disk = nullptr;
 };
 
 class RocksEngine final : public Engine {
@@ -44,6 +46,8 @@ class RocksEngine final : public Engine {
   /// damaged. FailedPrecondition: only a newer RocksDB can read them (rocks_version.h).
   static Result<std::unique_ptr<RocksEngine>> open(const std::string& directory,
                                                    const RocksOptions& options = {});
+  /// Opens it without changing it, with little memory and few file descriptors.
+  static Result<std::shared_ptr<Engine>> open_read_only(const std::string& directory);
   ~RocksEngine() override;
 
   Result<std::optional<std::string>> get(std::string_view key) const override;
@@ -55,34 +59,34 @@ class RocksEngine final : public Engine {
   Result<std::optional<std::string>> get_persisted(std::string_view key) const override;
   Status defragment(const std::function<bool()>& is_cancelled) override;
   Status verify_files(const std::function<bool(uint64_t bytes)>& goes_on) const override;
+  Status link_files(const std::string& folder) override;
   bool take_damage_seen() override { return is_damage_seen_.exchange(false); }
   void report_damage() const override;
   [[nodiscard]] bool has_met_damage() const override;
   void forget_damage() override;
   [[nodiscard]] uint64_t bytes_used() const override;
-  /// Flushes, makes the new `directory` a database of hard links to the files, and opens that for reading.
-  /// Any thread may call it.
-  Result<std::unique_ptr<const Engine>> checkpoint(const std::string& directory);
+  [[nodiscard]] uint64_t unflushed_bytes() const override;
   /// Tests call it instead of waiting for the thread that frees the space of deleted rows (rocks_reclaimer.h).
   void reclaim();
 
  private:
   class View;
-  RocksEngine(std::string directory, RocksOptions options, std::unique_ptr<rocksdb::DB> db);
+  RocksEngine(std::string directory, RocksOptions options);
   /// Passes the result of a read on, and remembers damage.
   Status note_damage(Status status) const;
   Result<std::optional<std::string>> get_with(const rocksdb::ReadOptions& options, std::string_view key) const;
   Status scan_with(const rocksdb::ReadOptions& options, std::string_view from, std::string_view to, const Visitor& visit) const;
+  Status write_rows(rocksdb::WriteBatch& rocks);
   /// Waits until the views that exist now are gone.
   Status wait_for_views(const std::function<bool()>& is_cancelled);
   /// It also copies the large values out of the oldest `moved_share` of their files.
   Status compact_all(double moved_share, const std::function<bool()>& is_cancelled);
-  [[nodiscard]] uint64_t free_bytes() const;
 
   std::string directory_;
   RocksOptions options_;
+  std::unique_ptr<RocksFileGuard> guard_;
   std::unique_ptr<rocksdb::DB> db_;
-  std::unique_ptr<RocksReclaimer> reclaimer_;  ///< A checkpoint has none.
+  std::unique_ptr<RocksReclaimer> reclaimer_;  ///< A read-only engine has none.
   mutable std::atomic<bool> is_damage_seen_{false};
   mutable std::mutex views_mutex_;
   mutable uint64_t next_view_ = 0;

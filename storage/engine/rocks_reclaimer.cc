@@ -5,17 +5,19 @@
 
 #include <algorithm>
 #include <chrono>
-#include <filesystem>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "storage/engine/rocks_blob_runs.h"
+#include "storage/engine/rocks_errors.h"
 
 namespace rallypoint::storage {
 namespace {
 
 constexpr std::chrono::milliseconds kReclaimPoll{250};
+/// After a compaction has found no room, the next one waits for 8 s, or for a minute while the disk is short.
+constexpr unsigned kPausedPollsMin = 32, kPausedPollsMax = 240;
 /// Deletions are merged from this number on, or earlier if values are large, and only if that rewrites at
 /// most so many other rows for each of them.
 constexpr uint64_t kMergedDeletionsMin = 1000, kRowsPerMergedDeletion = 4;
@@ -30,9 +32,6 @@ constexpr double kEmptiedShareMin = 0.4;
 constexpr uint64_t kCopiedBytesMax = 128 << 20;
 /// A step writes at most one part in so many of the free space. Larger ones are left out.
 constexpr uint64_t kStepsPerFreeSpace = 4;
-/// A tenth of the disk, and at most this, does not count as free. A step frees nothing while a checkpoint
-/// links its inputs, so many steps could otherwise take the space of the log.
-constexpr uint64_t kSparedBytesMax = 512 << 20;
 /// With so many tables in level 0, RocksDB's own compaction goes first.
 constexpr size_t kLevel0TablesMax = 10;
 
@@ -90,7 +89,8 @@ double unused_share(const rocksdb::BlobMetaData& file) {
 
 }  // namespace
 
-RocksReclaimer::RocksReclaimer(rocksdb::DB& db) : db_(db), thread_([this] { run(); }) {}
+RocksReclaimer::RocksReclaimer(rocksdb::DB& db, RocksFileGuard& guard)
+    : db_(db), guard_(guard), thread_([this] { run(); }) {}
 
 RocksReclaimer::~RocksReclaimer() {
   {
@@ -118,21 +118,42 @@ void RocksReclaimer::run() {
   std::unique_lock lock(mutex_);
   while (!stop_requested_.wait_for(lock, kReclaimPoll, [this] { return is_stopping_; })) {
     lock.unlock();
-    reclaim();
+    pause_compactions_without_room();
+    if (std::unique_lock steps(step_mutex_, std::try_to_lock); steps) take_steps();
     lock.lock();
   }
 }
 
+/// RocksDB would repeat such a compaction at once, and keep its output for a second after each failure.
+/// Writes would also wait for it, although only the writes of deletions make room.
+void RocksReclaimer::pause_compactions_without_room() {
+  const bool lacked_room = guard_.take_lack_of_room();
+  const bool is_paused = paused_polls_ != 0;
+  const bool pauses = is_paused
+                          ? ++paused_polls_ < (guard_.budget().is_short() ? kPausedPollsMax : kPausedPollsMin)
+                          : lacked_room;
+  if (pauses == is_paused) return;
+  // The option takes effect even if the disk has no room for the file that records it.
+  db_.SetOptions({{"disable_auto_compactions", pauses ? "true" : "false"}}).PermitUncheckedError();
+  paused_polls_ = db_.GetOptions().disable_auto_compactions ? 1 : 0;
+}
+
 void RocksReclaimer::reclaim() {
+  const std::lock_guard lock(step_mutex_);
+  take_steps();
+}
+
+void RocksReclaimer::take_steps() {
   const auto must_end = [this] {
     const std::lock_guard lock(mutex_);
     return is_stopping_ || waiting_pauses_ > 0;
   };
-  const std::lock_guard lock(step_mutex_);
   flush_deletions();
   while (!must_end()) {
     const uint64_t version = property(rocksdb::DB::Properties::kCurrentSuperVersionNumber);
-    if (version == settled_version_) return;
+    const uint64_t room = room_bytes();
+    if (version == settled_version_ && room <= 2 * settled_room_bytes_) return;
+    settled_room_bytes_ = room;
     const Step result = step();
     if (result == Step::kNotNeeded || result == Step::kFailed) settled_version_ = version;
     if (result != Step::kDone) return;
@@ -151,7 +172,8 @@ RocksReclaimer::Step RocksReclaimer::step() {
 RocksReclaimer::Step RocksReclaimer::result_of(const rocksdb::Status& compaction) {
   if (compaction.ok()) return Step::kDone;
   // Another compaction uses one of the tables, or has replaced it.
-  return compaction.IsAborted() || compaction.IsInvalidArgument() ? Step::kPostponed : Step::kFailed;
+  return classify(compaction) == RocksError::kTransient || compaction.IsInvalidArgument() ? Step::kPostponed
+                                                                                          : Step::kFailed;
 }
 
 void RocksReclaimer::flush_deletions() {
@@ -161,7 +183,9 @@ void RocksReclaimer::flush_deletions() {
   rocksdb::ColumnFamilyMetaData files;
   db_.GetColumnFamilyMetaData(&files);
   if (deletions < merged_deletions_min(files)) return;
-  db_.Flush({}).PermitUncheckedError();  // The next write reports it.
+  rocksdb::FlushOptions options;
+  options.allow_write_stall = true;  // This thread must not wait for a compaction that may have no room.
+  db_.Flush(options).PermitUncheckedError();  // The next write reports it.
 }
 
 RocksReclaimer::Step RocksReclaimer::merge_deletions(const rocksdb::ColumnFamilyMetaData& files) {
@@ -246,10 +270,7 @@ uint64_t RocksReclaimer::property(const std::string& name) const {
 }
 
 uint64_t RocksReclaimer::room_bytes() const {
-  std::error_code unknown;  // Then the result is the largest number.
-  const std::filesystem::space_info disk = std::filesystem::space(db_.GetName(), unknown);
-  const uint64_t spared = std::min<uint64_t>({disk.capacity / 10, kSparedBytesMax, disk.available});
-  return (disk.available - spared) / kStepsPerFreeSpace;
+  return guard_.budget().room(DiskUse::kEssential) / kStepsPerFreeSpace;
 }
 
 }  // namespace rallypoint::storage

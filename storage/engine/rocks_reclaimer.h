@@ -9,7 +9,7 @@
 // 3. It empties the blob files with the largest unused share (rocks_blob_runs.h).
 //
 // It has a thread of its own, so that the compactions of level 0 copy no large values and stay short.
-// RocksEngine owns it. If a compaction meets damage or a full disk, RocksDB fails all later writes.
+// RocksEngine owns it. If a compaction meets damage, RocksDB fails all later writes.
 #pragma once
 
 #include <rocksdb/db.h>
@@ -21,11 +21,13 @@
 #include <string>
 #include <thread>
 
+#include "storage/engine/rocks_file_guard.h"
+
 namespace rallypoint::storage {
 
 class RocksReclaimer {
  public:
-  explicit RocksReclaimer(rocksdb::DB& db);
+  RocksReclaimer(rocksdb::DB& db, RocksFileGuard& guard);
   /// Ends all background work of the database, which can only be closed afterwards.
   ~RocksReclaimer();
   RocksReclaimer(const RocksReclaimer&) = delete;
@@ -37,10 +39,14 @@ class RocksReclaimer {
   void reclaim();
 
  private:
-  /// A postponed step is tried again soon, and a failed one when the files have changed.
+  /// A postponed step is tried again soon, and a failed one when the files have changed or the room has
+  /// doubled.
   enum class Step : uint8_t { kNotNeeded, kDone, kPostponed, kFailed };
   static Step result_of(const rocksdb::Status& compaction);
   void run();
+  void pause_compactions_without_room();
+  /// Requires step_mutex_.
+  void take_steps();
   Step step();
   void flush_deletions();
   Step merge_deletions(const rocksdb::ColumnFamilyMetaData& files);
@@ -51,9 +57,13 @@ class RocksReclaimer {
   [[nodiscard]] uint64_t room_bytes() const;
 
   rocksdb::DB& db_;
+  RocksFileGuard& guard_;
+  /// The polls since RocksDB's own compactions were paused, or 0. Only the thread uses it.
+  unsigned paused_polls_ = 0;
 
-  std::mutex step_mutex_;         ///< Guards the next three.
+  std::mutex step_mutex_;         ///< Guards the next four.
   uint64_t settled_version_ = 0;  ///< RocksDB's number for the last files that allowed no step.
+  uint64_t settled_room_bytes_ = 0;
   uint64_t unflushed_deletions_ = 0;
   /// Files that were emptied and still exist, because a view reads replaced values in them.
   std::set<uint64_t> emptied_;

@@ -20,7 +20,7 @@
 #include "raft/base/descriptor_shares.h"
 #include "raft/base/file_modes.h"
 #include "storage/engine/rocks_blob_runs.h"
-#include "storage/engine/rocks_private_files.h"
+#include "storage/engine/rocks_file_guard.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -37,10 +37,8 @@ constexpr uint64_t kTableBytesMax = 64 << 20;
 /// and not for a table.
 constexpr uint64_t kSyncedPieceBytes = 256 << 10;
 
-/// On a small disk, a memtable or table is at most one part in so many of the disk, and a compaction takes a
-/// few of them. So the space that a member keeps free suffices for the next flush, and for the copies with
-/// which deleted rows are dropped.
-constexpr uint64_t kTablesPerDisk = 256, kTablesPerCompaction = 4, kTableBytesMin = 512 << 10;
+/// A compaction takes a few tables, so that the reserve of a small disk suffices for their copies.
+constexpr uint64_t kTablesPerCompaction = 4;
 
 /// Appends RocksDB's warnings to the file LOG, and drops those that the disk does not take. RocksDB's own
 /// logger fails an assertion when it writes again after an error, and Debian's static library has assertions.
@@ -134,16 +132,10 @@ void pin_file_format(rocksdb::Options& rocks, rocksdb::BlockBasedTableOptions& t
 
 }  // namespace
 
-uint64_t table_bytes_max(const std::string& directory) {
-  std::error_code unknown;  // Then the result is the largest number.
-  const uint64_t total =
-      std::filesystem::space(std::filesystem::path(directory).parent_path(), unknown).capacity;
-  return std::max((total == 0 ? UINT64_MAX : total) / kTablesPerDisk, kTableBytesMin);
-}
-
-rocksdb::Options make_options(const std::string& directory, const RocksOptions& options) {
+rocksdb::Options make_options(const std::string& directory, const RocksOptions& options,
+                              RocksFileGuard& guard) {
   rocksdb::Options rocks;
-  rocks.env = private_files_environment();
+  guard.attach(rocks);
   rocks.create_if_missing = true;
   rocks.write_buffer_size = options.memtable_bytes;
   rocks.max_write_buffer_number = 3;
@@ -159,7 +151,7 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   // Each new table has meta rows and the newest history, so it overlaps all of level 1. That level is small,
   // and the history has tables of its own there, which move down without being written again.
   rocks.max_bytes_for_level_base = std::min<uint64_t>(8 * options.memtable_bytes, kTableBytesMax);
-  const uint64_t table_bytes = table_bytes_max(directory);
+  const uint64_t table_bytes = guard.budget().table_bytes_max();
   rocks.target_file_size_base = std::min(kTableBytesMax, table_bytes);
   rocks.max_compaction_bytes = kTablesPerCompaction * rocks.target_file_size_base;
   rocks.blob_file_size = rocks.target_file_size_base;

@@ -10,9 +10,7 @@
 
 namespace rallypoint::storage {
 
-/// The largest memtable or table for the disk on which `directory` is.
-uint64_t table_bytes_max(const std::string& directory);
-
-rocksdb::Options make_options(const std::string& directory, const RocksOptions& options);
+rocksdb::Options make_options(const std::string& directory, const RocksOptions& options,
+                              RocksFileGuard& guard);
 
 }  // namespace rallypoint::storage

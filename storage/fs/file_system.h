@@ -55,7 +55,7 @@ class FileSystem {
     uint64_t free_bytes = 0;  ///< that this process may still write
     uint64_t total_bytes = 0;
   };
-  /// Of the disk on which `path` lies; it must exist.
+  /// Of the disk on which `path` lies; it must exist. Only DiskBudget interprets the result.
   virtual Result<Space> space(const std::string& path) = 0;
 };
 

@@ -2,6 +2,9 @@
 
 #include <algorithm>
 #include <set>
+#include <utility>
+
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -42,11 +45,11 @@ class MemoryFile final : public File {
     Status status;
     const auto verdict = owner_.count(status);
     if (verdict == MemoryFileSystem::Verdict::kFail) return status;
-    if (owner_.capacity_) {
+    if (owner_.capacity_ && offset + change.data.size() > node_->data.size()) {
       const uint64_t used = owner_.used_bytes() - node_->data.size();  // by all others
       const uint64_t room = *owner_.capacity_ > used ? *owner_.capacity_ - used : 0;
       if (offset + change.data.size() > std::max<uint64_t>(room, node_->data.size())) {
-        status = Status::resource_exhausted("write " + path_ + ": the disk is full");
+        status = lack_of_room("write " + path_ + ": the disk is full");
         change.data.resize(room > offset ? std::min<uint64_t>(change.data.size(), room - offset) : 0);
       }
     }
@@ -198,7 +201,33 @@ Result<bool> MemoryFileSystem::exists(const std::string& path) {
   return names_.contains(path) || directories_.contains(path);
 }
 
+Status MemoryFileSystem::link(const std::string& from, const std::string& to) {
+  const auto found = names_.find(from);
+  if (found == names_.end()) return Status::not_found("link " + from + ": no such file");
+  if (names_.contains(to)) return Status::already_exists("link " + to + ": the file exists");
+  return change_names({.path = to, .node = found->second});
+}
+
+Status MemoryFileSystem::rename_directory(const std::string& from, const std::string& to) {
+  if (const auto there = list(to); names_.contains(to) || (there.is_ok() && !there->empty()))
+    return Status::already_exists("rename " + from + ": " + to + " is not an empty directory");
+  Status status;
+  if (count(status) == Verdict::kFail) return status;
+  const auto moved = [&](const std::string& path) {
+    return path == from || is_below(path, from) ? to + path.substr(from.size()) : path;
+  };
+  const auto move_all = [&](auto& by_path) {
+    for (auto& [path, value] : std::exchange(by_path, {})) by_path[moved(path)] = std::move(value);
+  };
+  move_all(names_);
+  move_all(durable_names_);
+  move_all(directories_);
+  for (NameChange& change : pending_names_) change = {moved(change.from), moved(change.path), change.node};
+  return status;
+}
+
 Status MemoryFileSystem::rename(const std::string& from, const std::string& to) {
+  if (directories_.contains(from)) return rename_directory(from, to);
   const auto found = names_.find(from);
   if (found == names_.end()) return Status::not_found("rename " + from + ": no such file");
   return change_names({.from = from, .path = to, .node = found->second});
@@ -313,19 +342,21 @@ void MemoryFileSystem::kill_process() {
 Result<uint64_t> MemoryFileSystem::size_of_all(const std::string& path) {
   if (halted_) return halted_status();
   uint64_t bytes = 0;
-  for (const auto& [name, node] : names_)
-    if (name == path || is_below(name, path)) bytes += node->data.size();
+  for (auto at = names_.lower_bound(path); at != names_.end() && at->first.starts_with(path); ++at)
+    if (at->first == path || is_below(at->first, path)) bytes += at->second->data.size();
   return bytes;
 }
 
 Result<FileSystem::Space> MemoryFileSystem::space(const std::string&) {
   const uint64_t total = capacity_.value_or(uint64_t{1} << 40), used = used_bytes();
-  return Space{total > used ? total - used : 0, total};
+  return Space{total > used ? total - used : 0, total + foreign_bytes_};
 }
 
 uint64_t MemoryFileSystem::used_bytes() const {
   uint64_t used = 0;
-  for (const auto& [path, node] : names_) used += node->data.size();
+  ++countings_;
+  for (const auto& [path, node] : names_)
+    if (std::exchange(node->counted_in, countings_) != countings_) used += node->data.size();
   return used;
 }
 

@@ -12,10 +12,10 @@
 //                        succeeds does not bring it back
 //   set_capacity(bytes)  the disk is full beyond that; a write that does not fit is done in part
 //
-// Operations are counted: open for creation, write, truncate, sync, rename, remove, create and sync of
+// Operations are counted: open for creation, write, truncate, sync, rename, link, remove, create and sync of
 // directories; reads are not. Pure: no threads, no clock, all chance comes from the seed. A created directory
-// is durable at once (PosixFileSystem syncs the parent itself). Handles that were open across a crash are
-// dead.
+// is durable at once (PosixFileSystem syncs the parent itself), and so is the new name of a directory.
+// Handles that were open across a crash are dead.
 #pragma once
 
 #include <map>
@@ -44,6 +44,8 @@ class MemoryFileSystem final : public FileSystem {
   Status sync_directory(const std::string& path) override;
   Result<uint64_t> size_of_all(const std::string& path) override;
   Result<Space> space(const std::string& path) override;
+  /// Makes a hard link. A file takes its space once, until its last name is removed.
+  Status link(const std::string& from, const std::string& to);
 
   /// Power is lost and comes back. All faults but the capacity are lifted.
   void crash(uint64_t seed);
@@ -57,7 +59,11 @@ class MemoryFileSystem final : public FileSystem {
     fail_status_ = std::move(status);
   }
   void fail_syncs(Status status) { sync_failure_ = std::move(status); }  ///< OK = no longer
-  void set_capacity(std::optional<uint64_t> bytes) { capacity_ = bytes; }
+  /// Other programs have `foreign_bytes` of the disk. They only add to the size that space() reports.
+  void set_capacity(std::optional<uint64_t> bytes, uint64_t foreign_bytes = 0) {
+    capacity_ = bytes;
+    foreign_bytes_ = foreign_bytes;
+  }
 
   [[nodiscard]] uint64_t operations() const { return operations_; }
   [[nodiscard]] uint64_t syncs() const { return syncs_; }
@@ -80,6 +86,7 @@ class MemoryFileSystem final : public FileSystem {
     std::string data;     // what reads see
     std::string durable;  // what the last sync left
     std::vector<Change> pending;
+    uint64_t counted_in = 0;  // the last call of used_bytes() that has seen it
   };
   using NodePtr = std::shared_ptr<Node>;
   struct NameChange {  // of a directory entry, not yet durable; node null = removed
@@ -95,6 +102,7 @@ class MemoryFileSystem final : public FileSystem {
   static void apply(const NameChange& change, std::map<std::string, NodePtr>& names);
   void lose(Node& node, Random& random) const;
   Status change_names(NameChange change);
+  Status rename_directory(const std::string& from, const std::string& to);
 
   size_t sector_bytes_;
   std::map<std::string, NodePtr> names_;
@@ -111,6 +119,8 @@ class MemoryFileSystem final : public FileSystem {
   Status sync_failure_;
   bool halted_ = false;
   std::optional<uint64_t> capacity_;
+  uint64_t foreign_bytes_ = 0;
+  mutable uint64_t countings_ = 0;
 };
 
 }  // namespace rallypoint::storage

@@ -16,6 +16,7 @@
 #include <system_error>
 
 #include "raft/base/file_modes.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -25,7 +26,7 @@ Status error_status(int error, const char* call, const std::string& path) {
   switch (error) {
     case ENOSPC:
     case EDQUOT:
-      return Status::resource_exhausted(what + "; free space on this disk, then start the node again");
+      return lack_of_room(what + "; free space on this disk");
     case EIO:
       return Status::data_loss(what + "; the disk fails, look into the kernel log and replace it");
     case ENOENT:
@@ -353,7 +354,8 @@ Result<uint64_t> PosixFileSystem::size_of_all(const std::string& path) {
 Result<FileSystem::Space> PosixFileSystem::space(const std::string& path) {
   struct statvfs disk {};
   if (::statvfs(path.c_str(), &disk) < 0) return error_status(errno, "statvfs", path);
-  return Space{uint64_t{disk.f_bavail} * disk.f_frsize, uint64_t{disk.f_blocks} * disk.f_frsize};
+  const bool has_inodes = disk.f_files == 0 || disk.f_favail > 0;
+  return Space{has_inodes ? uint64_t{disk.f_bavail} * disk.f_frsize : 0, uint64_t{disk.f_blocks} * disk.f_frsize};
 }
 
 }  // namespace rallypoint::storage

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <cstdint>
+#include <queue>
 #include <utility>
 #include <vector>
 
@@ -48,6 +49,22 @@ class DeadlineHeap {
   void put_off(Instant at) {
     items_.front().at = at;
     sink(0);
+  }
+  /// Visits what is due at `now`, in order, until `visit` returns false.
+  template <class Visit>
+  void visit_due(Instant now, const Visit& visit) const {
+    const auto is_later = [this](size_t a, size_t b) { return is_before(items_[b], items_[a]); };
+    std::priority_queue<size_t, std::vector<size_t>, decltype(is_later)> places(is_later);
+    const auto add = [&](size_t place) {
+      if (place < items_.size() && items_[place].at <= now) places.push(place);
+    };
+    for (add(0); !places.empty();) {
+      const size_t place = places.top();
+      places.pop();
+      if (!visit(*items_[place].what)) return;
+      add(2 * place + 1);
+      add(2 * place + 2);
+    }
   }
   void clear() {
     for (const Item& item : items_) Traits::place(*item.what) = kNowhere;

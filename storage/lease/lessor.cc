@@ -258,6 +258,22 @@ std::optional<std::vector<std::string>> Lessor::end_next(Instant now) {
   return *revoke(state_->expiries.top().first);
 }
 
+std::optional<std::vector<std::string>> Lessor::end_if_overdue(int64_t id, Instant now) {
+  const auto it = state_->leases.find(id);
+  if (it == state_->leases.end() || now < State::end_of(it->second)) return std::nullopt;
+  return expire(id, it->second.grant);
+}
+
+std::vector<int64_t> Lessor::overdue(Instant now, size_t count) const {
+  std::vector<int64_t> ids;
+  if (!state_->replicates_time()) return ids;
+  state_->expiries.visit_due(now, [&](const State::Named& named) {
+    if (State::end_of(named.second) <= now) ids.push_back(named.first);
+    return ids.size() < count;
+  });
+  return ids;
+}
+
 std::optional<std::vector<std::string>> Lessor::expire(int64_t id, Grant grant) {
   auto it = state_->leases.find(id);
   if (it == state_->leases.end() || it->second.grant != grant) return std::nullopt;

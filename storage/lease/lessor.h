@@ -62,6 +62,10 @@ class Lessor final : public mvcc::LeaseBook {
   static Duration spare(int64_t ttl_s);
   /// Takes out the lease that ended first, if one has by `now`, and returns its keys as revoke() does. From version 2 on.
   std::optional<std::vector<std::string>> end_next(Instant now);
+  /// The same for one lease out of turn. It returns nothing unless that lease has ended by `now`.
+  std::optional<std::vector<std::string>> end_if_overdue(int64_t id, Instant now);
+  /// About the first `count` leases that end_next() would take out. The order differs between members.
+  [[nodiscard]] std::vector<int64_t> overdue(Instant now, size_t count) const;
   /// When end_next() has something to do. Not const: puts off leases that were renewed.
   [[nodiscard]] std::optional<Instant> next_end();
 

@@ -30,7 +30,7 @@ bool Keyspace::State::remove_dead(int64_t limit, bool is_in_engine) {
   return true;
 }
 
-Result<bool> Keyspace::compact_slice(size_t rows_max) {
+Result<bool> Keyspace::compact_slice(size_t rows_max, uint64_t bytes_max) {
   State& state = *state_;
   const int64_t limit = state.pins->empty() ? state.compacted : std::min(state.compacted, *state.pins->begin());
   // All dead rows leave the index first, so that the engine can delete them in the order of their revisions. In that order too, a
@@ -38,7 +38,7 @@ Result<bool> Keyspace::compact_slice(size_t rows_max) {
   for (size_t i = 0; i < rows_max && state.remove_dead(limit, true); ++i) continue;
   if (state.index.has_dead(limit)) return true;
   if (!state.summaries.is_stale()) return state.summaries.has_changes();
-  const auto removed = state.summaries.take_removed(*state.engine, rows_max);
+  const auto removed = state.summaries.take_removed(*state.engine, rows_max, bytes_max);
   if (!removed.is_ok()) return removed.status();
   state.rows.reserve_more(removed->size());
   for (const RowSummaries::Removed& row : *removed) {

@@ -199,7 +199,8 @@ class Keyspace {
 
   /// Physical compaction: deletes at most `rows_max` rows that nothing can read any more. False = nothing left to do.
   /// Not part of the replicated history: each node goes at its own pace, and no answer depends on it.
-  Result<bool> compact_slice(size_t rows_max);
+  /// It writes the summaries of the neighbouring rows again: `bytes_max` of them, and one more block at most.
+  Result<bool> compact_slice(size_t rows_max, uint64_t bytes_max = UINT64_MAX);
   /// Whether rows below compacted() are still there, an open reader's included.
   [[nodiscard]] bool has_rows_to_delete() const;
 

@@ -107,9 +107,9 @@ void RowSummaries::on_removed(const Removed& row) {
 }
 
 Result<std::vector<RowSummaries::Removed>> RowSummaries::take_removed(const storage::EngineView& engine,
-                                                                      size_t rows_max) {
+                                                                      size_t rows_max, uint64_t bytes_max) {
   std::vector<Removed> taken;
-  for (size_t work = 0; is_stale() && work < kCleaningWorkMax;) {
+  for (size_t work = 0, bytes = 0; is_stale() && work < kCleaningWorkMax && bytes < bytes_max;) {
     const Revision first = *stale_.begin();
     auto& [listed, removed] = blocks_.at(first);
     // Taking a part of a block means rewriting it twice.
@@ -118,6 +118,7 @@ Result<std::vector<RowSummaries::Removed>> RowSummaries::take_removed(const stor
     const auto rows = std::span(removed).first(std::min(removed.size(), rows_max));
     RALLY_RETURN_IF_ERROR(drop_from_block(engine, first, rows, rows.size() == listed));
     if (rows.size() != listed) work += kReadWork + listed;
+    if (const auto block = rewritten_.find(first); block != rewritten_.end()) bytes += block->second.size();
     listed -= rows.size();
     taken.insert(taken.end(), rows.begin(), rows.end());
     removed = std::vector(removed.begin() + std::ssize(rows), removed.end());

@@ -65,8 +65,9 @@ class RowSummaries {
   /// True if a block lists a removed row.
   [[nodiscard]] bool is_stale() const { return !stale_.empty(); }
   /// Takes the oldest removed rows out of their blocks, at most `rows_max`. The caller must delete them in
-  /// the batch that gets the next changes.
-  Result<std::vector<Removed>> take_removed(const storage::EngineView& engine, size_t rows_max);
+  /// the batch that gets the next changes. It stops when the blocks to be written again reach `bytes_max`.
+  Result<std::vector<Removed>> take_removed(const storage::EngineView& engine, size_t rows_max,
+                                            uint64_t bytes_max = UINT64_MAX);
 
   [[nodiscard]] bool has_changes() const { return !unwritten_.empty() || !rewritten_.empty(); }
   /// It takes a bounded part of the changes, and at least one block.

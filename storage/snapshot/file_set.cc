@@ -38,21 +38,6 @@ Result<std::vector<ListedFile>> decode_file_list(std::string_view list) {
   return files;
 }
 
-/// Otherwise the files would fill the disk first, and the error would not say how much is missing.
-Status check_room(FileSystem& file_system, const std::string& folder, const std::vector<ListedFile>& files) {
-  const auto space = file_system.space(folder);
-  if (!space.is_ok()) return space.status();
-  uint64_t bytes = 0;
-  for (const ListedFile& file : files) bytes += file.bytes;
-  if (bytes <= space->free_bytes) return Status::ok();
-  return Status::resource_exhausted("the leader's snapshot has " + std::to_string(bytes / 1'000'000 + 1) +
-                                    " MB, but only " + std::to_string(space->free_bytes / 1'000'000) +
-                                    " MB are free in " + folder +
-                                    "; add space to this disk, or empty this member's data directory, which "
-                                    "the snapshot replaces anyway; then "
-                                    "start the member again");
-}
-
 }  // namespace
 
 Result<FileSetReader> FileSetReader::open(FileSystem& file_system, std::string folder) {
@@ -121,7 +106,6 @@ Status FileSetWriter::take_head(std::string_view& data) {
     return malformed_file_set("its list of files has a wrong checksum");
   auto files = decode_file_list(summed.substr(kListOffset));
   if (!files.is_ok()) return files.status();
-  RALLY_RETURN_IF_ERROR(check_room(file_system_, folder_, *files));
   files_ = std::move(*files);
   has_list_ = true;
   return Status::ok();

@@ -17,13 +17,14 @@ constexpr std::string_view kSuffix = ".snap", kFolderSuffix = ".files";
 constexpr size_t kNameBytes = 16 + 1 + 16 + kSuffix.size();
 
 Status at_path(const std::string& path, const Status& status) {
-  return {status.code(), "snapshot " + path + ": " + status.message()};
+  return {status.code(), "snapshot " + path + ": " + status.message(), status.reason()};
 }
 
 /// Writes from front to back, in pieces of a block's size.
 class Writer {
  public:
-  Writer(FileSystem& file_system, const std::string& directory, File& file) : file_(file_system, directory, file) {}
+  Writer(FileSystem& file_system, const std::string& directory, File& file, DiskUse use)
+      : file_(file_system, directory, file, DumpFile::kSnapshotPieceBytes, use) {}
 
   Status head(const SnapshotPoint& point) { return file_.append(encode_head(point)); }
 
@@ -150,12 +151,12 @@ std::string snapshot_folder(const std::string& directory, Index index, Term term
 namespace {
 /// All of `view`, durable and checked.
 Result<SnapshotInfo> write_file(FileSystem& file_system, const std::string& directory, const std::string& path, const SnapshotPoint& point, const EngineView& view,
-                                    const std::function<bool()>& is_cancelled) {
+                                    const std::function<bool()>& is_cancelled, DiskUse use) {
   auto file = file_system.open(path, FileSystem::Mode::kCreateOrOpen);
   if (!file.is_ok()) return file.status();
   RALLY_RETURN_IF_ERROR((*file)->truncate(0));
 
-  Writer writer(file_system, directory, **file);
+  Writer writer(file_system, directory, **file, use);
   RALLY_RETURN_IF_ERROR(writer.head(point));
   const auto check_wanted = [&] { return is_cancelled && is_cancelled() ? Status(Code::kCancelled, "the snapshot is not needed any more") : Status::ok(); };
   Status written;
@@ -173,11 +174,11 @@ Result<SnapshotInfo> write_file(FileSystem& file_system, const std::string& dire
 
 Result<SnapshotInfo> write_snapshot(FileSystem& file_system, const std::string& directory,
                                     const SnapshotPoint& point, const EngineView& view,
-                                    const std::function<bool()>& is_cancelled) {
+                                    const std::function<bool()>& is_cancelled, DiskUse use) {
   RALLY_RETURN_IF_ERROR(file_system.create_directories(directory));
   const std::string final_path = snapshot_path(directory, point.index, point.term);
   const std::string path = final_path + std::string(kUnfinishedSuffix);
-  auto info = write_file(file_system, directory, path, point, view, is_cancelled);
+  auto info = write_file(file_system, directory, path, point, view, is_cancelled, use);
   if (!info.is_ok()) {
     (void)file_system.remove(path);  // the disk may be full of it
     return info;

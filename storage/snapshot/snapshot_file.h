@@ -29,6 +29,7 @@
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "storage/engine/engine.h"
+#include "storage/fs/disk_budget.h"
 #include "storage/fs/file_system.h"
 
 namespace rallypoint::storage {
@@ -62,7 +63,8 @@ std::string snapshot_folder(const std::string& directory, Index index, Term term
 /// leaves nothing. ResourceExhausted: the disk is full, or so nearly that what is left should be the log's.
 /// Cancelled: `is_cancelled`, which is asked for every row, has returned true.
 Result<SnapshotInfo> write_snapshot(FileSystem& file_system, const std::string& directory,
-                                    const SnapshotPoint& point, const EngineView& view, const std::function<bool()>& is_cancelled = nullptr);
+                                    const SnapshotPoint& point, const EngineView& view, const std::function<bool()>& is_cancelled = nullptr,
+                                    DiskUse use = DiskUse::kDeferrable);
 
 /// Reads the whole file and checks everything. DataLoss: damaged or cut. FailedPrecondition: unknown version.
 Result<SnapshotInfo> verify_snapshot(FileSystem& file_system, const std::string& path);

@@ -90,10 +90,27 @@ Status SnapshotReceiver::append(uint64_t offset, std::string_view data) {
   return scan_.read_to(received_, nullptr);
 }
 
+Status SnapshotReceiver::discard(FileSystem& file_system, const std::string& directory) {
+  RALLY_RETURN_IF_ERROR(file_system.remove_all(incoming_folder(directory)));
+  return file_system.remove_all(incoming_path(directory));
+}
+
+Result<std::string> SnapshotReceiver::complete() {
+  if (files_) {
+    RALLY_RETURN_IF_ERROR(files_->finish());
+    return incoming_folder(directory_);
+  }
+  const auto info = scan_.finish(received_);
+  if (!info.is_ok()) return info.status();
+  if (info->point == point_) return std::string();
+  return Status::data_loss("received a snapshot at index " + std::to_string(info->point.index.value()) +
+                           ", promised was one at " + std::to_string(point_.index.value()));
+}
+
 Result<SnapshotInfo> SnapshotReceiver::finish() {
+  RALLY_RETURN_IF_ERROR(complete().status());
   if (files_) {
     const std::string folder = snapshot_folder(directory_, point_.index, point_.term);
-    RALLY_RETURN_IF_ERROR(files_->finish());
     RALLY_RETURN_IF_ERROR(file_system_.remove_all(folder));  // A crash may have come before the log began anew.
     RALLY_RETURN_IF_ERROR(file_system_.rename(incoming_folder(directory_), folder));
     RALLY_RETURN_IF_ERROR(file_system_.sync_directory(directory_));
@@ -101,10 +118,6 @@ Result<SnapshotInfo> SnapshotReceiver::finish() {
   }
   auto info = scan_.finish(received_);
   if (!info.is_ok()) return info;
-  if (info->point != point_) {
-    return Status::data_loss("received a snapshot at index " + std::to_string(info->point.index.value()) +
-                             ", promised was one at " + std::to_string(point_.index.value()));
-  }
   info->path = snapshot_path(directory_, point_.index, point_.term);
   RALLY_RETURN_IF_ERROR(file_system_.rename(incoming_path(directory_), info->path));
   RALLY_RETURN_IF_ERROR(file_system_.sync_directory(directory_));

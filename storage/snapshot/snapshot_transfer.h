@@ -51,6 +51,9 @@ class SnapshotReceiver {
   static Result<std::unique_ptr<SnapshotReceiver>> begin(FileSystem& file_system, std::string directory,
                                                          SnapshotPoint point);
 
+  /// Deletes what a receiver has left unfinished.
+  static Status discard(FileSystem& file_system, const std::string& directory);
+
   /// Takes a piece. One that lies wholly within what is there already is fine and changes nothing (a retry);
   /// one that would leave a gap is OutOfRange, and the sender goes on from received(). After any other error the transfer must
   /// start anew.
@@ -58,8 +61,10 @@ class SnapshotReceiver {
   [[nodiscard]] uint64_t received() const { return received_; }
   [[nodiscard]] const SnapshotPoint& point() const { return point_; }
 
-  /// The last piece is here: check that it is whole and the promised point, and give it its final name. On an error the transfer
-  /// must start anew.
+  /// Checks that all pieces are here, and that a dump has the promised point. For an engine's files it returns their folder, whose
+  /// contents the caller must verify. For a dump the result is empty.
+  Result<std::string> complete();
+  /// Does the same, and gives the snapshot its final name. After an error of either, the transfer must start anew.
   Result<SnapshotInfo> finish();
 
  private:

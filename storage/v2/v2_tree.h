@@ -88,6 +88,8 @@ class Tree {
   /// Deletes everything that is due, earliest deadline first (equal ones by path): one event each, in history() too.
   /// Whoever applies writes sees to it that this comes before them, so that nobody sees a key after its deadline.
   std::vector<EventPtr> expire(const Clock& now);
+  /// Visits the paths that expire() would delete.
+  void visit_overdue(Instant now, const std::function<void(const std::string&)>& visit) const { deadlines_.visit_due(now, visit); }
   /// When expire() will next have something to do. Not const: forgets deadlines that were moved.
   [[nodiscard]] std::optional<Instant> next_deadline();
 

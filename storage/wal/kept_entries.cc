@@ -14,9 +14,6 @@ namespace {
 /// A span takes no further frame beyond this size. Smaller spans take more memory, and larger ones more
 /// reading for a single entry.
 constexpr uint64_t kSpanBytes = 256 << 10;
-/// Segments are kept only while a seventh of the disk, within these bounds, stays free. That is a little more
-/// than the reserve below which a member counts its disk as full.
-constexpr uint64_t kFreeBesideKeptBytesMin = 64 << 20, kFreeBesideKeptBytesMax = 768 << 20;
 
 }  // namespace
 
@@ -53,28 +50,18 @@ bool KeptEntries::is_needed(uint64_t segment) const {
   return !spans_.empty() && spans_.front().begin.segment <= segment;
 }
 
-Result<bool> KeptEntries::has_room() const {
-  const auto space = file_system_.space(directory_);
-  if (!space.is_ok()) return space.status();
-  const uint64_t floor = std::clamp(space->total_bytes / 7, kFreeBesideKeptBytesMin, kFreeBesideKeptBytesMax);
-  return space->free_bytes >= std::min(floor, space->total_bytes / 2);
-}
-
-Status KeptEntries::take_segment(uint64_t number) {
+Result<bool> KeptEntries::take_segment(uint64_t number) {
   const std::string path = segment_path(directory_, number);
-  if (!is_needed(number)) return file_system_.remove(path);
-  const Result<bool> room = has_room();
-  if (room.is_ok() && *room && file_system_.create_directories(folder()).is_ok() &&
-      file_system_.rename(path, segment_path(folder(), number)).is_ok()) {
-    moved_.push_back(number);
-    return file_system_.sync_directory(folder());
+  if (!is_needed(number)) {
+    RALLY_RETURN_IF_ERROR(file_system_.remove(path));
+    return true;
   }
-  {
-    // Earlier entries are of no use without these.
-    const std::lock_guard lock(mutex_);
-    while (!spans_.empty() && spans_.front().begin.segment <= number) spans_.pop_front();
-  }
-  return file_system_.remove(path);
+  if (!file_system_.create_directories(folder()).is_ok() ||
+      !file_system_.rename(path, segment_path(folder(), number)).is_ok())
+    return false;
+  moved_.push_back(number);
+  RALLY_RETURN_IF_ERROR(file_system_.sync_directory(folder()));
+  return true;
 }
 
 Result<bool> KeptEntries::remove_next() {

@@ -42,9 +42,9 @@ class KeptEntries {
   void end_frame(uint64_t end);
   /// Entries up to `index` will not be read any more.
   void forget_to(Index index);
-  /// Takes a segment out of the log's folder. It is deleted if no entry in it is needed, or if the disk is
-  /// short of space. Its absence is durable only after a sync of that folder.
-  Status take_segment(uint64_t number);
+  /// Takes a segment out of the log's folder. It is deleted only if Raft needs no entry in it. Its absence is
+  /// durable only after a sync of that folder. Returns false if it stays, because it could not be moved.
+  Result<bool> take_segment(uint64_t number);
   /// Deletes one file that is not needed any more, since deleting many would delay the log. Returns whether
   /// there are more.
   Result<bool> remove_next();
@@ -61,7 +61,6 @@ class KeptEntries {
 
   [[nodiscard]] std::string folder() const { return directory_ + "/" + kFolderName; }
   [[nodiscard]] bool is_needed(uint64_t segment) const;
-  [[nodiscard]] Result<bool> has_room() const;
   [[nodiscard]] Result<Bytes> read_bytes(const Span& span) const;
   Status decode(const Span& span, const Bytes& bytes, std::vector<raft::Entry>& entries) const;
 

@@ -8,6 +8,7 @@
 #include "raft/base/check.h"
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
+#include "storage/fs/disk_budget.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -107,7 +108,7 @@ Result<bool> SegmentPreparer::step(uint64_t step_bytes) {
   if (written_ < bytes_) {
     RALLY_RETURN_IF_ERROR(write_zeros(std::min(step_bytes, bytes_ - written_)));
     // Synced bit by bit, so that no large flush is in the way of the log's own.
-    RALLY_RETURN_IF_ERROR(file_->sync());
+    RALLY_RETURN_IF_ERROR(note_sync(file_->sync()));
     return true;
   }
   RALLY_RETURN_IF_ERROR(finish(0));
@@ -118,8 +119,9 @@ Status SegmentPreparer::finish(uint64_t bytes_min) {
   if (finished_) return Status::ok();
   RALLY_RETURN_IF_ERROR(open());
   if (written_ < bytes_min) RALLY_RETURN_IF_ERROR(write_zeros(bytes_min - written_));
-  RALLY_RETURN_IF_ERROR(file_->sync());
-  RALLY_RETURN_IF_ERROR(file_system_.sync_directory(directory_));
+  RALLY_RETURN_IF_ERROR(note_sync(file_->sync()));
+  // Without a file descriptor the sync has not begun, so it may be tried again.
+  if (Status status = file_system_.sync_directory(directory_); !status.is_ok()) return is_lack_of_room(status) ? note_sync(status) : status;
   finished_ = true;
   return Status::ok();
 }

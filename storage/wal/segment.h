@@ -37,6 +37,8 @@ class SegmentPreparer {
   /// Somebody waits: makes do with what is there, but at least `bytes_min`.
   Status finish(uint64_t bytes_min);
   [[nodiscard]] uint64_t number() const { return number_; }
+  /// True if it is of no more use, because a second sync would prove nothing.
+  [[nodiscard]] bool has_failed_sync() const { return has_failed_sync_; }
   /// The finished file, and how much of it is zeros.
   std::unique_ptr<File> take_file() { return std::move(file_); }
   [[nodiscard]] uint64_t bytes() const { return written_; }
@@ -44,6 +46,10 @@ class SegmentPreparer {
  private:
   Status open();
   Status write_zeros(uint64_t count);
+  Status note_sync(Status status) {
+    has_failed_sync_ |= !status.is_ok();
+    return status;
+  }
 
   FileSystem& file_system_;
   std::string directory_;
@@ -52,6 +58,7 @@ class SegmentPreparer {
   std::unique_ptr<File> file_;
   uint64_t written_ = 0;
   bool finished_ = false;
+  bool has_failed_sync_ = false;
 };
 
 /// Appends frames to a segment. Does not know what is in them.

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "raft/base/check.h"
+#include "storage/fs/disk_budget.h"
 #include "storage/wal/record.h"
 
 namespace rallypoint::storage {
@@ -30,7 +31,7 @@ Wal::~Wal() = default;
 Status Wal::fail(Status status) {
   if (failure_.is_ok()) {
     failure_ =
-        Status(status.code(), "the log in " + directory_ + " can't be written any more: " + status.message());
+        Status(status.code(), "the log in " + directory_ + " can't be written any more: " + status.message(), status.reason());
   }
   return failure_;
 }
@@ -134,8 +135,9 @@ Status Wal::write_frame() {
 void Wal::plan_next() {
   if (next_) return;
   const bool is_bulky = usual_frame_bytes_ >= options_.bulky_frame_bytes;
+  const bool has_room = DiskBudget::of(file_system_, directory_).room(DiskUse::kDeferrable) >= options_.segment_bytes;
   next_ = std::make_unique<SegmentPreparer>(file_system_, directory_, current_.number() + 1,
-                                            is_bulky ? options_.hasty_segment_bytes : options_.segment_bytes);
+                                            is_bulky || !has_room ? options_.hasty_segment_bytes : options_.segment_bytes);
 }
 
 // A record larger than a prepared segment simply runs over its pre-written end: slower to sync, but right.
@@ -197,7 +199,8 @@ Status Wal::release(Index index, std::optional<Index> keep_after) {
   // Without a durable byte in the current segment, the last of the older ones is still the end of the log.
   const size_t keep = current_.durable() > 0 ? 0 : 1;
   while (older_.size() > keep && older_.front().highest <= bound) {
-    RALLY_RETURN_IF_ERROR(kept_.take_segment(older_.front().number));
+    const Result<bool> is_taken = kept_.take_segment(older_.front().number);
+    if (!is_taken.is_ok() || !*is_taken) return is_taken.status();
     older_.pop_front();
     // One by one, or a crash might leave a hole.
     RALLY_RETURN_IF_ERROR(file_system_.sync_directory(directory_));
@@ -210,7 +213,7 @@ Result<bool> Wal::prepare_next() {
   plan_next();
   auto more = next_->step(options_.prepare_step_bytes);
   // A full disk is no reason to stop yet: the present segment may have room, and space may be freed.
-  if (!more.is_ok() && more.status().code() != Code::kResourceExhausted) return fail(more.status());
+  if (!more.is_ok() && (more.status().code() != Code::kResourceExhausted || next_->has_failed_sync())) return fail(more.status());
   return more;
 }
 

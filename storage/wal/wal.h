@@ -4,8 +4,8 @@
 //
 // A directory of segments (segment.h) with records in frames (record.h). Owned by the log loop; not thread
 // safe. It reads its entries at open(), and later only for followers that are far behind (kept_entries.h). It never
-// retries: after a write or a sync that failed, every later call fails with the first error, and the node
-// must stop.
+// retries: after a write or a sync that failed, every later call fails with the first error, and the log
+// must be opened again.
 //
 // Typical use, by the log loop:
 //   append(all writes that waited); sync(); report the highest number as persisted;
@@ -104,7 +104,7 @@ class Wal {
 
   /// Deletes whole segments in which no entry is above `index` or above the (durable) start of the log. Hard
   /// state, start and membership stay recoverable: each segment begins with a copy. Call with what the state
-  /// machine holds durably. Entries after `keep_after` stay readable through kept() while the disk has room.
+  /// machine holds durably. Entries after `keep_after` stay readable through kept().
   Status release(Index index, std::optional<Index> keep_after = {});
   [[nodiscard]] KeptEntries& kept() { return kept_; }
 

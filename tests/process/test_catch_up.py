@@ -93,7 +93,7 @@ def test_status_shows_how_much_of_a_snapshot_has_arrived(make_cluster: MakeClust
 
 
 @pytest.mark.slow
-def test_damaged_files_reach_no_follower(make_cluster: MakeCluster) -> None:
+def test_a_follower_installs_no_damaged_files(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(3, STEADY_LEADER, SMALL_MEMORY, "--catch-up-log-bytes=0")
     leader, follower = stop_follower(cluster)
     values = write(leader, "missed", 30)
@@ -105,5 +105,6 @@ def test_damaged_files_reach_no_follower(make_cluster: MakeCluster) -> None:
         blob.write(b"damage")
     follower.start()
     leader.wait_ended_by_itself(30)
-    assert "made a snapshot" not in leader.log_path.read_text()
     expect_values(follower, values)
+    log = follower.log_path.read_text()
+    assert log.index("this member keeps its data and asks for another") < log.index("installed a snapshot")

@@ -1,5 +1,6 @@
 """Members whose disks fill. Each has a small tmpfs in a mount namespace of the test."""
 
+import concurrent.futures
 import contextlib
 import json
 import os
@@ -135,7 +136,7 @@ def test_a_delete_that_would_fill_the_disks_is_made_in_parts(disks: Disks) -> No
         node.pause()  # Otherwise it would defragment while the disk is filled.
         disks.fill(node, left=8 * MIB)
         node.resume()
-        node.wait_logged("is full")
+        node.wait_logged("deleted the spare file")
     first.wait_logged("the alarm NOSPACE is raised")
     cli = Cli(disks.cluster.binary, first.client_url)
     assert "keys with a longer prefix" in cli("del", "--prefix", prefix)[2]
@@ -166,18 +167,17 @@ def test_members_delete_although_another_program_took_all_space(disks: Disks, is
     for node in disks.nodes:
         node.wait_healthy()
         wait_for("the spare file", lambda node=node: disks.path(node, "state/.spare").exists(), 30)
-    for node in disks.nodes:
-        node.process.may_end = True  # Its engine may be writing.
-        if is_stopped:
-            node.kill()
+    stopped = disks.nodes if is_stopped else []
+    for node in stopped:
+        node.kill()
     for node in disks.nodes:
         disks.fill(node)
+    disks.start(*stopped)
 
     def run(cli: Cli, *words: str) -> str:
-        """The output of the first try that succeeds. Members that have ended are started, as systemd does."""
+        """The output of the first try that succeeds."""
 
         def attempt() -> list[str]:
-            disks.start(*(one for one in disks.nodes if not one.alive()))
             code, out, errors = cli(*words)
             # An earlier try may have lost only its answer.
             return [out] if code == 0 or "has been compacted" in errors else []
@@ -192,3 +192,98 @@ def test_members_delete_although_another_program_took_all_space(disks: Disks, is
     for cli in each:
         run(cli, "put", "again", "v")
     wait_for("the end of the alarm", lambda: "NOSPACE" not in run(disks.cli, "alarm", "list"), 30)
+
+
+def test_a_leader_without_room_hands_over_waits_and_goes_on(disks: Disks) -> None:
+    full = disks.cluster.leader()
+    other = disks.cluster.others(full)[0]
+    disks.fill(full, left=16 * MIB)
+    full.wait_logged("this leader hands over")
+    for number in range(24):
+        V3(other).put(f"k/{number}", LARGE)
+    full.wait_logged("to take further writes")
+    wait_for("the refusal", lambda: "waits for room" in full.get("/health").body.decode(), 30)
+    assert full.get("/livez").status == 200
+    assert f"the disk of {full.data_dir} is full" in "".join(disks.cli("status")[1:])
+    disks.path(full, "other").unlink()
+    full.wait_healthy()
+    assert V3(full).get("k/23") == LARGE
+
+
+def test_a_member_that_has_no_room_to_start_waits(disks: Disks) -> None:
+    full, other, _ = disks.nodes
+    V3(full).put("k", "v")
+    full.kill()
+    disks.path(full, "state/.spare").unlink()
+    disks.fill(full)
+    disks.start(full)
+    wait_for("its advice", lambda: "MB to start" in "".join(disks.cli("status")[1:]), 30)
+    assert full.get("/livez").status == 200
+    with pytest.raises(V3Error, match=r"waits for room on its disk.*\(code 14"):
+        V3(full).get("k", serializable=True)
+    other.kill()
+    status = "".join(disks.cli("status")[1:])
+    assert "no room" in status and "These members have their data" in status
+    disks.path(full, "other").unlink()
+    full.wait_healthy()
+    assert V3(full).get("k") == "v"
+
+
+@pytest.mark.slow
+def test_a_lease_without_room_ends_late_and_holds_up_no_other(disks: Disks) -> None:
+    first = V3(disks.nodes[0])
+    large, small = 1, 2
+    for lease in (large, small):
+        first.grant(15, lease)
+    first.put("lock", "held", small)
+    for batch in range(80):
+        puts = [{"requestPut": {"key": encode(f"{batch}-{key}".ljust(1000)), "lease": large}} for key in range(100)]
+        first.post("/kv/txn", {"success": puts}, timeout=60)
+        first.keep_alive(large)
+        first.keep_alive(small)
+    for node in disks.nodes:
+        disks.fill(node, left=12 * MIB)
+    disks.nodes[0].wait_logged("the alarm NOSPACE is raised")
+    with pytest.raises(V3Error, match="keys of this lease"):
+        first.revoke(large)
+    wait_for("the end of the lock", lambda: first.get("lock") is None, 60)
+    wait_for("the advice", lambda: "end late" in "".join(disks.cli("status")[1:]), 30)
+    assert first.get("0-0".ljust(1000)) is not None
+    for node in disks.nodes:
+        disks.mount(node, "remount,size=200m")
+    wait_for("the end of the lease", lambda: first.get("0-0".ljust(1000)) is None, 30)
+    disks.wait_until_writable()
+
+
+@pytest.mark.slow
+def test_a_follower_without_room_for_a_snapshot_waits(disks: Disks) -> None:
+    leader = disks.cluster.leader()
+    follower = disks.cluster.others(leader)[0]
+    V3(follower).put("old", "v")
+    follower.terminate()
+    disks.fill(follower, left=10 * MIB)
+    for number in range(28):
+        V3(leader).put(f"k/{number}", LARGE)
+    # Only a leader keeps the log on its disk, and a restart deletes it.
+    for node in disks.cluster.others(follower):
+        wait_for("a short log", lambda node=node: disks.log_bytes(node) < 10 * MIB, 60)
+    leader.terminate()
+    disks.start(leader, follower)
+    follower.wait_logged("for the leader's snapshot")
+    disks.path(follower, "other").unlink()
+    follower.wait_healthy()
+    assert [V3(follower).get(key) for key in ("old", "k/27")] == ["v", LARGE]
+
+
+def test_short_requests_that_rewrite_large_values_do_not_overfill_the_disks(disks: Disks) -> None:
+    keys = [f"k/{number}" for number in range(30)]
+    for key in keys:
+        V3(disks.nodes[0]).put(key, LARGE)
+    rewrite = {"success": [{"requestPut": {"key": encode(key), "ignoreValue": True}} for key in keys]}
+    with concurrent.futures.ThreadPoolExecutor(9) as pool:
+        calls = [pool.submit(V3(node).post, "/kv/txn", rewrite) for node in disks.nodes * 3]
+    errors = [str(call.exception()) for call in calls if call.exception()]
+    assert len(errors) < len(calls) and any("space exceeded" in error for error in errors), errors
+    disks.follow_advice()
+    disks.wait_until_writable()
+    assert not any("to start;" in node.log_path.read_text() for node in disks.nodes)

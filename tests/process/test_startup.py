@@ -350,7 +350,6 @@ def test_a_full_disk_loses_no_acknowledged_write(make_cluster, small_disk, only_
     node = cluster.nodes[0]
     node.log_path = directory.parent / "full.log"  # a log on the full disk could not say so
     cluster.start()
-    node.process.may_end = True  # a node stops when it can't write its log
     ballast = fill_disk(directory, 6 << 20)
     acknowledged, refusal = 0, None
     deadline = time.monotonic() + 60
@@ -399,13 +398,11 @@ def test_a_member_with_a_full_disk_does_not_stop_the_others(make_cluster, small_
     disk = small_disk(512)
     victim.data_dir = disk / "data"
     cluster.start()
-    victim.process.may_end = True
     ballast = fill_disk(disk, 4 << 20)
     others = cluster.others(victim)
     for number in range(300):
         answer = others[number % 2].put(f"/full/{number}", "x" * 60000, timeout=20)
         assert answer.status == 201, f"write {number}: {answer}"
     ballast.unlink()
-    victim.kill()
-    victim.start().wait_healthy()
+    victim.wait_healthy()
     wait_for("the member caught up", lambda: victim.read("/full/299", timeout=5).status == 200, 30)

@@ -51,19 +51,15 @@ class MemberInMemory final : public Backend {
   }
   [[nodiscard]] Image save() {
     write_state();
-    return {node().settings.state.newest, node().engine->rows(), node().log, nodes_->clock.now};
+    return {node().settings.state.newest, node().engine->rows(), node().durable_log(), nodes_->clock.now};
   }
   /// Requires an earlier found().
   void restore(const Image& image) {
     TestNode& member = node();
-    member.loop.reset();
-    member.writes_under_way.clear();
-    member.written = member.persisted = {};
     member.settings.state.newest = image.version;
     member.engine = std::make_shared<storage::MemoryEngine>(0, image.rows);
-    member.log = image.log;
     nodes_->clock.now = image.now;
-    member.start();
+    member.restart_with(image.log);
     authenticator_.emplace(kClusterId, kTokenTtl, std::nullopt, kBcryptCost);
     RALLY_CHECK(nodes_->run_until([&] { return !member.loop->is_catching_up(); }));
     pass(Duration::millis(120));  // for the entries that a new leader makes by itself
@@ -205,10 +201,7 @@ class MemberInMemory final : public Backend {
 
   [[nodiscard]] TestNode& node() const { return *nodes_->nodes.front(); }
   /// The node loop would do this at its next tick.
-  void write_state() {
-    node().keep_durable();
-    RALLY_CHECK(const_cast<StateMachine&>(machine()).write_batch().is_ok());
-  }
+  void write_state() { RALLY_CHECK(const_cast<StateMachine&>(machine()).write_batch().is_ok()); }
 
   static Result<std::unique_ptr<StateMachine>> load_and_compare(const StateMachine& saved,
                                                                 const storage::MemoryEngine::Rows& rows) {

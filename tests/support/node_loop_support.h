@@ -1,10 +1,9 @@
-// A cluster of node loops on one thread: virtual clock, network in memory, logs that become durable when the test lets
-// them. Everything that a node does besides is real: core, state machine, requests.
+// A cluster of LocalMembers on one thread: virtual clock, network and files in memory, logs that become durable when the
+// test lets them. A snapshotter works only when the test calls its run_ready().
 #pragma once
 
 #include <gtest/gtest.h>
 
-#include <deque>
 #include <functional>
 #include <map>
 #include <memory>
@@ -12,7 +11,8 @@
 #include <vector>
 
 #include "server/coordination/cluster_info.h"
-#include "server/node/node_loop.h"
+#include "server/node/local_member.h"
+#include "storage/fs/memory_file_system.h"
 #include "tests/support/memory_engine.h"
 #include "tests/support/test_accounts.h"
 
@@ -55,72 +55,53 @@ class TestNode {
     settings.seed = id.value();
     settings.compact_bytes = 1 << 20;
     settings.cluster_id = 77;
+    settings.data_dir = "data";
     settings.name = "n" + std::to_string(id.value());
     settings.client_urls = {"http://" + settings.name + ":2379"};
     settings.state = state;
+    raft::RestoredState log;
     log.snapshot.membership = membership;
-    start();
+    restart_with(log);
   }
 
-  void start() {
-    auto machine = StateMachine::open(engine, log.snapshot.membership, settings.state);
-    EXPECT_TRUE(machine.is_ok()) << machine.status();
-    log.applied = (*machine)->applied().index;
-    settings.nonce = registration_nonce(settings.raft.directory, ++starts_ << 32);
-    settings.requests.session = settings.nonce;
-    NodeLoop::Callbacks callbacks;
-    callbacks.write = [this](std::vector<raft::Write>&& writes, bool may_wait) {
-      for (const raft::Write& write : writes) written = write.number, ++writes_made;
-      const bool is_next = persisted.value() + writes.size() == written.value();
-      std::move(writes.begin(), writes.end(), std::back_inserter(writes_under_way));
-      if (!quick_disk || !may_wait || !is_next) return false;
-      persisted = written;
-      keep_durable();
-      return true;
-    };
-    callbacks.send = [this](std::vector<raft::Message>&& messages) {
-      for (raft::Message& message : messages) {
-        const NodeId to = message.to;
-        out.push_back({std::move(message), to, 0, {}});
-      }
-    };
-    callbacks.send_app = [this](NodeId to, uint8_t type, Bytes payload) { out.push_back({std::nullopt, to, type, std::move(payload)}); };
-    callbacks.make_snapshot = [this](auto, const raft::SnapshotMeta&, uint32_t) { ++snapshots_wanted; };
-    callbacks.read_snapshot = [](const raft::SnapshotRead&) {};
-    callbacks.save_snapshot = [](const SnapshotJob&, auto, const raft::SnapshotMeta&) {};
-    callbacks.members_changed = [this](const StateMachine& machine) { members = cluster_info_of(machine.applied().membership); };
-    callbacks.removed = [this](const std::string&) { removed = true; };
-    callbacks.diverged = [this](const Status& status) { diverged = status; };
-    callbacks.fatal = [](const Status& status) { ADD_FAILURE() << "the node stops: " << status; };
-    callbacks.serve = [this] {
-      if (in_yield) in_yield();
-    };
-    if (adjust_callbacks) adjust_callbacks(callbacks);
-    loop = std::make_unique<NodeLoop>(settings, log, std::move(*machine), std::move(callbacks), clock_);
-  }
   /// The process is killed and started again: what was durable is there.
   void restart() {
-    loop.reset();
-    keep_durable();
-    writes_under_way.clear();
+    member.reset();
     out.clear();
-    written = persisted = {};
+    written = {};
     engine->crash();
-    start();
+    settings.nonce = registration_nonce(settings.raft.directory, ++starts_ << 32);
+    settings.requests.session = settings.nonce;
+    MemberEnvironment environment = make_environment();
+    if (adjust_environment) adjust_environment(environment);
+    const Identity identity{settings.cluster_id, id, settings.raft.directory, settings.name};
+    auto opened = open_member(files, settings.data_dir, identity, {environment.engine.open, kLogOptions, settings.state});
+    RALLY_CHECK(opened.is_ok(), "error", opened.status());
+    member = std::make_unique<LocalMember>(settings, std::move(*opened), std::move(environment));
+    loop = &member->loop();
   }
-  void keep_durable() {
-    for (; !writes_under_way.empty() && writes_under_way.front().number <= persisted; writes_under_way.pop_front()) {
-      const raft::Write& write = writes_under_way.front();
-      if (write.hard_state) log.hard_state = *write.hard_state;
-      while (!write.entries.empty() && !log.entries.empty() && log.entries.back().index >= write.entries.front().index) log.entries.pop_back();
-      log.entries.insert(log.entries.end(), write.entries.begin(), write.entries.end());
-      if (!write.compact_to) continue;
-      log.snapshot = *write.compact_to;
-      std::erase_if(log.entries, [&](const raft::Entry& entry) { return entry.index <= log.snapshot.index; });
-    }
+  /// The same, but it finds this log in place of its own.
+  void restart_with(const raft::RestoredState& log) {
+    member.reset();
+    RALLY_CHECK(files.remove_all(kLogFolder).is_ok() && files.create_directories(kLogFolder).is_ok());
+    const auto wal = storage::Wal::create(files, kLogFolder, settings.raft.directory, kLogOptions, log.snapshot.membership).value().wal;
+    raft::Write write;
+    write.hard_state = log.hard_state;
+    write.entries = log.entries;
+    RALLY_CHECK(wal->restart_at(log.snapshot).is_ok() && wal->append({&write, 1}).is_ok() && wal->sync().is_ok());
+    restart();
+  }
+  /// What a restart would find.
+  [[nodiscard]] raft::RestoredState durable_log() {
+    storage::MemoryFileSystem copy;  // Opening a log changes its files.
+    RALLY_CHECK(copy.create_directories(kLogFolder).is_ok());
+    for (const auto names = files.list(kLogFolder); const std::string& name : *names)
+      if (const std::string path = kLogFolder + ("/" + name); name != storage::KeptEntries::kFolderName) copy.set_contents(path, files.contents(path));
+    auto log = storage::Wal::open(copy, kLogFolder, settings.raft.directory, kLogOptions).value();
+    return {log.hard_state, log.start, std::move(log.entries), {}};
   }
 
-  void post(NodeEvent event) { loop->mailbox().post(std::move(event)); }
+  void post(NodeEvent event) { member->post(std::move(event)); }
   /// Returns the call's token.
   template <class T>
   uint64_t ask(T request) {
@@ -139,8 +120,8 @@ class TestNode {
     return ask(std::move(write));
   }
   uint64_t get(const std::string& path, bool linearizable = true) { return ask(V2Read{{}, {path, false, false}, linearizable}); }
-  uint64_t change_member(ChangeMember::Kind kind, uint64_t member, std::vector<std::string> urls = {}, bool learner = false) {
-    return ask(ChangeMember{{}, kind, member, std::move(urls), learner});
+  uint64_t change_member(ChangeMember::Kind kind, uint64_t target, std::vector<std::string> urls = {}, bool learner = false) {
+    return ask(ChangeMember{{}, kind, target, std::move(urls), learner});
   }
 
   [[nodiscard]] bool is_leader() const { return loop->view().is_leader(); }
@@ -153,7 +134,7 @@ class TestNode {
     const Reply& reply = it->second.front();
     if (const auto* event = std::get_if<v2::EventPtr>(&reply.body)) return (*event)->node.value ? (*event)->node.value->to_string() : "(deleted)";
     if (const auto* error = std::get_if<v2::Error>(&reply.body)) return "e" + std::to_string(error->code);
-    if (const auto* member = std::get_if<Member>(&reply.body)) return "member " + std::to_string(member->id);
+    if (const auto* added = std::get_if<Member>(&reply.body)) return "member " + std::to_string(added->id);
     const Status& status = std::get<Status>(reply.body);
     return status.is_ok() ? "OK" : status.to_string();
   }
@@ -163,28 +144,55 @@ class TestNode {
   TestAccounts accounts;
   NodeSettings settings;
   std::shared_ptr<storage::MemoryEngine> engine = std::make_shared<storage::MemoryEngine>();
-  raft::RestoredState log;        ///< as far as it is durable
-  std::deque<raft::Write> writes_under_way;
-  std::unique_ptr<NodeLoop> loop;
+  storage::MemoryFileSystem files;
+  std::unique_ptr<LocalMember> member;
+  NodeLoop* loop = nullptr;       ///< of `member`
   Answers answers;
   std::vector<Sent> out;
   raft::WriteNumber written;      ///< handed over
-  raft::WriteNumber persisted;    ///< told
   size_t writes_made = 0;
-  size_t snapshots_wanted = 0;    ///< for followers
   bool disk_holds = false;        ///< nothing becomes durable meanwhile
   bool quick_disk = false;        ///< writes are durable at once where the loop may wait for them
   bool stopped = false;           ///< neither runs nor hears
   bool cut_off = false;           ///< runs, but nothing goes in or out
   bool is_in_turn = false;        ///< step() does not begin another one
   std::function<void()> in_yield;  ///< what happens while it is in the middle of long work
-  std::function<void(NodeLoop::Callbacks&)> adjust_callbacks;  ///< at the next start
+  std::function<void(MemberEnvironment&)> adjust_environment;  ///< at the next start
   bool removed = false;
   Status diverged;                ///< what it said of its state
   pb::ClusterInfo members;
   uint64_t tokens = 0;
 
  private:
+  static constexpr const char* kLogFolder = "data/wal";
+  static constexpr storage::WalOptions kLogOptions{.segment_bytes = 16 << 10, .hasty_segment_bytes = 16 << 10};
+
+  MemberEnvironment make_environment() {
+    MemberEnvironment made{clock_, files, {}, {}, {}, {}};
+    made.engine.open = [this](const std::string&) { return std::shared_ptr<storage::Engine>(engine); };
+    made.network.send = [this](std::vector<raft::Message>&& messages) {
+      for (raft::Message& message : messages) {
+        const NodeId to = message.to;
+        out.push_back({std::move(message), to, 0, {}});
+      }
+    };
+    made.network.send_app = [this](NodeId to, uint8_t type, Bytes payload) { out.push_back({std::nullopt, to, type, std::move(payload)}); };
+    made.network.members_changed = [this](const StateMachine& machine) { members = cluster_info_of(machine.applied().membership); };
+    made.network.serve = [this] {
+      if (in_yield) in_yield();
+    };
+    made.executor.run_read = [](const std::function<void()>& read, bool) { read(); };
+    made.executor.may_write_inline = [this](const std::vector<raft::Write>& writes) {
+      written = writes.back().number;
+      writes_made += writes.size();
+      return quick_disk;
+    };
+    made.reports.removed = [this](const std::string&) { removed = true; };
+    made.reports.diverged = [this](const Status& status) { diverged = status; };
+    made.reports.failed = [](const Status& status) { ADD_FAILURE() << "the node stops: " << status; };
+    return made;
+  }
+
   const Clock& clock_;
   uint64_t starts_ = 0;
 };
@@ -245,12 +253,13 @@ class TestNodes {
           else to->post(PeerApp{from->id, sent.type, sent.payload});
         }
       }
-      if (!from->disk_holds && from->persisted < from->written) from->post(raft::Persisted{from->persisted = from->written});
-      from->keep_durable();
+      const Duration look = std::exchange(clock.look, {});  // A log has its own thread, so it takes none of the loop's time.
+      if (!from->disk_holds) from->member->log().run_ready();
+      clock.look = look;
     }
     for (auto& node : nodes) {
       if (node->stopped || std::exchange(node->is_in_turn, true)) continue;
-      node->loop->turn();
+      node->member->turn();
       node->is_in_turn = false;
     }
   }

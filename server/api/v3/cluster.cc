@@ -9,6 +9,7 @@
 #include "server/api/v3/handler.h"
 #include "server/api/v3/make.h"
 #include "server/config/options.h"
+#include "server/protocol/errors.h"
 
 namespace rallypoint::server::v3 {
 namespace {
@@ -48,7 +49,9 @@ class MemberListHandler final : public UnaryHandler {
   }
   void answer_from_view() {
     pb::MemberListResponse response;
-    fill_members(response, rpc_.backend().cluster_view());
+    const ClusterView view = rpc_.backend().cluster_view();
+    if (view.lacks_member_list()) return fail(waiting_for_room_error());
+    fill_members(response, view);
     answer(response);
   }
 };

@@ -45,9 +45,9 @@ struct TimelessMember::Parts final : server::Backend {
       nodes.clock.now = nodes.clock.now + kStep;
   }
   void work() {
-    while (node.persisted < node.written || node.loop->wants_turn()) {
-      if (node.persisted < node.written) node.post(raft::Persisted{node.persisted = node.written});
-      node.loop->turn();
+    while (node.member->log().has_work() || node.loop->wants_turn()) {
+      node.member->log().run_ready();
+      node.member->turn();
     }
   }
 

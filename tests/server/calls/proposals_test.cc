@@ -100,7 +100,7 @@ class RepeatedProposals : public testing::Test {
     EXPECT_TRUE(cluster.run_until([&] { return node.answered(token); }));
     cluster.run(Duration::millis(10));
     size_t bytes = 0;
-    for (const raft::Entry& entry : cluster.leader()->log.entries) bytes += entry.payload.size();
+    for (const raft::Entry& entry : cluster.leader()->durable_log().entries) bytes += entry.payload.size();
     return bytes / kValueBytes;
   }
 

@@ -87,10 +87,10 @@ TEST_F(LeaseAndPause, ALeaderThatIsElectedAgainInALongTurnStampsNothingWithItsOl
   };
   const uint64_t put = busy.put("/a", "x");
   for (int i = 0; i < 50; ++i) busy.get("/a", false);
-  const Term term = busy.log.hard_state.term;
+  const Term term = busy.durable_log().hard_state.term;
   cluster_.step();
   busy.in_yield = nullptr;
-  ASSERT_TRUE(busy.is_leader() && term < busy.log.hard_state.term) << "at the end of the same turn";
+  ASSERT_TRUE(busy.is_leader() && term < busy.durable_log().hard_state.term) << "at the end of the same turn";
   ASSERT_TRUE(cluster_.run_until([&] { return busy.answered(put); }));
   EXPECT_LE(busy.loop->machine().cluster_time() - stamp, cluster_.clock.now - stamped_after);
 }
@@ -111,7 +111,8 @@ class SuspendableClock final : public Clock {
 TEST(LeaseAndSuspension, ARenewalIsLoggedIfOnlyTheMembersOwnClockStoodStill) {
   LeaseCluster cluster({1, 2, 3});
   SuspendableClock clock(cluster.clock);
-  cluster.nodes[2] = std::make_unique<TestNode>(NodeId(3), cluster.node(1).log.snapshot.membership, clock);
+  cluster.nodes[2] =
+      std::make_unique<TestNode>(NodeId(3), cluster.node(1).durable_log().snapshot.membership, clock);
   TestNode& member = cluster.node(3);
   ASSERT_TRUE(cluster.settle());
   cluster.leader()->ask(V3MoveLeader{{}, 1, Duration::seconds(5)});

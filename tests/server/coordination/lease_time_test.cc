@@ -141,7 +141,7 @@ TEST(LeaseTime, EndsThoughAllSyncsAreSlow) {
         const raft::WriteNumber covered = node.written;
         node.put("/load", "x");
         cluster.run(Duration::millis(sync_ms.first));
-        if (node.persisted < covered) node.post(raft::Persisted{node.persisted = covered});
+        node.post(raft::Persisted{covered});
         node.put("/load", "x");
         cluster.step();
         std::swap(sync_ms.first, sync_ms.second);
@@ -311,8 +311,7 @@ TEST(LeaseTimeUntilVersion2, ALeaderThatStepsDownConfirmsNoRenewalThatIsNotCommi
   ASSERT_GT(leader.written, own_with_grant) << "the removal is proposed";
   ASSERT_GT(first.written, with_grant);
   for (const auto& node : cluster.nodes)
-    if (node.get() != &leader)
-      node->post(raft::Persisted{node->persisted = raft::WriteNumber(node->written.value() - 1)});
+    if (node.get() != &leader) node->post(raft::Persisted{raft::WriteNumber(node->written.value() - 1)});
   cluster.run(Duration::millis(10));
   leader.cut_off = true;
   ASSERT_TRUE(cluster.run_until([&] { return !leader.is_leader(); }));

@@ -13,13 +13,13 @@ namespace {
 class MaintenanceTest : public testing::Test {
  protected:
   MaintenanceTest() {
-    node_.adjust_callbacks = [this](NodeLoop::Callbacks& callbacks) {
-      callbacks.check_state = [this](const auto&, bool) { ++checks_; };
-      callbacks.defragment = [this](const auto&) {
+    node_.adjust_environment = [this](MemberEnvironment& environment) {
+      environment.executor.check_state = [this](const auto&, bool) { ++checks_; };
+      environment.executor.defragment = [this](const auto&) {
         EXPECT_FALSE(node_.loop->machine().v3().keyspace().has_rows_to_delete());
         ++defragmentations_;
       };
-      callbacks.fatal = [this](const Status& status) { stopped_by_ = status; };
+      environment.reports.failed = [this](const Status& status) { stopped_by_ = status; };
     };
     node_.restart();
     EXPECT_TRUE(cluster_.settle());

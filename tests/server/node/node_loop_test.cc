@@ -276,19 +276,24 @@ TEST(NodeLoop, ASnapshotThatFailedIsMadeAgainWhileAFollowerNeedsIt) {
   for (int i = 0; i < 40; ++i) leader.put("/k", std::string(64 << 10, 'x'));
   cluster.run(Duration::seconds(5));  // the log is cut
   follower.stopped = false;
-  ASSERT_TRUE(cluster.run_until([&] { return leader.snapshots_wanted == 1; }));
-  leader.post(SnapshotFailed{Status::resource_exhausted("the disk is full")});
+  Snapshotter& snapshotter = leader.member->snapshotter();
+  const auto fail_snapshot = [&] {
+    leader.files.fail_operation(1, storage::lack_of_room("the disk is full"));
+    snapshotter.run_ready();
+  };
+  ASSERT_TRUE(cluster.run_until([&] { return snapshotter.has_work(); }));
+  fail_snapshot();
   cluster.run(Duration::millis(150));
-  EXPECT_EQ(leader.snapshots_wanted, 1u) << "not at once: the disk is full";
+  EXPECT_FALSE(snapshotter.has_work()) << "not at once: the disk is full";
   cluster.run(Duration::millis(150));
-  EXPECT_EQ(leader.snapshots_wanted, 2u) << "after an election timeout";
+  EXPECT_TRUE(snapshotter.has_work()) << "after an election timeout";
 
   cluster.run(Duration::seconds(2));
-  leader.post(SnapshotFailed{Status::resource_exhausted("the disk is full")});
+  fail_snapshot();
   cluster.run(Duration::millis(1900));
-  EXPECT_EQ(leader.snapshots_wanted, 2u) << "a long attempt is followed by a long pause";
+  EXPECT_FALSE(snapshotter.has_work()) << "a long attempt is followed by a long pause";
   cluster.run(Duration::millis(300));
-  EXPECT_EQ(leader.snapshots_wanted, 3u);
+  EXPECT_TRUE(snapshotter.has_work());
 }
 
 /// An election because of it would only give the same work to another one.

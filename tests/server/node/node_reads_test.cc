@@ -15,9 +15,9 @@ class NodeReads : public testing::Test {
     node.settings.requests.v3.watch.prefetch_bytes = 64 << 10;
     node.settings.slices_per_turn_max = 1;
     node.settings.yield_interval = {};
-    node.adjust_callbacks = [this](NodeLoop::Callbacks& callbacks) {
-      callbacks.run_read_task = [this](ReadTask task) { tasks.push_back(std::move(task)); };
-      callbacks.retire_state = [this](auto) { ++retired; };
+    node.adjust_environment = [this](MemberEnvironment& environment) {
+      environment.executor.run_read = [this](auto task, bool) { tasks.push_back(std::move(task)); };
+      environment.executor.release_engine = [this](auto) { ++retired; };
     };
     EXPECT_TRUE(cluster.settle());
     for (int i = 0; i < kKeys; ++i) {
@@ -76,11 +76,10 @@ class NodeReads : public testing::Test {
     return node.ask(V3Read{{}, V3Read::Kind::kRange, std::move(request), false, {}});
   }
   void run_workers() {
-    for (ReadTask& task : std::exchange(tasks, {})) {
+    for (const auto& task : std::exchange(tasks, {})) {
       const int before = reads_of_loop;
-      task.run();
+      task();
       reads_of_loop = before;
-      node.post(std::move(task));
     }
   }
   template <class Response>
@@ -95,7 +94,7 @@ class NodeReads : public testing::Test {
 
   TestNodes cluster{{1}};
   TestNode& node = cluster.node(1);
-  std::vector<ReadTask> tasks;
+  std::vector<std::function<void()>> tasks;
   int retired = 0, reads_of_loop = 0;
 };
 

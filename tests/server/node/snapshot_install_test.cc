@@ -108,7 +108,7 @@ class TestMember {
 
 TEST(SnapshotInstall, TheLogTakesVotesAndEntriesWhileTheStateIsLoaded) {
   const LeadersState leader;
-  node_sim::Disk disk(1);
+  node_sim::Disk disk(1, 1 << 30);
   TestMember member(disk, false);
   ASSERT_TRUE(member.status.is_ok()) << member.status;
   member.when_opened = [&] {  // in the middle of loading
@@ -128,7 +128,7 @@ TEST(SnapshotInstall, TheLogTakesVotesAndEntriesWhileTheStateIsLoaded) {
 
 TEST(SnapshotInstall, TheStateThatWasReplacedIsRemovedOnceItIsClosed) {
   const LeadersState leader;
-  node_sim::Disk disk(1);
+  node_sim::Disk disk(1, 1 << 30);
   TestMember member(disk, false);
   member.submit(leader.pieces(1 << 20));
   ASSERT_TRUE(member.loop->run_ready());
@@ -142,7 +142,7 @@ TEST(SnapshotInstall, TheStateThatWasReplacedIsRemovedOnceItIsClosed) {
 
 TEST(SnapshotInstall, AnOldStateThatIsHalfRemovedDoesNotPreventTheStart) {
   const LeadersState leader;
-  node_sim::Disk disk(1);
+  node_sim::Disk disk(1, 1 << 30);
   const auto start = [&](Bootstrapped& booted) {
     auto log =
         storage::Wal::open(disk.files(), "data/wal", storage::kTestDirectory, storage::small_segments());
@@ -168,7 +168,7 @@ TEST(SnapshotInstall, AnOldStateThatIsHalfRemovedDoesNotPreventTheStart) {
 
 TEST(SnapshotInstall, AnOldStateThatNeedsANewerBinaryIsNotReplaced) {
   const LeadersState leader;
-  node_sim::Disk disk(1);
+  node_sim::Disk disk(1, 1 << 30);
   {
     TestMember member(disk, false);
     member.submit(leader.pieces(1 << 20));
@@ -191,7 +191,7 @@ TEST(SnapshotInstall, PowerCutAtAnyStepLeavesTheOldOrTheNewStateWithALogThatFits
   bool finished = false;
   for (uint64_t step = 1; !finished; ++step) {
     for (uint64_t seed = 1; seed <= 5; ++seed) {
-      node_sim::Disk disk(seed);
+      node_sim::Disk disk(seed, 1 << 30);
       bool was_told_installed = false, was_told_entries = false;
       {
         TestMember member(disk, false);

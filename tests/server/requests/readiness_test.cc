@@ -41,11 +41,10 @@ class ReadinessTest : public testing::Test {
 
   static void wipe(TestNode& node) {
     node.settings.raft.directory = DirectoryId(node.settings.raft.directory.value() + 4096);
-    node.writes_under_way.clear();
     node.engine = std::make_shared<storage::MemoryEngine>();
-    node.log = {};
-    node.log.snapshot.membership.context = encode(node.members);
-    node.restart();
+    raft::RestoredState log;
+    log.snapshot.membership.context = encode(node.members);
+    node.restart_with(log);
   }
 
   TestNodes cluster_{{1, 2, 3}};
@@ -79,7 +78,7 @@ TEST(Readiness, TheOnlyVoterServesItsWholeLogAfterACrash) {
   const uint64_t put = node.put("/a", "x");
   ASSERT_TRUE(cluster.run_until([&] { return node.answered(put); }));
   node.restart();
-  ASSERT_LT(node.log.hard_state.commit, node.log.entries.back().index);
+  ASSERT_LT(node.durable_log().hard_state.commit, node.durable_log().entries.back().index);
   const uint64_t get = node.get("/a", /*linearizable=*/false);
   ASSERT_TRUE(cluster.run_until([&] { return node.answered(get); }));
   EXPECT_EQ(node.answer(get), "x");
@@ -143,12 +142,11 @@ TEST_F(ReadinessTest, AWipedLearnerHasNoDataWhenItReplaysItsOldAddition) {
   TestNode& learner = add_learner();
   ASSERT_TRUE(cluster_.settle());
   cluster_.run(Duration::seconds(1));
-  raft::RestoredState old_log = learner.log;
+  raft::RestoredState old_log = learner.durable_log();
   put(*cluster_.leader(), "x");
   learner.cut_off = true;
   wipe(learner);
-  learner.log = old_log;  // as far as the leader has sent it again
-  learner.restart();
+  learner.restart_with(old_log);  // as far as the leader has sent it again
   EXPECT_THAT(read_own_state(learner), HasSubstr("has not received"));
   EXPECT_NE(learner.loop->view().find(learner.id.value()), nullptr);
 }

@@ -95,7 +95,7 @@ TEST_F(Quarantine, NoCopyIsKeptThatTheClustersDataWouldNotFitBeside) {
   write("wal/1", std::string(600, 'x'));
   write("state/rows", std::string(400, 'x'));
   ASSERT_TRUE(leave_note("two").is_ok());
-  fs_.disk = {.free_bytes = 2499, .total_bytes = 10'000};
+  fs_.disk = {.free_bytes = 3665, .total_bytes = 10'000};
   const auto done = put_quarantined_aside(fs_, dir_.string());
   ASSERT_TRUE(done.is_ok() && done->has_value()) << done.status();
   EXPECT_EQ((*done)->now_in, "");
@@ -106,7 +106,7 @@ TEST_F(Quarantine, NoCopyIsKeptThatTheClustersDataWouldNotFitBeside) {
 
   write("wal/1", std::string(1000, 'x'));
   ASSERT_TRUE(leave_note("three").is_ok());
-  fs_.disk->free_bytes = 2500;
+  fs_.disk->free_bytes = 3666;
   EXPECT_NE(aside(), "") << "just enough";
 }
 
@@ -120,7 +120,7 @@ TEST_F(Quarantine, WhatACrashLeftHalfDoneIsFinished) {
 }
 
 TEST_F(Quarantine, WhatMayBeTheLastCopyOutlastsAFullDiskAndLaterCopies) {
-  fs_.disk = storage::FileSystem::Space{};
+  fs_.disk = storage::FileSystem::Space{.free_bytes = 0, .total_bytes = 10'000};
   ASSERT_TRUE(leave_note("x").is_ok());
   ASSERT_TRUE(put_quarantined_aside(fs_, dir_.string(), true).is_ok());
   write("wal/1", "later entries");
@@ -130,7 +130,7 @@ TEST_F(Quarantine, WhatMayBeTheLastCopyOutlastsAFullDiskAndLaterCopies) {
 }
 
 TEST_F(Quarantine, TheLastCopyIsAlsoKeptAfterACrashInTheMiddle) {
-  fs_.disk = storage::FileSystem::Space{};
+  fs_.disk = storage::FileSystem::Space{.free_bytes = 0, .total_bytes = 10'000};
   ASSERT_TRUE(leave_note("x").is_ok());
   std::filesystem::create_directories(dir_ / "retired-1");
   std::filesystem::rename(dir_ / "identity", dir_ / "retired-1/identity");

@@ -21,6 +21,11 @@ class SnapshotterTest : public testing::Test {
     snapshotter.make(engine, {Term(1), Index(index), {}});
     snapshotter.run_ready();
   }
+  void pass(Duration time, bool is_disk_short = false) {
+    clock.now = clock.now + time;
+    snapshotter.free_space(is_disk_short, clock, Duration::seconds(30));
+    snapshotter.run_ready();
+  }
   raft::SnapshotBytes read(uint64_t to, uint64_t index, uint64_t offset) {
     snapshotter.read({NodeId(to), Index(index), offset, 1000});
     snapshotter.run_ready();
@@ -28,6 +33,12 @@ class SnapshotterTest : public testing::Test {
   }
 
   std::shared_ptr<storage::MemoryEngine> engine = std::make_shared<storage::MemoryEngine>();
+  struct : Clock {
+    Instant monotonic() const override { return now; }
+    int64_t wall_unix_ns() const override { return 0; }
+    uint64_t machine() const override { return 0; }
+    Instant now;
+  } clock;
   storage::MemoryFileSystem files;
   std::optional<raft::SnapshotBytes> bytes;
   std::vector<raft::SnapshotReady> ready;
@@ -64,6 +75,20 @@ TEST_F(SnapshotterTest, NobodyGetsPiecesOfTwoDumps) {
   EXPECT_FALSE(read(2, 5, 1000).failed);
 }
 
+TEST_F(SnapshotterTest, ASnapshotExpiresUnlessAFollowerGetsFurther) {
+  make(5);
+  for (uint64_t offset = 0; offset < 5000; offset += 1000) {
+    EXPECT_FALSE(read(2, 5, offset).failed);
+    pass(Duration::seconds(20));
+  }
+  for (int tries = 0; tries < 2; ++tries) {
+    EXPECT_FALSE(read(2, 5, 0).failed);
+    pass(Duration::seconds(20));
+  }
+  EXPECT_TRUE(read(2, 5, 0).failed);
+  EXPECT_TRUE(files.list("state/snapshot").value().empty());
+}
+
 class SnapshotClientsTest : public SnapshotterTest, public ReplySink {
  protected:
   void deliver(std::vector<Reply>&& batch) override {
@@ -92,6 +117,18 @@ class SnapshotClientsTest : public SnapshotterTest, public ReplySink {
   std::map<uint64_t, std::string> saved;
   std::map<uint64_t, Code> errors;
 };
+
+TEST_F(SnapshotClientsTest, DumpsGiveWayWhenTheDiskIsShort) {
+  make(5);
+  streams.add({this, 1}, at), run();
+  for (const size_t left : {1, 0}) {
+    files.set_capacity(files.used_bytes());
+    pass({}, /*is_disk_short=*/true);
+    EXPECT_EQ(dumps(), left);
+  }
+  streams.resume({this, 1}), run();
+  EXPECT_EQ(errors[1], Code::kResourceExhausted);
+}
 
 TEST_F(SnapshotClientsTest, ClientsShareOneDumpUntilTheLastHasFinished) {
   for (uint64_t token = 1; token <= 10; ++token) streams.add({this, token}, at), run();

@@ -36,7 +36,7 @@ void AgingCluster::post(server::TestNode& node, server::Request request) {
 bool AgingCluster::is_quiet() const {
   return std::all_of(nodes_.nodes.begin(), nodes_.nodes.end(), [](const auto& node) {
     return node->stopped ||
-           (node->out.empty() && node->persisted == node->written && !node->loop->wants_turn());
+           (node->out.empty() && !node->member->log().has_work() && !node->loop->wants_turn());
   });
 }
 

@@ -50,14 +50,15 @@ class Curves {
 
 /// Each table has its own curve, so that a large one does not hide the growth of a small one. The first byte
 /// of a key names the table (server/state/rows.h).
-void measure_storage(const server::TestNode& node, size_t quarter, Curves& curves) {
+void measure_storage(server::TestNode& node, size_t quarter, Curves& curves) {
   std::map<char, int64_t> tables;
   for (const auto& [key, value] : node.engine->rows())
     tables[key.front()] += static_cast<int64_t>(key.size() + value.size());
   for (const auto& [table, bytes] : tables)
     curves.note(std::string("bytes of table ") + table, quarter, bytes);
   int64_t log_bytes = 0;
-  for (const raft::Entry& entry : node.log.entries) log_bytes += static_cast<int64_t>(entry.payload.size());
+  for (const raft::Entry& entry : node.durable_log().entries)
+    log_bytes += static_cast<int64_t>(entry.payload.size());
   curves.note("bytes of the log", quarter, log_bytes);
 }
 

@@ -17,6 +17,7 @@ namespace {
 
 Profile draw_profile(Mode mode, Random& random) {
   if (mode == Mode::kSteady) return Profile::draw_steady(random);
+  if (mode == Mode::kSmallDisks) return Profile::draw_small_disks(random);
   return mode == Mode::kPowerLosses ? Profile::draw_power_losses(random) : Profile::draw(random);
 }
 
@@ -55,7 +56,7 @@ class Cluster {
     trace_.say(NodeId(), "heals");
     nemesis_.heal();
     const Instant healed = scheduler_.now();
-    run_for(Duration::seconds(3));
+    world_.run_for(Duration::seconds(3));
     check_catching_up(healed);
     world_.until("all members vote", Duration::seconds(60), [&] { return members_.is_complete(); });
     clients_.finish();
@@ -101,11 +102,6 @@ class Cluster {
     for (auto& node : nodes_)
       if (node->is_up() && node->view().is_leader()) return node.get();
     return nullptr;
-  }
-  void run_for(Duration time) {
-    const Instant end = scheduler_.now() + time;
-    while (scheduler_.run_one(end)) {
-    }
   }
 
   Random random_;

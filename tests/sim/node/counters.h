@@ -82,6 +82,9 @@ class Counters {
       {"messages taken in the middle of work", 0},
       {"answers joined by workers", 0},
       {"snapshots installed", 0},
+      {"snapshots received as dumps", 0},
+      {"snapshots received as files", 0},
+      {"snapshots refused", 0},
       {"entries read from the log on disk", 0},
       // keys
       {"answers forgotten", 0},

@@ -1,5 +1,6 @@
 #include "tests/sim/node/disk_faults.h"
 
+#include "tests/sim/node/clients/lease_client.h"
 #include "tests/sim/node/node.h"
 
 namespace rallypoint::node_sim {
@@ -48,12 +49,12 @@ void DiskFaults::fail(SimNode& node) {
 void DiskFaults::fill(SimNode& node, Duration time) {
   world_.trace.say(node.id(), "has a full disk for ", time);
   world_.counters.add("disks filled");
-  storage::MemoryFileSystem& files = node.disk().files();
-  // Below the used bytes, another program takes the space that the member frees.
-  files.set_capacity(world_.random.chance(1, 2)
-                         ? 0
-                         : files.used_bytes() + world_.random.below(world_.profile.segment_bytes));
-  world_.scheduler.after(time, [&node] { node.disk().files().set_capacity(std::nullopt); });
+  world_.leases->disk_is_full_until(world_.now() + time + world_.profile.measure_period);
+  if (world_.random.chance(1, 2))
+    node.disk().refuse_growth();
+  else
+    node.disk().leave_free(world_.random.below(world_.profile.segment_bytes));
+  world_.scheduler.after(time, [&node] { node.disk().remove_foreign_files(); });
 }
 
 void DiskFaults::plan_outage(SimNode& first) {
@@ -90,7 +91,10 @@ void DiskFaults::on_stopped(SimNode& node, DiskWork work, const Status& why, boo
     world_.counters.add("kills in the middle of a disk's work");
   else
     count_error(node, why);
-  restart(node);
+  if (!halted && storage::is_lack_of_room(why))
+    node.wait_for_room(/*has_failed_again=*/work == DiskWork::kRecovery);
+  else
+    restart(node);
   if (!halted && world_.random.chance(1, 4)) node.disk().crash(true);  // The disk is mounted anew.
   // The next start has to load the snapshot, which is the longest kind of recovery.
   if (power && work == DiskWork::kMakeOrLoadSnapshot && world_.random.chance(1, 2))
@@ -99,12 +103,19 @@ void DiskFaults::on_stopped(SimNode& node, DiskWork work, const Status& why, boo
   if (power && is_outage_pending() && victims_.front() == &node) begin_outage();
 }
 
-void DiskFaults::count_error(const SimNode& node, const Status& why) {
+void DiskFaults::count_error(SimNode& node, const Status& why) {
+  if (storage::is_lack_of_room(why)) {
+    NODE_REQUIRE(world_.profile.mode != Mode::kSmallDisks, property::kRoom, "node", node.id(), "says", why);
+    return world_.counters.add("stops for a full disk");
+  }
+  if (why.message().find(TableEngine::kChecksumError) != std::string::npos) {
+    NODE_REQUIRE(node.disk().is_damaged(), property::kOwnState, "node", node.id(), "says", why);
+    return world_.counters.add("stops for a damaged file");
+  }
   constexpr std::pair<const char*, const char*> kCounters[] = {
       {Disk::kOperationError, "stops for an I/O error"},
       {Disk::kSyncError, "stops for a failed sync"},
-      {Disk::kEngineError, "stops for an error of the engine"},
-      {Disk::kFullError, "stops for a full disk"}};
+      {Disk::kEngineError, "stops for an error of the engine"}};
   for (const auto& [text, counter] : kCounters)
     if (why.message().find(text) != std::string::npos) return world_.counters.add(counter);
   broken(property::kStops, "node", node.id(), "says", why);

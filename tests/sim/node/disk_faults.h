@@ -30,7 +30,7 @@ class DiskFaults {
  private:
   void plan(SimNode& node, DiskFault::Kind kind);
   void begin_outage();
-  void count_error(const SimNode& node, const Status& why);
+  void count_error(SimNode& node, const Status& why);
   void restart(SimNode& node);
   void lose_power_later(SimNode& node);
 

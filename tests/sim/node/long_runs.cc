@@ -52,6 +52,7 @@ Profile Profile::draw_power_losses(Random& random) {
   profile.restart_max = Duration::millis(100);
   profile.kv_clients = 3;
   profile.think_max = Duration::millis(250);
+  profile.draw_disks(random);
   return profile;
 }
 

@@ -21,7 +21,7 @@ namespace rallypoint::node_sim {
 namespace {
 
 const std::map<std::string, Mode> kModes{{"mixed", Mode::kMixed}, {"steady", Mode::kSteady}, {"power-losses", Mode::kPowerLosses},
-                                         {"operators", Mode::kOperators}};
+                                         {"operators", Mode::kOperators}, {"small-disks", Mode::kSmallDisks}};
 /// A steady seed is an hour.
 constexpr uint64_t kSeedsPerDay = 24;
 
@@ -127,7 +127,7 @@ int main(int argc, char** argv) {
   node_sim::RunOptions options;
   auto* one = app.add_option("--seed", seed, "run this seed, twice, and compare the traces");
   app.add_option("--seeds", seeds, "run a range of seeds, FROM:COUNT; RALLY_SIM_SCALE is the percentage of them that is run");
-  app.add_option("--mode", mode, "what a seed is: 20 s of mixed faults, a steady hour with a fault a minute, 100 power losses, or an operator's mistakes")
+  app.add_option("--mode", mode, "what a seed is: 20 s of mixed faults, a steady hour with a fault a minute, 100 power losses, an operator's mistakes, or small disks")
       ->check(CLI::IsMember(node_sim::kModes));
   auto* days = app.add_option("--days", seeds, "run these days, FROM:COUNT; day D is the 24 steady seeds from 24 * D on")
                    ->excludes("--seed", "--seeds", "--mode");

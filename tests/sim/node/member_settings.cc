@@ -27,7 +27,8 @@ server::NodeSettings loop_settings(const World& world) {
   if (world.now() < profile.upgraded_at) settings.state.newest = ClusterVersion::k1;
   settings.seed = world.random.next();
   settings.nonce = settings.requests.session = world.random.next() | 1;
-  settings.cluster_id = settings.requests.v3.cluster_id = kClusterId;
+  // DiskBudget has the same share, but a minimum that is too large for simulated disks.
+  settings.compact_bytes = std::min(settings.compact_bytes, profile.disk_bytes / 16);
   settings.raft.heartbeat_ticks = profile.heartbeat_ticks;
   settings.raft.election_ticks = profile.election_ticks;
   settings.raft.leader_silence_ticks = profile.leader_silence_ticks;
@@ -36,8 +37,7 @@ server::NodeSettings loop_settings(const World& world) {
 
   // Small limits let a short run reach the code for large data.
   settings.raft.snapshot_chunk_bytes = profile.snapshot_chunk_bytes;
-  // These follow from other draws, so that a seed keeps its other settings.
-  settings.raft.snapshot_format = profile.snapshot_chunk_bytes % 4 == 0 ? 0 : 1;
+  // This follows from another draw, so that a seed keeps its other settings.
   settings.catch_up_log_bytes = profile.keep_entries % 3 == 0 ? 50'000 : 0;
   settings.raft.uncommitted_bytes_max = profile.uncommitted_bytes_max;
   settings.yield_interval = {};  // each row read or deleted is long work

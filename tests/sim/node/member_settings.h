@@ -1,5 +1,5 @@
 // The settings of a simulated member, as the profile of the run chooses them.
-// SimNode adds the member's identity.
+// LocalMember adds the member's identity.
 #pragma once
 
 #include "server/node/node_settings.h"

@@ -7,6 +7,7 @@
 #include "tests/sim/node/member_changes.h"
 #include "tests/sim/node/network.h"
 #include "tests/sim/node/node.h"
+#include "tests/sim/node/small_disks.h"
 
 namespace rallypoint::node_sim {
 namespace {
@@ -31,21 +32,17 @@ void Nemesis::run() {
   switch (world_.profile.mode) {
     case Mode::kMixed:
       later();
-      return run_for(world_.profile.trouble);
+      return world_.run_for(world_.profile.trouble);
     case Mode::kSteady:
       for (const Instant end = world_.now() + world_.profile.trouble; world_.now() < end;) run_steady_minute();
       return;
     case Mode::kPowerLosses:
       for (int i = 0; i < Profile::kOutages; ++i) run_outage();
       return;
+    case Mode::kSmallDisks:
+      return play_disk_scenario(world_);
     case Mode::kOperators:
       return;  // It has operators::Mistakes instead.
-  }
-}
-
-void Nemesis::run_for(Duration time) {
-  const Instant end = world_.now() + time;
-  while (world_.scheduler.run_one(end)) {
   }
 }
 
@@ -54,11 +51,11 @@ void Nemesis::run_steady_minute() {
   const Duration time = world_.between(Duration::millis(100), Duration::seconds(15));
   world_.counters.add("faults");
   begin_steady_fault(anybody(), time);
-  run_for(time);
+  world_.run_for(time);
   world_.network->mend();
-  run_for(Duration::micros(Duration::seconds(50).us - time.us));
+  world_.run_for(Duration::micros(Duration::seconds(50).us - time.us));
   const int64_t revision = world_.history->last();
-  run_for(Duration::seconds(10));
+  world_.run_for(Duration::seconds(10));
   NODE_REQUIRE(world_.members->is_complete(), property::kProgress, "a member does not vote a minute after a fault");
   for (const auto& node : *world_.nodes)
     NODE_REQUIRE(node->is_up() && node->machine().v3().keyspace().revision() > revision, property::kProgress, "node", node->id(),

@@ -17,7 +17,6 @@ class Nemesis {
   void later();
   void act();
   void act_on_machine(SimNode& node);
-  void run_for(Duration time);
   void run_steady_minute();
   void begin_steady_fault(SimNode& node, Duration time);
   void run_outage();

@@ -1,7 +1,6 @@
 #include "tests/sim/node/node.h"
 
 #include "server/coordination/cluster_info.h"
-#include "server/state/state_check.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/clients/lease_client.h"
 #include "tests/sim/node/cluster_time.h"
@@ -14,6 +13,8 @@ namespace rallypoint::node_sim {
 namespace {
 
 const std::string kDirectory = "data";
+/// The file operations with which a new TableEngine stores a dump that fits into one table.
+constexpr uint64_t kLoadOperations = 15;
 
 /// Unwinds the member's code where the product would end its process.
 struct ProcessEnds {
@@ -39,12 +40,15 @@ struct SimNode::Process {
 
   Process(SimNode& node, World& world) : sink(node, world) {}
   Sink sink;
-  std::unique_ptr<server::LogLoop> log;
-  std::unique_ptr<server::Snapshotter> snapshotter;
-  std::unique_ptr<server::NodeLoop> loop;
-  std::list<server::ReadTask> read_tasks;
+  std::unique_ptr<server::LocalMember> member;
+  std::list<std::function<void()>> reads;
+  std::vector<std::function<void()>> engine_jobs;  ///< those of server::EngineWorker
+  Status lack_of_room;
+  raft::WriteNumber last_write;
   pb::ClusterInfo cluster;  ///< as applied
   bool has_chunk = false;   ///< a part of a snapshot waits for the log loop
+  bool has_last_chunk = false;
+  bool has_dump = false;  ///< as the last snapshot that it has received
 };
 
 SimNode::SimNode(World& world, size_t index)
@@ -53,7 +57,7 @@ SimNode::SimNode(World& world, size_t index)
       id_(index + 1),
       is_member_(index < world.profile.nodes - world.profile.spares),
       first_membership_(founders(world.profile.nodes - world.profile.spares)),
-      disk_(std::make_unique<Disk>(world.random.next())) {
+      disk_(std::make_unique<Disk>(world.random.next(), world.profile.disk_bytes)) {
   directory_ = DirectoryId(world.random.next() | 1);
   const int64_t ppm = world.profile.drift_ppm;
   drift_ppm_ = static_cast<int64_t>(world.random.below(static_cast<uint64_t>(2 * ppm + 1))) - ppm;
@@ -72,8 +76,9 @@ int64_t SimNode::LocalClock::wall_unix_ns() const {
 }
 
 server::ReplySink& SimNode::sink() const { return process_->sink; }
-const server::StateMachine& SimNode::machine() const { return process_->loop->machine(); }
-server::ClusterView SimNode::view() const { return process_->loop->view(); }
+const server::StateMachine& SimNode::machine() const { return process_->member->loop().machine(); }
+server::ClusterView SimNode::view() const { return process_->member->loop().view(); }
+TableEngine& SimNode::engine() const { return static_cast<TableEngine&>(*machine().engine()); }
 
 template <class Callable>
 void SimNode::later(Duration delay, Callable action) {
@@ -90,8 +95,12 @@ bool SimNode::survives(DiskWork work, const Callable& code) {
   } catch (const ProcessEnds& end) {
     return stop(work, end.why), false;
   }
-  if (disk_->files().halted()) stop(work, Status::ok());  // in an operation whose failure the member tolerates
-  return is_up();
+  // The disk may have halted in an operation whose failure the member tolerates.
+  if (disk_->files().halted() || !process_->lack_of_room.is_ok()) return stop(work, Status(process_->lack_of_room)), false;
+  // No event tells of the writes that the node loop has synced itself.
+  if (!process_->member->log().has_work()) durable_log_.persisted(process_->last_write);
+  wake_workers();
+  return true;
 }
 
 Result<server::Bootstrapped> SimNode::boot() {
@@ -115,7 +124,7 @@ Result<server::Bootstrapped> SimNode::boot() {
 void SimNode::start() {
   if (is_up() || !is_member_) return;
   ++life_;
-  frozen_ = turn_due_ = log_due_ = snapshotter_due_ = false;
+  frozen_ = turn_due_ = log_due_ = snapshotter_due_ = engine_due_ = false;
   timer_at_ = {};
   disk_->begin(DiskWork::kRecovery);
   auto booted = boot();
@@ -125,23 +134,20 @@ void SimNode::start() {
   world_.trace.say(id(), "starts at applied ", booted->machine->applied().index, ", log to ", booted->wal->last_index());
   oldest_served_ = std::max(revision_at_wipe_, world_.history->revision_at(booted->restored.hard_state.commit));
   process_ = std::make_unique<Process>(*this, world_);
-  storage::MemoryFileSystem& files = disk_->files();
-  process_->log = std::make_unique<server::LogLoop>(files, std::move(booted->wal), booted->state_directory->snapshots(), log_callbacks(), clock_);
-  process_->snapshotter = std::make_unique<server::Snapshotter>(files, std::move(*booted->state_directory), snapshotter_callbacks());
   server::NodeSettings settings = loop_settings(world_);
   settings.requests.v3.reads.has_workers = true;
   settings.requests.v3.watch.prefetch_bytes = 16 << 10;
-  settings.raft.id = id();
-  settings.raft.directory = directory_;
-  settings.nonce = server::registration_nonce(directory_, settings.nonce);
-  settings.name = booted->identity.name;
-  settings.client_urls = {"http://" + settings.name + ":2379"};
-  process_->loop = std::make_unique<server::NodeLoop>(std::move(settings), std::move(booted->restored), std::move(booted->machine), callbacks(), clock_);
+  settings.data_dir = kDirectory;
+  settings.client_urls = {"http://" + booted->identity.name + ":2379"};
+  process_->member = std::make_unique<server::LocalMember>(
+      std::move(settings), std::move(*booted),
+      server::MemberEnvironment{clock_, disk_->files(), disk_->engine_kind(world_.profile.snapshot_kind), network(), executor(), reports()});
   on_members_changed(machine());
   seen_index_ = {};
   world_.history->started(index_);
   // The ports open before the first turn.
   wake(world_.between({}, Duration::millis(20)));
+  measure_disk();
 }
 
 void SimNode::start_after(Duration delay) {
@@ -150,61 +156,48 @@ void SimNode::start_after(Duration delay) {
   });
 }
 
-server::LogLoop::Callbacks SimNode::log_callbacks() {
-  server::LogLoop::Callbacks log;
-  log.persisted = [this](raft::WriteNumber number) {
-    durable_log_.persisted(number);
-    post(raft::Persisted{number});
-  };
-  log.received = [this](const raft::SnapshotMeta& meta) {
-    world_.trace.say(id(), "received a snapshot at ", meta.index);
-    // The rename and the sync that switch to the new state are too rare a target for the nemesis.
-    if (world_.profile.mode == Mode::kMixed && !world_.calm && world_.random.chance(1, 3))
-      disk_->plan({DiskFault::Kind::kKill, DiskWork::kMakeOrLoadSnapshot, world_.random.between(6, 7)});
-    process_->snapshotter->load(meta), wake_snapshotter();
-  };
-  log.fatal = end_process;
-  return log;
+void SimNode::wait_for_room(bool has_failed_again) {
+  server::remove_temporary_files(disk_->files(), kDirectory);
+  world_.scheduler.after(world_.between(Duration::millis(5), world_.profile.restart_max), [this, has_failed_again, life = life_] {
+    if (life != life_) return;
+    const auto budget = storage::DiskBudget::of(disk_->files(), kDirectory);
+    if (has_failed_again && budget.free_bytes < budget.floor_bytes() + unflushed_bytes_) return wait_for_room(true);
+    start();
+  });
 }
 
-server::Snapshotter::Callbacks SimNode::snapshotter_callbacks() {
-  server::Snapshotter::Callbacks snapshotter;
-  snapshotter.ready = [this](raft::SnapshotReady ready) { post(std::move(ready)); };
-  snapshotter.bytes = [this](raft::SnapshotBytes bytes) { post(std::move(bytes)); };
-  snapshotter.part = [this](server::SnapshotPart part) { post(std::move(part)); };
-  snapshotter.failed = [this](const Status& status) {
-    // Only a full disk and an I/O error are expected. DiskFaults judges any other reason.
-    const bool is_io_error = status.message().find("simulated") != std::string::npos;
-    if (status.code() != Code::kResourceExhausted && !is_io_error) end_process(status);
-    world_.counters.add("snapshots failed");
-    post(server::SnapshotFailed{status});
-  };
-  snapshotter.fatal = end_process;
-  snapshotter.installed = [this](std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
-    world_.counters.add("snapshots installed");
-    world_.trace.say(id(), "installed a snapshot at ", meta.index);
-    auto machine = server::StateMachine::open(std::move(engine), meta.membership, process_->loop->state_settings());
-    if (machine.is_ok()) post(server::SnapshotInstalled{std::move(*machine), meta});
-    return machine.status();
-  };
-  snapshotter.open_engine = [this](const std::string& path) { return disk_->open_engine(path); };
-  snapshotter.open_view = server::checked_view;
-  return snapshotter;
-}
-
-bool SimNode::write(std::vector<raft::Write>&& writes, bool may_wait) {
+void SimNode::on_writes(const std::vector<raft::Write>& writes) {
   for (const raft::Write& write : writes) {
     durable_log_.submitted(write);
     world_.cluster_time->written(write);
     if (!write.entries.empty() || write.chunk) received_at_ = world_.now();
+    process_->has_chunk |= write.chunk.has_value();
+    process_->has_last_chunk |= write.chunk && write.chunk->last;
+    process_->last_write = write.number;
   }
-  if (may_wait && disk_stalled_until_ <= world_.now() && world_.random.chance(1, 2) && process_->log->write_now(writes)) {
-    durable_log_.persisted(writes.back().number);
-    return true;
+}
+
+void SimNode::on_event(const server::NodeEvent& event) {
+  if (const auto* persisted = std::get_if<raft::Persisted>(&event)) {
+    durable_log_.persisted(persisted->number);
+  } else if (const auto* read = std::get_if<raft::LogEntries>(&event)) {
+    if (!read->entries.empty()) world_.counters.add("entries read from the log on disk");
+  } else if (std::holds_alternative<server::ReadTask>(event)) {
+    world_.counters.add("answers joined by workers");
+  } else if (const auto* staged = std::get_if<server::StagedSnapshot>(&event)) {
+    process_->has_dump = staged->folder.empty();
+    world_.trace.say(id(), "received a snapshot at ", staged->meta.index, ": ", staged->status);
+    world_.counters.add(!staged->status.is_ok() ? "snapshots refused" : staged->folder.empty() ? "snapshots received as dumps" : "snapshots received as files");
+  } else if (const auto* installed = std::get_if<server::SnapshotInstalled>(&event)) {
+    world_.trace.say(id(), "installed a snapshot at ", installed->meta.index);
+    world_.counters.add("snapshots installed");
+  } else if (const auto* failed = std::get_if<server::SnapshotFailed>(&event)) {
+    // Only faults of the disk are expected. DiskFaults judges any other reason.
+    const bool is_io_error = failed->status.message().find("simulated") != std::string::npos;
+    if (failed->status.code() != Code::kResourceExhausted && !is_io_error && !disk_->is_damaged()) end_process(failed->status);
+    world_.counters.add("snapshots failed");
   }
-  for (const raft::Write& write : writes) process_->has_chunk |= write.chunk.has_value();
-  process_->log->submit(std::move(writes)), wake_log();
-  return false;
+  wake(world_.between({}, world_.profile.turn_max));
 }
 
 void SimNode::on_members_changed(const server::StateMachine& machine) {
@@ -212,50 +205,50 @@ void SimNode::on_members_changed(const server::StateMachine& machine) {
   world_.members->applied(machine);
 }
 
-server::NodeLoop::Callbacks SimNode::callbacks() {
+server::MemberNetwork SimNode::network() {
   return {
-      .write = [this](std::vector<raft::Write>&& writes, bool may_wait) { return write(std::move(writes), may_wait); },
       .send = [this](std::vector<raft::Message>&& messages) {
         for (raft::Message& message : messages) send(std::move(message));
       },
       .send_app = [this](NodeId to, uint8_t type, Bytes payload) { send_app(to, type, std::move(payload)); },
-      .make_snapshot = [this](auto engine, const raft::SnapshotMeta& meta, uint32_t) {
-        process_->snapshotter->make(std::move(engine), meta), wake_snapshotter();
-      },
-      .read_snapshot = [this](const raft::SnapshotRead& read) { process_->snapshotter->read(read), wake_snapshotter(); },
-      .read_log = [this](const raft::LogRead& read) {
-        later(world_.between({}, Duration::millis(5)), [this, read] {
-          raft::LogEntries entries = process_->log->read(read);
-          if (!entries.entries.empty()) world_.counters.add("entries read from the log on disk");
-          post(std::move(entries));
-        });
-      },
-      .save_snapshot = [this](const server::SnapshotJob& job, auto engine, const raft::SnapshotMeta& meta) {
-        process_->snapshotter->serve(job, std::move(engine), meta), wake_snapshotter();
-      },
-      .retire_state = [this](std::unique_ptr<server::StateMachine> machine) { process_->snapshotter->retire(std::move(machine)), wake_snapshotter(); },
       .members_changed = [this](const server::StateMachine& machine) { on_members_changed(machine); },
+      .serve = [this] {
+        if (!socket_.empty()) world_.counters.add("messages taken in the middle of work");
+        read_socket();
+      },
+  };
+}
+
+server::MemberExecutor SimNode::executor() {
+  return {
+      .run_read = [this](std::function<void()> read, bool) {
+        const auto at = process_->reads.insert(process_->reads.end(), std::move(read));
+        later(world_.between({}, Duration::millis(5)), [this, at] { (*at)(), process_->reads.erase(at); });
+      },
+      .may_write_inline = [this](const std::vector<raft::Write>& writes) {
+        on_writes(writes);
+        return disk_stalled_until_ <= world_.now() && world_.random.chance(1, 2);
+      },
+      .on_event = [this](const server::NodeEvent& event) { on_event(event); },
+      .defragment = [this](std::shared_ptr<storage::Engine> engine) {
+        process_->engine_jobs.emplace_back([this, engine] { post(server::Defragmented{engine->defragment([] { return false; })}); });
+      },
+      .release_engine = [this](std::function<void()> then) { process_->engine_jobs.push_back(std::move(then)); },
+  };
+}
+
+server::MemberReports SimNode::reports() {
+  return {
       .removed = [this](const std::string&) {
         world_.members->check_removed(id());
         is_member_ = false;
         post(server::Shutdown{});
       },
       .diverged = [this](const Status& status) { NODE_REQUIRE(false, property::kDigest, "node", id(), "says", status); },
-      .fatal = end_process,
-      .serve = [this] {
-        if (!socket_.empty()) world_.counters.add("messages taken in the middle of work");
-        read_socket();
+      .failed = [this](const Status& status) {
+        if (!storage::is_lack_of_room(status)) end_process(status);
+        process_->lack_of_room = status;
       },
-      .run_read_task = [this](server::ReadTask task) {
-        const auto at = process_->read_tasks.insert(process_->read_tasks.end(), std::move(task));
-        later(world_.between({}, Duration::millis(5)), [this, at] {
-          world_.counters.add("answers joined by workers");
-          at->run();
-          post(std::move(*at));
-          process_->read_tasks.erase(at);
-        });
-      },
-      .log_stats = nullptr,
   };
 }
 
@@ -279,6 +272,7 @@ bool SimNode::accepts(uint64_t life, SimNode& sender, NodeId sender_id) {
 void SimNode::send(raft::Message&& message) {
   SimNode* const peer = find_peer(message.to);
   if (peer == nullptr) return;
+  if (world_.on_send) world_.on_send(*this, message);
   const bool urgent = raft::is_urgent(message);
   world_.network->send(index_, peer->index_, urgent, [this, peer, life = peer->life(), message = std::move(message)]() mutable {
     if (peer->accepts(life, *this, message.from)) peer->receive(std::move(message));
@@ -294,7 +288,7 @@ void SimNode::receive(raft::Message&& message) {
 }
 
 void SimNode::read_socket() {
-  for (auto& messages : std::exchange(socket_, {})) process_->loop->mailbox().post(std::move(messages));
+  for (auto& messages : std::exchange(socket_, {})) process_->member->loop().mailbox().post(std::move(messages));
 }
 
 void SimNode::send_app(NodeId to, uint8_t type, Bytes payload) {
@@ -308,6 +302,7 @@ void SimNode::send_app(NodeId to, uint8_t type, Bytes payload) {
 void SimNode::stop(DiskWork work, const Status& why) {
   const bool halted = disk_->files().halted(), power = disk_->has_lost_power();
   world_.trace.say(id(), "stops: ", why);
+  if (is_up()) unflushed_bytes_ = engine().unflushed_bytes();
   if (is_up()) kill(power);
   else crash_disk(power);
   world_.disk_faults->on_stopped(*this, work, why, halted, power);
@@ -324,8 +319,9 @@ void SimNode::crash_disk(bool power) {
 void SimNode::lose_power() {
   if (!is_up()) return;
   disk_->halt(world_.random.between(1, 3), true);
-  if (process_->log->has_work()) run_log();
+  if (process_->member->log().has_work()) run_log();
   if (is_up()) run_snapshotter();
+  if (is_up()) run_engine();
   kill(true);
 }
 
@@ -351,7 +347,7 @@ void SimNode::kill(bool power) {
 
 void SimNode::wipe() {
   kill(true);
-  disk_ = std::make_unique<Disk>(world_.random.next());
+  disk_ = std::make_unique<Disk>(world_.random.next(), world_.profile.disk_bytes);
   directory_ = DirectoryId(world_.random.next() | 1);
   durable_log_ = {};
   founded_ = false;
@@ -373,14 +369,10 @@ void SimNode::thaw() {
   if (!std::exchange(frozen_, false) || !is_up()) return;
   thawed_at_ = world_.now();
   wake({});
-  wake_log();
-  wake_snapshotter();
+  wake_workers();
 }
 
-void SimNode::post(server::NodeEvent&& event) {
-  process_->loop->mailbox().post(std::move(event));
-  wake(world_.between({}, world_.profile.turn_max));
-}
+void SimNode::post(server::NodeEvent&& event) { process_->member->post(std::move(event)); }
 
 void SimNode::wake(Duration delay) {
   if (std::exchange(turn_due_, true)) return;
@@ -389,8 +381,8 @@ void SimNode::wake(Duration delay) {
 
 void SimNode::turn() {
   if (frozen_) return;
-  server::NodeLoop& loop = *process_->loop;
-  if (!survives(DiskWork::kWrite, [&] { loop.turn(); })) return;
+  server::NodeLoop& loop = process_->member->loop();
+  if (!survives(DiskWork::kWrite, [&] { process_->member->turn(); })) return;
   after_turn();
   if (loop.is_done()) {
     world_.counters.add("members shut down");
@@ -421,31 +413,49 @@ void SimNode::after_turn() {
   world_.trace.mix(index_, applied.value(), digest, world_.now().us);
 }
 
-void SimNode::wake_log() {
-  if (!process_->log->has_work() || std::exchange(log_due_, true)) return;
-  Duration time = world_.between(world_.profile.disk_min, world_.profile.disk_max);
-  if (world_.now() < disk_stalled_until_ && !world_.calm) time = time + (disk_stalled_until_ - world_.now());
-  later(time, [this] { log_due_ = false, run_log(); });
+void SimNode::wake_workers() {
+  if (!log_due_ && process_->member->log().has_work()) {
+    log_due_ = true;
+    Duration time = world_.between(world_.profile.disk_min, world_.profile.disk_max);
+    if (world_.now() < disk_stalled_until_ && !world_.calm) time = time + (disk_stalled_until_ - world_.now());
+    later(time, [this] { log_due_ = false, run_log(); });
+  }
+  const auto delay = [this] { return world_.between(Duration::millis(1), Duration::millis(20)); };
+  if (process_->member->snapshotter().has_work() && !std::exchange(snapshotter_due_, true))
+    later(delay(), [this] { snapshotter_due_ = false, run_snapshotter(); });
+  if ((engine().has_work() || !process_->engine_jobs.empty()) && !std::exchange(engine_due_, true))
+    later(delay(), [this] { engine_due_ = false, run_engine(); });
 }
 
 void SimNode::run_log() {
   if (frozen_) return;
   const DiskWork work = std::exchange(process_->has_chunk, false) ? DiskWork::kReceiveSnapshot : DiskWork::kWrite;
   survives(work, [this] {
-    process_->log->run_ready();
+    if (!process_->member->log().run_ready()) return;
+    // The rename and the sync that switch to the new state are too rare a target for the nemesis.
+    if (std::exchange(process_->has_last_chunk, false) && world_.profile.mode == Mode::kMixed && !world_.calm && world_.random.chance(1, 3))
+      disk_->plan({DiskFault::Kind::kKill, DiskWork::kMakeOrLoadSnapshot, world_.random.between(6, 7) + (process_->has_dump ? kLoadOperations : 0)});
     if (!world_.random.chance(1, 4)) return;
-    if (auto more = process_->log->tidy_up(); !more.is_ok()) end_process(more.status());
+    if (auto more = process_->member->log().tidy_up(); !more.is_ok()) end_process(more.status());
   });
 }
 
-void SimNode::wake_snapshotter() {
-  if (!process_->snapshotter->has_work() || std::exchange(snapshotter_due_, true)) return;
-  later(world_.between(Duration::millis(1), Duration::millis(20)), [this] { snapshotter_due_ = false, run_snapshotter(); });
+void SimNode::run_snapshotter() {
+  if (frozen_ || !process_->member->snapshotter().has_work()) return;
+  survives(DiskWork::kMakeOrLoadSnapshot, [this] { process_->member->snapshotter().run_ready(); });
 }
 
-void SimNode::run_snapshotter() {
-  if (frozen_ || !process_->snapshotter->has_work()) return;
-  if (survives(DiskWork::kMakeOrLoadSnapshot, [this] { process_->snapshotter->run_ready(); })) wake_snapshotter();
+void SimNode::run_engine() {
+  if (frozen_) return;
+  survives(DiskWork::kWrite, [this] {
+    if (engine().has_work()) engine().work();
+    for (const auto& job : std::exchange(process_->engine_jobs, {})) job();
+  });
+}
+
+void SimNode::measure_disk() {
+  if (!frozen_) process_->member->measure_disk();
+  later(world_.profile.measure_period, [this] { measure_disk(); });
 }
 
 }  // namespace rallypoint::node_sim

@@ -1,4 +1,4 @@
-// SimNode: a whole member: the real node loop, log loop and snapshotter, on a simulated disk and a clock of its own, run
+// SimNode: a whole member: the real server::LocalMember, on a simulated disk and a clock of its own, run
 // by the scheduler. Only sockets, protocols and RocksDB are left out.
 #pragma once
 
@@ -6,10 +6,7 @@
 #include <memory>
 #include <vector>
 
-#include "server/node/node_loop.h"
-#include "server/startup/bootstrap.h"
-#include "server/threads/log_loop.h"
-#include "server/threads/snapshotter.h"
+#include "server/node/local_member.h"
 #include "tests/sim/node/disk.h"
 #include "tests/sim/node/durable_log.h"
 #include "tests/sim/node/member_settings.h"
@@ -25,6 +22,8 @@ class SimNode {
   /// Does nothing if it runs, or if the machine has no member.
   void start();
   void start_after(Duration delay);
+  /// After a write has failed for lack of room. As with server::RoomWait, only the first try needs no free space.
+  void wait_for_room(bool has_failed_again);
   void kill(bool power);
   /// At once, and in the middle of the work that waits for the disk.
   void lose_power();
@@ -75,10 +74,12 @@ class SimNode {
   };
 
   Result<server::Bootstrapped> boot();
-  [[nodiscard]] server::NodeLoop::Callbacks callbacks();
-  [[nodiscard]] server::LogLoop::Callbacks log_callbacks();
-  [[nodiscard]] server::Snapshotter::Callbacks snapshotter_callbacks();
-  bool write(std::vector<raft::Write>&& writes, bool may_wait);
+  [[nodiscard]] server::MemberNetwork network();
+  [[nodiscard]] server::MemberExecutor executor();
+  [[nodiscard]] server::MemberReports reports();
+  [[nodiscard]] TableEngine& engine() const;
+  void on_writes(const std::vector<raft::Write>& writes);
+  void on_event(const server::NodeEvent& event);
   void on_members_changed(const server::StateMachine& machine);
   [[nodiscard]] SimNode* find_peer(NodeId id) const;
   /// False if this process is not the addressee, or knows that the sender was removed. Then it tells the sender so.
@@ -97,8 +98,10 @@ class SimNode {
   void after_turn();
   void run_log();
   void run_snapshotter();
-  void wake_log();
-  void wake_snapshotter();
+  void run_engine();
+  void measure_disk();
+  /// Plans a run of the log loop, the snapshotter and the engine, if they have work.
+  void wake_workers();
   template <class Callable>
   void later(Duration delay, Callable action);  ///< in this life only
   void read_socket();
@@ -126,7 +129,8 @@ class SimNode {
   bool had_power_ = true;  ///< since its last start
   std::unique_ptr<Process> process_;
   std::vector<std::vector<raft::Message>> socket_;  ///< arrived, and not read yet
-  bool turn_due_ = false, log_due_ = false, snapshotter_due_ = false;
+  bool turn_due_ = false, log_due_ = false, snapshotter_due_ = false, engine_due_ = false;
+  uint64_t unflushed_bytes_ = 0;  ///< of the last process that has stopped by itself
   Instant timer_at_;  ///< local
   Instant disk_stalled_until_;
   Instant received_at_;

@@ -48,6 +48,11 @@ bool may_show_active_bug(uint64_t seed) {
   }
 }
 
+Mode mode_for_active_bug() {
+  if (active_server_bug >= ServerBug::kFoundsWithoutPeers) return Mode::kOperators;
+  return active_server_bug >= ServerBug::kDeleteCostByPrefix ? Mode::kSmallDisks : Mode::kMixed;
+}
+
 }  // namespace
 
 bool plant(const std::string& name) { return sim::plant(bugs_of_server(), name); }
@@ -55,7 +60,7 @@ bool plant(const std::string& name) { return sim::plant(bugs_of_server(), name);
 int find_planted_bugs(const std::string& names, uint64_t seeds_max, unsigned jobs) {
   return sim::find_planted_bugs(bugs_of_server(), names, seeds_max, jobs, [](uint64_t seed) -> std::optional<std::string> {
     if (!may_show_active_bug(seed)) return std::nullopt;
-    const RunResult result = run_seed(seed, {active_server_bug < ServerBug::kFoundsWithoutPeers ? Mode::kMixed : Mode::kOperators});
+    const RunResult result = run_seed(seed, {mode_for_active_bug()});
     return result.passed ? std::nullopt : std::optional(result.property);
   });
 }

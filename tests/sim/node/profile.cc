@@ -79,7 +79,16 @@ Profile Profile::draw(Random& random) {
   if (p.upgraded_at.us == 0) p.answers_max = random.between(1, random.chance(1, 2) ? 8 : 100);
   p.authentication = p.upgraded_at.us == 0 && random.chance(1, 2);
   if (!p.old_leases) p.draw_workloads(random);
+  p.draw_disks(random);
   return p;
+}
+
+void Profile::draw_disks(Random& random) {
+  if (random.chance(1, 3)) snapshot_kind = random.chance(1, 2) ? SnapshotKind::kDump : SnapshotKind::kDumpOfOlderRelease;
+  if (!random.chance(1, 4)) return;
+  // The clients do not fill such a disk, but the members estimate the cost of each write.
+  disk_bytes = 64 << 20;
+  measure_period = Duration::millis(100);
 }
 
 /// A seed has two further workloads on average. Each replaces another client, so that the seed takes no longer.

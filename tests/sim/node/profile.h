@@ -15,7 +15,12 @@ enum class Mode : uint8_t {
   kSteady,       ///< an hour with the product's settings, 10 calls a second and a fault a minute
   kPowerLosses,  ///< Profile::kOutages power outages under writes
   kOperators,    ///< whole processes, and an operator who makes mistakes (operators/run.h)
+  kSmallDisks,   ///< disks that fill up, and damaged snapshots (small_disks.h)
 };
+
+enum class DiskScenario : uint8_t { kFullDisks, kFollowerWithoutRoom, kFlippedBit };
+/// What followers get. Below cluster version 6 it is always a dump.
+enum class SnapshotKind : uint8_t { kFiles, kDump, kDumpOfOlderRelease };
 
 struct Profile {
   static constexpr int kOutages = 100;
@@ -36,6 +41,9 @@ struct Profile {
   Ticks leader_silence_ticks = 0;  ///< 0 = election_ticks
   uint64_t compact_entries = 100, keep_entries = 20;
   uint64_t segment_bytes = 16 << 10;
+  uint64_t disk_bytes = uint64_t{1} << 40;
+  Duration measure_period = Duration::seconds(2);  ///< of the free space
+  SnapshotKind snapshot_kind = SnapshotKind::kFiles;
   size_t snapshot_chunk_bytes = 4096;
   size_t uncommitted_bytes_max = 64 << 20;  ///< a leader refuses commands beyond it, and they come again a second later
   Duration digest_period;
@@ -51,6 +59,7 @@ struct Profile {
   bool only_leaders = false;       ///< every 0.5 to 2 s another one, and no other trouble
   bool lagging_leaders = false;    ///< Leaders change more often than with only_leaders, and the next one was away just before.
   bool old_leases = false;         ///< many leases by the rules of cluster version 1, and members that restart at once
+  DiskScenario disk_scenario = DiskScenario::kFullDisks;  ///< of Mode::kSmallDisks
   // clients
   size_t kv_clients = 4, watch_clients = 4, lease_clients = 2, agents = 4, adders = 1;
   size_t keys = 5;
@@ -63,6 +72,7 @@ struct Profile {
   bool strict_run = false;         ///< the agents' run has a spare, a small restart budget and cool-downs
   uint64_t vanish_in_100 = 0;      ///< a client goes away in the middle of a call
 
+  void draw_disks(Random& random);
   void draw_workloads(Random& random);
   [[nodiscard]] bool is_newest_version() const { return upgraded_at.us == 0; }
   [[nodiscard]] int64_t lease_ttl_max_s() const { return long_ttls ? 40 : 6; }
@@ -70,6 +80,7 @@ struct Profile {
   static Profile draw(Random& random);
   static Profile draw_steady(Random& random);
   static Profile draw_power_losses(Random& random);
+  static Profile draw_small_disks(Random& random);
 };
 
 }  // namespace rallypoint::node_sim

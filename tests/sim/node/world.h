@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "raft/base/random.h"
+#include "raft/core.h"
 #include "tests/sim/node/counters.h"
 #include "tests/sim/node/profile.h"
 #include "tests/sim/scheduler.h"
@@ -40,12 +41,18 @@ struct World {
   std::vector<std::unique_ptr<SimNode>>* nodes = nullptr;  ///< the machines
   bool calm = false;      ///< no more trouble
   bool stopping = false;  ///< clients begin nothing new
+  std::function<void(SimNode& sender, raft::Message&)> on_send = nullptr;  ///< may change the message
 
   [[nodiscard]] SimNode& node(size_t i) const { return *(*nodes)[i]; }
   [[nodiscard]] size_t size() const { return nodes->size(); }
   [[nodiscard]] Instant now() const { return scheduler.now(); }
   [[nodiscard]] Duration between(Duration low, Duration high) const {
     return Duration::micros(static_cast<int64_t>(random.between(static_cast<uint64_t>(low.us), static_cast<uint64_t>(high.us))));
+  }
+  void run_for(Duration time) const {
+    const Instant end = now() + time;
+    while (scheduler.run_one(end)) {
+    }
   }
   /// Runs the scheduler until the condition holds. It is a violation if that takes longer than `time`.
   void until(const char* what, Duration time, const std::function<bool()>& condition) const;
@@ -95,6 +102,10 @@ inline constexpr const char* kReleased = "members release what a client leaves b
 inline constexpr const char* kPermissions = "calls follow the permissions of their time";
 inline constexpr const char* kAnswers = "every call has one answer";
 inline constexpr const char* kStops = "a node stops only for a fault of its disk";
+inline constexpr const char* kRoom = "clients alone make no member fail for lack of room";
+inline constexpr const char* kDisksFreed = "deletes and compactions free full disks";
+inline constexpr const char* kOthersGoOn = "one follower does not stop the writes of the others";
+inline constexpr const char* kOwnState = "a damaged snapshot does not cost a follower its state";
 inline constexpr const char* kCatchUp = "members begin to catch up soon after healing";
 inline constexpr const char* kProgress = "progress after healing";
 }  // namespace property

@@ -3,12 +3,14 @@
 #include <gtest/gtest.h>
 #include <rocksdb/db.h>
 
+#include <atomic>
 #include <filesystem>
 #include <fstream>
 #include <map>
 #include <set>
 #include <thread>
 
+#include "raft/base/damaged_data.h"
 #include "raft/base/random.h"
 #include "storage/engine/rocks_engine.h"
 #include "storage/engine/rocks_open.h"
@@ -228,17 +230,77 @@ TEST_F(RocksFiles, DefragmentingWaitsForAViewOfTheDeletedRows) {
 }
 
 TEST_F(RocksFiles, DefragmentingEndsBeforeTheDiskIsFull) {
-  int questions = 0;
+  std::atomic<uint64_t> free_bytes = 10 << 20;
   RocksOptions options;
-  options.free_bytes = [&] { return ++questions == 3 ? 4 << 20 : 10 << 20; };
+  options.measure_disk = [&] { return DiskBudget{uint64_t{100} << 30, free_bytes}; };
   const auto engine = std::move(RocksEngine::open(directory_, options)).value();
   write_and_delete(*engine, 8'000);
   const Status refused = engine->defragment(never);
   EXPECT_EQ(refused.code(), Code::kResourceExhausted);
   EXPECT_THAT(refused.message(), testing::HasSubstr("the 10 MB that are free"));
   write_and_delete(*engine, 8'000);
+  free_bytes = 100 << 20;
   EXPECT_TRUE(engine->defragment(never).is_ok());
   EXPECT_TRUE(scan_all(*engine).is_ok());
+}
+
+TEST_F(RocksFiles, WritesGoOnWhileNoCompactionHasRoom) {
+  RocksOptions options;
+  options.measure_disk = [] { return DiskBudget{100 << 20, 0}; };
+  for (int start = 0; start < 2; ++start) {
+    const auto engine = std::move(RocksEngine::open(directory_, options)).value();
+    for (int table = 0; table < (start == 0 ? 65 : 1); ++table) {  // RocksDB stops writes at 60.
+      WriteBatch batch;
+      batch.put("key", std::to_string(table));
+      ASSERT_EQ(engine->write(batch), Status::ok());
+      ASSERT_EQ(engine->flush(), Status::ok());
+    }
+  }
+}
+
+TEST_F(RocksFiles, AManifestThatCannotBeWrittenLeavesTheOldOne) {
+  auto engine = std::move(RocksEngine::open(directory_)).value();
+  WriteBatch puts, deletes;
+  for (int number = 0; number < 2000; ++number) {
+    puts.put(key_of('k', number), "value");
+    if (number != 0) deletes.erase(key_of('k', number));
+  }
+  for (const WriteBatch* batch : {&puts, &deletes}) {
+    ASSERT_EQ(engine->write(*batch), Status::ok());
+    ASSERT_EQ(engine->flush(), Status::ok());
+  }
+  // Directories take the names of the next manifests.
+  std::vector<std::string> obstacles;
+  for (int number = 1; number < 100; ++number) {
+    const std::string path = directory_ + "/MANIFEST-" + std::to_string(1'000'000 + number).substr(1);
+    if (std::error_code exists; std::filesystem::create_directory(path, exists)) obstacles.push_back(path);
+  }
+  engine->reclaim();
+  EXPECT_FALSE(engine->write(deletes).is_ok() && engine->flush().is_ok());
+  engine.reset();
+  for (const std::string& path : obstacles) std::filesystem::remove(path);
+  const auto reopened = RocksEngine::open(directory_);
+  ASSERT_EQ(reopened.status(), Status::ok());
+  EXPECT_EQ((*reopened)->get(key_of('k', 0)).value(), "value");
+}
+
+TEST_F(RocksFiles, ABatchThatOverfillsTheMemtableCountsAsUnflushed) {
+  const auto engine = std::move(RocksEngine::open(directory_, {.memtable_bytes = 1 << 20})).value();
+  WriteBatch batch;
+  for (int number = 0; number < 300; ++number) batch.put(key_of('k', number), std::string(10'000, 'v'));
+  ASSERT_EQ(engine->write(batch), Status::ok());
+  EXPECT_GE(engine->unflushed_bytes(), 3'000'000U);
+  ASSERT_EQ(engine->flush(), Status::ok());
+  EXPECT_LT(engine->unflushed_bytes(), 100'000U);
+}
+
+TEST_F(RocksFiles, AMissingManifestIsDamage) {
+  write_levels();
+  for (const auto& file : std::filesystem::directory_iterator(directory_))
+    if (file.path().filename().string().starts_with("MANIFEST-")) std::filesystem::remove(file);
+  const Status status = RocksEngine::open(directory_).status();
+  EXPECT_EQ(status.code(), Code::kDataLoss);
+  EXPECT_THAT(status.message(), testing::EndsWith(kDamagedDataAdvice));
 }
 
 }  // namespace

@@ -49,22 +49,6 @@ TEST(FileSet, ArrivesInPiecesOfAnySizeAndOnlyAsAWhole) {
   EXPECT_EQ(write_file_set(files, stream, 50).code(), Code::kDataLoss);
 }
 
-TEST(FileSet, IsRefusedAtOnceIfItDoesNotFit) {
-  MemoryFileSystem from, to;
-  ASSERT_TRUE(from.create_directories("from").is_ok());
-  const std::string content(5 << 19, 'v');
-  ASSERT_TRUE(from.open("from/1.blob", FileSystem::Mode::kCreate).value()->write_at(0, content).is_ok());
-  const std::string stream = FileSetReader::open(from, "from").value().read(0, 3 << 20).value();
-  to.set_capacity(2 << 20);
-  const Status status = write_file_set(to, stream, 1 << 20);
-  EXPECT_EQ(status.code(), Code::kResourceExhausted);
-  EXPECT_TRUE(status.message().starts_with("the leader's snapshot has 3 MB, but only 2 MB are free"))
-      << status.message();
-  EXPECT_TRUE(to.list("to").value().empty());
-  to.set_capacity(3 << 20);
-  EXPECT_TRUE(write_file_set(to, stream, 1 << 20).is_ok());
-}
-
 TEST(FileSet, NoNameLeadsOutOfTheFolder) {
   for (const std::string name : {"../identity", "a/b", "..", ""}) {
     std::string stream(kFileSetMagic);
@@ -86,7 +70,8 @@ class EngineFiles : public testing::Test {
     WriteBatch batch;
     batch.put("large", large);
     ASSERT_TRUE(engine->write(batch).is_ok());
-    ASSERT_EQ(engine->checkpoint(root + "/copy").value()->get("large").value(), large);
+    ASSERT_EQ(engine->link_files(root + "/copy"), Status::ok());
+    ASSERT_EQ(RocksEngine::open_read_only(root + "/copy").value()->get("large").value(), large);
     batch.erase("large");
     ASSERT_TRUE(engine->write(batch).is_ok());
     ASSERT_TRUE(engine->defragment([] { return false; }).is_ok());

@@ -157,13 +157,13 @@ TEST(SnapshotFile, LeavesRoomForTheLog) {
   WriteBatch batch;
   for (int i = 0; i < 64; ++i) batch.put("k" + std::to_string(i), value);
   ASSERT_TRUE(engine.write(batch).is_ok());
-  // The whole of it would fit, and leave less than a twentieth.
-  files.set_capacity(66 << 20);
+  // The whole of it would fit, but only in the reserve.
+  files.set_capacity(100 << 20);
   const Status refused = write_snapshot(files, "s", kPoint, engine).status();
   EXPECT_EQ(refused.code(), Code::kResourceExhausted);
-  EXPECT_THAT(refused.message(), HasSubstr("3 are kept for the log"));
+  EXPECT_THAT(refused.message(), HasSubstr("42 MB of them are kept for the log"));
   EXPECT_EQ(files.used_bytes(), 0u);
-  files.set_capacity(80 << 20);
+  files.set_capacity(105 << 20);
   EXPECT_TRUE(write_snapshot(files, "s", kPoint, engine).is_ok());
 }
 

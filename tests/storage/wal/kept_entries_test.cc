@@ -91,6 +91,15 @@ TEST(KeptEntries, TheirFilesGoWhenNobodyNeedsThemAndAtAStart) {
   }
 }
 
+TEST(KeptEntries, AFullDiskDropsNoneThatRaftCountsOn) {
+  KeptLogFiles log;
+  log.append(1, 100, 300);
+  log.sync();
+  log.files.set_capacity(log.files.used_bytes() + 10'000);
+  log.cut(90, Index(5));
+  log.expect_readable(6, 100);
+}
+
 TEST(KeptEntries, DamageIsNoticed) {
   KeptLogFiles log;
   log.append(1, 100, 300);

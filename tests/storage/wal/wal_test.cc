@@ -341,6 +341,14 @@ TEST_F(WalTest, NoRoomForTheNextSegmentIsNoReasonToStop) {
   EXPECT_TRUE(files_.exists("wal/" + segment_name(2)).value());
 }
 
+TEST_F(WalTest, AFailedSyncOfTheNextSegmentIsNotRepeated) {
+  auto log = create();
+  files_.fail_syncs(Status::resource_exhausted("the disk is full"));
+  EXPECT_FALSE(log.wal->prepare_next().is_ok());
+  files_.fail_syncs(Status::ok());
+  EXPECT_FALSE(log.wal->prepare_next().is_ok());
+}
+
 TEST_F(WalTest, MarkIsWrittenOnceAndTellsLaterDamageFromATornTail) {
   auto log = create();
   put(*log.wal, {entries_write(1, 1, 3, std::string(150, 'p'))});

@@ -47,7 +47,7 @@ void LeaseBookkeeping::applied(size_t node, const server::StateMachine& machine)
   const Index applied = machine.applied().index;
   if (newest_ < applied) {
     const Duration passed = world_.now() - std::exchange(worked_at_, world_.now());
-    if (!std::exchange(time_is_lost_, false) && passed < kWorks) worked_.us += passed.us;
+    if (!std::exchange(time_is_lost_, false) && passed < kWorks && full_until_ < world_.now()) worked_.us += passed.us;
     newest_ = applied;
   }
   for (auto next = observed_.begin(); next != observed_.end();) {

@@ -26,6 +26,8 @@ class LeaseBookkeeping {
   void applied(size_t node, const server::StateMachine& machine);
   /// A member starts that had lost power. If it leads next, nobody knows how long ago the newest entry was.
   void time_is_lost() { time_is_lost_ = true; }
+  /// Leases may end late while a disk has no room to delete their keys.
+  void disk_is_full_until(Instant end) { full_until_ = std::max(full_until_, end); }
   /// Those that were there and have not ended.
   [[nodiscard]] std::vector<int64_t> alive() const;
   [[nodiscard]] bool has_ended(int64_t id) const { return leases_.at(id).ended_at.us != 0; }
@@ -53,6 +55,7 @@ class LeaseBookkeeping {
   Instant worked_at_;
   bool time_is_lost_ = false;  ///< since the newest entry
   Index newest_;
+  Instant full_until_;
 };
 
 class LeaseClient {

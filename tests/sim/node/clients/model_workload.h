@@ -202,6 +202,7 @@ class ModelWorkload : public Workload {
     if (reply == nullptr) return kResultUnknown;
     const auto* status = std::get_if<Status>(&reply->body);
     if (status == nullptr) return call.show(*reply);
+    if (status->reason() == Reason::kNoSpace) return kResultNone;
     if (call.errors.contains(status->code())) return call.errors.at(status->code());
     return judge(reply) == Result3::kUnknown ? kResultUnknown : code_name(status->code());
   }

@@ -115,7 +115,8 @@ class V2Workload final : public ModelWorkload<TreeModel> {
 
   /// A long listing comes only as JSON. The names of in-order keys are left out, as in the model.
   static std::string text_of(const server::Reply& reply) {
-    if (const auto* error = std::get_if<v2::Error>(&reply.body)) return std::to_string(error->code);
+    if (const auto* error = std::get_if<v2::Error>(&reply.body))
+      return error->code == v2::kNoSpaceCode ? kResultNone : std::to_string(error->code);
     std::istringstream json(reply.encoded.empty() ? server::encode_event(*std::get<v2::EventPtr>(reply.body))
                                                   : reply.encoded.to_string());
     std::string text;

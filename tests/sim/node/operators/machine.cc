@@ -64,7 +64,8 @@ std::unique_ptr<Volume> Machine::change_volume(std::unique_ptr<Volume> volume) {
 }
 
 void Machine::wipe() {
-  change_volume(std::make_unique<Volume>(std::make_unique<Disk>(world_.random.next())));
+  change_volume(
+      std::make_unique<Volume>(std::make_unique<Disk>(world_.random.next(), world_.profile.disk_bytes)));
 }
 
 // ---- Beginning and ending a process

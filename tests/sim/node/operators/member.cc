@@ -1,7 +1,6 @@
 #include "tests/sim/node/operators/member.h"
 
 #include "server/coordination/cluster_info.h"
-#include "server/state/state_check.h"
 #include "tests/sim/node/member_settings.h"
 #include "tests/sim/node/operators/machine.h"
 
@@ -45,62 +44,43 @@ Member::Member(Site& site, Machine& machine, server::Bootstrapped booted, pb::Cl
   server::TransportHandler& handler = *this;
   links_ = std::make_shared<Links>(site, machine.index(), std::move(transport), handler);
 
-  server::LogLoop::Callbacks log;
-  log.persisted = [this](raft::WriteNumber number) {
-    site_.checker->on_persisted(record_);
-    post(raft::Persisted{number});
-  };
-  log.received = [this](const raft::SnapshotMeta& meta) { snapshotter_->load(meta); };
-  log.fatal = throw_fatal_error;
-  log_ = std::make_unique<server::LogLoop>(machine.volume(), std::move(booted.wal),
-                                           booted.state_directory->snapshots(), log, machine.clock());
-  snapshotter_ = std::make_unique<server::Snapshotter>(machine.volume(), std::move(*booted.state_directory),
-                                                       snapshotter_callbacks());
   server::NodeSettings settings = loop_settings(world_);
-  settings.cluster_id = settings.state.cluster_id = settings.requests.v3.cluster_id = cluster_id_;
   settings.wanted_size = wanted_size;
-  settings.raft.id = identity.member;
-  settings.raft.directory = identity.directory;
-  settings.nonce = server::registration_nonce(identity.directory, settings.nonce);
-  settings.name = identity.name;
+  settings.data_dir = kDataDir;
   settings.client_urls = {"http://" + identity.name + ":2379"};
-  loop_ = std::make_unique<server::NodeLoop>(settings, std::move(booted.restored), std::move(booted.machine),
-                                             loop_callbacks(), machine.clock());
+  const storage::EngineKind engine = machine.volume().disk().engine_kind(world_.profile.snapshot_kind);
+  member_ = std::make_unique<server::LocalMember>(
+      std::move(settings), std::move(booted),
+      server::MemberEnvironment{machine.clock(), machine.volume(), engine, network(), executor(), reports()});
 }
 
 void Member::start() {
   links_->start();
   plan(is_turn_due_, world_.between({}, Duration::millis(5)), &Member::turn);
+  measure_disk();
   if (cluster_id_ == 0) return;
   site_.checker->on_identity(record_, state());
   links_->set_cluster(facts_of(state()));
 }
 
-server::Snapshotter::Callbacks Member::snapshotter_callbacks() {
-  server::Snapshotter::Callbacks callbacks;
-  callbacks.ready = [this](raft::SnapshotReady ready) { post(std::move(ready)); };
-  callbacks.bytes = [this](raft::SnapshotBytes bytes) { post(std::move(bytes)); };
-  callbacks.failed = callbacks.fatal = throw_fatal_error;
-  callbacks.installed = [this](std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta) {
-    world_.counters.add("snapshots installed");
-    auto loaded = server::StateMachine::open(std::move(engine), meta.membership, loop_->state_settings());
-    if (loaded.is_ok()) post(server::SnapshotInstalled{std::move(*loaded), meta});
-    return loaded.status();
+server::MemberExecutor Member::executor() {
+  server::MemberExecutor callbacks;
+  callbacks.run_read = [](const std::function<void()>& read, bool) { read(); };
+  callbacks.may_write_inline = [this](const std::vector<raft::Write>& writes) {
+    for (const raft::Write& write : writes) site_.checker->on_write(record_, write);
+    return false;
   };
-  callbacks.open_engine = [this](const std::string& path) {
-    return machine_.volume().disk().open_engine(path);
+  callbacks.on_event = [this](const server::NodeEvent& event) {
+    if (std::holds_alternative<raft::Persisted>(event)) site_.checker->on_persisted(record_);
+    if (std::holds_alternative<server::SnapshotInstalled>(event)) world_.counters.add("snapshots installed");
+    if (const auto* failed = std::get_if<server::SnapshotFailed>(&event)) throw_fatal_error(failed->status);
+    plan(is_turn_due_, world_.between({}, world_.profile.turn_max), &Member::turn);
   };
-  callbacks.open_view = server::checked_view;
   return callbacks;
 }
 
-server::NodeCallbacks Member::loop_callbacks() {
-  server::NodeCallbacks callbacks;
-  callbacks.write = [this](std::vector<raft::Write>&& writes, bool) {
-    for (const raft::Write& write : writes) site_.checker->on_write(record_, write);
-    log_->submit(std::move(writes));
-    return false;
-  };
+server::MemberNetwork Member::network() {
+  server::MemberNetwork callbacks;
   callbacks.send = [this](std::vector<raft::Message>&& messages) {
     for (raft::Message& message : messages) {
       if (const auto* vote = std::get_if<raft::VoteReply>(&message.body);
@@ -114,14 +94,12 @@ server::NodeCallbacks Member::loop_callbacks() {
   callbacks.send_app = [this](NodeId to, uint8_t type, Bytes payload) {
     links_->send_app(to, type, std::move(payload));
   };
-  callbacks.make_snapshot = [this](std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta,
-                                   uint32_t) { snapshotter_->make(std::move(engine), meta); };
-  callbacks.read_snapshot = [this](const raft::SnapshotRead& read) { snapshotter_->read(read); };
-  callbacks.read_log = [this](const raft::LogRead& read) { post(log_->read(read)); };
-  callbacks.retire_state = [this](std::unique_ptr<server::StateMachine> old) {
-    snapshotter_->retire(std::move(old));
-  };
   callbacks.members_changed = [this](const server::StateMachine& now) { links_->set_cluster(facts_of(now)); };
+  return callbacks;
+}
+
+server::MemberReports Member::reports() {
+  server::MemberReports callbacks;
   callbacks.removed = [this](const std::string& why) {
     news_.removal = why;
     machine_.on_news();
@@ -135,7 +113,7 @@ server::NodeCallbacks Member::loop_callbacks() {
     site_.checker->on_diverged(record_, Status::data_loss("the leader lacks a committed entry"));
   };
   callbacks.diverged = [this](const Status& status) { site_.checker->on_diverged(record_, status); };
-  callbacks.fatal = throw_fatal_error;
+  callbacks.failed = throw_fatal_error;
   return callbacks;
 }
 
@@ -177,7 +155,7 @@ void Member::on_refused() {
 
 /// Every member allows joining, and none has a secret.
 std::string Member::answer(std::string_view question, bool) {
-  pb::ClusterAnswer answer = loop_->report();
+  pb::ClusterAnswer answer = member_->loop().report();
   answer.MergeFrom(description_);
   pb::JoinRequest request;
   if (request.ParseFromString(std::string(question)) && news_.take_query(request, answer)) {
@@ -232,11 +210,6 @@ void Member::deliver(std::vector<server::Reply>&& replies) {
 
 // ---- The loops
 
-void Member::post(server::NodeEvent&& event) {
-  loop_->mailbox().post(std::move(event));
-  plan(is_turn_due_, world_.between({}, world_.profile.turn_max), &Member::turn);
-}
-
 void Member::plan(bool& is_due, Duration delay, void (Member::*step)()) {
   if (std::exchange(is_due, true)) return;
   world_.scheduler.after(delay, [weak = weak_from_this(), &is_due, step] {
@@ -255,22 +228,22 @@ bool Member::survives(const std::function<void()>& code) {
     status = error.status;
   }
   if (!machine_.survives(status)) return false;
-  if (log_->has_work() || snapshotter_->has_work())
+  if (member_->log().has_work() || member_->snapshotter().has_work() || engine().has_work())
     plan(is_disk_due_, world_.between(world_.profile.disk_min, world_.profile.disk_max), &Member::run_disk);
   return true;
 }
 
 void Member::turn() {
-  if (!survives([this] { loop_->turn(); })) return;
+  if (!survives([this] { member_->turn(); })) return;
   site_.checker->after_turn(record_, state(), is_leader());
   for (const Put& put : std::exchange(acknowledged_, {})) site_.checker->on_acknowledged(record_, put);
-  if (loop_->is_done()) {
-    if (survives([this] { log_->run_ready(); })) machine_.on_member_stopped();
+  if (member_->loop().is_done()) {
+    if (survives([this] { member_->log().run_ready(); })) machine_.on_member_stopped();
     return;
   }
-  if (loop_->wants_turn()) return plan(is_turn_due_, Duration::micros(20), &Member::turn);
-  if (loop_->next_tick() == timer_at_) return;
-  timer_at_ = loop_->next_tick();
+  if (member_->loop().wants_turn()) return plan(is_turn_due_, Duration::micros(20), &Member::turn);
+  if (member_->loop().next_tick() == timer_at_) return;
+  timer_at_ = member_->loop().next_tick();
   world_.scheduler.after(timer_at_ - machine_.clock().monotonic(), [weak = weak_from_this(), at = timer_at_] {
     if (const auto self = weak.lock(); self != nullptr && self->timer_at_ == at && !self->is_turn_due_)
       self->turn();
@@ -279,9 +252,15 @@ void Member::turn() {
 
 void Member::run_disk() {
   survives([this] {
-    log_->run_ready();
-    if (snapshotter_->has_work()) snapshotter_->run_ready();
+    member_->log().run_ready();
+    member_->snapshotter().run_ready();
+    if (engine().has_work()) engine().work();
   });
+}
+
+void Member::measure_disk() {
+  member_->measure_disk();
+  plan(is_measurement_due_, world_.profile.measure_period, &Member::measure_disk);
 }
 
 }  // namespace rallypoint::node_sim::operators

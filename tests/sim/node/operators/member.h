@@ -1,5 +1,5 @@
-// Member: the real node loop, log loop and snapshotter of one process, wired as server::Node wires them. The
-// scheduler runs them. A Machine makes one for each node that its Lifecycle asks for, also while it waits for
+// Member: the server::LocalMember of one process, with what server::Node adds for the supervisor. The
+// scheduler runs it. A Machine makes one for each node that its Lifecycle asks for, also while it waits for
 // an identity.
 #pragma once
 
@@ -7,9 +7,8 @@
 #include <memory>
 #include <vector>
 
-#include "server/node/node_loop.h"
+#include "server/node/local_member.h"
 #include "server/startup/lifecycle.h"
-#include "server/threads/snapshotter.h"
 #include "tests/sim/node/operators/checker.h"
 #include "tests/sim/node/operators/links.h"
 
@@ -28,7 +27,7 @@ class Member final : public std::enable_shared_from_this<Member>,
   void close_port(bool has_power) { links_->stop(has_power); }
 
   // As server::Node has them for the supervisor.
-  [[nodiscard]] pb::ClusterAnswer report() const { return loop_->report(); }
+  [[nodiscard]] pb::ClusterAnswer report() const { return member_->loop().report(); }
   [[nodiscard]] server::NodeNews take_news() { return std::exchange(news_, {}); }
   [[nodiscard]] bool has_news() const { return must_stop() || news_.was_refused || !news_.callers.empty(); }
   [[nodiscard]] bool must_stop() const { return news_.ends_member(); }
@@ -39,8 +38,8 @@ class Member final : public std::enable_shared_from_this<Member>,
   void put(const std::string& key, const std::string& value);
   void remove_member(NodeId id);
   [[nodiscard]] uint64_t cluster_id() const { return cluster_id_; }
-  [[nodiscard]] bool is_leader() const { return loop_->view().is_leader(); }
-  [[nodiscard]] const server::StateMachine& state() const { return loop_->machine(); }
+  [[nodiscard]] bool is_leader() const { return member_->loop().view().is_leader(); }
+  [[nodiscard]] const server::StateMachine& state() const { return member_->loop().machine(); }
 
  private:
   void on_messages(std::vector<raft::Message>&& messages) override;
@@ -53,9 +52,11 @@ class Member final : public std::enable_shared_from_this<Member>,
   [[nodiscard]] std::string answer(std::string_view question, bool is_tls) override;
   void deliver(std::vector<server::Reply>&& replies) override;
 
-  [[nodiscard]] server::NodeCallbacks loop_callbacks();
-  [[nodiscard]] server::Snapshotter::Callbacks snapshotter_callbacks();
-  void post(server::NodeEvent&& event);
+  [[nodiscard]] server::MemberNetwork network();
+  [[nodiscard]] server::MemberExecutor executor();
+  [[nodiscard]] server::MemberReports reports();
+  [[nodiscard]] TableEngine& engine() const { return static_cast<TableEngine&>(*state().engine()); }
+  void post(server::NodeEvent&& event) { member_->post(std::move(event)); }
   template <class Request>
   void submit(Request request);
   /// Runs `step` once after `delay`, unless `is_due` says that it is planned already.
@@ -64,6 +65,7 @@ class Member final : public std::enable_shared_from_this<Member>,
   bool survives(const std::function<void()>& code);
   void turn();
   void run_disk();
+  void measure_disk();
 
   Site& site_;
   World& world_;
@@ -73,14 +75,13 @@ class Member final : public std::enable_shared_from_this<Member>,
   pb::ClusterAnswer description_;
   server::NodeNews news_;
   std::shared_ptr<Links> links_;
-  std::unique_ptr<server::LogLoop> log_;
-  std::unique_ptr<server::Snapshotter> snapshotter_;
-  std::unique_ptr<server::NodeLoop> loop_;
+  std::unique_ptr<server::LocalMember> member_;
   std::map<uint64_t, Put> puts_;   ///< by token, until they are answered
   std::vector<Put> acknowledged_;  ///< in this turn
   uint64_t tokens_ = 0;
   bool is_turn_due_ = false;
   bool is_disk_due_ = false;
+  bool is_measurement_due_ = false;
   Instant timer_at_;
 };
 

@@ -60,6 +60,7 @@ Profile draw_operator_profile(Random& random) {
   profile.crashes = random.chance(2, 3);
   profile.restart_max = millis(100, 1500);
   profile.think_max = millis(100, 800);
+  profile.draw_disks(random);
   return profile;
 }
 

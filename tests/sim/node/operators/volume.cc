@@ -67,13 +67,6 @@ Status Volume::restore(const Backup& backup, const server::Options& options, Dir
   return remove_all(dir + "/" + server::kFirstStartFile);
 }
 
-/// Only data that is set aside is renamed like this, and nobody opens it again.
-Status Volume::rename(const std::string& from, const std::string& to) {
-  if (!files().list(from).is_ok()) return files().rename(from, to);
-  disk_->copy_files(from, *disk_, to);
-  return remove_all(from);
-}
-
 Status Volume::remove_all(const std::string& path) {
   RALLY_RETURN_IF_ERROR(files().remove_all(path));
   const Status synced = files().sync_directory(path.substr(0, path.rfind('/')));

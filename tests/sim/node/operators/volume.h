@@ -48,8 +48,7 @@ struct Past {
   bool had_data = false;  ///< It was a voter in what it had applied.
 };
 
-/// Adds two things that PosixFileSystem does to the disk's files: it renames directories, and remove_all() is
-/// durable also for a single file.
+/// As in PosixFileSystem, remove_all() is durable also for a single file.
 class Volume final : public storage::FileSystem {
  public:
   explicit Volume(std::unique_ptr<Disk> disk) : disk_(std::move(disk)) {}
@@ -63,7 +62,7 @@ class Volume final : public storage::FileSystem {
   [[nodiscard]] Disk& disk() const { return *disk_; }
   [[nodiscard]] Past& past() { return past_; }
 
-  Status rename(const std::string& from, const std::string& to) override;
+  Status rename(const std::string& from, const std::string& to) override { return files().rename(from, to); }
   Status remove_all(const std::string& path) override;
   Result<std::unique_ptr<storage::File>> open(const std::string& path, Mode mode) override {
     return files().open(path, mode);
