@@ -106,6 +106,7 @@ func configure(options *options) ([]runner.Config, error) {
 	configs := []runner.Config{tested}
 	if options.peer != "none" {
 		peer.Cluster.Dir, peer.Cluster.OldBinary = filepath.Join(options.output, "peer"), ""
+		peer.Cluster.DiskBytes = 0 // etcd does not survive a disk that its own data fills.
 		configs = append(configs, peer)
 	}
 	return configs, os.MkdirAll(options.output, 0o755)

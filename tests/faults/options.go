@@ -18,6 +18,8 @@ import (
 const (
 	program    = "tests/faults/run"
 	minutesMax = 24 * 60
+	// A smaller disk is full from the start, and a member may not use more than the largest one.
+	diskMiBMin, diskMiBMax = 80, 1024
 )
 
 // threadsBySeed makes the loops of a member share one thread for even seeds, and separates them for odd ones.
@@ -41,6 +43,7 @@ func parseOptions(arguments []string) (parsed options, err error) {
 	flags.Int64Var(&parsed.Cluster.Seed, "seed", 0, "chooses the faults and calls (default: a new one)")
 	threads := flags.String("threads", os.Getenv("RALLYPOINT_THREADS"), "the members' --threads `N` (default: 1 for even seeds, 4 for odd ones)")
 	flags.Float64Var(&parsed.Rate, "rate", 20, "calls per second of each workload")
+	diskSize := flags.String("disk-size", "", "the `size` of each member's disk, such as 150MiB, which the workload 'large' fills")
 	flags.StringVar(&parsed.binary, "binary", os.Getenv("RALLYPOINT_BINARY"), "the `path` of the server under test")
 	flags.StringVar(&parsed.peer, "peer", "etcd", "the `path` of the server to compare with, or 'none'")
 	flags.StringVar(&parsed.Cluster.OldBinary, "old-binary", "", "the `path` of a release that runs until the first fault 'upgrade'")
@@ -60,6 +63,11 @@ func parseOptions(arguments []string) (parsed options, err error) {
 		return parsed, fmt.Errorf("--minutes is %v; it must be above 0 and at most %d", *minutes, minutesMax)
 	case !(parsed.Rate > 0):
 		return parsed, fmt.Errorf("--rate is %v; it must be above 0", parsed.Rate)
+	case *diskSize != "" && parsed.Cluster.OldBinary != "":
+		return parsed, fmt.Errorf("--disk-size is %s, but older releases stop on full disks; do not combine it with --old-binary", *diskSize)
+	}
+	if parsed.Cluster.DiskBytes, err = parseDiskSize(*diskSize); err != nil {
+		return parsed, err
 	}
 	parsed.Duration = time.Duration(*minutes * float64(time.Minute))
 	if parsed.Faults, err = selectNames("--faults", *faults, faultNames(), namesOutsideAll()...); err != nil {
@@ -86,6 +94,18 @@ func parseOptions(arguments []string) (parsed options, err error) {
 		}
 	})
 	return parsed, nil
+}
+
+// parseDiskSize returns 0 for an empty text.
+func parseDiskSize(text string) (bytes int64, err error) {
+	if text == "" {
+		return 0, nil
+	}
+	count, err := strconv.ParseInt(strings.TrimSuffix(text, "MiB"), 10, 64)
+	if err != nil || !strings.HasSuffix(text, "MiB") || count < diskMiBMin || count > diskMiBMax {
+		return 0, fmt.Errorf("--disk-size is %q; it must be from %dMiB to %dMiB", text, diskMiBMin, diskMiBMax)
+	}
+	return count << 20, nil
 }
 
 func printHelp(flags *flag.FlagSet) {

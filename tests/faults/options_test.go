@@ -44,6 +44,8 @@ func TestErrorsNameTheWrongOption(t *testing.T) {
 	for line, expected := range map[string]string{
 		"--nodes 4":           "--nodes is 4",
 		"--minutes NaN":       "--minutes is NaN",
+		"--disk-size 150":     `--disk-size is "150"`,
+		"--disk-size 1MiB":    `--disk-size is "1MiB"`,
 		"--rate 0":            "--rate is 0",
 		"--threads 0":         "--threads or RALLYPOINT_THREADS is",
 		"--faults kil":        `unknown name "kil"`,

@@ -40,6 +40,8 @@ type Config struct {
 	AllowJoin bool
 	// Threads is Rallypoint's --threads. With 0, the server chooses.
 	Threads int
+	// DiskBytes is the size of each member's disk. With 0, only a fault fills it.
+	DiskBytes int64
 	// Arguments are added to each member's command line.
 	Arguments []string
 	// Dir receives the logs, certificates and mount points.
@@ -123,6 +125,9 @@ func (c *Cluster) newMember(host int) (member *Member, err error) {
 	}
 	if member.Disk, err = disk.Mount(member.path("mount"), c.Seed*100+int64(host)); err != nil {
 		return nil, fmt.Errorf("cannot mount a FUSE file system: %w", err)
+	}
+	if c.DiskBytes != 0 {
+		member.Disk.SetSize(c.DiskBytes)
 	}
 	if c.Secure {
 		if err = member.RenewCertificate(); err != nil {

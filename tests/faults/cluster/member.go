@@ -5,6 +5,7 @@ import (
 	"log"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -25,6 +26,8 @@ const (
 	panicExitStatus   = 2
 	divergenceMessage = "restart this member: it then sets its data aside"
 )
+
+var noSpaceMessage = regexp.MustCompile(`(?i)no space left on device|disk quota exceeded|error="ResourceExhausted`)
 
 // Exit describes a process that ended although the test did not stop it.
 type Exit struct {
@@ -119,6 +122,24 @@ func (m *Member) CutPower() (restore func()) {
 func (m *Member) ExpectExit() (done func()) {
 	m.change(func() { m.excuses++ })
 	return func() { m.change(func() { m.excuses-- }) }
+}
+
+// ExpectFullDisk is ExpectExit for etcd and older releases. The Rallypoint under test must wait for room.
+func (m *Member) ExpectFullDisk() (done func()) {
+	m.mutex.Lock()
+	waits := m.waitsForRoom(m.binary)
+	if m.process != nil {
+		waits = m.waitsForRoom(m.process.command.Args[0])
+	}
+	m.mutex.Unlock()
+	if waits {
+		return func() {}
+	}
+	return m.ExpectExit()
+}
+
+func (m *Member) waitsForRoom(binary string) bool {
+	return m.cluster.Server.IsRallypoint() && binary != m.cluster.OldBinary
 }
 
 // Upgrade stops the process with SIGTERM and starts the binary under test.
@@ -258,6 +279,12 @@ func (m *Member) recordExit(killed bool) {
 	excused := m.excuses > 0 || time.Since(ended.excusedAt) < exitDelayMax || endsWithKeyMismatch(tail)
 	// A member whose state differs repairs itself at its next start, so no other checker would notice.
 	expected := excused && !strings.Contains(tail, divergenceMessage)
+	// Another fault at the same time does not excuse an exit for lack of space.
+	if m.waitsForRoom(ended.command.Args[0]) && noSpaceMessage.MatchString(lastLineOf(tail)) {
+		// Only the first start of an empty directory fails at once, as the manual says.
+		_, err := os.Stat(m.path("mount/data/identity"))
+		expected = os.IsNotExist(err) && strings.Contains(lastLineOf(tail), `"can't start"`)
+	}
 	exit := Exit{Member: m.Name, Status: state.String(), Crashed: crashed, Expected: expected, LogTail: tail}
 	log.Printf("%s has ended by itself: %s (expected: %t)", m, exit.Status, exit.Expected)
 	m.exits = append(m.exits, exit)

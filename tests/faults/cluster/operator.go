@@ -6,6 +6,7 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -68,6 +69,17 @@ func (m *Member) AwaitWrite(ctx context.Context) error {
 		return fmt.Errorf("%s serves no write: %w", m, err)
 	}
 	return nil
+}
+
+// HasQuorum is true if any member answers a linearizable read before ctx ends.
+func (c *Cluster) HasQuorum(ctx context.Context) bool {
+	var answered atomic.Bool
+	Each(c.Members, func(member *Member) {
+		if _, err := etcdserverpb.NewKVClient(member.Conn).Range(ctx, &etcdserverpb.RangeRequest{Key: []byte(probeKey)}); err == nil {
+			answered.Store(true)
+		}
+	})
+	return answered.Load()
 }
 
 // AwaitHealth returns when /health succeeds, which tells an operator that the member votes.

@@ -22,12 +22,26 @@ func stallDisk(f *fault) error {
 	})
 }
 
+// fillDisk acts as another program that takes a part of the free space, all of it, or also all that becomes free.
 func fillDisk(f *fault) error {
-	return f.holdEach(f.pickSome(), func(member *cluster.Member) func() {
-		done := member.ExpectExit()
-		member.Disk.SetFull(true)
+	const leftBytesMax = 64 << 20
+	members := f.pickSome()
+	var leftBytes int64
+	keepsWriting := false
+	switch f.random.Intn(4) {
+	case 0:
+		keepsWriting = true
+	case 1, 2:
+		leftBytes = f.random.Int63n(leftBytesMax >> f.random.Intn(8))
+	}
+	f.describe("%v, at most %d KiB left; freed space is taken too: %t", members, leftBytes>>10, keepsWriting)
+	return f.holdEach(members, func(member *cluster.Member) func() {
+		done := member.ExpectFullDisk()
+		giveBack := member.Disk.TakeSpace(leftBytes)
+		member.Disk.SetFull(keepsWriting)
 		return func() {
 			member.Disk.SetFull(false)
+			giveBack()
 			done()
 		}
 	})

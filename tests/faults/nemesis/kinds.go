@@ -2,6 +2,9 @@ package nemesis
 
 import "rallypoint/faults/workload"
 
+// DiskFull names the fault in which another program takes the free space.
+const DiskFull = "disk-full"
+
 // Kind is one kind of fault.
 type Kind struct {
 	Name string
@@ -50,7 +53,7 @@ var Kinds = []Kind{
 
 	{Name: "disk-slow", inject: slowDisk},
 	{Name: "disk-stall", inject: stallDisk},
-	{Name: "disk-full", inject: fillDisk},
+	{Name: DiskFull, inject: fillDisk},
 	{Name: "disk-errors", inject: failDisk},
 	{Name: "bit-flip", inject: flipBits, Exclusive: true},
 

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log"
 	"math/rand"
+	"sync/atomic"
 	"time"
 
 	"rallypoint/faults/cluster"
@@ -28,6 +29,8 @@ type Nemesis struct {
 	Accesses []Access
 	Hashes   []cluster.Hashes
 	Requests map[string]*Requests
+
+	lanesActive, exclusiveActive atomic.Bool
 
 	cluster *cluster.Cluster
 	env     *workload.Env
@@ -60,12 +63,19 @@ func (n *Nemesis) RunEpisode(healed func()) (err error) {
 	for _, steps := range planned.lanes {
 		go func(steps []step) { lanes <- n.runSteps(steps) }(steps)
 	}
-	go func() { exclusive <- n.runSteps(planned.exclusive) }()
+	n.lanesActive.Store(true)
+	n.exclusiveActive.Store(true)
+	go func() {
+		err := n.runSteps(planned.exclusive)
+		n.exclusiveActive.Store(false)
+		exclusive <- err
+	}()
 	for range planned.lanes {
 		if laneErr := <-lanes; laneErr != nil {
 			err = laneErr
 		}
 	}
+	n.lanesActive.Store(false)
 	if !main.StopsService {
 		healed()
 	}
@@ -80,6 +90,9 @@ func (n *Nemesis) RunEpisode(healed func()) (err error) {
 	}
 	return err
 }
+
+// AwaitsRepair is true while an exclusive fault outlasts the other faults of its episode. Any goroutine may call it.
+func (n *Nemesis) AwaitsRepair() bool { return n.exclusiveActive.Load() && !n.lanesActive.Load() }
 
 // RepeatFailedRequests repeats, on the healed cluster, each kind of request that has never succeeded.
 func (n *Nemesis) RepeatFailedRequests() error {

@@ -33,6 +33,8 @@ type recovery struct {
 	Time time.Duration
 	// FirstWrite is the time until any member acknowledged a write.
 	FirstWrite time.Duration
+	// SpaceAllowance is how much later that may be because disks were full.
+	SpaceAllowance time.Duration
 	// Failures has an entry for each member that needed a repair.
 	Failures []string
 }
@@ -74,7 +76,7 @@ func requireCases(verdict history.Verdict, duration time.Duration) history.Verdi
 }
 
 func slowRecovery(r recovery) string {
-	if r.FirstWrite <= progressDelayMax {
+	if r.FirstWrite <= progressDelayMax+r.SpaceAllowance {
 		return ""
 	}
 	return fmt.Sprintf("The faults ended at %.1f s, and no write succeeded for %.1f s.", r.Time.Seconds(), r.FirstWrite.Seconds())

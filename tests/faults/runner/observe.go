@@ -21,6 +21,9 @@ const (
 func (r *run) sample(ctx context.Context) {
 	for workload.Sleep(ctx, samplePeriod) {
 		sample := history.Sample{Time: r.env.Timeline.Now()}
+		if r.lacksRoom() {
+			r.lackedRoomAt.Store(int64(sample.Time))
+		}
 		statuses := r.cluster.Statuses()
 		if leader := cluster.LeaderOf(statuses); leader != nil {
 			sample.Leader, sample.Term = leader.Name, statuses[leader].RaftTerm
@@ -39,7 +42,8 @@ func (r *run) sample(ctx context.Context) {
 
 func (r *run) awaitFirstWrite() recovery {
 	start := r.env.Timeline.Now()
-	ctx, cancel := context.WithTimeout(context.Background(), recoveryTimeout)
+	allowance := r.spaceAllowance(start)
+	ctx, cancel := context.WithTimeout(context.Background(), recoveryTimeout+allowance)
 	defer cancel()
 	cluster.Each(r.cluster.Members, func(member *cluster.Member) {
 		if member.AwaitWrite(ctx) == nil {
@@ -48,12 +52,16 @@ func (r *run) awaitFirstWrite() recovery {
 	})
 	delay := r.env.Timeline.Now() - start
 	log.Printf("waited %.3f s for the first write", delay.Seconds())
-	return recovery{Time: start, FirstWrite: delay}
+	return recovery{Time: start, FirstWrite: delay, SpaceAllowance: allowance}
 }
 
 // repairMembers waits for each member. It replaces the disk of one that is broken, so that the run can continue.
 func (r *run) repairMembers() (failures []string, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), recoveryTimeout)
+	timeout := recoveryTimeout
+	if r.lacksRoom() {
+		timeout += freeingTime
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	var mutex sync.Mutex
 	var broken *cluster.Member

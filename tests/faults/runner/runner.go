@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"rallypoint/faults/cluster"
@@ -55,6 +56,10 @@ type run struct {
 	result    history.Result
 	// replacesCluster is true if one of the faults does so.
 	replacesCluster bool
+	// filler is nil unless one of the workloads fills the disks.
+	filler workload.Filler
+	// lackedRoomAt is the time of the last sample at which lacksRoom was true, or 0.
+	lackedRoomAt atomic.Int64
 }
 
 func test(config Config) history.Result {
@@ -113,6 +118,7 @@ func (r *run) start() (err error) {
 		return err
 	}
 	r.env = &workload.Env{TLS: r.cluster.TLS, Timeline: history.NewTimeline(), Seed: r.Cluster.Seed, Dir: r.Cluster.Dir, Rate: r.Rate}
+	r.env.DiskBytes = r.Cluster.DiskBytes
 	log.Print("the cluster is ready; this is 0 s")
 	for _, member := range r.cluster.Members {
 		r.env.Endpoints = append(r.env.Endpoints, member.Endpoint)
@@ -123,6 +129,8 @@ func (r *run) start() (err error) {
 		case !r.Workloads[kind.Name]:
 		case !r.Cluster.Server.APIs[kind.Needs]:
 			r.result.Skipped = append(r.result.Skipped, fmt.Sprintf("%s: it needs the API %s", kind.Name, kind.Needs))
+		case kind.FillsDisks && r.Cluster.DiskBytes == 0:
+			r.result.Skipped = append(r.result.Skipped, kind.Name+": it needs --disk-size")
 		case r.replacesCluster && !kind.FollowsClusterIDs:
 			r.result.Skipped = append(r.result.Skipped, kind.Name+": it needs one cluster for the whole run")
 		default:
@@ -131,6 +139,9 @@ func (r *run) start() (err error) {
 				return fmt.Errorf("cannot set up the workload %s: %w", kind.Name, err)
 			}
 			r.workloads = append(r.workloads, created)
+			if kind.FillsDisks {
+				r.filler = created.(workload.Filler)
+			}
 		}
 	}
 	return nil
@@ -161,16 +172,25 @@ func (r *run) injectFaults() (err error) {
 	for episode := 0; err == nil && (episode == 0 || r.env.Timeline.Now() < r.Duration); episode++ {
 		time.Sleep(calmBefore(episode))
 		var recovered recovery
-		err = injector.RunEpisode(func() { recovered = r.awaitFirstWrite() })
+		stopAssisting, stopRepairing := func() {}, r.assistRepair(injector)
+		err = injector.RunEpisode(func() {
+			stopAssisting = r.assistRecovery()
+			recovered = r.awaitFirstWrite()
+		})
 		if err == nil {
 			recovered.Failures, err = r.repairMembers()
 		}
 		if err == nil {
 			err = r.compareHashes()
 		}
+		stopAssisting()
+		stopRepairing()
 		r.observed.Recoveries = append(r.observed.Recoveries, recovered)
 	}
 	if err == nil {
+		err = r.freeSpaceForGood()
+	}
+	for try := 0; err == nil && (try == 0 || r.filler != nil && try < maintenanceTriesMax); try++ {
 		err = injector.RepeatFailedRequests()
 	}
 	r.observed.Accesses = injector.Accesses

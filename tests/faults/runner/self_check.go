@@ -17,6 +17,7 @@ func SelfTest() error {
 	}
 	for name, corrupt := range map[string]func(*observations){
 		"a slow recovery":    func(o *observations) { o.Recoveries[0].FirstWrite = 6 * time.Second },
+		"a late resumption":  func(o *observations) { o.Recoveries[1].FirstWrite = 21 * time.Second },
 		"a broken member":    func(o *observations) { o.Recoveries[0].Failures = []string{"m1 serves no write"} },
 		"unequal hashes":     func(o *observations) { o.Hashes[0].Values["m2"]++ },
 		"too much memory":    func(o *observations) { o.Samples[0].MemoryBytes = 600 << 20 },
@@ -47,7 +48,7 @@ func accepts(o *observations) bool { return history.Result{Verdicts: o.check()}.
 
 func correctObservations() *observations {
 	return &observations{
-		Recoveries: []recovery{{FirstWrite: time.Second}},
+		Recoveries: []recovery{{FirstWrite: time.Second}, {FirstWrite: 19 * time.Second, SpaceAllowance: resumeDelayMax}},
 		Hashes:     []cluster.Hashes{{Revision: 7, Values: map[string]uint32{"m1": 5, "m2": 5, "m3": 5}}},
 		Samples:    []history.Sample{{MemoryBytes: 50 << 20, DiskBytes: 100 << 20}},
 		Requests:   []nemesis.Requests{{Kind: "snapshot", Attempts: 100, Successes: 1}},

@@ -31,6 +31,14 @@ type Workload interface {
 	Check(ctx context.Context) []history.Verdict
 }
 
+// Filler is a workload that fills the disks. Any goroutine may call these methods during Run.
+type Filler interface {
+	// SetPaused stops or resumes the writes that add data.
+	SetPaused(paused bool)
+	// FreeSpace deletes most of the data and compacts. It tries until it succeeds or ctx ends.
+	FreeSpace(ctx context.Context) error
+}
+
 // API names an interface that not every server has.
 type API string
 
@@ -49,7 +57,9 @@ type Kind struct {
 	Needs API
 	// FollowsClusterIDs is true if the checkers allow for faults that replace the cluster.
 	FollowsClusterIDs bool
-	New               func(env *Env) Workload
+	// FillsDisks is true if the workload is a Filler. It runs only on small disks.
+	FillsDisks bool
+	New        func(env *Env) Workload
 	// SelfTest returns an error unless the checkers accept a correct history and reject each corrupted one.
 	SelfTest func() error
 }
@@ -72,6 +82,8 @@ type Env struct {
 	Dir string
 	// Rate is the usual number of calls per second of one workload.
 	Rate float64
+	// DiskBytes is the size of each member's disk, or 0 if it is too large to fill.
+	DiskBytes int64
 	// Overloaded makes Pause ten times shorter.
 	Overloaded atomic.Bool
 }

@@ -50,7 +50,12 @@ func (m *mount) Mkdir(interrupt <-chan struct{}, in *fuse.MkdirIn, name string, 
 func (m *mount) create(interrupt <-chan struct{}, header *fuse.InHeader, name string, mode uint32, out *fuse.EntryOut) fuse.Status {
 	return m.change(interrupt, header, buffered, func(parent *inode) fuse.Status {
 		m.disk.lastID++
-		return m.link(parent, name, newInode(m.disk.lastID, mode), out)
+		child := newInode(m.disk.lastID, mode)
+		status := m.link(parent, name, child, out)
+		if status.Ok() && !child.isDirectory() {
+			m.openCounts[child]++
+		}
+		return status
 	})
 }
 
@@ -61,7 +66,7 @@ func (m *mount) Link(interrupt <-chan struct{}, in *fuse.LinkIn, name string, ou
 }
 
 func (m *mount) link(parent *inode, name string, child *inode, out *fuse.EntryOut) fuse.Status {
-	if m.disk.full {
+	if m.disk.freePages() == 0 {
 		return noSpace
 	}
 	m.disk.journal.link(parent, name, child)

@@ -28,6 +28,9 @@ type Disk struct {
 	// Errors have their own source, so that the number of calls does not change what a power loss or a flip chooses.
 	random, errorRandom *rand.Rand
 
+	// Another program holds takenPages.
+	sizePages, takenPages int64
+
 	delay        time.Duration
 	stalled      bool
 	full         bool
@@ -43,7 +46,7 @@ func Mount(dir string, seed int64) (*Disk, error) {
 		return nil, err
 	}
 	d := &Disk{
-		directory: dir, changed: make(chan struct{}),
+		directory: dir, sizePages: defaultSizeBytes / pageBytes, changed: make(chan struct{}),
 		random: rand.New(rand.NewSource(seed)), errorRandom: rand.New(rand.NewSource(^seed)),
 	}
 	d.format()
@@ -109,9 +112,6 @@ func (d *Disk) SetDelay(delay time.Duration) { d.update(func() { d.delay = delay
 
 // SetStalled makes all changes and syncs wait. A process that waits can still be killed.
 func (d *Disk) SetStalled(stalled bool) { d.update(func() { d.stalled = stalled }) }
-
-// SetFull makes calls that need new space fail with ENOSPC. Written and preallocated pages can still be written.
-func (d *Disk) SetFull(full bool) { d.update(func() { d.full = full }) }
 
 // SetErrorRate makes this share of the writes, the syncs and the reads that miss the page cache fail with EIO.
 func (d *Disk) SetErrorRate(rate float64) { d.update(func() { d.errorRate = rate }) }
@@ -206,14 +206,6 @@ func writtenOffset(file *inode, random *rand.Rand) int64 {
 		length--
 	}
 	return number*pageBytes + random.Int63n(length)
-}
-
-// UsedBytes counts as du does: preallocated space counts, holes do not.
-func (d *Disk) UsedBytes() (bytes int64) {
-	d.mutex.Lock()
-	defer d.mutex.Unlock()
-	d.root.walk("", func(_ string, node *inode) { bytes += node.usedBytes() / int64(node.links) })
-	return bytes
 }
 
 // Export copies the files, as a program sees them, to a directory on another file system. No fault affects it.

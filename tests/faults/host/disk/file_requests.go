@@ -10,15 +10,14 @@ import (
 
 const (
 	// All changes pass through the kernel, so the names and attributes that it caches stay right.
-	cacheTimeout  = time.Hour
-	capacityBytes = 64 << 30 // only reported
-	noSpace       = fuse.Status(syscall.ENOSPC)
+	cacheTimeout = time.Hour
+	noSpace      = fuse.Status(syscall.ENOSPC)
 )
 
 func attributes(node *inode) fuse.Attr {
 	result := fuse.Attr{
 		Ino: node.id, Mode: node.mode, Nlink: node.links,
-		Size: uint64(node.cached.size), Blocks: uint64(node.usedBytes() / sectorBytes), Blksize: pageBytes,
+		Size: uint64(node.cached.size), Blocks: uint64(node.usedPages * pageBytes / sectorBytes), Blksize: pageBytes,
 	}
 	result.SetTimes(&node.modified, &node.modified, &node.modified)
 	return result
@@ -51,7 +50,24 @@ func (m *mount) SetAttr(interrupt <-chan struct{}, in *fuse.SetAttrIn, out *fuse
 
 // Open lets the kernel drop the file's pages, so that the reads of a restarted server can fail.
 func (m *mount) Open(_ <-chan struct{}, in *fuse.OpenIn, _ *fuse.OpenOut) fuse.Status {
-	return m.inspect(&in.InHeader, func(*inode) fuse.Status { return fuse.OK })
+	return m.inspect(&in.InHeader, func(file *inode) fuse.Status {
+		m.openCounts[file]++
+		return fuse.OK
+	})
+}
+
+// Release arrives shortly after the last descriptor or mapping of an Open or Create is gone.
+func (m *mount) Release(_ <-chan struct{}, in *fuse.ReleaseIn) {
+	m.disk.mutex.Lock()
+	defer m.disk.mutex.Unlock()
+	// The kernel may already have forgotten the inode.
+	for file := range m.openCounts {
+		if file.id == in.NodeId {
+			if m.openCounts[file]--; m.openCounts[file] == 0 {
+				delete(m.openCounts, file)
+			}
+		}
+	}
 }
 
 // Flush tells the kernel that close needs no request.
@@ -68,14 +84,15 @@ func (m *mount) Read(_ <-chan struct{}, in *fuse.ReadIn, buffer []byte) (result 
 	return result, status
 }
 
-// Write need not look for O_SYNC: the kernel sends a sync after such a write.
+// Write stores the part that fits. It need not look for O_SYNC: the kernel sends a sync after such a write.
 func (m *mount) Write(interrupt <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	kind := buffered
 	if in.Flags&syscall.O_DIRECT != 0 {
 		kind = direct
 	}
-	return uint32(len(data)), m.change(interrupt, &in.InHeader, kind, func(file *inode) fuse.Status {
-		if m.disk.full && file.needsSpace(int64(in.Offset), int64(len(data))) {
+	status := m.change(interrupt, &in.InHeader, kind, func(file *inode) fuse.Status {
+		data = data[:file.fittingBytes(int64(in.Offset), int64(len(data)), m.disk.freePages())]
+		if len(data) == 0 {
 			return noSpace
 		}
 		if m.fails() {
@@ -84,6 +101,7 @@ func (m *mount) Write(interrupt <-chan struct{}, in *fuse.WriteIn, data []byte) 
 		file.write(int64(in.Offset), data, kind)
 		return fuse.OK
 	})
+	return uint32(len(data)), status
 }
 
 func (m *mount) Fsync(interrupt <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
@@ -106,11 +124,12 @@ func (m *mount) Fallocate(interrupt <-chan struct{}, in *fuse.FallocateIn) fuse.
 	}
 	return m.change(interrupt, &in.InHeader, buffered, func(file *inode) fuse.Status {
 		end := int64(in.Offset + in.Length)
-		if m.disk.full && file.needsSpace(0, end) {
+		if file.fittingBytes(0, end, m.disk.freePages()) < end {
 			return noSpace
 		}
 		if pageCount(end) > file.reservedPages {
 			file.reservedPages = pageCount(end)
+			file.recountPages()
 		}
 		if in.Mode != unix.FALLOC_FL_KEEP_SIZE {
 			file.cached.grow(end)
@@ -120,13 +139,10 @@ func (m *mount) Fallocate(interrupt <-chan struct{}, in *fuse.FallocateIn) fuse.
 }
 
 func (m *mount) StatFs(_ <-chan struct{}, header *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
-	used := m.disk.UsedBytes()
 	return m.inspect(header, func(*inode) fuse.Status {
-		*out = fuse.StatfsOut{Blocks: capacityBytes / pageBytes, Bsize: pageBytes, Frsize: pageBytes, NameLen: unix.NAME_MAX}
-		if !m.disk.full && used < capacityBytes {
-			out.Bfree = uint64(capacityBytes-used) / pageBytes
-			out.Bavail = out.Bfree
-		}
+		*out = fuse.StatfsOut{Blocks: uint64(m.disk.sizePages), Bsize: pageBytes, Frsize: pageBytes, NameLen: unix.NAME_MAX}
+		out.Bfree = uint64(m.disk.freePages())
+		out.Bavail = out.Bfree
 		return fuse.OK
 	})
 }

@@ -22,6 +22,7 @@ type inode struct {
 	cached, stored contents
 	dirty          map[int64]writeKind // the pages that the next sync stores
 	reservedPages  int64               // fallocate has given space to all pages below this number
+	usedPages      int64               // the number of pages that are reserved or in cached
 }
 
 type writeKind int
@@ -50,34 +51,15 @@ func (n *inode) walk(name string, visit func(name string, node *inode)) {
 	}
 }
 
-func (n *inode) needsSpace(offset, length int64) bool {
-	for number := offset / pageBytes; number < pageCount(offset+length); number++ {
-		if number >= n.reservedPages && n.cached.pages[number] == nil {
-			return true
-		}
-	}
-	return false
-}
-
-func (n *inode) usedBytes() int64 {
-	if n.reservedPages == 0 {
-		return int64(len(n.cached.pages)) * pageBytes
-	}
-	count := n.reservedPages
-	for number := range n.cached.pages {
-		if number >= n.reservedPages {
-			count++
-		}
-	}
-	return count * pageBytes
-}
-
 func (n *inode) write(offset int64, data []byte, kind writeKind) {
-	n.cached.write(offset, data)
-	n.modified = time.Now()
 	for number := offset / pageBytes; number < pageCount(offset+int64(len(data))); number++ {
+		if n.isHole(number) {
+			n.usedPages++
+		}
 		n.dirty[number] = kind
 	}
+	n.cached.write(offset, data)
+	n.modified = time.Now()
 }
 
 func (n *inode) truncate(size int64, journal *journal) {
@@ -88,6 +70,7 @@ func (n *inode) truncate(size int64, journal *journal) {
 		journal.add(func() { n.stored.resize(size) }, n)
 	}
 	n.cached.resize(size)
+	n.recountPages()
 	for number := range n.dirty {
 		if number >= pageCount(size) {
 			delete(n.dirty, number)
@@ -149,6 +132,7 @@ func (n *inode) dropCache() {
 	n.cached = contents{n.stored.size, clone(n.stored.pages)}
 	n.dirty = map[int64]writeKind{}
 	n.journalPosition = 0
+	n.recountPages()
 }
 
 // sortedKeys keeps Go's random order of maps away from the choices that the seed makes.

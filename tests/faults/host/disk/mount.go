@@ -27,6 +27,7 @@ type mount struct {
 	powered            bool
 	inodes             map[uint64]*inode // those that the kernel knows
 	lookups            map[uint64]uint64 // the kernel's references to them
+	openCounts         map[*inode]int    // only of files that are open
 	listings           map[uint64][]fuse.DirEntry
 	lastHandle         uint64
 }
@@ -46,7 +47,7 @@ func (d *Disk) attach() error {
 	m := &mount{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(), disk: d, powered: true,
 		inodes: map[uint64]*inode{d.root.id: d.root}, lookups: map[uint64]uint64{d.root.id: 1},
-		listings: map[uint64][]fuse.DirEntry{},
+		listings: map[uint64][]fuse.DirEntry{}, openCounts: map[*inode]int{},
 	}
 	m.server, err = fuse.NewServer(m, fmt.Sprintf("/dev/fd/%d", device), &fuse.MountOptions{
 		MaxWrite: requestBytesMax, MaxBackground: 12,

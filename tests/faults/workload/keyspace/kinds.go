@@ -15,6 +15,7 @@ var Kinds = []workload.Kind{
 	{Name: "append", Needs: workload.V3, New: newLists, SelfTest: selfTestLists},
 	{Name: "bank", Needs: workload.V3, New: newBank, SelfTest: selfTestBank},
 	{Name: "watch", Needs: workload.V3, New: newWatches, SelfTest: selfTestWatches},
+	{Name: "large", Needs: workload.V3, FillsDisks: true, New: newLargeValues, SelfTest: selfTestLarge},
 	{Name: "v2", Needs: workload.V2, New: newTree, SelfTest: selfTestTree},
 	{Name: "counter", Needs: workload.Rallypoint, New: newCounter, SelfTest: selfTestCounter},
 }
