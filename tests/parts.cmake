@@ -39,6 +39,7 @@ function(short_simulations prefix sample_tier tier)
   rally_check(${prefix}node_sim_operators_same_trace ${sample_tier} 1 ${members} --mode operators --seed 7)
   rally_check(${prefix}node_sim_steady_hour ${tier} 5 ${members} --mode steady --seeds 1:1)
   rally_check(${prefix}node_sim_power_losses ${tier} 5 ${members} --mode power-losses --seeds 1:5)
+  rally_check(${prefix}node_sim_small_disks ${tier} 10 CORES 2 ${members} --mode small-disks --seeds 1:100 --jobs 2)
   rally_check(${prefix}liveness_sim ${tier} 60 TARGETS rallypoint_liveness_sim COMMAND ${programs}/rallypoint_liveness_sim)
 endfunction()
 
@@ -65,7 +66,7 @@ rally_check(torch default 60 PYTEST tests/conformance/torch_elastic.py)
 
 rally_part(faults "* clusters under faults of networks, disks, clocks and operators; needs root" TARGETS product NEEDS namespaces fuse tun go etcd)
 set(faults COMMAND tests/faults/run --peer none)
-rally_check(faults-sample default 30 CORES ALL ${faults} --faults all,-operator-* --minutes 0.2 --seed 2)
+rally_check(faults-sample default 30 CORES ALL ${faults} --faults all,-operator-*,-member-* --disk-size 100MiB --minutes 0.2 --seed 2)
 rally_check(faults-units ci 30 CORES ALL ENV CGO_ENABLED=0 COMMAND env -C tests/faults /usr/bin/go test -v ./...)
 rally_check(faults-beside-etcd ci 110 CORES ALL ENV RALLYPOINT_THREADS=1
   COMMAND tests/faults/run --faults all,-operator-* --minutes 1.5 --seed 1)
@@ -74,6 +75,10 @@ rally_check(faults-operators ci 105 ${faults} --faults all,-member-*,-upgrade,-b
 rally_check(faults-refounding ci 95 ${faults} --faults all,-member-*,-upgrade,-bit-flip,-operator-*,refound-* --workload ledger --minutes 1.5 --seed 12)
 # The checker applies its strict limit for noticing a dead agent only while no fault is active.
 rally_check(faults-deaths ci 40 ${faults} --faults none --workload rendezvous --minutes 0.5)
+
+rally_part(file-faults "+ a real member whose file operations fail, one in each case" TARGETS product)
+# A busy machine runs fewer of the cases, and its members may take longer to recover.
+rally_check(file-faults ci 50 CORES ALL COMMAND tests/file_faults/sweep.py --seed 1 --cases 100 --seconds 20 --recovery-seconds 60)
 
 # The model of the rendezvous runs a part of its seeds, because the test code is not optimized.
 rally_part(unit "* the unit tests" TARGETS unit_tests ENV RALLY_SIM_SCALE=20)
