@@ -3,6 +3,7 @@
 It takes one sequential write of a new file, which a sync ends, and lets nobody read the file before it is closed.
 It has no rename, no truncate and no modes. FOLDER/objects has the files, and FOLDER/created lists all names that
 were written. While FOLDER/fail exists, a write beyond the first 100 kB fails; while FOLDER/hold exists, it waits.
+An upload that has passed 300 kB goes on, so that a test knows where the held one stands.
 """
 
 import errno
@@ -57,7 +58,7 @@ class WriteOnce(fusepy.Operations):  # type: ignore[misc]
     def write(self, path: str, data: bytes, offset: int, fh: int) -> int:
         if fh in self.synced or offset != os.fstat(fh).st_size:
             refuse(errno.EINVAL)
-        while offset > FIRST_BYTES and (self.folder / "hold").exists():
+        while FIRST_BYTES < offset < 3 * FIRST_BYTES and (self.folder / "hold").exists():
             time.sleep(0.02)
         if offset > FIRST_BYTES and (self.folder / "fail").exists():
             refuse(errno.EIO)
