@@ -113,8 +113,11 @@ Status BackupDirectory::write(const std::string& path, const BackupSource& sourc
   const bool is_bucket = storage::may_be_bucket(directory);
   const auto file = fs_.open(path, storage::FileSystem::Mode::kCreate);
   if (!file.is_ok()) return file.status();
-  // Unless it is a bucket, the directory may share its disk with the log.
-  storage::DumpFile shared(fs_, directory, **file, storage::DumpFile::kBackupPieceBytes);
+  // Only the disk of the log has a reserve. A disk of the same size may be that one.
+  const bool may_hold_log = storage::DiskBudget::of(fs_, directory).total_bytes ==
+                            storage::DiskBudget::of(fs_, local_file_).total_bytes;
+  storage::DumpFile shared(fs_, directory, **file, storage::DumpFile::kBackupPieceBytes,
+                           may_hold_log ? storage::DiskUse::kDeferrable : storage::DiskUse::kEssential);
   uint64_t offset = 0;
   RALLY_RETURN_IF_ERROR(source([&](std::string_view bytes) {
     for (size_t at = 0; at < bytes.size(); at += kPacedWriteBytes) {
