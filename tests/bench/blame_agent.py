@@ -24,7 +24,7 @@ import torch
 import torch._dynamo  # DDP would import it in each worker.
 import torch.distributed as dist
 from rallypoint import torchrun
-from rallypoint._probe import _rallypoint_probe
+from rallypoint._worker._probe import _rallypoint_probe
 from torch.distributed.elastic.multiprocessing.subprocess_handler import SubprocessHandler
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))

@@ -34,8 +34,8 @@ os.environ.update(package_environment(), GLOO_SOCKET_IFNAME="lo")
 sys.path.insert(0, str(PACKAGE))
 import rallypoint
 from moving_job import MovingJob
-from rallypoint._processes import descendants
-from rallypoint._warm_worker import READY_NAME
+from rallypoint._agent.processes import descendants
+from rallypoint._worker._warm_worker import READY_NAME
 
 CALL = """
 import rallypoint, timeit

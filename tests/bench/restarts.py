@@ -27,8 +27,8 @@ from cluster import Cluster, WaitTimeout, find_release, free_ports, wait_for
 from torch_job import PACKAGE, PYTHON, package_environment
 
 sys.path.insert(0, str(PACKAGE))
-from rallypoint._processes import descendants
-from rallypoint._warm_worker import READY_NAME
+from rallypoint._agent.processes import descendants
+from rallypoint._worker._warm_worker import READY_NAME
 
 WORKER = pathlib.Path(__file__).with_name("restart_worker.py")
 ROWS = ("a worker raises", "a machine is killed, and a spare waits", "a machine is killed, and the job goes on smaller")

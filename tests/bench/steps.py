@@ -26,8 +26,8 @@ from torch_job import PACKAGE, PYTHON, package_environment
 os.environ.update(package_environment())
 sys.path.insert(0, str(PACKAGE))
 import rallypoint.aio
-from rallypoint._hangs import Diagnosis
-from rallypoint._steps import _MARK_SECONDS, _SharedCounts, first_report_seconds
+from rallypoint._agent.hangs import Diagnosis
+from rallypoint._agent.steps import _MARK_SECONDS, _SharedCounts, first_report_seconds
 
 NODES = 10_000
 STEPS_PER_SECOND = 4

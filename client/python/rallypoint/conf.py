@@ -4,7 +4,6 @@ import math
 import re
 from typing import Any, Dict, List, Optional, Tuple
 
-from . import _lighthouse
 from ._times import parse_seconds
 from .errors import InvalidArgument
 
@@ -28,6 +27,12 @@ _NUMBERS = {
     "flap_failures": ("flap_failures", "failures of one node in flap_window before its cool-down"),
     "straggler_steps": ("straggler_steps", "steps behind the median that make a straggler; 0 = nobody is one"),
 }
+_LIGHTHOUSE_KEYS = {
+    "lighthouse": "the name of the Lighthouse that all replica groups of a torchft job share",
+    "lighthouse_min_replicas": "the fewest replica groups that form a quorum",
+    "lighthouse_join_timeout": "seconds that a quorum waits for living groups that have not asked (default: 60)",
+    "lighthouse_heartbeat_timeout": "seconds of silence after which a group is dead (default: 5)",
+}
 _OTHERS = {
     "node_name": "this node's identity over restarts; ranks hang on it (default: the host's name, and a number if it has several agents of the run)",
     "topology": "labels of where it is, widest first, with / between: fabric/rack/host",
@@ -49,7 +54,7 @@ _OTHERS = {
     "check_command": "a shell command that runs before each round; a node on which it fails gets no seat",
     "check_timeout": "seconds after which check_command has failed (300)",
     "data": "free JSON about this node for the others",
-    **_lighthouse.KEYS,
+    **_LIGHTHOUSE_KEYS,
     "protocol": "https: use TLS even if no certificate is named",
     "cacert": "file with the CAs of the members",
     "cert": "file with this node's certificate",
@@ -73,7 +78,7 @@ _IGNORED = {
     "rank": "the cluster assigns the ranks",
     "etcd_prefix": "runs are not stored under keys; --rdzv_id separates jobs",
 }
-_ALIASES = {"ca_cert": "cacert", "ssl_cert": "cert", "ssl_cert_key": "key", "username": "user", **_lighthouse.ALIASES}
+_ALIASES = {"ca_cert": "cacert", "ssl_cert": "cert", "ssl_cert_key": "key", "username": "user", "min_replicas": "lighthouse_min_replicas"}
 _HEARTBEAT_DEFAULT_MS = 30_000
 
 

@@ -18,7 +18,7 @@ import zipfile
 from pathlib import Path
 from typing import Any
 
-from ._save_point import POINT, VARIABLE, log
+from ._worker.save_point import POINT, VARIABLE, log
 
 # With an import statement, the type checks of every user of this package would need Transformers.
 _Callback: Any = importlib.import_module("transformers").TrainerCallback

@@ -10,8 +10,8 @@ from . import aio
 from ._forwarded import forwarded
 from ._job_info import FINAL, JobInfo
 from ._native import Message
-from ._save_point import POINT
 from ._waiting import iterate, run
+from ._worker.save_point import POINT
 from .aio.jobs import worker_identity
 from .client import Client
 

@@ -16,7 +16,7 @@ import re
 import sys
 from typing import Any
 
-from ._save_point import POINT, VARIABLE, log
+from ._worker.save_point import POINT, VARIABLE, log
 
 _METRICS_KEY = "rallypoint_callback_metrics"
 

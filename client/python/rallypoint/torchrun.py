@@ -32,15 +32,15 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from . import _native, _torch_versions, node_name
-from ._agent_security import agent_security
-from ._failures import describe_exit, shortened
-from ._hangs import Diagnosis
-from ._lighthouse import AgentLighthouse
-from ._membership import Membership, log
-from ._restarts import restart_hooks
-from ._round_setup import RoundSetup
-from ._saves import SAVE_SECONDS, Saves
-from ._supervisor import Supervisor, is_signal
+from ._agent.credentials import agent_security
+from ._agent.failures import describe_exit, shortened
+from ._agent.hangs import Diagnosis
+from ._agent.lighthouse import AgentLighthouse
+from ._agent.membership import Membership, log
+from ._agent.restarts import restart_hooks
+from ._agent.round_setup import RoundSetup
+from ._agent.saves import SAVE_SECONDS, Saves
+from ._agent.supervisor import Supervisor, is_signal
 from ._torch_versions import agent_api, find_in_callers, rendezvous_api
 from ._torch_versions import dialect as _dialect
 from .conf import check as _conf

@@ -3,7 +3,8 @@
 from pathlib import Path
 
 import pytest
-from rallypoint import _lighthouse, conf
+from rallypoint import conf
+from rallypoint._agent import lighthouse as _lighthouse
 from rallypoint._times import parse_seconds
 from rallypoint.errors import InvalidArgument
 

@@ -9,9 +9,9 @@ import types
 from typing import Any
 
 import pytest
-from rallypoint._hangs import Diagnosis
-from rallypoint._probe._rallypoint_steps import COUNT, STEPS_BEFORE
-from rallypoint._steps import Marks, _SharedCounts
+from rallypoint._agent.hangs import Diagnosis
+from rallypoint._agent.steps import Marks, _SharedCounts
+from rallypoint._worker._probe._rallypoint_steps import COUNT, STEPS_BEFORE
 from training import PYTHON
 
 CASES = pathlib.Path(__file__).with_name("counted_steps_worker.py")

@@ -10,7 +10,7 @@ import pytest
 import rallypoint
 import test_handler
 from cluster import Cluster, wait_for
-from rallypoint._join_notices import console_url
+from rallypoint._agent.join_notices import console_url
 from test_handler import joined
 
 handler_of = test_handler.handler_of

@@ -14,9 +14,11 @@ from unittest import mock
 
 import pytest
 from cluster import wait_for
-from rallypoint import _blocked, _failures, _hangs
-from rallypoint._evidence import NodeEvidence
-from rallypoint._worker import Worker, ask, observe
+from rallypoint._agent import blocked as _blocked
+from rallypoint._agent import failures as _failures
+from rallypoint._agent import hangs as _hangs
+from rallypoint._agent.evidence import NodeEvidence
+from rallypoint._agent.worker import Worker, ask, observe
 from test_worker_probe import RESET, Start, evidence_when, failure_at_exit, start  # noqa: F401 (fixture)
 
 # The worker has a group, and its recorder shows an unfinished operation until it calls finish().

@@ -14,8 +14,8 @@ import pytest
 import rallypoint
 from cluster import wait_for
 from moving_job import MovingJob
-from rallypoint._save_links import Refusal, SaveLinks
-from rallypoint._save_point import VARIABLE, SavePoint
+from rallypoint._agent.save_links import Refusal, SaveLinks
+from rallypoint._worker.save_point import VARIABLE, SavePoint
 
 Start = Callable[..., MovingJob]
 

@@ -8,7 +8,7 @@ import signal
 import pytest
 import test_supervision
 from cluster import wait_for
-from rallypoint._processes import descendants
+from rallypoint._agent.processes import descendants
 from test_supervision import Nodes, Start, is_frozen
 from test_warm_worker import is_waiting
 from training import Training, command_line
@@ -55,7 +55,7 @@ def test_the_workers_of_a_stopped_agent_run_only_while_it_has_its_seat(start: St
     pid, agent = nodes.worker("a")["pid"], nodes.agents["a"]
     nodes.worker("b")
     wait_for(
-        "the guard runs", lambda: any(b"_processes.py" in command_line(each) for each in descendants(agent.pid)), 60
+        "the guard runs", lambda: any(b"_agent/processes.py" in command_line(each) for each in descendants(agent.pid)), 60
     )
 
     def stop_agent() -> None:

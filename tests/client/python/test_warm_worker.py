@@ -16,7 +16,9 @@ import pytest
 import rallypoint
 from cluster import wait_for
 from programs import PACKAGE
-from rallypoint import _warm, _warm_worker, conf
+from rallypoint import conf
+from rallypoint._agent import warm as _warm
+from rallypoint._worker import _warm_worker
 from training import command_line
 
 Result = tuple[int, str, str]  # exit code, output and error output
@@ -382,7 +384,7 @@ def test_an_interpreter_that_hangs_in_an_import_dies_with_its_agent(tmp_path: pa
     (tmp_path / "library.py").write_text("import time; open('importing', 'w').close(); time.sleep(300)")
     agent_code = """if True:
         import os, sys, types
-        from rallypoint import _warm
+        from rallypoint._agent import warm as _warm
         _warm._handler_class = lambda: types.SimpleNamespace(close=lambda: 0)  # saves the import of torch
         interpreter = _warm._Interpreter((sys.executable, "-u", "train.py"), dict(os.environ), ["library"])
         print(interpreter.process.pid, flush=True)

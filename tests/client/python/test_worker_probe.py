@@ -17,11 +17,12 @@ from unittest import mock
 
 import pytest
 from cluster import wait_for
-from rallypoint import _failures, conf
-from rallypoint._evidence import NodeEvidence, rank_ranges
-from rallypoint._hangs import Diagnosis
-from rallypoint._processes import descendants
-from rallypoint._worker import Worker, ask, observe
+from rallypoint import conf
+from rallypoint._agent import failures as _failures
+from rallypoint._agent.evidence import NodeEvidence, rank_ranges
+from rallypoint._agent.hangs import Diagnosis
+from rallypoint._agent.processes import descendants
+from rallypoint._agent.worker import Worker, ask, observe
 from rallypoint.errors import InvalidArgument
 
 RESET = "RuntimeError: [./gloo/transport/tcp/pair.cc:598] Connection closed by peer [127.0.0.1]:18067"

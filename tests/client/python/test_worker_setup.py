@@ -75,7 +75,7 @@ def test_a_node_that_cannot_reach_rank_0_uses_its_own_port(handler_of: Any, capl
 def test_the_master_address_is_the_one_that_reaches_the_cluster() -> None:
     if subprocess.run(["unshare", "-rn", "ip", "link"], capture_output=True, check=False).returncode != 0:
         pytest.skip("needs ip and network namespaces")
-    code = "from rallypoint._round_setup import *; print(reachable_address(['127.0.0.1:1', 'http://10.1.2.3:1']))"
+    code = "from rallypoint._agent.round_setup import *; print(reachable_address(['127.0.0.1:1', 'http://10.1.2.3:1']))"
     script = 'ip link set lo up && ip address add 10.1.2.3/32 dev lo && "$0" -c "$1"'
     command = ["unshare", "-rn", "sh", "-c", script, sys.executable, code]
     assert subprocess.check_output(command, env={**os.environ, **package_environment()}) == b"10.1.2.3\n"

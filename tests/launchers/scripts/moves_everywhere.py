@@ -16,7 +16,7 @@ from typing import Any
 from unittest import mock
 
 import torch
-from rallypoint._save_point import POINT, VARIABLE
+from rallypoint._worker.save_point import POINT, VARIABLE
 
 framework = sys.argv[1]
 training = importlib.import_module(f"moves_{framework}")

@@ -17,8 +17,8 @@ from .. import conf
 from .._job_info import JobInfo, converted
 from .._native import Message
 from .._reports import Reports, is_outage, log
-from .._save_point import POINT
 from .._waiting import run
+from .._worker.save_point import POINT
 from ..errors import FailedPrecondition, InvalidArgument, NotFound, RallypointError
 from ..keys import decode, encode_value
 from ._base import CLEANUP_SECONDS, Ready, is_interruption

@@ -10,8 +10,8 @@ import contextlib
 import os
 from typing import Any
 
-from ._hooks import WorkerHooks
-from ._membership import Membership, log
+from .hooks import WorkerHooks
+from .membership import Membership, log
 
 
 class LogFolders(WorkerHooks):

@@ -1,4 +1,4 @@
-"""The agent's connections to the workers of one round that call should_save(). _save_point.py has the messages."""
+"""The agent's connections to the workers of one round that call should_save(). save_point.py has the messages."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 
-from ._processes import descendants
-from ._save_point import MESSAGE_BYTES_MAX
+from .._worker.save_point import MESSAGE_BYTES_MAX
+from .processes import descendants
 
 _STRANGERS_MAX = 256  # connections that have not said hello; the oldest is closed beyond that
 

@@ -7,9 +7,9 @@ import logging
 import os
 from typing import Any
 
-from . import _torch_versions
-from .errors import InvalidArgument
-from .security import LOGIN_SETTINGS, TLS_SETTINGS, Security, Tls, environment_settings, variable_of
+from .. import _torch_versions
+from ..errors import InvalidArgument
+from ..security import LOGIN_SETTINGS, TLS_SETTINGS, Security, Tls, environment_settings, variable_of
 
 log = logging.getLogger("rallypoint.torchrun")
 

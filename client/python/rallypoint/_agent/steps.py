@@ -12,12 +12,20 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from ._hangs import Diagnosis
-from ._hooks import WorkerHooks
-from ._membership import Membership, Message, log
-from ._probe._rallypoint_steps import COUNT, FIRST_TIME, SLOT_DOUBLES, STEPS_BEFORE, STEPS_WITH_READS, TIMES, TIMES_KEPT
-from ._worker import Worker
-from .errors import DeadlineExceeded, RallypointError, Unavailable
+from .._worker._probe._rallypoint_steps import (
+    COUNT,
+    FIRST_TIME,
+    SLOT_DOUBLES,
+    STEPS_BEFORE,
+    STEPS_WITH_READS,
+    TIMES,
+    TIMES_KEPT,
+)
+from ..errors import DeadlineExceeded, RallypointError, Unavailable
+from .hangs import Diagnosis
+from .hooks import WorkerHooks
+from .membership import Membership, Message, log
+from .worker import Worker
 
 # These three are the limits of rendezvous/job/job_counts.h.
 _WORKERS_MAX = 64

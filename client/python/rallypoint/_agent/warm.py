@@ -24,11 +24,11 @@ import time
 from collections.abc import Iterator
 from typing import IO, Any
 
-from . import _warm_variables, _warm_worker
-from ._hooks import WorkerHooks
-from ._membership import Membership, log
-from ._processes import descendants
-from .security import LOGIN_SETTINGS, variable_of
+from .._worker import _warm_variables, _warm_worker
+from ..security import LOGIN_SETTINGS, variable_of
+from .hooks import WorkerHooks
+from .membership import Membership, log
+from .processes import descendants
 
 # New interpreters would take CPU time from workers that are starting. But until they are ready, a restart is slow.
 _REFILL_DELAY_SECONDS = 5.0

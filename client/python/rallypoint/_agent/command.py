@@ -14,7 +14,7 @@ import tempfile
 import time
 from collections.abc import Mapping
 
-from ._processes import WorkerProcesses
+from .processes import WorkerProcesses
 
 _OUTPUT_BYTES_MAX = 16384  # Only the end of the output is read.
 _KILL_SECONDS = 5.0

@@ -1,4 +1,4 @@
-"""The agent's port for torchft (client/lighthouse/lighthouse_port.h), and the keys of --rdzv_conf that ask for it."""
+"""The agent's port for torchft (client/lighthouse/lighthouse_port.h)."""
 
 from __future__ import annotations
 
@@ -8,20 +8,12 @@ import math
 import os
 from typing import Any
 
-from . import _native
-from ._library import Handle, lib
-from ._times import parse_seconds
-from .errors import DeadlineExceeded, InvalidArgument, RallypointError, Unavailable, error_of
-from .security import Security
-
-KEYS = {
-    "lighthouse": "the name of the Lighthouse that all replica groups of a torchft job share",
-    "lighthouse_min_replicas": "the fewest replica groups that form a quorum",
-    "lighthouse_join_timeout": "seconds that a quorum waits for living groups that have not asked (default: 60)",
-    "lighthouse_heartbeat_timeout": "seconds of silence after which a group is dead (default: 5)",
-}
-# The names that torchft's own server has for them.
-ALIASES = {"min_replicas": "lighthouse_min_replicas"}
+from .. import _native
+from .._library import Handle, lib
+from .._times import parse_seconds
+from ..conf import _LIGHTHOUSE_KEYS
+from ..errors import DeadlineExceeded, InvalidArgument, RallypointError, Unavailable, error_of
+from ..security import Security
 
 _VARIABLE = "TORCHFT_LIGHTHOUSE"
 _REPLICAS_MAX = 1024
@@ -41,13 +33,13 @@ def _number(options: dict[str, Any], key: str, least: float, most: float) -> flo
 
 def _settings_of(options: dict[str, Any]) -> _native.Message | None:
     """Returns the settings for rp_lighthouse_open, or None if the agent has no Lighthouse."""
-    given = [key for key in KEYS if key in options]
+    given = [key for key in _LIGHTHOUSE_KEYS if key in options]
     if not given:
         return None
     name = str(options.get("lighthouse", "")).strip()
     for key in ("lighthouse", "lighthouse_min_replicas"):
         if key not in options or not name:
-            raise InvalidArgument(f"--rdzv_conf has {given[0]}, so it also needs a value for {key}: {KEYS[key]}")
+            raise InvalidArgument(f"--rdzv_conf has {given[0]}, so it also needs a value for {key}: {_LIGHTHOUSE_KEYS[key]}")
     if "://" in name:
         raise InvalidArgument(f"--rdzv_conf: lighthouse={name} is a URL; give a name, such as that of the whole job")
     replicas = _number(options, "lighthouse_min_replicas", 1, _REPLICAS_MAX)

@@ -14,15 +14,10 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from . import _native
-from ._join_errors import JobEnd, access_error, refusal_error, silence_error
-from ._join_notices import JoinNotices
-from ._known_texts import is_worker_failure
-from ._node_check import NodeCheck
-from ._node_facts import node_facts
-from ._torch_versions import rendezvous_api
-from ._visible import visible
-from .errors import (
+from .. import _native
+from .._torch_versions import rendezvous_api
+from .._visible import visible
+from ..errors import (
     DeadlineExceeded,
     FailedPrecondition,
     NotFound,
@@ -31,8 +26,13 @@ from .errors import (
     Unauthenticated,
     Unavailable,
 )
-from .jobs import FINAL
-from .security import Security
+from ..jobs import FINAL
+from ..security import Security
+from .join_errors import JobEnd, access_error, refusal_error, silence_error
+from .join_notices import JoinNotices
+from .known_texts import is_worker_failure
+from .node_check import NodeCheck
+from .node_facts import node_facts
 
 log = logging.getLogger("rallypoint.torchrun")
 

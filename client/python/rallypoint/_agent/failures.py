@@ -16,12 +16,12 @@ import sys
 import threading
 import time
 
-from ._blocked import BlockedWorkers
-from ._evidence import location
-from ._membership import Membership, Message, log
-from ._victims import CLEAN_UP_SECONDS, Chain, is_consequence, is_exit_a_consequence, recent_exception, uncaught
-from ._worker import LAST_OPERATION_SECONDS, Frame, Worker, ask
-from .errors import RallypointError
+from ..errors import RallypointError
+from .blocked import BlockedWorkers
+from .evidence import location
+from .membership import Membership, Message, log
+from .victims import CLEAN_UP_SECONDS, Chain, is_consequence, is_exit_a_consequence, recent_exception, uncaught
+from .worker import LAST_OPERATION_SECONDS, Frame, Worker, ask
 
 _CAUSE_BYTES_MAX = 2000  # Longer texts are cut, so that the cluster accepts them.
 _TRUE_CAUSE_SECONDS = 1.0  # A failure that another rank has caused ends the round only after this time.

@@ -16,14 +16,14 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from ._hooks import WorkerHooks
-from ._membership import Membership, Message, log
-from ._reports import is_outage
-from ._save_links import Refusal, SaveLinks
-from ._save_point import VARIABLE
-from ._torch_versions import agent_api
-from ._visible import visible
-from .errors import RallypointError
+from .._reports import is_outage
+from .._torch_versions import agent_api
+from .._visible import visible
+from .._worker.save_point import VARIABLE
+from ..errors import RallypointError
+from .hooks import WorkerHooks
+from .membership import Membership, Message, log
+from .save_links import Refusal, SaveLinks
 
 SAVE_SECONDS = 600.0  # the default of save_timeout
 _HOLD_SECONDS = 9.0  # The cluster waits for 10 s. An earlier refusal names the rank.

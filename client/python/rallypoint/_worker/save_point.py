@@ -1,4 +1,4 @@
-"""The worker's side of planned saves. It counts the calls of should_save(), and a thread answers the agent (_saves.py).
+"""The worker's side of planned saves. It counts the calls of should_save(), and a thread answers the agent (saves.py).
 
     agent                      worker
                        <--     hello SECRET RANK     at the first call
@@ -23,7 +23,7 @@ import socket
 import sys
 import threading
 
-from .errors import Unavailable
+from ..errors import Unavailable
 
 VARIABLE = "RALLYPOINT_SAVES"  # the agent's abstract socket and a secret, with a colon between them
 MESSAGE_BYTES_MAX = 256

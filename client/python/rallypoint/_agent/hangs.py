@@ -18,17 +18,18 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from ._evidence import NodeEvidence
-from ._failures import log_exception
-from ._hooks import WorkerHooks
-from ._membership import Membership, Message, log
-from ._processes import descendants
-from ._torch_versions import version
-from ._victims import has_lost_peers, is_consequence, open_exception
-from ._worker import Worker, observe
-from .errors import DeadlineExceeded, FailedPrecondition, NotFound, RallypointError
+from .._torch_versions import version
+from .._worker import _probe
+from ..errors import DeadlineExceeded, FailedPrecondition, NotFound, RallypointError
+from .evidence import NodeEvidence
+from .failures import log_exception
+from .hooks import WorkerHooks
+from .membership import Membership, Message, log
+from .processes import descendants
+from .victims import has_lost_peers, is_consequence, open_exception
+from .worker import Worker, observe
 
-_PROBE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "_probe")
+_PROBE = os.path.dirname(os.path.abspath(_probe.__file__))
 _FOLDER_BYTES_MAX = 90  # The path of a Unix socket has at most 107.
 _POLL_SECONDS = 1.0
 _SAMPLE_SECONDS = 0.3  # A worker moves if it makes progress within this time.

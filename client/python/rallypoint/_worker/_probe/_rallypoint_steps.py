@@ -1,4 +1,4 @@
-"""Counts the optimizer steps of a worker, in memory that it shares with its agent (../_steps.py).
+"""Counts the optimizer steps of a worker, in memory that it shares with its agent (_agent/steps.py).
 
 The agent can read that memory after the worker has been killed, and a step needs no system call. The rules of the probe
 apply: no error reaches the script, and the script is the first to import torch.

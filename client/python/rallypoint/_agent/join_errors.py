@@ -5,10 +5,10 @@ from __future__ import annotations
 import dataclasses
 from typing import Any
 
-from ._known_texts import is_plain_cancellation
-from ._torch_versions import rendezvous_api
-from ._visible import visible
-from .errors import AlreadyExists, Cancelled, DeadlineExceeded, PermissionDenied, RallypointError, Unavailable
+from .._torch_versions import rendezvous_api
+from .._visible import visible
+from ..errors import AlreadyExists, Cancelled, DeadlineExceeded, PermissionDenied, RallypointError, Unavailable
+from .known_texts import is_plain_cancellation
 
 _VERBS = {"SUCCEEDED": "has succeeded", "FAILED": "has failed", "CANCELLED": "was cancelled", "CLOSED": "was closed"}
 

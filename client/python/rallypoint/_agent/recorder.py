@@ -7,7 +7,7 @@ import json
 import re
 from typing import Any
 
-from ._worker import Answer
+from .worker import Answer
 
 # "gloo:all_reduce", "nccl:send 0->1" or "gloo:recv 0<-?". The numbers are ranks of the group.
 _PROFILING_NAME = re.compile(r"(?:([^:]*):)?(\S*)(?: \d+(?:->|<-)(\d+))?")

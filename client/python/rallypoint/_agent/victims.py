@@ -11,7 +11,7 @@ import re
 import signal
 import time
 
-from ._worker import LAST_OPERATION_SECONDS, Answer, Frame, Wait, Worker
+from .worker import LAST_OPERATION_SECONDS, Answer, Frame, Wait, Worker
 
 Link = tuple[str, float, list[Frame]]  # the text, the time and the traceback of an exception
 Chain = list[Link]  # newest first

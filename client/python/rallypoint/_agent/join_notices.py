@@ -9,7 +9,7 @@ import time
 import urllib.parse
 from typing import Any
 
-from .conf import as_written
+from ..conf import as_written
 
 log = logging.getLogger("rallypoint.torchrun")
 

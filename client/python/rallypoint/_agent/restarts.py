@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from . import _warm
-from ._hooks import WorkerHooks
-from ._membership import Membership, log
+from . import warm
+from .hooks import WorkerHooks
+from .membership import Membership, log
 
 _POLL_PAUSE_SECONDS = 0.01  # keeps torch's loop from spinning after the end of a round
 
@@ -34,8 +34,8 @@ def restart_hooks(agent: Any, membership: Membership, options: dict[str, Any]) -
     """`options` are the checked keys of --rdzv_conf. The agent must have its Supervisor already."""
     hooks: list[WorkerHooks] = [_PromptPolls(agent, membership)]
     if options.get("warm_restarts", "warm_imports" in options):
-        if reason := _warm.obstacle(agent.get_worker_group().spec):
+        if reason := warm.obstacle(agent.get_worker_group().spec):
             log.warning("--rdzv_conf: warm_restarts has no effect, because %s", reason)
         else:
-            hooks.append(_warm.WarmInterpreters(agent, membership, options.get("warm_imports", [])))
+            hooks.append(warm.WarmInterpreters(agent, membership, options.get("warm_imports", [])))
     return hooks

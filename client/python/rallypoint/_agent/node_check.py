@@ -16,10 +16,10 @@ import logging
 import time
 from typing import Any, Protocol
 
-from ._command import Command, Outcome
-from ._known_texts import CHECK_FAILED, is_failed_check
-from ._torch_versions import rendezvous_api
-from .errors import NotFound, RallypointError
+from .._torch_versions import rendezvous_api
+from ..errors import NotFound, RallypointError
+from .command import Command, Outcome
+from .known_texts import CHECK_FAILED, is_failed_check
 
 log = logging.getLogger("rallypoint.torchrun")
 

@@ -21,11 +21,11 @@ import socket
 import urllib.parse
 from collections.abc import Iterator
 
-from . import _torch_versions
-from ._agent_security import WorkerVariables
-from ._membership import Membership, Round, log
-from ._store_port import LoggingPort
-from .errors import FailedPrecondition, NotFound, Unavailable
+from .. import _torch_versions
+from .._store_port import LoggingPort
+from ..errors import FailedPrecondition, NotFound, Unavailable
+from .credentials import WorkerVariables
+from .membership import Membership, Round, log
 
 _MASTER_KEY = "rallypoint/master"
 # Programs open stores of their own on MASTER_PORT+1 and up. The blocks lie below Linux's range for outgoing

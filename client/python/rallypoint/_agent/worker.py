@@ -14,7 +14,7 @@ import socket
 import time
 from typing import Any
 
-from ._processes import descendants
+from .processes import descendants
 
 Frame = tuple[str, int, str]  # file, line, function
 Answer = dict[str, Any]  # see _status() and _details() of the probe

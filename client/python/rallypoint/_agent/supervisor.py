@@ -23,18 +23,18 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from ._blocked import has_shutdown_timeout
-from ._failures import Failures
-from ._hangs import Diagnosis
-from ._hooks import WorkerHooks
-from ._log_folders import LogFolders
-from ._membership import Membership, Round, log
-from ._processes import WorkerProcesses, descendants
-from ._round_setup import RoundSetup
-from ._saves import Saves
-from ._steps import Steps
-from ._torch_versions import agent_api, rendezvous_api
-from ._worker import Worker
+from .._torch_versions import agent_api, rendezvous_api
+from .blocked import has_shutdown_timeout
+from .failures import Failures
+from .hangs import Diagnosis
+from .hooks import WorkerHooks
+from .log_folders import LogFolders
+from .membership import Membership, Round, log
+from .processes import WorkerProcesses, descendants
+from .round_setup import RoundSetup
+from .saves import Saves
+from .steps import Steps
+from .worker import Worker
 
 Method = Callable[..., Any]
 _WRAPPED = ("_rendezvous", "_start_workers", "_monitor_workers", "_stop_workers", "_shutdown", "_exit_barrier")

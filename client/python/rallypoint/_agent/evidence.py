@@ -6,14 +6,14 @@ import os
 import re
 import time
 
-from ._membership import Message
-from ._recorder import Entry, entries_of
-from ._victims import is_consequence, open_exception
-from ._worker import Answer, Frame, Worker
+from .membership import Message
+from .recorder import Entry, entries_of
+from .victims import is_consequence, open_exception
+from .worker import Answer, Frame, Worker
 
 _OPERATIONS_MAX, _POSITIONS_MAX, _RANGES_MAX = 16, 32, 64  # The cluster takes no more.
 _EXCEPTION_CHARACTERS_MAX = 200  # A verdict has little room. The agent's log has the rest.
-_LIBRARY = re.compile(r"^<|/(site|dist)-packages/|/lib(64)?/python3[.\d]*t?/|/rallypoint/_[^/]*(/[^/]*)?\.py$")
+_LIBRARY = re.compile(r"^<|/(site|dist)-packages/|/lib(64)?/python3[.\d]*t?/|/rallypoint/_[^/]*(/[^/]*){0,2}\.py$")
 _COLLECTIVES = ("all_", "barrier", "broadcast", "gather", "monitored_barrier", "reduce", "scatter")
 
 

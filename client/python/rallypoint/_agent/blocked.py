@@ -13,10 +13,10 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from ._membership import log
-from ._processes import WorkerProcesses
-from ._victims import CLEAN_UP_SECONDS, uncaught
-from ._worker import Answer, Worker, ask
+from .membership import log
+from .processes import WorkerProcesses
+from .victims import CLEAN_UP_SECONDS, uncaught
+from .worker import Answer, Worker, ask
 
 _POLL_SECONDS = 0.25
 _BLOCKED_SECONDS = 1.5  # A worker must stand at one instruction for so long. NCCL notes the end of a wait sooner.

@@ -15,8 +15,8 @@ import re
 import shutil
 from typing import Any
 
-from . import _torch_versions
-from ._command import Command
+from .. import _torch_versions
+from .command import Command
 
 _NVIDIA_SECONDS = 20.0  # Without persistence mode, nvidia-smi needs about a second for each GPU.
 
