@@ -101,7 +101,7 @@ void StoreTable::set(std::string_view key, std::string_view value, storage::Writ
   }
   bytes_ += value.size();
   digest_ += row_hash(row, value);
-  rows.put(std::move(row), std::string(value));
+  rows.overwrite(std::move(row), std::string(value));
 }
 
 bool StoreTable::erase(std::string_view key, storage::WriteBatch& rows) {

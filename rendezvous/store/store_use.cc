@@ -87,6 +87,12 @@ SpaceUse WorkerStore::growth_of(const v1::StoreRequest& request) const {
   return growth;
 }
 
+size_t WorkerStore::value_bytes(const v1::StoreRequest& request) const {
+  const auto table = find(request);
+  const std::string* value = table.is_ok() && *table != nullptr ? (*table)->find(request.keys(0)) : nullptr;
+  return value == nullptr ? 0 : value->size();
+}
+
 int64_t WorkerStore::counted_leftover_bytes(const StoreTable::Size& size) {
   if (size.entries == 0) return 0;
   return kStoreTableBytes + static_cast<int64_t>(size.entries * kStoreEntryBytes + size.bytes);

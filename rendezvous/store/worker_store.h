@@ -81,6 +81,8 @@ class WorkerStore final : public Part {
   // ---- for quotas (store_use.cc) ----
   /// An upper bound of what a valid request would add to use(), apart from patterns.
   [[nodiscard]] SpaceUse growth_of(const v1::StoreRequest& request) const;
+  /// The size of the value of the request's first key, which it must have; 0 if there is no value.
+  [[nodiscard]] size_t value_bytes(const v1::StoreRequest& request) const;
   [[nodiscard]] const SpaceUse& use() const { return use_; }
   /// By the name of the run. Each entry has a use().
   [[nodiscard]] const Runs& all() const { return runs_; }

@@ -164,9 +164,11 @@ bool WriteAdmission::admit(const WriteCost& cost) {
 
 void WriteAdmission::admit(std::vector<Bytes>& commands) {
   if (!is_limited_) return;
+  AppendedKeys appended;
   for (Bytes& command : std::exchange(commands, {})) {
-    const WriteCost cost = costs().of_command(command.view());
+    const WriteCost cost = costs().of_command(command.view(), appended);
     if (admit(cost)) {
+      appended.insert(cost.appended_key);
       note_size(command.view());
       commands.push_back(std::move(command));
     } else if (replica_.machine->cluster_version() >= since::kLoggedRefusals &&
@@ -249,8 +251,11 @@ uint64_t WriteAdmission::take_entry(const raft::Entry& entry, bool holds_up_comm
     admitted_bytes_ += cost.bytes;
   };
   if (decoded->commands.empty()) take(costs().of_expiry(decoded->time.cluster_time));
+  AppendedKeys appended;
   for (const std::string_view command : decoded->commands) {
-    take(costs().of_command(command));
+    const WriteCost cost = costs().of_command(command, appended);
+    take(cost);
+    appended.insert(cost.appended_key);
     note_size(command);
   }
   if (missing_bytes != 0) admitted_bytes_ = 0;

@@ -38,7 +38,7 @@ WriteCost& WriteCost::operator+=(const WriteCost& other) {
   return *this;
 }
 
-WriteCost WriteCosts::of_command(std::string_view bytes) const {
+WriteCost WriteCosts::of_command(std::string_view bytes, const AppendedKeys& paid) const {
   const auto command = parsed_or_empty<pb::Command>(bytes);
   if (command.has_v3_write())
     return of_v3(static_cast<V3WriteKind>(command.v3_write().kind()), command.v3_write().request());
@@ -51,7 +51,7 @@ WriteCost WriteCosts::of_command(std::string_view bytes) const {
     // A member's own writes report lost agents. Its store calls come from the clients of a TCPStore port.
     const bool is_own =
         auth::Caller{command.caller()} == auth::Caller::kMember && kind != rendezvous::Kind::kStoreCall;
-    return is_own ? WriteCost() : of_rally(kind, command.rally_write().request());
+    return is_own ? WriteCost() : of_rally(kind, command.rally_write().request(), paid);
   }
   WriteCost cost;
   for (const int64_t id : command.lease_expiry().ids()) cost += of_lease(id);
@@ -177,8 +177,18 @@ WriteCost WriteCosts::of_v2(const v2::WriteRequest& request) const {
 }
 
 /// A worker store is cleared by one deleted range, and a job has a bounded number of rows.
-WriteCost WriteCosts::of_rally(rendezvous::Kind kind, std::string_view request) const {
+WriteCost WriteCosts::of_rally(rendezvous::Kind kind, std::string_view request,
+                               const AppendedKeys& paid) const {
   WriteCost cost{.bytes = 3 * (kRowCostBytes + request.size()), .adds_rows = true};
+  if (kind == rendezvous::Kind::kStoreCall) {
+    const auto call = parsed_or_empty<v1::StoreRequest>(request);
+    if (call.operation() == v1::STORE_APPEND && call.keys_size() != 0) {
+      cost.appended_key = call.run() + '\0' + std::to_string(call.attempt()) + '\0' + call.keys(0);
+      if (!paid.contains(cost.appended_key))
+        cost.bytes += machine_.rally().store().value_bytes(call) + unapplied_value_bytes_;
+      return cost;
+    }
+  }
   if (request.size() > kDeletingCallBytesMax) return cost;
   const RunDemand demand = demand_of(kind, request, machine_.rally());
   cost.adds_rows = demand.adds_history || demand.growth.bytes > 0;

@@ -1,10 +1,13 @@
 // Estimates how many bytes of the disk a write takes, in the log and in the engine, until it is compacted.
 //
 // A short request can cost much: a delete stores the name of each key again, and a put with ignore_value
-// stores the old value again. The estimates read this member's state, so they are no replicated rules.
+// or an append stores the old value again. The estimates read this member's state, so they are no replicated
+// rules.
 #pragma once
 
 #include <cstdint>
+#include <set>
+#include <string>
 #include <string_view>
 
 #include "server/state/state_machine.h"
@@ -17,9 +20,14 @@ struct WriteCost {
   uint64_t bytes = 0;
   uint64_t deleted_keys = 0;
   bool adds_rows = false;  ///< False if it only deletes.
+  /// Of an append: it names the key whose old value is part of `bytes`.
+  std::string appended_key = {};
 
   WriteCost& operator+=(const WriteCost& other);
 };
+
+/// The keys to which earlier commands of an entry append. Only the last value of an entry reaches the disk.
+using AppendedKeys = std::set<std::string>;
 
 class WriteCosts {
  public:
@@ -29,10 +37,11 @@ class WriteCosts {
       : machine_(machine), bytes_max_(bytes_max), unapplied_value_bytes_(unapplied_value_bytes) {}
 
   /// Of an encoded pb::Command.
-  [[nodiscard]] WriteCost of_command(std::string_view bytes) const;
+  [[nodiscard]] WriteCost of_command(std::string_view bytes, const AppendedKeys& paid = {}) const;
   [[nodiscard]] WriteCost of_v3(V3WriteKind kind, std::string_view request) const;
   [[nodiscard]] WriteCost of_v2(const v2::WriteRequest& request) const;
-  [[nodiscard]] WriteCost of_rally(rendezvous::Kind kind, std::string_view request) const;
+  [[nodiscard]] WriteCost of_rally(rendezvous::Kind kind, std::string_view request,
+                                   const AppendedKeys& paid = {}) const;
 
   /// Of an entry without commands, which ends the leases and v2 keys that are overdue at its time.
   [[nodiscard]] WriteCost of_expiry(Instant cluster_time) const;

@@ -34,6 +34,12 @@ class WriteBatch {
   void put(std::string key, std::string value) {
     operations_.push_back({Operation::Kind::kPut, std::move(key), std::move(value)});
   }
+  /// Like put(), but it replaces the last operation if that puts the same key.
+  void overwrite(std::string key, std::string value) {
+    if (!empty() && operations_.back().kind == Operation::Kind::kPut && operations_.back().key == key)
+      operations_.pop_back();
+    put(std::move(key), std::move(value));
+  }
   /// Saves a copy of the value.
   void put_shared(std::string key, Bytes value) {
     operations_.push_back({Operation::Kind::kPut, std::move(key), {}, std::move(value)});

@@ -275,6 +275,14 @@ def test_a_follower_without_room_for_a_snapshot_waits(disks: Disks) -> None:
     assert [V3(follower).get(key) for key in ("old", "k/27")] == ["v", LARGE]
 
 
+def test_many_small_appends_to_a_large_value_are_taken(disks: Disks) -> None:
+    node = disks.cluster.leader()
+    store(node, "SET", ["k"], [LARGE])
+    with concurrent.futures.ThreadPoolExecutor(50) as pool:
+        list(pool.map(lambda _: store(node, "APPEND", ["k"], ["y"]), range(1000)))
+    assert store(node, "GET", ["k"])["values"] == [encode(LARGE + "y" * 1000)]
+
+
 def test_short_requests_that_rewrite_large_values_do_not_overfill_the_disks(disks: Disks) -> None:
     keys = [f"k/{number}" for number in range(30)]
     for key in keys:

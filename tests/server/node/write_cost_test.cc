@@ -85,6 +85,33 @@ TEST_F(WriteCostTest, ADeleteCostsTheNamesOfItsKeys) {
   expect_estimated({v3_command(V3WriteKind::kDeleteRange, delete_prefix())});
 }
 
+TEST_F(WriteCostTest, TheAppendsOfAnEntryCostThePresentValueOnce) {
+  start();
+  const auto append = [&](const std::string& key, size_t bytes) {
+    v1::StoreRequest request;
+    request.set_run("job");
+    request.set_operation(v1::STORE_APPEND);
+    request.add_keys(key);
+    request.add_values(std::string(bytes, 'v'));
+    pb::Command command;
+    command.mutable_rally_write()->set_kind(static_cast<uint32_t>(rendezvous::Kind::kStoreCall));
+    command.mutable_rally_write()->set_request(request.SerializeAsString());
+    return numbered(std::move(command));
+  };
+  constexpr size_t kValueBytes = 1 << 20;
+  apply({append("a", kValueBytes), append("b", kValueBytes)});
+  AppendedKeys paid;
+  WriteCost total;
+  for (int i = 0; i < 1000; ++i) {
+    const WriteCost cost =
+        WriteCosts(*machine_, UINT64_MAX).of_command(append(i % 2 == 0 ? "a" : "b", 8).view(), paid);
+    paid.insert(cost.appended_key);
+    total += cost;
+  }
+  EXPECT_GT(total.bytes, 2 * kValueBytes);
+  EXPECT_LT(total.bytes, 3 * kValueBytes);
+}
+
 TEST_F(WriteCostTest, NestedAndOverlappingDeletesCountAFewTimesAtMost) {
   start();
   etcdserverpb::TxnRequest txn;
