@@ -91,6 +91,15 @@ std::string Channel::endpoint() const {
   return connection ? connection->endpoint().text : std::string();
 }
 
+size_t Channel::endpoint_count() const {
+  return dispatcher_->dialer().options().endpoints.size();
+}
+
+void Channel::report_lost_state() {
+  ++state_losses_;
+  dispatcher_->leave_member(dispatcher_->dialer().connection().get(), Dialer::Fault::kOtherState);
+}
+
 void Channel::set_endpoints(std::vector<std::string> endpoints) {
   dispatcher_->dialer().set_endpoints(std::move(endpoints));
 }

@@ -143,6 +143,12 @@ class Channel {
 
   /// The connected member as the options name it, or an empty string.
   [[nodiscard]] std::string endpoint() const;
+  /// The number of endpoints in the options.
+  [[nodiscard]] size_t endpoint_count() const;
+  /// The connected member lacks state that the cluster had. New calls go to the next endpoint.
+  void report_lost_state();
+  /// How often that was reported. When it grows, numbers such as attempts may repeat.
+  [[nodiscard]] uint64_t state_losses() const { return state_losses_; }
   /// Open calls stay at their member. If the list is empty, calls that wait for a connection keep waiting.
   void set_endpoints(std::vector<std::string> endpoints);
 
@@ -156,6 +162,7 @@ class Channel {
   Timers& timers_;
   const Duration call_timeout_;
   const std::shared_ptr<Dispatcher> dispatcher_;
+  uint64_t state_losses_ = 0;
 };
 
 }  // namespace rallypoint::client

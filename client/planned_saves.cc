@@ -249,6 +249,7 @@ NodeSaves::~NodeSaves() {
 void NodeSaves::take(const RendezvousClient::News& news) {
   using What = RendezvousClient::News::What;
   if (news.what == What::kSave) return parts_->offer(news.count);
+  if (news.what == What::kNote) return;
   if (news.what == What::kNewcomers || news.what == What::kSuspended || news.what == What::kResumed) return;
   parts_->end_round();
   parts_->end_notice();

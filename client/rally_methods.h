@@ -19,6 +19,7 @@ inline constexpr Method<v1::ReopenRequest, v1::RunResponse> kReopen{"/rallypoint
 inline constexpr Method<v1::ConfigureRequest, v1::RunResponse> kConfigure{"/rallypoint.v1.Rendezvous/Configure", true};
 inline constexpr Method<v1::FailRequest, v1::RunResponse> kFail{"/rallypoint.v1.Rendezvous/Fail", true};
 inline constexpr Method<v1::PromiseRequest, v1::RunResponse> kPromise{"/rallypoint.v1.Rendezvous/Promise", true};
+inline constexpr Method<v1::HoldRequest, v1::RunResponse> kHoldRound{"/rallypoint.v1.Rendezvous/Hold", true};
 inline constexpr Method<v1::HealthRequest, v1::RunResponse> kHealth{"/rallypoint.v1.Rendezvous/Health", true};
 inline constexpr Method<v1::DescribeRequest, v1::RunResponse> kDescribe{"/rallypoint.v1.Rendezvous/Describe"};
 inline constexpr Method<v1::TokenRequest, v1::TokenResponse> kRunToken{"/rallypoint.v1.Rendezvous/Token"};

@@ -1,5 +1,7 @@
 #include "client/rendezvous_client.h"
 
+#include <algorithm>
+#include <boost/asio/ip/host_name.hpp>
 #include <boost/asio/post.hpp>
 #include <map>
 #include <random>
@@ -8,9 +10,21 @@
 
 namespace rallypoint::client {
 
+namespace {
+
+RendezvousClient::Settings with_own_host(RendezvousClient::Settings settings) {
+  boost::system::error_code ignored;
+  if (settings.host.empty()) settings.host = boost::asio::ip::host_name(ignored);
+  // The cluster would refuse a join with invalid UTF-8.
+  if (std::ranges::any_of(settings.host, [](unsigned char byte) { return byte > '~'; })) settings.host.clear();
+  return settings;
+}
+
+}  // namespace
+
 struct RendezvousClient::Parts : std::enable_shared_from_this<Parts> {
   Parts(Channel& channel, Settings settings, OnNews on_news)
-      : channel(channel), session(std::move(settings)), on_news(std::move(on_news)), timer(channel.make_timer()) {}
+      : channel(channel), session(with_own_host(std::move(settings))), on_news(std::move(on_news)), timer(channel.make_timer()) {}
 
   /// Does what the session wants, and tells its news, later: nothing of it happens inside a call from outside.
   void pump() {
@@ -20,6 +34,7 @@ struct RendezvousClient::Parts : std::enable_shared_from_this<Parts> {
         channel.cancel(it->second);
         calls.erase(it);
       }
+    if (actions.leaves_member) channel.report_lost_state();
     for (auto& send : actions.sends) {
       CallOptions options;
       options.repeatable = send.resend;
@@ -30,6 +45,7 @@ struct RendezvousClient::Parts : std::enable_shared_from_this<Parts> {
         const auto self = weak.lock();
         if (self == nullptr) return;
         self->calls.erase(id);
+        self->session.set_source({self->channel.endpoint(), self->channel.endpoint_count()});
         self->session.answered(id, status, message, self->channel.now());
         self->pump();
       });
@@ -119,6 +135,17 @@ void RendezvousClient::promise(Duration how_long, const std::string& reason, Don
   request.set_for_ms(how_long.us / 1000);
   request.set_reason(reason);
   parts_->ask(kPromise, request, std::move(done));
+}
+
+void RendezvousClient::hold(Duration how_long, const std::string& reason, Done done) {
+  v1::HoldRequest request;
+  request.set_run(settings().run);
+  request.set_node(settings().node.name());
+  request.set_incarnation(settings().node.incarnation());
+  request.set_round(round().round().number());
+  request.set_for_ms(how_long.us / 1000);
+  request.set_reason(reason);
+  parts_->ask(kHoldRound, request, std::move(done));
 }
 
 void RendezvousClient::health(bool healthy, const std::string& reason, Duration valid_for, Done done) {

@@ -54,6 +54,8 @@ class RendezvousClient {
   void fail(const std::string& reason, Done done);
   /// Silent on purpose for so long, e.g. while a checkpoint is written; defers a change of size.
   void promise(Duration how_long, const std::string& reason, Done done);
+  /// After OK, no later round starts within `how_long` of this call, unless this agent joins or leaves.
+  void hold(Duration how_long, const std::string& reason, Done done);
   void health(bool healthy, const std::string& reason, Duration valid_for, Done done);
   void close(const std::string& reason, bool succeeded, Done done);
   void reopen(Done done);

@@ -109,6 +109,7 @@ struct TcpStoreProxy::Parts : std::enable_shared_from_this<Parts> {
   std::shared_ptr<StoreCaller> store;
   std::set<std::shared_ptr<TcpStoreSession>> sessions;
   bool bare_keys = false;
+  uint64_t state_losses = 0;  ///< of the channel, when the attempt began
   uint64_t begun = 0;  ///< times; what was accepted for an earlier one is dropped
 };
 
@@ -155,7 +156,10 @@ uint16_t TcpStoreProxy::port() const {
 }
 
 void TcpStoreProxy::begin(uint64_t attempt) {
-  if (parts_->store && parts_->store->attempt() == attempt) return;
+  // A cluster that has lost its state uses the numbers of attempts again, and the cached keys are wrong then.
+  const uint64_t losses = parts_->channel.state_losses();
+  const bool may_repeat = std::exchange(parts_->state_losses, losses) != losses;
+  if (parts_->store && parts_->store->attempt() == attempt && !may_repeat) return;
   parts_->end();
   parts_->store = std::make_shared<StoreCaller>(parts_->channel, parts_->settings.run, attempt, parts_->settings.keep && attempt == 0);
   parts_->accept(parts_->first);

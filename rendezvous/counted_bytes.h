@@ -45,8 +45,9 @@ inline uint64_t counted_bytes(const v1::Run& run) {
 inline uint64_t counted_bytes(const v1::Member& node) {
   return kNodeRowBytes + node.run().size() + node.node().ByteSizeLong() + node.health_reason().size() +
          node.facts().ByteSizeLong() + node.predecessor().size() + node.challenger().ByteSizeLong() +
-         node.challenger_facts().ByteSizeLong() + node.wanted().ByteSizeLong() +
-         node.promise_reason().size() + sizeof(int64_t) * static_cast<uint64_t>(node.failures_us_size());
+         node.challenger_facts().ByteSizeLong() + node.wanted().ByteSizeLong() + node.traits().host().size() +
+         node.challenger_traits().host().size() + node.promise_reason().size() +
+         sizeof(int64_t) * static_cast<uint64_t>(node.failures_us_size());
 }
 
 /// Takes O(seats).

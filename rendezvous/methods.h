@@ -45,6 +45,8 @@ enum class Kind : uint32_t {
   kSetDrain = 115,
   kListDrains = 116,
   kPreviewDrain = 117,
+  kHold = 118,
+  kResume = 119,
   kStoreCall = 200,
   kListStores = 201,
   kSubmit = 300,
@@ -91,6 +93,8 @@ Status validate(const v1::ReopenRequest& request);
 Status validate(const v1::ConfigureRequest& request);
 Status validate(const v1::FailRequest& request);
 Status validate(const v1::PromiseRequest& request);
+Status validate(const v1::HoldRequest& request);
+Status validate(const v1::ResumeRequest& request);
 Status validate(const v1::HealthRequest& request);
 Status validate(const v1::DescribeRequest& request);
 Status validate(const v1::NoticeRequest& request);
@@ -149,6 +153,12 @@ inline constexpr std::tuple kMethods{
     write_row<v1::PromiseRequest, v1::RunResponse>(
         Kind::kPromise, "/rallypoint.v1.Rendezvous/Promise", "/rendezvous/promise", Handler::kRuns,
         Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k1, Demand::kHistory, Kept::kRun),
+    write_row<v1::HoldRequest, v1::RunResponse>(
+        Kind::kHold, "/rallypoint.v1.Rendezvous/Hold", "/rendezvous/hold", Handler::kRuns,
+        Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, since::kHolds, Demand::kNothing, Kept::kRun),
+    write_row<v1::ResumeRequest, v1::ResumeResponse>(
+        Kind::kResume, "/rallypoint.v1.Rendezvous/Resume", "/rendezvous/resume", Handler::kRuns,
+        Rights::kWriteRun, Logged::kAlways, Answered::kHeld, since::kInterruptions, Demand::kNothing, Kept::kFlat),
     write_row<v1::HealthRequest, v1::RunResponse>(
         Kind::kHealth, "/rallypoint.v1.Rendezvous/Health", "/rendezvous/health", Handler::kRuns,
         Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, ClusterVersion::k1, Demand::kEstimated, Kept::kRun),

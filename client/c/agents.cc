@@ -32,7 +32,7 @@ namespace {
 std::string news_as_json(const RendezvousClient::News& news, const RendezvousClient& session) {
   using What = RendezvousClient::News::What;
   static constexpr std::array kNames = {"joined", "refused",   "newcomers", "broken", "closed",
-                                        "lost",   "suspended", "resumed",   "save"};
+                                        "lost",   "suspended", "resumed",   "save",   "note"};
   std::string text = "{\"what\":" + json_quoted(kNames.at(static_cast<size_t>(news.what)));
   const auto add = [&text](const char* name, const std::string& json) {
     text += "," + json_quoted(name) + ":" + json;
@@ -106,7 +106,7 @@ rp_agent* rp_agent_open(rp_client* client, const char* settings, char** out) {
   int64_t rounds_max = 0;
   const Status status = read_arguments(settings, "settings",
                                        {{"run", &parsed.run},
-                                        {"node", &parsed.node},
+                                        {"node", MessageAndText{&parsed.node, "host", &parsed.host}},
                                         {"config", &parsed.config},
                                         {"job_key", &parsed.job_key},
                                         {"dialect", &parsed.dialect},
@@ -115,6 +115,7 @@ rp_agent* rp_agent_open(rp_client* client, const char* settings, char** out) {
                                         {"members", &parsed.members},
                                         {"fenced", &parsed.fenced},
                                         {"resumable", &parsed.resumable},
+                                        {"notes", &parsed.notes},
                                         {"agrees_on_saves", &parsed.agrees_on_saves},
                                         {"max_rounds_without_step", &rounds_max}});
   if (!status.is_ok()) return return_null(status, out);

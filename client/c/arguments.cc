@@ -44,6 +44,14 @@ struct ArgumentReader {
   Status operator()(google::protobuf::Message* target) const {
     return from_json(boost::json::serialize(value), *target);
   }
+  Status operator()(const MessageAndText& target) const {
+    boost::json::value rest = value;
+    if (boost::json::object* object = rest.if_object(); object != nullptr && object->contains(target.name)) {
+      if (const auto* text = object->at(target.name).if_string()) *target.text = std::string(*text);
+      object->erase(target.name);
+    }
+    return from_json(boost::json::serialize(rest), *target.message);
+  }
 };
 
 Status unknown_argument(const std::string& what, std::string_view name,

@@ -29,11 +29,18 @@ Reason last_reason();
 /// Writes the text or the error to *out, and returns the code.
 int return_text(const Result<std::string>& text, char** out);
 
+/// A message whose JSON object may have one more member, which is a text.
+struct MessageAndText {
+  google::protobuf::Message* message;
+  std::string_view name;
+  std::string* text;
+};
+
 /// A member of a JSON object and the variable that receives it. Durations are given in milliseconds.
 struct Argument {
   std::string_view name;
   std::variant<std::string*, bool*, int64_t*, Duration*, std::vector<std::string>*,
-               google::protobuf::Message*>
+               google::protobuf::Message*, MessageAndText>
       target;
 };
 enum class UnknownNames { kRefuse, kIgnore };

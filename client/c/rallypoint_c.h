@@ -96,8 +96,9 @@ int rp_poller_take(rp_poller* poller, uint64_t* tags, int capacity);
 void rp_poller_close(rp_poller* poller);
 
 // An agent of a run (client/rendezvous_client.h). settings: {"run", "node": {...}, "config": {...}, "job_key", "dialect",
-// "take_over", "members", "fenced", "resumable", "agrees_on_saves", "facts", "max_rounds_without_step"};
+// "take_over", "members", "fenced", "resumable", "notes", "agrees_on_saves", "facts", "max_rounds_without_step"};
 // node, config and facts as in rendezvous.proto; an incarnation of 0 is replaced by a random one.
+// node may also have "host", by which a drain finds the agent; it defaults to the name of this machine.
 rp_agent* rp_agent_open(rp_client* client, const char* settings, char** out);
 void rp_agent_join(rp_agent* agent, double timeout_s);
 // The next piece of news: {"what": "joined"|"refused"|"newcomers"|"broken"|"closed"|"lost", "text", "culprit", "count", "deferred",
@@ -105,6 +106,7 @@ void rp_agent_join(rp_agent* agent, double timeout_s);
 // A resumable agent that cannot reach the cluster gets "suspended" instead of "lost" and must freeze its workers at once. They may
 // continue after "resumed". After "lost", "broken" or "closed" they must be ended.
 // With "agrees_on_saves" it also gets "save", and must answer with Rendezvous/Agree for the save with the number "count".
+// With "notes" it also gets "note", whose "text" is a line for the log.
 int rp_agent_next(rp_agent* agent, double timeout_s, char** out);
 // action: leave {"reason", "finished"}, fail {"reason"}, promise {"for_ms", "reason"}, health {"healthy", "reason", "valid_ms"},
 // close {"reason", "succeeded"}, reopen {}, describe {}, stop {}. *out: RunResponse as JSON, or the error.

@@ -214,11 +214,14 @@ void Dialer::drop_connection(Status reason) {
 
 bool Dialer::leave(const Connection* connection, Fault fault) {
   if (connection == nullptr || connection != current_.get()) return false;
-  // A name may have gained addresses since its lookup.
-  if (!has_other_endpoints() && !(fault == Fault::kSilent && is_current_named_)) return false;
-  const char* reason = fault == Fault::kSilent ? " does not answer calls" : " cannot serve calls now";
+  // A name may have gained addresses since its lookup, and a proxy may choose another member.
+  const bool may_find_another = fault == Fault::kOtherState || (fault == Fault::kSilent && is_current_named_);
+  if (!has_other_endpoints() && !may_find_another) return false;
+  const char* reason = fault == Fault::kSilent       ? " does not answer calls"
+                       : fault == Fault::kOtherState ? " lacks data that the cluster had"
+                                                     : " cannot serve calls now";
   drop_connection(Status::unavailable("member " + connection->where() + reason));
-  if (fault == Fault::kSilent && targets_.size() > 1) plan_.avoid_last();
+  if (fault != Fault::kUnavailable && targets_.size() > 1) plan_.avoid_last();
   return true;
 }
 

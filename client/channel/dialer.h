@@ -41,6 +41,7 @@ class Dialer {
   enum class Fault {
     kUnavailable,  ///< It has answered Unavailable, for example because it has no leader.
     kSilent,       ///< It does not answer. It is dialled again only after another member has failed.
+    kOtherState,   ///< It lacks state that the caller knows. Like kSilent, but a single endpoint is left too.
   };
 
   Dialer(Owner& owner, boost::asio::io_context& loop, Timers& timers, ChannelOptions options, Random& random,

@@ -9,6 +9,8 @@ namespace {
 
 constexpr std::string_view kJoinMethod = "/rallypoint.v1.Rendezvous/Join", kWatchMethod = "/rallypoint.v1.Rendezvous/Watch";
 constexpr std::string_view kFailMethod = "/rallypoint.v1.Rendezvous/Fail";
+constexpr std::string_view kResumeMethod = "/rallypoint.v1.Rendezvous/Resume", kDescribeMethod = "/rallypoint.v1.Rendezvous/Describe";
+constexpr Duration kOutageMin = Duration::seconds(1);  // a shorter time without contact is only a change of the member
 constexpr size_t kOpenWatchesMax = 16;  // beyond it the oldest is cancelled, which counts as a closed connection
 constexpr Duration kAfterStall = Duration::seconds(1);  // by then what came meanwhile has been heard
 constexpr Duration kPauseMin = Duration::millis(10), kPauseMax = Duration::seconds(1);
@@ -28,6 +30,9 @@ bool is_transient(const Status& status) {
       return false;
   }
 }
+
+/// True for the answer of a member that knows no such run, or no such round of it.
+bool is_denial(const Status& status) { return status.code() == Code::kNotFound || status.code() == Code::kInvalidArgument; }
 
 RendezvousSession::News news_of(RendezvousSession::News::What what, const v1::WatchResponse& response) {
   return {what, {}, response.cause(), response.culprit(), response.newcomers(), response.deferred(), what == RendezvousSession::News::What::kLost};
@@ -68,6 +73,8 @@ void RendezvousSession::drop_calls() {
   closed_since_.reset();
   suspended_since_.reset();
   unheld_since_.reset();
+  returned_at_.reset();
+  interruption_.reset();
   retry_at_.reset();
   pause_ = {};
 }
@@ -75,6 +82,13 @@ void RendezvousSession::drop_calls() {
 void RendezvousSession::join(Instant now, Duration timeout) {
   stop(now);
   state_ = State::kJoining;
+  join_until_ = timeout.us > 0 ? std::optional(now + timeout) : std::nullopt;
+  search_ ? ask_for_round(now) : send_join(round_.round().number());
+}
+
+void RendezvousSession::send_join(uint64_t after_round) {
+  search_.reset();
+  after_round_ = after_round;
   v1::JoinRequest request;
   request.set_run(settings_.run);
   *request.mutable_node() = settings_.node;
@@ -84,11 +98,14 @@ void RendezvousSession::join(Instant now, Duration timeout) {
   request.set_job_key(settings_.job_key);
   request.set_dialect(settings_.dialect);
   if (settings_.facts.ByteSizeLong() != 0) *request.mutable_facts() = settings_.facts;
-  request.set_after_round(round_.round().number());
+  request.set_after_round(after_round);
   request.set_take_over(settings_.take_over);
   request.set_members(settings_.members);
   request.set_agrees_on_saves(settings_.agrees_on_saves);
   request.set_max_rounds_without_step(settings_.max_rounds_without_step);
+  if (!settings_.host.empty()) request.mutable_traits()->set_host(settings_.host);
+  if (settings_.resumable) request.mutable_traits()->set_resumes(true);
+  const Duration timeout = join_until_ ? std::max(*join_until_ - last_seen_, Duration::micros(1)) : Duration();
   // The same incarnation asking again is the same join, so the channel may carry it from member to member.
   send(kJoinMethod, request.SerializeAsString(), true, timeout, held_);
 }
@@ -105,6 +122,7 @@ void RendezvousSession::watch() {
   v1::WatchRequest request;
   request.set_run(settings_.run);
   request.set_round(round_.round().number());
+  request.set_began_us(round_.round().began_us());
   request.set_seen(seen_);
   request.set_node(settings_.node.name());
   request.set_incarnation(settings_.node.incarnation());
@@ -127,6 +145,7 @@ void RendezvousSession::watch() {
 void RendezvousSession::prove(Proof step) {
   cancel(proof_);
   proof_step_ = step;
+  if (step == Proof::kResume) return send(kResumeMethod, resume_request(/*declines=*/false), false, {}, proof_);
   if (step == Proof::kWrite) {
     // Servers of every release put a failure of round 0 through the log, and then refuse it because that round is over.
     v1::FailRequest request;
@@ -137,15 +156,20 @@ void RendezvousSession::prove(Proof step) {
   v1::WatchRequest request;  // it has seen no news, so it is answered at once
   request.set_run(settings_.run);
   request.set_round(round_.round().number());
+  request.set_began_us(round_.round().began_us());
   const Duration timeout = std::clamp(Duration::micros((last_seen_ - *unheld_since_).us / 4), liveness::kConfirmTimeoutMin, liveness::kConfirmTimeoutMax);
   send(kWatchMethod, request.SerializeAsString(), false, timeout, proof_);
 }
 
 void RendezvousSession::on_proof(const Status& status, std::string_view message, Instant now) {
   proof_ = 0;
+  if (is_denial(status)) return on_watch_denied(status, now);
+  if (proof_step_ == Proof::kResume) return status.is_ok() ? prove(Proof::kRead) : retry_later(now);
   if (proof_step_ == Proof::kWrite) return status.code() == Code::kFailedPrecondition ? prove(Proof::kReadAfterWrite) : retry_later(now);
   v1::WatchResponse response;
   if (!status.is_ok() || !response.ParseFromArray(message.data(), static_cast<int>(message.size()))) return retry_later(now);
+  search_.reset();
+  if (awaits_others(response, now)) return prove(Proof::kResume);
   if (end_if_over(response)) return;
   long_grace_ = long_grace_ && response.long_grace();  // it may begin only with a watch that tells the member so
   Watch& watch = watches_.back();
@@ -161,6 +185,9 @@ void RendezvousSession::on_proof(const Status& status, std::string_view message,
 void RendezvousSession::confirm(Instant now) {
   cancel(proof_);
   cancel_older_watches();
+  // After an interruption all agents are known to be back, so the next loss is another matter.
+  if (std::exchange(interruption_, std::nullopt)) returned_at_.reset();
+  else if (suspended_since_ || (unheld_since_ && now - *unheld_since_ >= kOutageMin)) returned_at_ = now;
   unheld_since_.reset();
   closed_since_.reset();
   pause_ = {};
@@ -176,16 +203,18 @@ void RendezvousSession::answered(uint64_t id, const Status& status, std::string_
   if (id == 0 || !check(now)) return;
   if (id == proof_) return on_proof(status, message, now);
   if (const auto watch = std::find_if(watches_.begin(), watches_.end(), [&](const Watch& one) { return one.id == id; }); watch != watches_.end()) {
-    if (id == held_ && status.is_ok()) heard_at_ = std::max(heard_at_, watch->contact->heard_at);
+    v1::WatchResponse response;
+    const bool is_news = status.is_ok() && response.ParseFromArray(message.data(), static_cast<int>(message.size())) && !response.interrupted();
+    if (id == held_ && is_news) heard_at_ = std::max(heard_at_, watch->contact->heard_at);
     if (!status.is_ok() && !watch->contact->is_tracked && !closed_since_) closed_since_ = unsure_since_;
     watches_.erase(watch);
     // Of an older watch only the end of the round matters. The newest one repeats other news.
-    v1::WatchResponse response;
-    if (id != held_ && status.is_ok() && response.ParseFromArray(message.data(), static_cast<int>(message.size()))) end_if_over(response);
+    if (id != held_ && is_news) end_if_over(response);
   }
   if (id != held_) return;
   held_ = 0;
   if (lingers_) on_lingering(status, message, now);
+  else if (state_ == State::kJoining && search_) on_round_described(status, message, now);
   else if (state_ == State::kJoining) on_joined(status, message);
   else on_news(status, message, now);
 }
@@ -194,13 +223,16 @@ void RendezvousSession::on_joined(const Status& status, std::string_view message
   News news;
   v1::JoinResponse response;
   if (status.is_ok() && !response.ParseFromArray(message.data(), static_cast<int>(message.size())))
-    return end({News::What::kRefused, Status::internal("the answer is malformed: JoinResponse"), {}, {}, 0, false, false});
-  if (!status.is_ok()) {
-    news.what = News::What::kRefused;
-    news.status = status;
-    news.text = status.message();
-    return end(std::move(news));
+    return refuse(Status::internal("the answer is malformed: JoinResponse"));
+  // The rest of the request was accepted before, so only after_round can be wrong.
+  if (is_denial(status) && after_round_ != 0) {
+    note_denial(last_seen_);
+    retry_at_ = last_seen_ + kPauseMax;
+    return;
   }
+  if (!status.is_ok()) return refuse(status);
+  // The answer may have waited while this process was stopped, and the seat may be another agent's by now.
+  if (const auto woke_at = std::exchange(returned_at_, std::nullopt); woke_at && last_seen_ - *woke_at <= kAfterStall) return send_join(after_round_);
   round_ = std::move(response);
   seen_ = round_.serial();
   long_grace_ = round_.long_grace();
@@ -216,12 +248,18 @@ void RendezvousSession::on_news(const Status& status, std::string_view message, 
   v1::WatchResponse response;
   if (!status.is_ok() || !response.ParseFromArray(message.data(), static_cast<int>(message.size()))) {
     if (status.is_ok() || is_transient(status)) return retry_later(now);
+    if (is_denial(status)) return on_watch_denied(status, now);
     News news;
     news.what = News::What::kLost;
     news.status = status;
     news.text = status.message();
     news.by_server = true;
     return end(std::move(news));
+  }
+  search_.reset();
+  if (awaits_others(response, now)) {
+    seen_ = response.serial();
+    return watch();
   }
   if (end_if_over(response)) return;
   if (!suspended_since_) confirm(now);
@@ -235,11 +273,19 @@ void RendezvousSession::on_news(const Status& status, std::string_view message, 
 
 bool RendezvousSession::end_if_over(const v1::WatchResponse& response) {
   if (!response.lost() && !response.closed() && !response.broken()) return false;
+  end_round(response);
+  return true;
+}
+
+void RendezvousSession::end_round(const v1::WatchResponse& response) {
+  search_.reset();
   seen_ = response.serial();
   // The loss of an agent breaks its round, and the answer then names it only as the culprit.
   const bool is_lost = response.lost() || (suspended_since_ && !response.closed() && response.culprit() == settings_.node.name());
   end(news_of(is_lost ? News::What::kLost : response.closed() ? News::What::kClosed : News::What::kBroken, response));
-  return true;
+  // The caller may wait in the round's store, which ends only now. No answer is needed, because a join has the same effect.
+  uint64_t unused = 0;
+  if (response.interrupted()) send(kResumeMethod, resume_request(/*declines=*/true), true, liveness::kReturnSpread, unused);
 }
 
 void RendezvousSession::end(News news) {
@@ -275,6 +321,7 @@ void RendezvousSession::retry_later(Instant now) {
   held_ = 0;
   cancel(proof_);
   if (!unheld_since_) unheld_since_ = unsure_since_;
+  if (suspended_since_) interruption_.reset();  // The wait starts again when the agent is back.
   if (pause_.us == 0) {
     pause_ = kPauseMin;
     return watch();
@@ -304,11 +351,13 @@ Instant RendezvousSession::fence_time() const {
 bool RendezvousSession::check(Instant now) {
   const Instant before = std::exchange(last_seen_, now);
   if (state_ != State::kMember) {  // nothing was to be missed until now
+    if (state_ == State::kJoining && now - before > kOutageMin) returned_at_ = now;
     stall_ = {now, now};
     unsure_since_ = now;
     return true;
   }
   if (now - before > Duration::micros(2 * kTick.us)) stall_ = {before, now};
+  if (now - before >= liveness::kNotice) returned_at_ = now;
   // What is only heard of now may have happened at any time since.
   unsure_since_ = now - stall_.second <= kAfterStall ? stall_.first : before;
   read_contacts(before);
@@ -325,13 +374,13 @@ bool RendezvousSession::check(Instant now) {
     end(std::move(news));
     return false;
   }
-  suspended_since_ = now;
-  actions_.news.push_back(std::move(news));
+  suspend(std::move(news.text), now);
   if (!unheld_since_) retry_later(now);
   return true;
 }
 
 std::optional<Instant> RendezvousSession::next_tick(Instant now) const {
+  if (state_ == State::kJoining) return now + kTick;  // to notice that the process was stopped
   if (lingers_ && retry_at_) return std::max(*retry_at_, now);
   if (state_ != State::kMember) return std::nullopt;
   Instant next = now + kTick;
@@ -341,7 +390,111 @@ std::optional<Instant> RendezvousSession::next_tick(Instant now) const {
 }
 
 void RendezvousSession::tick(Instant now) {
-  if (check(now) && (state_ == State::kMember || lingers_) && retry_at_ && *retry_at_ <= now) watch();
+  if (!check(now)) return;
+  if (interruption_ && interruption_->until <= now) return end_round(std::exchange(interruption_, std::nullopt)->end);
+  if (retry_at_ && *retry_at_ <= now) state_ == State::kJoining ? ask_for_round(now) : watch();
+}
+
+void RendezvousSession::suspend(std::string text, Instant now) {
+  suspended_since_ = now;
+  actions_.news.push_back({.what = News::What::kSuspended, .text = std::move(text)});
+}
+
+void RendezvousSession::note(std::string text) {
+  if (settings_.notes) actions_.news.push_back({.what = News::What::kNote, .text = std::move(text)});
+}
+
+void RendezvousSession::refuse(Status status) {
+  std::string text = status.message();
+  end({.what = News::What::kRefused, .status = std::move(status), .text = std::move(text)});
+}
+
+// ---- An interrupted round
+
+bool RendezvousSession::awaits_others(const v1::WatchResponse& response, Instant now) {
+  if (!response.interrupted()) {
+    if (interruption_) interruption_->until = std::max(interruption_->until, now + liveness::kConfirmTimeoutMax);  // for the proof
+    return false;
+  }
+  if (interruption_) return true;
+  const bool was_away = suspended_since_ || (unheld_since_ && now - *unheld_since_ >= kOutageMin);
+  if (was_away) returned_at_ = now;
+  // An agent that has kept its contact knows that the lost node has a fault of its own.
+  if (!returned_at_ || now - *returned_at_ >= liveness::kReturnSpread) return false;
+  interruption_ = {*returned_at_ + liveness::kReturnSpread, response};
+  if (!unheld_since_) unheld_since_ = now;
+  // The round may have broken long ago, so the next one may be due before the wait is over.
+  if (was_away && settings_.fenced && !suspended_since_) suspend(response.cause(), now);
+  note("round " + std::to_string(round_.round().number()) + " was interrupted, and goes on if all its agents come back: " + response.cause());
+  return true;
+}
+
+std::string RendezvousSession::resume_request(bool declines) const {
+  v1::ResumeRequest request;
+  request.set_run(settings_.run);
+  request.set_node(settings_.node.name());
+  request.set_incarnation(settings_.node.incarnation());
+  request.set_round(round_.round().number());
+  request.set_declines(declines);
+  request.set_agrees_on_saves(settings_.agrees_on_saves);
+  return request.SerializeAsString();
+}
+
+// ---- A member that does not know the round
+
+void RendezvousSession::note_denial(Instant now) {
+  if (!search_) {
+    const int64_t limit_ms = liveness::silence_limit_ms(round_.heartbeat_ms(), round_.reconnect_ms());
+    search_.emplace(now, Duration::millis(limit_ms));
+    note("member " + source_.endpoint + " does not know round " + std::to_string(round_.round().number()) +
+         "; it may be empty, or restored from an older backup. If no endpoint knows the round, this node joins anew in " +
+         std::to_string(limit_ms / 1000) + " s (heartbeat_timeout), or later if most endpoints do not answer");
+  }
+  search_->note_denial(source_);
+  actions_.leaves_member = true;
+}
+
+void RendezvousSession::on_watch_denied(const Status& status, Instant now) {
+  note_denial(now);
+  if (!search_->is_round_lost(now)) return retry_later(now);
+  end({.what = News::What::kLost, .status = status, .text = "the cluster no longer knows this round: " + status.message(), .by_server = true});
+}
+
+void RendezvousSession::ask_for_round(Instant now) {
+  retry_at_.reset();
+  if (join_until_ && *join_until_ <= now)
+    return refuse({Code::kDeadlineExceeded, "timed out looking for a member that knows round " + std::to_string(round_.round().number())});
+  v1::DescribeRequest request;
+  request.set_run(settings_.run);
+  request.set_node(settings_.node.name());
+  request.set_brief(true);
+  send(kDescribeMethod, request.SerializeAsString(), false, liveness::kConfirmTimeoutMax, held_);
+}
+
+void RendezvousSession::on_round_described(const Status& status, std::string_view message, Instant now) {
+  v1::RunResponse response;
+  if (status.is_ok() ? !response.ParseFromArray(message.data(), static_cast<int>(message.size())) : is_transient(status)) {
+    retry_at_ = now + kPauseMax;
+    return;
+  }
+  if (!status.is_ok() && !is_denial(status)) return refuse(status);
+  const v1::Round &own = round_.round(), &newest = response.newest();
+  if (newest.number() > own.number() || (newest.number() == own.number() && newest.began_us() == own.began_us())) return send_join(own.number());
+  note_denial(now);
+  if (!search_->may_join_anew(now)) {
+    retry_at_ = now + kPauseMax;
+    return;
+  }
+  const std::string unknown = "no endpoint knows round " + std::to_string(own.number());
+  // The end of an earlier launch must not pass for the end of this one.
+  if (response.run().state() == v1::CLOSED)
+    return refuse(Status::failed_precondition(unknown + ", and run \"" + settings_.run + "\" is closed in the cluster's data; launch the job again"));
+  note(unknown + ", so this node joins anew; the numbers of rounds and attempts may repeat");
+  actions_.leaves_member = false;
+  // A backup may have this agent in an older round, whose seat and store it must not get again.
+  const auto is_own = [&](const v1::Member& row) { return row.node().name() == settings_.node.name() && row.node().incarnation() == settings_.node.incarnation(); };
+  const auto row = std::find_if(response.members().begin(), response.members().end(), is_own);
+  send_join(row == response.members().end() ? 0 : row->last_round());
 }
 
 }  // namespace rallypoint::client

@@ -22,6 +22,11 @@
 // After its round has broken an agent stops its workers, for as long as that takes, and joins again. Meanwhile it holds a watch
 // that tells it nothing, so that the cluster knows it to be alive and waits for it.
 //
+// A round that broke because agents were lost may be *interrupted* (rendezvous/run/run_interruptions.h). A resumable session that
+// is just back from an outage keeps that news from its caller, calls Resume, and waits liveness::kReturnSpread for the others.
+//
+// If a member does not know the round, the session asks the other endpoints, and at last joins anew (round_search.h).
+//
 // Pure; single-threaded.
 #pragma once
 
@@ -34,6 +39,7 @@
 #include <vector>
 
 #include "client/channel/call_contact.h"
+#include "client/sessions/round_search.h"
 #include "raft/base/liveness.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
@@ -63,6 +69,8 @@ class RendezvousSession {
     v1::NodeFacts facts = {};  ///< not sent if it is empty
     bool agrees_on_saves = false;  ///< the caller answers kSave, as client/planned_saves.h does
     uint32_t max_rounds_without_step = 0;  ///< as in JoinRequest; 0 = never
+    std::string host = {};  ///< for drains; RendezvousClient takes the name of this machine if it is empty
+    bool notes = false;     ///< the caller wants kNote
   };
 
   enum class State : uint8_t {
@@ -91,6 +99,7 @@ class RendezvousSession {
       kSuspended,   ///< it may be no member any more: freeze the workers at once. Only kResumed lets them continue
       kResumed,     ///< its seat and attempt are still valid: continue the workers
       kSave,        ///< the save with the number `count` waits for this node's offer; only with Settings::agrees_on_saves
+      kNote,        ///< `text` is a line for the log, and nothing has changed; only with Settings::notes
     };
     What what = What::kJoined;
     Status status;
@@ -104,7 +113,8 @@ class RendezvousSession {
     std::vector<uint64_t> cancels;  ///< first
     std::vector<Send> sends;
     std::vector<News> news;
-    [[nodiscard]] bool empty() const { return cancels.empty() && sends.empty() && news.empty(); }
+    bool leaves_member = false;  ///< before the sends: the member does not know the round, so calls must go to another one
+    [[nodiscard]] bool empty() const { return cancels.empty() && sends.empty() && news.empty() && !leaves_member; }
   };
 
   explicit RendezvousSession(Settings settings) : settings_(std::move(settings)) {}
@@ -115,6 +125,8 @@ class RendezvousSession {
   void join(Instant now, Duration timeout = {});
   /// Gives up waiting or watching, and says nothing to the cluster: the caller does (Leave).
   void stop(Instant now);
+  /// Says where the following answers come from. Without it, there is taken to be one endpoint.
+  void set_source(RoundSearch::Source source) { source_ = std::move(source); }
   void answered(uint64_t id, const Status& status, std::string_view message, Instant now);
   void tick(Instant now);
 
@@ -138,9 +150,15 @@ class RendezvousSession {
     bool is_confirmed = false;  ///< the leader knows of it, so its PINGs count
   };
   /// What the call `proof_` is.
-  enum class Proof : uint8_t { kRead, kWrite, kReadAfterWrite };
+  enum class Proof : uint8_t { kRead, kWrite, kReadAfterWrite, kResume };
+  /// The wait for the other agents of an interrupted round.
+  struct Interruption {
+    Instant until;
+    v1::WatchResponse end;  ///< The caller gets this news if they do not come.
+  };
 
   void send(std::string_view method, std::string request, bool resend, Duration timeout, uint64_t& id);
+  void send_join(uint64_t after_round);
   void watch();
   void prove(Proof step);
   void on_proof(const Status& status, std::string_view message, Instant now);
@@ -150,6 +168,17 @@ class RendezvousSession {
   void read_contacts(Instant before);
   [[nodiscard]] Instant fence_time() const;
   bool end_if_over(const v1::WatchResponse& response);
+  void end_round(const v1::WatchResponse& response);
+  /// True if the round is interrupted, and the session waits for the other agents.
+  bool awaits_others(const v1::WatchResponse& response, Instant now);
+  [[nodiscard]] std::string resume_request(bool declines) const;
+  void suspend(std::string text, Instant now);
+  void note(std::string text);
+  void note_denial(Instant now);
+  void on_watch_denied(const Status& status, Instant now);
+  void ask_for_round(Instant now);
+  void on_round_described(const Status& status, std::string_view message, Instant now);
+  void refuse(Status status);
   void drop_calls();
   void on_joined(const Status& status, std::string_view message);
   void on_news(const Status& status, std::string_view message, Instant now);
@@ -173,6 +202,12 @@ class RendezvousSession {
   Instant heard_at_;            ///< a member held a confirmed call at this time or later
   std::optional<Instant> closed_since_;  ///< since then the leader may believe that the agent has closed a connection
   std::optional<Instant> suspended_since_;
+  std::optional<Instant> returned_at_;  ///< when an outage of this agent last ended
+  std::optional<Interruption> interruption_;
+  RoundSearch::Source source_;
+  std::optional<RoundSearch> search_;  ///< set while no member is known to have round_; it outlasts kLost
+  uint64_t after_round_ = 0;           ///< of the newest join
+  std::optional<Instant> join_until_;
   bool newcomers_ = false;  ///< was told of some
   uint32_t save_ = 0;  ///< the newest one that it was told of in this round
   bool lingers_ = false;  ///< idle, and its watch says only that it lives: the round is broken, and it has not joined again yet

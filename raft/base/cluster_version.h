@@ -25,7 +25,7 @@ enum class ClusterVersion : uint32_t {
   k4 = 4,  ///< users, roles and permissions
   k5 = 5,  ///< quotas, limits on what is kept, verdicts, Lighthouses, backups in etcd's format
   k6 = 6,  ///< rows without unknown fields, a limit for the nodes of a run, keys that outlast their job
-  k7 = 7,  ///< a member's --compat in its commands, rules for full and damaged disks
+  k7 = 7,  ///< a member's --compat in its commands, full and damaged disks, holds, interrupted rounds
 };
 
 inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k7;
@@ -118,6 +118,16 @@ inline constexpr ClusterVersion kRunBytesLimit = ClusterVersion::k6;
 inline constexpr ClusterVersion kPlannedMoves = ClusterVersion::k6;
 /// Causes name the setting that ended a wait, in full sentences.
 inline constexpr ClusterVersion kPlainTexts = ClusterVersion::k6;
+/// An agent can hold the next round back while its workers live.
+inline constexpr ClusterVersion kHolds = ClusterVersion::k7;
+/// A round leaves an agent of the last one out only when that must have frozen its workers.
+inline constexpr ClusterVersion kFencedRejoin = ClusterVersion::k7;
+/// A round goes on if all its agents return after they have lost contact.
+inline constexpr ClusterVersion kInterruptions = ClusterVersion::k7;
+/// A run keeps the traits of agents, and a drain also matches their address and host.
+inline constexpr ClusterVersion kAgentTraits = ClusterVersion::k7;
+/// A recovery or a restore ends the rounds whose tokens it makes invalid.
+inline constexpr ClusterVersion kRefoundedRounds = ClusterVersion::k7;
 
 // Causes and blame
 /// A round records how it ended, and later reports may correct that.

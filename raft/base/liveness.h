@@ -52,6 +52,8 @@ inline constexpr Duration kDefaultHeartbeat = Duration::seconds(30);
 inline constexpr int64_t kRunHeartbeatMs = 12'000, kRunReconnectMs = 3'000;
 /// With the defaults, a network pause of this length does not reach the fence.
 inline constexpr Duration kHarmlessPause = Duration::seconds(10);
+/// An agent that is back after an outage waits this long for the other agents of an interrupted round.
+inline constexpr Duration kReturnSpread = Duration::seconds(10);
 
 // ---- a member ----
 /// It pings a silent client that has a held call, and then hangs up. It checks once per kServerTick.
@@ -89,6 +91,12 @@ constexpr Duration grace(int64_t heartbeat_ms, int64_t reconnect_ms) {
   return {silence_limit_ms(heartbeat_ms, reconnect_ms) * 1000 - kNotice.us};
 }
 
+/// So long after the end of a round, each agent has heard of it or has reached its fence. A member that lacks
+/// the news may answer PINGs for kNotice. Replicated rows depend on this formula.
+constexpr int64_t all_fenced_ms(int64_t heartbeat_ms, int64_t reconnect_ms) {
+  return kNotice.us / 1000 + silence_limit_ms(heartbeat_ms, reconnect_ms);
+}
+
 /// How long a member without a leader keeps an agent's call. The agent needs reconnect_ms afterwards, and the
 /// other members may have missed it a second earlier. `long_grace`: the agent's fence relies on grace().
 constexpr Duration leaderless_limit(int64_t heartbeat_ms, int64_t reconnect_ms, bool long_grace) {
@@ -105,6 +113,7 @@ static_assert(kLeaderMissed.us + kLeaderlessMax.us <= kNotice.us, "a cut-off mem
 static_assert(kPingTimeout.us + kLeaderMissed.us + kLeaderlessMax.us < kPingInterval.us,
               "a member that stood still and has no leader answers at most one more PING");
 static_assert(kNodeHang.us + 2 * kServerTick.us <= kNotice.us, "a blocked member ends its calls in time");
+static_assert(kReturnSpread.us < all_fenced_ms(0, 0) * 1000, "an agent stops waiting before it is left out");
 static_assert(kAgentTick < kFenceMargin, "one late tick does not use up the margin");
 static_assert(3 * kReportInterval.us < kMemberSilent.us, "two lost reports do not make a member silent");
 static_assert(kMemberSilent < kChallengeExtra, "a new agent outwaits an old one whose member died too");

@@ -166,14 +166,33 @@ const Run* Job::recorded_run(const Moment& moment) {
   return recorded;
 }
 
+void Job::resume(v1::JobState state, const Moment& moment) {
+  v1::JobEvent& loss = events_.back();
+  loss.clear_culprit();
+  world_.rows.put(event_key(row_.id(), loss.number()), loss.SerializeAsString());
+  // No client would end the checkpoint of a planned save, which the interruption has called off.
+  const bool may_be_planned = run() != nullptr && run()->row().save().phase() == v1::SaveState::CALLED_OFF;
+  if (loss.from() == v1::JOB_CHECKPOINTING && row_.checkpoint_until_us() > moment.now.us && !may_be_planned) state = v1::JOB_CHECKPOINTING;
+  row_.set_attempt(row_.interrupted_attempt());
+  row_.clear_interrupted_attempt();
+  count_workers();
+  // The workers were frozen, which is no hang.
+  row_.set_hang_from_us(moment.now.us);
+  rounds_.resume_round();
+  become(state, "all agents are back with their workers, so the round goes on", {}, moment);
+}
+
 void Job::follow(const v1::Run& run, uint32_t seats, const Moment& moment) {
-  if (const Run* recorded = recorded_run(moment)) rounds_.follow(*recorded, moment);
-  if (row_.created_wall_us() == 0) row_.set_created_wall_us(moment.wall_us);
   const bool degraded = run.state() == v1::RUNNING && seats < run.config().max_nodes();
   v1::JobState state = state_of(run, degraded);
+  if (is_interrupted(run.attempt())) resume(state, moment);
+  if (const Run* recorded = recorded_run(moment)) rounds_.follow(*recorded, moment);
+  if (row_.created_wall_us() == 0) row_.set_created_wall_us(moment.wall_us);
   const bool new_round = run.state() == v1::RUNNING && run.last_round() != row_.round();
   const bool new_attempt = run.attempt() != row_.attempt();
-  if (new_attempt) end_attempt();
+  const bool same_interruption = run.interrupted_attempt() == row_.interrupted_attempt();
+  row_.set_interrupted_attempt(run.interrupted_attempt());
+  if (new_attempt || !same_interruption) end_attempt();
   follow_cause(run, moment);
   const bool same_numbers = run.attempt() == row_.attempt() && run.last_round() == row_.round() && degraded == row_.degraded() &&
                             run.config().hang_ms() == row_.hang_ms() && run.config().straggler_steps() == row_.straggler_steps();
@@ -202,7 +221,7 @@ void Job::follow(const v1::Run& run, uint32_t seats, const Moment& moment) {
   const bool found_out = state == v1::JOB_RESTARTING && state == row_.state() && cause != row_.cause();  // why the round broke
   if (state != row_.state() || new_round || found_out) {
     become(state, cause, cause.empty() ? std::string() : run.culprit(), moment);
-  } else if (!same_numbers) {
+  } else if (!same_numbers || !same_interruption) {
     write();
   }
 }
@@ -241,6 +260,11 @@ Status Job::move(const v1::MoveRequest& request, const Moment& moment) {
       become(v1::JOB_CHECKPOINTING, request.cause(), request.culprit(), moment);
       return Status::ok();
     case v1::JOB_RUNNING:
+      if (row_.interrupted_attempt() != 0) {
+        row_.clear_checkpoint_until_us();  // so that the job does not resume in its checkpoint
+        write();
+        return Status::ok();
+      }
       if (now != v1::JOB_CHECKPOINTING) return refused("that follows the run");
       if (const Run* saving = run(); saving != nullptr && saving->row().save().phase() == v1::SaveState::SAVING)
         return refused("its planned save has not ended");
@@ -281,7 +305,7 @@ Result<v1::ParamResponse> Job::apply(const v1::SetParamRequest& request, const M
 
 Status Job::check_attempt(uint64_t attempt) const {
   if (is_final(row_.state())) return Status::failed_precondition("job '" + row_.id() + "' has ended: " + name_of(row_.state()) + (row_.cause().empty() ? "" : ", " + row_.cause()));
-  if (attempt == row_.attempt()) return Status::ok();
+  if (attempt == row_.attempt() || is_interrupted(attempt)) return Status::ok();
   return Status::failed_precondition("attempt " + std::to_string(attempt) + " of job '" + row_.id() + "' " +
                                      (row_.attempt() == 0 ? "is over, or has never begun: none is under way"
                                       : attempt < row_.attempt() ? "is over: attempt " + std::to_string(row_.attempt()) + " is under way"
@@ -291,6 +315,7 @@ Status Job::check_attempt(uint64_t attempt) const {
 
 Result<v1::ReportResponse> Job::apply(const v1::ReportRequest& request, const Moment& moment) {
   RALLY_RETURN_IF_ERROR(check_attempt(request.attempt()));
+  if (is_interrupted(request.attempt())) return v1::ReportResponse();  // An error would end the worker.
   const uint32_t rank = request.worker().rank();
   const bool knows_numbers = moment.version >= since::kNumberedReports;
   if (const auto known = workers_.find(rank); knows_numbers && request.number() != 0 && known != workers_.end() && known->second->attempt() == request.attempt() &&
@@ -386,7 +411,7 @@ int64_t Job::next_deadline() const {
 
 /// Barriers are the attempt's. What its workers said last is kept: it is what people look for afterwards.
 void Job::end_attempt() {
-  barriers_.clear(*world_.touched);
+  if (row_.interrupted_attempt() == 0) barriers_.clear(*world_.touched);
   const Run* ended = run();
   diagnosis_.end_attempt(/*keep=*/ended != nullptr && (ended->row().ended_hung() || !ended->row().ended_reporter().empty()));
 }
@@ -420,6 +445,7 @@ uint64_t Job::ended_bytes() const {
 }
 
 void Job::forget() {
+  row_.clear_interrupted_attempt();
   end_attempt();
   rounds_.clear();
   diagnosis_.clear();
@@ -490,6 +516,12 @@ bool Job::loaded() {
   return events_.size() <= row_.events() && !events_.empty() && events_.back().number() == row_.events();
 }
 void Job::drop_newer_fields() {
+  if (world_.version < since::kInterruptions && row_.interrupted_attempt() != 0) {
+    Touched unused;
+    barriers_.clear(unused);
+    row_.clear_interrupted_attempt();
+    world_.rows.put(row_key(row_.id()), row_.SerializeAsString());
+  }
   if (world_.version < since::kCountedSteps) {
     diagnosis_.drop_version_6_fields();
     rounds_.drop_version_6_fields();

@@ -190,6 +190,9 @@ class Job {
   /// Tells the records of outages of the cluster, and of announced pauses.
   void follow_time(const Moment& moment);
   void end_attempt();
+  [[nodiscard]] bool is_interrupted(uint64_t attempt) const { return attempt != 0 && attempt == row_.interrupted_attempt(); }
+  /// The interrupted round goes on. `state` is what the run's state means for the job.
+  void resume(v1::JobState state, const Moment& moment);
   void follow_cause(const v1::Run& run, const Moment& moment);
   bool mark_if_finished(std::shared_ptr<v1::Worker>& worker);
   void count_workers();

@@ -171,7 +171,7 @@ Result<v1::CountStepsResponse> Job::apply(const v1::CountStepsRequest& request, 
   rounds_.note_counted_steps(
       counts_.add(request, place->seat.first_rank(), steps_before, moment.now.us, due_us),
       request.has_steps_before());
-  if (round->ended_us() != 0) return response;
+  if (round->ended_us() != 0 && !is_interrupted(request.attempt())) return response;
   response.set_next_ms(static_cast<uint32_t>((due_us - moment.now.us) / 1000));
   response.set_pause_ms(static_cast<uint32_t>(std::min<int64_t>(pause_limit_us(*round) / 1000, UINT32_MAX)));
   return response;

@@ -42,6 +42,8 @@ Result<const Run*> Job::run_of_attempt(uint64_t attempt) const {
 }
 
 Answer Job::ask_inquiry(const v1::InquiryRequest& request) const {
+  if (is_interrupted(request.attempt()))
+    return Answer::wait({row_key(row_.id())}, "the agents of the interrupted round");
   const auto run = run_of_attempt(request.attempt());
   if (!run.is_ok()) return Answer::failed(run.status());
   const v1::Diagnosis* judged = diagnosis_.is_collecting() ? nullptr : diagnosis_.suspicion();
@@ -58,6 +60,7 @@ Answer Job::ask_inquiry(const v1::InquiryRequest& request) const {
 }
 
 Result<bool> Job::is_news(const v1::EvidenceRequest& request) const {
+  if (is_interrupted(request.attempt())) return false;
   const auto found = run_of_attempt(request.attempt());
   if (!found.is_ok()) return found.status();
   const Run& run = **found;
@@ -76,7 +79,7 @@ Result<bool> Job::is_news(const v1::EvidenceRequest& request) const {
 Answer Job::evidence_answer(const Result<bool>& is_news) const {
   if (!is_news.is_ok()) return Answer::failed(is_news.status());
   v1::EvidenceResponse response;
-  response.set_retry_ms(JobDiagnosis::retry_ms(*diagnosed_run()));
+  response.set_retry_ms(JobDiagnosis::retry_ms(*run()));
   return Answer::done(response.SerializeAsString());
 }
 

@@ -36,7 +36,7 @@ NodeCondition condition_when_closed(const v1::Member& node, const Job& job, cons
 NodeCondition condition_when_seated(const v1::Member& node, const v1::Run& run,
                                     const NodeScan::Reports& reports, const JobFigures& figures) {
   if (node.promise_until_us() != 0) return v1::JobNode::BUSY;
-  if (run.state() != v1::RUNNING) return v1::JobNode::AWAITED;
+  if (run.state() != v1::RUNNING) return node.hold_until_us() != 0 ? v1::JobNode::BUSY : v1::JobNode::AWAITED;
   if (!figures.suspected_node.empty())
     return figures.suspected_node == node.node().name() ? v1::JobNode::STALLED : v1::JobNode::RUNNING;
   if (figures.is_counted)
@@ -91,6 +91,8 @@ std::string note_on(const NodeScan::Node& node, const v1::Member& row, const Job
     note = "rank " + std::to_string(node.reports.straggler_rank) + " is a straggler";
   if (is_final(job.row().state())) return note;
   if (row.promise_until_us() != 0) add_clause(note, "busy: " + row.promise_reason());
+  if (row.hold_until_us() != 0)
+    add_clause(note, "holds the next round" + (row.hold_reason().empty() ? "" : ": " + row.hold_reason()));
   if (row.drained()) add_clause(note, "drained");
   if (row.unhealthy())
     add_clause(note, "not healthy" + (row.health_reason().empty() ? "" : ": " + row.health_reason()));

@@ -205,6 +205,20 @@ void JobRounds::follow_end(const v1::Run& run, const Moment& moment) {
   write(record);
 }
 
+void JobRounds::resume_round() {
+  if (rounds_.empty() || newest()->attempt() != job_.attempt()) return;
+  v1::RoundRecord& record = rounds_.back().record;
+  record.clear_ended_us();
+  record.clear_ended_wall_us();
+  record.clear_deserted_us();
+  record.clear_end();
+  record.clear_is_final();
+  record.clear_cause();
+  record.clear_culprit();
+  record.clear_error();
+  write(record);
+}
+
 void JobRounds::note_step(int64_t step, int64_t at_us) {
   if (rounds_.empty() || step <= 0) return;
   v1::RoundRecord& record = rounds_.back().record;

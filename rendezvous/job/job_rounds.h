@@ -44,6 +44,8 @@ class JobRounds {
   bool adopt_running_round(const Run& run, const Moment& moment);
   /// Ends, corrects or opens a record after the run has changed.
   void follow(const Run& run, const Moment& moment);
+  /// Takes back the end of the newest round, which goes on after an interruption.
+  void resume_round();
   /// The median step of the running round is `step` since `at_us`. Steps below 1 are ignored.
   void note_step(int64_t step, int64_t at_us);
   /// The job has made these counted steps in the newest round, which may have ended. Older ones are ignored.

@@ -25,6 +25,7 @@ struct Absences {
 Absences absences_of(const Run& run) {
   Absences found;
   for (const auto& [name, node] : run.nodes()) {
+    if (node.row.hold_until_us() != 0) continue;
     if (node.row.state() == v1::SEATED)
       found.awaited.add(name);
     else if (node.row.drained())
@@ -51,6 +52,7 @@ std::string why_it_forms(const Run& run, int64_t now_us) {
   std::string why;
   if (missing != 0) why = "needs " + count_text(missing, "more node");
   if (missing != 0 && absences.gone.size() != 0) why += " (gone: " + absences.gone.text() + ")";
+  if (run.counts().holding != 0) add_clause(why, "waits for " + holders_text(run.nodes()));
   if (absences.awaited.size() != 0) add_clause(why, "waits for " + absences.awaited.text() + " to rejoin");
   add_drained(why, absences);
   if (absences.parked.size() != 0) add_clause(why, "leaves out " + absences.parked.text());
@@ -59,7 +61,7 @@ std::string why_it_forms(const Run& run, int64_t now_us) {
   } else if (row.backoff_until_us() > now_us) {
     add_clause(why, "pauses for another " + span_text(row.backoff_until_us() - now_us) + " after " +
                         count_text(row.failures(), "failure"));
-  } else if (absences.awaited.size() == 0) {
+  } else if (absences.awaited.size() == 0 && run.counts().holding == 0) {
     add_clause(why, "starts in " + span_text(run.last_call_end_us() - now_us) + ", or when " +
                         count_text(row.config().max_nodes(), "node") + " have come");
   }

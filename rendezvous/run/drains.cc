@@ -26,6 +26,15 @@ Status validate_drained_names(const google::protobuf::RepeatedPtrField<std::stri
   return Status::ok();
 }
 
+/// The name of the agent's host if it is a further one there, and otherwise its own name. "gpu_1" on the host
+/// "gpu_1" does not belong to "gpu".
+std::string_view host_name_of(const v1::Node& node) {
+  const std::string_view name = node.name();
+  const size_t end = name.find_last_not_of("0123456789");
+  const bool has_number = end != std::string_view::npos && end + 1 < name.size() && name[end] == '_';
+  return has_number && name.substr(0, end) == node.address() ? name.substr(0, end) : name;
+}
+
 }  // namespace
 
 Status validate(const v1::SetDrainRequest& request) {
@@ -43,15 +52,14 @@ Status validate(const v1::PreviewDrainRequest& request) {
   return validate_drained_names(request.nodes());
 }
 
-std::string_view host_name_of(const v1::Node& node) {
-  const std::string_view name = node.name();
-  const size_t end = name.find_last_not_of("0123456789");
-  const bool has_number = end != std::string_view::npos && end + 1 < name.size() && name[end] == '_';
-  return has_number && name.substr(0, end) == node.address() ? name.substr(0, end) : name;
+std::array<std::string_view, 3> drain_names_of(const v1::Member& node, ClusterVersion version) {
+  if (version < since::kAgentTraits) return {node.node().name(), host_name_of(node.node())};
+  return {node.node().name(), node.node().address(), node.traits().host()};
 }
 
-bool Drains::covers(const v1::Node& node) const {
-  return drains_.contains(node.name()) || drains_.contains(host_name_of(node));
+bool Drains::covers(const v1::Member& node, ClusterVersion version) const {
+  return std::ranges::any_of(drain_names_of(node, version),
+                             [this](std::string_view name) { return drains_.contains(name); });
 }
 
 bool Drains::erase(const std::string& node, storage::WriteBatch& rows, uint64_t& digest) {

@@ -3,26 +3,30 @@
 // Pure; owned by RunBook, which tells the runs of each change.
 #pragma once
 
+#include <array>
 #include <cstdint>
 #include <map>
 #include <string>
 #include <string_view>
+#include <unordered_set>
 
 #include "rendezvous/drain.pb.h"
 #include "rendezvous/part.h"
 
 namespace rallypoint::rendezvous {
 
-/// The name by which a drain reaches the agent besides its own: that of its host, if the agent is a further
-/// one there. Otherwise its own name. "gpu_1" on the host "gpu_1" does not belong to "gpu".
-std::string_view host_name_of(const v1::Node& node);
+/// The names by which a drain reaches the node's agent. Some may be empty or equal.
+std::array<std::string_view, 3> drain_names_of(const v1::Member& node, ClusterVersion version);
+
+/// The names in a request about drains.
+using DrainNames = std::unordered_set<std::string_view>;
 
 class Drains {
  public:
   static constexpr std::string_view kTable = "rd";
   static constexpr size_t kDrainsMax = 100'000;
 
-  [[nodiscard]] bool covers(const v1::Node& node) const;
+  [[nodiscard]] bool covers(const v1::Member& node, ClusterVersion version) const;
   /// Changes all of the nodes or none. Writes their rows, and keeps the digest.
   Result<v1::SetDrainResponse> set(const v1::SetDrainRequest& request, const Moment& moment,
                                    storage::WriteBatch& rows, uint64_t& digest);

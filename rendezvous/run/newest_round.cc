@@ -18,6 +18,11 @@ std::optional<SeatInRound> NewestRound::find_seat(std::string_view node, uint64_
   return SeatInRound{*round_, round_->seats(static_cast<int>(record->row.last_rank()))};
 }
 
+bool NewestRound::had_seat(std::string_view node, uint64_t incarnation, uint64_t round) const {
+  const std::optional<SeatInRound> place = find_seat(node, round);
+  return place && place->seat.node().incarnation() == incarnation;
+}
+
 bool NewestRound::has_finished(std::string_view node) const {
   const NodeRecord* record = roster_.find(node);
   // Any other way to give up a seat breaks the round. The node is not DONE any more if its agent was started

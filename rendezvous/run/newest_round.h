@@ -35,6 +35,8 @@ class NewestRound {
   [[nodiscard]] const std::shared_ptr<const v1::Round>& shared() const { return round_; }
   /// Nothing unless `round` is the newest one and the node had a seat in it.
   [[nodiscard]] std::optional<SeatInRound> find_seat(std::string_view node, uint64_t round) const;
+  /// True if `round` is the newest one, and this agent had a seat in it. It may have been lost since.
+  [[nodiscard]] bool had_seat(std::string_view node, uint64_t incarnation, uint64_t round) const;
   /// True if the workers of the node have ended well in the running round.
   [[nodiscard]] bool has_finished(std::string_view node) const;
   /// The number of such nodes. Requires a running round.

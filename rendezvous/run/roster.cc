@@ -48,6 +48,8 @@ void Roster::erase_if(const std::function<bool(const NodeRecord&)>& predicate) {
 void Roster::tally(const NodeRecord& record, int sign, Counts& counts) {
   const auto add = [sign](uint32_t& number) { number += static_cast<uint32_t>(sign); };
   counts.bytes += static_cast<uint64_t>(sign) * counted_bytes(record.row);
+  if (record.row.hold_until_us() != 0) add(counts.holding);
+  if (record.row.return_state() == v1::Member::AWAITED) add(counts.awaited);
   switch (record.row.state()) {
     case v1::WAITING:
       add(record.is_parked() ? counts.parked : counts.ready);
@@ -96,7 +98,7 @@ int64_t Roster::deadline_of(const NodeRecord& record) const {
   const v1::Member& row = record.row;
   return earliest_set({join_deadline(record), row.unhealthy() ? row.health_until_us() : 0,
                        row.excluded_until_us(), row.promise_until_us(), row.challenge_until_us(),
-                       row.announce_us()});
+                       row.announce_us(), row.hold_until_us()});
 }
 
 NodeRecord* Roster::first_due(int64_t now_us) {

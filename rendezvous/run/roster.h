@@ -33,9 +33,15 @@ inline void clear_promise(v1::Member& row) {
   row.clear_promise_reason();
 }
 
+inline void clear_hold(v1::Member& row) {
+  row.clear_hold_until_us();
+  row.clear_hold_reason();
+}
+
 inline void clear_challenge(v1::Member& row) {
   row.clear_challenger();
   row.clear_challenger_facts();
+  row.clear_challenger_traits();
   row.clear_challenge_until_us();
   row.clear_challenger_agrees_on_saves();
 }
@@ -96,7 +102,10 @@ class Roster {
     uint32_t requesting_config = 0;  ///< its new agent asked for another config than the run's
     uint32_t survivors = 0;          ///< ready, and its agent was in the broken round
     uint32_t unannounced = 0;        ///< ready, but too new to stop the running round for it
-    uint64_t bytes = 0;              ///< of all nodes, also absent ones (rendezvous/counted_bytes.h)
+    // These include absent nodes.
+    uint32_t holding = 0;  ///< holds the next round back (Hold)
+    uint32_t awaited = 0;  ///< the interrupted round waits for its agent
+    uint64_t bytes = 0;    ///< see rendezvous/counted_bytes.h
 
     bool operator==(const Counts&) const = default;
   };

@@ -18,6 +18,8 @@ Run::Run(v1::Run row, RunWorld& world)
       deadlines_(row_, roster_, context_, round_),
       agents_(row_, roster_, context_, round_, deadlines_),
       budget_(row_, roster_, context_),
+      holds_(row_, roster_, context_, round_, deadlines_),
+      interruptions_(row_, roster_, context_, round_, deadlines_, agents_, budget_),
       verdicts_(row_, context_, round_),
       causes_(row_, roster_, context_, round_, deadlines_, budget_, verdicts_),
       suspects_(row_, roster_, context_, round_),
@@ -25,7 +27,7 @@ Run::Run(v1::Run row, RunWorld& world)
       newcomers_(row_, roster_, context_, round_),
       saves_(row_, roster_, context_, round_, newcomers_),
       rounds_(row_, roster_, context_, round_, deadlines_, agents_, budget_, verdicts_, causes_, seating_,
-              newcomers_, saves_),
+              newcomers_, saves_, interruptions_),
       answers_(row_, roster_, context_, round_, deadlines_, agents_, verdicts_, suspects_, saves_) {}
 
 // ---- Settling
@@ -33,6 +35,7 @@ Run::Run(v1::Run row, RunWorld& world)
 /// Makes the transitions that an event has made due. Only take_event() calls it. The steps that may close the
 /// run or change its config come before a round can start.
 void Run::settle() {
+  if (interruptions_.are_all_back()) rounds_.resume_round();
   settle_cause();
   settings_.adopt_requested_config();
   if (const auto cause = deadlines_.track_abandonment()) rounds_.give_up(*cause);
@@ -101,9 +104,36 @@ Status Run::loaded() {
 }
 
 bool Run::drop_version_7_fields() {
-  if (context_.has(since::kCompatRuns) || !row_.compat_0_2()) return false;
+  if (context_.has(since::kHolds)) return false;
+  const bool must_settle = roster_.counts().holding != 0 || interruptions_.is_interrupted();
+  bool has_changed = must_settle || row_.compat_0_2() || row_.hold_ended_us() != 0;
   settings_.clear_compat();
+  deadlines_.drop_hold_end();
+  interruptions_.end_interruption();
+  for (auto& [name, record] : roster_) {
+    const v1::Member& node = record.row;
+    if (!node.has_traits() && !node.has_challenger_traits() && node.hold_until_us() == 0 &&
+        node.released_round() == 0)
+      continue;
+    has_changed = true;
+    // The agent relies on its hold, and all versions know the backoff.
+    if (row_.state() == v1::FORMING) budget_.pause_until(node.hold_until_us());
+    roster_.edit(record, [](v1::Member& row) {
+      row.clear_traits();
+      row.clear_challenger_traits();
+      row.clear_released_round();
+      clear_hold(row);
+    });
+  }
+  if (must_settle) deadlines_.check_at_once();
+  if (has_changed) row_changed_ = true;
+  return has_changed;
+}
+
+bool Run::match_drains_again() {
+  if (!agents_.match_drains_again()) return false;
   row_changed_ = true;
+  deadlines_.check_at_once();
   return true;
 }
 
@@ -197,7 +227,12 @@ void Run::check_invariants() const {
   RALLY_CHECK(row_.cause_final_us() == 0 ||
                   (row_.state() == v1::FORMING && roster_.counts().seated != 0 && row_.failures() != 0),
               "run", row_.id());
-  RALLY_CHECK(!row_.over_budget() || row_.cause_final_us() != 0, "run", row_.id());
+  RALLY_CHECK(!row_.over_budget() || row_.cause_final_us() != 0 || interruptions_.is_interrupted() ||
+                  /* after a downgrade */ row_.check_us() == 1,
+              "run", row_.id());
+  RALLY_CHECK(interruptions_.is_interrupted() == (roster_.counts().awaited != 0), "run", row_.id());
+  RALLY_CHECK(!interruptions_.is_interrupted() || (row_.state() == v1::FORMING && row_.failures() != 0),
+              "run", row_.id());
   RALLY_CHECK(!saves_.is_saving() || (row_.state() == v1::RUNNING && row_.save().answers() < round_->nodes()),
               "run", row_.id());
   switch (row_.state()) {

@@ -1,7 +1,7 @@
 // Run: the state machine of one training run. ARCHITECTURE.md has the terms, and rendezvous/README.md the
 // rules.
 //
-//                 start_round()
+//          start_round(), resume_round()
 //       FORMING -----------------> RUNNING
 //        ^  |   <-----------------    |
 //        |  |     break_round()       |
@@ -38,6 +38,8 @@
 #include "rendezvous/run/run_causes.h"
 #include "rendezvous/run/run_context.h"
 #include "rendezvous/run/run_deadlines.h"
+#include "rendezvous/run/run_holds.h"
+#include "rendezvous/run/run_interruptions.h"
 #include "rendezvous/run/run_newcomers.h"
 #include "rendezvous/run/run_replacement.h"
 #include "rendezvous/run/run_rounds.h"
@@ -62,6 +64,8 @@ class Run {
   Status apply(const v1::ConfigureRequest& request, const Moment& moment);
   Status apply(const v1::FailRequest& request, const Moment& moment);
   Status apply(const v1::PromiseRequest& request, const Moment& moment);
+  Status apply(const v1::HoldRequest& request, const Moment& moment);
+  Status apply(const v1::ResumeRequest& request, const Moment& moment);
   Status apply(const v1::HealthRequest& request, const Moment& moment);
   Status apply(const v1::NoticeRequest& request, const Moment& moment);
   Status apply(const v1::SaveRequest& request, const Moment& moment);
@@ -69,9 +73,11 @@ class Run {
   Status apply(const v1::ConfirmRequest& request, const Moment& moment);
   void apply(const v1::Lost& lost, const Moment& moment);
   /// The drain of these nodes has begun or ended. False if the run has no agent on them.
-  bool follow_drains(const google::protobuf::RepeatedPtrField<std::string>& nodes, const Moment& moment);
+  bool follow_drains(const DrainNames& nodes, const Moment& moment);
   /// Breaks the round if it is still running. `reason` says which limit has passed.
   void hang(uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment);
+  /// Ends a running or interrupted round without blame, because the tokens of its workers are invalid.
+  void end_refounded_round(const Moment& moment);
   /// Handles all deadlines up to the moment, in order.
   void expire(const Moment& moment);
   /// Cluster time; 0 = none.
@@ -86,9 +92,12 @@ class Run {
   [[nodiscard]] Answer ask_confirm(const v1::ConfirmRequest& request) const {
     return saves_.ask_confirm(request);
   }
-  /// Nothing if the run has no agent on these nodes. `used` gets the nodes that have one. O(n) if any has.
+  [[nodiscard]] Answer ask_resume(const v1::ResumeRequest& request) const {
+    return interruptions_.ask_resume(request);
+  }
+  /// Nothing if the run has no agent on these nodes. `used` gets the nodes that have one. O(n).
   [[nodiscard]] std::optional<v1::PreviewDrainResponse::Use> preview_drain(
-      const google::protobuf::RepeatedPtrField<std::string>& nodes, std::set<std::string_view>& used) const {
+      const DrainNames& nodes, std::set<std::string_view>& used) const {
     return agents_.preview_drain(nodes, used);
   }
   /// `now` is the cluster time of the last applied entry.
@@ -100,7 +109,7 @@ class Run {
   [[nodiscard]] std::optional<SeatInRound> find_seat(std::string_view node, uint64_t round) const {
     return round_.find_seat(node, round);
   }
-  /// True if the run is open and has no agent.
+  /// True if the run is open and has neither an agent nor a hold.
   [[nodiscard]] bool is_empty() const { return deadlines_.is_empty(); }
   /// True if the workers of the node have ended well in the running round.
   [[nodiscard]] bool has_finished(std::string_view node) const { return round_.has_finished(node); }
@@ -114,7 +123,7 @@ class Run {
   [[nodiscard]] Instant last_promised() const { return agents_.last_promised(); }
   /// When the node's wait for a round times out; 0 = it has no timeout now.
   [[nodiscard]] int64_t join_deadline(const NodeRecord& record) const {
-    return roster_.join_deadline(record);
+    return deadlines_.join_deadline(record);
   }
   /// When a forming run stops waiting for more nodes; 0 = it has too few.
   [[nodiscard]] int64_t last_call_end_us() const { return deadlines_.last_call_end_us(); }
@@ -144,6 +153,8 @@ class Run {
   bool drop_version_6_fields();
   /// The same for a downgrade to version 6.
   bool drop_version_7_fields();
+  /// Applies the drains by the rule of the cluster version in force. True if a row changed.
+  bool match_drains_again();
   /// From cluster version 6 on, removes the unknown fields that earlier versions have stored with a node or a
   /// config. It may be called between any two events. True if a row changed.
   bool drop_unknown_fields();
@@ -160,6 +171,7 @@ class Run {
   template <class Change>
   Status take_event(const Moment& moment, Change&& change);
   Result<AfterEvent> admit(const v1::JoinRequest& request, const std::optional<v1::RunConfig>& wanted);
+  void note_workers_gone(NodeRecord& record);
   void expire_node(NodeRecord& record);
   void settle();
   void settle_cause();
@@ -177,6 +189,8 @@ class Run {
   RunDeadlines deadlines_;
   RunAgents agents_;
   RunBudget budget_;
+  RunHolds holds_;
+  RunInterruptions interruptions_;
   RunVerdicts verdicts_;
   RunCauses causes_;
   RunSuspects suspects_;

@@ -25,6 +25,8 @@ constexpr int64_t kHealthMs = 600'000;  ///< how long a health report holds that
 constexpr int64_t kHealthMsMax = int64_t{30} * 24 * 3600 * 1000;
 /// A newcomer that dies within this time is found lost before the running nodes hear of it.
 constexpr int64_t kNewcomerStaysMs = 2000;
+/// No drain has a longer name.
+constexpr size_t kHostBytesMax = 256;
 
 }  // namespace
 
@@ -85,7 +87,7 @@ void RunAgents::enqueue_agent(NodeRecord& record, const v1::Node& node) {
     *row.mutable_node() = node;
     row.clear_gone_reason();
     row.clear_gone_code();
-    row.set_drained(context_.world().drains.covers(node));
+    row.set_drained(is_drained(row));
     if (again) return;
     row.clear_is_leaving();
     // As a newcomer, a drained node would stop even a full round after its drain.
@@ -132,6 +134,18 @@ void RunAgents::mark_absent(NodeRecord& record, Code code, const std::string& re
     clear_promise(row);
     clear_agent_state(row);
   });
+}
+
+void RunAgents::readmit(NodeRecord& record, v1::MemberState state) {
+  compared_facts_.reset();
+  roster_.edit(record, [&](v1::Member& row) {
+    row.set_state(state);
+    row.clear_gone_reason();
+    row.clear_gone_code();
+    row.set_drained(is_drained(row));
+  });
+  context_.world().entered.push_back({row_.id(), record.row.node().name(), record.row.node().incarnation()});
+  context_.wake(record);
 }
 
 void RunAgents::requeue_all() {
@@ -195,6 +209,7 @@ void RunAgents::promote_challenger(NodeRecord& record) {
   const v1::Node challenger = record.row.challenger();
   roster_.edit(record, [&](v1::Member& row) {
     row.set_allocated_facts(row.release_challenger_facts());
+    row.set_allocated_traits(row.release_challenger_traits());
     row.set_agrees_on_saves(row.challenger_agrees_on_saves() && row_.state() != v1::CLOSED);
     clear_challenge(row);
   });
@@ -211,6 +226,16 @@ void RunAgents::set_facts(NodeRecord& record, const v1::JoinRequest& request) {
     *(is_challenger ? row.mutable_challenger_facts() : row.mutable_facts()) = bounded_facts(request.facts());
   });
   compared_facts_.reset();
+}
+
+void RunAgents::set_traits(NodeRecord& record, const v1::JoinRequest& request, bool is_challenger) {
+  if (!context_.has(since::kAgentTraits)) return;
+  roster_.edit(record, [&](v1::Member& row) {
+    if (!request.has_traits()) return is_challenger ? row.clear_challenger_traits() : row.clear_traits();
+    v1::AgentTraits& traits = *(is_challenger ? row.mutable_challenger_traits() : row.mutable_traits());
+    traits = request.traits();
+    if (traits.host().size() > kHostBytesMax) traits.clear_host();
+  });
 }
 
 const FactComparison& RunAgents::compare_facts() const {
@@ -261,7 +286,11 @@ bool RunAgents::expire_deadlines(NodeRecord& record) {
   const bool was_parked = record.is_parked();
   const auto is_due = [now](int64_t at) { return at != 0 && at <= now; };
   const bool is_late = is_due(roster_.join_deadline(record));
+  // A timeout moves only when it is due, so that a hold need not visit all nodes.
+  const int64_t excused_until_us = deadlines_.waits_excused_until_us();
+  const bool is_excused = is_late && record.row.joined_us() < excused_until_us;
   roster_.edit(record, [&](v1::Member& row) {
+    if (is_excused) set_waiting_since(row, excused_until_us);
     if (row.unhealthy() && is_due(row.health_until_us())) {
       row.set_unhealthy(false);
       row.clear_health_reason();
@@ -274,46 +303,59 @@ bool RunAgents::expire_deadlines(NodeRecord& record) {
     if (was_parked && !row.unhealthy() && row.excluded_until_us() == 0) set_waiting_since(row, now);
   });
   context_.wake(record);
-  return is_late;
+  return is_late && !is_excused;
 }
 
-std::set<std::string_view> RunAgents::agents_on(const google::protobuf::RepeatedPtrField<std::string>& nodes,
+std::set<std::string_view> RunAgents::agents_on(const DrainNames& nodes,
                                                 std::set<std::string_view>& used) const {
   std::set<std::string_view> agents;
-  for (const std::string& node : nodes) {
-    const auto add = [&](const NodeRecord* record) {
-      if (record == nullptr || !record->is_present()) return;
-      if (record->row.node().name() != node && host_name_of(record->row.node()) != node) return;
-      agents.insert(record->row.node().name());
-      used.insert(node);
-    };
-    add(roster_.find(node));
-    const std::string prefix = node + '_';
-    for (auto it = roster_.nodes().lower_bound(prefix); it != roster_.end() && it->first.starts_with(prefix);
-         ++it)
-      add(&it->second);
+  for (const auto& [name, record] : roster_) {
+    if (!record.is_present()) continue;
+    for (const std::string_view known_as : drain_names_of(record.row, context_.world().version)) {
+      const auto node = nodes.find(known_as);
+      if (node == nodes.end()) continue;
+      agents.insert(name);
+      used.insert(*node);
+    }
   }
   return agents;
+}
+
+bool RunAgents::is_drained(const v1::Member& row) const {
+  return context_.world().drains.covers(row, context_.world().version);
+}
+
+/// Returns true if the mark of this present node has changed.
+bool RunAgents::mark_drained(NodeRecord& record) {
+  const bool drained = is_drained(record.row);
+  if (drained == record.row.drained()) return false;
+  roster_.edit(record, [&](v1::Member& row) {
+    row.set_drained(drained);
+    if (!drained && row.state() != v1::SEATED) row.clear_decision();
+    // As a newcomer it would stop even a full round after its drain.
+    if (drained && row.state() == v1::WAITING && row_.state() == v1::RUNNING) row.set_state(v1::SPARE);
+  });
+  return true;
 }
 
 void RunAgents::update_drained(const std::set<std::string_view>& agents) {
   for (const std::string_view name : agents) {
     NodeRecord& record = *roster_.find(name);
-    const bool is_drained = context_.world().drains.covers(record.row.node());
-    if (is_drained == record.row.drained()) continue;
-    roster_.edit(record, [&](v1::Member& row) {
-      row.set_drained(is_drained);
-      if (!is_drained && row.state() != v1::SEATED) row.clear_decision();
-      set_waiting_since(row, context_.now_us());
-      // As a newcomer it would stop even a full round after its drain.
-      if (is_drained && row.state() == v1::WAITING && row_.state() == v1::RUNNING) row.set_state(v1::SPARE);
-    });
+    if (!mark_drained(record)) continue;
+    roster_.edit(record, [&](v1::Member& row) { set_waiting_since(row, context_.now_us()); });
     context_.wake(record);
   }
 }
 
+bool RunAgents::match_drains_again() {
+  bool has_changed = false;
+  for (auto& [name, record] : roster_)
+    if (record.is_present() && mark_drained(record)) has_changed = true;
+  return has_changed;
+}
+
 std::optional<v1::PreviewDrainResponse::Use> RunAgents::preview_drain(
-    const google::protobuf::RepeatedPtrField<std::string>& nodes, std::set<std::string_view>& used) const {
+    const DrainNames& nodes, std::set<std::string_view>& used) const {
   const std::set<std::string_view> agents = agents_on(nodes, used);
   if (agents.empty()) return std::nullopt;
   v1::PreviewDrainResponse::Use use;
@@ -359,8 +401,10 @@ void RunAgents::check_nodes() const {
     RALLY_CHECK(!row.survivor() || (row.state() == v1::WAITING && row_.state() == v1::FORMING), "node", name);
     RALLY_CHECK(row.announce_us() == 0 || (record.is_present() && row_.state() == v1::RUNNING), "node", name);
     RALLY_CHECK(record.is_present() || row.promise_until_us() == 0, "an absent node has a promise", name);
-    RALLY_CHECK(row.drained() == (record.is_present() && context_.world().drains.covers(row.node())), "node",
-                name);
+    RALLY_CHECK(row.drained() == (record.is_present() && is_drained(row)), "node", name);
+    RALLY_CHECK(row.hold_until_us() == 0 || row.last_round() == row_.last_round(),
+                "a round began in a hold of", name);
+    RALLY_CHECK(row.return_state() != v1::Member::BACK || row.state() == v1::SEATED, "node", name);
     if (row.state() != v1::SEATED && row.state() != v1::DONE) continue;
     RALLY_CHECK(row.last_round() == row_.last_round() && row_.last_round() != 0,
                 "a seat in another round than the newest", name);

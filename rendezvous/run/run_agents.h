@@ -42,6 +42,8 @@ class RunAgents {
   void mark_done(NodeRecord& record);
   /// The only function that makes a node absent. Its row stays, with its last rank and its failures.
   void mark_absent(NodeRecord& record, Code code, const std::string& reason);
+  /// Gives an absent agent of the interrupted round its state back.
+  void readmit(NodeRecord& record, v1::MemberState state);
   /// After a round has broken, all spares wait for the next one, and finished nodes are absent. O(n).
   void requeue_all();
   /// Removes all agents and challengers, because the run is closed. O(n).
@@ -57,6 +59,8 @@ class RunAgents {
   void promote_challenger(NodeRecord& record);
   /// Keeps what the node's agent or its challenger has reported.
   void set_facts(NodeRecord& record, const v1::JoinRequest& request);
+  /// Keeps the traits of an agent. Call it before enqueue_agent(), which needs the host.
+  void set_traits(NodeRecord& record, const v1::JoinRequest& request, bool is_challenger);
   /// Compares the present nodes; if there are none, those of the newest round. O(n) after one came or went.
   [[nodiscard]] const FactComparison& compare_facts() const;
   /// Stores the pause that the node's agent announces, or ends it.
@@ -67,14 +71,16 @@ class RunAgents {
   /// Ends what has expired in the node's row. Returns true if its join timeout has passed.
   bool expire_deadlines(NodeRecord& record);
   /// The names of the present agents that a drain of these nodes reaches. `used` gets the nodes that have
-  /// one.
-  [[nodiscard]] std::set<std::string_view> agents_on(
-      const google::protobuf::RepeatedPtrField<std::string>& nodes, std::set<std::string_view>& used) const;
+  /// one. O(n).
+  [[nodiscard]] std::set<std::string_view> agents_on(const DrainNames& nodes,
+                                                     std::set<std::string_view>& used) const;
   /// Marks these present nodes as drained or not, as the drains of the cluster say.
   void update_drained(const std::set<std::string_view>& agents);
-  /// Nothing if the run has no agent on these nodes. `used` gets the nodes that have one. O(n) if any has.
+  /// The same for all nodes, after a change of the cluster version. True if a node changed.
+  bool match_drains_again();
+  /// Nothing if the run has no agent on these nodes. `used` gets the nodes that have one. O(n).
   [[nodiscard]] std::optional<v1::PreviewDrainResponse::Use> preview_drain(
-      const google::protobuf::RepeatedPtrField<std::string>& nodes, std::set<std::string_view>& used) const;
+      const DrainNames& nodes, std::set<std::string_view>& used) const;
   /// For a downgrade to cluster version 4 or lower. True if a node changed.
   bool drop_facts_and_blames();
   /// Aborts if the row of a node does not fit the run. O(n).
@@ -87,6 +93,8 @@ class RunAgents {
   [[nodiscard]] Instant last_promised() const { return last_promised_; }
 
  private:
+  [[nodiscard]] bool is_drained(const v1::Member& row) const;
+  bool mark_drained(NodeRecord& record);
   void dismiss_challenger(v1::Member& row) const;
 
   v1::Run& row_;

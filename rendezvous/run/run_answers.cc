@@ -5,6 +5,7 @@
 #include "raft/base/check.h"
 #include "raft/base/server_bug.h"
 #include "rendezvous/job_words.h"
+#include "rendezvous/run/run_holds.h"
 
 namespace rallypoint::rendezvous {
 namespace {
@@ -98,7 +99,12 @@ Answer RunAnswers::ask_watch(const v1::WatchRequest& request) const {
     return Answer::failed(Status::invalid_argument("round " + std::to_string(request.round()) + " of run \"" +
                                                    row_.id() + "\" is not there yet; the newest is " +
                                                    std::to_string(row_.last_round())));
+  const bool is_newest = round_.exists() && request.round() == row_.last_round();
+  if (is_newest && request.began_us() != 0 && request.began_us() != round_->began_us())
+    return Answer::failed(Status::invalid_argument("run \"" + row_.id() + "\" has another round " +
+                                                   std::to_string(request.round()) + " in this cluster"));
   v1::WatchResponse response;
+  response.set_interrupted(is_newest && row_.interrupted_attempt() != 0);
   response.set_serial(row_.serial());
   response.set_broken(row_.broken() || request.round() < row_.last_round());
   response.set_closed(row_.state() == v1::CLOSED);
@@ -241,6 +247,7 @@ std::string RunAnswers::forming_text(int64_t now_us) const {
   if (!context_.has(since::kPlainTexts))
     return forming_text_before_version_6(row_, deadlines_.last_call_end_us(), ready, missing, now_us);
   std::string text = ready_text(ready, config);
+  if (roster_.counts().holding != 0) add_clause(text, "the job waits for " + holders_text(roster_.nodes()));
   if (seated != 0)
     add_clause(text, (seated == 1 ? "node " + missing + " has" : "nodes " + missing + " have") +
                          " not rejoined yet");

@@ -48,6 +48,10 @@ Answer answer_to_write(const Run& run, const v1::ConfirmRequest& request) {
   return run.ask_confirm(request);
 }
 
+Answer answer_to_write(const Run& run, const v1::ResumeRequest& request) {
+  return run.ask_resume(request);
+}
+
 }  // namespace
 
 template <class Request>
@@ -62,11 +66,12 @@ Answer RunBook::write(const Request& request, const Moment& moment) {
 Answer RunBook::write(const v1::SetDrainRequest& request, const Moment& moment) {
   const auto response = world_.drains.set(request, moment, rows_, digest_);
   if (!response.is_ok()) return Answer::failed(response.status());
+  const DrainNames nodes(response->changed().begin(), response->changed().end());
   // A run that closes leaves open_.
   for (const std::string_view id : std::vector(open_.begin(), open_.end())) {
     yield_point();
     auto& named = *runs_.find(id);
-    if (named.second.run->follow_drains(response->changed(), moment)) changed(named);
+    if (named.second.run->follow_drains(nodes, moment)) changed(named);
   }
   return Answer::done(response->SerializeAsString());
 }
@@ -75,9 +80,10 @@ v1::PreviewDrainResponse RunBook::preview_drain(const v1::PreviewDrainRequest& r
   constexpr int kUsesMax = 1000;
   v1::PreviewDrainResponse response;
   std::set<std::string_view> used;
+  const DrainNames nodes(request.nodes().begin(), request.nodes().end());
   for (const std::string_view id : open_) {
     yield_point();
-    const auto use = find(id)->preview_drain(request.nodes(), used);
+    const auto use = find(id)->preview_drain(nodes, used);
     if (use && response.uses_size() == kUsesMax) response.set_more(true);
     if (use && !response.more()) *response.add_uses() = *use;
   }
@@ -209,6 +215,7 @@ Answer RunBook::ask(Kind kind, std::string_view bytes) const {
       [](const Run& run, const v1::WatchRequest& request) { return run.ask_watch(request); },
       [](const Run& run, const v1::AgreeRequest& request) { return run.ask_agree(request); },
       [](const Run& run, const v1::ConfirmRequest& request) { return run.ask_confirm(request); },
+      [](const Run& run, const v1::ResumeRequest& request) { return run.ask_resume(request); },
       [&](const Run& run, const v1::DescribeRequest& request) { return run.describe(request, now_); }};
   auto answer = dispatch<Handler::kRuns>(
       kind, bytes, kNewestClusterVersion, kMalformedRunRequest, [&]<class Row>(Row, const auto& request) {
@@ -226,8 +233,20 @@ Answer RunBook::ask(Kind kind, std::string_view bytes) const {
   return answer ? std::move(*answer) : unknown_run_kind(kind);
 }
 
+void RunBook::erase_refounded_rows() {
+  for (const std::string& id : std::exchange(refounded_, {})) rows_.erase(std::string(kRefoundedRows) + id);
+}
+
 void RunBook::advance(const Moment& moment, Touched& touched) {
   world_.touched = &touched;
+  for (const std::string& id : refounded_) {
+    yield_point();
+    if (!open_.contains(id)) continue;
+    auto& named = *runs_.find(id);
+    named.second.run->end_refounded_round(moment);
+    changed(named);
+  }
+  erase_refounded_rows();
   while (!deadlines_.empty() && deadlines_.begin()->first <= moment.now.us) {
     const auto it = runs_.find(deadlines_.begin()->second);
     it->second.run->expire(moment);
@@ -239,6 +258,7 @@ void RunBook::advance(const Moment& moment, Touched& touched) {
 
 void RunBook::drop_due(const Moment& moment, Touched& touched) {
   world_.touched = &touched;
+  erase_refounded_rows();
   v1::CloseRequest request;
   request.set_by("rallypoint");
   request.set_reason("an internal error: the run's deadlines can't be processed");
@@ -257,6 +277,7 @@ void RunBook::drop_due(const Moment& moment, Touched& touched) {
 }
 
 std::optional<Instant> RunBook::next_deadline() const {
+  if (!refounded_.empty()) return Instant{1};  // at once
   if (deadlines_.empty()) return std::nullopt;
   return Instant{deadlines_.begin()->first};
 }
@@ -299,18 +320,21 @@ uint64_t RunBook::digest() const {
 Status RunBook::load(const storage::EngineView& view) {
   if (can_change_in_place(world_.version, version_)) {
     world_.version = version_;
+    if (version_ < since::kRefoundedRounds) erase_refounded_rows();
     if (version_ < since::kPlannedMoves) world_.drains.erase_all(rows_, digest_);
     for (auto& named : runs_) {
       yield_point();
       if (named.second.run->drop_version_7_fields()) changed(named);
       if (named.second.run->drop_version_6_fields()) changed(named);
       if (named.second.run->drop_version_5_fields()) changed(named);
+      if (named.second.run->match_drains_again()) changed(named);
       if (named.second.run->drop_unknown_fields()) changed(named);
     }
     return Status::ok();
   }
   runs_.clear();
   open_.clear();
+  refounded_.clear();
   closed_bytes_ = open_bytes_ = 0;
   deadlines_.clear();
   changed_.clear();
@@ -346,6 +370,11 @@ Status RunBook::load(const storage::EngineView& view) {
     return Status::ok();
   }));
   if (version_ < since::kPlannedMoves) world_.drains.erase_all(rows_, digest_);
+  RALLY_RETURN_IF_ERROR(view.scan(kRefoundedRows, kCountersRow, [&](std::string_view key, std::string_view) {
+    refounded_.emplace_back(key.substr(kRefoundedRows.size()));
+    return true;
+  }));
+  if (version_ < since::kRefoundedRounds) erase_refounded_rows();
   RALLY_RETURN_IF_ERROR(read("rr", v1::Run(), [&](std::string_view, const v1::Run& row) {
     runs_.emplace(row.id(), Entry{std::make_unique<Run>(row, world_)});
     return Status::ok();
@@ -366,6 +395,7 @@ Status RunBook::load(const storage::EngineView& view) {
     yield_point();
     index(named);
     if (named.second.run->drop_newer_fields()) changed(named);
+    if (named.second.run->match_drains_again()) changed(named);
     if (named.second.run->drop_unknown_fields()) changed(named);
   }
   return Status::ok();

@@ -6,6 +6,7 @@
 //        "ro" run           v1.Round, the newest one
 //        "rm" run 0 node    v1.Member
 //        "rd" node          v1.Drain
+//        "r!" run           empty; a recovery or a restore has made the run's tokens invalid
 // The calls of a node wait for "rm" run 0 node, the calls of observers for "rr" run.
 //
 // Only the leader knows which agents are alive (server/coordination/agent_liveness.h), so that living agents cost no log entries. It reports a dead
@@ -39,6 +40,9 @@ class RunBook final : public Part {
  public:
   static constexpr size_t kRunsMax =
       100'000;  ///< a join beyond it is refused, so that invented run ids can't fill the members' memory
+
+  /// + run. The next entry ends the round of that run, and deletes the row.
+  static constexpr std::string_view kRefoundedRows = "r!";
 
   struct Entry {
     std::unique_ptr<Run> run;
@@ -112,12 +116,14 @@ class RunBook final : public Part {
   /// Brings deadlines_, open_ and the sums of bytes up to date with the run.
   void index(Runs::value_type& named);
   void settle_rows() const;
+  void erase_refounded_rows();
 
   Runs runs_;
   RunWorld world_;
   Instant now_;
   std::set<std::pair<int64_t, std::string_view>> deadlines_;  ///< of runs; views of their ids
   std::set<std::string_view> open_;
+  std::vector<std::string> refounded_;  ///< the runs of kRefoundedRows
   uint64_t closed_bytes_ = 0;
   uint64_t open_bytes_ = 0;
   // The digest is of rows, which are made when somebody asks for it or for them.

@@ -34,6 +34,8 @@ class RunBudget {
   void refill_budget();
   /// Ends the backoff and the refill, and forgets an excess, because the state of the run changes.
   void end_timers();
+  /// Lets the backoff last at least until then.
+  void pause_until(int64_t until_us);
   /// For a run that is reopened.
   void clear_failures();
   /// Counts a failure of the node. Too many within the flap window start its cool-down.

@@ -43,6 +43,9 @@ struct RunWorld {
   std::function<uint32_t(std::string_view run)> count_rounds_without_step = [](auto) { return 0U; };
 };
 
+/// An interrupted round may go on for this long although its end has spent the restart budget.
+inline constexpr Duration kLastInterruption = Duration::seconds(120);
+
 /// What an event that was not refused leads to.
 enum class AfterEvent : uint8_t { kNothing, kSettle };
 

@@ -9,6 +9,8 @@ namespace {
 
 /// After a loss the last call is a tenth of last_call_ms, but is not shortened to less than this.
 constexpr int64_t kShortCallMsMin = 3000;
+/// An agent has this long to rejoin after its hold has ended.
+constexpr int64_t kAfterHoldUs = 5'000'000;
 
 }  // namespace
 
@@ -29,7 +31,7 @@ AgentTimeouts RunDeadlines::timeouts(const v1::Member& record) const {
 }
 
 bool RunDeadlines::is_empty() const {
-  return row_.state() == v1::FORMING && roster_.nodes_present() == 0;
+  return row_.state() == v1::FORMING && roster_.nodes_present() == 0 && roster_.counts().holding == 0;
 }
 
 void RunDeadlines::update_last_call() {
@@ -42,7 +44,34 @@ void RunDeadlines::update_last_call() {
 }
 
 void RunDeadlines::begin_rejoin() {
-  row_.set_rejoin_until_us(context_.now_us() + row_.config().rejoin_ms() * 1000);
+  int64_t wait_ms = row_.config().rejoin_ms();
+  // An agent that has not heard of the end runs its workers until its fence. The run cannot wait for its loss
+  // instead, because frequent elections put that off for ever.
+  if (context_.has(since::kFencedRejoin))
+    wait_ms = std::max(wait_ms, liveness::all_fenced_ms(round_->heartbeat_ms(), round_->reconnect_ms()));
+  row_.set_rejoin_until_us(context_.now_us() + wait_ms * 1000);
+}
+
+void RunDeadlines::note_hold_end() {
+  if (row_.state() != v1::FORMING) return;
+  row_.set_hold_ended_us(context_.now_us());
+  extend_rejoin(context_.now_us() + kAfterHoldUs);
+}
+
+int64_t RunDeadlines::waits_excused_until_us() const {
+  // A join timeout that outlasts rejoin_ms must also outlast what begin_rejoin() has added to that.
+  const bool awaits_fence = context_.has(since::kFencedRejoin) && roster_.counts().seated != 0 &&
+                            roster_.candidates() >= row_.config().min_nodes() &&
+                            row_.config().rejoin_ms() < row_.config().join_timeout_ms() &&
+                            context_.now_us() < row_.rejoin_until_us();
+  if (awaits_fence || roster_.counts().holding != 0) return context_.now_us() + kAfterHoldUs;
+  return row_.hold_ended_us() == 0 ? 0 : row_.hold_ended_us() + kAfterHoldUs;
+}
+
+int64_t RunDeadlines::join_deadline(const NodeRecord& record) const {
+  const int64_t deadline_us = roster_.join_deadline(record);
+  if (deadline_us == 0 || roster_.counts().holding != 0) return 0;
+  return std::max(deadline_us, waits_excused_until_us() + row_.config().join_timeout_ms() * 1000);
 }
 
 void RunDeadlines::extend_rejoin(int64_t until_us) {
@@ -53,6 +82,7 @@ void RunDeadlines::end_waits() {
   row_.clear_last_call_us();
   row_.clear_short_call_us();
   row_.clear_rejoin_until_us();
+  row_.clear_hold_ended_us();
 }
 
 /// If all agents are lost or stopped at once, nobody ends the run, and callers that wait for the job's end
@@ -87,6 +117,7 @@ void RunDeadlines::check_at_once() {
   if (row_.state() == v1::FORMING && roster_.candidates() >= row_.config().min_nodes() &&
       row_.last_call_us() == 0)
     row_.set_last_call_us(1);
+  if (roster_.candidates() < row_.config().min_nodes()) row_.clear_last_call_us();
 }
 
 void RunDeadlines::drop_short_call() {
@@ -117,6 +148,8 @@ int64_t RunDeadlines::next_check_us() const {
       if (at > context_.now_us() && (next == 0 || at < next)) next = at;
   if (row_.empty_since_us() != 0 && row_.config().abandon_ms() != 0)
     next = row_.empty_since_us() + row_.config().abandon_ms() * 1000;
+  if (row_.over_budget() && row_.interrupted_attempt() != 0)
+    next = earliest_set({next, row_.interrupted_us() + kLastInterruption.us});
   return next;
 }
 

@@ -2,8 +2,8 @@
 // for any agent at all. It also computes when the run must settle next, from its own times and those of the
 // other parts. Roster orders the deadlines of the nodes.
 //
-// It alone writes these fields of v1::Run: last_call_us, short_call_us, rejoin_until_us, empty_since_us and
-// check_us.
+// It alone writes these fields of v1::Run: last_call_us, short_call_us, rejoin_until_us, empty_since_us,
+// hold_ended_us and check_us.
 //
 // Pure; owned by Run, which also owns all arguments of the constructor.
 #pragma once
@@ -38,7 +38,7 @@ class RunDeadlines {
   [[nodiscard]] int64_t last_call_end_us() const;
   /// The times that apply to the node's agent now.
   [[nodiscard]] AgentTimeouts timeouts(const v1::Member& record) const;
-  /// True if the run is open and has no agent.
+  /// True if the run is open and has neither an agent nor a hold.
   [[nodiscard]] bool is_empty() const;
   /// The last call runs while a forming run has at least min_nodes.
   void update_last_call();
@@ -46,6 +46,12 @@ class RunDeadlines {
   void begin_rejoin();
   /// Lets that time last at least until `until_us`.
   void extend_rejoin(int64_t until_us);
+  /// Gives the seated agents some time to rejoin, and starts the join timeouts again.
+  void note_hold_end();
+  /// No join timeout counts from before this time, because the run has made its agents wait; 0 = none.
+  [[nodiscard]] int64_t waits_excused_until_us() const;
+  /// When the node's wait for a round times out; 0 = it has no timeout now.
+  [[nodiscard]] int64_t join_deadline(const NodeRecord& record) const;
   /// Ends the last call and the time to rejoin, because the state of the run changes.
   void end_waits();
   /// Notes since when the run is empty. Returns the cause with which it must close if that has lasted too
@@ -59,6 +65,8 @@ class RunDeadlines {
   void check_at_once();
   /// For a downgrade to cluster version 1 or 2.
   void drop_short_call();
+  /// For a downgrade to cluster version 6 or lower.
+  void drop_hold_end() { row_.clear_hold_ended_us(); }
 
  private:
   void shorten_last_call();

@@ -26,9 +26,14 @@ Status Run::apply(const v1::JoinRequest& request, const Moment& moment) {
     auto found = agents_.find_or_add(node.name());
     if (!found.is_ok()) return found.status();
     NodeRecord& record = **found;
+    // A late copy of the join that got the seat says nothing about the workers.
+    const bool had_seat = round_.had_seat(node.name(), node.incarnation(), row_.last_round());
+    if (had_seat ? request.after_round() == row_.last_round() : request.take_over())
+      note_workers_gone(record);
     if (record.is_present() && record.row.node().incarnation() != node.incarnation()) {
       if (!request.take_over() && record.row.state() != v1::DONE) {
         agents_.challenge(record, node);
+        agents_.set_traits(record, request, /*is_challenger=*/true);
         agents_.set_facts(record, request);
         settings_.set_requested_config(record, wanted);
         return AfterEvent::kSettle;
@@ -60,6 +65,8 @@ Result<AfterEvent> Run::admit(const v1::JoinRequest& request, const std::optiona
   if (!found.is_ok()) return found.status();
   NodeRecord& record = **found;
   const bool is_new_agent = !record.is_present() || record.row.node().incarnation() != node.incarnation();
+  interruptions_.note_stop(record);
+  agents_.set_traits(record, request, /*is_challenger=*/false);
   agents_.enqueue_agent(record, node);
   agents_.set_facts(record, request);
   if (is_new_agent) settings_.set_requested_config(record, wanted);
@@ -68,15 +75,28 @@ Result<AfterEvent> Run::admit(const v1::JoinRequest& request, const std::optiona
   return AfterEvent::kSettle;
 }
 
+void Run::note_workers_gone(NodeRecord& record) {
+  holds_.release(record);
+  interruptions_.note_stop(record);
+}
+
 Status Run::apply(const v1::LeaveRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<AfterEvent> {
     if (agents_.withdraw_challenge(request.node(), request.incarnation())) return AfterEvent::kNothing;
     auto found = agents_.find_agent(request.node(), request.incarnation());
+    if (found.is_ok() && request.finished() && request.unless_notice() && !row_.leaving_node().empty())
+      return AfterEvent::kNothing;
+    if (round_.had_seat(request.node(), request.incarnation(), row_.last_round())) {
+      // The run may wait even for an agent that was lost.
+      NodeRecord& own = *roster_.find(request.node());
+      const bool was_awaited = own.row.hold_until_us() != 0 || own.row.return_state() == v1::Member::AWAITED;
+      note_workers_gone(own);
+      if (was_awaited && !found.is_ok()) return AfterEvent::kSettle;
+    }
     if (!found.is_ok()) return found.status();
     NodeRecord& record = **found;
     if (record.row.state() == v1::DONE) return AfterEvent::kNothing;
-    if (request.finished() && request.unless_notice() && !row_.leaving_node().empty())
-      return AfterEvent::kNothing;
+    interruptions_.note_stop(record);
     if (!request.finished() || record.row.state() != v1::SEATED || row_.state() != v1::RUNNING) {
       rounds_.remove_agent(record, Code::kCancelled,
                            "left" + (request.reason().empty() ? "" : ": " + request.reason()),
@@ -97,6 +117,7 @@ void Run::apply(const v1::Lost& lost, const Moment& moment) {
       return AfterEvent::kNothing;
     if (record->row.state() == v1::DONE)
       return AfterEvent::kNothing;  // its work is done, so the round goes on
+    interruptions_.note_loss(*record);
     rounds_.remove_agent(*record, Code::kAborted, "was lost: " + lost.reason(), Departure::kLost);
     return AfterEvent::kSettle;
   });
@@ -122,6 +143,7 @@ Status Run::apply(const v1::FailRequest& request, const Moment& moment) {
     if (!place && (request.round() != 0 || is_weighed))
       return Status::failed_precondition("node \"" + request.node() + "\" had no seat in round " +
                                          std::to_string(request.round()));
+    interruptions_.note_stop(record);
     if (const auto excuse = saves_.excuse_failure(failure_text(request)))
       rounds_.break_round(*excuse);
     else if (is_weighed)
@@ -154,11 +176,20 @@ Status Run::apply(const v1::PromiseRequest& request, const Moment& moment) {
     if (context_.has(since::kStoppedWorkers) && request.stopped_round() != 0) {
       if ((*found)->row.state() != v1::SEATED || request.stopped_round() != row_.last_round())
         return AfterEvent::kNothing;
+      interruptions_.note_stop(**found);
       if (row_.state() == v1::RUNNING) rounds_.break_round_on_request(**found);
     }
     agents_.set_promise(**found, request);
     return AfterEvent::kSettle;
   });
+}
+
+Status Run::apply(const v1::HoldRequest& request, const Moment& moment) {
+  return take_event(moment, [&] { return holds_.take_hold(request); });
+}
+
+Status Run::apply(const v1::ResumeRequest& request, const Moment& moment) {
+  return take_event(moment, [&]() -> Result<AfterEvent> { return interruptions_.take_return(request); });
 }
 
 Status Run::apply(const v1::HealthRequest& request, const Moment& moment) {
@@ -218,7 +249,7 @@ Status Run::apply(const v1::ConfirmRequest& request, const Moment& moment) {
   });
 }
 
-bool Run::follow_drains(const google::protobuf::RepeatedPtrField<std::string>& nodes, const Moment& moment) {
+bool Run::follow_drains(const DrainNames& nodes, const Moment& moment) {
   std::set<std::string_view> used;
   const std::set<std::string_view> agents = agents_.agents_on(nodes, used);
   if (agents.empty()) return false;
@@ -227,6 +258,17 @@ bool Run::follow_drains(const google::protobuf::RepeatedPtrField<std::string>& n
     return AfterEvent::kSettle;
   });
   return true;
+}
+
+void Run::end_refounded_round(const Moment& moment) {
+  (void)take_event(moment, [&]() -> Result<AfterEvent> {
+    interruptions_.end_interruption();
+    context_.wake_run();
+    if (row_.state() == v1::RUNNING)
+      rounds_.break_round({"the cluster was recovered or restored, so the workers need new tokens", "",
+                           v1::RoundEnd::ASKED, /*is_planned=*/true});
+    return AfterEvent::kSettle;
+  });
 }
 
 void Run::expire(const Moment& moment) {
@@ -241,6 +283,7 @@ void Run::expire(const Moment& moment) {
 
 /// One of the node's deadlines has passed.
 void Run::expire_node(NodeRecord& record) {
+  holds_.expire_hold(record);
   if (!agents_.expire_deadlines(record)) return;
   const std::string waited = "waited " + seconds_text(row_.config().join_timeout_ms() * 1000) +
                              (context_.has(since::kPlainTexts) ? " (join_timeout) and gave up: " : "; ");

@@ -10,6 +10,7 @@ namespace {
 constexpr std::string_view kDefaultIds[] = {"none", "default"};
 /// Such a text becomes part of a cause, which may have 4096 bytes.
 constexpr size_t kSaveTextBytesMax = 512;
+constexpr int64_t kHoldMsMax = 3'600'000;
 constexpr uint32_t kSaveMsMax = 24 * 3600 * 1000;
 
 Status validate_id(const std::string& run) {
@@ -63,6 +64,15 @@ Status validate(const v1::FailRequest& request) {
 Status validate(const v1::PromiseRequest& request) {
   RALLY_RETURN_IF_ERROR(validate_id(request.run()));
   return validate_text("reason", request.reason());
+}
+Status validate(const v1::HoldRequest& request) {
+  if (request.for_ms() < 1 || request.for_ms() > kHoldMsMax)
+    return Status::invalid_argument("for_ms is " + std::to_string(request.for_ms()) + "; allowed are 1 to " +
+                                    std::to_string(kHoldMsMax));
+  return validate_id(request.run());
+}
+Status validate(const v1::ResumeRequest& request) {
+  return validate_id(request.run());
 }
 Status validate(const v1::HealthRequest& request) {
   RALLY_RETURN_IF_ERROR(validate_id(request.run()));

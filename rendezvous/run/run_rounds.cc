@@ -9,6 +9,7 @@
 namespace rallypoint::rendezvous {
 
 void RunRounds::start_round() {
+  interruptions_.end_interruption();
   std::shared_ptr<v1::Round> round = seating_.seat_next_round();
   round->set_attempt(begin_attempt());
   change_state(v1::RUNNING);
@@ -19,6 +20,16 @@ void RunRounds::start_round() {
   round_.replace(std::move(round));
   // Nodes that go on waiting have no join timeout while the run is running.
   roster_.reschedule();
+  context_.wake_all();
+}
+
+void RunRounds::resume_round() {
+  interruptions_.undo_break();
+  change_state(v1::RUNNING);
+  row_.set_attempt(round_->attempt());
+  row_.set_broken(false);
+  causes_.clear_cause();
+  causes_.clear_end();
   context_.wake_all();
 }
 
@@ -40,6 +51,7 @@ void RunRounds::break_round(const RoundBreak& end) {
 
 void RunRounds::close_run(const std::string& by, const std::string& cause, bool succeeded) {
   context_.wake_all();
+  interruptions_.end_interruption();
   change_state(v1::CLOSED);
   row_.set_broken(row_.last_round() != 0);
   row_.set_closed_by(by);
@@ -156,7 +168,8 @@ uint64_t RunRounds::begin_attempt() {
 
 void RunRounds::end_attempt() {
   if (row_.attempt() == 0) return;
-  context_.world().attempt_changes.push_back({row_.id(), row_.attempt(), false});
+  if (!interruptions_.is_interrupted())
+    context_.world().attempt_changes.push_back({row_.id(), row_.attempt(), false});
   row_.set_attempt(0);
 }
 

@@ -16,6 +16,7 @@
 #include "rendezvous/run/run_causes.h"
 #include "rendezvous/run/run_context.h"
 #include "rendezvous/run/run_deadlines.h"
+#include "rendezvous/run/run_interruptions.h"
 #include "rendezvous/run/run_newcomers.h"
 #include "rendezvous/run/run_saves.h"
 #include "rendezvous/run/run_seating.h"
@@ -27,7 +28,8 @@ class RunRounds {
  public:
   RunRounds(v1::Run& row, Roster& roster, RunContext& context, NewestRound& round, RunDeadlines& deadlines,
             RunAgents& agents, RunBudget& budget, RunVerdicts& verdicts, RunCauses& causes,
-            RunSeating& seating, RunNewcomers& newcomers, RunPlannedSaves& saves)
+            RunSeating& seating, RunNewcomers& newcomers, RunPlannedSaves& saves,
+            RunInterruptions& interruptions)
       : row_(row),
         roster_(roster),
         context_(context),
@@ -39,10 +41,13 @@ class RunRounds {
         causes_(causes),
         seating_(seating),
         newcomers_(newcomers),
-        saves_(saves) {}
+        saves_(saves),
+        interruptions_(interruptions) {}
 
   /// FORMING -> RUNNING.
   void start_round();
+  /// FORMING -> RUNNING, with the interrupted round.
+  void resume_round();
   /// RUNNING -> FORMING.
   void break_round(const RoundBreak& end);
   /// FORMING or RUNNING -> CLOSED.
@@ -82,6 +87,7 @@ class RunRounds {
   RunSeating& seating_;
   RunNewcomers& newcomers_;
   RunPlannedSaves& saves_;
+  RunInterruptions& interruptions_;
 };
 
 }  // namespace rallypoint::rendezvous

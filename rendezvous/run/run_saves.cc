@@ -75,6 +75,7 @@ Result<AfterEvent> RunPlannedSaves::take_offer(const v1::AgreeRequest& request) 
 }
 
 Result<bool> RunPlannedSaves::take_confirmation(const v1::ConfirmRequest& request) {
+  if (row_.interrupted_attempt() != 0) return false;
   RALLY_RETURN_IF_ERROR(check_saver(request.node(), request.round()));
   NodeRecord& record = *roster_.find(request.node());
   if (!is_in_phase(request.save(), v1::SaveState::SAVING) || record.row.confirmed_save() == request.save())
@@ -169,6 +170,8 @@ Answer RunPlannedSaves::ask_agree(const v1::AgreeRequest& request) const {
 }
 
 Answer RunPlannedSaves::ask_confirm(const v1::ConfirmRequest& request) const {
+  if (row_.interrupted_attempt() != 0 && request.round() == row_.last_round())
+    return Answer::wait({RunContext::row_key(row_.id())}, "the agents of the interrupted round");
   if (Status status = check_saver(request.node(), request.round()); !status.is_ok())
     return Answer::failed(std::move(status));
   if (is_in_phase(request.save(), v1::SaveState::SAVING))

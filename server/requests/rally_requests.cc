@@ -74,8 +74,10 @@ Status check_version(const RallyCall& call, const StateMachine& machine) {
   using enum rendezvous::Kind;
   const ClusterVersion version = machine.cluster_version();
   const auto needs = [&](std::string_view what, ClusterVersion since) {
-    return Status::failed_precondition(std::string(what) + " needs cluster version " + text_of(since) +
-                                       ", and this cluster has " + text_of(version) + "; upgrade all members")
+    // An agent goes on without holds, as it does at a member that lacks the method.
+    const Code code = call.kind == kHold ? Code::kUnimplemented : Code::kFailedPrecondition;
+    return Status(code, std::string(what) + " needs cluster version " + text_of(since) +
+                            ", and this cluster has " + text_of(version) + "; upgrade all members")
         .with_reason(Reason::kClusterVersionTooLow);
   };
   if (const rendezvous::Method& method = rendezvous::method_of(call.kind);
@@ -435,7 +437,10 @@ void RallyRequests::redirect_agents(Instant since, const StateMachine& machine, 
 void RallyRequests::redirect_movable_calls(Instant now, const RaftPosition& at) {
   for (auto it = calls_.begin(); it != calls_.end();) {
     OpenCall& open = (it++)->second;
-    if (open.request.movable) redirect(open, "this member is behind the others; ask another one", now, at);
+    // This member may lack the end of a round, so it must not keep an agent from reaching its fence.
+    const bool is_heartbeat = !open.agent.empty() && open.request.kind == rendezvous::Kind::kWatch;
+    if (open.request.movable || is_heartbeat)
+      redirect(open, "this member is behind the others; ask another one", now, at);
   }
 }
 
@@ -443,7 +448,8 @@ void RallyRequests::redirect(OpenCall& open, const char* reason, Instant now, co
   const bool is_pending_write = open.request.logged && open.state == State::kProposed;
   queues_.replies.fail(open.request.call,
                        {is_pending_write ? Code::kOutcomeUnknown : Code::kUnavailable, reason}, at);
-  close(open, now, AgentLiveness::End::kGivenUp);
+  // If this answer is lost, the agent needs the whole silence limit to reach its fence.
+  close(open, now, AgentLiveness::End::kAnswered);
 }
 
 RallyRequests::OpenCall* RallyRequests::find(Call call) {

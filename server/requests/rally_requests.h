@@ -77,7 +77,7 @@ class RallyRequests {
   /// early enough for them to reach another member.
   void redirect_agents(Instant since, const StateMachine& machine, Instant now, const RaftPosition& at);
   /// This member does not apply committed entries, for example because its disk hangs. Fails the calls whose
-  /// clients can use another member.
+  /// clients can use another member, and the watches of all agents.
   void redirect_movable_calls(Instant now, const RaftPosition& at);
 
  private:

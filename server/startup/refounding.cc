@@ -28,6 +28,24 @@ Status replace_token_secret(storage::Engine& engine, const std::string& secret) 
   return engine.write(batch);
 }
 
+/// Tokens are bound to the id of their cluster, and workers get a new one only with a new round.
+Status mark_runs_with_tokens(storage::Engine& engine) {
+  const auto row = engine.get(rows::kMeta);
+  if (!row.is_ok() || !row->has_value()) return row.status();
+  pb::StateMeta meta;
+  if (!meta.ParseFromString(**row) || meta.version() < static_cast<uint64_t>(since::kRefoundedRounds))
+    return Status::ok();
+  storage::WriteBatch batch;
+  RALLY_RETURN_IF_ERROR(
+      engine.scan(auth::kRunPrincipalRows, auth::kRowsEnd, [&](std::string_view, std::string_view value) {
+        pb::RunPrincipal principal;
+        if (principal.ParseFromArray(value.data(), static_cast<int>(value.size())))
+          batch.put(std::string(rendezvous::RunBook::kRefoundedRows) + principal.run(), "");
+        return true;
+      }));
+  return batch.empty() ? Status::ok() : engine.write(batch);
+}
+
 void note_predecessor(const pb::ClusterInfo& before, uint64_t cluster_id, const raft::SnapshotMeta& applied,
                       pb::ClusterInfo& info) {
   info.set_recovered_term(applied.term.value());
@@ -137,6 +155,7 @@ Status begin_log(storage::FileSystem& fs, const std::string& dir, pb::Identity f
     const auto engine = storage.open_engine(state->current().path);
     if (!engine.is_ok()) return engine.status();
     RALLY_RETURN_IF_ERROR(replace_token_secret(**engine, file.token_secret()));
+    RALLY_RETURN_IF_ERROR(mark_runs_with_tokens(**engine));
     RALLY_RETURN_IF_ERROR(replace_members(**engine, start.membership));
     RALLY_RETURN_IF_ERROR(fs.remove_all(state->snapshots()));  // They name the former members.
   }

@@ -41,6 +41,9 @@ void RallyState::set_version(ClusterVersion version) {
 Status RallyState::load(const storage::EngineView& view) {
   for (Part* part : parts_)
     if (part != nullptr) RALLY_RETURN_IF_ERROR(part->load(view));
+  // A downgrade ends the interrupted attempts.
+  rendezvous::Touched unused;
+  for (const auto& change : runs_.take_attempt_changes()) store_.end_attempt(change.run, change.attempt, unused);
   return Status::ok();
 }
 

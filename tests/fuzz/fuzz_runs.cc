@@ -56,7 +56,7 @@ std::string make(Choose& choose) {
 }
 
 std::pair<Kind, std::string> next(Choose& choose, uint64_t term) {
-  switch (choose.below(22)) {
+  switch (choose.below(24)) {
     case 0: return {Kind::kLeave, make<v1::LeaveRequest>(choose)};
     case 1: return {Kind::kClose, make<v1::CloseRequest>(choose)};
     case 2: case 3: return {Kind::kReopen, make<v1::ReopenRequest>(choose)};
@@ -75,6 +75,8 @@ std::pair<Kind, std::string> next(Choose& choose, uint64_t term) {
       return {Kind::kAgree, agree.SerializeAsString()};
     }
     case 18: return {Kind::kConfirm, make<v1::ConfirmRequest>(choose)};
+    case 22: return {Kind::kHold, make<v1::HoldRequest>(choose)};
+    case 23: return {Kind::kResume, make<v1::ResumeRequest>(choose)};
     case 19: {
       v1::SetDrainRequest drain;
       drain.set_drained(choose.below(2) == 0);

@@ -168,6 +168,8 @@ def run_requests(run: str) -> Iterator[Request]:
         "Rendezvous/Watch": {"node": "unknown", "incarnation": 1},
         "Rendezvous/Leave": agent,
         "Rendezvous/Promise": {**agent, "for_ms": 1000},
+        "Rendezvous/Hold": {"node": "unknown", "incarnation": 1, "round": 1000, "for_ms": 1000},
+        "Rendezvous/Resume": {"node": "unknown", "incarnation": 1, "round": 1000},
         "Rendezvous/Fail": {"node": "unknown", "round": 1000},
         "Rendezvous/Health": {"node": "n", "healthy": True},
         "Rendezvous/Notice": {"node": "unknown", "incarnation": 1},

@@ -105,8 +105,10 @@ inline void fill_field(Message& message, const Field& field, const Facts& facts,
 inline void fill(Message& message, const Facts& facts, int depth, int alternative) {
   const Descriptor& type = *message.GetDescriptor();
   for (int i = 0; i < type.field_count(); ++i)
+    // The pinned sizes are those of a join without traits, as released agents send it.
     if (const Field& field = *type.field(i);
-        field.real_containing_oneof() == nullptr || field.index_in_oneof() == alternative)
+        field.name() != "traits" &&
+        (field.real_containing_oneof() == nullptr || field.index_in_oneof() == alternative))
       fill_field(message, field, facts, depth);
 }
 

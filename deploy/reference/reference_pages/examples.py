@@ -22,6 +22,8 @@ EXAMPLES: dict[str, dict[str, Any]] = {
     "Rendezvous.Configure": {**_RUN, "config": {"max_nodes": 4}},
     "Rendezvous.Fail": {**_RUN, "node": "gpu-1", "round": 1, "reason": "out of memory"},
     "Rendezvous.Promise": {**_AGENT, "for_ms": 60000, "reason": "checkpoint"},
+    "Rendezvous.Hold": {**_AGENT, "round": 1, "for_ms": 6000, "reason": "rank 0 writes model.pt"},
+    "Rendezvous.Resume": {**_AGENT, "round": 1},
     "Rendezvous.Health": {**_RUN, "node": "gpu-1", "healthy": False, "reason": "ECC errors", "valid_ms": 60000},
     "Rendezvous.Describe": {**_RUN, "brief": True},
     "Rendezvous.Token": _RUN,

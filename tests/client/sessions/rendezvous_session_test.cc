@@ -263,6 +263,18 @@ TEST_F(Session, AFrozenProcessKnowsThatItWasAway) {
   EXPECT_NE(last_news().text.find("stood still for 30 s"), std::string::npos);
 }
 
+TEST_F(Session, ASeatThatArrivedWhileTheProcessWasStoppedIsAskedForAgain) {
+  session.join(now);
+  const auto join = sends(1)[0];
+  now = now + Duration::seconds(30);
+  session.answered(join.id, Status::ok(), round(5, 11), now);
+  const auto again = sends(1)[0];
+  EXPECT_EQ(again.request, join.request);
+  EXPECT_FALSE(session.is_member());
+  session.answered(again.id, Status::ok(), round(5, 11), now);
+  EXPECT_TRUE(session.is_member());
+}
+
 TEST_F(Session, AShortFreezeCountsAgainstWhatWasLostMeanwhile) {
   const auto watch = become_member();
   pass(Duration::seconds(60));
@@ -318,9 +330,76 @@ TEST_F(Session, TheServersWordIsFinal) {
   const auto join = sends(1);
   session.answered(join[0].id, Status::ok(), round(6, 20), now);
   const auto second = sends(1);
-  session.answered(second[0].id, Status(Code::kNotFound, "no run \"job\""), {}, now);
+  session.answered(second[0].id, Status(Code::kPermissionDenied, "permission denied"), {}, now);
   EXPECT_EQ(last_news().what, News::What::kLost);
   EXPECT_TRUE(last_news().by_server);
+}
+
+TEST_F(Session, AnAgentThatKeptItsContactDeclinesAnInterruptedRoundAtOnce) {
+  session.answered(become_member().id, Status::ok(), news(12, [](auto& response) { response.set_broken(true), response.set_interrupted(true); }), now);
+  v1::ResumeRequest request;
+  ASSERT_TRUE(request.ParseFromString(sends(1)[0].request));
+  EXPECT_TRUE(request.declines());
+  EXPECT_EQ(last_news().what, News::What::kBroken);
+}
+
+/// The cluster's answer to Describe is `described_`, and it knows no other call's round.
+class SessionWithoutItsRound : public Session {
+ protected:
+  /// Returns the time until the agent joins, and sets `join_`.
+  Duration search(size_t denying, size_t listed) {
+    fail(become_member().id, Status::not_found("no run"));
+    const Instant began = now;
+    for (size_t moves = 0; now - began < Duration::seconds(100); pass(RendezvousSession::kTick)) {
+      const auto actions = session.take_actions();
+      moves += actions.leaves_member ? 1 : 0;
+      session.set_source({std::to_string(moves % denying), listed});
+      for (const News& one : actions.news) {
+        told.push_back(one);
+        if (one.what == News::What::kLost) session.join(now);
+      }
+      for (const auto& send : actions.sends) {
+        if (send.method.ends_with("/Join") && join_.ParseFromString(send.request)) return now - began;
+        const bool is_known = send.method.ends_with("/Describe") && described_.has_run();
+        session.answered(send.id, is_known ? Status::ok() : Status::not_found("no run"), described_.SerializeAsString(), now);
+      }
+    }
+    return now - began;
+  }
+  void SetUp() override { session.set_source({"0", 3}); }
+
+  v1::RunResponse described_;
+  v1::JoinRequest join_;
+};
+
+TEST_F(SessionWithoutItsRound, JoinsAnewAfterTheSilenceLimit) {
+  EXPECT_NEAR(search(2, 3).us, 13e6, 1e6);
+  EXPECT_EQ(join_.after_round(), 0u);
+  EXPECT_EQ(told.size(), 1u) << "it has not asked for notes";
+}
+
+TEST_F(SessionWithoutItsRound, WaitsLongerIfMostEndpointsDoNotAnswer) { EXPECT_NEAR(search(1, 3).us, 49e6, 1e6); }
+
+TEST_F(SessionWithoutItsRound, RejoinsAtAMemberThatKnowsTheRound) {
+  described_.mutable_run()->set_state(v1::FORMING);
+  described_.mutable_newest()->set_number(5);
+  EXPECT_LT(search(1, 3), Duration::seconds(5));
+  EXPECT_EQ(join_.after_round(), 5u);
+}
+
+TEST_F(SessionWithoutItsRound, DoesNotTakeItsSeatOfAnOlderRound) {
+  described_.mutable_run()->set_state(v1::RUNNING);
+  *described_.add_members()->mutable_node() = settings().node;
+  described_.mutable_members(0)->set_last_round(2);
+  search(3, 3);
+  EXPECT_EQ(join_.after_round(), 2u);
+}
+
+TEST_F(SessionWithoutItsRound, DoesNotTakeTheEndOfAnEarlierLaunchForItsOwn) {
+  described_.mutable_run()->set_state(v1::CLOSED);
+  search(3, 3);
+  EXPECT_EQ(told.back().what, News::What::kRefused);
+  EXPECT_NE(told.back().status.reason(), Reason::kRunClosed);
 }
 
 TEST_F(Session, AClosedRunIsToldAsThat) {

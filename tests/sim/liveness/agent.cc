@@ -12,6 +12,7 @@ constexpr Duration kRetransmitMin = Duration::millis(200), kSynInterval = Durati
 
 rendezvous::Kind kind_of(std::string_view method) {
   if (method.ends_with("/Join")) return rendezvous::Kind::kJoin;
+  if (method.ends_with("/Resume")) return rendezvous::Kind::kResume;
   return method.ends_with("/Fail") ? rendezvous::Kind::kFail : rendezvous::Kind::kWatch;
 }
 
@@ -111,7 +112,7 @@ void SimAgent::serve(Link& link) {
     call.message = Bytes(std::move(packet.call.request));
     call.logged = call.kind != rendezvous::Kind::kWatch;
     call.timeout = packet.call.timeout;
-    call.movable = true;
+    call.movable = is_movable;
     link.ids[call.call.token] = packet.call.id;
     port.callers[call.call.token] = this;
     port.requests.emplace_back(std::move(call));
@@ -142,6 +143,12 @@ void SimAgent::answer(Port& port, uint64_t token, Status status, std::string mes
 void SimAgent::kill() {
   stopped_until = kForever;
   for (Link& link : links_) link.up.packets.push_back({Packet::Type::kClose});
+  wake_at = now_;
+}
+
+void SimAgent::fail_workers() {
+  if (workers != Workers::kRunning) return;
+  take_news(Session::News::What::kBroken);
   wake_at = now_;
 }
 
@@ -220,7 +227,8 @@ void SimAgent::expire_calls() {
   for (const auto& [id, call] : calls_) {
     if (call.send.timeout.us == 0 || now_ < call.began_at + call.send.timeout) continue;
     if (call.link == current_) current_ = nullptr;
-    return end_call(id, Status(Code::kDeadlineExceeded, "no answer in time"));  // only one call has a timeout
+    return end_call(id,
+                    Status(Code::kDeadlineExceeded, "no answer in time"));  // others follow in the next step
   }
 }
 

@@ -42,6 +42,8 @@ class SimAgent {
   void answer(Port& port, uint64_t token, Status status, std::string message);
   /// The process ends, and the kernel closes its connections.
   void kill();
+  /// Its workers fail, if they run, and it joins again.
+  void fail_workers();
   /// A third party resets its connections, and both ends see that at once.
   void reset_connections();
   [[nodiscard]] const std::string& name() const { return session_.settings().node.name(); }
@@ -49,10 +51,11 @@ class SimAgent {
   /// The member of its current connection; null if there is none.
   [[nodiscard]] Port* port() const { return current_ == nullptr ? nullptr : current_->port; }
 
-  Instant& wake_at;       ///< in an array of all agents, which is quick to scan
-  Instant stopped_until;  ///< the agent and its workers do not run
-  Instant cut_until;      ///< all its packets are lost
-  bool can_dial = true;   ///< false: only its existing connections work
+  Instant& wake_at;        ///< in an array of all agents, which is quick to scan
+  Instant stopped_until;   ///< the agent and its workers do not run
+  Instant cut_until;       ///< all its packets are lost
+  bool can_dial = true;    ///< false: only its existing connections work
+  bool is_movable = true;  ///< false: it tells members that it knows no other one, as behind a proxy
   Workers workers = Workers::kNone;
   uint64_t stops = 0, freezes = 0;
   Duration longest_freeze;

@@ -27,7 +27,8 @@ Fleet::Fleet(const Options& options) : random(options.seed), wake_times_(options
     settings.node.set_incarnation(i + 1);
     settings.node.set_local_world_size(8);
     settings.config = options.config;
-    settings.config.set_min_nodes(options.agents);
+    if (!settings.config.has_min_nodes()) settings.config.set_min_nodes(options.agents);
+    settings.config.set_max_nodes(options.agents);
     settings.resumable = true;
     // Agents start at different times, so that their PINGs are spread.
     agents.emplace_back(settings, endpoints, nodes_.clock.now, wake_times_[i], random.next()).stopped_until =
@@ -64,8 +65,19 @@ void Fleet::step() {
     if (!port.requests.empty()) port.node->post(std::exchange(port.requests, {}));
 }
 
+/// Looks at all agents only when a round begins.
+void Fleet::check_older_rounds(const rendezvous::Run& run) {
+  if (run.row().last_round() <= checked_round_) return;
+  checked_round_ = run.row().last_round();
+  for (const SimAgent& agent : agents)
+    EXPECT_FALSE(agent.workers == SimAgent::Workers::kRunning && now() - kStep >= agent.stopped_until)
+        << "the workers of node " << agent.name() << " run at " << now() << ", when round " << checked_round_
+        << " begins";
+}
+
 void Fleet::check_fence(const Port& port) {
   const rendezvous::Run* run = port.node->loop->machine().rally().runs().find("job");
+  if (run != nullptr) check_older_rounds(*run);
   if (has_violation_ || run == nullptr || !run->row().broken() || run->row().culprit().empty()) return;
   const SimAgent& lost = agents.at(std::stoul(run->row().culprit()));
   const bool has_run_since_stop = now() - kStep >= lost.stopped_until;

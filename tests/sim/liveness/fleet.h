@@ -1,5 +1,6 @@
 // Fleet: three real members and the agents of one run, in virtual time. At every step it checks the rule of
-// the fence: when a member has applied the loss of an agent, that agent's workers do not run.
+// the fence: when a member has applied the loss of an agent or a later round, that agent's workers do not
+// run.
 #pragma once
 
 #include <array>
@@ -52,9 +53,11 @@ class Fleet {
  private:
   void step();
   void check_fence(const Port& port);
+  void check_older_rounds(const rendezvous::Run& run);
 
   server::TestNodes nodes_{{1, 2, 3}};
   std::vector<Instant> wake_times_;
+  uint64_t checked_round_ = 0;
   bool has_violation_ = false;
 };
 

@@ -204,6 +204,78 @@ TEST(Liveness, TheFenceHoldsAtAMemberThatWakesUpWithoutALeader) {
   }
 }
 
+/// The agents lose their contact one after the other, and get it back two seconds apart.
+void take_proxy_away(Fleet& fleet, Duration time) {
+  for (SimAgent& agent : fleet.agents) {
+    agent.can_dial = false;
+    agent.reset_connections();
+    fleet.run(Duration::millis(500));
+  }
+  fleet.run(time);
+  for (SimAgent& agent : fleet.agents) {
+    agent.can_dial = true;
+    fleet.run(Duration::seconds(2));
+  }
+}
+
+TEST(Liveness, ARoundGoesOnIfAllItsAgentsLoseContactAndReturn) {
+  for (const size_t agents : {1, 3}) {
+    Fleet fleet({.agents = agents});
+    for (const int64_t seconds : {1, 6, 25, 60}) {
+      SCOPED_TRACE(seconds);
+      take_proxy_away(fleet, Duration::seconds(seconds));
+      fleet.run(kAftermath);
+      for (const auto until : {&SimAgent::stopped_until, &SimAgent::cut_until}) {
+        for (SimAgent& agent : fleet.agents)
+          agent.*until = fleet.now() + Duration::seconds(seconds) + fleet.up_to(Duration::seconds(6));
+        fleet.run(Duration::seconds(seconds));
+        fleet.run(kAftermath);
+      }
+      ASSERT_EQ(fleet.take_costs().stops, 0U);
+      for (const SimAgent& agent : fleet.agents) EXPECT_EQ(agent.workers, SimAgent::Workers::kRunning);
+    }
+  }
+}
+
+TEST(Liveness, AgentsThatReturnDoNotWaitLongForADeadOne) {
+  Fleet fleet({.agents = 2});
+  fleet.agents[0].kill();
+  take_proxy_away(fleet, Duration::seconds(6));
+  EXPECT_LE(fleet.run_until([&] { return fleet.agents[1].stops == 1; }), liveness::kReturnSpread);
+}
+
+/// Two agents, of which one suffices for a round.
+Fleet::Options with_random_timeouts(uint64_t seed) {
+  Random random(seed);
+  Fleet::Options options{.agents = 2, .seed = seed};
+  options.config.set_min_nodes(1);
+  options.config.set_last_call_ms(8000);
+  options.config.set_heartbeat_ms(static_cast<int64_t>(random.between(100, 120'000)));
+  options.config.set_reconnect_ms(static_cast<int64_t>(random.between(1000, 20'000)));
+  options.config.set_rejoin_ms(static_cast<int64_t>(random.below(random.chance(1, 2) ? 5000 : 90'000)));
+  return options;
+}
+
+TEST(Liveness, FrequentElectionsDoNotKeepARoundWaitingForASilentAgent) {
+  Fleet fleet(with_random_timeouts(setting("RALLY_SEED", 1)));
+  fleet.agents[0].cut_until = kForever;
+  fleet.agents[1].fail_workers();
+  for (int i = 0; i < 20 && fleet.agents[1].round() == 1; ++i) crash_leader(fleet);
+  EXPECT_EQ(fleet.agents[1].round(), 2U);
+}
+
+TEST(Liveness, TheFenceHoldsAtAMemberThatDoesNotApplyTheEndOfTheRound) {
+  Fleet fleet(with_random_timeouts(setting("RALLY_SEED", 1)));
+  SimAgent& agent = fleet.agents[0];
+  agent.is_movable = false;
+  agent.reset_connections();
+  fleet.run(kPause);
+  agent.can_dial = false;
+  agent.port()->node->disk_holds = true;
+  fleet.agents[1].fail_workers();
+  fleet.run_until([&] { return fleet.agents[1].round() == 2; });
+}
+
 /// Starts or ends one fault of the first agent or of a member.
 void change_a_fault(Fleet& fleet) {
   SimAgent& agent = fleet.agents[0];
@@ -259,6 +331,19 @@ TEST(Liveness, NoLostAgentRunsItsWorkersUnderOverlappingFaults) {
   }
   std::printf("%lu freezes and %lu stops\n", freezes, stops);
   EXPECT_GT(stops, 0U) << "the faults are too weak to test the fence";
+}
+
+TEST(Liveness, NoRankRunsTwiceWhateverTheTimeoutsAre) {
+  for (uint64_t i = 0; i < setting("RALLY_SEEDS", 12); ++i) {
+    const Fleet::Options options = with_random_timeouts(setting("RALLY_SEED", 1) + i);
+    SCOPED_TRACE("RALLY_SEED=" + std::to_string(options.seed));
+    Fleet fleet(options);
+    for (int change = 0; change < 30; ++change) {
+      change_a_fault(fleet);
+      if (fleet.random.chance(1, 2)) fleet.agents[1].fail_workers();
+      fleet.run(fleet.up_to(Duration::seconds(20)));
+    }
+  }
 }
 
 }  // namespace

@@ -1,0 +1,58 @@
+#include "rendezvous/run/run_holds.h"
+
+#include <algorithm>
+
+#include "rendezvous/counted_bytes.h"
+#include "rendezvous/job_words.h"
+
+namespace rallypoint::rendezvous {
+
+Result<AfterEvent> RunHolds::take_hold(const v1::HoldRequest& request) {
+  NodeRecord* record = roster_.find(request.node());
+  if (!round_.had_seat(request.node(), request.incarnation(), request.round()) ||
+      record->row.released_round() == request.round())
+    return Status::failed_precondition("that agent has no seat to hold in round " +
+                                       std::to_string(request.round()) + " of run \"" + row_.id() +
+                                       "\"; the newest round is " + std::to_string(row_.last_round()))
+        .with_reason(Reason::kRoundOver);
+  if (record->row.hold_until_us() == 0) context_.wake(*record);
+  roster_.edit(*record, [&](v1::Member& row) {
+    row.set_hold_until_us(std::max(row.hold_until_us(), context_.now_us() + request.for_ms() * 1000));
+    // It must fit into the fixed amount of a node, because no quota may refuse a hold.
+    row.set_hold_reason(shortened(request.reason(), kNodeRowBytes / 4));
+  });
+  return AfterEvent::kSettle;
+}
+
+void RunHolds::release(NodeRecord& record) {
+  if (!context_.has(since::kHolds)) return;
+  roster_.edit(record, [](v1::Member& row) { row.set_released_round(row.last_round()); });
+  end_hold(record);
+}
+
+void RunHolds::expire_hold(NodeRecord& record) {
+  if (record.row.hold_until_us() <= context_.now_us()) end_hold(record);
+}
+
+void RunHolds::end_hold(NodeRecord& record) {
+  if (record.row.hold_until_us() == 0) return;
+  roster_.edit(record, clear_hold);
+  deadlines_.note_hold_end();
+  context_.wake(record);
+}
+
+std::string holders_text(const Roster::Nodes& nodes) {
+  constexpr size_t kShownHoldersMax = 2;
+  std::string names;
+  size_t count = 0;
+  for (const auto& [name, record] : nodes) {
+    if (record.row.hold_until_us() == 0 || ++count > kShownHoldersMax) continue;
+    names += (count == 1 ? "" : ", ") + name;
+    if (!record.row.hold_reason().empty()) names += " (" + record.row.hold_reason() + ")";
+  }
+  if (count > kShownHoldersMax) names += " and " + std::to_string(count - kShownHoldersMax) + " more";
+  return count == 1 ? "node " + names + ", which holds the next round"
+                    : "nodes " + names + ", which hold the next round";
+}
+
+}  // namespace rallypoint::rendezvous
