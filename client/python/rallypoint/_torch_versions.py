@@ -8,7 +8,6 @@ from __future__ import annotations
 import datetime
 import functools
 import os
-import sys
 import warnings
 from typing import Any
 
@@ -31,24 +30,10 @@ def rendezvous_api() -> Any:
     return api
 
 
-def agent_api() -> Any:
-    from torch.distributed.elastic.agent.server import api
-
-    return api
-
-
 def version() -> str:
     import torch
 
     return str(torch.__version__)
-
-
-def dialect() -> str:
-    """Agents exchange their ranks under other keys since 2.4, so they would wait for older agents in vain."""
-    is_old = hasattr(agent_api().SimpleElasticAgent, "_share_and_gather")
-    if lacks_libuv():  # Its workers use another store.
-        return "PyTorch without libuv"
-    return "PyTorch before 2.4" if is_old else "PyTorch from 2.4 on"
 
 
 class _AlsoStatic(str):
@@ -161,23 +146,3 @@ def store_tls() -> dict[str, str]:
             f"{prefix}*: the environment has {found}; set either CERT, KEY and CA, or PSK_FILE, or PSK"
         )
     return {settings[name]: os.environ[prefix + name] for name in given}
-
-
-def find_in_callers(kind: type) -> Any:
-    """Returns the nearest variable of this type in the call stack, or None. Torch passes few facts to a handler."""
-    frame = sys._getframe().f_back
-    while frame is not None:
-        for value in list(frame.f_locals.values()):
-            if isinstance(value, kind):
-                return value
-        frame = frame.f_back
-    return None
-
-
-def repair_redirects() -> None:
-    """PyTorch 1.13 on Python 3.11 or later fails to parse --redirects 0 and --tee 0, which are the defaults."""
-    from torch.distributed.elastic.multiprocessing.api import Std
-
-    if Std.from_str("0") is None:
-        parse = Std.from_str.__func__
-        Std.from_str = classmethod(lambda kind, text: Std(int(text)) if text.isdigit() else parse(kind, text))

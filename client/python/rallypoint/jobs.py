@@ -134,7 +134,7 @@ class Job:
         """Inside the block no worker counts as hanging, and new nodes wait, for `at_most` seconds.
 
         Several ranks may enter it. The first one of a node that leaves ends it for that node.
-        The block also runs if the cluster is away.
+        The block also runs if the cluster is away. If the round ends meanwhile, the agent lets the block finish.
         """
         block = self._aio.checkpointing(cause, at_most)
         with contextlib.ExitStack() as stack:

@@ -3,21 +3,7 @@
 PyTorch 2.5 and later find it by its entry point. With older ones (from 1.13), run `rallypoint-torchrun` instead of
 `torchrun`, or call `rallypoint.torchrun.register()` before torch's own main.
 
-This module has the rendezvous handler and the entry points. The handler's parts:
-
-    _agent_security  finds the agent's credentials, and keeps its password from the workers
-    _lighthouse      opens the port for torchft
-    _membership      joins the run, receives its news and leaves it; _join_notices and _join_errors tell the user
-    _restarts        ends torch's pauses early, and keeps interpreters for warm restarts (_warm, _warm_*)
-    _node_check      runs the user's check before each join; _node_facts finds the node's versions and devices
-    _round_setup     opens the TCPStore ports and prepares the workers' environment
-    _supervisor      follows the workers of torch's agent, and decides what their failures cost
-    _saves           agrees on planned saves, and announces signals; _save_links talks to the workers
-    _failures        finds the worker that raised first
-    _victims         tells a worker's own error from a consequence; _blocked ends workers that cannot obey SIGTERM
-    _hangs           notices workers that stand still, and sends evidence from their probes
-    _processes       freezes, continues and kills workers
-    _torch_versions  hides the differences between versions of PyTorch
+This module has the rendezvous handler and the entry points. The package _agent has its parts.
 """
 
 from __future__ import annotations
@@ -32,17 +18,19 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from . import _native, _torch_versions, node_name
+from ._agent import torch_adapter
 from ._agent.credentials import agent_security
 from ._agent.failures import describe_exit, shortened
-from ._agent.hangs import Diagnosis
+from ._agent.join_errors import print_without_traceback
+from ._agent.life import Event, Life, Phase
 from ._agent.lighthouse import AgentLighthouse
 from ._agent.membership import Membership, log
-from ._agent.restarts import restart_hooks
+from ._agent.restarts import wants_warm_restarts
 from ._agent.round_setup import RoundSetup
-from ._agent.saves import SAVE_SECONDS, Saves
-from ._agent.supervisor import Supervisor, is_signal
-from ._torch_versions import agent_api, find_in_callers, rendezvous_api
-from ._torch_versions import dialect as _dialect
+from ._agent.supervisor import Supervisor
+from ._agent.torch_adapter import Feature, TorchAgent
+from ._agent.torch_adapter import dialect as _dialect
+from ._torch_versions import rendezvous_api
 from .conf import check as _conf
 from .conf import notes as _conf_notes
 
@@ -73,6 +61,7 @@ class RallypointRendezvousHandler:
         conf: dict[str, Any] | None = None,
     ) -> None:
         run_config, options = _conf(conf or {})
+        torch_adapter.check_agent_class(is_fenced := options.get("on_lost") != "continue")
         security = agent_security(options, endpoints, run)
         self._lighthouse = AgentLighthouse(options, endpoints, security)
         _torch_versions.store_tls()  # Wrong settings must fail before this node joins a round.
@@ -96,7 +85,7 @@ class RallypointRendezvousHandler:
             "job_key": options.get("job_key", ""),
             "dialect": _dialect(),
             "take_over": _is_true(options.get("take_over")),
-            "fenced": options.get("on_lost") != "continue",
+            "fenced": is_fenced,
         }
         if rounds_max := options.get("max_rounds_without_step"):  # An older library refuses the key.
             settings["max_rounds_without_step"] = rounds_max
@@ -107,19 +96,21 @@ class RallypointRendezvousHandler:
             self._membership, options.get("store") == "local", address, options.get("master_port", 0)
         )
         self._supervisor: Supervisor | None = None  # None if the handler is used without torch's agent
-        self._is_open = self._has_started = self._is_shut_down = False
+        self._torch_agent: TorchAgent | None = None
+        self._life = Life()
+        self._has_started = False
         self._pid = os.getpid()
-        _supervise_agents()
+        torch_adapter.call_before_each_run(_introduce)
         atexit.register(self._at_exit)
 
     def _supervise(self, agent: Any) -> None:
-        if agent is not None and self._supervisor is None:
-            is_on = self._options.get("diagnosis", True)
-            diagnosis = Diagnosis(self._membership, self._options.get("suspect_after")) if is_on else None
-            reruns = self._options.get("restart_after_signal", True)
-            saves = Saves(self._membership, self._options.get("save_timeout", SAVE_SECONDS), reruns)
-            self._supervisor = Supervisor(agent, self._membership, self._setup, diagnosis, saves)
-            self._supervisor.hooks += restart_hooks(agent, self._membership, self._options)
+        if agent is None or self._torch_agent is not None:
+            return
+        options, membership = self._options, self._membership
+        uses = {Feature.WARM_RESTARTS: wants_warm_restarts(options), Feature.OPERATIONS: options.get("diagnosis", True)}
+        self._torch_agent = TorchAgent(agent, membership.is_fenced, {feature for feature in uses if not uses[feature]})
+        if self._torch_agent.has(Feature.SUPERVISION):
+            self._supervisor = Supervisor(self._torch_agent, self._life, membership, self._setup, options)
 
     def get_backend(self) -> str:
         return _torch_versions.backend_name()
@@ -132,8 +123,8 @@ class RallypointRendezvousHandler:
         return not _torch_versions.lacks_libuv()
 
     def next_rendezvous(self) -> Any:
-        if self._supervisor is None:  # The agent may override run(), or know this handler only through a wrapper.
-            self._supervise(find_in_callers(agent_api().SimpleElasticAgent))
+        if self._torch_agent is None:  # The agent may override run(), or know this handler only through a wrapper.
+            self._supervise(torch_adapter.calling_agent())
         with self._supervisor.leaving_on_sigterm() if self._supervisor else contextlib.nullcontext():
             master = self._begin_round()
         run, round_ = self._membership.run, self._membership.round
@@ -149,12 +140,12 @@ class RallypointRendezvousHandler:
     def _begin_round(self) -> tuple[str, int]:
         """Joins rounds until one lasts long enough for its agents to meet. Returns MASTER_ADDR and MASTER_PORT."""
         membership, round_ = self._membership, None
-        if not self._is_open:  # A run that is closed later stays closed, because that is the end of this job.
+        if self._life.phase == Phase.NEW:  # A run that is closed later stays closed, because that ends this job.
             self._setup.open()
             self._lighthouse.open()
             reopen = self._options.get("reopen")
             membership.open(None if reopen is None else _is_true(reopen))
-            self._is_open = True
+        self._life.take(Event.JOIN)
         if self._supervisor is not None:
             round_, self._supervisor.next_round = self._supervisor.next_round, None
         round_ = round_ or membership.join()
@@ -187,26 +178,31 @@ class RallypointRendezvousHandler:
 
     def shutdown(self) -> bool:
         """Ends this node's part. Workers that have failed for good close the run; otherwise the other nodes go on."""
-        if self._is_shut_down:
+        has_joined = self._life.phase != Phase.NEW
+        if not self._life.take(Event.CLOSE):
             return True
-        self._is_shut_down = True
         atexit.unregister(self._at_exit)
         try:
-            self._report_end(sys.exc_info()[1])
+            if has_joined:
+                self._report_end(sys.exc_info()[1])
         except RallypointError as error:
             log.warning("run %s: %s", self._membership.run, error)
         self._membership.stop()
         self._setup.end()
         self._lighthouse.close()
         if self._supervisor is not None:
-            self._supervisor.detach()
+            self._supervisor.close()
+        if self._torch_agent is not None:
+            self._torch_agent.detach()
+            if (end := self._membership.job_end) and end.state == "CANCELLED":
+                print_without_traceback(end)
         if self._name_holder is not None:
             self._name_holder.close()
         return True
 
     def _report_end(self, error: BaseException | None) -> None:
         membership = self._membership
-        if not self._is_open or membership.has_left or membership.was_refused or membership.is_closed:
+        if membership.has_left or membership.was_refused or membership.is_closed:
             return
         # PyTorch 2.5 calls shutdown() before it raises the workers' failure.
         failure = self._used_up_restarts()
@@ -215,7 +211,7 @@ class RallypointRendezvousHandler:
             failure = f"node {membership.name}: " + describe_exit(rank, first.exitcode, first.error_file, "failed")
         if failure is None and error is None:
             membership.finish(30.0, unless_notice=False)
-        elif is_signal(error):
+        elif torch_adapter.signal_of(error):
             membership.leave_after_signal()
         else:
             has_timed_out = isinstance(error, rendezvous_api().RendezvousTimeoutError)  # Its text names the node.
@@ -234,29 +230,20 @@ class RallypointRendezvousHandler:
         if self._supervisor is None or self._supervisor.final_failure is None:
             return None
         name, failure = self._membership.name, self._supervisor.final_failure
-        if restarts := self._supervisor.agent.get_worker_group().spec.max_restarts:
+        if restarts := self._supervisor.max_restarts:
             return f"node {name} has used up --max_restarts={restarts}: {failure}"
         return f"node {name} may not restart its workers (--max_restarts=0): {failure}"
 
     def _at_exit(self) -> None:
-        if os.getpid() == self._pid and self._is_open:
+        if os.getpid() == self._pid and self._life.phase != Phase.NEW:
             self._membership.leave_after_signal()
 
 
-@functools.cache
-def _supervise_agents() -> None:
-    """Makes torch's agents introduce themselves to our handler. Agents with other handlers run unchanged."""
-    agent_class = agent_api().SimpleElasticAgent
-    original = agent_class.run
-
-    @functools.wraps(original)
-    def run(agent: Any, *arguments: Any, **named: Any) -> Any:
-        handler = agent.get_worker_group().spec.rdzv_handler
-        if isinstance(handler, RallypointRendezvousHandler):
-            handler._supervise(agent)
-        return original(agent, *arguments, **named)
-
-    agent_class.run = run
+def _introduce(agent: Any) -> None:
+    """Gives our handler its agent. Agents with other handlers run unchanged."""
+    handler = agent.get_worker_group().spec.rdzv_handler
+    if isinstance(handler, RallypointRendezvousHandler):
+        handler._supervise(agent)
 
 
 @functools.cache
@@ -268,16 +255,14 @@ def _handler_class() -> type[RallypointRendezvousHandler]:
 
 def create_handler(params: Any) -> RallypointRendezvousHandler:
     """Returns a handler for torch's RendezvousParameters."""
-    from torch.distributed.launcher.api import LaunchConfig
-
     if not params.run_id or params.run_id == "none":
         raise InvalidArgument(
             '--rdzv_id: name the job; under torchrun\'s default id "none" unrelated jobs would meet. With accelerate, '
             "set PET_RDZV_ID in the environment; in a PyTorchJob, set rdzvId in elasticPolicy"
         )
-    conf, launch = dict(params.config), find_in_callers(LaunchConfig)
-    if launch is not None:
-        conf.setdefault("local_world_size", launch.nproc_per_node)
+    conf = dict(params.config)
+    if (workers := torch_adapter.workers_per_node()) is not None:
+        conf.setdefault("local_world_size", workers)
     endpoints = _native.endpoints_of(endpoints=params.endpoint or None)
     local_addr = getattr(params, "local_addr", None)
     return _handler_class()(endpoints, str(params.run_id), params.min_nodes, params.max_nodes, local_addr, conf)
@@ -301,7 +286,7 @@ def main(arguments: Iterable[str] | None = None) -> None:
     from torch.distributed import run
 
     register()
-    _torch_versions.repair_redirects()
+    torch_adapter.repair_redirects()
     words = list(sys.argv[1:] if arguments is None else arguments)
     if not any(word.startswith(("--rdzv_backend", "--rdzv-backend", "--standalone")) for word in words):
         words.insert(0, "--rdzv_backend=rallypoint")

@@ -6,7 +6,6 @@ import json
 import os
 import pathlib
 import signal
-import sys
 import time
 import types
 from typing import Any
@@ -14,9 +13,9 @@ from unittest import mock
 
 import pytest
 from cluster import wait_for
-from rallypoint._agent import blocked as _blocked
 from rallypoint._agent import failures as _failures
 from rallypoint._agent import hangs as _hangs
+from rallypoint._agent import worker_watch
 from rallypoint._agent.evidence import NodeEvidence
 from rallypoint._agent.worker import Worker, ask, observe
 from test_worker_probe import RESET, Start, evidence_when, failure_at_exit, start  # noqa: F401 (fixture)
@@ -121,74 +120,35 @@ def test_a_traceback_after_which_the_worker_has_communicated_is_no_cause(
 def failures_after(ended: dict[str, Any], *workers: Worker) -> _failures.Failures:
     membership = mock.Mock(newcomers=0, has_left=False, end_cause="over", was_just_frozen=lambda: False)
     membership.round.number, membership.call.return_value = 1, {"ended": {"round": "1", **ended}}
-    return _failures.Failures(membership, list(workers), kills_blocked=True)
+    return _failures.Failures(membership, list(workers))
 
 
 @pytest.mark.parametrize(
-    ("kind", "code", "is_killed"),
+    ("code", "is_blocked"),
     [
-        ("WORKER_FAILED", "block()", True),
-        ("NODE_LOST", "block()", True),
-        ("RESIZED", "block()", False),
-        ("NODE_LEFT", "block()", False),
-        ("WORKER_FAILED", "finish(); block()", False),
-        ("WORKER_FAILED", "signal.signal(signal.SIGTERM, lambda *_: block()); signal.raise_signal(15)", False),
-        (
-            "WORKER_FAILED",
-            "signal.signal(15, lambda *_: 1 / 0)\ntry: print(flush=True); input()\nexcept: pass\nblock()",
-            False,
-        ),
-        ("WORKER_FAILED", "try: sys.exit(0)\nfinally: block()", False),
-        ("WORKER_FAILED", "try: 1 / 0\nfinally: block()", False),
+        ("block()", True),
+        ("finish(); block()", False),
+        ("signal.signal(signal.SIGTERM, lambda *_: block()); signal.raise_signal(15)", False),
+        ("signal.signal(15, lambda *_: 1 / 0)\ntry: print(flush=True); input()\nexcept: pass\nblock()", False),
+        ("try: sys.exit(0)\nfinally: block()", False),
+        ("try: 1 / 0\nfinally: block()", False),
     ],
 )
-def test_only_a_failure_ends_a_worker_that_waits_and_runs_no_handler(
-    start: Start,
-    kind: str,
-    code: str,
-    is_killed: bool,
-) -> None:
+def test_a_worker_is_blocked_only_if_it_waits_and_runs_no_handler(start: Start, code: str, is_blocked: bool) -> None:
     worker, process = start(f"{QUEUED}signal.signal(signal.SIGTERM, lambda *_: None)\n{code}")
     process.stdout.readline()
     wait_for("it stands", lambda: len({ask([worker])[0]["position"] for _ in range(5)}) == 1, 60)
-    process.signals_sent.add(signal.SIGKILL)
-    failures, questions = failures_after({"kind": kind}, worker), []
+    watch = worker_watch.WorkerWatch(worker)
 
-    def ask_and_count(*arguments: Any) -> Any:
-        questions.append(time.monotonic())
-        return ask(*arguments)
+    def look() -> bool:
+        time.sleep(0.1)
+        return watch.look(ask([worker], b"t")[0], False, False).is_blocked
 
-    with mock.patch.multiple(
-        _blocked, ask=ask_and_count, _BLOCKED_SECONDS=0.6, _POLL_SECONDS=0.1, CLEAN_UP_SECONDS=600
-    ):
-        failures.close()
+    with mock.patch.multiple(worker_watch, _BLOCKED_SECONDS=0.6, CLEAN_UP_SECONDS=600):
+        assert not look()
+        watch.note_signal()
         process.terminate()
-        thread = failures._blocked._thread
-        wait_for("its decision", lambda: not thread.is_alive() or (len(questions) > 12 and not is_killed), 60)
-        failures._blocked.cancel()
-        thread.join()
-    assert process.poll() == (-signal.SIGKILL if is_killed else None)
-
-
-def test_a_signal_to_the_agent_gives_blocked_workers_their_time_back(start: Start) -> None:
-    failures = failures_after({"kind": "WORKER_FAILED"}, start("input()")[0])
-    failures.close()
-    try:
-        raise KeyboardInterrupt
-    except KeyboardInterrupt:
-        failures.close()
-    failures._blocked._thread.join(60)
-    assert not failures._blocked._thread.is_alive()
-
-
-def test_a_shutdown_timeout_of_the_user_is_recognized_also_with_the_default_value() -> None:
-    default = types.SimpleNamespace(_shutdown_timeout=30)
-    assert not _blocked.has_shutdown_timeout(default) and not _blocked.has_shutdown_timeout(object())
-    assert _blocked.has_shutdown_timeout(types.SimpleNamespace(_shutdown_timeout=120))
-    with mock.patch.object(sys, "argv", ["torchrun", "--shutdown-timeout=30"]):
-        assert _blocked.has_shutdown_timeout(default)
-    with mock.patch.dict(os.environ, TORCH_ELASTIC_SHUTDOWN_TIMEOUT="30"):
-        assert _blocked.has_shutdown_timeout(default)
+        assert any(look() for _ in range(600 if is_blocked else 12)) == is_blocked
 
 
 @pytest.mark.parametrize(

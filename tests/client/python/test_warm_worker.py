@@ -383,9 +383,9 @@ def test_a_round_can_come_during_the_imports(prepare: Prepare) -> None:
 def test_an_interpreter_that_hangs_in_an_import_dies_with_its_agent(tmp_path: pathlib.Path) -> None:
     (tmp_path / "library.py").write_text("import time; open('importing', 'w').close(); time.sleep(300)")
     agent_code = """if True:
-        import os, sys, types
+        import os, sys
         from rallypoint._agent import warm as _warm
-        _warm._handler_class = lambda: types.SimpleNamespace(close=lambda: 0)  # saves the import of torch
+        _warm.signals_process_groups = lambda: False  # saves the import of torch
         interpreter = _warm._Interpreter((sys.executable, "-u", "train.py"), dict(os.environ), ["library"])
         print(interpreter.process.pid, flush=True)
         input()

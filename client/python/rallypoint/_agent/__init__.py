@@ -1,1 +1,17 @@
-"""The code that runs in torchrun's agent. Only rallypoint.torchrun imports it."""
+"""The code that runs in torchrun's agent. Only rallypoint.torchrun imports it.
+
+life           the agent's states and events
+supervisor     turns the steps of torch's agent into these events, and decides what a failure costs
+torch_adapter  has all private names of PyTorch, and checks them at the start
+membership     joins the run, receives its news and leaves it; join_notices and join_errors tell the user
+credentials    finds the agent's login, and keeps its password from the workers
+node_check     runs the user's check before each join; node_facts finds the node's versions and devices
+round_setup    opens the TCPStore ports and prepares the workers' environment; lighthouse opens the port for torchft
+restarts       ends torch's pauses early; warm keeps interpreters for warm restarts
+saves          agrees on planned saves, and announces signals; save_links talks to the workers
+failures       finds the worker that raised first; victims tells its own error from a consequence
+hangs          notices workers that stand still, and sends evidence from their probes; steps reports their steps
+ending         ends workers as ending_rule decides, from the facts of worker_watch, writes and outlook
+round_hold     keeps the next round from starting meanwhile
+processes      freezes, continues and signals workers
+"""

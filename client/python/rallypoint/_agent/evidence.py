@@ -17,9 +17,13 @@ _LIBRARY = re.compile(r"^<|/(site|dist)-packages/|/lib(64)?/python3[.\d]*t?/|/ra
 _COLLECTIVES = ("all_", "barrier", "broadcast", "gather", "monitored_barrier", "reduce", "scatter")
 
 
+def is_library(path: str) -> bool:
+    return bool(_LIBRARY.search(path))
+
+
 def location(frames: list[Frame]) -> str:
     """Returns the innermost line of the user's code. If all code is in packages, it is the innermost one outside torch."""
-    for is_foreign in (_LIBRARY.search, lambda path: "/torch/" in path, lambda _: False):
+    for is_foreign in (is_library, lambda path: "/torch/" in path, lambda _: False):
         for path, line, function in frames:
             if not is_foreign(path):
                 return f"{os.path.basename(path)}:{line} in {function}"

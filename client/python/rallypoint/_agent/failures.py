@@ -12,19 +12,19 @@ import json
 import os
 import re
 import signal
-import sys
 import threading
 import time
 
 from ..errors import RallypointError
-from .blocked import BlockedWorkers
 from .evidence import location
+from .known_texts import NO_RESTART_LEFT
 from .membership import Membership, Message, log
 from .victims import CLEAN_UP_SECONDS, Chain, is_consequence, is_exit_a_consequence, recent_exception, uncaught
 from .worker import LAST_OPERATION_SECONDS, Frame, Worker, ask
 
 _CAUSE_BYTES_MAX = 2000  # Longer texts are cut, so that the cluster accepts them.
 _TRUE_CAUSE_SECONDS = 1.0  # A failure that another rank has caused ends the round only after this time.
+_BLAME_MS = 600_000  # The cause of a round's end is final by then. A join ends the promise sooner.
 _OUTPUT_BYTES_MAX = 65536  # Only the end of the error output is read.
 # The text of an uncaught C++ exception, or the last words of one of NCCL's watchdogs.
 _ABORT = r"^  what\(\):  (?P<what>.*)|(?P<watchdog>(?:Aborting process|Terminating the process after) .*)"
@@ -116,11 +116,9 @@ def failure_of(worker: Worker, exit_code: int | None, chain: Chain) -> Failure:
 class Failures:
     """The failures of this node's workers in one round. Thread-safe."""
 
-    def __init__(self, membership: Membership, workers: list[Worker], kills_blocked: bool = False) -> None:
-        """With `kills_blocked`, workers that cannot obey SIGTERM after a failure do not get torch's time for it."""
+    def __init__(self, membership: Membership, workers: list[Worker], is_last_restart: bool = False) -> None:
         self._membership, self._workers, self._round = membership, workers, membership.round.number
-        self._kills_blocked = kills_blocked
-        self._blocked: BlockedWorkers | None = None
+        self._is_last_restart = is_last_restart
         self._lock = threading.Lock()
         self._found: dict[int, Failure] = {}  # by rank
         self._stopped: set[int] | None = None  # the ranks that ran when the agent began to stop them
@@ -206,12 +204,6 @@ class Failures:
         """From now on the agent stops the workers, so their ends are no failures."""
         if self._stopped is None:
             self._stopped = {worker.rank for worker in self._workers if worker.is_alive()}
-            for worker in self._workers:
-                worker.kill_if_stopped()
-            if self._stopped and self._kills_blocked:
-                self._blocked = BlockedWorkers(self._membership.run, self._workers, self._has_round_failed)
-        if self._blocked is not None and sys.exc_info()[1] is not None:  # The agent itself ends, as after a signal.
-            self._blocked.cancel()
 
     def _cleaning_up(self, workers: list[Worker]) -> list[Failure]:
         """Returns the failures that running workers will have, if they would come before the first known one."""
@@ -242,13 +234,6 @@ class Failures:
         ended = self._round_end()
         return ended.get("kind") == "WORKER_FAILED" and not ended.get("hung")
 
-    def _has_round_failed(self) -> bool:
-        """False after a signal, a resize or a drain. Workers may then fail too, but the cluster excuses that."""
-        if ended := self._round_end():
-            return ended["kind"] in ("WORKER_FAILED", "NODE_LOST")
-        first = self.first  # A consequence may not have been reported yet.
-        return first is not None and self._membership.end_cause is None and not self._membership.newcomers
-
     def final_text(self) -> str:
         """Describes the failure that ends the job, because this node has no restart left."""
         first = self.first
@@ -265,6 +250,14 @@ class Failures:
                 return
             time.sleep(0.01)
 
+    def _announce_last_restart(self) -> None:
+        """The other agents then know that no round follows if this node is blamed (outlook.py)."""
+        membership, is_due, self._is_last_restart = self._membership, self._is_last_restart, False
+        if is_due and not membership.was_just_frozen():
+            request = {"run": membership.run, "node": membership.name, "incarnation": membership.incarnation}
+            with contextlib.suppress(RallypointError):
+                membership.call("Rendezvous/Promise", {**request, "for_ms": _BLAME_MS, "reason": NO_RESTART_LEFT}, 2.0)
+
     def report(self, patiently: bool) -> None:
         """Ends the round for all nodes. If it is over already, the failure may still become its cause."""
         self._wait_for_true_cause()
@@ -276,6 +269,7 @@ class Failures:
         # The cluster makes the cause final without waiting for the reporting node. Torch's poll reports later.
         if not patiently and failure is not None and failure.is_consequence and self._cleaning_up(self._workers):
             return
+        self._announce_last_restart()
         request: Message = {"run": membership.run, "node": membership.name, "round": self._round}
         request["reason"] = failure.describe() if failure else "its workers failed"
         if failure is not None:

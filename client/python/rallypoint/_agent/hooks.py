@@ -5,22 +5,21 @@ from __future__ import annotations
 import contextlib
 from typing import Any
 
+from .torch_adapter import TorchAgent
+
 
 class WorkerHooks:
     """The Supervisor calls these methods on the thread of torch's agent. Each one does nothing by default."""
 
-    def starting(self, agent: Any, group: Any) -> contextlib.AbstractContextManager[object]:
+    def starting(self, agent: TorchAgent, group: Any) -> contextlib.AbstractContextManager[object]:
         """Returns a context in which torch starts the workers of a round."""
         return contextlib.nullcontext()
 
-    def started(self, agent: Any, pids: dict[int, int]) -> None:
+    def started(self, agent: TorchAgent, pids: dict[int, int]) -> None:
         """The workers run. `pids` has those that are processes of this machine, by local rank."""
 
-    def stopping(self) -> None:
-        """Torch is about to signal the workers. This may be called more than once for a round."""
-
     def stopped(self) -> None:
-        """The workers have ended. This may be called more than once for a round."""
+        """The workers have ended."""
 
     def close(self) -> None:
         """No more workers will start."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import sys
 from typing import Any
 
 from .._torch_versions import rendezvous_api
@@ -27,6 +28,19 @@ class JobEnd:
         """A new launch opens any other job by itself."""
         advice = "; to run it again, add --rdzv_conf=reopen=true" if self.state == "CANCELLED" else ""
         return rendezvous_api().RendezvousClosedError(f"{self}{advice}")
+
+
+def print_without_traceback(end: JobEnd) -> None:
+    """Makes the program end with one line if torch's error reaches the top. A program can still catch that error."""
+    print_exception, reason = sys.excepthook, end.error()
+
+    def excepthook(kind: type[BaseException], error: BaseException, traceback: Any) -> None:
+        if isinstance(error, type(reason)) or hasattr(error, "get_first_failure"):  # Workers fail when others end.
+            print(f"{type(reason).__name__}: {reason}", file=sys.stderr)
+        else:
+            print_exception(kind, error, traceback)
+
+    sys.excepthook = excepthook
 
 
 def access_error(run: str, error: RallypointError) -> Any:

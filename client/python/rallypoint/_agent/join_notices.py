@@ -93,6 +93,8 @@ class JoinNotices:
         """Takes news of the round."""
         if news["what"] in _ENDS:
             log.info("run %s: %s%s", self._run, _ENDS[news["what"]], news["text"] and f": {news['text']}")
+        elif news["what"] == "note":
+            log.warning("run %s: %s", self._run, news["text"])
         elif news["what"] == "newcomers":
             log.info("run %s: new nodes that wait for a seat: %d", self._run, news["count"])
 

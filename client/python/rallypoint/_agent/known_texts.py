@@ -4,6 +4,7 @@ Errors have a `reason` instead. The C library also finds it for etcd and older m
 """
 
 CHECK_FAILED = "its check failed"  # Agents of all releases begin the health_reason of a failed check with this.
+NO_RESTART_LEFT = "it has no restart left"  # the promise_reason of a node whose failure ends the job
 
 
 def is_failed_check(health_reason: str) -> bool:

@@ -12,6 +12,7 @@ from typing import Any
 
 from .hooks import WorkerHooks
 from .membership import Membership, log
+from .torch_adapter import TorchAgent
 
 
 class LogFolders(WorkerHooks):
@@ -19,8 +20,9 @@ class LogFolders(WorkerHooks):
         self._membership = membership
         self._folder, self._round = "", 0  # of the workers that started last
 
-    def starting(self, agent: Any, group: Any) -> contextlib.AbstractContextManager[object]:
-        if os.path.basename(self._folder) == f"attempt_{group.spec.max_restarts - agent._remaining_restarts}":
+    def starting(self, agent: TorchAgent, group: Any) -> contextlib.AbstractContextManager[object]:
+        left = agent.restarts_left
+        if left is not None and os.path.basename(self._folder) == f"attempt_{group.spec.max_restarts - left}":
             try:
                 os.rename(self._folder, f"{self._folder}_round_{self._round}")
             except OSError as error:
@@ -28,6 +30,6 @@ class LogFolders(WorkerHooks):
         self._folder = ""
         return contextlib.nullcontext()
 
-    def started(self, agent: Any, pids: dict[int, int]) -> None:
-        error_file = getattr(getattr(agent, "_pcontext", None), "error_files", {}).get(0) or ""
+    def started(self, agent: TorchAgent, pids: dict[int, int]) -> None:
+        error_file = agent.error_file(0)
         self._folder, self._round = os.path.dirname(os.path.dirname(error_file)), self._membership.round.number

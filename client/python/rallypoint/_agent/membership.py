@@ -20,6 +20,7 @@ from .._visible import visible
 from ..errors import (
     DeadlineExceeded,
     FailedPrecondition,
+    InvalidArgument,
     NotFound,
     PermissionDenied,
     RallypointError,
@@ -42,7 +43,7 @@ _WORKER_FAILED_DOUBT = 1  # Run.cause_doubt
 # After a freeze, workers get as long as it lasted, within these bounds, to fail from timeouts that expired meanwhile.
 _AFTER_FREEZE_SECONDS_MIN, _AFTER_FREEZE_SECONDS_MAX = 10.0, 180.0
 _DESCRIBE_SECONDS = 10.0  # A waiting agent asks this often what it waits for.
-_CHECK_POLL_SECONDS = 0.25
+_CHECK_POLL_SECONDS = _RETURN_POLL_SECONDS = 0.25
 
 
 @dataclasses.dataclass(frozen=True)
@@ -71,7 +72,7 @@ class Membership:
         self.incarnation = secrets.randbits(63) + 1
         self.native = _native.Native(endpoints, for_agents=True, security=security)
         node = {**settings["node"], "incarnation": self.incarnation}
-        abilities = {"resumable": True, "agrees_on_saves": True}
+        abilities = {"resumable": True, "agrees_on_saves": True, "notes": True}
         self.agent = _native.Agent(self.native, {**settings, "node": node, "facts": node_facts(), **abilities})
         self.round = Round()  # the newest one in which this node had a seat
         self.end_cause: str | None = None  # None until that round is over
@@ -79,6 +80,7 @@ class Membership:
         self.has_seat = False
         self.is_closed = False
         self.was_refused = False
+        self.job_end: JobEnd | None = None  # set if a join was refused because of it
         self.has_left = False
         self.is_finishing = False  # The cluster is being told that the workers have ended well.
         self.stopped_first = False  # The agent began to end its workers while their round was intact.
@@ -151,11 +153,12 @@ class Membership:
     def keeps_seat_after_stop(self, frozen_since: float) -> bool:
         """Asks the cluster whether workers may continue that the guard froze while this agent was stopped."""
         self._excuse_failures(frozen_since)
-        try:
-            answer = self.call_patiently("Rendezvous/Watch", {"run": self.run, "round": self.round.number})
-            keeps_seat = not answer["broken"] and not answer["closed"]
-        except (RallypointError, rendezvous_api().RendezvousConnectionError):
-            keeps_seat = False
+        round_, keeps_seat = self.round, False
+        with contextlib.suppress(RallypointError, rendezvous_api().RendezvousConnectionError):
+            # A round whose agents were all stopped counts as broken until the last one is back.
+            while not keeps_seat and not self.wait_for_round_end(_RETURN_POLL_SECONDS, round_):
+                answer = self.call_patiently("Rendezvous/Watch", {"run": self.run, "round": round_.number})
+                keeps_seat = not answer["broken"] and not answer["closed"]
         if keeps_seat:
             self._excuse_failures(frozen_since)  # The call may have taken long.
         outcome = "this node still has its seat" if keeps_seat else "their round is over, so they are killed"
@@ -167,7 +170,9 @@ class Membership:
         """Other threads than torch's name their round, because the next one may begin while they wait."""
 
         def is_over() -> bool:
-            return self.end_cause is not None or (round_ is not None and round_.number != self._seated_round)
+            # A cluster that has lost its data gives a number out again.
+            is_older = round_ is not None and (round_ is not self.round or round_.number != self._seated_round)
+            return self.end_cause is not None or is_older
 
         with self._changed:
             return self._changed.wait_for(is_over, seconds)
@@ -271,7 +276,7 @@ class Membership:
     def _reopen(self, reopen: bool | None) -> None:
         end = self._job_end()
         if end and end.state == "CANCELLED" and reopen is None:
-            self.was_refused = True
+            self.was_refused, self.job_end = True, end
             raise end.error()
         if end and reopen is not False:
             log.info("%s; this launch runs it again", end)
@@ -296,7 +301,7 @@ class Membership:
             self._look_at_run()
         self._notices.seated(answer["differences"])
         previous = answer.get("previous") or self._previous_from_history()
-        self.has_seat = True
+        self.has_seat, self._rerun_round = True, 0
         self.round = Round(
             number=int(answer["round"]["number"]),
             attempt=int(answer["round"]["attempt"]),
@@ -304,7 +309,7 @@ class Membership:
             world_size=answer["round"]["world_size"],
             rank=answer["seat"]["group_rank"],
             previous_cause=previous.get("cause", ""),
-            follows_worker_failure=_costs_restart(previous),
+            follows_worker_failure=costs_restart(previous),
         )
         return self.round
 
@@ -369,6 +374,7 @@ class Membership:
         if (end := self._job_end()) is None:  # A new launch has opened it meanwhile.
             return rendezvous_api().RendezvousClosedError(visible(text))
         if end.state != "SUCCEEDED":
+            self.job_end = end
             return end.error()
         note = "" if self.round.number else ", and nothing ran here. A separate job needs another --rdzv_id"
         log.warning("run %s has succeeded; this node was not needed%s", self.run, note)
@@ -399,10 +405,10 @@ class Membership:
         while True:
             try:
                 answer = self.hold("Rendezvous/Describe", {**self._brief(), "cause_of_round": self.round.number})
-            except NotFound:
+            except (NotFound, InvalidArgument):  # The cluster has lost its data.
                 return False
             if (ended := answer.get("ended")) and int(ended["round"]) == self.round.number:
-                return _costs_restart(ended) and (ended["reporter"] or ended["culprit"]) == self.name
+                return costs_restart(ended) and (ended["reporter"] or ended["culprit"]) == self.name
             # Clusters before version 3 do not hold the call. Only one node per run polls like this.
             if not self._is_suspected(answer["run"]):
                 return False
@@ -487,7 +493,7 @@ class Membership:
         self._listener.join(1.0)
 
 
-def _costs_restart(end: Message) -> bool:
+def costs_restart(end: Message) -> bool:
     """Takes a RoundEnd. A hang, and a failure after which a spare takes the culprit's seat, cost only the budget."""
     return end.get("kind") == "WORKER_FAILED" and not end.get("hung") and not end.get("replaced")
 

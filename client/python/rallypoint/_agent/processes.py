@@ -62,10 +62,16 @@ def _frees_shared_memory(pid: int) -> bool:
     return b"resource_tracker" in command or b"torch_shm_manager" in command
 
 
-def _send(pids: Iterable[int], number: int) -> None:
+def send(pids: Iterable[int], number: int) -> None:
     for pid in pids:
         with contextlib.suppress(OSError):
             os.kill(pid, number)
+
+
+def send_to_group(pid: int, number: int) -> None:
+    """Signals a worker as torch does. Newer versions give each worker a process group."""
+    with contextlib.suppress(OSError):
+        os.kill(-pid if os.getpgid(pid) == pid else pid, number)
 
 
 class WorkerProcesses:
@@ -86,7 +92,7 @@ class WorkerProcesses:
                 found = [pid for pid in found if not _frees_shared_memory(pid)]
                 if not found:
                     return list(self._frozen)
-                _send(found, signal.SIGSTOP)
+                send(found, signal.SIGSTOP)
                 self._frozen += found
 
     def freeze_for_agent(self) -> list[int]:
@@ -109,7 +115,7 @@ class WorkerProcesses:
 
     def _release(self, number: int) -> None:
         with self._lock:
-            _send(reversed(self._frozen), number)  # Children go first, because a parent's death would wake them.
+            send(reversed(self._frozen), number)  # Children go first, because a parent's death would wake them.
             self._frozen = []
 
     def start_guard(self, may_continue: Callable[[float], bool]) -> None:
@@ -132,7 +138,7 @@ class WorkerProcesses:
                 number = signal.SIGCONT if may_continue(float(since)) else signal.SIGKILL
                 with self._lock:  # What this process has frozen itself waits for the fence.
                     kept = self._frozen if number == signal.SIGCONT else []
-                    _send([pid for pid, start in pids.items() if pid not in kept and _start_time(pid) == start], number)
+                    send([pid for pid, start in pids.items() if pid not in kept and _start_time(pid) == start], number)
 
     def stop_guard(self) -> None:
         guard, self._guard = self._guard, None

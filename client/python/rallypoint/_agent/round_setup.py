@@ -121,7 +121,7 @@ class RoundSetup:
         self.open().begin(round_.attempt)
         try:
             master = self._meet(round_, self._offer(round_))
-        except FailedPrecondition:
+        except (FailedPrecondition, NotFound):
             return None
         if master and not self._worker_serves and (self._is_local or not self._can_reach(master)):
             master = None

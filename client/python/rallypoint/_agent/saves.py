@@ -17,13 +17,13 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from .._reports import is_outage
-from .._torch_versions import agent_api
 from .._visible import visible
 from .._worker.save_point import VARIABLE
 from ..errors import RallypointError
 from .hooks import WorkerHooks
 from .membership import Membership, Message, log
 from .save_links import Refusal, SaveLinks
+from .torch_adapter import signal_errors
 
 SAVE_SECONDS = 600.0  # the default of save_timeout
 _HOLD_SECONDS = 9.0  # The cluster waits for 10 s. An earlier refusal names the rank.
@@ -164,6 +164,12 @@ class Saves(WorkerHooks):
         finally:
             os.environ.pop(VARIABLE, None)
 
+    def saving_ranks(self) -> set[int]:
+        return set()
+
+    def saved_pids(self) -> dict[int, int]:
+        return {}
+
     def stopping(self) -> None:
         if saves := self._round:
             saves.links.end_saved_workers()
@@ -198,7 +204,7 @@ class Saves(WorkerHooks):
             return
         is_urgent = number in (signal.SIGINT, signal.SIGQUIT)
         repeated = () if is_urgent else {number, signal.SIGTERM, signal.SIGHUP}
-        with contextlib.suppress(agent_api().SignalException, KeyboardInterrupt), _ignoring(repeated):
+        with contextlib.suppress(*signal_errors()), _ignoring(repeated):
             self._has_given_notice, deadline = True, time.monotonic() + self._seconds
             can_save = not is_urgent and membership.frozen_since is None and saves.can_save()
             save = self._send_notice(can_save).get("run", {}).get("save", {})

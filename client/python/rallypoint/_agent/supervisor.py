@@ -1,93 +1,95 @@
 """Supervision of the workers of torch's agent.
 
-Torch tells a rendezvous handler nothing about workers. So the Supervisor wraps these methods of one agent object:
+Torch tells a rendezvous handler nothing about workers. So the Supervisor wraps these steps of one agent through
+torch_adapter.py, and turns them into the events of life.py:
 
-    _rendezvous         is repeated if the round ends while the agents exchange their ranks
-    _start_workers      puts the new workers under the fence and the guard, and watches for the first failure
-    _monitor_workers    finds the first failure; hides those that another node caused, so that they cost no restart;
-                        tells the cluster that this node has finished, or hides an exit that a signal has caused
-    _stop_workers       kills frozen and stopped workers, which cannot react to SIGTERM
-    _shutdown           does the same; after a signal it first lets the workers save, and leaves when they have ended
-    _exit_barrier       waits for the other nodes
+    the rendezvous    is repeated if the round ends while the agents exchange their ranks
+    the start         puts the new workers under the fence and the guard, and watches for the first failure
+    each poll         finds the first failure; hides those that another node caused, so that they cost no restart;
+                      tells the cluster that this node has finished, or hides an exit that a signal has caused
+    each stop         leaves the workers to ending.py
+    the shutdown      does the same; after a signal it first lets the workers save, and leaves when they have ended
+    the exit barrier  waits for the other nodes
 """
 
 from __future__ import annotations
 
 import contextlib
-import functools
 import os
 import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
-from .._torch_versions import agent_api, rendezvous_api
-from .blocked import has_shutdown_timeout
+from .._torch_versions import rendezvous_api
+from ..errors import RallypointError
+from .ending import Ending, Limits
 from .failures import Failures
 from .hangs import Diagnosis
 from .hooks import WorkerHooks
+from .life import Event, Life, Phase
 from .log_folders import LogFolders
 from .membership import Membership, Round, log
 from .processes import WorkerProcesses, descendants
+from .restarts import restart_hooks
 from .round_setup import RoundSetup
-from .saves import Saves
+from .saves import SAVE_SECONDS, Saves
 from .steps import Steps
+from .torch_adapter import Feature, Method, TorchAgent, failed_result, healthy_result, signal_of
 from .worker import Worker
 
-Method = Callable[..., Any]
-_WRAPPED = ("_rendezvous", "_start_workers", "_monitor_workers", "_stop_workers", "_shutdown", "_exit_barrier")
 _SIGNAL_DELAY_SECONDS = 0.5  # A scheduler may signal the agent this much later than its workers.
 _FINISH_SECONDS = 300.0
 
 
-def is_signal(error: BaseException | None) -> bool:
-    return isinstance(error, (agent_api().SignalException, KeyboardInterrupt))
-
-
 class Supervisor:
     def __init__(
-        self, agent: Any, membership: Membership, setup: RoundSetup, diagnosis: Diagnosis | None, saves: Saves
+        self, agent: TorchAgent, life: Life, membership: Membership, setup: RoundSetup, options: dict[str, Any]
     ) -> None:
-        self.agent = agent
+        """`options` are the checked keys of --rdzv_conf."""
         self.final_failure: str | None = None  # set when the workers have failed and no restart is left
         self.next_round: Round | None = None  # was joined after a failure, before torch asked for it
         self.can_freeze = False  # All workers are processes of this machine.
-        self._steps = Steps(membership, diagnosis) if diagnosis else None
-        self.hooks: list[WorkerHooks] = [*filter(None, (LogFolders(membership), diagnosis, self._steps, saves))]
-        self._membership, self._setup, self._diagnosis, self._saves = membership, setup, diagnosis, saves
+        self.max_restarts: int = agent.group.spec.max_restarts
+        self._agent, self._life, self._membership, self._setup = agent, life, membership, setup
+        save_seconds = options.get("save_timeout", SAVE_SECONDS)
+        self._limits = Limits(save_seconds, agent.shutdown_seconds, agent.has_shutdown_timeout(), self.max_restarts > 0)
+        self._saves = Saves(membership, save_seconds, options.get("restart_after_signal", True))
+        diagnosis = Diagnosis(membership, options.get("suspect_after")) if options.get("diagnosis", True) else None
+        self._diagnosis, self._steps = diagnosis, Steps(membership, diagnosis) if diagnosis else None
+        self._callers_error = sys.exc_info()[1]  # A program may launch the agent in an `except` block.
         self._workers: list[Worker] = []
-        self._must_rerun = False  # All workers have exited with 0, but their work is not finished.
-        self._lock = threading.Lock()  # protects the next five fields
+        self._exit_codes: list[tuple[Worker, int]] = []  # of the workers that had failed before torch's last poll
+        self._ending: Ending | None = None
+        self._sees_close = False  # Torch lets the Ending act first wherever it would end these workers.
+        self._lock = threading.Lock()  # protects the next four fields
         self._processes = WorkerProcesses()
-        self._is_stopping = False
         self._failures = Failures(membership, [])
         self._failed_after_freeze = False
         self._unfinished = 0  # workers that have not exited with 0
-        self._originals = {name: vars(agent)[name] for name in _WRAPPED if name in vars(agent)}
-        for name in _WRAPPED:
-            setattr(agent, name, functools.partial(getattr(self, name), getattr(agent, name)))
+        agent.wrap(Feature.RANK_EXCHANGE, self._rendezvous)
+        agent.wrap(Feature.SUPERVISION, self._start_workers)
+        agent.wrap(Feature.EXCUSES, self._monitor_workers)
+        agent.wrap(Feature.STOP, self._stop_workers)
+        agent.wrap(Feature.NOTICE, self._shutdown)
+        agent.wrap(Feature.EXIT, self._exit_barrier)
+        self._hooks: list[WorkerHooks] = [*filter(None, (LogFolders(membership), diagnosis, self._steps, self._saves))]
+        self._hooks += restart_hooks(agent, membership, options)
         membership.on_fence_change = self._apply_fence
 
-    def detach(self) -> None:
-        """Restores the agent. Without the reference cycle, its store is freed as soon as torch drops it."""
-        self._processes.kill_frozen()
-        for hook in self.hooks:
+    def close(self) -> None:
+        self._release_workers()
+        for hook in self._hooks:
             hook.close()
-        for name in _WRAPPED:
-            vars(self.agent).pop(name, None)
-        vars(self.agent).update(self._originals)
-        self.agent = None
 
     def _apply_fence(self) -> None:
         with self._lock:
             if self._membership.frozen_since is None:
                 self._processes.resume()
-                return
-            self._processes.freeze()
-            if self._is_stopping:
-                self._processes.kill_frozen()
+            else:
+                self._processes.freeze()
 
     # ---- start ----
 
@@ -121,21 +123,24 @@ class Supervisor:
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
     def _start_workers(self, original: Method, group: Any) -> Any:
+        self._note_stop()
         with contextlib.ExitStack() as contexts:
-            for hook in self.hooks:
-                contexts.enter_context(hook.starting(self.agent, group))
+            for hook in self._hooks:
+                contexts.enter_context(hook.starting(self._agent, group))
             ids = original(group)
-        context = getattr(self.agent, "_pcontext", None)
-        # The ids of another kind of agent need not be processes of this machine.
-        own = list(context.pids().values()) if context else descendants(os.getpid())[1:]
+        own = self._agent.worker_pids() or descendants(os.getpid())[1:]
         pids = {local_rank: pid for local_rank, pid in ids.items() if pid in own}
         processes, self.can_freeze = WorkerProcesses(pids.values()), len(pids) == len(ids)
-        workers = [self._worker(context, group, local_rank, pid) for local_rank, pid in pids.items()]
-        failures = Failures(self._membership, workers, kills_blocked=not has_shutdown_timeout(self.agent))
+        workers = [self._worker(group, local_rank, pid) for local_rank, pid in pids.items()]
+        is_last_restart = self.max_restarts > 0 and self._agent.restarts_left == 0
+        failures = Failures(self._membership, workers, is_last_restart)
         with self._lock:
-            self._processes, self._is_stopping, self._failures = processes, False, failures
+            self._processes, self._failures = processes, failures
             self._failed_after_freeze, self._unfinished = False, len(ids)
-        self._workers, self._must_rerun = workers, False
+            self._life.take(Event.START)
+        self._workers, self._exit_codes = workers, []
+        self._ending = Ending(self._membership, workers, self._saves, self._limits)
+        self._sees_close = self._agent.call_before_close(self._end_workers)
         self._apply_fence()
         for watcher in (self._diagnosis, self._steps):
             if watcher is not None:
@@ -145,15 +150,15 @@ class Supervisor:
             threading.Thread(target=self._watch_worker, args=arguments, name="rallypoint-worker", daemon=True).start()
         if pids and self._membership.is_fenced:
             try:
-                processes.start_guard(self._membership.keeps_seat_after_stop)
+                processes.start_guard(self._ending.may_continue_after_stop)
             except OSError as error:
                 log.warning("run %s: the workers will survive if this agent is killed: %s", self._membership.run, error)
-        for hook in self.hooks:
-            hook.started(self.agent, pids)
+        for hook in self._hooks:
+            hook.started(self._agent, pids)
         return ids
 
-    def _worker(self, context: Any, group: Any, local_rank: int, pid: int) -> Worker:
-        error_file, output = (getattr(context, name, {}).get(local_rank) or "" for name in ("error_files", "stderrs"))
+    def _worker(self, group: Any, local_rank: int, pid: int) -> Worker:
+        error_file, output = self._agent.error_file(local_rank), self._agent.error_output(local_rank)
         folder = self._diagnosis.folder if self._diagnosis else ""
         return Worker(group.workers[local_rank].global_rank, pid, folder, error_file, output)
 
@@ -175,11 +180,10 @@ class Supervisor:
             return
         with self._lock:
             was_frozen = self._membership.was_just_frozen()
-            if processes is not self._processes or (self._is_stopping and was_frozen):
+            if processes is not self._processes or (self._life.phase != Phase.RUNNING and was_frozen):
                 return
-            if not self._is_stopping:
-                self._is_stopping, self._failed_after_freeze = True, was_frozen
-            processes.kill_frozen()
+            if self._life.take(Event.FAIL):
+                self._failed_after_freeze = was_frozen
         if failures.note_exit(worker, exit_code):
             failures.report(patiently=False)
 
@@ -187,13 +191,17 @@ class Supervisor:
         """Reports this node's success without waiting for torch, which polls only every 5 s in old versions."""
         time.sleep(_SIGNAL_DELAY_SECONDS)  # A worker that exits with 0 on SIGTERM has not finished its work.
         with self._lock:
-            if processes is not self._processes or self._is_stopping or self._membership.stopped_first:
+            if processes is not self._processes or self._life.phase != Phase.RUNNING or self._membership.stopped_first:
                 return
             self._unfinished -= 1
-            if self._unfinished or self._setup.has_older_agents:
+            if self._unfinished or self._needs_torch_barrier():
                 return
         if self._membership.end_cause is None and not self._membership.newcomers:
             self._finish()
+
+    def _needs_torch_barrier(self) -> bool:
+        """That barrier uses the store, which ends when the last node has finished."""
+        return self._setup.has_older_agents or not self._agent.has(Feature.EXIT)
 
     def _report_last_steps(self) -> None:
         if self._steps is not None:
@@ -204,57 +212,51 @@ class Supervisor:
         self._report_last_steps()
         if self._saves.must_rerun():
             return False
-        return self._setup.has_older_agents or self._membership.finish(_FINISH_SECONDS, self._saves.reruns)
+        return self._needs_torch_barrier() or self._membership.finish(_FINISH_SECONDS, self._saves.reruns)
 
     def _poll(self, original: Method, group: Any) -> Any:
         """Polls like torch, but a worker that has raised may end by itself before the others are stopped."""
-        api, failures, context = agent_api(), self._failures, getattr(self.agent, "_pcontext", None)
-        if context is None:
-            return original(group)
-        close = context.close
-
-        def settle_and_close(*arguments: Any, **named: Any) -> None:
-            failures.settle()
-            close(*arguments, **named)
-
-        context.close = settle_and_close  # Torch calls it as soon as one worker has failed.
-        try:
-            result = original(group)
-            if result.state == api.WorkerState.HEALTHY:
-                if self._membership.end_cause is None:
-                    return result
-                failures.settle()
-                result = original(group)
-        finally:
-            del context.close
-        first = failures.first
-        if result.state not in (api.WorkerState.HEALTHY, api.WorkerState.SUCCEEDED) or first is None:
+        self._exit_codes = [(worker, code) for worker in self._workers if (code := worker.exit_code())]
+        # If the workers are functions, torch's poll itself signals the others.
+        if self._exit_codes and not (self._sees_close and isinstance(group.spec.entrypoint, str)):
+            self._failures.settle()
+            self._spare_workers()
+            self._kill_before_signal()
+        result = original(group)
+        if not self._sees_close:
             return result
-        close()  # The worker that has raised takes too long to exit, or one has exited with 0 too early.
+        if result.state.name == "HEALTHY":
+            if self._membership.end_cause is None:
+                return result
+            self._failures.settle()
+            result = original(group)
+        first = self._failures.first
+        if result.state.name not in ("HEALTHY", "SUCCEEDED") or first is None:
+            return result
+        self._agent.close_workers()  # The worker that has raised takes too long to exit, or one has exited too early.
         local_rank = next(worker.local_rank for worker in group.workers if worker.global_rank == first.worker.rank)
-        failure = api.ProcessFailure(local_rank, first.worker.pid, 1, first.worker.error_file)
-        return api.RunResult(state=api.WorkerState.FAILED, failures={first.worker.rank: failure})
+        return failed_result(first.worker.rank, local_rank, first.worker.pid, first.worker.error_file)
 
     def _monitor_workers(self, original: Method, group: Any) -> Any:
-        api, membership = agent_api(), self._membership
-        if self._must_rerun:
-            return api.RunResult(state=api.WorkerState.HEALTHY)  # Torch restarts them when the round has ended.
+        membership = self._membership
+        if self._life.phase == Phase.EXITED:
+            return healthy_result()  # Torch restarts them when the round has ended.
         ended = [worker.rank for worker in self._workers if not worker.is_alive()]
         result = self._poll(original, group)
-        if result.state == api.WorkerState.SUCCEEDED:
+        if result.state.name == "SUCCEEDED":
             ended = [worker.global_rank for worker in group.workers]
             if self._saves.reruns and not membership.has_left:
                 time.sleep(_SIGNAL_DELAY_SECONDS)
-        if result.state in (api.WorkerState.HEALTHY, api.WorkerState.SUCCEEDED):
+        if result.state.name in ("HEALTHY", "SUCCEEDED"):
             for rank in ended:  # Torch may have collected them before _watch_worker saw their exit codes.
                 self._saves.note_exit(membership.round.number, rank, 0)
-        if result.state == api.WorkerState.SUCCEEDED and not self._finish():
-            self._must_rerun = True
-            return api.RunResult(state=api.WorkerState.HEALTHY)
-        has_restarts = self.agent._remaining_restarts > 0
-        if result.state == api.WorkerState.UNHEALTHY and not has_restarts:
+        if result.state.name == "SUCCEEDED" and not self._finish():
+            self._life.take(Event.RERUN)
+            return healthy_result()
+        has_restarts = bool(self._agent.restarts_left)
+        if result.state.name == "UNHEALTHY" and not has_restarts:
             membership.leave("its workers are unhealthy", 30.0)
-        if result.state != api.WorkerState.FAILED:
+        if result.state.name != "FAILED":
             return result
         is_excused = self._failed_after_freeze or membership.was_just_frozen()
         self._failures.note_result({rank: (one.exitcode, one.error_file) for rank, one in result.failures.items()})
@@ -272,49 +274,93 @@ class Supervisor:
         # As with torch's own backends, a worker's failure counts on each node whose workers fail with it.
         if self.next_round.follows_worker_failure and has_restarts and not is_excused:
             return result
-        return api.RunResult(state=api.WorkerState.HEALTHY)  # Torch calls num_nodes_waiting() next.
+        return healthy_result()  # Torch calls num_nodes_waiting() next.
 
     # ---- end ----
 
+    def _spare_workers(self) -> None:
+        """Waits for saves. The other nodes learn of a failure meanwhile."""
+        self._failures.close()
+        if self._ending is None or not any(worker.is_alive() for worker in self._workers):
+            return
+        is_first = self._life.take(Event.END)
+        self._ending.has_failed_here = bool(self._exit_codes) or self._failures.first is not None
+        if is_first:
+            reporter = threading.Timer(2 * _SIGNAL_DELAY_SECONDS, self._report_exits, (self._ending, self._failures))
+            reporter.daemon = True
+            reporter.start()
+        self._ending.spare()
+
+    def _report_exits(self, ending: Ending, failures: Failures) -> None:
+        """Torch has seen a failure, but its poll returns only when the other workers have ended."""
+        if ending is self._ending and not ending.is_told_to_stop and any(worker.is_alive() for worker in self._workers):
+            failures.note_result({worker.rank: (code, worker.error_file) for worker, code in self._exit_codes})
+            failures.report(patiently=False)
+
+    def _kill_before_signal(self) -> None:
+        if self._ending is not None:
+            self._ending.kill_before_signal()
+
+    def _end_workers(self, number: int, grace_seconds: float) -> None:
+        """Torch is about to signal the workers. It does so as soon as one has failed, and when all have finished."""
+        assert self._ending is not None
+        if signal_of(sys.exc_info()[1]):
+            self._ending.is_told_to_stop = True
+        else:
+            self._failures.settle()
+        self._spare_workers()
+        if any(worker.is_alive() for worker in self._workers):
+            self._ending.end(number, grace_seconds)
+
     def _stop_workers(self, original: Method, *arguments: Any, **named: Any) -> None:
-        with self._lock:
-            self._is_stopping = True
-            self._failures.close()
-            self._processes.kill_frozen()
-        for hook in self.hooks:
-            hook.stopping()
+        self._life.take(Event.END)
+        self._spare_workers()  # Torch ends its health check before it signals the workers.
+        if not self._sees_close:
+            self._kill_before_signal()
         original(*arguments, **named)
+        self._note_stop()
+
+    def _note_stop(self) -> None:
+        if self._life.take(Event.STOP):
+            self._release_workers()
+            for hook in self._hooks:
+                hook.stopped()
+
+    def _release_workers(self) -> None:
+        self._processes.kill_frozen()  # Their children may be left.
         self._processes.stop_guard()
-        for hook in self.hooks:
-            hook.stopped()
+        if self._ending is not None:
+            self._ending.close()
 
     def _shutdown(self, original: Method, *arguments: Any, **named: Any) -> None:
         error = sys.exc_info()[1]
-        if error is not None and self._membership.end_cause is None:
-            self._membership.stopped_first = True
-        if is_signal(error):
-            self._saves.give_notice(getattr(error, "sigval", signal.SIGINT))
+        if error is not None and error is not self._callers_error:
+            self._membership.stopped_first |= self._membership.end_cause is None
+            if self._ending is not None:
+                self._ending.is_told_to_stop = True
+        if number := signal_of(error):
+            self._saves.give_notice(number)
         # The node keeps its seat meanwhile, because its workers may need the store for a last checkpoint.
         self._stop_workers(original, *arguments, **named)
-        if is_signal(error):
+        if number:
             self._membership.leave_after_signal()
 
     def _exit_barrier(self, original: Method) -> None:
-        if self.agent.get_worker_group().state != agent_api().WorkerState.SUCCEEDED:
+        if self._agent.group.state.name != "SUCCEEDED":
             return  # PyTorch 1.13 also waits after a failure, but the other nodes end only when the run is closed.
-        membership, seconds = self._membership, self.agent._exit_barrier_timeout
+        membership, seconds = self._membership, self._agent.exit_barrier_seconds
         deadline = time.monotonic() + seconds
         if self._setup.has_older_agents:
             original()  # They wait there.
-        self.agent._in_exit_barrier = True  # Torch's health check then expects no sign of life from workers.
+        self._agent.enter_exit_barrier()
         membership.finish(max(seconds, 30.0), unless_notice=False)
         if membership.wait_for_round_end(deadline - time.monotonic()) or not self._setup.serves_others:
             return
         log.warning("run %s: this node has finished; it serves MASTER_PORT until all others have", membership.run)
-        with contextlib.suppress(rendezvous_api().RendezvousConnectionError):
+        with contextlib.suppress(RallypointError, rendezvous_api().RendezvousConnectionError):
             while not membership.wait_for_round_end(10.0):
                 answer = membership.call_patiently(
                     "Rendezvous/Watch", {"run": membership.run, "round": membership.round.number}
                 )
-                if answer["broken"]:
+                if answer["broken"] and not answer["interrupted"]:
                     return

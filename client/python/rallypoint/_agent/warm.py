@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-import functools
 import importlib.util
 import json
 import math
@@ -29,6 +28,7 @@ from ..security import LOGIN_SETTINGS, variable_of
 from .hooks import WorkerHooks
 from .membership import Membership, log
 from .processes import descendants
+from .torch_adapter import TorchAgent, intercept_starts, signals_process_groups
 
 # New interpreters would take CPU time from workers that are starting. But until they are ready, a restart is slow.
 _REFILL_DELAY_SECONDS = 5.0
@@ -39,23 +39,10 @@ _DEATHS_MAX = 3  # for each local rank between two rounds; after that, the next 
 _starting: contextvars.ContextVar[WarmInterpreters | None] = contextvars.ContextVar("starting", default=None)
 
 
-def _handler_class() -> Any:
-    from torch.distributed.elastic.multiprocessing import api
-
-    return api.SubprocessHandler
-
-
-@functools.cache
-def _intercept_starts() -> None:
+def _take_waiting(command: tuple[str, ...], environment: dict[str, str], output: int, errors: int) -> Any:
     """Agents without warm restarts run unchanged."""
-    original = _handler_class()._popen
-
-    @functools.wraps(original)
-    def popen(handler: Any, args: tuple[str, ...], env: dict[str, str]) -> Any:
-        interpreters = _starting.get()
-        return (interpreters and interpreters.take(handler, args, env)) or original(handler, args, env)
-
-    _handler_class()._popen = popen
+    interpreters = _starting.get()
+    return interpreters and interpreters.take(command, environment, output, errors)
 
 
 def _anonymous_file() -> IO[bytes]:
@@ -103,8 +90,7 @@ class _Interpreter:
                 [*command[:2], _warm_variables.OPTION, _warm_worker.__file__, numbers, ",".join(modules), *command[2:]],
                 env={**environment, "PYTHONPATH": _warm_variables.search_path(environment.get("PYTHONPATH"))},
                 pass_fds=descriptors,
-                # Newer versions of torch signal a worker's process group.
-                start_new_session="killpg" in _handler_class().close.__code__.co_names,
+                start_new_session=signals_process_groups(),
             )
 
     def hand_over(self, environment: dict[str, str], output: int, errors: int) -> None:
@@ -141,8 +127,8 @@ class _Interpreter:
 class WarmInterpreters(WorkerHooks):
     """Keeps the interpreters of one agent. Its own thread starts them, from now until close()."""
 
-    def __init__(self, agent: Any, membership: Membership, modules: list[str]) -> None:
-        spec = agent.get_worker_group().spec
+    def __init__(self, agent: TorchAgent, membership: Membership, modules: list[str]) -> None:
+        spec = agent.group.spec
         self._membership = membership
         self._modules = [*filter(importlib.util.find_spec, _warm_worker.TORCH_MODULES), *modules]
         self._launches = [self._launch(agent, spec, local_rank) for local_rank in range(spec.local_world_size)]
@@ -154,22 +140,18 @@ class WarmInterpreters(WorkerHooks):
         self._next_rank = 0
         self._allow_starts()
         self._closed, self._is_filled = threading.Event(), threading.Event()
-        _intercept_starts()
+        intercept_starts(_take_waiting)
         threading.Thread(target=self._keep, name="rallypoint-warm", daemon=True).start()
         self._is_filled.wait(5.0)  # The first round is warm too, so that all rounds behave alike.
 
     @staticmethod
-    def _launch(agent: Any, spec: Any, local_rank: int) -> tuple[tuple[str, ...], dict[str, str]]:
+    def _launch(agent: TorchAgent, spec: Any, local_rank: int) -> tuple[tuple[str, ...], dict[str, str]]:
         """Returns the command and the environment of a worker, as far as they are the same in all rounds."""
-        from torch.distributed.elastic.utils import macros
-
         environment = {**os.environ, "LOCAL_RANK": str(local_rank), "LOCAL_WORLD_SIZE": str(spec.local_world_size)}
         for name in LOGIN_SETTINGS:
             environment.pop(variable_of(name), None)
-        if hasattr(agent, "_set_local_rank_env"):  # --virtual-local-rank gives each worker its own visible device.
-            with contextlib.suppress(ValueError):  # Torch raises it again when it starts the workers.
-                agent._set_local_rank_env(environment, local_rank, spec)
-        return (spec.entrypoint, *map(str, macros.substitute(list(spec.args), str(local_rank)))), environment
+        agent.set_local_rank(environment, local_rank)
+        return agent.worker_command(local_rank), environment
 
     def _allow_starts(self) -> None:
         self._starts_left = _DEATHS_MAX * len(self._launches)
@@ -206,7 +188,7 @@ class WarmInterpreters(WorkerHooks):
                     log.warning("run %s: a waiting interpreter cannot start: %s", self._membership.run, error)
 
     @contextlib.contextmanager
-    def starting(self, agent: Any, group: Any) -> Iterator[None]:
+    def starting(self, agent: TorchAgent, group: Any) -> Iterator[None]:
         with self._lock:
             self._next_rank = 0
             token = _starting.set(self)
@@ -217,16 +199,15 @@ class WarmInterpreters(WorkerHooks):
                 self._allow_starts()
                 self._began_at = time.monotonic()
 
-    def take(self, handler: Any, command: tuple[str, ...], environment: dict[str, str]) -> Any:
+    def take(self, command: tuple[str, ...], environment: dict[str, str], output: int, errors: int) -> Any:
         """Returns the Popen of the next local rank's worker, or None if torch must start it."""
         interpreter = self._waiting.pop(self._next_rank, None)
         self._next_rank += 1
         if interpreter is None:
             return None
         if interpreter.command == tuple(command) and interpreter.process.poll() is None:
-            output, errors = handler._stdout, handler._stderr
             with contextlib.suppress(OSError):
-                interpreter.hand_over(environment, output.fileno() if output else 1, errors.fileno() if errors else 2)
+                interpreter.hand_over(environment, output, errors)
                 self._taken.append(interpreter)
                 return interpreter.process
         interpreter.kill()

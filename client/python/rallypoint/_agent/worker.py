@@ -101,9 +101,15 @@ class Worker:
         """Its main thread has ended, and its exit code comes when the kernel has released the rest."""
         return _stat(self.pid)[0] == "Z" and self.is_alive()
 
+    def cpu_seconds(self) -> float:
+        return sum(_stat(pid)[1] for pid in descendants(self.pid))
+
+    def is_process_stopped(self) -> bool:
+        return _stat(self.last_answer["pid"] if self.last_answer else self.pid)[0] == "T"
+
     def kill_if_stopped(self) -> None:
         """A stopped process cannot obey SIGTERM, and torch would wait 30 s for it."""
-        for pid in descendants(self.pid) if self.is_alive() else []:
+        for pid in reversed(descendants(self.pid)) if self.is_alive() else []:  # A parent's death wakes its children.
             if _stat(pid)[0] == "T":
                 with contextlib.suppress(OSError):
                     os.kill(pid, signal.SIGKILL)
@@ -192,6 +198,8 @@ class Worker:
             self.moved_at = now
             if answer["has_peers"] and before["has_peers"]:
                 self.communicated_after = read_at
+        elif answer is not None and answer["steps"] != before["steps"]:
+            self.moved_at = now
         elif not self.last_answer["has_peers"] and not (before["is_joining"] and self.last_answer["is_joining"]):
             # It has no operations to count, so any work is progress.
             is_working = self.cpu_percent >= _BUSY_PERCENT or self.last_answer["position"] != before["position"]

@@ -23,18 +23,23 @@ QUIET_SECONDS = 30.0  # A save may write nothing for so long.
 _TRIAL_SECONDS = 1.0  # A file of an unknown kind must grow by _GROWTH_BYTES within this time.
 _GROWTH_BYTES = 4096
 _PAUSE_SECONDS = 5.0  # From then on, it gets this time for each such growth.
+_SECOND_LOOK_SECONDS = 0.15  # A file may only seem old, because the clock of its server is behind.
 _SCAN_SECONDS = 2.0  # A scan that takes longer waits for a file system.
 _HEAD_BYTES = 4096
 
 _NO_DATA = re.compile(
     r"^/(proc|sys)/|^/dev/(?!shm/)|^/dev/shm/(torch_|nccl|cuda|sem\.|psm_|__KMP)|^/memfd:| \(deleted\)$"
-    r"|/(__pycache__|torchinductor_[^/]*|\.triton|\.nv)/"
+    r"|/(__pycache__|torchinductor_[^/]*|\.triton|\.nv|\.cache/(huggingface|torch|pip))/"
+    r"|/blobs/[^/]*\.incomplete$|\.(arrow|mds)(\.tmp)?$"  # downloads and prepared datasets
 )
 _LOG_ENDING = re.compile(
     r"\.(log|out|err|txt|csv|tsv|jsonl|ndjson|wandb|db|sqlite3?|lock|pid|stacks)([.-]\d+|-wal|-shm|-journal)?$|tfevents"
 )
 _LOG_WORD = re.compile(r"(?<![a-z])(logs?|metrics?|events?|history|stats|trace|stdout|stderr)(?![a-z])")
-_CHECKPOINT_WORD = re.compile(r"checkpoint|ckpt|snapshot|model|weights|optim|\.(pt|pth|safetensors|distcp|npz)\b")
+_CHECKPOINT_WORD = re.compile(
+    r"checkpoint|ckpt|\.(pt|pth|safetensors|distcp)\b|(model|weights|optimizer|snapshot)[-_\d]*(\.|$)"
+)
+_ANNOUNCEMENT = re.compile(announcement.PREFIX + r"(\d+)-")
 # The beginnings of a ZIP archive as of torch.save(), of its older format, and of safetensors.
 _CHECKPOINT_HEAD = re.compile(rb'PK\x03\x04|\x80\x02\x8a\x0al\xfc|.{4}\0{4}\{"', re.DOTALL)
 _LINES = re.compile(rb"[^\0-\x06\x0e-\x1a\r\n]*[\r\n][^\0-\x06\x0e-\x1a]*")
@@ -67,7 +72,8 @@ class Writing:
     text: str  # continues "rank 3 ..."
     kind: Kind
     written_at: float | None  # by time.monotonic(); None if no file is written
-    is_on_trial: bool = False  # The file may still turn out to hold metrics.
+    is_on_trial: bool = False  # The file may still turn out to hold metrics, or to be idle.
+    thread: int = 0  # the one that has announced the save
 
 
 @dataclasses.dataclass
@@ -76,6 +82,7 @@ class _File:
     kind: Kind
     status: os.stat_result  # at written_at
     written_at: float
+    found_at: float
     has_grown: bool = False
 
     def update(self, status: os.stat_result, now: float) -> None:
@@ -90,6 +97,9 @@ class _File:
             return self.has_grown or now - self.written_at < QUIET_SECONDS
         seconds = _PAUSE_SECONDS if self.has_grown else _TRIAL_SECONDS
         return self.kind == Kind.UNKNOWN and now - self.written_at < seconds
+
+    def needs_second_look(self, now: float) -> bool:
+        return self.kind != Kind.LOG and self.status.st_size > 0 and now - self.found_at < _SECOND_LOOK_SECONDS
 
 
 def _open_files(pid: int) -> Iterator[tuple[str, str]]:
@@ -106,6 +116,19 @@ def _read_head(link: str) -> bytes:
     with contextlib.suppress(OSError), open(link, "rb", buffering=0) as file:
         return file.read(_HEAD_BYTES) or b""
     return b""
+
+
+def _summarize(files: list[_File], announcer: int) -> Writing | None:
+    now = time.monotonic()
+    written = [file for file in files if file.is_written(now)]
+    best = max(written, key=lambda file: (file.kind, file.has_grown, file.written_at), default=None)
+    if announcer:
+        return Writing("has announced a save", Kind.ANNOUNCEMENT, best.written_at if best else None, thread=announcer)
+    if best is not None:
+        is_on_trial = best.kind == Kind.UNKNOWN and not best.has_grown
+        return Writing(f"writes {best.path}", best.kind, best.written_at, is_on_trial)
+    new = next((file for file in files if file.needs_second_look(now)), None)
+    return Writing(f"writes {new.path}", Kind.UNKNOWN, None, is_on_trial=True) if new else None
 
 
 class Writes:
@@ -130,36 +153,29 @@ class Writes:
 
     def _scan(self) -> None:
         files: dict[tuple[int, int], _File] = {}
-        is_announced = False
+        announcer = 0
         found = [file for pid in descendants(self._pid) for file in _open_files(pid)]
         outputs = {path for link, path in found if link.endswith(("/fd/2", f"/{self._pid}/fd/1"))}
         for link, path in found:
             with contextlib.suppress(OSError):  # The file was closed meanwhile.
-                if announcement.PREFIX in path:
-                    is_announced |= os.stat(link).st_mtime > time.time()
+                if match := _ANNOUNCEMENT.search(path):
+                    announcer = int(match[1]) if os.stat(link).st_mtime > time.time() else announcer
                 elif path not in outputs and not _NO_DATA.search(path) and not _LOG_ENDING.search(path):
                     self._pending = path, time.monotonic()
                     if stat.S_ISREG((status := os.stat(link)).st_mode):
                         files[status.st_dev, status.st_ino] = self._follow(link, path, status)
+        # A save may have many files, each of which is closed before it can be seen to grow.
+        closed = [file for key, file in self._files.items() if key not in files and not file.has_grown]
+        closed = [dataclasses.replace(file, has_grown=True) for file in closed if file.status.st_size >= _GROWTH_BYTES]
         self._files = files
-        self._found, self._pending = self._summarize(is_announced), None
+        self._found, self._pending = _summarize([*files.values(), *closed], announcer), None
 
     def _follow(self, link: str, path: str, status: os.stat_result) -> _File:
         file, now = self._files.get((status.st_dev, status.st_ino)), time.monotonic()
         if file is None or file.path != path:
             age = max(0.0, time.time() - status.st_mtime)
-            return _File(path, kind_of(path, _read_head(link)), status, now - age)
+            return _File(path, kind_of(path, _read_head(link)), status, now - age, now)
         if file.status.st_size < min(status.st_size, _HEAD_BYTES):
             file.kind = kind_of(path, _read_head(link))
         file.update(status, now)
         return file
-
-    def _summarize(self, is_announced: bool) -> Writing | None:
-        written = [file for file in self._files.values() if file.is_written(time.monotonic())]
-        best = max(written, key=lambda file: (file.kind, file.has_grown, file.written_at), default=None)
-        if is_announced:
-            return Writing("has announced a save", Kind.ANNOUNCEMENT, best.written_at if best else None)
-        if best is None:
-            return None
-        is_on_trial = best.kind == Kind.UNKNOWN and not best.has_grown
-        return Writing(f"writes {best.path}", best.kind, best.written_at, is_on_trial)

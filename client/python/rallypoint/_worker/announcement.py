@@ -9,17 +9,19 @@ from __future__ import annotations
 import contextlib
 import os
 import tempfile
+import threading
 import time
 from collections.abc import Iterator
 
-PREFIX = "rallypoint-announced-save"
+PREFIX = "rallypoint-announced-save-"  # The id of the thread follows.
 _SECONDS_MAX = 24 * 3600.0  # the highest save_timeout
 
 
 def _open_marker() -> int:
+    name = f"{PREFIX}{threading.get_native_id()}-"
     if hasattr(os, "memfd_create"):
-        return os.memfd_create(PREFIX)
-    descriptor, path = tempfile.mkstemp(prefix=PREFIX)
+        return os.memfd_create(name)
+    descriptor, path = tempfile.mkstemp(prefix=name)
     os.unlink(path)
     return descriptor
 

@@ -18,6 +18,7 @@ from .._job_info import JobInfo, converted
 from .._native import Message
 from .._reports import Reports, is_outage, log
 from .._waiting import run
+from .._worker.announcement import announced_save
 from .._worker.save_point import POINT
 from ..errors import FailedPrecondition, InvalidArgument, NotFound, RallypointError
 from ..keys import decode, encode_value
@@ -178,12 +179,14 @@ class Job(Ready):
         """Inside the block no worker counts as hanging, and new nodes wait, for `at_most` seconds.
 
         Several ranks may enter it. The first one of a node that leaves ends it for that node.
-        The block also runs if the cluster is away.
+        The block also runs if the cluster is away. If the round ends meanwhile, the agent lets the block finish.
         """
         pid, timeout = os.getpid(), None
         try:
-            await self._begin_checkpoint(cause, _milliseconds(at_most))
-            yield
+            for_ms = _milliseconds(at_most)
+            with announced_save(for_ms / 1000):
+                await self._begin_checkpoint(cause, for_ms)
+                yield
         except BaseException as error:
             timeout = CLEANUP_SECONDS if is_interruption(error) else None
             raise

@@ -46,6 +46,9 @@ _FRAMES_MAX = 100  # The outer frames of a deeper stack are left out.
 _CHAIN_MAX = 8  # Older exceptions of a chain are left out.
 _TEXT_CHARACTERS_MAX = 2000
 _C10D = "torch.distributed.distributed_c10d"
+_SAVING_MODULES = ("torch.serialization", "torch.distributed.checkpoint", "safetensors")
+_SAVED_THINGS = ("checkpoint", "ckpt", "model", "pretrained", "snapshot", "state", "state_dict", "weights")
+_SAVING_FUNCTIONS = {"save", "save_file", *(f"{verb}_{thing}" for verb in ("save", "write") for thing in _SAVED_THINGS)}
 _OUTERMOST_FRAMES = (("__main__", "<module>"), ("runpy", "_run_module_as_main"))  # of a script, and of python -m
 
 
@@ -208,6 +211,17 @@ def _is_signal_handler(frame: FrameType) -> bool:
     return frame.f_back is not None and any(value is frame.f_back for value in values)
 
 
+def _saving_call(frames: list[FrameType], modules: tuple[str, ...] = ("",)) -> str:
+    """Returns the outermost function of these modules whose name says that it saves."""
+    for frame in reversed(frames):
+        name, module = frame.f_code.co_name, str(frame.f_globals.get("__name__"))
+        if module in ("torch.storage", "pickle"):  # They also call save() to copy or send an object.
+            break
+        if name.lstrip("_") in _SAVING_FUNCTIONS and module.startswith(modules):
+            return name
+    return ""
+
+
 class _Probe:
     def __init__(self, folder: str) -> None:
         self._pid, self._main = os.getpid(), get_ident()
@@ -360,7 +374,7 @@ class _Probe:
                 if question == b"d":
                     answer.update(self._details())
                 elif question == b"t":
-                    answer.update(self._reaction_to_sigterm())
+                    answer.update(self._facts_for_ending())
             connection.sendall(ascii(answer).encode() + b"\n", getattr(_socket, "MSG_NOSIGNAL", 0))
         except OSError:  # The agent has stopped waiting.
             pass
@@ -392,6 +406,7 @@ class _Probe:
             "has_peers": has_peers,
             "is_joining": any(frame.f_code.co_name == "init_process_group" for frame in frames),
             "progress": progress,
+            "steps": getattr(sys.modules.get("_rallypoint_steps"), "counted_steps", int)(),
             "position": position,
             "place": (frames[0].f_code.co_filename, frames[0].f_lineno) if frames else None,
             "waits": bool(self._is_queued) or (is_in_call and now - self._position[1] >= _WAIT_SECONDS),
@@ -399,11 +414,19 @@ class _Probe:
             "exception": [] if error is None else self._summary(error),
         }
 
-    def _reaction_to_sigterm(self) -> dict[str, Any]:
+    def _facts_for_ending(self) -> dict[str, Any]:
         handler = _signal.getsignal(_signal.SIGTERM)
         is_exiting = isinstance(self._current_exception(), (SystemExit, KeyboardInterrupt))
-        frames = _frames(_of_other_threads(sys._current_frames).get(self._main))
+        threads = _of_other_threads(sys._current_frames)
+        frames = _frames(threads.pop(self._main, None))
+        others = list(map(_frames, threads.values()))
+        # Another thread may wait for work in a function with such a name.
+        calls = [_saving_call(frames), *(_saving_call(stack, _SAVING_MODULES) for stack in others)]
         return {
+            "other_thread_waits": any(frame.f_globals.get("__name__") == _C10D for stack in others for frame in stack),
+            "save_call": next(filter(None, calls), ""),
+            "saves_on_main_thread": bool(calls[0]),
+            "lines": [(frame.f_code.co_filename, frame.f_lineno or 0) for frame in frames],
             # Otherwise a worker that has survived the signal has a handler in native code, or a thread for it.
             "needs_main_thread": callable(handler) or handler == _signal.SIG_IGN,
             "is_in_handler": any(map(_is_signal_handler, frames)),

@@ -31,10 +31,19 @@ _READS_PER_STEP_MAX = 4  # A read may wait for the GPU, and a script may have an
 _INITIALIZERS = frozenset(("_init_optim_state", "initialize_optimizer_states"))
 
 
+_counters: list[_Counter] = []  # at most one
+
+
+def counted_steps() -> int:
+    """The probe calls this."""
+    return _counters[0]._count if _counters else 0
+
+
 def arm() -> None:
     """Counts if the agent asks for it. Call it before the probe's arm(). Never raises."""
     if folder := os.environ.get("RALLYPOINT_PROBE"):
-        watcher: Any = _ImportWatcher(_Counter(os.path.join(folder, "steps")))
+        _counters[:] = [_Counter(os.path.join(folder, "steps"))]
+        watcher: Any = _ImportWatcher(_counters[0])
         watcher.find_spec()  # A warm interpreter has imported torch already.
         if watcher.counter is not None:
             sys.meta_path.insert(0, watcher)

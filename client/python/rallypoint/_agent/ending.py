@@ -1,0 +1,190 @@
+"""Ends the workers of one round as ending_rule.py decides. The thread of torch's agent does that."""
+
+from __future__ import annotations
+
+import dataclasses
+import signal
+import time
+
+from .._visible import visible
+from .ending_rule import Action, Cause, Hold, Situation, WorkerState, decide, reason_to_spare
+from .membership import Membership, log
+from .outlook import Outlook
+from .processes import WorkerProcesses, descendants, send, send_to_group
+from .round_hold import RoundHold
+from .saves import Saves
+from .worker import Worker, ask
+from .worker_watch import WorkerWatch
+
+_LOOK_SECONDS = 0.1
+_EXIT_POLL_SECONDS = 0.005
+_REPORT_SECONDS = 1.0  # A shorter wait for a worker is not logged.
+_KILL_SECONDS = 5.0  # A worker that outlasts SIGKILL for so long is left to torch.
+
+
+@dataclasses.dataclass(frozen=True)
+class Limits:
+    save_seconds: float
+    grace_seconds: float
+    is_grace_chosen: bool
+    allows_restarts: bool
+
+
+class Ending:
+    """Create it when the workers start."""
+
+    def __init__(self, membership: Membership, workers: list[Worker], saves: Saves, limits: Limits) -> None:
+        self.is_told_to_stop = False  # The agent itself ends.
+        self.has_failed_here = False
+        self._membership, self._workers, self._saves, self._limits = membership, workers, saves, limits
+        self._hold, self._outlook = RoundHold(membership, workers), Outlook(membership, limits.allows_restarts)
+        self._timed_at: float | None = None  # None until the agent begins to end the workers
+        self._running_seconds = self._frozen_seconds = 0.0
+        self._watches: dict[int, WorkerWatch] = {}  # by rank, until the worker ends or is killed
+        self._states: dict[int, WorkerState] = {}
+        self._logged: set[int] = set()
+        self._due: dict[int, Action] = {}  # what spare() has decided last
+
+    def spare(self) -> None:
+        """Returns when the workers are due for their signal."""
+        while not self._due and (actions := self._decide(None, self._limits.grace_seconds)):
+            if Action.WAIT in actions.values():
+                self._pause(_LOOK_SECONDS)
+            else:
+                self._due = actions
+
+    def kill_before_signal(self, number: int = signal.SIGTERM) -> None:
+        """Kills the workers that cannot obey a signal, or must not. Call it alone if torch signals the others."""
+        self._act({rank: action for rank, action in self._due.items() if action != Action.SIGNAL}, number)
+        self._due = {rank: action for rank, action in self._due.items() if action == Action.SIGNAL}
+        for worker in self._workers:
+            worker.kill_if_stopped()
+        self._saves.stopping()  # Workers that have deferred a SIGTERM take it now.
+
+    def end(self, number: int, grace_seconds: float) -> None:
+        """Returns when the workers have ended. A signal to the agent interrupts it, and torch then calls it again."""
+        self.spare()
+        self.kill_before_signal(number)
+        signals, self._due, signalled_at = self._due, {}, self._seconds()
+        self._act(signals, number)
+        while self._watches:
+            self._pause(_LOOK_SECONDS)
+            self._act(self._decide(signalled_at, grace_seconds), number)
+        self._pause(_KILL_SECONDS)
+        self.close()
+
+    def may_continue_after_stop(self, frozen_since: float) -> bool:
+        """The guard's thread calls this when the agent runs again."""
+        return self._hold.covers_stop() or self._membership.keeps_seat_after_stop(frozen_since)
+
+    def close(self) -> None:
+        self._hold.close()
+
+    def _seconds(self) -> float:
+        """Returns the time that the workers have had."""
+        before, self._timed_at = self._timed_at, time.monotonic()
+        if before is None:
+            self._watches = {worker.rank: WorkerWatch(worker) for worker in self._workers if worker.is_alive()}
+        elif self._hold.state == Hold.EXPIRED:
+            self._frozen_seconds += self._timed_at - before
+        else:
+            self._running_seconds += self._timed_at - before
+        return self._running_seconds
+
+    def _pause(self, seconds: float) -> None:
+        deadline = time.monotonic() + seconds
+        while any(worker.is_alive() for worker in self._workers) and time.monotonic() < deadline:
+            time.sleep(_EXIT_POLL_SECONDS)
+
+    def _decide(self, signalled_at: float | None, grace_seconds: float) -> dict[int, Action]:
+        seconds = self._seconds()
+        self._watches = {rank: watch for rank, watch in self._watches.items() if watch.worker.is_alive()}
+        is_seen = True
+        if self._watches and not self.is_told_to_stop and self._membership.frozen_since is None:
+            self._outlook.refresh()
+            is_seen = self._look()
+        saved = self._saves.saved_pids()
+        states = {rank: self._states.get(rank, WorkerState()) for rank in self._watches}
+        states = {rank: dataclasses.replace(state, has_saved=rank in saved) for rank, state in states.items()}
+        hold = self._hold.state if self._membership.frozen_since is None else Hold.LOST
+        situation = Situation(
+            cause=self._cause(),
+            next_round=self._outlook.next_round,
+            hold=hold if is_seen or hold == Hold.LOST else Hold.EXPIRED,
+            has_failed_here=self.has_failed_here,
+            seconds=seconds,
+            signalled_at=signalled_at,
+            frozen_seconds=self._frozen_seconds,
+            save_seconds=self._limits.save_seconds,
+            grace_seconds=grace_seconds,
+            is_grace_chosen=self._limits.is_grace_chosen,
+        )
+        self._report(situation, states)
+        return decide(situation, states)
+
+    def _cause(self) -> Cause:
+        if self.is_told_to_stop:
+            return Cause.TOLD_TO_STOP
+        is_failure = self.has_failed_here and not self._membership.newcomers  # It may not be reported yet.
+        return self._outlook.cause or (Cause.FAILURE if is_failure else Cause.PLANNED)
+
+    def _look(self) -> bool:
+        """Returns False if the workers were frozen meanwhile, so that nothing is known about them."""
+        watches, asked_at, states = self._watches, time.monotonic(), {}
+        if self._hold.state != Hold.EXPIRED:
+            answers = ask([watch.worker for watch in watches.values()], b"t")
+            saving, saved = self._saves.saving_ranks(), self._saves.saved_pids()
+            for (rank, watch), answer in zip(watches.items(), answers):
+                states[rank] = watch.look(answer, rank in saving, rank in saved)
+        if self._hold.was_frozen_since(asked_at):
+            for watch in watches.values():
+                watch.note_freeze()
+            return False
+        self._states = states
+        return True
+
+    def _report(self, situation: Situation, states: dict[int, WorkerState]) -> None:
+        reasons = {rank: visible(text) for rank, state in states.items() if (text := reason_to_spare(situation, state))}
+        first = min(reasons, key=lambda rank: not states[rank].save, default=None)
+        self._hold.reason = "" if first is None else f"rank {first} {reasons[first]}"
+        for rank in sorted(reasons.keys() - self._logged) if situation.seconds >= _REPORT_SECONDS else []:
+            self._logged.add(rank)
+            text = "run %s: the round is over, but rank %d %s; it gets up to %g s (%s)"
+            is_shorter = situation.is_grace_chosen and situation.grace_seconds < situation.save_seconds
+            option = "--shutdown-timeout" if is_shorter else "save_timeout"
+            log.warning(text, self._membership.run, rank, reasons[rank], situation.spare_seconds, option)
+
+    def _act(self, actions: dict[int, Action], number: int) -> None:
+        run = self._membership.run
+        for rank, action in actions.items():
+            watch = self._watches.get(rank)
+            if action == Action.WAIT or watch is None or not watch.worker.is_alive():
+                continue
+            worker, save = watch.worker, self._states.get(rank, WorkerState()).save
+            if save:
+                log.warning("run %s: rank %d is ended although it %s, so check that save", run, rank, visible(save))
+            if action == Action.SIGNAL:
+                log.warning("run %s: rank %d gets the closing signal %s", run, rank, signal.Signals(number).name)
+                watch.note_signal()
+                send_to_group(worker.pid, number)
+            elif action == Action.KILL_SAVED:
+                self._kill_saved(worker, number)
+            elif action == Action.KILL_BLOCKED:
+                log.warning("run %s: rank %d waits for other ranks and cannot obey SIGTERM, so it is killed", run, rank)
+                processes = WorkerProcesses([watch.script_pid])
+                processes.freeze()
+                processes.kill_frozen()
+            else:
+                log.warning("run %s: rank %d is frozen or has not ended in time, so it is killed", run, rank)
+                if not worker.is_process_stopped():  # After a freeze, the helpers that free shared memory survive.
+                    send_to_group(worker.pid, signal.SIGKILL)
+                worker.kill_if_stopped()
+                send([worker.pid], signal.SIGKILL)
+                del self._watches[rank]
+
+    def _kill_saved(self, worker: Worker, number: int) -> None:
+        if pid := self._saves.saved_pids().get(worker.rank):
+            children = descendants(pid)[1:]
+            send([pid], signal.SIGKILL)
+            send(children, signal.SIGTERM)
+        send_to_group(worker.pid, number)

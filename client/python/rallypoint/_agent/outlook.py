@@ -1,0 +1,62 @@
+"""Asks the cluster why a round has ended and whether another one follows, in the terms of ending_rule.py."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+
+from ..errors import RallypointError
+from .ending_rule import Cause, NextRound
+from .known_texts import NO_RESTART_LEFT
+from .membership import Membership, Message, costs_restart
+
+_CALL_SECONDS = 2.0
+_PAUSE_SECONDS = 0.2
+_PAUSE_SECONDS_PER_NODE = 0.001  # The nodes of a large job ask less often.
+_CAUSES = {"WORKER_FAILED": Cause.FAILURE, "NODE_LOST": Cause.FAILURE, "NODE_LEFT": Cause.NODE_LEFT}
+
+
+class Outlook:
+    """Both answers can change, because the cause is provisional at first, and nodes may come."""
+
+    def __init__(self, membership: Membership, allows_restarts: bool) -> None:
+        self.cause: Cause | None = None  # None until the cluster knows of the end
+        self.next_round = NextRound.FOLLOWS
+        self._membership, self._round, self._allows_restarts = membership, membership.round, allows_restarts
+        self._next_at = 0.0
+
+    def refresh(self) -> None:
+        """Keeps the last answers if it is too early to ask again, or if the cluster is away."""
+        if self._membership.end_cause is None or time.monotonic() < self._next_at or self.cause == Cause.TOLD_TO_STOP:
+            return
+        with contextlib.suppress(RallypointError):
+            self._ask()
+        self._next_at = time.monotonic() + _PAUSE_SECONDS + _PAUSE_SECONDS_PER_NODE * self._round.nodes
+
+    def _describe(self, node: str) -> Message:
+        request = {"run": self._membership.run, "node": node, "brief": True}
+        return self._membership.call("Rendezvous/Describe", request, _CALL_SECONDS)
+
+    def _ask(self) -> None:
+        membership = self._membership
+        answer = self._describe(membership.name)
+        run, ended = answer["run"], answer.get("ended") or {}
+        if is_known := int(ended.get("round", 0)) == self._round.number:
+            self.cause = Cause.HANG if ended["hung"] else _CAUSES.get(ended["kind"], Cause.PLANNED)
+        if run["state"] == "CLOSED":
+            self.next_round = NextRound.NONE
+            if membership.call("Jobs/Show", {"job": membership.run}, _CALL_SECONDS)["job"]["state"] == "JOB_CANCELLED":
+                self.cause = Cause.TOLD_TO_STOP
+        elif is_known and (run["over_budget"] or (costs_restart(ended) and self._ends_job(ended))):
+            self.next_round = NextRound.NONE
+        elif is_known and int(answer["nodes_present"]) < int(run["config"]["min_nodes"]):
+            self.next_round = NextRound.LACKS_NODES
+        else:
+            self.next_round = NextRound.FOLLOWS
+
+    def _ends_job(self, ended: Message) -> bool:
+        """The blamed agent closes the run only when the cause is final, which is when the other agents rejoin."""
+        return any(
+            row["state"] == "SEATED" and (row["promise_reason"] == NO_RESTART_LEFT or not self._allows_restarts)
+            for row in self._describe(ended["reporter"] or ended["culprit"])["members"]
+        )
