@@ -14,6 +14,7 @@ import pytest
 import rallypoint
 from cluster import wait_for
 from moving_job import MovingJob
+from rallypoint._agent.processes import descendants
 from rallypoint._agent.save_links import Refusal, SaveLinks
 from rallypoint._worker.save_point import VARIABLE, SavePoint
 
@@ -77,6 +78,19 @@ def test_a_save_a_drain_and_a_signal_lose_no_step(start: Start) -> None:
         f"node {preempted} was told to stop; all workers saved first",
     ]
     assert not job.events("signal"), "no handler runs in a worker that has saved"
+
+
+@pytest.mark.current_torch
+@pytest.mark.parametrize(("names", "style"), [("ab", "saved"), ("b", "next"), ("b", "exit")])
+def test_a_signal_to_every_process_of_a_node_loses_no_step(start: Start, names: str, style: str) -> None:
+    job = start("2", "ab", style=style)
+    for pid in [pid for name in names for pid in reversed(descendants(job.agents[name].pid))]:
+        os.kill(pid, signal.SIGTERM)
+    for name in names:
+        job.agents[name].wait(60)
+    assert job.causes()[0].endswith("was told to stop; all workers saved first")
+    assert job.steps_of("saved", 1) == [int((job.directory / "checkpoint").read_text())] * 2
+    assert len(job.events("signal")) == (2 if style == "saved" else 0)
 
 
 def test_the_next_call_confirms_the_save_for_a_resize(start: Start) -> None:

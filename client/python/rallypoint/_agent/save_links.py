@@ -15,10 +15,14 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 
+from .._worker.deferral import Child, Mode, prepare_for_sigterm
 from .._worker.save_point import MESSAGE_BYTES_MAX
 from .processes import descendants
+from .writes import Writes
 
 _STRANGERS_MAX = 256  # connections that have not said hello; the oldest is closed beyond that
+_LOOK_SECONDS = 0.05
+_PAUSE_SECONDS = 0.5  # A writer may have no open file for so long between two files.
 
 
 class _State(enum.Enum):
@@ -26,6 +30,7 @@ class _State(enum.Enum):
     HELD = enum.auto()
     DUE = enum.auto()  # It knows the call at which it must save.
     SAVING = enum.auto()
+    WRITING = enum.auto()  # It waits, but its save may go on in the background.
     SAVED = enum.auto()
 
 
@@ -37,6 +42,7 @@ class _Link:
     state: _State = _State.FREE
     offer: tuple[int, int] = (0, 0)  # the number of a save, and the worker's calls
     failure: str = ""  # why its save has failed; it then waits like one that has saved
+    wrapper_exit_code: int | None = None  # set if SIGTERM has ended a shell above this process
 
     def send(self, message: str) -> None:
         with contextlib.suppress(OSError):  # The worker has ended.
@@ -68,6 +74,8 @@ class SaveLinks:
         self._held: list[_Link] = []  # those that take part in the present save
         self._exit_codes: dict[int, int] = {}  # by rank
         self._exited_after_save: set[int | None] = set()  # ranks that have exited with 0 in place of confirming
+        self._deferring: list[Child] = []  # the processes that can defer SIGTERM
+        self._mode = Mode.READY  # theirs
         self._is_stopping = self._is_closed = False
         self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._listener.bind("\0" + name)
@@ -87,6 +95,7 @@ class SaveLinks:
         with self._changed:
             for connection in [self._listener, *(link.connection for link in self._links)]:
                 connection.close()
+            self._deferring = []
             self._selector.close()
 
     def _read_all(self) -> None:
@@ -126,19 +135,30 @@ class SaveLinks:
         self._links.remove(link)
         self._selector.unregister(link.connection)
         link.connection.close()
+        if link.rank is not None and link.wrapper_exit_code is not None:
+            self._exit_codes.setdefault(link.rank, link.wrapper_exit_code)
 
     def _take(self, link: _Link, words: list[str]) -> bool:
         """Returns False if the link must be closed. Raises ValueError for a malformed message."""
         if link.rank is None:
-            _, secret, rank = words
+            greeting, secret, *rank = words
             if not secrets.compare_digest(secret.encode(), self._secret.encode()):
                 return False
-            link.rank = int(rank)
+            if greeting == "signals":
+                self._deferring.append(Child(link.connection.dup(), link.pid))
+                self._deferring[-1].tell(self._mode)
+                return False
+            (link.rank,) = map(int, rank)
         elif words[:1] == ["calls"]:
             _, number, calls = words
             link.offer = int(number), int(calls)
         elif words == ["saving"]:
             link.state = _State.SAVING
+        elif words == ["writing"]:
+            link.state = _State.WRITING
+        elif words == ["written"]:
+            arguments = (link, link.offer)
+            threading.Thread(target=self._await_files, args=arguments, name="rallypoint-writes", daemon=True).start()
         elif words[:1] in (["saved"], ["failed"]):
             link.state = _State.SAVED
             if words[0] == "failed":
@@ -147,13 +167,74 @@ class SaveLinks:
                 link.end_if_saved()
         return bool(words)
 
+    def _await_files(self, link: _Link, offer: tuple[int, int]) -> None:
+        """Counts the worker as saved when it writes no file. `offer` tells this save from later ones."""
+        writes, written_at = Writes(link.pid), time.monotonic()
+        while True:
+            time.sleep(_LOOK_SECONDS)
+            if writes.look() is not None:
+                written_at = time.monotonic()
+            with self._changed:
+                self._read_all()
+                if self._is_closed or link not in self._links or (link.state, link.offer) != (_State.WRITING, offer):
+                    return
+                if time.monotonic() >= written_at + _PAUSE_SECONDS:
+                    link.state = _State.SAVED
+                    self._changed.notify_all()
+                    return
+
     def note_exit(self, rank: int, exit_code: int) -> None:
         with self._changed:
             self._read_all()
+            survivor = next((link for link in self._links if link.rank == rank), None)
+            if survivor and exit_code in (-signal.SIGTERM, 128 + signal.SIGTERM):
+                survivor.wrapper_exit_code = exit_code
+                return
             is_saving = any(link.rank == rank and link.state == _State.SAVING for link in self._held)
             if self._exit_codes.setdefault(rank, exit_code) == 0 and is_saving:
                 self._exited_after_save.add(rank)
             self._changed.notify_all()
+
+    def saving_ranks(self) -> set[int]:
+        return set(self._pids(_State.SAVING, _State.WRITING))
+
+    def saved_pids(self) -> dict[int, int]:
+        """The pid is 0 in a namespace that this process cannot see."""
+        return {rank: pid for rank, pid in self._pids(_State.SAVED).items() if pid > 0}
+
+    def _pids(self, *states: _State) -> dict[int, int]:
+        with self._changed:
+            self._read_all()
+            links = [link for link in self._links if link.state in states and not link.failure and not self._is_closed]
+            return {link.rank: link.pid for link in links if link.rank is not None}
+
+    def defer_sigterm(self) -> None:
+        """A SIGTERM that the workers have got, or will get, takes no effect before stop()."""
+        with self._changed:
+            self._mode = max(self._mode, Mode.DEFERRING)
+            for child in self._deferring:
+                child.tell(Mode.DEFERRING)
+
+    def stop(self, with_sigterm: bool) -> None:
+        """Call it before the workers get the agent's signal. The caller kills those that have saved."""
+        with self._changed:
+            # The end of its loaders would raise an error in such a worker.
+            saved, self._mode = self.saved_pids().values(), Mode.RELEASED
+            children = [child for child in self._deferring if child.pid not in saved]
+            self._deferring = [child for child in self._deferring if child.pid in saved]
+        for child in children:
+            child.tell(Mode.RELEASED)
+        if with_sigterm:
+            prepare_for_sigterm(children)
+
+    def wait_for_orphans(self, ended: dict[int, int], seconds: float) -> None:
+        """Waits while a process outlives the shell above it. `ended` has the pids of ended workers, by rank."""
+
+        def have_ended() -> bool:
+            return not any(link.rank == rank and link.pid != pid for link in self._links for rank, pid in ended.items())
+
+        with self._changed:
+            self._changed.wait_for(have_ended, seconds)
 
     def end_saved_workers(self) -> None:
         """Ends the workers that wait in saved(), and those that get there later."""
@@ -210,7 +291,7 @@ class SaveLinks:
         with self._changed:
             for link in self._held:
                 link.state = _State.DUE if call else _State.FREE
-                link.send(f"release {call}")
+                link.send(f"release wait {call}")
 
     def has_exit_after_save(self) -> bool:
         with self._changed:
@@ -240,12 +321,16 @@ class SaveLinks:
     def wait_until_saved(self, deadline: float) -> bool:
         return self._wait(lambda: all(map(self._has_saved, self._held)), deadline)
 
-    def resume(self) -> None:
-        """Lets each worker go on as soon as it has saved. Returns when none owes its save."""
+    def resume(self, is_round_over: Callable[[], bool] = lambda: False) -> None:
+        """Lets each worker go on as soon as it has saved, unless the round is over. Returns when none owes its save.
+
+        A worker whose save has failed goes on in any case, because its handler for SIGTERM may still save.
+        """
         with self._changed:
-            while not (self._is_closed or self._is_stopping):
+            while not self._is_closed:
+                must_stay = self._is_stopping or any(self._exit_codes.values()) or is_round_over()
                 for link in self._held:
-                    if link.state == _State.SAVED:
+                    if link.state in (_State.WRITING, _State.SAVED) and (link.failure or not must_stay):
                         link.state = _State.FREE
                         link.send("continue")
                 if all(link.state == _State.FREE or link.rank in self._exit_codes for link in self._held):

@@ -18,6 +18,7 @@ from typing import Any
 
 from .._reports import is_outage
 from .._visible import visible
+from .._worker.deferral import AGENT_DELAY_SECONDS
 from .._worker.save_point import VARIABLE
 from ..errors import RallypointError
 from .hooks import WorkerHooks
@@ -76,7 +77,7 @@ class _RoundSaves:
                 return
             end.set()
             if not (self._reruns and self.links.has_exit_after_save()):
-                self.links.resume()
+                self.links.resume(lambda: self._membership.wait_for_round_end(0, self.round))
             if self._reruns and self.links.has_exit_after_save():
                 self._membership.end_round(self.round, "workers exited after they had saved")
 
@@ -148,6 +149,7 @@ class Saves(WorkerHooks):
         self._membership, self._seconds = membership, seconds
         self._round: _RoundSaves | None = None
         self._has_given_notice = False
+        self._signal: int = signal.SIGTERM  # Torch passes the agent's own signal on to the workers.
         membership.on_save = self._on_save
 
     @contextlib.contextmanager
@@ -173,6 +175,7 @@ class Saves(WorkerHooks):
     def stopping(self) -> None:
         if saves := self._round:
             saves.links.end_saved_workers()
+            saves.links.stop(with_sigterm=self._signal == signal.SIGTERM)
 
     def stopped(self) -> None:
         self.close()
@@ -190,6 +193,18 @@ class Saves(WorkerHooks):
         if (saves := self._round) and saves.round.number == round_number:
             saves.links.note_exit(rank, exit_code)
 
+    def saving_ranks(self) -> set[int]:
+        """Returns the ranks for which should_save() has returned True, and whose save is not confirmed."""
+        return saves.links.saving_ranks() if (saves := self._round) else set()
+
+    def saved_pids(self) -> dict[int, int]:
+        """Returns the processes that have saved and wait, by rank.
+
+        Their signal handlers must not run. One may communicate with ranks that are gone, or write a checkpoint over
+        the one that has just been saved.
+        """
+        return saves.links.saved_pids() if (saves := self._round) else {}
+
     def must_rerun(self) -> bool:
         """True if a worker has exited with 0 in place of confirming its save. Its work is not finished then."""
         saves = self._round
@@ -197,12 +212,23 @@ class Saves(WorkerHooks):
 
     # ---- signals ----
 
+    def expect_signal(self, ended: dict[int, int]) -> None:
+        """Call it on the main thread before a failure ends the round. `ended` has the pids of ended workers, by rank.
+
+        A signal to every process ends a shell at once, while the script below it can still save. Only then does this
+        wait, so that the agent's own signal can interrupt it.
+        """
+        if saves := self._round:
+            saves.links.wait_for_orphans(ended, AGENT_DELAY_SECONDS)
+
     def give_notice(self, number: int) -> None:
         """Tells the cluster of the agent's signal. If the workers can save, waits until they have or will not."""
         membership, saves = self._membership, self._round
+        self._signal, is_urgent = number, number in (signal.SIGINT, signal.SIGQUIT)
+        if saves is not None and not is_urgent:  # A worker may still be saving after the round's end.
+            saves.links.defer_sigterm()
         if self._has_given_notice or saves is None or membership.end_cause is not None or membership.has_left:
             return
-        is_urgent = number in (signal.SIGINT, signal.SIGQUIT)
         repeated = () if is_urgent else {number, signal.SIGTERM, signal.SIGHUP}
         with contextlib.suppress(*signal_errors()), _ignoring(repeated):
             self._has_given_notice, deadline = True, time.monotonic() + self._seconds

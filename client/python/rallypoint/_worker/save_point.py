@@ -4,11 +4,16 @@
                        <--     hello SECRET RANK     at the first call
     hold NUMBER        -->                           No further call returns.
                        <--     calls NUMBER COUNT
-    release CALL       -->                           0 means that the save was called off.
+    release wait CALL  -->                           0 means that the save was called off.
                        <--     saving                That call returns True.
                        <--     saved                 The worker waits. If the job moves, the agent ends it here.
                        <--     failed REASON         In place of "saved".
+                       <--     writing               In place of "saved", if the script has not confirmed its save.
+                       <--     written               Its writers are done. The agent still looks for open files.
     continue           -->
+
+Agents of 0.3.0 leave out "wait", and get "saved" in place of the last two. A second connection begins with
+"signals SECRET", and then belongs to deferral.py. Those agents close it, so nothing is deferred.
 
 The thread answers, because the training thread may wait in a collective for a rank that is held already.
 """
@@ -24,18 +29,36 @@ import sys
 import threading
 
 from ..errors import Unavailable
+from .children import include_children
+from .deferral import DEFERRAL
+from .sigterm_catcher import blocking
+from .writers import Writers
 
 VARIABLE = "RALLYPOINT_SAVES"  # the agent's abstract socket and a secret, with a colon between them
 MESSAGE_BYTES_MAX = 256
 _NEVER = sys.maxsize
+_POLL_SECONDS = 0.05
 
 log = logging.getLogger("rallypoint")
+
+
+def _open(name: str, greeting: str) -> socket.socket:
+    link = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    try:
+        link.settimeout(None)
+        link.connect("\0" + name)
+        link.send(greeting.encode(), socket.MSG_NOSIGNAL)
+    except OSError:
+        link.close()
+        raise
+    return link
 
 
 class SavePoint:
     """One thread of the script may use it at a time."""
 
-    def __init__(self) -> None:
+    def __init__(self, defers_sigterm: bool = False) -> None:
+        self._defers_sigterm = defers_sigterm
         self._link: socket.socket | None = None
         self._reset()
         os.register_at_fork(after_in_child=self._reset)
@@ -47,10 +70,12 @@ class SavePoint:
         self._lock = threading.Lock()  # protects the next two fields; the thread has it during an agreement
         self._calls = 0
         self._special_call = 1  # From this call on there is more to do than to count.
-        self._is_saving = self._is_cut_off = self._calls_saved = False
+        self._is_saving = self._is_cut_off = self._calls_saved = self._agent_waits = False
+        self._writers: Writers | None = None  # of the newest save
         self._may_continue = threading.Event()
 
     def should_save(self) -> bool:
+        DEFERRAL.wrap_handler()
         with self._lock:
             self._calls += 1
             if self._calls < self._special_call:
@@ -59,6 +84,7 @@ class SavePoint:
 
     def count_if_ordinary(self) -> bool:
         """Makes a call of should_save() if that returns False without waiting. Returns whether it has."""
+        DEFERRAL.wrap_handler()
         if not self._lock.acquire(blocking=False):
             return False
         is_ordinary = self._calls + 1 < self._special_call
@@ -74,26 +100,25 @@ class SavePoint:
         name, _, secret = os.environ.get(VARIABLE, "").partition(":")
         if not name:
             return
-        link = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         try:
-            link.settimeout(None)
-            link.connect("\0" + name)
-            link.send(f"hello {secret} {os.environ.get('RANK')}".encode())
+            if self._defers_sigterm:
+                include_children()
+                DEFERRAL.follow_agent(_open(name, f"signals {secret}"))
+            link = _open(name, f"hello {secret} {os.environ.get('RANK')}")
         except OSError as error:
-            link.close()
             log.warning("should_save() is always False, because this worker cannot reach its agent: %s", error)
             return
         self._link = link
-        # The thread inherits this mask, so the script's signals keep going to its own threads.
-        mask = signal.pthread_sigmask(signal.SIG_SETMASK, signal.valid_signals())
-        try:
+        with blocking(*signal.valid_signals()):  # The script's signals keep going to its own threads.
             threading.Thread(target=self._answer, args=(link,), name="rallypoint-saves", daemon=True).start()
-        finally:
-            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
     def saved(self) -> None:
         self._calls_saved = self._calls_saved or self._is_saving
         self._end_save("saved")
+
+    def saved_when_written(self) -> None:
+        """Like saved(), for a caller that does not know whether the save goes on in the background."""
+        self._end_save("writing" if self._writers else "saved")
 
     def save_failed(self, reason: str) -> None:
         self._end_save(f"failed {reason}".encode(errors="replace")[:MESSAGE_BYTES_MAX].decode(errors="ignore"))
@@ -106,8 +131,13 @@ class SavePoint:
             with contextlib.suppress(AttributeError, OSError, ValueError):
                 stream.flush()
         self._send(message)
+        while message == "writing" and self._writers and not self._may_continue.wait(_POLL_SECONDS):
+            if self._writers.are_done():
+                self._send("written")
+                break
         self._may_continue.wait()
         self._may_continue.clear()
+        DEFERRAL.is_saving = False
         self._check_agent()
 
     def _make_special_call(self) -> bool:
@@ -115,10 +145,14 @@ class SavePoint:
         if not self._has_tried:
             self.connect()
             return False
-        if self._is_saving:  # If the script usually calls saved(), it has caught an error of this save.
-            self._end_save("failed it has skipped saved()" if self._calls_saved else "saved")
+        if self._is_saving:
+            if self._calls_saved:  # Then the script has caught an error of this save.
+                self.save_failed("it has skipped saved()")
+            else:
+                self.saved_when_written()
             return False
-        self._is_saving = True
+        self._is_saving = DEFERRAL.is_saving = True
+        self._writers = Writers() if self._agent_waits else None
         self._send("saving")
         return True
 
@@ -132,14 +166,14 @@ class SavePoint:
             self._link.send(message.encode(), socket.MSG_NOSIGNAL)
 
     @staticmethod
-    def _receive(link: socket.socket) -> str:
-        """Returns the last word of the agent's next message."""
+    def _receive(link: socket.socket) -> list[str]:
+        """Returns the words of the agent's next message."""
         message = link.recv(MESSAGE_BYTES_MAX)
         if not message:
             raise ConnectionResetError
-        return message.decode().rpartition(" ")[2]
+        return message.decode().split()
 
-    def _receive_or_cut_off(self, link: socket.socket) -> str:
+    def _receive_or_cut_off(self, link: socket.socket) -> list[str]:
         try:
             return self._receive(link)
         except OSError:
@@ -149,14 +183,15 @@ class SavePoint:
     def _answer(self, link: socket.socket) -> None:
         with contextlib.suppress(OSError):
             while True:
-                self._take_part(link, self._receive(link))
+                self._take_part(link, self._receive(link)[-1])
         self._may_continue.set()
 
     def _take_part(self, link: socket.socket, number: str) -> None:
         with self._lock:
             self._send(f"calls {number} {self._calls}")
             # No time limit may end this wait, because other ranks may have heard that they must save.
-            due = int(self._receive_or_cut_off(link))
+            words = self._receive_or_cut_off(link)
+            due, self._agent_waits = int(words[-1]), "wait" in words
             self._special_call = due or _NEVER
         if not due:
             return
@@ -165,4 +200,7 @@ class SavePoint:
         self._may_continue.set()
 
 
-POINT = SavePoint()
+POINT = SavePoint(defers_sigterm=True)
+# An interpreter that waits for a warm restart must not read the variable, or its imports would be discarded.
+if "_warm_variables" in sys.modules or VARIABLE in os.environ:
+    include_children()

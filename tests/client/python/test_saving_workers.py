@@ -1,0 +1,242 @@
+"""What SIGTERM does to a worker that calls should_save(), and when that worker counts as saved. The test is its agent."""
+
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from cluster import REPOSITORY, wait_for
+from processes import Process
+from rallypoint._agent.processes import descendants
+from rallypoint._agent.save_links import Refusal, SaveLinks
+from rallypoint._worker.save_point import VARIABLE
+from training import PYTHON, command_line, python_environment
+
+CONSOLE = REPOSITORY / "tests" / "support" / "saving_console.py"
+FIRST_CALL = "POINT.should_save()"
+EXITING_HANDLER = "signal.signal(signal.SIGTERM, lambda *_: (seen.append(1), sys.exit(7)))"
+LONG_GRACE = "deferral.AGENT_DELAY_SECONDS = 600"  # so that only the step under test can end a process
+# A mutex that is locked twice blocks for ever, and no signal interrupts that.
+BLOCK = "lock = ctypes.create_string_buffer(64); c.pthread_mutex_lock(lock); c.write(1, b'0\\n', 2); c.pthread_mutex_lock(lock)"
+
+
+class Worker:
+    def __init__(self, folder: pathlib.Path, wrapper: list[str]) -> None:
+        self.links = SaveLinks([0])
+        self.process = Process(
+            [*wrapper, PYTHON, str(CONSOLE)],
+            env={**python_environment(), VARIABLE: self.links.address, "RANK": "0"},
+            cwd=folder,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        )
+        self.process.signals_sent |= {signal.SIGTERM, signal.SIGKILL}  # The code under test sends them too.
+        self.do("import asyncio, concurrent.futures, ctypes, multiprocessing, os, signal, subprocess, threading")
+        self.pid = self.do("from rallypoint._worker import deferral; seen = []; result = os.getpid()")
+
+    def begin(self, line: str) -> None:
+        print(line, file=self.process.stdin, flush=True)
+
+    def do(self, *lines: str) -> Any:
+        for line in lines:
+            self.begin(line)
+            answer = self.process.stdout.readline()
+            assert answer, f"the worker has ended in: {line}"
+        return json.loads(answer)
+
+    def signal_all(self) -> None:
+        for pid in descendants(self.process.pid):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
+        self.links.defer_sigterm()
+
+    def begin_save(self) -> None:
+        self.links.release(self.links.hold(1, 30) + 1)
+        self.do("train_until_save()")
+        assert (self.links.saving_ranks(), self.links.saved_pids()) == ({0}, {})
+
+    def has_saved(self, seconds: float = 30) -> bool:
+        return self.links.wait_until_saved(time.monotonic() + seconds)
+
+    def save(self) -> None:
+        self.begin_save()
+        self.begin("POINT.saved()")
+        assert self.has_saved()
+        assert (self.links.saving_ranks(), self.links.saved_pids()) == (set(), {0: self.pid})
+
+
+@pytest.fixture
+def worker(tmp_path: pathlib.Path, request: pytest.FixtureRequest) -> Iterator[Worker]:
+    made = Worker(tmp_path, getattr(request, "param", []))
+    yield made
+    made.links.close()
+    made.process.kill_group()
+
+
+@pytest.mark.parametrize(
+    ("lines", "runs"),
+    [
+        ([FIRST_CALL], 0),
+        (["asyncio.run(asyncio.to_thread(POINT.should_save))"], 0),
+        (["signal.signal(signal.SIGTERM, lambda *_: seen.append(1))", FIRST_CALL], 1),
+        ([EXITING_HANDLER, FIRST_CALL], 1),
+        ([FIRST_CALL, EXITING_HANDLER, FIRST_CALL], 1),
+    ],
+    ids=["plain", "thread", "handler", "exit", "later-exit"],
+)
+def test_a_worker_survives_until_it_has_saved_and_its_handler_runs(worker: Worker, lines: list[str], runs: int) -> None:
+    worker.do(*lines)
+    worker.signal_all()
+    assert worker.do("pass", "result = len(seen)") == runs
+    worker.signal_all()
+    worker.save()
+
+
+@pytest.mark.parametrize(("setup", "code"), [("pass", -signal.SIGTERM), (EXITING_HANDLER, 7)], ids=["plain", "exit"])
+@pytest.mark.parametrize("agent", ["has no signal", "stops", "dies"])
+def test_the_signal_takes_effect_if_no_save_follows(worker: Worker, agent: str, setup: str, code: int) -> None:
+    worker.do(setup, FIRST_CALL)
+    if agent == "has no signal":
+        worker.process.terminate()
+    else:
+        worker.signal_all()
+        worker.do("pass")
+        worker.links.stop(with_sigterm=False) if agent == "stops" else worker.links.close()
+    assert worker.process.wait(30) == code
+
+
+def test_an_exception_does_not_wait_long_for_a_save_to_begin(worker: Worker) -> None:
+    worker.do("deferral._EXCEPTION_SECONDS = 0", EXITING_HANDLER, FIRST_CALL)
+    worker.signal_all()
+    assert worker.process.wait(30) == 7
+
+
+def test_an_exit_does_not_hide_the_signal(worker: Worker) -> None:
+    worker.begin(f"{FIRST_CALL}; signal.raise_signal(signal.SIGTERM); sys.exit(0)")
+    assert worker.process.wait(30) == -signal.SIGTERM
+
+
+def test_a_worker_in_native_code_ends_by_a_signal_to_it_alone(worker: Worker) -> None:
+    worker.do(FIRST_CALL, "c = ctypes.CDLL(None)", BLOCK)
+    worker.process.terminate()
+    assert worker.process.wait(30) == -signal.SIGTERM
+
+
+def test_the_agent_ends_a_worker_that_keeps_the_gil(worker: Worker) -> None:
+    worker.do(FIRST_CALL, "c = ctypes.PyDLL(None)", BLOCK)
+    worker.links.stop(with_sigterm=True)
+    worker.process.terminate()
+    assert worker.process.wait(30) < 0
+
+
+def test_the_agent_does_not_kill_such_a_worker_if_it_has_a_handler(worker: Worker) -> None:
+    worker.do(EXITING_HANDLER, FIRST_CALL, "c = ctypes.PyDLL(None)", BLOCK)
+    worker.links.stop(with_sigterm=True)
+    worker.process.send_signal(signal.SIGUSR1)
+    assert worker.process.wait(30) == -signal.SIGUSR1
+
+
+def test_a_script_without_the_call_ends_at_once_with_its_children(worker: Worker) -> None:
+    worker.do(LONG_GRACE, "child = multiprocessing.Process(target=time.sleep, args=(600,)); child.start()")
+    assert worker.do("os.kill(child.pid, signal.SIGTERM); child.join(30); result = child.exitcode") == -signal.SIGTERM
+    worker.signal_all()
+    assert worker.process.wait(30) == -signal.SIGTERM
+
+
+def test_a_worker_can_end_its_children_while_it_defers_the_signal(worker: Worker) -> None:
+    worker.do(FIRST_CALL)
+    worker.signal_all()
+    for line in (
+        "child = subprocess.Popen(['sleep', '600']); child.terminate(); result = child.wait(30)",
+        "pid = os.fork() or time.sleep(600); os.kill(pid, signal.SIGTERM); result = -os.waitpid(pid, 0)[1]",
+    ):
+        assert worker.do(line) == -signal.SIGTERM
+    for method in ("fork", "spawn", "forkserver"):
+        worker.do(f"child = multiprocessing.get_context('{method}').Process(target=time.sleep, args=(600,))")
+        assert worker.do("child.start(); child.terminate(); child.join(30); result = child.exitcode") == -signal.SIGTERM
+    worker.do("with multiprocessing.Pool(2) as pool: pool.map(abs, range(9))")
+
+
+@pytest.mark.current_torch
+@pytest.mark.parametrize(
+    "options", ["'fork'", "'fork', 'file_system'", "'spawn', persistent_workers=True", "'forkserver'"]
+)
+def test_loaders_survive_with_their_worker_and_end_with_it(worker: Worker, options: str) -> None:
+    worker.do(f"loader = load({options}); batches = iter(loader); next(batches)", FIRST_CALL)
+    worker.do("[next(batches) for _ in range(3)]; import select")
+    worker.do("[select.select([child.connection], [], []) for child in deferral.DEFERRAL._children]")  # It is ready.
+    worker.signal_all()
+    assert worker.do("result = len(list(batches))") == 4
+    worker.do("batches = iter(loader)")
+    worker.signal_all()
+    worker.do("[next(batches) for _ in range(4)]")
+    worker.save()
+    pids = descendants(worker.pid)
+    worker.process.kill()
+    wait_for("the end of all processes", lambda: not any(map(command_line, pids)), 60)
+
+
+def test_a_loader_that_its_worker_ends_reports_no_error(worker: Worker) -> None:
+    worker.do(FIRST_CALL, "batches = iter(load('fork')); next(batches); child = batches._workers[0]")
+    worker.signal_all()
+    worker.do("[next(batches) for _ in range(4)]")
+    assert worker.do("child.terminate(); child.join(30); result = child.exitcode") == 0
+
+
+@pytest.mark.parametrize("worker", [["sh", "-c", '"$@"; exit', "sh"]], indirect=True)
+def test_a_script_saves_after_the_signal_has_ended_its_shell(worker: Worker) -> None:
+    worker.do(FIRST_CALL)
+    worker.signal_all()
+    worker.links.note_exit(0, worker.process.wait(30))
+    worker.save()
+    os.kill(worker.pid, signal.SIGKILL)
+    worker.links.wait_for_orphans({0: worker.process.pid}, 30)
+    with pytest.raises(Refusal, match="rank 0 has ended"):
+        worker.links.check()
+
+
+@pytest.mark.parametrize(
+    ("before", "save"),
+    [
+        ("pass", "threading.Thread(target=write).start()"),
+        ("pass", "threading.Thread(target=write, daemon=True).start()"),
+        ("pass", "multiprocessing.get_context('fork').Process(target=write).start()"),
+        ("pool = concurrent.futures.ThreadPoolExecutor(1); pool.submit(int).result()", "pool.submit(write)"),
+        ("subprocess.Popen('exec 3>model.pt; cat gate', shell=True)", "pass"),
+    ],
+    ids=["thread", "daemon", "child", "pool", "older-child"],
+)
+def test_the_next_call_waits_for_the_writer(worker: Worker, tmp_path: pathlib.Path, before: str, save: str) -> None:
+    os.mkfifo(tmp_path / "gate")
+    worker.do("write = lambda: open('gate').close()", before, FIRST_CALL)
+    worker.begin_save()
+    worker.begin(f"{save}; POINT.should_save()")
+    assert not worker.has_saved(1.5)
+    assert worker.links.saving_ranks() == {0}
+    (tmp_path / "gate").write_text("")
+    assert worker.has_saved()
+
+
+def test_a_worker_goes_on_if_its_writer_takes_too_long(worker: Worker) -> None:
+    worker.do(FIRST_CALL)
+    worker.begin_save()
+    threading.Thread(target=worker.links.resume).start()
+    assert worker.do("threading.Timer(600, int).start(); result = POINT.should_save()") is False
+
+
+def test_a_worker_that_saves_after_the_end_of_the_round_stays(worker: Worker) -> None:
+    worker.do(FIRST_CALL)
+    worker.save()
+    asked = threading.Event()
+    threading.Thread(target=worker.links.resume, args=(lambda: not asked.set(),)).start()
+    assert asked.wait(30)
+    assert worker.links.saved_pids() == {0: worker.pid}
