@@ -138,7 +138,7 @@ def test_slurm_job_trains_and_a_cancelled_one_leaves(site: Site) -> None:
     assert " left" in site.read_causes("slurm-1")
 
 
-def test_slurm_job_saves_before_its_time_limit_and_a_preemption(site: Site) -> None:
+def test_slurm_job_saves_before_its_time_limit_a_preemption_and_a_requeue(site: Site) -> None:
     def run(*command: str) -> None:
         assert site.start("login", *command).wait() == 0
 
@@ -153,11 +153,12 @@ def test_slurm_job_saves_before_its_time_limit_and_a_preemption(site: Site) -> N
     site.wait_for_workers(4)
     run("sbatch", "--wait", "--partition=urgent", "--nodes=2", "--exclusive", "--wrap=true")
     site.wait_for_workers(6)
+    run("scontrol", "requeue", "1")
+    site.wait_for_workers(8)
     site.finish([job], "slurm-1")
     steps = list(map(int, (site.folder / "steps").read_text().split()))
     assert steps == list(range(1, len(steps) + 1))
-    assert site.read_causes("slurm-1").count("all workers saved first") == 2
-    assert list(site.folder.glob("agents-*")) == []
+    assert site.read_causes("slurm-1").count("all workers saved first") == 3
 
 
 def test_pytorchjob_continues_without_an_evicted_pod(site: Site) -> None:
@@ -209,6 +210,20 @@ def test_ray_train_uses_the_store(site: Site) -> None:
 def test_a_callback_loses_nothing_wherever_it_saves(site: Site, framework: str, package: str) -> None:
     program = str(HERE / "scripts" / "moves_everywhere.py")
     assert site.start("login", "python", program, framework, PACKAGE=package).wait() == 0
+
+
+@pytest.mark.parametrize(
+    ("moment", "name"), [("step", "planned"), ("alone", "last"), ("late", "last"), ("validation", "last")]
+)
+def test_lightning_saves_on_sigterm_with_or_without_a_planned_save(site: Site, moment: str, name: str) -> None:
+    site.use_script("lightning_signal.py")
+    options = f"--rdzv_backend=rallypoint --rdzv_id=train --rdzv_conf=save_timeout={1 if moment == 'late' else 600}"
+    agent = site.start(
+        "train-0", "torchrun", *options.split(), "--rdzv_endpoint=a:2379,b:2379,c:2379", "train.py", moment
+    )
+    assert agent.wait(WAIT_SECONDS_MAX) != 0
+    found = [path.name for path in site.folder.glob("checkpoints/last*")]
+    assert ["planned" if "planned" in one else "last" for one in found] == [name]
 
 
 class Training:

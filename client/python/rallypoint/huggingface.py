@@ -3,7 +3,8 @@
     trainer = Trainer(model, args, callbacks=[rallypoint.huggingface.PlannedMoves()])
     trainer.train(resume_from_checkpoint=get_last_checkpoint(args.output_dir))
 
-The Trainer writes the checkpoint itself, after the evaluation that is due at that step.
+The Trainer writes the checkpoint itself, after the evaluation that is due at that step. Other callbacks may add to it
+in on_save(), so the save is confirmed only at the next event.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ class PlannedMoves(_Callback):  # type: ignore[misc]
     def __init__(self) -> None:
         self._is_active = VARIABLE in os.environ
         self._saved_step = 0
+        self._must_confirm = False
         self._was_finished = False  # The training was resumed from its last step.
 
     def on_init_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
@@ -47,6 +49,7 @@ class PlannedMoves(_Callback):  # type: ignore[misc]
             POINT.connect()
 
     def on_step_begin(self, args: Any, state: Any, control: Any, optimizer: Any = None, **_: Any) -> None:
+        self._confirm()
         # If max_steps lies within an epoch, the Trainer makes one more step. No callback can skip it.
         if self._was_finished:
             for group in optimizer.param_groups:
@@ -60,6 +63,7 @@ class PlannedMoves(_Callback):  # type: ignore[misc]
             self._offer_save(args, state, control)
 
     def on_epoch_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        self._confirm()
         if self._was_finished:
             control.should_save = False
         elif state.global_step != self._saved_step:  # The Trainer would write over its only checkpoint.
@@ -72,8 +76,18 @@ class PlannedMoves(_Callback):  # type: ignore[misc]
             control.should_save = True
 
     def on_save(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        self._saved_step = state.global_step
-        POINT.saved()
+        self._saved_step, self._must_confirm = state.global_step, True
+
+    def on_epoch_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        self._confirm()
+
+    def on_train_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        self._confirm()
+
+    def _confirm(self) -> None:
+        if self._must_confirm:
+            self._must_confirm = False
+            POINT.saved_when_written()
 
 
 def _set_aside_incomplete(output: Path) -> None:

@@ -11,14 +11,19 @@ from __future__ import annotations
 
 import importlib
 import importlib.util
+import math
 import os
 import re
+import signal
 import sys
+import time
 from typing import Any
 
+from ._worker.deferral import DEFERRAL, Mode
 from ._worker.save_point import POINT, VARIABLE, log
 
 _METRICS_KEY = "rallypoint_callback_metrics"
+_VALIDATION_SECONDS = 5.0  # Slurm and Kubernetes kill 30 s after their signal by default.
 
 
 def _choose_package() -> str:
@@ -41,13 +46,17 @@ class PlannedMoves(_Callback):  # type: ignore[misc]
     def setup(self, trainer: Any, pl_module: Any, stage: str) -> None:
         if VARIABLE not in os.environ:
             return
-        # Lightning's handler for SIGTERM broadcasts, which deadlocks unless all ranks get the signal at one point.
-        # No hook comes between its registration and the next collective, so it must not be registered.
-        trainer._signal_connector.register_signal_handlers = _do_nothing
+        sigterm = trainer._signal_connector._sigterm_notifier_fn = _Sigterm(trainer, can_save=stage == "fit")
         if stage == "fit":
             self.teardown(trainer, pl_module, stage)  # An earlier fit() may have raised.
-            self._hooks = _Saver(trainer).make_callback()
+            self._hooks = _Saver(trainer, sigterm).make_callback()
             trainer.callbacks = [*trainer.callbacks, self._hooks]
+
+    def on_exception(self, trainer: Any, pl_module: Any, exception: BaseException) -> None:
+        # Lightning exits with 0 after SIGTERM, which would finish the job.
+        is_stopped = isinstance(exception, SystemExit) and type(exception).__name__ == "SIGTERMException"
+        if is_stopped and VARIABLE in os.environ:
+            exception.code = 128 + signal.SIGTERM  # type: ignore[attr-defined]
 
     def teardown(self, trainer: Any, pl_module: Any, stage: str) -> None:
         if self._hooks is not None:
@@ -55,15 +64,48 @@ class PlannedMoves(_Callback):  # type: ignore[misc]
             self._hooks = None
 
 
-def _do_nothing() -> None:
-    pass
+class _Sigterm:
+    """Replaces Lightning's handler, whose broadcast deadlocks unless all ranks get the signal at one point.
+
+    Lightning learns of the signal only if no planned save follows. It then ends after the batch, with on_exception().
+    """
+
+    def __init__(self, trainer: Any, can_save: bool) -> None:
+        self._trainer, self._can_save = trainer, can_save
+        self._noticed_at = math.inf
+
+    def __call__(self, *_: Any) -> None:
+        self._noticed_at = min(self._noticed_at, time.monotonic())
+        if self._can_save:
+            DEFERRAL.when_signal_takes_effect(self._tell_lightning)
+        else:
+            self._tell_lightning()
+
+    def _tell_lightning(self) -> None:
+        self._trainer._signal_connector.received_sigterm = True
+
+    def limit_validation(self) -> None:
+        """The scheduler's kill may come before the end of a validation. A script that can save within it does so."""
+        # On several nodes, the signal of one agent says nothing about rank 0, which writes that checkpoint.
+        if DEFERRAL.mode == Mode.DEFERRING and self._trainer.num_nodes == 1:
+            self._noticed_at = min(self._noticed_at, time.monotonic())
+        is_late = time.monotonic() >= self._noticed_at + _VALIDATION_SECONDS
+        if is_late and any(map(_saves_on_exception, self._trainer.callbacks)):
+            self._tell_lightning()
+
+
+def _saves_on_exception(callback: Any) -> bool:
+    """Any such hook of the script may save."""
+    module = getattr(callback.on_exception, "__module__", "")
+    is_own = module.partition(".")[0] not in ("lightning", "pytorch_lightning", "rallypoint")
+    return is_own or module.endswith(".on_exception_checkpoint") or getattr(callback, "save_on_exception", False)
 
 
 class _Saver:
     """The saves of one fit()."""
 
-    def __init__(self, trainer: Any) -> None:
-        self._trainer = trainer
+    def __init__(self, trainer: Any, sigterm: _Sigterm) -> None:
+        self._trainer, self._sigterm = trainer, sigterm
         self._lightning = importlib.import_module(type(trainer.fit_loop).__module__.partition(".loops.")[0])
         self._model_checkpoint = self._find_model_checkpoint()
         self._step_before_batch = 0
@@ -120,6 +162,9 @@ class _Saver:
         self._has_stepped = self._trainer.global_step != self._step_before_batch
         if not self._is_epoch_over() and not loop.epoch_loop._should_check_val_fx(loop._data_fetcher):
             self._offer_save()
+
+    def on_validation_batch_end(self, *_: Any, **__: Any) -> None:
+        self._sigterm.limit_validation()
 
     def on_validation_end(self, *_: Any) -> None:
         if not self._is_epoch_over():

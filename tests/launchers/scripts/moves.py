@@ -5,7 +5,9 @@ While a file `gate-NAME` exists, a worker waits at that point, and `at-NAME-RANK
 
 import os
 import socket
+import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import torch
@@ -19,7 +21,7 @@ def make_sample(number: int) -> torch.Tensor:
     return torch.arange(4.0).add(number).sin()
 
 
-def pass_gate(name: str) -> None:
+def pass_gate(name: str, has_signal: Callable[[], bool] = lambda: False) -> None:
     with open(f"passed-{RANK}", "a") as file:
         print(name, file=file)
     gate = Path(f"gate-{name}")
@@ -27,6 +29,8 @@ def pass_gate(name: str) -> None:
         Path(f"arriving-{RANK}").write_text(f"{socket.gethostname()} {os.getpid()}")
         os.rename(f"arriving-{RANK}", f"at-{name}-{RANK}")
     while gate.exists():
+        if has_signal():
+            sys.exit(143)
         time.sleep(0.05)
 
 

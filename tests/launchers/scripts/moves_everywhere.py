@@ -7,7 +7,6 @@ training.
 import contextlib
 import importlib
 import os
-import signal
 import sys
 import tempfile
 import time
@@ -31,11 +30,12 @@ class Agent:
 
     def __init__(self, due: range | list[int], moves: bool = True) -> None:
         self.due, self.moves, self.calls, self.saves, self.is_saving = due, moves, 0, 0, False
-        vars(POINT).update(connect=lambda: None, should_save=self.should_save, saved=self.saved)
+        vars(POINT).update(
+            connect=lambda: None, should_save=self.should_save, saved=self.saved, saved_when_written=self.saved
+        )
 
     def should_save(self) -> bool:
         assert not self.is_saving, "a save was not confirmed"
-        assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
         self.calls += 1
         self.is_saving = self.calls in self.due
         return self.is_saving
@@ -44,6 +44,8 @@ class Agent:
         if self.is_saving:
             self.is_saving, self.saves = False, self.saves + 1
             self.files = {path: path.stat().st_size for path in Path("checkpoints").rglob("*")}
+            if framework == "huggingface":
+                assert all((path / "added").exists() for path in Path("checkpoints").glob("checkpoint-*"))
             if self.moves:
                 raise Killed
 

@@ -1,6 +1,7 @@
 """A training with Hugging Face's Trainer of 4 steps per epoch, with shuffling and dropout. See moves.py."""
 
 import os
+from pathlib import Path
 from typing import Any
 
 import rallypoint
@@ -24,6 +25,10 @@ class Notes(TrainerCallback):
     def on_pre_optimizer_step(self, args: Any, state: Any, control: Any, optimizer: Any, **_: Any) -> None:
         if optimizer.param_groups[0]["lr"]:
             note_step(state.global_step + 1)
+
+    def on_save(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        if args.should_save:
+            Path(args.output_dir, f"checkpoint-{state.global_step}", "added").touch()
 
     def on_prediction_step(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         pass_gate(f"evaluation-{state.global_step}")

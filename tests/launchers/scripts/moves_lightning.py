@@ -7,7 +7,7 @@ from typing import Any
 
 import rallypoint
 import torch
-from moves import BATCHES, STEPS, make_sample, note_step, note_weights, pass_gate
+from moves import BATCHES, STEPS, make_sample, note_weights, pass_gate
 
 lightning = importlib.import_module(os.environ.get("PACKAGE", "lightning.pytorch"))
 
@@ -46,7 +46,7 @@ class Module(lightning.LightningModule):
         return [optimizer], [{"scheduler": scheduler, "interval": "step"}]
 
     def train_dataloader(self) -> Batches:
-        pass_gate("start")
+        pass_gate("start", lambda: self.trainer.received_sigterm)
         return Batches()
 
     def val_dataloader(self) -> range:
@@ -56,7 +56,7 @@ class Module(lightning.LightningModule):
         return (self.layer(batch) - 1).square().sum()
 
     def on_before_optimizer_step(self, optimizer: Any) -> None:
-        note_step(self.global_step + 1)
+        pass_gate(f"step-{self.global_step + 1}", lambda: self.trainer.received_sigterm)
 
     def validation_step(self, batch: int) -> None:
         pass_gate(f"evaluation-{self.global_step}")
