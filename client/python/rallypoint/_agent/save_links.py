@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import enum
-import os
 import secrets
 import selectors
 import signal
@@ -17,7 +16,6 @@ from collections.abc import Callable, Iterable
 
 from .._worker.deferral import Child, Mode, prepare_for_sigterm
 from .._worker.save_point import MESSAGE_BYTES_MAX
-from .processes import descendants
 from .writes import Writes
 
 _STRANGERS_MAX = 256  # connections that have not said hello; the oldest is closed beyond that
@@ -48,14 +46,6 @@ class _Link:
         with contextlib.suppress(OSError):  # The worker has ended.
             self.connection.send(message.encode(), socket.MSG_NOSIGNAL)
 
-    def end_if_saved(self) -> None:
-        """The worker's signal handlers must not run. One may communicate with ranks that are gone, or write a
-        checkpoint over the one that has just been saved.
-        """
-        for pid in descendants(self.pid) if self.state == _State.SAVED and self.pid > 0 else []:
-            with contextlib.suppress(OSError):
-                os.kill(pid, signal.SIGKILL if pid == self.pid else signal.SIGTERM)
-
 
 class Refusal(Exception):
     """Says why this node's workers cannot save."""
@@ -76,7 +66,7 @@ class SaveLinks:
         self._exited_after_save: set[int | None] = set()  # ranks that have exited with 0 in place of confirming
         self._deferring: list[Child] = []  # the processes that can defer SIGTERM
         self._mode = Mode.READY  # theirs
-        self._is_stopping = self._is_closed = False
+        self._is_closed = False
         self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._listener.bind("\0" + name)
         self._listener.listen(socket.SOMAXCONN)
@@ -163,8 +153,6 @@ class SaveLinks:
             link.state = _State.SAVED
             if words[0] == "failed":
                 link.failure = f"rank {link.rank} could not save: {' '.join(words[1:]) or 'it gives no reason'}"
-            if self._is_stopping:
-                link.end_if_saved()
         return bool(words)
 
     def _await_files(self, link: _Link, offer: tuple[int, int]) -> None:
@@ -236,14 +224,6 @@ class SaveLinks:
         with self._changed:
             self._changed.wait_for(have_ended, seconds)
 
-    def end_saved_workers(self) -> None:
-        """Ends the workers that wait in saved(), and those that get there later."""
-        with self._changed:
-            self._read_all()
-            self._is_stopping = True
-            for link in self._links:
-                link.end_if_saved()
-
     def close(self) -> None:
         with self._changed:
             if not self._is_closed:
@@ -257,7 +237,7 @@ class SaveLinks:
         """Raises Refusal unless exactly one process of each worker calls should_save()."""
         with self._changed:
             self._read_all()
-            if self._is_closed or self._is_stopping:
+            if self._is_closed or self._mode == Mode.RELEASED:
                 raise Refusal("the workers are being stopped")
             known = [link.rank for link in self._links]
             for rank in sorted(self._ranks):
@@ -328,7 +308,7 @@ class SaveLinks:
         """
         with self._changed:
             while not self._is_closed:
-                must_stay = self._is_stopping or any(self._exit_codes.values()) or is_round_over()
+                must_stay = self._mode == Mode.RELEASED or any(self._exit_codes.values()) or is_round_over()
                 for link in self._held:
                     if link.state in (_State.WRITING, _State.SAVED) and (link.failure or not must_stay):
                         link.state = _State.FREE

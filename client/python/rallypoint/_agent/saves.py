@@ -174,7 +174,6 @@ class Saves(WorkerHooks):
 
     def stopping(self) -> None:
         if saves := self._round:
-            saves.links.end_saved_workers()
             saves.links.stop(with_sigterm=self._signal == signal.SIGTERM)
 
     def stopped(self) -> None:
