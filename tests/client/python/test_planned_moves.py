@@ -17,6 +17,7 @@ from moving_job import MovingJob
 from rallypoint._agent.processes import descendants
 from rallypoint._agent.save_links import Refusal, SaveLinks
 from rallypoint._worker.save_point import VARIABLE, SavePoint
+from training import PYTHON, command_line
 
 Start = Callable[..., MovingJob]
 
@@ -25,10 +26,14 @@ Start = Callable[..., MovingJob]
 def start(endpoints: str, client: rallypoint.Client, tmp_path: pathlib.Path) -> Iterator[Start]:
     made = []
 
-    def start_job(size: str, names: str, workers: int = 1, code: int = 0, **options: Any) -> MovingJob:
+    def start_job(
+        size: str, names: str, workers: int = 1, code: int = 0, shell: bool = False, **options: Any
+    ) -> MovingJob:
         launcher = ("--max_restarts=0", f"--nproc_per_node={workers}")
         job = MovingJob(tmp_path, client, endpoints, size, launcher=launcher, **options)
         made.append(job)
+        if shell:
+            job.script = ["--no_python", "sh", "-c", '"$@"; exit', "sh", PYTHON, *job.script]
         job.environment = {**job.environment, "CODE": str(code)}
         for name in names:
             job.start_agent(name)
@@ -91,6 +96,19 @@ def test_a_signal_to_every_process_of_a_node_loses_no_step(start: Start, names: 
     assert job.causes()[0].endswith("was told to stop; all workers saved first")
     assert job.steps_of("saved", 1) == [int((job.directory / "checkpoint").read_text())] * 2
     assert len(job.events("signal")) == (2 if style == "saved" else 0)
+
+
+def test_a_script_saves_although_its_shell_ends_before_the_agent_has_the_signal(start: Start) -> None:
+    job = start("1", "a", shell=True)
+    pids = descendants(job.agents["a"].pid)[1:]
+    for pid in pids:
+        os.kill(pid, signal.SIGTERM)
+    time.sleep(0.3)  # The agent polls its workers meanwhile.
+    job.agents["a"].terminate()
+    job.agents["a"].wait(60)
+    assert job.causes() == ["node a was told to stop; all workers saved first"]
+    wait_for("the end of all processes", lambda: not any(map(command_line, pids)), 30)
+    assert "agent has ended during a planned save" not in job.output()
 
 
 def test_the_next_call_confirms_the_save_for_a_resize(start: Start) -> None:

@@ -59,6 +59,8 @@ class Ending:
         self._due = {rank: action for rank, action in self._due.items() if action == Action.SIGNAL}
         for worker in self._workers:
             worker.kill_if_stopped()
+            if not worker.is_alive() and worker.rank in self._saves.saved_pids():  # The signal has ended its shell.
+                self._kill_saved(worker, number)
         self._saves.stopping()  # Workers that have deferred a SIGTERM take it now.
 
     def end(self, number: int, grace_seconds: float) -> None:

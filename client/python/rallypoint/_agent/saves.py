@@ -166,12 +166,6 @@ class Saves(WorkerHooks):
         finally:
             os.environ.pop(VARIABLE, None)
 
-    def saving_ranks(self) -> set[int]:
-        return set()
-
-    def saved_pids(self) -> dict[int, int]:
-        return {}
-
     def stopping(self) -> None:
         if saves := self._round:
             saves.links.stop(with_sigterm=self._signal == signal.SIGTERM)

@@ -217,6 +217,7 @@ class Supervisor:
     def _poll(self, original: Method, group: Any) -> Any:
         """Polls like torch, but a worker that has raised may end by itself before the others are stopped."""
         self._exit_codes = [(worker, code) for worker in self._workers if (code := worker.exit_code())]
+        self._saves.expect_signal({worker.rank: worker.pid for worker, _ in self._exit_codes})
         # If the workers are functions, torch's poll itself signals the others.
         if self._exit_codes and not (self._sees_close and isinstance(group.spec.entrypoint, str)):
             self._failures.settle()
@@ -311,6 +312,8 @@ class Supervisor:
         self._spare_workers()
         if any(worker.is_alive() for worker in self._workers):
             self._ending.end(number, grace_seconds)
+        else:  # A script may have outlived its shell.
+            self._ending.kill_before_signal(number)
 
     def _stop_workers(self, original: Method, *arguments: Any, **named: Any) -> None:
         self._life.take(Event.END)
