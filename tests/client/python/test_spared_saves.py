@@ -69,6 +69,18 @@ def test_a_save_goes_on_after_its_agent_was_stopped(start: Start) -> None:
     assert (nodes.directory / "a.1.saved").exists()
 
 
+def test_the_planned_save_of_a_preempted_node_outlasts_the_failure_of_another(start: Start) -> None:
+    nodes = start("2", "ab", restarts=1)
+    for name in "ab":
+        nodes.execute(name, "import rallypoint; job = rallypoint.Job.current(); job.should_save()")
+    nodes.agents["a"].terminate()
+    nodes.execute("a", "while not job.should_save(): time.sleep(0.1)")
+    nodes.execute("b", "sys.exit(1)")
+    nodes.wait_for_output("makes a planned save")
+    nodes.execute("a", "pathlib.Path(base + '.saved').touch(); job.saved()")
+    assert nodes.agents["a"].wait(60) == 1 and (nodes.directory / "a.1.saved").exists()
+
+
 def test_save_timeout_ends_a_save_and_the_log_names_it(start: Start) -> None:
     nodes = start("2", "ab", conf="save_timeout=2", restarts=1)
     nodes.execute("a", BEGIN_SAVE)

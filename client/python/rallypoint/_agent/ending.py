@@ -53,6 +53,11 @@ class Ending:
             else:
                 self._due = actions
 
+    def spare_planned_save(self) -> None:
+        """After a signal to the agent, only a planned save may go on."""
+        while self._saves.saving_ranks() and Action.WAIT in self._decide(None, self._limits.grace_seconds).values():
+            self._pause(_LOOK_SECONDS)
+
     def kill_before_signal(self, number: int = signal.SIGTERM) -> None:
         """Kills the workers that cannot obey a signal, or must not. Call it alone if torch signals the others."""
         self._act({rank: action for rank, action in self._due.items() if action != Action.SIGNAL}, number)

@@ -83,6 +83,10 @@ class WorkerProcesses:
         self._guard: subprocess.Popen[bytes] | None = None
         self._lock = threading.Lock()
 
+    def adopt(self, pids: Iterable[int]) -> None:
+        with self._lock:
+            self._start_times.update({pid: start for pid in pids if (start := _start_time(pid)) is not None})
+
     def freeze(self) -> list[int]:
         """Returns all frozen processes, parents first."""
         with self._lock:

@@ -186,6 +186,10 @@ class SaveLinks:
     def saving_ranks(self) -> set[int]:
         return set(self._pids(_State.SAVING, _State.WRITING))
 
+    def script_pids(self) -> list[int]:
+        with self._changed:
+            return [link.pid for link in self._links if link.rank is not None and not self._is_closed]
+
     def saved_pids(self) -> dict[int, int]:
         """The pid is 0 in a namespace that this process cannot see."""
         return {rank: pid for rank, pid in self._pids(_State.SAVED).items() if pid > 0}

@@ -13,7 +13,7 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from .._reports import is_outage
@@ -190,6 +190,10 @@ class Saves(WorkerHooks):
         """Returns the ranks for which should_save() has returned True, and whose save is not confirmed."""
         return saves.links.saving_ranks() if (saves := self._round) else set()
 
+    def script_pids(self) -> list[int]:
+        """Returns the processes that call should_save(). One may have survived the signal that ended its shell."""
+        return saves.links.script_pids() if (saves := self._round) else []
+
     def saved_pids(self) -> dict[int, int]:
         """Returns the processes that have saved and wait, by rank.
 
@@ -214,30 +218,40 @@ class Saves(WorkerHooks):
         if saves := self._round:
             saves.links.wait_for_orphans(ended, AGENT_DELAY_SECONDS)
 
-    def give_notice(self, number: int) -> None:
-        """Tells the cluster of the agent's signal. If the workers can save, waits until they have or will not."""
+    def give_notice(self, number: int, spare: Callable[[], None]) -> None:
+        """Tells the cluster of the agent's signal. If the workers can save, waits until they have or will not.
+
+        `spare` waits for a planned save that outlasts its round.
+        """
         membership, saves = self._membership, self._round
         self._signal, is_urgent = number, number in (signal.SIGINT, signal.SIGQUIT)
-        if saves is not None and not is_urgent:  # A worker may still be saving after the round's end.
+        if saves is not None and not is_urgent:
             saves.links.defer_sigterm()
-        if self._has_given_notice or saves is None or membership.end_cause is not None or membership.has_left:
+        if self._has_given_notice or saves is None or membership.has_left:
             return
         repeated = () if is_urgent else {number, signal.SIGTERM, signal.SIGHUP}
         with contextlib.suppress(*signal_errors()), _ignoring(repeated):
-            self._has_given_notice, deadline = True, time.monotonic() + self._seconds
-            can_save = not is_urgent and membership.frozen_since is None and saves.can_save()
-            save = self._send_notice(can_save).get("run", {}).get("save", {})
-            if can_save and save.get("phase") in ("AGREEING", "SAVING"):
-                text = "run %s: this node got %s; it leaves when all workers have saved (Ctrl-C ends it at once)"
-                log.warning(text, membership.run, signal.Signals(number).name)
-                self._wait_for(saves.begin(save["number"]), deadline)
-                if membership.end_cause is None:
-                    membership.signal_outcome = "; its planned save was not completed"
-                else:
-                    log.warning("run %s: %s", membership.run, visible(membership.end_cause))
-            elif can_save:
-                text = "run %s: the cluster has not begun a save, so the workers get the signal at once"
-                log.warning(text, membership.run)
+            self._has_given_notice = True
+            if membership.end_cause is None:
+                self._save_first(saves, number, not is_urgent and membership.frozen_since is None and saves.can_save())
+            if membership.end_cause is not None and not is_urgent:
+                spare()
+
+    def _save_first(self, saves: _RoundSaves, number: int, can_save: bool) -> None:
+        membership, deadline = self._membership, time.monotonic() + self._seconds
+        save = self._send_notice(can_save).get("run", {}).get("save", {})
+        if can_save and save.get("phase") in ("AGREEING", "SAVING"):
+            text = "run %s: this node got %s; it leaves when all workers have saved (Ctrl-C ends it at once)"
+            log.warning(text, membership.run, signal.Signals(number).name)
+            self._wait_for(saves.begin(save["number"]), deadline)
+            if membership.end_cause is None:
+                membership.signal_outcome = "; its planned save was not completed"
+            else:
+                log.warning("run %s: %s", membership.run, visible(membership.end_cause))
+        elif can_save:
+            log.warning(
+                "run %s: the cluster has not begun a save, so the workers get the signal at once", membership.run
+            )
 
     def _send_notice(self, can_save: bool) -> Message:
         """Returns the answer, or nothing if it is late. The call goes on then."""

@@ -89,6 +89,7 @@ class Supervisor:
             if self._membership.frozen_since is None:
                 self._processes.resume()
             else:
+                self._processes.adopt(self._saves.script_pids())
                 self._processes.freeze()
 
     # ---- start ----
@@ -294,7 +295,8 @@ class Supervisor:
 
     def _report_exits(self, ending: Ending, failures: Failures) -> None:
         """Torch has seen a failure, but its poll returns only when the other workers have ended."""
-        if ending is self._ending and not ending.is_told_to_stop and any(worker.is_alive() for worker in self._workers):
+        has_signal = ending.is_told_to_stop or self._membership.stopped_first
+        if ending is self._ending and not has_signal and any(worker.is_alive() for worker in self._workers):
             failures.note_result({worker.rank: (code, worker.error_file) for worker, code in self._exit_codes})
             failures.report(patiently=False)
 
@@ -337,12 +339,13 @@ class Supervisor:
 
     def _shutdown(self, original: Method, *arguments: Any, **named: Any) -> None:
         error = sys.exc_info()[1]
+        number = signal_of(error)
         if error is not None and error is not self._callers_error:
             self._membership.stopped_first |= self._membership.end_cause is None
             if self._ending is not None:
+                if number:
+                    self._saves.give_notice(number, self._ending.spare_planned_save)
                 self._ending.is_told_to_stop = True
-        if number := signal_of(error):
-            self._saves.give_notice(number)
         # The node keeps its seat meanwhile, because its workers may need the store for a last checkpoint.
         self._stop_workers(original, *arguments, **named)
         if number:

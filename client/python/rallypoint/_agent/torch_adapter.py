@@ -1,7 +1,7 @@
 """The only code of the agent that uses private names of PyTorch, or relies on where a class is defined.
 
-TorchAgent checks the names at the start. A missing one switches its feature off, with one warning. The probe cannot
-import this module, and works without any of its names, so those are only checked here.
+TorchAgent checks the names at the start. A missing one switches its feature off, with one warning. The code in workers
+cannot import this module, and works without any of its names, so those are only checked here.
 """
 
 from __future__ import annotations
@@ -45,6 +45,7 @@ class Feature(enum.Enum):
     EXIT_TIMEOUT = "a node that has finished waits 300 s for the others"
     PROCESSES = "the workers' error files are not read, and torch ends workers 30 s after their signal"
     WARM_RESTARTS = "warm_restarts has no effect"
+    LOADERS = "a signal to every process may end a DataLoader's processes before the save"
     OPERATIONS = "verdicts on hangs lack the workers' collectives"
 
 
@@ -68,6 +69,11 @@ NAMES = {
         _PROCESSES + "SubprocessHandler._popen",
         _PROCESSES + "SubprocessHandler.close.__code__",
         f"{_ELASTIC}.utils:macros.substitute",
+    ),
+    Feature.LOADERS: (
+        "torch.utils.data._utils.signal_handling:_set_worker_signal_handlers",
+        "torch.storage:UntypedStorage._share_filename_cpu_",
+        "torch.storage:UntypedStorage._new_using_filename_cpu",
     ),
     Feature.OPERATIONS: (
         _C10D + "_pg_names",
