@@ -121,7 +121,7 @@ def test_an_exception_does_not_wait_long_for_a_save_to_begin(worker: Worker) -> 
 
 
 def test_an_exit_does_not_hide_the_signal(worker: Worker) -> None:
-    worker.begin(f"{FIRST_CALL}; signal.raise_signal(signal.SIGTERM); sys.exit(0)")
+    worker.begin(f"{FIRST_CALL}; signal.pthread_kill(threading.get_ident(), signal.SIGTERM); sys.exit(0)")
     assert worker.process.wait(30) == -signal.SIGTERM
 
 
@@ -164,6 +164,73 @@ def test_a_worker_can_end_its_children_while_it_defers_the_signal(worker: Worker
         worker.do(f"child = multiprocessing.get_context('{method}').Process(target=time.sleep, args=(600,))")
         assert worker.do("child.start(); child.terminate(); child.join(30); result = child.exitcode") == -signal.SIGTERM
     worker.do("with multiprocessing.Pool(2) as pool: pool.map(abs, range(9))")
+
+
+def test_a_worker_can_end_a_child_by_its_pid(worker: Worker) -> None:
+    worker.do(LONG_GRACE, FIRST_CALL, "fork = multiprocessing.get_context('fork')")
+    for kill in ("os.kill", "os.killpg"):
+        worker.do("child = fork.Process(target=time.sleep, args=(600,)); child.start(); os.setpgid(child.pid, 0)")
+        assert worker.do(f"{kill}(child.pid, 15); child.join(20); result = child.exitcode; child.kill()") == -15
+    worker.do("import pickle; pickle.dumps([os.kill, signal.raise_signal])")
+
+
+def test_a_signal_just_after_a_fork_ends_the_child(worker: Worker) -> None:
+    worker.do(FIRST_CALL)
+    worker.signal_all()
+    wait_for("the signal", lambda: worker.do("result = deferral.DEFERRAL._catcher.has_caught"), 30)
+    line = "pid = os.fork() or time.sleep(20) or os._exit(0); os.kill(pid, 15); result = os.waitpid(pid, 0)[1]"
+    assert all(worker.do(line) == signal.SIGTERM for _ in range(10))
+
+
+@pytest.mark.parametrize("kill", ["os.kill(os.getpid(), 15)", "signal.raise_signal(15)"])
+def test_a_worker_that_signals_itself_does_not_go_on(worker: Worker, kill: str) -> None:
+    worker.begin(f"{FIRST_CALL}; {kill}; os._exit(0)")
+    assert worker.process.wait(30) == -signal.SIGTERM
+
+
+def test_a_native_handler_over_that_of_the_script_stays(worker: Worker, tmp_path: pathlib.Path) -> None:
+    worker.do("import faulthandler; signal.signal(15, lambda *_: seen.append(1))")
+    worker.do("faulthandler.register(15, open('stacks', 'w'), all_threads=False, chain=True)", FIRST_CALL)
+    assert worker.do("signal.raise_signal(15)", "result = seen") == [1]
+    assert (tmp_path / "stacks").read_text()
+
+
+def test_a_worker_with_green_threads_saves_and_defers_nothing(worker: Worker) -> None:
+    worker.do("import _thread; green = _thread.start_new_thread = lambda *_: 0; green.__module__ = 'gevent.thread'")
+    worker.do(FIRST_CALL, "threading.get_ident = lambda: 1")
+    worker.begin_save()
+    worker.process.terminate()
+    assert worker.process.wait(30) == -signal.SIGTERM
+
+
+def test_a_child_with_its_own_pickling_can_be_ended(worker: Worker, tmp_path: pathlib.Path) -> None:
+    (tmp_path / "own.py").write_text(
+        "import multiprocessing\n"
+        "class Own(multiprocessing.Process):\n"
+        "    def __getstate__(self): return {k: v for k, v in vars(self).items() if k[0] == '_'}\n"
+    )
+    worker.do("sys.path.append(os.getcwd()); import own; multiprocessing.set_start_method('forkserver')")
+    worker.do("multiprocessing.Process().start(); child = own.Own(target=time.sleep, args=(600,)); child.start()")
+    assert worker.do("child.terminate(); child.join(20); result = child.exitcode") == -signal.SIGTERM
+
+
+def test_a_child_need_not_find_the_package(worker: Worker) -> None:
+    worker.do("del __file__; sys.path[:] = [path for path in sys.path if not os.path.isdir(path + '/rallypoint')]")
+    worker.do("child = multiprocessing.get_context('spawn').Process(); child.start()")
+    assert worker.do("child.join(); result = child.exitcode") == 0
+
+
+def test_many_children_fit_into_the_limit_of_descriptors(worker: Worker) -> None:
+    worker.do("import resource; resource.setrlimit(resource.RLIMIT_NOFILE, (128, 128))")
+    assert worker.do("with multiprocessing.get_context('fork').Pool(45) as pool: result = pool.apply(abs, [-1])") == 1
+
+
+def test_a_repeating_timer_is_no_writer(worker: Worker) -> None:
+    worker.do("tick = lambda: (threading.Timer(0.5, tick).start(), seen.append(1)); tick()", FIRST_CALL)
+    worker.begin_save()
+    worker.do("seen.clear()", "while len(seen) < 2: time.sleep(0.01)")
+    worker.begin(FIRST_CALL)
+    assert worker.has_saved()
 
 
 @pytest.mark.current_torch
@@ -210,10 +277,14 @@ def test_a_script_saves_after_the_signal_has_ended_its_shell(worker: Worker) -> 
         ("pass", "threading.Thread(target=write).start()"),
         ("pass", "threading.Thread(target=write, daemon=True).start()"),
         ("pass", "multiprocessing.get_context('fork').Process(target=write).start()"),
+        (
+            "c = multiprocessing.get_context('forkserver'); first = c.Process(); first.start(); first.join()",
+            "c.Process(target=open, args=('gate',)).start()",
+        ),
         ("pool = concurrent.futures.ThreadPoolExecutor(1); pool.submit(int).result()", "pool.submit(write)"),
         ("subprocess.Popen('exec 3>model.pt; cat gate', shell=True)", "pass"),
     ],
-    ids=["thread", "daemon", "child", "pool", "older-child"],
+    ids=["thread", "daemon", "child", "forkserver", "pool", "older-child"],
 )
 def test_the_next_call_waits_for_the_writer(worker: Worker, tmp_path: pathlib.Path, before: str, save: str) -> None:
     os.mkfifo(tmp_path / "gate")

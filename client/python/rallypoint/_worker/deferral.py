@@ -32,7 +32,7 @@ from collections.abc import Callable, Iterable
 from types import FrameType
 from typing import Any
 
-from .sigterm_catcher import SigtermCatcher, blocking
+from .sigterm_catcher import SigtermCatcher, blocking, keeping_action
 
 AGENT_DELAY_SECONDS = 2.0  # A scheduler may signal the agent this much later than its workers.
 _PARENT_DELAY_SECONDS = 0.5  # A parent that is about to signal a process, or has the same signal, may act first.
@@ -50,6 +50,11 @@ class Mode(enum.IntEnum):
     DEFERRING = 2
     RELEASED = 3
     ENDING = 4
+
+
+def has_green_threads() -> bool:
+    """Such a thread runs only when the script yields, so a deferred signal might never take effect."""
+    return str(getattr(_thread.start_new_thread, "__module__", "")).startswith(("gevent", "eventlet"))
 
 
 def _wait(connection: socket.socket, event: int, seconds: float | None) -> bool:
@@ -108,7 +113,8 @@ class Deferral:
     def __init__(self) -> None:
         self._catcher = SigtermCatcher()
         self._reset()
-        os.register_at_fork(after_in_child=self._leave_parent)
+        self._fork = threading.local()
+        os.register_at_fork(before=self._begin_fork, after_in_parent=self._end_fork, after_in_child=self._leave_parent)
 
     def _reset(self) -> None:
         self._lock = threading.RLock()  # Signal handlers and finalizers use this object too.
@@ -123,16 +129,24 @@ class Deferral:
         self._raised: BaseException | None = None  # by the script's handler
         self._actions: list[Callable[[], None]] = []
 
+    def _begin_fork(self) -> None:
+        """The child inherits the catcher, which would swallow a signal that comes before _leave_parent()."""
+        if self._is_catching:
+            self._fork.has_blocked = _SIGTERM not in signal.pthread_sigmask(signal.SIG_BLOCK, {_SIGTERM})
+
+    def _end_fork(self) -> None:
+        if vars(self._fork).pop("has_blocked", False):
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, {_SIGTERM})
+
     def _leave_parent(self) -> None:
         for connection in [*self._parents, *(child.connection for child in self._children)]:
             connection.close()
-        had_caught, was_off = self._catcher.has_caught, self.mode == Mode.OFF
+        was_off = self.mode == Mode.OFF
         self._reset()
         if not was_off:
             self._catcher.update(False)
-            has_caught, self._catcher.has_caught = self._catcher.has_caught, False
-            if has_caught and not had_caught:  # It has come since the fork.
-                os.kill(os.getpid(), _SIGTERM)
+            self._catcher.has_caught = False
+        self._end_fork()
 
     # ---- modes ----
 
@@ -143,6 +157,9 @@ class Deferral:
         atexit.register(self.finish)
 
     def follow(self, parent: socket.socket, mode: Mode) -> None:
+        if has_green_threads():
+            parent.close()
+            return
         parent.setblocking(False)
         parent.set_inheritable(False)
         with self._lock:
@@ -224,6 +241,13 @@ class Deferral:
                 self._catcher.has_caught = False
                 os.kill(os.getpid(), _SIGTERM)
 
+    def stop_catching(self) -> None:
+        """Lets the next signal end this process at once. Nothing changes if the script has a handler."""
+        with self._lock:
+            self._enter(self.mode)
+            if self._is_catching:
+                self._enter(Mode.RELEASED)
+
     def finish(self) -> None:
         """Call it when the process exits. A signal that no save follows must still decide the exit code."""
         self._enter(self.mode)
@@ -241,7 +265,8 @@ class Deferral:
         if callable(handler) and not isinstance(handler, _Handler):
             if not self._is_on() or threading.current_thread() is not threading.main_thread():
                 return
-            signal.signal(_SIGTERM, handler := _Handler(handler))
+            with keeping_action():
+                signal.signal(_SIGTERM, handler := _Handler(handler))
         self._seen_handler = handler
 
     def run_handler(self, handler: Callable[..., Any], frame: FrameType | None) -> None:

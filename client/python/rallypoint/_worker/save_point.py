@@ -29,7 +29,7 @@ import sys
 import threading
 
 from ..errors import Unavailable
-from .children import include_children
+from .children import exempt_own_signals, include_children
 from .deferral import DEFERRAL
 from .sigterm_catcher import blocking
 from .writers import Writers
@@ -103,6 +103,7 @@ class SavePoint:
         try:
             if self._defers_sigterm:
                 include_children()
+                exempt_own_signals()
                 DEFERRAL.follow_agent(_open(name, f"signals {secret}"))
             link = _open(name, f"hello {secret} {os.environ.get('RANK')}")
         except OSError as error:

@@ -69,10 +69,19 @@ class SigtermCatcher:
 
 
 @contextlib.contextmanager
+def keeping_action() -> Iterator[None]:
+    """signal.signal() would remove a native handler that was installed over Python's, and the flag SA_RESTART."""
+    action = _exchange(None)
+    yield
+    _exchange(action)
+
+
+@contextlib.contextmanager
 def blocking(*numbers: int) -> Iterator[None]:
     """Blocks the signals in this thread. Threads and processes that it starts meanwhile inherit that."""
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, numbers)
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
     try:
+        signal.pthread_sigmask(signal.SIG_BLOCK, numbers)  # It runs pending handlers, which may raise.
         yield
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)

@@ -6,6 +6,8 @@ The agent sees open files. But a writer may not have opened its file yet, or may
 from __future__ import annotations
 
 import contextlib
+import gc
+import importlib
 import sys
 import threading
 import time
@@ -34,7 +36,9 @@ def _read(path: Path) -> bytes:
 
 
 def _child_pids() -> set[int]:
-    return {int(pid) for task in Path("/proc/self/task").iterdir() for pid in _read(task / "children").split()}
+    """Includes those that the fork server has started for this process."""
+    own = {int(pid) for task in Path("/proc/self/task").iterdir() for pid in _read(task / "children").split()}
+    return own | {child.pid for child in importlib.import_module("multiprocessing").active_children()}
 
 
 def _functions(top: FrameType) -> list[tuple[object, str]]:
@@ -43,10 +47,20 @@ def _functions(top: FrameType) -> list[tuple[object, str]]:
 
 def _busy_threads() -> set[threading.Thread]:
     """Leaves out the caller, and threads that wait for work."""
-    stacks = {ident: _functions(frame) for ident, frame in sys._current_frames().items()}
-    del stacks[threading.get_ident()]
+    collects = gc.isenabled()
+    gc.disable()  # A collection within sys._current_frames() can deadlock (gh-106883).
+    try:
+        stacks = {ident: _functions(frame) for ident, frame in sys._current_frames().items()}
+    finally:
+        if collects:
+            gc.enable()
+    stacks.pop(threading.get_ident(), None)  # With gevent, this is the id of a greenlet.
     busy = {key for key, stack in stacks.items() if stack[0] != (_POOL, "_worker") and not _WAITS_FOR_WORK & {*stack}}
     return {thread for thread in threading.enumerate() if thread.ident in busy}
+
+
+def _interval(thread: threading.Thread) -> float | None:
+    return thread.interval if isinstance(thread, threading.Timer) else None
 
 
 class Writers:
@@ -54,12 +68,15 @@ class Writers:
 
     def __init__(self) -> None:
         self._other_threads = {*_busy_threads(), threading.main_thread()}
+        # A timer that starts its own successor would be a new writer for ever.
+        self._other_intervals = {*map(_interval, threading.enumerate())} - {None}
         self._other_pids = _child_pids()
         self._activity: object = None
         self._active_at = 0.0
 
     def are_done(self) -> bool:
         threads = _busy_threads() - self._other_threads
+        threads = {thread for thread in threads if _interval(thread) not in self._other_intervals}
         if not all(thread.daemon for thread in threads):
             return False
         folders = [Path(f"/proc/{pid}") for pid in _child_pids() - self._other_pids - loader_pids()]
