@@ -91,8 +91,13 @@ std::string Channel::endpoint() const {
   return connection ? connection->endpoint().text : std::string();
 }
 
-size_t Channel::endpoint_count() const {
-  return dispatcher_->dialer().options().endpoints.size();
+std::string Channel::member() const {
+  const auto& connection = dispatcher_->dialer().connection();
+  return connection ? connection->where() : std::string();
+}
+
+size_t Channel::member_count() const {
+  return dispatcher_->dialer().count_members();
 }
 
 void Channel::report_lost_state() {

@@ -143,8 +143,10 @@ class Channel {
 
   /// The connected member as the options name it, or an empty string.
   [[nodiscard]] std::string endpoint() const;
-  /// The number of endpoints in the options.
-  [[nodiscard]] size_t endpoint_count() const;
+  /// The same, with the address if the endpoint's name stands for several members.
+  [[nodiscard]] std::string member() const;
+  /// How many members the endpoints are known to stand for.
+  [[nodiscard]] size_t member_count() const;
   /// The connected member lacks state that the cluster had. New calls go to the next endpoint.
   void report_lost_state();
   /// How often that was reported. When it grows, numbers such as attempts may repeat.

@@ -45,7 +45,7 @@ struct RendezvousClient::Parts : std::enable_shared_from_this<Parts> {
         const auto self = weak.lock();
         if (self == nullptr) return;
         self->calls.erase(id);
-        self->session.set_source({self->channel.endpoint(), self->channel.endpoint_count()});
+        self->session.set_source({self->channel.member(), self->channel.member_count()});
         self->session.answered(id, status, message, self->channel.now());
         self->pump();
       });

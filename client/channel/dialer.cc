@@ -67,11 +67,17 @@ void Dialer::remove_target(const Target& target) {
 }
 
 /// One IPv6 and one IPv4 address, as `localhost` has, are taken for one member.
-bool Dialer::has_several_members(size_t route) const {
+size_t Dialer::count_members_of(size_t route) const {
   size_t v4 = 0, v6 = 0;
   for (const Target& target : targets_)
     if (target.route == route && target.address) ++(target.address->is_v6() ? v6 : v4);
-  return std::max(v4, v6) > 1;
+  return std::max({v4, v6, size_t{1}});
+}
+
+size_t Dialer::count_members() const {
+  size_t count = 0;
+  for (size_t route = 0; route < routes_.size(); ++route) count += count_members_of(route);
+  return count;
 }
 
 bool Dialer::has_other_endpoints() const {

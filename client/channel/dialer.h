@@ -53,6 +53,8 @@ class Dialer {
   [[nodiscard]] const Status& options_error() const { return options_error_; }
   /// True if there are several endpoints, or a name with the addresses of several members.
   [[nodiscard]] bool has_other_endpoints() const;
+  /// How many members the endpoints stand for, as far as their names were looked up.
+  [[nodiscard]] size_t count_members() const;
 
   /// The connection for new calls, or null.
   [[nodiscard]] const std::shared_ptr<Connection>& connection() const { return current_; }
@@ -99,7 +101,8 @@ class Dialer {
   void load_targets();
   [[nodiscard]] size_t index_of(const Target& target) const;
   void remove_target(const Target& target);
-  [[nodiscard]] bool has_several_members(size_t route) const;
+  [[nodiscard]] size_t count_members_of(size_t route) const;
+  [[nodiscard]] bool has_several_members(size_t route) const { return count_members_of(route) > 1; }
   [[nodiscard]] bool has_route_failed(size_t route) const;
   [[nodiscard]] std::string describe_failure(size_t route) const;
   void start_dial(Target& target);

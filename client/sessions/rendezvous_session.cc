@@ -164,7 +164,14 @@ void RendezvousSession::prove(Proof step) {
 void RendezvousSession::on_proof(const Status& status, std::string_view message, Instant now) {
   proof_ = 0;
   if (is_denial(status)) return on_watch_denied(status, now);
-  if (proof_step_ == Proof::kResume) return status.is_ok() ? prove(Proof::kRead) : retry_later(now);
+  if (proof_step_ == Proof::kResume) {
+    if (status.is_ok()) return prove(Proof::kRead);
+    // A proxy may refuse only this call, so its failure must not start the wait again.
+    auto wait = std::exchange(interruption_, std::nullopt);
+    retry_later(now);
+    interruption_ = std::move(wait);
+    return;
+  }
   if (proof_step_ == Proof::kWrite) return status.code() == Code::kFailedPrecondition ? prove(Proof::kReadAfterWrite) : retry_later(now);
   v1::WatchResponse response;
   if (!status.is_ok() || !response.ParseFromArray(message.data(), static_cast<int>(message.size()))) return retry_later(now);

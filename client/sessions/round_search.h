@@ -20,7 +20,7 @@ class RoundSearch {
   /// Where an answer has come from.
   struct Source {
     std::string endpoint;  ///< empty = unknown
-    size_t endpoints = 1;  ///< how many are listed
+    size_t endpoints = 1;  ///< a name counts once for each member that it stands for
   };
 
   /// After `silence_limit`, the other agents of the round have frozen their workers too.

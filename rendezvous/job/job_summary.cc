@@ -52,7 +52,8 @@ std::string why_it_forms(const Run& run, int64_t now_us) {
   std::string why;
   if (missing != 0) why = "needs " + count_text(missing, "more node");
   if (missing != 0 && absences.gone.size() != 0) why += " (gone: " + absences.gone.text() + ")";
-  if (run.counts().holding != 0) add_clause(why, "waits for " + holders_text(run.nodes()));
+  if (run.counts().holding != 0)
+    add_clause(why, "waits for " + holders_text(run.nodes(), run.counts().holding));
   if (absences.awaited.size() != 0) add_clause(why, "waits for " + absences.awaited.text() + " to rejoin");
   add_drained(why, absences);
   if (absences.parked.size() != 0) add_clause(why, "leaves out " + absences.parked.text());

@@ -36,6 +36,7 @@ Run::Run(v1::Run row, RunWorld& world)
 /// run or change its config come before a round can start.
 void Run::settle() {
   if (interruptions_.are_all_back()) rounds_.resume_round();
+  interruptions_.end_if_overdue();
   settle_cause();
   settings_.adopt_requested_config();
   if (const auto cause = deadlines_.track_abandonment()) rounds_.give_up(*cause);
@@ -227,9 +228,7 @@ void Run::check_invariants() const {
   RALLY_CHECK(row_.cause_final_us() == 0 ||
                   (row_.state() == v1::FORMING && roster_.counts().seated != 0 && row_.failures() != 0),
               "run", row_.id());
-  RALLY_CHECK(!row_.over_budget() || row_.cause_final_us() != 0 || interruptions_.is_interrupted() ||
-                  /* after a downgrade */ row_.check_us() == 1,
-              "run", row_.id());
+  RALLY_CHECK(!row_.over_budget() || row_.cause_final_us() != 0, "run", row_.id());
   RALLY_CHECK(interruptions_.is_interrupted() == (roster_.counts().awaited != 0), "run", row_.id());
   RALLY_CHECK(!interruptions_.is_interrupted() || (row_.state() == v1::FORMING && row_.failures() != 0),
               "run", row_.id());

@@ -230,13 +230,14 @@ std::string RunAnswers::missing_nodes_text(int64_t now_us) const {
   std::string names;
   size_t count = 0;
   for (const auto& [name, record] : roster_) {
-    if (record.row.state() != v1::SEATED || ++count > kNamesMax) continue;
+    if (record.row.state() != v1::SEATED) continue;
+    if (++count > kNamesMax)
+      return names + " and " + std::to_string(roster_.counts().seated - kNamesMax) + " more";
     names += (count == 1 ? "" : ", ") + name;
     if (record.row.promise_until_us() != 0)
       names += " (busy for " + seconds_text(record.row.promise_until_us() - now_us) + ": " +
                record.row.promise_reason() + ")";
   }
-  if (count > kNamesMax) names += " and " + std::to_string(count - kNamesMax) + " more";
   return names;
 }
 
@@ -247,7 +248,8 @@ std::string RunAnswers::forming_text(int64_t now_us) const {
   if (!context_.has(since::kPlainTexts))
     return forming_text_before_version_6(row_, deadlines_.last_call_end_us(), ready, missing, now_us);
   std::string text = ready_text(ready, config);
-  if (roster_.counts().holding != 0) add_clause(text, "the job waits for " + holders_text(roster_.nodes()));
+  if (roster_.counts().holding != 0)
+    add_clause(text, "the job waits for " + holders_text(roster_.nodes(), roster_.counts().holding));
   if (seated != 0)
     add_clause(text, (seated == 1 ? "node " + missing + " has" : "nodes " + missing + " have") +
                          " not rejoined yet");

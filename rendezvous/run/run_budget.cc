@@ -48,8 +48,6 @@ std::optional<std::string> RunBudget::charge_failure() {
 std::optional<std::string> RunBudget::settle_budget() {
   if (row_.failures() <= row_.config().restart_budget()) row_.clear_over_budget();  // the budget was raised
   if (!row_.over_budget() || row_.cause_final_us() != 0) return std::nullopt;
-  if (row_.interrupted_attempt() != 0 && context_.now_us() < row_.interrupted_us() + kLastInterruption.us)
-    return std::nullopt;
   return spent_text();
 }
 

@@ -43,8 +43,8 @@ struct RunWorld {
   std::function<uint32_t(std::string_view run)> count_rounds_without_step = [](auto) { return 0U; };
 };
 
-/// An interrupted round may go on for this long although its end has spent the restart budget.
-inline constexpr Duration kLastInterruption = Duration::seconds(120);
+/// An interrupted round can go on for this long. Then its store is freed.
+inline constexpr Duration kInterruptionMax = Duration::seconds(int64_t{24} * 3600);
 
 /// What an event that was not refused leads to.
 enum class AfterEvent : uint8_t { kNothing, kSettle };

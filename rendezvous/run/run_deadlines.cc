@@ -148,8 +148,8 @@ int64_t RunDeadlines::next_check_us() const {
       if (at > context_.now_us() && (next == 0 || at < next)) next = at;
   if (row_.empty_since_us() != 0 && row_.config().abandon_ms() != 0)
     next = row_.empty_since_us() + row_.config().abandon_ms() * 1000;
-  if (row_.over_budget() && row_.interrupted_attempt() != 0)
-    next = earliest_set({next, row_.interrupted_us() + kLastInterruption.us});
+  if (row_.interrupted_attempt() != 0)
+    next = earliest_set({next, row_.interrupted_us() + kInterruptionMax.us});
   return next;
 }
 

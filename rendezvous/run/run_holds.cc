@@ -41,14 +41,15 @@ void RunHolds::end_hold(NodeRecord& record) {
   context_.wake(record);
 }
 
-std::string holders_text(const Roster::Nodes& nodes) {
+std::string holders_text(const Roster::Nodes& nodes, size_t count) {
   constexpr size_t kShownHoldersMax = 2;
   std::string names;
-  size_t count = 0;
+  size_t shown = 0;
   for (const auto& [name, record] : nodes) {
-    if (record.row.hold_until_us() == 0 || ++count > kShownHoldersMax) continue;
-    names += (count == 1 ? "" : ", ") + name;
+    if (record.row.hold_until_us() == 0) continue;
+    names += (shown == 0 ? "" : ", ") + name;
     if (!record.row.hold_reason().empty()) names += " (" + record.row.hold_reason() + ")";
+    if (++shown == std::min(count, kShownHoldersMax)) break;
   }
   if (count > kShownHoldersMax) names += " and " + std::to_string(count - kShownHoldersMax) + " more";
   return count == 1 ? "node " + names + ", which holds the next round"

@@ -42,7 +42,7 @@ class RunHolds {
 };
 
 /// "node a (rank 0 writes model.pt), which holds the next round", or the same for several nodes. O(n).
-/// Requires a hold.
-std::string holders_text(const Roster::Nodes& nodes);
+/// `count` is the number of holds, and must not be 0.
+std::string holders_text(const Roster::Nodes& nodes, size_t count);
 
 }  // namespace rallypoint::rendezvous

@@ -16,6 +16,7 @@ void RunInterruptions::note_loss(NodeRecord& record) {
   if (record.row.has_challenger()) return note_stop(record);
   if (is_interrupted()) return roster_.edit(record, await_return);
   if (row_.state() != v1::RUNNING || !row_.leaving_node().empty()) return;
+  if (row_.failures() >= row_.config().restart_budget()) return;  // A dead job must fail at once.
   const auto cannot_resume = [](const auto& named) {
     return named.second.row.state() == v1::SEATED && !named.second.row.traits().resumes();
   };
@@ -82,6 +83,12 @@ void RunInterruptions::end_interruption() {
   if (!is_interrupted()) return;
   context_.world().attempt_changes.push_back({row_.id(), row_.interrupted_attempt(), false});
   forget_returns();
+}
+
+void RunInterruptions::end_if_overdue() {
+  if (!is_interrupted() || context_.now_us() < row_.interrupted_us() + kInterruptionMax.us) return;
+  end_interruption();
+  context_.wake_run();
 }
 
 void RunInterruptions::forget_returns() {

@@ -42,6 +42,8 @@ class RunInterruptions {
   void note_stop(const NodeRecord& record);
   /// Gives the agent its seat back, or ends the interruption if it declines.
   AfterEvent take_return(const v1::ResumeRequest& request);
+  /// Ends an interruption that has lasted kInterruptionMax.
+  void end_if_overdue();
   /// Waits while the round is interrupted.
   [[nodiscard]] Answer ask_resume(const v1::ResumeRequest& request) const;
   /// True if the round can go on now.

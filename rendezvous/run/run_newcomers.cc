@@ -1,5 +1,8 @@
 #include "rendezvous/run/run_newcomers.h"
 
+#include <algorithm>
+#include <vector>
+
 #include "raft/base/server_bug.h"
 #include "rendezvous/job_words.h"
 
@@ -7,14 +10,17 @@ namespace rallypoint::rendezvous {
 
 void RunNewcomers::promote_spares() {
   if (row_.state() != v1::RUNNING || RALLY_SERVER_BUG(kSpareStaysSpare)) return;
-  while (roster_.counts().spares != 0 &&
-         roster_.counts().seated + roster_.counts().ready < row_.config().max_nodes()) {
-    NodeRecord* first = nullptr;
-    for (auto& [name, record] : roster_)
-      if (record.row.state() == v1::SPARE && !record.is_parked() &&
-          (first == nullptr || record.row.join_order() < first->row.join_order()))
-        first = &record;
-    roster_.edit(*first, [&](v1::Member& row) {
+  const auto has_room = [this] {
+    return roster_.counts().seated + roster_.counts().ready < row_.config().max_nodes();
+  };
+  if (roster_.counts().spares == 0 || !has_room()) return;
+  std::vector<NodeRecord*> spares;
+  for (auto& [name, record] : roster_)
+    if (record.row.state() == v1::SPARE && !record.is_parked()) spares.push_back(&record);
+  std::ranges::stable_sort(spares, {}, [](const NodeRecord* record) { return record->row.join_order(); });
+  for (NodeRecord* spare : spares) {
+    if (!has_room()) return;
+    roster_.edit(*spare, [&](v1::Member& row) {
       row.set_state(v1::WAITING);
       set_waiting_since(row, context_.now_us());
     });

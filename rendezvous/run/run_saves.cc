@@ -128,6 +128,9 @@ std::optional<RoundBreak> RunPlannedSaves::settle_save() {
 }
 
 void RunPlannedSaves::leave_state(v1::RunState to) {
+  // An interrupted job goes on in the state that it had.
+  if (row_.interrupted_attempt() != 0 && row_.save().phase() == v1::SaveState::SAVING)
+    end_checkpoint("the save was called off: the round was interrupted");
   if (is_saving()) end_save(v1::SaveState::CALLED_OFF, "the round has ended");
   if (row_.save().has_failed_move()) row_.mutable_save()->clear_has_failed_move();
   // A node that finishes after the round has broken must still learn of the notice.

@@ -158,8 +158,8 @@ void NodeLoop::tick(Instant last_active) {
   if (elapsed.every(kTenthOfSecondTicks)) {
     requests_.tick(machine, now, replica_.position());
     proposer_.retry_lost();
-    // A member that takes no entries for lack of room does not learn what is committed.
-    if (disk_guard_.is_waiting()) applier_.note_lag();
+    // A follower that takes no entries for lack of room does not learn what is committed.
+    if (disk_guard_.is_waiting() && !replica_.is_leader()) applier_.note_lag();
     applier_.check_lag();
     if (!replica_.has_leader())
       requests_.rally().redirect_agents(leader_seen_at_, machine, now, replica_.position());

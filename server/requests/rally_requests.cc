@@ -302,9 +302,9 @@ void RallyRequests::entries_applied(const Effects& effects, const RequestContext
   if (!std::exchange(was_registered_, queues_.proposals.incarnation() != 0)) job_log_.skip(events);
   job_log_.write(events, context.now);
   store_replies_.notice_revocations(context.machine.rally().store(), context.now);
-  const bool was_downgraded = had_long_grace_ && !has_long_grace(context.machine);
-  if (was_downgraded) return state_replaced(context);
-  had_long_grace_ = has_long_grace(context.machine);
+  // A downgrade changes rows without naming them.
+  if (context.machine.cluster_version() < applied_version_) return state_replaced(context);
+  applied_version_ = context.machine.cluster_version();
   if (parked_by_key_.empty()) return;
   std::set<const std::set<uint64_t>*> lines;  // A key may be touched many times.
   std::vector<uint64_t> woken;
@@ -356,7 +356,7 @@ void RallyRequests::state_replaced(const RequestContext& context) {
   job_log_.skip(context.machine.rally().jobs().recent_events());
   job_scans_.clear();
   store_replies_.store_replaced();
-  had_long_grace_ = has_long_grace(context.machine);
+  applied_version_ = context.machine.cluster_version();
   if (RALLY_SERVER_BUG(kHeldCallsSkipSnapshot)) return;
   std::set<uint64_t> parked;
   for (const auto& [key, ids] : parked_by_key_) parked.insert(ids.begin(), ids.end());

@@ -127,7 +127,7 @@ class RallyRequests {
   Instant cluster_time_;         ///< of the state
   Instant cluster_time_seen_;    ///< when the state got that time, on the monotonic clock
   uint64_t next_id_ = 1;         ///< ids are in order of arrival
-  bool had_long_grace_ = false;  ///< when entries were last applied
+  ClusterVersion applied_version_ = ClusterVersion::k1;  ///< when entries were last applied
   std::unordered_map<uint64_t, OpenCall> calls_;
   std::map<CallKey, uint64_t> id_of_call_;
   std::unordered_map<std::string, std::set<uint64_t>> parked_by_key_;

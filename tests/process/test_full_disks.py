@@ -6,11 +6,13 @@ import json
 import os
 import pathlib
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 
 import pytest
 from cluster import Cluster, Node, wait_for
 from command_line import Cli
+from own_agents import OwnAgent
 from rally import RallyError, call, store
 from v3 import V3, V3Error, encode
 
@@ -208,6 +210,20 @@ def test_a_leader_without_room_hands_over_waits_and_goes_on(disks: Disks) -> Non
     disks.path(full, "other").unlink()
     full.wait_healthy()
     assert V3(full).get("k/23") == LARGE
+
+
+def test_a_job_trains_on_while_all_disks_are_full(disks: Disks) -> None:
+    agents = [OwnAgent([node], node.name, "a", 1, 1, "--resumable", "--heartbeat-ms", "12000") for node in disks.nodes]
+    try:
+        for agent in agents:
+            agent.wait("joined", seconds=60)
+        for node in disks.nodes:
+            disks.fill(node)
+        time.sleep(15)
+        assert [agent.told("suspended") for agent in agents] == [[]] * len(agents)
+    finally:
+        for agent in agents:
+            agent.kill()
 
 
 def test_a_member_that_has_no_room_to_start_waits(disks: Disks) -> None:

@@ -59,6 +59,22 @@ def test_a_save_is_frozen_while_the_cluster_cannot_confirm_the_hold(start: Start
     assert (nodes.directory / "a.1.saved").exists()
 
 
+def test_a_frozen_save_goes_on_if_its_round_has_broken_meanwhile(start: Start, cluster: Cluster) -> None:
+    nodes = start("2", "ab", restarts=1)
+    nodes.execute("a", "import rallypoint; block = rallypoint.Job.current().checkpointing(); block.__enter__()")
+    for member in cluster.nodes:
+        member.kill()
+    wait_for("it is frozen", lambda: is_frozen(nodes.worker("a")["pid"]), 60)
+    nodes.agents["a"].send_signal(signal.SIGSTOP)
+    for member in cluster.nodes:
+        member.start()
+    nodes.execute("b", "sys.exit(1)")
+    wait_for("the round is over", lambda: nodes.job.state == "RESTARTING", 60)
+    nodes.agents["a"].send_signal(signal.SIGCONT)
+    nodes.execute("a", "time.sleep(1); pathlib.Path(base + '.saved').touch()")
+    assert (nodes.directory / "a.1.saved").exists()
+
+
 def test_a_save_goes_on_after_its_agent_was_stopped(start: Start) -> None:
     nodes = start("2", "ab", restarts=1)
     pid = fail_during_save(nodes)

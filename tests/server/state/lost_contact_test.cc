@@ -167,7 +167,7 @@ TEST_F(LostContact, Version6LeavesASilentAgentOutAfterTheTimeToRejoin) {
 // ---- Interruptions
 
 TEST_F(LostContact, ARoundGoesOnAtNoCostIfAllItsAgentsReturn) {
-  start("min_nodes: 2 restart_budget: 0 flap_failures: 1 cool_down_ms: 600000 hang_ms: 30000");
+  start("min_nodes: 2 restart_budget: 1 flap_failures: 1 cool_down_ms: 600000 hang_ms: 30000");
   join("spare");
   const std::string report = "job: 'job' attempt: 1 worker {node: 'a' step: 1}";
   const std::string barrier = "job: 'job' attempt: 1 name: 'b' size: 2 party: ";
@@ -244,13 +244,32 @@ TEST_F(LostContact, AFinishedNodeNeedNotReturn) {
   EXPECT_TRUE(row().succeeded());
 }
 
-TEST_F(LostContact, ASpentBudgetClosesTheRunIfNoAgentReturns) {
+TEST_F(LostContact, ALossThatSpendsTheBudgetClosesTheRunAtOnce) {
   start("restart_budget: 0");
   lose("a");
-  lose("b");
-  EXPECT_EQ(summary().status(), "stopped");
-  pass(120);
   EXPECT_EQ(summary().state(), v1::JOB_FAILED);
+}
+
+TEST_F(LostContact, ADeadJobKeepsItsStoreForADayAtMost) {
+  start("abandon_ms: 0");
+  lose("a");
+  lose("b");
+  EXPECT_EQ(stored_attempt(), 1U);
+  advance(rendezvous::kInterruptionMax);
+  pass(1);
+  EXPECT_EQ(stored_attempt(), 0U);
+}
+
+TEST_F(LostContact, AnInterruptedSaveDoesNotLeaveTheJobCheckpointing) {
+  config = "max_nodes: 1";
+  join("a", "agrees_on_saves: true");
+  send<v1::SaveRequest>("run: 'job'");
+  send<v1::AgreeRequest>("run: 'job' node: 'a' round: 1 save: 1 save_ms: 60000");
+  send<v1::MoveRequest>("job: 'job' to: JOB_CHECKPOINTING for_ms: 60000");
+  ASSERT_EQ(row().save().phase(), v1::SaveState::SAVING);
+  lose("a");
+  resume("a");
+  EXPECT_EQ(summary().state(), v1::JOB_RUNNING);
 }
 
 // ---- Drains and recoveries

@@ -15,6 +15,7 @@ from .round_hold import RoundHold
 from .saves import Saves
 from .worker import Worker, ask
 from .worker_watch import WorkerWatch
+from .writes import Writes
 
 _LOOK_SECONDS = 0.1
 _EXIT_POLL_SECONDS = 0.005
@@ -47,6 +48,10 @@ class Ending:
 
     def spare(self) -> None:
         """Returns when the workers are due for their signal."""
+        membership = self._membership
+        if self._timed_at is None and membership.frozen_since is not None and self._may_complete_frozen_save():
+            log.warning("run %s: the cluster holds the next round, so the workers complete their save", membership.run)
+            membership.end_freeze()
         while not self._due and (actions := self._decide(None, self._limits.grace_seconds)):
             if Action.WAIT in actions.values():
                 self._pause(_LOOK_SECONDS)
@@ -82,10 +87,19 @@ class Ending:
 
     def may_continue_after_stop(self, frozen_since: float) -> bool:
         """The guard's thread calls this when the agent runs again."""
-        return self._hold.covers_stop() or self._membership.keeps_seat_after_stop(frozen_since)
+        return self._membership.keeps_seat_after_stop(frozen_since, self._may_complete_frozen_save)
 
     def close(self) -> None:
         self._hold.close()
+
+    def _may_complete_frozen_save(self) -> bool:
+        """The loss of a machine that also had a member can freeze the other nodes just before their round ends."""
+        membership = self._membership
+        if membership.end_cause is None or not membership.has_seat or membership.is_closed or self.is_told_to_stop:
+            return False
+        writings = (Writes(worker.pid).look() for worker in self._workers if worker.is_alive())
+        is_saving = self._saves.saving_ranks() or any(writing and not writing.is_on_trial for writing in writings)
+        return bool(is_saving or self._hold.reason) and self._hold.confirm()
 
     def _seconds(self) -> float:
         """Returns the time that the workers have had."""

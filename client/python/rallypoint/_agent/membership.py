@@ -90,6 +90,7 @@ class Membership:
         # It gets the numbers of the round and of a save. If it returns False, the save is refused.
         self.on_save: Callable[[int, int], bool] = lambda *_: False
         self.join_seconds: float = settings["config"].get("join_timeout_ms", 600_000) / 1000
+        self._created_at = time.time()
         self._excused_until = 0.0
         self._seated_round = 0  # the number of the newest round, which `round` gets a moment later
         self._join_answer: Message | None = None
@@ -131,9 +132,7 @@ class Membership:
         if what == "joined":
             self.frozen_since, self._excused_until = None, 0.0
         elif what == "resumed" and self.frozen_since is not None:
-            self._excuse_failures(self.frozen_since)
-            self.frozen_since = None
-            self.on_fence_change()
+            self.end_freeze()
             log.warning("run %s: this node still has its seat; its workers continue (%s)", self.run, text)
         elif what == "suspended" or (what == "lost" and self.is_fenced):
             self.frozen_since = time.monotonic()
@@ -145,12 +144,18 @@ class Membership:
         elif what in ("broken", "closed") and self.frozen_since is not None:
             log.warning("run %s: the frozen workers cannot continue, because their round is over: %s", self.run, text)
 
+    def end_freeze(self) -> None:
+        if self.frozen_since is not None:
+            self._excuse_failures(self.frozen_since)
+            self.frozen_since = None
+            self.on_fence_change()
+
     def _excuse_failures(self, frozen_since: float) -> None:
         now = time.monotonic()
         seconds = min(max(now - frozen_since, _AFTER_FREEZE_SECONDS_MIN), _AFTER_FREEZE_SECONDS_MAX)
         self._excused_until = max(self._excused_until, now + seconds)
 
-    def keeps_seat_after_stop(self, frozen_since: float) -> bool:
+    def keeps_seat_after_stop(self, frozen_since: float, may_complete_save: Callable[[], bool]) -> bool:
         """Asks the cluster whether workers may continue that the guard froze while this agent was stopped."""
         self._excuse_failures(frozen_since)
         round_, keeps_seat = self.round, False
@@ -159,7 +164,7 @@ class Membership:
             while not keeps_seat and not self.wait_for_round_end(_RETURN_POLL_SECONDS, round_):
                 answer = self.call_patiently("Rendezvous/Watch", {"run": self.run, "round": round_.number})
                 keeps_seat = not answer["broken"] and not answer["closed"]
-        if keeps_seat:
+        if keeps_seat := keeps_seat or may_complete_save():
             self._excuse_failures(frozen_since)  # The call may have taken long.
         outcome = "this node still has its seat" if keeps_seat else "their round is over, so they are killed"
         text = "run %s: this agent was stopped, and its workers were frozen for %.1f s; %s"
@@ -316,6 +321,7 @@ class Membership:
     def _ask_for_seat(self) -> Message:
         """Returns a JoinResponse."""
         self._check.before_join(self.round.number)
+        may_reopen = bool(self.round.number)
         while True:
             with self._changed:
                 self._join_answer = None
@@ -325,6 +331,10 @@ class Membership:
             finally:
                 self._check.cancel()
             if news["what"] == "refused":
+                if may_reopen and news["code"] == FailedPrecondition.code and news.get("reason") != "RUN_CLOSED":
+                    may_reopen = False
+                    self._reopen_earlier_launch()
+                    continue
                 raise self._refusal(news["code"], news["text"], news.get("reason", ""))
             if not self._check.failure:
                 return dict(news["round"])
@@ -333,6 +343,13 @@ class Membership:
             request = {"run": self.run, "node": self.name, "incarnation": self.incarnation}
             with contextlib.suppress(NotFound, FailedPrecondition):
                 self.call_patiently("Rendezvous/Leave", {**request, "reason": self._check.failure})
+
+    def _reopen_earlier_launch(self) -> None:
+        """The cluster may have returned from a backup in which an earlier launch of this job has ended."""
+        with contextlib.suppress(RallypointError):
+            run = self.call_patiently("Rendezvous/Describe", self._brief())["run"]
+            if run["state"] == "CLOSED" and int(run["changed_wall_us"]) < 1e6 * self._created_at:
+                self.agent.do("reopen")
 
     def _wait_for_join_answer(self) -> Message:
         self._notices.begin()

@@ -52,12 +52,11 @@ class RoundHold:
     def was_frozen_since(self, moment: float) -> bool:
         return self.state == Hold.EXPIRED or self._resumed_at >= moment
 
-    def covers_stop(self) -> bool:
-        """Returns whether spared workers may continue that the guard froze while this agent was stopped."""
+    def confirm(self) -> bool:
+        """Returns whether workers may continue that the fence or the guard has frozen. Their round must be over."""
         with contextlib.suppress(RallypointError):
-            if self.reason and self._membership.end_cause is not None:
-                self._renew(self._lease_seconds, self._lease_seconds / 2)
-                return True
+            self._renew(self._lease_seconds, self._lease_seconds / 2)
+            return True
         return False
 
     def _keep(self) -> None:
