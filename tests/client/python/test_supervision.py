@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import rallypoint
 from cluster import Cluster, wait_for
+from disasters import restore, save, wipe
 from training import Training, command_line
 
 # It writes its environment to NODE.ROUND.env, and runs the code that appears in NODE.ROUND.code.
@@ -148,6 +149,22 @@ def test_frozen_workers_continue_when_the_cluster_is_back_and_die_with_their_age
     take_cluster_away()
     nodes.kill_agent_alone("a")
     wait_for("the worker is gone", lambda: not command_line(pid), 30)
+
+
+def test_a_job_goes_on_with_a_backup_in_which_its_last_launch_has_ended(start: Start, make_cluster: Any) -> None:
+    (member,), nodes = make_cluster(1).nodes, start("1", "", conf="heartbeat_timeout=12")
+    nodes.endpoints = member.client_url
+    nodes.execute(nodes.start_agent("a"), "sys.exit(0)")
+    assert nodes.agents["a"].wait(60) == 0
+    backup = save(member, "ended")
+    pid = nodes.worker(nodes.start_agent("a"), 2)["pid"]
+    wipe(member)
+    restore(member, backup)
+    member.start()
+    wait_for("a new worker in the same round", lambda: nodes.worker("a", 2)["pid"] != pid, 90)
+    assert not command_line(pid)
+    nodes.execute("a", "sys.exit(0)", 2)
+    assert nodes.agents["a"].wait(60) == 0
 
 
 def test_a_finished_node_serves_the_store_and_may_die(start: Start, client: rallypoint.Client) -> None:

@@ -347,8 +347,8 @@ class Membership:
     def _reopen_earlier_launch(self) -> None:
         """The cluster may have returned from a backup in which an earlier launch of this job has ended."""
         with contextlib.suppress(RallypointError):
-            run = self.call_patiently("Rendezvous/Describe", self._brief())["run"]
-            if run["state"] == "CLOSED" and int(run["changed_wall_us"]) < 1e6 * self._created_at:
+            job = self.call_patiently("Jobs/Show", {"job": self.run})["job"]
+            if job["state"].removeprefix("JOB_") in FINAL and int(job["changed_wall_us"]) < 1e6 * self._created_at:
                 self.agent.do("reopen")
 
     def _wait_for_join_answer(self) -> Message:
