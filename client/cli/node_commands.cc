@@ -38,14 +38,20 @@ using ListedNodes = std::map<std::string, ListedNode>;
 void add_agents_of(const v1::RunResponse& run, ListedNodes& nodes) {
   for (const v1::Member& agent : run.members()) {
     if (agent.state() == v1::MEMBER_STATE_UNSPECIFIED) continue;
-    // The further agents of a drained host count for the host, which is not free before they have left.
-    const auto own = nodes.find(agent.node().name());
-    const auto host = nodes.find(agent.node().address());
-    const bool is_of_host =
-        agent.drained() && (own == nodes.end() || !own->second.drain) && host != nodes.end();
-    ListedNode& node = is_of_host ? host->second : nodes[agent.node().name()];
-    node.jobs.insert(run.run().id());
-    node.has_seat |= agent.state() == v1::SEATED;
+    const auto add_to = [&](ListedNode& node) {
+      node.jobs.insert(run.run().id());
+      node.has_seat |= agent.state() == v1::SEATED;
+    };
+    // An agent counts for its drained host, which is not free before it has left.
+    const std::string& name = agent.node().name();
+    bool is_further_agent = false;
+    for (const std::string& host : {agent.node().address(), agent.traits().host()}) {
+      const auto found = nodes.find(host);
+      if (!agent.drained() || found == nodes.end() || !found->second.drain) continue;
+      add_to(found->second);
+      is_further_agent |= name.starts_with(host + '_');
+    }
+    if (!is_further_agent || nodes.contains(name)) add_to(nodes[name]);
   }
 }
 

@@ -5,7 +5,7 @@
 //
 //   a worker fails --> provisional --+-- a node of the round is lost ------> final: that node
 //                                    +-- a node says it was stopped first -> final: that node, no failure
-//                                    +-- all other nodes rejoin or leave --> final: the worker
+//                                    +-- all others rejoin, leave or save -> final: the worker
 //                                    +-- a death would be known by now ----> final: the worker
 //
 // The blamed agent waits for the result, because it decides whether torchrun spends a restart.
@@ -76,8 +76,17 @@ void RunCauses::note_departure(NodeRecord& record, const std::string& cause, Dep
 
 bool RunCauses::finalize_if_due() {
   const uint32_t unheard = roster_.counts().seated - (is_culprit_seated() ? 1 : 0);
+  // An agent that holds the round for a reason is alive, and has reported what its workers have raised.
+  const auto is_heard = [this](const auto& named) {
+    const v1::Member& node = named.second.row;
+    return node.state() != v1::SEATED || !node.hold_reason().empty() ||
+           named.first == verdicts_.charged_node();
+  };
+  const auto are_all_heard = [&] {
+    return unheard == 0 || (unheard <= roster_.counts().holding && std::ranges::all_of(roster_, is_heard));
+  };
   const bool becomes_final =
-      row_.cause_final_us() != 0 && (unheard == 0 || row_.cause_final_us() <= context_.now_us());
+      row_.cause_final_us() != 0 && (are_all_heard() || row_.cause_final_us() <= context_.now_us());
   if (becomes_final) finalize_cause();
   return becomes_final;
 }

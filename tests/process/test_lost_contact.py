@@ -181,3 +181,10 @@ def test_a_drain_finds_agents_by_their_host(member: Node, start: Start) -> None:
     assert call(member, "/drains/preview", nodes)["uses"][0]["seated"] == 2
     call(member, "/drains/set", {**nodes, "drained": True})
     assert "drained" in agents[0].wait("broken")["text"]
+
+
+def test_the_list_of_nodes_shows_that_a_drained_host_still_has_a_seat(member: Node) -> None:
+    call(member, "/rendezvous/join", {**join_request("trainer"), "traits": {"host": "gpu-02"}})
+    call(member, "/drains/set", {"nodes": ["gpu-02"], "drained": True})
+    rows = [line.split()[:3] for line in cli_of(member).ok("node", "list").splitlines()[1:]]
+    assert rows == [["gpu-02", "draining", "job"], ["trainer", "seated", "job"]]

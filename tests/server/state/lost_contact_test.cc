@@ -69,6 +69,15 @@ class LostContact : public RallyStateTest {
 
 // ---- Holds
 
+TEST_F(LostContact, TheCauseIsFinalWhenTheOtherNodesHoldForAReason) {
+  start();
+  send<v1::FailRequest>("run: 'job' node: 'b' round: 1");
+  hold("a", "reason: ''");
+  EXPECT_NE(row().cause_final_us(), 0);
+  hold("a");
+  EXPECT_EQ(row().cause_final_us(), 0);
+}
+
 TEST_F(LostContact, AHoldDoesNotAffectARunningRound) {
   start();
   const uint64_t serial = row().serial();

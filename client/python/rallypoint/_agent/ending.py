@@ -20,6 +20,7 @@ from .writes import Writes
 _LOOK_SECONDS = 0.1
 _EXIT_POLL_SECONDS = 0.005
 _REPORT_SECONDS = 1.0  # A shorter wait for a worker is not logged.
+_FAILURE_REPORT_SECONDS = 2.5  # The cluster knows of this node's failure by then.
 _KILL_SECONDS = 5.0  # A worker that outlasts SIGKILL for so long is left to torch.
 
 
@@ -167,7 +168,8 @@ class Ending:
     def _report(self, situation: Situation, states: dict[int, WorkerState]) -> None:
         reasons = {rank: visible(text) for rank, state in states.items() if (text := reason_to_spare(situation, state))}
         first = min(reasons, key=lambda rank: not states[rank].save, default=None)
-        self._hold.reason = "" if first is None else f"rank {first} {reasons[first]}"
+        is_early = self.has_failed_here and situation.seconds < _FAILURE_REPORT_SECONDS
+        self._hold.reason = "" if first is None or is_early else f"rank {first} {reasons[first]}"
         for rank in sorted(reasons.keys() - self._logged) if situation.seconds >= _REPORT_SECONDS else []:
             self._logged.add(rank)
             text = "run %s: the round is over, but rank %d %s; it gets up to %g s (%s)"

@@ -80,7 +80,7 @@ class Membership:
         self.has_seat = False
         self.is_closed = False
         self.was_refused = False
-        self.job_end: JobEnd | None = None  # set if a join was refused because of it
+        self.job_end: JobEnd | None = None  # set when this launch is known to have failed, or was cancelled
         self.has_left = False
         self.is_finishing = False  # The cluster is being told that the workers have ended well.
         self.stopped_first = False  # The agent began to end its workers while their round was intact.
@@ -301,6 +301,9 @@ class Membership:
 
     def join(self) -> Round:
         """Waits for a seat in a new round."""
+        if self.job_end is not None and not self.was_refused:  # A new launch may have opened the run during a save.
+            self.was_refused = True
+            raise self.job_end.error()
         answer = self._ask_for_seat()
         if not self.round.number and not self._notices.are_settings_confirmed:
             self._look_at_run()

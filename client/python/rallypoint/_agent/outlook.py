@@ -7,6 +7,7 @@ import time
 
 from ..errors import RallypointError
 from .ending_rule import Cause, NextRound
+from .join_errors import JobEnd
 from .known_texts import NO_RESTART_LEFT
 from .membership import Membership, Message, costs_restart
 
@@ -45,7 +46,10 @@ class Outlook:
             self.cause = Cause.HANG if ended["hung"] else _CAUSES.get(ended["kind"], Cause.PLANNED)
         if run["state"] == "CLOSED":
             self.next_round = NextRound.NONE
-            if membership.call("Jobs/Show", {"job": membership.run}, _CALL_SECONDS)["job"]["state"] == "JOB_CANCELLED":
+            job = membership.call("Jobs/Show", {"job": membership.run}, _CALL_SECONDS)["job"]
+            if (state := job["state"].removeprefix("JOB_")) in ("FAILED", "CANCELLED"):
+                membership.job_end = JobEnd(membership.run, state, job["cause"])
+            if state == "CANCELLED":
                 self.cause = Cause.TOLD_TO_STOP
         elif is_known and (run["over_budget"] or (costs_restart(ended) and self._ends_job(ended))):
             self.next_round = NextRound.NONE
@@ -55,7 +59,7 @@ class Outlook:
             self.next_round = NextRound.FOLLOWS
 
     def _ends_job(self, ended: Message) -> bool:
-        """The blamed agent closes the run only when the cause is final, which is when the other agents rejoin."""
+        """The blamed agent closes the run only when the cause is final."""
         return any(
             row["state"] == "SEATED" and (row["promise_reason"] == NO_RESTART_LEFT or not self._allows_restarts)
             for row in self._describe(ended["reporter"] or ended["culprit"])["members"]

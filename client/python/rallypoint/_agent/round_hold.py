@@ -26,14 +26,13 @@ _LEASE_SECONDS_PER_NODE = 0.003  # The nodes of a large job renew less often.
 _MARGIN_SECONDS = 0.5  # the time to freeze the workers
 _RETRY_SECONDS = 0.1
 _UNIMPLEMENTED = 12  # gRPC's code
-_STOPPING = "its workers are stopping"
 
 
 class RoundHold:
     """Create it when the workers start. Thread-safe."""
 
     def __init__(self, membership: Membership, workers: list[Worker]) -> None:
-        self.reason = ""  # why the workers still run; the job shows it
+        self.reason = ""  # why the workers are spared; the cluster then expects no report of a failure
         self.state = Hold.CONFIRMED
         self._resumed_at = -math.inf  # the end of the last freeze
         self._membership, self._round, self._workers = membership, membership.round, workers
@@ -88,7 +87,7 @@ class RoundHold:
     def _renew(self, seconds: float, timeout: float) -> None:
         membership = self._membership
         request = {"run": membership.run, "node": membership.name, "incarnation": membership.incarnation}
-        request.update(round=self._round.number, for_ms=int(1000 * seconds), reason=shortened(self.reason or _STOPPING))
+        request.update(round=self._round.number, for_ms=int(1000 * seconds), reason=shortened(self.reason))
         answer = membership.call("Rendezvous/Hold", request, max(timeout, 0.01))
         self._has_job_ended = answer["run"]["state"] == "CLOSED"
 
@@ -117,7 +116,7 @@ class RoundHold:
                 self._processes.resume()
                 self._resumed_at = time.monotonic()
             self.state = state
-        if self.reason or state != Hold.UNAVAILABLE:
+        if membership.frozen_since is None and (self.reason or state != Hold.UNAVAILABLE):
             log.warning("run %s: %s", membership.run, _NEWS[state])
 
 
@@ -125,5 +124,5 @@ _NEWS = {
     Hold.CONFIRMED: "the next round still waits for this node, so its workers continue",
     Hold.UNAVAILABLE: "the cluster does not hold the next round, so no save is waited for; that needs cluster version 7",
     Hold.EXPIRED: "the next round may begin without this node; its workers are frozen until the cluster answers",
-    Hold.LOST: "the next round has begun without this node, so its workers are killed",
+    Hold.LOST: "the cluster no longer holds the next round for this node, so its workers are killed",
 }
