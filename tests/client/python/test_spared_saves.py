@@ -95,6 +95,7 @@ def test_the_planned_save_of_a_preempted_node_outlasts_the_failure_of_another(st
     nodes.wait_for_output("makes a planned save")
     nodes.execute("a", "pathlib.Path(base + '.saved').touch(); job.saved()")
     assert nodes.agents["a"].wait(60) == 1 and (nodes.directory / "a.1.saved").exists()
+    assert "is ended although" not in nodes.output()
 
 
 def test_a_job_fails_during_a_save_and_its_next_launch_waits_for_that(start: Start) -> None:

@@ -63,6 +63,8 @@ class Ending:
         """After a signal to the agent, only a planned save may go on."""
         while self._saves.saving_ranks() and Action.WAIT in self._decide(None, self._limits.grace_seconds).values():
             self._pause(_LOOK_SECONDS)
+        for rank in self._saves.saved_pids():  # The log must not say that their save was cut off.
+            self._states.pop(rank, None)
 
     def kill_before_signal(self, number: int = signal.SIGTERM) -> None:
         """Kills the workers that cannot obey a signal, or must not. Call it alone if torch signals the others."""
