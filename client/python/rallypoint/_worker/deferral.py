@@ -15,7 +15,7 @@ child sends one byte when it begins to catch a fatal signal, and shuts its direc
 
 from __future__ import annotations
 
-import _signal
+import _signal  # type: ignore[import-not-found, unused-ignore]
 import _thread
 import atexit
 import contextlib
