@@ -60,7 +60,8 @@ class Outlook:
 
     def _ends_job(self, ended: Message) -> bool:
         """The blamed agent closes the run only when the cause is final."""
-        return any(
+        answer = self._describe(ended["reporter"] or ended["culprit"])
+        return answer["run"]["state"] == "CLOSED" or any(
             row["state"] == "SEATED" and (row["promise_reason"] == NO_RESTART_LEFT or not self._allows_restarts)
-            for row in self._describe(ended["reporter"] or ended["culprit"])["members"]
+            for row in answer["members"]
         )

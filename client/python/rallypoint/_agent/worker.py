@@ -28,7 +28,7 @@ _OUTPUT_SIZES_MAX = 64  # Older sizes of the error output are forgotten. The new
 _DUMPED_FRAME = re.compile(r'^  File "(.*)", line (\d+) in (.*)$', re.MULTILINE)
 
 
-def _stat(pid: int) -> tuple[str, float]:
+def _stat(pid: int | str) -> tuple[str, float]:
     """Returns the state of the process, and the CPU seconds of it and of its ended children."""
     try:
         with open(f"/proc/{pid}/stat", "rb") as file:
@@ -101,8 +101,10 @@ class Worker:
         """Its main thread has ended, and its exit code comes when the kernel has released the rest."""
         return _stat(self.pid)[0] == "Z" and self.is_alive()
 
-    def cpu_seconds(self) -> float:
-        return sum(_stat(pid)[1] for pid in descendants(self.pid))
+    def cpu_seconds(self) -> tuple[float, float]:
+        """Returns those of all threads, and those of the script's main thread."""
+        main = self.last_answer["pid"] if self.last_answer else self.pid
+        return sum(_stat(pid)[1] for pid in descendants(self.pid)), _stat(f"{main}/task/{main}")[1]
 
     def is_process_stopped(self) -> bool:
         return _stat(self.last_answer["pid"] if self.last_answer else self.pid)[0] == "T"

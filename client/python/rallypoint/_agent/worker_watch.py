@@ -20,7 +20,9 @@ _GAP_SECONDS = 2.0  # A save may pause for so long between two files.
 _ALL_GAPS_SECONDS = 10.0  # A worker that pauses for longer in total begins one save after another.
 _TRAINING_STEPS = 3  # Fewer steps may have been under way when the round ended.
 _CPU_WINDOW_SECONDS = 1.0
-_BUSY_SHARE = 0.1  # The probe and idle threads use less of a core.
+# The shares of a core from which all threads, or the main thread, are at work. The first is above what the probe uses.
+# The second is low, because a worker gets little of an overloaded machine.
+_BUSY_SHARES = (0.1, 0.025)
 _SAVING_CALL = re.compile(r"(^|\.)(?!\w*(load|restore|resume))\w*(save|checkpoint|ckpt|snapshot)\w*$", re.IGNORECASE)
 _CATCHES_PEER_ERROR = re.compile(r"\b(BaseException|Exception|RuntimeError|Dist\w*Error)\b")
 
@@ -162,8 +164,9 @@ class WorkerWatch:
         read_at, cpu_seconds = self._cpu
         if now - read_at >= _CPU_WINDOW_SECONDS:
             self._cpu = now, self.worker.cpu_seconds()
+            shares = [(after - before) / (now - read_at) for before, after in zip(cpu_seconds, self._cpu[1])]
             # A wait for NCCL uses the CPU too, and only the probe can tell the two apart.
-            if answer and self._cpu[1] - cpu_seconds >= _BUSY_SHARE * (now - read_at):
+            if answer and any(share >= least for share, least in zip(shares, _BUSY_SHARES)):
                 self._busy_at = now
         if answer is None or answer["position"] != self._answer.get("position"):
             self._moved_at = now
