@@ -1,4 +1,5 @@
 """What was acknowledged is there: through kill -9 of one member after the other, of all at once, restarts, snapshots."""
+import itertools
 import random
 import threading
 import time
@@ -158,23 +159,29 @@ def test_a_member_that_missed_the_log_catches_up_by_a_snapshot_with_its_history(
     writes = 1200 if own else 6000  # etcd keeps 5000 entries for a follower.
     cluster = make_cluster(3, "--snapshot-count", "100")
     behind = cluster.followers()[0]
-    behind.kill()
-    writer = KeyWriter("missed", cluster.others(behind))
-    writer.start()
-    wait_for(f"{writes} writes", lambda: len(writer.acknowledged) >= writes or writer.error, 300)
-    writer.finish()
-    cluster.leader().kill()  # Only a leader keeps the log for a follower that is away.
-    behind.start().wait_healthy()
+    attempts = itertools.count(1)
 
-    def caught_up():
-        answer = behind.read(f"/load/missed/{writes}")
-        return answer.status == 200
-    wait_for(f"{behind} caught up", caught_up, 30)
-    writer.check(behind)
-    assert not own or any("made a snapshot" in node.log_path.read_text() for node in cluster.nodes)
-    event = cluster.leader().read(f"/load/missed/{writes}").json["node"]
-    seen = behind.read("/load/missed", wait="true", recursive="true", waitIndex=str(event["modifiedIndex"])).json
-    assert seen["node"]["key"] == f"/load/missed/{writes}", "the history came with the snapshot"
+    def catches_up_by_snapshot():
+        """Members cut their logs by a timer and do not show when, so each attempt stays away for longer."""
+        attempt = next(attempts)
+        behind.kill()
+        writer = KeyWriter(f"missed{attempt}", cluster.others(behind))
+        writer.start()
+        wait_for(f"{writes} writes", lambda: len(writer.acknowledged) >= writes or writer.error, 300)
+        writer.finish()
+        time.sleep(2 * attempt)
+        leader = cluster.leader()
+        leader.kill()  # Only a leader keeps the log for a follower that is away.
+        writer.check(behind.start().wait_healthy())
+        leader.start().wait_healthy()
+        return (not own or "installed a snapshot" in behind.log_path.read_text()) and writer
+
+    writer = wait_for("a snapshot is installed", catches_up_by_snapshot, 120)
+    folder = f"/load/{writer.name}"
+    key = f"{folder}/{writer.acknowledged[-100]}"
+    event = cluster.leader().read(key).json["node"]
+    seen = behind.read(folder, wait="true", recursive="true", waitIndex=str(event["modifiedIndex"])).json
+    assert seen["node"]["key"] == key, "the history came with the snapshot"
 
 
 def test_a_ttl_outlives_the_leader_and_ends_on_time(cluster, figure):
