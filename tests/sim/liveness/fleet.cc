@@ -77,8 +77,11 @@ void Fleet::check_older_rounds(const rendezvous::Run& run) {
 
 void Fleet::check_fence(const Port& port) {
   const rendezvous::Run* run = port.node->loop->machine().rally().runs().find("job");
-  if (run != nullptr) check_older_rounds(*run);
-  if (has_violation_ || run == nullptr || !run->row().broken() || run->row().culprit().empty()) return;
+  // A member that is behind may lack the news that an interrupted round goes on.
+  if (run == nullptr || run->row().serial() < newest_serial_) return;
+  newest_serial_ = run->row().serial();
+  check_older_rounds(*run);
+  if (has_violation_ || !run->row().broken() || run->row().culprit().empty()) return;
   const SimAgent& lost = agents.at(std::stoul(run->row().culprit()));
   const bool has_run_since_stop = now() - kStep >= lost.stopped_until;
   has_violation_ = lost.round() == run->row().last_round() && lost.workers == SimAgent::Workers::kRunning &&

@@ -57,6 +57,7 @@ class Fleet {
 
   server::TestNodes nodes_{{1, 2, 3}};
   std::vector<Instant> wake_times_;
+  uint64_t newest_serial_ = 0;
   uint64_t checked_round_ = 0;
   bool has_violation_ = false;
 };
