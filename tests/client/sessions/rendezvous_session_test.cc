@@ -343,6 +343,26 @@ TEST_F(Session, AnAgentThatKeptItsContactDeclinesAnInterruptedRoundAtOnce) {
   EXPECT_EQ(last_news().what, News::What::kBroken);
 }
 
+TEST_F(Session, AnAgentStopsWaitingForAnInterruptedRoundIfAProxyRefusesResume) {
+  auto resumable = settings();
+  resumable.resumable = true;
+  session = RendezvousSession(resumable);
+  fail(become_member().id);
+  pass(Duration::seconds(6));
+  const std::string interrupted = news(12, [](auto& response) { response.set_broken(true), response.set_interrupted(true); });
+  int refusals = 0;
+  for (const Instant end = now + liveness::kReturnSpread + Duration::seconds(1); now < end; pass(RendezvousSession::kTick)) {
+    for (const auto& send : session.take_actions().sends) {
+      const bool is_resume = send.method.ends_with("/Resume");
+      refusals += is_resume ? 1 : 0;
+      if (is_resume) fail(send.id);
+      else if (watch_in(send).node().empty()) session.answered(send.id, Status::ok(), interrupted, now);
+    }
+  }
+  EXPECT_GT(refusals, 2);
+  EXPECT_FALSE(session.is_member());
+}
+
 /// The cluster's answer to Describe is `described_`, and it knows no other call's round.
 class SessionWithoutItsRound : public Session {
  protected:
