@@ -122,6 +122,8 @@ inline constexpr ClusterVersion kPlainTexts = ClusterVersion::k6;
 inline constexpr ClusterVersion kHolds = ClusterVersion::k7;
 /// A round leaves an agent of the last one out only when that must have frozen its workers.
 inline constexpr ClusterVersion kFencedRejoin = ClusterVersion::k7;
+/// A seated agent whose member does not report gets liveness::unreported_limit_ms(). A challenger waits too.
+inline constexpr ClusterVersion kFencedLoss = ClusterVersion::k7;
 /// A round goes on if all its agents return after they have lost contact.
 inline constexpr ClusterVersion kInterruptions = ClusterVersion::k7;
 /// A run keeps the traits of agents, and a drain also matches their address and host.

@@ -14,11 +14,13 @@
 // The fence comes kNotice early because a member may answer PINGs for that long after it lost the leader.
 // Below cluster version 3 a leader may wait only reconnect_ms after the member hung up, so the fence is at
 // 11.5 there. JoinResponse.long_grace tells the agent which of the two holds.
+// No fence is earlier than that. With a short heartbeat_ms the leader waits longer: unreported_limit_ms().
 //
 // The rule assumes that:
 //  - both ends see a reset by a third party within kFenceMargin of each other,
 //  - a member that can read through the leader also reports to it within kFenceMargin,
 //  - a member notices within kLeaderMissed that it has no leader,
+//  - below cluster version 7, and without long_grace, an agent hears it when its member sends it away,
 //  - the agent runs whenever its workers do, and its clock counts the time in which it did not.
 // Where they fail, the attempt number still keeps stale workers from writing to the cluster.
 #pragma once
@@ -75,7 +77,7 @@ inline constexpr Duration kBetweenCalls = Duration::seconds(1);
 // ---- the leader ----
 /// A member that has not reported for this long no longer counts as holding any call.
 inline constexpr Duration kMemberSilent = Duration::seconds(2);
-/// A new agent waits this much longer than the silence limit for the old agent of its name to be lost.
+/// A new agent waits this much longer than the leader does for the old agent of its name.
 inline constexpr Duration kChallengeExtra = Duration::seconds(3);
 
 /// An agent notices silence within this time, and a member does not hang up sooner.
@@ -84,6 +86,12 @@ inline constexpr Duration kNotice = Duration::seconds(9);
 /// How long an agent may be silent. Replicated rows depend on this formula.
 constexpr int64_t silence_limit_ms(int64_t heartbeat_ms, int64_t reconnect_ms) {
   return std::max(heartbeat_ms, kNotice.us / 1000 + reconnect_ms);
+}
+
+/// How long the leader waits for an agent whose member does not report. That member may answer PINGs for
+/// kNotice, and the agent needs as long again to notice silence. Replicated rows depend on this formula.
+constexpr int64_t unreported_limit_ms(int64_t heartbeat_ms, int64_t reconnect_ms) {
+  return std::max(heartbeat_ms, 2 * kNotice.us / 1000 + reconnect_ms);
 }
 
 /// How long the leader waits for an agent after a member has ended its call. At least reconnect_ms.

@@ -183,7 +183,7 @@ void RunAgents::clear_histories() {
 
 void RunAgents::challenge(NodeRecord& record, const v1::Node& node) {
   const int64_t until =
-      context_.now_us() + liveness::kChallengeExtra.us + deadlines_.timeouts(record.row).silent_ms() * 1000;
+      context_.now_us() + liveness::kChallengeExtra.us + deadlines_.timeouts(record.row).unreported_ms * 1000;
   const bool again =
       record.row.has_challenger() && record.row.challenger().incarnation() == node.incarnation();
   roster_.edit(record, [&](v1::Member& row) {

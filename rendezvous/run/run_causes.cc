@@ -38,7 +38,7 @@ void RunCauses::mark_cause_provisional(Doubt doubt, const NodeRecord& reporter) 
   row_.set_cause_doubt(doubt);
   if (!context_.has(since::kProvisionalCauses)) return;
   // Twice the limit, because a new leader restarts every agent's silence limit.
-  row_.set_cause_final_us(context_.now_us() + 2 * deadlines_.timeouts(reporter.row).silent_ms() * 1000);
+  row_.set_cause_final_us(context_.now_us() + 2 * deadlines_.timeouts(reporter.row).unreported_ms * 1000);
 }
 
 bool RunCauses::is_better_cause(const v1::FailRequest& request, int64_t raised_us) const {

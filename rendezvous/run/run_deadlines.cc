@@ -26,8 +26,11 @@ int64_t RunDeadlines::last_call_end_us() const {
 AgentTimeouts RunDeadlines::timeouts(const v1::Member& record) const {
   AgentTimeouts timeouts{row_.config().heartbeat_ms(), row_.config().reconnect_ms()};
   if (record.state() != v1::SEATED) return timeouts;
-  return {std::max(timeouts.heartbeat_ms, round_->heartbeat_ms()),
-          std::max(timeouts.reconnect_ms, round_->reconnect_ms())};
+  AgentTimeouts seated{std::max(timeouts.heartbeat_ms, round_->heartbeat_ms()),
+                       std::max(timeouts.reconnect_ms, round_->reconnect_ms())};
+  if (context_.has(since::kFencedLoss))
+    seated.unreported_ms = liveness::unreported_limit_ms(seated.heartbeat_ms, seated.reconnect_ms);
+  return seated;
 }
 
 bool RunDeadlines::is_empty() const {

@@ -23,6 +23,7 @@ namespace rallypoint::rendezvous {
 /// times of its round, so shorter times apply only from the next round on.
 struct AgentTimeouts {
   int64_t heartbeat_ms = 0, reconnect_ms = 0;
+  int64_t unreported_ms = silent_ms();  ///< replaces silent_ms() if the agent's member does not report
   /// Includes the time that an agent needs to find out that its connection is dead.
   [[nodiscard]] int64_t silent_ms() const { return liveness::silence_limit_ms(heartbeat_ms, reconnect_ms); }
 };

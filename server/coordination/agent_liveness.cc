@@ -152,6 +152,7 @@ void AgentLiveness::start_countdown(const std::string& agent, TrackedAgent& trac
   tracked.why = why;
   tracked.since = now;
   Duration time = Duration::millis(why == End::kBroken ? timeouts.reconnect_ms : timeouts.silent_ms());
+  if (why == End::kUnknown) time = Duration::millis(timeouts.unreported_ms);
   if (why == End::kGivenUp) time = liveness::grace(timeouts.heartbeat_ms, timeouts.reconnect_ms);
   if (why == End::kBroken && !is_challenger && seat->has_challenger()) time = {};
   set_deadline(agent, tracked, now + time);
@@ -187,7 +188,7 @@ void AgentLiveness::member_gone(NodeId member, const RunBook& runs, Instant now)
   const auto it = reporters_.find(member);
   if (it == reporters_.end()) return;
   const auto held = it->second.held;
-  for (const std::string& agent : held) detach(it->second, agent, End::kAnswered, runs, now);
+  for (const std::string& agent : held) detach(it->second, agent, End::kUnknown, runs, now);
   reporters_.erase(it);
 }
 
@@ -203,7 +204,7 @@ void AgentLiveness::promote(const RunBook& runs, Instant now) {
       std::vector<AgentId> agents{{id, name, member.row.node().incarnation()}};
       if (member.row.has_challenger()) agents.push_back({id, name, member.row.challenger().incarnation()});
       for (const AgentId& agent : agents)
-        start_countdown(agent.key(), tracked_agents_[agent.key()], End::kAnswered, runs, now);
+        start_countdown(agent.key(), tracked_agents_[agent.key()], End::kUnknown, runs, now);
     }
   }
 }

@@ -6,8 +6,8 @@
 // The time that an agent has without a call (raft/base/liveness.h):
 //  - reconnect_ms if it closed its connection, and none if a new agent of its name waits for the seat;
 //  - liveness::grace() if the member ended the call, for example after silence;
-//  - the whole silence limit if the call was answered, if its member is gone, or after a change of the
-//  leader.
+//  - the whole silence limit if the call was answered;
+//  - liveness::unreported_limit_ms() if its member is gone, or after a change of the leader.
 // A promise does not extend these times: it excuses silent workers, not a silent agent.
 //
 // All times are on the leader's clock. Owned by the node loop, single-threaded; pure.
@@ -35,9 +35,10 @@ class AgentLiveness {
  public:
   /// How an agent's last call ended.
   enum class End : uint8_t {
-    kAnswered,  ///< also if its member is gone
-    kBroken,    ///< the agent has closed it
-    kGivenUp,   ///< the member has closed it, and the agent may not know that yet
+    kAnswered,
+    kBroken,   ///< the agent has closed it
+    kGivenUp,  ///< the member has closed it, and the agent may not know that yet
+    kUnknown,  ///< its member does not report, so the call may still be open
   };
 
   /// `session`: random per process.
@@ -57,7 +58,7 @@ class AgentLiveness {
   [[nodiscard]] bool on_report(NodeId from, const Bytes& message, const rendezvous::RunBook& runs,
                                Instant now);
   void member_gone(NodeId member, const rendezvous::RunBook& runs, Instant now);
-  /// This member has become the leader. Every agent gets its whole silence limit to be reported.
+  /// This member has become the leader. Every agent gets its whole time to be reported.
   void promote(const rendezvous::RunBook& runs, Instant now);
   void demote();
   /// Extends all deadlines after the event loop was blocked for `time`.

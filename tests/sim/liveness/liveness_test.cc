@@ -204,6 +204,25 @@ TEST(Liveness, TheFenceHoldsAtAMemberThatWakesUpWithoutALeader) {
   }
 }
 
+/// The member answers PINGs while the leader counts, and the answer that sends the agent away is lost.
+TEST(Liveness, TheFenceHoldsIfAnAgentIsCutOffSoonAfterItsMember) {
+  for (uint64_t seed = 1; seed <= setting("RALLY_SEEDS", 40); ++seed) {
+    SCOPED_TRACE(seed);
+    Fleet::Options options{.agents = 2, .seed = seed};
+    options.config.set_heartbeat_ms(seed % 5 == 0 ? 30'000 : 12'000);
+    Fleet fleet(options);
+    fleet.run(fleet.up_to(liveness::kPingInterval));
+    SimAgent& agent = fleet.agents[0];
+    server::TestNode& member = *agent.port()->node;
+    agent.can_dial = false;
+    member.cut_off = true;
+    if (seed % 2 == 0) hold(fleet, member.stopped, fleet.up_to(liveness::kNotice));
+    fleet.run(liveness::kLeaderlessMax);
+    agent.cut_until = kForever;
+    fleet.run_until([&] { return fleet.agents[1].stops == 1; });
+  }
+}
+
 /// The agents lose their contact one after the other, and get it back two seconds apart.
 void take_proxy_away(Fleet& fleet, Duration time) {
   for (SimAgent& agent : fleet.agents) {

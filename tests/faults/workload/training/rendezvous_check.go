@@ -15,6 +15,8 @@ const (
 	fenceMargin = 500 * time.Millisecond
 	// hangUpTime is how long a member may hold the call of a dead agent, and then be missed by the leader.
 	hangUpTime = 12 * time.Second
+	// unreportedExtra is what a seated agent gets beyond silenceLimit if its member does not report.
+	unreportedExtra = 18*time.Second + reconnectTime - silenceLimit
 	// noticeSlack covers the member's report, the leader's tick and the commit.
 	noticeSlack = 2 * time.Second
 )
@@ -136,7 +138,7 @@ func (h *rendezvousHistory) noticeLimit(agent *agentRecord) time.Duration {
 		return graceTime + noticeSlack
 	}
 	// Each delayed call can restart the countdown.
-	limit := hangUpTime + silenceLimit*time.Duration(1+len(agent.Unanswered)) + noticeSlack
+	limit := hangUpTime + unreportedExtra + silenceLimit*time.Duration(1+len(agent.Unanswered)) + noticeSlack
 	return h.Faults.Longest(limit, death.At, never)
 }
 

@@ -135,7 +135,7 @@ func selfTestRendezvous() error {
 		rules.Rejects("summary", func(h record) { answer(h).Round.WorldSize++ }),
 		rules.Rejects("not the agent's", func(h record) { answer(h).Own.GroupRank = 1 }),
 		rules.Rejects("still in the run", func(h record) { noticeAfter(h, 10) }),
-		rules.Rejects("still in the run", func(h record) { noticeAfter(h, 31).Disturbed = true }),
+		rules.Rejects("still in the run", func(h record) { noticeAfter(h, 38).Disturbed = true }),
 		rules.Accepts(func(h record) { noticeAfter(h, 20).Disturbed = true }),
 		rules.Accepts(func(h record) { noticeAfter(h, 20); h.Faults = rules.Faults{{End: time.Minute}} }),
 		rules.Rejects("went on without", func(h record) { h.Agents[1].Views[0] = view{rules.At(23), running(2), running(2)} }),
