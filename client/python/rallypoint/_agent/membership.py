@@ -1,4 +1,4 @@
-"""One node's membership in a run: joining, the news of its round, why a round ended, and leaving.
+"""One node's membership in a run: joining, the news of its round, and leaving.
 
 A background thread receives the news. All waits raise torch's rendezvous errors.
 """
@@ -20,7 +20,6 @@ from .._visible import visible
 from ..errors import (
     DeadlineExceeded,
     FailedPrecondition,
-    InvalidArgument,
     NotFound,
     PermissionDenied,
     RallypointError,
@@ -31,15 +30,14 @@ from ..jobs import FINAL
 from ..security import Security
 from .join_errors import JobEnd, access_error, refusal_error, silence_error
 from .join_notices import JoinNotices
-from .known_texts import is_worker_failure
 from .node_check import NodeCheck
 from .node_facts import node_facts
+from .round_ends import costs_restart, has_caused_end, names_in, previous_from_history
 
 log = logging.getLogger("rallypoint.torchrun")
 
 Message = dict[str, Any]  # a protobuf message as JSON
 _UNIMPLEMENTED = 12  # gRPC's code
-_WORKER_FAILED_DOUBT = 1  # Run.cause_doubt
 # After a freeze, workers get as long as it lasted, within these bounds, to fail from timeouts that expired meanwhile.
 _AFTER_FREEZE_SECONDS_MIN, _AFTER_FREEZE_SECONDS_MAX = 10.0, 180.0
 _DESCRIBE_SECONDS = 10.0  # A waiting agent asks this often what it waits for.
@@ -308,7 +306,7 @@ class Membership:
         if not self.round.number and not self._notices.are_settings_confirmed:
             self._look_at_run()
         self._notices.seated(answer["differences"])
-        previous = answer.get("previous") or self._previous_from_history()
+        previous = answer.get("previous") or previous_from_history(self)
         self.has_seat, self._rerun_round = True, 0
         self.round = Round(
             number=int(answer["round"]["number"]),
@@ -400,54 +398,16 @@ class Membership:
         log.warning("run %s has succeeded; this node was not needed%s", self.run, note)
         return SystemExit(0)
 
-    # ---- why a round ended ----
-
-    def _previous_from_history(self) -> Message:
-        """Stands in for JoinResponse.previous, which clusters before version 3 do not send."""
-        if self.round.number:
-            with contextlib.suppress(RallypointError):
-                newest = int(self.call("Jobs/Show", {"job": self.run})["job"]["events"])
-                events = self.call("Jobs/History", {"job": self.run, "after": max(0, newest - 4)})["events"]
-                for event in reversed(events):
-                    if event["to"] == "JOB_RESTARTING":
-                        kind = "WORKER_FAILED" if is_worker_failure(event["cause"]) else ""
-                        return {"cause": event["cause"], "kind": kind}
-        return {}
-
     def is_to_blame(self) -> bool:
-        """Returns whether a worker of this node ended the round, and that costs a restart. Its workers must have ended.
-
-        When a machine dies, the workers of other nodes fail before the cluster notices the death. So the node that
-        reported the first failure waits here until each other node has rejoined or was found lost.
-        """
+        """Waits for the final cause of the round's end. This node's workers must have ended."""
         self._check.start()  # The other nodes run their checks before they rejoin.
-        began = time.monotonic()
-        while True:
-            try:
-                answer = self.hold("Rendezvous/Describe", {**self._brief(), "cause_of_round": self.round.number})
-            except (NotFound, InvalidArgument):  # The cluster has lost its data.
-                return False
-            if (ended := answer.get("ended")) and int(ended["round"]) == self.round.number:
-                return costs_restart(ended) and (ended["reporter"] or ended["culprit"]) == self.name
-            # Clusters before version 3 do not hold the call. Only one node per run polls like this.
-            if not self._is_suspected(answer["run"]):
-                return False
-            answer = self.call_patiently("Rendezvous/Describe", {"run": self.run})
-            waited = time.monotonic() - began
-            is_late = waited > 0.8 * int(answer["run"]["config"]["rejoin_ms"]) / 1000  # It would lose its seat soon.
-            if is_late or _names(answer, "SEATED") <= {self.name}:
-                return self._is_suspected(answer["run"])
-            time.sleep(0.1 + waited / 10)
-
-    def _is_suspected(self, run: Message) -> bool:
-        found = int(run["last_round"]), run["culprit"], run["cause_doubt"]
-        return found == (self.round.number, self.name, _WORKER_FAILED_DOUBT)
+        return has_caused_end(self)
 
     # ---- leaving ----
 
     def is_alone(self) -> bool:
         answer = self.call("Rendezvous/Describe", self._brief())
-        names = _names(answer, "WAITING", "SEATED", "SPARE", "DONE")
+        names = names_in(answer, "WAITING", "SEATED", "SPARE", "DONE")
         return int(answer.get("nodes_present", len(names))) == len(names & {self.name})
 
     def finish(self, seconds: float, unless_notice: bool) -> bool:
@@ -511,12 +471,3 @@ class Membership:
         with contextlib.suppress(RallypointError):
             self.agent.do("stop", timeout=5.0)
         self._listener.join(1.0)
-
-
-def costs_restart(end: Message) -> bool:
-    """Takes a RoundEnd. A hang, and a failure after which a spare takes the culprit's seat, cost only the budget."""
-    return end.get("kind") == "WORKER_FAILED" and not end.get("hung") and not end.get("replaced")
-
-
-def _names(description: Message, *states: str) -> set[str]:
-    return {member["node"]["name"] for member in description["members"] if member["state"] in states}

@@ -9,7 +9,8 @@ from ..errors import RallypointError
 from .ending_rule import Cause, NextRound
 from .join_errors import JobEnd
 from .known_texts import NO_RESTART_LEFT
-from .membership import Membership, Message, costs_restart
+from .membership import Membership, Message
+from .round_ends import costs_restart
 
 _CALL_SECONDS = 2.0
 _PAUSE_SECONDS = 0.2
