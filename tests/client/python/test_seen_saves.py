@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 import pytest
 from cluster import wait_for
+from rallypoint._agent import worker_watch
 from rallypoint._agent.ending_rule import WorkerState
 from rallypoint._agent.worker import Worker, ask, observe
 from rallypoint._agent.worker_watch import WorkerWatch
@@ -124,6 +125,38 @@ def test_only_an_upload_of_the_main_thread_can_wait_in_its_collective(start: Sta
     worker.moved_at -= 1000
     state = looker(worker)()
     assert state.is_announced and (state.quiet_seconds >= 1000) == is_quiet
+
+
+@pytest.mark.parametrize(("work", "is_quiet"), [("time.sleep(1)", True), ("pass", False)])
+def test_a_save_in_a_child_is_quiet_while_that_child_is_idle(start: Start, work: str, is_quiet: bool) -> None:
+    worker, process = start(f"""
+import multiprocessing, threading
+__name__, pipe, parent = "torch.distributed.checkpoint", multiprocessing.Pipe(), os.getpid()
+if not os.fork():
+    while os.getppid() == parent: {work}
+    os._exit(0)
+def save(): pipe[0].recv()
+threading.Thread(target=save).start()
+input("\\n")""")
+    process.stdout.readline()
+    look = looker(worker)
+    wait_for("the save", lambda: look().save, 60)
+    time.sleep(5.1)
+    assert (look().quiet_seconds > 5) == is_quiet
+
+
+@pytest.mark.parametrize(("name", "is_spared"), [("model.pt", True), ("samples.log", False)])
+def test_routine_saves_of_a_worker_that_trains_on_do_not_hide_a_checkpoint(
+    start: Start, monkeypatch: pytest.MonkeyPatch, name: str, is_spared: bool
+) -> None:
+    worker, process = start(f"{WRITE}def save(): write('{name}', b'x')\nsave()")
+    process.stdout.readline()
+    answer = wait_for("its answer", lambda: ask([worker], b"t")[0], 60)
+    began, watch = time.monotonic(), WorkerWatch(worker)
+    assert watch.look(answer, False, False).save
+    monkeypatch.setattr(worker_watch, "QUIET_SECONDS", time.monotonic() - began)
+    time.sleep(worker_watch.QUIET_SECONDS)
+    assert bool(watch.look({**answer, "steps": 100}, False, False).save) == is_spared
 
 
 def test_a_counted_step_is_progress_without_any_collective(start: Start) -> None:

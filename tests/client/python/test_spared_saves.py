@@ -2,11 +2,16 @@
 
 # ruff: noqa: F811 (The fixture `start` is imported.)
 
+import os
+import shlex
 import signal
+import subprocess
+import sys
 import time
 
 import pytest
 from cluster import Cluster, wait_for
+from rallypoint._agent.processes import WorkerProcesses
 from test_supervision import Nodes, Start, is_frozen, start  # noqa: F401 (fixture)
 from training import command_line
 
@@ -73,6 +78,53 @@ def test_a_frozen_save_goes_on_if_its_round_has_broken_meanwhile(start: Start, c
     nodes.agents["a"].send_signal(signal.SIGCONT)
     nodes.execute("a", "time.sleep(1); pathlib.Path(base + '.saved').touch()")
     assert (nodes.directory / "a.1.saved").exists()
+
+
+def test_a_spared_save_outlasts_a_freeze_before_its_round_is_over(start: Start, cluster: Cluster) -> None:
+    nodes = start("1", "", conf="reconnect_timeout=8", restarts=1)
+    nodes.launcher = [*nodes.launcher, "--nproc_per_node=2"]
+    script = nodes.directory / "worker.py"
+    script.write_text('import os; os.environ["RALLYPOINT_NODE"] = "ab"[int(os.environ["RANK"])]' + script.read_text())
+    nodes.start_agent("a")
+    nodes.execute("a", BEGIN_SAVE)
+    other = nodes.worker("b")["pid"]
+    for member in cluster.nodes:
+        member.kill()
+    os.kill(other, signal.SIGKILL)
+    nodes.wait_for_output("its workers are frozen")
+    time.sleep(1)
+    for member in cluster.nodes:
+        member.start()
+    nodes.execute("a", "is_done.set(); pathlib.Path(base + '.saved').touch()")
+    assert (nodes.directory / "a.1.saved").exists()
+    nodes.worker("a", 2)
+
+
+@pytest.mark.current_torch
+def test_the_next_round_waits_for_a_script_that_outlives_its_shell(start: Start) -> None:
+    nodes = start("2", "", restarts=1)
+    nodes.launcher = [*nodes.launcher, "--no_python"]
+    nodes.script = ["sh", "-c", shlex.join([sys.executable, *nodes.script]) + "; exit $?"]
+    for name in "ab":
+        nodes.start_agent(name)
+    nodes.execute("a", f"signal.signal(signal.SIGTERM, lambda *_: exec({BEGIN_SAVE!r}, globals()))")
+    nodes.execute("b", "sys.exit(1)")
+    wait_for("the job shows the save", lambda: "a.1.ckpt" in waiting_for(nodes) or nodes.job.show().round > 1, 60)
+    assert nodes.job.show().round == 1
+    nodes.execute("a", "os._exit(0)")
+    nodes.worker("a", 2)
+
+
+def test_workers_are_frozen_again_after_somebody_has_continued_them() -> None:
+    with subprocess.Popen(["sleep", "600"]) as process:
+        processes = WorkerProcesses([process.pid])
+        try:
+            processes.freeze()
+            process.send_signal(signal.SIGCONT)
+            assert processes.freeze() == [process.pid]
+            wait_for("it is frozen", lambda: is_frozen(process.pid), 10)
+        finally:
+            process.kill()
 
 
 def test_a_save_goes_on_after_its_agent_was_stopped(start: Start) -> None:

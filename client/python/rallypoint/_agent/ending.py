@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
+import os
 import signal
 import time
 
 from .._visible import visible
-from .ending_rule import Action, Cause, Hold, Situation, WorkerState, decide, reason_to_spare
+from .ending_rule import Action, Cause, Hold, NextRound, Situation, WorkerState, decide, reason_to_spare
 from .membership import Membership, log
 from .outlook import Outlook
 from .processes import WorkerProcesses, descendants, send, send_to_group
@@ -44,15 +46,15 @@ class Ending:
         self._running_seconds = self._frozen_seconds = 0.0
         self._watches: dict[int, WorkerWatch] = {}  # by rank, until the worker ends or is killed
         self._states: dict[int, WorkerState] = {}
+        self._scripts: dict[int, Worker] = {}  # by rank; they run below a shell that has got its signal
+        self._unsignalled: set[int] = set()  # ranks whose script is outside of its shell's process group
         self._logged: set[int] = set()
         self._due: dict[int, Action] = {}  # what spare() has decided last
 
     def spare(self) -> None:
         """Returns when the workers are due for their signal."""
-        membership = self._membership
-        if self._timed_at is None and membership.frozen_since is not None and self._may_complete_frozen_save():
-            log.warning("run %s: the cluster holds the next round, so the workers complete their save", membership.run)
-            membership.end_freeze()
+        if self._timed_at is None:
+            self._continue_frozen_save()
         while not self._due and (actions := self._decide(None, self._limits.grace_seconds)):
             if Action.WAIT in actions.values():
                 self._pause(_LOOK_SECONDS)
@@ -85,6 +87,7 @@ class Ending:
         while self._watches:
             self._pause(_LOOK_SECONDS)
             self._act(self._decide(signalled_at, grace_seconds), number)
+            self._signal_scripts(number)
         self._pause(_KILL_SECONDS)
         self.close()
 
@@ -95,34 +98,59 @@ class Ending:
     def close(self) -> None:
         self._hold.close()
 
+    def _continue_frozen_save(self) -> None:
+        membership = self._membership
+        if membership.frozen_since is not None and self._may_complete_frozen_save():
+            log.warning("run %s: the cluster holds the next round, so the workers complete their save", membership.run)
+            membership.end_freeze()
+
     def _may_complete_frozen_save(self) -> bool:
         """The loss of a machine that also had a member can freeze the other nodes just before their round ends."""
-        membership = self._membership
-        if membership.end_cause is None or not membership.has_seat or membership.is_closed or self.is_told_to_stop:
+        if self._membership.end_cause is None or not self._may_get_hold() or self.is_told_to_stop:
             return False
         writings = (Writes(worker.pid).look() for worker in self._workers if worker.is_alive())
         is_saving = self._saves.saving_ranks() or any(writing and not writing.is_on_trial for writing in writings)
-        return bool(is_saving or self._hold.reason) and self._hold.confirm()
+        return bool(is_saving or self._has_seen_save() or self._hold.reason) and self._hold.confirm()
+
+    def _may_get_hold(self) -> bool:
+        """A frozen agent takes any blame for the loss of its seat, also that for its own worker's failure."""
+        return (self._membership.has_seat or self.has_failed_here) and not self._membership.is_closed
+
+    def _has_seen_save(self) -> bool:
+        return any(state.save for state in list(self._states.values()))  # The guard's thread asks too.
+
+    def _hold_state(self) -> Hold:
+        """Workers that the fence has frozen wait for the cluster only in the middle of a save."""
+        state = self._hold.state
+        if self._membership.frozen_since is None:
+            return state
+        may_continue = self._may_get_hold() and state in (Hold.CONFIRMED, Hold.EXPIRED)
+        # The fence does not reach a script whose shell has ended.
+        return Hold.EXPIRED if may_continue and self._has_seen_save() and not self._scripts else Hold.LOST
 
     def _seconds(self) -> float:
         """Returns the time that the workers have had."""
         before, self._timed_at = self._timed_at, time.monotonic()
         if before is None:
             self._watches = {worker.rank: WorkerWatch(worker) for worker in self._workers if worker.is_alive()}
-        elif self._hold.state == Hold.EXPIRED:
+        elif self._hold_state() == Hold.EXPIRED:
             self._frozen_seconds += self._timed_at - before
         else:
             self._running_seconds += self._timed_at - before
         return self._running_seconds
 
     def _pause(self, seconds: float) -> None:
-        deadline = time.monotonic() + seconds
-        while any(worker.is_alive() for worker in self._workers) and time.monotonic() < deadline:
+        deadline, workers = time.monotonic() + seconds, [*self._workers, *self._scripts.values()]
+        while any(worker.is_alive() for worker in workers) and time.monotonic() < deadline:
             time.sleep(_EXIT_POLL_SECONDS)
 
     def _decide(self, signalled_at: float | None, grace_seconds: float) -> dict[int, Action]:
         seconds = self._seconds()
-        self._watches = {rank: watch for rank, watch in self._watches.items() if watch.worker.is_alive()}
+        self._watches = {rank: watch for rank, watch in self._watches.items() if self._follow(watch)}
+        if self._hold_state() == Hold.EXPIRED:
+            self._continue_frozen_save()
+            for watch in self._watches.values():
+                watch.note_freeze()
         is_seen = True
         if self._watches and not self.is_told_to_stop and self._membership.frozen_since is None:
             self._outlook.refresh()
@@ -130,7 +158,7 @@ class Ending:
         saved = self._saves.saved_pids()
         states = {rank: self._states.get(rank, WorkerState()) for rank in self._watches}
         states = {rank: dataclasses.replace(state, has_saved=rank in saved) for rank, state in states.items()}
-        hold = self._hold.state if self._membership.frozen_since is None else Hold.LOST
+        hold = self._hold_state()
         situation = Situation(
             cause=self._cause(),
             next_round=self._outlook.next_round,
@@ -145,6 +173,37 @@ class Ending:
         )
         self._report(situation, states)
         return decide(situation, states)
+
+    def _adopt_script(self, watch: WorkerWatch) -> None:
+        """Torch lets a script outlive its shell, although the next round gives its rank to another worker."""
+        shell = watch.worker
+        if watch.script_pid == shell.pid:
+            return
+        self._scripts[shell.rank] = script = Worker(shell.rank, watch.script_pid, shell.folder)
+        self._hold.adopt(script)
+        with contextlib.suppress(OSError):
+            if os.getpgid(script.pid) != shell.pid:
+                self._unsignalled.add(shell.rank)
+
+    def _follow(self, watch: WorkerWatch) -> bool:
+        """Returns whether the rank still runs. A script takes the place of its shell while a round may follow."""
+        script = self._scripts.get(watch.worker.rank)
+        if script is None or (script is not watch.worker and watch.worker.is_alive()):
+            return watch.worker.is_alive()
+        if self._cause() == Cause.TOLD_TO_STOP or self._outlook.next_round == NextRound.NONE:
+            del self._scripts[script.rank]
+            return False
+        watch.follow(script)
+        return script.is_alive()
+
+    def _signal_scripts(self, number: int) -> None:
+        """A shell may have passed its signal on, and a second one must not interrupt the handler."""
+        for rank in self._unsignalled & self._watches.keys():
+            watch = self._watches[rank]
+            if watch.worker is self._scripts[rank] and not watch.may_be_obeying():
+                self._unsignalled.remove(rank)
+                watch.note_signal()
+                send([watch.worker.pid], number)
 
     def _cause(self) -> Cause:
         if self.is_told_to_stop:
@@ -191,6 +250,7 @@ class Ending:
             if action == Action.SIGNAL:
                 log.warning("run %s: rank %d gets the closing signal %s", run, rank, signal.Signals(number).name)
                 watch.note_signal()
+                self._adopt_script(watch)
                 send_to_group(worker.pid, number)
             elif action == Action.KILL_SAVED:
                 self._kill_saved(worker, number)
@@ -205,6 +265,8 @@ class Ending:
                     send_to_group(worker.pid, signal.SIGKILL)
                 worker.kill_if_stopped()
                 send([worker.pid], signal.SIGKILL)
+                if (script := self._scripts.get(rank)) and script.is_alive():
+                    send([script.pid], signal.SIGKILL)
                 del self._watches[rank]
 
     def _kill_saved(self, worker: Worker, number: int) -> None:

@@ -88,16 +88,18 @@ class WorkerProcesses:
             self._start_times.update({pid: start for pid in pids if (start := _start_time(pid)) is not None})
 
     def freeze(self) -> list[int]:
-        """Returns all frozen processes, parents first."""
+        """Returns all frozen processes, parents first. Those that somebody else has continued are stopped again."""
         with self._lock:
             roots = self._roots()
+            stopped: list[int] = []
             while True:  # A process may start another one before its signal arrives.
-                found = [pid for root in roots for pid in descendants(root) if pid not in self._frozen]
+                found = [pid for root in roots for pid in descendants(root) if pid not in stopped]
                 found = [pid for pid in found if not _frees_shared_memory(pid)]
                 if not found:
+                    self._frozen = list(dict.fromkeys(self._frozen + stopped))
                     return list(self._frozen)
                 send(found, signal.SIGSTOP)
-                self._frozen += found
+                stopped += found
 
     def freeze_for_agent(self) -> list[int]:
         """Freezes the workers and forgets that, because the agent may continue them at any time."""

@@ -25,6 +25,7 @@ _LEASE_SECONDS = 6.0  # If this node dies, the next round is late by this time a
 _LEASE_SECONDS_PER_NODE = 0.003  # The nodes of a large job renew less often.
 _MARGIN_SECONDS = 0.5  # the time to freeze the workers
 _RETRY_SECONDS = 0.1
+_CONFIRM_TRIES = 3  # Each is short, so that most of the lease is left when the workers continue.
 _UNIMPLEMENTED = 12  # gRPC's code
 
 
@@ -35,10 +36,10 @@ class RoundHold:
         self.reason = ""  # why the workers are spared; the cluster then expects no report of a failure
         self.state = Hold.CONFIRMED
         self._resumed_at = -math.inf  # the end of the last freeze
-        self._membership, self._round, self._workers = membership, membership.round, workers
+        self._membership, self._round, self._workers = membership, membership.round, list(workers)
         self._processes = WorkerProcesses(worker.pid for worker in workers)
         self._lease_seconds = _LEASE_SECONDS + _LEASE_SECONDS_PER_NODE * self._round.nodes
-        self._has_job_ended = False
+        self._has_job_ended: bool | None = None  # by the newest answer; a new launch opens the run again
         self._lock, self._is_closed = threading.Lock(), threading.Event()
         threading.Thread(target=self._keep, name="rallypoint-hold", daemon=True).start()
 
@@ -48,14 +49,20 @@ class RoundHold:
             self._is_closed.set()
             self._processes.kill_frozen()
 
+    def adopt(self, script: Worker) -> None:
+        """Covers a script that may outlive its worker's shell."""
+        self._workers.append(script)
+        self._processes.adopt([script.pid])
+
     def was_frozen_since(self, moment: float) -> bool:
         return self.state == Hold.EXPIRED or self._resumed_at >= moment
 
     def confirm(self) -> bool:
         """Returns whether workers may continue that the fence or the guard has frozen. Their round must be over."""
-        with contextlib.suppress(RallypointError):
-            self._renew(self._lease_seconds, self._lease_seconds / 2)
-            return True
+        for _ in range(_CONFIRM_TRIES):
+            with contextlib.suppress(RallypointError):
+                self._renew(self._lease_seconds, self._lease_seconds / 3)
+                return True
         return False
 
     def _keep(self) -> None:
@@ -102,21 +109,23 @@ class RoundHold:
 
     def _become(self, state: Hold) -> None:
         membership = self._membership
-        if state != Hold.LOST and (self._has_job_ended or membership.is_closed):
+        has_job_ended = membership.is_closed if self._has_job_ended is None else self._has_job_ended
+        if state != Hold.LOST and has_job_ended:
             state = Hold.CONFIRMED
         elif state != Hold.CONFIRMED and not membership.is_fenced:
             state = Hold.UNAVAILABLE
         with self._lock:
-            if self._is_closed.is_set() or state == self.state:
+            if self._is_closed.is_set():
                 return
+            is_news = state != self.state
             if state in (Hold.EXPIRED, Hold.LOST):
                 self.state = state
-                self._processes.freeze()
+                self._processes.freeze()  # each time, because they may have continued after confirm()
             elif self.state == Hold.EXPIRED and membership.frozen_since is None:
                 self._processes.resume()
                 self._resumed_at = time.monotonic()
             self.state = state
-        if membership.frozen_since is None and (self.reason or state != Hold.UNAVAILABLE):
+        if is_news and membership.frozen_since is None and (self.reason or state != Hold.UNAVAILABLE):
             log.warning("run %s: %s", membership.run, _NEWS[state])
 
 

@@ -38,6 +38,10 @@ def _stat(pid: int | str) -> tuple[str, float]:
         return "X", 0.0
 
 
+def cpu_seconds_below(pid: int) -> float:
+    return sum(_stat(child)[1] for child in descendants(pid)[1:])
+
+
 @dataclasses.dataclass
 class Wait:
     """A time in which a worker was seen to wait for other ranks, without any progress."""

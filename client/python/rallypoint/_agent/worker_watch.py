@@ -11,8 +11,9 @@ import warnings
 
 from .ending_rule import WorkerState
 from .evidence import is_library
+from .processes import descendants
 from .victims import CLEAN_UP_SECONDS, uncaught
-from .worker import Answer, Worker
+from .worker import Answer, Worker, cpu_seconds_below
 from .writes import QUIET_SECONDS, Kind, Writes, Writing
 
 _BLOCKED_SECONDS = 1.5  # A worker must stand at one instruction for so long. NCCL notes the end of a wait sooner.
@@ -23,6 +24,9 @@ _CPU_WINDOW_SECONDS = 1.0
 # The shares of a core from which all threads, or the main thread, are at work. The first is above what the probe uses.
 # The second is low, because a worker gets little of an overloaded machine.
 _BUSY_SHARES = (0.1, 0.025)
+# A child that uploads uses this share of a core, and one that waits for other ranks uses less.
+_UPLOAD_SHARE, _UPLOAD_WINDOW_SECONDS = 0.01, 5.0
+_PLANNED_SAVE = "makes a planned save"
 _SAVING_CALL = re.compile(r"(^|\.)(?!\w*(load|restore|resume))\w*(save|checkpoint|ckpt|snapshot)\w*$", re.IGNORECASE)
 _CATCHES_PEER_ERROR = re.compile(r"\b(BaseException|Exception|RuntimeError|Dist\w*Error)\b")
 
@@ -63,27 +67,26 @@ class _SaveWatch:
     def __init__(self, worker: Worker) -> None:
         self.written_at = worker.moved_at  # or when the save was first seen
         self.is_announced = False
-        self._writes = Writes(worker.pid)
+        self.writes = Writes(worker.pid)
         self._began = self._looked_at = time.monotonic()
         self._is_first_look = True
         self._text, self._seen_at = "", 0.0  # of the last sign
         self._last_step = math.inf  # A later one shows that a save of the main thread is over.
         self._gap_seconds = 0.0
+        self._children_cpu = -math.inf, 0.0  # when it was read, and its seconds
 
     def look(self, sign: str, steps: int, answer: Answer) -> str:
         """`sign` is one that needs no file. `steps` are those since the round's end. Returns how the worker saves."""
-        writing, now = self._writes.look(), time.monotonic()
+        writing, now = self.writes.look(), time.monotonic()
         before, self._looked_at = self._looked_at, now
         is_first, self._is_first_look = self._is_first_look, False
         self.is_announced = writing is not None and writing.kind == Kind.ANNOUNCEMENT
         is_in_call = bool(sign and answer.get("saves_on_main_thread"))
-        # A worker that trains on may begin one save after another, or write data in each step.
-        is_routine = is_in_call or (writing and writing.kind == Kind.UNKNOWN)
-        if is_routine and steps >= _TRAINING_STEPS and now - self._began >= QUIET_SECONDS:
+        if steps >= _TRAINING_STEPS and self._is_routine(writing, is_in_call, now) and sign != _PLANNED_SAVE:
             return ""
         if writing and writing.written_at:
             self.written_at = max(self.written_at, writing.written_at)
-        elif not is_in_call and _is_background_upload(answer, writing):
+        elif not is_in_call and _is_background_upload(answer, writing) and self._is_uploading(answer, now):
             self.written_at = now
         if writing and writing.is_on_trial and not sign:
             return writing.text
@@ -99,6 +102,25 @@ class _SaveWatch:
                 self._text = ""
         return self._text
 
+    def _is_routine(self, writing: Writing | None, is_in_call: bool, now: float) -> bool:
+        """A worker that trains on may begin one save after another, or write data in each step."""
+        limit = self._began + QUIET_SECONDS
+        if now < limit or self.is_announced:
+            return False
+        if writing is None:
+            return is_in_call
+        return writing.kind == Kind.UNKNOWN or (is_in_call and writing.found_at >= limit)
+
+    def _is_uploading(self, answer: Answer, now: float) -> bool:
+        """The probe cannot see whether a child process that saves waits for other ranks."""
+        if not answer["saves_in_child"] or self.is_announced:
+            return True
+        read_at, before = self._children_cpu
+        if now - read_at < _UPLOAD_WINDOW_SECONDS:
+            return False
+        self._children_cpu = now, cpu_seconds_below(answer["pid"])
+        return read_at == -math.inf or self._children_cpu[1] - before >= _UPLOAD_SHARE * (now - read_at)
+
     def end(self) -> None:
         """The worker has confirmed its save, so no further file follows."""
         self._text = ""
@@ -110,7 +132,9 @@ class _SaveWatch:
 class WorkerWatch:
     def __init__(self, worker: Worker) -> None:
         self.worker = worker
-        self.script_pid = worker.pid  # The worker may be a shell that has started the script.
+        known = (worker.last_answer or {}).get("pid", worker.pid)
+        # The worker may be a shell that has started the script.
+        self.script_pid: int = known if known in descendants(worker.pid) else worker.pid
         self._save = _SaveWatch(worker)
         self._answer: Answer = {}  # the newest one
         self._state, self._stopped_at = WorkerState(has_stopped_work=True), 0.0  # The state is from before a stop.
@@ -118,6 +142,14 @@ class WorkerWatch:
         self._busy_at = self._moved_at = self._signalled_at = self._answered_at = time.monotonic()
         self._cpu = self._busy_at, worker.cpu_seconds()
         self._signalled_instruction: int | None = None
+
+    def follow(self, script: Worker) -> None:
+        """The shell has ended, and its script runs on."""
+        self.worker, self._save.writes.pid = script, script.pid
+
+    def may_be_obeying(self) -> bool:
+        """Returns whether it saved, ran a signal handler or was exiting at the last look."""
+        return bool(self._state.save or self._answer.get("is_in_handler") or self._answer.get("is_exiting"))
 
     def note_signal(self) -> None:
         """A worker that leaves its instruction after the signal has run its handler."""
@@ -142,7 +174,7 @@ class WorkerWatch:
             self._save.end()
         known = self._answer if now - self._answered_at < QUIET_SECONDS else {}  # A save may keep the GIL.
         call = "" if has_saved or self.worker.end() else known.get("save_call", "")
-        sign = "makes a planned save" if has_planned_save else call and f"is in {call}()"
+        sign = _PLANNED_SAVE if has_planned_save else call and f"is in {call}()"
         save = self._save.look(sign, self._steps, known)
         raised_at = [link[1] for link in uncaught(self.worker, answer["exception"])] if answer else []
         self._state = WorkerState(

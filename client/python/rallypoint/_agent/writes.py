@@ -74,6 +74,7 @@ class Writing:
     written_at: float | None  # by time.monotonic(); None if no file is written
     is_on_trial: bool = False  # The file may still turn out to hold metrics, or to be idle.
     thread: int = 0  # the one that has announced the save
+    found_at: float = 0.0  # when the file was first seen
 
 
 @dataclasses.dataclass
@@ -126,7 +127,7 @@ def _summarize(files: list[_File], announcer: int) -> Writing | None:
         return Writing("has announced a save", Kind.ANNOUNCEMENT, best.written_at if best else None, thread=announcer)
     if best is not None:
         is_on_trial = best.kind == Kind.UNKNOWN and not best.has_grown
-        return Writing(f"writes {best.path}", best.kind, best.written_at, is_on_trial)
+        return Writing(f"writes {best.path}", best.kind, best.written_at, is_on_trial, found_at=best.found_at)
     new = next((file for file in files if file.needs_second_look(now)), None)
     return Writing(f"writes {new.path}", Kind.UNKNOWN, None, is_on_trial=True) if new else None
 
@@ -135,7 +136,7 @@ class Writes:
     """Follows the files of one process and its descendants. One thread may use it."""
 
     def __init__(self, pid: int) -> None:
-        self._pid = pid
+        self.pid = pid
         self._files: dict[tuple[int, int], _File] = {}  # the open ones, by device and inode
         self._found: Writing | None = None
         self._scanner: threading.Thread | None = None
@@ -154,8 +155,8 @@ class Writes:
     def _scan(self) -> None:
         files: dict[tuple[int, int], _File] = {}
         announcer = 0
-        found = [file for pid in descendants(self._pid) for file in _open_files(pid)]
-        outputs = {path for link, path in found if link.endswith(("/fd/2", f"/{self._pid}/fd/1"))}
+        found = [file for pid in descendants(self.pid) for file in _open_files(pid)]
+        outputs = {path for link, path in found if link.endswith(("/fd/2", f"/{self.pid}/fd/1"))}
         for link, path in found:
             with contextlib.suppress(OSError):  # The file was closed meanwhile.
                 if match := _ANNOUNCEMENT.search(path):

@@ -422,7 +422,9 @@ class _Probe:
         others = list(map(_frames, threads.values()))
         # Another thread may wait for work in a function with such a name.
         calls = [_saving_call(frames), *(_saving_call(stack, _SAVING_MODULES) for stack in others)]
+        innermost = {stack[0].f_globals.get("__name__") for stack, call in zip(others, calls[1:]) if call}
         return {
+            "saves_in_child": innermost == {"multiprocessing.connection"},
             "other_thread_waits": any(frame.f_globals.get("__name__") == _C10D for stack in others for frame in stack),
             "save_call": next(filter(None, calls), ""),
             "saves_on_main_thread": bool(calls[0]),
