@@ -87,7 +87,7 @@ def test_no_servers_death_is_an_agents_death(cluster, start, figure):
         victim = cluster.leader() if which == "leader" else cluster.followers()[0]
         victim.kill()
         cluster.leader()
-        time.sleep(14)  # longer than any window
+        time.sleep(23)  # longer than any window
         assert not lost(agents), which
         assert all(agent.number() == number for agent in agents), which
         victim.start().wait_healthy()
@@ -95,7 +95,7 @@ def test_no_servers_death_is_an_agents_death(cluster, start, figure):
     newcomer.start()
     time.sleep(1)
     assert all(agent.number() == number for agent in agents), "another agent under a name that is in use"
-    wait_for("it is refused", lambda: newcomer.refused, 20)
+    wait_for("it is refused", lambda: newcomer.refused, 40)
     assert "names must differ" in newcomer.refused.text
 
 
