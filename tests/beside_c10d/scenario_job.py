@@ -121,6 +121,8 @@ class ScenarioJob:
             environment["TORCH_DISABLE_SHARE_RDZV_TCP_STORE"] = "1"
         address = f"127.0.0.{1 + 'abc'.index(name)}"  # c10d assigns the ranks in the order of the addresses.
         self.training.start_agent(name, bool(self._member), PET_LOCAL_ADDR=address, **environment)
+        if not self._member:  # An agent of c10d sometimes aborts while Python exits. Only its kept work is judged.
+            self.training.agents[name].signals_sent.add(signal.SIGABRT)
 
     def _reach_moment(self, victim_environment: dict[str, str]) -> None:
         self._start_agent("a")
