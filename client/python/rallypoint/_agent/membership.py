@@ -306,7 +306,7 @@ class Membership:
         if not self.round.number and not self._notices.are_settings_confirmed:
             self._look_at_run()
         self._notices.seated(answer["differences"])
-        previous = answer.get("previous") or previous_from_history(self)
+        previous = answer.get("previous") or previous_from_history(self, self.round.number)
         self.has_seat, self._rerun_round = True, 0
         self.round = Round(
             number=int(answer["round"]["number"]),
@@ -401,7 +401,7 @@ class Membership:
     def is_to_blame(self) -> bool:
         """Waits for the final cause of the round's end. This node's workers must have ended."""
         self._check.start()  # The other nodes run their checks before they rejoin.
-        return has_caused_end(self)
+        return has_caused_end(self, self.round.number)
 
     # ---- leaving ----
 

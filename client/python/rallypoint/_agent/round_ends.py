@@ -4,23 +4,34 @@ from __future__ import annotations
 
 import contextlib
 import time
-from typing import TYPE_CHECKING
+from typing import Any, Protocol
 
 from ..errors import InvalidArgument, NotFound, RallypointError
 from .known_texts import is_worker_failure
 
-if TYPE_CHECKING:
-    from .membership import Membership, Message
-
+Message = dict[str, Any]  # a protobuf message as JSON
 _WORKER_FAILED_DOUBT = 1  # Run.cause_doubt
 
 
-def previous_from_history(membership: Membership) -> Message:
+class Node(Protocol):
+    """All that these functions need of the membership."""
+
+    run: str
+    name: str
+
+    def call(self, method: str, request: Message) -> Message: ...
+
+    def call_patiently(self, method: str, request: Message) -> Message: ...
+
+    def hold(self, method: str, request: Message) -> Message: ...
+
+
+def previous_from_history(node: Node, round_number: int) -> Message:
     """Stands in for JoinResponse.previous, which clusters before version 3 do not send."""
-    if membership.round.number:
+    if round_number:
         with contextlib.suppress(RallypointError):
-            newest = int(membership.call("Jobs/Show", {"job": membership.run})["job"]["events"])
-            events = membership.call("Jobs/History", {"job": membership.run, "after": max(0, newest - 4)})["events"]
+            newest = int(node.call("Jobs/Show", {"job": node.run})["job"]["events"])
+            events = node.call("Jobs/History", {"job": node.run, "after": max(0, newest - 4)})["events"]
             for event in reversed(events):
                 if event["to"] == "JOB_RESTARTING":
                     kind = "WORKER_FAILED" if is_worker_failure(event["cause"]) else ""
@@ -28,35 +39,35 @@ def previous_from_history(membership: Membership) -> Message:
     return {}
 
 
-def has_caused_end(membership: Membership) -> bool:
+def has_caused_end(node: Node, round_number: int) -> bool:
     """Returns whether a worker of this node ended the round, and that costs a restart. Its workers must have ended.
 
     When a machine dies, the workers of other nodes fail before the cluster notices the death. So the node that
     reported the first failure waits here until each other node has rejoined or was found lost.
     """
-    request = {"run": membership.run, "node": membership.name, "brief": True, "cause_of_round": membership.round.number}
+    request = {"run": node.run, "node": node.name, "brief": True, "cause_of_round": round_number}
     began = time.monotonic()
     while True:
         try:
-            answer = membership.hold("Rendezvous/Describe", request)
+            answer = node.hold("Rendezvous/Describe", request)
         except (NotFound, InvalidArgument):  # The cluster has lost its data.
             return False
-        if (ended := answer.get("ended")) and int(ended["round"]) == membership.round.number:
-            return costs_restart(ended) and (ended["reporter"] or ended["culprit"]) == membership.name
+        if (ended := answer.get("ended")) and int(ended["round"]) == round_number:
+            return costs_restart(ended) and (ended["reporter"] or ended["culprit"]) == node.name
         # Clusters before version 3 do not hold the call. Only one node per run polls like this.
-        if not _is_suspected(membership, answer["run"]):
+        if not _is_suspected(node, round_number, answer["run"]):
             return False
-        answer = membership.call_patiently("Rendezvous/Describe", {"run": membership.run})
+        answer = node.call_patiently("Rendezvous/Describe", {"run": node.run})
         waited = time.monotonic() - began
         is_late = waited > 0.8 * int(answer["run"]["config"]["rejoin_ms"]) / 1000  # It would lose its seat soon.
-        if is_late or names_in(answer, "SEATED") <= {membership.name}:
-            return _is_suspected(membership, answer["run"])
+        if is_late or names_in(answer, "SEATED") <= {node.name}:
+            return _is_suspected(node, round_number, answer["run"])
         time.sleep(0.1 + waited / 10)
 
 
-def _is_suspected(membership: Membership, run: Message) -> bool:
+def _is_suspected(node: Node, round_number: int, run: Message) -> bool:
     found = int(run["last_round"]), run["culprit"], run["cause_doubt"]
-    return found == (membership.round.number, membership.name, _WORKER_FAILED_DOUBT)
+    return found == (round_number, node.name, _WORKER_FAILED_DOUBT)
 
 
 def costs_restart(end: Message) -> bool:
