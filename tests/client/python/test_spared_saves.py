@@ -102,7 +102,7 @@ def test_a_spared_save_outlasts_a_freeze_before_its_round_is_over(start: Start, 
 
 @pytest.mark.current_torch
 def test_the_next_round_waits_for_a_script_that_outlives_its_shell(start: Start) -> None:
-    nodes = start("2", "", restarts=1)
+    nodes = start("2", "", conf="diagnosis=on", restarts=1)
     nodes.launcher = [*nodes.launcher, "--no_python"]
     nodes.script = ["sh", "-c", shlex.join([sys.executable, *nodes.script]) + "; exit $?"]
     for name in "ab":
