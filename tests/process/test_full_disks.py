@@ -220,7 +220,11 @@ def test_a_job_trains_on_while_all_disks_are_full(disks: Disks) -> None:
         for node in disks.nodes:
             disks.fill(node)
         time.sleep(15)
-        assert [agent.told("suspended") for agent in agents] == [[]] * len(agents)
+        # A member starts again if its disk fills up in the middle of a write, and each agent knows only one member.
+        restarts = sum(node.log_path.read_text().count('"starting"') - 1 for node in disks.nodes)
+        for agent in agents:
+            assert len(agent.told("resumed")) == len(agent.told("suspended")) <= restarts
+            assert not agent.told("lost")
     finally:
         for agent in agents:
             agent.kill()
