@@ -105,12 +105,18 @@ def test_growth_is_refused_and_deleting_frees_the_disks(disks: Disks) -> None:
     # Half of each file of the engine is deleted later, so the other half must be copied.
     count = disks.put_until_refused(lambda number: V3(first).put(f"{number % 2}/{number}", LARGE))
     assert count > 50
-    for node in disks.nodes:
-        disks.fill(node, left=24 * MIB)  # Otherwise the next compaction of the log would make room.
+
+    def are_all_full() -> bool:
+        """A member that compacts its log has room again, so that room is taken too."""
+        for node in disks.nodes:
+            disks.fill(node, left=24 * MIB)
+        status = "".join(disks.cli("status")[1:])
+        return all(f"the disk of {node.data_dir} is full" in status for node in disks.nodes)
+
+    wait_for("full disks in the status", are_all_full, 30)
     wait_for("the alarm", lambda: "alarm:NOSPACE" in disks.cli("alarm", "list")[1], 30)
     for node in disks.nodes:
         node.wait_logged(f"the disk of {node.data_dir} is full")
-        assert f"the disk of {node.data_dir} is full" in "".join(disks.cli("status")[1:])
         assert "disks of the members are full" in node.put("/v2", LARGE).body.decode()
     with pytest.raises(RallyError, match="rallypoint: database space exceeded: the disks of the members are full"):
         call(first, "/jobs/submit", {"job": "new"})
@@ -206,7 +212,7 @@ def test_a_leader_without_room_hands_over_waits_and_goes_on(disks: Disks) -> Non
     full.wait_logged("to take further writes")
     wait_for("the refusal", lambda: "waits for room" in full.get("/health").body.decode(), 30)
     assert full.get("/livez").status == 200
-    assert f"the disk of {full.data_dir} is full" in "".join(disks.cli("status")[1:])
+    wait_for("its advice", lambda: f"the disk of {full.data_dir} is full" in "".join(disks.cli("status")[1:]), 30)
     disks.path(full, "other").unlink()
     full.wait_healthy()
     assert V3(full).get("k/23") == LARGE
