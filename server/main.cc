@@ -15,6 +15,7 @@
 #include "client/net/resolver.h"
 #include "raft/base/check.h"
 #include "server/config/cluster_options.h"
+#include "server/config/embedded.h"
 #include "server/config/image_defaults.h"
 #include "server/config/image_volumes.h"
 #include "server/config/invocation.h"
@@ -42,6 +43,7 @@
 #include "server/system/build_info.h"
 #include "server/system/cores.h"
 #include "server/system/descriptors.h"
+#include "server/system/parent.h"
 #include "server/system/private_files.h"
 #include "server/system/systemd.h"
 #include "server/tcpstore/listen.h"
@@ -258,8 +260,12 @@ int main(int argc, char** argv) {
   signal(SIGPIPE, SIG_IGN);
   // Tools send it to ask for a reload or a new log file. The member notices changed files by itself.
   signal(SIGHUP, SIG_IGN);
-  if (options.exit_with_parent)
+  if (is_embedded(options)) {
+    sigemptyset(&stop_signals);
+    if (Status status = live_as_long_as_parent(embedded_folder(options)); !status.is_ok()) return fail(status);
+  } else if (options.exit_with_parent) {
     if (Status status = end_with_parent(); !status.is_ok()) return fail(status);
+  }
   if (Status status = init_logging(options.log_level, options.log_outputs, options.name); !status.is_ok()) return fail(status);
   set_check_failure_hook(log_and_abort);
   for (const std::string& warning : parsed.warnings) log_warning(warning);

@@ -14,6 +14,7 @@
 #include "server/config/backup_options.h"
 #include "server/config/cluster_options.h"
 #include "server/config/doubtful_texts.h"
+#include "server/config/embedded.h"
 #include "server/config/file_options.h"
 #include "server/config/image_defaults.h"
 #include "server/config/limit_options.h"
@@ -293,13 +294,16 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   app.allow_extras();
   app.footer(std::string(help_examples()));
   app.get_formatter()->column_width(44);
-  bool help = false, manual = false, version = false, only_checks = false, has_image_defaults = false;
+  bool help = false, manual = false, version = false, only_checks = false, has_image_defaults = false, embedded = false;
   app.add_flag("-h,--help", help, "Print this and exit.")->group("About");
   app.add_flag("--help-markdown", manual, "Print the manual of all options and exit.")->group("About");
   app.add_flag("--check-config", only_checks, "Check the options, files and certificates, and exit without a start.")->group("About");
   app.add_flag("--image-defaults", has_image_defaults,
                "The container image's argument: unless a flag, a variable or --config-file is given for it, listen on 0.0.0.0:2379, "
                "keep 1h of history and set --cors=none.")->group("About");
+  app.add_flag("--embedded", embedded,
+               "The argument of torchrun's backend rallypoint-embedded: ignore signals and ordinary members, and end with the parent "
+               "process. All data is then removed.")->group("About");
   app.add_flag("--version", version, "Print the version and exit.")->group("About");
 
   OptionValues values;
@@ -362,6 +366,9 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   image.complete(values);
   interpret(values, options, mistake, findings.warnings);
   read_root_password(environment, options, findings);
+  if (embedded) options.initial_cluster_token = kEmbeddedToken;
+  if (is_embedded(options) && embedded_folder(options).empty())
+    return fail("--embedded removes its data at the end, so it takes only a temporary --data-dir; let torchrun start this member, with --rdzv_backend=rallypoint-embedded");
   options.given = values;
   image.check(options, findings);
   const auto with_variables = [&](const std::string& error) { return error + (source.empty() ? name_variables_in(error, variables) : ""); };

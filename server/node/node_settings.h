@@ -59,6 +59,7 @@ struct NodeSettings {
   Duration slow_apply = Duration::millis(100);  ///< --warning-apply-duration
   bool requires_authentication = false;         ///< no client is served while it is off
   bool adds_learners = true;
+  ClusterVersion version_for_writes = ClusterVersion::k1;  ///< below it, the writes of clients wait
 
   [[nodiscard]] Duration election_timeout() const { return Duration::micros(tick.us * raft.election_ticks); }
 };

@@ -65,7 +65,8 @@ void Proposer::propose() {
     if (!forwarded_.empty() || requests_.proposals().has_new()) held_until_ = appended_at_ + kHoldMax;
     return;
   }
-  std::vector<Bytes> commands = requests_.take_proposals(replica_.now);
+  const bool may_write = replica_.machine->cluster_version() >= replica_.settings.version_for_writes;
+  std::vector<Bytes> commands = may_write ? requests_.take_proposals(replica_.now) : std::vector<Bytes>();
   if (replica_.is_leader()) return append(std::move(commands));
   forwarded_.clear();  // Their senders repeat them to the new leader.
   in_parts(std::move(commands), [&](const std::vector<Bytes>& part) {

@@ -10,6 +10,8 @@
 #include <utility>
 
 #include "server/config/cluster_options.h"
+#include "server/config/embedded.h"
+#include "server/coordination/cluster_info.h"
 #include "server/node/disk_watcher.h"
 #include "server/startup/backup_finder.h"
 #include "server/startup/peer_questions.h"
@@ -42,6 +44,19 @@ Lifecycle::Tools real_tools(storage::FileSystem& fs, const Options& options, std
           [] { return std::time(nullptr); },
           [finder = std::make_shared<BackupFinder>(fs, options)] { return finder->find(); },
           [&options, &fs](const std::string& file) { return restore_at_start(options, fs, file); }};
+}
+
+/// An embedded and an ordinary member take each other as silent.
+Survey without_other_kind(Survey survey, bool is_asker_embedded) {
+  const uint64_t embedded_token = hash_of(std::string(kEmbeddedToken));
+  for (PeerAnswer& one : survey) {
+    if (!one.status.is_ok() || (one.answer.token() == embedded_token) == is_asker_embedded) continue;
+    one.answer.Clear();
+    one.status = Status::unavailable(
+        one.url + (is_asker_embedded ? " belongs to a cluster that is not embedded"
+                                     : " belongs to a member that is embedded in a training job"));
+  }
+  return survey;
 }
 
 }  // namespace
@@ -102,7 +117,8 @@ Lifecycle::Verdict Supervisor::ask_peers() {
   const std::optional<Questions> questions = lifecycle_.questions(clock_.monotonic());
   if (!questions) return {};
   const auto should_give_up = [this] { return sleep({}) || (node_ != nullptr && node_->must_stop()); };
-  const Survey survey = take_survey(*questions, tls_, should_give_up);
+  const Survey survey =
+      without_other_kind(take_survey(*questions, tls_, should_give_up), is_embedded(options_));
   if (should_give_up()) return {};
   // A survey takes time, in which the member may have got a leader or its first entries.
   if (node_ != nullptr) {

@@ -158,6 +158,8 @@ class Lifecycle {
   Result<Verdict> recover(OperatorRequest::Kind kind, const Survey& survey, Instant now);
   Result<Verdict> await_other_survivor(const Survey& survey, Instant now);
   Status accept_passed_request(const Survey& survey);
+  Status request_recovery_if_embedded(const Survey& survey);
+  [[nodiscard]] Survey with_own_answer(Survey survey) const;
   Result<Verdict> retire(const Survey& survey);
   Result<Verdict> revive(const Survey& survey);
   Status vote_again(const std::vector<uint64_t>& successors);

@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "raft/base/server_bug.h"
+#include "server/config/embedded.h"
 #include "server/coordination/cluster_info.h"
 #include "server/obs/logging.h"
 #include "server/startup/lifecycle.h"
@@ -51,7 +52,23 @@ Status Lifecycle::accept_passed_request(const Survey& survey) {
   return write_checked_file(fs_, dir_, kRecoverFile, request.text());
 }
 
+Survey Lifecycle::with_own_answer(Survey survey) const {
+  survey.insert(survey.begin(), {{}, Status::ok(), hold_ ? description() : own_});
+  return survey;
+}
+
+/// If all members answer, none of them can have a quorum behind a network fault.
+Status Lifecycle::request_recovery_if_embedded(const Survey& survey) {
+  if (!is_embedded(options_) || !has_data(own_) || has_request()) return Status::ok();
+  const Remains remains = find_remains(own_, with_own_answer(survey));
+  if (!remains.is_complete() || !remains.check_recovery_by(own_.self().id()).is_ok()) return Status::ok();
+  const OperatorRequest request{OperatorRequest::Kind::kRecover, own_.cluster_id(),
+                                tools_.unix_time ? tools_.unix_time() : 0};
+  return write_checked_file(fs_, dir_, kRecoverFile, request.text());
+}
+
 Lifecycle::Verdict Lifecycle::take_request(const Survey& survey, Instant now) {
+  if (Status asked = request_recovery_if_embedded(survey); !asked.is_ok()) return failure(std::move(asked));
   if (Status accepted = accept_passed_request(survey); !accepted.is_ok()) return failure(std::move(accepted));
   const Result<OperatorRequest> request = OperatorRequest::read(fs_, dir_);
   const Result<Verdict> verdict = request.is_ok() ? carry_out(*request, survey, now) : request.status();
@@ -101,10 +118,11 @@ Result<Lifecycle::Verdict> Lifecycle::recover(OperatorRequest::Kind kind, const 
   if (hold_ && hold_->cause() != pb::WayBack::OLDER_COPY)
     return Status::failed_precondition(hold_->way.reason());
   if (passed_to_ != 0) return await_other_survivor(survey, now);
-  Survey with_self = survey;
-  with_self.insert(with_self.begin(), {{}, Status::ok(), hold_ ? description() : own_});
+  const Survey with_self = with_own_answer(survey);
   RALLY_RETURN_IF_ERROR(check_not_recovered(own_.cluster_id(), with_self));
   const Remains remains = find_remains(own_, with_self);
+  if (is_embedded(options_) && !remains.is_complete())
+    return Status::failed_precondition("an embedded cluster is recovered only while all its members answer");
   if (kind == OperatorRequest::Kind::kMove && !remains.is_only_a_move())
     return Status::failed_precondition(
         "not all members answer at new peer URLs any more; run the command again");

@@ -91,6 +91,8 @@ struct Remains {
   bool has_leader = false;  ///< a survivor knows one
 
   [[nodiscard]] bool has_quorum() const { return 2 * surviving_voters > voters; }
+  /// Each member answers, with or without its data.
+  [[nodiscard]] bool is_complete() const { return silent.empty() && in_other_cluster.empty(); }
   /// For a cluster without a leader: who is missing, and what to do.
   [[nodiscard]] std::string advice() const;
   /// Only the best survivor of a cluster without a quorum may recover it.

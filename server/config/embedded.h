@@ -1,0 +1,34 @@
+// An embedded member is the child of a torchrun agent, and lives for one launch (client/python/EMBEDDED.md).
+// With --embedded, a member differs from others in these ways:
+//
+//   - It ignores signals. It ends with its parent, and then removes its folder (server/system/parent.h).
+//   - It takes no answer from an ordinary member, and that takes none from it. So neither joins the other.
+//   - It recovers a lost quorum by itself when all members answer, because it has no operator.
+//   - Its clients' writes wait for cluster version 7, so that the first round has all features.
+//
+// The flag sets the cluster token, whose hash every member already tells its peers.
+#pragma once
+
+#include <filesystem>
+#include <string_view>
+
+#include "server/config/options.h"
+
+namespace rallypoint::server {
+
+inline constexpr std::string_view kEmbeddedToken = "embedded in the agents of a training job";
+/// Only a folder with such a name is ever removed.
+inline constexpr std::string_view kEmbeddedFolderPrefix = "rallypoint-embedded-";
+
+inline bool is_embedded(const Options& options) {
+  return options.initial_cluster_token == kEmbeddedToken;
+}
+
+/// The temporary folder around the data directory, or an empty path if there is none.
+inline std::filesystem::path embedded_folder(const Options& options) {
+  const std::filesystem::path data(options.data_dir);
+  const bool is_temporary = data.parent_path().filename().string().starts_with(kEmbeddedFolderPrefix);
+  return is_temporary && data.filename() == "data" ? data.parent_path() : std::filesystem::path();
+}
+
+}  // namespace rallypoint::server
