@@ -14,6 +14,7 @@ from typing import Any
 from .errors import InvalidArgument
 
 BACKEND = "rallypoint"
+EMBEDDED_BACKEND = "rallypoint-embedded"
 
 # Switch -> the world size from which it is set. Small groups gain nothing and keep PyTorch's defaults.
 # Versions of PyTorch that lack a switch ignore its variable.
@@ -48,8 +49,9 @@ class _AlsoStatic(str):
     __hash__ = str.__hash__
 
 
-def backend_name() -> str:
-    return BACKEND if hasattr(rendezvous_api(), "RendezvousInfo") else _AlsoStatic(BACKEND)
+def backend_name(is_embedded: bool = False) -> str:
+    name = EMBEDDED_BACKEND if is_embedded else BACKEND
+    return name if hasattr(rendezvous_api(), "RendezvousInfo") else _AlsoStatic(name)
 
 
 @functools.cache

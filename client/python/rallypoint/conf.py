@@ -64,7 +64,8 @@ _OTHERS = {
     "password_file": "file with that user's password",
     "timeout": "torchrun's own; not used",
     "read_timeout": "of other backends; not used",
-    "is_host": "of other backends; not used",
+    "is_host": "with rallypoint-embedded and one host: whether this agent starts the member (default: if it runs on that host)",
+    "member_dir": "with rallypoint-embedded: the place for the member's temporary folder (default: /dev/shm, or TMPDIR if that has more room)",
     "keep_alive_interval": "of c10d; times keep_alive_max_attempt, it can lengthen the default heartbeat_timeout",
     "keep_alive_max_attempt": "see keep_alive_interval",
 }
@@ -88,14 +89,26 @@ _NODES = {
 }
 
 
+def main_key(key: str) -> str:
+    return _ALIASES.get(key, key)
+
+
+def is_known(key: str) -> bool:
+    return any(main_key(key) in keys for keys in (_SECONDS, _NUMBERS, _OTHERS, _IGNORED))
+
+
+def hint_for(key: str, config: Dict[str, Any]) -> str:
+    """Returns the end of a message about an unknown key."""
+    if similar := difflib.get_close_matches(key, [*_SECONDS, *_NUMBERS, *_OTHERS], 1, 0.8):
+        return f". Did you mean {similar[0]}?"
+    if "check_command" in config or "warm_imports" in config:
+        return ". A comma ends a value, so put a command with commas into a script, and + between modules."
+    return ""
+
+
 def _unknown_key(key: str, config: Dict[str, Any]) -> InvalidArgument:
     allowed = sorted([*_SECONDS, *_NUMBERS, *_OTHERS])
-    hint = ""
-    if similar := difflib.get_close_matches(key, allowed, 1, 0.8):
-        hint = f". Did you mean {similar[0]}?"
-    elif "check_command" in config or "warm_imports" in config:
-        hint = ". A comma ends a value, so put a command with commas into a script, and + between modules."
-    return InvalidArgument(f"--rdzv_conf: there is no key \"{key}\"; allowed are {', '.join(allowed)}{hint}")
+    return InvalidArgument(f"--rdzv_conf: there is no key \"{key}\"; allowed are {', '.join(allowed)}{hint_for(key, config)}")
 
 
 def _field(key: str, value: Any, numbers: Dict[str, Tuple[str, str]]) -> Optional[Tuple[str, int]]:
@@ -165,7 +178,7 @@ def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
     run_config: Dict[str, int] = {}
     others: Dict[str, Any] = {}
     for key, value in config.items():
-        key = _ALIASES.get(key, key)
+        key = main_key(key)
         field = _field(key, value, _NUMBERS)
         if field is not None:
             run_config[field[0]] = field[1]

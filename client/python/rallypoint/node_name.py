@@ -22,17 +22,23 @@ def _forget():
 os.register_at_fork(after_in_child=_forget)  # a worker that outlives its agent must not keep the name
 
 
+def claim(key: str) -> "socket.socket | None":
+    """Returns what holds the key until it is closed, or None if another process of this host holds it."""
+    mark = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    try:
+        mark.bind(b"\0rallypoint/" + hashlib.sha256(key.encode()).hexdigest().encode())
+    except OSError as error:
+        mark.close()
+        if error.errno == errno.EADDRINUSE:
+            return None
+        raise
+    _held.add(mark)
+    return mark
+
+
 def take(host: str, run: str) -> "tuple[str, socket.socket]":
     """(name, what holds it until it is closed): host, host_1, host_2 ..., the first that no living agent of the run has here."""
     for number in itertools.count():
         name = f"{host}_{number}" if number else host
-        mark = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-        try:
-            mark.bind(b"\0rallypoint/" + hashlib.sha256(f"{run}\0{name}".encode()).hexdigest().encode())
-        except OSError as error:
-            mark.close()
-            if error.errno == errno.EADDRINUSE:
-                continue
-            raise
-        _held.add(mark)
-        return name, mark
+        if mark := claim(f"{run}\0{name}"):
+            return name, mark

@@ -1,4 +1,5 @@
 """The torchrun plug-in: `torchrun --rdzv_backend=rallypoint --rdzv_endpoint=a:2379,b:2379 --rdzv_id=my-job train.py`.
+With `--rdzv_backend=rallypoint-embedded`, the agents on the endpoint's hosts start the members themselves.
 
 PyTorch 2.5 and later find it by its entry point. With older ones (from 1.13), run `rallypoint-torchrun` instead of
 `torchrun`, or call `rallypoint.torchrun.register()` before torch's own main.
@@ -20,6 +21,7 @@ from typing import Any
 from . import _native, _torch_versions, node_name
 from ._agent import torch_adapter
 from ._agent.credentials import agent_security
+from ._agent.embedded.cluster import EmbeddedCluster
 from ._agent.failures import describe_exit, shortened
 from ._agent.join_errors import print_without_traceback
 from ._agent.life import Event, Life, Phase
@@ -27,6 +29,7 @@ from ._agent.lighthouse import AgentLighthouse
 from ._agent.membership import Membership, log
 from ._agent.restarts import wants_warm_restarts
 from ._agent.round_setup import RoundSetup
+from ._agent.saves import SAVE_SECONDS
 from ._agent.supervisor import Supervisor
 from ._agent.torch_adapter import Feature, TorchAgent
 from ._agent.torch_adapter import dialect as _dialect
@@ -59,6 +62,8 @@ class RallypointRendezvousHandler:
         max_nodes: int,
         local_addr: str | None = None,
         conf: dict[str, Any] | None = None,
+        *,
+        _embedded: EmbeddedCluster | None = None,
     ) -> None:
         run_config, options = _conf(conf or {})
         torch_adapter.check_agent_class(is_fenced := options.get("on_lost") != "continue")
@@ -89,7 +94,7 @@ class RallypointRendezvousHandler:
         }
         if rounds_max := options.get("max_rounds_without_step"):  # An older library refuses the key.
             settings["max_rounds_without_step"] = rounds_max
-        self._options = options
+        self._options, self._embedded = options, _embedded
         self._membership = Membership(endpoints, settings, security, options)
         self._agent = self._membership.agent
         self._setup = RoundSetup(
@@ -113,10 +118,10 @@ class RallypointRendezvousHandler:
             self._supervisor = Supervisor(self._torch_agent, self._life, membership, self._setup, options)
 
     def get_backend(self) -> str:
-        return _torch_versions.backend_name()
+        return _torch_versions.backend_name(self._embedded is not None)
 
     def get_run_id(self) -> str:
-        return self._membership.run
+        return self._embedded.given_id if self._embedded else self._membership.run
 
     @property
     def use_agent_store(self) -> bool:
@@ -125,7 +130,7 @@ class RallypointRendezvousHandler:
     def next_rendezvous(self) -> Any:
         if self._torch_agent is None:  # The agent may override run(), or know this handler only through a wrapper.
             self._supervise(torch_adapter.calling_agent())
-        with self._supervisor.leaving_on_sigterm() if self._supervisor else contextlib.nullcontext():
+        with self._supervisor.leaving_on_sigterm(self._at_exit) if self._supervisor else contextlib.nullcontext():
             master = self._begin_round()
         run, round_ = self._membership.run, self._membership.round
         if self._has_started:
@@ -141,6 +146,8 @@ class RallypointRendezvousHandler:
         """Joins rounds until one lasts long enough for its agents to meet. Returns MASTER_ADDR and MASTER_PORT."""
         membership, round_ = self._membership, None
         if self._life.phase == Phase.NEW:  # A run that is closed later stays closed, because that ends this job.
+            if self._embedded is not None:
+                self._embedded.open(membership)
             self._setup.open()
             self._lighthouse.open()
             reopen = self._options.get("reopen")
@@ -198,7 +205,12 @@ class RallypointRendezvousHandler:
                 print_without_traceback(end)
         if self._name_holder is not None:
             self._name_holder.close()
+        self._close_embedded(sys.exc_info()[1])
         return True
+
+    def _close_embedded(self, error: BaseException | None) -> None:
+        if self._embedded is not None:
+            self._embedded.close(self._membership, self._options.get("save_timeout", SAVE_SECONDS), error)
 
     def _report_end(self, error: BaseException | None) -> None:
         membership = self._membership
@@ -235,8 +247,12 @@ class RallypointRendezvousHandler:
         return f"node {name} may not restart its workers (--max_restarts=0): {failure}"
 
     def _at_exit(self) -> None:
-        if os.getpid() == self._pid and self._life.phase != Phase.NEW:
+        """After a signal, torch does not call shutdown()."""
+        if os.getpid() != self._pid:
+            return
+        if self._life.phase != Phase.NEW:
             self._membership.leave_after_signal()
+        self._close_embedded(KeyboardInterrupt())
 
 
 def _introduce(agent: Any) -> None:
@@ -260,35 +276,55 @@ def create_handler(params: Any) -> RallypointRendezvousHandler:
             '--rdzv_id: name the job; under torchrun\'s default id "none" unrelated jobs would meet. With accelerate, '
             "set PET_RDZV_ID in the environment; in a PyTorchJob, set rdzvId in elasticPolicy"
         )
-    conf = dict(params.config)
+    endpoints = _native.endpoints_of(endpoints=params.endpoint or None)
+    return _new_handler(params, endpoints, str(params.run_id), dict(params.config))
+
+
+def create_embedded_handler(params: Any) -> RallypointRendezvousHandler:
+    """Returns a handler that starts a member if it runs on a host of the endpoint."""
+    cluster = EmbeddedCluster(params)
+    return _new_handler(params, cluster.endpoints, cluster.settings.run, cluster.settings.conf, cluster)
+
+
+def _new_handler(
+    params: Any, endpoints: list[str], run: str, conf: dict[str, Any], embedded: EmbeddedCluster | None = None
+) -> RallypointRendezvousHandler:
     if (workers := torch_adapter.workers_per_node()) is not None:
         conf.setdefault("local_world_size", workers)
-    endpoints = _native.endpoints_of(endpoints=params.endpoint or None)
     local_addr = getattr(params, "local_addr", None)
-    return _handler_class()(endpoints, str(params.run_id), params.min_nodes, params.max_nodes, local_addr, conf)
+    return _handler_class()(endpoints, run, params.min_nodes, params.max_nodes, local_addr, conf, _embedded=embedded)
 
 
 def get_handler() -> Callable[[Any], RallypointRendezvousHandler]:
-    """The entry point torchrun.handlers."""
+    """The entry point `rallypoint` of torchrun.handlers."""
     return create_handler
 
 
+def get_embedded_handler() -> Callable[[Any], RallypointRendezvousHandler]:
+    """The entry point `rallypoint-embedded` of torchrun.handlers."""
+    return create_embedded_handler
+
+
 def register() -> None:
-    """Makes the backend known to a PyTorch that does not look for entry points (before 2.5)."""
+    """Makes both backends known to a PyTorch that does not look for entry points (before 2.5)."""
     from torch.distributed.elastic.rendezvous import rendezvous_handler_registry
 
-    with contextlib.suppress(ValueError):  # It is registered already.
-        rendezvous_handler_registry.register(_torch_versions.BACKEND, create_handler)
+    creators = {_torch_versions.BACKEND: create_handler, _torch_versions.EMBEDDED_BACKEND: create_embedded_handler}
+    for name, creator in creators.items():
+        with contextlib.suppress(ValueError):  # It is registered already.
+            rendezvous_handler_registry.register(name, creator)
 
 
 def main(arguments: Iterable[str] | None = None) -> None:
-    """Runs torchrun with our backend registered. --rdzv_backend defaults to rallypoint."""
+    """Runs torchrun with our backends registered. --rdzv_backend defaults to rallypoint."""
     from torch.distributed import run
 
     register()
     torch_adapter.repair_redirects()
     words = list(sys.argv[1:] if arguments is None else arguments)
-    if not any(word.startswith(("--rdzv_backend", "--rdzv-backend", "--standalone")) for word in words):
+    if os.environ.get("PET_RDZV_BACKEND") != _torch_versions.EMBEDDED_BACKEND and not any(
+        word.startswith(("--rdzv_backend", "--rdzv-backend", "--standalone")) for word in words
+    ):
         words.insert(0, "--rdzv_backend=rallypoint")
     run.main(words)
 

@@ -20,7 +20,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from .._torch_versions import rendezvous_api
@@ -104,7 +104,7 @@ class Supervisor:
                     raise
 
     @contextlib.contextmanager
-    def leaving_on_sigterm(self) -> Iterator[None]:
+    def leaving_on_sigterm(self, leave: Callable[[], None]) -> Iterator[None]:
         """Covers the first rendezvous. Torch installs its signal handlers only when it starts workers."""
         is_main = threading.current_thread() is threading.main_thread()
         if not is_main or signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
@@ -113,7 +113,7 @@ class Supervisor:
 
         def leave_and_exit(*_: object) -> None:
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            self._membership.leave_after_signal()
+            leave()
             signal.raise_signal(signal.SIGTERM)
             raise SystemExit(128 + signal.SIGTERM)  # The first process of a container survives the signal.
 

@@ -1,0 +1,15 @@
+"""The backend rallypoint-embedded: the agents on the listed hosts run the members (client/python/EMBEDDED.md).
+
+cluster    is all that the handler sees: the start before the first join, and the end after the agent has left
+settings   reads the options of a command that was written for c10d, and refuses those that cannot be honoured
+hosts      parses --rdzv_endpoint, and finds out whether a host is this machine
+host_file  finds the host through a shared file, for c10d's store_type=file
+keeper     chooses this agent's member, and starts it again if it ends
+member     the process of a member; folders has its temporary folder
+arrival    waits until the members serve
+presence   tells the hosts which agents still need them
+departure  decides how long a member outlasts its own node's work
+report     the lines at the job's end
+
+server/config/embedded.h has the rules of the members themselves.
+"""

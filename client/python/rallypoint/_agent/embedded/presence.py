@@ -1,0 +1,68 @@
+"""Leased keys by which the agents tell each other who uses the members, and who runs one.
+
+A closed run no longer lists its agents. But a member must stay until each of them has heard of that end.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import threading
+from collections.abc import Callable
+
+from ...client import Client, Lease
+from ...errors import RallypointError
+
+_HOSTS = "rallypoint/embedded/hosts/"
+_LEASE_SECONDS = 20  # An agent that dies just before the job's end delays the hosts' exit by this time.
+_CHECK_SECONDS = 1.0
+
+
+def _agents_of(run: str) -> str:
+    return f"rallypoint/embedded/agents/{run}\0"
+
+
+def count_agents(client: Client, run: str) -> int:
+    return client.count(_agents_of(run), prefix=True)
+
+
+def hosting_runs(client: Client) -> set[str]:
+    """As with c10d, jobs with different ids may share an endpoint."""
+    return {item.value.decode(errors="replace") for item in client.range(_HOSTS, prefix=True)}
+
+
+class Presence:
+    """The keys of one agent. Its thread writes them again if the members have lost them."""
+
+    def __init__(self, client: Client, run: str, is_host: Callable[[], bool]) -> None:
+        self._client, self._run, self._is_host = client, run, is_host
+        self._name = secrets.token_hex(8)
+        self._lock = threading.Lock()  # protects the next three fields
+        self._lease: Lease | None = None
+        self._written: set[str] = set()
+        self._has_left = False
+        self._is_closed = threading.Event()
+        self._write()
+        threading.Thread(target=self._keep, name="rallypoint-presence", daemon=True).start()
+
+    def leave(self) -> None:
+        """This agent needs the members no longer. It may still run one."""
+        with self._lock, contextlib.suppress(RallypointError):
+            self._has_left = True
+            self._client.delete(_agents_of(self._run) + self._name)
+
+    def close(self) -> None:
+        self._is_closed.set()
+
+    def _keep(self) -> None:
+        while not self._is_closed.wait(_CHECK_SECONDS):
+            self._write()
+
+    def _write(self) -> None:
+        with self._lock, contextlib.suppress(RallypointError):
+            if self._lease is None or self._lease.lost:
+                self._lease, self._written = self._client.lease(_LEASE_SECONDS), set()
+            wanted = {_agents_of(self._run): not self._has_left, _HOSTS: self._is_host()}
+            for prefix in {prefix for prefix in wanted if wanted[prefix]} - self._written:
+                self._client.put(prefix + self._name, self._run, self._lease)
+                self._written.add(prefix)

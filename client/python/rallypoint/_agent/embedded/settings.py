@@ -1,0 +1,70 @@
+"""Reads torch's RendezvousParameters as c10d would."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import os
+from typing import Any
+
+from ... import conf
+from ...errors import InvalidArgument
+from ...security import LOGIN_SETTINGS, TLS_SETTINGS, environment_settings, variable_of
+from ..membership import log
+from .host_file import find_host
+from .hosts import Host, parse_hosts, reserve_port
+
+
+@dataclasses.dataclass(frozen=True)
+class Settings:
+    run: str
+    hosts: list[Host]
+    is_host: bool | None  # With None, the name of the host decides.
+    member_dir: str | None
+    conf: dict[str, Any]  # the keys of --rdzv_conf that the handler takes
+
+
+def _refuse_security(given: dict[str, Any]) -> None:
+    found = [f"{key} in --rdzv_conf" for key in given if conf.main_key(key) in TLS_SETTINGS + LOGIN_SETTINGS]
+    if str(given.get("protocol")).strip().lower() == "https":
+        found.append("protocol=https in --rdzv_conf")
+    variables = [variable_of(name) for name in environment_settings()]
+    variables += [name for name in os.environ if name.startswith("TORCH_TCPSTORE_TLS_")]
+    found += [f"the variable {name}" for name in variables if os.environ[name] not in ("", "0")]
+    if found:
+        raise InvalidArgument(
+            "embedded members have neither TLS nor logins, so this backend cannot give the protection that "
+            f"{' and '.join(found)} would promise; remove that, or use a cluster with --rdzv_backend=rallypoint"
+        )
+
+
+def _find_hosts(params: Any, uses_file: bool, resources: contextlib.ExitStack) -> tuple[list[Host], bool | None]:
+    endpoint, is_host = (params.endpoint or "").strip(), params.get_as_bool("is_host")
+    if uses_file and endpoint:
+        host, is_host = find_host(endpoint, getattr(params, "local_addr", None), resources)
+        return [host], is_host
+    hosts = parse_hosts(endpoint) or parse_hosts("localhost:0" if params.max_nodes == 1 or uses_file else "localhost")
+    if not hosts[0].port:
+        if params.min_nodes > 1:
+            raise InvalidArgument("--rdzv_endpoint: the other nodes cannot find a free port; name a host and a port")
+        return [Host("127.0.0.1", reserve_port(resources))], True
+    if hosts[0].is_loopback and params.max_nodes > 1:
+        log.warning("only agents of this machine can reach %s; for others, name a host in --rdzv_endpoint", hosts[0])
+    if len(hosts) > 1 and is_host is not None:
+        log.warning("--rdzv_conf: is_host is ignored, because each of the listed hosts runs a member")
+        return hosts, None
+    return hosts, is_host
+
+
+def read_settings(params: Any, resources: contextlib.ExitStack) -> Settings:
+    """`resources` gets the ports and locks that the job must keep."""
+    _refuse_security(params.config)
+    given = dict(params.config)
+    member_dir, uses_file = given.pop("member_dir", None), str(given.pop("store_type", "")).strip().lower() == "file"
+    for key in [key for key in given if not conf.is_known(key)]:
+        log.warning("--rdzv_conf: the key %r is unknown, and is ignored as in c10d%s", key, conf.hint_for(key, given))
+        del given[key]
+    given.setdefault("job_key", "embedded")  # Without one, a member refuses ids such as "default".
+    run = "default" if params.run_id in (None, "", "none") else str(params.run_id)
+    hosts, is_host = _find_hosts(params, uses_file, resources)
+    return Settings(run, hosts, is_host, member_dir and os.path.abspath(os.path.expanduser(member_dir)), given)
