@@ -13,6 +13,7 @@ import atexit
 import contextlib
 import functools
 import os
+import signal
 import socket
 import sys
 from collections.abc import Callable, Iterable
@@ -29,7 +30,6 @@ from ._agent.lighthouse import AgentLighthouse
 from ._agent.membership import Membership, log
 from ._agent.restarts import wants_warm_restarts
 from ._agent.round_setup import RoundSetup
-from ._agent.saves import SAVE_SECONDS
 from ._agent.supervisor import Supervisor
 from ._agent.torch_adapter import Feature, TorchAgent
 from ._agent.torch_adapter import dialect as _dialect
@@ -105,6 +105,8 @@ class RallypointRendezvousHandler:
         self._life = Life()
         self._has_started = False
         self._pid = os.getpid()
+        if _embedded is not None:
+            _embedded.membership = self._membership
         torch_adapter.call_before_each_run(_introduce)
         atexit.register(self._at_exit)
 
@@ -116,6 +118,8 @@ class RallypointRendezvousHandler:
         self._torch_agent = TorchAgent(agent, membership.is_fenced, {feature for feature in uses if not uses[feature]})
         if self._torch_agent.has(Feature.SUPERVISION):
             self._supervisor = Supervisor(self._torch_agent, self._life, membership, self._setup, options)
+            if self._embedded is not None:
+                self._supervisor.on_left_after_signal = self._embedded.close
 
     def get_backend(self) -> str:
         return _torch_versions.backend_name(self._embedded is not None)
@@ -130,7 +134,8 @@ class RallypointRendezvousHandler:
     def next_rendezvous(self) -> Any:
         if self._torch_agent is None:  # The agent may override run(), or know this handler only through a wrapper.
             self._supervise(torch_adapter.calling_agent())
-        with self._supervisor.leaving_on_sigterm(self._at_exit) if self._supervisor else contextlib.nullcontext():
+        signals = torch_adapter.handled_signals() if self._embedded else [signal.SIGTERM]
+        with self._supervisor.leaving_on_signals(signals) if self._supervisor else contextlib.nullcontext():
             master = self._begin_round()
         run, round_ = self._membership.run, self._membership.round
         if self._has_started:
@@ -146,8 +151,6 @@ class RallypointRendezvousHandler:
         """Joins rounds until one lasts long enough for its agents to meet. Returns MASTER_ADDR and MASTER_PORT."""
         membership, round_ = self._membership, None
         if self._life.phase == Phase.NEW:  # A run that is closed later stays closed, because that ends this job.
-            if self._embedded is not None:
-                self._embedded.open(membership)
             self._setup.open()
             self._lighthouse.open()
             reopen = self._options.get("reopen")
@@ -190,6 +193,15 @@ class RallypointRendezvousHandler:
             return True
         atexit.unregister(self._at_exit)
         try:
+            self._close(has_joined)
+        finally:
+            if self._embedded is not None:
+                error = sys.exc_info()[1]
+                self._embedded.close(torch_adapter.signal_of(error), has_failed=error is not None)
+        return True
+
+    def _close(self, has_joined: bool) -> None:
+        try:
             if has_joined:
                 self._report_end(sys.exc_info()[1])
         except RallypointError as error:
@@ -205,12 +217,6 @@ class RallypointRendezvousHandler:
                 print_without_traceback(end)
         if self._name_holder is not None:
             self._name_holder.close()
-        self._close_embedded(sys.exc_info()[1])
-        return True
-
-    def _close_embedded(self, error: BaseException | None) -> None:
-        if self._embedded is not None:
-            self._embedded.close(self._membership, self._options.get("save_timeout", SAVE_SECONDS), error)
 
     def _report_end(self, error: BaseException | None) -> None:
         membership = self._membership
@@ -252,7 +258,8 @@ class RallypointRendezvousHandler:
             return
         if self._life.phase != Phase.NEW:
             self._membership.leave_after_signal()
-        self._close_embedded(KeyboardInterrupt())
+        if self._embedded is not None:
+            self._embedded.close(signal.SIGTERM)
 
 
 def _introduce(agent: Any) -> None:
@@ -281,9 +288,13 @@ def create_handler(params: Any) -> RallypointRendezvousHandler:
 
 
 def create_embedded_handler(params: Any) -> RallypointRendezvousHandler:
-    """Returns a handler that starts a member if it runs on a host of the endpoint."""
+    """Starts a member if this is a host of the endpoint. Like c10d, it returns a handler when the endpoint serves."""
     cluster = EmbeddedCluster(params)
-    return _new_handler(params, cluster.endpoints, cluster.settings.run, cluster.settings.conf, cluster)
+    try:
+        return _new_handler(params, cluster.endpoints, cluster.settings.run, cluster.settings.conf, cluster)
+    except BaseException:
+        cluster.close()
+        raise
 
 
 def _new_handler(

@@ -13,7 +13,7 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from .._reports import is_outage
@@ -229,8 +229,7 @@ class Saves(WorkerHooks):
             saves.links.defer_sigterm()
         if self._has_given_notice or saves is None or membership.has_left:
             return
-        repeated = () if is_urgent else {number, signal.SIGTERM, signal.SIGHUP}
-        with contextlib.suppress(*signal_errors()), _ignoring(repeated):
+        with contextlib.suppress(*signal_errors()), ignoring_repeats(number):
             self._has_given_notice = True
             if membership.end_cause is None:
                 self._save_first(saves, number, not is_urgent and membership.frozen_since is None and saves.can_save())
@@ -277,8 +276,9 @@ class Saves(WorkerHooks):
 
 
 @contextlib.contextmanager
-def _ignoring(numbers: Iterable[int]) -> Iterator[None]:
-    """A signal often comes twice: to the process group, and from a wrapper that forwards it."""
+def ignoring_repeats(first: int) -> Iterator[None]:
+    """A signal often comes twice: to the process group, and from a wrapper that forwards it. Ctrl-C counts."""
+    numbers = () if first in (signal.SIGINT, signal.SIGQUIT) else {first, signal.SIGTERM, signal.SIGHUP}
     with contextlib.ExitStack() as stack:
         for number in numbers if threading.current_thread() is threading.main_thread() else ():
             stack.callback(signal.signal, number, signal.signal(number, lambda *_: None) or signal.SIG_DFL)

@@ -20,7 +20,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from .._torch_versions import rendezvous_api
@@ -35,7 +35,7 @@ from .membership import Membership, Round, log
 from .processes import WorkerProcesses, descendants
 from .restarts import restart_hooks
 from .round_setup import RoundSetup
-from .saves import SAVE_SECONDS, Saves
+from .saves import SAVE_SECONDS, Saves, ignoring_repeats
 from .steps import Steps
 from .torch_adapter import Feature, Method, TorchAgent, failed_result, healthy_result, signal_of
 from .worker import Worker
@@ -52,6 +52,7 @@ class Supervisor:
         self.final_failure: str | None = None  # set when the workers have failed and no restart is left
         self.next_round: Round | None = None  # was joined after a failure, before torch asked for it
         self.can_freeze = False  # All workers are processes of this machine.
+        self.on_left_after_signal: Callable[[int], None] = lambda _: None
         self.max_restarts: int = agent.group.spec.max_restarts
         self._agent, self._life, self._membership, self._setup = agent, life, membership, setup
         save_seconds = options.get("save_timeout", SAVE_SECONDS)
@@ -104,24 +105,20 @@ class Supervisor:
                     raise
 
     @contextlib.contextmanager
-    def leaving_on_sigterm(self, leave: Callable[[], None]) -> Iterator[None]:
+    def leaving_on_signals(self, numbers: Iterable[int]) -> Iterator[None]:
         """Covers the first rendezvous. Torch installs its signal handlers only when it starts workers."""
-        is_main = threading.current_thread() is threading.main_thread()
-        if not is_main or signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
-            yield
-            return
 
-        def leave_and_exit(*_: object) -> None:
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            leave()
-            signal.raise_signal(signal.SIGTERM)
-            raise SystemExit(128 + signal.SIGTERM)  # The first process of a container survives the signal.
+        def leave_and_exit(number: int, _: object) -> None:
+            self._leave_after_signal(number)
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
+            raise SystemExit(128 + number)  # The first process of a container survives the signal.
 
-        signal.signal(signal.SIGTERM, leave_and_exit)
-        try:
+        with contextlib.ExitStack() as handlers:
+            for number in numbers if threading.current_thread() is threading.main_thread() else ():
+                if signal.getsignal(number) == signal.SIG_DFL:
+                    handlers.callback(signal.signal, number, signal.signal(number, leave_and_exit))
             yield
-        finally:
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
     def _start_workers(self, original: Method, group: Any) -> Any:
         self._note_stop()
@@ -349,7 +346,12 @@ class Supervisor:
         # The node keeps its seat meanwhile, because its workers may need the store for a last checkpoint.
         self._stop_workers(original, *arguments, **named)
         if number:
+            self._leave_after_signal(number)
+
+    def _leave_after_signal(self, number: int) -> None:
+        with ignoring_repeats(number):
             self._membership.leave_after_signal()
+            self.on_left_after_signal(number)
 
     def _exit_barrier(self, original: Method) -> None:
         if self._agent.group.state.name != "SUCCEEDED":

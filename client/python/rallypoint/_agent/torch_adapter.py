@@ -162,6 +162,14 @@ def signal_errors() -> tuple[type[BaseException], ...]:
     return _find(_PROCESSES + "SignalException", KeyboardInterrupt), KeyboardInterrupt
 
 
+def handled_signals() -> list[int]:
+    """Returns the signals that torch will catch when it has workers."""
+    names = (
+        os.environ.get("TORCHELASTIC_SIGNALS_TO_HANDLE", "SIGTERM,SIGINT,SIGHUP,SIGQUIT").replace(" ", "").split(",")
+    )
+    return [number for number in signal.Signals if number.name in set(names) - {"SIGKILL", "SIGSTOP"}]
+
+
 def signal_of(error: BaseException | None) -> int | None:
     return getattr(error, "sigval", signal.SIGINT if isinstance(error, signal_errors()) else None)
 

@@ -6,7 +6,7 @@ hosts      parses --rdzv_endpoint, and finds out whether a host is this machine
 host_file  finds the host through a shared file, for c10d's store_type=file
 keeper     chooses this agent's member, and starts it again if it ends
 member     the process of a member; folders has its temporary folder
-arrival    waits until the members serve
+arrival    starts the keeper when no other launch is in the way, and waits until the members serve
 presence   tells the hosts which agents still need them
 departure  decides how long a member outlasts its own node's work
 report     the lines at the job's end

@@ -1,17 +1,20 @@
-"""The wait until the embedded members serve. It says what is missing meanwhile."""
+"""An agent's start: it finds its hosts, starts its keeper, and waits until the members serve."""
 
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import socket
 import time
+from collections.abc import Callable
 
 from ..._torch_versions import rendezvous_api
 from ..._visible import visible
 from ...client import Client
 from ...errors import DeadlineExceeded, NotFound, RallypointError, ResourceExhausted, Unavailable
-from ...jobs import FINAL, Job
+from ...jobs import FINAL
 from ..membership import log
+from .host_file import find_host
 from .hosts import MEMBER_PREFIX, Host
 from .keeper import Keeper
 from .presence import hosting_runs
@@ -23,47 +26,98 @@ _PAUSE_SECONDS_MIN, _PAUSE_SECONDS_MAX = 0.02, 0.25
 _TRANSIENT = (Unavailable, DeadlineExceeded, ResourceExhausted)
 
 
-def wait_for_members(settings: Settings, keeper: Keeper, seconds: float) -> None:
-    """Raises torch's RendezvousConnectionError after that time, or as soon as the wait is in vain."""
-    began, warn_at = time.monotonic(), _FIRST_WARNING_SECONDS
-    while obstacle := _find_obstacle(settings, keeper):
-        waited = time.monotonic() - began
-        if keeper.failure:
-            raise rendezvous_api().RendezvousConnectionError(keeper.failure)
-        if waited >= seconds:
-            raise rendezvous_api().RendezvousConnectionError(
-                f"no start within {seconds:g} s (join_timeout): {obstacle}"
-            )
-        if waited >= warn_at:
-            warn_at = 3 * waited
-            log.warning("run %s: no workers here after %.0f s: %s", settings.run, waited, obstacle)
-        time.sleep(min(_PAUSE_SECONDS_MIN + waited / 20, _PAUSE_SECONDS_MAX))
+@dataclasses.dataclass(frozen=True)
+class _Answer:
+    """What one listed host says. No quorum is needed for it."""
+
+    connection_error: str = ""
+    call_error: str = ""
+    objection: str = ""  # why this agent must neither join that member nor add one to its cluster
+    has_leader: bool = False
+    owners: frozenset[str] = frozenset()  # the runs whose agents run the members
 
 
-def _find_obstacle(settings: Settings, keeper: Keeper) -> str:
-    """Returns an empty text if the agent can join."""
-    closed = {host: error for host in settings.hosts if (error := host.connection_error())}
-    obstacles = []
-    with contextlib.ExitStack() as clients:
-        answering = []
-        for host in (host for host in settings.hosts if host not in closed):
-            client = clients.enter_context(Client(str(host), timeout=_CALL_SECONDS, use_environment=False))
-            try:
-                _check_embedded(client, host, settings)
-                answering.append(client)
-            except _TRANSIENT as error:
-                obstacles.append(f"the program at {host} does not answer as a member ({error})")
-        for client in answering:
-            with contextlib.suppress(RallypointError):
-                if int(client.status()["leader"]):
-                    return _earlier_launch(client, settings.run, keeper)
-    if closed:
-        obstacles.append(_missing_hosts(closed, settings, keeper))
-    ports = ", ".join(str(host.peer) for host in settings.hosts)
-    return "; ".join(obstacles) or f"the members have no leader; they must reach each other at {ports}"
+class Arrival:
+    def __init__(self, settings: Settings, resources: contextlib.ExitStack, may_claim: Callable[[], bool]) -> None:
+        """`resources` gets all that must be ended. `may_claim` is for the keeper."""
+        self.settings = settings
+        self.other_owners: frozenset[str] = frozenset()
+        self._resources, self._may_claim = resources, may_claim
+        self._keeper: Keeper | None = None
+
+    def wait(self) -> Keeper:
+        """Raises torch's RendezvousConnectionError after join_timeout, or as soon as the wait is in vain."""
+        began, warn_at, seconds = time.monotonic(), _FIRST_WARNING_SECONDS, self.settings.join_seconds
+        while obstacle := self._find_obstacle():
+            waited = time.monotonic() - began
+            if self._keeper is not None and self._keeper.failure:
+                raise rendezvous_api().RendezvousConnectionError(self._keeper.failure)
+            if waited >= seconds:
+                raise rendezvous_api().RendezvousConnectionError(
+                    f"no start in {seconds:g} s (join_timeout): {obstacle}"
+                )
+            if waited >= warn_at:
+                warn_at = 3 * waited
+                log.warning("run %s: no workers here after %.0f s: %s", self.settings.run, waited, obstacle)
+            time.sleep(min(_PAUSE_SECONDS_MIN + waited / 20, _PAUSE_SECONDS_MAX))
+        if self.other_owners:
+            text = "run %s: the members belong to job %s, and end with it; a separate job should have its own port"
+            log.warning(text, self.settings.run, visible(min(self.other_owners)))
+        assert self._keeper is not None
+        return self._keeper
+
+    def _find_obstacle(self) -> str:
+        """Returns an empty text if the agent can join."""
+        if self.settings.host_file and not self.settings.is_host:  # The last answer may be of an earlier launch.
+            host, is_host = find_host(self.settings.host_file, self.settings.local_address, self._resources)
+            self.settings, self._keeper = dataclasses.replace(self.settings, hosts=[host], is_host=is_host), None
+        answers = {host: _ask(host, self.settings.hosts) for host in self.settings.hosts}
+        if objection := max(answer.objection for answer in answers.values()):
+            return objection
+        if self._keeper is None:
+            self._keeper = Keeper(self.settings, self._may_claim)
+            self._resources.callback(self._keeper.stop)
+        for answer in answers.values():
+            if answer.has_leader:
+                self.other_owners = answer.owners - {self.settings.run}
+                return ""
+        causes = [answer.call_error for answer in answers.values() if answer.call_error]
+        if closed := [f"{host} ({one.connection_error})" for host, one in answers.items() if one.connection_error]:
+            causes.append(f"no member runs at {' or '.join(closed)}. {self._advice(self._keeper)}")
+        ports = ", ".join(str(host.peer) for host in answers)
+        return "; ".join(causes) or f"the members have no leader; they must reach each other at {ports}"
+
+    def _advice(self, keeper: Keeper) -> str:
+        if self.settings.host_file:
+            return "That host has written its name to the shared file; --local_addr sets another one"
+        if len(self.settings.hosts) > 1:
+            text = "The first start needs an agent of this job on each host of --rdzv_endpoint"
+        elif keeper.own is not None:
+            return "This agent has started one, so that name must lead to this machine"
+        else:
+            text = "--rdzv_endpoint must name a node of this job, whose agent then starts the member"
+        if self.settings.is_host is False:
+            return text + ". This agent has is_host=false"
+        return text if keeper.is_listed else f"{text}. This machine is {socket.gethostname()}, which is not listed"
 
 
-def _check_embedded(client: Client, host: Host, settings: Settings) -> None:
+def _ask(host: Host, hosts: list[Host]) -> _Answer:
+    if connection_error := host.connection_error():
+        return _Answer(connection_error)
+    with Client(str(host), timeout=_CALL_SECONDS, use_environment=False) as client:
+        try:
+            if objection := _other_list(_member_names(client, host), host, hosts):
+                return _Answer(objection=objection)
+            status = client.status()
+            if not int(status["raftAppliedIndex"]):  # A read would wait for the cluster's data.
+                return _Answer()
+            has_leader, owners = bool(int(status["leader"])), hosting_runs(client)
+            return _Answer(objection=_ended_launch(client, owners), has_leader=has_leader, owners=owners)
+        except RallypointError as error:
+            return _Answer(call_error=f"the program at {host} does not answer as a member ({visible(str(error))})")
+
+
+def _member_names(client: Client, host: Host) -> set[str]:
     try:
         names = {member["name"] for member in client.members()}
     except _TRANSIENT:
@@ -72,36 +126,30 @@ def _check_embedded(client: Client, host: Host, settings: Settings) -> None:
         names = set()
     if not names or not all(name.startswith(MEMBER_PREFIX) for name in names):
         raise rendezvous_api().RendezvousConnectionError(
-            f"--rdzv_endpoint: the server at {host} is not an embedded member; "
+            f"--rdzv_endpoint: port {host.port} on {host.name} is in use by a server that is not an embedded member; "
             "choose another port, or use --rdzv_backend=rallypoint if it is your cluster"
         )
-    # A single host may have several names, and a member that waits for its cluster lists only itself.
-    if len(settings.hosts) > 1 and not names <= {listed.member_name for listed in settings.hosts}:
-        theirs = visible(",".join(sorted(":".join(name.removeprefix(MEMBER_PREFIX).rsplit("-", 1)) for name in names)))
-        raise Unavailable(f"its --rdzv_endpoint is {theirs}; all nodes of a job need the same list")
+    return names
 
 
-def _earlier_launch(client: Client, run: str, keeper: Keeper) -> str:
-    """The next command of a batch script must not join members that are about to end."""
-    owners = hosting_runs(client)
+def _other_list(names: set[str], host: Host, hosts: list[Host]) -> str:
+    # A single host may have several names, and a member that waits for its cluster may list only itself.
+    if len(hosts) == len(names) == 1 or names <= {listed.member_name for listed in hosts}:
+        return ""
+    theirs = ",".join(sorted(":".join(name.removeprefix(MEMBER_PREFIX).rsplit("-", 1)) for name in names))
+    return (
+        f"the member at {host} has --rdzv_endpoint={visible(theirs)}; "
+        "all nodes of a job need the same list, and a separate job needs another port"
+    )
+
+
+def _ended_launch(client: Client, owners: frozenset[str]) -> str:
+    """The next command of a batch script must not use members that are about to end."""
     for owner in owners:
         with contextlib.suppress(NotFound):
-            if Job(client, owner).show().state in FINAL:
+            answer = client.call(
+                "/rallypoint.v1.JobStatus/Detail", {"job": owner, "allow_stale": True}, repeatable=True
+            )
+            if answer["summary"]["state"].removeprefix("JOB_") in FINAL:
                 return f"the members belong to a launch of job {visible(owner)} that has ended, and will stop soon"
-    if owners - {run} and keeper.own is None:
-        text = "run %s: the members belong to job %s, and end with it; a separate job should have its own port"
-        log.warning(text, run, visible(min(owners - {run})))
     return ""
-
-
-def _missing_hosts(closed: dict[Host, str], settings: Settings, keeper: Keeper) -> str:
-    text = "no member runs at " + " or ".join(f"{host} ({error})" for host, error in closed.items())
-    if len(settings.hosts) > 1:
-        text += ". The first start needs an agent of this job on each host of --rdzv_endpoint"
-    elif keeper.own is not None:
-        return text + ". This agent has started one, so that name must lead to this machine"
-    else:
-        text += ". --rdzv_endpoint must name a node of this job, whose agent then starts the member"
-    if settings.is_host is False:
-        return text + ". This agent has is_host=false"
-    return text if keeper.is_listed else f"{text}. This machine is {socket.gethostname()}, and does not match"

@@ -4,90 +4,105 @@ from __future__ import annotations
 
 import contextlib
 import math
+import os
+import signal
+from collections.abc import Iterator
 from typing import Any
 
 from ...client import Client
 from ...errors import RallypointError
 from ..membership import Membership, log
+from ..saves import ignoring_repeats
 from ..torch_adapter import signal_errors, signal_of
-from .arrival import wait_for_members
+from .arrival import Arrival
 from .departure import Departure, Stay
-from .keeper import Keeper
 from .presence import Presence, hosting_runs
 from .report import print_report
 from .settings import read_settings
 
 _CALL_SECONDS = 1.5
 _AFTER_SAVE_SECONDS = 60.0  # Workers get their signal after a save, and time to obey it.
+_TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
+
+
+@contextlib.contextmanager
+def _restoring(variable: str) -> Iterator[None]:
+    value = os.environ.get(variable)
+    try:
+        yield
+    finally:
+        os.environ.pop(variable, None)
+        os.environ.update({} if value is None else {variable: value})
 
 
 class EmbeddedCluster:
-    """It starts nothing before open(). Only the thread of torch's agent may use it."""
+    """Only the thread of torch's agent may use it."""
 
     def __init__(self, params: Any) -> None:
-        """Takes torch's RendezvousParameters."""
-        self._resources = contextlib.ExitStack()
-        self.settings = read_settings(params, self._resources)
-        self.endpoints = [str(host) for host in self.settings.hosts]
+        """Takes torch's RendezvousParameters. Starts a member if this agent is a host, and waits until they serve."""
         self.given_id = str(params.run_id)
-        self._client = Client(self.endpoints, timeout=_CALL_SECONDS, use_environment=False)
-        self._keeper: Keeper | None = None
-        self._presence: Presence | None = None  # set when the members have served
+        self.membership: Membership | None = None  # The handler sets it.
         self._is_closing = False
+        with contextlib.ExitStack() as resources:
+            arrival = Arrival(read_settings(params, resources), resources, self._may_claim)
+            self._keeper = keeper = arrival.wait()
+            self.settings, self._uses_other_job = arrival.settings, bool(arrival.other_owners)
+            self.endpoints = [str(host) for host in self.settings.hosts]
+            self._client = resources.enter_context(Client(self.endpoints, timeout=_CALL_SECONDS, use_environment=False))
+            self._presence = Presence(self._client, self.settings.run, lambda: keeper.own is not None)
+            resources.callback(self._presence.close)
+            resources.enter_context(_restoring("RALLYPOINT_ENDPOINTS"))  # The agent sets it for its workers.
+            self._resources = resources.pop_all()
 
-    def open(self, membership: Membership) -> None:
-        """Starts a member if this agent is a host, and waits until the members serve."""
+    def _may_claim(self) -> bool:
+        """A new, single member does not know that the job has ended. So spares there would run it again."""
+        membership = self.membership
+        if self._is_closing or membership is None or len(self.endpoints) > 1:
+            return not self._is_closing
+        has_work = membership.has_seat or self._uses_other_job
+        return has_work and not membership.has_left and not membership.is_closed
 
-        def may_claim() -> bool:
-            # A spare cannot tell that a new, single member has lost the job's end, and would run the job again.
-            is_spare = self._presence is not None and not membership.round.number
-            return not self._is_closing and not (is_spare and len(self.endpoints) == 1)
-
-        if self._keeper is None:
-            self._keeper = Keeper(self.settings, membership.join_seconds, may_claim)
-            self._resources.callback(self._keeper.stop)
-            self._resources.callback(self._client.close)
-        keeper = self._keeper
-        if self._presence is None:
-            wait_for_members(self.settings, keeper, membership.join_seconds)
-            self._presence = Presence(self._client, membership.run, lambda: keeper.own is not None)
-            self._resources.callback(self._presence.close)
-
-    def close(self, membership: Membership, save_seconds: float, error: BaseException | None) -> None:
-        """Ends the member when the other nodes can do without it. This agent has left the run, because of `error`."""
+    def close(self, signal_number: int | None = None, has_failed: bool = False) -> None:
+        """Ends the member when the other nodes can do without it. This agent must have left the run."""
         if self._is_closing:
             return
         self._is_closing = True
         with self._resources:
-            if self._keeper is None or self._presence is None:
-                return
-            if self._keeper.own is None:
-                self._leave_as_guest(membership, self._presence)
+            if self.membership is None or self._keeper.own is None:
+                self._leave_as_guest()
                 return
             # One of several hosts exits after an error, so that its scheduler can start it again.
-            if not signal_of(error) and (error is None or len(self.endpoints) == 1):
+            if not signal_number and (not has_failed or len(self.endpoints) == 1):
                 try:
-                    self._leave_as_host(membership, self._presence, Stay.FOR_JOB, math.inf)
+                    self._leave_as_host(self.membership, Stay.FOR_JOB, None)
                     return
-                except signal_errors():
-                    log.warning("run %s: this agent was told to stop, so its member ends", membership.run)
-            with contextlib.suppress(*signal_errors()):
-                self._leave_as_host(membership, self._presence, Stay.FOR_SAVES, save_seconds + _AFTER_SAVE_SECONDS)
+                except signal_errors() as error:
+                    signal_number = signal_of(error)
+                    log.warning("run %s: this agent was told to stop, so its member ends", self.settings.run)
+            with contextlib.suppress(*signal_errors()), ignoring_repeats(signal_number or signal.SIGTERM):
+                self._leave_as_host(self.membership, Stay.FOR_SAVES, signal_number)
 
-    def _leave_as_host(self, membership: Membership, presence: Presence, stay: Stay, seconds: float) -> None:
+    def _leave_as_host(self, membership: Membership, stay: Stay, signal_number: int | None) -> None:
         departure = Departure(self._client, self.settings.hosts, membership.run, membership.incarnation)
-        others = departure.wait_for_workers(stay, seconds)
-        if others is None:
+        seconds = math.inf if stay == Stay.FOR_JOB else self.settings.save_seconds + _AFTER_SAVE_SECONDS
+        if (others := departure.wait_for_workers(stay, seconds)) is None:
             return
-        if not others.can_go_on or len(self.endpoints) == 1:
+        is_only_host = len(self.endpoints) == 1
+        if is_only_host or not others.can_go_on:
             print_report(self._client, membership.run)
-        presence.leave()
-        if others.is_closed:
+        # A scheduler may bring this host back. A person starts another command, which waiting agents must not join.
+        if ends_job := is_only_host and others.are_present and signal_number in _TERMINAL_SIGNALS:
+            request = {"run": membership.run, "reason": f"its only listed host {membership.name} was interrupted"}
+            with contextlib.suppress(RallypointError):
+                self._client.call("/rallypoint.v1.Rendezvous/Close", request, repeatable=True)
+        self._presence.leave()
+        if others.is_closed or ends_job:
             departure.wait_for_agents()
 
-    def _leave_as_guest(self, membership: Membership, presence: Presence) -> None:
-        with contextlib.suppress(RallypointError):
-            is_first = membership.round.number and membership.round.rank == 0
-            if is_first and membership.is_closed and membership.run not in hosting_runs(self._client):
-                print_report(self._client, membership.run)
-        presence.leave()
+    def _leave_as_guest(self) -> None:
+        membership = self.membership
+        if membership is not None and membership.is_closed and membership.round.number and membership.round.rank == 0:
+            with contextlib.suppress(RallypointError):
+                if membership.run not in hosting_runs(self._client):
+                    print_report(self._client, membership.run)
+        self._presence.leave()

@@ -31,6 +31,7 @@ class Others:
     """The other nodes of the run."""
 
     is_closed: bool = False
+    are_present: bool = False
     have_workers: bool = False
     are_ending: bool = False  # Their round is over, or one of them was told to stop.
     can_go_on: bool = False
@@ -45,7 +46,7 @@ class Others:
         staying = [row for row in rows if row["state"] in ("SEATED", "WAITING", "SPARE") and not row["is_leaving"]]
         are_ending = run["state"] != "RUNNING" or any(row["is_leaving"] for row in seated)
         can_go_on = not are_ending or len(staying) >= int(run["config"]["min_nodes"])
-        return cls(False, bool(seated), are_ending, can_go_on)
+        return cls(are_present=bool(staying), have_workers=bool(seated), are_ending=are_ending, can_go_on=can_go_on)
 
     def need_member(self, stay: Stay, waited: float) -> bool:
         if stay == Stay.FOR_JOB:

@@ -22,23 +22,37 @@ def find_host(path: str, address: str | None, resources: contextlib.ExitStack) -
     """Returns the host, and whether that is this agent. It stays the host until `resources` are closed."""
     place = pathlib.Path(os.path.abspath(path + ".rallypoint"))
     try:
-        file = os.open(place, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o644)
-        resources.callback(os.close, file)
-        fcntl.lockf(file, fcntl.LOCK_EX, 1, _TEXT_BYTE)
-        try:
+        with contextlib.ExitStack() as opened:
+            file = _open_locked(place, opened)
             if not _becomes_host(file):
                 return parse_hosts(os.read(file, 1024).decode())[0], False
-            resources.callback(place.unlink, missing_ok=True)
-            host = Host((address or socket.getfqdn()).lower(), reserve_port(resources))  # c10d's MASTER_ADDR
+            host = Host((address or socket.getfqdn()).lower(), reserve_port(opened))  # c10d's MASTER_ADDR
             os.ftruncate(file, 0)
             os.write(file, str(host).encode())
-            return host, True
-        finally:
             fcntl.lockf(file, fcntl.LOCK_UN, 1, _TEXT_BYTE)
+            opened.callback(_remove, place, file)
+            resources.push(opened.pop_all())
+            return host, True
     except OSError as error:
         raise InvalidArgument(
             f"--rdzv_endpoint: cannot use {place}: {error.strerror}; or remove store_type=file, and name a host"
         ) from None
+
+
+def _open_locked(place: pathlib.Path, opened: contextlib.ExitStack) -> int:
+    while True:
+        file = os.open(place, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o644)
+        opened.callback(os.close, file)
+        fcntl.lockf(file, fcntl.LOCK_EX, 1, _TEXT_BYTE)
+        with contextlib.suppress(FileNotFoundError):  # The last host may have removed it meanwhile.
+            if os.path.samestat(os.fstat(file), place.stat()):
+                return file
+
+
+def _remove(place: pathlib.Path, file: int) -> None:
+    with contextlib.suppress(OSError):
+        fcntl.lockf(file, fcntl.LOCK_EX, 1, _TEXT_BYTE)
+        place.unlink()
 
 
 def _becomes_host(file: int) -> bool:

@@ -126,6 +126,8 @@ def _is_here(host: Host, own_name: str) -> bool:
     """This is c10d's rule. It also accepts the addresses of further network cards."""
     if host.is_loopback or host.name == own_name:
         return True
+    if host.name.startswith(own_name + ".") and f"{socket.getfqdn()}.".lower().startswith(host.name + "."):
+        return True  # A pod knows its full name before DNS does.
     addresses = _addresses(host.name)
     return any(_is_own(*pair) for pair in addresses.items()) or bool(addresses.keys() & _addresses(own_name).keys())
 

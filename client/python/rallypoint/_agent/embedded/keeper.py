@@ -24,17 +24,18 @@ _STARTS_WITH_DATA = 3  # After so many failed starts, the data may be the cause.
 class Keeper:
     """Its thread starts at once. `may_claim` says whether this agent may still become a host."""
 
-    def __init__(self, settings: Settings, lookup_seconds: float, may_claim: Callable[[], bool]) -> None:
+    def __init__(self, settings: Settings, may_claim: Callable[[], bool]) -> None:
         self.own: Host | None = None  # set when this agent has become a host
         self.is_listed = False  # This machine is a listed host.
-        self.failure = ""  # set while the member cannot start
-        self._settings, self._lookup_seconds, self._may_claim = settings, lookup_seconds, may_claim
+        self.failure = ""  # set when several starts in a row have failed
+        self._settings, self._may_claim = settings, may_claim
         self._is_stopped = threading.Event()
         self._lock = threading.Lock()  # protects the next three fields
         self._claim: socket.socket | None = None
         self._folder: Folder | None = None
         self._member: Member | None = None
-        threading.Thread(target=self._run, name="rallypoint-member", daemon=True).start()
+        if settings.is_host is not False:
+            threading.Thread(target=self._run, name="rallypoint-member", daemon=True).start()
 
     def stop(self) -> None:
         """Ends the member, and removes its files."""
@@ -52,7 +53,7 @@ class Keeper:
         while not self._is_stopped.wait(pause):
             waited = time.monotonic() - began
             if not candidates:
-                if settings.is_host is False or waited > self._lookup_seconds:
+                if waited > settings.join_seconds:
                     return
                 candidates = hosts_here(settings.hosts)  # The name of a new pod is known only after some time.
             self.is_listed = bool(candidates)

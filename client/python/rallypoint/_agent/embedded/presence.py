@@ -26,9 +26,10 @@ def count_agents(client: Client, run: str) -> int:
     return client.count(_agents_of(run), prefix=True)
 
 
-def hosting_runs(client: Client) -> set[str]:
+def hosting_runs(client: Client) -> frozenset[str]:
     """As with c10d, jobs with different ids may share an endpoint."""
-    return {item.value.decode(errors="replace") for item in client.range(_HOSTS, prefix=True)}
+    items = client.range(_HOSTS, prefix=True, serializable=True)
+    return frozenset(item.value.decode(errors="replace") for item in items)
 
 
 class Presence:

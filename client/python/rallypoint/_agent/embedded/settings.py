@@ -11,7 +11,7 @@ from ... import conf
 from ...errors import InvalidArgument
 from ...security import LOGIN_SETTINGS, TLS_SETTINGS, environment_settings, variable_of
 from ..membership import log
-from .host_file import find_host
+from ..saves import SAVE_SECONDS
 from .hosts import Host, parse_hosts, reserve_port
 
 
@@ -20,7 +20,11 @@ class Settings:
     run: str
     hosts: list[Host]
     is_host: bool | None  # With None, the name of the host decides.
+    host_file: str  # With it, the last two fields come from that file.
+    local_address: str | None
     member_dir: str | None
+    join_seconds: float
+    save_seconds: float
     conf: dict[str, Any]  # the keys of --rdzv_conf that the handler takes
 
 
@@ -41,8 +45,7 @@ def _refuse_security(given: dict[str, Any]) -> None:
 def _find_hosts(params: Any, uses_file: bool, resources: contextlib.ExitStack) -> tuple[list[Host], bool | None]:
     endpoint, is_host = (params.endpoint or "").strip(), params.get_as_bool("is_host")
     if uses_file and endpoint:
-        host, is_host = find_host(endpoint, getattr(params, "local_addr", None), resources)
-        return [host], is_host
+        return [], False
     hosts = parse_hosts(endpoint) or parse_hosts("localhost:0" if params.max_nodes == 1 or uses_file else "localhost")
     if not hosts[0].port:
         if params.min_nodes > 1:
@@ -64,7 +67,18 @@ def read_settings(params: Any, resources: contextlib.ExitStack) -> Settings:
     for key in [key for key in given if not conf.is_known(key)]:
         log.warning("--rdzv_conf: the key %r is unknown, and is ignored as in c10d%s", key, conf.hint_for(key, given))
         del given[key]
-    given.setdefault("job_key", "embedded")  # Without one, a member refuses ids such as "default".
-    run = "default" if params.run_id in (None, "", "none") else str(params.run_id)
+    run_config, options = conf.check(given)
     hosts, is_host = _find_hosts(params, uses_file, resources)
-    return Settings(run, hosts, is_host, member_dir and os.path.abspath(os.path.expanduser(member_dir)), given)
+    # A member refuses the id "default" without a key. Another job may get one of the listed hosts after its loss.
+    given.setdefault("job_key", ",".join(sorted(map(str, hosts))) if len(hosts) > 1 else "embedded")
+    return Settings(
+        run="default" if params.run_id in (None, "", "none") else str(params.run_id),
+        hosts=hosts,
+        is_host=is_host,
+        host_file="" if hosts else params.endpoint.strip(),
+        local_address=getattr(params, "local_addr", None),
+        member_dir=member_dir and os.path.abspath(os.path.expanduser(member_dir)),
+        join_seconds=run_config.get("join_timeout_ms", 600_000) / 1000,
+        save_seconds=options.get("save_timeout", SAVE_SECONDS),
+        conf=given,
+    )
