@@ -100,6 +100,9 @@ rally_check(beside-c10d-sample ci 80 ${kept_work} -m current_torch)
 rally_check(beside-c10d extra 800 ${kept_work} -m "not current_torch" --jobs ${process_jobs})
 rally_check(beside-last-release extra 80 NEEDS last-release PYTEST tests/beside_c10d/test_last_release.py --jobs 1)
 
+rally_part(embedded "+ jobs that bring their own members, on hosts in namespaces; needs root" TARGETS product NEEDS torch namespaces)
+rally_check(embedded ci 100 PYTEST tests/embedded --jobs ${process_jobs})
+
 rally_part(artifacts "+ the archive, the image and the compose file; with `all`, the Debian package" TARGETS product NEEDS containers etcd)
 rally_check(artifacts ci 60 PYTEST tests/packages --jobs 1)  # Each further job would pack the binary again.
 

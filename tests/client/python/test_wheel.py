@@ -1,6 +1,4 @@
 """The wheel, as a user gets it: built from the source, put into a bare environment, used without anything of this machine but glibc."""
-import os
-import pathlib
 import re
 import shutil
 import subprocess
@@ -9,7 +7,8 @@ import zipfile
 
 import pytest
 
-from cluster import REPOSITORY, find_binary, slowness
+from cluster import REPOSITORY, slowness
+from wheels import build_wheel
 
 PYTHON = "/usr/bin/python3"
 USE = """
@@ -30,12 +29,7 @@ print("\\n".join(sorted({line.split()[-1] for line in maps.splitlines() if ".so"
 def wheel(tmp_path_factory):
     if slowness() > 1:
         pytest.skip("a wheel is made of a release build, and this one has sanitizers")
-    folder = tmp_path_factory.mktemp("wheel")
-    source = folder / "repository" / "client" / "python"  # so that nothing is left in the work tree
-    shutil.copytree(REPOSITORY / "client" / "python", source, ignore=shutil.ignore_patterns("__pycache__", "build", "_lib", "*.egg-info"))
-    subprocess.run([PYTHON, "-m", "pip", "wheel", "-q", "--no-deps", "--no-build-isolation", "-w", str(folder), str(source)], check=True,
-                   env={**os.environ, "RALLYPOINT_BUILD": str(pathlib.Path(find_binary()).parent)}, stdin=subprocess.DEVNULL)
-    return next(folder.glob("*.whl"))
+    return build_wheel(tmp_path_factory.mktemp("wheel"))
 
 
 def pythons():
