@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 import os
 import threading
@@ -11,6 +12,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 from ._waiting import run
+from ._worker import outage_flag
 from .errors import DeadlineExceeded, RallypointError, ResourceExhausted, Unavailable
 
 log = logging.getLogger("rallypoint")
@@ -31,7 +33,8 @@ async def _send_nothing() -> None:
 class Reports:
     """Sends reports directly. After a failure, a thread sends the newest one of each rank until none is left."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_cluster_away: Callable[[], bool] = lambda: False) -> None:
+        self.is_cluster_away = is_cluster_away
         self._reset()
 
     def _reset(self) -> None:
@@ -46,6 +49,9 @@ class Reports:
             if self._pending:
                 self._pending[rank] = call
                 return
+        if self.is_cluster_away():
+            self._defer(rank, call)
+            return
         try:
             await call()
         except RallypointError as error:
@@ -85,3 +91,14 @@ class Reports:
                     self._pending[rank] = newest
                 if not self._pending:
                     return
+
+
+def reports_for(job: str) -> Reports:
+    is_told_of_outages = outage_flag.VARIABLE in os.environ and job == os.environ.get("RALLYPOINT_RUN")
+    return _worker_reports(job) if is_told_of_outages else Reports()
+
+
+@functools.cache
+def _worker_reports(job: str) -> Reports:
+    """A script may call Job.current() in each step, which must not start a thread each time."""
+    return Reports(outage_flag.is_cluster_away)

@@ -73,11 +73,18 @@ def client_options() -> dict[str, Any]:
     return {"wait_for_workers": False, **({"use_libuv": False} if lacks_libuv() else {})}
 
 
-def connect(port: int, seconds: float = 300.0) -> Any:
-    """Returns torch's client of a TCPStore port on this machine."""
+def connect(port: int, seconds: float = 300.0, host: str = "127.0.0.1") -> Any:
+    """Returns torch's client of a TCPStore port."""
     import torch.distributed as dist
 
-    return dist.TCPStore("127.0.0.1", port, None, False, datetime.timedelta(seconds=seconds), **client_options())
+    return dist.TCPStore(host, port, None, False, datetime.timedelta(seconds=seconds), **client_options())
+
+
+def serve(port: int) -> Any:
+    """Returns torch's own TCPStore, which listens on all addresses until it is freed. Port 0 takes a free one."""
+    import torch.distributed as dist
+
+    return dist.TCPStore("127.0.0.1", port, None, True, datetime.timedelta(seconds=30), **client_options())
 
 
 def rendezvous_result(own_port: int, rank: int, nodes: int, master: tuple[str, int]) -> Any:

@@ -41,7 +41,7 @@ _OTHERS = {
     "take_over": "true: whoever had this node's name before is known to be gone",
     "reopen": "true: opens the run again if an earlier launch has closed it (default: it is opened again unless it was cancelled)",
     "max_rounds_without_step": "the job fails after so many rounds in a row that broke without a new step; 0 = never (default)",
-    "on_lost": "stop (default): workers are frozen while the cluster may have given this node up; continue: they are not",
+    "on_lost": "stop (default): workers are frozen while the cluster may have given this node up; continue: they are not; peers: they run while all agents of their round reach each other, and none reaches the cluster",
     "warm_restarts": "true: interpreters that have imported torch wait for the next round",
     "warm_imports": "further modules that they import, with + between them; turns warm_restarts on",
     "diagnosis": "on (default): a thread in each worker tells the agent where it stands and what it has raised; off: workers get none",
@@ -69,7 +69,7 @@ _OTHERS = {
     "keep_alive_interval": "of c10d; times keep_alive_max_attempt, it can lengthen the default heartbeat_timeout",
     "keep_alive_max_attempt": "see keep_alive_interval",
 }
-_CHOICES = {"on_lost": ("stop", "continue"), "store": ("shared", "local"), "protocol": ("http", "https")}
+_CHOICES = {"on_lost": ("stop", "continue", "peers"), "store": ("shared", "local"), "protocol": ("http", "https")}
 # Keys of torch's own backends -> why they have no effect here.
 _IGNORED = {
     "close_timeout": "closing a run waits for no other node",
@@ -216,6 +216,9 @@ def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
     if run_config.get("stall_ms") and not others.get("diagnosis", True):
         raise InvalidArgument("--rdzv_conf: with diagnosis=off the agent cannot see that workers stand still, so stall_timeout "
                               "would have no effect; remove one of them")
+    if others.get("on_lost") == "peers" and others.get("store") == "local":
+        raise InvalidArgument("--rdzv_conf: store=local keeps the workers' keys in the cluster, so on_lost=peers could not "
+                              "outlast an outage; remove one of them")
     silence_ms = 1000 * others.get("keep_alive_interval", 5) * others.get("keep_alive_max_attempt", 3)  # c10d's defaults
     if silence_ms > _HEARTBEAT_DEFAULT_MS:
         run_config.setdefault("heartbeat_ms", silence_ms)

@@ -173,7 +173,8 @@ class Job:
         """Reports this worker's progress. Raises FailedPrecondition if its attempt is over, so that it must end.
 
         If the cluster is away, one call waits for the client's timeout and logs a warning. Later calls return at
-        once, and the newest report is delivered when the cluster is back.
+        once, and the newest report is delivered when the cluster is back. With on_lost=peers or on_lost=continue,
+        no call waits that begins after the agent has noticed the outage.
         """
         run(self._aio.report(step, data, rank))
 

@@ -115,7 +115,7 @@ class RallypointRendezvousHandler:
             return
         options, membership = self._options, self._membership
         uses = {Feature.WARM_RESTARTS: wants_warm_restarts(options), Feature.OPERATIONS: options.get("diagnosis", True)}
-        self._torch_agent = TorchAgent(agent, membership.is_fenced, {feature for feature in uses if not uses[feature]})
+        self._torch_agent = TorchAgent(agent, membership.fence.is_enabled, {feature for feature in uses if not uses[feature]})
         if self._torch_agent.has(Feature.SUPERVISION):
             self._supervisor = Supervisor(self._torch_agent, self._life, membership, self._setup, options)
             if self._embedded is not None:
@@ -179,7 +179,7 @@ class RallypointRendezvousHandler:
             return 0
         if membership.end_cause is not None or (supervisor and supervisor.next_round):
             return max(membership.newcomers, 1)
-        if membership.frozen_since is None:
+        if membership.fence.frozen_since is None:
             return membership.newcomers
         if supervisor is None or not supervisor.can_freeze:
             return 1  # Only the caller can stop these workers.

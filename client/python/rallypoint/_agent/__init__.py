@@ -5,6 +5,8 @@ supervisor     turns the steps of torch's agent into these events, and decides w
 torch_adapter  has all private names of PyTorch, and checks them at the start
 membership     joins the run, receives its news and leaves it; join_notices and join_errors tell the user
 embedded       runs the members of the backend rallypoint-embedded
+fence          decides when the workers are frozen
+outages        notices that the cluster is away; roll_call has the rule of on_lost=peers, and attendance its messages
 round_ends     finds out why a round has ended, and which node that costs a restart
 credentials    finds the agent's login, and keeps its password from the workers
 node_check     runs the user's check before each join; node_facts finds the node's versions and devices

@@ -100,9 +100,9 @@ class Ending:
 
     def _continue_frozen_save(self) -> None:
         membership = self._membership
-        if membership.frozen_since is not None and self._may_complete_frozen_save():
+        if membership.fence.frozen_since is not None and self._may_complete_frozen_save():
             log.warning("run %s: the cluster holds the next round, so the workers complete their save", membership.run)
-            membership.end_freeze()
+            membership.fence.end_freeze()
 
     def _may_complete_frozen_save(self) -> bool:
         """The loss of a machine that also had a member can freeze the other nodes just before their round ends."""
@@ -122,7 +122,7 @@ class Ending:
     def _hold_state(self) -> Hold:
         """Workers that the fence has frozen wait for the cluster only in the middle of a save."""
         state = self._hold.state
-        if self._membership.frozen_since is None:
+        if self._membership.fence.frozen_since is None:
             return state
         may_continue = self._may_get_hold() and state in (Hold.CONFIRMED, Hold.EXPIRED)
         # The fence does not reach a script whose shell has ended.
@@ -152,7 +152,7 @@ class Ending:
             for watch in self._watches.values():
                 watch.note_freeze()
         is_seen = True
-        if self._watches and not self.is_told_to_stop and self._membership.frozen_since is None:
+        if self._watches and not self.is_told_to_stop and self._membership.fence.frozen_since is None:
             self._outlook.refresh()
             is_seen = self._look()
         saved = self._saves.saved_pids()

@@ -1,4 +1,4 @@
-"""The life of an agent as a state machine. Lost contact is no state, because it can happen in each one (membership.py).
+"""The life of an agent as a state machine. Lost contact is no state, because it can happen in each one (fence.py).
 
                     +---------------------- JOIN -----------------------+
                     v                                                   |

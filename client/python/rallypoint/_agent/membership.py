@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import logging
 import secrets
 import threading
@@ -15,6 +16,7 @@ from collections.abc import Callable
 from typing import Any
 
 from .. import _native
+from .._reports import is_outage
 from .._torch_versions import rendezvous_api
 from .._visible import visible
 from ..errors import (
@@ -28,20 +30,22 @@ from ..errors import (
 )
 from ..jobs import FINAL
 from ..security import Security
+from .fence import Fence
 from .join_errors import JobEnd, access_error, refusal_error, silence_error
 from .join_notices import JoinNotices
 from .node_check import NodeCheck
 from .node_facts import node_facts
+from .outages import Outages
+from .roll_call import Work
 from .round_ends import costs_restart, has_caused_end, names_in, previous_from_history
 
 log = logging.getLogger("rallypoint.torchrun")
 
 Message = dict[str, Any]  # a protobuf message as JSON
 _UNIMPLEMENTED = 12  # gRPC's code
-# After a freeze, workers get as long as it lasted, within these bounds, to fail from timeouts that expired meanwhile.
-_AFTER_FREEZE_SECONDS_MIN, _AFTER_FREEZE_SECONDS_MAX = 10.0, 180.0
 _DESCRIBE_SECONDS = 10.0  # A waiting agent asks this often what it waits for.
 _CHECK_POLL_SECONDS = _RETURN_POLL_SECONDS = 0.25
+_FINISH_TRY_SECONDS = 5.0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -62,7 +66,9 @@ class Membership:
         """`settings` are those of rp_agent_open. `options` are the agent's own keys of --rdzv_conf."""
         self.run: str = settings["run"]
         self.name: str = settings["node"]["name"]
-        self.is_fenced: bool = settings["fenced"]
+        self.fence = Fence(self.run, settings["fenced"])
+        ask = functools.partial(self.call, "Rendezvous/Watch", {"run": self.run})  # is answered at once
+        self.outages = Outages(self.run, (options or {}).get("on_lost", "stop"), self.fence, ask)
         self.wants_stall_limit = bool(settings["config"].get("stall_ms"))
         self.asks_for_diagnosis = self.wants_stall_limit or bool((options or {}).get("diagnosis"))
         self._check = NodeCheck(self, settings.get("job_key", ""), options or {})
@@ -83,13 +89,11 @@ class Membership:
         self.is_finishing = False  # The cluster is being told that the workers have ended well.
         self.stopped_first = False  # The agent began to end its workers while their round was intact.
         self.signal_outcome = ""  # is appended to the reason for leaving after a signal
-        self.frozen_since: float | None = None  # set while the workers must not run
-        self.on_fence_change: Callable[[], None] = lambda: None
         # It gets the numbers of the round and of a save. If it returns False, the save is refused.
         self.on_save: Callable[[int, int], bool] = lambda *_: False
         self.join_seconds: float = settings["config"].get("join_timeout_ms", 600_000) / 1000
         self._created_at = time.time()
-        self._excused_until = 0.0
+        self._outwaits_outage = False  # This node is a spare of a job that may train without the cluster.
         self._seated_round = 0  # the number of the newest round, which `round` gets a moment later
         self._join_answer: Message | None = None
         self._leave_sent = threading.Event()
@@ -107,10 +111,7 @@ class Membership:
             if what == "save" and not self.on_save(self._seated_round, news["count"]):
                 arguments = (self._seated_round, news["count"], "no worker has called job.should_save()")
                 threading.Thread(target=self.refuse_save, args=arguments, name="rallypoint-save", daemon=True).start()
-            if not self.has_left:
-                self._update_fence(
-                    what, text
-                )  # first, so that torch never finds the round over and the workers running
+            self.fence.take_news(what, text)  # first, so that torch never finds the round over and the workers running
             with self._changed:
                 if what == "joined":
                     self._join_answer, self.end_cause, self.newcomers, self.is_closed = news, None, 0, False
@@ -126,48 +127,35 @@ class Membership:
                 self._changed.notify_all()
             self._notices.news(news)
 
-    def _update_fence(self, what: str, text: str) -> None:
-        if what == "joined":
-            self.frozen_since, self._excused_until = None, 0.0
-        elif what == "resumed" and self.frozen_since is not None:
-            self.end_freeze()
-            log.warning("run %s: this node still has its seat; its workers continue (%s)", self.run, text)
-        elif what == "suspended" or (what == "lost" and self.is_fenced):
-            self.frozen_since = time.monotonic()
-            self.on_fence_change()
-            if what == "lost":
-                log.error("run %s: this node has lost its seat, so its workers are stopped: %s", self.run, text)
-            else:
-                log.warning("run %s: %s; its workers are frozen until the cluster answers", self.run, text)
-        elif what in ("broken", "closed") and self.frozen_since is not None:
-            log.warning("run %s: the frozen workers cannot continue, because their round is over: %s", self.run, text)
-
-    def end_freeze(self) -> None:
-        if self.frozen_since is not None:
-            self._excuse_failures(self.frozen_since)
-            self.frozen_since = None
-            self.on_fence_change()
-
-    def _excuse_failures(self, frozen_since: float) -> None:
-        now = time.monotonic()
-        seconds = min(max(now - frozen_since, _AFTER_FREEZE_SECONDS_MIN), _AFTER_FREEZE_SECONDS_MAX)
-        self._excused_until = max(self._excused_until, now + seconds)
-
     def keeps_seat_after_stop(self, frozen_since: float, may_complete_save: Callable[[], bool]) -> bool:
         """Asks the cluster whether workers may continue that the guard froze while this agent was stopped."""
-        self._excuse_failures(frozen_since)
+        self.fence.excuse_failures(frozen_since)
         round_, keeps_seat = self.round, False
         with contextlib.suppress(RallypointError, rendezvous_api().RendezvousConnectionError):
             # A round whose agents were all stopped counts as broken until the last one is back.
             while not keeps_seat and not self.wait_for_round_end(_RETURN_POLL_SECONDS, round_):
-                answer = self.call_patiently("Rendezvous/Watch", {"run": self.run, "round": round_.number})
-                keeps_seat = not answer["broken"] and not answer["closed"]
+                answer = self.look_at_round(round_)
+                keeps_seat = answer is None or not (answer["broken"] or answer["closed"])
         if keeps_seat := keeps_seat or may_complete_save():
-            self._excuse_failures(frozen_since)  # The call may have taken long.
+            self.fence.excuse_failures(frozen_since)  # The call may have taken long.
         outcome = "this node still has its seat" if keeps_seat else "their round is over, so they are killed"
         text = "run %s: this agent was stopped, and its workers were frozen for %.1f s; %s"
         log.warning(text, self.run, time.monotonic() - frozen_since, outcome)
         return keeps_seat
+
+    def look_at_round(self, round_: Round) -> Message | None:
+        """Returns a WatchResponse, or None if this agent can do without the cluster. Waits for up to join_timeout."""
+        request, began = {"run": self.run, "round": round_.number}, time.monotonic()
+        if not self.outages.is_enabled:
+            return self.call_patiently("Rendezvous/Watch", request)
+        while not self.fence.has_lease() and not self.outages.may_end():
+            silent = time.monotonic() - began
+            try:  # The first tries are short, because a lease may come meanwhile.
+                return self.call("Rendezvous/Watch", request, min(0.5 + silent / 4, 10.0))
+            except (Unavailable, DeadlineExceeded) as error:
+                self._check_silence(silent, error)
+                time.sleep(0.05)
+        return None
 
     def wait_for_round_end(self, seconds: float, round_: Round | None = None) -> bool:
         """Other threads than torch's name their round, because the next one may begin while they wait."""
@@ -192,13 +180,9 @@ class Membership:
         with contextlib.suppress(RallypointError):  # The cluster also calls a save off that gets no answer.
             self.call("Rendezvous/Agree", request)
 
-    def was_just_frozen(self) -> bool:
-        """Timeouts of collectives keep running during a freeze, so it may be the cause of a failure now."""
-        return self.frozen_since is not None or time.monotonic() < self._excused_until
-
     def check_frozen_time(self) -> None:
         """Gives up when the cluster has been away for join_timeout."""
-        since = self.frozen_since
+        since = self.fence.frozen_since
         if since is not None and self.end_cause is None:
             self._check_silence(time.monotonic() - since, "the frozen workers are killed")
 
@@ -232,12 +216,14 @@ class Membership:
                 time.sleep(0.05)
 
     def _check_silence(self, seconds: float, detail: object) -> None:
-        if seconds >= self.join_seconds:
+        if seconds >= self.join_seconds and not self._outwaits_outage:
             raise silence_error(self.native.endpoints, seconds, detail) from None
 
     def _warn_of_silence(self, error: Exception) -> None:
-        text = "run %s: the cluster does not answer at %s (--rdzv_endpoint): %s; trying for up to %.0f s (join_timeout)"
-        log.warning(text, self.run, ", ".join(self.native.endpoints), error, self.join_seconds)
+        limit = f"trying for up to {self.join_seconds:.0f} s (join_timeout)"
+        limit = "this spare keeps waiting (on_lost)" if self._outwaits_outage else limit
+        text = "run %s: the cluster does not answer at %s (--rdzv_endpoint): %s; %s"
+        log.warning(text, self.run, ", ".join(self.native.endpoints), error, limit)
 
     def worker_token(self) -> str:
         """Returns a token that is valid only for this run. It is empty if the cluster needs none."""
@@ -321,15 +307,18 @@ class Membership:
 
     def _ask_for_seat(self) -> Message:
         """Returns a JoinResponse."""
+        self.outages.end_round()
         self._check.before_join(self.round.number)
         may_reopen = bool(self.round.number)
         while True:
             with self._changed:
                 self._join_answer = None
             self.agent.join()
+            self._outwaits_outage = self.outages.is_enabled and not self.round.number  # until _look_at_run() knows
             try:
                 news = self._wait_for_join_answer()
             finally:
+                self._outwaits_outage = False
                 self._check.cancel()
             if news["what"] == "refused":
                 if may_reopen and news["code"] == FailedPrecondition.code and news.get("reason") != "RUN_CLOSED":
@@ -380,6 +369,8 @@ class Membership:
         if own and not self.round.number:
             self._notices.compare_settings(answer["run"]["config"])
         if self._join_answer is None:
+            is_spare = answer["run"]["state"] == "RUNNING" or (own is not None and own["state"] == "SPARE")
+            self._outwaits_outage = self.outages.is_enabled and is_spare
             self._notices.waiting(answer, own)
             self._check.observe(answer["run"], own)
 
@@ -417,11 +408,11 @@ class Membership:
         with self._finish_lock:
             if self.has_left or self._rerun_round == self.round.number:
                 return self.has_left
-            self.is_finishing = True
+            self.is_finishing, self.fence.work = True, Work.FINISHED
             try:
                 answer = self._send_leave("its workers have ended", seconds, finished=True, unless_notice=unless_notice)
                 if unless_notice and (node := answer.get("run", {}).get("leaving_node")):
-                    self._rerun_round = self.round.number
+                    self._rerun_round, self.fence.work = self.round.number, Work.ENDED
                     text = "run %s: the workers have ended after node %s was told to stop, so they will start again"
                     log.warning(text, self.run, visible(node))
                     return False
@@ -439,6 +430,7 @@ class Membership:
             had_left, self.has_left = self.has_left, True
         if had_left:
             self._leave_sent.wait(seconds)
+            self.outages.close()  # A finished agent still attends roll calls.
             return
         try:
             self.stop()  # A join that is sent again would undo the leave.
@@ -448,18 +440,40 @@ class Membership:
 
     def _send_leave(self, reason: str, seconds: float, **fields: bool) -> Message:
         request = {"run": self.run, "node": self.name, "incarnation": self.incarnation, "reason": reason, **fields}
+        request["stopped_first"] = self.stopped_first
         try:
-            return self.call("Rendezvous/Leave", {**request, "stopped_first": self.stopped_first}, seconds, key=True)
+            if fields.get("finished") and self.outages.is_enabled:
+                return self._send_finish(request, seconds)
+            return self.call("Rendezvous/Leave", request, seconds, key=True)
         except (NotFound, FailedPrecondition):  # The run no longer has this node.
             pass
         except RallypointError as error:
             log.warning("run %s: the cluster was not told that this node leaves: %s", self.run, error)
         return {}
 
+    def _send_finish(self, request: Message, seconds: float) -> Message:
+        """Tries until the job may end without the cluster. The time does not count while the other nodes train."""
+        key, deadline = secrets.token_hex(16), time.monotonic() + seconds
+        while time.monotonic() < deadline and not self.has_left:
+            try:
+                if not self.fence.is_suspended:  # A leave would keep an interrupted round from going on.
+                    return self.call("Rendezvous/Leave", request, _FINISH_TRY_SECONDS, key)
+            except RallypointError as error:
+                if not is_outage(error):
+                    raise
+            if self.outages.may_end():
+                self.end_round(self.round, "the workers have finished during an outage")
+                break
+            time.sleep(_RETURN_POLL_SECONDS)
+            if self.fence.has_lease():
+                deadline = time.monotonic() + seconds
+        raise Unavailable("its workers have finished during an outage, so the cluster will count it as lost")
+
     def leave_after_signal(self) -> None:
         self.leave("its agent was stopped or has exited" + self.signal_outcome, 3.0)
 
     def close_run(self, reason: str) -> None:
+        self.outages.end_round()
         try:
             self.agent.do("close", reason=reason, succeeded=False)
         except RallypointError as error:
@@ -468,6 +482,7 @@ class Membership:
     def stop(self) -> None:
         """Ends the session without telling the cluster."""
         self._check.cancel()
+        self.outages.close()
         with contextlib.suppress(RallypointError):
             self.agent.do("stop", timeout=5.0)
         self._listener.join(1.0)

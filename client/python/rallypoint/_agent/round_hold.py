@@ -112,7 +112,7 @@ class RoundHold:
         has_job_ended = membership.is_closed if self._has_job_ended is None else self._has_job_ended
         if state != Hold.LOST and has_job_ended:
             state = Hold.CONFIRMED
-        elif state != Hold.CONFIRMED and not membership.is_fenced:
+        elif state != Hold.CONFIRMED and not membership.fence.is_enabled:
             state = Hold.UNAVAILABLE
         with self._lock:
             if self._is_closed.is_set():
@@ -121,11 +121,11 @@ class RoundHold:
             if state in (Hold.EXPIRED, Hold.LOST):
                 self.state = state
                 self._processes.freeze()  # each time, because they may have continued after confirm()
-            elif self.state == Hold.EXPIRED and membership.frozen_since is None:
+            elif self.state == Hold.EXPIRED and membership.fence.frozen_since is None:
                 self._processes.resume()
                 self._resumed_at = time.monotonic()
             self.state = state
-        if is_news and membership.frozen_since is None and (self.reason or state != Hold.UNAVAILABLE):
+        if is_news and membership.fence.frozen_since is None and (self.reason or state != Hold.UNAVAILABLE):
             log.warning("run %s: %s", membership.run, _NEWS[state])
 
 

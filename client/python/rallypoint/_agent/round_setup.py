@@ -5,6 +5,9 @@ lead to the same keys, which are in the cluster.
 
 A PyTorch without libuv can't connect to an agent's store in init_process_group(). Its worker of rank 0 serves
 MASTER_PORT itself, so the agent only chooses that port.
+
+If all agents have on_lost=peers, rank 0 replaces its second port with PyTorch's own TCPStore, which needs no cluster.
+That is decided after they have met, so any other round works as if none had the option.
 """
 
 from __future__ import annotations
@@ -13,21 +16,27 @@ import base64
 import contextlib
 import errno
 import ipaddress
+import itertools
 import json
 import os
 import random
 import resource
+import secrets
 import socket
 import urllib.parse
 from collections.abc import Iterator
+from typing import Any
 
 from .. import _torch_versions
 from .._store_port import LoggingPort
+from .._worker import outage_flag
 from ..errors import FailedPrecondition, NotFound, Unavailable
+from .attendance import Place
 from .credentials import WorkerVariables
 from .membership import Membership, Round, log
 
 _MASTER_KEY = "rallypoint/master"
+_ROLL_CALL_KEY = "rallypoint/roll-call"
 # Programs open stores of their own on MASTER_PORT+1 and up. The blocks lie below Linux's range for outgoing
 # connections, which would take such ports, and below Kubernetes' node ports.
 _PORTS_IN_BLOCK = 10
@@ -35,6 +44,15 @@ _PORT_BLOCKS = range(15100, 19000, _PORTS_IN_BLOCK)
 _LARGE_WORLD_SIZE = 1024
 _CONNECT_SECONDS = 5.0
 _CONNECTIONS_PER_WORKER = 16  # Torch clones its store for each process group.
+_FALLBACK = (
+    "The workers here get this agent's port instead, so MASTER_ADDR differs between nodes. Set node_address or "
+    "master_port in --rdzv_conf, or store=local"
+)
+_NO_FALLBACK = "With on_lost=peers no other port has its keys. Set node_address or master_port in --rdzv_conf"
+_MIXED_ROUND = (
+    "run %s: on_lost=peers has no effect in round %d, because only %d of its %d agents are known to have it; "
+    "an outage of the cluster will freeze the workers"
+)
 
 
 def _encoded(text: str) -> str:
@@ -90,6 +108,8 @@ class RoundSetup:
         self._membership, self._is_local, self._address, self._fixed_port = membership, is_local, address, port
         self._own: LoggingPort | None = None
         self._shared: LoggingPort | None = None
+        self._peer_store: Any = None  # PyTorch's own TCPStore, on rank 0
+        self._peers = 0  # the round's agents that have on_lost=peers
         self._variables = WorkerVariables(membership.native.security.tls)
         self._user_switches = {name: os.environ[name] for name in _torch_versions.GLOO_SWITCHES if name in os.environ}
         self._worker_serves = _torch_versions.lacks_libuv()
@@ -103,7 +123,7 @@ class RoundSetup:
 
     @property
     def serves_others(self) -> bool:
-        return self._shared is not None
+        return self._shared is not None or self._peer_store is not None
 
     @property
     def own_port(self) -> int:
@@ -119,15 +139,22 @@ class RoundSetup:
         """Returns MASTER_ADDR and MASTER_PORT, or None if the round ended before all its agents had met."""
         membership = self._membership
         self.open().begin(round_.attempt)
+        last_port, self._peer_store = self._peer_store.port if self._peer_store else 0, None
         try:
             master = self._meet(round_, self._offer(round_))
+            place = self._meet_peers(round_, master, last_port)
         except (FailedPrecondition, NotFound):
             return None
-        if master and not self._worker_serves and (self._is_local or not self._can_reach(master)):
+        if place:
+            self._can_reach((place.host, place.port), _NO_FALLBACK)
+            master = master if self._worker_serves else (place.host, place.port)
+        elif master and not self._worker_serves and (self._is_local or not self._can_reach(master, _FALLBACK)):
             master = None
         token = membership.worker_token()
         if membership.end_cause is not None:
             return None
+        if membership.outages.is_enabled:
+            os.environ[outage_flag.VARIABLE] = membership.outages.begin_round(round_.rank, round_.nodes, place)
         self._variables.export(token)
         os.environ.update(
             RALLYPOINT_RUN=membership.run,
@@ -144,7 +171,8 @@ class RoundSetup:
         for port in (self._own, self._shared):
             if port is not None:
                 port.close()
-        self._own = self._shared = None
+        self._own = self._shared = self._peer_store = None
+        os.environ.pop(outage_flag.VARIABLE, None)
         self._variables.restore()
         self._set_gloo_switches(0)
 
@@ -168,7 +196,7 @@ class RoundSetup:
             self._shared = None
         if round_.rank != 0 or self._is_local:
             return None
-        if round_.world_size >= _LARGE_WORLD_SIZE:
+        if round_.world_size >= _LARGE_WORLD_SIZE and not self._membership.outages.wants_roll_calls:
             text = (
                 "run %s: this agent serves MASTER_PORT to all %d ranks. Process groups form faster with "
                 "--rdzv_conf=store=local or rallypoint.store.agent_store()"
@@ -204,6 +232,8 @@ class RoundSetup:
             request = {**table, "operation": "STORE_SET", "keys": [master_key], "values": [_encoded(json.dumps(offer))]}
             membership.call_patiently("Store/Call", request)
         counters = [_encoded("rallypoint/agents"), count_key]
+        if membership.outages.wants_roll_calls:
+            counters.append(_encoded("rallypoint/peers"))
         for index, counter in enumerate(counters):
             request = {**table, "operation": "STORE_ADD", "keys": [counter], "amount": 1}
             membership.call_patiently("Store/Call", request, f"{membership.incarnation:x}-{round_.attempt}-{index}")
@@ -215,13 +245,48 @@ class RoundSetup:
             have_met = False
         # An older plug-in on rank 0 offers nothing.
         request = {**table, "operation": "STORE_GET", "keys": [master_key, *counters], "no_wait": have_met}
-        master, total, count = map(base64.b64decode, membership.hold("Store/Call", request)["values"])
+        master, total, count, *peers = map(base64.b64decode, membership.hold("Store/Call", request)["values"])
+        self._peers = int(peers[0] or 0) if peers and have_met else 0
         self._is_uniform = have_met and int(count or 0) == round_.nodes
         self.has_older_agents = not have_met or int(total or 0) != round_.nodes
         found = json.loads(master or "null")
         return (found[0], found[1]) if found else None
 
-    def _can_reach(self, master: tuple[str, int]) -> bool:
+    def _meet_peers(self, round_: Round, master: tuple[str, int] | None, last_port: int) -> Place | None:
+        """Returns where the roll calls are held, or None if this round has none."""
+        membership = self._membership
+        if master is None or self._peers != round_.nodes:
+            if membership.outages.wants_roll_calls:
+                log.warning(_MIXED_ROUND, membership.run, round_.number, self._peers, round_.nodes)
+            return None
+        request = {"run": membership.run, "attempt": round_.attempt, "keys": [_encoded(_ROLL_CALL_KEY)]}
+        if round_.rank != 0:
+            values = membership.hold("Store/Call", {**request, "operation": "STORE_GET"})["values"]
+            return Place(*json.loads(base64.b64decode(values[0]))[:3])
+        self._peer_store = self._serve_peers(last_port)
+        place = Place(master[0], self._peer_store.port, f"{_ROLL_CALL_KEY}/{secrets.token_hex(8)}")
+        request.update(operation="STORE_SET", values=[_encoded(json.dumps(place))])
+        membership.call_patiently("Store/Call", request)
+        return place
+
+    def _serve_peers(self, last_port: int) -> Any:
+        if self._shared is None:  # A worker serves MASTER_PORT, so this store has only the roll calls.
+            return _torch_versions.serve(0)
+        self._shared.close()
+        self._shared = None
+        free = itertools.chain((first for first in _free_blocks() if first != last_port), [0])
+        for port in [self._fixed_port] if self._fixed_port else free:
+            try:
+                return _torch_versions.serve(port)
+            except RuntimeError as error:
+                reason = str(error)
+                if _is_free(port):  # Otherwise another process was faster.
+                    break
+        raise Unavailable(
+            f"on_lost=peers: PyTorch cannot serve port {port}: {reason}; check master_port in --rdzv_conf"
+        )
+
+    def _can_reach(self, master: tuple[str, int], advice: str) -> bool:
         for tries_left in (2, 1, 0):  # Together the tries outlast a network failover.
             try:
                 socket.create_connection(master, _CONNECT_SECONDS).close()
@@ -230,12 +295,8 @@ class RoundSetup:
                 if self._membership.wait_for_round_end(0.2):
                     break
                 if not tries_left:
-                    text = (
-                        "run %s: rank 0's node is not reachable at %s, port %d (%s). The workers here get this agent's "
-                        "port instead, so MASTER_ADDR differs between nodes. Set node_address or master_port in "
-                        "--rdzv_conf, or store=local"
-                    )
-                    log.warning(text, self._membership.run, *master, error)
+                    text = "run %s: rank 0's node is not reachable at %s, port %d (%s). %s"
+                    log.warning(text, self._membership.run, *master, error, advice)
         return False
 
     def _set_gloo_switches(self, world_size: int) -> None:

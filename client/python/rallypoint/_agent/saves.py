@@ -133,7 +133,7 @@ class _RoundSaves:
         """Asks until there is an answer. `seconds` holds only if no fence stops the workers during an outage."""
         membership = self._membership
         request = {"run": membership.run, "node": membership.name, "round": self.round.number, "save": number, **fields}
-        deadline = math.inf if membership.is_fenced else time.monotonic() + seconds
+        deadline = math.inf if membership.fence.is_enabled else time.monotonic() + seconds
         while True:
             try:
                 return membership.call("Rendezvous/" + method, request, _CALL_SECONDS)
@@ -232,7 +232,8 @@ class Saves(WorkerHooks):
         with contextlib.suppress(*signal_errors()), ignoring_repeats(number):
             self._has_given_notice = True
             if membership.end_cause is None:
-                self._save_first(saves, number, not is_urgent and membership.frozen_since is None and saves.can_save())
+                can_save = not is_urgent and membership.fence.frozen_since is None and saves.can_save()
+                self._save_first(saves, number, can_save)
             if membership.end_cause is not None and not is_urgent:
                 spare()
 
@@ -264,7 +265,8 @@ class Saves(WorkerHooks):
 
         thread = threading.Thread(target=send, name="rallypoint-notice", daemon=True)
         thread.start()
-        thread.join(_NOTICE_SECONDS if can_save else _PLAIN_NOTICE_SECONDS)
+        seconds = _NOTICE_SECONDS if can_save else _PLAIN_NOTICE_SECONDS
+        thread.join(max(0.0, seconds - membership.outages.seconds))  # The script's own handler needs the time.
         return dict(answer)
 
     def _wait_for(self, end: threading.Event, deadline: float) -> None:

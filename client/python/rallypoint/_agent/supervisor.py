@@ -34,6 +34,7 @@ from .log_folders import LogFolders
 from .membership import Membership, Round, log
 from .processes import WorkerProcesses, descendants
 from .restarts import restart_hooks
+from .roll_call import Work
 from .round_setup import RoundSetup
 from .saves import SAVE_SECONDS, Saves, ignoring_repeats
 from .steps import Steps
@@ -42,6 +43,7 @@ from .worker import Worker
 
 _SIGNAL_DELAY_SECONDS = 0.5  # A scheduler may signal the agent this much later than its workers.
 _FINISH_SECONDS = 300.0
+_EXIT_POLL_SECONDS = 0.25
 
 
 class Supervisor:
@@ -78,7 +80,8 @@ class Supervisor:
         agent.wrap(Feature.EXIT, self._exit_barrier)
         self._hooks: list[WorkerHooks] = [*filter(None, (LogFolders(membership), diagnosis, self._steps, self._saves))]
         self._hooks += restart_hooks(agent, membership, options)
-        membership.on_fence_change = self._apply_fence
+        membership.fence.on_change = self._apply_fence
+        membership.outages.grace_seconds = agent.shutdown_seconds
 
     def close(self) -> None:
         self._release_workers()
@@ -87,7 +90,7 @@ class Supervisor:
 
     def _apply_fence(self) -> None:
         with self._lock:
-            if self._membership.frozen_since is None:
+            if self._membership.fence.frozen_since is None:
                 self._processes.resume()
             else:
                 self._processes.adopt(self._saves.script_pids())
@@ -146,7 +149,7 @@ class Supervisor:
         for worker in workers:
             arguments = (processes, failures, worker)
             threading.Thread(target=self._watch_worker, args=arguments, name="rallypoint-worker", daemon=True).start()
-        if pids and self._membership.is_fenced:
+        if pids and self._membership.fence.is_enabled:
             try:
                 processes.start_guard(self._ending.may_continue_after_stop)
             except OSError as error:
@@ -177,7 +180,7 @@ class Supervisor:
         if exit_code in (0, -signal.SIGTERM, -signal.SIGINT):  # The agent may be about to get the same signal.
             return
         with self._lock:
-            was_frozen = self._membership.was_just_frozen()
+            was_frozen = self._membership.fence.was_just_frozen()
             if processes is not self._processes or (self._life.phase != Phase.RUNNING and was_frozen):
                 return
             if self._life.take(Event.FAIL):
@@ -257,7 +260,9 @@ class Supervisor:
             membership.leave("its workers are unhealthy", 30.0)
         if result.state.name != "FAILED":
             return result
-        is_excused = self._failed_after_freeze or membership.was_just_frozen()
+        if not any(worker.is_alive() for worker in self._workers):
+            membership.fence.work = Work.ENDED
+        is_excused = self._failed_after_freeze or membership.fence.was_just_frozen()
         self._failures.note_result({rank: (one.exitcode, one.error_file) for rank, one in result.failures.items()})
         self._failures.report(patiently=True)
         self._report_last_steps()
@@ -362,13 +367,19 @@ class Supervisor:
             original()  # They wait there.
         self._agent.enter_exit_barrier()
         membership.finish(max(seconds, 30.0), unless_notice=False)
-        if membership.wait_for_round_end(deadline - time.monotonic()) or not self._setup.serves_others:
+        if self._wait_for_others(deadline) or not (self._setup.serves_others or membership.outages.has_roll_calls):
             return
-        log.warning("run %s: this node has finished; it serves MASTER_PORT until all others have", membership.run)
+        duty = "serves MASTER_PORT" if self._setup.serves_others else "stays for roll calls (on_lost=peers)"
+        log.warning("run %s: this node has finished; it %s until all others have", membership.run, duty)
         with contextlib.suppress(RallypointError, rendezvous_api().RendezvousConnectionError):
-            while not membership.wait_for_round_end(10.0):
-                answer = membership.call_patiently(
-                    "Rendezvous/Watch", {"run": membership.run, "round": membership.round.number}
-                )
-                if answer["broken"] and not answer["interrupted"]:
+            while not self._wait_for_others(time.monotonic() + 10.0):
+                answer = membership.look_at_round(membership.round)
+                if answer and answer["broken"] and not answer["interrupted"]:
                     return
+
+    def _wait_for_others(self, deadline: float) -> bool:
+        """Returns whether this finished agent is no longer needed."""
+        while not self._membership.wait_for_round_end(_EXIT_POLL_SECONDS) and not self._membership.outages.may_end():
+            if time.monotonic() >= deadline:
+                return False
+        return True

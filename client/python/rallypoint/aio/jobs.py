@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from .. import conf
 from .._job_info import JobInfo, converted
 from .._native import Message
-from .._reports import Reports, is_outage, log
+from .._reports import Reports, is_outage, log, reports_for
 from .._waiting import run
 from .._worker.announcement import announced_save
 from .._worker.save_point import POINT
@@ -120,7 +120,7 @@ class Job(Ready):
         self._client, self._native = client, client._native
         # By these the cluster recognizes a report that comes twice. A forked child is another reporter.
         self._reporter, self._report_numbers = secrets.randbits(63), itertools.count(1)
-        self._delivery = Reports()
+        self._delivery = reports_for(job) if node else Reports()
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Job, (self._client, self.id, self.attempt, self.node, self.rank)
@@ -228,7 +228,8 @@ class Job(Ready):
         """Reports this worker's progress. Raises FailedPrecondition if its attempt is over, so that it must end.
 
         If the cluster is away, one call waits for the client's timeout and logs a warning. Later calls return at
-        once, and the newest report is delivered when the cluster is back.
+        once, and the newest report is delivered when the cluster is back. With on_lost=peers or on_lost=continue,
+        no call waits that begins after the agent has noticed the outage.
         """
         rank = self.rank if rank is None else rank
         if rank is None:
@@ -283,6 +284,8 @@ class Job(Ready):
 
     async def _begin_checkpoint(self, cause: str, for_ms: int) -> None:
         self._delivery.discard(_CHECKPOINT_END)
+        if self._delivery.is_cluster_away():
+            return
         try:
             await self._promise(for_ms, cause)
             await self._move("JOB_CHECKPOINTING", cause=cause, for_ms=for_ms)
