@@ -1,9 +1,15 @@
-"""Runs one scenario under one backend, with real agents. Node a has rank 0, and hosts the store of c10d."""
+"""Runs one scenario under one backend, with real agents. Node a has rank 0, and hosts the store of c10d.
+
+Node a also has the only embedded member. But if the scenario replaces node b, all three nodes have one, so that the
+fault strikes a member too. Node c then runs from the start, and its check keeps it from joining before the fault.
+"""
 
 import contextlib
 import glob
+import http.client
 import os
 import pathlib
+import shlex
 import shutil
 import signal
 import socket
@@ -12,10 +18,13 @@ import time
 from collections.abc import Callable, Iterable
 
 from cluster import Node, WaitTimeout, free_ports, wait_for
-from rally import call
+from rally import RallyError
 from scenario_events import Events
 from scenario_table import Keeper, Scenario
 from training import Training, command_line
+from v3 import post_json
+
+EMBEDDED = "rallypoint-embedded"
 
 # This is longer than the few seconds that an agent takes to end a worker, and far below the 30 s of torchrun's SIGTERM.
 SAVE_SECONDS = 8
@@ -40,30 +49,42 @@ def _process_tree(root: int) -> list[int]:
     return pids
 
 
+def _free_port_pair() -> int:
+    while True:
+        first, second = free_ports(2)
+        if second == first + 1:
+            return int(first)
+
+
 class ScenarioJob:
     def __init__(
         self,
         scenario: Scenario,
         folder: pathlib.Path,
-        member: Node | None,
+        backend: str,
+        member: Node | None = None,
         conf: str = "",
         save_seconds: float = SAVE_SECONDS,
     ) -> None:
-        """Without a member, the backend is c10d. Call close() at the end."""
-        self._scenario, self._member, self._folder = scenario, member, folder
-        self.backend = "rallypoint" if member else "c10d"
+        """Only the backend rallypoint takes a member. Call close() at the end."""
+        self._scenario, self._folder, self.backend = scenario, folder, backend
+        self._is_ours = backend != "c10d"
+        self._has_three_members = backend == EMBEDDED and scenario.has("replaced")
         self.checkpoint = folder / "checkpoint"
-        store_port, upload_port = free_ports(2)
+        (upload_port,) = free_ports(1)
+        self._ports = [member.client_port] if member else free_ports(1)
+        if self._has_three_members:
+            self._ports = [_free_port_pair() for _ in range(3)]
         self._conf = [conf, "last_call_timeout=2"]
-        if member and scenario.fault == "suspended":
+        if self._is_ours and scenario.fault == "suspended":
             self._conf.append(f"heartbeat_timeout={_HEARTBEAT_SECONDS}")
-        if member and scenario.has("hang_timeout"):
+        if self._is_ours and scenario.has("hang_timeout"):
             self._conf.append("hang_timeout=3")
         script = [_WORKER, folder, scenario.moment, scenario.fault, save_seconds, upload_port]
         self.training = Training(
             folder,
             nodes="1" if scenario.has("one_node") else "1:2" if scenario.has("elastic") else "2",
-            endpoints=f"127.0.0.1:{member.client_port if member else store_port}",
+            endpoints=",".join(f"127.0.0.1:{port}" for port in self._ports),
             launcher=[
                 f"--rdzv_backend={self.backend}",
                 f"--nproc_per_node={2 if scenario.has('one_node') else 1}",
@@ -96,7 +117,7 @@ class ScenarioJob:
         self._cause_fault()
         assert not self.events.get("saved") or self._saves_in_next_round(), f"{self.backend}: the save ended too early"
         self.events.tell("noticed")
-        if self._scenario.has("replaced"):
+        if self._scenario.has("replaced") and not self._has_three_members:
             self._start_agent("c")
         self.wait("the end of the save", self._is_decided)
 
@@ -114,14 +135,19 @@ class ScenarioJob:
         assert self.events.get(name), f"{self.backend}: the agents have exited before the event {name}"
 
     def _start_agent(self, name: str, **environment: str) -> None:
-        conf = self._conf if self._member else [*self._conf, f"is_host={name == 'a'}"]
+        conf = list(self._conf)
+        if self.backend != "rallypoint" and not self._has_three_members:
+            conf.append(f"is_host={name == 'a'}")
+        if self._has_three_members and name == "c":
+            noticed = shlex.quote(str(self._folder / "events" / "noticed"))
+            conf.append(f"check_command=until test -e {noticed}\ndo sleep 0.2\ndone")  # torch splits at a semicolon.
         self.training.conf = ",".join(filter(None, conf))
-        if not self._member and (self._scenario.has("elastic") or self._scenario.has("replaced")):
+        if not self._is_ours and (self._scenario.has("elastic") or self._scenario.has("replaced")):
             # With its shared store, c10d never tells MASTER_ADDR to a node that joins after the first round.
             environment["TORCH_DISABLE_SHARE_RDZV_TCP_STORE"] = "1"
         address = f"127.0.0.{1 + 'abc'.index(name)}"  # c10d assigns the ranks in the order of the addresses.
-        self.training.start_agent(name, bool(self._member), PET_LOCAL_ADDR=address, **environment)
-        if not self._member:  # An agent of c10d sometimes aborts while Python exits. Only its kept work is judged.
+        self.training.start_agent(name, self._is_ours, PET_LOCAL_ADDR=address, **environment)
+        if not self._is_ours:  # An agent of c10d sometimes aborts while Python exits. Only its kept work is judged.
             self.training.agents[name].signals_sent.add(signal.SIGABRT)
 
     def _reach_moment(self, victim_environment: dict[str, str]) -> None:
@@ -130,11 +156,13 @@ class ScenarioJob:
             self.wait_for_event("alone")
         if self._victim_node == "b":
             self._start_agent("b", **victim_environment)
+        if self._has_three_members:
+            self._start_agent("c")
         self.wait_for_event("ready.0")
         self.wait_for_event("ready.1")
         assert self.events.get("ready.1")["agent"] == self.training.agents[self._victim_node].pid
         assert self._is_alive("ready.0") and self._is_alive("ready.1"), f"{self.backend}: a worker ended too early"
-        assert not (self._member and self._is_round_over()), "the round has ended before the fault"
+        assert not (self._is_ours and self._is_round_over()), "the round has ended before the fault"
 
     def _cause_fault(self) -> None:
         """Returns when the fault has taken effect."""
@@ -152,9 +180,9 @@ class ScenarioJob:
         if not scenario.has("hang_timeout"):
             self.wait("the end of the victim", lambda: not self._is_alive("ready.1"))
         # A preempted agent keeps its seat while its own worker saves.
-        if self._member and not (scenario.fault == "preempted" and scenario.has("one_node")):
+        if self._is_ours and not (scenario.fault == "preempted" and scenario.has("one_node")):
             self.wait("the end of the round", self._is_round_over)
-        if not self._member and scenario.keeper is Keeper.NEITHER:
+        if not self._is_ours and scenario.keeper is Keeper.NEITHER:
             # Otherwise a slow agent of c10d could keep the checkpoint by chance, and the test would demand it of ours.
             with contextlib.suppress(WaitTimeout):
                 self.wait("the end of rank 0", lambda: not self._is_alive("ready.0"))
@@ -180,8 +208,12 @@ class ScenarioJob:
 
     def _is_round_over(self) -> bool:
         request = {"run": self.training.run, "round": self.events.get("ready.1")["round"]}
-        news = call(self._member, "/rendezvous/watch", request)
-        return bool(news.get("broken") or news.get("closed"))
+        for port in self._ports:
+            # An embedded member ends with its agent, and the others may then have to elect a leader.
+            with contextlib.suppress(OSError, http.client.HTTPException, RallyError):
+                news = post_json(port, "/rallypoint/v1/rendezvous/watch", request, {}, WAIT_SECONDS, RallyError)
+                return bool(news.get("broken") or news.get("closed"))
+        return self._has_ended()
 
     def _is_alive(self, event: str) -> bool:
         """True if a worker or its child has told this event, and still runs."""

@@ -42,6 +42,7 @@ class Scenario:
     keeper: Keeper
     variants: str = ""
     is_sample: bool = False
+    is_embedded_sample: bool = False
 
     @property
     def name(self) -> str:
@@ -76,7 +77,7 @@ SCENARIOS = [
     Scenario("torch_save", "hangs", BOTH, "hang_timeout"),
     Scenario("torch_save", "dies", BOTH, "elastic"),
     Scenario("torch_save", "preempted", BOTH),
-    Scenario("torch_save", "preempted", BOTH, "one_node survives_term"),
+    Scenario("torch_save", "preempted", BOTH, "one_node survives_term", is_embedded_sample=True),
     Scenario("torch_save", "suspended", BOTH, "restarts"),
     Scenario("shards", "raises", BOTH),
     Scenario("shards", "killed", PLUG_IN, "restarts"),
@@ -111,7 +112,7 @@ SCENARIOS = [
     Scenario("term_handler", "raises", BOTH, "restarts"),
     Scenario("term_handler", "killed", BOTH, "one_node"),
     Scenario("term_handler", "hangs", BOTH, "restarts one_node"),
-    Scenario("term_handler", "dies", BOTH, "replaced"),
+    Scenario("term_handler", "dies", BOTH, "replaced", is_embedded_sample=True),
     Scenario("term_handler", "preempted", BOTH, "one_node"),
     Scenario("term_handler", "suspended", BOTH),
     Scenario("upload", "raises", PLUG_IN, "restarts one_node"),

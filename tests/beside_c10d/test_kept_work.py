@@ -1,21 +1,29 @@
-"""Each scenario runs under PyTorch's c10d backend and under the plug-in, which must keep whatever c10d keeps."""
+"""Each scenario runs under PyTorch's c10d backend and under both of ours, which must keep whatever c10d keeps."""
 
 import pathlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 from cluster import Cluster
-from scenario_job import ScenarioJob
+from scenario_job import EMBEDDED, ScenarioJob
 from scenario_table import SCENARIOS, Keeper, Scenario
 
-ROWS = [pytest.param(row, id=row.name, marks=[pytest.mark.current_torch] if row.is_sample else []) for row in SCENARIOS]
+ROWS = [
+    pytest.param(row, backend, id=f"{row.name}-{column}", marks=[pytest.mark.current_torch] if is_sample else [])
+    for row in SCENARIOS
+    for backend, column, is_sample in [
+        ("rallypoint", "cluster", row.is_sample),
+        (EMBEDDED, "embedded", row.is_embedded_sample),
+    ]
+]
 
 
-@pytest.mark.parametrize("scenario", ROWS)
+@pytest.mark.parametrize(("scenario", "backend"), ROWS)
 def test_no_work_is_lost(
     scenario: Scenario,
+    backend: str,
     make_cluster: Callable[[int], Cluster],
     loads: Callable[[pathlib.Path], bool],
     figure: Callable[[str], None],
@@ -27,14 +35,18 @@ def test_no_work_is_lost(
         results = {"checkpoint": loads(job.checkpoint), "workers": job.has_kept_workers()}
         return {name for name in work if results[name]}
 
-    with (
-        closing(ScenarioJob(scenario, tmp_path / "c10d", None)) as c10d,
-        closing(ScenarioJob(scenario, tmp_path / "plug_in", make_cluster(1).nodes[0])) as plug_in,
-    ):
+    with ExitStack() as stack:
+        member = None if backend == EMBEDDED else make_cluster(1).nodes[0]
+        plug_in = stack.enter_context(closing(ScenarioJob(scenario, tmp_path / "plug_in", backend, member)))
+        jobs = [plug_in]
+        # The case with a cluster checks what the table says of c10d. It runs again only where its result sets the demand.
+        if member or scenario.keeper is Keeper.NEITHER:
+            jobs.append(stack.enter_context(closing(ScenarioJob(scenario, tmp_path / "c10d", "c10d"))))
         with ThreadPoolExecutor() as pool:
-            list(pool.map(ScenarioJob.run, (c10d, plug_in)))
-        theirs, ours = kept_by(c10d), kept_by(plug_in)
-        figure(f"c10d keeps {sorted(theirs)}, the plug-in keeps {sorted(ours)}")
+            list(pool.map(ScenarioJob.run, jobs))
+        kept = {job.backend: kept_by(job) for job in jobs}
+        figure(", ".join(f"{name} keeps {sorted(found)}" for name, found in kept.items()))
+        theirs, ours = kept.get("c10d", set() if scenario.keeper is Keeper.PLUG_IN else work), kept[backend]
         if scenario.keeper in (Keeper.BOTH, Keeper.C10D):
             assert theirs == work, f"the row proves nothing, because c10d has lost {sorted(work - theirs)}"
         if scenario.keeper is Keeper.C10D:

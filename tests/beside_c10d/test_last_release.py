@@ -72,7 +72,7 @@ def test_the_old_agent_waits_beyond_its_timeouts_for_a_save(
     # round of its own if the cluster did not wait for the save.
     scenario = Scenario("torch_save", "killed", Keeper.PLUG_IN, "elastic restarts")
     member, conf = make_cluster(1).nodes[0], "join_timeout=8,rejoin_timeout=6"
-    with closing(ScenarioJob(scenario, tmp_path, member, conf, save_seconds=25)) as job:
+    with closing(ScenarioJob(scenario, tmp_path, "rallypoint", member, conf, save_seconds=25)) as job:
         job.run(**released)
         assert loads(job.checkpoint), "the save was cut off"
         assert job.training.agents["b"].poll() is None, "the old agent has given up"
