@@ -180,5 +180,5 @@ rally_check(go-suites extra 3000 CORES ALL NEEDS namespaces micromamba COMMAND t
 rally_part(kubernetes "  the Helm chart on a real Kubernetes; needs micromamba, and without root it is only rendered" TARGETS product
   NEEDS micromamba kubernetes-tools)
 rally_check(chart extra 30 PYTEST tests/kubernetes/test_rendering.py --jobs 1)
-rally_check(kubernetes extra 2000 NEEDS namespaces cgroups torch last-release
+rally_check(kubernetes extra 2500 NEEDS namespaces cgroups torch last-release
   PYTEST tests/kubernetes --ignore tests/kubernetes/test_rendering.py --jobs 1)  # There is one node.

@@ -4,161 +4,27 @@ import os
 import re
 import shutil
 import signal
-import subprocess
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 import rallypoint
 import yaml
-from cluster import REPOSITORY, Cluster, wait_for
+from cluster import Cluster, wait_for
 from processes import Process
+from recipe_site import HERE, WAIT_SECONDS_MAX, Site, read_recipe
 
-HERE = Path(__file__).parent
 HOSTS = ["train-0", "train-1"]
-WAIT_SECONDS_MAX = 240
-
-
-def read_recipe(heading: str) -> str:
-    section = (REPOSITORY / "client" / "python" / "LAUNCHERS.md").read_text().split(f"\n## {heading}\n")[1]
-    return section.split("```")[1].partition("\n")[2]
-
-
-class Site:
-    """Hosts that share a folder and a cluster. A host is a process with a host name of its own."""
-
-    def __init__(self, folder: Path, cluster: Cluster) -> None:
-        self.folder = folder
-        self.endpoints = ",".join(f"{name}:{node.client_port}" for name, node in zip("abc", cluster.nodes))
-        self.processes: list[Process] = []
-        self.variables = {
-            "PATH": os.environ["PATH"],
-            "HOME": str(folder),
-            "OMP_NUM_THREADS": "1",
-            "SLURM_CONF": str(HERE / "slurm.conf"),
-            "HF_HUB_OFFLINE": "1",
-            "HF_HUB_DISABLE_TELEMETRY": "1",
-        }
-        for name in ("model.py", "moves.py"):
-            shutil.copy(HERE / "scripts" / name, folder)
-        self.use_script("plain.py")
-
-    def use_script(self, name: str) -> None:
-        shutil.copy(HERE / "scripts" / name, self.folder / "train.py")
-
-    def replace_members(self, text: str) -> str:
-        return text.replace("a:2379,b:2379,c:2379", self.endpoints)
-
-    def start(self, host: str, *command: str, **variables: str) -> Process:
-        command = (
-            "unshare",
-            "--uts",
-            "sh",
-            "-c",
-            'hostname "$0" && exec "$@"',
-            host,
-            *map(self.replace_members, command),
-        )
-        variables = {**self.variables, **{name: self.replace_members(value) for name, value in variables.items()}}
-        with open(self.folder / f"{host}.out", "ab") as log:
-            process = Process(
-                command,
-                cwd=self.folder,
-                env=variables,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
-        self.processes.append(process)
-        return process
-
-    def start_pod(self, host: str, *command: str, **variables: str) -> Process:
-        """Without a headless Service, a pod cannot resolve the names of the others."""
-        hosts = self.folder / f"{host}.hosts"
-        hosts.write_text("".join(f"127.0.0.1 {name}\n" for name in (host, "localhost", "a", "b", "c")))
-        mount = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', str(hosts)]
-        return self.start(host, *mount, *command, **variables)
-
-    def read_output(self) -> str:
-        return "".join(f"--- {path.name}\n{path.read_text()}" for path in sorted(self.folder.glob("*.out")))
-
-    def wait_for_workers(self, count: int, world_size: int = 2) -> set[tuple[str, str]]:
-        """Waits until so many workers have started in all, and returns their distinct (host, rank) pairs."""
-        pattern = re.compile(rf"(train\S*) is rank (\d) of {world_size}")
-        wait_for(f"{count} workers", lambda: len(pattern.findall(self.read_output())) >= count, WAIT_SECONDS_MAX)
-        return set(pattern.findall(self.read_output()))
-
-    def finish(self, processes: list[Process], run: str = "train") -> None:
-        (self.folder / "finish").touch()
-        assert [process.wait(WAIT_SECONDS_MAX) for process in processes] == [0] * len(processes)
-        with rallypoint.Client(self.endpoints) as client:
-            assert rallypoint.Job(client, run).wait(timeout=30)["state"] == "SUCCEEDED"
-
-    def read_causes(self, run: str = "train") -> str:
-        with rallypoint.Client(self.endpoints) as client:
-            return "\n".join(event["cause"] for event in rallypoint.Job(client, run).history())
-
-    def read_weights(self) -> list[str]:
-        return [path.read_text() for path in self.folder.glob("weight-*")]
 
 
 @pytest.fixture
 def site(tmp_path: Path, make_cluster: Callable[..., Cluster], request: pytest.FixtureRequest) -> Iterator[Site]:
     cluster = make_cluster(3, start=False)
     cluster.nodes[0].more_arguments = getattr(request, "param", [])
-    made = Site(tmp_path, cluster.start())
-    yield made
-    for process in made.processes:
-        process.kill_group()
-    print(made.read_output())
-
-
-def start_slurm(site: Site) -> None:
-    for folder in [Path("/run/munge"), *Path("/run").glob("slurm-*")]:  # An earlier test may have left them.
-        shutil.rmtree(folder, ignore_errors=True)
-    Path("/run/munge").mkdir()
-    subprocess.run(["mungekey", "--keyfile=/run/munge/key"], check=True)
-    site.start("login", "munged", "--foreground", "--key-file=/run/munge/key", "--seed-file=/run/munge/seed")
-    wait_for("munged", Path("/run/munge/munge.socket.2").exists, WAIT_SECONDS_MAX)
-    site.start("login", "slurmctld", "-D")
-    for host in HOSTS:
-        site.start(host, "slurmd", "-D", "-N", host)
-
-
-def test_slurm_job_trains_and_a_cancelled_one_leaves(site: Site) -> None:
-    start_slurm(site)
-    (site.folder / "job.sh").write_text(site.replace_members(read_recipe("Slurm")))
-    assert site.start("login", "sbatch", "job.sh").wait() == 0
-    assert {host for host, _ in site.wait_for_workers(2)} == set(HOSTS)
-    assert site.start("login", "scancel", "1").wait() == 0
-    second = site.start("login", "sbatch", "--wait", "job.sh")
-    site.wait_for_workers(4)
-    site.finish([second], "slurm-2")
-    assert " left" in site.read_causes("slurm-1")
-
-
-def test_slurm_job_saves_before_its_time_limit_a_preemption_and_a_requeue(site: Site) -> None:
-    def run(*command: str) -> None:
-        assert site.start("login", *command).wait() == 0
-
-    start_slurm(site)
-    site.use_script("saving.py")
-    (site.folder / "job.sh").write_text(site.replace_members(read_recipe("Planned moves on Slurm")))
-    job = site.start("login", "sbatch", "--wait", "--time=60", "job.sh")
-    site.wait_for_workers(2)
-    run("scontrol", "update", "JobId=1", "TimeLimit=3")
-    wait_for("the first save", (site.folder / "checkpoint").exists, WAIT_SECONDS_MAX)
-    run("scontrol", "update", "JobId=1", "TimeLimit=60")
-    site.wait_for_workers(4)
-    run("sbatch", "--wait", "--partition=urgent", "--nodes=2", "--exclusive", "--wrap=true")
-    site.wait_for_workers(6)
-    run("scontrol", "requeue", "1")
-    site.wait_for_workers(8)
-    site.finish([job], "slurm-1")
-    steps = list(map(int, (site.folder / "steps").read_text().split()))
-    assert steps == list(range(1, len(steps) + 1))
-    assert site.read_causes("slurm-1").count("all workers saved first") == 3
+    with closing(Site(tmp_path)) as made:
+        made.use_cluster(cluster.start())
+        yield made
 
 
 def test_pytorchjob_continues_without_an_evicted_pod(site: Site) -> None:

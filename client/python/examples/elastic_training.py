@@ -1,6 +1,6 @@
 """An elastic training loop that goes on from its last checkpoint when nodes are lost or come.
 
-    torchrun --nnodes=1:3 --rdzv_backend=rallypoint --rdzv_endpoint=a:2379,b:2379,c:2379 --rdzv_id=demo --max_restarts=10 \
+    torchrun --nnodes=1:3 --rdzv_backend=rallypoint-embedded --rdzv_endpoint=node1,node2,node3 --max_restarts=10 \
         elastic_training.py --steps 300 --checkpoint /shared/demo.pt
 
 The batch of each step is the same for any number of workers, so the result is that of an undisturbed run.
