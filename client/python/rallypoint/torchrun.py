@@ -107,6 +107,7 @@ class RallypointRendezvousHandler:
         self._pid = os.getpid()
         if _embedded is not None:
             _embedded.membership = self._membership
+            self._membership.outages.do_spares_wait = False  # Embedded members do not return after the job's end.
         torch_adapter.call_before_each_run(_introduce)
         atexit.register(self._at_exit)
 

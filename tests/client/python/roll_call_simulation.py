@@ -22,7 +22,7 @@ class Finding(enum.Enum):
     FINISHES = "an agent hears that all have finished"
     FINISHES_EARLY = "it hears that while a worker has not"
     RELAUNCH = "a cluster with its data replaces a round whose agents have all died"
-    EXCEPTION = "all agents were cut off, and a round without any of them overlaps with their workers"
+    EXCEPTION = "all agents were cut off in the last 10.5 s, and a round without any of them overlaps with their workers"
     EXCEPTION_IF_EMPTY = "the same, in a cluster that has lost its data"
     SECOND_HOLDER = "any other overlap"
 
@@ -46,7 +46,7 @@ class Agent:
     paused_until: float = 0.0  # infinite if it is dead
     cut_from_cluster_until: float = 0.0
     cut_from_store_until: float = 0.0
-    was_cut_off: bool = False
+    cut_off_at: float = -math.inf  # the last time
     has_joined: bool = False
 
 
@@ -118,8 +118,8 @@ class Simulation:
                 agent.work, agent.joins_at = max(agent.work, Work.ENDED), agent.rule.withdraw()
             agent.has_joined = agent.work == Work.ENDED and self.now >= agent.joins_at
         if self.now - agent.heard_at >= agent.notice_seconds:
-            agent.was_cut_off = True
             if arrival := agent.rule.attend(self.now, agent.work):
+                agent.cut_off_at = self.now
                 self.send(agent, lambda: self.take_arrival(agent, arrival))
 
     def send(self, agent: Agent, deliver: Callable[[], None]) -> None:
@@ -173,7 +173,7 @@ class Simulation:
         running = list(map(self.has_running_workers, agents))
         if self.has_new_round and any(running):
             exception = Finding.EXCEPTION_IF_EMPTY if self.is_empty else Finding.EXCEPTION
-            is_exception = not self.has_survivor and all(agent.was_cut_off for agent in agents)
+            is_exception = not self.has_survivor and all(self.now - agent.cut_off_at <= 10.5 for agent in agents)
             found.add(exception if is_exception else Finding.SECOND_HOLDER)
         elif all(running) and len(agents) > 1:
             if all(self.now - agent.heard_at >= 30 for agent in agents):

@@ -3,6 +3,7 @@
 import contextlib
 import pathlib
 import signal
+import socket
 import subprocess
 from collections.abc import Callable, Iterator
 
@@ -10,6 +11,7 @@ import pytest
 import rallypoint
 from cluster import Cluster, Node, free_ports, wait_for, wait_for_newest_version
 from disasters import wipe
+from processes import Process
 from rallypoint import conf
 from rallypoint._agent.roll_call import LEASE_SECONDS
 from test_lost_contact import Proxy
@@ -196,6 +198,43 @@ def test_a_handler_saves_for_longer_than_a_lease_after_the_other_workers_have_en
     assert (nodes.directory / f"{saver}.1.saved").exists()
 
 
+def test_workers_that_exit_after_a_signal_in_an_outage_have_not_finished(member: Node, start: Start) -> None:
+    nodes = start(*[f"{PEERS},heartbeat_timeout=12"] * 2)
+    member.kill()
+    wait_for_lines(nodes, GOES_ON, 2)
+    nodes.agents["a"].terminate()
+    nodes.wait_for_output("gets the closing signal")
+    nodes.execute("b", "sys.exit(0)")
+    nodes.wait_for_output("after another node was told to stop, so they will start again")
+    nodes.agents["a"].wait(60)
+    member.start().wait_healthy()
+    nodes.start_agent("a")
+    assert nodes.worker("b", 2)["WORLD_SIZE"] == "2"
+
+
+def test_workers_go_on_if_the_cluster_dies_during_their_planned_save(member: Node, start: Start) -> None:
+    nodes = start(PEERS)
+    nodes.execute("a", "import rallypoint; job = rallypoint.Job.current(); job.should_save()")
+    command = [member.cluster.binary, "job", "save", "train", f"--endpoints={member.client_url}"]
+    with Process(command) as operator:
+        nodes.execute("a", "while not job.should_save(): time.sleep(0.05)")
+        operator.kill()
+    member.kill()
+    nodes.execute("a", "job.saved(); sys.exit(job.should_save())")
+    assert nodes.agents["a"].wait(60) == 0
+
+
+def test_with_on_lost_continue_a_finished_first_node_keeps_its_port_for_the_others(member: Node, start: Start) -> None:
+    nodes = start("on_lost=continue", "on_lost=continue")
+    first, second = nodes.by_rank()
+    nodes.execute(first, "sys.exit(0)")
+    wait_for("the cluster knows that", lambda: nodes.members(nodes.job._client)[first] == "DONE", 60)
+    member.kill()
+    with pytest.raises(subprocess.TimeoutExpired):
+        nodes.agents[first].wait(20)  # Another finished agent would exit after 15 s.
+    socket.create_connection(("127.0.0.1", int(nodes.worker(second)["MASTER_PORT"]))).close()
+
+
 def test_a_round_freezes_unless_all_agents_have_the_option(member: Node, start: Start) -> None:
     nodes = start(PEERS, "store=local")
     member.kill()
@@ -217,7 +256,8 @@ def test_with_on_lost_continue_a_finished_agent_ends_and_a_spare_waits(member: N
 
 
 def test_broken_connections_neither_count_twice_nor_fill_the_store() -> None:
-    subprocess.run([PYTHON, "-c", BROKEN_CONNECTIONS], env=python_environment(), check=True, timeout=120)
+    environment = {**python_environment(), "PYTHONMALLOC": "debug"}  # It finds allocations without the GIL.
+    subprocess.run([PYTHON, "-c", BROKEN_CONNECTIONS], env=environment, check=True, timeout=120)
 
 
 def test_a_local_store_is_refused() -> None:

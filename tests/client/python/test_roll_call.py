@@ -1,6 +1,7 @@
 """The rule of on_lost=peers, its faulty variants, and the fence that applies it."""
 
 import os
+import threading
 from collections.abc import Iterator
 from unittest import mock
 
@@ -122,6 +123,15 @@ def test_the_end_of_the_lease_freezes_only_a_suspended_agent(clock: mock.Mock, i
     clock.return_value = 110
     fence.freeze_without_lease()
     assert (fence.frozen_since is None) == is_resumed
+
+
+def test_a_blocked_log_does_not_hold_up_the_thread_that_ends_leases(clock: mock.Mock) -> None:
+    fence, _ = thawed_fence()
+    clock.return_value, meeting = 110, threading.Barrier(2, timeout=30)
+    with mock.patch.object(fence_module.log, "log", lambda *_: meeting.wait()):
+        fence.freeze_without_lease()
+        meeting.wait()
+    assert fence.frozen_since == 110
 
 
 def test_a_long_outage_excuses_no_failure(clock: mock.Mock) -> None:

@@ -27,12 +27,17 @@ _RETRY_SECONDS = 0.5
 _IDLE_SECONDS = 30.0  # Firewalls drop a connection that is not used.
 _LAST_RESULT_SECONDS = 5.0  # Rank 0 keeps its store for so long if an agent has not read the last result.
 _STORE_ERRORS = (RuntimeError, OSError, ValueError)
-_NO_CALL = "0 0"
+_NO_CALL = "0"
 
 
-def _parse(value: bytes) -> Call:
-    number, work = value.split()
-    return Call(int(number), Work(int(work)))
+def _encode(call: Call) -> str:
+    """The text is one number, so that add() can read it."""
+    return str(100 * call.number + 10 * call.work + call.has_notice)
+
+
+def _parse(value: bytes | int) -> Call:
+    number, rest = divmod(int(value), 100)
+    return Call(number, Work(rest // 10), bool(rest % 10))
 
 
 class Place(NamedTuple):
@@ -71,7 +76,7 @@ class Attendance:
 
     def wait_closed(self) -> None:
         """A thread that returns from torch while the interpreter ends would abort the process."""
-        self._thread.join(_LAST_RESULT_SECONDS + _CONNECT_SECONDS)
+        self._thread.join(_LAST_RESULT_SECONDS + _TORCH_CONNECT_SECONDS)
 
     def _watch_lease(self) -> None:
         while not self.roll_call.has_withdrawn:
@@ -112,7 +117,7 @@ class Attendance:
         if self._store is None and not (self._is_idle() and self._connect(self._is_idle)):
             return None
         with self._fence.lock:
-            return self.roll_call.attend(time.monotonic(), self._fence.work)
+            return self.roll_call.attend(time.monotonic(), self._fence.work, self._fence.has_notice)
 
     def _is_idle(self) -> bool:
         return self._fence.frozen_since is not None or self._fence.work != Work.RUNNING
@@ -164,8 +169,9 @@ class Attendance:
         return f"{self._place.prefix}/{name}"
 
     def _write(self, name: int | str, call: Call) -> None:
-        self._store.set(self._key(name), f"{call.number} {call.work.value}")
+        self._store.set(self._key(name), _encode(call))
 
     def _read(self, name: int | str) -> Call:
         self._used_at = time.monotonic()
-        return _parse(self._store.compare_set(self._key(name), "", _NO_CALL))  # get() would wait for a missing key.
+        # get() would wait for a missing key, and compare_set() of PyTorch 1.13 allocates without the GIL.
+        return _parse(self._store.add(self._key(name), 0))

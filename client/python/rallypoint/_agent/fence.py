@@ -32,6 +32,7 @@ class Fence:
         self.frozen_since: float | None = None  # set while the workers must not run
         self.is_suspended = False  # The round may still run, but the cluster may have given this node up.
         self.work = Work.RUNNING
+        self.has_notice = False  # This agent was told to stop before its workers had finished.
         self.on_change: Callable[[], None] = lambda: None
         self.lock = threading.RLock()  # also protects the roll call
         self._run = run
@@ -67,7 +68,8 @@ class Fence:
             self._roll_call.withdraw()
         if what == "lost" and self.is_enabled:
             self._freeze()
-            return f"this node has lost its seat, so its workers are stopped: {text}"
+            advice = "; they ran until now, so check any save that was under way" if ran_on_lease else ""
+            return f"this node has lost its seat, so its workers are stopped: {text}{advice}"
         if ran_on_lease:
             self._freeze()
         if self.frozen_since is None:
@@ -106,7 +108,9 @@ class Fence:
                 return
             self._runs_on_lease = False
             self._freeze()
-        self._log(f"this node no longer hears from all others; {_FROZEN}{_OR_PEERS}")
+        if self.work == Work.RUNNING:  # The caller must be free to end the next lease, even if the log blocks.
+            line = f"this node no longer hears from all others; {_FROZEN}{_OR_PEERS}"
+            threading.Thread(target=self._log, args=(line,), name="rallypoint-log", daemon=True).start()
 
     # ---- freezes ----
 

@@ -111,7 +111,9 @@ class Membership:
             if what == "save" and not self.on_save(self._seated_round, news["count"]):
                 arguments = (self._seated_round, news["count"], "no worker has called job.should_save()")
                 threading.Thread(target=self.refuse_save, args=arguments, name="rallypoint-save", daemon=True).start()
-            self.fence.take_news(what, text)  # first, so that torch never finds the round over and the workers running
+            if not self.has_left or self.outages.has_roll_calls:
+                # This comes first, so that torch never finds the round over and the workers running.
+                self.fence.take_news(what, text)
             with self._changed:
                 if what == "joined":
                     self._join_answer, self.end_cause, self.newcomers, self.is_closed = news, None, 0, False
@@ -314,7 +316,7 @@ class Membership:
             with self._changed:
                 self._join_answer = None
             self.agent.join()
-            self._outwaits_outage = self.outages.is_enabled and not self.round.number  # until _look_at_run() knows
+            self._outwaits_outage = self.outages.do_spares_wait and not self.round.number  # until more is known
             try:
                 news = self._wait_for_join_answer()
             finally:
@@ -370,7 +372,7 @@ class Membership:
             self._notices.compare_settings(answer["run"]["config"])
         if self._join_answer is None:
             is_spare = answer["run"]["state"] == "RUNNING" or (own is not None and own["state"] == "SPARE")
-            self._outwaits_outage = self.outages.is_enabled and is_spare
+            self._outwaits_outage = self.outages.do_spares_wait and is_spare
             self._notices.waiting(answer, own)
             self._check.observe(answer["run"], own)
 
@@ -411,10 +413,11 @@ class Membership:
             self.is_finishing, self.fence.work = True, Work.FINISHED
             try:
                 answer = self._send_leave("its workers have ended", seconds, finished=True, unless_notice=unless_notice)
-                if unless_notice and (node := answer.get("run", {}).get("leaving_node")):
+                node = answer.get("run", {}).get("leaving_node")
+                if unless_notice and (node or (not answer and self.outages.has_heard_notice)):
                     self._rerun_round, self.fence.work = self.round.number, Work.ENDED
-                    text = "run %s: the workers have ended after node %s was told to stop, so they will start again"
-                    log.warning(text, self.run, visible(node))
+                    text = "run %s: the workers have ended after %s was told to stop, so they will start again"
+                    log.warning(text, self.run, f"node {visible(node)}" if node else "another node")
                     return False
                 self.has_left = True
                 self._leave_sent.set()
@@ -455,6 +458,8 @@ class Membership:
         """Tries until the job may end without the cluster. The time does not count while the other nodes train."""
         key, deadline = secrets.token_hex(16), time.monotonic() + seconds
         while time.monotonic() < deadline and not self.has_left:
+            if request["unless_notice"] and self.outages.has_heard_notice:
+                return {}
             try:
                 if not self.fence.is_suspended:  # A leave would keep an interrupted round from going on.
                     return self.call("Rendezvous/Leave", request, _FINISH_TRY_SECONDS, key)

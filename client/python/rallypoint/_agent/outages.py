@@ -31,6 +31,8 @@ class Outages:
         """`ask` makes a call that needs the leader, with the given timeout."""
         self.is_enabled, self.wants_roll_calls = on_lost != "stop", on_lost == "peers"
         self.grace_seconds = 30.0  # Workers get so long for their signal.
+        self.do_spares_wait = self.is_enabled  # beyond join_timeout
+        self.serves_others = False  # Other nodes will need this finished agent's MASTER_PORT after the outage.
         self._run, self._fence, self._ask = run, fence, ask
         self._attendance: Attendance | None = None
         self._silent_since: float | None = None
@@ -74,11 +76,17 @@ class Outages:
     def has_roll_calls(self) -> bool:
         return self._attendance is not None
 
+    @property
+    def has_heard_notice(self) -> bool:
+        """An agent of the round was told to stop, which the cluster may not know."""
+        return self._attendance is not None and self._attendance.roll_call.result.has_notice
+
     def may_end(self) -> bool:
         """Returns whether an agent whose workers have finished need not wait for the cluster any longer."""
         attendance = self._attendance
         have_all_finished = attendance is not None and attendance.roll_call.result.work == Work.FINISHED
-        return (have_all_finished or not self._fence.is_enabled) and self.seconds >= _END_SECONDS
+        is_free = not self._fence.is_enabled and not self.serves_others
+        return (have_all_finished or is_free) and self.seconds >= _END_SECONDS
 
     def end_round(self) -> None:
         """Returns when this agent may join another round, or let a new launch begin."""

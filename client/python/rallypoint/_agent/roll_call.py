@@ -34,6 +34,7 @@ class Call(NamedTuple):
 
     number: int  # from 1
     work: Work
+    has_notice: bool = False  # This agent, or any of the call, was told to stop while it had workers.
 
 
 class RollCall:
@@ -46,12 +47,12 @@ class RollCall:
         self._arrived_at = [-math.inf] * 3  # the newest is last
         self._lease_until = self._due_at = -math.inf
 
-    def attend(self, now: float, work: Work) -> Call | None:
+    def attend(self, now: float, work: Work, has_notice: bool = False) -> Call | None:
         """Call it while the cluster does not answer. Returns the arrival to send, or None if none is due."""
         if self.has_withdrawn:
             return None
         if self.arrival is None and now >= self._due_at:
-            self.arrival = Call(self.result.number + 1, work)
+            self.arrival = Call(self.result.number + 1, work, has_notice)
             self._arrived_at = [*self._arrived_at[1:], now]
         return self.arrival
 
@@ -79,12 +80,13 @@ class Tally:
     def __init__(self, number: int, nodes: int) -> None:
         self.number = number
         self.missing = set(range(nodes))  # ranks of nodes
-        self._work = Work.FINISHED
+        self._work, self._has_notice = Work.FINISHED, False
 
     def count(self, rank: int, arrival: Call) -> None:
         if arrival.number == self.number:
             self.missing.discard(rank)
             self._work = min(self._work, arrival.work)
+            self._has_notice |= arrival.has_notice
 
     def result(self) -> Call | None:
-        return None if self.missing else Call(self.number, self._work)
+        return None if self.missing else Call(self.number, self._work, self._has_notice)

@@ -23,6 +23,7 @@ from .._worker.save_point import VARIABLE
 from ..errors import RallypointError
 from .hooks import WorkerHooks
 from .membership import Membership, Message, log
+from .roll_call import Work
 from .save_links import Refusal, SaveLinks
 from .torch_adapter import signal_errors
 
@@ -30,6 +31,7 @@ SAVE_SECONDS = 600.0  # the default of save_timeout
 _HOLD_SECONDS = 9.0  # The cluster waits for 10 s. An earlier refusal names the rank.
 _TURN_SECONDS = 5.0  # The answer about the last save may come later than the news of the next one.
 _CALL_SECONDS = 60.0
+_OUTAGE_CALL_SECONDS = 2.0
 _NOTICE_SECONDS = 10.0
 _PLAIN_NOTICE_SECONDS = 3.0  # Workers that cannot save get their signal after this time in any case.
 _POLL_SECONDS = 0.02
@@ -121,7 +123,7 @@ class _RoundSaves:
             if failure := self._ask("Confirm", number, self._seconds, {"has_exit": has_exit})["failure"]:
                 self._warn(failure)
         except RallypointError as error:
-            if membership.wait_for_round_end(_TURN_SECONDS, self.round):
+            if membership.wait_for_round_end(0 if membership.fence.has_lease() else _TURN_SECONDS, self.round):
                 return False
             self._warn(str(error))
         return True
@@ -134,11 +136,15 @@ class _RoundSaves:
         membership = self._membership
         request = {"run": membership.run, "node": membership.name, "round": self.round.number, "save": number, **fields}
         deadline = math.inf if membership.fence.is_enabled else time.monotonic() + seconds
+        timeout = _OUTAGE_CALL_SECONDS if membership.outages.has_roll_calls else _CALL_SECONDS
+        # On a lease, workers that have saved may go on. But without an agreement, nobody knows who saves.
+        outage_seconds = 0.0 if method == "Confirm" else membership.join_seconds
         while True:
             try:
-                return membership.call("Rendezvous/" + method, request, _CALL_SECONDS)
+                return membership.call("Rendezvous/" + method, request, timeout)
             except RallypointError as error:
                 is_final = not is_outage(error) or error.code == _UNIMPLEMENTED or time.monotonic() >= deadline
+                is_final |= membership.fence.has_lease() and membership.outages.seconds > outage_seconds
                 if is_final or membership.wait_for_round_end(0.05, self.round):
                     raise
 
@@ -227,6 +233,7 @@ class Saves(WorkerHooks):
         self._signal, is_urgent = number, number in (signal.SIGINT, signal.SIGQUIT)
         if saves is not None and not is_urgent:
             saves.links.defer_sigterm()
+        membership.fence.has_notice |= membership.fence.work == Work.RUNNING
         if self._has_given_notice or saves is None or membership.has_left:
             return
         with contextlib.suppress(*signal_errors()), ignoring_repeats(number):
