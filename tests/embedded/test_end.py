@@ -67,12 +67,14 @@ def test_a_host_that_has_finished_serves_the_later_rounds_and_reports_them(job: 
     assert "succeeded after" not in job.output("b")
 
 
-def test_ctrl_c_on_the_only_host_ends_the_other_agents_so_that_they_join_no_later_command(job: LanJob) -> None:
-    job.start("ab", "--nnodes=2", "--rdzv_endpoint=a")
-    job.next_workers(2)
-    job.agents["a"].send_signal(signal.SIGINT)
+@pytest.mark.parametrize(("endpoint", "interrupted"), [("a", "a"), ("a,b,c", "ab")])
+def test_ctrl_c_on_most_hosts_leaves_no_agent_for_a_later_command(job: LanJob, endpoint: str, interrupted: str) -> None:
+    job.start(interrupted + "c", f"--nnodes={len(interrupted) + 1}", f"--rdzv_endpoint={endpoint}")
+    job.next_workers(len(job.agents))
+    for name in interrupted:
+        job.agents[name].send_signal(signal.SIGINT)
     assert 0 not in job.exit_codes()
-    assert "its only listed host a was interrupted" in job.output("b")
+    assert re.search("its listed host . was interrupted", job.output("c"))
 
 
 def test_a_slow_spare_hears_of_the_end(job: LanJob) -> None:

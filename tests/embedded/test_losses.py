@@ -12,6 +12,14 @@ from training import EXAMPLE, PYTHON
 from wheels import build_wheel
 
 QUICK = "--rdzv_conf=heartbeat_timeout=12"
+SAVE = """
+def save(*_):
+    with open("checkpoint.pt", "wb", buffering=0) as file:
+        for _ in range(100):
+            file.write(bytes(1000))
+            time.sleep(0.1)
+    pathlib.Path("saved").touch()
+"""
 
 
 def test_a_job_from_the_wheel_loses_its_first_host_and_finishes(job: LanJob, tmp_path: pathlib.Path) -> None:
@@ -58,3 +66,24 @@ def test_a_killed_member_starts_again_and_the_workers_go_on(job: LanJob) -> None
     job.execute(worker, "assert rallypoint.Job.current().params['kept'] == 1")
     job.finish()
     assert "succeeded after 1 round" in job.output()
+
+
+@pytest.mark.parametrize("trigger", ["save()", "signal.signal(signal.SIGTERM, save)"])
+def test_a_worker_can_save_after_the_only_host_was_killed(job: LanJob, trigger: str) -> None:
+    job.start("ab", "--nnodes=2", "--rdzv_endpoint=a")
+    job.execute(job.next_workers(2)["b"], SAVE + trigger)
+    job.lose("a")
+    wait_for("the save", (job.folder / "saved").exists, 90)
+
+
+def test_a_node_that_was_cut_off_does_not_overwrite_the_result_of_the_finished_job(job: LanJob) -> None:
+    job.start("ab", "--nnodes=1:2", "--rdzv_endpoint=a", QUICK)
+    job.execute(job.next_workers(2)["b"], SAVE + "signal.signal(signal.SIGTERM, save)")
+    job.run("switch", "ip link set to-b down")
+    job.execute(job.next_workers(1)["a"], "sys.exit()")
+    assert job.agents["a"].wait(90) == 0
+    job.run("switch", "ip link set to-b up")
+    job.wait_for_output("the job may have ended without this node", "b")
+    job.agents["b"].terminate()
+    job.exit_codes()
+    assert not (job.folder / "checkpoint.pt").exists()

@@ -106,8 +106,7 @@ class RallypointRendezvousHandler:
         self._has_started = False
         self._pid = os.getpid()
         if _embedded is not None:
-            _embedded.membership = self._membership
-            self._membership.outages.do_spares_wait = False  # Embedded members do not return after the job's end.
+            _embedded.attach(self._membership)
         torch_adapter.call_before_each_run(_introduce)
         atexit.register(self._at_exit)
 
@@ -116,7 +115,9 @@ class RallypointRendezvousHandler:
             return
         options, membership = self._options, self._membership
         uses = {Feature.WARM_RESTARTS: wants_warm_restarts(options), Feature.OPERATIONS: options.get("diagnosis", True)}
-        self._torch_agent = TorchAgent(agent, membership.fence.is_enabled, {feature for feature in uses if not uses[feature]})
+        self._torch_agent = TorchAgent(
+            agent, membership.fence.is_enabled, {feature for feature in uses if not uses[feature]}
+        )
         if self._torch_agent.has(Feature.SUPERVISION):
             self._supervisor = Supervisor(self._torch_agent, self._life, membership, self._setup, options)
             if self._embedded is not None:

@@ -117,10 +117,10 @@ class Simulation:
             elif self.random.random() < 0.3:  # It may first wait for the others, or ask other members.
                 agent.work, agent.joins_at = max(agent.work, Work.ENDED), agent.rule.withdraw()
             agent.has_joined = agent.work == Work.ENDED and self.now >= agent.joins_at
-        if self.now - agent.heard_at >= agent.notice_seconds:
-            if arrival := agent.rule.attend(self.now, agent.work):
-                agent.cut_off_at = self.now
-                self.send(agent, lambda: self.take_arrival(agent, arrival))
+        has_noticed = self.now - agent.heard_at >= agent.notice_seconds
+        if has_noticed and (arrival := agent.rule.attend(self.now, agent.work)):
+            agent.cut_off_at = self.now
+            self.send(agent, lambda: self.take_arrival(agent, arrival))
 
     def send(self, agent: Agent, deliver: Callable[[], None]) -> None:
         if self.now >= agent.cut_from_store_until:

@@ -83,6 +83,8 @@ class Membership:
         self.newcomers = 0  # nodes for which the workers should restart
         self.has_seat = False
         self.is_closed = False
+        self.is_cluster_dead = False  # Only embedded members can be known to be dead.
+        self.job_separator = "--rdzv_id"  # what keeps two jobs apart
         self.was_refused = False
         self.job_end: JobEnd | None = None  # set when this launch is known to have failed, or was cancelled
         self.has_left = False
@@ -123,7 +125,9 @@ class Membership:
                 elif what == "newcomers":
                     self.newcomers = 0 if news["deferred"] else news["count"]
                 elif what in ("broken", "lost", "closed"):
-                    self.end_cause = text or ("the run was closed" if what == "closed" else "the other nodes have begun a new round")
+                    self.end_cause = text or (
+                        "the run was closed" if what == "closed" else "the other nodes have begun a new round"
+                    )
                     self.has_seat = self.has_seat and what != "lost"
                     self.is_closed = what == "closed"
                 self._changed.notify_all()
@@ -387,7 +391,7 @@ class Membership:
         if end.state != "SUCCEEDED":
             self.job_end = end
             return end.error()
-        note = "" if self.round.number else ", and nothing ran here. A separate job needs another --rdzv_id"
+        note = "" if self.round.number else f", and nothing ran here. A separate job needs another {self.job_separator}"
         log.warning("run %s has succeeded; this node was not needed%s", self.run, note)
         return SystemExit(0)
 

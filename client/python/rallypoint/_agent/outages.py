@@ -111,6 +111,9 @@ class Outages:
     def _attend_while_others_end(self, attendance: Attendance) -> None:
         """The workers of other nodes may be saving, and would be frozen without this agent."""
         began = time.monotonic()
+        if self._is_away() and not attendance.is_over:
+            text = "run %s: this agent attends roll calls for up to %.0f s more, so that other nodes can save"
+            log.warning(text, self._run, self.grace_seconds)
         while self._is_away() and not attendance.is_over:
             # The others may notice the outage a little later.
             limit = self.grace_seconds if self._fence.has_lease() else _PAUSE_SECONDS + _ANSWER_SECONDS

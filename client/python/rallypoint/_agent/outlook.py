@@ -31,6 +31,9 @@ class Outlook:
         """Keeps the last answers if it is too early to ask again, or if the cluster is away."""
         if self._membership.end_cause is None or time.monotonic() < self._next_at or self.cause == Cause.TOLD_TO_STOP:
             return
+        if self._membership.is_cluster_dead:
+            self.cause, self.next_round = Cause.FAILURE, NextRound.LACKS_NODES
+            return
         with contextlib.suppress(RallypointError):
             self._ask()
         self._next_at = time.monotonic() + _PAUSE_SECONDS + _PAUSE_SECONDS_PER_NODE * self._round.nodes

@@ -93,6 +93,8 @@ class RoundHold:
 
     def _renew(self, seconds: float, timeout: float) -> None:
         membership = self._membership
+        if membership.is_cluster_dead:  # No round can start.
+            return
         request = {"run": membership.run, "node": membership.name, "incarnation": membership.incarnation}
         request.update(round=self._round.number, for_ms=int(1000 * seconds), reason=shortened(self.reason))
         answer = membership.call("Rendezvous/Hold", request, max(timeout, 0.01))

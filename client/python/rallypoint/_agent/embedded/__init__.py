@@ -8,6 +8,7 @@ keeper     chooses this agent's member, and starts it again if it ends
 member     the process of a member; folders has its temporary folder
 arrival    starts the keeper when no other launch is in the way, and waits until the members serve
 presence   tells the hosts which agents still need them
+lost_hosts lets the workers save if the members have died
 departure  decides how long a member outlasts its own node's work
 report     the lines at the job's end
 

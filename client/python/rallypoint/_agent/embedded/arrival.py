@@ -113,8 +113,8 @@ def _ask(host: Host, hosts: list[Host]) -> _Answer:
                 return _Answer()
             has_leader, owners = bool(int(status["leader"])), hosting_runs(client)
             return _Answer(objection=_ended_launch(client, owners), has_leader=has_leader, owners=owners)
-        except RallypointError as error:
-            return _Answer(call_error=f"the program at {host} does not answer as a member ({visible(str(error))})")
+        except RallypointError:
+            return _Answer(call_error=f"{host} is open, but no member answers; another program may use that port")
 
 
 def _member_names(client: Client, host: Host) -> set[str]:

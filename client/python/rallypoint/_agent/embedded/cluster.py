@@ -16,7 +16,8 @@ from ..saves import ignoring_repeats
 from ..torch_adapter import signal_errors, signal_of
 from .arrival import Arrival
 from .departure import Departure, Stay
-from .presence import Presence, hosting_runs
+from .lost_hosts import LostHosts
+from .presence import Presence, count_staying_hosts, hosting_runs
 from .report import print_report
 from .settings import read_settings
 
@@ -41,7 +42,7 @@ class EmbeddedCluster:
     def __init__(self, params: Any) -> None:
         """Takes torch's RendezvousParameters. Starts a member if this agent is a host, and waits until they serve."""
         self.given_id = str(params.run_id)
-        self.membership: Membership | None = None  # The handler sets it.
+        self._membership: Membership | None = None
         self._is_closing = False
         with contextlib.ExitStack() as resources:
             arrival = Arrival(read_settings(params, resources), resources, self._may_claim)
@@ -54,9 +55,15 @@ class EmbeddedCluster:
             resources.enter_context(_restoring("RALLYPOINT_ENDPOINTS"))  # The agent sets it for its workers.
             self._resources = resources.pop_all()
 
+    def attach(self, membership: Membership) -> None:
+        self._membership = membership
+        membership.job_separator = "port in --rdzv_endpoint"
+        membership.outages.do_spares_wait = False  # These members do not return after the job's end.
+        self._resources.callback(LostHosts(membership, self.settings.hosts).close)
+
     def _may_claim(self) -> bool:
         """A new, single member does not know that the job has ended. So spares there would run it again."""
-        membership = self.membership
+        membership = self._membership
         if self._is_closing or membership is None or len(self.endpoints) > 1:
             return not self._is_closing
         has_work = membership.has_seat or self._uses_other_job
@@ -68,39 +75,47 @@ class EmbeddedCluster:
             return
         self._is_closing = True
         with self._resources:
-            if self.membership is None or self._keeper.own is None:
+            if self._membership is None or self._keeper.own is None:
                 self._leave_as_guest()
                 return
             # One of several hosts exits after an error, so that its scheduler can start it again.
             if not signal_number and (not has_failed or len(self.endpoints) == 1):
                 try:
-                    self._leave_as_host(self.membership, Stay.FOR_JOB, None)
+                    self._leave_as_host(self._membership, Stay.FOR_JOB, None)
                     return
                 except signal_errors() as error:
                     signal_number = signal_of(error)
                     log.warning("run %s: this agent was told to stop, so its member ends", self.settings.run)
             with contextlib.suppress(*signal_errors()), ignoring_repeats(signal_number or signal.SIGTERM):
-                self._leave_as_host(self.membership, Stay.FOR_SAVES, signal_number)
+                self._leave_as_host(self._membership, Stay.FOR_SAVES, signal_number)
 
     def _leave_as_host(self, membership: Membership, stay: Stay, signal_number: int | None) -> None:
         departure = Departure(self._client, self.settings.hosts, membership.run, membership.incarnation)
         seconds = math.inf if stay == Stay.FOR_JOB else self.settings.save_seconds + _AFTER_SAVE_SECONDS
         if (others := departure.wait_for_workers(stay, seconds)) is None:
             return
-        is_only_host = len(self.endpoints) == 1
-        if is_only_host or not others.can_go_on:
+        if not others.are_present:
             print_report(self._client, membership.run)
-        # A scheduler may bring this host back. A person starts another command, which waiting agents must not join.
-        if ends_job := is_only_host and others.are_present and signal_number in _TERMINAL_SIGNALS:
-            request = {"run": membership.run, "reason": f"its only listed host {membership.name} was interrupted"}
-            with contextlib.suppress(RallypointError):
-                self._client.call("/rallypoint.v1.Rendezvous/Close", request, repeatable=True)
         self._presence.leave()
-        if others.is_closed or ends_job:
-            departure.wait_for_agents()
+        with contextlib.suppress(RallypointError):
+            if others.is_closed or (others.are_present and self._ends_job(membership, signal_number)):
+                departure.wait_for_agents()
+
+    def _ends_job(self, membership: Membership, signal_number: int | None) -> bool:
+        """Decides about agents that still wait, if the quorum ends with this member."""
+        if 2 * count_staying_hosts(self._client, membership.run) > len(self.endpoints):
+            return False
+        print_report(self._client, membership.run)
+        # A scheduler may bring this host back. A person starts another command, which those agents must not join.
+        if signal_number not in _TERMINAL_SIGNALS:
+            log.warning("run %s: other agents still wait, and will join the next launch with this id", membership.run)
+            return False
+        request = {"run": membership.run, "reason": f"its listed host {membership.name} was interrupted"}
+        self._client.call("/rallypoint.v1.Rendezvous/Close", request, repeatable=True)
+        return True
 
     def _leave_as_guest(self) -> None:
-        membership = self.membership
+        membership = self._membership
         if membership is not None and membership.is_closed and membership.round.number and membership.round.rank == 0:
             with contextlib.suppress(RallypointError):
                 if membership.run not in hosting_runs(self._client):

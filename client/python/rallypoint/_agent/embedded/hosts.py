@@ -11,6 +11,7 @@ import socket
 from ...errors import InvalidArgument
 
 MEMBER_PREFIX = "embedded-"
+REFUSED = "connection refused"
 _DEFAULT_PORT = 29400  # as in c10d
 _CLUSTER_PORT = 2379
 _PORT_MAX = 65535
@@ -50,6 +51,8 @@ class Host:
             socket.create_connection((self.name, self.port), _CONNECT_SECONDS).close()
         except (socket.gaierror, UnicodeError):
             return "its name is not known"
+        except ConnectionRefusedError:
+            return REFUSED
         except OSError as error:
             return (error.strerror or str(error)).lower()
         return ""

@@ -26,6 +26,11 @@ def count_agents(client: Client, run: str) -> int:
     return client.count(_agents_of(run), prefix=True)
 
 
+def count_staying_hosts(client: Client, run: str) -> int:
+    names = [item.key.decode().removeprefix(_HOSTS) for item in client.range(_HOSTS, prefix=True)]
+    return sum(client.exists(_agents_of(run) + name) for name in names)
+
+
 def hosting_runs(client: Client) -> frozenset[str]:
     """As with c10d, jobs with different ids may share an endpoint."""
     items = client.range(_HOSTS, prefix=True, serializable=True)
