@@ -1,5 +1,6 @@
 """Jobs with on_lost=peers and on_lost=continue while their only member is away. The workers obey the test."""
 
+import concurrent.futures
 import contextlib
 import pathlib
 import signal
@@ -212,16 +213,22 @@ def test_workers_that_exit_after_a_signal_in_an_outage_have_not_finished(member:
     assert nodes.worker("b", 2)["WORLD_SIZE"] == "2"
 
 
-def test_workers_go_on_if_the_cluster_dies_during_their_planned_save(member: Node, start: Start) -> None:
-    nodes = start(PEERS)
-    nodes.execute("a", "import rallypoint; job = rallypoint.Job.current(); job.should_save()")
+def test_workers_go_on_when_all_have_saved_although_the_cluster_died_meanwhile(member: Node, start: Start) -> None:
+    nodes = start(PEERS, PEERS)
+    for name in "ab":
+        nodes.execute(name, "import rallypoint; job = rallypoint.Job.current(); job.should_save()")
     command = [member.cluster.binary, "job", "save", "train", f"--endpoints={member.client_url}"]
     with Process(command) as operator:
-        nodes.execute("a", "while not job.should_save(): time.sleep(0.05)")
+        nodes.wait_for_output("all workers save at call")
+        for name in "ab":
+            nodes.execute(name, "while not job.should_save(): time.sleep(0.05)")
         operator.kill()
     member.kill()
-    nodes.execute("a", "job.saved(); sys.exit(job.should_save())")
-    assert nodes.agents["a"].wait(60) == 0
+    shard = "pathlib.Path(sys.argv[1], 'shard-of-b')"
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        pool.submit(nodes.execute, "b", f"time.sleep(10); {shard}.touch(); job.saved(); sys.exit(job.should_save())")
+        nodes.execute("a", f"job.saved(); assert {shard}.exists(); sys.exit(job.should_save())")
+    assert [agent.wait(60) for agent in nodes.agents.values()] == [0, 0]
 
 
 def test_with_on_lost_continue_a_finished_first_node_keeps_its_port_for_the_others(member: Node, start: Start) -> None:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from .. import _torch_versions
 from .fence import Fence
-from .roll_call import Call, Tally, Work
+from .roll_call import Call, Mark, Tally, Work
 
 _TICK_SECONDS = 0.1  # well within the margin of the lease
 _POLL_SECONDS_MIN, _POLL_SECONDS_MAX = 0.01, 0.25
@@ -32,12 +32,12 @@ _NO_CALL = "0"
 
 def _encode(call: Call) -> str:
     """The text is one number, so that add() can read it."""
-    return str(100 * call.number + 10 * call.work + call.has_notice)
+    return str(100 * call.number + 10 * call.work + call.marks)
 
 
 def _parse(value: bytes | int) -> Call:
     number, rest = divmod(int(value), 100)
-    return Call(number, Work(rest // 10), bool(rest % 10))
+    return Call(number, Work(rest // 10), Mark(rest % 10))
 
 
 class Place(NamedTuple):
@@ -117,7 +117,7 @@ class Attendance:
         if self._store is None and not (self._is_idle() and self._connect(self._is_idle)):
             return None
         with self._fence.lock:
-            return self.roll_call.attend(time.monotonic(), self._fence.work, self._fence.has_notice)
+            return self.roll_call.attend(time.monotonic(), self._fence.work, self._fence.marks)
 
     def _is_idle(self) -> bool:
         return self._fence.frozen_since is not None or self._fence.work != Work.RUNNING

@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from .roll_call import RollCall, Work
+from .roll_call import Mark, RollCall, Work
 
 log = logging.getLogger("rallypoint.torchrun")
 
@@ -32,7 +32,7 @@ class Fence:
         self.frozen_since: float | None = None  # set while the workers must not run
         self.is_suspended = False  # The round may still run, but the cluster may have given this node up.
         self.work = Work.RUNNING
-        self.has_notice = False  # This agent was told to stop before its workers had finished.
+        self.marks = Mark.NONE
         self.on_change: Callable[[], None] = lambda: None
         self.lock = threading.RLock()  # also protects the roll call
         self._run = run
@@ -89,6 +89,10 @@ class Fence:
             if self._is_round_over:
                 self._roll_call.withdraw()
             return self._roll_call
+
+    def set_mark(self, mark: Mark, is_set: bool) -> None:
+        with self.lock:
+            self.marks = self.marks | mark if is_set else self.marks & ~mark
 
     def has_lease(self) -> bool:
         roll_call = self._roll_call

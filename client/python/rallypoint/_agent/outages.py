@@ -15,7 +15,7 @@ from .._worker.outage_flag import OutageFlag
 from ..errors import DeadlineExceeded, RallypointError, Unavailable
 from .attendance import Attendance, Place
 from .fence import Fence, log
-from .roll_call import Work
+from .roll_call import Call, Mark, Work
 
 _ANSWER_SECONDS = 2.0
 _PAUSE_SECONDS, _PAUSE_SECONDS_MAX = 1.0, 10.0
@@ -77,16 +77,19 @@ class Outages:
         return self._attendance is not None
 
     @property
+    def last_call(self) -> Call:
+        attendance = self._attendance
+        return attendance.roll_call.result if attendance else Call(0, Work.RUNNING)
+
+    @property
     def has_heard_notice(self) -> bool:
         """An agent of the round was told to stop, which the cluster may not know."""
-        return self._attendance is not None and self._attendance.roll_call.result.has_notice
+        return Mark.NOTICE in self.last_call.marks
 
     def may_end(self) -> bool:
         """Returns whether an agent whose workers have finished need not wait for the cluster any longer."""
-        attendance = self._attendance
-        have_all_finished = attendance is not None and attendance.roll_call.result.work == Work.FINISHED
         is_free = not self._fence.is_enabled and not self.serves_others
-        return (have_all_finished or is_free) and self.seconds >= _END_SECONDS
+        return (self.last_call.work == Work.FINISHED or is_free) and self.seconds >= _END_SECONDS
 
     def end_round(self) -> None:
         """Returns when this agent may join another round, or let a new launch begin."""

@@ -29,12 +29,20 @@ class Work(enum.IntEnum):
     FINISHED = 2  # All have exited with 0.
 
 
+class Mark(enum.IntFlag):
+    """What an agent would otherwise tell the cluster. A result has the marks of all arrivals."""
+
+    NONE = 0
+    NOTICE = 1  # It was told to stop before its workers had finished.
+    SAVING = 2  # Its workers have not completed their part of a planned save.
+
+
 class Call(NamedTuple):
     """One agent's arrival, or the result of a complete call. Either may be repeated."""
 
     number: int  # from 1
     work: Work
-    has_notice: bool = False  # This agent, or any of the call, was told to stop while it had workers.
+    marks: Mark = Mark.NONE
 
 
 class RollCall:
@@ -47,12 +55,12 @@ class RollCall:
         self._arrived_at = [-math.inf] * 3  # the newest is last
         self._lease_until = self._due_at = -math.inf
 
-    def attend(self, now: float, work: Work, has_notice: bool = False) -> Call | None:
+    def attend(self, now: float, work: Work, marks: Mark = Mark.NONE) -> Call | None:
         """Call it while the cluster does not answer. Returns the arrival to send, or None if none is due."""
         if self.has_withdrawn:
             return None
         if self.arrival is None and now >= self._due_at:
-            self.arrival = Call(self.result.number + 1, work, has_notice)
+            self.arrival = Call(self.result.number + 1, work, marks)
             self._arrived_at = [*self._arrived_at[1:], now]
         return self.arrival
 
@@ -80,13 +88,13 @@ class Tally:
     def __init__(self, number: int, nodes: int) -> None:
         self.number = number
         self.missing = set(range(nodes))  # ranks of nodes
-        self._work, self._has_notice = Work.FINISHED, False
+        self._work, self._marks = Work.FINISHED, Mark.NONE
 
     def count(self, rank: int, arrival: Call) -> None:
         if arrival.number == self.number:
             self.missing.discard(rank)
             self._work = min(self._work, arrival.work)
-            self._has_notice |= arrival.has_notice
+            self._marks |= arrival.marks
 
     def result(self) -> Call | None:
-        return None if self.missing else Call(self.number, self._work, self._has_notice)
+        return None if self.missing else Call(self.number, self._work, self._marks)

@@ -8,6 +8,7 @@ a save begins --> hold the workers --> Agree --> release them with the call --> 
 from __future__ import annotations
 
 import contextlib
+import functools
 import math
 import os
 import signal
@@ -23,7 +24,7 @@ from .._worker.save_point import VARIABLE
 from ..errors import RallypointError
 from .hooks import WorkerHooks
 from .membership import Membership, Message, log
-from .roll_call import Work
+from .roll_call import Mark, Work
 from .save_links import Refusal, SaveLinks
 from .torch_adapter import signal_errors
 
@@ -75,6 +76,8 @@ class _RoundSaves:
                 self._membership.refuse_save(self.round.number, number, "an earlier save has not ended")
                 return
             stack.callback(self._turn.release)
+            self._membership.fence.set_mark(Mark.SAVING, True)
+            stack.callback(self._membership.fence.set_mark, Mark.SAVING, False)
             if not self._agree(number) or not self._save(number):
                 return
             end.set()
@@ -112,6 +115,7 @@ class _RoundSaves:
             with contextlib.suppress(RallypointError):  # The script may have announced its checkpoint itself.
                 membership.call("Jobs/Move", {**move, "cause": "all workers save at one step"}, key=True)
         have_saved, has_exit = links.wait_until_saved(deadline), links.has_exit_after_save()
+        membership.fence.set_mark(Mark.SAVING, False)
         if failure := links.failure():
             self._warn(failure)
             membership.refuse_save(self.round.number, number, failure)
@@ -120,26 +124,38 @@ class _RoundSaves:
         if not have_saved or (has_exit and not self._reruns):
             return True
         try:
-            if failure := self._ask("Confirm", number, self._seconds, {"has_exit": has_exit})["failure"]:
+            # Each arrival at that roll call is later than this moment.
+            have_all_saved = functools.partial(self._have_all_saved, membership.outages.last_call.number + 3)
+            if not (answer := self._ask("Confirm", number, self._seconds, {"has_exit": has_exit}, have_all_saved)):
+                return not membership.outages.has_heard_notice
+            if failure := answer["failure"]:
                 self._warn(failure)
         except RallypointError as error:
-            if membership.wait_for_round_end(0 if membership.fence.has_lease() else _TURN_SECONDS, self.round):
+            if membership.wait_for_round_end(_TURN_SECONDS, self.round):
                 return False
             self._warn(str(error))
         return True
 
+    def _have_all_saved(self, first_call: int) -> bool:
+        call = self._membership.outages.last_call
+        return call.number >= first_call and Mark.SAVING not in call.marks
+
     def _warn(self, failure: str) -> None:
         log.warning("run %s: a save was called off: %s", self._membership.run, visible(failure))
 
-    def _ask(self, method: str, number: int, seconds: float, fields: Message) -> Message:
-        """Asks until there is an answer. `seconds` holds only if no fence stops the workers during an outage."""
+    def _ask(
+        self, method: str, number: int, seconds: float, fields: Message, is_needless: Callable[[], bool] = lambda: False
+    ) -> Message:
+        """Asks until there is an answer. `seconds` holds only if no fence stops the workers during an outage.
+
+        Returns nothing if the answer has become needless meanwhile.
+        """
         membership = self._membership
         request = {"run": membership.run, "node": membership.name, "round": self.round.number, "save": number, **fields}
         deadline = math.inf if membership.fence.is_enabled else time.monotonic() + seconds
         timeout = _OUTAGE_CALL_SECONDS if membership.outages.has_roll_calls else _CALL_SECONDS
-        # On a lease, workers that have saved may go on. But without an agreement, nobody knows who saves.
-        outage_seconds = 0.0 if method == "Confirm" else membership.join_seconds
-        while True:
+        outage_seconds = max(seconds, membership.join_seconds)
+        while not is_needless():
             try:
                 return membership.call("Rendezvous/" + method, request, timeout)
             except RallypointError as error:
@@ -147,6 +163,7 @@ class _RoundSaves:
                 is_final |= membership.fence.has_lease() and membership.outages.seconds > outage_seconds
                 if is_final or membership.wait_for_round_end(0.05, self.round):
                     raise
+        return {}
 
 
 class Saves(WorkerHooks):
@@ -233,7 +250,8 @@ class Saves(WorkerHooks):
         self._signal, is_urgent = number, number in (signal.SIGINT, signal.SIGQUIT)
         if saves is not None and not is_urgent:
             saves.links.defer_sigterm()
-        membership.fence.has_notice |= membership.fence.work == Work.RUNNING
+        if membership.fence.work == Work.RUNNING:
+            membership.fence.set_mark(Mark.NOTICE, True)
         if self._has_given_notice or saves is None or membership.has_left:
             return
         with contextlib.suppress(*signal_errors()), ignoring_repeats(number):

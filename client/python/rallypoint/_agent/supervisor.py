@@ -110,9 +110,11 @@ class Supervisor:
     @contextlib.contextmanager
     def leaving_on_signals(self, numbers: Iterable[int]) -> Iterator[None]:
         """Covers the first rendezvous. Torch installs its signal handlers only when it starts workers."""
+        pid = os.getpid()
 
         def leave_and_exit(number: int, _: object) -> None:
-            self._leave_after_signal(number)
+            if os.getpid() == pid:
+                self._leave_after_signal(number)
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)
             raise SystemExit(128 + number)  # The first process of a container survives the signal.
@@ -355,7 +357,8 @@ class Supervisor:
 
     def _leave_after_signal(self, number: int) -> None:
         with ignoring_repeats(number):
-            self._membership.leave_after_signal()
+            if self._life.phase != Phase.NEW:
+                self._membership.leave_after_signal()
             self.on_left_after_signal(number)
 
     def _exit_barrier(self, original: Method) -> None:

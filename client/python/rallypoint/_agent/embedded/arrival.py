@@ -21,6 +21,7 @@ from .presence import hosting_runs
 from .settings import Settings
 
 _CALL_SECONDS = 2.0
+_TRIES_BEFORE_START = 2
 _FIRST_WARNING_SECONDS = 5.0
 _PAUSE_SECONDS_MIN, _PAUSE_SECONDS_MAX = 0.02, 0.25
 _TRANSIENT = (Unavailable, DeadlineExceeded, ResourceExhausted)
@@ -43,6 +44,7 @@ class Arrival:
         self.settings = settings
         self.other_owners: frozenset[str] = frozenset()
         self._resources, self._may_claim = resources, may_claim
+        self._tries_left = _TRIES_BEFORE_START
         self._keeper: Keeper | None = None
 
     def wait(self) -> Keeper:
@@ -74,14 +76,17 @@ class Arrival:
         answers = {host: _ask(host, self.settings.hosts) for host in self.settings.hosts}
         if objection := max(answer.objection for answer in answers.values()):
             return objection
+        causes = [answer.call_error for answer in answers.values() if answer.call_error]
         if self._keeper is None:
+            if causes and self._tries_left:  # A slow member may belong to a launch that has ended.
+                self._tries_left -= 1
+                return "; ".join(causes)
             self._keeper = Keeper(self.settings, self._may_claim)
             self._resources.callback(self._keeper.stop)
         for answer in answers.values():
             if answer.has_leader:
                 self.other_owners = answer.owners - {self.settings.run}
                 return ""
-        causes = [answer.call_error for answer in answers.values() if answer.call_error]
         if closed := [f"{host} ({one.connection_error})" for host, one in answers.items() if one.connection_error]:
             causes.append(f"no member runs at {' or '.join(closed)}. {self._advice(self._keeper)}")
         ports = ", ".join(str(host.peer) for host in answers)
