@@ -41,8 +41,9 @@ class LanJob:
         self._seen_starts = 0
         (folder / "worker.py").write_text(WORKER)
         (folder / "starts").touch()
-        names = "".join(f"10.9.0.{ord(host)} {host}\n" for host in hosts)
-        (folder / "hosts").write_text(f"127.0.0.1 localhost\n{names}")
+        addresses = {"localhost": "127.0.0.1", **{host: f"10.9.0.{ord(host)}" for host in hosts}}
+        # Torch looks up the IPv6 form of each client's address, and warns if it has no name.
+        (folder / "hosts").write_text("".join(f"{ip} {name}\n::ffff:{ip} {name}-6\n" for name, ip in addresses.items()))
         self._hold("switch", "ip link add lan up type bridge")
         for host in hosts:
             self._add_host(host)
