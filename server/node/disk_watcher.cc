@@ -54,8 +54,11 @@ void release_spare_file_if_needed(const std::string& data_dir) {
   if (needs_spare_space(storage::DiskBudget::of(data_dir))) release_spare_file(data_dir);
 }
 
-DiskWatcher::DiskWatcher(std::string data_dir, std::function<storage::DiskBudget()> measure_disk)
-    : data_dir_(std::move(data_dir)), measure_disk_(std::move(measure_disk)) {
+DiskWatcher::DiskWatcher(std::string data_dir, uint64_t spare_bytes_max,
+                         std::function<storage::DiskBudget()> measure_disk)
+    : data_dir_(std::move(data_dir)),
+      spare_bytes_max_(spare_bytes_max),
+      measure_disk_(std::move(measure_disk)) {
   thread_ = std::thread([this, pause = measure()] { run(pause); });
   ::pthread_setname_np(thread_.native_handle(), "disk");
 }
@@ -85,7 +88,7 @@ Duration DiskWatcher::measure() {
   if (needs_spare_space(disk) && calm_measurements_ >= kCalmMeasurements) release_spare_file(data_dir_);
   const uint64_t room = disk.room(storage::DiskUse::kDeferrable);
   if (room >= disk.spare_file_bytes() && free_bytes < kSpareFileFreeBytesMax)
-    make_spare_file(data_dir_, disk.spare_file_bytes());
+    make_spare_file(data_dir_, std::min(disk.spare_file_bytes(), spare_bytes_max_));
   const uint64_t pause_us =
       std::clamp(room / kFastestBytesPerMicrosecond, kDiskPauseMicrosecondsMin, kDiskPauseMicrosecondsMax);
   return Duration::micros(static_cast<int64_t>(pause_us));

@@ -24,7 +24,8 @@ void release_spare_file_if_needed(const std::string& data_dir);
 class DiskWatcher {
  public:
   /// `measure_disk` is called on any thread, and for the first time before this returns.
-  DiskWatcher(std::string data_dir, std::function<storage::DiskBudget()> measure_disk);
+  DiskWatcher(std::string data_dir, uint64_t spare_bytes_max,
+              std::function<storage::DiskBudget()> measure_disk);
   DiskWatcher(const DiskWatcher&) = delete;
   ~DiskWatcher();
 
@@ -34,6 +35,7 @@ class DiskWatcher {
   void run(Duration pause);
 
   const std::string data_dir_;
+  const uint64_t spare_bytes_max_;
   const std::function<storage::DiskBudget()> measure_disk_;
   uint64_t last_free_bytes_ = UINT64_MAX;
   uint64_t calm_measurements_ = 0;

@@ -26,9 +26,11 @@ namespace {
 constexpr Duration kSizeFilePeriod = Duration::millis(250);
 
 Lifecycle::Tools real_tools(storage::FileSystem& fs, const Options& options, std::string join_secret) {
-  const MemoryPlan plan{options.memory_bytes};
+  MemoryPlan plan{options.memory_bytes};
+  if (is_embedded(options)) plan.memtable_bytes = kEmbeddedFileBytes;
   Storage kept{storage::rocks_engine_opener(plan.block_cache_bytes, plan.memtable_bytes)};
   kept.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
+  if (is_embedded(options)) kept.log.segment_bytes = kEmbeddedFileBytes;
   kept.log.segment_bytes =
       std::min(kept.log.segment_bytes, storage::DiskBudget::of(fs, options.data_dir).log_segment_bytes_max());
   const auto open_guard = [&fs, data_dir = options.data_dir]() -> Result<std::unique_ptr<ApplyGuard>> {

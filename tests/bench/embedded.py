@@ -1,13 +1,14 @@
 #!/usr/bin/python3
 """The backend rallypoint-embedded, on three hosts in network namespaces. It needs root.
 
-    RALLYPOINT_TORCH_PYTHON=.../bin/python tests/bench/embedded.py [start] [loss] [busy]
+    RALLYPOINT_TORCH_PYTHON=.../bin/python tests/bench/embedded.py [start] [loss] [busy] [aged]
 
 start  Seconds from the launch to the first all_reduce, in pairs with c10d whose order alternates.
 loss   Seconds from the loss of the first host to the start of the next workers, in 20 runs. In every second one the host
        goes silent. The workers are idle, so only the members can notice the loss.
 busy   For two minutes, each node has two workers per core that compute and report ten steps a second. It counts elections
        and freezes, and takes the members' peak memory and files.
+aged   The same sizes after one worker has reported 200,000 steps.
 """
 
 import argparse
@@ -24,7 +25,7 @@ import time
 from collections.abc import Iterator
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "support"))
-from cluster import find_binary
+from cluster import find_binary, wait_for
 from lan_job import WORKER, LanJob
 
 FIRST_STEP = (
@@ -90,6 +91,24 @@ def loss() -> None:
         print(f"{kind}:", *(f"{one:.1f}" for one in sorted(times)))
 
 
+def print_sizes(job: LanJob) -> None:
+    for host in "abc":
+        peak = re.findall(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{job.members(host)[0]}/status").read_text())[0]
+        files = job.run(host, "du -sk /dev/shm").split()[0]
+        print(f"member {host}: {int(peak) * 1024e-6:.0f} MB of memory, {int(files) * 1024e-6:.0f} MB of files")
+
+
+def aged() -> None:
+    with new_job() as job:
+        job.start("abc", "--nnodes=3", "--rdzv_endpoint=a,b,c")
+        job.execute(
+            job.next_workers(3)["a"], COMPUTE + "for step in range(200_000): job.report(step)\nos.mkdir('done')"
+        )
+        wait_for("the reports", (job.folder / "done").exists, 900)
+        print_sizes(job)
+        job.finish()
+
+
 def busy() -> None:
     workers = 2 * len(os.sched_getaffinity(0))
     with new_job() as job:
@@ -101,15 +120,12 @@ def busy() -> None:
         print(
             f"{3 * workers} busy workers: term {status[0]['Status']['raftTerm']}, {job.output().count('frozen')} freezes"
         )
-        for host in "abc":
-            peak = re.findall(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{job.members(host)[0]}/status").read_text())[0]
-            files = job.run(host, "du -sk /dev/shm").split()[0]
-            print(f"member {host}: {int(peak) * 1024e-6:.0f} MB of memory, {int(files) * 1024e-6:.0f} MB of files")
+        print_sizes(job)
         job.finish()
 
 
 if __name__ == "__main__":
-    parts = {part.__name__: part for part in (start, loss, busy)}
+    parts = {part.__name__: part for part in (start, loss, busy, aged)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", choices=[[], *parts], metavar="PART")
     for name in parser.parse_args().parts or parts:

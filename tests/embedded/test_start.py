@@ -31,6 +31,7 @@ def test_one_of_the_agents_on_the_host_starts_the_member_when_its_name_is_known(
     with open(job.folder / "hosts", "a") as file:
         file.write("10.9.0.97 late.example\n")
     job.next_workers(3)
+    assert int(job.run("a", "du -sm /dev/shm").split()[0]) < 16  # These files take memory.
     assert (len(job.members("a")), job.members("b")) == (1, [])
     assert {address for address in member_addresses(job, "a") if "127.0.0.1" not in address} <= {
         "0.0.0.0:29400",

@@ -23,6 +23,7 @@ _OPTIONS = (
     "--quota-backend-bytes=256MiB",
     "--auto-compaction-retention=10m",
     "--threads=2",
+    "--snapshot-count=2000",  # The log is in memory.
     "--election-timeout=1s",  # The default replaces a silent leader sooner, but this one shares busy cores.
     "--log-format=json",
 )
