@@ -47,20 +47,24 @@ bool is_lack_of_resources(const std::exception_ptr& exception) {
   }
 }
 
-[[noreturn]] void on_terminate() {
-  if (!is_lack_of_resources(std::current_exception())) {
-    former_terminate();
-    std::abort();
-  }
+[[noreturn]] void stop_for_lack_of_resources() {
   log_without_memory(
       "this member stops because it is out of memory, threads or file descriptors; raise its limits and "
       "start it again. No acknowledged write is lost");
   ::_exit(1);
 }
 
-/// It does only what a handler may do: it writes, and returns to the former action.
+[[noreturn]] void on_terminate() {
+  if (is_lack_of_resources(std::current_exception())) stop_for_lack_of_resources();
+  former_terminate();
+  std::abort();
+}
+
+/// It does only what a handler may do: it writes, and then exits or returns to the former action.
 void note_crash(int signal, siginfo_t* info, void*) {
   const bool was_sent = info->si_code <= 0;
+  // jemalloc 5.3 follows a null pointer if a thread's first allocation finds no memory.
+  if (signal == SIGSEGV && !was_sent && errno == ENOMEM) stop_for_lack_of_resources();
   // A library may crash on the result of a call that has failed. begin() has cleared errno.
   const bool has_other_cause = is_lack_of_resources(errno) || (was_sent && info->si_pid != ::getpid());
   if (current.entry != 0 && !is_paused && !has_other_cause) {

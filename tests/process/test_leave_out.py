@@ -4,11 +4,14 @@ No request is known to crash a member, so the tests write the note of a crash th
 has real crashes.
 """
 
+import contextlib
+import http.client
 import pathlib
 import re
 import resource
 import shutil
 import struct
+import subprocess
 
 import pytest
 from cluster import Node, slowness, wait_for
@@ -17,6 +20,8 @@ from test_startup import run_to_end
 from v3 import V3, encode
 
 pytestmark = pytest.mark.usefixtures("only_own")
+# Without this, the allocator holds address space in reserve, which a limit would not reach.
+NO_RESERVE = "retain:false"
 
 
 @pytest.fixture
@@ -126,12 +131,31 @@ def test_notes_of_an_earlier_release_hold_only_for_their_own_log(make_cluster):
     assert (node.data_dir / "crashes").read_bytes() == b""
 
 
-@pytest.mark.slow
-def test_followers_that_run_out_of_memory_keep_the_write(make_cluster):
+def limit_address_space(node: Node, further_bytes: int) -> None:
     if slowness() > 1:
         pytest.skip("sanitizers do not work with a limit on the address space")
-    # Without this, the allocator holds address space in reserve, which the limit would not reach.
-    cluster = make_cluster(3, environment={"MALLOC_CONF": "retain:false"})
+    node.process.may_end = True
+    status = pathlib.Path(f"/proc/{node.process.pid}/status").read_text()
+    limit = int(re.search(r"VmSize:\s+(\d+)", status)[1]) * 1024 + further_bytes
+    resource.prlimit(node.process.pid, resource.RLIMIT_AS, (limit, limit))
+
+
+def test_a_thread_whose_first_allocation_fails_names_the_cause(make_cluster):
+    """Some threads first allocate a second or two after the start. Each gets a new arena, which needs memory."""
+    node = make_cluster(1, environment={"MALLOC_CONF": f"{NO_RESERVE},narenas:64"}).nodes[0]
+    limit_address_space(node, -(64 << 20))
+    try:
+        node.process.wait(5)
+    except subprocess.TimeoutExpired:  # On a busy machine, the limit can come too late for them.
+        with contextlib.suppress(OSError, http.client.HTTPException):
+            for number in range(100):
+                V3(node).put(str(number), "x" * 1_000_000)
+    assert (node.wait_ended_by_itself(), "out of memory" in node.log_tail()) == (1, True)
+
+
+@pytest.mark.slow
+def test_followers_that_run_out_of_memory_keep_the_write(make_cluster):
+    cluster = make_cluster(3, environment={"MALLOC_CONF": NO_RESERVE})
     leader, followers = cluster.leader(), cluster.followers()
     client = V3(leader)
     client.put("k", "old")
@@ -140,10 +164,7 @@ def test_followers_that_run_out_of_memory_keep_the_write(make_cluster):
         client.post("/kv/txn", {"success": [{"request_put": {"key": encode(key)}} for key in keys]})
     for node in followers:
         assert V3(node).get("k") == "old"
-        node.process.may_end = True
-        status = pathlib.Path(f"/proc/{node.process.pid}/status").read_text()
-        limit = int(re.search(r"VmSize:\s+(\d+)", status)[1]) * 1024 + (8 << 20)
-        resource.prlimit(node.process.pid, resource.RLIMIT_AS, (limit, limit))
+        limit_address_space(node, 8 << 20)
     put = {"request_put": {"key": encode("k"), "value": encode("acknowledged")}}
     delete = {"request_delete_range": {"key": encode("big/"), "range_end": encode("big0")}}
     client.post("/kv/txn", {"success": [put, delete]})
