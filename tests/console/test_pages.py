@@ -72,10 +72,13 @@ def test_which_node_slows_a_job(overview: Browser) -> None:
 def test_the_plots_of_an_open_page_keep_the_start_of_the_job(overview: Browser) -> None:
     overview.click("link", "bert")
     overview.find("button", "Table of Step")
-    overview.wait_refreshes()
-    requests = [json.loads(event["request"]["postData"]) for event in overview.requests("/series/read")]
-    windows = [request["window_s"] for request in requests if "rates_only" not in request]
-    assert windows[0] < windows[-1]
+
+    def has_grown() -> bool:
+        requests = [json.loads(event["request"]["postData"]) for event in overview.requests("/series/read")]
+        windows = [request["window_s"] for request in requests if "rates_only" not in request]
+        return windows[0] < windows[-1]
+
+    overview.wait("a longer window", has_grown)  # It counts whole seconds, so one refresh may not change it.
 
 
 def test_a_recovered_straggler_is_only_history(overview: Browser) -> None:
