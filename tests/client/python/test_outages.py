@@ -242,6 +242,21 @@ def test_with_on_lost_continue_a_finished_first_node_keeps_its_port_for_the_othe
     socket.create_connection(("127.0.0.1", int(nodes.worker(second)["MASTER_PORT"]))).close()
 
 
+def test_with_on_lost_continue_a_node_that_finishes_in_an_outage_restarts_nobody(member: Node, start: Start) -> None:
+    nodes = start("on_lost=continue", "on_lost=continue")
+    first, second = nodes.by_rank()
+    member.kill()
+    nodes.execute(second, "sys.exit(0)")
+    nodes.wait_for_output("this agent tries for up to 300 s")
+    with pytest.raises(subprocess.TimeoutExpired):
+        nodes.agents[second].wait(20)
+    member.start().wait_healthy()
+    wait_for("the cluster knows that", lambda: nodes.members(nodes.job._client)[second] == "DONE", 60)
+    nodes.execute(first, "sys.exit(0)")
+    assert [agent.wait(60) for agent in nodes.agents.values()] == [0, 0]
+    assert (nodes.job.state, nodes.job.show().round) == ("SUCCEEDED", 1)
+
+
 def test_a_round_freezes_unless_all_agents_have_the_option(member: Node, start: Start) -> None:
     nodes = start(PEERS, "store=local")
     member.kill()
@@ -254,10 +269,12 @@ def test_a_round_freezes_unless_all_agents_have_the_option(member: Node, start: 
 def test_with_on_lost_continue_a_finished_agent_ends_and_a_spare_waits(member: Node, start: Start) -> None:
     nodes = start("on_lost=continue,join_timeout=5")
     nodes.start_agent("spare")
-    wait_for("the spare", lambda: nodes.members(nodes.job._client).get("spare") == "SPARE", 90)
+    nodes.start_agent("old", RALLYPOINT_COMPAT="v0.3")
+    wait_for("the spares", lambda: list(nodes.members(nodes.job._client).values()).count("SPARE") == 2, 90)
     member.kill()
     nodes.execute("a", "sys.exit(0)")  # The agent has not noticed the outage yet.
     assert nodes.agents["a"].wait(60) == 0
+    assert nodes.agents["old"].wait(60) == 1
     nodes.wait_for_output("this spare keeps waiting")  # That is logged after a call of 10 s.
     assert nodes.agents["spare"].poll() is None
 

@@ -46,6 +46,10 @@ _UNIMPLEMENTED = 12  # gRPC's code
 _DESCRIBE_SECONDS = 10.0  # A waiting agent asks this often what it waits for.
 _CHECK_POLL_SECONDS = _RETURN_POLL_SECONDS = 0.25
 _FINISH_TRY_SECONDS = 5.0
+_FINISH_WAITS = (
+    "run %s: the workers have finished, but the cluster does not answer; this agent tries for up to %.0f s, so that "
+    "other nodes are not restarted (with on_lost=peers, it would exit when all have finished)"
+)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -460,7 +464,9 @@ class Membership:
 
     def _send_finish(self, request: Message, seconds: float) -> Message:
         """Tries until the job may end without the cluster. The time does not count while the other nodes train."""
+        seconds = self.outages.seconds_to_report_finish(seconds, self.join_seconds)
         key, deadline = secrets.token_hex(16), time.monotonic() + seconds
+        is_wait_explained = self.fence.is_enabled
         while time.monotonic() < deadline and not self.has_left:
             if request["unless_notice"] and self.outages.has_heard_notice:
                 return {}
@@ -471,11 +477,15 @@ class Membership:
                 if not is_outage(error):
                     raise
             if self.outages.may_end():
-                self.end_round(self.round, "the workers have finished during an outage")
                 break
+            if not is_wait_explained:
+                is_wait_explained = True
+                log.warning(_FINISH_WAITS, self.run, seconds)
             time.sleep(_RETURN_POLL_SECONDS)
             if self.fence.has_lease():
                 deadline = time.monotonic() + seconds
+        if self.outages.may_end() or not self.fence.is_enabled:
+            self.end_round(self.round, "the workers have finished during an outage")
         raise Unavailable("its workers have finished during an outage, so the cluster will count it as lost")
 
     def leave_after_signal(self) -> None:

@@ -7,12 +7,13 @@ when that gets no answer. With on_lost=stop, no thread runs and the cluster neve
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from collections.abc import Callable
 
 from .._worker.outage_flag import OutageFlag
-from ..errors import DeadlineExceeded, RallypointError, Unavailable
+from ..errors import DeadlineExceeded, InvalidArgument, RallypointError, Unavailable
 from .attendance import Attendance, Place
 from .fence import Fence, log
 from .roll_call import Call, Mark, Work
@@ -24,15 +25,27 @@ _END_SECONDS = 15.0  # Finished agents wait for the end of a shorter outage, so 
 _POLL_SECONDS = 0.1
 
 
+def _follows_older_release() -> bool:
+    """Reads the variable as raft/base/compat.h does."""
+    text = os.environ.get("RALLYPOINT_COMPAT", "").strip()
+    if text.lower() in ("", "none"):
+        return False
+    if text.lower().removeprefix("v") not in ("0.2", "0.2.0", "0.3", "0.3.0"):
+        raise InvalidArgument(f"RALLYPOINT_COMPAT={text!r} is not one of 0.2, 0.3, none")
+    return True
+
+
 class Outages:
     """The thread of torch's agent begins and ends rounds. Any thread may use the queries."""
 
     def __init__(self, run: str, on_lost: str, fence: Fence, ask: Callable[[float], object]) -> None:
         """`ask` makes a call that needs the leader, with the given timeout."""
-        self.is_enabled, self.wants_roll_calls = on_lost != "stop", on_lost == "peers"
+        self.wants_roll_calls = on_lost == "peers"
+        self.is_enabled = self.wants_roll_calls or (on_lost == "continue" and not _follows_older_release())
         self.grace_seconds = 30.0  # Workers get so long for their signal.
         self.do_spares_wait = self.is_enabled  # beyond join_timeout
-        self.serves_others = False  # Other nodes will need this finished agent's MASTER_PORT after the outage.
+        # The cluster would count this node as lost, or other nodes will need its MASTER_PORT after the outage.
+        self.would_be_missed = True
         self._run, self._fence, self._ask = run, fence, ask
         self._attendance: Attendance | None = None
         self._silent_since: float | None = None
@@ -86,9 +99,13 @@ class Outages:
         """An agent of the round was told to stop, which the cluster may not know."""
         return Mark.NOTICE in self.last_call.marks
 
+    def seconds_to_report_finish(self, usual: float, join_seconds: float) -> float:
+        """With on_lost=continue, a short join_timeout lets a finished agent give up earlier."""
+        return usual if self._fence.is_enabled else min(usual, max(join_seconds, _END_SECONDS))
+
     def may_end(self) -> bool:
         """Returns whether an agent whose workers have finished need not wait for the cluster any longer."""
-        is_free = not self._fence.is_enabled and not self.serves_others
+        is_free = not self._fence.is_enabled and not self.would_be_missed
         return (self.last_call.work == Work.FINISHED or is_free) and self.seconds >= _END_SECONDS
 
     def end_round(self) -> None:

@@ -370,7 +370,7 @@ class Supervisor:
             original()  # They wait there.
         self._agent.enter_exit_barrier()
         membership.finish(max(seconds, 30.0), unless_notice=False)
-        membership.outages.serves_others = self._setup.serves_others and membership.round.nodes > 1
+        membership.outages.would_be_missed = self._setup.serves_others and membership.round.nodes > 1
         if self._wait_for_others(deadline) or not (self._setup.serves_others or membership.outages.has_roll_calls):
             return
         duty = "serves MASTER_PORT" if self._setup.serves_others else "stays for roll calls (on_lost=peers)"
