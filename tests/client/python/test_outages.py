@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import contextlib
+import functools
 import pathlib
 import signal
 import socket
@@ -22,6 +23,7 @@ from training import PYTHON, python_environment
 PEERS = "on_lost=peers"
 GOES_ON = "but they reach each other, so the workers go on"
 HAS_SEAT = "this node still has its seat; its workers continue"
+SHARD = "pathlib.Path(sys.argv[1], 'shard-of-b')"
 # Without the agent's flag, each call would wait for the client's timeout, which is longer than the test's.
 REPORTS = """
 import rallypoint, threading
@@ -213,22 +215,55 @@ def test_workers_that_exit_after_a_signal_in_an_outage_have_not_finished(member:
     assert nodes.worker("b", 2)["WORLD_SIZE"] == "2"
 
 
-def test_workers_go_on_when_all_have_saved_although_the_cluster_died_meanwhile(member: Node, start: Start) -> None:
-    nodes = start(PEERS, PEERS)
+def begin_save(member: Node, nodes: Nodes, number: int = 1) -> None:
     for name in "ab":
-        nodes.execute(name, "import rallypoint; job = rallypoint.Job.current(); job.should_save()")
-    command = [member.cluster.binary, "job", "save", "train", f"--endpoints={member.client_url}"]
-    with Process(command) as operator:
-        nodes.wait_for_output("all workers save at call")
-        for name in "ab":
-            nodes.execute(name, "while not job.should_save(): time.sleep(0.05)")
-        operator.kill()
-    member.kill()
-    shard = "pathlib.Path(sys.argv[1], 'shard-of-b')"
+        nodes.execute(name, "import rallypoint; job = rallypoint.Job.current(); assert not job.should_save()")
+    with Process([member.cluster.binary, "job", "save", "train", f"--endpoints={member.client_url}"]) as operator:
+        try:
+            wait_for_lines(nodes, "all workers save at call", 2 * number)
+        finally:
+            operator.kill()
+    for name in "ab":
+        nodes.execute(name, "while not job.should_save(): time.sleep(0.05)")
+
+
+def execute_together(nodes: Nodes, code_of_a: str, code_of_b: str) -> None:
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        pool.submit(nodes.execute, "b", f"time.sleep(10); {shard}.touch(); job.saved(); sys.exit(job.should_save())")
-        nodes.execute("a", f"job.saved(); assert {shard}.exists(); sys.exit(job.should_save())")
+        list(pool.map(nodes.execute, "ab", (code_of_a, code_of_b)))
+
+
+def test_a_save_is_completed_in_an_outage_and_another_can_follow(member: Node, start: Start) -> None:
+    nodes = start(PEERS, PEERS)
+    begin_save(member, nodes)
+    member.kill()
+    execute_together(nodes, f"job.saved(); assert {SHARD}.exists()", f"time.sleep(10); {SHARD}.touch(); job.saved()")
+    member.start().wait_healthy()
+    describe = functools.partial(nodes.job._client.call, "/rallypoint.v1.Rendezvous/Describe", {"run": "train"})
+    wait_for_lines(nodes, HAS_SEAT, 2)
+    wait_for("the cluster knows that", lambda: describe()["run"]["save"]["phase"] != "SAVING", 60)
+    begin_save(member, nodes, 2)
+    execute_together(nodes, *["job.saved(); sys.exit(job.should_save())"] * 2)
     assert [agent.wait(60) for agent in nodes.agents.values()] == [0, 0]
+
+
+def test_a_signal_in_an_outage_does_not_cut_a_planned_save_off(member: Node, start: Start) -> None:
+    nodes = start(PEERS, PEERS)
+    begin_save(member, nodes)
+    member.kill()
+    wait_for_lines(nodes, GOES_ON, 2)
+    for agent in nodes.agents.values():
+        agent.terminate()
+    execute_together(nodes, "job.saved()", f"time.sleep(15); {SHARD}.touch(); job.saved()")
+    assert (nodes.directory / "shard-of-b").exists()
+    assert all(agent.wait(60) != 0 for agent in nodes.agents.values())
+
+
+def test_a_save_that_fails_on_another_node_in_an_outage_is_not_complete(member: Node, start: Start) -> None:
+    nodes = start(PEERS, f"{PEERS},save_timeout=10")
+    begin_save(member, nodes)
+    member.kill()
+    nodes.execute("a", "job.saved()")
+    nodes.wait_for_output("a save was called off: it has failed on a node")
 
 
 def test_with_on_lost_continue_a_finished_first_node_keeps_its_port_for_the_others(member: Node, start: Start) -> None:

@@ -46,8 +46,8 @@ class Nodes(Training):
 
     def execute(self, node: str, code: str, round_number: int = 1) -> None:
         pid = self.worker(node, round_number)["pid"]
-        (self.directory / "draft").write_text(code)
-        path = (self.directory / "draft").rename(self.directory / f"{node}.{round_number}.code")
+        (self.directory / f"{node}.draft").write_text(code)
+        path = (self.directory / f"{node}.draft").rename(self.directory / f"{node}.{round_number}.code")
         wait_for(f"{node} has run the code", lambda: not path.exists() or not command_line(pid), 60)
 
     def wait_for_output(self, text: str) -> None:

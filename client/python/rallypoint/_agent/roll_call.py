@@ -35,6 +35,7 @@ class Mark(enum.IntFlag):
     NONE = 0
     NOTICE = 1  # It was told to stop before its workers had finished.
     SAVING = 2  # Its workers have not completed their part of a planned save.
+    SAVE_FAILED = 4  # Their part of the newest one has failed.
 
 
 class Call(NamedTuple):

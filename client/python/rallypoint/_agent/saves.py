@@ -24,7 +24,7 @@ from .._worker.save_point import VARIABLE
 from ..errors import RallypointError
 from .hooks import WorkerHooks
 from .membership import Membership, Message, log
-from .roll_call import Mark, Work
+from .roll_call import LEASE_SECONDS, Mark, Work
 from .save_links import Refusal, SaveLinks
 from .torch_adapter import signal_errors
 
@@ -45,6 +45,7 @@ class _RoundSaves:
     def __init__(self, membership: Membership, links: SaveLinks, seconds: float, reruns: bool) -> None:
         self.links, self.round = links, membership.round
         self._membership, self._seconds, self._reruns = membership, seconds, reruns
+        self.agreed_end: threading.Event | None = None  # of the newest save whose step was agreed
         self._turn = threading.Lock()
         self._ends: dict[int, threading.Event] = {}  # by the number of the save; only the newest are kept
         self._ends_lock = threading.Lock()
@@ -77,8 +78,12 @@ class _RoundSaves:
                 return
             stack.callback(self._turn.release)
             self._membership.fence.set_mark(Mark.SAVING, True)
+            self._membership.fence.set_mark(Mark.SAVE_FAILED, False)
             stack.callback(self._membership.fence.set_mark, Mark.SAVING, False)
-            if not self._agree(number) or not self._save(number):
+            if not self._agree(number):
+                return
+            self.agreed_end = end
+            if not self._save(number):
                 return
             end.set()
             if not (self._reruns and self.links.has_exit_after_save()):
@@ -115,19 +120,31 @@ class _RoundSaves:
             with contextlib.suppress(RallypointError):  # The script may have announced its checkpoint itself.
                 membership.call("Jobs/Move", {**move, "cause": "all workers save at one step"}, key=True)
         have_saved, has_exit = links.wait_until_saved(deadline), links.has_exit_after_save()
+        membership.fence.set_mark(Mark.SAVE_FAILED, not have_saved or bool(links.failure()))
         membership.fence.set_mark(Mark.SAVING, False)
         if failure := links.failure():
             self._warn(failure)
-            membership.refuse_save(self.round.number, number, failure)
+            if membership.outages.has_roll_calls:
+                self._tell_in_background("Agree", number, {"refusal": failure})
+            else:
+                membership.refuse_save(self.round.number, number, failure)
         elif not have_saved and time.monotonic() >= deadline:
             self._warn(f"the workers of this node have not saved within {self._seconds:g} s (save_timeout)")
         if not have_saved or (has_exit and not self._reruns):
             return True
+        return self._confirm(number, {"has_exit": has_exit})
+
+    def _confirm(self, number: int, fields: Message) -> bool:
+        """Waits for the other nodes. Returns what _save() does."""
+        membership = self._membership
         try:
             # Each arrival at that roll call is later than this moment.
-            have_all_saved = functools.partial(self._have_all_saved, membership.outages.last_call.number + 3)
-            if not (answer := self._ask("Confirm", number, self._seconds, {"has_exit": has_exit}, have_all_saved)):
-                return not membership.outages.has_heard_notice
+            is_over = functools.partial(self._is_over_by_roll_call, membership.outages.last_call.number + 3)
+            if not (answer := self._ask("Confirm", number, self._seconds, fields, is_over)):
+                self._tell_in_background("Confirm", number, fields)
+                if Mark.SAVE_FAILED not in membership.outages.last_call.marks:
+                    return not membership.outages.has_heard_notice
+                answer = {"failure": "it has failed on a node, whose log has the cause"}
             if failure := answer["failure"]:
                 self._warn(failure)
         except RallypointError as error:
@@ -136,9 +153,18 @@ class _RoundSaves:
             self._warn(str(error))
         return True
 
-    def _have_all_saved(self, first_call: int) -> bool:
+    def _is_over_by_roll_call(self, first_call: int) -> bool:
         call = self._membership.outages.last_call
         return call.number >= first_call and Mark.SAVING not in call.marks
+
+    def _tell_in_background(self, method: str, number: int, fields: Message) -> None:
+        """A cluster that returns begins no other save while it waits for this one."""
+
+        def tell() -> None:
+            with contextlib.suppress(RallypointError):
+                self._ask(method, number, math.inf, fields, lambda: self._membership.has_left)
+
+        threading.Thread(target=tell, name="rallypoint-save", daemon=True).start()
 
     def _warn(self, failure: str) -> None:
         log.warning("run %s: a save was called off: %s", self._membership.run, visible(failure))
@@ -257,13 +283,14 @@ class Saves(WorkerHooks):
         with contextlib.suppress(*signal_errors()), ignoring_repeats(number):
             self._has_given_notice = True
             if membership.end_cause is None:
-                can_save = not is_urgent and membership.fence.frozen_since is None and saves.can_save()
-                self._save_first(saves, number, can_save)
+                self._save_first(saves, number, is_urgent)
             if membership.end_cause is not None and not is_urgent:
                 spare()
 
-    def _save_first(self, saves: _RoundSaves, number: int, can_save: bool) -> None:
+    def _save_first(self, saves: _RoundSaves, number: int, is_urgent: bool) -> None:
         membership, deadline = self._membership, time.monotonic() + self._seconds
+        can_save = not is_urgent and membership.fence.frozen_since is None and saves.can_save()
+        under_way = saves.agreed_end if saves.agreed_end and not saves.agreed_end.is_set() else None
         save = self._send_notice(can_save).get("run", {}).get("save", {})
         if can_save and save.get("phase") in ("AGREEING", "SAVING"):
             text = "run %s: this node got %s; it leaves when all workers have saved (Ctrl-C ends it at once)"
@@ -273,6 +300,9 @@ class Saves(WorkerHooks):
                 membership.signal_outcome = "; its planned save was not completed"
             else:
                 log.warning("run %s: %s", membership.run, visible(membership.end_cause))
+        elif under_way and membership.outages.has_roll_calls and not is_urgent:
+            log.warning("run %s: this node leaves after the planned save (Ctrl-C ends it at once)", membership.run)
+            self._wait_for(under_way, deadline, frozen_seconds_max=LEASE_SECONDS)
         elif can_save:
             log.warning(
                 "run %s: the cluster has not begun a save, so the workers get the signal at once", membership.run
@@ -294,8 +324,10 @@ class Saves(WorkerHooks):
         thread.join(max(0.0, seconds - membership.outages.seconds))  # The script's own handler needs the time.
         return dict(answer)
 
-    def _wait_for(self, end: threading.Event, deadline: float) -> None:
+    def _wait_for(self, end: threading.Event, deadline: float, frozen_seconds_max: float = math.inf) -> None:
         while not end.is_set() and not self._membership.wait_for_round_end(_POLL_SECONDS):
+            if (since := self._membership.fence.frozen_since) and time.monotonic() - since >= frozen_seconds_max:
+                return
             if time.monotonic() >= deadline:
                 text = "run %s: the workers have not saved within %g s (save_timeout), so they get the signal"
                 log.warning(text, self._membership.run, self._seconds)
