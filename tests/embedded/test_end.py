@@ -52,11 +52,8 @@ def test_a_host_that_has_finished_serves_the_later_rounds_and_reports_them(job: 
     job.start("ab", "--nnodes=1:2", "--rdzv_endpoint=a", "--max_restarts=1")
     workers = job.next_workers(2)
     job.execute(workers["a"], "sys.exit()")
-    wait_for(
-        "a has finished",
-        lambda: "done" in job.run("a", f"{job.environment['RALLYPOINT_BINARY']} job show default --endpoints=a:29400"),
-        60,
-    )
+    command = f"{job.environment['RALLYPOINT_BINARY']} job show default --endpoints=a:29400 || true"
+    wait_for("a has finished", lambda: "done" in job.run("a", command), 60)
     job.execute(workers["b"], "sys.exit(7)")
     assert list(job.next_workers(1)) == ["b"]
     job.finish()

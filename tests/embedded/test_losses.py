@@ -20,6 +20,22 @@ def save(*_):
             time.sleep(0.1)
     pathlib.Path("saved").touch()
 """
+SAVE_UNTIL_TOLD = """
+with open("checkpoint.pt", "wb", buffering=0) as file:
+    while not os.path.exists("enough"):
+        file.write(bytes(1000))
+        time.sleep(0.1)
+pathlib.Path("saved").touch()
+"""
+
+
+def complete_save(job: LanJob) -> None:
+    """The worker must first write for longer than a hold lasts."""
+    checkpoint = job.folder / "checkpoint.pt"
+    size = checkpoint.stat().st_size + 70_000
+    wait_for("further writes", lambda: checkpoint.stat().st_size > size, 60)
+    (job.folder / "enough").touch()
+    wait_for("the save", (job.folder / "saved").exists, 60)
 
 
 def test_a_job_from_the_wheel_loses_its_first_host_and_finishes(job: LanJob, tmp_path: pathlib.Path) -> None:
@@ -51,7 +67,7 @@ def test_hosts_return_without_their_data(job: LanJob, hosts: str, lost: str) -> 
     job.lose(lost)
     job.start(lost, *options)
     assert sorted(job.next_workers(len(nodes))) == nodes
-    command = f"{find_binary()} member list --endpoints=a:29400"
+    command = f"{find_binary()} member list --endpoints=a:29400 || true"
     wait_for("no member is a learner", lambda: job.run("b", command).count("false") == len(hosts), 60)
     job.finish()  # This also finds the folders of the killed agents, unless they were swept.
 
@@ -74,6 +90,35 @@ def test_a_worker_can_save_after_the_only_host_was_killed(job: LanJob, trigger: 
     job.execute(job.next_workers(2)["b"], SAVE + trigger)
     job.lose("a")
     wait_for("the save", (job.folder / "saved").exists, 90)
+
+
+def test_a_save_goes_on_if_the_only_host_is_killed_after_the_end_of_the_round(job: LanJob) -> None:
+    job.start("ab", "--nnodes=2", "--rdzv_endpoint=a")
+    job.execute(job.next_workers(2)["b"], SAVE_UNTIL_TOLD)
+    job.agents["a"].terminate()
+    job.wait_for_output("the round is over, but rank", "b")
+    job.lose("a")
+    job.wait_for_output("the embedded members have died", "b")
+    complete_save(job)
+
+
+def test_a_save_goes_on_if_the_only_host_returns_at_once(job: LanJob) -> None:
+    options = "--nnodes=2", "--rdzv_endpoint=a"
+    job.start("ab", *options)
+    job.execute(job.next_workers(2)["b"], SAVE_UNTIL_TOLD)
+    job.lose("a")
+    job.start("a", *options)
+    job.wait_for_output("does not know round 1", "b")
+    complete_save(job)
+    job.next_workers(2)
+    job.finish()
+
+
+def test_a_save_is_frozen_in_time_if_the_refusals_may_hide_another_round(job: LanJob) -> None:
+    job.start("ab", "--nnodes=1:2", "--rdzv_endpoint=a")
+    job.execute(job.next_workers(2)["b"], SAVE_UNTIL_TOLD)
+    job.lose("a")
+    job.wait_for_output("the next round may begin without this node; its workers are frozen", "b")
 
 
 def test_a_node_that_was_cut_off_does_not_overwrite_the_result_of_the_finished_job(job: LanJob) -> None:

@@ -150,7 +150,7 @@ class LanJob:
     def wait_until_clean(self, hosts: Iterable[str]) -> None:
         for host in hosts:
             wait_for(f"{host} has no process", lambda host=host: not self.processes(host), 30)
-            assert self.member_folders(host) == []
+            wait_for(f"{host} has no folder of a member", lambda host=host: not self.member_folders(host), 1)
 
     def send(self, hosts: Iterable[str], number: int) -> None:
         """Signals every process of these hosts."""

@@ -69,11 +69,15 @@ class RoundHold:
         while not self._membership.wait_for_round_end(1.0, self._round):
             if self._is_closed.is_set():
                 return
-        lease = self._lease_seconds
+        self._renew_while_workers_live()
+        self._membership.hold_expires_at = None
+
+    def _renew_while_workers_live(self) -> None:
+        membership, lease = self._membership, self._lease_seconds
         pause, expires_at = _DELAY_SECONDS, time.monotonic() + _FIRST_ANSWER_SECONDS
         while not self._is_closed.wait(pause) and any(worker.is_alive() for worker in self._workers):
-            asked_at = time.monotonic()
-            if asked_at >= expires_at:
+            asked_at, membership.hold_expires_at = time.monotonic(), expires_at
+            if asked_at >= expires_at and not membership.is_cluster_dead:
                 self._become(Hold.EXPIRED)
             try:
                 self._renew(lease, expires_at - asked_at if asked_at < expires_at else lease / 2)
@@ -86,7 +90,7 @@ class RoundHold:
                     return
                 pause = _RETRY_SECONDS
                 continue
-            expires_at = asked_at + lease - _MARGIN_SECONDS
+            expires_at = membership.hold_expires_at = asked_at + lease - _MARGIN_SECONDS
             pause = max(0.0, asked_at + lease / 4 - time.monotonic())
             if time.monotonic() < expires_at:
                 self._become(Hold.CONFIRMED)

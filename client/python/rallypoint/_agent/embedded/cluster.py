@@ -22,6 +22,8 @@ from .report import print_report
 from .settings import read_settings
 
 _CALL_SECONDS = 1.5
+_LAST_CALL_SECONDS = 6.0  # These calls are not repeated, and the members have just answered.
+_REPORT_SECONDS = 2.5
 _AFTER_SAVE_SECONDS = 60.0  # Workers get their signal after a save, and time to obey it.
 _TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
 
@@ -43,6 +45,7 @@ class EmbeddedCluster:
         """Takes torch's RendezvousParameters. Starts a member if this agent is a host, and waits until they serve."""
         self.given_id = str(params.run_id)
         self._membership: Membership | None = None
+        self._min_nodes = int(params.min_nodes)
         self._is_closing = False
         with contextlib.ExitStack() as resources:
             arrival = Arrival(read_settings(params, resources), resources, self._may_claim)
@@ -59,7 +62,7 @@ class EmbeddedCluster:
         self._membership = membership
         membership.job_separator = "port in --rdzv_endpoint"
         membership.outages.do_spares_wait = False  # These members do not return after the job's end.
-        self._resources.callback(LostHosts(membership, self.settings.hosts).close)
+        self._resources.callback(LostHosts(membership, self.settings.hosts, self._keeper, self._min_nodes).close)
 
     def _may_claim(self) -> bool:
         """A new, single member does not know that the job has ended. So spares there would run it again."""
@@ -94,24 +97,27 @@ class EmbeddedCluster:
         seconds = math.inf if stay == Stay.FOR_JOB else self.settings.save_seconds + _AFTER_SAVE_SECONDS
         if (others := departure.wait_for_workers(stay, seconds)) is None:
             return
+        client = self._resources.enter_context(Client(self.endpoints, timeout=_LAST_CALL_SECONDS, use_environment=False))
         if not others.are_present:
-            print_report(self._client, membership.run)
+            print_report(client, membership.run)
         self._presence.leave()
         with contextlib.suppress(RallypointError):
-            if others.is_closed or (others.are_present and self._ends_job(membership, signal_number)):
+            if others.is_closed or (others.are_present and self._ends_job(client, membership, signal_number)):
                 departure.wait_for_agents()
+            elif not others.are_present and len(self.endpoints) > 1:  # Another host may still be reading the report.
+                departure.wait_for_agents(_REPORT_SECONDS)
 
-    def _ends_job(self, membership: Membership, signal_number: int | None) -> bool:
+    def _ends_job(self, client: Client, membership: Membership, signal_number: int | None) -> bool:
         """Decides about agents that still wait, if the quorum ends with this member."""
-        if 2 * count_staying_hosts(self._client, membership.run) > len(self.endpoints):
+        if 2 * count_staying_hosts(client, membership.run) > len(self.endpoints):
             return False
-        print_report(self._client, membership.run)
+        print_report(client, membership.run)
         # A scheduler may bring this host back. A person starts another command, which those agents must not join.
         if signal_number not in _TERMINAL_SIGNALS:
             log.warning("run %s: other agents still wait, and will join the next launch with this id", membership.run)
             return False
         request = {"run": membership.run, "reason": f"its listed host {membership.name} was interrupted"}
-        self._client.call("/rallypoint.v1.Rendezvous/Close", request, repeatable=True)
+        client.call("/rallypoint.v1.Rendezvous/Close", request, repeatable=True)
         return True
 
     def _leave_as_guest(self) -> None:

@@ -77,10 +77,10 @@ class Departure:
                 log.warning("run %s: this agent keeps its member %s (Ctrl-C ends it)", self._run, stay.value)
             time.sleep(min(_PAUSE_SECONDS_MIN + waited / 50, _PAUSE_SECONDS_MAX))
 
-    def wait_for_agents(self) -> None:
+    def wait_for_agents(self, seconds: float = _AGENTS_SECONDS) -> None:
         """After the job's end, an agent that has not heard of it would wait for the members in vain."""
         began, has_told = time.monotonic(), False
-        while (waited := time.monotonic() - began) < _AGENTS_SECONDS:
+        while (waited := time.monotonic() - began) < seconds:
             try:
                 if not count_agents(self._client, self._run):
                     return
