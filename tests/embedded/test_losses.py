@@ -29,10 +29,15 @@ pathlib.Path("saved").touch()
 """
 
 
+def begin_save(job: LanJob) -> None:
+    job.execute(job.next_workers(2)["b"], SAVE_UNTIL_TOLD)
+    wait_for("the checkpoint", (job.folder / "checkpoint.pt").exists, 60)
+
+
 def complete_save(job: LanJob) -> None:
     """The worker must first write for longer than a hold lasts."""
     checkpoint = job.folder / "checkpoint.pt"
-    size = checkpoint.stat().st_size + 70_000
+    size = checkpoint.stat().st_size + 100_000
     wait_for("further writes", lambda: checkpoint.stat().st_size > size, 60)
     (job.folder / "enough").touch()
     wait_for("the save", (job.folder / "saved").exists, 60)
@@ -92,31 +97,27 @@ def test_a_worker_can_save_after_the_only_host_was_killed(job: LanJob, trigger: 
     wait_for("the save", (job.folder / "saved").exists, 90)
 
 
-def test_a_save_goes_on_if_the_only_host_is_killed_after_the_end_of_the_round(job: LanJob) -> None:
-    job.start("ab", "--nnodes=2", "--rdzv_endpoint=a")
-    job.execute(job.next_workers(2)["b"], SAVE_UNTIL_TOLD)
-    job.agents["a"].terminate()
-    job.wait_for_output("the round is over, but rank", "b")
-    job.lose("a")
-    job.wait_for_output("the embedded members have died", "b")
-    complete_save(job)
-
-
-def test_a_save_goes_on_if_the_only_host_returns_at_once(job: LanJob) -> None:
-    options = "--nnodes=2", "--rdzv_endpoint=a"
+@pytest.mark.parametrize(("is_round_over", "returns"), [(True, False), (True, True), (False, True)])
+def test_a_save_outlasts_the_only_host(job: LanJob, is_round_over: bool, returns: bool) -> None:
+    options = "--nnodes=2", "--rdzv_endpoint=a", QUICK
     job.start("ab", *options)
-    job.execute(job.next_workers(2)["b"], SAVE_UNTIL_TOLD)
+    begin_save(job)
+    if is_round_over:
+        job.agents["a"].terminate()
+        job.wait_for_output("the round is over, but rank", "b")
     job.lose("a")
-    job.start("a", *options)
-    job.wait_for_output("does not know round 1", "b")
+    if returns:
+        job.start("a", *options)
+        wait_for("the new member", lambda: job.members("a"), 90)
     complete_save(job)
-    job.next_workers(2)
-    job.finish()
+    if returns:
+        job.next_workers(2)
+        job.finish()
 
 
 def test_a_save_is_frozen_in_time_if_the_refusals_may_hide_another_round(job: LanJob) -> None:
     job.start("ab", "--nnodes=1:2", "--rdzv_endpoint=a")
-    job.execute(job.next_workers(2)["b"], SAVE_UNTIL_TOLD)
+    begin_save(job)
     job.lose("a")
     job.wait_for_output("the next round may begin without this node; its workers are frozen", "b")
 

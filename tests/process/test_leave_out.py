@@ -17,7 +17,7 @@ import pytest
 from cluster import Node, slowness, wait_for
 from load import about_data
 from test_startup import run_to_end
-from v3 import V3, encode
+from v3 import V3, V3Error, encode
 
 pytestmark = pytest.mark.usefixtures("only_own")
 # Without this, the allocator holds address space in reserve, which a limit would not reach.
@@ -147,9 +147,10 @@ def test_a_thread_whose_first_allocation_fails_names_the_cause(make_cluster):
     try:
         node.process.wait(5)
     except subprocess.TimeoutExpired:  # On a busy machine, the limit can come too late for them.
-        with contextlib.suppress(OSError, http.client.HTTPException):
+        with contextlib.suppress(OSError, http.client.HTTPException, V3Error):
             for number in range(100):
                 V3(node).put(str(number), "x" * 1_000_000)
+        node.process.wait(60)
     assert (node.wait_ended_by_itself(), "out of memory" in node.log_tail()) == (1, True)
 
 

@@ -88,6 +88,8 @@ class Membership:
         self.has_seat = False
         self.is_closed = False
         self.is_cluster_dead = False  # Only embedded members can be known to be dead.
+        self.round_of_dead_cluster: Round | None = None
+        self.is_cluster_new: Callable[[], bool] = lambda: False  # Embedded members are empty, and have begun no round.
         self.hold_expires_at: float | None = None  # set while workers outlive their round; see round_hold.py
         self.job_separator = "--rdzv_id"  # what keeps two jobs apart
         self.was_refused = False
@@ -115,8 +117,8 @@ class Membership:
     def _listen(self) -> None:
         while (news := self.agent.next_news()) is not None:
             what, text = news["what"], news["text"]
-            if what == "lost" and self.is_cluster_dead:  # An empty member says so. The hold ends a save in time.
-                what = "broken"
+            if what == "lost" and self.round is self.round_of_dead_cluster and self.end_cause is not None:
+                what = "broken"  # The news comes from an empty member. The hold ends a save in time.
             if what == "save" and not self.on_save(self._seated_round, news["count"]):
                 arguments = (self._seated_round, news["count"], "no worker has called job.should_save()")
                 threading.Thread(target=self.refuse_save, args=arguments, name="rallypoint-save", daemon=True).start()

@@ -12,7 +12,7 @@ import threading
 import time
 
 from .._reports import is_outage
-from ..errors import FailedPrecondition, RallypointError
+from ..errors import FailedPrecondition, NotFound, RallypointError
 from .ending_rule import Hold
 from .failures import shortened
 from .membership import Membership, log
@@ -61,7 +61,7 @@ class RoundHold:
         """Returns whether workers may continue that the fence or the guard has frozen. Their round must be over."""
         for _ in range(_CONFIRM_TRIES):
             with contextlib.suppress(RallypointError):
-                self._renew(self._lease_seconds, self._lease_seconds / 3)
+                self._renew(self._lease_seconds, self._lease_seconds / 3, is_frozen=True)
                 return True
         return False
 
@@ -95,13 +95,20 @@ class RoundHold:
             if time.monotonic() < expires_at:
                 self._become(Hold.CONFIRMED)
 
-    def _renew(self, seconds: float, timeout: float) -> None:
+    def _renew(self, seconds: float, timeout: float, is_frozen: bool = False) -> None:
         membership = self._membership
         if membership.is_cluster_dead:  # No round can start.
             return
         request = {"run": membership.run, "node": membership.name, "incarnation": membership.incarnation}
         request.update(round=self._round.number, for_ms=int(1000 * seconds), reason=shortened(self.reason))
-        answer = membership.call("Rendezvous/Hold", request, max(timeout, 0.01))
+        try:
+            answer = membership.call("Rendezvous/Hold", request, max(timeout, 0.01))
+        except (FailedPrecondition, NotFound):
+            # During a freeze, the job may have finished, and these members may be those of a later launch.
+            is_frozen |= self.state != Hold.CONFIRMED or membership.fence.frozen_since is not None
+            if not is_frozen and membership.is_cluster_new():
+                return
+            raise
         self._has_job_ended = answer["run"]["state"] == "CLOSED"
 
     def _has_seat(self) -> bool:

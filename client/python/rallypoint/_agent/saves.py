@@ -46,6 +46,7 @@ class _RoundSaves:
         self.links, self.round = links, membership.round
         self._membership, self._seconds, self._reruns = membership, seconds, reruns
         self.agreed_end: threading.Event | None = None  # of the newest save whose step was agreed
+        self.ends_after_save = False  # This agent was told to stop, which the cluster may not know.
         self._turn = threading.Lock()
         self._ends: dict[int, threading.Event] = {}  # by the number of the save; only the newest are kept
         self._ends_lock = threading.Lock()
@@ -143,10 +144,12 @@ class _RoundSaves:
             if not (answer := self._ask("Confirm", number, self._seconds, fields, is_over)):
                 self._tell_in_background("Confirm", number, fields)
                 if Mark.SAVE_FAILED not in membership.outages.last_call.marks:
-                    return not membership.outages.has_heard_notice
+                    return not membership.outages.has_heard_notice and Mark.NOTICE not in membership.fence.marks
                 answer = {"failure": "it has failed on a node, whose log has the cause"}
             if failure := answer["failure"]:
                 self._warn(failure)
+            elif self.ends_after_save:
+                return False
         except RallypointError as error:
             if membership.wait_for_round_end(_TURN_SECONDS, self.round):
                 return False
@@ -290,7 +293,6 @@ class Saves(WorkerHooks):
     def _save_first(self, saves: _RoundSaves, number: int, is_urgent: bool) -> None:
         membership, deadline = self._membership, time.monotonic() + self._seconds
         can_save = not is_urgent and membership.fence.frozen_since is None and saves.can_save()
-        under_way = saves.agreed_end if saves.agreed_end and not saves.agreed_end.is_set() else None
         save = self._send_notice(can_save).get("run", {}).get("save", {})
         if can_save and save.get("phase") in ("AGREEING", "SAVING"):
             text = "run %s: this node got %s; it leaves when all workers have saved (Ctrl-C ends it at once)"
@@ -300,9 +302,10 @@ class Saves(WorkerHooks):
                 membership.signal_outcome = "; its planned save was not completed"
             else:
                 log.warning("run %s: %s", membership.run, visible(membership.end_cause))
-        elif under_way and membership.outages.has_roll_calls and not is_urgent:
+        elif saves.agreed_end and not saves.agreed_end.is_set() and membership.outages.has_roll_calls and not is_urgent:
             log.warning("run %s: this node leaves after the planned save (Ctrl-C ends it at once)", membership.run)
-            self._wait_for(under_way, deadline, frozen_seconds_max=LEASE_SECONDS)
+            saves.ends_after_save = True
+            self._wait_for(saves.agreed_end, deadline, frozen_seconds_max=LEASE_SECONDS)
         elif can_save:
             log.warning(
                 "run %s: the cluster has not begun a save, so the workers get the signal at once", membership.run

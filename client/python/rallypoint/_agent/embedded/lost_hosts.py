@@ -3,7 +3,7 @@
 The fence or an expired hold freezes them, because another round may start. But none can while most listed hosts refuse
 connections, and members that have died with their agents never return with this round. So the workers continue, and
 end as after any other round. Silence proves nothing. Nor does a late refusal, because the job may have finished without
-this node. A firewall can refuse too, so the workers get only c10d's time if the other nodes suffice for a round.
+this node. A firewall can refuse too, so the workers get only c10d's time if the rest of their round could go on.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import time
 
 from ...client import Client
 from ...errors import NotFound, RallypointError
-from ..membership import Membership, Round, log
+from ..membership import Membership, log
 from .hosts import REFUSED, Host
 from .keeper import Keeper
 
@@ -31,7 +31,7 @@ class LostHosts:
 
     def __init__(self, membership: Membership, hosts: list[Host], keeper: Keeper, min_nodes: int) -> None:
         self._membership, self._hosts, self._keeper, self._min_nodes = membership, hosts, keeper, min_nodes
-        self._ended_round: Round | None = None
+        membership.is_cluster_new = self._is_member_new
         self._is_closed = threading.Event()
         self._unsure_until = 0.0
         threading.Thread(target=self._run, name="rallypoint-hosts", daemon=True).start()
@@ -81,7 +81,8 @@ class LostHosts:
     def _run(self) -> None:
         while self._tick():
             is_in_doubt = self._is_frozen() or self._is_hold_expiring()
-            if is_in_doubt and self._membership.round is not self._ended_round and self._are_members_dead():
+            is_known = self._membership.round is self._membership.round_of_dead_cluster
+            if is_in_doubt and not is_known and self._are_members_dead():
                 self._let_workers_end()
             has_told = False
             while self._is_frozen() and self._tick():
@@ -98,14 +99,13 @@ class LostHosts:
 
     def _let_workers_end(self) -> None:
         membership = self._membership
-        self._ended_round, membership.is_cluster_dead = membership.round, True
+        membership.round_of_dead_cluster, membership.is_cluster_dead = membership.round, True
         do_others_suffice = membership.round.nodes > self._min_nodes
         deadline = time.monotonic() + (membership.outages.grace_seconds if do_others_suffice else math.inf)
         membership.fence.end_freeze()
         membership.end_round(membership.round, "the listed hosts were lost with their members")
         text = "run %s: the embedded members have died, so the workers may save and end; this agent then waits for %s"
         log.warning(text, membership.run, ", ".join(map(str, self._hosts)))
-        while self._tick() and time.monotonic() < deadline and (membership.fence.is_suspended or self._has_hold()):
-            if not self._is_no_round_running():
-                break
-        membership.is_cluster_dead = False
+        while self._tick() and time.monotonic() < deadline and self._do_most_refuse():
+            pass
+        membership.is_cluster_dead = False  # From here on, the hold asks the members.
