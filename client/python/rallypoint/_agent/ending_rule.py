@@ -80,6 +80,7 @@ class WorkerState:
 
 
 _SAVE_START_SECONDS = 1.0  # Any exception's handler gets so long to begin a save.
+_PEER_ERROR_SECONDS = 2.0  # The news of a peer's end can come before the error that it causes in a waiting worker.
 
 
 def decide(situation: Situation, workers: dict[int, WorkerState]) -> dict[int, Action]:
@@ -115,7 +116,8 @@ def _is_saving(situation: Situation, worker: WorkerState) -> bool:
 def _reason_to_expect_save(situation: Situation, worker: WorkerState) -> str:
     if situation.cause not in (Cause.FAILURE, Cause.NODE_LEFT) or worker.idle_seconds >= CLEAN_UP_SECONDS:
         return ""
-    if worker.waits or worker.has_stopped_work or worker.has_saved or worker.trains_on:
+    is_error_due = worker.saves_on_error and situation.seconds < _PEER_ERROR_SECONDS
+    if (worker.waits and not is_error_due) or worker.has_stopped_work or worker.has_saved or worker.trains_on:
         return ""
     if worker.error_seconds is not None and max(worker.error_seconds, situation.seconds) < _SAVE_START_SECONDS:
         return "handles an exception"
