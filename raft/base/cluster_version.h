@@ -180,6 +180,8 @@ inline constexpr ClusterVersion kStoreLifetimes = ClusterVersion::k5;
 inline constexpr ClusterVersion kLeftoverKeys = ClusterVersion::k6;
 /// A member may mark the keys of a request as kept.
 inline constexpr ClusterVersion kKeepForOldClients = ClusterVersion::k6;
+/// An append writes and hashes only what it adds, and the keys of an ended store are removed in steps.
+inline constexpr ClusterVersion kIncrementalStores = ClusterVersion::k7;
 
 // Programs for earlier releases
 /// A member with --compat=0.2 marks its writes. A job that such a write ends leaves no keys.

@@ -48,6 +48,7 @@
 #define RALLY_REASONS(ROW) \
   RALLY_ETCD_REASONS(ROW) \
   /* Errors of members. */ \
+  ROW(kOverloaded, "OVERLOADED", "More writes wait than the cluster can apply in time. This one was not executed.") \
   ROW(kPrefixQuota, "PREFIX_QUOTA", "The quota of a prefix is full.") \
   ROW(kNoClusterData, "NO_CLUSTER_DATA", "The member has not received the cluster's data yet.") \
   ROW(kClusterVersionTooLow, "CLUSTER_VERSION_TOO_LOW", "The method or a field needs a newer cluster version.") \
