@@ -50,6 +50,7 @@ struct Call {
   /// The node checks its rights when the request executes, and answers with Policy::refusal() as a Status if they do not suffice.
   auth::Caller caller = auth::Caller::kAnonymous;
   Account account = {};  ///< of its connection
+  uint64_t user = 0;     ///< Policy::user_id_of(caller), for fair shares. The node sets it.
 };
 
 // ---- requests: net loop -> node -----------------------------------------------------------------------------
@@ -214,6 +215,18 @@ struct FilesView {
   std::map<std::string, int64_t> certificates_expire_unix_s;  ///< by use, such as "client port" or "peer CA"
 };
 
+/// See server/calls/write_queue.h.
+struct OverloadView {
+  uint64_t queued_writes = 0;
+  uint64_t refused_writes = 0;  ///< since the start
+  bool is_overloaded = false;
+  // The others describe the newest overload.
+  std::optional<Instant> seen_at;  ///< for the last time
+  uint64_t refused_before = 0;     ///< refused_writes at its start
+  uint64_t user = 0;               ///< Call::user of the client with the most waiting writes
+  std::string address;             ///< of its busiest connection; empty = unknown
+};
+
 /// ClusterView::advice begins with this while a cluster and its recovered successor both have a quorum.
 inline constexpr std::string_view kRivalAdvice = "two clusters take writes: ";
 
@@ -253,6 +266,7 @@ struct ClusterView {
   uint64_t late_heartbeats = 0;      ///< as a leader, by more than an interval
   uint64_t slow_reads = 0;           ///< rounds for linearizable reads that had to be asked for again
   uint64_t failed_reads = 0;         ///< linearizable reads that were not confirmed in time
+  OverloadView overload;
   StoreView store;
   std::vector<PeerView> peers;
   uint64_t state_checks = 0;         ///< of all stored data, that found it intact

@@ -16,6 +16,7 @@
 #include <deque>
 #include <memory>
 #include <mutex>
+#include <string>
 #include <utility>
 
 #include "server/protocol/memory_plan.h"
@@ -50,6 +51,7 @@ class MemoryPools : public std::enable_shared_from_this<MemoryPools> {
     MemoryPools* pools = nullptr;
     Counts bytes;
     std::atomic<int64_t> long_answer_bytes = 0;  ///< Not in `bytes`. See Charge::set_while_read().
+    std::string address;
   };
 
   Counts within_shares_, above_shares_;
@@ -111,6 +113,16 @@ class Account {
   /// From this size on, can_hold_answer() is never true.
   [[nodiscard]] size_t answer_bytes_max() const {
     return std::max(share(Pool::kAnswers), balance_ ? plan().total_bytes / 2 : 0);
+  }
+  /// The client's address. It stays empty if writes of an earlier connection still wait in this account.
+  void set_address(const std::string& address) const {
+    const std::lock_guard lock(balance_->pools->mutex_);
+    balance_->address = used(Pool::kWaiting) == 0 ? address : std::string();
+  }
+  [[nodiscard]] std::string address() const {
+    if (balance_ == nullptr) return {};
+    const std::lock_guard lock(balance_->pools->mutex_);
+    return balance_->address;
   }
   /// Use the order only for lookups, because it differs from run to run.
   friend auto operator<=>(const Account&, const Account&) = default;

@@ -161,6 +161,7 @@ void NetLoop::adopt(std::shared_ptr<Connection> connection, ClientPeer peer) {
     rest_until_.emplace_back();
   }
   connection->peer_ = std::move(peer);
+  connection->account_->set_address(connection->peer_.address);
   connection->slot_ = free_slots_.back();
   free_slots_.pop_back();
   slots_[connection->slot_] = connection;
@@ -173,6 +174,7 @@ void NetLoop::become_http2(Connection& old, net::Stream&& stream, std::string&& 
   auto connection = std::make_shared<Http2Session>(*this, std::move(stream), std::move(received), router);
   connection->slot_ = old.slot_;
   connection->peer_ = std::move(old.peer_);
+  connection->account_->set_address(connection->peer_.address);
   old.close();
   slots_[old.slot_] = connection;
   connection->start();
