@@ -17,6 +17,8 @@ constexpr Duration kLoginTimeout = Duration::seconds(10);
 constexpr size_t kTokenRejectionsMax = 5;
 /// A member that holds a call for this long has accepted its token, so the count starts again.
 constexpr Duration kTokenAcceptedAfter = Duration::seconds(1);
+/// A shorter try at an overloaded member would only replace its clear refusal by an unknown outcome.
+constexpr Duration kOverloadedTryMin = Duration::millis(500);
 
 Status closed_channel_error() {
   return {Code::kCancelled, "the channel was closed"};
@@ -209,6 +211,7 @@ void Dispatcher::on_try_ended(ChannelCall& call, StreamSink::End end) {
   const Instant now = timers_.now();
   if (end.page_status != 0) on_page(connection.get(), end);
   const bool is_unavailable = end.status.code() == Code::kUnavailable;
+  const bool is_overloaded = end.status.reason() == Reason::kOverloaded;
   if (end.answered) {
     page_sources_.clear();
     // A member's network threads answer at the deadline even if its node hangs.
@@ -217,7 +220,8 @@ void Dispatcher::on_try_ended(ChannelCall& call, StreamSink::End end) {
     } else {
       dialer_.note_answer(connection.get());
     }
-    if (is_unavailable) leave_member(connection.get(), Dialer::Fault::kUnavailable);
+    // All members share one log, and the calls that moved would lose their place in the queue.
+    if (is_unavailable && !is_overloaded) leave_member(connection.get(), Dialer::Fault::kUnavailable);
   } else if (end.executed) {
     call.may_be_executed = true;
     if (call.options.contact) call.options.contact->is_closed = true;
@@ -231,7 +235,12 @@ void Dispatcher::on_try_ended(ChannelCall& call, StreamSink::End end) {
     return finish(call, Status::internal("the server answered OK without a message"));
   const bool is_retry_safe = call.options.repeatable || !call.options.idempotency_key.empty() ||
                              (!end.answered && !call.may_be_executed);
-  if (is_unavailable && is_retry_safe) return retry_later(call, std::move(end.status));
+  // The reason says that the call was not executed, which must hold for all its tries.
+  if (is_overloaded && call.retries > 0 && call.status.reason() != Reason::kOverloaded)
+    end.status = std::move(end.status).with_reason(Reason::kNone);
+  const bool is_too_late = is_overloaded && call.deadline &&
+                           *call.deadline - now < std::min(kOverloadedTryMin, now - call.last_sent);
+  if (is_unavailable && is_retry_safe && !is_too_late) return retry_later(call, std::move(end.status));
   finish(call, std::move(end.status));
 }
 

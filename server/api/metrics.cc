@@ -257,6 +257,9 @@ void append_metrics(std::string& out, const ClusterView& view, const HttpCounter
   page.gauge("etcd_server_proposals_applied_total", double(view.applied_index), "Consensus proposals applied.");
   page.gauge("etcd_server_proposals_pending", double(view.proposals_pending), "Proposals that wait for commit.");
   page.counter("etcd_server_proposals_failed_total", double(view.proposals_failed), "Failed proposals seen.");
+  page.gauge("rallypoint_overloaded", view.overload.is_overloaded, "Whether writes were refused, or waited over a second for their turn, in the last 5 s.");
+  page.gauge("rallypoint_queued_writes", double(view.overload.queued_writes), "Writes that wait for their turn to be proposed.");
+  page.counter("rallypoint_overload_refusals_total", double(view.overload.refused_writes), "Writes that were refused because their turn did not come in time.");
   page.describe("etcd_server_id", "gauge", "Server or member ID in hexadecimal format. 1 for 'server_id' label.");
   page.value("etcd_server_id", 1, "{server_id=\"" + to_hex(view.member_id) + "\"}");
   page.describe("etcd_server_version", "gauge", "Which version is running. 1 for 'server_version' label.");

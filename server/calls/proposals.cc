@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <bit>
+#include <iterator>
 #include <utility>
 
 #include "server/state/command.pb.h"
@@ -15,6 +16,8 @@ constexpr size_t kWriteOverhead = 320;
 constexpr size_t kLargeCommandBytes = 16 << 10;
 constexpr uint32_t kRetryPeriodsMax = 8;
 constexpr Duration kLateProposal = Duration::millis(100);
+/// If all writes in a full window have timed out, they may be lost. Then one more is proposed this often.
+constexpr Duration kWindowProbeInterval = Duration::millis(500);
 
 /// While the first try of a write waited here, its client may have repeated it at another member, and that
 /// answer may have been dropped since. The state checks this only for writes that were sent before.
@@ -32,32 +35,66 @@ void mark_as_sent_before(Bytes& encoded, Duration waited) {
 }
 }  // namespace
 
-uint64_t Proposals::add(Call call, Kind kind, std::string body, Instant deadline) {
+void Proposals::add(Call call, Kind kind, std::string body, Instant deadline, WriteTraits traits) {
   Charge charge(call.account, Pool::kWaiting, body.size() + kWriteOverhead);
-  return writes_.add({call, kind, Bytes(std::move(body)), std::move(charge), deadline, now_});
+  Write write{call, kind, Bytes(std::move(body)), std::move(charge), deadline, now_, traits};
+  if (traits.priority == WritePriority::kUrgent && !count_as_urgent(write))
+    write.traits.priority = WritePriority::kNormal;
+  if (kind == Kind::kInternal || kind == Kind::kRenewals || write.traits.priority != WritePriority::kNormal) {
+    writes_.add(std::move(write));
+  } else if (queue_.is_empty() && window_.has_room()) {
+    release(std::move(write), /*uses_reserve=*/false);
+  } else if (window_.has_reserve_for(write.cost) && !queue_.has_others_like(write)) {
+    release(std::move(write), /*uses_reserve=*/true);
+  } else {
+    window_.on_full();
+    queue_.push(std::move(write));
+  }
 }
 
 void Proposals::add_once(std::string body) {
-  writes_.find(add({}, Kind::kInternal, std::move(body), kNever))->second.once = true;
+  add({}, Kind::kInternal, std::move(body), kNever);
+  std::prev(writes_.end())->second.once = true;
 }
 
-Proposals::Waiter Proposals::end(WaitingCalls<Write>::Iterator it) {
-  const Write write = writes_.take(it);
+bool Proposals::count_as_urgent(const Write& write) {
+  uint64_t& cost = urgent_costs_[write.call.account];
+  if (cost >= kUrgentCostMax) return false;
+  cost += write.cost;
+  return true;
+}
+
+void Proposals::release(Write write, bool uses_reserve) {
+  released_at_ = now_;
+  window_.add(writes_.next_number(), write.cost, uses_reserve);
+  writes_.add(std::move(write));
+}
+
+void Proposals::release_queued(Instant now) {
+  const auto must_probe = [&] { return writes_.empty() && now - released_at_ >= kWindowProbeInterval; };
+  while (!queue_.is_empty() && (window_.has_room() || must_probe()))
+    release(queue_.pop(now), /*uses_reserve=*/false);
+}
+
+Proposals::Waiter Proposals::end(const Write& write) {
   if (write.kind != Kind::kInternal) durations_.add(now_ - write.added);
-  if (write.proposed && write.is_bulk()) proposed_bulk_bytes_ -= write.charge.bytes();
-  return {write.call, write.kind};
+  if (write.traits.priority == WritePriority::kUrgent &&
+      (urgent_costs_[write.call.account] -= write.cost) == 0)
+    urgent_costs_.erase(write.call.account);
+  return {write.call, write.kind, write.traits.is_retried};
 }
 
 std::vector<Bytes> Proposals::take(Instant now) {
   std::vector<Bytes> commands;
   if (incarnation_ == 0) return commands;
+  release_queued(now);
+  uint64_t newest = 0;
   const auto propose = [&](WaitingCalls<Write>::Iterator it) {
     Write& write = it->second;
-    // A bulk write that has not been proposed is withdrawn when its client goes.
-    if (write.proposed || (!write.is_bulk() && now - write.added >= kLateProposal))
+    if (write.traits.is_retried && (write.proposed || now - write.added >= kLateProposal))
       mark_as_sent_before(write.command, now - write.added);
     if (!std::exchange(write.proposed, true)) {
-      if (write.is_bulk()) proposed_bulk_bytes_ += write.charge.bytes();
+      if (!write.once) newest = it->first;
       // Protobuf messages concatenate: the origin is put before the body.
       pb::Command origin;
       origin.set_node(self_.value());
@@ -75,36 +112,23 @@ std::vector<Bytes> Proposals::take(Instant now) {
     commands.push_back(write.command);
     // Whatever is encoded from now on has a higher low water and stands behind it in the log.
     if (write.once)
-      end(it);
+      end(writes_.take(it));
     else
       to_check_.emplace_back(now, it->first);
   };
   for (const uint64_t sequence : std::exchange(lost_, {}))
     if (const auto it = writes_.find(sequence); it != writes_.end()) propose(it);
-  for (auto next = writes_.lower_bound(propose_from_); next != writes_.end();) {
-    const auto it = next++;
-    if (it->second.is_bulk() && !it->second.proposed)
-      held_.emplace_back(now + Duration::micros((it->second.deadline - now).us / 2), it->first);
-    else
-      propose(it);
-  }
+  for (auto next = writes_.lower_bound(propose_from_); next != writes_.end();) propose(next++);
   propose_from_ = writes_.next_number();
-  for (; can_release_bulk() || (!held_.empty() && held_.front().first <= now); held_.pop_front())
-    if (const auto it = writes_.find(held_.front().second); it != writes_.end()) propose(it);
+  if (newest != 0) window_.on_proposed(newest, now);
+  if (!queue_.is_empty()) window_.on_full();
   return commands;
-}
-
-bool Proposals::withdraw_bulk(const Call& call) {
-  const auto it = writes_.find_call(call);
-  if (it == writes_.end() || it->second.proposed || !it->second.is_bulk()) return false;
-  end(it);
-  return true;
 }
 
 void Proposals::again() {
   propose_from_ = 1;
   lost_.clear();
-  held_.clear();
+  window_.clear();
   to_check_.clear();
   for (auto& [sequence, write] : writes_) write.times_missing = 0;
 }
@@ -123,25 +147,33 @@ void Proposals::retry(Instant now, Duration retry_after, const std::function<boo
 }
 
 std::optional<Proposals::Waiter> Proposals::finish(uint64_t sequence) {
+  window_.on_write_applied(sequence, now_);
   const auto it = writes_.find(sequence);
   if (it == writes_.end()) return std::nullopt;
-  return end(it);
+  return end(writes_.take(it));
+}
+
+void Proposals::refuse_late(Instant now, const std::function<void(const Waiter&)>& refused) {
+  if (!window_.is_advancing(now)) return;
+  while (const auto write = queue_.take_refused(now, window_.delay())) refused(end(*write));
 }
 
 void Proposals::expire(Instant now, const std::function<bool(const Waiter&, bool)>& late) {
+  while (const auto write = queue_.take_expired(now)) late(end(*write), /*proposed=*/false);
   for (auto it = writes_.find_expired(now); it != writes_.end(); it = writes_.find_expired(now)) {
     if (late({it->second.call, it->second.kind}, it->second.proposed))
       writes_.set_deadline(it, kNever);
     else
-      end(it);
+      end(writes_.take(it));
   }
 }
 
 void Proposals::finish_if(const std::function<bool(uint64_t)>& is_applied,
                           const std::function<void(const Waiter&)>& ended) {
+  window_.clear();
   for (auto it = writes_.begin(); it != writes_.end();) {
     const auto write = it++;
-    if (is_applied(write->first)) ended(end(write));
+    if (is_applied(write->first)) ended(end(writes_.take(write)));
   }
 }
 

@@ -2,8 +2,8 @@
 // here. They are proposed, proposed again when the log lacks them or the leader changes, and applied once
 // however often that happens (server/state/sessions.h).
 //
-// Bulk writes, the large ones of the v3 API, are proposed a few at a time. So other writes need not wait
-// until the disks and links have taken all of them.
+// A client's write is proposed when the ProposalWindow has room, and waits in the WriteQueue until then.
+// Renewals, urgent writes and the member's own commands do not wait.
 //
 // Owned by the node loop, single-threaded. Knows neither Raft nor what a write means.
 #pragma once
@@ -12,37 +12,36 @@
 #include <deque>
 #include <functional>
 #include <limits>
+#include <map>
 #include <optional>
 #include <string>
 #include <vector>
 
 #include "server/calls/waiting_calls.h"
+#include "server/calls/write_queue.h"
 #include "server/protocol/api.h"
 
 namespace rallypoint::server {
 
 class Proposals {
  public:
-  enum class Kind : uint8_t {
-    kV2,
-    kV3,
-    kRally,
-    kRenewals,
-    kInternal
-  };  ///< who waits; kRenewals: server/coordination/lease_renewals.h; kInternal: nobody
+  using Kind = PendingWrite::Kind;
+  /// The urgent writes of a connection wait like others while so much of them is under way.
+  static constexpr uint64_t kUrgentCostMax = 64 << 10;
+
   explicit Proposals(NodeId self) : self_(self) {}
 
   /// Called once per process, when the registration has been applied: from now on writes can be proposed.
   void set_incarnation(uint64_t incarnation) { incarnation_ = incarnation; }
   [[nodiscard]] uint64_t incarnation() const { return incarnation_; }
 
-  /// Sets the time at which writes are added and end, which only durations() depends on.
+  /// Sets the time at which writes are added and end.
   void set_time(Instant now) { now_ = now; }
   /// How long the writes of clients took until they were applied or timed out.
   [[nodiscard]] const Histogram::Picture& durations() const { return durations_; }
 
-  /// `body`: an encoded pb::Command that has its body and no origin. Returns the write's sequence.
-  uint64_t add(Call call, Kind kind, std::string body, Instant deadline);
+  /// `body`: an encoded pb::Command that has its body and no origin.
+  void add(Call call, Kind kind, std::string body, Instant deadline, WriteTraits traits = {});
   /// For what is true only now, and would do harm behind what is proposed later: it is proposed once. If the
   /// leader does not take it, it is lost. Nobody waits for it.
   void add_once(std::string body);
@@ -50,10 +49,10 @@ class Proposals {
   /// Commands to hand to the leader now. Empty before the registration.
   std::vector<Bytes> take(Instant now);
   /// True if commands were added since the last take().
-  [[nodiscard]] bool has_new() const { return propose_from_ < writes_.next_number() || can_release_bulk(); }
-  /// True if take() would propose a bulk write that it has held back.
-  [[nodiscard]] bool can_release_bulk() const {
-    return !held_.empty() && proposed_bulk_bytes_ < kProposedBulkBytesMax;
+  [[nodiscard]] bool has_new() const { return propose_from_ < writes_.next_number() || can_release(); }
+  /// True if an earlier take() has left writes in the queue, for which there is room now.
+  [[nodiscard]] bool can_release() const {
+    return propose_from_ > 1 && !queue_.is_empty() && window_.has_room();
   }
   /// Proposes everything outstanding again (the leader changed).
   void again();
@@ -64,9 +63,16 @@ class Proposals {
   struct Waiter {
     Call call;
     Kind kind = Kind::kInternal;
+    bool is_retried = false;  ///< see WriteTraits
   };
+  /// Call this for each entry, and then finish() for its writes.
+  void on_entry_applied(size_t bytes, size_t commands) {
+    window_.on_entry_applied(proposal_cost(bytes, commands));
+  }
   /// It was applied; whom to tell. nullopt: not ours any more.
   std::optional<Waiter> finish(uint64_t sequence);
+  /// Ends the writes that have waited for others until their time is too short. Call this before expire().
+  void refuse_late(Instant now, const std::function<void(const Waiter&)>& refused);
   /// Ends those whose deadline has passed; cheap when there are none. `proposed` = it may still be executed.
   /// True: it goes on until it is applied, since something follows from it.
   void expire(Instant now, const std::function<bool(const Waiter&, bool proposed)>& late);
@@ -74,10 +80,10 @@ class Proposals {
   void finish_if(const std::function<bool(uint64_t sequence)>& is_applied,
                  const std::function<void(const Waiter&)>& ended);
 
-  /// Drops the call's bulk write if it was never proposed, so that it cannot follow a later write of its
-  /// client. Returns true then.
-  bool withdraw_bulk(const Call& call);
-  /// True if the call has a waiting write of this kind.
+  /// Drops the call's write if it waits in the queue, so that it cannot follow a later write of its client.
+  /// Returns true then.
+  bool withdraw(const Call& call, Kind kind) { return queue_.withdraw(call, kind); }
+  /// True if the call has a write of this kind that has passed the queue.
   [[nodiscard]] bool has(const Call& call, Kind kind) {
     const auto it = writes_.find_call(call);
     return it != writes_.end() && it->second.kind == kind;
@@ -87,27 +93,17 @@ class Proposals {
     const auto it = writes_.find(sequence);
     return it != writes_.end() ? it->second.call : Call();
   }
-  [[nodiscard]] size_t waiting() const { return writes_.size(); }
-  static constexpr size_t kBulkWriteBytes = 64 << 10;
-  /// Of the bulk writes that are proposed and not applied. Later ones wait, for at most half of their time.
-  static constexpr size_t kProposedBulkBytesMax = 8 << 20;
+  [[nodiscard]] size_t waiting() const { return writes_.size() + queue_.size(); }
+  [[nodiscard]] OverloadView overload() const { return queue_.view(now_); }
 
  private:
-  struct Write {
-    Call call;
-    Kind kind = Kind::kInternal;
-    Bytes command;  ///< without its origin until it is first proposed
-    Charge charge;
-    Instant deadline;
-    Instant added;
-    bool proposed = false;
-    bool once = false;           ///< see add_once()
-    uint32_t times_missing = 0;  ///< how often retry() has not found it in the log of the present leader
-
-    [[nodiscard]] bool is_bulk() const { return charge.bytes() >= kBulkWriteBytes && kind == Kind::kV3; }
-  };
+  using Write = PendingWrite;
   static constexpr Instant kNever{std::numeric_limits<int64_t>::max()};
-  Waiter end(WaitingCalls<Write>::Iterator it);
+  /// Returns false if the write must wait like any other.
+  bool count_as_urgent(const Write& write);
+  void release(Write write, bool uses_reserve);
+  void release_queued(Instant now);
+  Waiter end(const Write& write);
 
   NodeId self_;
   uint64_t incarnation_ = 0;
@@ -116,9 +112,10 @@ class Proposals {
   WaitingCalls<Write> writes_;  ///< by sequence; the first one is the low water
   uint64_t propose_from_ = 1;   ///< the present leader has not been given the writes from this sequence on
   std::vector<uint64_t> lost_;  ///< earlier ones that it must be given again
-  /// Earlier bulk writes that were never proposed, and until when they may wait.
-  std::deque<std::pair<Instant, uint64_t>> held_;
-  size_t proposed_bulk_bytes_ = 0;
+  WriteQueue queue_;  ///< Its writes have no sequence yet, so they leave no gaps in the duplicate filter.
+  ProposalWindow window_;
+  Instant released_at_;
+  std::map<Account, uint64_t> urgent_costs_;
   std::deque<std::pair<Instant, uint64_t>>
       to_check_;  ///< when which sequence was proposed, until retry() has looked for it
 };

@@ -81,6 +81,7 @@ std::string check_users(Check& check);
 std::string check_backup(Check& check);
 
 std::string check_lag(Check& check);
+std::string check_load(Check& check);
 std::string check_syncs(Check& check);
 std::string check_descriptors(Check& check);
 std::string check_memory(Check& check);

@@ -178,6 +178,10 @@ constexpr std::pair<const char*, std::string (*)(Check&)> kDoctorChecks[] = {
     //   {kFirstBackupSeconds}.
     // Note: No backups are scheduled, or the first one has not been saved yet.
     {"backup", check_backup},
+    // Checks: The cluster applies writes as fast as its clients send them.
+    // Warning: A member refuses writes, or lets them wait for over a second. It names the busiest writer.
+    // Note: It has done so in the last five minutes.
+    {"load", check_load},
 };
 
 // Checks: With `--wanted-size-file`, the cluster has the size that the files ask for.

@@ -43,6 +43,28 @@ std::string check_lag(Check& check) {
   return "No member that answers is more than 1 s behind.";
 }
 
+std::string check_load(Check& check) {
+  for (const Examined* member : check.reporters()) {
+    if (!member->report().has_overload()) continue;
+    const Report::Overload& overload = member->report().overload();
+    std::string text =
+        overload.is_over()
+            ? "it was overloaded until " + time_text(static_cast<double>(overload.ended_s_ago())) + " ago"
+            : "it is overloaded";
+    text += overload.refused_writes() == 0
+                ? ": writes have waited for over 1 s."
+                : ", and has refused " + count_text(overload.refused_writes(), "write") + ".";
+    if (!overload.user().empty() || !overload.address().empty())
+      text += fmt::format(" The busiest writer was {}{}.",
+                          overload.user().empty() ? "a client" : "the user " + overload.user(),
+                          overload.address().empty() ? "" : " at " + overload.address());
+    check.add(overload.is_over() ? v1::Finding::NOTE : v1::Finding::WARNING, *member, text,
+              "Slow down the busiest client, or give the members more CPU or faster disks. "
+              "`rallypoint clients` shows what each client sends.");
+  }
+  return "No member reports an overload in the last five minutes.";
+}
+
 std::string check_syncs(Check& check) {
   int64_t slowest_us = -1;
   for (const Examined* member : check.reporters()) {

@@ -161,6 +161,22 @@ void report_security(const ReportSources& sources, v1::MemberReport& report) {
   }
 }
 
+void report_overload(const ReportSources& sources, const OverloadView& view, v1::MemberReport& report) {
+  constexpr Duration kReportedFor = Duration::seconds(300);
+  if (!view.seen_at) return;
+  const Duration age = sources.clock.monotonic() - *view.seen_at;
+  if (age > kReportedFor) return;
+  v1::MemberReport::Overload& overload = *report.mutable_overload();
+  overload.set_is_over(!view.is_overloaded);
+  if (overload.is_over()) overload.set_ended_s_ago(age.us / 1'000'000);
+  overload.set_refused_writes(view.refused_writes - view.refused_before);
+  overload.set_address(printable_text(view.address));
+  const auto policy = sources.backend.auth_policy();
+  if (const auth::Principal* principal = policy ? policy->find(auth::Caller{view.user}) : nullptr)
+    overload.set_user(printable_text(principal->user->name) +
+                      (principal->run.empty() ? "" : " with the token of " + printable_text(principal->run)));
+}
+
 void report_bundle(const ReportSources& sources, const ClusterView& view, v1::MemberReport::Bundle& bundle) {
   for (const std::string& option : shareable_options(sources.options.given))
     bundle.add_options(printable_text(option));
@@ -196,6 +212,7 @@ v1::MemberReport own_report(const ReportSources& sources, const ClusterView& vie
   report_data_directory(options.data_dir, report);
   report_alarms(view, report);
   report_security(sources, report);
+  report_overload(sources, view.overload, report);
   if (bundle) report_bundle(sources, view, *report.mutable_bundle());
   return report;
 }

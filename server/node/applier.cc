@@ -41,6 +41,12 @@ std::string_view txn_that_compares_values(std::string_view command) {
   return mvcc::wire::any_field(txn, compares_value) ? txn : std::string_view();
 }
 
+size_t commands_in(const raft::Entry& entry) {
+  if (entry.kind != raft::EntryKind::kCommand) return 0;
+  const Result<DecodedEntry> decoded = decode_entry(entry.payload);
+  return decoded.is_ok() ? decoded->commands.size() : 0;
+}
+
 void log_version_changes(ClusterVersion before, ClusterVersion after, const Effects& effects) {
   const auto number = static_cast<uint32_t>(after);
   if (after != before) log_info("the cluster version has changed", {{"cluster_version", number}});
@@ -126,6 +132,7 @@ Effects Applier::execute(const std::vector<raft::Entry>& entries) {
   for (const raft::Entry& entry : entries) {
     replica_.stop_on_error(replica_.machine->apply(entry, effects));
     observers_.log_compactor.on_applied(entry);
+    observers_.requests.proposals().on_entry_applied(entry.payload.size(), commands_in(entry));
     unwritten_bytes_ += entry.payload.size() + kChangeBytes;
   }
   unwritten_bytes_ += effects.v3_events.size() * kChangeBytes;

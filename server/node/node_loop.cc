@@ -288,7 +288,7 @@ void NodeLoop::take_sample() {
 void NodeLoop::plan_next_turn() {
   busy_ = requests_.has_ready_reads() || !next_events_.empty() || !deferred_output_.empty() ||
           (replica_.has_leader() && !proposer_.held_until() &&
-           (requests_.wide_writes().is_due(replica_.now) || requests_.proposals().can_release_bulk()));
+           (requests_.wide_writes().is_due(replica_.now) || requests_.proposals().can_release()));
   const bool idle = replica_.has_leader() && !busy_ && !shutdown_deadline_ && maintenance_.is_idle() &&
                     requests_.is_calm(ticks_.next_if_idle());
   ticks_.plan(idle);

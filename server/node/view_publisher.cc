@@ -269,6 +269,7 @@ void ViewPublisher::add_raft_state(ClusterView& view) const {
 void ViewPublisher::add_traffic(ClusterView& view) const {
   view.proposals_pending = requests_.writes_waiting();
   view.proposals_failed = requests_.writes_failed();
+  view.overload = requests_.overload();
   view.writes = requests_.write_durations();
   view.slow_reads = requests_.slow_reads();
   view.failed_reads = requests_.reads_failed();

@@ -140,6 +140,7 @@ struct RallyCall {
   bool movable = false;
   KeySession session = {};
   bool has_waited_for_memory = false;  ///< so the node does not refuse it for its size
+  uint64_t port = 0;  ///< If it came through a TCPStore port: a number of that port.
 };
 
 /// The next part of a kRangeStream or V3Snapshot answer (Reply::final false) may come.

@@ -43,7 +43,7 @@ bool LongReads::admit_at_once(const Call& call, size_t keys, size_t bytes) {
   const size_t cost = bytes + keys * kBytesPerKey;
   if (turn_bytes_ + cost > kAtOnceBytesPerTurn || !call.account.has_room(Pool::kAnswers, bytes)) return false;
   // A connection that floods the member must leave the allowance to the others.
-  if (queue_.size_of(call.account) > kRunningMax) return false;
+  if (queue_.size_of(call) > kRunningMax) return false;
   turn_bytes_ += cost;
   return true;
 }
@@ -93,7 +93,7 @@ void LongReads::begin(Job& job) {
 }
 
 void LongReads::enqueue(Job& job) {
-  job.queued = queue_.push(job.call.account, &job);
+  job.queued = queue_.push(job.call, &job);
   job.parked_since.reset();
 }
 
@@ -242,7 +242,7 @@ void LongReads::on_task_done(ReadTask task, const ReadContext& context) {
   if (!*task.is_complete) return tasks_.push_back(std::move(task));
   job.task = 0;
   if (job.progress == LongRead::Progress::kIncomplete)  // The task has only loaded rows.
-    return job.is_short ? advance(job, context) : queue_.resume(job.call.account);
+    return job.is_short ? advance(job, context) : queue_.resume(job.call);
   job.pieces = std::move(task.pieces);
   job.building = std::move(task.charge);
   send(job, context.at);
@@ -264,7 +264,7 @@ void LongReads::send(Job& job, const RaftPosition& at) {
 }
 
 void LongReads::dequeue(Job& job) {
-  if (job.queued) queue_.erase(job.call.account, *std::exchange(job.queued, std::nullopt));
+  if (job.queued) queue_.erase(job.call, *std::exchange(job.queued, std::nullopt));
   // The connection that has waited longest is the next to exceed the pool.
   if (job.building.exceeds_pool() && queue_.has_paused()) queue_.resume_first();
   job.building.set(0);

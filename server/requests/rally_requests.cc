@@ -9,6 +9,7 @@
 #include "rendezvous/store/store_reads.h"
 #include "server/requests/access_checks.h"
 #include "server/requests/job_status_read.h"
+#include "server/requests/write_traits.h"
 #include "server/state/access_rules.h"
 #include "server/state/command.pb.h"
 #include "server/state/limit_list.h"
@@ -240,12 +241,13 @@ void RallyRequests::propose(OpenCall& open, const RequestContext& context) {
   if (open.request.kind < rendezvous::Kind::kSubmit || !RALLY_SERVER_BUG(kJobWritesRepeat))
     write_key(open, now).put_into(*write);
   queues_.proposals.add(open.request.call, Proposals::Kind::kRally, command.SerializeAsString(),
-                        step_deadline(open, now));
+                        step_deadline(open, now), traits_of(open.request));
 }
 
 void RallyRequests::write_applied(Call call, Answer answer, const RequestContext& context) {
   OpenCall* open = find(call);
   if (open == nullptr) return;
+  set_state(*open, State::kExecuting);
   if (answer.what != Answer::What::kWait) return reply(*open, std::move(answer), context);
   // Later entries of the same batch may have ended the wait, so the present state decides.
   if (!answer.ask_with.empty()) open->request.message = Bytes(std::move(answer.ask_with));
@@ -404,6 +406,8 @@ void RallyRequests::cancel(Call call, Instant now, AgentLiveness::End how) {
 }
 
 void RallyRequests::close(OpenCall& open, Instant now, AgentLiveness::End how) {
+  if (open.state == State::kProposed && !outlasts_its_call(open.request))
+    queues_.proposals.withdraw(open.request.call, Proposals::Kind::kRally);
   if (!open.agent.empty()) agents_.released(open.agent, how, now);
   set_state(open, State::kExecuting);
   id_of_call_.erase(call_key(open.request.call));

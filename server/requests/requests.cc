@@ -12,6 +12,8 @@
 namespace rallypoint::server {
 namespace {
 
+constexpr const char* kOverloadedText = "the cluster is overloaded; try again, and send fewer writes at once";
+
 /// A visitor for std::visit, made of one lambda for each kind of request.
 template <class... Handlers>
 struct ByRequestKind : Handlers... {
@@ -80,6 +82,8 @@ void Requests::take_reads(std::vector<Request>&& reads, const RequestContext& co
 
 void Requests::admit(Request&& request, const RequestContext& context, const v2::Clock& clock) {
   if (interceptor_ && interceptor_(request)) return;
+  if (const auth::Policy& policy = context.machine.auth().policy(); policy.enabled)
+    std::visit([&](auto& any) { any.call.user = policy.user_id_of(any.call.caller); }, request);
   const ByRequestKind handlers{
       [&](V2Write& write) {
         if (RALLY_SERVER_BUG(kV2CompareUnconfirmed))
@@ -279,6 +283,8 @@ void Requests::expire(Instant now, const RaftPosition& at) {
   renewals_.tick(now);
   v3_.retry_paused();
   if (RALLY_SERVER_BUG(kDeadlinesForgotten)) return;
+  queues_.proposals.refuse_late(now,
+                                [&](const Proposals::Waiter& waiter) { write_refused(waiter, now, at); });
   queues_.proposals.expire(now, [&](const Proposals::Waiter& waiter, bool was_proposed) {
     return write_timed_out(waiter, was_proposed && !RALLY_SERVER_BUG(kUnknownIsUnavailable), now, at);
   });
@@ -288,6 +294,16 @@ void Requests::expire(Instant now, const RaftPosition& at) {
   lease_coordinator_.expire(now, at);
   rally_.expire(now, at);
   lighthouse_calls_.expire(now, at);
+}
+
+void Requests::write_refused(const Proposals::Waiter& waiter, Instant now, const RaftPosition& at) {
+  Status status = Status::of(Reason::kTooManyRequests);
+  if (waiter.kind == Proposals::Kind::kRally)
+    return rally_.fail_write(waiter.call, {Code::kUnavailable, kOverloadedText, Reason::kOverloaded}, now,
+                             at);
+  if (waiter.kind == Proposals::Kind::kV2) return queues_.replies.fail(waiter.call, std::move(status), at);
+  if (waiter.is_retried) status = {Code::kUnavailable, status.message(), Reason::kOverloaded};
+  v3_.writes().fail_write(waiter.call, std::move(status), at);
 }
 
 bool Requests::write_timed_out(const Proposals::Waiter& waiter, bool was_proposed, Instant now,

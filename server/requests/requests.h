@@ -131,6 +131,7 @@ class Requests {
   [[nodiscard]] size_t writes_waiting() const {
     return queues_.proposals.waiting() + queues_.wide_writes.waiting();
   }
+  [[nodiscard]] OverloadView overload() const { return queues_.proposals.overload(); }
   [[nodiscard]] size_t watchers() const { return v2_.watchers(); }
 
   // Counts since the start.
@@ -148,6 +149,7 @@ class Requests {
   void cancel(const CancelCall& request, Instant now);
   void write_applied(const Proposals::Waiter& waiter, Effects::Answer& answer, const RequestContext& context);
   void write_applied_by_snapshot(const Proposals::Waiter& waiter, const RequestContext& context);
+  void write_refused(const Proposals::Waiter& waiter, Instant now, const RaftPosition& at);
   /// Returns true if the write must stay in the queue until it is applied.
   bool write_timed_out(const Proposals::Waiter& waiter, bool was_proposed, Instant now,
                        const RaftPosition& at);

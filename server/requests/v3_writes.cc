@@ -4,6 +4,7 @@
 #include <optional>
 #include <utility>
 
+#include "server/requests/write_traits.h"
 #include "server/state/command.pb.h"
 #include "server/state/space_rules.h"
 #include "storage/mvcc/wire_fields.h"
@@ -79,6 +80,7 @@ std::string encode_write_command(const pb::V3Write& body, std::string_view reque
 
 void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& context) {
   if (!write.temporary_key.empty()) drop_wide_final_ranges(write, context.machine.v3().keyspace());
+  const WriteTraits traits = traits_of(write);
   pb::V3Write body;
   body.set_kind(static_cast<uint32_t>(write.kind));
   if (!write.secret.empty()) body.set_secret(write.secret);
@@ -93,14 +95,13 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
   write.charge.set(0);  // The command takes its place.
   const mvcc::Keyspace& keyspace = context.machine.v3().keyspace();
   if (txn && WideWrites::is_wide(*txn, keyspace))
-    return queues_.wide_writes.add(write.call, std::move(command), deadline, context.now);
+    return queues_.wide_writes.add(write.call, std::move(command), deadline, context.now, traits);
   const bool may_load = txn && queues_.long_reads.limits().has_workers;
   auto load = may_load ? keyspace.load_for(*txn, /*builds_answer=*/true) : nullptr;
-  if (load == nullptr) {
-    queues_.proposals.add(write.call, Proposals::Kind::kV3, std::move(command), deadline);
-    return;
-  }
-  const uint64_t number = queues_.wide_writes.add_cold(write.call, std::move(command), deadline, load);
+  if (load == nullptr)
+    return queues_.proposals.add(write.call, Proposals::Kind::kV3, std::move(command), deadline, traits);
+  const uint64_t number =
+      queues_.wide_writes.add_cold(write.call, std::move(command), deadline, load, traits);
   // The task keeps the keyspace alive. After an error, the write meets the same one when it is applied.
   load->on_finished([this, &keyspace, number](std::vector<mvcc::Pieces::Row> rows) {
     keyspace.cache_rows(std::move(rows));
@@ -155,7 +156,7 @@ void V3Writes::fail_write(Call call, Status status, const RaftPosition& at) {
 
 void V3Writes::cancel(Call call) {
   queues_.wide_writes.cancel(call);
-  if (queues_.proposals.withdraw_bulk(call)) temporary_keys_.erase(call_key(call));
+  if (queues_.proposals.withdraw(call, Proposals::Kind::kV3)) temporary_keys_.erase(call_key(call));
   if (queues_.proposals.has(call, Proposals::Kind::kV3)) abandoned_.insert(call_key(call));
   physical_compactions_.erase(call_key(call));
   compaction_answers_.erase(call_key(call));

@@ -55,29 +55,30 @@ bool WideWrites::is_wide(const etcdserverpb::TxnRequest& write, const mvcc::Keys
   return width.is_wide();
 }
 
-void WideWrites::add(const Call& call, std::string command, Instant deadline, Instant now) {
+void WideWrites::add(const Call& call, std::string command, Instant deadline, Instant now,
+                     WriteTraits traits) {
   Charge charge(call.account, Pool::kWaiting, command.size() + kWideWriteOverhead);
   const Instant urgent_at = now + Duration::micros((deadline - now).us / 2);
-  const auto queued = queue_.push(call.account, writes_.next_number());
-  writes_.add({call, std::move(command), urgent_at, deadline, std::move(charge), queued});
+  const auto queued = queue_.push(call, writes_.next_number());
+  writes_.add({call, std::move(command), urgent_at, deadline, std::move(charge), traits, queued});
 }
 
 uint64_t WideWrites::add_cold(const Call& call, std::string command, Instant deadline,
-                              std::weak_ptr<mvcc::EngineRead> load) {
+                              std::weak_ptr<mvcc::EngineRead> load, WriteTraits traits) {
   Charge charge(call.account, Pool::kWaiting, command.size() + kWideWriteOverhead);
-  return writes_.add(
-      {call, std::move(command), deadline, deadline, std::move(charge), std::nullopt, std::move(load)});
+  return writes_.add({call, std::move(command), deadline, deadline, std::move(charge), traits, std::nullopt,
+                      std::move(load)});
 }
 
 void WideWrites::on_loaded(uint64_t number) {
   const auto it = writes_.find(number);
   if (it == writes_.end()) return;
   Write write = remove(it);
-  proposals_.add(write.call, Proposals::Kind::kV3, std::move(write.command), write.fails_at);
+  proposals_.add(write.call, Proposals::Kind::kV3, std::move(write.command), write.fails_at, write.traits);
 }
 
 WideWrites::Write WideWrites::remove(WaitingCalls<Write>::Iterator it) {
-  if (const auto& queued = it->second.queued) queue_.erase(it->second.call.account, *queued);
+  if (const auto& queued = it->second.queued) queue_.erase(it->second.call, *queued);
   if (const auto load = it->second.load.lock()) load->cancel();
   if (it->second.is_urgent) --urgent_writes_;
   return writes_.take(it);
@@ -109,7 +110,8 @@ void WideWrites::propose_if_due(Instant now) {
   if (!is_due(now)) return;
   Write write = remove(writes_.find(queue_.next_line().front()));
   proposed_ = write.call;
-  proposals_.add(write.call, Proposals::Kind::kV3, std::move(write.command), write.fails_at);
+  write.traits.priority = WritePriority::kImmediate;  // All other wide writes wait for it.
+  proposals_.add(write.call, Proposals::Kind::kV3, std::move(write.command), write.fails_at, write.traits);
 }
 
 void WideWrites::on_applied(Instant from, Instant to) {

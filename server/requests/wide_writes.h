@@ -35,11 +35,11 @@ class WideWrites {
 
   explicit WideWrites(Proposals& proposals) : proposals_(proposals) {}
 
-  void add(const Call& call, std::string command, Instant deadline, Instant now);
+  void add(const Call& call, std::string command, Instant deadline, Instant now, WriteTraits traits = {});
   /// The write waits until on_loaded() is called with the result. If it ends before, its load is cancelled,
   /// so an overloaded disk does not work for clients that have left.
   uint64_t add_cold(const Call& call, std::string command, Instant deadline,
-                    std::weak_ptr<mvcc::EngineRead> load);
+                    std::weak_ptr<mvcc::EngineRead> load, WriteTraits traits = {});
   /// Proposes the write, unless it has ended.
   void on_loaded(uint64_t number);
   /// Drops the write unless it has been proposed. Unknown calls are ignored.
@@ -60,6 +60,7 @@ class WideWrites {
     Instant deadline;  ///< when it becomes urgent, and after that `fails_at`
     Instant fails_at;
     Charge charge;
+    WriteTraits traits;
     std::optional<FairQueue<uint64_t>::Position> queued;  ///< only of a wide write
     std::weak_ptr<mvcc::EngineRead> load = {};            ///< only of a cold write
     bool is_urgent = false;

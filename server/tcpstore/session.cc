@@ -212,7 +212,8 @@ void TcpStoreSession::submit(v1::StoreRequest&& request) {
   // A question may be asked again if no leader answers; what changes something is tried by the node as long as it may be.
   const bool logged = rendezvous::must_log(request);
   loop_.submit(RallyCall{.call = {&loop_, token_, caller_, *account_}, .kind = rendezvous::Kind::kStoreCall, .message = Bytes(request.SerializeAsString()),
-                         .logged = logged, .patient = op_ == Op::kCheck, .has_waited_for_memory = request.ByteSizeLong() > Account::kFreeBytes});
+                         .logged = logged, .patient = op_ == Op::kCheck, .has_waited_for_memory = request.ByteSizeLong() > Account::kFreeBytes,
+                         .port = std::hash<std::string>{}(port_->name) | 1});
   request_ = std::move(request);
 }
 

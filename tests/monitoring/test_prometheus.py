@@ -30,6 +30,7 @@ CASES: dict[str, dict[str, tuple[str, str]]] = {
     "SizeDiffers": {"rallypoint_wanted_voters": ("3x90", "3x40 5x49"), "rallypoint_voters": ("5x90", "3x50 5x39")},
     "FrequentElections": {"etcd_server_leader_changes_seen_total": ("0+1x90", "1x70 2 3 4x17")},
     "WritesFail": {"etcd_server_proposals_failed_total": ("0+1x90", "0x70 500x19")},
+    "Overloaded": {"rallypoint_overloaded": ("1x90", "0x80 1 0x8")},
     "SlowDisk": {
         FSYNC + '{le="0.0512"}': ("0+900x90", "0+995x90"),
         FSYNC + '{le="0.4096"}': ("0+1000x90", "0+1000x90"),

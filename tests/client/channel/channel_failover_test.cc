@@ -62,6 +62,21 @@ TEST_F(ChannelTest, WhoSaysUnavailableIsLeftAndTheCallGoesAlongIfItMayBeRepeated
   EXPECT_TRUE(repeated.status->is_ok()) << *repeated.status;
 }
 
+TEST_F(ChannelTest, AnOverloadedMemberIsAskedAgain) {
+  Member one, two;
+  Result result;
+  CallOptions repeatable;
+  repeatable.repeatable = true;
+  channel({one.endpoint(), two.endpoint()}).call(kRangePath, range_of("a"), repeatable, into(result));
+  Member& member = taker_of(one, two);
+  answer(next<V3Read>(member)->call, Status(Code::kUnavailable, "busy", Reason::kOverloaded));
+  const auto again = next<V3Read>(member);
+  ASSERT_TRUE(again);
+  answer(again->call, RangeResponse());
+  ASSERT_TRUE(ended(result));
+  EXPECT_TRUE(result.status->is_ok()) << *result.status;
+}
+
 TEST_F(ChannelTest, AFrozenMemberIsFoundOut) {
   for (bool was_dialled = false; !was_dialled;) {  // the order is random
     ScriptedMember frozen(loop);                   // accepts, as the kernel does for it, and says nothing

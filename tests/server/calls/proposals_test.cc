@@ -32,49 +32,14 @@ TEST(Proposals, AFirstTryThatIsRepeatedOrLateCountsAsSentBefore) {
     EXPECT_TRUE(proposed.ParseFromString(proposals.take(Instant{us}).at(0).to_string()));
     return proposed.v3_write().first_sent_us();
   };
-  proposals.add({}, Proposals::Kind::kV3, write.SerializeAsString(), Instant{9'000'000});
+  proposals.add({}, Proposals::Kind::kV3, write.SerializeAsString(), Instant{9'000'000},
+                {.is_retried = true});
   EXPECT_EQ(first_sent_us_at(10), 0U);
   proposals.again();
   EXPECT_EQ(first_sent_us_at(500), 500U);
-  proposals.add({}, Proposals::Kind::kV3, write.SerializeAsString(), Instant{9'000'000});
+  proposals.add({}, Proposals::Kind::kV3, write.SerializeAsString(), Instant{9'000'000},
+                {.is_retried = true});
   EXPECT_EQ(first_sent_us_at(800'000), 800'000U);
-}
-
-TEST(Proposals, SmallWritesOvertakeBulkWrites) {
-  Proposals proposals{NodeId(1)};
-  proposals.set_incarnation(1);
-  const std::string bulk(1 << 20, 'b');
-  for (int i = 0; i < 20; ++i) proposals.add({}, Proposals::Kind::kV3, bulk, Instant{100});
-  EXPECT_EQ(proposals.take({}).size(), 8U);
-  proposals.add({}, Proposals::Kind::kV3, "small", Instant{100});
-  EXPECT_EQ(proposals.take({}).size(), 1U);
-  proposals.again();
-  EXPECT_EQ(proposals.take({}).size(), 9U);
-  EXPECT_FALSE(proposals.can_release_bulk());
-  proposals.finish(1);
-  EXPECT_TRUE(proposals.can_release_bulk());
-  EXPECT_EQ(proposals.take({}).size(), 1U);
-  size_t with_unknown_outcome = 0;
-  proposals.expire(Instant{100}, [&](const Proposals::Waiter&, bool proposed) {
-    with_unknown_outcome += proposed ? 1 : 0;
-    return false;
-  });
-  EXPECT_EQ(with_unknown_outcome, 9U);
-  proposals.add({}, Proposals::Kind::kV3, bulk, Instant{200});
-  EXPECT_EQ(proposals.take({}).size(), 1U);
-}
-
-TEST(Proposals, AHeldBulkWriteGoesAfterHalfOfItsTimeUnlessItsClientHasLeft) {
-  Proposals proposals{NodeId(1)};
-  proposals.set_incarnation(1);
-  for (uint64_t call = 1; call <= 3; ++call)
-    proposals.add({nullptr, call}, Proposals::Kind::kV3, std::string(Proposals::kProposedBulkBytesMax, 'b'),
-                  Instant{100});
-  EXPECT_EQ(proposals.take({}).size(), 1U);
-  EXPECT_FALSE(proposals.withdraw_bulk({nullptr, 1}));
-  EXPECT_TRUE(proposals.withdraw_bulk({nullptr, 2}));
-  EXPECT_EQ(proposals.take(Instant{49}).size(), 0U);
-  EXPECT_EQ(proposals.take(Instant{50}).size(), 1U);
 }
 
 class RepeatedProposals : public testing::Test {

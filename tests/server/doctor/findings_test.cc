@@ -191,6 +191,14 @@ TEST(Findings, OneMemberCausesEach) {
       {"", [](Report& r) { r.add_ports()->set_kind(Report::Port::METRICS); }},
       {"WARNING tls: b: URL accepts anybody",
        [](Report& r) { r.mutable_ports(1)->set_verifies_callers(false); }},
+      {"WARNING load: b: it is overloaded, and has refused 2 writes. The busiest writer was the user u at "
+       "::1.",
+       [](Report& r) {
+         r.mutable_overload()->set_refused_writes(2);
+         r.mutable_overload()->set_user("u");
+         r.mutable_overload()->set_address("::1");
+       }},
+      {"NOTE load: b: it was overloaded", [](Report& r) { r.mutable_overload()->set_is_over(true); }},
       {"", [](Report& r) { r.set_backup_age_s(1'000'000); }},  // Another member has a newer one.
   };
   for (const Cause& cause : causes) {

@@ -115,6 +115,26 @@ TEST_F(RequestsTest, NoMoreWritesWaitThanMemoryHasRoomFor) {
   EXPECT_EQ(requests.writes_waiting(), 1u);
 }
 
+TEST_F(RequestsTest, EachApiRefusesWithTheErrorThatItsClientsExpect) {
+  write(put_request("/k", "v"));
+  commit(requests.take_proposals(now));
+  sink.replies.clear();
+  for (int i = 0; i < 3; ++i) write(put_request("/k", std::string(ProposalWindow::kSizeMax, 'v')));
+  constexpr Duration kTimeout = Duration::millis(100);
+  take(V3Write{{&sink, ++token}, V3WriteKind::kPut, {}, kTimeout, ""});
+  take(V3Write{{&sink, ++token}, V3WriteKind::kPut, {}, kTimeout, "key"});
+  take(RallyCall{{&sink, ++token}, rendezvous::Kind::kSetParam, {}, true, kTimeout});
+  take(RallyCall{{&sink, ++token}, rendezvous::Kind::kLeave, {}, true, {}});
+  EXPECT_EQ(requests.take_proposals(now).size(), 2U) << "one large write, and that of the agent";
+  requests.expire(now + kTimeout, at());
+  requests.flush();
+  ASSERT_EQ(sink.replies.size(), 3U);
+  EXPECT_EQ(std::get<Status>(sink.replies[0].body), Status::of(Reason::kTooManyRequests));
+  EXPECT_EQ(std::get<Status>(sink.replies[1].body), Status::unavailable("etcdserver: too many requests"));
+  EXPECT_EQ(std::get<Status>(sink.replies[2].body).code(), Code::kUnavailable);
+  EXPECT_EQ(std::get<Status>(sink.replies[2].body).reason(), Reason::kOverloaded);
+}
+
 TEST_F(RequestsTest, ALosingCompareIsConfirmedByAReadAndCostsNoEntry) {
   write(put_request("/k", "v"));
   commit(requests.take_proposals(now));

@@ -61,6 +61,14 @@ groups:
           summary: "Writes time out at {{ $labels.instance }}."
           description: Run `rallypoint doctor`, and check the load and the timeouts of the clients.
 
+      - alert: RallypointOverloaded
+        expr: avg_over_time(rallypoint_overloaded{job="rallypoint"}[5m]) > 0.5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients write more at {{ $labels.instance }} than the cluster can apply."
+          description: Run `rallypoint doctor`, which names the busiest writer.
+
       - alert: RallypointSlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job="rallypoint"}[5m])) > 0.1
         for: 10m

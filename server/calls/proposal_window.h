@@ -1,0 +1,93 @@
+// ProposalWindow: how much of its clients' writes a member may have proposed and not yet applied.
+//
+// Nothing can overtake a write in the log. So the window holds only what the cluster applies in about 50 ms,
+// and further writes wait where they can be ordered and refused (server/calls/write_queue.h).
+//
+// It is a congestion window: a measured rate times a target delay. One write at a time is timed from its
+// proposal until it is applied, which is a round trip. The rate is what was applied meanwhile. Distant
+// members and slow syncs add a fixed delay, which a smaller window would not shorten, so the target is at
+// least twice that delay.
+//
+// Pure. Owned by Proposals.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <optional>
+
+#include "raft/base/units.h"
+
+namespace rallypoint::server {
+
+/// Writes count by their bytes, and a little more for the work that each takes.
+constexpr uint64_t proposal_cost(size_t bytes, size_t writes = 1) {
+  return bytes + 512 * writes;
+}
+
+class ProposalWindow {
+ public:
+  static constexpr Duration kTargetDelay = Duration::millis(50);
+  /// Three full windows must stay below the leader's limit for uncommitted bytes.
+  static constexpr uint64_t kSizeMin = 32 << 10, kSizeMax = 16 << 20;
+  /// Further room for clients that have nothing waiting, which saves them a round trip.
+  static constexpr uint64_t kReserve = 16 << 10;
+  /// The cost per second that a cluster is taken to manage while no load shows its true rate.
+  static constexpr double kAssumedRate = 4e6;
+
+  [[nodiscard]] uint64_t size() const;
+  /// The last write may exceed the window.
+  [[nodiscard]] bool has_room() const { return used_ < size(); }
+  [[nodiscard]] bool has_reserve_for(uint64_t cost) const { return reserve_used_ + cost <= kReserve; }
+  /// How long a write that is proposed now will take at least. One slow round trip does not count.
+  [[nodiscard]] Duration delay() const { return delay_; }
+  /// False if no write was applied lately. Then writes wait for a leader or a disk, not for each other.
+  [[nodiscard]] bool is_advancing(Instant now) const;
+
+  /// The write counts until it or a later one is applied, also after its caller has given up.
+  void add(uint64_t sequence, uint64_t cost, bool uses_reserve);
+  /// The writes up to this one were just proposed for the first time.
+  void on_proposed(uint64_t sequence, Instant now);
+  /// Writes wait for room.
+  void on_full() { was_full_ = true; }
+  /// An entry was applied. It may have writes of all members.
+  void on_entry_applied(uint64_t cost) { applied_ += cost; }
+  void on_write_applied(uint64_t sequence, Instant now);
+  /// Forgets the writes under way, because the log may lack them.
+  void clear();
+
+ private:
+  struct Write {
+    uint64_t sequence, cost;
+    bool uses_reserve;
+  };
+  struct TimedWrite {
+    uint64_t sequence;
+    Instant proposed;
+  };
+  struct RoundTrip {
+    Duration took;
+    uint64_t applied;
+  };
+
+  [[nodiscard]] double target_seconds() const;
+  void measure(Duration took);
+  void update_fixed_delay(Duration took, double rate);
+
+  std::deque<Write> writes_;
+  uint64_t used_ = 0, reserve_used_ = 0;
+  std::optional<Instant> advanced_at_;
+
+  // The present round trip.
+  std::optional<TimedWrite> timed_;
+  uint64_t applied_ = 0, own_applied_ = 0, largest_applied_ = 0;
+  bool was_full_ = false;
+
+  double rate_ = kAssumedRate;
+  std::optional<Duration> fixed_delay_;
+  Duration last_took_, delay_;
+  /// The largest of the last round trips, which were all so slow that the window had to shrink.
+  std::optional<RoundTrip> slow_;
+};
+
+}  // namespace rallypoint::server
