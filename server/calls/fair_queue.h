@@ -83,6 +83,8 @@ class FairQueue {
     const auto it = lines_.find(sender);
     return it == lines_.end() ? 0 : it->second.items.size();
   }
+  /// Requires that the line has an item.
+  [[nodiscard]] const std::list<Item>& line_of(const Sender& sender) const { return lines_.at(sender).items; }
   /// True if this line or another one of its user has an item.
   [[nodiscard]] bool uses_share(const Sender& sender) const {
     return sender.user != 0 ? lines_of_user_.contains(sender.user) : lines_.contains(sender);

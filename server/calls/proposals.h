@@ -40,6 +40,12 @@ class Proposals {
   /// How long the writes of clients took until they were applied or timed out.
   [[nodiscard]] const Histogram::Picture& durations() const { return durations_; }
 
+  /// True if a v3 write of this size is part of a flood. Then the caller must refuse it, and need not encode
+  /// it.
+  bool refuse_at_once(const Call& call, size_t bytes, Instant deadline, WriteTraits traits) {
+    return !queue_.is_empty() && window_.is_advancing(now_) &&
+           queue_.refuse_at_once({call, Kind::kV3, {}, {}, deadline, now_, traits, proposal_cost(bytes)});
+  }
   /// `body`: an encoded pb::Command that has its body and no origin.
   void add(Call call, Kind kind, std::string body, Instant deadline, WriteTraits traits = {});
   /// For what is true only now, and would do harm behind what is proposed later: it is proposed once. If the
@@ -82,7 +88,7 @@ class Proposals {
 
   /// Drops the call's write if it waits in the queue, so that it cannot follow a later write of its client.
   /// Returns true then.
-  bool withdraw(const Call& call, Kind kind) { return queue_.withdraw(call, kind); }
+  bool withdraw(const Call& call, Kind kind) { return queue_.withdraw(call, kind, now_); }
   /// True if the call has a write of this kind that has passed the queue.
   [[nodiscard]] bool has(const Call& call, Kind kind) {
     const auto it = writes_.find_call(call);

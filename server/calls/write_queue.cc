@@ -11,6 +11,8 @@ namespace {
 /// Writes of this size have a line of their own, so that the small ones of their connection overtake them.
 constexpr uint64_t kBulkWriteCost = 64 << 10;
 constexpr Duration kRefusalMarginMax = Duration::millis(100);
+/// The line of a flood takes no write while its first one has waited this long.
+constexpr Duration kFloodWait = Duration::millis(100);
 /// A large write may go out of turn after this time. Then the lines get so many times its cost.
 constexpr Duration kOutOfTurnAfter = Duration::millis(250);
 constexpr uint64_t kOutOfTurnFactor = 3;
@@ -28,6 +30,41 @@ Duration timeout_of(const PendingWrite& write) {
 }
 
 }  // namespace
+
+bool WriteQueue::Failures::concern(const PendingWrite& write) const {
+  // A quick refusal would make a client that retries send even more.
+  return !write.traits.is_retried && write.traits.priority == WritePriority::kNormal &&
+         timeout_of(write).us <= 2 * longest_timeout.us;
+}
+
+void WriteQueue::note_failure(const PendingWrite& write, Instant now) {
+  if (write.traits.is_retried) return;
+  Failures& failures = failures_[sender_of(write)];
+  ++failures.count;
+  failures.last = now;
+  failures.longest_timeout = std::max(failures.longest_timeout, timeout_of(write));
+}
+
+bool WriteQueue::refuse_at_once(const PendingWrite& write) {
+  const auto found = failures_.find(sender_of(write));
+  if (found == failures_.end()) return false;
+  auto& [sender, failures] = *found;
+  if (failures.count < kFloodFailures || !failures.concern(write) || lines_.size_of(sender) == 0)
+    return false;
+  const Instant now = write.added;
+  const std::list<uint64_t>& line = lines_.line_of(sender);
+  if (now - writes_.find(line.front())->second.write.added < kFloodWait) return false;
+  if (!failures.floods_since) {
+    failures.floods_since = now;
+    for (const uint64_t number : line)
+      if (const auto it = writes_.find(number); failures.concern(it->second.write))
+        writes_.set_deadline(it, now);
+  }
+  failures.last = now;
+  note_overload(now);
+  ++overload_.refused_writes;
+  return true;
+}
 
 void WriteQueue::push(PendingWrite write) {
   const auto position = lines_.push(sender_of(write), writes_.next_number(), write.cost);
@@ -48,12 +85,7 @@ WaitingCalls<WriteQueue::Item>::Iterator WriteQueue::choose(Instant now) {
     owed_to_lines_ = kOutOfTurnFactor * oldest.cost;
     return writes_.begin();
   }
-  const std::list<uint64_t>& line = lines_.next_line();
-  auto it = writes_.find(line.front());
-  if (const auto turns = newest_first_.find(sender_of(it->second.write)); turns != newest_first_.end()) {
-    it = writes_.find(line.back());
-    if (--turns->second == 0) newest_first_.erase(turns);
-  }
+  const auto it = writes_.find(lines_.next_line().front());
   last_cost_ = it->second.write.cost;
   lines_.charge_line(last_cost_);
   owed_to_lines_ -= std::min(owed_to_lines_, last_cost_);
@@ -62,6 +94,10 @@ WaitingCalls<WriteQueue::Item>::Iterator WriteQueue::choose(Instant now) {
 
 std::optional<PendingWrite> WriteQueue::take_refused(Instant now, Duration delay) {
   if (!is_empty() && now - writes_.begin()->second.write.added >= kLongWait) note_overload(now);
+  std::erase_if(failures_, [&](const auto& line) {
+    return now - line.second.last > kLongWait ||
+           now - line.second.floods_since.value_or(now) > kFloodLastsMax;
+  });
   const Instant soonest = now + delay;
   for (auto it = writes_.find_expired(soonest); it != writes_.end(); it = writes_.find_expired(soonest)) {
     const PendingWrite& write = it->second.write;
@@ -71,9 +107,7 @@ std::optional<PendingWrite> WriteQueue::take_refused(Instant now, Duration delay
     }
     note_overload(now);
     ++overload_.refused_writes;
-    // The limit restores the order soon after a long flood.
-    size_t& turns = newest_first_[sender_of(write)];
-    turns = std::min(turns, lines_.size_of(sender_of(write)) / 8) + 1;
+    note_failure(write, now);
     return remove(it);
   }
   return std::nullopt;
@@ -85,17 +119,20 @@ std::optional<PendingWrite> WriteQueue::take_expired(Instant now) {
   return remove(it);
 }
 
-bool WriteQueue::withdraw(const Call& call, PendingWrite::Kind kind) {
+bool WriteQueue::withdraw(const Call& call, PendingWrite::Kind kind, Instant now) {
   const auto it = writes_.find_call(call);
   if (it == writes_.end() || it->second.write.kind != kind) return false;
-  remove(it);
+  const PendingWrite write = remove(it);
+  // A closed connection empties its line, and the next one may get its account.
+  if (lines_.size_of(sender_of(write)) == 0)
+    failures_.erase(sender_of(write));
+  else if (now - write.added >= kFloodWait)
+    note_failure(write, now);  // Its time may have run out in the client.
   return true;
 }
 
 PendingWrite WriteQueue::remove(WaitingCalls<Item>::Iterator it) {
-  const Sender sender = sender_of(it->second.write);
-  lines_.erase(sender, it->second.position);
-  if (!newest_first_.empty() && lines_.size_of(sender) == 0) newest_first_.erase(sender);
+  lines_.erase(sender_of(it->second.write), it->second.position);
   return writes_.take(it).write;
 }
 

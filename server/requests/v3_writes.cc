@@ -81,6 +81,8 @@ std::string encode_write_command(const pb::V3Write& body, std::string_view reque
 void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& context) {
   if (!write.temporary_key.empty()) drop_wide_final_ranges(write, context.machine.v3().keyspace());
   const WriteTraits traits = traits_of(write);
+  if (queues_.proposals.refuse_at_once(write.call, write.message.size(), deadline, traits))
+    return queues_.replies.fail(write.call, Status::of(Reason::kTooManyRequests), context.at);
   pb::V3Write body;
   body.set_kind(static_cast<uint32_t>(write.kind));
   if (!write.secret.empty()) body.set_secret(write.secret);

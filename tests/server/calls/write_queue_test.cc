@@ -35,8 +35,11 @@ class OverloadedMember : public testing::Test {
     const uint64_t first_connection = (&writer == &flood ? 1000 : 0);
     for (int i = 0; i < count; ++i) {
       const Account account = accounts[first_connection + writer.sent++ % writer.connections];
-      proposals.add({.token = calls.size(), .account = account, .user = writer.user}, writer.kind,
-                    command.SerializeAsString(), now + writer.timeout, writer.traits);
+      const Call call{.token = calls.size(), .account = account, .user = writer.user};
+      if (proposals.refuse_at_once(call, writer.bytes, now + writer.timeout, writer.traits))
+        ++writer.refused;
+      else
+        proposals.add(call, writer.kind, command.SerializeAsString(), now + writer.timeout, writer.traits);
       calls.emplace_back(&writer, now);
     }
   }
@@ -89,6 +92,8 @@ TEST_F(OverloadedMember, AFloodIsRefusedAndDelaysNeitherOthersNorWhatFollows) {
   EXPECT_EQ(flood.timed_out + other.timed_out + other.refused, 0U);
   EXPECT_LT(other.slowest, Duration::millis(250));
   EXPECT_TRUE(proposals.overload().is_overloaded);
+  EXPECT_TRUE(std::ranges::is_sorted(flood.applied));
+  run(500);
   send(flood, 1);
   run(200);
   EXPECT_EQ(std::ranges::count(flood.applied, calls.size() - 1), 1);
@@ -96,6 +101,17 @@ TEST_F(OverloadedMember, AFloodIsRefusedAndDelaysNeitherOthersNorWhatFollows) {
   EXPECT_FALSE(proposals.overload().is_overloaded);
   EXPECT_EQ(proposals.overload().refused_writes, flood.refused);
   EXPECT_EQ(accounts.pools->used(Pool::kWaiting), 0U);
+}
+
+TEST_F(OverloadedMember, WritesWithLittleTimeDoNotFailABurstWithMore) {
+  send(flood, 2000);
+  flood.timeout = Duration::millis(200);
+  run(500, 5);
+  flood.timeout = Duration::seconds(5);
+  send(flood, 2000);
+  run(5000);
+  EXPECT_EQ(flood.refused, 250U);
+  EXPECT_EQ(flood.applied.size(), 4000U);
 }
 
 TEST_F(OverloadedMember, AUserGainsNothingByMoreConnections) {
