@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <map>
+#include <optional>
 #include <utility>
 
 #include "client/cli/text.h"
@@ -34,6 +35,32 @@ class KeyCursor {
   [[nodiscard]] virtual bool has_value(const mvccpb::KeyValue& pair, const std::string& value) const {
     return pair.value() == value;
   }
+};
+
+/// Lets several cursors advance together. Without a cursor, it has no keys.
+class CursorHead {
+ public:
+  explicit CursorHead(KeyCursor* cursor) : cursor_(cursor) {}
+
+  /// Reads the next pair if the last one was taken. Lowers `first_key` to the key of the waiting pair.
+  Status offer(std::optional<std::string>& first_key) {
+    if (cursor_ != nullptr && pair_ == nullptr) {
+      const auto next = cursor_->next();
+      if (!next.is_ok()) return next.status();
+      pair_ = *next;
+      if (pair_ == nullptr) cursor_ = nullptr;
+    }
+    if (pair_ != nullptr && (!first_key || pair_->key() < *first_key)) first_key = pair_->key();
+    return Status::ok();
+  }
+  /// Returns null unless the waiting pair has this key. The pair is valid until the next offer().
+  mvccpb::KeyValue* take(const std::string& key) {
+    return pair_ != nullptr && pair_->key() == key ? std::exchange(pair_, nullptr) : nullptr;
+  }
+
+ private:
+  KeyCursor* cursor_;
+  mvccpb::KeyValue* pair_ = nullptr;
 };
 
 class ClusterCursor final : public KeyCursor {
@@ -92,8 +119,8 @@ class ClusterCursor final : public KeyCursor {
 /// value, and a second pass fetches only the values that the plan needs.
 class BackupCursor final : public KeyCursor {
  public:
-  BackupCursor(const RevertRequest& request, std::string path, ProgressLine& progress)
-      : request_(request), path_(std::move(path)), progress_(progress) {}
+  BackupCursor(const RevertRequest& request, int64_t revision, std::string path, ProgressLine& progress)
+      : request_(request), revision_(revision), path_(std::move(path)), progress_(progress) {}
 
   /// Returns the revision of the keys.
   Result<int64_t> load() {
@@ -106,11 +133,12 @@ class BackupCursor final : public KeyCursor {
         [&](const mvccpb::KeyValue& pair, bool is_delete) { return see(pair, is_delete); });
     if (!compacted.is_ok()) return compacted.status();
     const int64_t last = std::max({info_.revision, *compacted, int64_t{1}});
-    if (request_.revision == 0) return last;
-    if (request_.revision >= *compacted && request_.revision <= last) return request_.revision;
+    if (revision_ == 0) return last;
+    if (revision_ >= *compacted && revision_ <= last) return revision_;
     return Status::failed_precondition(
-        fmt::format("{} has the revisions {} to {}, but not {}; choose one of them, or leave out --rev",
-                    path_, std::max<int64_t>(*compacted, 1), last, request_.revision));
+        fmt::format("{} has the revisions {} to {}, but not {}; choose one of them, or leave out {}", path_,
+                    std::max<int64_t>(*compacted, 1), last, revision_,
+                    request_.undone_revision != 0 ? "--undo" : "--rev"));
   }
 
   Result<mvccpb::KeyValue*> next() override {
@@ -169,7 +197,7 @@ class BackupCursor final : public KeyCursor {
 
   Status see(const mvccpb::KeyValue& pair, bool is_delete) {
     progress_.show("Reading the keys from the backup");
-    const bool is_later = request_.revision != 0 && pair.mod_revision() > request_.revision;
+    const bool is_later = revision_ != 0 && pair.mod_revision() > revision_;
     if (is_later || !is_in_range(pair.key())) return Status::ok();
     if (is_delete)
       keys_.erase(pair.key());
@@ -179,6 +207,7 @@ class BackupCursor final : public KeyCursor {
   }
 
   const RevertRequest& request_;
+  const int64_t revision_;  ///< 0 means the last one.
   const std::string path_;
   ProgressLine& progress_;
   storage::PosixFileSystem files_;
@@ -193,25 +222,25 @@ class RevertPlanner {
   RevertPlanner(Session& session, const RevertRequest& request, RevertPlan& plan)
       : session_(session), request_(request), plan_(plan) {}
 
-  Status compare(KeyCursor& wanted_keys, ProgressLine& progress) {
+  /// `undone_keys` are the keys at RevertRequest::undone_revision. It is null if there is none.
+  Status compare(KeyCursor& wanted_keys, KeyCursor* undone_keys, ProgressLine& progress) {
     ClusterCursor seen_keys(session_, request_, 0);
-    auto wanted = wanted_keys.next();
-    if (!wanted.is_ok()) return wanted.status();
-    auto seen = seen_keys.next();
-    plan_.seen_revision = seen_keys.revision();
-    for (size_t count = 1; wanted.is_ok() && seen.is_ok() && (*wanted != nullptr || *seen != nullptr);
-         ++count) {
-      const int order = *wanted == nullptr ? 1
-                        : *seen == nullptr ? -1
-                                           : (*wanted)->key().compare((*seen)->key());
-      RALLY_RETURN_IF_ERROR(add(wanted_keys, order <= 0 ? *wanted : nullptr, order >= 0 ? *seen : nullptr));
-      if (order <= 0) wanted = wanted_keys.next();
-      if (order >= 0) seen = seen_keys.next();
+    CursorHead wanted_head(&wanted_keys), undone_head(undone_keys), seen_head(&seen_keys);
+    for (size_t count = 1;; ++count) {
+      std::optional<std::string> key;
+      for (CursorHead* head : {&wanted_head, &undone_head, &seen_head})
+        RALLY_RETURN_IF_ERROR(head->offer(key));
+      if (count == 1) plan_.seen_revision = seen_keys.revision();
+      if (!key) return decide_all();
       if (count % kRevertPageKeysFirst == 0) progress.show(fmt::format("Compared {} keys", count));
+      mvccpb::KeyValue* wanted = wanted_head.take(*key);
+      const mvccpb::KeyValue* undone = undone_head.take(*key);
+      const mvccpb::KeyValue* seen = seen_head.take(*key);
+      if (undone_keys == nullptr)
+        RALLY_RETURN_IF_ERROR(add(wanted_keys, wanted, seen, seen != nullptr));
+      else if (revision_of(wanted) != revision_of(undone))
+        RALLY_RETURN_IF_ERROR(add(wanted_keys, wanted, seen, !is_same(*undone_keys, undone, seen)));
     }
-    RALLY_RETURN_IF_ERROR(wanted.status());
-    RALLY_RETURN_IF_ERROR(seen.status());
-    return decide_all();
   }
 
  private:
@@ -220,11 +249,28 @@ class RevertPlanner {
     std::string value;
     int64_t seen_lease = 0;
     bool has_equal_value = false;
+    bool needs_option = false;  ///< The write would destroy a change that the user has not named.
   };
 
-  /// One of the pairs is null if the key exists only on the other side.
-  Status add(const KeyCursor& wanted_keys, mvccpb::KeyValue* wanted, const mvccpb::KeyValue* seen) {
+  /// In these functions, a pair is null if its side lacks the key.
+  static int64_t revision_of(const mvccpb::KeyValue* pair) {
+    return pair == nullptr ? 0 : pair->mod_revision();
+  }
+
+  /// It ignores revisions, so that several changes of a key can be undone one after the other.
+  static bool is_same(const KeyCursor& keys, const mvccpb::KeyValue* pair, const mvccpb::KeyValue* seen) {
+    if (pair == nullptr || seen == nullptr) return pair == seen;
+    return pair->lease() == seen->lease() && keys.has_value(*pair, seen->value());
+  }
+
+  Status add(const KeyCursor& wanted_keys, mvccpb::KeyValue* wanted, const mvccpb::KeyValue* seen,
+             bool needs_option) {
+    if (is_same(wanted_keys, wanted, seen)) {
+      ++plan_.equal;
+      return Status::ok();
+    }
     Difference difference;
+    difference.needs_option = needs_option;
     RevertWrite& write = difference.write;
     write.fate = seen == nullptr     ? KeyFate::kRestore
                  : wanted == nullptr ? KeyFate::kDelete
@@ -240,10 +286,6 @@ class RevertPlanner {
       write.wanted_revision = wanted->mod_revision();
       write.lease = wanted->lease();
       difference.value = std::move(*wanted->mutable_value());
-    }
-    if (difference.has_equal_value && write.lease == difference.seen_lease) {
-      ++plan_.equal;
-      return Status::ok();
     }
     undecided_bytes_ += std::ssize(difference.value);
     undecided_.push_back(std::move(difference));
@@ -267,8 +309,10 @@ class RevertPlanner {
 
   [[nodiscard]] KeyFate fate_of(const Difference& difference, bool is_orphaned) const {
     const RevertWrite& write = difference.write;
-    if (write.fate == KeyFate::kDelete && !request_.delete_newer) return KeyFate::kKeepNewer;
-    if (write.fate == KeyFate::kOverwrite && !request_.overwrite) return KeyFate::kKeepChanged;
+    if (difference.needs_option) {
+      if (write.fate == KeyFate::kDelete && !request_.delete_newer) return KeyFate::kKeepNewer;
+      if (write.fate != KeyFate::kDelete && !request_.overwrite) return KeyFate::kKeepChanged;
+    }
     if ((write.lease != 0 || difference.seen_lease != 0) && !request_.leased) return KeyFate::kKeepLeased;
     return is_orphaned && !request_.orphaned ? KeyFate::kKeepOrphaned : write.fate;
   }
@@ -305,11 +349,17 @@ class RevertPlanner {
 
 Status plan_from_backup(Session& session, const RevertRequest& request, const std::string& path,
                         RevertPlan& plan, ProgressLine& progress) {
-  BackupCursor backup(request, path, progress);
+  BackupCursor backup(request, request.revision, path, progress);
   const auto revision = backup.load();
   if (!revision.is_ok()) return revision.status();
   plan.wanted_revision = *revision;
-  RALLY_RETURN_IF_ERROR(RevertPlanner(session, request, plan).compare(backup, progress));
+  BackupCursor undone(request, request.undone_revision, path, progress);
+  const bool undoes = request.undone_revision != 0;
+  if (undoes) {
+    if (const auto loaded = undone.load(); !loaded.is_ok()) return loaded.status();
+  }
+  RALLY_RETURN_IF_ERROR(
+      RevertPlanner(session, request, plan).compare(backup, undoes ? &undone : nullptr, progress));
   return request.dry_run ? Status::ok() : backup.fetch_values(plan);
 }
 
@@ -364,7 +414,9 @@ Result<RevertPlan> plan_revert(Session& session, const RevertRequest& request, P
   RevertPlan plan{ValueSpool(request.temporary_folders), request.revision};
   if (request.backup.empty()) {
     ClusterCursor history(session, request, request.revision);
-    RALLY_RETURN_IF_ERROR(RevertPlanner(session, request, plan).compare(history, progress));
+    ClusterCursor undone(session, request, request.undone_revision);
+    KeyCursor* undone_keys = request.undone_revision != 0 ? &undone : nullptr;
+    RALLY_RETURN_IF_ERROR(RevertPlanner(session, request, plan).compare(history, undone_keys, progress));
     return plan;
   }
   const auto input = storage::BackupInput::open(request.backup, request.temporary_folders);

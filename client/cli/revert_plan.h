@@ -25,6 +25,9 @@ struct RevertRequest {
   std::string key, range_end;
   int64_t revision = 0;  ///< With a backup, 0 means its last revision.
   std::string backup;    ///< Empty for the cluster's history.
+  /// If it is not 0, it is `revision` + 1, and only the keys that it has changed return. They need the next
+  /// two options only if they have changed again.
+  int64_t undone_revision = 0;
   bool overwrite = false, delete_newer = false, leased = false, orphaned = false;
   bool dry_run = false;  ///< The plan gets no values.
   std::vector<std::string> temporary_folders;

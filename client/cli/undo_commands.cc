@@ -98,10 +98,7 @@ struct HistoryOptions {
 };
 
 std::string undo_command(const Context& c, const KeySelection& selection, const RevisionSummary& change) {
-  Words options = {fmt::format("--rev={}", change.revision - 1)};
-  if (change.updated > 0) options.emplace_back("--overwrite");
-  if (change.created > 0) options.emplace_back("--delete-newer");
-  return command_for_same_keys(c, selection, "revert", std::move(options));
+  return command_for_same_keys(c, selection, "revert", {fmt::format("--undo={}", change.revision)});
 }
 
 void print_history_json(Context& c, const KeySelection& selection, const KeyHistory& history) {
@@ -128,7 +125,7 @@ void print_history_table(Context& c, const HistoryOptions& options, const KeyHis
   // The likeliest mistake is the newest of the changes that destroyed the most.
   const RevisionSummary& worst = *std::ranges::max_element(
       history.revisions, {}, [](const RevisionSummary& change) { return change.deleted + change.updated; });
-  c.out << fmt::format("\nTo return to the state before revision {}:\n  {}\n", worst.revision,
+  c.out << fmt::format("\nTo undo revision {}:\n  {}\n", worst.revision,
                        undo_command(c, options.selection, worst));
 }
 
@@ -221,8 +218,10 @@ void print_tally(const Context& c, std::ostream& out, std::string_view line, con
 
 void print_plan(const Context& c, std::ostream& out, const RevertRequest& request, const RevertPlan& plan) {
   const std::string source = request.backup.empty() ? "" : " of the backup " + visible(request.backup);
-  out << fmt::format("Plan to return to revision {}{}. The cluster is at revision {}.\n",
-                     plan.wanted_revision, source, plan.seen_revision);
+  const bool undoes = request.undone_revision != 0;
+  out << fmt::format("Plan to {} revision {}{}. The cluster is at revision {}.\n",
+                     undoes ? "undo" : "return to", undoes ? request.undone_revision : plan.wanted_revision,
+                     source, plan.seen_revision);
   for (const FateText& text : kFateTexts) print_tally(c, out, text.line, plan.of(text.fate));
   if (plan.equal > 0) out << "Already as wanted: " << number_of_keys(plan.equal) << ".\n";
   if (plan.with_lease > 0) out << number_of_keys(plan.with_lease) << " will end with the original lease.\n";
@@ -306,9 +305,9 @@ void print_nothing_to_revert(Context& c, const RevertRequest& request, const Rev
   if (std::ranges::any_of(plan.fates, [](const KeyTally& tally) { return tally.count > 0; })) return;
   if (plan.equal == 0 && request.range_end.empty())
     c.out << "--prefix selects all keys that begin like this.\n";
-  if (request.revision > 1)
-    c.out << fmt::format("Revision {} includes its own change. To undo that change, use --rev={}.\n",
-                         request.revision, request.revision - 1);
+  if (request.revision > 1 && request.undone_revision == 0)
+    c.out << fmt::format("Revision {0} includes its own change. To undo that change, use --undo={0}.\n",
+                         request.revision);
 }
 
 Outcome carry_out_revert(Context& c, const RevertOptions& options, const RevertPlan& plan) {
@@ -340,9 +339,15 @@ Outcome revert_keys(Context& c, RevertOptions options) {
   RevertRequest& request = options.request;
   const auto range = selected_range(c, options.selection, "revert");
   if (!range.is_ok()) return Outcome::bad_arguments(range.status().message());
+  if (request.undone_revision != 0) {
+    if (request.revision != 0)
+      return Outcome::bad_arguments("revert takes either --undo or --rev",
+                                    "--undo takes back one revision, and --rev all that follow one.");
+    request.revision = request.undone_revision - 1;
+  }
   if (request.revision == 0 && request.backup.empty())
     return Outcome::bad_arguments(
-        "revert needs --rev or --from-backup",
+        "revert needs --undo, --rev or --from-backup",
         "This lists the revisions: " + command_for_same_keys(c, options.selection, "history", {}));
   request.key = range->key;
   request.range_end = range->end;
@@ -360,7 +365,8 @@ Run declare_revert(CLI::App& app) {
   const auto options = std::make_shared<RevertOptions>();
   RevertRequest& request = options->request;
   add_range_flags(app, options->selection.prefix, options->selection.from_key);
-  add_number(app, "--rev", request.revision, "Return to this revision. To undo revision N, name N-1.", 1);
+  add_number(app, "--undo", request.undone_revision, "Take back only what this revision changed.", 2);
+  add_number(app, "--rev", request.revision, "Return all selected keys to this revision.", 1);
   add_text(app, "--from-backup", request.backup,
            "Take the keys from this backup, by default from its last revision. The name - means the standard "
            "input.",
@@ -379,22 +385,23 @@ Run declare_revert(CLI::App& app) {
 }  // namespace
 
 std::vector<Command> undo_commands() {
-  return {{"history", "[key] [range_end]", "Lists the recent revisions that changed keys.",
-           "Each line counts the selected keys that one revision created, updated and deleted. The newest is "
-           "first. Without a key, all keys are selected. It also prints the revert command that undoes the "
-           "largest change.",
-           "rallypoint history\n"
-           "rallypoint history config/port\n"
-           "rallypoint history --prefix jobs/ --deletes --min-keys=100",
-           declare_key_history},
-          {"revert", "<key> [range_end]", "Returns keys to a revision or to a backup.",
-           "It shows what it will change and asks. By default it only brings back missing keys that had no "
-           "lease. It uses ordinary writes, and skips a key that another client changes meanwhile. After an "
-           "interruption, run it again.",
-           "rallypoint revert --prefix '' --rev=1199           # undoes a delete at 1200\n"
-           "rallypoint revert config/port --rev=40 --overwrite\n"
-           "rallypoint revert --prefix jobs/ --from-backup=backup.db.gz --dry-run",
-           declare_revert}};
+  return {
+      {"history", "[key] [range_end]", "Lists the recent revisions that changed keys.",
+       "Each line counts the selected keys that one revision created, updated and deleted. The newest is "
+       "first. Without a key, all keys are selected. It also prints the revert command that undoes the "
+       "largest change.",
+       "rallypoint history\n"
+       "rallypoint history config/port\n"
+       "rallypoint history --prefix jobs/ --deletes --min-keys=100",
+       declare_key_history},
+      {"revert", "<key> [range_end]", "Undoes a change, or returns keys to an old state.",
+       "It shows what it will change and asks. By default, --undo skips keys that have changed again, --rev "
+       "and --from-backup only bring back missing keys, and all skip keys with a lease. It uses ordinary "
+       "writes, and skips a key that another client changes meanwhile. After an interruption, run it again.",
+       "rallypoint revert --prefix '' --undo=1200\n"
+       "rallypoint revert config/port --rev=40 --overwrite\n"
+       "rallypoint revert --prefix jobs/ --from-backup=backup.db.gz --dry-run",
+       declare_revert}};
 }
 
 }  // namespace rallypoint::client::cli

@@ -207,7 +207,7 @@ def test_undoing_a_delete(machines: Machines) -> None:
     machines.found()
     first = machines.nodes["a"]
     V3(first).put("config/k", "v")
-    machines.variables["REV"] = f"{V3(first).revision()} --yes"  # There is no terminal.
+    machines.variables["REV"] = f"{V3(first).revision() + 1} --yes"  # There is no terminal.
     machines.execute("rallypoint del --prefix config/", first)
     machines.run("Keys were deleted")
     assert V3(first).get("config/k") == "v"

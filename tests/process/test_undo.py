@@ -101,6 +101,44 @@ def test_the_command_that_history_prints_undoes_the_delete_of_all_keys(store: St
     assert store.api.revision() == revision
 
 
+@pytest.mark.parametrize("source", ["history", "backup"])
+def test_the_advised_undo_keeps_all_later_writes(store: Store, tmp_path: Path, source: str) -> None:
+    """A key's name says what the mistake did to it, and what another client did later."""
+    mistakes, sequels = ("created", "updated", "deleted", "spared"), ("left", "put", "removed")
+    old = {f"{mistake}/{sequel}": "old" for mistake in mistakes[1:] for sequel in sequels}
+    store.fill(old)
+    keys = [f"{mistake}/{sequel}" for mistake in mistakes[:2] for sequel in sequels]
+    puts = [{"request_put": {"key": encode(key), "value": encode("bad")}} for key in keys]
+    delete = {"request_delete_range": {"key": encode("deleted/"), "range_end": encode("deleted0")}}
+    store.api.post("/kv/txn", {"success": [*puts, delete]})
+    later = {f"{mistake}/put": "later" for mistake in mistakes} | {"new": "later"}
+    store.fill(later)
+    for mistake in mistakes:
+        store.api.delete(f"{mistake}/removed")
+    listing, options = store.cli.ok("history"), ["--yes"]
+    if source == "backup":
+        store.cli.ok("snapshot", "save", str(tmp_path / "backup"))
+        store.api.compact(store.api.revision())
+        options.append(f"--from-backup={tmp_path}/backup")
+
+    report = json.loads(store.follow(listing, "revert", *options, "-w", "json"))
+    assert planned(report) == {"restore": 2, "overwrite": 1, "delete": 1, "skip_changed": 3, "skip_newer": 1}
+    as_before = ("updated/left", "deleted/left", "deleted/removed", "spared/left")
+    assert store.pairs() == later | dict.fromkeys(as_before, "old")
+    assert "Nothing to change" in store.follow(listing, "revert", *options)
+    store.follow(listing, "revert", *options, "--overwrite", "--delete-newer")
+    del old["spared/removed"]
+    assert store.pairs() == old | {"spared/put": "later", "new": "later"}
+
+
+def test_the_changes_of_a_key_are_undone_one_after_the_other(store: Store) -> None:
+    for value in "123":
+        store.fill({"key": value})
+    for row, value in zip(store.json("history")["revisions"], ("2", "1", None), strict=True):
+        store.follow(row["undo"], "revert", "--yes")
+        assert store.pairs().get("key") == value
+
+
 @pytest.mark.parametrize("key", ["it's $HOME; *", "-dash", "line\nfeed\x1b'\\"])
 def test_the_printed_command_survives_a_shell(store: Store, key: str) -> None:
     store.fill({key: "good"})
@@ -210,6 +248,8 @@ def test_wrong_arguments_name_the_remedy(store: Store, tmp_path: Path) -> None:
         (["--rev=1"], 128, "needs one argument"),
         (["", "--rev=1"], 128, "--prefix '' selects all keys"),
         (["b", "a", "--rev=1"], 128, "must sort after"),
+        (["key", "--rev=1", "--undo=2"], 128, "either --undo or --rev"),
+        (["key", f"--undo={revision + 2}"], 1, "future revision"),
         (["key", "--rev=1"], 1, "revision 1 is compacted"),
         (["key", f"--rev={revision + 9}"], 1, "future revision"),
         (["key", f"--from-backup={tmp_path}/none"], 1, "can't read"),
@@ -217,7 +257,7 @@ def test_wrong_arguments_name_the_remedy(store: Store, tmp_path: Path) -> None:
     ]:
         ended, _, err = store.cli("revert", "--yes", *arguments)
         assert (ended, text in err) == (code, True), err
-    assert f"use --rev={revision}" in store.cli.ok("revert", "key", f"--rev={revision + 1}")
+    assert f"use --undo={revision + 1}" in store.cli.ok("revert", "key", f"--rev={revision + 1}")
     store.follow(store.follow(store.cli("revert", "key")[2], "history"), "revert", "--yes")
     assert store.pairs() == {"key": "value"}
 
@@ -356,7 +396,7 @@ def test_a_user_needs_only_the_rights_on_the_prefix(make_cluster: MakeCluster) -
     ]:
         store.cli.ok(*line.split())
     ann = Cli(store.cli.program, store.cli.endpoints, RALLYPOINT_USER="ann:secret")
-    assert "--rev=2" in ann.ok("history", "--prefix", "own/")
+    assert "--undo=3" in ann.ok("history", "--prefix", "own/")
     assert "Reverted 1 of 1 key" in ann.ok("revert", "--prefix", "own/", *options)
     for refused in (["history"], ["revert", *EVERYTHING, *options], ["revert", "--prefix", "read/", *options]):
         code, out, err = ann(*refused)
