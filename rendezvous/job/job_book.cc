@@ -62,8 +62,8 @@ const v1::Verdict* JobBook::suspected_verdict(std::string_view job) const {
 
 std::vector<const Job*> JobBook::failed_since(int64_t since_us, size_t most) const {
   std::vector<const Job*> failed;
-  for (auto it = ended_.rbegin(); it != ended_.rend() && it->first >= since_us && most-- != 0; ++it)
-    if (const Job* job = find(it->second); job->row().state() == v1::JOB_FAILED) failed.push_back(job);
+  for (auto it = failed_.rbegin(); it != failed_.rend() && it->first >= since_us && most-- != 0; ++it)
+    failed.push_back(find(it->second));
   return failed;
 }
 
@@ -104,6 +104,7 @@ void JobBook::changed(Jobs::iterator it) {
   move_in(deadlines_, id, entry.deadline, entry.job->next_deadline());
   if (entry.ended == 0 && entry.job->row().ended_us() != 0) just_ended_.emplace_back(id);
   move_in(ended_, id, entry.ended, entry.job->row().ended_us());
+  move_in(failed_, id, entry.failed, entry.state == v1::JOB_FAILED ? entry.ended : 0);
   move_in(queued_, id, entry.queued, entry.job->queue_deadline());
   const uint64_t bytes = entry.job->ended_bytes();
   if (bytes != 0 && entry.bytes == 0) not_ended_.erase(id);
@@ -131,6 +132,7 @@ void JobBook::forget(Jobs::iterator it) {
   forgotten_.push_back(it->first);
   deadlines_.erase({it->second.deadline, it->first});
   ended_.erase({it->second.ended, it->first});
+  failed_.erase({it->second.failed, it->first});
   queued_.erase({it->second.queued, it->first});
   not_ended_.erase(it->first);
   ended_bytes_ -= it->second.bytes;
@@ -404,6 +406,7 @@ Status JobBook::read_rows(const storage::EngineView& view) {
   rows_.set_version(version_);
   deadlines_.clear();
   ended_.clear();
+  failed_.clear();
   queued_.clear();
   not_ended_.clear();
   ended_bytes_ = open_bytes_ = world_.counting_nodes = 0;

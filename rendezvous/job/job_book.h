@@ -87,7 +87,7 @@ class JobBook final : public Part {
   [[nodiscard]] const Job* find(std::string_view job) const;
   /// The verdict on the hang that is suspected in the job; null = none is.
   [[nodiscard]] const v1::Verdict* suspected_verdict(std::string_view job) const;
-  /// The jobs that have failed at `since_us` or later, newest first. It looks at the last `most` jobs that have ended.
+  /// The last `most` jobs that have failed at `since_us` or later, newest first.
   [[nodiscard]] std::vector<const Job*> failed_since(int64_t since_us, size_t most) const;
   /// The answer for a job that find() does not know.
   static Answer none(std::string_view job);
@@ -112,6 +112,7 @@ class JobBook final : public Part {
     std::unique_ptr<Job> job;
     int64_t deadline = 0;  ///< its entry in deadlines_; 0 = none
     int64_t ended = 0;     ///< its entry in ended_; 0 = none
+    int64_t failed = 0;    ///< its entry in failed_; 0 = none
     int64_t queued = 0;    ///< its entry in queued_; 0 = none
     uint64_t bytes = 0;    ///< its part of ended_bytes_
     uint64_t open_bytes = 0;  ///< its part of open_bytes_
@@ -170,6 +171,7 @@ class JobBook final : public Part {
   std::vector<std::string> just_ended_;
   ByTime deadlines_;
   ByTime ended_;
+  ByTime failed_;                        ///< a part of ended_
   ByTime queued_;                        ///< by Job::queue_deadline()
   std::set<std::string_view> not_ended_;
   uint64_t ended_bytes_ = 0;             ///< of jobs, without their runs

@@ -1,5 +1,8 @@
 #include "server/node/monitor.h"
 
+#include <algorithm>
+#include <tuple>
+
 #include "rendezvous/job/job_book.h"
 #include "rendezvous/series.pb.h"
 #include "server/node/limit_metrics.h"
@@ -19,6 +22,26 @@ bool waits_or_runs(v1::JobState state) {
 }
 
 }  // namespace
+
+struct Monitor::Candidate {
+  Candidate(const rendezvous::Job& of, Instant cluster_time, bool followed)
+      : job(&of), is_followed(followed), created_us(of.row().created_wall_us()) {
+    const rendezvous::JobFigures figures = rendezvous::measure_job(of, cluster_time);
+    trouble = figures.trouble;
+    has_restarted = figures.restarts != 0;
+  }
+
+  [[nodiscard]] bool is_healthy() const { return trouble == v1::JobSummary::NONE && !has_restarted; }
+  /// Among equals, a job keeps its series, so that they are not broken. The youngest gives way first, so that
+  /// the trials of a sweep displace each other.
+  [[nodiscard]] auto urgency() const { return std::tuple(trouble, has_restarted, is_followed, -created_us); }
+
+  const rendezvous::Job* job;
+  v1::JobSummary::Trouble trouble = v1::JobSummary::NONE;
+  bool has_restarted = false;  ///< A restart can begin and end between two samples.
+  bool is_followed;
+  int64_t created_us;
+};
 
 void Monitor::sample(const ClusterView& view, const rendezvous::JobBook* jobs, Instant cluster_time) {
   const std::unique_lock lock(mutex_, std::try_to_lock);
@@ -46,17 +69,20 @@ JobCensus Monitor::sample_jobs(const rendezvous::JobBook& jobs, Instant now, Ins
     census.by_state[number] = jobs.count(state);
     if (waits_or_runs(state)) begun += jobs.count(state);
   }
-  std::erase_if(followed_, [&](const std::string& id) {
-    const rendezvous::Job* job = jobs.find(id);
-    return job == nullptr || !waits_or_runs(job->row().state());
-  });
-  find_new_jobs(jobs, begun);
+  std::vector<Candidate> chosen = choose_jobs(jobs, begun, cluster_time);
   for (const rendezvous::Job* job :
        jobs.failed_since(rendezvous::just_failed_since_us(cluster_time), kJobsMax))
     census.just_failed.push_back(job->row().id());
   census.omitted = begun - followed_.size();
-  for (const std::string& id : followed_) {
-    const rendezvous::Job& job = *jobs.find(id);
+  std::set<std::string, std::less<>> preferred(census.just_failed.begin(), census.just_failed.end());
+  for (const Candidate& candidate : chosen)
+    if (!candidate.is_healthy()) preferred.insert(candidate.job->row().id());
+  series_.prefer(std::move(preferred));
+  // Healthy jobs come first, so that the one that was displaced has the oldest sample when room is needed.
+  std::ranges::reverse(chosen);
+  for (const Candidate& candidate : chosen) {
+    const rendezvous::Job& job = *candidate.job;
+    const std::string& id = job.row().id();
     const rendezvous::JobFigures figures = rendezvous::measure_job(job, cluster_time);
     census.measured.emplace_back(id, figures);
     const rendezvous::Progress::Steps& steps = figures.steps;
@@ -72,18 +98,32 @@ JobCensus Monitor::sample_jobs(const rendezvous::JobBook& jobs, Instant now, Ins
          .steps = {steps.lowest, steps.median, steps.highest},
          .ages = {age(steps.lowest_since_us), age(steps.median_since_us), age(steps.highest_since_us)}});
   }
+  std::ranges::sort(census.measured, [](const auto& a, const auto& b) { return a.first < b.first; });
   return census;
 }
 
-void Monitor::find_new_jobs(const rendezvous::JobBook& jobs, size_t begun) {
+std::vector<Monitor::Candidate> Monitor::choose_jobs(const rendezvous::JobBook& jobs, size_t begun,
+                                                     Instant cluster_time) {
+  std::vector<Candidate> candidates;
+  const auto consider = [&](std::string_view id, bool is_followed) {
+    const rendezvous::Job* job = jobs.find(id);
+    if (job != nullptr && waits_or_runs(job->row().state()))
+      candidates.emplace_back(*job, cluster_time, is_followed);
+  };
+  for (const std::string& id : followed_) consider(id, true);
   const auto& ids = jobs.unfinished();
   auto it = ids.upper_bound(searched_until_);
-  for (size_t left = std::min(ids.size(), kSearchedJobsMax);
-       left > 0 && followed_.size() < std::min(begun, kJobsMax); --left, ++it) {
+  for (size_t left = std::min(ids.size(), kSearchedJobsMax); left > 0 && candidates.size() < begun;
+       --left, ++it) {
     if (it == ids.end()) it = ids.begin();
-    if (waits_or_runs(jobs.find(*it)->row().state())) followed_.emplace(*it);
+    if (!followed_.contains(*it)) consider(*it, false);
     searched_until_ = *it;
   }
+  std::ranges::sort(candidates, std::greater(), &Candidate::urgency);
+  while (candidates.size() > kJobsMax) candidates.pop_back();
+  followed_.clear();
+  for (const Candidate& candidate : candidates) followed_.insert(candidate.job->row().id());
+  return candidates;
 }
 
 Result<Bytes> Monitor::read_series(const auth::Policy& policy, auth::Caller caller,

@@ -28,7 +28,8 @@ struct JobCensus;
 
 class Monitor {
  public:
-  /// Further jobs have no series until one of these ends. Queued jobs never have any.
+  /// Further jobs have no series until one of these ends or has less trouble than they. Queued jobs never
+  /// have any.
   static constexpr size_t kJobsMax = SeriesStore::kJobsMax;
   /// The search for jobs that have begun visits so many in one sample, and continues in the next.
   static constexpr size_t kSearchedJobsMax = 2000;
@@ -46,12 +47,14 @@ class Monitor {
   void append_job_metrics(std::string& out, const auth::Policy& policy, auth::Caller caller) const;
 
  private:
-  void find_new_jobs(const rendezvous::JobBook& jobs, size_t begun);
+  struct Candidate;
+  /// Updates followed_ and returns those jobs, the most urgent first. `begun` jobs wait or run.
+  std::vector<Candidate> choose_jobs(const rendezvous::JobBook& jobs, size_t begun, Instant cluster_time);
   [[nodiscard]] JobCensus sample_jobs(const rendezvous::JobBook& jobs, Instant now, Instant cluster_time);
 
   const Clock& clock_;
   Instant next_sample_;
-  std::set<std::string, std::less<>> followed_;  ///< A job stays until it ends, so its series are not broken.
+  std::set<std::string, std::less<>> followed_;  ///< the jobs of the last sample
   std::string searched_until_;
 
   mutable std::mutex mutex_;  ///< guards the following

@@ -11,12 +11,28 @@
 
 namespace rallypoint::server {
 
-/// Returns name="value". The value must be valid UTF-8. The format escapes only three characters.
+/// Returns name="value". The value must be valid UTF-8.
+///
+/// A terminal executes control characters, and the format can escape only the line feed. So the others become
+/// the text \xNN. A backslash before an x does so too, which keeps different values different.
+/// client/python/rallypoint/_job_pages.py has the same rule.
 inline std::string metric_label(std::string_view name, std::string_view value) {
+  constexpr std::string_view kDigits = "0123456789abcdef";
   std::string label = std::string(name) + "=\"";
-  for (const char c : value) {
-    if (c == '\\' || c == '"' || c == '\n') label += '\\';
-    label += c == '\n' ? 'n' : c;
+  while (!value.empty()) {
+    // UTF-8 encodes the controls from U+0080 to U+009F as the byte C2 and their number.
+    const bool is_c1 = value.size() > 1 && value[0] == '\xc2' && static_cast<unsigned char>(value[1]) < 0xa0;
+    if (is_c1) value.remove_prefix(1);
+    const auto byte = static_cast<unsigned char>(value[0]);
+    if (byte == '\n')
+      label += "\\n";
+    else if (is_c1 || byte < 0x20 || byte == 0x7f || value.starts_with("\\x"))
+      label += {'\\', '\\', 'x', kDigits[byte / 16], kDigits[byte % 16]};
+    else if (byte == '\\' || byte == '"')
+      label += {'\\', value[0]};
+    else
+      label += value[0];
+    value.remove_prefix(1);
   }
   return label + '"';
 }

@@ -154,26 +154,42 @@ void SeriesStore::add(Instant now, const MemberSample& sample) {
     point.counts.syncs.counts[bucket] -= last.syncs.counts[bucket];
   }
   member_->add(now, point);
-  while (forget_oldest_job(now - kWindowMax)) {
+  while (forget_oldest_job(ordinary_, now - kWindowMax) || forget_oldest_job(preferred_, now - kWindowMax)) {
   }
 }
 
 void SeriesStore::add(Instant now, std::string_view job, const JobSample& sample) {
   auto it = jobs_.find(job);
   if (it == jobs_.end()) {
-    if (jobs_.size() >= kJobsMax && !forget_oldest_job(now - kReplaceableAfter)) return;
+    if (jobs_.size() >= kJobsMax && !make_room(now, job)) return;
     it = jobs_.emplace(job, Job{TimeTrack<JobPoint>(now), sample.created_us}).first;
   }
-  by_last_sample_.erase({it->second.track.last_sample(), it->first});
+  ByLastSample& index = index_of(job);
+  index.erase({it->second.track.last_sample(), it->first});
   if (it->second.created_us != sample.created_us) it->second = {TimeTrack<JobPoint>(now), sample.created_us};
   it->second.add(now, sample);
-  by_last_sample_.emplace(now, it->first);
+  index.emplace(now, it->first);
 }
 
-bool SeriesStore::forget_oldest_job(Instant time) {
-  if (by_last_sample_.empty() || by_last_sample_.begin()->first >= time) return false;
-  const auto oldest = jobs_.find(by_last_sample_.begin()->second);
-  by_last_sample_.erase(by_last_sample_.begin());
+void SeriesStore::prefer(std::set<std::string, std::less<>> jobs) {
+  if (jobs == preferred_ids_) return;
+  preferred_ids_ = std::move(jobs);
+  ordinary_.clear();
+  preferred_.clear();
+  for (const auto& [id, job] : jobs_) index_of(id).emplace(job.track.last_sample(), id);
+}
+
+bool SeriesStore::make_room(Instant now, std::string_view job) {
+  const Instant stale = now - kReplaceableAfter;
+  if (forget_oldest_job(ordinary_, stale)) return true;
+  if (preferred_.size() > kProtectedJobsMax && forget_oldest_job(preferred_, stale)) return true;
+  return preferred_ids_.contains(job) && forget_oldest_job(ordinary_, now + Duration::micros(1));
+}
+
+bool SeriesStore::forget_oldest_job(ByLastSample& index, Instant time) {
+  if (index.empty() || index.begin()->first >= time) return false;
+  const auto oldest = jobs_.find(index.begin()->second);
+  index.erase(index.begin());
   jobs_.erase(oldest);
   return true;
 }

@@ -65,15 +65,20 @@ struct JobPoint {
 
 class SeriesStore {
  public:
-  /// Then a new job replaces the one that was sampled longest ago. If all were sampled within
-  /// kReplaceableAfter, the new job gets no series.
+  /// Then a new job replaces the ordinary one that was sampled longest ago. If that was within
+  /// kReplaceableAfter, only a preferred job does so, and another gets no series.
   static constexpr size_t kJobsMax = 500;
+  /// Further preferred jobs are replaced after kReplaceableAfter too, so that failed jobs leave room for
+  /// others.
+  static constexpr size_t kProtectedJobsMax = kJobsMax / 2;
   static constexpr Duration kReplaceableAfter = Duration::seconds(60);
   static constexpr Duration kWindowMax = Duration::seconds(24 * 3600L);
 
   /// Also forgets the jobs whose last sample is older than kWindowMax.
   void add(Instant now, const MemberSample& sample);
   void add(Instant now, std::string_view job, const JobSample& sample);
+  /// Replaces the set of preferred jobs. They need not have series yet.
+  void prefer(std::set<std::string, std::less<>> jobs);
 
   /// Fills in the times and the columns. `wall_us` is the wall time at `now`. Fails if the request names too
   /// many jobs.
@@ -102,13 +107,22 @@ class SeriesStore {
     void follow(size_t lane, Instant previous_sample, Instant now, const JobSample& sample);
   };
 
-  /// Returns false if no job was last sampled before `time`.
-  bool forget_oldest_job(Instant time);
+  /// The views point to keys of jobs_.
+  using ByLastSample = std::set<std::pair<Instant, std::string_view>>;
+
+  ByLastSample& index_of(std::string_view job) {
+    return preferred_ids_.contains(job) ? preferred_ : ordinary_;
+  }
+  /// Returns false if no job gives way to this one.
+  bool make_room(Instant now, std::string_view job);
+  /// Returns false if no job of the index was last sampled before `time`.
+  bool forget_oldest_job(ByLastSample& index, Instant time);
 
   std::optional<TimeTrack<MemberPoint>> member_;
   MemberSample last_member_sample_;
   std::map<std::string, Job, std::less<>> jobs_;
-  std::set<std::pair<Instant, std::string_view>> by_last_sample_;  ///< The views point to keys of jobs_.
+  std::set<std::string, std::less<>> preferred_ids_;
+  ByLastSample ordinary_, preferred_;  ///< Each job is in index_of() its id.
 };
 
 }  // namespace rallypoint::server

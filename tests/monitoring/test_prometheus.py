@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from auth_clients import Http, gateway_paths
 from cluster import REPOSITORY, Cluster, free_ports, request, wait_for, wait_for_newest_version
-from reporting_jobs import ALL_JOBS, HOSTILE_ID, ReportingJob, join_request
+from reporting_jobs import ALL_JOBS, HOSTILE_ID, HOSTILE_LABEL, ReportingJob, join_request
 
 FILES = REPOSITORY / "deploy/helm/rallypoint/files"
 ALERTS = re.findall(r"- alert: (\w+)", (FILES / "alerts.yaml").read_text())
@@ -219,7 +219,7 @@ def test_every_query_returns_data(make_cluster: Callable[..., Cluster], tmp_path
         for variable in DASHBOARD["templating"]["list"][1:]:
             selector, label = re.findall(r"label_values\((.*), (\w+)\)", variable["query"])[0]
             values[label] = {row["metric"][label] for row in prometheus.query(selector)}
-        assert values == {"cluster": {"training"}, "run": {HOSTILE_ID, "looping", "waiting"}}
+        assert values == {"cluster": {"training"}, "run": {HOSTILE_LABEL, "looping", "waiting"}}
 
         # Three members report each job, and it counts once.
         panels = {panel["title"]: panel.get("targets") for panel in DASHBOARD["panels"]}

@@ -1,13 +1,14 @@
 """The time series in a member's memory, and the series about jobs in /metrics."""
 
 import itertools
+import re
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 from auth_clients import DENIED, Grpc, Http, basic, error_of
-from cluster import Cluster, wait_for
-from reporting_jobs import ALL_JOBS, HOSTILE_ID, JOBS_PREFIX, ReportingJob, scrape
+from cluster import Cluster, wait_for, wait_for_newest_version
+from reporting_jobs import ALL_JOBS, HOSTILE_ID, HOSTILE_LABEL, JOBS_PREFIX, ReportingJob, scrape
 from v3 import encode
 
 
@@ -41,7 +42,7 @@ def test_every_member_has_the_steps_of_a_job_and_none_of_them_needs_a_leader(clu
     job.report(100_000, 200_000, 700_000)
     for client in clients:
         wait_for("the last report", lambda c=client: job_series(c, job.run)["highest_step"][-1] == 700_000, 30)
-        assert scrape(client)["rallypoint_job_lag_steps", job.run] == 100_000
+        assert scrape(client)["rallypoint_job_lag_steps", HOSTILE_LABEL] == 100_000
 
     for node in cluster.nodes[1:]:
         node.kill()
@@ -124,3 +125,48 @@ def test_500_jobs_have_series_and_queued_ones_take_no_place(client: Http) -> Non
     ended = shown.pop()
     client.call("Jobs/Move", {"job": ended, "to": "JOB_CANCELLED"})
     wait_for("the last job", lambda: runs_in_metrics(client) == runs - {ended}, 30)
+
+
+def test_a_sweep_hides_no_job_that_has_failed_or_restarts(client: Http) -> None:
+    ReportingJob(client, "failed").report(7)
+    ReportingJob(client, "old")
+    wait_for("a sample", lambda: job_series(client, "failed"), 30)
+    client.call("Rendezvous/Close", {"run": "failed", "reason": "out of memory"})
+    trials = [f"trial-{number}" for number in range(510)]
+    for run in trials:
+        ReportingJob(client, run).report(1)
+    wait_for("the sweep", lambda: scrape(client)["rallypoint_jobs_without_series",] == 11, 30)
+    restarted = ReportingJob(client, "restarted")
+    ReportingJob(client, "restarting")
+    wait_for("the limit", lambda: scrape(client)["rallypoint_jobs_without_series",] == 13, 30)
+    assert not {"restarted", "restarting"} & runs_in_metrics(client)
+
+    restarted.restart()
+    restarted.report(3)
+    client.call("Rendezvous/Fail", {"run": "restarting", "node": "a", "round": 1})
+    wait_for("their series", lambda: {"old", "restarted", "restarting"} <= runs_in_metrics(client), 30)
+    wait_for("the time series", lambda: job_series(client, "restarted"), 30)
+    assert scrape(client)["rallypoint_jobs_without_series",] == 13
+
+    for run in trials:
+        client.call("Rendezvous/Leave", {"run": run, "node": "a", "finished": True})
+    wait_for("the end", lambda: scrape(client)["rallypoint_jobs", "succeeded"] == len(trials), 30)
+    assert scrape(client)["rallypoint_job_needs_attention", "failed", "failed"] == 1
+    assert known(job_series(client, "failed")["median_step"])[-1] == 7
+    client.call("Rendezvous/Reopen", {"run": "failed"})
+    ReportingJob(client, "failed")
+    wait_for("the launch", lambda: ("rallypoint_job_needs_attention", "failed", "failed") not in scrape(client), 30)
+
+
+def test_metrics_have_no_control_characters_and_keep_names_apart(make_cluster: Callable[..., Cluster]) -> None:
+    node = make_cluster(1).nodes[0]
+    wait_for_newest_version(node)
+    client = Http(node.client_port)
+    names = [chr(point) for point in range(1, 0xA2)] + [r"\x1b", r"\x5cx1b", "\\\x1b", r"\\x1b", r"\n", "Û"]
+    client.call("Quotas/Set", {"prefix": "\x1b[2J", "keys": 1})
+    for name in names:
+        ReportingJob(client, f"a{name}")
+    wait_for("all series", lambda: len(runs_in_metrics(client)) == len(names), 30)
+    wait_for("the quota", lambda: ("rallypoint_quota_limit", r"\x1b[2J", "keys") in scrape(client), 30)
+    assert {r"a\x1b", r"a\x9b", "a\n", "a\\", "a¡", "aÛ"} <= runs_in_metrics(client)
+    assert not re.search(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]", client.request("GET", "/metrics").body.decode())

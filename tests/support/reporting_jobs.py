@@ -8,6 +8,7 @@ from auth_clients import Http
 JOBS_PREFIX = "/rallypoint/jobs/"
 ALL_JOBS = ("READ", JOBS_PREFIX, "/rallypoint/jobs0")
 HOSTILE_ID = '<b>x</b>/../a b#?\n\r\\n"} 1\n\u202e\\'
+HOSTILE_LABEL = HOSTILE_ID.replace("\r", r"\x0d")
 # Agents that hold no call stay for an hour.
 PATIENT = {"heartbeat_ms": 3_600_000, "reconnect_ms": 3_600_000, "join_timeout_ms": 3_600_000, "backoff_ms": 0}
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import http.server
 import json
+import re
 import socket
 import threading
 import urllib.parse
@@ -73,7 +74,9 @@ def prometheus_page(job: Job | None) -> str:
         summary = _summary_of(job)
     except NotFound:  # The cluster has forgotten the job.
         return ""
-    run = job.id.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    # A terminal executes control characters. server/obs/metrics_page.h explains this rule.
+    run = re.sub(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]|\\(?=x)", lambda found: f"\\x{ord(found[0]):02x}", job.id)
+    run = run.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
     lines = []
     for end, help_text, values in _families(summary):
         name = f"rallypoint_job_{end}"

@@ -80,13 +80,14 @@ def test_the_log_has_the_restarts_while_nobody_joins(shared: Client, tmp_path: p
 
 
 def test_the_metrics_are_those_of_the_members(client: Client, cluster: Cluster) -> None:
-    run, (port,) = 'a "b"', free_ports(1)
+    run, (port,) = 'a "b"\x1b\x7f\x9b\\x\n§', free_ports(1)
     with EtcdServer(client, run_id=run, metrics_port=port):
         join_run(client, run)
         restart(client, run)
         Job(client, run).report(step=7, rank=0)
         lines = page(port, "/metrics").splitlines()
-        for line in ['state{run="a \\"b\\"",state="running"} 1', 'restarts_total{run="a \\"b\\""} 1']:
+        label = r'run="a \"b\"\\x1b\\x7f\\x9b\\x5cx\n§"'
+        for line in [f'state{{{label},state="running"}} 1', f"restarts_total{{{label}}} 1"]:
             assert "rallypoint_job_" + line in lines
 
         def names(text_lines: list[str]) -> set[str]:

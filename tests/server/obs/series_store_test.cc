@@ -165,6 +165,30 @@ TEST_F(SeriesStoreTest, ANewJobReplacesOnlyOneThatNoLongerReports) {
   EXPECT_EQ(store_.jobs(), SeriesStore::kJobsMax);
 }
 
+TEST_F(SeriesStoreTest, APreferredJobOutlastsOthersAndGetsSeriesAtOnce) {
+  pass(1, [&] { report(1, 0, "failed"); });
+  store_.prefer({"failed", "stalled"});
+  pass(70);
+  for (size_t i = 0; i < SeriesStore::kJobsMax; ++i) report(1, 0, std::to_string(i));
+  report(1, 0, "stalled");
+  const v1::SeriesResponse response = read("jobs: ['failed', 'stalled', '0', '499']");
+  for (const int i : {0, 1, 2, 3}) EXPECT_EQ(response.jobs(i).median_step().empty(), i >= 2) << i;
+  store_.prefer({});
+  report(1);
+  EXPECT_TRUE(read("jobs: 'failed'").jobs(0).median_step().empty());
+}
+
+TEST_F(SeriesStoreTest, PreferredJobsThatNoLongerReportLeaveHalfOfTheRoom) {
+  std::set<std::string, std::less<>> failed;
+  for (size_t i = 0; i < SeriesStore::kJobsMax; ++i)
+    report(1, 0, *failed.insert("f" + std::to_string(i)).first);
+  store_.prefer(failed);
+  pass(70);
+  for (size_t i = 0; i < SeriesStore::kJobsMax; ++i) report(1, 0, std::to_string(i));
+  EXPECT_FALSE(read("jobs: '249'").jobs(0).median_step().empty());
+  EXPECT_TRUE(read("jobs: '250'").jobs(0).median_step().empty());
+}
+
 TEST_F(SeriesStoreTest, AMemberHasRatesQuantilesSizesAndGaps) {
   MemberSample sample{.elections = 1, .old_bytes = 7};
   const auto add = [&] {
