@@ -1,6 +1,7 @@
 // Job: the workers that are behind the median. From cluster version 5 on, a node has one event when its first
 // worker falls behind, and one when its last worker has caught up. Earlier versions write one event per rank.
 #include "raft/base/wrapping.h"
+#include "raft/base/yield.h"
 #include "rendezvous/job/job.h"
 #include "rendezvous/run/run.h"
 
@@ -31,6 +32,7 @@ uint32_t Job::count_straggler(const v1::Worker& worker, int change) {
 
 void Job::note_stragglers(const Moment& moment) {
   for (const uint32_t rank : progress_.stragglers(row_.straggler_steps())) {
+    yield_point();  // One report can leave half of the workers behind.
     if (mark_if_finished(workers_.at(rank))) continue;
     v1::Worker& worker = edit_row(workers_.at(rank));
     worker.set_behind(true);

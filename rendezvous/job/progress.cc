@@ -16,11 +16,13 @@ void Progress::report(uint32_t rank, const Worker& worker) {
   const auto [it, is_new] = workers_.try_emplace(rank);
   if (!is_new) {
     by_step_.erase({it->second.step, rank});
+    unmarked_.erase({it->second.step, rank});
     by_time_.erase({it->second.since_us, rank});
     uncount(it->second.step);
   }
   it->second = worker;
   by_step_.emplace(worker.step, rank);
+  if (!worker.behind && !worker.finished) unmarked_.emplace(worker.step, rank);
   if (worker.step > 0 && !worker.finished) by_time_.emplace(worker.since_us, rank);
   count(worker.step);
 }
@@ -80,9 +82,14 @@ std::optional<uint32_t> Progress::slowest(const std::function<bool(uint32_t)>& a
 
 std::vector<uint32_t> Progress::stragglers(int64_t steps) const {
   std::vector<uint32_t> found;
-  for (const auto& [step, rank] : by_step_) {
-    if (wrapping_add(step, steps) > median()) break;
-    if (!workers_.at(rank).behind && !workers_.at(rank).finished) found.push_back(rank);
+  const auto keeps_up = [&](int64_t step) { return wrapping_add(step, steps) > median(); };
+  if (steps_.empty() || keeps_up(steps_.begin()->first)) return found;
+  // The replicated rule ends at the first step of any worker that keeps up. If the sum wraps, there is none.
+  const auto end = steps_.upper_bound(wrapping_subtract(median(), steps));
+  const bool has_end = end != steps_.end() && keeps_up(end->first);
+  for (const auto& [step, rank] : unmarked_) {
+    if (has_end && step >= end->first) break;
+    found.push_back(rank);
   }
   return found;
 }

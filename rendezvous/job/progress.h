@@ -39,7 +39,7 @@ class Progress {
   [[nodiscard]] Steps steps() const;
   /// The rank with the fewest steps among those that are behind the median and accepted. It asks about the 64 slowest only.
   [[nodiscard]] std::optional<uint32_t> slowest(const std::function<bool(uint32_t)>& accept) const;
-  /// Ranks that are `steps` or more behind the median and not called stragglers yet.
+  /// Ranks that are `steps` or more behind the median and not called stragglers yet. It visits no others. Requires steps >= 0.
   [[nodiscard]] std::vector<uint32_t> stragglers(int64_t steps) const;
   /// Whose newest step is the oldest. Who has made none is not among them: perhaps it does not count steps.
   struct Stalled {
@@ -57,6 +57,7 @@ class Progress {
 
   std::map<uint32_t, Worker> workers_;
   std::set<std::pair<int64_t, uint32_t>> by_step_;
+  std::set<std::pair<int64_t, uint32_t>> unmarked_; ///< those of by_step_ that are neither behind nor finished
   std::set<std::pair<int64_t, uint32_t>> by_time_;  ///< of those with steps
   std::map<int64_t, size_t> steps_;                 ///< how many are at each
   std::map<int64_t, size_t>::iterator median_;

@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "raft/base/random.h"
+#include "raft/base/wrapping.h"
 
 namespace rallypoint::rendezvous {
 namespace {
@@ -40,6 +41,26 @@ TEST(Progress, TheOthersWaitForTheOneWithTheFewestSteps) {
   EXPECT_EQ(progress.culprit(20), 2u);
   EXPECT_EQ(progress.culprit(10), 0u);
   EXPECT_EQ(progress.culprit(9), std::nullopt);
+}
+
+/// Released members find them by this scan, and all members must agree.
+TEST(Progress, StragglersAreThoseOfAScanOfAllWorkersAlsoIfStepsWrap) {
+  Random random(1);
+  Progress progress;
+  for (int i = 0; i < 20'000; ++i) {
+    const auto step = wrapping_add(random.below(4) == 0 ? int64_t{0} : INT64_MAX - 5, static_cast<int64_t>(random.below(10)));
+    progress.report(static_cast<uint32_t>(random.below(5)), {step, i, random.below(3) == 0, random.below(5) == 0});
+    std::set<std::pair<int64_t, uint32_t>> sorted;
+    for (uint32_t rank = 0; rank < 5; ++rank)
+      if (const Progress::Worker* worker = progress.find(rank)) sorted.emplace(worker->step, rank);
+    const auto distance = static_cast<int64_t>(1 + random.below(6));
+    std::vector<uint32_t> expected;
+    for (const auto& [its_step, rank] : sorted) {
+      if (wrapping_add(its_step, distance) > progress.median()) break;
+      if (!progress.find(rank)->behind && !progress.find(rank)->finished) expected.push_back(rank);
+    }
+    ASSERT_EQ(progress.stragglers(distance), expected) << "report " << i;
+  }
 }
 
 /// Against sorting everything.
