@@ -60,6 +60,14 @@ std::string compare_cause(const WriteRequest& request, const Node& node, bool va
   return cause;
 }
 
+/// The table would grow by itself, but it would move millions of entries without a yield.
+void grow_if_full(std::unordered_map<std::string_view, Node*>& table) {
+  if (table.size() < table.bucket_count()) return;
+  std::unordered_map<std::string_view, Node*> larger(2 * table.size());
+  for (; !table.empty(); yield_point()) larger.insert(table.extract(table.begin()));
+  table.swap(larger);
+}
+
 }  // namespace
 
 Tree::Tree() : former_(std::make_shared<FormerNodes>()) { reset(); }
@@ -308,6 +316,7 @@ Node& Tree::add_child(Node& parent, std::string path, uint64_t index) {
   Node& child = *node;
   const bool added = parent.children.emplace(child.name(), std::move(node)).second;
   RALLY_CHECK(added, "path", child.path);
+  grow_if_full(by_path_);
   by_path_.emplace(child.path, &child);
   count(child.path, use_of(child));
   former_->save(child, index, true);
@@ -323,7 +332,8 @@ void Tree::detach(Node& node) {
 void Tree::forget(Node& node) {
   yield_point();
   former_->save(node, index_, false);
-  for (auto& [name, child] : node.children) forget(*child);
+  // Each child is freed here, because the destructor of a large directory would not yield.
+  for (auto it = node.children.begin(); it != node.children.end(); it = node.children.erase(it)) forget(*it->second);
   if (node.deadline) deadlines_.erase(node.path);
   if (node.changed_slot != Node::kNotChanged) changed_[node.changed_slot] = nullptr;
   by_path_.erase(node.path);

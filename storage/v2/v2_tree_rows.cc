@@ -2,6 +2,7 @@
 #include <utility>
 
 #include "raft/base/check.h"
+#include "raft/base/yield.h"
 #include "storage/v2/v2_codec.h"
 #include "storage/v2/v2_node.h"
 #include "storage/v2/v2_tree.h"
@@ -10,9 +11,14 @@ namespace rallypoint::v2 {
 
 void Tree::collect_changes(storage::WriteBatch& batch) {
   // Erases first: a path that was deleted and made again is in both lists.
-  for (const std::string& path : erased_) batch.erase(node_row_key(path));
+  batch.reserve_more(erased_.size());
+  for (std::string& path : erased_) {
+    yield_point();
+    batch.erase(node_row_key(std::exchange(path, {})));
+  }
   erased_.clear();
   for (Node* node : changed_) {
+    yield_point();
     if (!node) continue;
     node->changed_slot = Node::kNotChanged;
     batch.put(node_row_key(node->path), encode_node(*node));

@@ -4,6 +4,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include "raft/base/yield.h"
 #include "tests/storage/v2/support.h"
 
 namespace rallypoint::v2 {
@@ -41,6 +42,24 @@ class V2Tree : public ::testing::Test {
   Tree tree;
   Clock now = at(100);
 };
+
+TEST_F(V2Tree, DeletingADirectoryAndErasingItsRowsBothYield) {
+  WriteRequest request;
+  request.method = WriteRequest::Method::kPost;
+  request.path = "/directory";
+  for (int i = 0; i < 100; ++i) run(request);
+  storage::WriteBatch batch;
+  tree.collect_changes(batch);
+  int yields = 0;
+  const std::function<void()> count = [&] { ++yields; };
+  const YieldScope yield_scope(count, 1);
+  request.method = WriteRequest::Method::kDelete;
+  request.recursive = request.dir = true;
+  run(request);
+  EXPECT_GE(std::exchange(yields, 0), 100);
+  tree.collect_changes(batch);
+  EXPECT_GE(yields, 100);
+}
 
 TEST_F(V2Tree, IsBornWithTorchsStoreDirectoryAndNoHistory) {
   EXPECT_EQ(get("/torch/elastic/store"), "get /torch/elastic/store/ 3,3");
