@@ -16,14 +16,16 @@ func printSummary(result history.Result) {
 	if !result.Passed() {
 		outcome = "FAILED"
 	}
-	answered := 0
+	answered, refused := 0, 0
 	for _, call := range result.Calls {
 		if call.Outcome == history.OK {
 			answered++
+		} else if call.Overloaded {
+			refused++
 		}
 	}
-	fmt.Printf("\n%s %s: %d faults during %.0f of %.0f s; %d of %d calls succeeded\n", result.Server, outcome,
-		len(result.Faults), timeWithFaults(result.Faults).Seconds(), result.Duration.Seconds(), answered, len(result.Calls))
+	fmt.Printf("\n%s %s: %d faults during %.0f of %.0f s; %d of %d calls succeeded, %d refused for overload\n", result.Server, outcome,
+		len(result.Faults), timeWithFaults(result.Faults).Seconds(), result.Duration.Seconds(), answered, len(result.Calls), refused)
 	if result.Error != "" {
 		fmt.Printf("  ABORTED    %s\n", result.Error)
 	}

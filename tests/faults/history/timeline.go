@@ -23,6 +23,8 @@ type Call struct {
 	Start, End time.Duration
 	Write      bool
 	Outcome    Outcome
+	// Overloaded is true if the call has failed because a member had too many requests.
+	Overloaded bool `json:",omitempty"`
 }
 
 // Fault is a period in which one fault was active.

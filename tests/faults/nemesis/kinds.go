@@ -5,6 +5,9 @@ import "rallypoint/faults/workload"
 // DiskFull names the fault in which another program takes the free space.
 const DiskFull = "disk-full"
 
+// Overload names the fault in which clients send more writes than the members take.
+const Overload = "overload"
+
 // Kind is one kind of fault.
 type Kind struct {
 	Name string
@@ -37,7 +40,7 @@ var Kinds = []Kind{
 	{Name: "kill-all", inject: killAll},
 	{Name: "pause", inject: pause},
 	{Name: "power-loss", inject: cutPower},
-	{Name: "overload", inject: overload},
+	{Name: Overload, inject: overload},
 
 	{Name: "partition", inject: partition},
 	{Name: "partition-one-way", inject: partitionOneWay},

@@ -29,6 +29,7 @@ type Nemesis struct {
 	Accesses []Access
 	Hashes   []cluster.Hashes
 	Requests map[string]*Requests
+	Floods   *Floods
 
 	lanesActive, exclusiveActive atomic.Bool
 
@@ -44,7 +45,8 @@ func New(target *cluster.Cluster, env *workload.Env, kinds []Kind) *Nemesis {
 	for _, kind := range kinds {
 		requests[kind.Name] = &Requests{Kind: kind.Name}
 	}
-	return &Nemesis{Requests: requests, cluster: target, env: env, kinds: kinds, planner: newPlanner(kinds, env.Random("nemesis"))}
+	return &Nemesis{Requests: requests, Floods: &Floods{Stored: map[int64]bool{}},
+		cluster: target, env: env, kinds: kinds, planner: newPlanner(kinds, env.Random("nemesis"))}
 }
 
 // RunEpisode requires a complete, healthy cluster. It calls healed as soon as all but the exclusive fault are over,

@@ -1,10 +1,7 @@
 package nemesis
 
 import (
-	"fmt"
 	"time"
-
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"rallypoint/faults/cluster"
 	"rallypoint/faults/workload"
@@ -48,17 +45,4 @@ func (f *fault) stopRepeatedly(members []*cluster.Member, stop func(*cluster.Mem
 			return nil
 		}
 	}
-}
-
-// overload also writes large values, which servers store in other ways than the workloads' small ones.
-func overload(f *fault) error {
-	f.env.Overloaded.Store(true)
-	defer f.env.Overloaded.Store(false)
-	defer f.describe("ten times the load")
-	return f.repeat(func(member *cluster.Member) error {
-		request := &etcdserverpb.PutRequest{Key: []byte(fmt.Sprint("large/", f.random.Intn(8))), Value: make([]byte, f.random.Intn(64<<10))}
-		f.random.Read(request.Value)
-		_, err := etcdserverpb.NewKVClient(member.Conn).Put(f.ctx, request)
-		return err
-	})
 }

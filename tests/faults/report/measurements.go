@@ -76,6 +76,7 @@ func (s series) highest() float64 {
 // measurements are in calls per second, seconds and bytes. A call counts in the interval in which it ends.
 type measurements struct {
 	outcomes                  map[history.Outcome]int
+	overloaded                int
 	totalMedian, totalP99     float64
 	writes, reads, unanswered series
 	median, p99, slowest      series
@@ -114,6 +115,9 @@ func (m *measurements) addThroughput(sorted []history.Call, axis timeAxis) {
 		}
 		rate[index] += 1 / axis.interval.Seconds()
 		m.outcomes[call.Outcome]++
+		if call.Overloaded {
+			m.overloaded++
+		}
 	}
 }
 

@@ -169,6 +169,7 @@ func figureRows(systems []measurements) (rows []row) {
 	}
 	add("Answered calls", func(m measurements) string { return formatCount(m.outcomes[history.OK]) })
 	add("Failed calls", func(m measurements) string { return formatCount(m.outcomes[history.Failed]) })
+	add("Of those, refused for overload", func(m measurements) string { return formatCount(m.overloaded) })
 	add("Calls with an unknown outcome", func(m measurements) string { return formatCount(m.outcomes[history.Unknown]) })
 	add("Latency of answered calls, median", func(m measurements) string { return formatSeconds(m.totalMedian) })
 	add("Latency of answered calls, p99", func(m measurements) string { return formatSeconds(m.totalP99) })

@@ -26,6 +26,8 @@ type observations struct {
 	Exits      []cluster.Exit
 	Accesses   []nemesis.Access
 	Requests   []nemesis.Requests
+	// Floods is nil in a run without overloads.
+	Floods *nemesis.Floods
 }
 
 // recovery describes the cluster after an episode.
@@ -64,7 +66,19 @@ func (o *observations) check() []history.Verdict {
 	if len(o.Accesses) > 0 {
 		verdicts = append(verdicts, judge("Changed permissions apply on all members at once", o.Accesses, wrongAccess))
 	}
+	if o.Floods != nil {
+		verdicts = append(verdicts, judgeRefusals(o.Floods))
+	}
 	return verdicts
+}
+
+func judgeRefusals(floods *nemesis.Floods) history.Verdict {
+	return judge("The refused writes of a flood are never executed", floods.Refused, func(number int64) string {
+		if !floods.Stored[number] {
+			return ""
+		}
+		return fmt.Sprintf("Write %d was refused, but its value was found in a key.", number)
+	})
 }
 
 // requireCases keeps a server from passing by answering all calls of a kind with errors.

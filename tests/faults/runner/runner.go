@@ -193,6 +193,12 @@ func (r *run) injectFaults() (err error) {
 	for try := 0; err == nil && (try == 0 || r.filler != nil && try < maintenanceTriesMax); try++ {
 		err = injector.RepeatFailedRequests()
 	}
+	if r.Faults[nemesis.Overload] {
+		r.observed.Floods = injector.Floods
+		if err == nil {
+			err = injector.ReadFloodedKeys()
+		}
+	}
 	r.observed.Accesses = injector.Accesses
 	r.observed.Hashes = append(r.observed.Hashes, injector.Hashes...)
 	for _, requests := range injector.Requests {

@@ -26,6 +26,7 @@ func SelfTest() error {
 		"a crash":            func(o *observations) { o.Exits[0].Crashed = true },
 		"an unexpected exit": func(o *observations) { o.Exits[0].Expected = false },
 		"a forbidden write":  func(o *observations) { o.Accesses[0].Permitted = false },
+		"a stored refusal":   func(o *observations) { o.Floods.Stored[2] = true },
 		"a wrong refusal":    func(o *observations) { o.Accesses[0].Accepted = false },
 	} {
 		corrupted := correctObservations()
@@ -52,6 +53,7 @@ func correctObservations() *observations {
 		Hashes:     []cluster.Hashes{{Revision: 7, Values: map[string]uint32{"m1": 5, "m2": 5, "m3": 5}}},
 		Samples:    []history.Sample{{MemoryBytes: 50 << 20, DiskBytes: 100 << 20}},
 		Requests:   []nemesis.Requests{{Kind: "snapshot", Attempts: 100, Successes: 1}},
+		Floods:     &nemesis.Floods{Refused: []int64{2}, Stored: map[int64]bool{1: true, 3: true}},
 		Starts:     4,
 		Exits:      []cluster.Exit{{Member: "m1", Expected: true}},
 		Accesses:   []nemesis.Access{{Permitted: true, Accepted: true}},

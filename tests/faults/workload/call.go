@@ -44,7 +44,8 @@ func (e *Env) Read(send func(context.Context) error) (history.Call, error) {
 }
 
 // Write runs a call that may change something, and records it. After an error its outcome is unknown,
-// unless no gRPC or HTTP request that used the given context got a connection. Then it has failed.
+// unless no gRPC or HTTP request that used the given context got a connection, or an overloaded member refused the only
+// one that did. Then it has failed.
 func (e *Env) Write(send func(context.Context) error) (history.Call, error) {
 	return e.record(history.Call{Write: true, Outcome: history.Unknown}, send)
 }
@@ -60,6 +61,8 @@ func (e *Env) record(call history.Call, send func(context.Context) error) (histo
 		call.Outcome = history.OK
 	} else if delivery.neverSent() {
 		call.Outcome = history.Failed
+	} else if delivery.wasRefused(err) {
+		call.Outcome, call.Overloaded = history.Failed, true
 	}
 	e.Timeline.AddCall(call)
 	return call, err
