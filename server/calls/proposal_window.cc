@@ -1,6 +1,7 @@
 #include "server/calls/proposal_window.h"
 
 #include <algorithm>
+#include <bit>
 #include <utility>
 
 namespace rallypoint::server {
@@ -10,16 +11,20 @@ namespace {
 /// larger one, until all busy members have the same.
 constexpr double kOtherMembersWeight = 0.25;
 constexpr Duration kAdvancingFor = Duration::seconds(1);
-/// If one write fills the window and takes longer, a second one would delay renewals too much.
-constexpr Duration kLoneWriteDelayMax = Duration::millis(500);
+/// The time of a large write is not all fixed. Beyond this, a second one would delay renewals too much.
+constexpr Duration kLargeWriteDelayMax = Duration::millis(250);
+constexpr uint64_t kDrainedSize = 4 << 10;
+/// The window is drained at most once in a second, and in so many fixed delays.
+constexpr uint64_t kDrainPeriodMinUs = 1'000'000, kDelaysPerDrain = 20;
 
 }  // namespace
 
 double ProposalWindow::target_seconds() const {
-  return static_cast<double>(std::max(kTargetDelay.us, 2 * fixed_delay_.value_or(Duration()).us)) / 1e6;
+  return static_cast<double>(std::max(kTargetDelay.us, 2 * fixed_delay_.us)) / 1e6;
 }
 
 uint64_t ProposalWindow::size() const {
+  if (is_draining_) return kDrainedSize;
   return std::clamp(static_cast<uint64_t>(rate_ * target_seconds()), kSizeMin, kSizeMax);
 }
 
@@ -34,9 +39,19 @@ void ProposalWindow::add(uint64_t sequence, uint64_t cost, bool uses_reserve) {
 
 void ProposalWindow::on_proposed(uint64_t sequence, Instant now) {
   if (timed_) return;
-  timed_ = {sequence, now};
-  applied_ = own_applied_ = largest_applied_ = 0;
+  timed_ = {sequence, now, is_draining_ && (writes_.empty() || used_ < kDrainedSize + writes_.back().cost)};
+  applied_ = own_applied_ = 0;
   was_full_ = false;
+}
+
+void ProposalWindow::on_entry_applied(uint64_t cost, Instant cluster_time) {
+  applied_ += cost;
+  // Powers of two make the periods of all members end together, even if their lengths differ.
+  const auto period = static_cast<int64_t>(
+      std::bit_ceil(std::max(kDrainPeriodMinUs, kDelaysPerDrain * static_cast<uint64_t>(fixed_delay_.us))));
+  const Instant before = std::exchange(cluster_time_, cluster_time);
+  // After a quiet time, the cluster time jumps with the first entry of a burst.
+  if (full_round_trips_ >= 2 && before.us / period != cluster_time.us / period) is_draining_ = true;
 }
 
 void ProposalWindow::on_write_applied(uint64_t sequence, Instant now) {
@@ -44,7 +59,6 @@ void ProposalWindow::on_write_applied(uint64_t sequence, Instant now) {
   for (; !writes_.empty() && writes_.front().sequence <= sequence; writes_.pop_front()) {
     (writes_.front().uses_reserve ? reserve_used_ : used_) -= writes_.front().cost;
     own_applied_ += writes_.front().cost;
-    largest_applied_ = std::max(largest_applied_, writes_.front().cost);
   }
   if (!timed_ || sequence < timed_->sequence) return;
   if (sequence == timed_->sequence) measure(std::max(now - timed_->proposed, Duration::micros(1)));
@@ -55,7 +69,6 @@ void ProposalWindow::clear() {
   writes_.clear();
   used_ = reserve_used_ = 0;
   timed_.reset();
-  slow_.reset();
 }
 
 void ProposalWindow::measure(Duration took) {
@@ -64,35 +77,29 @@ void ProposalWindow::measure(Duration took) {
   const double seconds = static_cast<double>(took.us) / 1e6;
   const auto of_others = static_cast<double>(applied_ - own_applied_);
   double rate = (static_cast<double>(own_applied_) + kOtherMembersWeight * of_others) / seconds;
-  update_fixed_delay(took, rate);
+  full_round_trips_ = was_full_ ? full_round_trips_ + 1 : 0;
+  const bool was_draining = is_draining_;
+  // With five members, the drained windows of the others hold about four times as much.
+  const bool is_light = applied_ <= kSizeMin + (timed_->is_drained ? 5 * own_applied_ : 0);
+  if (is_light || took < fixed_delay_ || light_round_trips_.empty()) update_fixed_delay(took);
+  if (timed_->is_drained) {
+    // A longer delay must be seen several times, because one sync may be slow by chance.
+    const bool is_expected = is_light && 2 * took.us <= std::max(kTargetDelay.us, 3 * fixed_delay_.us);
+    is_draining_ = !is_expected && ++drained_round_trips_ <= kLightRoundTrips;
+    if (!is_draining_) drained_round_trips_ = 0;
+  }
+  if (was_draining) return;
   if (!was_full_ && seconds <= target_seconds()) rate = std::max(rate, kAssumedRate);
   // A burst gets its room at once, and one slow sync takes only half of it away.
   rate_ = std::max(rate, (rate_ + rate) / 2);
 }
 
-void ProposalWindow::update_fixed_delay(Duration took, double rate) {
-  const bool must_shrink = rate * target_seconds() < static_cast<double>(own_applied_);
-  if (!must_shrink) slow_.reset();
-  const bool has_shrunk_in_vain =
-      slow_ && 2 * applied_ <= slow_->applied && 4 * took.us >= 3 * slow_->took.us;
-  const bool cannot_shrink = size() == kSizeMin || (size() <= largest_applied_ && took < kLoneWriteDelayMax);
-  if (!fixed_delay_) {
-    fixed_delay_ = took;
-  } else if (has_shrunk_in_vain) {
-    fixed_delay_ = std::min(delay_, slow_->took);
-    slow_.reset();
-    return;
-  } else if (took < *fixed_delay_ || applied_ <= kSizeMin) {
-    fixed_delay_->us = (fixed_delay_->us + took.us) / 2;
-  } else if (was_full_ && cannot_shrink) {
-    fixed_delay_->us += (took.us - fixed_delay_->us) / 8;
-  } else if (was_full_ && rate < 1.25 * rate_) {
-    // A lasting load hides that the delay has become shorter. If it has not, the window shrinks in vain.
-    // The member with the largest share goes first, and one with a very small share goes back.
-    const double share = static_cast<double>(own_applied_) / static_cast<double>(applied_);
-    fixed_delay_->us -= static_cast<int64_t>(static_cast<double>(fixed_delay_->us) * (share - 0.15) / 20);
-  }
-  if (must_shrink && (!slow_ || applied_ > slow_->applied)) slow_ = {took, applied_};
+void ProposalWindow::update_fixed_delay(Duration took) {
+  if (timed_->is_drained && own_applied_ > 4 * kSizeMin)
+    took = std::min(took, std::max(fixed_delay_, kLargeWriteDelayMax));
+  light_round_trips_.push_back(took);
+  if (light_round_trips_.size() > kLightRoundTrips) light_round_trips_.pop_front();
+  fixed_delay_ = std::ranges::min(light_round_trips_);
 }
 
 }  // namespace rallypoint::server

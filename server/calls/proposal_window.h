@@ -1,12 +1,13 @@
 // ProposalWindow: how much of its clients' writes a member may have proposed and not yet applied.
 //
-// Nothing can overtake a write in the log. So the window holds only what the cluster applies in about 50 ms,
+// Nothing can overtake a write in the log. So the window holds only what the cluster applies in about 30 ms,
 // and further writes wait where they can be ordered and refused (server/calls/write_queue.h).
 //
 // It is a congestion window: a measured rate times a target delay. One write at a time is timed from its
 // proposal until it is applied, which is a round trip. The rate is what was applied meanwhile. Distant
 // members and slow syncs add a fixed delay, which a smaller window would not shorten, so the target is at
-// least twice that delay.
+// least twice that delay. A lasting load hides it. So, as in BBR, all members with a full window drain it
+// now and then, at the same cluster time.
 //
 // Pure. Owned by Proposals.
 #pragma once
@@ -27,7 +28,7 @@ constexpr uint64_t proposal_cost(size_t bytes, size_t writes = 1) {
 
 class ProposalWindow {
  public:
-  static constexpr Duration kTargetDelay = Duration::millis(50);
+  static constexpr Duration kTargetDelay = Duration::millis(30);
   /// Three full windows must stay below the leader's limit for uncommitted bytes.
   static constexpr uint64_t kSizeMin = 32 << 10, kSizeMax = 16 << 20;
   /// Further room for clients that have nothing waiting, which saves them a round trip.
@@ -51,7 +52,7 @@ class ProposalWindow {
   /// Writes wait for room.
   void on_full() { was_full_ = true; }
   /// An entry was applied. It may have writes of all members.
-  void on_entry_applied(uint64_t cost) { applied_ += cost; }
+  void on_entry_applied(uint64_t cost, Instant cluster_time);
   void on_write_applied(uint64_t sequence, Instant now);
   /// Forgets the writes under way, because the log may lack them.
   void clear();
@@ -64,15 +65,13 @@ class ProposalWindow {
   struct TimedWrite {
     uint64_t sequence;
     Instant proposed;
+    bool is_drained;
   };
-  struct RoundTrip {
-    Duration took;
-    uint64_t applied;
-  };
+  static constexpr size_t kLightRoundTrips = 3;
 
   [[nodiscard]] double target_seconds() const;
   void measure(Duration took);
-  void update_fixed_delay(Duration took, double rate);
+  void update_fixed_delay(Duration took);
 
   std::deque<Write> writes_;
   uint64_t used_ = 0, reserve_used_ = 0;
@@ -80,14 +79,18 @@ class ProposalWindow {
 
   // The present round trip.
   std::optional<TimedWrite> timed_;
-  uint64_t applied_ = 0, own_applied_ = 0, largest_applied_ = 0;
+  uint64_t applied_ = 0, own_applied_ = 0;
   bool was_full_ = false;
 
   double rate_ = kAssumedRate;
-  std::optional<Duration> fixed_delay_;
   Duration last_took_, delay_;
-  /// The largest of the last round trips, which were all so slow that the window had to shrink.
-  std::optional<RoundTrip> slow_;
+  uint64_t full_round_trips_ = 0;  ///< in a row
+
+  std::deque<Duration> light_round_trips_;  ///< the last ones with little load
+  Duration fixed_delay_;                    ///< the shortest of them
+  Instant cluster_time_;
+  bool is_draining_ = false;
+  size_t drained_round_trips_ = 0;
 };
 
 }  // namespace rallypoint::server

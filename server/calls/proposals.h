@@ -44,7 +44,8 @@ class Proposals {
   /// it.
   bool refuse_at_once(const Call& call, size_t bytes, Instant deadline, WriteTraits traits) {
     return !queue_.is_empty() && window_.is_advancing(now_) &&
-           queue_.refuse_at_once({call, Kind::kV3, {}, {}, deadline, now_, traits, proposal_cost(bytes)});
+           queue_.refuse_at_once({call, Kind::kV3, {}, {}, deadline, now_, traits, proposal_cost(bytes)},
+                                 window_.delay());
   }
   /// `body`: an encoded pb::Command that has its body and no origin.
   void add(Call call, Kind kind, std::string body, Instant deadline, WriteTraits traits = {});
@@ -72,8 +73,8 @@ class Proposals {
     bool is_retried = false;  ///< see WriteTraits
   };
   /// Call this for each entry, and then finish() for its writes.
-  void on_entry_applied(size_t bytes, size_t commands) {
-    window_.on_entry_applied(proposal_cost(bytes, commands));
+  void on_entry_applied(size_t bytes, size_t commands, Instant cluster_time) {
+    window_.on_entry_applied(proposal_cost(bytes, commands), cluster_time);
   }
   /// It was applied; whom to tell. nullopt: not ours any more.
   std::optional<Waiter> finish(uint64_t sequence);

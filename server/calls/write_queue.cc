@@ -11,8 +11,8 @@ namespace {
 /// Writes of this size have a line of their own, so that the small ones of their connection overtake them.
 constexpr uint64_t kBulkWriteCost = 64 << 10;
 constexpr Duration kRefusalMarginMax = Duration::millis(100);
-/// The line of a flood takes no write while its first one has waited this long.
-constexpr Duration kFloodWait = Duration::millis(100);
+/// A write that is cancelled after this wait may have run out of time in its client.
+constexpr Duration kCancelledLate = Duration::millis(100);
 /// A large write may go out of turn after this time. Then the lines get so many times its cost.
 constexpr Duration kOutOfTurnAfter = Duration::millis(250);
 constexpr uint64_t kOutOfTurnFactor = 3;
@@ -32,28 +32,27 @@ Duration timeout_of(const PendingWrite& write) {
 }  // namespace
 
 bool WriteQueue::Failures::concern(const PendingWrite& write) const {
-  // A quick refusal would make a client that retries send even more.
-  return !write.traits.is_retried && write.traits.priority == WritePriority::kNormal &&
-         timeout_of(write).us <= 2 * longest_timeout.us;
+  return count >= kFloodFailures && timeout_of(write).us <= 2 * longest_timeout.us;
 }
 
 void WriteQueue::note_failure(const PendingWrite& write, Instant now) {
-  if (write.traits.is_retried) return;
   Failures& failures = failures_[sender_of(write)];
   ++failures.count;
   failures.last = now;
   failures.longest_timeout = std::max(failures.longest_timeout, timeout_of(write));
 }
 
-bool WriteQueue::refuse_at_once(const PendingWrite& write) {
+bool WriteQueue::refuse_at_once(const PendingWrite& write, Duration delay) {
+  // A quick refusal would make a client that retries send even more.
+  if (write.traits.is_retried || write.traits.priority != WritePriority::kNormal) return false;
   const auto found = failures_.find(sender_of(write));
   if (found == failures_.end()) return false;
   auto& [sender, failures] = *found;
-  if (failures.count < kFloodFailures || !failures.concern(write) || lines_.size_of(sender) == 0)
-    return false;
+  if (!failures.concern(write) || lines_.size_of(sender) == 0) return false;
   const Instant now = write.added;
   const std::list<uint64_t>& line = lines_.line_of(sender);
-  if (now - writes_.find(line.front())->second.write.added < kFloodWait) return false;
+  if (now - writes_.find(line.front())->second.write.added < std::max(delay, ProposalWindow::kTargetDelay))
+    return false;
   if (!failures.floods_since) {
     failures.floods_since = now;
     for (const uint64_t number : line)
@@ -68,7 +67,10 @@ bool WriteQueue::refuse_at_once(const PendingWrite& write) {
 
 void WriteQueue::push(PendingWrite write) {
   const auto position = lines_.push(sender_of(write), writes_.next_number(), write.cost);
-  const Duration margin = std::min(Duration::micros(timeout_of(write).us / 50), kRefusalMarginMax);
+  Duration margin = std::min(Duration::micros(timeout_of(write).us / 50), kRefusalMarginMax);
+  // In a line that is too long, each write would be proposed at its last moment, and many would be late.
+  if (const auto it = failures_.find(sender_of(write)); it != failures_.end() && it->second.concern(write))
+    margin.us = timeout_of(write).us / 4;
   writes_.add({write.call, write.deadline - margin, std::move(write), position});
 }
 
@@ -126,8 +128,8 @@ bool WriteQueue::withdraw(const Call& call, PendingWrite::Kind kind, Instant now
   // A closed connection empties its line, and the next one may get its account.
   if (lines_.size_of(sender_of(write)) == 0)
     failures_.erase(sender_of(write));
-  else if (now - write.added >= kFloodWait)
-    note_failure(write, now);  // Its time may have run out in the client.
+  else if (now - write.added >= kCancelledLate)
+    note_failure(write, now);
   return true;
 }
 

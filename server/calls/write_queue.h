@@ -31,8 +31,9 @@ class WriteQueue {
   /// Then it gets another chance. Callers that repeat a refused write at once would never end their flood.
   static constexpr Duration kFloodLastsMax = Duration::seconds(60);
 
-  /// True if the write, which needs no command yet, must be refused as part of a flood.
-  bool refuse_at_once(const PendingWrite& write);
+  /// True if the write, which needs no command yet, must be refused as part of a flood. Such a line holds
+  /// only the writes of one round trip, which takes `delay`.
+  bool refuse_at_once(const PendingWrite& write, Duration delay);
   void push(PendingWrite write);
   /// Removes the write whose turn it is. Requires one.
   PendingWrite pop(Instant now);

@@ -132,7 +132,8 @@ Effects Applier::execute(const std::vector<raft::Entry>& entries) {
   for (const raft::Entry& entry : entries) {
     replica_.stop_on_error(replica_.machine->apply(entry, effects));
     observers_.log_compactor.on_applied(entry);
-    observers_.requests.proposals().on_entry_applied(entry.payload.size(), commands_in(entry));
+    observers_.requests.proposals().on_entry_applied(entry.payload.size(), commands_in(entry),
+                                                     replica_.machine->cluster_time());
     unwritten_bytes_ += entry.payload.size() + kChangeBytes;
   }
   unwritten_bytes_ += effects.v3_events.size() * kChangeBytes;

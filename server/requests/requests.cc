@@ -297,7 +297,7 @@ void Requests::expire(Instant now, const RaftPosition& at) {
 }
 
 void Requests::write_refused(const Proposals::Waiter& waiter, Instant now, const RaftPosition& at) {
-  Status status = Status::of(Reason::kTooManyRequests);
+  Status status = Status::of(Reason::kTooManyRequests).with_reason(Reason::kOverloaded);
   if (waiter.kind == Proposals::Kind::kRally)
     return rally_.fail_write(waiter.call, {Code::kUnavailable, kOverloadedText, Reason::kOverloaded}, now,
                              at);

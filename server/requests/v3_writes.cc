@@ -82,7 +82,8 @@ void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& 
   if (!write.temporary_key.empty()) drop_wide_final_ranges(write, context.machine.v3().keyspace());
   const WriteTraits traits = traits_of(write);
   if (queues_.proposals.refuse_at_once(write.call, write.message.size(), deadline, traits))
-    return queues_.replies.fail(write.call, Status::of(Reason::kTooManyRequests), context.at);
+    return queues_.replies.fail(
+        write.call, Status::of(Reason::kTooManyRequests).with_reason(Reason::kOverloaded), context.at);
   pb::V3Write body;
   body.set_kind(static_cast<uint32_t>(write.kind));
   if (!write.secret.empty()) body.set_secret(write.secret);

@@ -134,7 +134,7 @@ std::string_view Http2Session::parse(std::string_view bytes) {
   const auto parsed = [&] { return std::max(core_.frames() - first_frame, submitted_ - first_request); };
   const size_t received = bytes.size();
   const bool shares_turn = received > InputPacer::kSharedTurnBytes && loop_.limits().clock_ticks &&
-                           pacer_.are_others_active(loop_.submitted() - submitted_, now());
+                           pacer_.must_share(loop_.submitted() - submitted_, now());
   const auto has_copied_enough = [&] { return shares_turn && InputPacer::is_enough(received - bytes.size(), parsed()); };
   const auto must_pause = [&] {
     if (loop_.limits().clock_ticks && window_.is_full(loop_)) core_.pause_input(SubmitWindow::kPause);
@@ -181,6 +181,12 @@ void Http2Session::post_flush() {
     flush_posted_ = false;
     flush();
   }));
+}
+
+void Http2Session::on_reply(Reply&& reply) {
+  const auto* status = std::get_if<Status>(&reply.body);
+  if (status != nullptr && status->reason() == Reason::kOverloaded) pacer_.on_overload_refusal();
+  core_.on_reply(std::move(reply));
 }
 
 void Http2Session::resume() { flush(); }

@@ -24,7 +24,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   ~Http2Session() override;
 
   void start() override;
-  void on_reply(Reply&& reply) override { core_.on_reply(std::move(reply)); }
+  void on_reply(Reply&& reply) override;
   void resume() override;
   void on_tick(uint64_t tick) override;
   void on_hang() override;

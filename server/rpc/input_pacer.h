@@ -3,6 +3,7 @@
 // A write needs several turns, and each waits for the input of all connections. So a connection that sends
 // thousands of calls at once gets short turns with pauses between them while other connections are active.
 // That still allows about 40,000 calls a second. A connection that is alone is never slowed down.
+// Nor is one whose writes the node refuses for overload: unread calls would use up their time in the socket.
 //
 // Pure. Each connection owns one.
 #pragma once
@@ -43,6 +44,7 @@ class InputPacer {
     backlog_frames_ += frames;
     has_flooded_ |= backlog_frames_ >= kFloodFrames;
   }
+  void on_overload_refusal() { was_refused_ = true; }
   /// The connection has no more input for now.
   void on_drained() { backlog_frames_ = 0; }
   /// If false, the next turn is a full one, and the caller need not read the clock for next_turn().
@@ -52,10 +54,15 @@ class InputPacer {
     if (std::exchange(others_requests_, others_requests) != others_requests) active_until_ = now + kActiveFor;
     return now < active_until_;
   }
+  /// True if the connection's input must leave time for the others.
+  bool must_share(uint64_t others_requests, Instant now) {
+    if (std::exchange(was_refused_, false)) unpaced_until_ = now + kFloodMemory;
+    return are_others_active(others_requests, now) && unpaced_until_ <= now;
+  }
   [[nodiscard]] Turn next_turn(uint64_t others_requests, Instant now) {
     if (std::exchange(has_flooded_, false)) floods_until_ = now + kFloodMemory;
     if (floods_until_ <= now) floods_until_ = Instant();
-    return are_others_active(others_requests, now) && may_be_flooding() ? kShortTurn : kFullTurn;
+    return must_share(others_requests, now) && may_be_flooding() ? kShortTurn : kFullTurn;
   }
 
  private:
@@ -64,6 +71,8 @@ class InputPacer {
   Instant floods_until_;
   uint64_t others_requests_ = 0;
   Instant active_until_;
+  bool was_refused_ = false;  ///< since the last must_share()
+  Instant unpaced_until_;
 };
 
 }  // namespace rallypoint::server

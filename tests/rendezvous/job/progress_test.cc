@@ -48,8 +48,10 @@ TEST(Progress, StragglersAreThoseOfAScanOfAllWorkersAlsoIfStepsWrap) {
   Random random(1);
   Progress progress;
   for (int i = 0; i < 20'000; ++i) {
-    const auto step = wrapping_add(random.below(4) == 0 ? int64_t{0} : INT64_MAX - 5, static_cast<int64_t>(random.below(10)));
-    progress.report(static_cast<uint32_t>(random.below(5)), {step, i, random.below(3) == 0, random.below(5) == 0});
+    const auto step = wrapping_add(random.below(4) == 0 ? int64_t{0} : INT64_MAX - 5,
+                                   static_cast<int64_t>(random.below(10)));
+    progress.report(static_cast<uint32_t>(random.below(5)),
+                    {step, i, random.below(3) == 0, random.below(5) == 0});
     std::set<std::pair<int64_t, uint32_t>> sorted;
     for (uint32_t rank = 0; rank < 5; ++rank)
       if (const Progress::Worker* worker = progress.find(rank)) sorted.emplace(worker->step, rank);

@@ -36,7 +36,7 @@ struct SharedLogModel {
     }
   }
   void apply(const Write& write) {
-    for (Member& member : members) member.window.on_entry_applied(kCost);
+    for (Member& member : members) member.window.on_entry_applied(kCost, write.proposed);
     write.member->window.on_write_applied(write.sequence, now);
     ++write.member->applied;
     slowest = std::max(slowest, now - write.proposed);
@@ -71,7 +71,7 @@ struct SharedLogModel {
 
 class FloodedLog : public testing::TestWithParam<std::tuple<int, int, int>> {};
 INSTANTIATE_TEST_SUITE_P(MegabytesDelayMembers, FloodedLog,
-                         testing::Combine(testing::Values(1, 20), testing::Values(1, 30, 200),
+                         testing::Combine(testing::Values(1, 20), testing::Values(1, 15, 30, 60, 200),
                                           testing::Values(1, 3)));
 
 TEST_P(FloodedLog, StaysBusyAndShortAndIsShared) {
@@ -84,9 +84,7 @@ TEST_P(FloodedLog, StaysBusyAndShortAndIsShared) {
   }
   model.run(30'000);
   EXPECT_GT(model.share_of(0, 30) + model.share_of(1, 30) + model.share_of(2, 30), 0.8);
-  // Distant members estimate their delays differently.
-  for (int i = 0; i < members; ++i)
-    EXPECT_GT(model.share_of(i, 30), (delay_ms < 100 ? 0.9 : 0.5) / members) << i;
+  for (int i = 0; i < members; ++i) EXPECT_GT(model.share_of(i, 30), 0.7 / members) << i;
   EXPECT_LT(model.slowest, Duration::millis(250 + 4 * delay_ms));
 }
 

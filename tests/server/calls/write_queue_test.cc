@@ -60,7 +60,7 @@ class OverloadedMember : public testing::Test {
   void apply() {
     pb::Command command;
     ASSERT_TRUE(command.ParseFromString(log.front().to_string()));
-    proposals.on_entry_applied(log.front().size(), 1);
+    proposals.on_entry_applied(log.front().size(), 1, now);
     log.pop_front();
     if (const auto waiter = proposals.finish(command.sequence())) {
       const auto [writer, sent] = calls[waiter->call.token];

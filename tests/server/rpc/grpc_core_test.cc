@@ -172,6 +172,13 @@ TEST(InputPacer, SlowsAFloodOnlyWhileOthersAreActive) {
   EXPECT_EQ(pacer.next_turn(2, later).pause.us, 0);
 }
 
+TEST(InputPacer, LeavesARefusedFloodToTheNode) {
+  InputPacer pacer;
+  pacer.on_overload_refusal();
+  EXPECT_FALSE(pacer.must_share(1, Instant{1}));
+  EXPECT_TRUE(pacer.must_share(2, Instant{1} + InputPacer::kFloodMemory));
+}
+
 TEST(InputPacer, RemembersAFloodBetweenBurstsButDoesNotAddUpSmallOnes) {
   InputPacer pacer;
   auto is_paced_after = [&, others = uint64_t{0}](uint64_t frames, Instant now) mutable {
