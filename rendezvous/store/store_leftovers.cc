@@ -16,41 +16,23 @@ std::string encode_place(uint64_t place) {
 }  // namespace
 
 StoreTable::Size StoreTable::size_of(std::string_view name, const Queue& queue, size_t items) {
+  if (items == queue.items.size()) return queue.size;
   Size size{items, items * name.size()};
   for (size_t i = 0; i < items; ++i) size.bytes += queue.items[i].size();
   return size;
 }
 
 StoreTable::Size StoreTable::unkept() const {
-  Size size;
-  for (const auto& [key, value] : keys_)
-    if (!value.is_kept) size.add({1, key.size() + value.bytes.size()});
+  Size size = keys_.unkept();
   for (const auto& [name, queue] : queues_)
-    if (!queue.is_kept) size.add(size_of(name, queue, queue.items.size()));
+    if (!queue.is_kept) size.add(queue.size);
   return size;
 }
 
-bool StoreTable::is_leftover(std::string_view key) const {
-  if (leftovers_.entries == 0) return false;
-  const auto it = keys_.find(key);
-  return it != keys_.end() && it->second.is_leftover;
-}
-
-void StoreTable::set_leftover(std::string_view key, Value& value, bool is_leftover,
-                              storage::WriteBatch& rows) {
-  if (std::exchange(value.is_leftover, is_leftover) == is_leftover) return;
-  yield_point();
-  std::string row = prefix_ + "yk" + std::string(key);
-  const Size size{1, key.size() + value.bytes.size()};
-  if (is_leftover) {
-    leftovers_.add(size);
-    digest_ += row_hash(row, {});
-    rows.put(std::move(row), std::string());
-  } else {
-    leftovers_.remove(size);
-    digest_ -= row_hash(row, {});
-    rows.erase(std::move(row));
-  }
+StoreTable::Size StoreTable::leftovers() const {
+  Size size = keys_.leftovers();
+  size.add(leftover_items_);
+  return size;
 }
 
 void StoreTable::set_leftovers_end(std::string_view name, Queue& queue, uint64_t end,
@@ -66,49 +48,33 @@ void StoreTable::set_leftovers_end(std::string_view name, Queue& queue, uint64_t
 
 void StoreTable::mark_leftovers(storage::WriteBatch& rows) {
   erase_leftovers(rows);
-  for (auto& [key, value] : keys_)
-    if (!value.is_kept) set_leftover(key, value, true, rows);
+  keys_.mark_leftovers(rows);
   for (auto& [name, queue] : queues_) {
     if (queue.is_kept) continue;
-    leftovers_.add(size_of(name, queue, queue.items.size()));
+    leftover_items_.add(queue.size);
     set_leftovers_end(name, queue, queue.first + queue.items.size(), rows);
   }
 }
 
 void StoreTable::erase_leftovers(storage::WriteBatch& rows) {
-  if (leftovers_.entries == 0) return;
-  if (leftovers_.entries == keys_.size() + items_) return clear(rows);
-  for (auto it = keys_.begin(); it != keys_.end();)
-    if (const auto& [key, value] = *it++; value.is_leftover) erase(std::string(key), rows);
-  for (auto it = queues_.begin(); it != queues_.end();) {
-    const auto& entry = *it++;
-    if (entry.second.leftovers_end == 0) continue;
-    const std::string name = entry.first;
-    for (uint64_t left = entry.second.leftovers_end - entry.second.first; left != 0; --left) {
-      yield_point();
-      pop(name, rows);
-    }
-  }
+  if (leftovers().entries == 0) return;
+  if (leftovers().entries == keys() + queue_items()) return clear(rows);
+  keys_.erase_leftovers(rows);
+  for (auto next = queues_.begin(); next != queues_.end();)
+    if (const auto it = next++; it->second.leftovers_end != 0)
+      erase_items(it, it->second.leftovers_end - it->second.first, rows);
 }
 
 bool StoreTable::load_leftover(std::string_view name, std::string_view value) {
-  const bool is_key = name.starts_with('k');
-  if (!is_key && !name.starts_with('q')) return false;
+  if (!name.starts_with('q')) return false;
   name.remove_prefix(1);
-  if (is_key) {
-    const auto it = keys_.find(name);
-    if (it == keys_.end() || !value.empty()) return false;
-    it->second.is_leftover = true;
-    leftovers_.add({1, name.size() + it->second.bytes.size()});
-    return true;
-  }
   const auto it = queues_.find(name);
   if (it == queues_.end() || value.size() != sizeof(uint64_t)) return false;
   Queue& queue = it->second;
   const auto end = big_endian_at<uint64_t>(value);
   if (end <= queue.first || end - queue.first > queue.items.size()) return false;
   queue.leftovers_end = end;
-  leftovers_.add(size_of(name, queue, end - queue.first));
+  leftover_items_.add(size_of(name, queue, end - queue.first));
   return true;
 }
 

@@ -1,4 +1,4 @@
-// WorkerStore: what becomes of the table of attempt 0 when its job ends.
+// WorkerStore: what becomes of the table of attempt 0 when its job ends, and of the keys that have ended.
 #include "rendezvous/store/store_ports.h"
 #include "rendezvous/store/worker_store.h"
 
@@ -43,17 +43,36 @@ void WorkerStore::change_loose(std::string_view name, const std::function<void(S
 
 void WorkerStore::settle_loose(Runs::iterator it) {
   Run& run = it->second;
+  int64_t no_work = 0;
+  run.loose->delete_dead_keys(no_work, rows_);
   if (run.loose->is_empty()) {
     // An empty table has no rows, so a member that restarts would not have it either.
     tables_digest_ -= run.loose->digest();
     run.loose->set_created(std::nullopt, rows_);
-    run.loose.reset();
+    if (run.loose->has_dead_keys()) run.loose->erase_all(rows_);
   }
+  garbage_.take_from(run.loose->garbage());
+  if (run.loose->has_dead_keys())
+    runs_with_dead_keys_.insert(it->first);
+  else
+    runs_with_dead_keys_.erase(it->first);
+  if (run.loose->is_empty()) run.loose.reset();
   inherited_ -= run.is_inherited ? 1 : 0;
   run.is_inherited = run.loose && run.loose->created_wall_us() == 0 && !run.loose->has_only_leftovers();
   inherited_ += run.is_inherited ? 1 : 0;
   measure(*it);
   if (!run.loose && run.attempt == 0) runs_.erase(it);
+}
+
+bool WorkerStore::remove_ended(int64_t work_max) {
+  int64_t work = work_max;
+  garbage_.free(work);
+  for (auto it = runs_with_dead_keys_.begin(); it != runs_with_dead_keys_.end() && work > 0;) {
+    StoreTable& table = *runs_.at(*it).loose;
+    table.delete_dead_keys(work, rows_);
+    it = table.has_dead_keys() ? std::next(it) : runs_with_dead_keys_.erase(it);
+  }
+  return work != work_max;
 }
 
 }  // namespace rallypoint::rendezvous

@@ -1,7 +1,6 @@
 #include "rendezvous/store/store_reads.h"
 
 #include <charconv>
-#include <set>
 
 #include "rendezvous/store/store_request.h"
 
@@ -139,11 +138,9 @@ Answer await_queue_item(const StoreTable& table, const v1::StoreRequest& request
 }
 
 Answer list_keys(const StoreTable& table) {
-  std::set<std::string_view> sorted;
-  for (const auto& [key, value] : table.all()) sorted.emplace(key);
-  v1::StoreResponse response;
-  for (const std::string_view key : sorted) response.add_values(std::string(key));
-  return answer_of(response);
+  std::string response;
+  for (const auto listing = table.list(); !listing->is_done();) response += listing->take_slice();
+  return Answer::done(std::move(response));
 }
 
 Answer number_answer(uint64_t number) {

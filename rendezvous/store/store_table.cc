@@ -30,8 +30,8 @@ std::string encode_port(const StoreTable::Port& port) {
 
 }  // namespace
 
-StoreTable::StoreTable(std::string run, uint64_t attempt)
-    : run_(std::move(run)), attempt_(attempt), prefix_(prefix_of(run_, attempt)) {}
+StoreTable::StoreTable(std::string run, uint64_t attempt, bool is_incremental)
+    : run_(std::move(run)), attempt_(attempt), prefix_(prefix_of(run_, attempt)), keys_(prefix_, is_incremental) {}
 
 std::string StoreTable::prefix_of(std::string_view run, uint64_t attempt) {
   std::string prefix(1, kRowPrefix);
@@ -61,11 +61,6 @@ std::string StoreTable::item_row(std::string_view name, uint64_t place) const {
   return row;
 }
 
-const std::string* StoreTable::find(std::string_view key) const {
-  const auto it = keys_.find(key);
-  return it == keys_.end() ? nullptr : &it->second.bytes;
-}
-
 size_t StoreTable::queue_length(std::string_view name) const {
   const auto it = queues_.find(name);
   return it == queues_.end() ? 0 : it->second.items.size();
@@ -74,8 +69,8 @@ size_t StoreTable::queue_length(std::string_view name) const {
 Status StoreTable::room_for(size_t entries, uint64_t bytes, const Limits& limits) const {
   const std::string table =
       "the worker store of run '" + run_ + "', attempt " + std::to_string(attempt_) + ", is full: ";
-  Size used{keys_.size() + items_, bytes_};
-  used.remove(leftovers_);
+  Size used{keys() + queue_items(), this->bytes()};
+  used.remove(leftovers());
   if (used.entries + entries > limits.entries_max)
     return Status::resource_exhausted(table + std::to_string(used.entries) +
                                       " keys and queue items of at most " +
@@ -87,35 +82,30 @@ Status StoreTable::room_for(size_t entries, uint64_t bytes, const Limits& limits
 }
 
 void StoreTable::set(std::string_view key, std::string_view value, storage::WriteBatch& rows) {
-  std::string row = key_row(key);
-  const auto it = keys_.find(key);
-  if (it != keys_.end()) {
-    if (it->second.bytes != value) revoke_pattern_of(key, rows);
-    set_leftover(key, it->second, false, rows);
-    digest_ -= row_hash(row, it->second.bytes);
-    bytes_ -= it->second.bytes.size();
-    it->second.bytes = value;
-  } else {
-    keys_.emplace(key, Value{std::string(value)});
-    bytes_ += key.size();
-  }
-  bytes_ += value.size();
-  digest_ += row_hash(row, value);
-  rows.overwrite(std::move(row), std::string(value));
+  if (const std::string* old = patterns_.empty() ? nullptr : find(key); old != nullptr && *old != value)
+    revoke_pattern_of(key, rows);
+  keys_.set(key, value, rows);
+}
+
+void StoreTable::append(std::string_view key, std::string_view more, storage::WriteBatch& rows) {
+  if (!more.empty() && find(key) != nullptr) revoke_pattern_of(key, rows);
+  keys_.append(key, more, rows);
 }
 
 bool StoreTable::erase(std::string_view key, storage::WriteBatch& rows) {
-  const auto it = keys_.find(key);
-  if (it == keys_.end()) return false;
+  if (!keys_.erase(key, rows)) return false;
   revoke_pattern_of(key, rows);
-  std::string row = key_row(key);
-  set_kept(it->second.is_kept, false, 'k', key, rows);
-  set_leftover(key, it->second, false, rows);
-  digest_ -= row_hash(row, it->second.bytes);
-  bytes_ -= it->first.size() + it->second.bytes.size();
-  keys_.erase(it);
-  rows.erase(std::move(row));
   return true;
+}
+
+void StoreTable::add_item(std::string_view name, Queue& queue, std::string_view row, std::string_view item) {
+  queue.items.emplace_back(item);
+  const Size size{1, name.size() + item.size()};
+  const uint64_t hash = row_hash(row, item);
+  queue.size.add(size);
+  queue.digest += hash;
+  items_.add(size);
+  digest_ += hash;
 }
 
 void StoreTable::push(std::string_view name, std::string_view item, storage::WriteBatch& rows) {
@@ -123,10 +113,7 @@ void StoreTable::push(std::string_view name, std::string_view item, storage::Wri
   if (it == queues_.end()) it = queues_.emplace(name, Queue{}).first;
   Queue& queue = it->second;
   std::string row = item_row(name, queue.first + queue.items.size());
-  queue.items.emplace_back(item);
-  ++items_;
-  bytes_ += name.size() + item.size();
-  digest_ += row_hash(row, item);
+  add_item(name, queue, row, item);
   rows.put(std::move(row), std::string(item));
 }
 
@@ -137,64 +124,74 @@ std::string StoreTable::pop(std::string_view name, storage::WriteBatch& rows) {
   std::string item = std::move(queue.items.front());
   queue.items.pop_front();
   std::string row = item_row(name, queue.first++);
-  --items_;
-  bytes_ -= name.size() + item.size();
-  digest_ -= row_hash(row, item);
+  const Size size{1, name.size() + item.size()};
+  const uint64_t hash = row_hash(row, item);
+  queue.size.remove(size);
+  queue.digest -= hash;
+  items_.remove(size);
+  digest_ -= hash;
   rows.erase(std::move(row));
-  if (queue.leftovers_end != 0) leftovers_.remove({1, name.size() + item.size()});
+  if (queue.leftovers_end != 0) leftover_items_.remove(size);
   if (queue.leftovers_end == queue.first) set_leftovers_end(name, queue, 0, rows);
   // An empty queue is forgotten, its places are used again: nobody can tell.
   if (queue.items.empty()) {
-    set_kept(queue.is_kept, false, 'q', name, rows);
+    set_kept(name, queue, false, rows);
     queues_.erase(it);
   }
   return item;
 }
 
-void StoreTable::set_kept(bool& flag, bool is_kept, char kind, std::string_view name, storage::WriteBatch& rows) {
-  if (std::exchange(flag, is_kept) == is_kept) return;
+void StoreTable::erase_items(StoreQueues::iterator it, size_t items, storage::WriteBatch& rows) {
+  const std::string name = it->first;
+  Queue& queue = it->second;
+  const Size size = queue.size;
+  if (items < size.entries || !size.is_bulk()) {
+    for (; items != 0; --items, yield_point()) pop(name, rows);
+    return;
+  }
+  if (queue.leftovers_end != 0) {
+    leftover_items_.remove(size_of(name, queue, queue.leftovers_end - queue.first));
+    set_leftovers_end(name, queue, 0, rows);
+  }
+  set_kept(name, queue, false, rows);
+  rows.erase_range(item_row(name, queue.first), item_row(name, queue.first + items));
+  items_.remove(size);
+  digest_ -= queue.digest;
+  StoreQueues ended;
+  ended.insert(queues_.extract(it));
+  garbage_.add(std::move(ended), size);
+}
+
+void StoreTable::set_kept(std::string_view name, Queue& queue, bool is_kept, storage::WriteBatch& rows) {
+  if (std::exchange(queue.is_kept, is_kept) == is_kept) return;
   yield_point();
-  std::string row = prefix_ + 'x' + kind + std::string(name);
+  std::string row = prefix_ + "xq" + std::string(name);
   if (is_kept) {
-    ++kept_;
+    ++kept_queues_;
     digest_ += row_hash(row, {});
     rows.put(std::move(row), std::string());
   } else {
-    --kept_;
+    --kept_queues_;
     digest_ -= row_hash(row, {});
     rows.erase(std::move(row));
   }
 }
 
-void StoreTable::keep_key(std::string_view key, storage::WriteBatch& rows) {
-  if (const auto it = keys_.find(key); it != keys_.end()) set_kept(it->second.is_kept, true, 'k', key, rows);
-}
-
 void StoreTable::keep_queue(std::string_view name, storage::WriteBatch& rows) {
-  if (const auto it = queues_.find(name); it != queues_.end()) set_kept(it->second.is_kept, true, 'q', name, rows);
+  if (const auto it = queues_.find(name); it != queues_.end()) set_kept(name, it->second, true, rows);
 }
 
-void StoreTable::keep_all(storage::WriteBatch& rows) {
-  for (auto& [key, value] : keys_) set_kept(value.is_kept, true, 'k', key, rows);
-  for (auto& [name, queue] : queues_) set_kept(queue.is_kept, true, 'q', name, rows);
+void StoreTable::set_all_kept(bool is_kept, storage::WriteBatch& rows) {
+  keys_.set_all_kept(is_kept, rows);
+  for (auto& [name, queue] : queues_) set_kept(name, queue, is_kept, rows);
 }
 
 void StoreTable::erase_unkept(storage::WriteBatch& rows) {
-  if (kept_ == keys_.size() + queues_.size()) return;
-  if (kept_ == 0) return clear(rows);
-  for (auto it = keys_.begin(); it != keys_.end();) {
-    yield_point();
-    if (const auto& [key, value] = *it++; !value.is_kept) erase(std::string(key), rows);
-  }
-  for (auto it = queues_.begin(); it != queues_.end();) {
-    const auto& entry = *it++;
-    if (entry.second.is_kept) continue;
-    const std::string name = entry.first;
-    for (size_t left = entry.second.items.size(); left != 0; --left) {
-      yield_point();
-      pop(name, rows);
-    }
-  }
+  if (kept() == keys() + queues_.size()) return;
+  if (kept() == 0) return clear(rows);
+  keys_.erase_unkept(rows);
+  for (auto next = queues_.begin(); next != queues_.end();)
+    if (const auto it = next++; !it->second.is_kept) erase_items(it, it->second.items.size(), rows);
 }
 
 void StoreTable::set_created(std::optional<int64_t> wall_us, storage::WriteBatch& rows) {
@@ -260,36 +257,31 @@ void StoreTable::erase_all(storage::WriteBatch& rows) {
   std::string end = prefix_;
   end.push_back('\xff');
   rows.erase_range(prefix_, std::move(end));
-  keys_.clear();
-  queues_.clear();
+  keys_.discard_all(garbage_);
+  garbage_.add(std::exchange(queues_, {}), items_);
   patterns_.clear();
   ports_.clear();
   created_wall_us_.reset();
-  items_ = kept_ = revoked_patterns_ = 0;
-  leftovers_ = {};
-  bytes_ = digest_ = 0;
+  kept_queues_ = revoked_patterns_ = 0;
+  items_ = leftover_items_ = {};
+  digest_ = 0;
 }
 
 bool StoreTable::load_kept(std::string_view name) {
-  const auto mark = [&](auto& entries) {
-    const auto it = entries.find(name.substr(1));
-    if (it == entries.end()) return false;
-    it->second.is_kept = true;
-    ++kept_;
-    return true;
-  };
-  return name.starts_with('k') ? mark(keys_) : name.starts_with('q') && mark(queues_);
+  const auto it = name.starts_with('q') ? queues_.find(name.substr(1)) : queues_.end();
+  if (it == queues_.end()) return false;
+  it->second.is_kept = true;
+  ++kept_queues_;
+  return true;
 }
 
 bool StoreTable::load(std::string_view row, std::string_view value) {
   std::string_view rest = row.substr(prefix_.size());
   if (rest.empty()) return false;
+  if (StoreKeys::owns_row(rest)) return keys_.load(rest, value);
   const char kind = rest[0];
   rest.remove_prefix(1);
-  if (kind == 'k') {
-    if (!keys_.emplace(rest, Value{std::string(value)}).second) return false;
-    bytes_ += rest.size() + value.size();
-  } else if (kind == 'q') {
+  if (kind == 'q') {
     const auto length = cut_number<uint32_t>(rest);
     if (!length || rest.size() != *length + 8) return false;
     std::string name(rest.substr(0, *length));
@@ -300,10 +292,10 @@ bool StoreTable::load(std::string_view row, std::string_view value) {
       queue.first = place;
     else if (place != queue.first + queue.items.size())
       return false;
-    queue.items.emplace_back(value);
-    ++items_;
-    bytes_ += name.size() + value.size();
-  } else if (kind == 'c' && value.size() == 8) {
+    add_item(name, queue, row, value);
+    return true;
+  }
+  if (kind == 'c' && value.size() == 8) {
     std::string_view fields = value;
     const auto id = static_cast<int64_t>(*cut_number<uint64_t>(fields));
     patterns_.emplace(rest, id);

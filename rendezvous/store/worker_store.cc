@@ -3,7 +3,6 @@
 #include <algorithm>
 
 #include "raft/base/byte_order.h"
-#include "raft/base/yield.h"
 #include "rendezvous/row_hash.h"
 #include "rendezvous/store/store_caching.h"
 #include "rendezvous/store/store_ports.h"
@@ -15,6 +14,8 @@ namespace {
 
 constexpr uint64_t kVersion2TableBytesMax = 512 << 20;
 constexpr uint64_t kVersion2StoreBytesMax = uint64_t{2} << 30;
+/// A list of more keys is a long read.
+constexpr size_t kListedAtOnceKeysMax = 256;
 /// Ends the refusals at a limit. They are replicated, so the text of earlier versions must not change.
 constexpr const char* kHowToFreeStores =
     "; 'rallypoint store list' shows the stores, and 'rallypoint store clear RUN' removes one";
@@ -69,7 +70,7 @@ void WorkerStore::begin_attempt(const std::string& name, uint64_t attempt, Touch
   Run& run = named.second;
   drop(run, touched);
   run.attempt = attempt;
-  run.table = std::make_unique<StoreTable>(name, attempt);
+  run.table = std::make_unique<StoreTable>(name, attempt, is_incremental());
   if (version_ >= since::kStoreLifetimes) run.table->set_created(wall_us, rows_);
   tables_digest_ += run.table->digest();
   const std::string row = attempt_row(name), value = attempt_value(attempt);
@@ -98,6 +99,7 @@ void WorkerStore::drop(Run& run, Touched& touched) {
   attempts_digest_ -= row_hash(attempt_row(name), attempt_value(run.attempt));
   touched.push_back(prefix);
   run.table->erase_all(rows_);
+  garbage_.take_from(run.table->garbage());
   run.table.reset();
   run.attempt = 0;
 }
@@ -132,7 +134,7 @@ Result<StoreTable*> WorkerStore::table_for(const v1::StoreRequest& request) {
         (version_ >= since::kStoreLifetimes ? kHowToFreeStores : "; clear one that is not needed any more"));
   if (*found != nullptr) return const_cast<StoreTable*>(*found);
   Run& run = runs_[request.run()];
-  run.loose = std::make_unique<StoreTable>(request.run(), 0);
+  run.loose = std::make_unique<StoreTable>(request.run(), 0, is_incremental());
   return run.loose.get();
 }
 
@@ -170,11 +172,14 @@ Answer WorkerStore::apply(Kind kind, std::string_view bytes, const Moment& momen
   bytes_ += (*table)->bytes() - bytes_before;
   tables_digest_ += (*table)->digest() - digest_before;
   if (request.attempt() == 0 && answer.status.is_ok()) used_run_ = request.run();
+  garbage_.take_from((*table)->garbage());
   const auto run = runs_.find(request.run());
   if (request.attempt() == 0)
     settle_loose(run);
   else
     measure(*run);
+  // Ended keys count against no limit, so writers must not be able to outrun their removal.
+  remove_ended(StoreSize{static_cast<size_t>(request.values_size()) + 1, bytes.size()}.work());
   return answer;
 }
 
@@ -192,6 +197,16 @@ Answer WorkerStore::ask(Kind kind, std::string_view bytes) const {
   Answer answer = *table != nullptr ? answer_from(**table) : answer_from(StoreTable(request.run(), 0));
   if (honours_keep(request, version_)) return confirm_keep(std::move(answer));
   return answer;
+}
+
+std::optional<WorkerStore::LongList> WorkerStore::open_long_list(std::string_view bytes) const {
+  v1::StoreRequest request;
+  if (!request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())) ||
+      request.operation() != v1::STORE_LIST || !validate(request).is_ok())
+    return std::nullopt;
+  const auto table = find(request);
+  if (!table.is_ok() || *table == nullptr || (*table)->keys() <= kListedAtOnceKeysMax) return std::nullopt;
+  return LongList{(*table)->list(), honours_keep(request, version_) ? confirm_keep({}).response : ""};
 }
 
 Status WorkerStore::room_for(const StoreTable& table, const v1::StoreRequest& request) const {
@@ -284,7 +299,8 @@ Answer WorkerStore::append(StoreTable& table, const v1::StoreRequest& request, T
         "key '" + printable(key) + "' holds " + std::to_string(value->size()) + " bytes; a value may have " +
         std::to_string(StoreRequestLimits::kValueBytesMax)));
   if (Status status = room_for(table, request); !status.is_ok()) return Answer::failed(std::move(status));
-  set_and_wake(table, key, value != nullptr ? *value + request.values(0) : request.values(0), touched);
+  table.append(key, request.values(0), rows_);
+  touched.push_back(table.wait_key(key));
   return Answer::done({});
 }
 
@@ -401,85 +417,6 @@ std::vector<std::string> WorkerStore::runs_revoked_after(uint64_t count) const {
   for (const auto& [name, run] : runs_)
     if (run.last_revocation > count) names.push_back(name);
   return names;
-}
-
-bool WorkerStore::load_table_row(std::string_view key, std::string_view value) {
-  std::string_view rest = key;
-  const auto owner = StoreTable::cut_prefix(rest);
-  if (!owner) return false;
-  const auto& [name, attempt] = *owner;
-  if (attempt != 0 && attempt != attempt_of(name)) return false;
-  // The rows do not say when a pattern was revoked, so leases may still be running.
-  if (rest.starts_with('c')) runs_[name].last_revocation = ++revocations_;
-  if ((version_ < since::kStorePorts && (rest.starts_with('c') || rest.starts_with('p'))) ||
-      (version_ < since::kStoreLifetimes && (rest.starts_with('t') || rest.starts_with('x')))) {
-    rows_.erase(std::string(key));  // older releases can't read these rows
-    // Versions 3 and 4 can't spare single keys. So all stay, until a client of a port writes again.
-    if (const auto run = runs_.find(name); rest.starts_with('x') && run != runs_.end() && run->second.loose)
-      unmark_written_by_port(*run->second.loose, rows_);
-    return true;
-  }
-  Run& run = runs_[name];
-  if (attempt == 0 && !run.loose) run.loose = std::make_unique<StoreTable>(name, 0);
-  return (attempt == 0 ? run.loose : run.table)->load(key, value);
-}
-
-void WorkerStore::migrate(StoreTable& table) {
-  if (version_ < since::kStoreLifetimes || table.created_wall_us()) return;
-  if (table.attempt() == 0 && !is_written_by_port(table)) table.keep_all(rows_);
-  table.set_created(0, rows_);
-}
-
-Status WorkerStore::load(const storage::EngineView& view) {
-  // Versions 5 to 7 have the same rows but for the leftovers. All have quotas, which count what is reported.
-  const ClusterVersion before = std::exchange(loaded_version_, version_);
-  if (before == version_ || std::min(before, version_) < since::kStoreLifetimes)
-    RALLY_RETURN_IF_ERROR(read_rows(view));
-  if (version_ < since::kLeftoverKeys)
-    for (auto it = runs_.begin(); it != runs_.end();) erase_leftovers((it++)->first);
-  return Status::ok();
-}
-
-Status WorkerStore::read_rows(const storage::EngineView& view) {
-  runs_.clear();
-  rows_.clear();
-  bytes_ = attempts_digest_ = tables_digest_ = 0;
-  inherited_ = 0;
-  use_ = {};
-  const std::string attempts(1, kAttemptRowPrefix), tables(1, StoreTable::kRowPrefix);
-  Status damage;
-  RALLY_RETURN_IF_ERROR(view.scan(
-      attempts, std::string(1, kAttemptRowPrefix + 1), [&](std::string_view key, std::string_view value) {
-        const uint64_t attempt = value.size() == 8 ? big_endian_at<uint64_t>(value) : 0;
-        if (attempt == 0)
-          return damage = Status::data_loss("an attempt's row of the worker store is malformed"), false;
-        const std::string name(key.substr(1));
-        runs_[name].attempt = attempt;
-        runs_[name].table = std::make_unique<StoreTable>(name, attempt);
-        attempts_digest_ += row_hash(key, value);
-        return true;
-      }));
-  RALLY_RETURN_IF_ERROR(damage);
-  RALLY_RETURN_IF_ERROR(view.scan(
-      tables, std::string(1, StoreTable::kRowPrefix + 1), [&](std::string_view key, std::string_view value) {
-        if (!load_table_row(key, value))
-          return damage = Status::data_loss("a row of the worker store is malformed"), false;
-        return true;
-      }));
-  RALLY_RETURN_IF_ERROR(damage);
-  for (auto it = runs_.begin(); it != runs_.end();) {
-    yield_point();
-    const auto run = it++;
-    for (StoreTable* table : {run->second.table.get(), run->second.loose.get()}) {
-      if (table == nullptr) continue;
-      migrate(*table);
-      bytes_ += table->bytes();
-      tables_digest_ += table->digest();
-    }
-    measure(*run);
-    if (run->second.loose) settle_loose(run);
-  }
-  return Status::ok();
 }
 
 }  // namespace rallypoint::rendezvous

@@ -21,6 +21,8 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <optional>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
@@ -63,6 +65,17 @@ class WorkerStore final : public Part {
   void erase_leftovers(std::string_view run);
   /// The run whose table of attempt 0 has accepted a request from the log since the last call; empty = none.
   std::string take_used_run() { return std::exchange(used_run_, {}); }
+
+  /// Removes a slice of what has ended in bulk, about `work_max` short keys. It changes rows, but no answer and
+  /// no digest, so each member calls it at its own pace. False = there was nothing to do.
+  bool remove_ended(int64_t work_max);
+
+  struct LongList {
+    std::unique_ptr<KeyListing> keys;
+    std::string other_fields;  ///< of the response
+  };
+  /// In place of ask(), for a STORE_LIST that must be answered in slices. nullopt for any other request.
+  [[nodiscard]] std::optional<LongList> open_long_list(std::string_view request) const;
 
   /// Lists the tables of the runs whose names pass the filter. The state of their jobs is left empty.
   [[nodiscard]] v1::ListStoresResponse list(const v1::ListStoresRequest& request,
@@ -128,6 +141,7 @@ class WorkerStore final : public Part {
   Answer pop(StoreTable& table, const v1::StoreRequest& request);
   Answer update_port(StoreTable& table, const v1::StoreRequest& request, Instant now);
   void set_and_wake(StoreTable& table, std::string_view key, std::string_view value, Touched& touched);
+  [[nodiscard]] bool is_incremental() const { return version_ >= since::kIncrementalStores; }
   Status read_rows(const storage::EngineView& view);
   /// False if the row is malformed.
   bool load_table_row(std::string_view key, std::string_view value);
@@ -152,6 +166,8 @@ class WorkerStore final : public Part {
   /// The runs with is_inherited. They do not count for runs_max, because earlier versions have left tables
   /// behind until they reached it.
   size_t inherited_ = 0;
+  std::set<std::string> runs_with_dead_keys_;  ///< in `loose`
+  StoreGarbage garbage_;
   std::string used_run_;
   uint64_t bytes_ = 0;
   SpaceUse use_;

@@ -49,6 +49,8 @@ class RallyState {
   /// In place of advance(), if that crashes the process: closes or forgets the runs and jobs that it would look at.
   void drop_due(const rendezvous::Moment& moment, rendezvous::Touched& touched);
   [[nodiscard]] std::optional<Instant> next_deadline() const;
+  /// See WorkerStore::remove_ended().
+  bool remove_ended_store_keys(int64_t work_max) { return store_.remove_ended(work_max); }
   void collect_changes(storage::WriteBatch& batch);
   [[nodiscard]] uint64_t digest() const;
 

@@ -20,6 +20,8 @@ namespace {
 constexpr int64_t kCheckedAtStartBytesMax = 8 << 20;
 /// It is a replicated rule, and holds all 1,000 events if values are small.
 constexpr int64_t kShortV2HistoryBytes = 4 << 20;
+/// About the most that one unit of StoreSize::work() writes to the disk.
+constexpr uint64_t kStoreWorkBytesMax = 2048;
 /// Keeps requests of our API apart from v3's under one idempotency key.
 constexpr uint64_t kRallyHash = 0x52414C4C59;
 
@@ -390,7 +392,9 @@ Status StateMachine::write_batch() {
 
 Result<bool> StateMachine::compact_slice(size_t rows_max, uint64_t bytes_max) {
   auto more = v3_->keyspace().compact_slice(rows_max, bytes_max);
-  if (!more.is_ok() || !*more) return more;
+  if (!more.is_ok()) return more;
+  const uint64_t store_work = std::min<uint64_t>(rows_max, 1 + bytes_max / kStoreWorkBytesMax);
+  if (!rally_.remove_ended_store_keys(static_cast<int64_t>(store_work)) && !*more) return false;
   dirty_ = true;
   RALLY_RETURN_IF_ERROR(write_batch());
   return true;

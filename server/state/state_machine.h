@@ -99,7 +99,8 @@ class StateMachine {
   /// Puts everything applied since the last call into the engine, atomically.
   Status write_batch();
 
-  /// A slice of the keyspace's physical compaction; written with the next batch, or at once if none is due.
+  /// A slice of the keyspace's physical compaction, and one of the removal of ended keys of worker stores. Both are
+  /// written at once. False = there was nothing to do.
   Result<bool> compact_slice(size_t rows_max, uint64_t bytes_max = UINT64_MAX);
 
   // Reads. All of them show the state as applied, written or not.

@@ -22,6 +22,7 @@ REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(REPOSITORY / "tests" / "support"), str(REPOSITORY / "client" / "python")]
 from cluster import UNKNOWN_OUTCOME, Cluster, Node, find_binary, find_c_library, wait_for
 from load import AppendWriter, CounterWriter, KeyWriter, check_counter, check_queue
+from rally import call, decode, store
 from scripted_job import ScriptedJob
 from v3 import V3, V3Error
 
@@ -114,6 +115,23 @@ class Upgrade:
         self.cluster, self.old, self.new = cluster, old, new
         self.job = ScriptedJob(cluster.leader(), "train", workers=2, min_nodes=2, straggler_steps=10)
         self.job.meet("a", "b")
+        self.appended = b""
+
+    def use_stores(self) -> None:
+        """A long appended value and many leftovers have other rows from cluster version 7 on."""
+        node = self.cluster.nodes[1]  # The first has --compat=0.2, with which a job leaves no keys.
+        if self.appended:
+            for member in self.cluster.nodes:
+                assert decode(store(member, "GET", ["all"], run="appends")["values"][0]) == self.appended
+            call(node, "/rendezvous/reopen", {"run": "results"})
+        part = os.urandom(5000)
+        store(node, "APPEND", ["all"], [part], run="appends")
+        self.appended += part
+        agent = {"name": "a", "incarnation": len(self.appended), "local_world_size": 1}
+        call(node, "/rendezvous/join", {"run": "results", "node": agent})
+        store(node, "SET", [f"{len(self.appended)}/{i}" for i in range(500)], ["v"] * 500, run="results")
+        call(node, "/rendezvous/leave", {"run": "results", "node": "a", "finished": True})
+        store(node, "SET", ["input"], ["v"], run="results")
 
     def run_job(self) -> None:
         """One job runs through all stages. In each, a node falls behind and catches up, and then breaks the round."""
@@ -140,6 +158,7 @@ class Upgrade:
     def compare_states(self) -> None:
         """Waits until members have compared their states, and checks that all of them go on."""
         self.run_job()
+        self.use_stores()
         time.sleep(COMPARE_SECONDS)
         for node in self.cluster.nodes:
             assert node.alive(), f"{node} has stopped:\n{node.log_tail()}"
