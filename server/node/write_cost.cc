@@ -184,8 +184,10 @@ WriteCost WriteCosts::of_rally(rendezvous::Kind kind, std::string_view request,
     const auto call = parsed_or_empty<v1::StoreRequest>(request);
     if (call.operation() == v1::STORE_APPEND && call.keys_size() != 0) {
       cost.appended_key = call.run() + '\0' + std::to_string(call.attempt()) + '\0' + call.keys(0);
-      if (!paid.contains(cost.appended_key))
-        cost.bytes += machine_.rally().store().value_bytes(call) + unapplied_value_bytes_;
+      uint64_t rewritten_bytes = machine_.rally().store().value_bytes(call) + unapplied_value_bytes_;
+      if (machine_.cluster_version() >= since::kIncrementalStores)
+        rewritten_bytes = std::min<uint64_t>(rewritten_bytes, rendezvous::StoreKeys::kBlockBytes);
+      if (!paid.contains(cost.appended_key)) cost.bytes += rewritten_bytes;
       return cost;
     }
   }

@@ -85,8 +85,8 @@ TEST_F(WriteCostTest, ADeleteCostsTheNamesOfItsKeys) {
   expect_estimated({v3_command(V3WriteKind::kDeleteRange, delete_prefix())});
 }
 
-TEST_F(WriteCostTest, TheAppendsOfAnEntryCostThePresentValueOnce) {
-  start();
+TEST_F(WriteCostTest, TheAppendsOfAnEntryCostThePresentValueOnceUntilStoresAreIncremental) {
+  start(ClusterVersion::k6);
   const auto append = [&](const std::string& key, size_t bytes) {
     v1::StoreRequest request;
     request.set_run("job");
@@ -110,6 +110,9 @@ TEST_F(WriteCostTest, TheAppendsOfAnEntryCostThePresentValueOnce) {
   }
   EXPECT_GT(total.bytes, 2 * kValueBytes);
   EXPECT_LT(total.bytes, 3 * kValueBytes);
+  apply({}, since::kIncrementalStores);
+  EXPECT_LT(WriteCosts(*machine_, UINT64_MAX).of_command(append("a", 8).view()).bytes,
+            2 * rendezvous::StoreKeys::kBlockBytes);
 }
 
 TEST_F(WriteCostTest, NestedAndOverlappingDeletesCountAFewTimesAtMost) {
