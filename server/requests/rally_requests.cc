@@ -187,6 +187,8 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   const bool may_pause = request.kind == rendezvous::Kind::kStoreCall && !is_woken && !open.exceeds_pool;
   if (may_pause && !store_replies_.has_room(request.call) && may_have_large_answer(request))
     return pause(open);
+  if (store_replies_.add_long_list(request, machine.rally().store(), context.now, context.at))
+    return close(open, context.now, AgentLiveness::End::kAnswered);
   Answer answer = request.kind == rendezvous::Kind::kListQuotas
                       ? list_quotas(machine, request.call.caller, settings_.quota_bytes)
                       : ask_as_caller(request, machine);

@@ -39,7 +39,10 @@ class RallyRequests {
     Compat compat = Compat::kNone;            ///< --compat
   };
   RallyRequests(const Settings& settings, RequestQueues& queues, AgentLiveness& agents)
-      : settings_(settings), queues_(queues), agents_(agents), store_replies_(queues.replies) {}
+      : settings_(settings),
+        queues_(queues),
+        agents_(agents),
+        store_replies_(queues.replies, queues.long_reads) {}
 
   void admit(RallyCall&& request, const RequestContext& context);
   /// Evaluates the call on the present state, and then answers, proposes or parks it. Ignores a call that has

@@ -5,6 +5,8 @@
 #include "rendezvous/tcpstore/cache_rules.h"
 #include "rendezvous/tcpstore/translate.h"
 #include "server/obs/logging.h"
+#include "server/requests/store_list_read.h"
+#include "storage/mvcc/wire_fields.h"
 
 namespace rallypoint::server {
 namespace {
@@ -28,7 +30,7 @@ bool StoreReplies::end_turn() {
 void StoreReplies::notice_revocations(const rendezvous::WorkerStore& store, Instant now) {
   if (store.revocations() == revocations_seen_) return;
   for (std::string& run : store.runs_revoked_after(revocations_seen_))
-    delays_.push_back({std::move(run), now, std::nullopt, {}});
+    delays_.push_back({std::move(run), now, std::nullopt, {}, {}});
   revocations_seen_ = store.revocations();
 }
 
@@ -49,6 +51,25 @@ void StoreReplies::add(const RallyCall& call, rendezvous::Answer answer, Instant
     send(call.call, std::move(response), at);
 }
 
+bool StoreReplies::add_long_list(const RallyCall& call, const rendezvous::WorkerStore& store, Instant now,
+                                 const RaftPosition& at) {
+  // Parsing each read once more would copy its keys.
+  const auto is_list = [](const mvcc::wire::Field& field) {
+    return field.id == v1::StoreRequest::kOperationFieldNumber && field.number == v1::STORE_LIST;
+  };
+  if (call.kind != rendezvous::Kind::kStoreCall || !mvcc::wire::any_field(call.message.view(), is_list))
+    return false;
+  auto list = store.open_long_list(call.message.view());
+  if (!list) return false;
+  auto read = std::make_unique<StoreListRead>(std::move(*list));
+  notice_revocations(store, now);
+  if (Delay* delay = find_delay(call))
+    delay->lists.emplace_back(call.call, std::move(read));
+  else
+    long_reads_.add(call.call, std::move(read), at);
+  return true;
+}
+
 StoreReplies::Delay* StoreReplies::find_delay(const RallyCall& call) {
   if (delays_.empty()) return nullptr;
   rallypoint::v1::StoreRequest request;
@@ -66,6 +87,7 @@ void StoreReplies::expire(Instant now, const RaftPosition& at) {
     if (!delay.until && delay.noticed < now) delay.until = now + tcpstore::kRevocationDelay;
   while (!delays_.empty() && delays_.front().until && *delays_.front().until <= now) {
     for (auto& [call, answer, charge] : delays_.front().replies) send(call, std::move(answer), at);
+    for (auto& [call, read] : delays_.front().lists) long_reads_.add(call, std::move(read), at);
     delays_.pop_front();
   }
 }

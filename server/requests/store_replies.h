@@ -10,6 +10,7 @@
 #include <cstdint>
 #include <deque>
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
 #include <tuple>
@@ -18,12 +19,13 @@
 #include "rendezvous/store/worker_store.h"
 #include "server/calls/replies.h"
 #include "server/protocol/api.h"
+#include "server/requests/long_reads.h"
 
 namespace rallypoint::server {
 
 class StoreReplies {
  public:
-  explicit StoreReplies(Replies& replies) : replies_(replies) {}
+  StoreReplies(Replies& replies, LongReads& long_reads) : replies_(replies), long_reads_(long_reads) {}
 
   /// Copying this much takes about 0.3 ms. Beyond it, a connection has no room until the next turn.
   static constexpr size_t kConnectionBytesPerTurn = size_t{512} << 10;
@@ -44,6 +46,10 @@ class StoreReplies {
   void store_replaced() { revocations_seen_ = 0; }
   /// Sends the final answer of a call, now or after its run's delay.
   void add(const RallyCall& call, rendezvous::Answer answer, Instant now, const RaftPosition& at);
+  /// Takes the call if it lists a large store. It gets the present keys from a long read, which begins now or
+  /// after its run's delay.
+  bool add_long_list(const RallyCall& call, const rendezvous::WorkerStore& store, Instant now,
+                     const RaftPosition& at);
   /// Sends the replies whose delay is over.
   void expire(Instant now, const RaftPosition& at);
   [[nodiscard]] bool is_delaying() const { return !delays_.empty(); }
@@ -55,6 +61,7 @@ class StoreReplies {
     /// Set at the first later reading of the clock, because `noticed` may have been read before the commit.
     std::optional<Instant> until;
     std::vector<std::tuple<Call, Result<Bytes>, Charge>> replies;
+    std::vector<std::pair<Call, std::unique_ptr<LongRead>>> lists;
   };
 
   Delay* find_delay(const RallyCall& call);
@@ -62,6 +69,7 @@ class StoreReplies {
   void send(Call call, Result<Bytes> response, const RaftPosition& at);
 
   Replies& replies_;
+  LongReads& long_reads_;
   std::map<Account, size_t> turn_bytes_;  ///< without small replies
   uint64_t revocations_seen_ = 0;
   std::deque<Delay> delays_;  ///< oldest first

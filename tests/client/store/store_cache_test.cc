@@ -57,6 +57,18 @@ TEST_F(StoreCaching, NobodySeesAChangeWhileAnAgentThatIsCutOffServesTheOldValue)
   }
 }
 
+TEST_F(StoreCaching, ALongListShowsNoDeleteWhileAnAgentStillServesTheKey) {
+  std::vector<std::string> keys(1000);
+  for (size_t i = 0; i < keys.size(); ++i) keys[i] = std::to_string(i);
+  ask(other, v1::STORE_SET, keys, keys);
+  cache("k");
+  one.cut_off = true;
+  start(other, v1::STORE_DELETE, {"k"});
+  run_millis(20);
+  EXPECT_TRUE(ask(other, v1::STORE_LIST, {}).ends_with("999"));
+  EXPECT_EQ(cached(one, "k"), std::nullopt);
+}
+
 TEST_F(StoreCaching, AFetchThatIsAnsweredLateGivesNoLease) {
   cache("k");
   run_millis(300);
