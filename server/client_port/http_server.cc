@@ -127,10 +127,12 @@ struct HttpServer::Parts {
     if (!acceptors.is_ok()) return acceptors.status();
     const Service& kept = services.emplace_back(std::move(service));
     if (kept.kind != Service::Kind::kTcpStore) http_listeners += acceptors->size();
+    // Only one thread can tell in which order the writes of a TCPStore port's clients arrive.
+    NetLoop* const only_loop = kept.kind == Service::Kind::kTcpStore ? loops[services.size() % loops.size()].get() : nullptr;
     for (tcp::acceptor& acceptor : acceptors.value()) {
       if (kept.kind == Service::Kind::kTcpStore && !url.is_unix()) keep_listening(acceptor);
       listeners.push_back(std::make_unique<Listener>(
-          std::move(acceptor), [this]() -> asio::io_context& { return next().context(); },
+          std::move(acceptor), [this, only_loop]() -> asio::io_context& { return (only_loop != nullptr ? *only_loop : next()).context(); },
           [this, &kept](tcp::socket&& socket) { accepted(std::move(socket), kept); }));
     }
     return Status::ok();

@@ -43,7 +43,7 @@ class HttpServer {
 
   /// Binds all listen-client-urls; an error names the URL and what to do.
   Status listen(const MemberTls& tls = {});
-  /// Call it after listen(). Connections to this TCPStore URL are served by what `make` makes of them, on the net loop that it is given.
+  /// Call it after listen(). Connections to this TCPStore URL are served by what `make` makes of them, all on one net loop.
   using MakeConnection = std::function<std::shared_ptr<Connection>(NetLoop& loop, net::Stream&& stream)>;
   Status listen_for(const Url& url, const char* option, MakeConnection make);
   void start();
