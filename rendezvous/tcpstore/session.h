@@ -21,6 +21,9 @@ class Session {
  protected:
   /// With this much unserved input, reading pauses. With this much unsent output, serving pauses.
   static constexpr size_t kAheadBytesMax = 1 << 20;
+  /// So many writes behind the open one have their place in the port's WriteOrder. Further ones stay in the
+  /// decoder.
+  static constexpr size_t kLaterWritesMax = 1024;
   /// For the rest of a message. Torch's own test pauses for a second in the middle of one.
   static constexpr Duration kRestTimeout = Duration::seconds(60);
   /// A client of 2.1 sends an APPEND's value along with its key, but perhaps in another packet.
@@ -44,6 +47,9 @@ class Session {
   /// Ends the output, and closes if the input has ended.
   virtual void linger() = 0;
 
+  static bool has_no_reply(Op op) {
+    return op == Op::kSet || op == Op::kMultiSet || op == Op::kAppend || op == Op::kQueuePush;
+  }
   /// True while the next message must wait for an answer of the store.
   [[nodiscard]] bool busy() const { return calling_ && !waiting_; }
   [[nodiscard]] bool is_wait() const { return op_ == Op::kWait || op_ == Op::kBarrier; }

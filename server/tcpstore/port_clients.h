@@ -1,12 +1,11 @@
 // PortClients counts the connections of one TCPStore port and numbers the periods in which it has any.
 // Sessions report these periods to the worker store (rendezvous/store/store_ports.h).
 //
-// Thread-safe: the connections of a port are spread over the net loops.
+// The thread of the port's net loop only.
 #pragma once
 
 #include <cstddef>
 #include <cstdint>
-#include <mutex>
 #include <optional>
 
 #include "raft/base/units.h"
@@ -18,7 +17,6 @@ class PortClients {
  public:
   /// Counts a connection and returns its period, which is at least 1.
   int64_t add() {
-    const std::lock_guard lock(mutex_);
     if (connections_++ == 0) {
       ++period_;
       renewed_.reset();
@@ -26,20 +24,15 @@ class PortClients {
     return period_;
   }
   /// True if that was the last connection, and the port may be attached.
-  bool remove() {
-    const std::lock_guard lock(mutex_);
-    return --connections_ == 0 && renewed_.has_value();
-  }
+  bool remove() { return --connections_ == 0 && renewed_.has_value(); }
   /// True for the one caller that must send the next renewal.
   bool take_renewal(Instant now) {
-    const std::lock_guard lock(mutex_);
     if (renewed_ && now - *renewed_ < rendezvous::kPortRenewal) return false;
     renewed_ = now;
     return true;
   }
 
  private:
-  std::mutex mutex_;
   size_t connections_ = 0;
   int64_t period_ = 0;
   std::optional<Instant> renewed_;

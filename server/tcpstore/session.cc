@@ -22,6 +22,15 @@ constexpr size_t kKeptOutputBytes = 64 << 10;
 constexpr Duration kMemoryPause = Duration::millis(20);
 constexpr Duration kComplaintInterval = Duration::seconds(10);
 
+/// About what a decoded message takes in memory, with its place in the order.
+size_t decoded_bytes(const tcpstore::Message& message) {
+  constexpr size_t kMessageBytes = 384, kTextBytes = 64;
+  size_t bytes = kMessageBytes;
+  for (const auto* texts : {&message.keys, &message.values})
+    for (const std::string& text : *texts) bytes += kTextBytes + text.size();
+  return bytes;
+}
+
 }  // namespace
 
 Instant TcpStoreSession::now() const {
@@ -74,7 +83,7 @@ void TcpStoreSession::audit(const auth::Policy& policy, Code result) const {
 
 void TcpStoreSession::read() {
   if (reading_ || input_ended_) return;
-  if (!lingering_ && (ending_ || ((busy() || paused_) && decoder_.buffered() >= kAheadBytesMax) || is_output_full())) return;
+  if (!lingering_ && (ending_ || ((busy() || paused_) && decoder_.held_bytes() + later_bytes_ >= kAheadBytesMax) || is_output_full())) return;
   reading_ = true;
   // Ready first, and then read into the loop's own buffer: ten thousand silent connections hold none.
   stream_.async_wait_readable(while_open([this](error_code error) {
@@ -105,23 +114,48 @@ void TcpStoreSession::on_read(error_code error, size_t bytes) {
 }
 
 void TcpStoreSession::resume() {
+  continue_list();
   serve();
+  decode_later_writes();
   flush();
-  input_charge_.set(decoder_.held_bytes());
+  if (list_ && !write_waiting_) resume_after({});
+  input_charge_.set(decoder_.held_bytes() + later_bytes_);
   if (output_.empty() && output_.capacity() > kKeptOutputBytes) output_.shrink_to_fit();
-  output_charge_.set(output_.size());
+  output_charge_.set(output_.size() + (list_ ? list_->bytes_held() : 0));
   read();
 }
 
 std::optional<Decoder::Got> TcpStoreSession::next(tcpstore::Message& message) {
   if (is_closed() || pause_for_node()) return std::nullopt;
-  if (const Decoder::Got got = decoder_.next(message); got != Decoder::Got::kMessage) return got;
+  if (peeked_) {
+    message = *std::exchange(peeked_, std::nullopt);
+    later_bytes_ = 0;
+  } else if (const Decoder::Got got = decoder_.next(message); got != Decoder::Got::kMessage) {
+    return got;
+  }
   input_charge_.set(0);
   loop_.counters().requests.fetch_add(1, std::memory_order_relaxed);
   if (!admit()) return std::nullopt;
   ended_wait_ = waiting_;
   if (!attempt_known_) renew_port();
   return Decoder::Got::kMessage;
+}
+
+void TcpStoreSession::decode_later_writes() {
+  while (calling_ && has_no_reply(op_) && !peeked_ && later_writes_.size() < kLaterWritesMax && later_bytes_ < kAheadBytesMax) {
+    tcpstore::Message message;
+    if (decoder_.next(message) != Decoder::Got::kMessage) return;
+    const size_t bytes = decoded_bytes(message);
+    later_bytes_ += bytes;
+    if (!has_no_reply(message.op) || message.keys.empty()) {
+      peeked_ = std::move(message);
+      return;
+    }
+    loop_.counters().requests.fetch_add(1, std::memory_order_relaxed);
+    v1::StoreRequest request = tcpstore::to_request(std::move(message));
+    const auto ticket = port_->order.add(request);
+    later_writes_.push_back({std::move(request), ticket, bytes});
+  }
 }
 
 void TcpStoreSession::set_input_timer() {
@@ -162,7 +196,14 @@ void TcpStoreSession::resume_after(Duration pause) {
 }
 
 void TcpStoreSession::ask_store(tcpstore::Message&& message) {
-  request_ = begin_call(std::move(message));
+  v1::StoreRequest request = begin_call(std::move(message));
+  const auto ticket = port_->order.add(request);
+  begin(std::move(request), ticket);
+}
+
+void TcpStoreSession::begin(v1::StoreRequest&& request, tcpstore::WriteOrder::Ticket ticket) {
+  request_ = std::move(request);
+  ticket_ = ticket;
   // The waits of many ranks must not fill the pool, because it would then refuse the write that they wait for.
   const size_t bytes = request_.ByteSizeLong();
   request_charge_.set(rendezvous::must_log(request_) || !account_->is_little(Pool::kWaiting, bytes) ? bytes : 0);
@@ -171,9 +212,17 @@ void TcpStoreSession::ask_store(tcpstore::Message&& message) {
 }
 
 void TcpStoreSession::call() {
-  waiting_ = attempt_known_ && is_wait();
-  if (attempt_known_) return submit(std::move(request_));
-  token_ = report_port(v1::STORE_ATTACH);
+  // The next message must not end a barrier before the node has got its arrival.
+  waiting_ = attempt_known_ && op_ == Op::kWait;
+  if (!attempt_known_) {
+    token_ = report_port(v1::STORE_ATTACH);
+    return;
+  }
+  port_->order.start_in_turn(ticket_, while_open([this] {
+    waiting_ = is_wait();
+    submit(std::move(request_));
+    if (op_ == Op::kBarrier && (input_ended_ || decoder_.in_message())) resume_after({});
+  }));
 }
 
 uint64_t TcpStoreSession::report_port(v1::StoreOperation operation) {
@@ -221,6 +270,9 @@ void TcpStoreSession::cancel_in_store() {
   if (token_ != 0) loop_.submit(CancelCall{{&loop_, token_}});
   token_ = 0;
   retry_tick_ = 0;
+  list_.reset();
+  for (; !later_writes_.empty(); later_writes_.pop_back()) port_->order.end(later_writes_.back().ticket);
+  port_->order.end(std::exchange(ticket_, 0));
 }
 
 // ---- answers ------------------------------------------------------------------------------------------------
@@ -246,6 +298,10 @@ void TcpStoreSession::on_status(const Status& status) {
 
 void TcpStoreSession::answered(const Bytes& bytes) {
   token_ = 0;
+  if (attempt_known_ && op_ == Op::kListKeys) {
+    list_.emplace(bytes);
+    return;
+  }
   v1::StoreResponse response;
   RALLY_CHECK(response.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())), "bytes", bytes.size());
   if (!attempt_known_) {
@@ -254,9 +310,21 @@ void TcpStoreSession::answered(const Bytes& bytes) {
     attempt_ = static_cast<uint64_t>(response.number());
     return call();
   }
-  finish_call(response);
   request_ = {};
   request_charge_.set(0);
+  port_->order.end(std::exchange(ticket_, 0));
+  if (later_writes_.empty()) return finish_call(response);
+  if (!admit()) return;
+  LaterWrite write = std::move(later_writes_.front());
+  later_writes_.pop_front();
+  later_bytes_ -= write.bytes;
+  begin(std::move(write.request), write.ticket);
+}
+
+void TcpStoreSession::continue_list() {
+  if (!list_ || is_output_full() || !list_->append_part(output_)) return;
+  list_.reset();
+  calling_ = false;
 }
 
 void TcpStoreSession::on_tick(uint64_t tick) {
@@ -315,6 +383,8 @@ void TcpStoreSession::on_end(const std::string& why) {
     }
   }
   std::exchange(decoder_, Decoder(port_->dialect));  // An assignment would keep its buffer.
+  peeked_.reset();
+  later_bytes_ = 0;
   input_charge_.set(0);
   flush();
 }

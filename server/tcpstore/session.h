@@ -8,6 +8,7 @@
 #pragma once
 
 #include <boost/asio/steady_timer.hpp>
+#include <list>
 #include <memory>
 #include <optional>
 #include <string>
@@ -16,6 +17,7 @@
 #include "rendezvous/tcpstore/session.h"
 #include "server/rpc/connection.h"
 #include "server/rpc/submit_window.h"
+#include "server/tcpstore/list_reply.h"
 #include "server/tcpstore/port.h"
 
 namespace rallypoint::server {
@@ -51,7 +53,11 @@ class TcpStoreSession final : public Connection, private tcpstore::Session {
   /// The same if the rest of a large message has no room. The protocol cannot refuse it.
   bool pause_for_memory();
   void resume_after(Duration pause);
-  /// Gives the node `request_`; before the first one it is asked for the attempt.
+  /// Gives the writes without a reply that follow the open one their places in the port's order.
+  void decode_later_writes();
+  /// Makes it the open call.
+  void begin(v1::StoreRequest&& request, tcpstore::WriteOrder::Ticket ticket);
+  /// Gives the node `request_` in its turn; before the first one it is asked for the attempt.
   void call();
   /// Submits STORE_ATTACH, STORE_RENEW or STORE_DETACH for this port, and returns the token of the call.
   uint64_t report_port(v1::StoreOperation operation);
@@ -60,6 +66,7 @@ class TcpStoreSession final : public Connection, private tcpstore::Session {
   void submit(v1::StoreRequest&& request);
   void on_status(const Status& status);
   void answered(const Bytes& response);
+  void continue_list();
   size_t write_some(std::string_view bytes, boost::system::error_code& error);
   bool has_stopped_reading();
 
@@ -74,12 +81,23 @@ class TcpStoreSession final : public Connection, private tcpstore::Session {
   std::optional<uint64_t> admitted_serial_;  ///< of the policy that admitted it last
   uint64_t token_ = 0;               ///< of the call that the node has; 0 = none
   v1::StoreRequest request_;         ///< of that call
+  tcpstore::WriteOrder::Ticket ticket_ = 0;  ///< of that call
   uint64_t retries_ = 0;             ///< of that call
   uint64_t retry_tick_ = 0;          ///< when it is asked again; 0 = not
   uint64_t attempt_ = 0;
   int64_t period_ = 0;               ///< of the port (PortClients)
   uint64_t renewal_token_ = 0;
   bool attempt_known_ = false;
+
+  struct LaterWrite {
+    v1::StoreRequest request;
+    tcpstore::WriteOrder::Ticket ticket = 0;
+    size_t bytes = 0;
+  };
+  std::list<LaterWrite> later_writes_;       ///< each begins when the one before is answered
+  std::optional<tcpstore::Message> peeked_;  ///< the message behind them
+  size_t later_bytes_ = 0;                   ///< of both in memory
+  std::optional<ListReply> list_;            ///< the open call's answer, until all of it is in the output
 
   uint64_t message_tick_ = 0;        ///< when a half received message is too old; 0 = there is none
   uint64_t linger_tick_ = 0;
