@@ -11,6 +11,7 @@
 #include "client/store/store_merger.h"
 #include "client/store/store_waits.h"
 #include "rendezvous/tcpstore/cache_rules.h"
+#include "rendezvous/tcpstore/write_order.h"
 
 namespace rallypoint::client {
 namespace {
@@ -25,9 +26,6 @@ constexpr size_t kPatternCachesMax = 256;
 /// A cache that was not read between two sweeps is freed.
 constexpr Duration kCacheSweepInterval = Duration::seconds(30);
 
-bool is_write_without_reply(v1::StoreOperation operation) {
-  return operation == v1::STORE_SET || operation == v1::STORE_APPEND || operation == v1::STORE_QUEUE_PUSH;
-}
 /// Barriers and pops may wait for other writes, so they must not take their room.
 bool is_queued_write(const v1::StoreRequest& request) {
   return changes(request) && request.operation() != v1::STORE_BARRIER && request.operation() != v1::STORE_QUEUE_POP;
@@ -39,6 +37,7 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
   struct Open {
     StoreCallPtr call;
     Done done;
+    tcpstore::WriteOrder::Ticket ticket = 0;
   };
 
   Parts(Channel& channel, std::string run, uint64_t attempt, bool keep) : link(channel, std::move(run), attempt, keep), sweep_timer(channel.make_timer()) {}
@@ -50,12 +49,14 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
         if (const auto self = weak.lock()) self->deliver_finished();
       });
     finished.emplace_back(call.id, std::move(answer));
-    release_reads_behind(call);
   }
 
   void deliver_finished() {
-    for (auto& [id, answer] : std::exchange(finished, {}))
-      if (const Open entry = take_open(id); entry.call) entry.done(std::move(answer));
+    for (auto& [id, answer] : std::exchange(finished, {})) {
+      const Open entry = take_open(id);
+      order.end(entry.ticket);
+      if (entry.call) entry.done(std::move(answer));
+    }
   }
 
   /// The result has no call if that is not open.
@@ -126,26 +127,10 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
     send_writes();
   }
 
-  /// Call it when a worker's call is finished or cancelled.
-  void release_reads_behind(const StoreCall& call) {
-    if (!is_write_without_reply(call.request.operation())) return;
-    for (const std::string& key : call.request.keys())
-      if (const auto it = last_write_of.find(key); it != last_write_of.end() && it->second == call.id) last_write_of.erase(it);
-    if (auto behind = reads_behind.extract(call.id))
-      for (const auto& [id, reader] : behind.mapped()) read(reader);
-  }
-
   // ---- reads ----
 
   void read(const StoreCallPtr& call) {
     const v1::StoreRequest& request = call->request;
-    for (const std::string& key : request.keys()) {
-      const auto it = last_write_of.find(key);
-      if (it == last_write_of.end() || it->second > call->id) continue;
-      reads_behind[it->second].emplace(call->id, call);
-      call->withdraw = [this, writer = it->second, id = call->id] { reads_behind[writer].erase(id); };
-      return;
-    }
     const bool cacheable = link.attempt() != 0 && request.operation() != v1::STORE_CHECK && request.keys_size() != 0;
     if (PatternCache* cache = cacheable ? cache_for_read(request.keys(0)) : nullptr) return cache->read(call);
     read_from_cluster(call, false);
@@ -183,8 +168,7 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
   std::map<uint64_t, StoreCallPtr> queued_writes;  ///< by their place in the queue
   uint64_t last_place = 0;
   size_t bytes_in_flight = 0;
-  std::unordered_map<std::string, CallId> last_write_of;  ///< by key; of open writes without a reply
-  std::map<CallId, StoreCalls> reads_behind;              ///< by the write that they wait for
+  tcpstore::WriteOrder order;
   size_t cached_bytes = 0;
   std::unordered_map<std::string, std::shared_ptr<PatternCache>> caches;  ///< by pattern
   const std::unique_ptr<Timer> sweep_timer;
@@ -209,9 +193,9 @@ bool StoreCaller::try_answer(const tcpstore::Message& message, std::string& out)
 }
 
 bool StoreCaller::try_answer(const tcpstore::ReadView& read, Instant arrived, std::string& out) {
-  if (!parts_->last_write_of.empty())
+  if (!parts_->order.is_idle())
     for (const std::string_view key : read.keys)
-      if (parts_->last_write_of.contains(std::string(key))) return false;
+      if (parts_->order.is_written(key)) return false;
   const auto it = parts_->caches.find(tcpstore::pattern_of(read.keys[0]));
   return it != parts_->caches.end() && it->second->try_answer(read, arrived, out);
 }
@@ -237,23 +221,23 @@ CallId StoreCaller::prepare(v1::StoreRequest request, Done done) {
   call->request = std::move(request);
   call->arrived = channel().now();
   call->finish = [parts = parts_.get(), call = call.get()](Result<v1::StoreResponse> answer) { parts->finish(*call, std::move(answer)); };
-  parts_->open.emplace(call->id, Parts::Open{call, std::move(done)});
-  if (is_write_without_reply(call->request.operation()))
-    for (const std::string& key : call->request.keys()) parts_->last_write_of[key] = call->id;
+  parts_->open.emplace(call->id, Parts::Open{call, std::move(done), parts_->order.add(call->request)});
   return call->id;
 }
 
 void StoreCaller::start(CallId id) {
-  const StoreCallPtr call = parts_->open.at(id).call;
-  if (is_store_read(call->request.operation())) parts_->read(call);
-  else parts_->merger.add(call);
+  parts_->order.start_in_turn(parts_->open.at(id).ticket, [parts = parts_.get(), id] {
+    const StoreCallPtr call = parts->open.at(id).call;
+    if (is_store_read(call->request.operation())) parts->read(call);
+    else parts->merger.add(call);
+  });
 }
 
 void StoreCaller::cancel(CallId id) {
-  const StoreCallPtr call = parts_->take_open(id).call;
-  if (!call) return;
-  if (const auto withdraw = std::exchange(call->withdraw, nullptr)) withdraw();
-  parts_->release_reads_behind(*call);
+  const Parts::Open entry = parts_->take_open(id);
+  if (!entry.call) return;
+  if (const auto withdraw = std::exchange(entry.call->withdraw, nullptr)) withdraw();
+  parts_->order.end(entry.ticket);
 }
 
 Channel& StoreCaller::channel() const { return parts_->link.channel(); }

@@ -1,9 +1,8 @@
 // StoreCaller takes the requests of all workers behind one TCPStore port to the worker store of one attempt.
 //
-//   writes --> StoreMerger --> a queue that limits what is in flight --> StoreLink
-//   reads  --> behind this port's writes of their keys --> PatternCache --> StoreMerger --> StoreWaits --> StoreLink
+//   writes --> WriteOrder --> StoreMerger --> a queue that limits what is in flight --> StoreLink
+//   reads  --> WriteOrder --> PatternCache --> StoreMerger --> StoreWaits --> StoreLink
 //
-// A SET has no reply, so a worker may tell another one about it while it is in flight. That is why reads wait for it.
 // Each connection has a bounded number of calls, which bounds all queues here.
 //
 // As the channel: its loop's thread only.
@@ -40,7 +39,7 @@ class StoreCaller {
   /// Run and attempt are filled in. No time ends it. `done` is called in a later turn of the loop, and never after cancel().
   /// The answer to an ADD has only its `number`.
   CallId call(v1::StoreRequest request, Done done);
-  /// The same in two steps, for a write that must follow another one. Reads of its keys wait for it from prepare() on.
+  /// The same in two steps, for a write that must follow another one. It has its place in the WriteOrder from prepare() on.
   CallId prepare(v1::StoreRequest request, Done done);
   void start(CallId id);
   void cancel(CallId id);

@@ -18,10 +18,6 @@ constexpr char kTlsHandshakeRecord = 0x16;
 /// PyTorch's client explains the problem if it gets this number as the reply to its first PING.
 constexpr uint32_t kTlsRequiredReply = 0x7F4C5352;
 constexpr size_t kSocketReadBytes = 64 << 10;
-/// Further writes of a connection stay in its decoder, where reads do not wait for them.
-constexpr size_t kLaterWritesMax = 1024;
-
-bool has_no_reply(Op op) { return op == Op::kSet || op == Op::kMultiSet || op == Op::kAppend || op == Op::kQueuePush; }
 }  // namespace
 
 TcpStoreSession::TcpStoreSession(asio::ip::tcp::socket socket, std::shared_ptr<StoreCaller> store, tcpstore::Dialect dialect, const tcpstore::DecoderLimits& limits, Hooks hooks)

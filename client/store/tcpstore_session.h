@@ -53,7 +53,7 @@ class TcpStoreSession : public std::enable_shared_from_this<TcpStoreSession>, pr
   bool serve_list_read();
   /// Returns the next message, with its keys as the store has them.
   tcpstore::Decoder::Got decode(tcpstore::Message& message);
-  /// Prepares the writes without a reply that follow the open one, so that other workers' reads wait for them too.
+  /// Prepares the writes without a reply that follow the open one, so that other workers' calls wait for them too.
   void prepare_later_writes();
   StoreCaller::Done on_answer();
   void answered(Result<v1::StoreResponse> answer);
