@@ -28,6 +28,10 @@ func (c *client) put(key string, size int) (revision int64) {
 // update is Kubernetes's write: if the key is at `revision`, it is put, and else read. Size 0 deletes it.
 // The result is the key's revision.
 func (c *client) update(key string, revision int64, size int, lease int64) int64 {
+	return revisionAfterUpdate(c.call("KV/Txn", updateRequest(key, revision, size, lease)))
+}
+
+func updateRequest(key string, revision int64, size int, lease int64) message {
 	const compare, success, failure, byModRevision = 1, 2, 3, 2
 	txn := make(message, 0, size+400)
 	txn = txn.bytes(compare, message{}.number(2, byModRevision).text(3, key).number(6, revision))
@@ -39,7 +43,10 @@ func (c *client) update(key string, revision int64, size int, lease int64) int64
 		operation := append(message{}.header(2, len(put)+size), put...)
 		txn = append(append(txn.header(success, len(operation)+size), operation...), randomValue(size)...)
 	}
-	answer := c.call("KV/Txn", txn)
+	return txn
+}
+
+func revisionAfterUpdate(answer message) int64 {
 	if hasSucceeded := answer.numberAt(2) != 0; hasSucceeded {
 		return answer.revision()
 	}
@@ -86,7 +93,7 @@ type watchCounts struct{ created, canceled, events, withPrevious atomic.Int64 }
 func (c *client) watch(prefix string, fromRevision int64, counts *watchCounts) {
 	const created, canceled, events = 3, 4, 11
 	request := message{}.bytes(1, prefixed(prefix).number(3, fromRevision).number(6, 1))
-	c.open("Watch/Watch", request, func(response message) {
+	c.open("Watch/Watch", request, &stream{onEnd: func(message) {}, onMessage: func(response message) {
 		response.each(func(field int, _ int64, event message) {
 			switch field {
 			case created:
@@ -100,5 +107,5 @@ func (c *client) watch(prefix string, fromRevision int64, counts *watchCounts) {
 				}
 			}
 		})
-	})
+	}})
 }

@@ -108,7 +108,11 @@ func (m *member) start() {
 	defer log.Close()
 	m.process = exec.Command(arguments[0], arguments[1:]...)
 	m.process.Stdout, m.process.Stderr = log, log
-	must(m.process.Start())
+	if *diskRate > 0 {
+		startOnSlowDisk(m.process)
+	} else {
+		must(m.process.Start())
+	}
 }
 
 func (m *member) logPath() string { return m.data + ".log" }

@@ -7,30 +7,41 @@ package main
 import (
 	"bufio"
 	"encoding/binary"
+	"fmt"
 	"io"
+	"math"
 	"net"
 	"sync"
+	"time"
 )
 
 const (
 	dataFrame, headersFrame, resetFrame, settingsFrame, pingFrame, windowFrame = 0, 1, 3, 4, 6, 8
 
-	endStream, acknowledged, endHeaders = 1, 1, 4
-	initialWindowSetting                = 4
+	endStream, acknowledged, endHeaders     = 1, 1, 4
+	streamsMaxSetting, initialWindowSetting = 3, 4
+	cancelCode                              = 8
 
 	frameBytesMax      = 16384
 	defaultWindowBytes = 65535
 	receiveWindowBytes = 16 << 20
 	messagePrefixBytes = 5
+
+	callTimeout = 5 * time.Second
 )
+
+var timeoutHeader = [2]string{"grpc-timeout", fmt.Sprint(callTimeout.Seconds(), "S")}
 
 type stream struct {
 	id        uint32
 	credit    int // beyond the initial window
 	received  int // since the last window update
 	in        []byte
-	onMessage func(message) // nil in a unary call
-	done      chan struct{}
+	onMessage func(message)        // nil in a unary call
+	onEnd     func(answer message) // It gets nil after a failure. The client is locked meanwhile.
+	deadline  time.Time            // zero, or callTimeout after the call was due
+	timer     *time.Timer
+	hasEnded  bool
 }
 
 type client struct {
@@ -40,6 +51,7 @@ type client struct {
 	streams               map[uint32]*stream
 	nextID                uint32
 	window, initialWindow int
+	streamsMax            int
 	received              int
 	headerTable           map[[2]string]int // HPACK's dynamic table, which never fills
 	isClosed              bool
@@ -50,7 +62,7 @@ func word(n int) []byte { return binary.BigEndian.AppendUint32(nil, uint32(n)) }
 func dial(address string) *client {
 	socket, err := net.Dial("tcp", address)
 	must(err)
-	c := &client{streams: map[uint32]*stream{}, nextID: 1, window: defaultWindowBytes,
+	c := &client{streams: map[uint32]*stream{}, nextID: 1, streamsMax: math.MaxInt, window: defaultWindowBytes,
 		initialWindow: defaultWindowBytes, headerTable: map[[2]string]int{}}
 	c.hasRoom, c.hasOutput = sync.NewCond(&c.mutex), sync.NewCond(&c.mutex)
 	c.out = []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
@@ -102,21 +114,57 @@ func (c *client) read(socket net.Conn) {
 	c.isClosed = true
 	c.hasRoom.Broadcast()
 	for _, s := range c.streams {
-		close(s.done)
+		c.end(s)
 	}
+}
+
+func (c *client) end(s *stream) {
+	delete(c.streams, s.id)
+	s.hasEnded = true
+	c.hasRoom.Broadcast()
+	if s.timer != nil {
+		s.timer.Stop()
+	}
+	if len(s.in) < messagePrefixBytes || s.isLate() {
+		s.onEnd(nil)
+	} else {
+		s.onEnd(s.in[messagePrefixBytes:])
+	}
+}
+
+func (s *stream) isLate() bool { return !s.deadline.IsZero() && time.Until(s.deadline) <= 0 }
+
+func (c *client) cancel(s *stream) {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	if !s.hasEnded {
+		c.addFrame(resetFrame, 0, s.id, word(cancelCode))
+		c.end(s)
+	}
+}
+
+func (c *client) hasClosed() bool {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	return c.isClosed
 }
 
 func (c *client) onFrame(kind, flags byte, id uint32, body []byte) {
 	s := c.streams[id]
 	switch {
-	case kind == dataFrame && s != nil:
+	case kind == dataFrame:
 		c.renewWindow(0, &c.received, len(body))
-		c.renewWindow(id, &s.received, len(body))
-		s.onData(body)
+		if s != nil {
+			c.renewWindow(id, &s.received, len(body))
+			s.onData(body)
+		}
 	case kind == settingsFrame && flags&acknowledged == 0:
 		for ; len(body) >= 6; body = body[6:] {
-			if binary.BigEndian.Uint16(body) == initialWindowSetting {
-				c.initialWindow = int(binary.BigEndian.Uint32(body[2:]))
+			switch value := int(binary.BigEndian.Uint32(body[2:])); binary.BigEndian.Uint16(body) {
+			case initialWindowSetting:
+				c.initialWindow = value
+			case streamsMaxSetting:
+				c.streamsMax = value
 			}
 		}
 		c.addFrame(settingsFrame, acknowledged, 0, nil)
@@ -132,8 +180,7 @@ func (c *client) onFrame(kind, flags byte, id uint32, body []byte) {
 		c.hasRoom.Broadcast()
 	}
 	if s != nil && (kind == resetFrame || kind <= headersFrame && flags&endStream != 0) {
-		delete(c.streams, id)
-		close(s.done)
+		c.end(s)
 	}
 }
 
@@ -160,42 +207,50 @@ func (s *stream) onData(body []byte) {
 	}
 }
 
-// open starts a call with one request. With onMessage, the stream stays open.
-func (c *client) open(method string, request message, onMessage func(message)) *stream {
+// open starts a call with one request, and waits until the connection has taken it. With onMessage, the stream stays open.
+func (c *client) open(method string, request message, s *stream) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	s := &stream{id: c.nextID, onMessage: onMessage, done: make(chan struct{})}
-	if c.isClosed {
-		close(s.done)
-		return s
+	for len(c.streams) >= c.streamsMax && !c.isClosed {
+		c.hasRoom.Wait()
 	}
+	if c.isClosed || s.isLate() {
+		c.end(s)
+		return
+	}
+	if !s.deadline.IsZero() {
+		s.timer = time.AfterFunc(time.Until(s.deadline), func() { c.cancel(s) })
+	}
+	s.id = c.nextID
 	c.nextID += 2
 	c.streams[s.id] = s
-	c.addFrame(headersFrame, endHeaders, s.id, c.encodeHeaders(method))
+	c.addFrame(headersFrame, endHeaders, s.id, c.encodeHeaders(method, s.timer != nil))
 	rest := binary.BigEndian.AppendUint32(make([]byte, 1, messagePrefixBytes+len(request)), uint32(len(request)))
-	for rest = append(rest, request...); len(rest) > 0 && !c.isClosed; {
+	for rest = append(rest, request...); len(rest) > 0 && !s.hasEnded; {
 		n := smallest(len(rest), frameBytesMax, c.window, c.initialWindow+s.credit)
 		if n <= 0 {
 			c.hasRoom.Wait()
 			continue
 		}
 		var flags byte
-		if n == len(rest) && onMessage == nil {
+		if n == len(rest) && s.onMessage == nil {
 			flags = endStream
 		}
 		c.addFrame(dataFrame, flags, s.id, rest[:n])
 		c.window, s.credit, rest = c.window-n, s.credit-n, rest[n:]
 	}
-	return s
 }
 
 // encodeHeaders follows RFC 7541, section 6.
-func (c *client) encodeHeaders(method string) []byte {
+func (c *client) encodeHeaders(method string, hasTimeout bool) []byte {
 	const indexed, literal, methodPost, schemeHTTP, staticEntries = 0x80, 0x40, 3, 6, 61
 	block := append(make([]byte, 0, 16), indexed|methodPost, indexed|schemeHTTP)
 	for _, header := range [][2]string{
-		{":path", method}, {":authority", "127.0.0.1"}, {"content-type", "application/grpc"}, {"te", "trailers"},
+		{":path", method}, {":authority", "127.0.0.1"}, {"content-type", "application/grpc"}, {"te", "trailers"}, timeoutHeader,
 	} {
+		if header == timeoutHeader && !hasTimeout {
+			continue
+		}
 		if place, isKnown := c.headerTable[header]; isKnown {
 			block = append(block, byte(indexed|(staticEntries+len(c.headerTable)-place)))
 			continue
@@ -215,10 +270,16 @@ func (c *client) encodeHeaders(method string) []byte {
 
 // try returns nil if the call has failed.
 func (c *client) try(method string, request message) message {
-	s := c.open(method, request, nil)
-	<-s.done
-	if len(s.in) < messagePrefixBytes {
-		return nil
-	}
-	return s.in[messagePrefixBytes:]
+	return c.tryUntil(time.Time{}, method, request)
+}
+
+// tryInTime also gives up after callTimeout.
+func (c *client) tryInTime(method string, request message) message {
+	return c.tryUntil(time.Now().Add(callTimeout), method, request)
+}
+
+func (c *client) tryUntil(deadline time.Time, method string, request message) message {
+	done := make(chan message, 1)
+	c.open(method, request, &stream{deadline: deadline, onEnd: func(answer message) { done <- answer }})
+	return <-done
 }

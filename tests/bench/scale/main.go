@@ -21,13 +21,14 @@ import (
 
 var (
 	options     = flag.String("options", "", "further options of the members")
-	memberCount = flag.Int("members", 3, "mix and calls: the size of the cluster")
+	memberCount = flag.Int("members", 3, "mix, calls, open, overload: the size of the cluster")
 	roundTrip   = flag.Duration("rtt", 0, "the round trip between members, once the data is loaded")
-	count       = flag.Int("n", 1000, "keys; mix: nodes")
+	count       = flag.Int("n", 1000, "keys; mix, open, overload: nodes")
 	valueBytes  = flag.Int("value", 10000, "bytes of a pod or other value")
 	periods     = flag.Int("periods", 10, "compaction periods, or updates per key")
-	rate        = flag.Int("rate", 0, "writes a second; mix: 0 is as fast as the server goes")
-	duration    = flag.Duration("time", 0, "follower: its absence; mix: instead of -periods; calls: each kind")
+	rate        = flag.Int("rate", 0, "writes a second; mix: 0 is as fast as the server goes; overload: the capacity, or 0 to measure it")
+	diskRate    = flag.Float64("disk", 0, "overload: MB/s of each member's disk; with 0, the members share one core instead")
+	duration    = flag.Duration("time", 0, "follower: its absence; mix: instead of -periods; calls: each kind; open, overload: the load")
 	patience    = flag.Duration("wait", 3*time.Minute, "how long to wait for a member or a watcher")
 	limit       = flag.Duration("limit", time.Hour, "ends a work that takes this much longer than -time")
 	logsPath    = flag.String("logs", "", "a file to which the members' logs are appended")
@@ -39,7 +40,7 @@ var (
 var works = map[string]func(){
 	"follower": returnFollower, "join": joinMember, "mix": runMix, "rewrite": rewriteAndCompact,
 	"cold": updateColdValues, "list": listBesideCreations, "history": keepHistory, "large": loadAndRestart,
-	"calls": makeSmallCalls,
+	"calls": makeSmallCalls, "open": runOpenMix, "overload": runOverload,
 }
 
 func main() {
@@ -48,7 +49,7 @@ func main() {
 	}
 	if len(os.Args) < 3 || works[os.Args[1]] == nil {
 		fmt.Println("usage: scale table --help")
-		fmt.Println("       scale follower|join|mix|rewrite|cold|list|history|large|calls BINARY [flags]")
+		fmt.Println("       scale follower|join|mix|rewrite|cold|list|history|large|calls|open|overload BINARY [flags]")
 		flag.PrintDefaults()
 		os.Exit(2)
 	}

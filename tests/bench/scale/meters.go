@@ -32,7 +32,11 @@ func (m *member) procPath(name string) string {
 // heapMB leaves out mapped files, such as etcd's database.
 func (m *member) heapMB() float64 { return numberAfter(m.procPath("status"), "RssAnon:") * 1024 / 1e6 }
 
-func (m *member) writtenBytes() float64 { return numberAfter(m.procPath("io"), "\nwrite_bytes:") }
+func (m *member) writtenBytes() float64 { return bytesWrittenBy(m.process.Process.Pid) }
+
+func bytesWrittenBy(pid int) float64 {
+	return numberAfter(fmt.Sprintf("/proc/%d/io", pid), "\nwrite_bytes:")
+}
 
 func (m *member) descriptors() int {
 	open, err := os.ReadDir(m.procPath("fd"))

@@ -162,16 +162,20 @@ func (x *mix) runPeriod(number int) period {
 	return p
 }
 
+func watchAtAllMembers(fromRevision int64, seen *watchCounts) {
+	for _, m := range members {
+		for _, prefix := range []string{nodeLeases, nodes, pods} {
+			dial(m.address).watch(prefix, fromRevision, seen)
+		}
+	}
+}
+
 func runMix() {
 	c := startCluster(*memberCount).client(0)
 	x := newMix()
 	isDistant.Store(true)
 	compactAt, firstTerm := c.put("compact_rev_key", 8), c.status().term
-	for _, m := range members {
-		for _, prefix := range []string{nodeLeases, nodes, pods} {
-			dial(m.address).watch(prefix, compactAt+1, &x.seen)
-		}
-	}
+	watchAtAllMembers(compactAt+1, &x.seen)
 	fmt.Println("period | writes/s | µs per write: all members, node thread, RocksDB | written/sent | " +
 		"MB: in use, disk, RocksDB, heap | stalls, term | latency")
 	x.sentBytes.Store(0)
