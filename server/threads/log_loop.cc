@@ -12,7 +12,7 @@
 namespace rallypoint::server {
 namespace {
 using SteadyClock = std::chrono::steady_clock;
-/// So long nothing came: time for the log's house-keeping.
+/// So long nothing came: time to mark the log as durable.
 constexpr auto kIdle = std::chrono::milliseconds(5);
 /// A disk that takes longer must not hold up the node loop.
 constexpr Duration kQuick = Duration::millis(1);
@@ -25,11 +25,16 @@ constexpr size_t kQuickBytes = 256 << 10;
 
 LogLoop::LogLoop(storage::FileSystem& file_system, std::unique_ptr<storage::Wal> wal, std::string snapshots, Callbacks callbacks,
                  const Clock& time)
-    : file_system_(file_system), wal_(std::move(wal)), snapshots_(std::move(snapshots)), callbacks_(std::move(callbacks)), time_(time) {}
+    : file_system_(file_system), wal_(std::move(wal)), snapshots_(std::move(snapshots)), callbacks_(std::move(callbacks)), time_(time),
+      files_(*wal_, [this](const Status& status) {
+        const std::lock_guard lock(log_mutex_);
+        if (!has_failed_) fail(status);
+      }) {}
 
 LogLoop::~LogLoop() { stop(); }
 
 void LogLoop::start() {
+  files_.start();
   thread_ = std::thread([this] { run(); });
   ::pthread_setname_np(thread_.native_handle(), "log");
 }
@@ -38,6 +43,7 @@ void LogLoop::stop() {
   if (!thread_.joinable()) return;
   post({{}, true});
   thread_.join();
+  files_.stop();
   (void)wal_->kept().remove_leftovers();  // An older release would keep them for ever.
 }
 
@@ -65,21 +71,19 @@ bool LogLoop::write_now(std::vector<raft::Write>& writes) {
 }
 
 void LogLoop::run() {
-  bool more_to_prepare = true;
+  bool must_mark = true;
   for (;;) {
-    std::vector<Item> items =
-        more_to_prepare ? mailbox_.take_until(SteadyClock::now() + kIdle) : mailbox_.take();
+    std::vector<Item> items = must_mark ? mailbox_.take_until(SteadyClock::now() + kIdle) : mailbox_.take();
     std::lock_guard lock(log_mutex_);
     if (has_failed_) return;
     if (items.empty()) {
-      const bool busy = std::exchange(written_now_, false);
-      auto more = busy ? prepare() : tidy_up();
-      if (!more.is_ok()) return fail(more.status());
-      more_to_prepare = *more || busy;
-      asleep_ = !more_to_prepare;
+      must_mark = std::exchange(written_now_, false);
+      if (must_mark) continue;
+      if (const Status status = wal_->mark(); !status.is_ok()) return fail(status);
+      asleep_ = true;
       continue;
     }
-    more_to_prepare = true;
+    must_mark = true;
     if (!run(std::move(items))) return;
   }
 }
@@ -91,18 +95,7 @@ void LogLoop::fail(const Status& status) {
 
 Result<bool> LogLoop::tidy_up() {
   RALLY_RETURN_IF_ERROR(wal_->mark());
-  return prepare();
-}
-
-Result<bool> LogLoop::prepare() {
-  const Result<bool> has_unneeded = wal_->kept().remove_next();
-  if (!has_unneeded.is_ok()) return has_unneeded;
-  auto more = wal_->prepare_next();
-  if (more.is_ok() && *has_unneeded) more = true;
-  const bool full = more.status().code() == Code::kResourceExhausted && wal_->failure().is_ok();
-  if (full && !disk_full_) log_warning("no room for the next log segment: this member must wait when the present one is full; free disk space", {{"error", more.status()}});
-  disk_full_ = full;
-  return full ? Result<bool>(false) : more;
+  return files_.step();
 }
 
 /// false: the loop ends.
@@ -136,7 +129,7 @@ Status LogLoop::handle(std::vector<raft::Write>& writes) {
   if (run.empty()) return Status::ok();
   RALLY_RETURN_IF_ERROR(append(run));
   callbacks_.persisted(run.back().number);
-  return wal_->kept().remove_next().status();  // A busy log is never idle.
+  return files_.is_running() ? Status::ok() : wal_->kept().remove_next().status();
 }
 
 raft::LogEntries LogLoop::read(const raft::LogRead& request) const {
@@ -148,6 +141,7 @@ raft::LogEntries LogLoop::read(const raft::LogRead& request) const {
 
 Status LogLoop::append(const std::vector<raft::Write>& run) {
   const Instant began = time_.monotonic();
+  const size_t segments = wal_->segment_count();
   if (Status status = wal_->append(run); !status.is_ok())
     return RALLY_SERVER_BUG(kFullDiskIgnored) && status.code() == Code::kResourceExhausted ? Status::ok() : status;
   if (RALLY_SERVER_BUG(kSyncErrorIgnored)) (void)wal_->sync();
@@ -163,7 +157,12 @@ Status LogLoop::append(const std::vector<raft::Write>& run) {
   stats_.syncs.add(taken);
   usual_.us += (taken.us - usual_.us) / 8;
   if (taken > kStall) slow_until_ = began + taken + kStallCounts;
-  return cut == nullptr ? Status::ok() : wal_->release(cut->compact_to->index, cut->keep_after);
+  if (wal_->segment_count() != segments) files_.wake();
+  if (cut == nullptr) return Status::ok();
+  if (!files_.is_running()) return wal_->release(cut->compact_to->index, cut->keep_after);
+  RALLY_RETURN_IF_ERROR(wal_->retire(cut->compact_to->index, cut->keep_after));
+  files_.wake();
+  return Status::ok();
 }
 
 Status LogLoop::take_chunk(const raft::SnapshotChunk& chunk) {
@@ -217,6 +216,7 @@ Status LogLoop::install(const raft::SnapshotChunk& chunk) {
   auto file = std::exchange(receiver_, nullptr)->finish();
   if (!file.is_ok()) return file.status();
   RALLY_RETURN_IF_ERROR(wal_->restart_at(chunk.meta));
+  files_.wake();
   // Only a dump has a count of rows.
   if (file->rows == 0) log_info("received a snapshot", {{"index", chunk.meta.index.value()}, {"bytes", file->bytes}});
   else log_info("received a snapshot", {{"index", chunk.meta.index.value()}, {"rows", file->rows}, {"bytes", file->bytes}});

@@ -4,7 +4,7 @@
 // that takes seconds, in which this member must go on to vote and to take entries.
 //
 // Where node and log share few cores, a follower's writes are made durable by the node loop itself (write_now): a hand-over
-// there and back costs as much as the write. The log's thread keeps the house then.
+// there and back costs as much as the write. A second thread makes and removes the log's files (log_files.h).
 //
 // After a failed write or sync of the log it tells `fatal`, and writes nothing any more. An error in a snapshot that is not
 // installed yet only ends that transfer.
@@ -21,6 +21,7 @@
 #include "raft/core.h"
 #include "server/obs/histogram.h"
 #include "server/system/clock.h"
+#include "server/threads/log_files.h"
 #include "server/threads/mailbox.h"
 #include "server/threads/staged_snapshot.h"
 #include "storage/snapshot/snapshot_transfer.h"
@@ -48,13 +49,14 @@ class LogLoop {
   LogLoop(storage::FileSystem& file_system, std::unique_ptr<storage::Wal> wal, std::string snapshots, Callbacks callbacks, const Clock& time);
   ~LogLoop();
 
+  /// Starts both threads, so the file system must be thread safe.
   void start();
   /// Finishes what is queued, then joins.
   void stop();
   /// One turn, for a simulator, which starts no thread: makes everything durable that was submitted. false: it failed, and
   /// `fatal` was told.
   bool run_ready() { return run(mailbox_.try_take()); }
-  /// House-keeping, for when nothing waits; Result: whether there is more to do. A full disk is no error yet.
+  /// For a simulator: the idle work of both threads. Result: whether there is more to do. A full disk is no error yet.
   Result<bool> tidy_up();
   [[nodiscard]] bool has_work() const { return !mailbox_.is_empty(); }
   /// From the node loop. Never blocks.
@@ -75,7 +77,6 @@ class LogLoop {
   void post(Item item);
   void run();
   bool run(std::vector<Item> items);
-  Result<bool> prepare();
   Status handle(std::vector<raft::Write>& writes);
   Status append(const std::vector<raft::Write>& run);
   void fail(const Status& status);
@@ -98,8 +99,8 @@ class LogLoop {
   Duration usual_;                  ///< of an append and sync, lately; likewise
   Instant slow_until_;              ///< the disk has stalled; likewise
   bool has_failed_ = false;         ///< likewise
-  bool disk_full_ = false;  ///< the last house-keeping found no room
   LogStats stats_;
+  LogFiles files_;
   std::thread thread_;
 };
 

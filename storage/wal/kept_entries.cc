@@ -50,6 +50,41 @@ bool KeptEntries::is_needed(uint64_t segment) const {
   return !spans_.empty() && spans_.front().begin.segment <= segment;
 }
 
+void KeptEntries::retire(uint64_t number, uint64_t bytes) {
+  const std::lock_guard lock(mutex_);
+  retired_.push_back({number, bytes});
+}
+
+uint64_t KeptEntries::retired_bytes() const {
+  const std::lock_guard lock(mutex_);
+  uint64_t bytes = 0;
+  for (const Retired& segment : retired_) bytes += segment.bytes;
+  return bytes;
+}
+
+Status KeptEntries::remove_retired() {
+  const std::lock_guard removal(removal_mutex_);
+  for (;;)
+    if (const Result<bool> is_taken = take_oldest_retired(); !is_taken.is_ok() || !*is_taken)
+      return is_taken.status();
+}
+
+Result<bool> KeptEntries::take_oldest_retired() {
+  RALLY_RETURN_IF_ERROR(removal_failure_);
+  std::unique_lock lock(mutex_);
+  if (retired_.empty()) return false;
+  const uint64_t number = retired_.front().number;
+  lock.unlock();
+  const Result<bool> is_taken = take_segment(number);
+  if (is_taken.is_ok() && !*is_taken) return false;
+  // Each removal is durable before the next begins, or a crash might leave a hole.
+  removal_failure_ = is_taken.is_ok() ? file_system_.sync_directory(directory_) : is_taken.status();
+  RALLY_RETURN_IF_ERROR(removal_failure_);
+  lock.lock();
+  retired_.pop_front();
+  return true;
+}
+
 Result<bool> KeptEntries::take_segment(uint64_t number) {
   const std::string path = segment_path(directory_, number);
   if (!is_needed(number)) {
@@ -65,12 +100,14 @@ Result<bool> KeptEntries::take_segment(uint64_t number) {
 }
 
 Result<bool> KeptEntries::remove_next() {
-  if (moved_.empty() || is_needed(moved_.front())) return false;
+  const std::lock_guard removal(removal_mutex_);
+  Result<bool> is_taken = take_oldest_retired();
+  if (!is_taken.is_ok() || moved_.empty() || is_needed(moved_.front())) return is_taken;
   const uint64_t number = moved_.front();
   moved_.pop_front();
   RALLY_RETURN_IF_ERROR(moved_.empty() ? file_system_.remove_all(folder())
                                        : file_system_.remove(segment_path(folder(), number)));
-  return !moved_.empty();
+  return *is_taken || !moved_.empty();
 }
 
 Status KeptEntries::remove_leftovers() {

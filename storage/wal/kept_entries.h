@@ -3,7 +3,8 @@
 // A segment that recovery no longer needs moves to the folder `kept` while a follower needs it. No release
 // reads that folder at a start, so it makes no start slower, and Wal::open() removes it.
 //
-// The Wal tells it what it writes. Any thread may call read(), and all else belongs to the Wal's owner.
+// The Wal tells it what it writes. Any thread may call read(), remove_next() and remove_retired(), and all
+// else belongs to the Wal's owner.
 #pragma once
 
 #include <cstdint>
@@ -42,11 +43,15 @@ class KeptEntries {
   void end_frame(uint64_t end);
   /// Entries up to `index` will not be read any more.
   void forget_to(Index index);
-  /// Takes a segment out of the log's folder. It is deleted only if Raft needs no entry in it. Its absence is
-  /// durable only after a sync of that folder. Returns false if it stays, because it could not be moved.
-  Result<bool> take_segment(uint64_t number);
-  /// Deletes one file that is not needed any more, since deleting many would delay the log. Returns whether
-  /// there are more.
+  /// Recovery no longer needs this segment, which is the oldest of the log. It does not touch the disk.
+  void retire(uint64_t number, uint64_t bytes);
+  /// Of the retired segments that are still in the log's folder.
+  [[nodiscard]] uint64_t retired_bytes() const;
+  /// Takes all retired segments out of the log's folder. It deletes those in which Raft needs no entry. If
+  /// one cannot be moved, it stays with all later ones. Every later call repeats an error.
+  Status remove_retired();
+  /// The same for one segment. It also deletes one moved file that is not needed any more. Returns whether to
+  /// call it again.
   Result<bool> remove_next();
   /// Deletes what an earlier process has kept.
   Status remove_leftovers();
@@ -59,6 +64,13 @@ class KeptEntries {
     uint64_t end = 0;
   };
 
+  struct Retired {
+    uint64_t number = 0, bytes = 0;
+  };
+
+  /// These two require removal_mutex_, and return whether a segment has left the log's folder.
+  Result<bool> take_oldest_retired();
+  Result<bool> take_segment(uint64_t number);
   [[nodiscard]] std::string folder() const { return directory_ + "/" + kFolderName; }
   [[nodiscard]] bool is_needed(uint64_t segment) const;
   [[nodiscard]] Result<Bytes> read_bytes(const Span& span) const;
@@ -67,9 +79,12 @@ class KeptEntries {
   FileSystem& file_system_;
   const std::string directory_;
   const DirectoryId id_;
-  mutable std::mutex mutex_;  ///< guards spans_
+  mutable std::mutex mutex_;  ///< guards the next three
+  std::deque<Retired> retired_;
   std::deque<Span> spans_;
-  size_t open_spans_ = 0;       ///< so many at the end have entries in a frame whose end is not known yet
+  size_t open_spans_ = 0;     ///< so many at the end have entries in a frame whose end is not known yet
+  std::mutex removal_mutex_;  ///< guards the rest; it is taken before mutex_, and held while the disk works
+  Status removal_failure_;
   std::deque<uint64_t> moved_;  ///< the segments in folder()
 };
 

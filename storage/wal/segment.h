@@ -36,7 +36,8 @@ class SegmentPreparer {
   Result<bool> step(uint64_t step_bytes);
   /// Somebody waits: makes do with what is there, but at least `bytes_min`.
   Status finish(uint64_t bytes_min);
-  [[nodiscard]] uint64_t number() const { return number_; }
+  /// Later steps write no zeros beyond this size.
+  void limit_to(uint64_t bytes) { bytes_ = std::min(bytes_, bytes); }
   /// True if it is of no more use, because a second sync would prove nothing.
   [[nodiscard]] bool has_failed_sync() const { return has_failed_sync_; }
   /// The finished file, and how much of it is zeros.

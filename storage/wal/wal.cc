@@ -125,6 +125,7 @@ Status Wal::write_frame() {
   const uint64_t durable = current_.durable();
   RALLY_RETURN_IF_ERROR(current_.write_frame(frame_.pieces()));
   usual_frame_bytes_ = (7 * usual_frame_bytes_ + frame_.bytes()) / 8;
+  next_.set_bulky(usual_frame_bytes_ >= options_.bulky_frame_bytes);
   frame_.clear();
   kept_.end_frame(current_.end());
   records_end_ = current_.end();
@@ -132,26 +133,17 @@ Status Wal::write_frame() {
   return Status::ok();
 }
 
-void Wal::plan_next() {
-  if (next_) return;
-  const bool is_bulky = usual_frame_bytes_ >= options_.bulky_frame_bytes;
-  const bool has_room = DiskBudget::of(file_system_, directory_).room(DiskUse::kDeferrable) >= options_.segment_bytes;
-  next_ = std::make_unique<SegmentPreparer>(file_system_, directory_, current_.number() + 1,
-                                            is_bulky || !has_room ? options_.hasty_segment_bytes : options_.segment_bytes);
-}
-
 // A record larger than a prepared segment simply runs over its pre-written end: slower to sync, but right.
 Status Wal::roll(uint64_t body_bytes_min) {
   if (current_.end() > current_.durable()) RALLY_RETURN_IF_ERROR(current_.sync());
-  plan_next();
   constexpr uint64_t kFirstFrameBytes = 4 << 10;  // a guess; only the size of a hasty segment depends on it
   const uint64_t wanted = body_bytes_min >= options_.bulky_frame_bytes ? 0 : 2 * kFrameHeadBytes + body_bytes_min + kFirstFrameBytes;
-  RALLY_RETURN_IF_ERROR(next_->finish(std::max(options_.hasty_segment_bytes, wanted)));
+  Result<SegmentWriter> next = next_.take(id_, std::max(options_.hasty_segment_bytes, wanted));
+  if (!next.is_ok()) return next.status();
   const uint64_t previous_end = current_.end();
   const uint32_t previous_chain = current_.chain();
-  older_.push_back({current_.number(), current_highest_});
-  current_ = SegmentWriter(next_->take_file(), id_, next_->number(), next_->bytes());
-  next_.reset();
+  older_.push_back({current_.number(), current_highest_, previous_end});
+  current_ = std::move(next).value();
   return begin_segment(previous_end, previous_chain);
 }
 
@@ -193,28 +185,28 @@ Status Wal::restart_at(const raft::SnapshotMeta& meta) {
 // ---- idle work --------------------------------------------------------------------------------------------
 
 Status Wal::release(Index index, std::optional<Index> keep_after) {
+  RALLY_RETURN_IF_ERROR(hand_over_unneeded(index, keep_after));
+  return kept_.remove_retired();
+}
+
+Status Wal::retire(Index index, std::optional<Index> keep_after) {
+  // With more, the disk removes files more slowly than the log fills them, so the log must wait.
+  constexpr uint64_t kRetiredSegmentsMax = 8;
+  RALLY_RETURN_IF_ERROR(hand_over_unneeded(index, keep_after));
+  const uint64_t room = DiskBudget::of(file_system_, directory_).room(DiskUse::kDeferrable);
+  const bool can_wait = kept_.retired_bytes() <= std::min(room, kRetiredSegmentsMax * options_.segment_bytes);
+  return can_wait ? Status::ok() : kept_.remove_retired();
+}
+
+Status Wal::hand_over_unneeded(Index index, std::optional<Index> keep_after) {
   RALLY_RETURN_IF_ERROR(failure_);
   const Index bound = std::min(index, durable_start_.index);
   kept_.forget_to(std::min(bound, keep_after.value_or(bound)));
   // Without a durable byte in the current segment, the last of the older ones is still the end of the log.
   const size_t keep = current_.durable() > 0 ? 0 : 1;
-  while (older_.size() > keep && older_.front().highest <= bound) {
-    const Result<bool> is_taken = kept_.take_segment(older_.front().number);
-    if (!is_taken.is_ok() || !*is_taken) return is_taken.status();
-    older_.pop_front();
-    // One by one, or a crash might leave a hole.
-    RALLY_RETURN_IF_ERROR(file_system_.sync_directory(directory_));
-  }
+  for (; older_.size() > keep && older_.front().highest <= bound; older_.pop_front())
+    kept_.retire(older_.front().number, older_.front().bytes);
   return Status::ok();
-}
-
-Result<bool> Wal::prepare_next() {
-  RALLY_RETURN_IF_ERROR(failure_);
-  plan_next();
-  auto more = next_->step(options_.prepare_step_bytes);
-  // A full disk is no reason to stop yet: the present segment may have room, and space may be freed.
-  if (!more.is_ok() && (more.status().code() != Code::kResourceExhausted || next_->has_failed_sync())) return fail(more.status());
-  return more;
 }
 
 Status Wal::mark() {

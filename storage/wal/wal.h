@@ -2,14 +2,16 @@
 // costs one write and one fdatasync: 256 entries of 300 bytes in about 130 us, where RocksDB's synced batch
 // takes four times that.
 //
-// A directory of segments (segment.h) with records in frames (record.h). Owned by the log loop; not thread
-// safe. It reads its entries at open(), and later only for followers that are far behind (kept_entries.h). It never
+// A directory of segments (segment.h) with records in frames (record.h). Owned by the log loop. If the file
+// system is thread safe, another thread may call prepare_next(), can_prepare() and the removals of kept().
+// It reads its entries at open(), and later only for followers that are far behind (kept_entries.h). It never
 // retries: after a write or a sync that failed, every later call fails with the first error, and the log
 // must be opened again.
 //
 // Typical use, by the log loop:
 //   append(all writes that waited); sync(); report the highest number as persisted;
-//   idle: mark(), then prepare_next() until it says that nothing is left to do.
+//   idle: mark();
+//   on the other thread: kept().remove_next() and prepare_next(), until they say that nothing is left to do.
 #pragma once
 
 #include <deque>
@@ -24,6 +26,7 @@
 #include "storage/wal/frame_builder.h"
 #include "storage/wal/kept_entries.h"
 #include "storage/wal/log_image.h"
+#include "storage/wal/next_segment.h"
 #include "storage/wal/segment.h"
 
 namespace rallypoint::storage {
@@ -106,11 +109,14 @@ class Wal {
   /// state, start and membership stay recoverable: each segment begins with a copy. Call with what the state
   /// machine holds durably. Entries after `keep_after` stay readable through kept().
   Status release(Index index, std::optional<Index> keep_after = {});
+  /// The same, but it leaves the files to kept().remove_next(), unless too many wait or the disk needs their room.
+  Status retire(Index index, std::optional<Index> keep_after = {});
   [[nodiscard]] KeptEntries& kept() { return kept_; }
 
-  /// A bounded step of making the next segment; true = call again when idle. Cheap when there is nothing to
-  /// do.
-  Result<bool> prepare_next();
+  /// A bounded step of making the next segment; true = call again. Cheap when there is nothing to do.
+  Result<bool> prepare_next() { return next_.step(); }
+  /// False if an error of prepare_next() is final. The log then fails at the end of its present segment.
+  [[nodiscard]] bool can_prepare() const { return !next_.has_failed(); }
 
   /// Notes in the log that all up to here is durable, if that is not noted yet, so that later damage anywhere
   /// before is told from a torn tail. Not synced: losing it loses only that certainty. For idle moments.
@@ -132,6 +138,7 @@ class Wal {
   struct Older {
     uint64_t number = 0;
     Index highest;  ///< highest index of any entry in it; 0 = none
+    uint64_t bytes = 0;
   };
 
   Wal(FileSystem& file_system, std::string directory, DirectoryId id, WalOptions options);
@@ -140,7 +147,7 @@ class Wal {
   Status make_room(uint64_t record_bytes);
   Status write_frame();
   Status roll(uint64_t body_bytes_min);
-  void plan_next();
+  Status hand_over_unneeded(Index index, std::optional<Index> keep_after);
   Status begin_segment(uint64_t previous_end, uint32_t previous_chain);
   Status add_entry(const raft::Entry& entry);
   Status add_hard_state(const raft::HardState& state);
@@ -162,7 +169,7 @@ class Wal {
   uint64_t noted_durable_ = 0;  ///< newest durable offset that a frame of the current segment carries
   uint64_t usual_frame_bytes_ = 0;  ///< lately
   FrameBuilder frame_;          ///< empty between calls
-  std::unique_ptr<SegmentPreparer> next_;
+  NextSegment next_{file_system_, directory_, options_};
   KeptEntries kept_{file_system_, directory_, id_};
   Status failure_;
 };

@@ -250,6 +250,7 @@ Result<Wal::Recovered> Wal::create(FileSystem& file_system, std::string director
   SegmentPreparer first(file_system, wal->directory_, 1, options.hasty_segment_bytes);
   RALLY_RETURN_IF_ERROR(first.finish(options.hasty_segment_bytes));
   wal->current_ = SegmentWriter(first.take_file(), id, 1, first.bytes());
+  wal->next_.begin_with(2);
   RALLY_RETURN_IF_ERROR(wal->begin_segment(0, 0));
   RALLY_RETURN_IF_ERROR(wal->sync());
   Recovered recovered;
@@ -290,7 +291,7 @@ Result<Wal::Recovered> Wal::open(FileSystem& file_system, std::string directory,
                                kDamagedLogAdvice);
     }
     RALLY_RETURN_IF_ERROR(replay.take(segment));
-    if (!last) wal->older_.push_back({segment.number, replay.highest()});
+    if (!last) wal->older_.push_back({segment.number, replay.highest(), segment.scan.end});
   }
   RALLY_RETURN_IF_ERROR(replay.finish());
 
@@ -311,9 +312,8 @@ Result<Wal::Recovered> Wal::open(FileSystem& file_system, std::string directory,
       RALLY_RETURN_IF_ERROR(clean_tail(prepared));
       recovered.torn_tail_repaired = true;
     }
-    wal->next_ =
-        std::make_unique<SegmentPreparer>(file_system, directory, prepared.number, options.segment_bytes);
   }
+  wal->next_.begin_with(last.number + 1);
 
   RALLY_RETURN_IF_ERROR(wal->kept_.remove_leftovers());
 

@@ -21,25 +21,26 @@ using testing::HasSubstr;
 
 constexpr auto kPatience = std::chrono::seconds(30);
 
-/// A file system that can be held at the sync of records that were appended (and not at those of the loop's
-/// house-keeping, which come when they like). The log loop's thread works on it alone otherwise.
+/// A thread-safe file system that can hold one kind of operation.
 class GatedFileSystem final : public storage::FileSystem {
  public:
+  enum class Gate { kSyncOfRecords, kSyncOfZeros, kRemoval };
+
   class Gated final : public storage::File {
    public:
     Gated(std::unique_ptr<storage::File> file, GatedFileSystem& owner) : file_(std::move(file)), owner_(owner) {}
-    Status write_at(uint64_t offset, std::string_view data) override { return file_->write_at(offset, data); }
+    Status write_at(uint64_t offset, std::string_view data) override { return owner_.lock(), file_->write_at(offset, data); }
     Status write_at(uint64_t offset, const std::vector<std::string_view>& pieces) override {
       appended_ = true;
-      return file_->write_at(offset, pieces);
+      return owner_.lock(), file_->write_at(offset, pieces);
     }
-    Result<std::string> read_at(uint64_t offset, size_t count) const override { return file_->read_at(offset, count); }
+    Result<std::string> read_at(uint64_t offset, size_t count) const override { return owner_.lock(), file_->read_at(offset, count); }
     Status sync() override {
-      if (std::exchange(appended_, false)) owner_.pass();
-      return file_->sync();
+      owner_.pass(std::exchange(appended_, false) ? Gate::kSyncOfRecords : Gate::kSyncOfZeros);
+      return owner_.lock(), file_->sync();
     }
-    Status truncate(uint64_t size) override { return file_->truncate(size); }
-    Result<uint64_t> size() const override { return file_->size(); }
+    Status truncate(uint64_t size) override { return owner_.lock(), file_->truncate(size); }
+    Result<uint64_t> size() const override { return owner_.lock(), file_->size(); }
 
    private:
     std::unique_ptr<storage::File> file_;
@@ -48,27 +49,30 @@ class GatedFileSystem final : public storage::FileSystem {
   };
 
   Result<std::unique_ptr<storage::File>> open(const std::string& path, Mode mode) override {
+    const auto locked = lock();
     auto file = memory.open(path, mode);
     if (!file.is_ok()) return file.status();
     return std::unique_ptr<storage::File>(std::make_unique<Gated>(std::move(*file), *this));
   }
-  Status create_directories(const std::string& path) override { return memory.create_directories(path); }
-  Result<std::vector<std::string>> list(const std::string& directory) override { return memory.list(directory); }
-  Result<bool> exists(const std::string& path) override { return memory.exists(path); }
-  Status rename(const std::string& from, const std::string& to) override { return memory.rename(from, to); }
-  Status remove(const std::string& path) override { return memory.remove(path); }
-  Status remove_all(const std::string& path) override { return memory.remove_all(path); }
-  Status sync_directory(const std::string& path) override { return memory.sync_directory(path); }
-  Result<uint64_t> size_of_all(const std::string& path) override { return memory.size_of_all(path); }
-  Result<Space> space(const std::string& path) override { return memory.space(path); }
+  Status create_directories(const std::string& path) override { return lock(), memory.create_directories(path); }
+  Result<std::vector<std::string>> list(const std::string& directory) override { return lock(), memory.list(directory); }
+  Result<bool> exists(const std::string& path) override { return lock(), memory.exists(path); }
+  Status rename(const std::string& from, const std::string& to) override { return lock(), memory.rename(from, to); }
+  Status remove(const std::string& path) override { return pass(Gate::kRemoval), lock(), memory.remove(path); }
+  Status remove_all(const std::string& path) override { return lock(), memory.remove_all(path); }
+  Status sync_directory(const std::string& path) override { return lock(), memory.sync_directory(path); }
+  Result<uint64_t> size_of_all(const std::string& path) override { return lock(), memory.size_of_all(path); }
+  Result<Space> space(const std::string& path) override { return lock(), memory.space(path); }
 
-  void hold() {
+  /// Guards `memory` while the threads run.
+  std::unique_lock<std::mutex> lock() { return std::unique_lock(mutex_); }
+  void hold(Gate gate = Gate::kSyncOfRecords) {
     std::lock_guard lock(mutex_);
-    held_ = true;
+    held_ = gate;
   }
   void release() {
     std::lock_guard lock(mutex_);
-    held_ = false;
+    held_.reset();
     changed_.notify_all();
   }
   /// False if nobody came to the gate.
@@ -80,25 +84,26 @@ class GatedFileSystem final : public storage::FileSystem {
   MemoryFileSystem memory;
 
  private:
-  void pass() {
+  void pass(Gate gate) {
     std::unique_lock lock(mutex_);
-    waiting_ = held_;
+    if (held_ != gate) return;
+    waiting_ = true;
     changed_.notify_all();
     changed_.wait(lock, [&] { return !held_; });
     waiting_ = false;
   }
   std::mutex mutex_;
   std::condition_variable changed_;
-  bool held_ = false;
+  std::optional<Gate> held_;
   bool waiting_ = false;
 };
 
 class LogLoopTest : public testing::Test {
  protected:
-  explicit LogLoopTest(bool starts = true) {
+  explicit LogLoopTest(bool starts = true, storage::WalOptions options = {}) {
     EXPECT_TRUE(file_system.create_directories("/wal").is_ok());
     EXPECT_TRUE(file_system.create_directories("/state").is_ok());
-    auto created = storage::Wal::create(file_system, "/wal", storage::kTestDirectory, {}, {});
+    auto created = storage::Wal::create(file_system, "/wal", storage::kTestDirectory, options, {});
     EXPECT_TRUE(created.is_ok()) << created.status();
     loop = std::make_unique<LogLoop>(file_system, std::move(created->wal), "/state/snapshot",
                                      LogLoop::Callbacks{[this](raft::WriteNumber number) {
@@ -199,7 +204,7 @@ TEST_F(LogLoopTest, AFailedSyncStopsTheNodeAndIsNotTriedAgain) {
   submit(entries_write(1, 2, 1));
   ASSERT_TRUE(file_system.wait_until_held());
   submit(entries_write(1, 3, 1));  // waits behind the sync that will fail
-  file_system.memory.fail_syncs(Status::unavailable("the disk gave up"));
+  file_system.lock(), file_system.memory.fail_syncs(Status::unavailable("the disk gave up"));
   file_system.release();
   ASSERT_TRUE(wait([&] { return fatal.has_value(); }));
   EXPECT_THAT(fatal->message(), HasSubstr("the disk gave up"));
@@ -212,7 +217,7 @@ TEST_F(LogLoopTest, AFullDiskStopsTheNode) {
   file_system.hold();
   submit(entries_write(1, 1, 1));
   ASSERT_TRUE(file_system.wait_until_held());
-  file_system.memory.set_capacity(file_system.memory.used_bytes());
+  file_system.lock(), file_system.memory.set_capacity(file_system.memory.used_bytes());
   submit(entries_write(1, 2, 64, std::string(64 << 10, 'x')));
   file_system.release();
   ASSERT_TRUE(wait([&] { return fatal.has_value(); }));
@@ -275,6 +280,40 @@ TEST_F(LogLoopTest, WritesOfBothKindsStayInOrder) {
   EXPECT_GT(now, 0u);  // How many depends on the load: after a slow write, the thread writes for a while.
   EXPECT_FALSE(fatal.has_value()) << *fatal;
   EXPECT_EQ(entries_on_disk(), 3000u);
+}
+
+class LogFilesTest : public LogLoopTest {
+ protected:
+  LogFilesTest() : LogLoopTest(false, storage::small_segments()) {}
+  bool has_segment(uint64_t number) { return file_system.exists(storage::segment_path("/wal", number)).value(); }
+};
+
+TEST_F(LogFilesTest, WritesGoOnWhileTheNextFileIsMade) {
+  file_system.hold(GatedFileSystem::Gate::kSyncOfZeros);
+  loop->start();
+  ASSERT_TRUE(file_system.wait_until_held());
+  submit(entries_write(1, 1, 1));
+  EXPECT_TRUE(wait_persisted(1));
+}
+
+TEST_F(LogFilesTest, WritesFillNewFilesWhileAnOldOneIsRemoved) {
+  file_system.hold(GatedFileSystem::Gate::kRemoval);
+  loop->start();
+  submit(entries_write(1, 1, 40, std::string(400, 'x')));
+  submit({.compact_to = storage::start_meta(1, 40)});
+  ASSERT_TRUE(file_system.wait_until_held());
+  submit(entries_write(1, 41, 30, std::string(400, 'x')));
+  EXPECT_TRUE(wait_persisted(3));
+  file_system.release();
+  EXPECT_EQ(entries_on_disk(), 30u);
+  EXPECT_FALSE(has_segment(3)) << "a stop finishes the removals";
+}
+
+TEST_F(LogFilesTest, AFailedSyncOfTheNextFileStopsTheNode) {
+  file_system.memory.fail_syncs(Status::data_loss("the disk gave up"));
+  loop->start();
+  ASSERT_TRUE(wait([&] { return fatal.has_value(); }));
+  EXPECT_THAT(fatal->message(), HasSubstr("the disk gave up"));
 }
 
 TEST_F(LogLoopTest, BytesAndSyncsAreCounted) {

@@ -30,6 +30,12 @@ class KeptLogFiles {
     ASSERT_TRUE(wal->release(Index(index), keep_after).is_ok());
     while (wal->kept().remove_next().value()) continue;
   }
+  void retire(uint64_t index) {
+    writes_.push_back({.compact_to = start_meta(term_, index)});
+    sync();
+    ASSERT_TRUE(wal->retire(Index(index)).is_ok());
+  }
+  bool has_segment(uint64_t number) { return files.exists(segment_path("wal", number)).value(); }
   void reopen() {
     wal.reset();
     wal = Wal::open(files, "wal", kTestDirectory, small_segments()).value().wal;
@@ -98,6 +104,38 @@ TEST(KeptEntries, AFullDiskDropsNoneThatRaftCountsOn) {
   log.files.set_capacity(log.files.used_bytes() + 10'000);
   log.cut(90, Index(5));
   log.expect_readable(6, 100);
+}
+
+TEST(KeptEntries, RetiredSegmentsGoOneByOneUnlessTooManyWait) {
+  KeptLogFiles log;
+  log.append(1, 200, 300);
+  log.retire(50);
+  EXPECT_TRUE(log.has_segment(1));
+  EXPECT_TRUE(log.wal->kept().remove_next().value());
+  EXPECT_FALSE(log.has_segment(1));
+  EXPECT_TRUE(log.has_segment(2));
+  log.retire(190);
+  EXPECT_FALSE(log.has_segment(2));
+  EXPECT_EQ(log.wal->kept().retired_bytes(), 0U);
+}
+
+TEST(KeptEntries, RetiredSegmentsGoAtOnceFromAShortDisk) {
+  KeptLogFiles log;
+  log.append(1, 100, 300);
+  log.sync();
+  log.files.set_capacity(log.files.used_bytes() + 10'000);
+  log.retire(50);
+  EXPECT_FALSE(log.has_segment(2));
+}
+
+TEST(KeptEntries, NoRemovalFollowsOneThatMayNotBeDurable) {
+  KeptLogFiles log;
+  log.append(1, 100, 300);
+  log.retire(50);
+  log.files.fail_operation(2, Status::data_loss("the sync of the folder has failed"));
+  EXPECT_EQ(log.wal->kept().remove_next().status().code(), Code::kDataLoss);
+  EXPECT_EQ(log.wal->kept().remove_retired().code(), Code::kDataLoss);
+  EXPECT_TRUE(log.has_segment(2));
 }
 
 TEST(KeptEntries, DamageIsNoticed) {

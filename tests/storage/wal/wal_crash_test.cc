@@ -70,10 +70,10 @@ bool live(MemoryFileSystem& files, Witness& witness, bool fresh) {
   }
   if (!put({hard_state_write(term + 1, 0, base + 20), entries_write(term + 1, base + 23, 5)})) return false;
   if (!put({raft::Write{.compact_to = start_meta(term, base + 18)}})) return false;
-  if (!wal.release(Index(base + 18)).is_ok()) return false;
+  if (!wal.retire(Index(base + 18)).is_ok()) return false;
   for (uint64_t i = 28; i <= 60; i += 8) {
     if (!put({entries_write(term + 1, base + i, 8, std::string(120, 'z'))})) return false;
-    if (!wal.prepare_next().is_ok()) return false;
+    if (!wal.kept().remove_next().is_ok() || !wal.prepare_next().is_ok()) return false;
   }
   const auto installed = start_meta(term + 2, base + 100, "installed");
   witness.begin_restart(installed);
