@@ -9,13 +9,15 @@
 #include <utility>
 #include <vector>
 
+#include "storage/engine/early_flush.h"
 #include "storage/engine/rocks_blob_runs.h"
 #include "storage/engine/rocks_errors.h"
 
 namespace rallypoint::storage {
 namespace {
 
-constexpr std::chrono::milliseconds kReclaimPoll{250};
+/// The time between polls is random, because members that have started together would else flush together.
+constexpr uint64_t kReclaimPollMsMin = 175, kReclaimPollMsMax = 325;
 /// After a compaction has found no room, the next one waits for 8 s, or for a minute while the disk is short.
 constexpr unsigned kPausedPollsMin = 32, kPausedPollsMax = 240;
 /// Deletions are merged from this number on, or earlier if values are large, and only if that rewrites at
@@ -115,13 +117,38 @@ std::unique_lock<std::mutex> RocksReclaimer::pause() {
 
 void RocksReclaimer::run() {
   ::pthread_setname_np(::pthread_self(), "rocksdb:reclaim");
+  std::string session;  // Unlike the identity, it differs between copies of a database.
+  db_.GetDbSessionId(session).PermitUncheckedError();
+  Random random(std::hash<std::string>()(session));
+  EarlyFlush early_flush(db_.GetOptions().write_buffer_size, random.next());
+  const auto poll_time = [&] {
+    return std::chrono::milliseconds(random.between(kReclaimPollMsMin, kReclaimPollMsMax));
+  };
   std::unique_lock lock(mutex_);
-  while (!stop_requested_.wait_for(lock, kReclaimPoll, [this] { return is_stopping_; })) {
+  while (!stop_requested_.wait_for(lock, poll_time(), [this] { return is_stopping_; })) {
     lock.unlock();
     pause_compactions_without_room();
+    flush_if_due(early_flush);
     if (std::unique_lock steps(step_mutex_, std::try_to_lock); steps) take_steps();
     lock.lock();
   }
+}
+
+void RocksReclaimer::flush_if_due(EarlyFlush& rule) {
+  using Properties = rocksdb::DB::Properties;
+  const EarlyFlush::State state{
+      .unflushed_bytes = property(Properties::kCurSizeActiveMemTable),
+      .file_bytes = property(Properties::kLiveSstFilesSize) + property(Properties::kLiveBlobFileSize),
+      .is_behind = property(Properties::kNumImmutableMemTable) + property(Properties::kCompactionPending) +
+                       property(Properties::kNumRunningCompactions) !=
+                   0};
+  if (rule.take_due(state)) flush();
+}
+
+void RocksReclaimer::flush() {
+  rocksdb::FlushOptions options;
+  options.allow_write_stall = true;  // This thread must not wait for a compaction that may have no room.
+  db_.Flush(options).PermitUncheckedError();  // The next write reports it.
 }
 
 /// RocksDB would repeat such a compaction at once, and keep its output for a second after each failure.
@@ -182,10 +209,7 @@ void RocksReclaimer::flush_deletions() {
   if (property(rocksdb::DB::Properties::kEstimateNumKeys) > kRowsPerMergedDeletion * deletions) return;
   rocksdb::ColumnFamilyMetaData files;
   db_.GetColumnFamilyMetaData(&files);
-  if (deletions < merged_deletions_min(files)) return;
-  rocksdb::FlushOptions options;
-  options.allow_write_stall = true;  // This thread must not wait for a compaction that may have no room.
-  db_.Flush(options).PermitUncheckedError();  // The next write reports it.
+  if (deletions >= merged_deletions_min(files)) flush();
 }
 
 RocksReclaimer::Step RocksReclaimer::merge_deletions(const rocksdb::ColumnFamilyMetaData& files) {

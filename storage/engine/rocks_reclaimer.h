@@ -9,6 +9,7 @@
 // 3. It empties the blob files with the largest unused share (rocks_blob_runs.h).
 //
 // It has a thread of its own, so that the compactions of level 0 copy no large values and stay short.
+// Between its steps, that thread also makes the early flushes (early_flush.h).
 // RocksEngine owns it. If a compaction meets damage, RocksDB fails all later writes.
 #pragma once
 
@@ -24,6 +25,8 @@
 #include "storage/engine/rocks_file_guard.h"
 
 namespace rallypoint::storage {
+
+class EarlyFlush;
 
 class RocksReclaimer {
  public:
@@ -44,6 +47,8 @@ class RocksReclaimer {
   enum class Step : uint8_t { kNotNeeded, kDone, kPostponed, kFailed };
   static Step result_of(const rocksdb::Status& compaction);
   void run();
+  void flush_if_due(EarlyFlush& rule);
+  void flush();
   void pause_compactions_without_room();
   /// Requires step_mutex_.
   void take_steps();
