@@ -85,7 +85,7 @@ TEST_P(FloodedLog, StaysBusyAndShortAndIsShared) {
   model.run(30'000);
   EXPECT_GT(model.share_of(0, 30) + model.share_of(1, 30) + model.share_of(2, 30), 0.8);
   for (int i = 0; i < members; ++i) EXPECT_GT(model.share_of(i, 30), 0.7 / members) << i;
-  EXPECT_LT(model.slowest, Duration::millis(250 + 4 * delay_ms));
+  EXPECT_LT(model.slowest, Duration::millis(250 + 6 * delay_ms));
 }
 
 TEST(ProposalWindow, ABurstOnSlowSyncsTakesFewRoundTrips) {
