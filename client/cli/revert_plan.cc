@@ -236,10 +236,13 @@ class RevertPlanner {
       mvccpb::KeyValue* wanted = wanted_head.take(*key);
       const mvccpb::KeyValue* undone = undone_head.take(*key);
       const mvccpb::KeyValue* seen = seen_head.take(*key);
+      const bool is_created_again =
+          wanted == nullptr && seen != nullptr && seen->create_revision() > request_.undone_revision;
       if (undone_keys == nullptr)
         RALLY_RETURN_IF_ERROR(add(wanted_keys, wanted, seen, seen != nullptr));
       else if (revision_of(wanted) != revision_of(undone))
-        RALLY_RETURN_IF_ERROR(add(wanted_keys, wanted, seen, !is_same(*undone_keys, undone, seen)));
+        RALLY_RETURN_IF_ERROR(
+            add(wanted_keys, wanted, seen, is_created_again || !is_same(*undone_keys, undone, seen)));
     }
   }
 

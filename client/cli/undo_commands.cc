@@ -98,7 +98,12 @@ struct HistoryOptions {
 };
 
 std::string undo_command(const Context& c, const KeySelection& selection, const RevisionSummary& change) {
-  return command_for_same_keys(c, selection, "revert", {fmt::format("--undo={}", change.revision)});
+  if (c.global.compat > Compat::k0_3)
+    return command_for_same_keys(c, selection, "revert", {fmt::format("--undo={}", change.revision)});
+  Words options = {fmt::format("--rev={}", change.revision - 1)};
+  if (change.updated > 0) options.emplace_back("--overwrite");
+  if (change.created > 0) options.emplace_back("--delete-newer");
+  return command_for_same_keys(c, selection, "revert", std::move(options));
 }
 
 void print_history_json(Context& c, const KeySelection& selection, const KeyHistory& history) {
@@ -125,7 +130,8 @@ void print_history_table(Context& c, const HistoryOptions& options, const KeyHis
   // The likeliest mistake is the newest of the changes that destroyed the most.
   const RevisionSummary& worst = *std::ranges::max_element(
       history.revisions, {}, [](const RevisionSummary& change) { return change.deleted + change.updated; });
-  c.out << fmt::format("\nTo undo revision {}:\n  {}\n", worst.revision,
+  c.out << fmt::format("\nTo {} revision {}:\n  {}\n",
+                       c.global.compat > Compat::k0_3 ? "undo" : "return to the state before", worst.revision,
                        undo_command(c, options.selection, worst));
 }
 
@@ -395,7 +401,8 @@ std::vector<Command> undo_commands() {
        "rallypoint history --prefix jobs/ --deletes --min-keys=100",
        declare_key_history},
       {"revert", "<key> [range_end]", "Undoes a change, or returns keys to an old state.",
-       "It shows what it will change and asks. By default, --undo skips keys that have changed again, --rev "
+       "It shows what it will change and asks. By default, --undo skips keys whose value has changed again, "
+       "--rev "
        "and --from-backup only bring back missing keys, and all skip keys with a lease. It uses ordinary "
        "writes, and skips a key that another client changes meanwhile. After an interruption, run it again.",
        "rallypoint revert --prefix '' --undo=1200\n"

@@ -131,6 +131,21 @@ def test_the_advised_undo_keeps_all_later_writes(store: Store, tmp_path: Path, s
     assert store.pairs() == old | {"spared/put": "later", "new": "later"}
 
 
+def test_an_undo_keeps_a_key_that_was_created_again(store: Store) -> None:
+    store.fill({"flag": "1"})
+    created = store.clear()
+    store.fill({"flag": "1"})
+    store.cli.ok("revert", "flag", f"--undo={created}", "--yes")
+    assert store.pairs() == {"flag": "1"}
+
+
+def test_scripts_for_release_0_3_get_its_advice(store: Store) -> None:
+    store.fill({"key": "1"})
+    before = store.clear()
+    listing = store.cli.ok("--compat=0.3", "history")
+    assert f"To return to the state before revision {before + 1}:" in listing and f"--rev={before}" in listing
+
+
 def test_the_changes_of_a_key_are_undone_one_after_the_other(store: Store) -> None:
     for value in "123":
         store.fill({"key": value})
