@@ -142,7 +142,8 @@ void RocksReclaimer::flush_if_due(EarlyFlush& rule) {
       .is_behind = property(Properties::kNumImmutableMemTable) + property(Properties::kCompactionPending) +
                        property(Properties::kNumRunningCompactions) !=
                    0};
-  if (rule.take_due(state)) flush();
+  if (rule.take_due(state) && guard_.budget().room(DiskUse::kDeferrable) >= 2 * state.unflushed_bytes)
+    flush();
 }
 
 void RocksReclaimer::flush() {
