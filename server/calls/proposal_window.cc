@@ -35,11 +35,12 @@ bool ProposalWindow::is_advancing(Instant now) const {
 void ProposalWindow::add(uint64_t sequence, uint64_t cost, bool uses_reserve) {
   writes_.push_back({sequence, cost, uses_reserve});
   (uses_reserve ? reserve_used_ : used_) += cost;
+  if (!uses_reserve) last_cost_ = cost;
 }
 
 void ProposalWindow::on_proposed(uint64_t sequence, Instant now) {
   if (timed_) return;
-  timed_ = {sequence, now, is_draining_ && (writes_.empty() || used_ < kDrainedSize + writes_.back().cost)};
+  timed_ = {sequence, now, is_draining_ && used_ < kDrainedSize + last_cost_};
   applied_ = own_applied_ = 0;
   was_full_ = false;
 }
@@ -77,14 +78,17 @@ void ProposalWindow::measure(Duration took) {
   const double seconds = static_cast<double>(took.us) / 1e6;
   const auto of_others = static_cast<double>(applied_ - own_applied_);
   double rate = (static_cast<double>(own_applied_) + kOtherMembersWeight * of_others) / seconds;
-  full_round_trips_ = was_full_ ? full_round_trips_ + 1 : 0;
+  full_round_trips_ =
+      was_full_ ? std::min(full_round_trips_ + 1, 4 * kSaturatedRoundTrips) : full_round_trips_ * 7 / 8;
   const bool was_draining = is_draining_;
   // With five members, the drained windows of the others hold about four times as much.
   const bool is_light = applied_ <= kSizeMin + (timed_->is_drained ? 5 * own_applied_ : 0);
-  if (is_light || took < fixed_delay_ || light_round_trips_.empty()) update_fixed_delay(took);
+  const bool is_sample = is_light && (timed_->is_drained || !is_saturated());
+  if (is_sample || took < fixed_delay_ || light_round_trips_.empty()) update_fixed_delay(took);
   if (timed_->is_drained) {
     // A longer delay must be seen several times, because one sync may be slow by chance.
-    const bool is_expected = is_light && 2 * took.us <= std::max(kTargetDelay.us, 3 * fixed_delay_.us);
+    const bool is_expected =
+        is_light && (is_saturated() || 2 * took.us <= std::max(kTargetDelay.us, 3 * fixed_delay_.us));
     is_draining_ = !is_expected && ++drained_round_trips_ <= kLightRoundTrips;
     if (!is_draining_) drained_round_trips_ = 0;
   }
@@ -98,7 +102,9 @@ void ProposalWindow::update_fixed_delay(Duration took) {
   if (timed_->is_drained && own_applied_ > 4 * kSizeMin)
     took = std::min(took, std::max(fixed_delay_, kLargeWriteDelayMax));
   light_round_trips_.push_back(took);
-  if (light_round_trips_.size() > kLightRoundTrips) light_round_trips_.pop_front();
+  // A saturated disk has slow phases of some seconds, in which a larger window would only add delay.
+  while (light_round_trips_.size() > (is_saturated() ? 2 : 1) * kLightRoundTrips)
+    light_round_trips_.pop_front();
   fixed_delay_ = std::ranges::min(light_round_trips_);
 }
 

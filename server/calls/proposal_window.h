@@ -68,13 +68,16 @@ class ProposalWindow {
     bool is_drained;
   };
   static constexpr size_t kLightRoundTrips = 3;
+  static constexpr uint64_t kSaturatedRoundTrips = 16;
 
+  [[nodiscard]] bool is_saturated() const { return full_round_trips_ >= kSaturatedRoundTrips; }
   [[nodiscard]] double target_seconds() const;
   void measure(Duration took);
   void update_fixed_delay(Duration took);
 
   std::deque<Write> writes_;
   uint64_t used_ = 0, reserve_used_ = 0;
+  uint64_t last_cost_ = 0;  ///< of the last write in used_
   std::optional<Instant> advanced_at_;
 
   // The present round trip.
@@ -84,7 +87,7 @@ class ProposalWindow {
 
   double rate_ = kAssumedRate;
   Duration last_took_, delay_;
-  uint64_t full_round_trips_ = 0;  ///< in a row
+  uint64_t full_round_trips_ = 0;  ///< Each other one takes an eighth away.
 
   std::deque<Duration> light_round_trips_;  ///< the last ones with little load
   Duration fixed_delay_;                    ///< the shortest of them

@@ -154,6 +154,7 @@ std::optional<Proposals::Waiter> Proposals::finish(uint64_t sequence) {
 }
 
 void Proposals::refuse_late(Instant now, const std::function<void(const Waiter&)>& refused) {
+  queue_.forget_failures(now);
   if (!window_.is_advancing(now)) return;
   while (const auto write = queue_.take_refused(now, window_.delay())) refused(end(*write));
 }

@@ -13,6 +13,11 @@ constexpr uint64_t kBulkWriteCost = 64 << 10;
 constexpr Duration kRefusalMarginMax = Duration::millis(100);
 /// A write that is cancelled after this wait may have run out of time in its client.
 constexpr Duration kCancelledLate = Duration::millis(100);
+/// Refusing the whole backlog of a flood in one turn would stall all clients.
+constexpr Duration kBacklogRefusalInterval = Duration::micros(200);
+constexpr Duration kFloodMarkLasts = Duration::millis(200);
+/// An ordered write waits so much longer in an outage, because its retry would lose its place.
+constexpr Duration kOrderedOutageMax = Duration::seconds(60);
 /// A large write may go out of turn after this time. Then the lines get so many times its cost.
 constexpr Duration kOutOfTurnAfter = Duration::millis(250);
 constexpr uint64_t kOutOfTurnFactor = 3;
@@ -55,11 +60,16 @@ bool WriteQueue::refuse_at_once(const PendingWrite& write, Duration delay) {
     return false;
   if (!failures.floods_since) {
     failures.floods_since = now;
-    for (const uint64_t number : line)
-      if (const auto it = writes_.find(number); failures.concern(it->second.write))
-        writes_.set_deadline(it, now);
+    Instant next = now + delay;
+    for (const uint64_t number : line) {
+      const auto it = writes_.find(number);
+      next = next + kBacklogRefusalInterval;
+      if (failures.concern(it->second.write) && next < it->second.deadline) writes_.set_deadline(it, next);
+    }
   }
-  failures.last = now;
+  if (FloodMark* mark = sender.account.flood_mark(); mark != nullptr && sender.stream == 0)
+    mark->set(write.call.caller, Duration::micros(2 * failures.longest_timeout.us));
+  failures.last = failures.marked = now;
   note_overload(now);
   ++overload_.refused_writes;
   return true;
@@ -71,7 +81,9 @@ void WriteQueue::push(PendingWrite write) {
   // In a line that is too long, each write would be proposed at its last moment, and many would be late.
   if (const auto it = failures_.find(sender_of(write)); it != failures_.end() && it->second.concern(write))
     margin.us = timeout_of(write).us / 4;
-  writes_.add({write.call, write.deadline - margin, std::move(write), position});
+  const Instant deadline =
+      write.traits.ordered_stream != 0 ? write.deadline + kOrderedOutageMax : write.deadline - margin;
+  writes_.add({write.call, deadline, std::move(write), position});
 }
 
 PendingWrite WriteQueue::pop(Instant now) {
@@ -94,17 +106,27 @@ WaitingCalls<WriteQueue::Item>::Iterator WriteQueue::choose(Instant now) {
   return it;
 }
 
+void WriteQueue::forget_failures(Instant now) {
+  std::erase_if(failures_, [&](const auto& line) {
+    const auto& [sender, failures] = line;
+    const bool is_over =
+        now - failures.last > kLongWait || now - failures.floods_since.value_or(now) > kFloodLastsMax;
+    if (is_over || now - failures.marked > kFloodMarkLasts) clear_mark(sender);
+    return is_over;
+  });
+}
+
+void WriteQueue::clear_mark(const Sender& sender) {
+  if (FloodMark* mark = sender.account.flood_mark()) overload_.refused_writes += mark->clear();
+}
+
 std::optional<PendingWrite> WriteQueue::take_refused(Instant now, Duration delay) {
   if (!is_empty() && now - writes_.begin()->second.write.added >= kLongWait) note_overload(now);
-  std::erase_if(failures_, [&](const auto& line) {
-    return now - line.second.last > kLongWait ||
-           now - line.second.floods_since.value_or(now) > kFloodLastsMax;
-  });
   const Instant soonest = now + delay;
   for (auto it = writes_.find_expired(soonest); it != writes_.end(); it = writes_.find_expired(soonest)) {
     const PendingWrite& write = it->second.write;
     if (write.traits.ordered_stream != 0) {
-      writes_.set_deadline(it, soonest + std::max(timeout_of(write), kLongWait));
+      writes_.set_deadline(it, soonest + kOrderedOutageMax);
       continue;
     }
     note_overload(now);
@@ -134,7 +156,9 @@ bool WriteQueue::withdraw(const Call& call, PendingWrite::Kind kind, Instant now
 }
 
 PendingWrite WriteQueue::remove(WaitingCalls<Item>::Iterator it) {
-  lines_.erase(sender_of(it->second.write), it->second.position);
+  const Sender sender = sender_of(it->second.write);
+  lines_.erase(sender, it->second.position);
+  if (!failures_.empty() && lines_.size_of(sender) == 0) clear_mark(sender);
   return writes_.take(it).write;
 }
 

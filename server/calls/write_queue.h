@@ -37,6 +37,8 @@ class WriteQueue {
   void push(PendingWrite write);
   /// Removes the write whose turn it is. Requires one.
   PendingWrite pop(Instant now);
+  /// Call this in each tick.
+  void forget_failures(Instant now);
   /// Removes a write that cannot be applied in time, if proposed writes take `delay`.
   std::optional<PendingWrite> take_refused(Instant now, Duration delay);
   /// Removes a write whose deadline has passed. It replaces take_refused() while the cluster applies nothing.
@@ -62,12 +64,14 @@ class WriteQueue {
     uint32_t count = 0;
     Duration longest_timeout;
     Instant last;
+    Instant marked;  ///< when its FloodMark was last set
     std::optional<Instant> floods_since;
 
     /// Writes with much more time may be a burst that will succeed.
     [[nodiscard]] bool concern(const PendingWrite& write) const;
   };
 
+  void clear_mark(const Sender& sender);
   void note_failure(const PendingWrite& write, Instant now);
   WaitingCalls<Item>::Iterator choose(Instant now);
   PendingWrite remove(WaitingCalls<Item>::Iterator it);

@@ -19,6 +19,7 @@
 #include <string>
 #include <utility>
 
+#include "server/protocol/flood_mark.h"
 #include "server/protocol/memory_plan.h"
 
 namespace rallypoint::server {
@@ -52,6 +53,7 @@ class MemoryPools : public std::enable_shared_from_this<MemoryPools> {
     Counts bytes;
     std::atomic<int64_t> long_answer_bytes = 0;  ///< Not in `bytes`. See Charge::set_while_read().
     std::string address;
+    FloodMark flood_mark;
   };
 
   Counts within_shares_, above_shares_;
@@ -124,6 +126,8 @@ class Account {
     const std::lock_guard lock(balance_->pools->mutex_);
     return balance_->address;
   }
+  /// Null for the default account.
+  [[nodiscard]] FloodMark* flood_mark() const { return balance_ ? &balance_->flood_mark : nullptr; }
   /// Use the order only for lookups, because it differs from run to run.
   friend auto operator<=>(const Account&, const Account&) = default;
 

@@ -95,6 +95,7 @@ void Requests::admit(Request&& request, const RequestContext& context, const v2:
       [&](CancelWatch& cancellation) {
         gate_.cancel(cancellation.call);
         v2_.cancel(cancellation.call);
+        queues_.proposals.withdraw(cancellation.call, Proposals::Kind::kV2);
       },
       [&](V3Write& write) { v3_.admit(std::move(write), context); },
       [&](V3Read& read) {

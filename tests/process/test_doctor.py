@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from auth_clients import Http, error_of
+from auth_clients import Grpc, Http, error_of
 from cluster import UNKNOWN_OUTCOME, Cluster, Node, free_ports, wait_for
 from command_line import Cli
 from v3 import encode
@@ -154,6 +154,36 @@ def start_with_slow_syncs(node: Node, delay: str, first: int) -> None:
     injection = f"inject=fdatasync:delay_enter={delay}:when={first}+"
     tracer = ["strace", "-D", "-f", "--seccomp-bpf", "-qo/dev/null", "-e", "trace=fdatasync", "-e", injection]
     node.start([*tracer, *node.arguments(), "--threads=3"])
+
+
+def test_only_root_learns_who_causes_an_overload(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, start=False).nodes[0]
+    start_with_slow_syncs(node, "50ms", 1)
+    node.wait_healthy()
+    node.wait_version_raised()
+    root = Http(node.client_port)
+    root.add_user("vision", ("READWRITE", "a", "z"))
+    writer = Grpc(node.client_port, root.enable_auth().log_in("vision"))
+    keys = (encode(f"k{number}") for number in range(1000))
+
+    def refused_key() -> str:
+        """One large write fills the window, and the next has less time than a sync."""
+        writer.timeout = ""
+        for _ in range(10):
+            writer.call("KV/Put", {"key": encode("small")})
+        large = writer.start("KV/Put", {"key": encode("large"), "value": encode("v" * 1_000_000)})
+        writer.timeout, key = "45m", next(keys)
+        error = error_of(writer, "KV/Put", {"key": key, "value": encode("v" * 20_000)})
+        writer.receive("KV/Put", large)
+        return key if error == "etcdserver: too many requests" else ""
+
+    key = wait_for("a refusal", refused_key, 60)
+    wait_for_line(client(node), "load n1: .* refused .* the user vision at 127.0.0.1", "--user=root:root-password")
+    assert "kvs" not in root.call("KV/Range", {"key": key})
+    metrics = root.request("GET", "/metrics").body.decode()
+    assert re.search("^rallypoint_overload_refusals_total [1-9]", metrics, re.MULTILINE) and "vision" not in metrics
+    writer.timeout = ""
+    assert "permission denied" in error_of(writer, "Doctor/Examine")
 
 
 def test_slow_syncs(make_cluster: MakeCluster) -> None:

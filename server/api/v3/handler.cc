@@ -42,7 +42,12 @@ bool V3Handler::submit_write(V3WriteKind kind, std::string_view message, std::st
   if (message.size() > settings_.request_bytes_max) return fail(kRequestTooLarge), false;
   const std::string_view key = rpc_.metadata("rallypoint-idempotency-key");
   if (key.size() > kIdempotencyKeyMax) return fail(kKeyOfIdempotencyTooLong), false;
-  submit(V3Write{rpc_.for_write(rpc_.call()), kind, Bytes::copy_of(message), rpc_.time_left(), std::string(key), {}, key_session(rpc_), std::move(secret),
+  const Call call = rpc_.call();
+  const Duration timeout = rpc_.time_left();
+  FloodMark* const flood = key.empty() && (kind == V3WriteKind::kPut || kind == V3WriteKind::kTxn) ? call.account.flood_mark() : nullptr;
+  if (flood != nullptr && flood->refuse(call.caller, message.size(), timeout))
+    return fail(Status(kTooManyRequests).with_reason(Reason::kOverloaded)), false;
+  submit(V3Write{rpc_.for_write(call), kind, Bytes::copy_of(message), timeout, std::string(key), {}, key_session(rpc_), std::move(secret),
                  address_for(kind)});
   return true;
 }

@@ -101,7 +101,7 @@ TEST(ProposalWindow, FollowsADelayThatChangesUnderLoad) {
   model.members[0].waiting = UINT64_MAX;
   model.run(2000);
   model.delay_ms = 200;
-  model.run(2000);
+  model.run(8000);
   model.run(10'000);
   EXPECT_GT(model.share_of(0, 10), 0.75);
   model.delay_ms = 1;

@@ -36,7 +36,8 @@ class OverloadedMember : public testing::Test {
     for (int i = 0; i < count; ++i) {
       const Account account = accounts[first_connection + writer.sent++ % writer.connections];
       const Call call{.token = calls.size(), .account = account, .user = writer.user};
-      if (proposals.refuse_at_once(call, writer.bytes, now + writer.timeout, writer.traits))
+      if (account.flood_mark()->refuse(call.caller, writer.bytes, writer.timeout) ||
+          proposals.refuse_at_once(call, writer.bytes, now + writer.timeout, writer.traits))
         ++writer.refused;
       else
         proposals.add(call, writer.kind, command.SerializeAsString(), now + writer.timeout, writer.traits);
