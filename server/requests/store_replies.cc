@@ -14,6 +14,14 @@ namespace {
 /// All ranks of a job meet a full store at the same time. One line is enough.
 constexpr Duration kFullStoreWarningInterval = Duration::seconds(10);
 
+void start_store_list(LongReads& long_reads, Replies& replies, const Call& call,
+                      std::unique_ptr<LongRead> read, const RaftPosition& at) {
+  // LongReads would refuse it with ResourceExhausted, but workers try again only after Unavailable.
+  if (!call.account.admits(Pool::kWaiting, 0))
+    return replies.fail(call, Status::unavailable("too many requests wait at this member; try again"), at);
+  long_reads.add(call, std::move(read), at);
+}
+
 }  // namespace
 
 bool StoreReplies::has_room(const Call& call) const {
@@ -66,7 +74,7 @@ bool StoreReplies::add_long_list(const RallyCall& call, const rendezvous::Worker
   if (Delay* delay = find_delay(call))
     delay->lists.emplace_back(call.call, std::move(read));
   else
-    long_reads_.add(call.call, std::move(read), at);
+    start_store_list(long_reads_, replies_, call.call, std::move(read), at);
   return true;
 }
 
@@ -87,7 +95,8 @@ void StoreReplies::expire(Instant now, const RaftPosition& at) {
     if (!delay.until && delay.noticed < now) delay.until = now + tcpstore::kRevocationDelay;
   while (!delays_.empty() && delays_.front().until && *delays_.front().until <= now) {
     for (auto& [call, answer, charge] : delays_.front().replies) send(call, std::move(answer), at);
-    for (auto& [call, read] : delays_.front().lists) long_reads_.add(call, std::move(read), at);
+    for (auto& [call, read] : delays_.front().lists)
+      start_store_list(long_reads_, replies_, call, std::move(read), at);
     delays_.pop_front();
   }
 }
