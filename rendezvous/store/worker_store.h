@@ -69,6 +69,8 @@ class WorkerStore final : public Part {
   /// Removes a slice of what has ended in bulk, about `work_max` short keys. It changes rows, but no answer and
   /// no digest, so each member calls it at its own pace. False = there was nothing to do.
   bool remove_ended(int64_t work_max);
+  /// The part of remove_ended() that only frees memory and changes no row.
+  void free_ended(int64_t work_max) { garbage_.free(work_max); }
 
   struct LongList {
     std::unique_ptr<KeyListing> keys;

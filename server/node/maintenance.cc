@@ -170,7 +170,7 @@ void Maintenance::propose_auto_compaction() {
 }
 
 void Maintenance::delete_compacted_rows(uint64_t room_bytes) {
-  if (room_bytes == 0) return;
+  if (room_bytes == 0) return replica_.machine->free_ended_store_keys(kDeletedRowsPerSlice);
   const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
   // An installed snapshot makes the count begin again.
   const uint64_t all_puts = keyspace.counts().puts;
@@ -190,7 +190,9 @@ void Maintenance::delete_compacted_rows(uint64_t room_bytes) {
     replica_.stop_on_error(has_more.status());
     has_rows_to_delete_ = has_more.is_ok() && *has_more;
     if (!has_rows_to_delete_) return;
-    if (slices >= slices_min && (slices >= slices_max || replica_.time.monotonic() >= until)) return;
+    // The backlog does not count the ended keys of worker stores, so only the time limits their slices.
+    const bool has_done_share = slices >= slices_max && keyspace.has_rows_to_delete();
+    if (slices >= slices_min && (has_done_share || replica_.time.monotonic() >= until)) return;
   }
 }
 

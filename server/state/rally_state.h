@@ -51,6 +51,7 @@ class RallyState {
   [[nodiscard]] std::optional<Instant> next_deadline() const;
   /// See WorkerStore::remove_ended().
   bool remove_ended_store_keys(int64_t work_max) { return store_.remove_ended(work_max); }
+  void free_ended_store_keys(int64_t work_max) { store_.free_ended(work_max); }
   void collect_changes(storage::WriteBatch& batch);
   [[nodiscard]] uint64_t digest() const;
 

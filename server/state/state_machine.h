@@ -102,6 +102,8 @@ class StateMachine {
   /// A slice of the keyspace's physical compaction, and one of the removal of ended keys of worker stores. Both are
   /// written at once. False = there was nothing to do.
   Result<bool> compact_slice(size_t rows_max, uint64_t bytes_max = UINT64_MAX);
+  /// In its place while the disk has no room: frees the memory of ended keys whose rows are gone.
+  void free_ended_store_keys(int64_t work_max) { rally_.free_ended_store_keys(work_max); }
 
   // Reads. All of them show the state as applied, written or not.
   [[nodiscard]] v2::Tree& tree() { return tree_; }
