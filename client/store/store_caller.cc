@@ -21,6 +21,8 @@ namespace {
 constexpr size_t kWriteBytesInFlightMax = 16 << 20;
 /// Each write counts for this much more, so at most 1,024 are in flight.
 constexpr size_t kWriteOverheadBytes = 16 << 10;
+/// The arrivals of further cancelled barriers are dropped.
+constexpr size_t kKeptArrivalsMax = 65'536;
 /// Keys of further patterns are not cached.
 constexpr size_t kPatternCachesMax = 256;
 /// A cache that was not read between two sweeps is freed.
@@ -66,6 +68,26 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
     Open entry = std::move(it->second);
     open.erase(it);
     return entry;
+  }
+
+  void drop(CallId id) {
+    const Open entry = take_open(id);
+    if (!entry.call) return;
+    if (const auto withdraw = std::exchange(entry.call->withdraw, nullptr)) withdraw();
+    order.end(entry.ticket);
+  }
+
+  /// Turns a held barrier into an ADD, because the other parties need its arrival. False for any other call.
+  bool keep_arrival(CallId id) {
+    const auto it = open.find(id);
+    if (it == open.end() || !order.is_held(it->second.ticket) || kept_arrivals >= kKeptArrivalsMax) return false;
+    v1::StoreRequest& request = it->second.call->request;
+    if (request.operation() != v1::STORE_BARRIER) return false;
+    request.set_operation(v1::STORE_ADD);
+    request.set_amount(1);
+    ++kept_arrivals;
+    it->second.done = [this](const Result<v1::StoreResponse>&) { --kept_arrivals; };
+    return true;
   }
 
   void pass_on(const StoreCallPtr& call) {
@@ -169,6 +191,7 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
   uint64_t last_place = 0;
   size_t bytes_in_flight = 0;
   tcpstore::WriteOrder order;
+  size_t kept_arrivals = 0;
   size_t cached_bytes = 0;
   std::unordered_map<std::string, std::shared_ptr<PatternCache>> caches;  ///< by pattern
   const std::unique_ptr<Timer> sweep_timer;
@@ -182,7 +205,7 @@ StoreCaller::~StoreCaller() {
   ids.reserve(parts_->open.size());
   for (const auto& [id, entry] : parts_->open) ids.push_back(id);
   std::ranges::sort(ids, std::greater());
-  for (const CallId id : ids) cancel(id);
+  for (const CallId id : ids) parts_->drop(id);
 }
 
 bool StoreCaller::try_answer(const tcpstore::Message& message, std::string& out) {
@@ -209,20 +232,26 @@ std::optional<std::string> StoreCaller::key_to_refresh(const tcpstore::ReadView&
   return std::string(read.keys.back());
 }
 
-CallId StoreCaller::call(v1::StoreRequest request, Done done) {
-  const CallId id = prepare(std::move(request), std::move(done));
+CallId StoreCaller::call(v1::StoreRequest request, Done done, const void* writer) {
+  const CallId id = prepare(std::move(request), std::move(done), writer);
   start(id);
   return id;
 }
 
-CallId StoreCaller::prepare(v1::StoreRequest request, Done done) {
+CallId StoreCaller::prepare(v1::StoreRequest request, Done done, const void* writer) {
   const auto call = std::make_shared<StoreCall>();
   call->id = ++parts_->last_id;
   call->request = std::move(request);
   call->arrived = channel().now();
   call->finish = [parts = parts_.get(), call = call.get()](Result<v1::StoreResponse> answer) { parts->finish(*call, std::move(answer)); };
-  parts_->open.emplace(call->id, Parts::Open{call, std::move(done), parts_->order.add(call->request)});
+  const auto ticket = parts_->order.add(call->request, writer != nullptr ? writer : call.get());
+  parts_->open.emplace(call->id, Parts::Open{call, std::move(done), ticket});
   return call->id;
+}
+
+bool StoreCaller::merge(CallId prepared, const v1::StoreRequest& next) {
+  const Parts::Open& entry = parts_->open.at(prepared);
+  return parts_->order.merge(entry.ticket, entry.call->request, next);
 }
 
 void StoreCaller::start(CallId id) {
@@ -234,10 +263,7 @@ void StoreCaller::start(CallId id) {
 }
 
 void StoreCaller::cancel(CallId id) {
-  const Parts::Open entry = parts_->take_open(id);
-  if (!entry.call) return;
-  if (const auto withdraw = std::exchange(entry.call->withdraw, nullptr)) withdraw();
-  parts_->order.end(entry.ticket);
+  if (!parts_->keep_arrival(id)) parts_->drop(id);
 }
 
 Channel& StoreCaller::channel() const { return parts_->link.channel(); }

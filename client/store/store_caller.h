@@ -37,11 +37,14 @@ class StoreCaller {
   /// Returns a key whose GET is likely to bring the lease and the values that `read` lacks, if its pattern is cached.
   [[nodiscard]] std::optional<std::string> key_to_refresh(const tcpstore::ReadView& read) const;
   /// Run and attempt are filled in. No time ends it. `done` is called in a later turn of the loop, and never after cancel().
-  /// The answer to an ADD has only its `number`.
-  CallId call(v1::StoreRequest request, Done done);
+  /// The answer to an ADD has only its `number`. `writer` identifies the worker's connection.
+  CallId call(v1::StoreRequest request, Done done, const void* writer = nullptr);
   /// The same in two steps, for a write that must follow another one. It has its place in the WriteOrder from prepare() on.
-  CallId prepare(v1::StoreRequest request, Done done);
+  CallId prepare(v1::StoreRequest request, Done done, const void* writer);
+  /// Makes `next` a part of a prepared write, if WriteOrder::merge() allows it.
+  bool merge(CallId prepared, const v1::StoreRequest& next);
   void start(CallId id);
+  /// The arrival of a barrier that still waits for a write counts nevertheless.
   void cancel(CallId id);
 
   [[nodiscard]] Channel& channel() const;

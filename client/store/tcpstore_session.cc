@@ -18,6 +18,8 @@ constexpr char kTlsHandshakeRecord = 0x16;
 /// PyTorch's client explains the problem if it gets this number as the reply to its first PING.
 constexpr uint32_t kTlsRequiredReply = 0x7F4C5352;
 constexpr size_t kSocketReadBytes = 64 << 10;
+/// About what a short write takes in memory, with its place in the order.
+constexpr size_t kLaterWriteOverheadBytes = 512;
 }  // namespace
 
 TcpStoreSession::TcpStoreSession(asio::ip::tcp::socket socket, std::shared_ptr<StoreCaller> store, tcpstore::Dialect dialect, const tcpstore::DecoderLimits& limits, Hooks hooks)
@@ -157,13 +159,14 @@ void TcpStoreSession::prepare_later_writes() {
       return;
     }
     v1::StoreRequest request = tcpstore::to_request(std::move(message));
-    later_bytes_ += request.ByteSizeLong();
-    later_writes_.push_back(store_->prepare(std::move(request), on_answer()));
+    later_bytes_ += request.ByteSizeLong() + kLaterWriteOverheadBytes;
+    if (!later_writes_.empty() && store_->merge(later_writes_.back(), request)) continue;
+    later_writes_.push_back(store_->prepare(std::move(request), on_answer(), this));
   }
 }
 
 void TcpStoreSession::ask_store(Message&& message) {
-  if (!store_->try_answer(message, output_)) call_ = store_->call(begin_call(std::move(message)), on_answer());
+  if (!store_->try_answer(message, output_)) call_ = store_->call(begin_call(std::move(message)), on_answer(), this);
 }
 
 StoreCaller::Done TcpStoreSession::on_answer() {

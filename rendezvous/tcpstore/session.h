@@ -21,9 +21,9 @@ class Session {
  protected:
   /// With this much unserved input, reading pauses. With this much unsent output, serving pauses.
   static constexpr size_t kAheadBytesMax = 1 << 20;
-  /// So many writes behind the open one have their place in the port's WriteOrder. Further ones stay in the
-  /// decoder.
-  static constexpr size_t kLaterWritesMax = 1024;
+  /// So many merged writes behind the open one have their place in the port's WriteOrder. Further ones stay
+  /// in the decoder, because another worker's call may have to wait a commit for each.
+  static constexpr size_t kLaterWritesMax = 16;
   /// For the rest of a message. Torch's own test pauses for a second in the middle of one.
   static constexpr Duration kRestTimeout = Duration::seconds(60);
   /// A client of 2.1 sends an APPEND's value along with its key, but perhaps in another packet.

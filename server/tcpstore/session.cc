@@ -153,7 +153,11 @@ void TcpStoreSession::decode_later_writes() {
     }
     loop_.counters().requests.fetch_add(1, std::memory_order_relaxed);
     v1::StoreRequest request = tcpstore::to_request(std::move(message));
-    const auto ticket = port_->order.add(request);
+    if (!later_writes_.empty() && port_->order.merge(later_writes_.back().ticket, later_writes_.back().request, request)) {
+      later_writes_.back().bytes += bytes;
+      continue;
+    }
+    const auto ticket = port_->order.add(request, this);
     later_writes_.push_back({std::move(request), ticket, bytes});
   }
 }
@@ -197,7 +201,7 @@ void TcpStoreSession::resume_after(Duration pause) {
 
 void TcpStoreSession::ask_store(tcpstore::Message&& message) {
   v1::StoreRequest request = begin_call(std::move(message));
-  const auto ticket = port_->order.add(request);
+  const auto ticket = port_->order.add(request, this);
   begin(std::move(request), ticket);
 }
 

@@ -8,6 +8,7 @@ from own_agents import OwnAgent, in_one_round
 from tcpstore import (
     APPEND,
     BARRIER,
+    CANCEL_WAIT,
     PING,
     QUEUE_PUSH,
     SET,
@@ -37,10 +38,11 @@ def port(request: pytest.FixtureRequest, make_cluster: Callable[..., Cluster]) -
         agent.kill()
 
 
-def send_behind_sets(client: TcpStoreClient, operation: int, key: str, value: str) -> None:
+def send_behind_writes(client: TcpStoreClient, operation: int, key: str, value: str) -> None:
     """The reply to the PING shows that the port has received the packet."""
-    sets = (bytes([SET]) + text(f"own{i}") + text("v") for i in range(30))
-    client.send(PING, b"ping", *sets, bytes([operation]), text(key), text(value))
+    # Appends to different keys are not merged, so each takes a commit.
+    appends = (bytes([APPEND]) + text(f"own{i}") + text("v") for i in range(12))
+    client.send(PING, b"ping", *appends, bytes([operation]), text(key), text(value))
     assert client.read(4) == b"ping"
 
 
@@ -49,22 +51,48 @@ def test_no_call_overtakes_a_write_and_waiting_calls_hold_up_nobody(port: int) -
     waiting.send(WAIT, keys(["last"]))
     at_barrier.send(BARRIER, text("barrier"), number(2))
 
-    send_behind_sets(one, SET, "deleted", "v")
+    send_behind_writes(one, SET, "deleted", "v")
     assert other.delete("deleted") == 1 and not one.check("deleted")
-    send_behind_sets(one, SET, "counter", "10")
+    send_behind_writes(one, SET, "counter", "10")
     assert other.add("counter", 1) == 11
-    send_behind_sets(one, SET, "replaced", "first")
+    send_behind_writes(one, SET, "replaced", "first")
     other.set("replaced", "second")
     assert [other.get("replaced"), one.get("replaced")] == [b"second"] * 2
-    send_behind_sets(one, APPEND, "joined", "a")
+    send_behind_writes(one, APPEND, "joined", "a")
     other.append("joined", "b")
     assert other.get("joined") == b"ab"
-    send_behind_sets(one, QUEUE_PUSH, "queue", "item")
+    send_behind_writes(one, QUEUE_PUSH, "queue", "item")
     assert other.pop("queue") == b"item"
-    send_behind_sets(one, SET, "listed", "v")
+    send_behind_writes(one, SET, "listed", "v")
     assert b"listed" in other.list_keys()
 
-    send_behind_sets(one, SET, "last", "v")
+    send_behind_writes(one, SET, "last", "v")
     one.close()
     assert other.barrier("barrier", 2) and other.check("last")
     assert waiting.read(1) == at_barrier.read(1) == b"\0"
+
+
+def test_a_held_barrier_counts_after_its_worker_has_given_up(port: int) -> None:
+    one, cancelling, leaving = (TcpStoreClient(port) for _ in range(3))
+    send_behind_writes(one, SET, "barrier", "0")
+    leaving.send(BARRIER, text("barrier"), number(3))
+    leaving.close()
+    cancelling.send(BARRIER, text("barrier"), number(3), bytes([CANCEL_WAIT]))
+    assert cancelling.read(1) == b"\1"
+    assert one.barrier("barrier", 3)
+
+
+def test_merged_writes_keep_the_order_of_each_worker(port: int) -> None:
+    workers = {name: TcpStoreClient(port) for name in "abcdef"}
+    items = {name: [f"{name}{i} ".encode() for i in range(20)] for name in workers}
+    for name, worker in workers.items():
+        for operation, key in ((APPEND, "joined"), (QUEUE_PUSH, "queue"), (SET, name)):
+            for item in items[name]:
+                worker.send(operation, text(key), text(item))
+    for name, worker in workers.items():
+        assert worker.get(name) == items[name][-1]
+    joined = [item + b" " for item in workers["a"].get("joined").split()]
+    popped = [workers["a"].pop("queue") for _ in joined]
+    for name in workers:
+        for seen in (joined, popped):
+            assert [item for item in seen if item.startswith(name.encode())] == items[name]
