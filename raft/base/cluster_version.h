@@ -180,7 +180,7 @@ inline constexpr ClusterVersion kStoreLifetimes = ClusterVersion::k5;
 inline constexpr ClusterVersion kLeftoverKeys = ClusterVersion::k6;
 /// A member may mark the keys of a request as kept.
 inline constexpr ClusterVersion kKeepForOldClients = ClusterVersion::k6;
-/// An append writes and hashes only what it adds, and the keys of an ended store are removed in steps.
+/// An append writes only what it adds, and one row ends many keys of a store or makes them leftovers.
 inline constexpr ClusterVersion kIncrementalStores = ClusterVersion::k7;
 
 // Programs for earlier releases
