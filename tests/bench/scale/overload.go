@@ -1,6 +1,6 @@
 package main
 
-// The open mix at three times the capacity, beside clients that ask for little. ../README.md defines the figures.
+// The open mix at three times the capacity, beside clients that ask for little. ../OVERLOAD.md defines the figures.
 
 import (
 	"errors"
