@@ -15,6 +15,7 @@ namespace {
 constexpr int kZerosPauseFactor = 4;
 constexpr std::chrono::nanoseconds kZerosPauseMin = std::chrono::milliseconds(5);
 constexpr std::chrono::nanoseconds kZerosPauseMax = std::chrono::seconds(1);
+constexpr std::chrono::nanoseconds kSlowZerosPiece = std::chrono::milliseconds(20);
 
 }  // namespace
 
@@ -53,6 +54,7 @@ Status LogFiles::run() {
     const Result<bool> has_more_pieces = prepare();
     RALLY_RETURN_IF_ERROR(has_more_pieces.status());
     must_prepare = *has_more_pieces || is_disk_full_;
+    wal_.set_next_is_late(*has_more_pieces && now() - began >= kSlowZerosPiece);
     const auto pause = is_disk_full_ ? kZerosPauseMax : kZerosPauseFactor * (now() - began);
     piece_due = now() + std::clamp(pause, kZerosPauseMin, kZerosPauseMax);
   }

@@ -115,6 +115,8 @@ Status Wal::add_start(const raft::SnapshotMeta& start, bool keep_entries) {
 Status Wal::make_room(uint64_t record_bytes) {
   const uint64_t body_bytes = frame_.bytes() + record_bytes;
   if (body_bytes >= options_.bulky_frame_bytes) current_.grow_to(options_.segment_bytes);
+  if (!current_.fits(body_bytes) && is_next_late_ && DiskBudget::of(file_system_, directory_).room(DiskUse::kDeferrable) >= 4 * options_.segment_bytes)
+    current_.grow_to(options_.segment_bytes);
   if (current_.fits(body_bytes)) return Status::ok();
   // What is in the frame belongs to this segment: the next one's first record repeats the state up to there.
   if (!frame_.empty()) RALLY_RETURN_IF_ERROR(write_frame());

@@ -14,6 +14,7 @@
 //   on the other thread: kept().remove_next() and prepare_next(), until they say that nothing is left to do.
 #pragma once
 
+#include <atomic>
 #include <deque>
 #include <memory>
 #include <span>
@@ -117,6 +118,8 @@ class Wal {
   Result<bool> prepare_next() { return next_.step(); }
   /// False if an error of prepare_next() is final. The log then fails at the end of its present segment.
   [[nodiscard]] bool can_prepare() const { return !next_.has_failed(); }
+  /// While the disk is too slow for the zeros, the present segment grows, because a hasty one takes several syncs. Thread safe.
+  void set_next_is_late(bool is_late) { is_next_late_ = is_late; }
 
   /// Notes in the log that all up to here is durable, if that is not noted yet, so that later damage anywhere
   /// before is told from a torn tail. Not synced: losing it loses only that certainty. For idle moments.
@@ -168,6 +171,7 @@ class Wal {
   uint64_t records_end_ = 0;    ///< end of the last frame in the current segment that is no mark
   uint64_t noted_durable_ = 0;  ///< newest durable offset that a frame of the current segment carries
   uint64_t usual_frame_bytes_ = 0;  ///< lately
+  std::atomic<bool> is_next_late_ = false;
   FrameBuilder frame_;          ///< empty between calls
   NextSegment next_{file_system_, directory_, options_};
   KeptEntries kept_{file_system_, directory_, id_};

@@ -40,6 +40,16 @@ class WalTest : public ::testing::Test {
   LogModel model_;
 };
 
+TEST_F(WalTest, ASegmentGrowsWhileTheNextOneIsLate) {
+  auto log = create();
+  log.wal->set_next_is_late(true);
+  for (uint64_t index = 1; index <= 50; ++index)
+    put(*log.wal, {entries_write(1, index, 1, std::string(100, 'p'))});
+  EXPECT_LE(segments().size(), 4U);
+  log.wal.reset();
+  EXPECT_EQ(model_of(reopen()), model_);
+}
+
 TEST_F(WalTest, NewLogIsEmptyAndStaysSo) {
   auto created = create();
   EXPECT_EQ(model_of(created), LogModel());
