@@ -11,10 +11,11 @@ namespace rallypoint::server {
 namespace {
 
 /// The pause after a piece of zeros is so many times as long as the piece took, within the bounds below. So
-/// the zeros take at most a fifth of the time of a slow disk. A full disk gets the longest pause.
-constexpr int kZerosPauseFactor = 4;
+/// the zeros take at most a fifth of the time, and far less of a slow disk, whose bytes the writes need.
+constexpr int kZerosPauseFactor = 4, kSlowZerosPauseFactor = 32;
 constexpr std::chrono::nanoseconds kZerosPauseMin = std::chrono::milliseconds(5);
-constexpr std::chrono::nanoseconds kZerosPauseMax = std::chrono::seconds(1);
+constexpr std::chrono::nanoseconds kZerosPauseMax = std::chrono::seconds(5);
+constexpr std::chrono::nanoseconds kFullDiskPause = std::chrono::seconds(1);
 constexpr std::chrono::nanoseconds kSlowZerosPiece = std::chrono::milliseconds(20);
 
 }  // namespace
@@ -54,8 +55,11 @@ Status LogFiles::run() {
     const Result<bool> has_more_pieces = prepare();
     RALLY_RETURN_IF_ERROR(has_more_pieces.status());
     must_prepare = *has_more_pieces || is_disk_full_;
-    wal_.set_next_is_late(*has_more_pieces && now() - began >= kSlowZerosPiece);
-    const auto pause = is_disk_full_ ? kZerosPauseMax : kZerosPauseFactor * (now() - began);
+    const auto took = now() - began;
+    const bool is_slow = *has_more_pieces && took >= kSlowZerosPiece;
+    if (must_prepare) wal_.set_next_is_late(is_slow);
+    const auto pause =
+        is_disk_full_ ? kFullDiskPause : (is_slow ? kSlowZerosPauseFactor : kZerosPauseFactor) * took;
     piece_due = now() + std::clamp(pause, kZerosPauseMin, kZerosPauseMax);
   }
 }

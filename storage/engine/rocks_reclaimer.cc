@@ -142,8 +142,10 @@ void RocksReclaimer::flush_if_due(EarlyFlush& rule) {
       .is_behind = property(Properties::kNumImmutableMemTable) + property(Properties::kCompactionPending) +
                        property(Properties::kNumRunningCompactions) !=
                    0};
-  if (rule.take_due(state) && guard_.budget().room(DiskUse::kDeferrable) >= 2 * state.unflushed_bytes)
-    flush();
+  if (!rule.take_due(state) || guard_.budget().room(DiskUse::kDeferrable) < 2 * state.unflushed_bytes) return;
+  const uint64_t began_ns = db_.GetEnv()->NowNanos();
+  flush();
+  rule.on_flushed(Duration::micros(static_cast<int64_t>((db_.GetEnv()->NowNanos() - began_ns) / 1000)));
 }
 
 void RocksReclaimer::flush() {

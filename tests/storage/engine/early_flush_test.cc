@@ -10,6 +10,7 @@ namespace {
 /// The flushes during 1 GiB of writes, each as the bytes that were written before it.
 std::set<uint64_t> early_flushes(uint64_t seed) {
   EarlyFlush rule(32 << 20, seed);
+  rule.on_flushed({});
   std::set<uint64_t> flushes;
   for (uint64_t written = 0, flushed = 0; written < 1 << 30; written += 256 << 10)
     if (rule.take_due({.unflushed_bytes = written - flushed})) flushes.insert(flushed = written);
@@ -21,6 +22,15 @@ TEST(EarlyFlush, MembersFlushSmallPiecesAndSeldomTogether) {
   EXPECT_GT(one.size(), 128U);
   EXPECT_LT(one.size(), 256U);
   EXPECT_LT(std::ranges::count_if(one, [&](uint64_t at) { return other.contains(at); }), 25);
+}
+
+TEST(EarlyFlush, ASlowTrialEndsThemUntilTheNextMemtable) {
+  EarlyFlush rule(32 << 20, 1);
+  EXPECT_TRUE(rule.take_due({.unflushed_bytes = 1 << 20}));
+  rule.on_flushed(Duration::millis(500));
+  EXPECT_FALSE(rule.take_due({.unflushed_bytes = 10 << 20}));
+  EXPECT_FALSE(rule.take_due({.unflushed_bytes = 30 << 20}));
+  EXPECT_TRUE(rule.take_due({.unflushed_bytes = 1 << 20}));
 }
 
 TEST(EarlyFlush, SlowDisksHeavyLoadAndLargeDataGetWholeMemtables) {
