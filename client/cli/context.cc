@@ -183,6 +183,10 @@ Outcome Context::failed(const Status& status, std::string_view before) const {
   switch (status.code()) {
     case Code::kUnavailable:
     case Code::kDeadlineExceeded:
+      if (reason == Reason::kOverloaded) {
+        outcome.hint = "The cluster is overloaded, and has not executed this write. Raise --command-timeout, or see `rallypoint doctor`.";
+        break;
+      }
       if (known_texts::names_server(status)) {
         outcome.hint = "The cluster may be too busy, or has just lost its leader. See `rallypoint doctor`.";
         break;

@@ -309,6 +309,9 @@ Outcome confirm_revert(Context& c, const RevertOptions& options, const RevertPla
 void print_nothing_to_revert(Context& c, const RevertRequest& request, const RevertPlan& plan) {
   c.out << "Nothing to change.\n";
   if (std::ranges::any_of(plan.fates, [](const KeyTally& tally) { return tally.count > 0; })) return;
+  if (plan.equal == 0 && request.undone_revision != 0)
+    c.out << fmt::format("Revision {} changed none of these keys. See `rallypoint history`.\n",
+                         request.undone_revision);
   if (plan.equal == 0 && request.range_end.empty())
     c.out << "--prefix selects all keys that begin like this.\n";
   if (request.revision > 1 && request.undone_revision == 0)

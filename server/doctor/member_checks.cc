@@ -60,7 +60,7 @@ std::string check_load(Check& check) {
                           overload.address().empty() ? "" : " at " + overload.address());
     check.add(overload.is_over() ? v1::Finding::NOTE : v1::Finding::WARNING, *member, text,
               "Slow down the busiest client, or give the members more CPU or faster disks. "
-              "`rallypoint clients` shows what each client sends.");
+              "`rallypoint clients` shows the calls of gRPC and HTTP clients.");
   }
   return "No member reports an overload in the last five minutes.";
 }
