@@ -11,6 +11,7 @@ namespace {
 /// larger one, until all busy members have the same.
 constexpr double kOtherMembersWeight = 0.25;
 constexpr Duration kAdvancingFor = Duration::seconds(1);
+constexpr Duration kSaturationRemembered = Duration::seconds(60);
 /// The time of a large write is not all fixed. Beyond this, a second one would delay renewals too much.
 constexpr Duration kLargeWriteDelayMax = Duration::millis(250);
 constexpr uint64_t kDrainedSize = 4 << 10;
@@ -21,6 +22,12 @@ constexpr uint64_t kDrainPeriodMinUs = 1'000'000, kDelaysPerDrain = 20;
 
 double ProposalWindow::target_seconds() const {
   return static_cast<double>(std::max(kTargetDelay.us, 2 * fixed_delay_.us)) / 1e6;
+}
+
+/// With long round trips, a burst has no time for a window that must double several times.
+double ProposalWindow::assumed_rate() const {
+  if (saturated_at_ && *advanced_at_ < *saturated_at_ + kSaturationRemembered) return kAssumedRate;
+  return kAssumedRate * std::min(target_seconds() * 1e6 / static_cast<double>(kTargetDelay.us), 10.0);
 }
 
 uint64_t ProposalWindow::size() const {
@@ -80,6 +87,7 @@ void ProposalWindow::measure(Duration took) {
   double rate = (static_cast<double>(own_applied_) + kOtherMembersWeight * of_others) / seconds;
   full_round_trips_ =
       was_full_ ? std::min(full_round_trips_ + 1, 4 * kSaturatedRoundTrips) : full_round_trips_ * 7 / 8;
+  if (is_saturated()) saturated_at_ = advanced_at_;
   const bool was_draining = is_draining_;
   // With five members, the drained windows of the others hold about four times as much.
   const bool is_light = applied_ <= kSizeMin + (timed_->is_drained ? 5 * own_applied_ : 0);
@@ -93,9 +101,9 @@ void ProposalWindow::measure(Duration took) {
     if (!is_draining_) drained_round_trips_ = 0;
   }
   if (was_draining) return;
-  if (!was_full_ && seconds <= target_seconds()) rate = std::max(rate, kAssumedRate);
-  // A burst gets its room at once, and one slow sync takes only half of it away.
-  rate_ = std::max(rate, (rate_ + rate) / 2);
+  if (!was_full_ && seconds <= target_seconds()) rate = std::max(rate, assumed_rate());
+  // A burst gets its room at once, and one slow sync takes only a part of it away.
+  rate_ = std::clamp((rate_ + rate) / 2, rate, 4 * rate);
 }
 
 void ProposalWindow::update_fixed_delay(Duration took) {

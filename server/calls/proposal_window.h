@@ -33,7 +33,7 @@ class ProposalWindow {
   static constexpr uint64_t kSizeMin = 32 << 10, kSizeMax = 16 << 20;
   /// Further room for clients that have nothing waiting, which saves them a round trip.
   static constexpr uint64_t kReserve = 16 << 10;
-  /// The cost per second that a cluster is taken to manage while no load shows its true rate.
+  /// The cost per second that a cluster is taken to manage at least while no load shows its true rate.
   static constexpr double kAssumedRate = 4e6;
 
   [[nodiscard]] uint64_t size() const;
@@ -72,6 +72,7 @@ class ProposalWindow {
 
   [[nodiscard]] bool is_saturated() const { return full_round_trips_ >= kSaturatedRoundTrips; }
   [[nodiscard]] double target_seconds() const;
+  [[nodiscard]] double assumed_rate() const;
   void measure(Duration took);
   void update_fixed_delay(Duration took);
 
@@ -88,6 +89,7 @@ class ProposalWindow {
   double rate_ = kAssumedRate;
   Duration last_took_, delay_;
   uint64_t full_round_trips_ = 0;  ///< Each other one takes an eighth away.
+  std::optional<Instant> saturated_at_;
 
   std::deque<Duration> light_round_trips_;  ///< the last ones with little load
   Duration fixed_delay_;                    ///< the shortest of them

@@ -3,8 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "server/obs/logging.h"
-
 namespace rallypoint::server {
 namespace {
 
@@ -167,17 +165,13 @@ bool WriteQueue::has_others_like(const PendingWrite& write) const {
 }
 
 void WriteQueue::note_overload(Instant now) {
-  const bool is_new = !is_overloaded(now);
+  if (!is_overloaded(now)) overload_.refused_before = overload_.refused_writes;
   overload_.seen_at = now;
   if (now < next_look_) return;
   next_look_ = now + kLongWait;
   const Call& busiest = writes_.find(lines_.busiest_line().back())->second.call;
   overload_.user = busiest.user;
   overload_.address = busiest.account.address();
-  if (!is_new) return;
-  overload_.refused_before = overload_.refused_writes;
-  log_warning("clients write more than the cluster can apply; `rallypoint doctor` names the busiest one",
-              {{"waiting_writes", uint64_t{size()}}});
 }
 
 bool WriteQueue::is_overloaded(Instant now) const {

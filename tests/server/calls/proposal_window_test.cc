@@ -92,7 +92,7 @@ TEST(ProposalWindow, ABurstOnSlowSyncsTakesFewRoundTrips) {
   SharedLogModel model{100'000'000, 500};
   model.write_once();
   model.members[0].waiting = 10'000;
-  model.run(2500);
+  model.run(1500);
   EXPECT_EQ(model.members[0].applied, 10'000U);
 }
 

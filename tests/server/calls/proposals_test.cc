@@ -49,7 +49,7 @@ class RepeatedProposals : public testing::Test {
   RepeatedProposals() {
     for (const auto& node : cluster.nodes) {
       node->settings.raft.disk_stall_ticks = 10'000;
-      node->settings.raft.uncommitted_bytes_max = 10 * kValueBytes;
+      node->settings.raft.uncommitted_bytes_max = 3 * kValueBytes;
       node->restart();
     }
     EXPECT_TRUE(cluster.settle());
@@ -103,6 +103,7 @@ TEST_F(RepeatedProposals, WritesThatWereLostOrRejectedAreProposedAgain) {
   cluster.lose = nullptr;
   for (int i = 0; i < 12; ++i) put(follower);  // more than the leader may have uncommitted
   stall_disks(Duration::millis(100));
+  cluster.run(Duration::seconds(20));
   EXPECT_EQ(values_in_log_after(follower, follower.tokens), 13U);
   EXPECT_TRUE(follower.answered(lost));
 }

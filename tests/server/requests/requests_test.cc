@@ -116,6 +116,7 @@ TEST_F(RequestsTest, NoMoreWritesWaitThanMemoryHasRoomFor) {
 }
 
 TEST_F(RequestsTest, EachApiRefusesWithTheErrorThatItsClientsExpect) {
+  requests.proposals().set_time(now);
   write(put_request("/k", "v"));
   commit(requests.take_proposals(now));
   sink.replies.clear();
