@@ -40,6 +40,7 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
     StoreCallPtr call;
     Done done;
     tcpstore::WriteOrder::Ticket ticket = 0;
+    bool is_kept_arrival = false;  ///< It skips the merger, where the next call of its worker could overtake it.
   };
 
   Parts(Channel& channel, std::string run, uint64_t attempt, bool keep) : link(channel, std::move(run), attempt, keep), sweep_timer(channel.make_timer()) {}
@@ -77,16 +78,20 @@ struct StoreCaller::Parts : std::enable_shared_from_this<Parts> {
     order.end(entry.ticket);
   }
 
-  /// Turns a held barrier into an ADD, because the other parties need its arrival. False for any other call.
+  /// Turns a barrier that was not sent into an ADD, because the other parties need its arrival. False for any other call.
   bool keep_arrival(CallId id) {
     const auto it = open.find(id);
-    if (it == open.end() || !order.is_held(it->second.ticket) || kept_arrivals >= kKeptArrivalsMax) return false;
+    if (it == open.end() || kept_arrivals >= kKeptArrivalsMax) return false;
     v1::StoreRequest& request = it->second.call->request;
     if (request.operation() != v1::STORE_BARRIER) return false;
+    const bool is_held = order.is_held(it->second.ticket);
+    if (!is_held && !merger.take_back(*it->second.call)) return false;
+    it->second.is_kept_arrival = true;
     request.set_operation(v1::STORE_ADD);
     request.set_amount(1);
     ++kept_arrivals;
     it->second.done = [this](const Result<v1::StoreResponse>&) { --kept_arrivals; };
+    if (!is_held) send(it->second.call);
     return true;
   }
 
@@ -258,6 +263,7 @@ void StoreCaller::start(CallId id) {
   parts_->order.start_in_turn(parts_->open.at(id).ticket, [parts = parts_.get(), id] {
     const StoreCallPtr call = parts->open.at(id).call;
     if (is_store_read(call->request.operation())) parts->read(call);
+    else if (parts->open.at(id).is_kept_arrival) parts->send(call);
     else parts->merger.add(call);
   });
 }

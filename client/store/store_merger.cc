@@ -75,6 +75,11 @@ void StoreMerger::add(const StoreCallPtr& call) {
   if (line.in_flight == 0) make_due(line);
 }
 
+bool StoreMerger::take_back(const StoreCall& call) {
+  const auto line = lines_.find(line_name_of(call.request));
+  return line != lines_.end() && line->second.waiting.erase(call.id) != 0;
+}
+
 void StoreMerger::make_due(Line& line) {
   if (std::exchange(line.is_due, true)) return;
   due_.push_back(&line);

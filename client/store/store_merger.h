@@ -38,6 +38,8 @@ class StoreMerger {
 
   /// Takes any call. One that can't be merged is passed on at once.
   void add(const StoreCallPtr& call);
+  /// Removes the call and returns true, if it still waits in a line.
+  bool take_back(const StoreCall& call);
 
  private:
   /// If calls wait in a line, it is due or has a batch in flight.

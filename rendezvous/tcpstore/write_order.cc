@@ -79,6 +79,13 @@ bool WriteOrder::merge(Ticket ticket, v1::StoreRequest& last, const v1::StoreReq
   } else if (operation == v1::STORE_QUEUE_PUSH) {
     last.mutable_values()->MergeFrom(next.values());
   } else {
+    // A store counts each key of a request against its limit, so a repeated one only changes its value.
+    const bool is_repeated = next.keys_size() == 1 && writes_.contains({line_of_key(next.keys(0)), ticket});
+    for (int i = last.keys_size() - 1; is_repeated && i >= 0 && i < last.values_size(); --i) {
+      if (last.keys(i) != next.keys(0)) continue;
+      last.set_values(i, next.values(0));
+      return true;
+    }
     last.MergeFrom(next);
     for (const std::string& key : next.keys()) add_write(line_of_key(key), ticket, call);
     start_due_calls();
@@ -91,11 +98,11 @@ void WriteOrder::add_write(Line line, Ticket ticket, Call& call) {
   call.lines.push_back(line);
   Writers& writers = writers_[line];
   ++writers.open_writes[call.writer];
+  if (line == kLineOfAllKeys) return;  // Otherwise no key would have an order.
   if (writers.open_writes.size() <= kOrderedWritersMax || std::exchange(writers.is_contended, true)) return;
   // The writes that were held so far start first.
   for (auto it = writes_.lower_bound({line, 0}); it != writes_.end() && it->first == line; ++it)
     release_behind(it->second, last_ticket_);
-  if (line == kLineOfAllKeys) release_behind(0, last_ticket_);
 }
 
 bool WriteOrder::is_contended(Line line) const {
@@ -122,7 +129,6 @@ bool WriteOrder::hold(Ticket ticket, Call& call) {
     behind_.emplace(call.blocker = blocker, ticket);
     return true;
   };
-  if (call.is_silent && call.follows_all && is_contended(kLineOfAllKeys)) return false;
   if (call.follows_all && !silent_.empty() && *silent_.begin() < ticket) return wait_for(0);
   for (; call.passed_lines < call.lines.size(); ++call.passed_lines) {
     const Line line = call.lines[call.passed_lines];

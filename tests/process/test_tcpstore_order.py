@@ -82,6 +82,13 @@ def test_a_held_barrier_counts_after_its_worker_has_given_up(port: int) -> None:
     assert one.barrier("barrier", 3)
 
 
+def test_a_barrier_counts_if_it_is_cancelled_at_once(port: int) -> None:
+    worker = TcpStoreClient(port)
+    worker.send(BARRIER, text("barrier"), number(2), bytes([CANCEL_WAIT]))
+    assert worker.read(1) == b"\1"
+    assert worker.barrier("barrier", 2)
+
+
 def test_merged_writes_keep_the_order_of_each_worker(port: int) -> None:
     workers = {name: TcpStoreClient(port) for name in "abcdef"}
     items = {name: [f"{name}{i} ".encode() for i in range(20)] for name in workers}
