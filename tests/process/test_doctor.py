@@ -158,30 +158,32 @@ def start_with_slow_syncs(node: Node, delay: str, first: int) -> None:
 
 def test_only_root_learns_who_causes_an_overload(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, start=False).nodes[0]
-    start_with_slow_syncs(node, "50ms", 1)
+    start_with_slow_syncs(node, "30ms", 1)
     node.wait_healthy()
     node.wait_version_raised()
     root = Http(node.client_port)
-    root.add_user("vision", ("READWRITE", "a", "z"))
-    writer = Grpc(node.client_port, root.enable_auth().log_in("vision"))
+    root.add_user("speech", ("READWRITE", "a", "z"))
+    writer = Grpc(node.client_port, root.enable_auth().log_in("speech"))
     keys = (encode(f"k{number}") for number in range(1000))
 
     def refused_key() -> str:
-        """One large write fills the window, and the next has less time than a sync."""
+        """Large writes fill the window, and the next has only the time of a sync."""
         writer.timeout = ""
         for _ in range(10):
             writer.call("KV/Put", {"key": encode("small")})
-        large = writer.start("KV/Put", {"key": encode("large"), "value": encode("v" * 1_000_000)})
-        writer.timeout, key = "45m", next(keys)
-        error = error_of(writer, "KV/Put", {"key": key, "value": encode("v" * 20_000)})
-        writer.receive("KV/Put", large)
+        put = {"key": encode("large"), "value": encode("v" * 1_000_000)}
+        large = [writer.start("KV/Put", put) for _ in range(4)]
+        writer.timeout, key = "30m", next(keys)
+        error = error_of(writer, "KV/Put", {"key": key, "value": encode("v" * 70_000)})
+        for call in large:
+            writer.receive("KV/Put", call)
         return key if error == "etcdserver: too many requests" else ""
 
     key = wait_for("a refusal", refused_key, 60)
-    wait_for_line(client(node), "load n1: .* refused .* the user vision at 127.0.0.1", "--user=root:root-password")
+    wait_for_line(client(node), "load n1: .* refused .* the user speech at 127.0.0.1", "--user=root:root-password")
     assert "kvs" not in root.call("KV/Range", {"key": key})
     metrics = root.request("GET", "/metrics").body.decode()
-    assert re.search("^rallypoint_overload_refusals_total [1-9]", metrics, re.MULTILINE) and "vision" not in metrics
+    assert re.search("^rallypoint_overload_refusals_total [1-9]", metrics, re.MULTILINE) and "speech" not in metrics
     writer.timeout = ""
     assert "permission denied" in error_of(writer, "Doctor/Examine")
 
