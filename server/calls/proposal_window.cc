@@ -68,7 +68,14 @@ void ProposalWindow::on_write_applied(uint64_t sequence, Instant now) {
     (writes_.front().uses_reserve ? reserve_used_ : used_) -= writes_.front().cost;
     own_applied_ += writes_.front().cost;
   }
-  if (!timed_ || sequence < timed_->sequence) return;
+  if (!timed_) return;
+  if (sequence < timed_->sequence) {
+    // A window that is far too large must not be filled again before its round trip has ended.
+    const double seconds = static_cast<double>((now - timed_->proposed).us) / 1e6;
+    if (!timed_->is_drained && seconds > 4 * target_seconds())
+      rate_ = std::min(rate_, 4 * static_cast<double>(applied_) / seconds);
+    return;
+  }
   if (sequence == timed_->sequence) measure(std::max(now - timed_->proposed, Duration::micros(1)));
   timed_.reset();
 }

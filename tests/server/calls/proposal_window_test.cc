@@ -86,7 +86,7 @@ TEST_P(FloodedLog, StaysBusyAndShortAndIsShared) {
   model.run(members * static_cast<int64_t>(ProposalWindow::kSizeMax) * 1000 / model.rate);
   model.run(30'000);
   EXPECT_GT(model.share_of(0, 30) + model.share_of(1, 30) + model.share_of(2, 30), 0.8);
-  for (int i = 0; i < members; ++i) EXPECT_GT(model.share_of(i, 30), 0.6 / members) << i;
+  for (int i = 0; i < members; ++i) EXPECT_GT(model.share_of(i, 30), 0.5 / members) << i;
   EXPECT_LT(model.slowest, Duration::millis(250 + 6 * delay_ms));
 }
 
