@@ -14,8 +14,7 @@ constexpr Duration kRegistrationRetry = Duration::millis(500);
 
 /// New commands wait this long at most for the commit of the last entry. A member syncs one batch at a time
 /// anyway, and fewer entries save messages and syncs. Distant members still get several entries at once.
-/// It exceeds the usual time of a commit under load, because overlapping entries delay each other.
-constexpr Duration kHoldMax = Duration::millis(4);
+constexpr Duration kHoldMax = Duration::millis(1);
 
 /// Calls `take` with as many commands at a time as one entry, or one frame to the leader, should hold.
 template <class Take>
