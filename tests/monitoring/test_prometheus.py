@@ -88,7 +88,7 @@ CASES: dict[str, dict[str, tuple[str, str]]] = {
     "JobLowGoodput": {'rallypoint_job_goodput_ratio{run="a"}': ("0.7x90", "0.1x30 0.9x59")},
 }
 ALERTS_OF_EACH_MEMBER = "NoLeader ScrapeFails WritesFail SlowDisk ConnectionsRefused TlsHandshakesFail DataCheckLate"
-ALERTS_OF_EACH_MEMBER += " DiskSpaceLow DiskAlmostFull CertificateExpiresSoon CertificateExpiresNow"
+ALERTS_OF_EACH_MEMBER += " DiskSpaceLow DiskAlmostFull CertificateExpiresSoon CertificateExpiresNow Overloaded"
 
 
 def program(name: str) -> Path:

@@ -57,7 +57,7 @@ SAME = [
     ("defrag",), ("move-leader",), ("lock",), ("elect",), ("elect x",), ("snapshot save",), ("watch",), ("watch a --rev=1",), ("get a -w table",),
     ("member list -w table",), ("put a 1 -w nonsense",), ("lock deploy -- echo hello",),
 ]
-NORMAL = [(r'(" ?: ?)\d{13,20}\b', r"\1NUMBER"), (r'"(RaftIndex|RaftAppliedIndex|RaftTerm)" : \d+', r"\1"), (r"\b\d{17,20}\b", "NUMBER"), (r"\b[0-9a-f]{13,16}\b", "ID"), (r"127\.0\.0\.1:\d+", "ADDRESS"), (r'"?(hash|raftIndex|raftAppliedIndex|dbSize\w*|raftTerm|raft_term)"?:\d+', r"\1"),
+NORMAL = [(r'(" ?: ?)\d{13,20}\b', r"\1NUMBER"), (r'"(DBSize|RaftIndex|RaftAppliedIndex|RaftTerm)" : \d+', r"\1"), (r"\b\d{17,20}\b", "NUMBER"), (r"\b[0-9a-f]{13,16}\b", "ID"), (r"127\.0\.0\.1:\d+", "ADDRESS"), (r'"?(hash|raftIndex|raftAppliedIndex|dbSize\w*|raftTerm|raft_term)"?:\d+', r"\1"),
           (r', "(storageVersion|dbSizeQuota)":[^,}]*|,"downgradeInfo":\{\}|,"(hash_revision|storageVersion|dbSizeQuota)":"?[\w.]+"?', ""), (r"ADDRESS, \d+$", "ADDRESS, HASH"),
           (r'^"(StorageVersion|DBSizeInUse|DBSizeQuota|Downgrade\w+|HashRevision)" : .*\n|,"CancelReason":""', ""),  # etcdctl 3.4 lacks these
           (r",dbSizeQuota|,hash_revision", ""), (r"true, false, \d+, \d+, \d+, ", "ROLE"), (r"\d+ [kM]B|\d\.\d [kM]B", "SIZE"), (r"default[\w-]*", "NAME"), (r"-{5,}", "---"), (r"  +", " "),
