@@ -78,7 +78,7 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
     path = max(data_files(node, suffix), key=lambda one: one.stat().st_size)
     with path.open("r+b") as file:
         # The first block may be in the cache, because it holds the meta row.
-        offset = file.read().index(b"x" * size, 15 * size) + size // 2
+        offset = file.read().index(b"x" * size, path.stat().st_size // 2) + size // 2
         file.seek(offset)
         file.write(b"y")
     if finder == "read":
