@@ -19,6 +19,7 @@ import (
 const (
 	overloadFactor, capacityCallers = 3, 500
 	answeredShare                   = "answered in time, % of the capacity"
+	recoverySeconds, recoveryMax    = "seconds of recovery", 20 * time.Second
 )
 
 type coreSet [16]uint64
@@ -90,11 +91,11 @@ func (x *openMix) measureCapacity() float64 {
 	return capacity
 }
 
-// secondsOfRecovery is infinite after -wait.
+// secondsOfRecovery is infinite after recoveryMax.
 func (x *openMix) secondsOfRecovery() (seconds float64) {
 	const goodRoundsMin, roundTimeMax = 10, time.Second
 	for began, goodRounds := time.Now(), 0; goodRounds < goodRoundsMin; time.Sleep(100 * time.Millisecond) {
-		if time.Since(began) > *patience {
+		if time.Since(began) > recoveryMax {
 			return math.Inf(1)
 		}
 		var hasFailed atomic.Bool
@@ -185,7 +186,7 @@ func runOverload() {
 	report("longest renewal, ms", quiet.renewals.milliseconds(1))
 	report("lost leases", float64(quiet.lostLeases.Load()))
 	report("elections", float64(members[0].client(0).status().term-firstTerm))
-	report("seconds of recovery", recovery)
+	report(recoverySeconds, recovery)
 	report("failures of quiet clients", quiet.puts.failures())
 	report("p99 of quiet clients, ms", quiet.puts.milliseconds(.99))
 	report("cancelled watchers", float64(x.seen.canceled.Load()))

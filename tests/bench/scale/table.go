@@ -30,7 +30,7 @@ type row struct {
 const catchUpFlags = "-rate 1500 -rtt 30ms"
 
 var overloadGoals = map[string]string{answeredShare: "70", "longest renewal, ms": "1000", "elections": "0",
-	"seconds of recovery": "2", "failures of quiet clients": "0", "p99 of quiet clients, ms": "250"}
+	recoverySeconds: "2", "failures of quiet clients": "0", "p99 of quiet clients, ms": "250"}
 
 var rows = []row{
 	{name: "follower", about: "a follower returns after 30 s: 1 GB, 15 MB/s, round trips of 30 ms",
@@ -264,6 +264,8 @@ func (f figures) cell(name string) string {
 	switch {
 	case !exists:
 		return ""
+	case math.IsInf(value, 1) && name == recoverySeconds:
+		return "over " + formatted(recoveryMax.Seconds())
 	case math.IsInf(value, 1):
 		return "over " + formatted(patience.Seconds())
 	}
