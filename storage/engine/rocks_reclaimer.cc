@@ -136,16 +136,17 @@ void RocksReclaimer::run() {
 
 void RocksReclaimer::flush_if_due(EarlyFlush& rule) {
   using Properties = rocksdb::DB::Properties;
+  const auto now = [this] { return Instant{static_cast<int64_t>(db_.GetEnv()->NowNanos() / 1000)}; };
   const EarlyFlush::State state{
+      .now = now(),
       .unflushed_bytes = property(Properties::kCurSizeActiveMemTable),
       .file_bytes = property(Properties::kLiveSstFilesSize) + property(Properties::kLiveBlobFileSize),
-      .is_behind = property(Properties::kNumImmutableMemTable) + property(Properties::kCompactionPending) +
-                       property(Properties::kNumRunningCompactions) !=
-                   0};
+      .is_flushing = property(Properties::kNumImmutableMemTable) != 0,
+      .is_compacting =
+          property(Properties::kCompactionPending) + property(Properties::kNumRunningCompactions) != 0};
   if (!rule.take_due(state) || guard_.budget().room(DiskUse::kDeferrable) < 2 * state.unflushed_bytes) return;
-  const uint64_t began_ns = db_.GetEnv()->NowNanos();
   flush();
-  rule.on_flushed(Duration::micros(static_cast<int64_t>((db_.GetEnv()->NowNanos() - began_ns) / 1000)));
+  rule.on_flushed(now());
 }
 
 void RocksReclaimer::flush() {
