@@ -14,6 +14,9 @@ constexpr Duration kAdvancingFor = Duration::seconds(1);
 constexpr Duration kSaturationRemembered = Duration::seconds(60);
 /// The time of a large write is not all fixed. Beyond this, a second one would delay renewals too much.
 constexpr Duration kLargeWriteDelayMax = Duration::millis(250);
+/// Each sync writes a page again, which costs a slow disk a tenth of its speed if the batches are small. So a
+/// window below this size has a longer target.
+constexpr double kEfficientSize = 96 << 10, kSmallWindowSeconds = 0.1;
 constexpr uint64_t kDrainedSize = 4 << 10;
 /// The window is drained at most once in a second, and in so many fixed delays.
 constexpr uint64_t kDrainPeriodMinUs = 1'000'000, kDelaysPerDrain = 20;
@@ -32,7 +35,9 @@ double ProposalWindow::assumed_rate() const {
 
 uint64_t ProposalWindow::size() const {
   if (is_draining_) return kDrainedSize;
-  return std::clamp(static_cast<uint64_t>(rate_ * target_seconds()), kSizeMin, kSizeMax);
+  const double size =
+      std::max(rate_ * target_seconds(), std::min(rate_ * kSmallWindowSeconds, kEfficientSize));
+  return std::clamp(static_cast<uint64_t>(size), kSizeMin, kSizeMax);
 }
 
 bool ProposalWindow::is_advancing(Instant now) const {

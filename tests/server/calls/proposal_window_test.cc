@@ -7,6 +7,7 @@
 #include <array>
 #include <deque>
 #include <tuple>
+#include <utility>
 
 #include "raft/base/random.h"
 
@@ -96,6 +97,16 @@ TEST(ProposalWindow, ABurstOnSlowSyncsTakesFewRoundTrips) {
   model.members[0].waiting = 10'000;
   model.run(1500);
   EXPECT_EQ(model.members[0].applied, 10'000U);
+}
+
+TEST(ProposalWindow, ASlowLogGetsLargeBatchesUnlessTheyTakeTooLong) {
+  for (const auto& [rate, size] : {std::pair(2'000'000, 96U << 10), std::pair(200'000, 32U << 10)}) {
+    SharedLogModel model{rate, 1};
+    model.write_once();
+    model.members[0].waiting = UINT64_MAX;
+    model.run(5000);
+    EXPECT_EQ(model.members[0].window.size(), size) << rate;
+  }
 }
 
 TEST(ProposalWindow, FollowsADelayThatChangesUnderLoad) {
