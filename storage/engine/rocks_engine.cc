@@ -131,10 +131,12 @@ Result<std::unique_ptr<RocksEngine>> RocksEngine::open(const std::string& direct
                                                        const RocksOptions& options) {
   RALLY_RETURN_IF_ERROR(check_rocks_version(directory));
   std::unique_ptr<RocksEngine> engine(new RocksEngine(directory, options));
-  const rocksdb::Options rocks = make_options(directory, options, *engine->guard_);
+  rocksdb::Options rocks = make_options(directory, options, *engine->guard_);
+  const auto flushes = std::make_shared<RocksFlushTimer>();
+  rocks.listeners.push_back(flushes);
   RALLY_RETURN_IF_ERROR(from_rocks(open_rocks(rocks, directory, RocksAccess::kWrite, engine->db_), directory));
   engine->guard_->on_opened(*engine->db_);
-  engine->reclaimer_ = std::make_unique<RocksReclaimer>(*engine->db_, *engine->guard_);
+  engine->reclaimer_ = std::make_unique<RocksReclaimer>(*engine->db_, *engine->guard_, *flushes);
   return engine;
 }
 

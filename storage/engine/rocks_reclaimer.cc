@@ -91,8 +91,8 @@ double unused_share(const rocksdb::BlobMetaData& file) {
 
 }  // namespace
 
-RocksReclaimer::RocksReclaimer(rocksdb::DB& db, RocksFileGuard& guard)
-    : db_(db), guard_(guard), thread_([this] { run(); }) {}
+RocksReclaimer::RocksReclaimer(rocksdb::DB& db, RocksFileGuard& guard, const RocksFlushTimer& flushes)
+    : db_(db), guard_(guard), flushes_(flushes), thread_([this] { run(); }) {}
 
 RocksReclaimer::~RocksReclaimer() {
   {
@@ -136,17 +136,15 @@ void RocksReclaimer::run() {
 
 void RocksReclaimer::flush_if_due(EarlyFlush& rule) {
   using Properties = rocksdb::DB::Properties;
-  const auto now = [this] { return Instant{static_cast<int64_t>(db_.GetEnv()->NowNanos() / 1000)}; };
   const EarlyFlush::State state{
-      .now = now(),
       .unflushed_bytes = property(Properties::kCurSizeActiveMemTable),
       .file_bytes = property(Properties::kLiveSstFilesSize) + property(Properties::kLiveBlobFileSize),
-      .is_flushing = property(Properties::kNumImmutableMemTable) != 0,
-      .is_compacting =
-          property(Properties::kCompactionPending) + property(Properties::kNumRunningCompactions) != 0};
-  if (!rule.take_due(state) || guard_.budget().room(DiskUse::kDeferrable) < 2 * state.unflushed_bytes) return;
-  flush();
-  rule.on_flushed(now());
+      .is_behind = property(Properties::kNumImmutableMemTable) + property(Properties::kCompactionPending) +
+                       property(Properties::kNumRunningCompactions) !=
+                   0,
+      .may_disk_be_slow = !flushes_.is_disk_fast()};
+  if (rule.take_due(state) && guard_.budget().room(DiskUse::kDeferrable) >= 2 * state.unflushed_bytes)
+    flush();
 }
 
 void RocksReclaimer::flush() {

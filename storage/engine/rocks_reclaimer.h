@@ -23,14 +23,14 @@
 #include <thread>
 
 #include "storage/engine/rocks_file_guard.h"
+#include "storage/engine/rocks_flush_timer.h"
 
 namespace rallypoint::storage {
 
-class EarlyFlush;
-
 class RocksReclaimer {
  public:
-  RocksReclaimer(rocksdb::DB& db, RocksFileGuard& guard);
+  /// `flushes` must be a listener of the database, which keeps it alive.
+  RocksReclaimer(rocksdb::DB& db, RocksFileGuard& guard, const RocksFlushTimer& flushes);
   /// Ends all background work of the database, which can only be closed afterwards.
   ~RocksReclaimer();
   RocksReclaimer(const RocksReclaimer&) = delete;
@@ -63,6 +63,7 @@ class RocksReclaimer {
 
   rocksdb::DB& db_;
   RocksFileGuard& guard_;
+  const RocksFlushTimer& flushes_;
   /// The polls since RocksDB's own compactions were paused, or 0. Only the thread uses it.
   unsigned paused_polls_ = 0;
 

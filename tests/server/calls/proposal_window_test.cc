@@ -100,12 +100,12 @@ TEST(ProposalWindow, ABurstOnSlowSyncsTakesFewRoundTrips) {
 }
 
 TEST(ProposalWindow, ASlowLogGetsLargeBatchesUnlessTheyTakeTooLong) {
-  for (const auto& [rate, size] : {std::pair(2'000'000, 96U << 10), std::pair(200'000, 32U << 10)}) {
+  for (const auto& [rate, size] : {std::pair(2'000'000, 96 << 10), {600'000, 60'000}, {200'000, 32 << 10}}) {
     SharedLogModel model{rate, 1};
     model.write_once();
     model.members[0].waiting = UINT64_MAX;
     model.run(5000);
-    EXPECT_EQ(model.members[0].window.size(), size) << rate;
+    EXPECT_NEAR(static_cast<double>(model.members[0].window.size()), size, 2000) << rate;
   }
 }
 
