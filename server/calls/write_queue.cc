@@ -11,8 +11,8 @@ constexpr uint64_t kBulkWriteCost = 64 << 10;
 constexpr Duration kRefusalMarginMax = Duration::millis(100);
 /// A write that is cancelled after this wait may have run out of time in its client.
 constexpr Duration kCancelledLate = Duration::millis(100);
-/// Refusing the whole backlog of a flood in one turn would stall all clients.
-constexpr Duration kBacklogRefusalInterval = Duration::micros(200);
+/// A refusal takes time too. If the backlog of a flood were refused faster, that would stall all clients.
+constexpr Duration kBacklogRefusalInterval = Duration::millis(2);
 constexpr Duration kFloodMarkLasts = Duration::millis(200);
 /// An ordered write waits so much longer in an outage, because its retry would lose its place.
 constexpr Duration kOrderedOutageMax = Duration::seconds(60);
