@@ -87,8 +87,8 @@ TEST_F(OverloadedMember, ABurstThatFitsIntoItsTimeSucceedsInOrder) {
 }
 
 TEST_F(OverloadedMember, AFloodIsRefusedAndDelaysNeitherOthersNorWhatFollows) {
-  run(10'000, 30, 1);
-  EXPECT_GT(flood.applied.size(), 8900U);
+  run(15'000, 30, 1);
+  EXPECT_GT(flood.applied.size(), 13'400U);
   EXPECT_GT(flood.refused, 5000U);
   EXPECT_EQ(flood.timed_out + other.timed_out + other.refused, 0U);
   EXPECT_LT(other.slowest, Duration::millis(250));
