@@ -14,9 +14,11 @@ constexpr Duration kAdvancingFor = Duration::seconds(1);
 constexpr Duration kSaturationRemembered = Duration::seconds(60);
 /// The time of a large write is not all fixed. Beyond this, a second one would delay renewals too much.
 constexpr Duration kLargeWriteDelayMax = Duration::millis(250);
-/// Each sync writes a page again, which costs a slow disk a tenth of its speed if the batches are small. So a
-/// window below this size has a longer target.
-constexpr double kEfficientSize = 96 << 10, kSmallWindowSeconds = 0.1;
+/// Small batches cost throughput, so a short backlog would last longer. The window has this longer target
+/// until it is saturated.
+constexpr double kBurstTargetSeconds = 0.12;
+/// Below this size it keeps that target, because the page that each sync writes again would waste the disk.
+constexpr double kEfficientSize = 96 << 10;
 constexpr uint64_t kDrainedSize = 4 << 10;
 /// The window is drained at most once in a second, and in so many fixed delays.
 constexpr uint64_t kDrainPeriodMinUs = 1'000'000, kDelaysPerDrain = 20;
@@ -35,8 +37,10 @@ double ProposalWindow::assumed_rate() const {
 
 uint64_t ProposalWindow::size() const {
   if (is_draining_) return kDrainedSize;
+  // The first round trip counts as the fixed delay, so it must not be a long one.
+  const double burst_size = light_round_trips_.empty() ? 0 : rate_ * kBurstTargetSeconds;
   const double size =
-      std::max(rate_ * target_seconds(), std::min(rate_ * kSmallWindowSeconds, kEfficientSize));
+      std::max(rate_ * target_seconds(), is_saturated() ? std::min(burst_size, kEfficientSize) : burst_size);
   return std::clamp(static_cast<uint64_t>(size), kSizeMin, kSizeMax);
 }
 

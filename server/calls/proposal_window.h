@@ -1,7 +1,8 @@
 // ProposalWindow: how much of its clients' writes a member may have proposed and not yet applied.
 //
-// Nothing can overtake a write in the log. So the window holds only what the cluster applies in about 30 ms,
-// and further writes wait where they can be ordered and refused (server/calls/write_queue.h).
+// Nothing can overtake a write in the log. So under a lasting overload, the window holds only what the
+// cluster applies in about 30 ms. Further writes wait where they can be ordered and refused
+// (server/calls/write_queue.h).
 //
 // It is a congestion window: a measured rate times a target delay. One write at a time is timed from its
 // proposal until it is applied, which is a round trip. The rate is what was applied meanwhile. Distant

@@ -100,13 +100,25 @@ TEST(ProposalWindow, ABurstOnSlowSyncsTakesFewRoundTrips) {
 }
 
 TEST(ProposalWindow, ASlowLogGetsLargeBatchesUnlessTheyTakeTooLong) {
-  for (const auto& [rate, size] : {std::pair(2'000'000, 96 << 10), {600'000, 60'000}, {200'000, 32 << 10}}) {
+  for (const auto& [rate, size] : {std::pair(2'000'000, 96 << 10), {600'000, 72'000}, {200'000, 32 << 10}}) {
     SharedLogModel model{rate, 1};
     model.write_once();
     model.members[0].waiting = UINT64_MAX;
     model.run(5000);
     EXPECT_NEAR(static_cast<double>(model.members[0].window.size()), size, 2000) << rate;
   }
+}
+
+TEST(ProposalWindow, ABurstGetsLargerBatchesThanALastingLoad) {
+  SharedLogModel model{20'000'000, 1};
+  model.write_once();
+  model.members[0].waiting = UINT64_MAX;
+  model.run(800);
+  EXPECT_GT(model.slowest, Duration::millis(100));
+  EXPECT_LT(model.slowest, Duration::millis(150));
+  model.run(3000);
+  model.run(1000);
+  EXPECT_LT(model.slowest, Duration::millis(40));
 }
 
 TEST(ProposalWindow, FollowsADelayThatChangesUnderLoad) {
