@@ -21,7 +21,7 @@ from .libraries import format_libraries
 from .refusal import Refusal
 from .server import build_server
 
-ARTIFACTS = ("tar", "deb", "image", "chart", "wheel")
+ARTIFACTS = ("tar", "deb", *image.VARIANTS, "chart", "wheel")
 ARCHITECTURES = {"x86_64": "x86_64", "x86-64": "x86_64", "amd64": "x86_64", "aarch64": "aarch64", "arm64": "aarch64"}
 CHECKSUMS = "SHA256SUMS"
 TIME_WITHOUT_GIT = 1_700_000_000
@@ -37,7 +37,8 @@ def parse_arguments() -> argparse.Namespace:
     add("artifacts", nargs="*", metavar="ARTIFACT", help=f"any of {', '.join(ARTIFACTS)}; the default is all")
     add("--architecture", choices=ARCHITECTURES, metavar="NAME", help="x86_64, which is the default, or aarch64")
     add("--binary", type=Path, metavar="FILE", help="pack this static server; its libraries are not checked")
-    add("--image-name", metavar="NAME[:TAG]", default=image.DEFAULT_REPOSITORY, help="default: %(default)s:VERSION")
+    name_help = "default: %(default)s:VERSION; image-etcd, which runs as root, appends -etcd to the tag"
+    add("--image-name", metavar="NAME[:TAG]", default=image.DEFAULT_REPOSITORY, help=name_help)
     add("--output", type=Path, metavar="FOLDER", default=REPOSITORY / "build/packages", help="default: build/packages")
     arguments = parser.parse_intermixed_args()
     if unknown := [name for name in arguments.artifacts if name not in ARTIFACTS]:
@@ -67,7 +68,7 @@ def prepare_compiling(arguments: argparse.Namespace) -> None:
         raise Refusal(
             f"releases are compiled on Debian 12 for x86_64, and this is {system['PRETTY_NAME']} for "
             f"{platform.machine()}; use a container of debian:12, or pack your own build: "
-            "deploy/package tar deb image chart --binary build/release/rallypoint"
+            "deploy/package tar deb image image-etcd chart --binary build/release/rallypoint"
         )
     groups = ["build"]
     if "wheel" in arguments.artifacts or arguments.architecture == "aarch64":
@@ -114,8 +115,10 @@ def pack_binary(
     if "deb" in arguments.artifacts:
         name = f"rallypoint_{binary.version}_{DEBIAN_ARCHITECTURES[binary.architecture]}.deb"
         yield name, deb.make_deb(binary, library_list, time)
-    if "image" in arguments.artifacts:
-        yield f"{binary.stem}.oci.tar", image.make_image(binary, arguments.image_name, time)
+    for artifact, variant in image.VARIANTS.items():
+        if artifact in arguments.artifacts:
+            name = f"rallypoint-{binary.version}{variant.suffix}-linux-{binary.architecture}.oci.tar"
+            yield name, image.make_image(binary, arguments.image_name, variant, time)
     yield f"{binary.stem}.libraries.txt", (library_list + wheel_sources).encode()
 
 

@@ -1,4 +1,4 @@
-"""The container image, as an archive in the OCI image layout. deploy/Containerfile describes the same image."""
+"""The container images, as archives in the OCI image layout. deploy/Containerfile describes the same images."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import hashlib
 import json
 import posixpath
 import re
+from dataclasses import dataclass
 from time import gmtime, strftime
 
 from downloads import DEBIAN_ARCHITECTURES
@@ -19,6 +20,7 @@ USER = 65532
 DATA = "/var/lib/rallypoint"
 MEDIA_TYPE = "application/vnd.oci.image."
 ETCD_NAMES = ("etcd", "etcdctl", "etcdutl")
+TAG_LENGTH_MAX = 128
 
 # server/config/invocation.h says what the binary does under these names.
 LINKS = (
@@ -36,7 +38,6 @@ VOLUME_FOLDERS = (
 
 # A user's own arguments replace --image-defaults, and a user's variables take precedence over what it sets.
 CONFIGURATION = {
-    "User": f"{USER}:{USER}",
     "Env": ["PATH=/usr/local/bin:/bin:/", "RALLYPOINT_IN_IMAGE=1"],
     "Entrypoint": ["/rallypoint"],
     "Cmd": ["--image-defaults"],
@@ -47,6 +48,17 @@ CONFIGURATION = {
 
 _WORD = r"[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*"
 _NAME = re.compile(rf"((?:[a-zA-Z0-9.-]+(?::\d+)?/)?{_WORD}(?:/{_WORD})*)(?::(\w[\w.-]{{0,127}}))?", re.ASCII)
+
+
+@dataclass(frozen=True)
+class Variant:
+    suffix: str  # It follows the tag, and the version in the archive's name.
+    user: int  # It also owns DATA, because root without capabilities cannot write to another user's folder.
+
+
+# The keys are artifacts of deploy/package. Files that were written for etcd's image rely on its user, which is root.
+# Each image has its own archive, because skopeo and buildah need a further argument for an archive with two.
+VARIANTS = {"image": Variant("", USER), "image-etcd": Variant("-etcd", 0)}
 
 
 def split_name(name: str) -> tuple[str, str | None]:
@@ -84,10 +96,17 @@ def list_etcds_paths() -> Tree:
     return {**links, **dict.fromkeys(VOLUME_FOLDERS, VOLUME_FOLDER), "tmp": Folder(0o1777)}
 
 
-def make_image(binary: Binary, name: str, time: int) -> bytes:
+def make_reference(name: str, version: str, variant: Variant) -> str:
     repository, tag = split_name(name)
-    tag = tag or binary.version
-    root: Tree = {"rallypoint": File(binary.path.read_bytes(), 0o755), DATA[1:]: Folder(0o755, USER)}
+    tag = (tag or version) + variant.suffix
+    if len(tag) > TAG_LENGTH_MAX:
+        raise Refusal(f"--image-name: the tag '{tag}' has more than {TAG_LENGTH_MAX} characters; give a shorter one")
+    return f"{repository}:{tag}"
+
+
+def make_image(binary: Binary, name: str, variant: Variant, time: int) -> bytes:
+    reference = make_reference(name, binary.version, variant)
+    root: Tree = {"rallypoint": File(binary.path.read_bytes(), 0o755), DATA[1:]: Folder(0o755, variant.user)}
     files = make_tar(with_folders({**root, **list_etcds_paths()}), time)
     layer = compress(files)
     platform = {"os": "linux", "architecture": DEBIAN_ARCHITECTURES[binary.architecture]}
@@ -98,7 +117,7 @@ def make_image(binary: Binary, name: str, time: int) -> bytes:
         {
             **platform,
             "created": created,
-            "config": {**CONFIGURATION, "Labels": labels},
+            "config": {**CONFIGURATION, "User": f"{variant.user}:{variant.user}", "Labels": labels},
             "rootfs": {"type": "layers", "diff_ids": [digest_of(files)]},
             "history": [{"created": created, "created_by": "deploy/package"}],
         }
@@ -111,7 +130,6 @@ def make_image(binary: Binary, name: str, time: int) -> bytes:
             "layers": [describe(layer, "layer.v1.tar+gzip")],
         }
     )
-    reference = f"{repository}:{tag}"
     names = {"io.containerd.image.name": reference, "org.opencontainers.image.ref.name": reference}
     entry = {**describe(manifest, "manifest.v1+json"), "platform": platform, "annotations": names}
     layout = {

@@ -17,9 +17,10 @@ from runc_hosts import Network
 @pytest.fixture(scope="session")
 def packed(binary: str, tmp_path_factory: pytest.TempPathFactory) -> Callable[[str, str], Path]:
     """packed(artifact, pattern) returns a file. Each artifact is made once, when a test first needs it."""
-    folder = tmp_path_factory.mktemp("packages")
+    folders = tmp_path_factory.mktemp("packages")
 
     def find(artifact: str, pattern: str) -> Path:
+        folder = folders / artifact
         if not any(folder.glob(pattern)):
             command = [REPOSITORY / "deploy/package", artifact, "--binary", binary, "--output", folder]
             subprocess.run(command, check=True)
@@ -32,6 +33,11 @@ def packed(binary: str, tmp_path_factory: pytest.TempPathFactory) -> Callable[[s
 @pytest.fixture
 def image(packed: Callable[[str, str], Path]) -> Path:
     return packed("image", "*.oci.tar")
+
+
+@pytest.fixture
+def etcd_image(packed: Callable[[str, str], Path]) -> Path:
+    return packed("image-etcd", "*.oci.tar")
 
 
 @pytest.fixture

@@ -38,7 +38,13 @@ def test_archive_has_a_stripped_program_whose_symbols_are_apart(packed: Packed, 
 
 
 def test_same_input_gives_the_same_bytes(packed: Packed, binary: str, tmp_path: Path) -> None:
-    patterns = {"tar": "*[0-9].tar.gz", "deb": "*.deb", "image": "*.oci.tar", "chart": "*.tgz"}
+    patterns = {
+        "tar": "*[0-9].tar.gz",
+        "deb": "*.deb",
+        "image": "*.oci.tar",
+        "image-etcd": "*.oci.tar",
+        "chart": "*.tgz",
+    }
     first = [packed(*pair) for pair in patterns.items()]
     copy, folder = shutil.copy(binary, tmp_path / "another name"), tmp_path / "other folder"
     command = [PACKAGE, *patterns, "--binary", copy, "--output", folder]
@@ -78,6 +84,7 @@ def test_configuration_file_is_valid_with_and_without_its_comment_signs(deb: Pat
         (["image", "--binary", sys.executable], "packages bring no libraries"),
         (["image", "--binary", "BINARY", "--architecture", "arm64"], "is for x86_64; leave out --architecture"),
         (["image", "--binary", "BINARY", "--image-name", "Rallypoint"], "is not REPOSITORY[:TAG] in lower case"),
+        (["image-etcd", "--binary", "BINARY", "--image-name", "a:" + "1" * 124], "has more than 128 characters"),
     ],
 )
 def test_bad_input_is_refused_and_writes_nothing(

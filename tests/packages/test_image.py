@@ -1,14 +1,19 @@
-"""The image and the compose file. skopeo reads the archive, and runc runs it as Docker would."""
+"""The images and the compose file. skopeo reads the archives, and runc runs them as Docker would."""
 
 import json
 import re
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
 import yaml
 from cluster import REPOSITORY
-from images import DATA, Image, isolated
+from images import DATA, Image, Project, isolated
 from runc_hosts import Container, Network, attempt, output
+
+
+def name_of(archive: Path) -> str:
+    return json.loads(output("tar", "-xOf", archive, "manifest.json"))[0]["RepoTags"][0]
 
 
 def test_image_is_under_15_mb(image: Path) -> None:
@@ -39,16 +44,41 @@ def test_image_alone_serves_other_hosts_and_keeps_its_data(image: Path, network:
     assert "environment variable" not in member.log.read_text()
 
 
-def test_containerfile_builds_the_same_image(
-    needs_namespaces: None, image: Path, packed: Callable[[str, str], Path], tmp_path: Path
+def test_etcd_tag_differs_only_in_its_user(
+    needs_namespaces: None, image: Path, etcd_image: Path, tmp_path: Path
 ) -> None:
-    ours = Image(f"oci-archive:{image}", tmp_path / "ours")
+    assert name_of(etcd_image) == name_of(image) + "-etcd"
+    assert etcd_image.name == image.name.replace("-linux-", "-etcd-linux-")
+    plain = Image(f"oci-archive:{image}", tmp_path / "plain")
+    as_root = Image(f"oci-archive:{etcd_image}", tmp_path / "etcd")
+    assert plain.settings["User"] == "65532:65532"
+    assert as_root.settings == {**plain.settings, "User": "0:0"}
+    assert set(plain.entries()) ^ set(as_root.entries()) == {f"{DATA[1:]} 65532:65532 755", f"{DATA[1:]} 0:0 755"}
+
+
+@pytest.mark.parametrize("volume", ["./store:/etcd-data", "store:/etcd-data", f"store:{DATA}"])
+def test_etcd_tag_keeps_its_data_without_a_user_line_or_capabilities(
+    etcd_image: Path, network: Network, tmp_path: Path, volume: str
+) -> None:
+    project = Project(Image(f"oci-archive:{etcd_image}", tmp_path / "image"), network, tmp_path)
+    for command, answer in (("put key value", "OK\n"), ("get key", "key\nvalue\n")):
+        member = project.up({"volumes": [volume]})
+        member.await_success("etcdctl", "endpoint", "health")
+        assert member.run("etcdctl", *command.split()) == answer
+        assert member.stop() == 0
+
+
+@pytest.mark.parametrize("artifact, options", [("image", []), ("image-etcd", ["--build-arg=USER_ID=0"])])
+def test_containerfile_builds_the_same_image(
+    needs_namespaces: None, packed: Callable[[str, str], Path], tmp_path: Path, artifact: str, options: list[str]
+) -> None:
+    ours = Image(f"oci-archive:{packed(artifact, '*.oci.tar')}", tmp_path / "ours")
     (tmp_path / "context").mkdir()
     output("tar", "-xf", packed("tar", "*[0-9].tar.gz"), "--strip-components=1", "-C", tmp_path / "context")
     buildah = ["buildah", "--storage-driver=vfs", f"--root={tmp_path}/storage", f"--runroot={tmp_path}/run"]
     target = f"oci:{tmp_path}/built"
     recipe = REPOSITORY / "deploy/Containerfile"
-    isolated(*buildah, "build", "--isolation=chroot", "-f", recipe, "-t", target, tmp_path / "context")
+    isolated(*buildah, "build", "--isolation=chroot", *options, "-f", recipe, "-t", target, tmp_path / "context")
     built = Image(target, tmp_path / "theirs")
     assert built.entries() == ours.entries()
     assert {**built.settings, "Labels": None} == {**ours.settings, "Labels": None}
@@ -57,7 +87,7 @@ def test_containerfile_builds_the_same_image(
 def test_compose_file_runs_three_members(image: Path, network: Network, tmp_path: Path) -> None:
     loaded = Image(f"oci-archive:{image}", tmp_path / "image")
     services = yaml.safe_load((REPOSITORY / "deploy/compose.yaml").read_text())["services"]
-    name = json.loads(output("tar", "-xOf", image, "manifest.json"))[0]["RepoTags"][0]
+    name = name_of(image)
     assert {re.sub(r"\$\{\w+:-(.*)\}", r"\1", service["image"]) for service in services.values()} == {name}
     kind, *health_check = services["n1"]["healthcheck"]["test"]
     assert kind == "CMD"
