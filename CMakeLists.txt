@@ -115,12 +115,12 @@ add_custom_target(generated_headers)
 # The compiler needs up to 20 s for the headers of one source, so RALLY_UNITY compiles a library in a few large batches.
 # Therefore the private names of a library must differ, also from those in its other files.
 # This code is on no hot path, and its batches are compiled with ${quick}.
-set(RALLY_COLD_SOURCES "^(client/cli|server/(config|console|doctor|startup))/"
+set(RALLY_COLD_SOURCES "^(client/cli|server/(config|console|directory|doctor|founding|migration|passwords|recovery|startup))/"
   "^server/(api/(status_pages|v2_auth_forms|v2_members|v2_stats)|backups/[a-z_]+|system/(cores|directory_owner|mounts|private_files|systemd))[.]cc$"
   "^server/tls/(certificate_checks|certificate_directory|certs_command|issuer|member_tls|revocation_watcher)[.]cc$"
   "/(cluster_info|doctor|health|inspect|messages|quota|reflection|series|tokens)[.]pb[.]cc$")
-# These lie in the same folders, but run for each request, or for each row of a backup or of etcd's log.
-set(RALLY_HOT_SOURCES "^server/(config/url|startup/(crash_guard|etcd_log|restore_check))[.]cc$")
+# These lie in the same folders, but run for each request, or for each row of a backup.
+set(RALLY_HOT_SOURCES "^server/(config/url|directory/crash_guard|recovery/restore_check)[.]cc$")
 # These get a batch of their own, which limits the compiler's memory.
 set(RALLY_NETWORK_SOURCES "^server/(api|calls|client_port|rpc|tcpstore|tls|transport)/[a-z_0-9]+[.]cc$")
 # protoc uses these names in each file. With another version of it, the messages are not batched.
@@ -216,8 +216,8 @@ set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop
   rendezvous/run/run_agents.cc rendezvous/run/run_budget.cc rendezvous/run/run_newcomers.cc rendezvous/run/run_seating.cc
   server/requests/rally_requests.cc storage/mvcc/keyspace_range.cc storage/wal/wal_recovery.cc storage/snapshot/state_directory.cc
   server/coordination/member_requests.cc server/node/snapshot_retry.cc server/node/write_cost.cc server/threads/snapshotter.cc server/requests/readiness.cc
-  raft/following.cc raft/receipts.cc server/coordination/size_keeper.cc server/startup/enrollment_founding.cc server/startup/enrollment.cc
-  server/startup/lifecycle.cc server/startup/lifecycle_requests.cc server/startup/self_check.cc)
+  raft/following.cc raft/receipts.cc server/coordination/size_keeper.cc server/founding/enrollment_founding.cc server/founding/enrollment.cc
+  server/startup/lifecycle.cc server/startup/request_handler.cc server/founding/self_check.cc)
 
 rally_library(rally_base SOURCES raft/base/*.cc LINKS Boost::headers OpenSSL::SSL)
 rally_library(rally_raft SOURCES raft/*.cc PROTOS raft/raft.proto LINKS rally_base rally_protobuf)
@@ -229,10 +229,10 @@ endif()
 rally_library(rally_fs SOURCES storage/fs/*.cc LINKS rally_base)
 rally_library(rally_etcd_api SOURCES storage/etcd_api/*.cc PROTOS storage/etcd_api/mvcc.proto storage/etcd_api/kv.proto storage/etcd_api/auth.proto
   storage/etcd_api/rpc.proto storage/etcd_api/lock.proto storage/etcd_api/election.proto storage/etcd_api/health.proto storage/etcd_api/reflection.proto LINKS rally_protobuf)
-rally_library(rally_storage SOURCES storage/auth/*.cc storage/backup/*.cc storage/engine/*.cc storage/lease/*.cc storage/mvcc/*.cc
+rally_library(rally_storage SOURCES storage/auth/*.cc storage/backup/*.cc storage/engine/*.cc storage/etcd_files/*.cc storage/lease/*.cc storage/mvcc/*.cc
   storage/snapshot/*.cc storage/v2/*.cc storage/wal/*.cc storage/watch/*.cc
   PROTOS storage/auth/auth_command.proto storage/auth/auth_rows.proto storage/backup/backup.proto
-  LINKS rally_fs rally_raft rally_etcd_api rally_rocksdb OpenSSL::SSL)
+  LINKS rally_fs rally_raft rally_etcd_api rally_rocksdb Boost::json OpenSSL::SSL)
 if(RALLY_STATIC AND CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
   target_link_options(rally_storage INTERFACE -Wl,--wrap=_ZN7rocksdb6crc32c6ExtendEjPKcm)  # storage/engine/rocks_engine.cc
 endif()
@@ -256,6 +256,7 @@ rally_library(rally_cli SOURCES client/cli/*.cc LINKS rally_client rally_storage
 include(server/console/bundle.cmake)
 rally_library(rally_server SOURCES server/api/*.cc server/calls/*.cc server/config/*.cc server/coordination/*.cc server/doctor/*.cc server/node/*.cc
   server/obs/*.cc server/requests/*.cc server/rpc/*.cc server/startup/*.cc server/system/*.cc server/tcpstore/*.cc server/threads/*.cc
+  server/directory/*.cc server/founding/*.cc server/migration/*.cc server/passwords/*.cc server/recovery/*.cc
   server/backups/*.cc server/client_port/*.cc server/console/*.cc server/tls/*.cc server/transport/*.cc
   WITHOUT ${seams}
   PROTOS server/coordination/cluster_info.proto server/doctor/messages.proto

@@ -10,8 +10,8 @@
 #include <string>
 #include <vector>
 
+#include "server/directory/bootstrap.h"
 #include "server/node/node_loop.h"
-#include "server/startup/bootstrap.h"
 #include "server/threads/log_loop.h"
 #include "server/threads/snapshotter.h"
 

@@ -9,8 +9,8 @@
 
 #include "raft/base/descriptor_shares.h"
 #include "server/coordination/cluster_info.h"
-#include "server/startup/quarantine.h"
-#include "server/startup/restore_check.h"
+#include "server/directory/quarantine.h"
+#include "server/recovery/restore_check.h"
 #include "server/state/limit_list.h"
 #include "storage/engine/rocks_version.h"
 

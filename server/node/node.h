@@ -18,10 +18,10 @@
 #include "server/node/shared_loop.h"
 #include "server/node/work_timer.h"
 #include "server/obs/logging.h"
-#include "server/startup/bootstrap.h"
-#include "server/startup/crash_guard.h"
+#include "server/directory/bootstrap.h"
+#include "server/directory/crash_guard.h"
 #include "server/startup/lifecycle.h"
-#include "server/startup/survey.h"
+#include "server/founding/survey.h"
 #include "server/threads/read_workers.h"
 #include "server/transport/transport.h"
 

@@ -3,10 +3,10 @@
 #include <algorithm>
 
 #include "server/calls/replies.h"
+#include "server/directory/bootstrap.h"
 #include "server/node/disk_watcher.h"
 #include "server/obs/logging.h"
 #include "server/protocol/errors.h"
-#include "server/startup/bootstrap.h"
 #include "storage/auth/policy.h"
 #include "storage/etcd_api/rpc.pb.h"
 

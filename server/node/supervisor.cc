@@ -12,10 +12,10 @@
 #include "server/config/cluster_options.h"
 #include "server/config/embedded.h"
 #include "server/coordination/cluster_info.h"
+#include "server/founding/peer_questions.h"
 #include "server/node/disk_watcher.h"
-#include "server/startup/backup_finder.h"
-#include "server/startup/peer_questions.h"
-#include "server/startup/restore.h"
+#include "server/recovery/backup_finder.h"
+#include "server/recovery/restore.h"
 #include "storage/engine/rocks_engine.h"
 #include "storage/fs/disk_budget.h"
 

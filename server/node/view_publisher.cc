@@ -5,8 +5,8 @@
 
 #include "server/coordination/cluster_info.h"
 #include "server/node/alarm_log.h"
+#include "server/passwords/stored_users.h"
 #include "server/protocol/errors.h"
-#include "server/startup/stored_users.h"
 #include "server/state/limit_list.h"
 #include "server/transport/transport.h"
 

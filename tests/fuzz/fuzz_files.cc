@@ -7,16 +7,16 @@
 #include "raft/base/crc32c.h"
 #include "server/auth/crypto.h"
 #include "server/coordination/cluster_info.pb.h"
-#include "server/startup/crash_notes.h"
-#include "server/startup/etcd_import.h"
-#include "server/startup/etcd_log.h"
-#include "server/startup/identity.h"
+#include "server/directory/crash_notes.h"
+#include "server/directory/identity.h"
+#include "server/migration/etcd_import.h"
 #include "server/state/state_machine.h"
 #include "server/system/checked_file.h"
 #include "storage/backup/backup.h"
 #include "storage/backup/backup.pb.h"
 #include "storage/backup/backup_input.h"
 #include "storage/backup/etcd_schema.h"
+#include "storage/etcd_files/etcd_log.h"
 #include "storage/fs/memory_file_system.h"
 #include "storage/snapshot/etcd_database.h"
 #include "storage/snapshot/etcd_database_writer.h"
@@ -141,7 +141,7 @@ void state_rows(std::string_view input) {
 void etcd_log(std::string_view segment) {
   Folder folder;
   folder.put("0000000000000000-0000000000000000.wal", segment);
-  const Status read = server::read_etcd_log(folder.files, folder.path, 1).status();
+  const Status read = storage::read_etcd_log(folder.files, folder.path, 1).status();
   RALLY_CHECK(read.is_ok() || read.code() == Code::kDataLoss);
 }
 

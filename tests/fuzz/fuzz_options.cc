@@ -7,7 +7,7 @@
 #include "server/config/cluster_options.h"
 #include "server/config/config_file.h"
 #include "server/config/options.h"
-#include "server/startup/password_files.h"
+#include "server/passwords/password_files.h"
 #include "server/system/cores.h"
 #include "server/system/memory.h"
 #include "server/system/mounts.h"

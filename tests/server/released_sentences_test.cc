@@ -2,7 +2,7 @@
 // the code that makes it. If a test here fails, restore the sentence.
 //
 // These sentences are pinned by tests that already reach their state:
-//   a restored member                     tests/server/startup/enrollment_test.cc
+//   a restored member                     tests/server/founding/enrollment_test.cc
 //   "no progress for"                     tests/server/state/hang_inquiry_test.cc
 //   "its agent was stopped"               tests/server/state/healthy_job_test.cc
 //   "database space exceeded" of a disk   tests/process/test_full_disks.py
@@ -13,10 +13,10 @@
 #include <gmock/gmock.h>
 
 #include "raft/base/known_texts.h"
+#include "server/directory/quarantine.h"
+#include "server/founding/hold.h"
+#include "server/founding/self_check.h"
 #include "server/node/view_publisher.h"
-#include "server/startup/hold.h"
-#include "server/startup/quarantine.h"
-#include "server/startup/self_check.h"
 #include "tests/rendezvous/store/store_support.h"
 #include "tests/server/state/rally_support.h"
 

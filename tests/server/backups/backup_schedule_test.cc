@@ -8,7 +8,7 @@
 #include <algorithm>
 #include <memory>
 
-#include "server/startup/restore_check.h"
+#include "server/recovery/restore_check.h"
 #include "storage/backup/backup.h"
 #include "storage/fs/memory_file_system.h"
 #include "tests/support/memory_engine.h"

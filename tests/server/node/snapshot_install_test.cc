@@ -3,7 +3,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "server/startup/bootstrap.h"
+#include "server/directory/bootstrap.h"
 #include "server/threads/log_loop.h"
 #include "server/threads/snapshot_point.h"
 #include "server/threads/snapshotter.h"

@@ -1,10 +1,10 @@
 #include "tests/sim/node/operators/volume.h"
 
 #include "server/coordination/cluster_info.h"
-#include "server/startup/backup_choice.h"
-#include "server/startup/data_directory.h"
-#include "server/startup/enrollment.h"
-#include "server/startup/refounding.h"
+#include "server/directory/data_directory.h"
+#include "server/founding/backup_choice.h"
+#include "server/founding/enrollment.h"
+#include "server/recovery/refounding.h"
 
 namespace rallypoint::node_sim::operators {
 

@@ -1,0 +1,118 @@
+#include "server/founding/etcd_choice.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "raft/base/cluster_id.h"
+#include "server/founding/survey.h"
+
+namespace rallypoint::server {
+namespace {
+
+using EtcdOffers = std::vector<OfferedEtcdData>;
+
+std::string restore_in_spite(const OfferedEtcdData& best) {
+  return "run `rallypoint snapshot restore " + best.offer->folder() + "/snap/db --data-dir NEW` on " +
+         best.by + ", rename the folder member/ on all members, and start them with --data-dir NEW";
+}
+
+Status check_one_history(const EtcdOffers& offers, const OfferedEtcdData& best) {
+  const auto is_foreign = [&](const OfferedEtcdData& one) {
+    return one.offer->cluster_id() != best.offer->cluster_id() ||
+           one.offer->revision() > best.offer->revision();
+  };
+  if (std::ranges::none_of(offers, is_foreign)) return Status::ok();
+  std::vector<std::string> texts;
+  texts.reserve(offers.size());
+  for (const auto& [by, offer] : offers)
+    texts.push_back(by + " has cluster " + id_text(offer->cluster_id()) + " at index " +
+                    std::to_string(offer->applied()) + " with revision " + std::to_string(offer->revision()));
+  return Status::failed_precondition(
+      "the founders have data of different etcd clusters: " + list_in_words(texts) +
+      ". Move the folder member/ away where it is the wrong one, and restart "
+      "that member");
+}
+
+Status check_has_confirmed_writes(const EtcdOffers& offers, const OfferedEtcdData& best) {
+  const auto has_more = [&](const OfferedEtcdData& one) {
+    return one.offer->last_write() > best.offer->applied();
+  };
+  const auto& voters = best.offer->voters();
+  google::protobuf::RepeatedPtrField<pb::ClusterInfo::Member> absent;
+  int with_more = 0;
+  for (const pb::ClusterInfo::Member& voter : voters) {
+    const auto is_its = [&](const OfferedEtcdData& one) { return one.offer->member_id() == voter.id(); };
+    if (std::ranges::none_of(offers, is_its)) *absent.Add() = voter;
+    if (std::ranges::any_of(offers, [&](const auto& one) { return is_its(one) && has_more(one); }))
+      ++with_more;
+  }
+  if (2 * absent.size() >= voters.size())
+    return Status::failed_precondition(
+        "the founders have the data of only " + std::to_string(voters.size() - absent.size()) +
+        " of etcd's " + std::to_string(voters.size()) +
+        " voting members, and the others may have later writes: " + members_in_words(absent) +
+        ". Start those with --import-etcd-data and the --data-dir of etcd, and give all the same "
+        "--initial-cluster. If their data is lost, " +
+        restore_in_spite(best));
+  if (2 * (with_more + absent.size()) <= voters.size()) return Status::ok();
+  const auto killed =
+      std::ranges::find_if(offers, [&](const auto& one) { return one.offer->was_killed() && has_more(one); });
+  if (killed == offers.end() && absent.empty()) return Status::ok();
+  const std::string cause =
+      killed != offers.end()
+          ? "etcd was killed on " + killed->by + ", and its last writes are only in its log"
+          : "etcd's last writes are only in its log, and no founder has the data of " +
+                members_in_words(absent) + ", which may have confirmed them";
+  return Status::failed_precondition(
+      cause +
+      ". Start etcd once more on all members, without clients, and stop it with "
+      "SIGTERM when it is healthy");
+}
+
+/// The v2 keys are in the log, and the most recent log has all committed entries (Raft thesis 3.6.1).
+Status check_no_v2_keys(const EtcdOffers& offers, const OfferedEtcdData& best) {
+  const OfferedEtcdData& newest = *std::ranges::max_element(offers, {}, [](const OfferedEtcdData& one) {
+    return std::pair(one.offer->last_term(), one.offer->last_index());
+  });
+  const uint64_t count = newest.offer->v2_keys();
+  if (count == 0) return Status::ok();
+  return Status::failed_precondition("etcd has " + std::to_string(count) +
+                                     (count == 1 ? " v2 key" : " v2 keys") +
+                                     ", which an import would lose; the log of " + newest.by +
+                                     " names the first. Start etcd with --enable-v2, save and delete its v2 "
+                                     "keys, and stop it again. To go on "
+                                     "without them, " +
+                                     restore_in_spite(best));
+}
+
+}  // namespace
+
+Result<OfferedEtcdData> choose_etcd_data(std::vector<OfferedEtcdData> offers) {
+  std::ranges::sort(offers, {}, &OfferedEtcdData::by);
+  const OfferedEtcdData& best =
+      *std::ranges::max_element(offers, {}, [](const OfferedEtcdData& one) { return one.offer->applied(); });
+  RALLY_RETURN_IF_ERROR(check_one_history(offers, best));
+  RALLY_RETURN_IF_ERROR(check_has_confirmed_writes(offers, best));
+  RALLY_RETURN_IF_ERROR(check_no_v2_keys(offers, best));
+  return best;
+}
+
+pb::Origin origin_of(const pb::EtcdOffer& offer) {
+  pb::Origin origin;
+  origin.set_cluster_id(offer.cluster_id());
+  origin.set_index(offer.applied());
+  return origin;
+}
+
+Status check_not_newer_than_import(const pb::EtcdOffer& offer, const pb::ClusterInfo& cluster) {
+  const auto origin = std::ranges::find(cluster.origins(), offer.cluster_id(), &pb::Origin::cluster_id);
+  if (origin == cluster.origins().end() || offer.applied() <= origin->index()) return Status::ok();
+  return Status::failed_precondition(
+      "etcd has run again after the import: the cluster has imported its data up to index " +
+      std::to_string(origin->index()) + ", but " + offer.folder() + " is at index " +
+      std::to_string(offer.applied()) +
+      ". To join the cluster without etcd's later writes, move that folder away. To import again without the "
+      "cluster's writes, stop all members, and move all but member/ out of their data directories");
+}
+
+}  // namespace rallypoint::server

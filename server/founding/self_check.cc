@@ -1,0 +1,148 @@
+#include "server/founding/self_check.h"
+
+#include <algorithm>
+
+#include "raft/base/cluster_id.h"
+#include "raft/base/server_bug.h"
+#include "server/coordination/cluster_info.h"
+#include "server/founding/certificate_advice.h"
+#include "server/protocol/api.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// A peer's name may lead to an address that a member of an unrelated cluster has got since.
+bool is_rival(const pb::ClusterAnswer& own, const pb::ClusterAnswer& other) {
+  if (other.cluster_id() == own.cluster_id() || !has_data(other)) return false;
+  const auto is_shared = [&](const pb::ClusterInfo::Member& theirs) {
+    return std::ranges::any_of(own.info().members(), [&](const pb::ClusterInfo::Member& ours) {
+      return share_a_url(ours.peer_urls(), theirs.peer_urls());
+    });
+  };
+  const auto is_ancestor = [&](uint64_t id) { return id == own.cluster_id() || is_successor_of(own, id); };
+  // Members that were meant to be one cluster may have started alone.
+  return own.info().members_size() == 1 || is_ancestor(other.cluster_id()) ||
+         std::ranges::any_of(other.info().predecessors(), is_ancestor) ||
+         std::ranges::any_of(other.info().members(), is_shared);
+}
+
+std::string cluster_in_words(const pb::ClusterAnswer& answer) {
+  return "cluster " + id_text(answer.cluster_id()) + " (" + members_in_words(answer.info().members()) + ")";
+}
+
+/// The members of both clusters say the same.
+std::string rival_advice(const pb::ClusterAnswer& own, const pb::ClusterAnswer& rival) {
+  const bool is_first = is_successor_of(rival, own.cluster_id()) ||
+                        (!is_successor_of(own, rival.cluster_id()) && own.cluster_id() < rival.cluster_id());
+  const pb::ClusterAnswer& first = is_first ? own : rival;
+  const pb::ClusterAnswer& second = is_first ? rival : own;
+  return std::string(kRivalAdvice) + cluster_in_words(first) + " and " +
+         (is_successor_of(second, first.cluster_id()) ? "its recovered successor, " : "") +
+         cluster_in_words(second) +
+         ". Choose the one to give up, and run its command on each of its members, with their --data-dir: " +
+         retire_command(first.cluster_id()) + " or " + retire_command(second.cluster_id());
+}
+
+Advice advice_with_leader(const pb::ClusterAnswer& own, const Survey& survey) {
+  std::string text;
+  for (const PeerAnswer& one : survey) {
+    if (!is_rival(own, one.answer) || RALLY_SERVER_BUG(kRivalUnreported)) continue;
+    if (one.answer.leader() != 0) return {rival_advice(own, one.answer), Reason::kRivalCluster};
+    // The survivors of a recovery yield by themselves.
+    if (is_successor_of(own, one.answer.cluster_id()) && contains_log_of(own.info(), one.answer)) continue;
+    text = "another cluster answers at " + one.url +
+           ", and takes writes if it gets a leader; to give it up, run " +
+           retire_command(one.answer.cluster_id()) + " on its members";
+  }
+  return {text};
+}
+
+std::string replacement_in_words(const pb::ClusterAnswer& own, const pb::ClusterAnswer& successor) {
+  const std::string text = "cluster " + id_text(own.cluster_id()) +
+                           " had lost its quorum, and 'rallypoint recover' has replaced it with cluster " +
+                           id_text(successor.cluster_id()) + ", as " + describe(successor.self()) +
+                           " reports. ";
+  const std::string other_way = ". To go on with the old cluster instead, run 'rallypoint revive'";
+  if (contains_log_of(successor.info(), own))
+    return text + "This member keeps its data, and joins the new cluster when that has a leader" + other_way;
+  return text +
+         "This member may have writes that the new cluster lacks, so it keeps its data. To join the new " +
+         "cluster, run " + retire_command(own.cluster_id()) + other_way;
+}
+
+Advice advice_without_leader(const pb::ClusterAnswer& own, const Remains& remains, const Survey& survey) {
+  if (std::string text = certificate_advice(survey); !text.empty())
+    return {text, Reason::kPeerCertificateOutOfDate};
+  if (own.stage() != pb::ClusterAnswer::FOUNDING || !remains.survivors.empty())
+    return {remains.advice(), remains.moved.empty() ? Reason::kAwaitsLeader : Reason::kPeersMoved};
+  if (remains.silent.empty()) return {};
+  return {std::string(kNoLeaderAdvice) + "the first election needs all founders; no answer from " +
+              list_in_words(remains.silent),
+          Reason::kAwaitsLeader};
+}
+
+bool is_orphaned(const pb::ClusterAnswer& own, const Remains& remains, const Survey& survey) {
+  const auto has_our_data = [&](const PeerAnswer& one) {
+    return one.answer.cluster_id() == own.cluster_id() && has_data(one.answer);
+  };
+  if (own.progress().last_index() != 0 || std::ranges::any_of(survey, has_our_data)) return false;
+  // All founders had their identity when this one voted. One that has lost it does not take it again.
+  const auto stays_away = [&](const pb::ClusterInfo::Member& founder) {
+    const pb::ClusterAnswer* answer = answer_of(founder, survey);
+    return answer != nullptr && answer->stage() == pb::ClusterAnswer::WAITING &&
+           !answer->plan().founds_empty();
+  };
+  const bool is_left =
+      own.progress().last_term() != 0 && std::ranges::any_of(own.info().members(), stays_away);
+  return !remains.in_other_cluster.empty() ||
+         ((own.stage() == pb::ClusterAnswer::JOINING || is_left) && remains.silent.empty());
+}
+
+}  // namespace
+
+Finding check_self(const pb::ClusterAnswer& own, bool has_seen_leader, const Survey& survey) {
+  using Kind = Finding::Kind;
+  // A cluster of one may be copied, for example for a test. The copy disturbs nobody.
+  const PeerAnswer* other = find_process_in_place_of(own.self(), own.process(), survey);
+  if (other != nullptr && own.info().members_size() > 1 && !RALLY_SERVER_BUG(kCloneGoesOn))
+    return {Kind::kClone,
+            "another process runs at " + other->url + ", the peer URL of member " + describe(own.self())};
+  for (const PeerAnswer& one : survey)
+    if (one.answer.cluster_id() == own.cluster_id() &&
+        was_removed(one.answer.info(), NodeId(own.self().id())))
+      return {Kind::kRemoved,
+              (one.answer.has_self() ? describe(one.answer.self()) : one.url) + " reported the removal"};
+
+  Survey with_self = {{{}, Status::ok(), own}};
+  with_self.insert(with_self.end(), survey.begin(), survey.end());
+  const Remains remains = find_remains(own, with_self);
+  const bool serves = (own.leader() != 0 || remains.has_leader) && !RALLY_SERVER_BUG(kServingClusterYields);
+  Finding finding;
+  for (const pb::ClusterInfo::Member& member : remains.moved)
+    finding.moved_urls.insert(finding.moved_urls.end(), member.peer_urls().begin(), member.peer_urls().end());
+  for (const PeerAnswer& one : survey) {
+    const pb::ClusterAnswer& successor = one.answer;
+    if (!is_successor_of(successor, own.cluster_id()) || RALLY_SERVER_BUG(kOldClusterRevives)) continue;
+    if (is_kept_beside(own.cluster_id(), successor.cluster_id(), with_self) ||
+        (serves && remains.has_quorum())) {
+      finding.kept_beside.push_back(successor.cluster_id());
+    } else if (!serves) {
+      finding.text = replacement_in_words(own, successor);
+      if (!has_seen_leader || (!remains.has_quorum() && contains_log_of(successor.info(), own)) ||
+          RALLY_SERVER_BUG(kServingClusterYields))
+        return {Kind::kSuperseded, finding.text, &successor};
+      finding.text.insert(0, kNoLeaderAdvice);
+      finding.reason = Reason::kAwaitsLeader;
+    }
+  }
+  if (own.info().members_size() > 1 && is_orphaned(own, remains, survey))
+    return {Kind::kOrphaned, "no peer has the data of cluster " + id_text(own.cluster_id())};
+  if (!finding.text.empty()) return finding;
+  Advice advice =
+      own.leader() != 0 ? advice_with_leader(own, survey) : advice_without_leader(own, remains, survey);
+  finding.text = std::move(advice.text);
+  finding.reason = advice.reason;
+  return finding;
+}
+
+}  // namespace rallypoint::server
