@@ -35,6 +35,7 @@
 #include "server/recovery/etcdutl_import.h"
 #include "server/recovery/leave_out_command.h"
 #include "server/passwords/password_files.h"
+#include "server/recovery/marker_commands.h"
 #include "server/recovery/recover_command.h"
 #include "server/recovery/restore_check.h"
 #include "server/recovery/restore_command.h"
@@ -116,13 +117,24 @@ client::cli::ProgramInfo program_info(const std::string& name) {
   return info;
 }
 
+/// Of the global options of the client commands, only --compat concerns a restore.
+std::vector<std::string> arguments_of_restore(const std::vector<std::string>& arguments) {
+  std::vector<std::string> rest = client::cli::without_global_options(arguments);
+  for (auto word = arguments.rbegin(); word != arguments.rend(); ++word) {
+    if (word->starts_with("--compat=")) rest.insert(rest.begin(), *word);
+    if (*word == "--compat" && word != arguments.rbegin()) rest.insert(rest.begin(), "--compat=" + word[-1]);
+  }
+  return rest;
+}
+
 /// Returns nothing if the arguments are those of a server.
 std::optional<int> run_any_command(const Invocation& invocation) {
   const std::vector<std::string>& arguments = invocation.arguments;
   if (invocation.program != "etcdutl")
-    for (const auto command : {run_certs_command, run_leave_out_command, run_recover_command, run_retire_or_revive_command})
+    for (const auto command : {run_certs_command, run_leave_out_command, run_marker_command, run_recover_command, run_retire_or_revive_command})
       if (const auto exit_code = command(arguments)) return exit_code;
-  if (const auto exit_code = run_restore_command(client::cli::without_global_options(arguments))) return exit_code;
+  // Up to etcd 3.5, etcdctl restores too.
+  if (const auto exit_code = run_restore_command(arguments_of_restore(arguments), invocation.program != "rallypoint")) return exit_code;
   if (invocation.program == "rallypoint" && !client::cli::is_command(arguments) && !begins_with_command_option(arguments)) return std::nullopt;
   close_early_listeners();
   return client::cli::run(arguments, program_info(invocation.program));
@@ -288,7 +300,7 @@ int main(int argc, char** argv) {
   storage::PosixFileSystem file_system;
   const auto lock = DirectoryLock::create(file_system, options.data_dir);
   if (!lock.is_ok()) return fail(lock.status());
-  if (Status status = import_from_etcdutl(options, file_system); !status.is_ok()) return fail(status);
+  if (Status status = import_from_etcdutl(options, file_system, *tls); !status.is_ok()) return fail(status);
   if (Status status = may_have_cluster(options) ? Status::ok() : reserve_client_ports(options); !status.is_ok()) return fail(status);
   Supervisor supervisor(options, file_system, *tls, stop_signals, *join_secret);
   RoomWait room_wait(file_system, options.data_dir);

@@ -113,12 +113,15 @@ Candidates find_candidates(const Words& typed, const std::string& current, const
     return alternatives(option->get_type_name());
   if (current.starts_with('-')) {
     Candidates found = option_candidates(app, current);
-    const bool asks_member = line.name == "recover" || line.name == "retire" || line.name == "revive";
-    if (line.name.empty() || line.name == "snapshot restore" || line.name == "leave-out" || asks_member)
+    const bool asks_member = line.name == "recover" || line.name == "retire" || line.name == "revive" ||
+                             line.name == "undo-import";
+    if (line.name.empty() || line.name == "snapshot restore" || line.name == "leave-out" ||
+        line.name == "mark-directory" || asks_member)
       for (const std::string& name : program.server_options) found.emplace("--" + name, "");
     if (asks_member) found.emplace("--yes", "Do not ask.");
     if (line.name == "recover")
       found.insert({{"--drill", "Use a copy."}, {"--from", "Restore this backup."}});
+    if (line.name == "mark-directory") found.emplace("--undo", "Remove the marker.");
     if (line.name == "retire") found.emplace("--cluster", "Only a member of this cluster.");
     return found;
   }

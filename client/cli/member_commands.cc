@@ -1,4 +1,4 @@
-// member list, add, remove, update, promote, and the rows of recover, retire and revive.
+// member list, add, remove, update, promote, and the rows of the commands that work on a data directory.
 #include <fmt/format.h>
 
 #include "client/cli/command.h"
@@ -122,6 +122,12 @@ std::vector<Command> member_commands() {
        "rallypoint retire --cluster cdf818194e3a8c32 --data-dir /var/lib/rallypoint", nullptr, "Cluster", Reach::kLocal},
       {"revive", "", "Makes this member vote in its old cluster again after a recover or a retire.", "--data-dir PATH is the member's data directory.",
        "rallypoint revive --data-dir /var/lib/rallypoint", nullptr, "Cluster", Reach::kLocal},
+      {"mark-directory", "", "Keeps etcd from starting on a data directory of an earlier release.",
+       "--data-dir PATH is the member's data directory. The member may run. --undo removes the marker.",
+       "rallypoint mark-directory --data-dir /var/lib/etcd", nullptr, "Cluster", Reach::kLocal},
+      {"undo-import", "", "Gives etcd its old files back, without the writes since the import.",
+       "--data-dir PATH is the data directory of a stopped member. Its data is kept. The command says which writes the files lack, and asks.",
+       "rallypoint undo-import --data-dir /var/lib/etcd", nullptr, "Cluster", Reach::kLocal},
   };
 }
 

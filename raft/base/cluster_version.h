@@ -199,6 +199,8 @@ inline constexpr ClusterVersion kLoggedRefusals = ClusterVersion::k7;
 /// During the alarm NOSPACE, the history of v2 events keeps few bytes, so that deleted values leave the
 /// disks.
 inline constexpr ClusterVersion kShortV2History = ClusterVersion::k7;
+/// A data directory has the marker that stops etcd. Older releases take that for a folder of etcd.
+inline constexpr ClusterVersion kEtcdMarker = ClusterVersion::k7;
 
 }  // namespace since
 

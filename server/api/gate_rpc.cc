@@ -117,6 +117,30 @@ std::optional<Code> result_of_watch_request(std::string_view response) {
   return code == Code::kCancelled ? Code::kInvalidArgument : code;
 }
 
+/// etcd's Go client tries 100 times. So with one endpoint, it waits for the data for most of its time, and
+/// with more, a call loses a hundredth of that.
+Duration pause_before_turning_away(const Rpc& rpc) {
+  return std::clamp(Duration{rpc.time_left().us / 100}, Duration::millis(25), Duration::millis(250));
+}
+
+/// A member of etcd accepts no connection before it has its data, so etcd's Go client sends its calls to all
+/// members that do. Other clients would not repeat a write, and wait here. Operators need the status and the
+/// members.
+bool must_turn_away(const Backend& backend, const RpcMethod& method, const Rpc& rpc) {
+  if (!backend.lacks_data() || rpc.metadata("client-api-version").empty()) return false;
+  if (method.server_streams) return method.request == etcdserverpb::LeaseKeepAliveRequest::descriptor();
+  return method.request != etcdserverpb::StatusRequest::descriptor() &&
+         method.request != etcdserverpb::MemberListRequest::descriptor();
+}
+
+/// That client repeats a write or a login only after this text of gRPC (isSafeRetryMutableRPC in etcd's
+/// client/v3/retry.go).
+Status turned_away(const RpcMethod& method) {
+  const bool is_read = method.request == etcdserverpb::RangeRequest::descriptor();
+  return {Code::kUnavailable, is_read ? v3::kNoClusterDataText : "there is no connection available",
+          Reason::kNoClusterData};
+}
+
 }  // namespace
 
 /// An RPC that is audited, or that waits for its admission. Its handler is made only after that.
@@ -143,7 +167,7 @@ class Gate::GuardedRpc final : public RpcHandler {
     }
     if (handler_) return pass_on(message);
     if (!count_waiting(message)) {
-      admission_.cancel();
+      on_cancel();
       return rpc_.finish(v3::kTooManyRequests);
     }
     waiting_.emplace_back(message);
@@ -162,11 +186,14 @@ class Gate::GuardedRpc final : public RpcHandler {
     if (handler_) handler_->on_writable();
   }
   void on_wake() override {
-    if (handler_) handler_->on_wake();
+    if (handler_) return handler_->on_wake();
+    if (!std::exchange(awaits_data_, false)) return;
+    if (gate_.backend_.lacks_data()) return rpc_.finish(turned_away(method_));
+    admit();
   }
   void on_cancel() override {
     if (handler_) return handler_->on_cancel();
-    if (has_begun_) admission_.cancel();
+    if (has_begun_ && !awaits_data_) admission_.cancel();
   }
 
  private:
@@ -182,6 +209,12 @@ class Gate::GuardedRpc final : public RpcHandler {
 
   void begin() {
     has_begun_ = true;
+    awaits_data_ = must_turn_away(gate_.backend_, method_, rpc_);
+    if (awaits_data_) return rpc_.wake_after(pause_before_turning_away(rpc_));
+    admit();
+  }
+
+  void admit() {
     if (admission_.try_at_once()) return on_decision(Status::ok());
     admission_.begin(rpc_.call());
   }
@@ -254,6 +287,7 @@ class Gate::GuardedRpc final : public RpcHandler {
   Charge charge_{rpc_.account(), Pool::kWaiting};
   std::list<std::string> unanswered_watches_;  ///< The objects of each, in the order of the requests.
   bool has_begun_ = false;
+  bool awaits_data_ = false;
   bool is_admitted_ = false;
   bool has_passed_message_ = false;
   bool is_half_closed_ = false;
@@ -270,7 +304,8 @@ void Gate::guard(RpcTable& table) {
       const std::string_view token = rpc.metadata("token");
       Admission admission(authenticator_, backend_, rpc, method.permission,
                           token.empty() ? rpc.metadata("authorization") : token);
-      if (audit_log_ == nullptr && admission.try_at_once()) return make(rpc);
+      if (audit_log_ == nullptr && !must_turn_away(backend_, method, rpc) && admission.try_at_once())
+        return make(rpc);
       return std::make_unique<GuardedRpc>(*this, method, make, rpc, std::move(admission));
     };
   }

@@ -23,10 +23,15 @@ namespace rallypoint::server {
 
 class BackupThread final : public ReplySink {
  public:
-  /// All arguments must outlive it.
+  /// All arguments must outlive it. `founds_empty`: this node begins a cluster without data.
   BackupThread(const Options& options, storage::FileSystem& fs, Backend& backend, const Clock& clock,
-               storage::BackupCheck check)
-      : options_(options), fs_(fs), backend_(backend), clock_(clock), check_(check) {}
+               storage::BackupCheck check, bool founds_empty)
+      : options_(options),
+        fs_(fs),
+        backend_(backend),
+        clock_(clock),
+        check_(check),
+        founds_empty_(founds_empty) {}
   ~BackupThread() override { stop(); }
 
   /// Does nothing without --backup-dir.
@@ -52,6 +57,7 @@ class BackupThread final : public ReplySink {
   Backend& backend_;
   const Clock& clock_;
   const storage::BackupCheck check_;
+  const bool founds_empty_;
   uint64_t token_ = 0;
   std::atomic<bool> is_stopping_ = false;
   mutable std::mutex mutex_;

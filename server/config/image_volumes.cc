@@ -59,7 +59,9 @@ std::vector<VolumePath> entries_of_folder(const VolumePath& folder) {
   return entries;
 }
 
+/// server/migration/etcd_layout.h describes these names.
 bool has_etcds_folder(const VolumePath& directory) {
+  if (is_present(directory / "member/snap/db/.")) return is_present(directory / "etcd-member");
   return is_present(directory / "member/snap") || is_present(directory / "member/wal");
 }
 
@@ -177,7 +179,8 @@ std::string remedy_for_rights(const VolumePath& path) {
            path.string();
   return "It belongs to user " + owner + ", and the container runs as user " + user + ". Add `user: \"" +
          owner + "\"` to the compose file, or set fsGroup or runAsUser in Kubernetes, or run `chown -R " +
-         user + "` on what is mounted at " + path.string();
+         user + "` on what is mounted at " + path.string() +
+         (found.st_uid == 0 ? ". The image whose tag ends with -etcd runs as root" : "");
 }
 
 Status check_rights_in_data_dir(const std::string& data_dir, DirectoryContent content) {
@@ -189,7 +192,8 @@ Status check_rights_in_data_dir(const std::string& data_dir, DirectoryContent co
                                        directory.string());
   if (error == EACCES && !ContainerVolumes().contain(visible))
     return Status::failed_precondition(subject + " is in no volume, and user " + std::to_string(::geteuid()) +
-                                       " can't create it. Add `user: \"0\"` to the compose file, or mount a "
+                                       " can't create it. Add `user: \"0\"` to the compose file, use the "
+                                       "image whose tag ends with -etcd, or mount a "
                                        "volume that this user owns (chown, fsGroup) at " +
                                        directory.string());
   const auto denied = [&](const char* action, const VolumePath& path) {
@@ -244,7 +248,9 @@ Status check_volumes(const Options& options, std::vector<std::string>& warnings)
   if (!rights.is_ok() && content != DirectoryContent::kNoData) return rights;
   if (content == DirectoryContent::kOurs) warn_of_unused_volume(options, warnings);
   // Members may share a volume, each with a directory of its own.
-  if (content == DirectoryContent::kEtcds || is_present(options.data_dir + "/member")) return rights;
+  if (has_etcds_folder(options.data_dir) ||
+      (is_present(options.data_dir + "/member") && !is_present(options.data_dir + "/member/snap/db/.")))
+    return rights;
   const std::optional<VolumePath> other = find_etcds_data_elsewhere(options);
   if (!other) return rights;
   const bool is_readable = has_etcds_folder(*other);

@@ -204,6 +204,7 @@ void interpret(const OptionValues& values, Options& options, OptionError& mistak
   }
   take_urls(values, "listen-metrics-urls", options.listen_metrics_urls, mistake);
   take_flag(values, "import-etcd-data", options.import_etcd_data, mistake);
+  options.etcd_wal_dir = text_value(values, "wal-dir");
   take_tcpstore_urls(values, options.listen_tcpstore_urls, mistake, warnings);
   take_flag(values, "keep-store-keys", options.keep_store_keys, mistake);
   if (const auto compat = parse_compat(text_value(values, "compat")); compat.is_ok()) options.compat = *compat;

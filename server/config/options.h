@@ -90,6 +90,7 @@ struct Options {
   uint64_t backup_keep = 24;                 ///< good files
   std::string restore_from;                  ///< a backup that takes the place of an empty new cluster
   bool import_etcd_data = false;             ///< the first start takes over what etcd has left in data_dir
+  std::string etcd_wal_dir;                  ///< where etcd has kept its log, if not in member/
   uint64_t restore_bump_revision = 0;        ///< A restore adds it to the revision, and compacts up to there.
   uint32_t heartbeat_interval_ms = 100;      ///< 1 .. 60000
   uint32_t election_timeout_ms = 1000;       ///< at least 5 heartbeats, at most 50000

@@ -59,7 +59,8 @@ constexpr OptionRow kSupportedOptions[] = {
              "This member writes keep into each command for the worker store of attempt 0, so that those "
              "keys last until they are cleared, as in release 0.1.0."),
     {"compat", "0.2|0.3|none", kMemberGroup,
-     "This member treats jobs as that release did, for programs that rely on it. Give all members the same "
+     "This member treats jobs and the folder member/ as that release did, for programs that rely on it. Give "
+     "all members the same "
      "value. deploy/UPGRADES.md lists the differences. [none]"},
     flag_row("enable-v2", kMemberGroup, "With =false, this member does not serve the v2 API. [true]"),
     {"v2-deprecation", "STAGE", kMemberGroup,
@@ -78,7 +79,7 @@ constexpr OptionRow kSupportedOptions[] = {
      "Distinguishes clusters whose members have the same URLs. [etcd-cluster]"},
     flag_row("import-etcd-data", kClusterGroup,
              "Takes over the keys, leases and users that a stopped etcd has left in data-dir. The files of "
-             "etcd stay as they are. Give it to all members."),
+             "etcd are kept in etcd-member/. Give it to all members."),
 
     {"join", "HOST:PORT,...", kJoinGroup,
      "The peer addresses of some members. If the data directory is empty, this member asks to be added. With "
@@ -243,8 +244,7 @@ constexpr const char* kIgnoredFlags[] = {"pre-vote",
                                          "enable-distributed-tracing",
                                          "discovery-insecure-transport",
                                          "discovery-insecure-skip-tls-verify"};
-constexpr const char* kIgnoredOptions[] = {"wal-dir",
-                                           "downgrade-check-time",
+constexpr const char* kIgnoredOptions[] = {"downgrade-check-time",
                                            "distributed-tracing-address",
                                            "distributed-tracing-instance-id",
                                            "distributed-tracing-sampling-rate",
@@ -300,6 +300,8 @@ std::vector<OptionRow> make_table() {
   for (OptionRow& row : table) row.is_security = is_security_option(row);
   for (const char* name : kIgnoredFlags) table.push_back({name, "", "", "", Kind::kIgnored, true});
   for (const char* name : kIgnoredOptions) table.push_back({name, "VALUE", "", "", Kind::kIgnored, false});
+  table.push_back(
+      {"wal-dir", "PATH", "", "only an import looks there, for the log of etcd", Kind::kIgnored, false});
   table.push_back({"force-new-cluster", "", "", "run 'rallypoint recover' on a surviving member instead",
                    Kind::kRefused, true});
   table.push_back(

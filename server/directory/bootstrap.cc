@@ -189,7 +189,7 @@ Result<pb::ClusterAnswer> describe_stopped_member(storage::FileSystem& fs, const
 /// The directory's own word goes first, as in etcd: members may have come, gone and moved since it was written. But
 /// options that name none of the members that it has ever known are a mistake.
 Status check_options(const Options& options, const Identity& found, const pb::ClusterInfo& info) {
-  const bool expects_founders = options.initial_cluster.size() > 1 && info.removed().empty() && !options.asks_to_join();
+  const bool expects_founders = options.initial_cluster.size() > 1 && info.removed().empty() && !options.asks_to_join() && !info.etcd_members().are_founders();
   if (expects_founders && info.members_size() == 1 && info.members(0).id() == found.member.value())
     log_warning("this data directory holds a cluster of one member, so --initial-cluster is ignored; add the others with "
                 "`rallypoint member add`, or give an empty --data-dir to found a new cluster with them",

@@ -6,7 +6,7 @@
 //   <data-dir>/state/      the state machine and snapshots (storage/snapshot/state_directory.h)
 //   <data-dir>/waiting-member/  the empty log and state of a process that waits for an identity beside other data
 //   <data-dir>/first-start, known-peers, STOPPED, RECOVER, last-refusal  see server/directory/identity.h
-//   <data-dir>/member/, etcd-import     see server/migration/etcd_folder.h
+//   <data-dir>/member/, etcd-*          see server/migration/etcd_layout.h
 //   <data-dir>/crashes, last-crash      see server/directory/crash_notes.h
 //   <data-dir>/DIVERGED, diverged-<n>/, retired-<n>/  see server/directory/quarantine.h
 #pragma once

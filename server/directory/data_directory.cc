@@ -50,10 +50,11 @@ bool is_ours_in_state(const std::string& name) {
 
 }  // namespace
 
-Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& dir) {
+Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& dir, bool moves_log) {
   auto log = names_in(fs, dir + "/wal"), state = names_in(fs, dir + "/state");
   if (!log.is_ok()) return log.status();
   if (!state.is_ok()) return state.status();
+  if (moves_log) log->clear();
   const auto is_foreign_segment = [](const std::string& name) {
     return !storage::parse_segment_name(name) && name != storage::KeptEntries::kFolderName;
   };
@@ -67,7 +68,7 @@ Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& dir) {
   }
   const auto is_first_start = fs.exists(dir + "/" + kFirstStartFile);
   if (!is_first_start.is_ok() || *is_first_start) return is_first_start.status();
-  const auto has_log = storage::Wal::was_written_to(fs, dir + "/wal");
+  const auto has_log = moves_log ? false : storage::Wal::was_written_to(fs, dir + "/wal");
   if (!has_log.is_ok()) return has_log.status();
   const auto has_state = *has_log ? false : has_rows(fs, dir + "/state", *state);
   if (!has_state.is_ok()) return has_state.status();

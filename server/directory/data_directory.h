@@ -13,7 +13,8 @@ namespace rallypoint::server {
 /// For a directory without the file `identity`. FailedPrecondition says what is there, and what to do:
 ///   - a log that a member has written to, or a state with rows: the identity was lost, not the member
 ///   - files in wal/ or state/ that are not ours and would be deleted
-Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& data_dir);
+/// With `moves_log`, the caller moves wal/ aside first.
+Status check_nothing_to_lose(storage::FileSystem& fs, const std::string& data_dir, bool moves_log = false);
 
 /// For a directory with an identity. FailedPrecondition if only a binary with a newer RocksDB can read its
 /// state. A start finds that by itself; this is for commands that do not open the state in its place. It

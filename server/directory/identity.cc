@@ -31,7 +31,7 @@ bool is_members_file(std::string_view name) {
       kRecoverFile, kPeersFile, kLastCrashFile,      kLeftOutFile,     kRefusalFile};
   if (name.ends_with(".part") || name.ends_with(".new")) name = name.substr(0, name.rfind('.'));
   return name.starts_with("diverged-") || name.starts_with("retired-") || name == kEtcdImportFile ||
-         std::ranges::count(kNames, name) != 0;
+         name == kEtcdMarkerFile || name == kLastRestoreFile || std::ranges::count(kNames, name) != 0;
 }
 
 /// The file is overwritten in place, so the rest of a longer one may follow the message.
@@ -67,6 +67,11 @@ Result<std::optional<pb::Identity>> read_identity(storage::FileSystem& fs, const
   return std::optional(std::move(file));
 }
 
+pb::Identity read_identity_or_empty(storage::FileSystem& fs, const std::string& data_dir) {
+  const auto stored = read_identity(fs, data_dir);
+  return stored.is_ok() ? stored->value_or(pb::Identity()) : pb::Identity();
+}
+
 Status write_identity(storage::FileSystem& fs, const std::string& data_dir, pb::Identity file) {
   file.set_version(is_members(file) ? kMemberIdentityVersion : kUnfinishedIdentityVersion);
   return write_checked_file(fs, data_dir, kIdentityFile, file.SerializeAsString());
@@ -100,7 +105,7 @@ Result<std::unique_ptr<DirectoryLock>> DirectoryLock::acquire(const std::string&
   const int fd = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, file_modes::for_file());
   if (fd < 0)
     return Status::failed_precondition("can't open " + path + ": " + std::strerror(errno) +
-                                       "; check the rights of --data-dir");
+                                       "; check the rights of --data-dir, and the owner of that file");
   if (::flock(fd, LOCK_EX | LOCK_NB) == 0) return std::unique_ptr<DirectoryLock>(new DirectoryLock(fd));
   const int error = errno;
   ::close(fd);
@@ -117,8 +122,19 @@ Result<std::unique_ptr<DirectoryLock>> DirectoryLock::create(storage::FileSystem
   if (const Status made = fs.create_directories(directory); !made.is_ok())
     return Status::failed_precondition("can't make data directory " + directory + ": " + made.message());
   auto lock = acquire(directory);
-  if (lock.is_ok()) make_private(directory, is_members_file);
+  const bool has_marker = fs.list(directory + "/member/snap/db").is_ok();
+  if (lock.is_ok())
+    make_private(directory, [&](std::string_view name) {
+      return name == "member" ? has_marker : is_members_file(name);
+    });
   return lock;
+}
+
+bool DirectoryLock::is_held(const std::string& directory) {
+  const int fd = ::open((directory + "/LOCK").c_str(), O_RDONLY | O_CLOEXEC);
+  if (fd < 0) return false;
+  const DirectoryLock closer(fd);
+  return ::flock(fd, LOCK_SH | LOCK_NB) != 0;
 }
 
 DirectoryLock::~DirectoryLock() {

@@ -28,6 +28,10 @@ inline constexpr const char* kRefusalFile = "last-refusal";
 inline constexpr const char* kPeersFile = "known-peers";
 /// Which data of etcd the member's data has replaced (server/migration/etcd_folder.h).
 inline constexpr const char* kEtcdImportFile = "etcd-import";
+/// Whether the marker that stops etcd has stood (server/migration/etcd_marker.h).
+inline constexpr const char* kEtcdMarkerFile = "etcd-marker";
+/// Where the last restore in place of the marker has put the former data.
+inline constexpr const char* kLastRestoreFile = "last-restore";
 
 struct Identity {
   uint64_t cluster_id = 0;
@@ -41,6 +45,8 @@ bool is_members(const pb::Identity& file);
 
 /// Empty if there is no such file.
 Result<std::optional<pb::Identity>> read_identity(storage::FileSystem& fs, const std::string& data_dir);
+/// Empty also if the file is damaged.
+pb::Identity read_identity_or_empty(storage::FileSystem& fs, const std::string& data_dir);
 /// Durable when it returns OK. It sets the version.
 Status write_identity(storage::FileSystem& fs, const std::string& data_dir, pb::Identity file);
 
@@ -57,6 +63,8 @@ class DirectoryLock {
       const std::string& advice = "stop that one, or give this one another --data-dir");
   /// Makes the directory first.
   static Result<std::unique_ptr<DirectoryLock>> create(storage::FileSystem& fs, const std::string& directory);
+  /// True if a member runs on the directory. It makes no file.
+  static bool is_held(const std::string& directory);
   ~DirectoryLock();
 
  private:

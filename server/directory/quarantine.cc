@@ -95,6 +95,35 @@ void log_put_aside(const PutAside& done) {
                {"free_bytes", done.free_bytes}});
 }
 
+// The identity first: without it nothing here counts. The note last: until then this begins again.
+constexpr std::array kMemberContent = {kIdentityFile,  "wal",      "state",      kLeftOutFile,
+                                       kLastCrashFile, kPeersFile, kStoppedFile, "DIVERGED"};
+
+Status move_content(storage::FileSystem& fs, const std::string& data_dir, const std::string& aside) {
+  RALLY_RETURN_IF_ERROR(fs.create_directories(aside));
+  for (const char* name : kMemberContent) {
+    auto there = fs.exists(data_dir + "/" + name);
+    if (!there.is_ok()) return there.status();
+    if (!*there) continue;
+    RALLY_RETURN_IF_ERROR(fs.rename(data_dir + "/" + name, aside + "/" + name));
+    RALLY_RETURN_IF_ERROR(fs.sync_directory(aside));
+    RALLY_RETURN_IF_ERROR(fs.sync_directory(data_dir));
+  }
+  return Status::ok();
+}
+
+Status write_reason(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason) {
+  // A note that a crash has left empty would mean that the state differs.
+  const std::string draft = note_of(data_dir) + ".new";
+  RALLY_RETURN_IF_ERROR(fs.remove_all(draft));
+  auto file = fs.open(draft, storage::FileSystem::Mode::kCreateOrOpen);
+  if (!file.is_ok()) return file.status();
+  RALLY_RETURN_IF_ERROR((*file)->write_at(0, reason + "\n"));
+  RALLY_RETURN_IF_ERROR((*file)->sync());
+  RALLY_RETURN_IF_ERROR(fs.rename(draft, note_of(data_dir)));
+  return fs.sync_directory(data_dir);
+}
+
 }  // namespace
 
 Result<std::optional<std::string>> quarantine_reason(storage::FileSystem& fs, const std::string& directory) {
@@ -117,15 +146,7 @@ Result<bool> was_found_to_differ(storage::FileSystem& fs, const std::string& dir
 Status leave_quarantine_note(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason,
                              const pb::WayBack& cluster) {
   RALLY_RETURN_IF_ERROR(write_checked_file(fs, data_dir, kWayBack, cluster.SerializeAsString()));
-  // A note that a crash has left empty would mean that the state differs.
-  const std::string draft = note_of(data_dir) + ".new";
-  RALLY_RETURN_IF_ERROR(fs.remove_all(draft));
-  auto file = fs.open(draft, storage::FileSystem::Mode::kCreateOrOpen);
-  if (!file.is_ok()) return file.status();
-  RALLY_RETURN_IF_ERROR((*file)->write_at(0, reason + "\n"));
-  RALLY_RETURN_IF_ERROR((*file)->sync());
-  RALLY_RETURN_IF_ERROR(fs.rename(draft, note_of(data_dir)));
-  return fs.sync_directory(data_dir);
+  return write_reason(fs, data_dir, reason);
 }
 
 Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, const std::string& data_dir,
@@ -153,23 +174,12 @@ Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, c
   done.free_bytes = disk.is_known() ? disk.free_bytes : 0;
   done.reason = reason_noted_in(fs, data_dir);
 
-  // The identity first: without it nothing here counts. The note last: until then this begins again.
-  constexpr std::array kContent = {kIdentityFile,  "wal",      "state",      kLeftOutFile,
-                                   kLastCrashFile, kPeersFile, kStoppedFile, "DIVERGED"};
   if (!done.is_kept && disk.free_bytes < room_needed(done.bytes, disk)) {
     RALLY_RETURN_IF_ERROR(fs.remove_all(aside));
-    for (const char* name : kContent) RALLY_RETURN_IF_ERROR(fs.remove_all(data_dir + "/" + name));
+    for (const char* name : kMemberContent) RALLY_RETURN_IF_ERROR(fs.remove_all(data_dir + "/" + name));
     return std::optional(done);
   }
-  RALLY_RETURN_IF_ERROR(fs.create_directories(aside));
-  for (const char* name : kContent) {
-    auto there = fs.exists(data_dir + "/" + name);
-    if (!there.is_ok()) return there.status();
-    if (!*there) continue;
-    RALLY_RETURN_IF_ERROR(fs.rename(data_dir + "/" + name, aside + "/" + name));
-    RALLY_RETURN_IF_ERROR(fs.sync_directory(aside));
-    RALLY_RETURN_IF_ERROR(fs.sync_directory(data_dir));
-  }
+  RALLY_RETURN_IF_ERROR(move_content(fs, data_dir, aside));
   done.now_in = aside;
   return std::optional(done);
 }
@@ -196,6 +206,21 @@ Status forget_way_back(storage::FileSystem& fs, const std::string& data_dir) {
   auto known = fs.exists(data_dir + "/" + kWayBack);
   if (!known.is_ok() || !*known) return known.status();
   return fs.remove(data_dir + "/" + kWayBack);
+}
+
+Result<std::string> retire_data(storage::FileSystem& fs, const std::string& data_dir) {
+  const auto copies = copies_in(fs, data_dir, kKeptPrefix);
+  if (!copies.is_ok()) return copies.status();
+  const auto names = fs.list(data_dir);
+  if (!names.is_ok()) return names.status();
+  const bool has_content = std::ranges::find_first_of(*names, kMemberContent) != names->end();
+  if (has_content || copies->is_unfinished) {
+    RALLY_RETURN_IF_ERROR(move_content(fs, data_dir, copies->next));
+    if (reason_noted_in(fs, copies->next).empty())
+      RALLY_RETURN_IF_ERROR(write_reason(fs, copies->next, kJoinsAnewReason));
+  }
+  RALLY_RETURN_IF_ERROR(fs.remove_all(data_dir + "/" + kWayBack));
+  return has_content || copies->is_unfinished ? copies->next : "";
 }
 
 }  // namespace rallypoint::server

@@ -46,6 +46,10 @@ struct PutAside {
 Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, const std::string& data_dir, bool may_be_last_copy = false);
 /// The same, and logs what it has done.
 Status put_aside_if_noted(storage::FileSystem& fs, const std::string& data_dir, bool may_be_last_copy = false);
+/// For an operator who replaces the data: moves it to retired-<n>/, and forgets its cluster. Returns that folder, or "" if there was no data.
+/// The caller must repeat it after a crash.
+Result<std::string> retire_data(storage::FileSystem& fs, const std::string& data_dir);
+
 /// Where the member belongs whose data was put aside, if it has no new identity yet.
 Result<std::optional<pb::WayBack>> way_back(storage::FileSystem& fs, const std::string& data_dir, const char* file = "way-back");
 /// It has one now, durably.

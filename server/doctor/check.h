@@ -87,6 +87,7 @@ std::string check_descriptors(Check& check);
 std::string check_memory(Check& check);
 std::string check_disk(Check& check);
 std::string check_file_system(Check& check);
+std::string check_marker(Check& check);
 std::string check_quota(Check& check);
 std::string check_limits(Check& check);
 /// Adds the limits that check_limits() warns about.

@@ -182,6 +182,9 @@ constexpr std::pair<const char*, std::string (*)(Check&)> kDoctorChecks[] = {
     // Warning: A member refuses writes, or lets them wait for over a second. It names the busiest writer.
     // Note: It has done so in the last five minutes.
     {"load", check_load},
+    // Checks: Each data directory has the marker that stops an etcd which starts there by accident.
+    // Note: A directory lacks it, as those of earlier releases do.
+    {"marker", check_marker},
 };
 
 // Checks: With `--wanted-size-file`, the cluster has the size that the files ask for.

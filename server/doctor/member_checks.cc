@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <set>
 
+#include "raft/base/cluster_version.h"
 #include "server/doctor/check.h"
 #include "server/protocol/memory_plan.h"
 
@@ -164,6 +165,21 @@ std::string check_file_system(Check& check) {
                 "Put --data-dir on a volume.");
   }
   return fmt::format("The data is on {}.", fmt::join(types, " and "));
+}
+
+std::string check_marker(Check& check) {
+  bool are_all_marked = true;
+  for (const Examined* member : check.reporters()) {
+    const Report& report = member->report();
+    are_all_marked &= report.has_marker();
+    if (!report.has_marker() && report.compat().empty() &&
+        report.cluster_version() >= static_cast<uint32_t>(since::kEtcdMarker))
+      check.add(v1::Finding::NOTE, *member,
+                report.data_dir() + " has no marker, so an etcd that starts there serves old data or none.",
+                "Run `rallypoint mark-directory` on that machine, with the member's --data-dir.");
+  }
+  return are_all_marked ? "etcd can't start on the data directories."
+                        : "With --compat or an older cluster version, members write no marker.";
 }
 
 std::string quota_remedy(const Report& report) {

@@ -118,6 +118,7 @@ void report_data_directory(const std::string& given, v1::MemberReport& report) {
   const std::string path = std::filesystem::canonical(given, error);
   report.set_data_dir(printable_text(error ? given : path));
   if (error) return report.set_problem("its data directory " + report.data_dir() + " is not accessible");
+  report.set_has_marker(std::filesystem::is_directory(path + "/member/snap/db", error));
   const FilesView files = look_at_disk(path);
   report.set_disk_bytes(files.disk_bytes);
   report.set_disk_free_bytes(files.disk_free_bytes);

@@ -73,6 +73,7 @@ Enrollment::Enrollment(const Options& options, Inputs inputs, Instant now)
       self_(listed_as(options.name, options.initial_advertise_peer_urls)),
       token_(options.initial_cluster_token) {
   if (inputs_.way_back) known_ = inputs_.way_back->info();
+  if (inputs_.etcd) add_hashes_for(etcd_offer_ = *inputs_.etcd);
   if (options.initial_cluster.size() <= 1 && !options.join.empty()) {
     for (const Url& url : options.join) listed_.push_back(listed_as("", {url}));
     return;
@@ -91,6 +92,12 @@ Enrollment::Enrollment(const Options& options, Inputs inputs, Instant now)
   if (const auto own = std::ranges::find(listed_, options.name, &Listed::name); own != listed_.end())
     self_ = *own;
   if (inputs_.restored && RALLY_SERVER_BUG(kRestoredFoundsAlone)) listed_ = {self_};
+  if (inputs_.restored) take_recorded_list(inputs_.restored->founders());
+  if (inputs_.etcd) take_recorded_list(inputs_.etcd->voters());
+  recorded_.applied = etcd_offer_.applied();
+  // An import needs the data of a majority.
+  recorded_.is_needed = inputs_.restored ? inputs_.restored->etcd_members().are_founders()
+                                         : 2 * listed_.size() <= recorded_.members.size();
 }
 
 void Enrollment::add_caller(const std::string& url) {
@@ -114,11 +121,13 @@ std::vector<std::string> Enrollment::urls_to_ask() const {
   }
   for (const Listed& member : listed_)
     if (member.name() != self_.name()) add(member);
+  std::ranges::for_each(recorded_.members, add);
   if (!urls.empty()) add(self_);
   return {urls.begin(), urls.end()};
 }
 
 Enrollment::List Enrollment::founders() const {
+  if (uses_recorded_list()) return recorded_.members;
   const bool is_size_unknown = wanted_ == 0 && !options_.wanted_size_file.empty();
   const bool only_joins =
       is_size_unknown || (listed_.front().name().empty() && wanted_ == 0 && !inputs_.restored);
@@ -166,13 +175,13 @@ bool Enrollment::may_found_empty() const {
 
 bool Enrollment::may_found_anew() const {
   const bool is_beside_etcd =
-      inputs_.etcd || (!inputs_.imported_folder.empty() && options_.restore_from.empty());
+      inputs_.etcd || (!inputs_.lost_data_advice.empty() && options_.restore_from.empty());
   return options_.initial_cluster_is_new && !inputs_.way_back && !inputs_.restored && !is_cluster_possible_ &&
          !is_beside_etcd;
 }
 
 bool Enrollment::agrees_to_import() const {
-  return !inputs_.way_back && !inputs_.restored && !is_cluster_possible_ && inputs_.imported_folder.empty();
+  return !inputs_.way_back && !inputs_.restored && !is_cluster_possible_ && inputs_.lost_data_advice.empty();
 }
 
 pb::ClusterAnswer::Plan Enrollment::plan() const {
@@ -189,13 +198,15 @@ pb::ClusterAnswer::Plan Enrollment::plan() const {
     plan.set_chosen_file(choice_->file);
   }
   plan.set_goes_on_alone(goes_on_alone_);
-  if (inputs_.etcd) *plan.mutable_etcd() = *inputs_.etcd;
+  if (inputs_.etcd) *plan.mutable_etcd() = etcd_offer_;
+  if (uses_recorded_list()) plan.mutable_given_founders()->Assign(listed_.begin(), listed_.end());
   plan.set_agrees_to_import(agrees_to_import());
-  plan.set_has_imported(!inputs_.imported_folder.empty());
+  plan.set_has_imported(!inputs_.lost_data_advice.empty());
   return plan;
 }
 
 std::optional<uint64_t> Enrollment::cluster_to_ask() const {
+  if (is_awaited_) return offering_.cluster_id();
   if (!options_.asks_to_join()) return std::nullopt;
   if (!inputs_.restored && !inputs_.hold) return 0;
   // Any other cluster would add a member that never comes.
@@ -240,8 +251,9 @@ Decision Enrollment::decide(const Survey& survey, Instant now) {
                             ", which is this member's peer URL; give this one its own --listen-peer-urls and "
                             "--initial-advertise-peer-urls");
   learn(survey, now);
+  learn_from_offers(survey);
   offering_.Clear();
-  lacks_founders_ = false;
+  is_awaited_ = lacks_founders_ = false;
   if (is_cluster_possible_) choice_.reset();
   if (inputs_.hold && inputs_.hold->may_vote_again(survey)) return {Decision::Kind::kVoteAgain};
   Answers clusters = clusters_in(survey);
@@ -252,7 +264,7 @@ Decision Enrollment::decide(const Survey& survey, Instant now) {
     return Decision::wait(inputs_.hold->advice(survey));
   if (std::optional<Decision> followed = follow_founder(survey)) return std::move(*followed);
   if (inputs_.etcd && is_founder() && agrees_to_import()) return found(survey, now);
-  if (std::optional<Decision> waiting = wait_for_import(survey)) return std::move(*waiting);
+  if (std::optional<Decision> waiting = wait_for_import(survey, now)) return std::move(*waiting);
   const pb::ClusterAnswer::Plan* const chooser = chosen_by(survey);
   if (chooser != nullptr && may_found_anew()) return {Decision::Kind::kRestore, chooser->chosen_file()};
   if (inputs_.restored || (is_founder() && may_found_anew())) return found(survey, now);
@@ -325,7 +337,8 @@ Decision Enrollment::join(Answers left, const Survey& survey, Instant now) {
 
 Decision Enrollment::stay_outside(const pb::ClusterAnswer& cluster, Instant now) {
   const bool is_leader = cluster.leader() == cluster.self().id() && cluster.leader() != 0;
-  if (options_.asks_to_join()) {
+  is_awaited_ = inputs_.etcd && is_awaited_after_import(self_, cluster.info(), inputs_.unix_time);
+  if (options_.asks_to_join() || is_awaited_) {
     const std::string prefix = "this member asks to join cluster " + id_text(cluster.cluster_id());
     for (const pb::ClusterAnswer::Refusal& refusal : cluster.refusals())
       if (refusal.process() == inputs_.process) return Decision::wait(prefix + ", but " + refusal.text());
@@ -334,6 +347,11 @@ Decision Enrollment::stay_outside(const pb::ClusterAnswer& cluster, Instant now)
                           ", but its leader does not answer or runs an older release; its members are " +
                           members_in_words(cluster.info().members()));
   }
+  if (inputs_.etcd && cluster.info().members_size() == 1 && cluster.info().origins().empty())
+    return wait_because(
+        describe(cluster.self()) +
+        " has founded a cluster without the data of etcd. It gives that up unless a client has written to "
+        "it. Otherwise stop it, move its data directory away, and start it again");
   const std::string members = "the cluster has " + std::to_string(cluster.info().members_size()) +
                               " members: " + members_in_words(cluster.info().members());
   std::string text = "error validating peerURLs: no member has this node's peer URLs " +
@@ -363,16 +381,7 @@ Decision Enrollment::wait_for_cluster(const Survey& survey, Instant now) const {
   if (inputs_.hold && !options_.asks_to_join() && options_.initial_cluster_is_new)
     return waited(now) < kWaitForNewerList ? Decision::wait(inputs_.hold->way.reason())
                                            : Decision::refuse(inputs_.hold->way.reason());
-  const std::string after_import = inputs_.imported_folder.empty()
-                                       ? ""
-                                       : inputs_.imported_folder +
-                                             " was imported before, and the data that has replaced it is "
-                                             "gone, so this member only joins a "
-                                             "running cluster. If none is left, restore a backup. To return "
-                                             "to the older data of that folder, "
-                                             "move all but member/ out of " +
-                                             options_.data_dir +
-                                             " on all members, and start them with --import-etcd-data";
+  const std::string& after_import = inputs_.lost_data_advice;
   if (urls_to_ask().empty()) {
     std::string text =
         !after_import.empty()

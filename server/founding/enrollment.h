@@ -19,19 +19,26 @@
 // agree, the one with the newest data imports it (server/founding/etcd_choice.h), and then founds as above.
 // --initial-cluster-state does not count, because etcd's users change it after the first start.
 //
+// The members of a cluster that has grown have different lists in --initial-cluster. So the list in the data,
+// etcd's or that of a restore, replaces a list that cannot work. Members of etcd that are no founders may
+// join for a while.
+//
 // It is pure, apart from Inputs::same_port.
 #pragma once
 
 #include <deque>
 #include <functional>
 #include <map>
+#include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
 #include "server/config/options.h"
 #include "server/founding/hold.h"
 #include "server/founding/survey.h"
+#include "storage/etcd_files/etcd_hashes.h"
 
 namespace rallypoint::server {
 
@@ -54,7 +61,9 @@ class Enrollment {
     std::optional<pb::WayBack> way_back = {};
     std::optional<Hold> hold = {};  ///< If it is set, so is `way_back`.
     std::optional<pb::EtcdOffer> etcd = {};
-    std::string imported_folder = {};  ///< of etcd, if data that has replaced it is gone
+    std::shared_ptr<const storage::EtcdHashes> etcd_hashes = nullptr;
+    std::string lost_data_advice = {};  ///< if data that has replaced etcd's is gone
+    int64_t unix_time = 0;              ///< in seconds, at the construction
     /// Compares a name with an address, or with another name.
     std::function<bool(const std::string& url, const std::string& other)> same_port;
   };
@@ -66,13 +75,14 @@ class Enrollment {
     static Decision refuse(std::string text) { return {Kind::kRefuse, std::move(text)}; }
 
     Kind kind = Kind::kWait;
-    std::string text = {};  ///< why it waits or refuses, or the file to restore
+    std::string text = {};  ///< why it waits or refuses, the file to restore, or an importer's warning
     uint64_t cluster_id = 0;
     NodeId member = {};
-    raft::Membership membership = {};  ///< with which the log begins; one that joins knows no voters
-    std::string token_secret = {};     ///< if it follows the founder of a restored cluster
-    bool may_be_last_copy = false;     ///< of the held data, if it joins
-    Reason reason = Reason::kNone;     ///< why it waits
+    raft::Membership membership = {};      ///< with which the log begins; one that joins knows no voters
+    std::string token_secret = {};         ///< if it follows the founder of a restored cluster
+    bool may_be_last_copy = false;         ///< of the held data, if it joins
+    Reason reason = Reason::kNone;         ///< why it waits
+    pb::Identity::Restored imported = {};  ///< the founders and etcd's members, if it imports
   };
 
   /// `options` must outlive this object.
@@ -128,6 +138,13 @@ class Enrollment {
   [[nodiscard]] Decision wait_for_cluster(const Survey& survey, Instant now) const;
 
   // Founding (enrollment_founding.cc)
+  static Decision wait_because(const std::string& cause, Reason reason = Reason::kNone) {
+    return Decision::wait("the first start waits, because " + cause, reason);
+  }
+  /// Such a wait is normal, and ends by itself when all founders run.
+  static Decision await_founders(const std::string& how_long) {
+    return Decision::wait("the first start waits" + how_long, Reason::kAwaitsFounders);
+  }
   [[nodiscard]] std::optional<Decision> follow_founder(const Survey& survey) const;
   /// The plan of the founder that has chosen this process, or null.
   [[nodiscard]] const pb::ClusterAnswer::Plan* chosen_by(const Survey& survey) const;
@@ -139,17 +156,40 @@ class Enrollment {
   /// Nothing if no process has data to begin with.
   std::optional<Decision> choose_data(const Survey& survey, const Agreed& agreed, Instant now);
   Decision choose_restorer(const Answers& waiting, const Agreed& agreed);
-  [[nodiscard]] Decision choose_importer(const Survey& survey, const List& founders, Instant now) const;
-  /// Nothing unless data of etcd keeps this process from founding.
-  [[nodiscard]] std::optional<Decision> wait_for_import(const Survey& survey) const;
   [[nodiscard]] Decision first_membership(const Agreed& agreed, const List& absent) const;
   [[nodiscard]] uint64_t id_by_older_releases() const;
+  [[nodiscard]] bool is_same_list(const List& ours,
+                                  const google::protobuf::RepeatedPtrField<Listed>& theirs) const;
+
+  // Importing (enrollment_import.cc)
+  void take_recorded_list(const google::protobuf::RepeatedPtrField<Listed>& members);
+  void learn_from_offers(const Survey& survey);
+  [[nodiscard]] bool uses_recorded_list() const;
+  /// Adds this process's hashes at the revisions of that offer.
+  void add_hashes_for(const pb::EtcdOffer& other);
+  /// True if that founder only waits to be told its place, whatever its list is.
+  [[nodiscard]] bool follows_import(const pb::ClusterAnswer& founder) const;
+  [[nodiscard]] Decision choose_importer(const Survey& survey, const List& founders, Instant now) const;
+  /// Nothing unless data of etcd keeps this process from founding.
+  [[nodiscard]] std::optional<Decision> wait_for_import(const Survey& survey, Instant now) const;
+
+  /// The members that the data names. It is empty unless that has this process at its present URL.
+  struct RecordedList {
+    List members;
+    uint64_t applied = 0;    ///< of the offer that it comes from
+    bool is_needed = false;  ///< It stays, so that no two founders import with different lists.
+    std::set<std::string>
+        dissenters;  ///< listed members whose options had another list when they last answered
+  };
 
   const Options& options_;
   const Inputs inputs_;
   const Instant began_;
   Listed self_;
   List listed_;  ///< the possible founders, in the order of the options
+  RecordedList recorded_;
+  pb::EtcdOffer etcd_offer_;  ///< with its hashes
+  bool is_awaited_ = false;   ///< by `offering_`
   std::string token_;
   unsigned wanted_ = 0;
   std::vector<pb::BackupOffer> offers_;

@@ -1,4 +1,4 @@
-// The part of Enrollment that founds a cluster, empty, from restored data or from etcd's.
+// The part of Enrollment that founds a cluster, empty or from restored data.
 #include <algorithm>
 #include <set>
 #include <utility>
@@ -8,7 +8,6 @@
 #include "server/coordination/cluster_info.h"
 #include "server/founding/backup_choice.h"
 #include "server/founding/enrollment.h"
-#include "server/founding/etcd_choice.h"
 
 namespace rallypoint::server {
 namespace {
@@ -18,7 +17,6 @@ using Decision = Enrollment::Decision;
 
 /// A founder is silent for a moment while it makes its log, and must not be left out for that.
 constexpr Duration kFounderGoneAfter = Duration::seconds(10);
-constexpr const char* kFirstStartWaits = "the first start waits";
 
 /// All vote, and the first election binds their directories.
 raft::Membership unbound_voters(pb::ClusterInfo info) {
@@ -28,15 +26,6 @@ raft::Membership unbound_voters(pb::ClusterInfo info) {
   for (const auto& member : info.members()) raft::put_in(membership.voters, {NodeId(member.id()), {}});
   membership.context = encode(info);
   return membership;
-}
-
-Decision wait_because(const std::string& cause, Reason reason = Reason::kNone) {
-  return Decision::wait(kFirstStartWaits + (", because " + cause), reason);
-}
-
-/// Such a wait is normal, and ends by itself when all founders run.
-Decision await_founders(const std::string& how_long) {
-  return Decision::wait(kFirstStartWaits + how_long, Reason::kAwaitsFounders);
 }
 
 bool has_restored(const ClusterAnswer* answer) {
@@ -106,20 +95,25 @@ std::optional<Decision> Enrollment::follow_founder(const Survey& survey) const {
   return std::nullopt;
 }
 
-std::string Enrollment::objection_of(const Listed& founder, const ClusterAnswer& answer,
-                                     const List& founders) const {
-  const std::string name = describe(founder);
-  if (answer.stage() != ClusterAnswer::WAITING)
-    return name + " founds a cluster with another --initial-cluster or --initial-cluster-token";
-  if (!founder.name().empty() && founder.name() != answer.self().name())
-    return "the member at " + founder.peer_urls(0) + " is named " + answer.self().name() + ", not " + name;
-  const auto& theirs = answer.plan().founders();
+bool Enrollment::is_same_list(const List& ours,
+                              const google::protobuf::RepeatedPtrField<Listed>& theirs) const {
   const auto is_theirs = [&](const Listed& one) {
     return std::ranges::any_of(
                theirs, [&](const Listed& any) { return share_a_url(any.peer_urls(), one.peer_urls()); }) ||
            std::ranges::any_of(theirs, [&](const Listed& any) { return is_same_member(any, one); });
   };
-  if (static_cast<size_t>(theirs.size()) != founders.size() || !std::ranges::all_of(founders, is_theirs))
+  return static_cast<size_t>(theirs.size()) == ours.size() && std::ranges::all_of(ours, is_theirs);
+}
+
+std::string Enrollment::objection_of(const Listed& founder, const ClusterAnswer& answer,
+                                     const List& founders) const {
+  const std::string name = describe(founder);
+  if (answer.stage() != ClusterAnswer::WAITING)
+    return name + " founds a cluster with another --initial-cluster or --initial-cluster-token";
+  if (!uses_recorded_list() && !founder.name().empty() && founder.name() != answer.self().name())
+    return "the member at " + founder.peer_urls(0) + " is named " + answer.self().name() + ", not " + name;
+  const auto& theirs = answer.plan().founders();
+  if (!is_same_list(founders, theirs) && !follows_import(answer))
     return name + " would found the cluster with other members (" + members_in_words(theirs) +
            "); give all the same list and wanted size";
   if (inputs_.restored) {
@@ -193,7 +187,7 @@ Decision Enrollment::found(const Survey& survey, Instant now) {
     if (answer->stage() != ClusterAnswer::WAITING && inputs_.restored)
       return wait_because(describe(list[i]) + " is a member of cluster " + id_text(answer->cluster_id()) +
                               "; stop it and restore the same file there, or empty " + options_.data_dir +
-                              " to join that cluster",
+                              " to join that cluster. All founders need the same --initial-cluster",
                           Reason::kRestoreConflict);
     if (const std::string objection = objection_of(list[i], *answer, list); !objection.empty())
       return wait_because(objection);
@@ -205,13 +199,18 @@ Decision Enrollment::found(const Survey& survey, Instant now) {
       return wait_because("two founders are named " + answer->self().name() + "; give each its own --name");
   }
   const std::string prefix = list.front().name().empty() ? " until all founders of --join run"
+                             : uses_recorded_list()      ? " until all members run that its data names"
                                                          : " until all members of --initial-cluster run";
   lacks_founders_ = !missing.empty() || !absent.empty();
   if (!missing.empty() && !RALLY_SERVER_BUG(kFoundsWithoutPeers))
     return await_founders(
         prefix + ", or one answers that has the data; no answer from " + list_in_words(missing) +
         (inputs_.restored ? ". To go on alone, without them, run 'rallypoint recover' here" : "") +
-        (inputs_.etcd ? ". Members of etcd can't answer, so replace etcd on all of them" : ""));
+        (inputs_.etcd ? ". Members of etcd can't answer, so replace etcd on all of them" : "") +
+        (inputs_.etcd && uses_recorded_list()
+             ? ". If a minority is gone for good, give the others one --initial-cluster without it. If more "
+               "are gone, restore member/snap/db with 'rallypoint snapshot restore'"
+             : ""));
   if (!own && chosen_by(survey) == nullptr && (absent.empty() || !goes_on_alone_))
     return wait_because("this directory was restored, but the founders " +
                         members_in_words({list.begin(), list.end()}) +
@@ -299,50 +298,6 @@ Decision Enrollment::choose_restorer(const Answers& waiting, const Agreed& agree
   return first == waiting.end() ? wait_because("no member has a backup") : choose(**first, {});
 }
 
-Decision Enrollment::choose_importer(const Survey& survey, const List& founders, Instant now) const {
-  if (waited(now) < kWaitForCallers) return await_founders(" a moment for members of an earlier cluster");
-  std::vector<OfferedEtcdData> offers = {{self_.name(), &*inputs_.etcd}};
-  for (const Listed& founder : founders)
-    if (const ClusterAnswer* answer = answer_of(founder, survey);
-        answer != nullptr && answer->process() != inputs_.process && answer->plan().has_etcd())
-      offers.push_back({answer->self().name(), &answer->plan().etcd()});
-  bool has_backup = !offers_.empty();
-  for (const PeerAnswer& one : survey) {
-    if (has_restored(&one.answer))
-      return wait_because(
-          one.answer.self().name() +
-          " has restored a backup. To use it, restore it on a founder; otherwise stop that member");
-    has_backup |= !one.answer.plan().offers().empty() ||
-                  one.answer.plan().backup() == ClusterAnswer::Plan::EXISTING_FILE;
-  }
-  const Result<OfferedEtcdData> best =
-      has_backup
-          ? Status::failed_precondition(
-                "there is both data of etcd and a backup of --restore-from. To import the first, remove that "
-                "option from all members. To restore the second, move etcd's folder member/ away on all")
-          : choose_etcd_data(std::move(offers));
-  // If one of several ended, the others could only say that it is silent.
-  if (!best.is_ok())
-    return founders.size() == 1 ? Decision::refuse(best.status().message())
-                                : wait_because(best.status().message());
-  if (best->by == self_.name()) return {Decision::Kind::kImport};
-  return await_founders(" until " + best->by + " has imported the data of etcd");
-}
-
-std::optional<Decision> Enrollment::wait_for_import(const Survey& survey) const {
-  if (!agrees_to_import()) return std::nullopt;
-  if (inputs_.etcd)
-    return Decision::wait(
-        "this member has data of etcd, but is not among the founders, so it waits for a running cluster that "
-        "it "
-        "can join. To import its data, give all members an --initial-cluster that names it");
-  for (const PeerAnswer& one : survey)
-    if (one.answer.plan().has_etcd())
-      return await_founders(" until the data of etcd at " + one.answer.self().name() +
-                            " is imported; the /readyz of that member says why it waits");
-  return std::nullopt;
-}
-
 Decision Enrollment::first_membership(const Agreed& agreed, const List& absent) const {
   std::vector<std::pair<Listed, DirectoryId>> founders;
   for (const auto& [name, founder] : agreed) founders.push_back(founder);
@@ -355,6 +310,8 @@ Decision Enrollment::first_membership(const Agreed& agreed, const List& absent) 
   if (inputs_.restored) {
     *info.mutable_origins() = inputs_.restored->origins();
     info.set_restored_hash(inputs_.restored->hash());
+    if (inputs_.restored->has_etcd_members()) *info.mutable_etcd_members() = inputs_.restored->etcd_members();
+    if (uses_recorded_list()) info.mutable_etcd_members()->set_are_founders(true);
   }
   raft::Membership membership = unbound_voters(std::move(info));
   for (const auto& [founder, directory] : founders) {

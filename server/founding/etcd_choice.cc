@@ -4,6 +4,8 @@
 #include <utility>
 
 #include "raft/base/cluster_id.h"
+#include "server/coordination/cluster_info.h"
+#include "server/founding/etcd_damage.h"
 #include "server/founding/survey.h"
 
 namespace rallypoint::server {
@@ -85,16 +87,36 @@ Status check_no_v2_keys(const EtcdOffers& offers, const OfferedEtcdData& best) {
                                      restore_in_spite(best));
 }
 
+Status ask_for_trusted_data(const std::string& cause) {
+  return Status::failed_precondition(
+      cause +
+      ". Choose the member whose data you trust, and run `rallypoint snapshot restore "
+      "DATA-DIR/member/snap/db --data-dir NEW` there. Then start all members with --data-dir NEW, the same "
+      "--initial-cluster, and without --import-etcd-data");
+}
+
 }  // namespace
 
-Result<OfferedEtcdData> choose_etcd_data(std::vector<OfferedEtcdData> offers) {
+Result<EtcdChoice> choose_etcd_data(std::vector<OfferedEtcdData> offers) {
   std::ranges::sort(offers, {}, &OfferedEtcdData::by);
+  const auto damaged = find_damaged_etcd_data(offers);
+  if (damaged.status().code() == Code::kUnavailable) return damaged.status();
+  if (!damaged.is_ok()) return ask_for_trusted_data(damaged.status().message());
+  std::string warning;
+  for (const auto& [by, evidence] : *damaged)
+    warning.append(warning.empty() ? "" : "; ")
+        .append("the data of etcd at ")
+        .append(by)
+        .append(" is damaged and is left out: ")
+        .append(evidence);
+  std::erase_if(offers, [&](const OfferedEtcdData& one) { return damaged->contains(one.by); });
+  if (offers.empty()) return ask_for_trusted_data(warning);
   const OfferedEtcdData& best =
       *std::ranges::max_element(offers, {}, [](const OfferedEtcdData& one) { return one.offer->applied(); });
-  RALLY_RETURN_IF_ERROR(check_one_history(offers, best));
-  RALLY_RETURN_IF_ERROR(check_has_confirmed_writes(offers, best));
-  RALLY_RETURN_IF_ERROR(check_no_v2_keys(offers, best));
-  return best;
+  for (const auto check : {check_one_history, check_has_confirmed_writes, check_no_v2_keys})
+    if (const Status status = check(offers, best); !status.is_ok())
+      return warning.empty() ? status : Status(status.code(), warning + ". Without it, " + status.message());
+  return EtcdChoice{best.by, warning};
 }
 
 pb::Origin origin_of(const pb::EtcdOffer& offer) {
@@ -106,13 +128,24 @@ pb::Origin origin_of(const pb::EtcdOffer& offer) {
 
 Status check_not_newer_than_import(const pb::EtcdOffer& offer, const pb::ClusterInfo& cluster) {
   const auto origin = std::ranges::find(cluster.origins(), offer.cluster_id(), &pb::Origin::cluster_id);
-  if (origin == cluster.origins().end() || offer.applied() <= origin->index()) return Status::ok();
+  // The last members of etcd to stop may hold an election, which adds an entry but no write.
+  if (origin == cluster.origins().end() || offer.last_applied_write() <= origin->index()) return Status::ok();
   return Status::failed_precondition(
       "etcd has run again after the import: the cluster has imported its data up to index " +
       std::to_string(origin->index()) + ", but " + offer.folder() + " is at index " +
       std::to_string(offer.applied()) +
       ". To join the cluster without etcd's later writes, move that folder away. To import again without the "
-      "cluster's writes, stop all members, and move all but member/ out of their data directories");
+      "cluster's writes, stop all members, and run 'rallypoint undo-import' on the others");
+}
+
+bool is_awaited_after_import(const pb::ClusterInfo::Member& process, const pb::ClusterInfo& cluster,
+                             int64_t now_unix_s) {
+  // A member that the operator has removed since must not return.
+  if (!cluster.removed().empty() || now_unix_s > cluster.etcd_members().awaited_until_unix_s()) return false;
+  return std::ranges::any_of(cluster.etcd_members().awaited(), [&](const pb::ClusterInfo::Member& awaited) {
+    return awaited.name() == process.name() && awaited.peer_urls_size() == process.peer_urls_size() &&
+           share_a_url(awaited.peer_urls(), process.peer_urls());
+  });
 }
 
 }  // namespace rallypoint::server

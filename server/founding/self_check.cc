@@ -98,6 +98,28 @@ bool is_orphaned(const pb::ClusterAnswer& own, const Remains& remains, const Sur
          ((own.stage() == pb::ClusterAnswer::JOINING || is_left) && remains.silent.empty());
 }
 
+bool has_nothing_to_defend(const pb::ClusterAnswer& own) {
+  const pb::ClusterInfo& info = own.info();
+  return own.is_unused() && info.members_size() == 1 && info.removed().empty() &&
+         info.restored_hash().empty() && info.predecessors().empty() && own.first_membership().empty();
+}
+
+bool claims_member(const pb::ClusterAnswer& other, const pb::ClusterAnswer& own) {
+  const auto is_it = [&](const pb::ClusterInfo::Member& listed) {
+    return listed.id() != other.self().id() && share_a_url(listed.peer_urls(), own.self().peer_urls());
+  };
+  return has_data(other) && other.cluster_id() != own.cluster_id() &&
+         std::ranges::count(own.kept_beside(), other.cluster_id()) == 0 &&
+         std::ranges::any_of(other.info().members(), is_it);
+}
+
+bool awaits_member_for_import(const pb::ClusterAnswer& other, const pb::ClusterAnswer& own) {
+  return other.plan().has_etcd() &&
+         std::ranges::any_of(other.plan().founders(), [&](const pb::ClusterInfo::Member& founder) {
+           return share_a_url(founder.peer_urls(), own.self().peer_urls());
+         });
+}
+
 }  // namespace
 
 Finding check_self(const pb::ClusterAnswer& own, bool has_seen_leader, const Survey& survey) {
@@ -112,6 +134,18 @@ Finding check_self(const pb::ClusterAnswer& own, bool has_seen_leader, const Sur
         was_removed(one.answer.info(), NodeId(own.self().id())))
       return {Kind::kRemoved,
               (one.answer.has_self() ? describe(one.answer.self()) : one.url) + " reported the removal"};
+  for (const PeerAnswer& one : survey)
+    if (has_nothing_to_defend(own) && claims_member(one.answer, own))
+      return {Kind::kClaimed,
+              "this member has founded an empty cluster, but " + cluster_in_words(one.answer) +
+                  " lists it, so it has probably lost its data. It stops serving, and joins that cluster "
+                  "when it has a leader. To go on with the empty cluster instead, run 'rallypoint revive'",
+              &one.answer};
+  for (const PeerAnswer& one : survey)
+    if (has_nothing_to_defend(own) && awaits_member_for_import(one.answer, own))
+      return {Kind::kPremature, "this member gives up its empty cluster, because " +
+                                    describe(one.answer.self()) +
+                                    " has data of etcd and lists it as a founder"};
 
   Survey with_self = {{{}, Status::ok(), own}};
   with_self.insert(with_self.end(), survey.begin(), survey.end());

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "raft/base/cluster_id.h"
+#include "raft/base/cluster_version.h"
 #include "raft/base/url_text.h"
 #include "server/coordination/cluster_info.h"
 
@@ -277,6 +278,10 @@ std::string Remains::advice() const {
             : moved.empty() ? ". The quorum is lost"
                             : ". To register the new URLs";
   return text + ", run 'rallypoint recover' on " + describe(survivors.front().member);
+}
+
+bool predates_marker(const PeerAnswer& one) {
+  return one.status.is_ok() && one.answer.newest_version() < static_cast<uint32_t>(since::kEtcdMarker);
 }
 
 }  // namespace rallypoint::server

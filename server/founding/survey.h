@@ -107,4 +107,8 @@ struct Remains {
 /// `known` names the members. The survey must contain the asking process if that is one of them.
 Remains find_remains(const pb::ClusterAnswer& known, const Survey& survey);
 
+/// True if the process runs a release that takes the marker for a folder of etcd
+/// (server/migration/etcd_marker.h).
+bool predates_marker(const PeerAnswer& one);
+
 }  // namespace rallypoint::server

@@ -1,17 +1,15 @@
 #include "server/migration/etcd_folder.h"
 
-#include <unistd.h>
-
 #include <algorithm>
-#include <cerrno>
 #include <filesystem>
 #include <string_view>
 #include <utility>
 
+#include "server/directory/data_directory.h"
 #include "server/directory/identity.h"
 #include "server/migration/etcd_import.h"
-#include "server/migration/etcd_offer.h"
 #include "server/system/checked_file.h"
+#include "server/system/mounts.h"
 #include "storage/backup/etcd_schema.h"
 #include "storage/snapshot/etcd_database.h"
 
@@ -35,37 +33,6 @@ ImportRecord read_import_record(storage::FileSystem& fs, const std::string& data
           text->substr(text->find(' ') + 1)};
 }
 
-/// `member` is what etcd calls so: a directory with its snap/ and wal/. One that can't be read may be such.
-bool may_be_etcds_member(storage::FileSystem& fs, const std::string& member) {
-  return std::ranges::any_of(std::initializer_list<const char*>{"/snap", "/wal"}, [&](const char* part) {
-    const Result<bool> exists = fs.exists(member + part);
-    return !exists.is_ok() || *exists;
-  });
-}
-
-bool lacks_etcds_database(storage::FileSystem& fs, const std::string& member) {
-  const Result<bool> exists = fs.exists(member + "/snap/db");
-  return exists.is_ok() && !*exists;
-}
-
-/// etcd makes its files for its own user only, and its image runs as root.
-Status check_rights_to_read(const std::string& member) {
-  std::vector<std::string> paths = {member + "/snap/db", member + "/snap", member + "/wal"};
-  for (const char* part : {"/snap", "/wal"}) {
-    std::error_code error;
-    for (std::filesystem::directory_iterator it(member + part, error), end; !error && it != end;
-         it.increment(error))
-      if (it->path().extension() == ".wal" || it->path().extension() == ".snap") paths.push_back(it->path());
-  }
-  const auto denied = std::ranges::find_if(
-      paths, [](const std::string& path) { return ::access(path.c_str(), R_OK) != 0 && errno == EACCES; });
-  if (denied == paths.end()) return Status::ok();
-  const std::string user = std::to_string(::geteuid());
-  return Status::failed_precondition(member + " holds data of etcd, but the user " + user + " can't read " +
-                                     *denied + ". Run this member as the user of etcd, or run `chown -R " +
-                                     user + " " + member + "`");
-}
-
 Status etcd_found(storage::FileSystem& fs, const std::string& member, const std::string& how_to_start) {
   const std::string database = member + "/snap/db";
   const std::string advice = lacks_etcds_database(fs, member)
@@ -80,6 +47,9 @@ Status etcd_found(storage::FileSystem& fs, const std::string& member, const std:
 Status check_is_not_etcds_member(storage::FileSystem& fs, const std::string& data_dir) {
   const Result<bool> exists = fs.exists(data_dir + "/snap/db");
   if (!exists.is_ok() || !*exists) return exists.status();
+  if (is_etcd_marker(fs, data_dir))
+    return Status::failed_precondition(
+        data_dir + " lies in the data directory of a member; give that one as --data-dir");
   return etcd_found(fs, data_dir, "--import-etcd-data and the --data-dir of etcd, which contains member/");
 }
 
@@ -91,11 +61,6 @@ Status etcd_ran_again(const std::string& member, const std::string& data_dir) {
                                      "etcd, stop all members, move all but "
                                      "member/ out of " +
                                      data_dir + " on each, and start them with --import-etcd-data");
-}
-
-bool is_known_to_exist(storage::FileSystem& fs, const std::string& path) {
-  const Result<bool> exists = fs.exists(path);
-  return exists.is_ok() && *exists;
 }
 
 std::filesystem::path normal_data_dir(const Options& options) {
@@ -122,11 +87,57 @@ Status check_no_etcd_data_nearby(const Options& options, storage::FileSystem& fs
     if (!names.is_ok()) continue;
     std::ranges::sort(*names);
     for (const std::string& name : *names)
-      if (const std::string other = std::filesystem::path(folder) / name;
-          is_known_to_exist(fs, other + "/member/snap/db"))
+      if (const std::string other = std::filesystem::path(folder) / name; is_known_to_exist(
+              fs, other + (is_etcd_marker(fs, other + "/member") ? kKeptEtcdFolder : "/member/snap/db")))
         return wrong_data_dir(options.data_dir, other);
   }
   return Status::ok();
+}
+
+std::string how_to_import_again(const std::string& member, const std::string& data_dir) {
+  return (member.ends_with(kKeptEtcdFolder) ? "run `rallypoint undo-import --data-dir " + data_dir + "`"
+                                            : "move all but member/ out of " + data_dir) +
+         " on all members, and start them with --import-etcd-data";
+}
+
+/// A copy of member/ holds all data of etcd, and none of ours. NAME.etcd has the marker of NAME.rallypoint.
+bool has_stray_marker(const Options& options, storage::FileSystem& fs) {
+  std::filesystem::path directory = normal_data_dir(options);
+  if (!is_etcd_marker(fs, options.data_dir + "/member") ||
+      is_known_to_exist(fs, options.data_dir + "/" + kEtcdMarkerFile))
+    return false;
+  return directory.extension() != ".etcd" ||
+         !is_known_to_exist(fs, directory.replace_extension(".rallypoint"));
+}
+
+Status check_unchanged_since_import(storage::FileSystem& fs, const std::string& data_dir,
+                                    const std::string& member, const ImportRecord& record) {
+  if (const Status rights = check_rights_to_read(member, member + "/wal"); !rights.is_ok())
+    return {rights.code(), rights.message() + ". It was imported, so you can also move it away"};
+  const Result<std::string> fingerprint = fingerprint_of_etcd_folder(fs, member);
+  if (!fingerprint.is_ok())
+    return {fingerprint.status().code(), "can't tell whether etcd has run on " + member +
+                                             " after the import: " + fingerprint.status().message() +
+                                             ". To keep the data of Rallypoint, move that folder away"};
+  return *fingerprint == record.fingerprint ? Status::ok() : etcd_ran_again(member, data_dir);
+}
+
+Result<EtcdFolder> offer_etcd_folder(const Options& options, storage::FileSystem& fs, EtcdFolder folder,
+                                     int64_t now_unix_s) {
+  const std::string log_path = etcd_log_path(options, fs, folder.path);
+  RALLY_RETURN_IF_ERROR(check_rights_to_read(folder.path, log_path));
+  const Result<std::string> fingerprint = fingerprint_of_etcd_folder(fs, folder.path);
+  RALLY_RETURN_IF_ERROR(check_etcd_is_stopped(folder.path + "/snap/db"));
+  auto data =
+      fingerprint.is_ok() ? read_etcd_data(fs, folder.path, log_path, now_unix_s) : fingerprint.status();
+  if (!data.is_ok())
+    return Status(data.status().code(),
+                  "--import-etcd-data can't use " + folder.path + ": " + data.status().message() +
+                      ". If a majority of etcd's members have their data, move this folder away");
+  folder.fingerprint = *fingerprint;
+  folder.data = std::move(*data);
+  folder.use = EtcdFolder::Use::kOffered;
+  return folder;
 }
 
 }  // namespace
@@ -135,15 +146,19 @@ std::string EtcdFolder::note(const Options& options) const {
   if (use == Use::kImported) return path + " was imported before, so it is not used and can be deleted";
   if (use != Use::kIgnored) return {};
   return path + " holds data of etcd, which is not imported, because " + options.data_dir +
-         " has data of Rallypoint. To use that of etcd instead, stop all members, move all but member/ out "
-         "of "
-         "their data directories, and start them with --import-etcd-data";
+         " has data of Rallypoint. To use that of etcd instead, stop all members, " +
+         how_to_import_again(path, options.data_dir);
 }
 
-std::string etcd_folder_path(const Options& options, storage::FileSystem& fs) {
-  const std::string inside = options.data_dir + "/member";
-  const bool is_default = options.data_dir == default_data_dir(options.name);
-  return is_default && !may_be_etcds_member(fs, inside) ? "./" + options.name + ".etcd/member" : inside;
+std::string EtcdFolder::advice_without_data(const Options& options) const {
+  const std::string only_joins =
+      ", so this member only joins a running cluster. If none is left, restore a backup. ";
+  if (use == Use::kStrayMarker)
+    return path + " is only the marker that stops etcd. The data that was beside it is gone" + only_joins +
+           "To begin with an empty cluster, delete that folder";
+  if (use != Use::kImported) return {};
+  return path + " was imported before, and the data that has replaced it is gone" + only_joins +
+         "To return to the older data of that folder, " + how_to_import_again(path, options.data_dir);
 }
 
 Status check_other_default_directory(const Options& options, storage::FileSystem& fs) {
@@ -170,11 +185,14 @@ Result<EtcdFolder> examine_etcd_folder(const Options& options, storage::FileSyst
   const ImportRecord record = read_import_record(fs, dir);
   folder.stage = record.stage;
   if (!may_be_etcds_member(fs, member)) {
+    if (!has_identity && has_stray_marker(options, fs))
+      return EtcdFolder{EtcdFolder::Use::kStrayMarker, dir + "/member", record.stage};
     if (options.import_etcd_data && !has_identity && options.restore_from.empty())
       RALLY_RETURN_IF_ERROR(check_no_etcd_data_nearby(options, fs));
     return folder;
   }
-  if (has_identity && lacks_etcds_database(fs, member)) return folder;
+  if (has_identity && (lacks_etcds_database(fs, member) || is_copy_of_own_restore(fs, dir, member)))
+    return folder;
   if (has_identity && record.stage == ImportStage::kNone) {
     folder.use = EtcdFolder::Use::kIgnored;
     return folder;
@@ -182,42 +200,28 @@ Result<EtcdFolder> examine_etcd_folder(const Options& options, storage::FileSyst
   const bool is_imported = has_identity || record.stage == ImportStage::kDone;
   if (lacks_etcds_database(fs, member) || (!is_imported && !options.import_etcd_data))
     return etcd_found(fs, member, "--import-etcd-data (ETCD_IMPORT_ETCD_DATA=true)");
-  if (const Status rights = check_rights_to_read(member); !rights.is_ok())
-    return Status(rights.code(),
-                  rights.message() + (is_imported ? ". It was imported, so you can also move it away" : ""));
-  const Result<std::string> fingerprint = fingerprint_of_etcd_folder(fs, member);
-  if (fingerprint.is_ok()) folder.fingerprint = *fingerprint;
-  if (is_imported) {
-    if (!fingerprint.is_ok())
-      return Status(fingerprint.status().code(),
-                    "can't tell whether etcd has run on " + member +
-                        " after the import: " + fingerprint.status().message() +
-                        ". To keep the data of Rallypoint, move that folder away");
-    if (*fingerprint != record.fingerprint) return etcd_ran_again(member, dir);
-    folder.use = EtcdFolder::Use::kImported;
-    return folder;
-  }
-  RALLY_RETURN_IF_ERROR(check_etcd_is_stopped(member + "/snap/db"));
-  auto offer = fingerprint.is_ok() ? read_etcd_offer(fs, member, now_unix_s, folder.first_v2_keys)
-                                   : fingerprint.status();
-  if (!offer.is_ok())
-    return Status(offer.status().code(),
-                  "--import-etcd-data can't use " + member + ": " + offer.status().message() +
-                      ". If a majority of etcd's members have their data, move this folder away");
-  folder.offer = std::move(*offer);
-  folder.use = EtcdFolder::Use::kOffered;
+  if (!is_imported) return offer_etcd_folder(options, fs, std::move(folder), now_unix_s);
+  // etcd does not run on the folder that was kept, and its damage must not stop a member.
+  if (!member.ends_with(kKeptEtcdFolder))
+    RALLY_RETURN_IF_ERROR(check_unchanged_since_import(fs, dir, member, record));
+  folder.fingerprint = record.fingerprint;
+  folder.use = EtcdFolder::Use::kImported;
   return folder;
 }
 
 Status check_no_etcd_data(storage::FileSystem& fs, const std::string& data_dir) {
   const std::string member = data_dir + "/member";
-  if (may_be_etcds_member(fs, member) && stage_of_import(fs, data_dir, member) != ImportStage::kDone)
+  if (may_be_etcds_member(fs, member) && stage_of_import(fs, data_dir, member) != ImportStage::kDone &&
+      !read_restore_note(fs, member))
     return etcd_found(fs, member, "--import-etcd-data");
   return check_is_not_etcds_member(fs, data_dir);
 }
 
 Result<std::string> fingerprint_of_etcd_folder(storage::FileSystem& fs, const std::string& member) {
   const auto database = storage::EtcdDatabase::open(fs, member + "/snap/db");
+  // Our etcdutl also restores backups from before etcd's format.
+  if (const auto note = database.is_ok() ? std::nullopt : read_restore_note(fs, member))
+    return std::to_string(note->directory_id());
   if (!database.is_ok()) return database.status();
   uint64_t sum = 0;
   const auto add = [&](std::string_view key, std::string_view value) {
@@ -240,6 +244,18 @@ Status record_import(storage::FileSystem& fs, const std::string& data_dir, Impor
                      const std::string& fingerprint) {
   const std::string_view word = stage == ImportStage::kBegun ? kImportBegun : kImportDone;
   return write_checked_file(fs, data_dir, kEtcdImportFile, std::string(word) + fingerprint);
+}
+
+Status check_ready_for_new_member(storage::FileSystem& fs, const std::string& data_dir, bool imports) {
+  const bool moves_log = imports && is_etcds_log_in_the_way(fs, data_dir);
+  std::error_code ignored;
+  const std::string log_path = std::filesystem::canonical(data_dir, ignored) / "wal";
+  if (const std::optional<Mount> mount = moves_log ? mount_of(log_path) : std::nullopt;
+      mount && mount->mount_point == log_path)
+    return Status::failed_precondition(log_path +
+                                       " has the log of etcd, and can't be moved aside, because it is a "
+                                       "mount point. Mount it at another path, and give that as --wal-dir");
+  return check_nothing_to_lose(fs, data_dir, moves_log);
 }
 
 }  // namespace rallypoint::server

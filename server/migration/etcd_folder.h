@@ -1,4 +1,4 @@
-// What a start does about the folder member/ that etcd has left. That folder is only read. The file
+// What a start does about the folder that etcd has left (server/migration/etcd_layout.h). The file
 // `etcd-import` in the data directory records which database the member's data has replaced:
 //
 //   (no file) --> begun --(the import writes the identity)--> done
@@ -20,6 +20,8 @@
 #include "raft/base/status.h"
 #include "server/config/options.h"
 #include "server/coordination/cluster_info.pb.h"
+#include "server/migration/etcd_layout.h"
+#include "server/migration/etcd_offer.h"
 #include "storage/fs/file_system.h"
 
 namespace rallypoint::server {
@@ -27,26 +29,27 @@ namespace rallypoint::server {
 enum class ImportStage : uint8_t { kNone, kBegun, kDone };
 
 struct EtcdFolder {
-  enum class Use : uint8_t { kAbsent, kIgnored, kImported, kOffered };
+  enum class Use : uint8_t { kAbsent, kIgnored, kImported, kOffered, kStrayMarker };
   Use use = Use::kAbsent;
   std::string path = {};
   ImportStage stage = ImportStage::kNone;
   std::string fingerprint = {};  ///< of its database, if it is imported or offered
-  pb::EtcdOffer offer = {};
-  std::string first_v2_keys = {};  ///< of an offer; this is clients' text
+  EtcdData data = {};            ///< if it is offered
 
   /// A sentence for the log of a member that has data. It is empty if there is nothing to say.
   [[nodiscard]] std::string note(const Options& options) const;
+  /// For a member without data: why it must not found a cluster, and what to do. It is empty if it may.
+  [[nodiscard]] std::string advice_without_data(const Options& options) const;
 };
 
-/// DATA-DIR/member. Without --data-dir it may also be that of etcd's default directory.
-std::string etcd_folder_path(const Options& options, storage::FileSystem& fs);
 /// For a member without data. An import of NAME.etcd writes into it with --data-dir, and into NAME.rallypoint
 /// without. FailedPrecondition: the other of the two has our data, which a second import would hide.
 Status check_other_default_directory(const Options& options, storage::FileSystem& fs);
 /// Applies the table above, and writes nothing. An error stops the start, and names the remedy.
 Result<EtcdFolder> examine_etcd_folder(const Options& options, storage::FileSystem& fs, bool has_identity,
                                        int64_t now_unix_s);
+/// check_nothing_to_lose(), but the log of etcd may lie in the place of ours if the member `imports`.
+Status check_ready_for_new_member(storage::FileSystem& fs, const std::string& data_dir, bool imports);
 /// For a restore into `data_dir`. FailedPrecondition: it has data of etcd that was not imported.
 Status check_no_etcd_data(storage::FileSystem& fs, const std::string& data_dir);
 

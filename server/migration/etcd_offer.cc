@@ -10,6 +10,7 @@
 
 #include "raft/base/cluster_id.h"
 #include "storage/backup/etcd_schema.h"
+#include "storage/etcd_api/rpc.pb.h"
 #include "storage/etcd_files/etcd_log.h"
 #include "storage/etcd_files/etcd_v2_keys.h"
 #include "storage/snapshot/etcd_database.h"
@@ -20,20 +21,13 @@ namespace {
 constexpr size_t kNamedV2KeysMax = 5;
 constexpr size_t kNamedV2KeyBytesMax = 200;
 
-Result<int64_t> revision_of_etcd(const storage::EtcdDatabase& database) {
-  namespace names = storage::etcd_schema;
-  int64_t revision = 1;
-  const auto see = [&](std::string_view bytes) {
-    if (const auto at = names::parse_revision(bytes)) revision = std::max(revision, at->revision.main);
+Status add_corrupt_members(const storage::EtcdDatabase& database, pb::EtcdOffer& offer) {
+  return database.scan("alarm", [&](std::string_view key, std::string_view /*value*/) {
+    if (etcdserverpb::AlarmMember alarm;
+        alarm.ParseFromString(std::string(key)) && alarm.alarm() == etcdserverpb::CORRUPT)
+      offer.add_corrupt_members(alarm.memberid());
     return Status::ok();
-  };
-  RALLY_RETURN_IF_ERROR(
-      database.scan(names::kKeys, [&](std::string_view key, std::string_view) { return see(key); }));
-  RALLY_RETURN_IF_ERROR(database.scan(names::kMeta, [&](std::string_view key, std::string_view value) {
-    return key == names::kScheduledCompaction || key == names::kFinishedCompaction ? see(value)
-                                                                                   : Status::ok();
-  }));
-  return revision;
+  });
 }
 
 /// The list in the database is not enough: after a restore by etcd 3.4, it has the members of the old
@@ -68,42 +62,45 @@ Status add_etcds_voters(const storage::EtcdDatabase& database, const storage::Et
 
 }  // namespace
 
-Result<pb::EtcdOffer> read_etcd_offer(storage::FileSystem& fs, const std::string& member, int64_t now_unix_s,
-                                      std::string& first_v2_keys) {
+Result<EtcdData> read_etcd_data(storage::FileSystem& fs, const std::string& member,
+                                const std::string& log_path, int64_t now_unix_s) {
   const auto database = storage::EtcdDatabase::open(fs, member + "/snap/db");
   if (!database.is_ok()) return database.status();
   const Result<storage::EtcdSavedIndex> saved = storage::read_saved_index(*database);
   if (!saved.is_ok()) return saved.status();
   const Result<storage::EtcdSnapshot> snapshot = storage::read_etcd_snapshot(fs, member + "/snap");
   if (!snapshot.is_ok()) return snapshot.status();
-  const Result<storage::EtcdLog> log =
-      storage::read_etcd_log(fs, member + "/wal", std::min(saved->index, snapshot->index));
+  const uint64_t unlisted = std::min(saved->index, snapshot->index);
+  const Result<storage::EtcdLog> log = storage::read_etcd_log(fs, log_path, unlisted);
   if (!log.is_ok() && log.status().code() != Code::kNotFound) return log.status();
   if (!log.is_ok() || log->cluster_id == 0)
-    return Status::failed_precondition(member +
-                                       "/wal has no log. If etcd had a --wal-dir, move that folder there. A "
-                                       "link does too, if the folder lies outside the data directory");
-  const Result<int64_t> revision = revision_of_etcd(*database);
-  if (!revision.is_ok()) return revision.status();
+    return Status::failed_precondition(log_path + " has no log. Give the --wal-dir that etcd had");
+  auto hashes = storage::EtcdHashes::read(*database);
+  if (!hashes.is_ok()) return hashes.status();
+  EtcdData data{.hashes = std::make_shared<storage::EtcdHashes>(std::move(*hashes))};
   const auto v2_keys = storage::find_etcd_v2_keys(*snapshot, log->v2_entries, now_unix_s);
   if (!v2_keys.is_ok()) return v2_keys.status();
   for (size_t i = 0; i < std::min(v2_keys->size(), kNamedV2KeysMax); ++i)
-    first_v2_keys.append(i == 0 ? "" : " ").append((*v2_keys)[i], 0, kNamedV2KeyBytesMax);
+    data.first_v2_keys.append(i == 0 ? "" : " ").append((*v2_keys)[i], 0, kNamedV2KeyBytesMax);
 
   const storage::EtcdProgress progress = storage::progress_of_etcd(*log, *saved);
-  pb::EtcdOffer offer;
+  pb::EtcdOffer& offer = data.offer;
   offer.set_folder(member);
   offer.set_cluster_id(log->cluster_id);
   offer.set_member_id(log->member_id);
   offer.set_applied(progress.applied);
-  offer.set_revision(*revision);
+  offer.set_last_applied_write(
+      std::max({progress.last_applied_write, unlisted, std::min(log->snapshot.index, progress.applied)}));
+  offer.set_revision(data.hashes->revision());
+  offer.set_compacted(data.hashes->compacted());
   offer.set_last_write(progress.last_write);
   offer.set_was_killed(progress.was_killed);
   offer.set_last_term(log->last_term);
   offer.set_last_index(log->last_index);
   offer.set_v2_keys(v2_keys->size());
   RALLY_RETURN_IF_ERROR(add_etcds_voters(*database, *snapshot, *log, offer));
-  return offer;
+  RALLY_RETURN_IF_ERROR(add_corrupt_members(*database, offer));
+  return data;
 }
 
 std::optional<pb::ClusterInfo::Member> parse_etcds_member(std::string_view text) {

@@ -3,20 +3,27 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
 
 #include "raft/base/status.h"
 #include "server/coordination/cluster_info.pb.h"
+#include "storage/etcd_files/etcd_hashes.h"
 #include "storage/fs/file_system.h"
 
 namespace rallypoint::server {
 
-/// etcd must not run. `first_v2_keys` gets a few names, which other members must not see.
-/// FailedPrecondition: the folder has no log. DataLoss: a file is damaged.
-Result<pb::EtcdOffer> read_etcd_offer(storage::FileSystem& fs, const std::string& member, int64_t now_unix_s,
-                                      std::string& first_v2_keys);
+struct EtcdData {
+  pb::EtcdOffer offer;  ///< without hashes
+  std::shared_ptr<const storage::EtcdHashes> hashes;
+  std::string first_v2_keys;  ///< This is clients' text, which other members must not see.
+};
+
+/// etcd must not run. FailedPrecondition: `log_path` has no log. DataLoss: a file is damaged.
+Result<EtcdData> read_etcd_data(storage::FileSystem& fs, const std::string& member,
+                                const std::string& log_path, int64_t now_unix_s);
 
 /// Parses etcd's {"name":"a","peerURLs":["http://10.0.0.1:2380"]}. A member that never ran has no name.
 std::optional<pb::ClusterInfo::Member> parse_etcds_member(std::string_view text);

@@ -101,6 +101,7 @@ NodeCallbacks LocalMember::loop_callbacks() {
 
   const MemberReports& reports = environment_.reports;
   callbacks.ready = reports.ready;
+  callbacks.version_changed = reports.version_changed;
   callbacks.removed = reports.removed;
   callbacks.rolled_back = reports.rolled_back;
   callbacks.contradicted = reports.contradicted;

@@ -44,6 +44,8 @@ struct MemberExecutor {
 /// What the process around a member must know. NodeCallbacks explains the functions.
 struct MemberReports {
   std::function<void()> ready = [] {};
+  /// The view shows another cluster version, or a downgrade has begun or ended.
+  std::function<void()> version_changed = [] {};
   std::function<void(const std::string& why)> removed;
   std::function<void()> rolled_back = [] {};
   std::function<void()> contradicted = [] {};

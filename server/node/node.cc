@@ -10,6 +10,7 @@
 #include "raft/base/descriptor_shares.h"
 #include "server/coordination/cluster_info.h"
 #include "server/directory/quarantine.h"
+#include "server/founding/etcd_choice.h"
 #include "server/recovery/restore_check.h"
 #include "server/state/limit_list.h"
 #include "storage/engine/rocks_version.h"
@@ -92,6 +93,8 @@ void log_readiness(const Options& options) {
     for (const Url& url : urls) text += (text.empty() ? "" : ",") + url.to_string();
     return text;
   };
+  // Testcontainers looks for this field of etcd's JSON, so a line of text has it too.
+  log_info("grpc service status changed", {is_log_json() ? LogField("status", "SERVING") : LogField::literal("health", R"({"status":"SERVING"})")});
   log_info("ready to serve client requests", {{"urls", listed(options.listen_client_urls)}, {"peer_urls", listed(options.listen_peer_urls)}});
 }
 
@@ -111,7 +114,8 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   first_facts_ = facts_of(*bootstrapped.machine);
   memory = std::make_shared<MemoryPools>(MemoryPlan{options.memory_bytes});
   warn_of_little_memory(memory->plan, *bootstrapped.machine, static_cast<int64_t>(options.quota_backend_bytes));
-  backups_ = std::make_unique<BackupThread>(options_, file_system, *this, clock_, check_restorable);
+  const bool founds_empty = bootstrapped.fresh && !bootstrapped.machine->applied().membership.voters.empty();
+  backups_ = std::make_unique<BackupThread>(options_, file_system, *this, clock_, check_restorable, founds_empty);
 
   TransportOptions transport;
   transport.cluster_id = cluster_id_;
@@ -164,6 +168,7 @@ MemberExecutor Node::executor() {
 
 MemberReports Node::reports(storage::FileSystem& file_system) {
   return {.ready = [this] { log_readiness(options_); },
+          .version_changed = surroundings_.on_news,
           .removed = [this](const std::string& why) { add_news([&](NodeNews& news) { news.removal = why; }); },
           .rolled_back = [this] { add_news([](NodeNews& news) { news.is_rolled_back = true; }); },
           .contradicted = [this] { add_news([](NodeNews& news) { news.is_contradicted = true; }); },
@@ -300,7 +305,9 @@ std::string Node::answer(std::string_view question, bool is_tls) {
   }
   answer.mutable_progress()->MergeFrom(progress_at_start_);
   if (!asks_to_join) return answer.SerializeAsString();
-  Status status = check_join_request(request, is_tls, surroundings_.join_policy);
+  JoinPolicy policy = surroundings_.join_policy;
+  policy.is_allowed |= is_awaited_after_import(request.member(), answer.info(), clock_.wall_unix_ns() / 1'000'000'000);
+  Status status = check_join_request(request, is_tls, policy);
   for (const std::string& text : request.member().peer_urls())
     if (const Result<Url> url = Url::parse(text); !url.is_ok()) status = url.status();
   if (status.is_ok()) {

@@ -113,6 +113,8 @@ struct NodeCallbacks {
   std::function<void(const StateMachine&)> members_changed;
   /// The published view shows for the first time that this member can answer any request. Called once.
   std::function<void()> ready = [] {};
+  /// The view shows another cluster version, or a downgrade has begun or ended.
+  std::function<void()> version_changed = [] {};
   /// This member was removed from the cluster and must stop. Called once.
   std::function<void(const std::string& why)> removed;
   /// A peer has proved that the data directory was rolled back. The member no longer votes or applies

@@ -9,8 +9,8 @@
 //                              log loop, transport, snapshotter
 //
 // The core and the state machine share a thread, because on few cores a hand-over for each batch costs more
-// than it gains. Any thread may call mailbox(), view(), report(), is_catching_up(), published_policy(),
-// monitor(), id() and state_settings().
+// than it gains. Any thread may call mailbox(), view(), report(), is_catching_up(), lacks_data(),
+// published_policy(), monitor(), id() and state_settings().
 #pragma once
 
 #include <atomic>
@@ -71,6 +71,7 @@ class NodeLoop {
   /// The same as other members need it.
   [[nodiscard]] pb::ClusterAnswer report() const { return view_.report(); }
   [[nodiscard]] bool is_catching_up() const { return view_.is_catching_up(); }
+  [[nodiscard]] bool lacks_data() const { return view_.lacks_data(); }
   [[nodiscard]] const PublishedPolicy& published_policy() const { return requests_.published_policy(); }
   [[nodiscard]] const Monitor& monitor() const { return monitor_; }
   [[nodiscard]] NodeId id() const { return replica_.id(); }

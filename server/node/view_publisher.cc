@@ -71,6 +71,9 @@ pb::ClusterAnswer ViewPublisher::report() const {
   }
   answer.set_stage(reported_.stage);
   answer.set_applied(published_.applied_index);
+  answer.set_is_unused(reported_.is_unused);
+  answer.set_cluster_version(static_cast<uint32_t>(published_.cluster_version));
+  if (published_.downgrade_to) answer.set_downgrade_to(static_cast<uint32_t>(*published_.downgrade_to));
   answer.set_leader(published_.leader_id);
   *answer.mutable_info() = reported_.info;
   answer.mutable_self()->set_id(published_.member_id);
@@ -101,6 +104,16 @@ pb::ClusterAnswer::Stage ViewPublisher::stage() const {
   return has_data ? pb::ClusterAnswer::MEMBER : pb::ClusterAnswer::JOINING;
 }
 
+bool ViewPublisher::is_unused() const {
+  const StateMachine& machine = *replica_.machine;
+  const auth::Policy& policy = machine.auth().policy();
+  // The password files make up to two users, each with a role.
+  const size_t own_users_max = replica_.settings.requires_authentication ? 2 : 0;
+  return !is_catching_up_ && replica_.applied() == replica_.core.last_index() && !counted_.has_client_data &&
+         machine.quotas().all().empty() &&
+         std::max(policy.users.size(), policy.roles.size()) <= own_users_max;
+}
+
 void ViewPublisher::publish() {
   add_members(counted_);
   pb::ClusterInfo info = named_cluster_info_of(*replica_.machine);
@@ -115,13 +128,21 @@ void ViewPublisher::publish_with_same_members() {
   published_at_ = replica_.now;
   is_catching_up_ = !requests_.readiness().is_ready();
   add_raft_state(counted_);
+  // No other member could serve the clients of a founder.
+  const bool is_founding =
+      replica_.applied().is_zero() && !replica_.machine->applied().membership.voters.empty();
+  lacks_data_ = (requests_.readiness().state() == Readiness::State::kWithoutData && !is_founding) ||
+                (requests_.incarnation() == 0 && !counted_.snapshot_progress.empty());
   add_traffic(counted_);
   add_store(counted_);
   ++counted_.serial;
   log_alarm_changes(published_.alarms, counted_);  // Only this thread writes published_.
+  const bool has_new_version = published_.cluster_version != counted_.cluster_version ||
+                               published_.downgrade_to != counted_.downgrade_to;
   std::unique_lock lock(mutex_);
   published_ = counted_;
   reported_.stage = stage();
+  reported_.is_unused = is_unused();
   reported_.last = replica_.core.last_id();
   // A founder without entries says by its term that the first election has begun.
   if (reported_.last.index.is_zero()) reported_.last.term = replica_.core.soft_state().term;
@@ -130,6 +151,7 @@ void ViewPublisher::publish_with_same_members() {
   reported_.refusals.clear();
   if (replica_.is_leader()) reported_.refusals = size_keeper_.refusals();
   lock.unlock();
+  if (has_new_version) replica_.callbacks.version_changed();
   report_if_ready();
 }
 

@@ -1,8 +1,8 @@
 // ViewPublisher: keeps the node loop's statistics, and publishes a ClusterView for other threads. Status
 // pages, health checks and metrics read that copy, so they work even while the loop is blocked.
 //
-// Owned by the node loop. Any thread may call view(), report() and is_catching_up(); only the loop's thread
-// may call the other methods.
+// Owned by the node loop. Any thread may call view(), report(), is_catching_up() and lacks_data(); only the
+// loop's thread may call the other methods.
 #pragma once
 
 #include <atomic>
@@ -27,6 +27,7 @@ class ViewPublisher {
   [[nodiscard]] pb::ClusterAnswer report() const;
   /// True until this member is ready (server/requests/readiness.h).
   [[nodiscard]] bool is_catching_up() const { return is_catching_up_; }
+  [[nodiscard]] bool lacks_data() const { return lacks_data_; }
   /// Must be called when the membership or a registration has changed.
   void publish();
   void publish_if_due() {
@@ -60,6 +61,7 @@ class ViewPublisher {
   void add_members(ClusterView& view) const;
   void add_raft_state(ClusterView& view) const;
   [[nodiscard]] pb::ClusterAnswer::Stage stage() const;
+  [[nodiscard]] bool is_unused() const;
   void add_traffic(ClusterView& view) const;
   void add_store(ClusterView& view) const;
   [[nodiscard]] Reason unhealthy_cause() const;
@@ -78,11 +80,13 @@ class ViewPublisher {
 
   std::atomic<int64_t> active_at_us_{0};
   std::atomic<bool> is_catching_up_{false};
+  std::atomic<bool> lacks_data_{false};
   mutable std::mutex mutex_;
   ClusterView published_;  ///< guarded by mutex_, like the following
   struct {
     pb::ClusterInfo info;
     pb::ClusterAnswer::Stage stage = pb::ClusterAnswer::WAITING;
+    bool is_unused = false;
     raft::EntryId last;
     std::vector<raft::Member> voters;
     std::vector<raft::Receipt> receipts;

@@ -162,7 +162,8 @@ std::string format_text_line(const Logging* logging, LogLevel level, std::string
     line += ' ';
     for (const char c : field.key) line += c == ' ' ? '_' : c;
     line += '=';
-    append_value(line, is_shared ? shareable_value(field) : field.value);
+    if (!field.is_text) line += field.value;
+    else append_value(line, is_shared ? shareable_value(field) : field.value);
   }
   line += '\n';
   return line;

@@ -39,6 +39,12 @@ struct LogField {
     requires(std::integral<Number> || std::floating_point<Number>)
   LogField(std::string_view k, Number v) : key(k), value(std::to_string(v)), is_text(false) {}
   LogField(std::string_view k, const Status& v) : key(k), value(v.to_string()) {}
+  /// A constant in JSON without spaces. It is written as it is, like a number.
+  static LogField literal(std::string_view k, const char* json) {
+    LogField field(k, json);
+    field.is_text = false;
+    return field;
+  }
 };
 
 /// Before it is called, and after shutdown_logging(), lines are written to stderr as they come.

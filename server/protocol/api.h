@@ -346,6 +346,8 @@ class Backend {
   [[nodiscard]] virtual uint64_t auth_serial() const { return 0; }
   /// True until a new, wiped or restarted member is ready. It may lack users meanwhile. It takes no lock.
   [[nodiscard]] virtual bool is_catching_up() const { return false; }
+  /// True while a member that has just started waits for the cluster's data, which may take minutes. Any thread may call it.
+  [[nodiscard]] virtual bool lacks_data() const { return false; }
   /// False while the data directory cannot be opened, so that nobody knows whether authentication is on.
   [[nodiscard]] virtual bool knows_users() const { return true; }
   /// Starts Doctor.Examine without the node loop. One Reply follows, with Bytes or a Status. False if the backend has no doctor.

@@ -69,6 +69,7 @@ inline constexpr FixedError kUnknownDowngradeAction{Code::kInvalidArgument, "etc
 inline constexpr FixedError kStreamSortUnsupported{Code::kUnimplemented, "etcdserver: RangeStream has no sort order but the keys' own"};
 inline constexpr FixedError kStreamFilterUnsupported{Code::kUnimplemented, "etcdserver: RangeStream has no revision bounds"};
 
+inline constexpr const char* kNoClusterDataText = "rallypoint: this member has not received the cluster's data yet; ask another member";
 inline constexpr const char* kWaitsForRoomText = "this member waits for room on its disk";
 
 /// The call was not executed, and another member may serve it.

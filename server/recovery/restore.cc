@@ -15,7 +15,8 @@
 #include "server/founding/backup_choice.h"
 #include "server/recovery/backup_finder.h"
 #include "server/directory/data_directory.h"
-#include "server/founding/enrollment.h"
+#include "server/migration/etcd_marker.h"
+#include "server/recovery/etcdutl_folder.h"
 #include "server/founding/etcd_choice.h"
 #include "server/migration/etcd_import.h"
 #include "server/recovery/etcdutl_import.h"
@@ -70,9 +71,6 @@ bool lies_within(const std::string& path, const std::string& directory) {
 }
 
 Result<Source> open_directory(storage::FileSystem& fs, const std::string& path, const std::string& work_dir) {
-  if (const Result<bool> is_etcds = fs.exists(path + "/member/snap/db");
-      is_etcds.is_ok() && *is_etcds && stage_of_import(fs, path, path + "/member") == ImportStage::kNone)
-    return Status::failed_precondition(path + " is a data directory of etcd; restore its file " + path + "/member/snap/db");
   const auto dump = dump_stopped_member(fs, path, work_dir);
   if (!dump.is_ok()) return dump.status();
   return Source{dump->point,
@@ -83,11 +81,11 @@ Result<Source> open_directory(storage::FileSystem& fs, const std::string& path, 
 }
 
 Result<Source> open_source(storage::FileSystem& fs, const std::string& path, const std::string& work_dir, bool checks_log = true) {
-  // After an import, the member's own data in that directory is the newer.
-  if (is_fresh_from_etcdutl(fs, path + "/member") && stage_of_import(fs, path, path + "/member") == ImportStage::kNone)
-    return open_source(fs, path + "/member/snap/db", work_dir);
-  if (std::error_code error; std::filesystem::is_directory(path, error))
-    return open_directory(fs, path, work_dir);
+  if (std::error_code error; std::filesystem::is_directory(path, error)) {
+    const Result<std::string> source = source_in_directory(fs, path);
+    if (!source.is_ok()) return source.status();
+    return *source == path ? open_directory(fs, path, work_dir) : open_source(fs, *source, work_dir);
+  }
   const auto backup = storage::identify_backup(fs, path);
   if (!backup.is_ok()) return backup.status();
   if (backup->format == storage::BackupFormat::kDatabase) RALLY_RETURN_IF_ERROR(check_etcd_has_no_more(fs, path));
@@ -162,18 +160,19 @@ pb::Identity restored_identity(const Options& options, const Source& source, uin
   return identity;
 }
 
-/// `offer` is null, unless the founders have chosen this database of etcd.
-Result<Restored> load_source(const Options& options, storage::FileSystem& fs, const std::string& snapshot, const pb::EtcdOffer* offer = nullptr) {
+/// `agreed` has an origin only if the founders have chosen this database of etcd.
+Result<Restored> load_source(const Options& options, storage::FileSystem& fs, const std::string& snapshot, const pb::Identity::Restored& agreed = {}) {
   const std::string& dir = options.data_dir;
   const std::string work_dir = dir + "/restore.part";
   const auto remove_work_dir = [&fs](const std::string* path) { (void)fs.remove_all(*path); };
   const std::unique_ptr<const std::string, decltype(remove_work_dir)> work_dir_remover(&work_dir,
                                                                                        remove_work_dir);
-  const auto source = open_source(fs, snapshot, work_dir, offer == nullptr);
+  const auto source = open_source(fs, snapshot, work_dir, agreed.origins().empty());
   if (!source.is_ok()) return source.status();
   const storage::SnapshotPoint point{source->point.term, source->point.index, {}};
   pb::Identity identity = restored_identity(options, *source, cluster_in_name_of(snapshot));
-  if (offer != nullptr) *identity.mutable_restored()->add_origins() = origin_of(*offer);
+  if (!agreed.founders().empty()) identity.mutable_restored()->clear_founders();
+  identity.mutable_restored()->MergeFrom(agreed);
   Restored restored{.index = point.index, .left_out = source->left_out};
 
   auto state = storage::StateDirectory::open(fs, dir + "/state");
@@ -211,7 +210,8 @@ Status check_outside_of_source(const std::string& dir, const std::string& snapsh
                                   " and would be deleted with it; give one beside it");
 }
 
-Result<Restored> restore_locked(const Options& options, storage::FileSystem& fs, const std::string& snapshot, bool must_succeed) {
+Result<Restored> restore_locked(const Options& options, storage::FileSystem& fs, const std::string& snapshot, bool must_succeed,
+                                bool writes_member_folder = false) {
   const std::string& dir = options.data_dir;
   auto taken = fs.exists(dir + "/identity");
   if (!taken.is_ok()) return taken.status();
@@ -219,35 +219,57 @@ Result<Restored> restore_locked(const Options& options, storage::FileSystem& fs,
   RALLY_RETURN_IF_ERROR(check_no_etcd_data(fs, dir));
   RALLY_RETURN_IF_ERROR(check_nothing_to_lose(fs, dir));
   RALLY_RETURN_IF_ERROR(begin_restore(fs, dir, must_succeed));
+  // The marker has stood for the former data.
+  if (EtcdMarker marker(options, fs); marker.stage() > EtcdMarker::Stage::kDue) RALLY_RETURN_IF_ERROR(marker.record(EtcdMarker::Stage::kDue));
   if (std::error_code error; snapshot != "-" && std::filesystem::is_directory(snapshot, error)) return load_source(options, fs, snapshot);
   const auto input = storage::BackupInput::open(snapshot, {dir});
   if (!input.is_ok()) return input.status();
-  Result<Restored> restored = load_source(options, fs, (*input)->path());
+  pb::Identity::Restored noted;
+  noted.set_has_member_folder(writes_member_folder);
+  Result<Restored> restored = load_source(options, fs, (*input)->path(), noted);
   if (!restored.is_ok()) return (*input)->with_users_name(restored.status());
+  if (writes_member_folder) restored->warning = write_member_folder(options, fs, (*input)->path()).message();
   return restored;
 }
 
 }  // namespace
 
-Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& fs, const std::string& snapshot) {
+Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& fs, const std::string& snapshot, bool writes_member_folder) {
   RALLY_RETURN_IF_ERROR(check_outside_of_source(options.data_dir, snapshot));
   auto lock = DirectoryLock::create(fs, options.data_dir);
   if (!lock.is_ok()) return lock.status();
+  if (writes_member_folder) RALLY_RETURN_IF_ERROR(retire_unused_restore(options, fs));
   // A script may try to restore a backup that does not exist yet, and then start the member.
-  return restore_locked(options, fs, snapshot, snapshot == "-" || ::access(snapshot.c_str(), F_OK) == 0);
+  return restore_locked(options, fs, snapshot, snapshot == "-" || ::access(snapshot.c_str(), F_OK) == 0, writes_member_folder);
 }
 
-Result<Restored> import_etcd_folder(Options options, storage::FileSystem& fs, const EtcdFolder& folder) {
-  options.restore_bump_revision = 0;  // It belongs to --restore-from.
+Result<std::string> source_in_directory(storage::FileSystem& fs, const std::string& path) {
+  if (is_etcd_marker(fs, path + "/../..") && std::filesystem::path(path).filename() == "db")
+    return Status::failed_precondition(path + " is the marker that stops etcd, and holds no keys; restore the whole data directory, or a backup");
+  const std::string member = path + "/member";
+  // After an import, the member's own data in that directory is the newer.
+  if (!may_be_etcds_member(fs, member) || lacks_etcds_database(fs, member) || stage_of_import(fs, path, member) != ImportStage::kNone ||
+      is_copy_of_own_restore(fs, path, member))
+    return path;
+  if (is_fresh_from_etcdutl(fs, member, member + "/wal")) return member + "/snap/db";
+  return Status::failed_precondition(path + " is a data directory of etcd; restore its file " + member + "/snap/db");
+}
+
+Result<Restored> import_etcd_folder(Options options, storage::FileSystem& fs, const EtcdFolder& folder, pb::Identity::Restored agreed) {
+  // The option belongs to --restore-from.
+  options.restore_bump_revision = read_restore_note(fs, folder.path).value_or(pb::RestoreNote()).bump_revision();
   const std::string& dir = options.data_dir;
   const bool is_offered = folder.use == EtcdFolder::Use::kOffered;
-  RALLY_RETURN_IF_ERROR(check_nothing_to_lose(fs, dir));
+  RALLY_RETURN_IF_ERROR(check_ready_for_new_member(fs, dir, /*imports=*/true));
   // If etcd starts after this check, the record no longer matches, and the member does not serve the data.
   if (const Result<std::string> now = fingerprint_of_etcd_folder(fs, folder.path); !now.is_ok() || *now != folder.fingerprint)
     return Status::failed_precondition("it has changed since this member started; stop etcd, and start this member again");
+  const Result<std::string> member = EtcdMarker(options, fs).make_room_for_log(folder.path);
+  if (!member.is_ok()) return member.status();
   RALLY_RETURN_IF_ERROR(record_import(fs, dir, ImportStage::kBegun, folder.fingerprint));
   RALLY_RETURN_IF_ERROR(begin_restore(fs, dir, !is_offered));
-  return load_source(options, fs, folder.path + "/snap/db", is_offered ? &folder.offer : nullptr);
+  if (is_offered) *agreed.add_origins() = origin_of(folder.data.offer);
+  return load_source(options, fs, *member + "/snap/db", agreed);
 }
 
 Status restore_at_start(const Options& options, storage::FileSystem& fs, const std::string& chosen) {

@@ -26,6 +26,7 @@ struct Restored {
   int64_t revision = 0;
   std::string contents = {};  ///< such as "2 keys, 1 lease, ..."
   std::string left_out = {};  ///< likewise in words
+  std::string warning = {};   ///< why there is no folder member/, although one was asked for
 };
 
 /// Fills `options.data_dir`; a node started with the same options then serves it. Of the options it reads data_dir, restore_bump_revision,
@@ -33,11 +34,15 @@ struct Restored {
 /// before the directory counts as a member's, so one that failed half-way can be tried again.
 /// FailedPrecondition: the directory is a member's already, is in use,
 /// or the file can't be read. DataLoss: the file is not a snapshot, is cut, or differs from its checksums.
-Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& file_system, const std::string& snapshot);
+/// With `writes_member_folder` it acts as etcdutl (server/recovery/etcdutl_folder.h).
+Result<Restored> restore_snapshot(const Options& options, storage::FileSystem& file_system, const std::string& snapshot, bool writes_member_folder);
+/// What a directory stands for in a restore: itself, or the backup that etcdutl has put there. FailedPrecondition: it is etcd's, or the marker.
+Result<std::string> source_in_directory(storage::FileSystem& file_system, const std::string& path);
 
 /// The same for the database in etcd's folder, beside which it writes. The caller holds the directory's lock. It records the import as
 /// begun, and can be repeated after a crash. The log of a folder that is offered is not checked, because the founders have judged it.
-Result<Restored> import_etcd_folder(Options options, storage::FileSystem& file_system, const EtcdFolder& folder);
+/// The founders and the token of `agreed` replace those of the options, if it has any.
+Result<Restored> import_etcd_folder(Options options, storage::FileSystem& file_system, const EtcdFolder& folder, pb::Identity::Restored agreed);
 
 /// The same for --restore-from. The caller holds the directory's lock. It logs the result. Without a `chosen` file, it says what is missing.
 Status restore_at_start(const Options& options, storage::FileSystem& file_system, const std::string& chosen);

@@ -1,5 +1,6 @@
 #include "server/recovery/restore_check.h"
 
+#include <filesystem>
 #include <map>
 #include <memory>
 #include <new>
@@ -10,10 +11,13 @@
 #include "raft/base/caught_check.h"
 #include "raft/base/damaged_data.h"
 #include "server/migration/etcd_import.h"
+#include "server/recovery/member_mirror.h"
 #include "server/recovery/refounding.h"
+#include "server/recovery/restore.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
 #include "server/state/state_machine.h"
+#include "storage/backup/backup_input.h"
 #include "storage/mvcc/row.h"
 
 namespace rallypoint::server {
@@ -144,6 +148,34 @@ Result<storage::BackupInfo> check_restorable(storage::FileSystem& fs, const std:
   if (failure) info = Status::data_loss(*failure);
   if (info.is_ok()) return info;
   return not_restorable(path, info.status());
+}
+
+Status check_importable(storage::FileSystem& fs, const std::string& path) {
+  if (const auto head = storage::identify_backup(fs, path);
+      !head.is_ok() || head->format != storage::BackupFormat::kSavedByEtcd)
+    return check_restorable(fs, path, nullptr).status();
+  const auto engine = std::make_shared<TrialEngine>(nullptr);
+  Status status = import_etcd(fs, path, *engine, /*checks_log=*/false).status();
+  if (status.is_ok()) status = StateMachine::open(engine, {}).status();
+  return status.is_ok() ? status : not_restorable(path, status);
+}
+
+Status check_restore_source(storage::FileSystem& fs, const std::string& path) {
+  std::error_code ignored;
+  if (std::filesystem::is_directory(path, ignored)) {
+    const Result<std::string> source = source_in_directory(fs, path);
+    if (!source.is_ok()) return source.status();
+    if (*source != path) return check_restore_source(fs, *source);
+    RALLY_RETURN_IF_ERROR(read_member_identity(fs, path).status());
+    return look_at_member(path, [](Bootstrapped&) { return Status::ok(); });
+  }
+  if (!std::filesystem::is_regular_file(path, ignored)) return Status::ok();
+  const auto input = storage::BackupInput::open(path, temporary_folders());
+  if (input.is_ok())
+    return (*input)->with_users_name(check_restorable(fs, (*input)->path(), nullptr).status());
+  // A start unpacks into the data directory, which may have more room.
+  return input.status().code() == Code::kDataLoss ? input.status()
+                                                  : Status::unavailable(input.status().message());
 }
 
 }  // namespace rallypoint::server

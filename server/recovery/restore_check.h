@@ -20,4 +20,10 @@ namespace rallypoint::server {
 Result<storage::BackupInfo> check_restorable(storage::FileSystem& fs, const std::string& path,
                                              const std::function<bool()>& is_cancelled);
 
+/// The same for the database in etcd's folder, whose log the founders judge.
+Status check_importable(storage::FileSystem& fs, const std::string& path);
+/// The same for all that `snapshot restore` takes by name. It leaves a pipe unread.
+/// Unavailable: there is no room to unpack it.
+Status check_restore_source(storage::FileSystem& fs, const std::string& path);
+
 }  // namespace rallypoint::server

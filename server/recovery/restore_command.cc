@@ -15,6 +15,7 @@
 #include "server/config/options.h"
 #include "server/config/options_table.h"
 #include "server/recovery/backup_finder.h"
+#include "server/recovery/etcdutl_folder.h"
 #include "server/recovery/restore.h"
 #include "server/rpc/early_listen.h"
 #include "server/system/descriptors.h"
@@ -116,6 +117,8 @@ std::vector<std::string> variables_of_restore(const RestoreArguments& given) {
   const std::vector<std::string> environment = process_environment();
   std::vector<std::string> taken;
   if (runs_in_image(environment)) taken.push_back(std::string(kImageVariable) + "=1");
+  if (const std::string compat = value_of_variable(environment, "RALLYPOINT_COMPAT"); !compat.empty())
+    taken.push_back("RALLYPOINT_COMPAT=" + compat);
   std::set<std::string> names = given.names;
   for (const std::string option : {"name", "data-dir", "initial-cluster", "initial-cluster-token",
                                    "initial-advertise-peer-urls", "listen-peer-urls"}) {
@@ -166,14 +169,29 @@ void explain_files_of_root(const std::string& directory) {
         directory.c_str());
 }
 
-int restore_and_report(const Options& options, const std::string& file) {
+int replace_marker_and_report(const Options& options, storage::FileSystem& fs, const std::string& file) {
+  if (const Status status = restore_in_place_of_marker(options, fs, file); !status.is_ok()) {
+    std::fprintf(stderr, "can't restore: %s\n", status.message().c_str());
+    return 1;
+  }
+  std::printf(
+      "restored %s into %s/member\nAt its next start, the member sets its present data aside and imports "
+      "that folder. Stop all members first.\n",
+      file.c_str(), directories_of_etcd(options).back().c_str());
+  return 0;
+}
+
+int restore_and_report(const Options& options, const std::string& file, bool writes_member_folder) {
   close_early_listeners();
   raise_descriptor_limit();
   storage::PosixFileSystem file_system;
   if (options.group_access) grant_group_access();
   const DirectoryOwner owner(options.data_dir);
   const Status links = owner.check_links();
-  const Result<Restored> restored = links.is_ok() ? restore_snapshot(options, file_system, file) : links;
+  if (links.is_ok() && writes_member_folder && has_only_lost_marker(options, file_system))
+    return replace_marker_and_report(options, file_system, file);
+  const Result<Restored> restored =
+      links.is_ok() ? restore_snapshot(options, file_system, file, writes_member_folder) : links;
   // This is no error, because scripts may change the owner afterwards.
   if (const Status given = owner.hand_over(); !given.is_ok())
     std::fprintf(stderr, "warning: %s\n", given.message().c_str());
@@ -190,6 +208,9 @@ int restore_and_report(const Options& options, const std::string& file) {
               options.data_dir.c_str(), static_cast<unsigned long long>(restored->rows),
               static_cast<unsigned long long>(restored->index.value()));
   print_summary(*restored);
+  if (!restored->warning.empty())
+    std::fprintf(stderr, "warning: no folder member/ was written, so use all of %s: %s\n",
+                 options.data_dir.c_str(), restored->warning.c_str());
   const std::string name = options.name == Options().name ? "" : " --name " + options.name;
   std::printf("Start it with: rallypoint --data-dir %s%s ... (the same options); %s.\n",
               options.data_dir.c_str(), name.c_str(),
@@ -206,7 +227,7 @@ int restore_and_report(const Options& options, const std::string& file) {
 
 }  // namespace
 
-std::optional<int> run_restore_command(const std::vector<std::string>& arguments) {
+std::optional<int> run_restore_command(const std::vector<std::string>& arguments, bool is_etcdutl) {
   const RestoreArguments given = classify_restore_arguments(arguments);
   if (given.words.size() < 2 || given.words[0] != "snapshot" || given.words[1] != "restore")
     return std::nullopt;
@@ -234,7 +255,8 @@ std::optional<int> run_restore_command(const std::vector<std::string>& arguments
   for (const std::string& name : given.ignored)
     std::fprintf(stderr, "note: --%s has no effect here\n", name.c_str());
   if (*bump != 0) parsed.options->restore_bump_revision = *bump;
-  return restore_and_report(*parsed.options, given.words[2]);
+  return restore_and_report(*parsed.options, given.words[2],
+                            is_etcdutl && parsed.options->compat > Compat::k0_3);
 }
 
 }  // namespace rallypoint::server

@@ -12,6 +12,6 @@ namespace rallypoint::server {
 
 /// Runs the command and returns its exit code, or returns nothing if `arguments` are not this command.
 /// They must include neither the program's name nor the global options of the client commands.
-std::optional<int> run_restore_command(const std::vector<std::string>& arguments);
+std::optional<int> run_restore_command(const std::vector<std::string>& arguments, bool is_etcdutl);
 
 }  // namespace rallypoint::server

@@ -1,6 +1,7 @@
 #include "server/requests/readiness.h"
 
 #include "raft/base/server_bug.h"
+#include "server/protocol/errors.h"
 #include "server/state/command.pb.h"
 #include "server/state/v3_kinds.h"
 
@@ -64,9 +65,7 @@ void Readiness::update(const StateMachine& machine, bool is_registered) {
 
 Status Readiness::refusal() const {
   if (state_ == State::kWithoutData)
-    return Status::unavailable(
-               "rallypoint: this member has not received the cluster's data yet; ask another member")
-        .with_reason(Reason::kNoClusterData);
+    return Status::unavailable(v3::kNoClusterDataText).with_reason(Reason::kNoClusterData);
   return Status::unavailable(
       "rallypoint: this member has restarted and needs a leader to confirm the end of its log; ask another "
       "member, or start a majority of the members");

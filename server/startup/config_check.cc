@@ -4,47 +4,30 @@
 
 #include <cerrno>
 #include <cstring>
-#include <ctime>
 #include <filesystem>
 
 #include "server/auth/jwt.h"
 #include "server/config/cluster_options.h"
 #include "server/config/file_options.h"
-#include "server/directory/data_directory.h"
-#include "server/founding/etcd_choice.h"
-#include "server/migration/etcd_folder.h"
 #include "server/obs/logging.h"
 #include "server/passwords/password_files.h"
 #include "server/passwords/stored_users.h"
-#include "server/recovery/etcdutl_import.h"
+#include "server/startup/data_check.h"
 #include "server/tls/certificate_checks.h"
-#include "storage/fs/posix_file_system.h"
 
 namespace rallypoint::server {
 namespace {
 
-class ConfigCheck {
+class ConfigCheck : public ConfigFindings {
  public:
   ConfigCheck(const Options& options, std::vector<std::string> known_warnings)
-      : warnings(std::move(known_warnings)), options_(options) {}
+      : ConfigFindings{.warnings = std::move(known_warnings)}, options_(options) {}
 
   void check_data_directory() {
     const std::string& directory = options_.data_dir;
     if (const Status status = check_writable("data-dir", directory, Entry::kDirectory); !status.is_ok())
       return add(status);
-    storage::PosixFileSystem file_system;
-    const Result<bool> imports = needs_etcdutl_import(options_, file_system);
-    if (!imports.is_ok()) return add(imports.status());
-    if (*imports)
-      return notes.push_back("a start imports the backup in " + etcd_folder_path(options_, file_system));
-    const bool has_identity = ::access((directory + "/identity").c_str(), F_OK) == 0;
-    const Result<EtcdFolder> folder =
-        examine_etcd_folder(options_, file_system, has_identity, std::time(nullptr));
-    if (!folder.is_ok()) return add(folder.status());
-    check_etcd_folder(*folder, has_identity);
-    if (has_identity) return add(check_state_is_readable(file_system, directory));
-    add(check_nothing_to_lose(file_system, directory));
-    add(check_no_failed_restore(file_system, directory));
+    check_data_of_start(options_, *this);
   }
 
   void check_files() {
@@ -98,13 +81,14 @@ class ConfigCheck {
                            peer.to_string() + " use the same port; give each its own");
   }
 
-  /// A member starts without these two.
+  /// A member with data starts without these two.
   void check_backup_paths() {
     if (!options_.backup_dir.empty())
       if (const Status status = check_writable("backup-dir", options_.backup_dir, Entry::kDirectory);
           !status.is_ok())
         warnings.push_back(status.message());
-    if (!options_.restore_from.empty() && ::access(options_.restore_from.c_str(), R_OK) != 0)
+    if (!options_.restore_from.empty() && has_member_data(options_.data_dir) &&
+        ::access(options_.restore_from.c_str(), R_OK) != 0)
       warnings.push_back("--restore-from: can't read " + options_.restore_from + ": " + std::strerror(errno) +
                          "; to found the cluster, another founder must have the file");
   }
@@ -131,42 +115,9 @@ class ConfigCheck {
     if (auto warning = open_peer_port_warning(*tls)) warnings.push_back(std::move(*warning));
   }
 
-  std::vector<std::string> errors, warnings, notes;
-
  private:
   /// A start creates the missing parents of a directory, but not those of a file.
   enum class Entry : uint8_t { kFile, kDirectory };
-
-  void add(const Status& status) {
-    if (!status.is_ok()) errors.push_back(status.message());
-  }
-
-  void check_etcd_folder(const EtcdFolder& folder, bool has_identity) {
-    using Use = EtcdFolder::Use;
-    const bool is_alone = options_.initial_cluster.size() <= 1 && !options_.asks_to_join();
-    if (folder.use == Use::kIgnored) warnings.push_back(folder.note(options_));
-    if (folder.use == Use::kImported && has_identity) notes.push_back(folder.note(options_));
-    if (folder.use == Use::kImported && !has_identity)
-      (is_alone && options_.restore_from.empty() ? errors : warnings)
-          .push_back(folder.path +
-                     " was imported before, and the data that has replaced it is gone; a start only "
-                     "joins a running cluster or restores a backup");
-    if (folder.use == Use::kAbsent && options_.import_etcd_data && !has_identity)
-      warnings.push_back("--import-etcd-data finds no data of etcd in " + folder.path);
-    if (folder.use != Use::kOffered) return;
-    const std::string data = folder.path + " at revision " + std::to_string(folder.offer.revision());
-    if (is_alone) {
-      const Status choice = choose_etcd_data({{options_.name, &folder.offer}}).status();
-      return choice.is_ok() ? notes.push_back("a start imports " + data) : add(choice);
-    }
-    notes.push_back("a start offers " + data +
-                    "; when all founders answer, the newest data among them is imported");
-    if (folder.offer.v2_keys() != 0)
-      warnings.push_back(folder.path + " has v2 keys, which stop the import; save and delete them with etcd");
-    if (folder.offer.was_killed() && folder.offer.last_write() != 0)
-      warnings.push_back("etcd was killed on " + folder.path +
-                         ", which stops the import unless another founder has its last writes");
-  }
 
   static Status check_writable(const std::string& option, const std::string& given, Entry entry) {
     std::error_code ignored;

@@ -93,7 +93,8 @@ Status Lifecycle::load(Instant now) {
   Result<EtcdFolder> etcd = load_etcd_folder(has_identity);
   if (!etcd.is_ok()) return etcd.status();
   if (!has_identity) {
-    RALLY_RETURN_IF_ERROR(check_nothing_to_lose(context_.fs, context_.dir));
+    RALLY_RETURN_IF_ERROR(
+        check_ready_for_new_member(context_.fs, context_.dir, etcd->use == EtcdFolder::Use::kOffered));
     RALLY_RETURN_IF_ERROR(check_no_failed_restore(context_.fs, context_.dir));
     RALLY_RETURN_IF_ERROR(context_.fs.remove_all(context_.dir + "/" + kStoppedFile));
   }
@@ -132,12 +133,12 @@ Result<EtcdFolder> Lifecycle::load_etcd_folder(bool has_identity) {
     log_warning("--import-etcd-data finds no data of etcd at this member", {{"path", etcd.path}});
   if (etcd.use == Use::kOffered)
     log_info("found data of etcd", {{"path", etcd.path},
-                                    {"cluster", id_text(etcd.offer.cluster_id())},
-                                    {"applied", etcd.offer.applied()},
-                                    {"revision", etcd.offer.revision()}});
-  if (etcd.offer.v2_keys() != 0)
+                                    {"cluster", id_text(etcd.data.offer.cluster_id())},
+                                    {"applied", etcd.data.offer.applied()},
+                                    {"revision", etcd.data.offer.revision()}});
+  if (etcd.data.offer.v2_keys() != 0)
     log_warning("the data of etcd has v2 keys",
-                {{"count", etcd.offer.v2_keys()}, {"first", etcd.first_v2_keys}});
+                {{"count", etcd.data.offer.v2_keys()}, {"first", etcd.data.first_v2_keys}});
   return folder;
 }
 
@@ -170,6 +171,7 @@ pb::ClusterAnswer Lifecycle::description() const {
   const pb::Identity& file = is_waiting() ? waiting()->file() : member()->data().file;
   pb::ClusterAnswer description = held != nullptr ? held->hold.answer() : pb::ClusterAnswer();
   description.set_process(context_.process);
+  description.set_newest_version(static_cast<uint32_t>(kNewestClusterVersion));
   description.set_directory(file.directory_id());
   description.set_token(hash_of(context_.options.initial_cluster_token));
   description.set_first_membership(file.first_membership());

@@ -14,7 +14,7 @@
 //                      a leader replaces its data, its cluster serves again, `revive`, or `recover`
 //
 // Three rules hold in all states:
-//   1. A cluster that has a quorum keeps serving (server/founding/self_check.h).
+//   1. A cluster that has a quorum and something to lose keeps serving (server/founding/self_check.h).
 //   2. Data moves aside only when a leader offers a replacement (server/founding/hold.h).
 //   3. Members that reach each other never found two clusters, and the newest data among them wins
 //      (server/founding/enrollment.h, server/recovery/recovery_agreement.h).

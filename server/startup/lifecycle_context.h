@@ -11,6 +11,7 @@
 
 #include "server/directory/bootstrap.h"
 #include "server/founding/survey.h"
+#include "server/migration/etcd_marker.h"
 
 namespace rallypoint::server {
 
@@ -64,6 +65,7 @@ struct LifecycleContext {
   /// Logs `line` unless it was the last one.
   void log_advice(const std::string& line, bool is_normal = false);
   [[nodiscard]] int64_t unix_time() const { return tools.unix_time ? tools.unix_time() : 0; }
+  [[nodiscard]] EtcdMarker marker() const { return {options, fs}; }
   /// True if an operator's request waits in the directory.
   [[nodiscard]] bool has_request() const;
 

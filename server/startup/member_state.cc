@@ -8,6 +8,7 @@
 #include "server/directory/data_directory.h"
 #include "server/directory/quarantine.h"
 #include "server/obs/logging.h"
+#include "server/system/checked_file.h"
 
 namespace rallypoint::server {
 namespace {
@@ -15,6 +16,11 @@ namespace {
 /// A member asks at this interval while it has no leader or has seen another cluster.
 constexpr Duration kDoubtPeriod = Duration::millis(500);
 constexpr Duration kCheckPeriod = Duration::seconds(10);
+
+bool has_version_for_marker(const pb::ClusterAnswer& own) {
+  return (own.downgrade_to() != 0 ? own.downgrade_to() : own.cluster_version()) >=
+         static_cast<uint32_t>(since::kEtcdMarker);
+}
 
 }  // namespace
 
@@ -46,6 +52,7 @@ Result<Bootstrapped> MemberState::take_node() {
     data_.file.set_name(node.identity.name = context_.options.name);
     RALLY_RETURN_IF_ERROR(write_identity(context_.fs, context_.dir, data_.file));
   }
+  context_.marker().maintain();
   return node;
 }
 
@@ -90,7 +97,13 @@ LifecycleVerdict MemberState::update(pb::ClusterAnswer own, const NodeNews& news
     has_seen_leader_ = true;
     if (ends_with_leader(context_.advice.reason)) set_advice({});
   }
+  is_in_doubt_ |= data_.own.is_unused() && data_.own.info().members_size() == 1 && !news.guests.empty();
   is_in_doubt_ |= news.was_refused || !news.callers.empty() || context_.has_request();
+
+  // A state begins with the lowest version, so only a version that sinks shows a downgrade.
+  if (const bool is_allowed = has_version_for_marker(data_.own);
+      is_allowed || data_.own.downgrade_to() != 0 || allows_marker_.has_value())
+    allow_marker(is_allowed);
 
   if (news.removal) return act_on({Finding::Kind::kRemoved, *news.removal});
   if (news.is_rolled_back || news.is_contradicted) {
@@ -103,6 +116,10 @@ LifecycleVerdict MemberState::update(pb::ClusterAnswer own, const NodeNews& news
 
   store_peers();
   return {};
+}
+
+void MemberState::allow_marker(bool is_allowed) {
+  if (std::exchange(allows_marker_, is_allowed) != is_allowed) context_.marker().follow_cluster(is_allowed);
 }
 
 void MemberState::store_peers() {
@@ -122,6 +139,9 @@ void MemberState::observe(const Survey& survey) {
   for (const PeerAnswer& one : survey) {
     const bool is_own = one.answer.cluster_id() == data_.file.cluster_id();
     if (!is_own && has_data(one.answer)) rival_urls_.push_back(one.url);
+    // This member may have been down during a downgrade.
+    if (is_own && predates_marker(one) && context_.is_running && !has_version_for_marker(data_.own))
+      allow_marker(false);
     if (is_own && node_)
       for (const auto& receipt : one.answer.receipts())
         node_->restored.receipts.push_back(receipt_of(receipt));
@@ -131,8 +151,9 @@ void MemberState::observe(const Survey& survey) {
 LifecycleVerdict MemberState::judge(const Survey& survey) {
   Finding finding = check_self(data_.own, has_seen_leader_, survey);
   // A member that was removed while it was down ends like one that ran, and does not ask to join again.
+  // But etcd's operators delete member/ before they add a member anew.
   if (finding.kind == Finding::Kind::kRemoved && !context_.is_running && !decides_alone() &&
-      data_.own.progress().last_index() != 0)
+      data_.own.progress().last_index() != 0 && !context_.marker().was_deleted())
     return {};
   if (finding.kind != Finding::Kind::kNone) return act_on(finding);
   if (Status kept = data_.keep_beside(finding.kept_beside); !kept.is_ok())
@@ -181,6 +202,19 @@ LifecycleVerdict MemberState::act_on(const Finding& finding) {
       way.set_successor(finding.successor->cluster_id());
       return restart_unless(data_.write_stopped(way, pb::WayBack::SUPERSEDED, finding.text,
                                                 contains_log_of(way.info(), data_.own)));
+    case Finding::Kind::kClaimed:
+      log_error(finding.text);
+      *way.mutable_info() = finding.successor->info();
+      way.set_successor(finding.successor->cluster_id());
+      // A write may arrive before the node has stopped, and the data of a retired member is kept.
+      return restart_unless(data_.write_stopped(way, pb::WayBack::RETIRED, finding.text, false));
+    case Finding::Kind::kPremature:
+      log_warning(finding.text);
+      return context_.restart_after([this] {
+        // After a crash in the next step, the directory counts as empty.
+        RALLY_RETURN_IF_ERROR(write_checked_file(context_.fs, context_.dir, kFirstStartFile, "\n"));
+        return retire_data(context_.fs, context_.dir).status();
+      });
     case Finding::Kind::kOrphaned:
       log_warning(finding.text + "; this member has none either, and gives up its identity");
       return context_.restart_after([this] { return give_up_identity(context_.fs, context_.dir); });

@@ -41,6 +41,7 @@ class MemberState {
 
  private:
   void store_peers();
+  void allow_marker(bool is_allowed);
   void set_advice(Advice advice);
   LifecycleVerdict act_on(const Finding& finding);
   /// True if the member could act before a peer has had the chance to object.
@@ -51,7 +52,8 @@ class MemberState {
   std::optional<Bootstrapped> node_;  ///< until take_node()
   Instant leader_seen_at_;
   bool has_seen_leader_ = false;
-  bool is_in_doubt_ = false;  ///< A survey is due soon.
+  bool is_in_doubt_ = false;           ///< A survey is due soon.
+  std::optional<bool> allows_marker_;  ///< empty until the cluster has shown its version
   std::string stored_peers_;
   std::vector<std::string> callers_;
   std::vector<std::string> rival_urls_;  ///< Other clusters have answered there in the last survey.

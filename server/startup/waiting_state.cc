@@ -44,10 +44,12 @@ Enrollment::Inputs WaitingState::inputs(std::optional<pb::WayBack> way_back, std
                             .drawn_id = context_.tools.random(),
                             .way_back = std::move(way_back),
                             .hold = std::move(hold),
+                            .etcd_hashes = etcd_.data.hashes,
+                            .unix_time = context_.unix_time(),
                             .same_port = context_.tools.same_port};
   if (file_.has_restored()) inputs.restored = file_.restored();
-  if (etcd_.use == EtcdFolder::Use::kOffered) inputs.etcd = etcd_.offer;
-  if (etcd_.use == EtcdFolder::Use::kImported && !has_other_data()) inputs.imported_folder = etcd_.path;
+  if (etcd_.use == EtcdFolder::Use::kOffered) inputs.etcd = etcd_.data.offer;
+  if (!has_other_data()) inputs.lost_data_advice = etcd_.advice_without_data(context_.options);
   return inputs;
 }
 
@@ -63,9 +65,11 @@ Result<Bootstrapped> WaitingState::take_node() {
   alone.mutable_members(0)->set_id(id.value());
   raft::Membership first;
   first.context = encode(alone);
-  if (!has_other_data())
+  // Until the import begins, etcd must be able to start again on its log.
+  const bool lies_apart = has_other_data() || etcd_.use == EtcdFolder::Use::kOffered;
+  if (!lies_apart)
     RALLY_RETURN_IF_ERROR(write_checked_file(context_.fs, context_.dir, kFirstStartFile, "\n"));
-  const std::string where = has_other_data() ? context_.dir + kWaitingDirectory : context_.dir;
+  const std::string where = lies_apart ? context_.dir + kWaitingDirectory : context_.dir;
   return create_member(context_.fs, where, {0, id, DirectoryId(file_.directory_id()), context_.options.name},
                        expected_ ? expected_->membership : first, context_.tools.storage);
 }
@@ -92,6 +96,7 @@ void WaitingState::set_advice(Advice advice, Instant now) {
 }
 
 Enrollment::Decision WaitingState::decide(const Survey& survey, Instant now) {
+  has_older_peer_ = std::ranges::any_of(survey, predates_marker);
   // Reading the backups takes long, and a process that can join needs none.
   if (!context_.options.restore_from.empty() && !has_other_data() &&
       std::ranges::none_of(survey, has_data, &PeerAnswer::answer))
@@ -106,7 +111,9 @@ LifecycleVerdict WaitingState::enroll(Enrollment::Decision decision, Instant now
   if (decision.kind == Kind::kRestore)
     return context_.restart_after(
         [this, file = std::move(decision.text)] { return context_.tools.restore(file); });
-  if (decision.kind == Kind::kImport) return context_.restart_after([this] { return import_etcd_data(); });
+  if (decision.kind == Kind::kImport)
+    return context_.restart_after(
+        [this, decision = std::move(decision)] { return import_etcd_data(decision); });
   if (decision.kind == Kind::kWait) {
     set_advice({std::move(decision.text), decision.reason}, now);
     return {};
@@ -115,6 +122,7 @@ LifecycleVerdict WaitingState::enroll(Enrollment::Decision decision, Instant now
                ? "this member joins a running cluster and gets the data from the leader"
                : "this member founds a cluster",
            {{"cluster", id_text(decision.cluster_id)}, {"member", id_text(decision.member)}});
+  context_.marker().plan(has_older_peer_);
   file_.set_cluster_id(decision.cluster_id);
   file_.set_member_id(decision.member.value());
   file_.set_name(context_.options.name);
@@ -123,15 +131,18 @@ LifecycleVerdict WaitingState::enroll(Enrollment::Decision decision, Instant now
     Status written = write_identity(context_.fs, context_.dir, file_);
     if (written.is_ok()) written = context_.fs.remove_all(context_.dir + "/" + kFirstStartFile);
     if (!written.is_ok()) return LifecycleVerdict::failure(std::move(written));
+    context_.marker().maintain();
     context_.advice = {};
     return {};
   }
   return context_.restart_after([this, decision = std::move(decision)] { return take_identity(decision); });
 }
 
-Status WaitingState::import_etcd_data() {
+Status WaitingState::import_etcd_data(const Enrollment::Decision& decision) {
+  if (!decision.text.empty()) log_warning(decision.text);
   log_info("this member imports the data of etcd", {{"from", etcd_.path}});
-  const Result<Restored> restored = import_etcd_folder(context_.options, context_.fs, etcd_);
+  const Result<Restored> restored =
+      import_etcd_folder(context_.options, context_.fs, etcd_, decision.imported);
   if (!restored.is_ok())
     return {restored.status().code(), "can't import " + etcd_.path + ": " + restored.status().message()};
   log_info("imported the data of etcd", {{"from", etcd_.path},
@@ -143,8 +154,10 @@ Status WaitingState::import_etcd_data() {
 
 /// Records the import if the cluster that this member joins has begun with the data that it has offered.
 Status WaitingState::replace_etcd_data(const Enrollment::Decision& decision) {
+  RALLY_RETURN_IF_ERROR(context_.marker().make_room_for_log(etcd_.path).status());
+  RALLY_RETURN_IF_ERROR(write_checked_file(context_.fs, context_.dir, kFirstStartFile, "\n"));
   const pb::ClusterInfo cluster = cluster_info_of(decision.membership);
-  if (std::ranges::count(cluster.origins(), etcd_.offer.cluster_id(), &pb::Origin::cluster_id) != 0)
+  if (std::ranges::count(cluster.origins(), etcd_.data.offer.cluster_id(), &pb::Origin::cluster_id) != 0)
     return record_import(context_.fs, context_.dir, ImportStage::kDone, etcd_.fingerprint);
   log_warning("this member's data of etcd is not imported, because the cluster that it joins has other data",
               {{"path", etcd_.path}});

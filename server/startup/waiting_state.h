@@ -41,7 +41,7 @@ class WaitingState {
                                           std::optional<Hold> hold) const;
   [[nodiscard]] bool has_other_data() const { return is_held_ || file_.has_restored(); }
   void set_advice(Advice advice, Instant now);
-  Status import_etcd_data();
+  Status import_etcd_data(const Enrollment::Decision& decision);
   Status replace_etcd_data(const Enrollment::Decision& decision);
   Status take_identity(const Enrollment::Decision& decision);
 
@@ -52,6 +52,7 @@ class WaitingState {
   Enrollment enrollment_;
   std::optional<Enrollment::Decision> expected_;  ///< The waiting node runs as this founder.
   std::optional<Bootstrapped> members_node_;
+  bool has_older_peer_ = false;  ///< in the last survey
 };
 
 struct HeldState {

@@ -33,7 +33,8 @@ DirectoryOwner::DirectoryOwner(std::string path) : path_(std::move(path)) {
   std::error_code error;
   for (std::filesystem::directory_iterator it(path_, error), end; !error && it != end; it.increment(error)) {
     std::string name = it->path().filename();
-    if (!is_written_in_place(name) && name != "wal" && name != "state" && name != "first-start")
+    if (!is_written_in_place(name) && name != "wal" && name != "state" && name != "first-start" &&
+        name != "etcd-marker")
       others_.insert(std::move(name));
   }
 }

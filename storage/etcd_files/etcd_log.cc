@@ -5,6 +5,8 @@
 
 #include <algorithm>
 #include <charconv>
+#include <chrono>
+#include <filesystem>
 #include <functional>
 #include <string_view>
 #include <utility>
@@ -176,6 +178,17 @@ std::vector<uint64_t> voters_of_conf_state(std::string_view conf_state) {
   return voters;
 }
 
+/// etcd publishes with a v2 request up to release 3.5.
+bool publishes_member(std::string_view request, uint64_t member) {
+  constexpr int kSetsAttributes = 1301, kAttributesMember = 1;
+  constexpr std::string_view kMembers = "/0/members/";
+  uint64_t named =
+      field_of_message(field_of_message(request, kSetsAttributes).second, kAttributesMember).first;
+  if (const std::string_view path = field_of_message(request, kV2Path).second; path.starts_with(kMembers))
+    std::from_chars(path.data() + kMembers.size(), path.data() + path.size(), named, 16);
+  return named == member;
+}
+
 void add_etcd_entry(std::string_view entry, uint64_t behind, EtcdLog& log) {
   const uint64_t index = log.last_index = field_of_message(entry, kEntryIndex).first;
   log.last_term = field_of_message(entry, kEntryTerm).first;
@@ -186,8 +199,9 @@ void add_etcd_entry(std::string_view entry, uint64_t behind, EtcdLog& log) {
   drop_replaced(log.writes);
   drop_replaced(log.voter_changes);
   drop_replaced(log.v2_entries);
-  if (index <= behind) return;
   const std::string_view data = field_of_message(entry, kEntryData).second;
+  log.has_started_in_last_segment = log.has_started_in_last_segment || publishes_member(data, log.member_id);
+  if (index <= behind) return;
   if (field_of_message(entry, kEntryType).first == kIsConfChange) {
     const uint64_t type = field_of_message(data, kConfChangeType).first;
     if (type == kAddsVoter || type == kRemovesMember)
@@ -226,17 +240,32 @@ Result<std::string> read_etcds_file(FileSystem& fs, const std::string& path) {
   return size.is_ok() ? (*file)->read_at(0, *size) : size.status();
 }
 
+bool is_etcd_segment(const std::string& name) {
+  return name.size() == kEtcdSegmentNameBytes && name.ends_with(".wal");
+}
+
+/// A stop removes the spare segment from the folder, and then flushes the last segment.
+bool was_changed_at_the_end(const std::string& directory, const std::string& last_segment) {
+  constexpr std::chrono::seconds kFlushWithin(1);
+  std::error_code error;
+  const auto written = std::filesystem::last_write_time(directory + "/" + last_segment, error);
+  return !error && std::filesystem::last_write_time(directory, error) + kFlushWithin >= written;
+}
+
 }  // namespace
+
+bool has_etcd_log(FileSystem& fs, const std::string& directory) {
+  const auto names = fs.list(directory);
+  return names.is_ok() && std::ranges::any_of(*names, is_etcd_segment);
+}
 
 Result<EtcdLog> read_etcd_log(FileSystem& fs, const std::string& directory, uint64_t behind) {
   auto names = fs.list(directory);
   if (!names.is_ok()) return names.status();
   EtcdLog log;
-  log.has_spare_segment =
-      std::ranges::any_of(*names, [](const std::string& name) { return name.ends_with(".tmp"); });
-  std::erase_if(*names, [](const std::string& name) {
-    return name.size() != kEtcdSegmentNameBytes || !name.ends_with(".wal");
-  });
+  const bool has_first_spare = std::ranges::count(*names, "0.tmp") != 0;
+  const bool has_second_spare = std::ranges::count(*names, "1.tmp") != 0;
+  std::erase_if(*names, std::not_fn(is_etcd_segment));
   std::sort(names->begin(), names->end());
   std::optional<uint32_t> crc;
   for (size_t i = 0; i < names->size(); ++i) {
@@ -250,6 +279,7 @@ Result<EtcdLog> read_etcd_log(FileSystem& fs, const std::string& directory, uint
     const std::string path = directory + "/" + (*names)[i];
     const Result<std::string> segment = read_etcds_file(fs, path);
     if (!segment.is_ok()) return segment.status();
+    log.has_started_in_last_segment = false;
     const EtcdSegmentEnd end = for_each_record(*segment, crc, [&](uint64_t type, std::string_view data) {
       add_etcd_record(type, data, behind, log);
     });
@@ -258,6 +288,11 @@ Result<EtcdLog> read_etcd_log(FileSystem& fs, const std::string& directory, uint
                                " is damaged, so it may hide writes that etcd's database lacks. To go on "
                                "without them, copy snap/db to another folder and restore that copy");
   }
+  // Each run begins with 0.tmp, and changes the name with each new segment (etcd's wal/file_pipeline.go). So
+  // a run that fills no segment leaves the 1.tmp of an earlier kill.
+  const bool is_second_old =
+      log.has_started_in_last_segment && was_changed_at_the_end(directory, names->back());
+  log.has_spare_segment = has_first_spare || (has_second_spare && !is_second_old);
   return log;
 }
 
@@ -305,7 +340,10 @@ EtcdProgress progress_of_etcd(const EtcdLog& log, const EtcdSavedIndex& saved) {
   progress.applied = progress.was_killed ? saved.index : std::max(saved.index, log.commit);
   if (lacks_snapshot) progress.last_write = log.snapshot.index;
   for (const EtcdLog::Write& write : log.writes) {
-    if (write.index <= progress.applied) continue;
+    if (write.index <= progress.applied) {
+      progress.last_applied_write = write.index;
+      continue;
+    }
     ++progress.later_writes;
     progress.last_write = std::max(progress.last_write, write.index);
   }

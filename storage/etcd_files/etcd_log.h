@@ -53,8 +53,10 @@ struct EtcdLog {
   uint64_t commit = 0;
   uint64_t last_term = 0;
   uint64_t last_index = 0;
-  /// etcd prepares its next segment while it runs, and removes that when it stops.
+  /// etcd prepares its next segment while it runs, and removes that when it stops. That of an earlier run
+  /// does not count.
   bool has_spare_segment = false;
+  bool has_started_in_last_segment = false;  ///< A member publishes its name at each start.
   EtcdSnapshot
       snapshot;  ///< the newest that the log notes: without the store, and before etcd 3.5 without voters
   // These are ordered by index. The writes are those of the v3 API.
@@ -63,7 +65,9 @@ struct EtcdLog {
   std::vector<V2Entry> v2_entries;
 };
 
-/// `directory` is <data-dir>/member/wal. The lists have the entries behind that index.
+/// False also if the directory can't be read.
+bool has_etcd_log(FileSystem& file_system, const std::string& directory);
+/// `directory` is <data-dir>/member/wal, or that of --wal-dir. The lists have the entries behind that index.
 Result<EtcdLog> read_etcd_log(FileSystem& file_system, const std::string& directory, uint64_t behind);
 
 /// Returns the newest in `directory`, <data-dir>/member/snap, or one with the index 0. DataLoss: it is
@@ -80,10 +84,11 @@ struct EtcdSavedIndex {
 Result<EtcdSavedIndex> read_saved_index(const EtcdDatabase& database);
 
 struct EtcdProgress {
-  uint64_t applied = 0;       ///< The database has all entries up to here.
-  uint64_t later_writes = 0;  ///< in the log
-  uint64_t last_write = 0;    ///< the index of the last of these, or 0
-  bool was_killed = false;    ///< It may have applied and confirmed them.
+  uint64_t applied = 0;             ///< The database has all entries up to here.
+  uint64_t last_applied_write = 0;  ///< the index of the last write among them that the log lists, or 0
+  uint64_t later_writes = 0;        ///< in the log
+  uint64_t last_write = 0;          ///< the index of the last of these, or 0
+  bool was_killed = false;          ///< It may have applied and confirmed them.
 };
 /// `log` must have the entries behind the saved index. It is pure.
 EtcdProgress progress_of_etcd(const EtcdLog& log, const EtcdSavedIndex& saved);

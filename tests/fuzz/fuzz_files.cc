@@ -16,6 +16,7 @@
 #include "storage/backup/backup.pb.h"
 #include "storage/backup/backup_input.h"
 #include "storage/backup/etcd_schema.h"
+#include "storage/etcd_files/etcd_hashes.h"
 #include "storage/etcd_files/etcd_log.h"
 #include "storage/fs/memory_file_system.h"
 #include "storage/snapshot/etcd_database.h"
@@ -49,6 +50,9 @@ struct Folder {
 void restore(const std::string& content) {
   Folder folder;
   const std::string path = folder.put("backup", content + server::crypto::sha256(content));
+  if (const auto database = storage::EtcdDatabase::open(folder.files, path); database.is_ok())
+    if (const auto hashes = storage::EtcdHashes::read(*database); hashes.is_ok())
+      (void)hashes->at(hashes->compacted());
   const auto head = storage::identify_backup(folder.files, path);
   if (!head.is_ok()) return;
   const auto engine = std::make_shared<storage::MemoryEngine>();

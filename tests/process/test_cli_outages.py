@@ -18,6 +18,7 @@ EXPIRED = (-9, -1)
 
 # They contact no member, or only its peer port.
 LOCAL = {"version", "options", "completion", "certs", "recover", "retire", "revive", "leave-out"}
+LOCAL |= {"mark-directory", "undo-import"}
 LOCAL |= {"snapshot status", "snapshot restore"}
 # One member answers them from its own state.
 NEED_NO_QUORUM = {"locks", "space", "clients", "endpoint status", "endpoint hashkv", "defrag", "snapshot save"}

@@ -41,14 +41,11 @@ def with_etcds_data(make_cluster: MakeCluster) -> Node:
     return node
 
 
-def contents(node: Node) -> dict[Path, object]:
+def contents(folder: Path) -> dict[Path, object]:
     return {
-        path: (
-            path.stat().st_mtime_ns,
-            path.stat().st_ctime_ns,
-            path.is_file() and hashlib.md5(path.read_bytes()).digest(),
-        )
-        for path in [node.data_dir / "member", *(node.data_dir / "member").rglob("*")]
+        path.relative_to(folder): (path.stat().st_mtime_ns, hashlib.md5(path.read_bytes()).digest())
+        for path in folder.rglob("*")
+        if path.is_file()
     }
 
 
@@ -66,7 +63,7 @@ def check_refused(node: Node, text: str) -> None:
 def remove_ours(node: Node, *kept: str) -> None:
     node.kill()
     for path in node.data_dir.iterdir():
-        if path.name not in ("member", *kept):
+        if path.name not in ("member", "etcd-member", *kept):
             shutil.rmtree(path) if path.is_dir() else path.unlink()
 
 
@@ -87,7 +84,7 @@ def test_one_member_imports_all_once(make_cluster: MakeCluster) -> None:
     store.grant(3000, lease=8)
     store.delete("absent")
     node.terminate(60)
-    before = contents(node)
+    before = contents(node.data_dir / "member")
     check_refused(node, OPTION)
     assert restore(node.cluster, node.data_dir / "member/snap/db", alone(node.cluster, "restored")).returncode == 0
 
@@ -103,14 +100,15 @@ def test_one_member_imports_all_once(make_cluster: MakeCluster) -> None:
     for node.more_arguments in ([OPTION], []):
         node.kill()
         assert V3(node.start().wait_healthy(60)).get("k") == "newer"
-    assert count_imports(node.cluster) == [1] and contents(node) == before
+    assert count_imports(node.cluster) == [1] and contents(node.data_dir / "etcd-member") == before
     node.kill()
-    shutil.rmtree(node.data_dir / "member")
+    shutil.rmtree(node.data_dir / "etcd-member")
     assert V3(node.start().wait_healthy(60)).get("k") == "newer"
 
 
-def test_a_rollback_to_etcd_works_and_is_noticed(make_cluster: MakeCluster) -> None:
+def test_a_rollback_to_etcd_without_the_marker_is_noticed(make_cluster: MakeCluster) -> None:
     node = with_etcds_data(make_cluster)
+    node.cluster.environment["RALLYPOINT_COMPAT"] = "0.3"
     V3(node.start().wait_healthy(60)).put("k", "ours")
     node.terminate()
     assert V3(start_etcd(node).wait_healthy(60)).get("k") == "etcd"
@@ -124,12 +122,14 @@ def test_a_rollback_to_etcd_works_and_is_noticed(make_cluster: MakeCluster) -> N
     assert V3(node.start().wait_healthy(60)).get("k") == "etcd again"
 
 
-def test_a_log_in_a_folder_of_its_own_is_imported_after_the_advised_move(make_cluster: MakeCluster) -> None:
+def test_a_log_that_was_moved_into_member_is_imported(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, OPTION, start=False).nodes[0]
-    V3(start_etcd(node, f"--wal-dir={node.data_dir}/wal").wait_healthy(60)).put("k", "etcd")
+    log = node.cluster.base / "log"
+    V3(start_etcd(node, f"--wal-dir={log}").wait_healthy(60)).put("k", "etcd")
     node.terminate(60)
-    check_refused(node, "move that folder there")
-    os.rename(node.data_dir / "wal", node.data_dir / "member/wal")
+    check_refused(node, "Give the --wal-dir that etcd had")
+    os.rename(log, node.data_dir / "member/wal")
+    node.more_arguments = [f"--wal-dir={log}"]
     assert V3(node.start().wait_healthy(60)).get("k") == "etcd"
 
 
@@ -235,6 +235,7 @@ def test_an_import_that_was_given_up_does_not_count(make_cluster: MakeCluster) -
     (node.data_dir / "identity.part").rmdir()
     os.rename(node.data_dir / "member", node.cluster.base / "away")
     node.start().wait_healthy(60).kill()
+    shutil.rmtree(node.data_dir / "member")
     os.rename(node.cluster.base / "away", node.data_dir / "member")
     assert "which is not imported" in check_config(node)[1]
 
@@ -243,6 +244,7 @@ def test_data_of_ours_wins(make_cluster: MakeCluster) -> None:
     node = make_cluster(1, OPTION).nodes[0]
     V3(node).put("k", "ours")
     node.kill()
+    shutil.rmtree(node.data_dir / "member")
     os.rename(with_etcds_data(make_cluster).data_dir / "member", node.data_dir / "member")
     assert V3(node.start().wait_healthy(60)).get("k") == "ours"
     node.wait_logged("which is not imported")
@@ -258,7 +260,8 @@ def test_a_snapshot_that_etcdutl_has_restored_to_etcds_default_directory(
     real_etcd.etcdutl().ok("snapshot", "restore", str(tmp_path / "etcd.db"), f"--data-dir={tmp_path}/n1.etcd")
     node = make_cluster(1, OPTION, start=False).nodes[0]
     node.start([word for word in node.arguments() if word not in ("--data-dir", str(node.data_dir))], cwd=tmp_path)
-    assert V3(node.wait_healthy(60)).get("k") == "saved" and os.listdir(tmp_path / "n1.etcd") == ["member"]
+    assert V3(node.wait_healthy(60)).get("k") == "saved"
+    assert sorted(os.listdir(tmp_path / "n1.etcd")) == ["etcd-member", "member"]
 
 
 @pytest.mark.parametrize("first, second", [("n1.etcd", None), (None, "n1.etcd/")])
@@ -379,6 +382,7 @@ def test_nobody_imports_while_a_founder_has_data_of_ours(make_cluster: MakeClust
     V3(cluster.nodes[0]).put("k", "ours")
     for node, folder in zip(cluster.nodes[1:], etcd_of_three[1:], strict=True):
         remove_ours(node)
+        shutil.rmtree(node.data_dir / "member")
         subprocess.run(["cp", "-a", "--sparse=always", folder, node.data_dir], check=True)
     cluster.nodes[0].kill()
     for node in cluster.nodes:
@@ -392,6 +396,7 @@ def test_a_folder_beside_other_data_is_never_called_imported(
 ) -> None:
     node = make_cluster(3, OPTION).followers()[0]
     remove_ours(node)
+    shutil.rmtree(node.data_dir / "member")
     subprocess.run(["cp", "-a", "--sparse=always", etcd_of_three[1], node.data_dir], check=True)
     node.start().wait_healthy(60).kill()
     said = check_config(node)[1]

@@ -13,6 +13,7 @@ import real_etcd
 from cluster import Cluster, Node, wait_for
 from command_line import Cli
 from rally import store
+from test_etcd_import import contents
 from test_restore import alone, restore
 from v3 import V3, V3Error
 
@@ -61,17 +62,13 @@ def check_whole(node: Node, value: str = "saved") -> None:
     assert V3(node).get("k") == value and V3(node).time_to_live(7) > 0 and node.read("/old").value == "v2"
 
 
-def stamps(folder: Path) -> dict[Path, tuple[int, int, int]]:
-    return {path: (path.stat().st_size, path.stat().st_mode, path.stat().st_mtime_ns) for path in folder.rglob("*")}
-
-
 def check_config(node: Node) -> int:
     return subprocess.run([*node.arguments(), "--check-config"], check=False, capture_output=True).returncode
 
 
 def test_the_start_imports_all_once(make_cluster: MakeCluster, backup: Path) -> None:
     node = restored_by_etcdutl(make_cluster, backup)
-    before = stamps(node.data_dir / "member")
+    before = contents(node.data_dir / "member")
     assert check_config(node) == 0
     check_whole(node.start())
     assert V3(node).revision() == 4
@@ -79,7 +76,7 @@ def test_the_start_imports_all_once(make_cluster: MakeCluster, backup: Path) -> 
     node.kill()
     check_whole(node.start(), "newer")
     node.kill()
-    assert stamps(node.data_dir / "member") == before
+    assert contents(node.data_dir / "etcd-member") == before
 
     # The directory now stands for the member's data, and not for the backup.
     second = alone(node.cluster, "second")
@@ -90,10 +87,8 @@ def test_the_start_imports_all_once(make_cluster: MakeCluster, backup: Path) -> 
     for name in ("wal", "state"):
         shutil.rmtree(node.data_dir / name)
     assert check_config(node) == 1 and node.start().wait_ended_by_itself(30) == 1
-    assert "move all but member/ out of" in node.log_tail(1)
-    subprocess.run(
-        "find . -mindepth 1 -maxdepth 1 ! -name member -exec rm -r {} +", shell=True, cwd=node.data_dir, check=True
-    )
+    advised = re.findall("`rallypoint (.*?)`", node.log_tail(1))[0]
+    Cli(node.cluster.binary, node.client_url).ok(*advised.split(), "--yes")
     check_whole(node.start())
 
 
@@ -188,8 +183,8 @@ def test_an_interrupted_import_is_repeated(make_cluster: MakeCluster, backup: Pa
 
 @pytest.mark.parametrize("choice", [0, 1], ids=["backup", "member"])
 def test_a_restore_beside_a_members_data_is_not_ignored(make_cluster: MakeCluster, backup: Path, choice: int) -> None:
-    """Some scripts restore elsewhere, and then replace only member/."""
-    node = make_cluster(1).nodes[0]
+    """Some scripts restore elsewhere, and then replace only member/. Here it has replaced no marker."""
+    node = make_cluster(1, "--compat=0.3").nodes[0]
     V3(node).put("k", "own")
     node.kill()
     used, node.data_dir = node.data_dir, node.cluster.base / "elsewhere"

@@ -108,7 +108,7 @@ def test_an_empty_member_of_a_grown_cluster_waits_for_its_peers(cluster: Cluster
 
 
 @pytest.mark.parametrize("is_restored", [False, True])
-def test_a_lone_founder_that_lost_its_disk_serves_until_it_is_retired(
+def test_a_lone_founder_that_lost_its_disk_and_took_a_write_serves_until_it_is_retired(
     make_cluster: MakeCluster, is_restored: bool
 ) -> None:
     cluster = make_cluster(1)
@@ -126,6 +126,7 @@ def test_a_lone_founder_that_lost_its_disk_serves_until_it_is_retired(
     wipe(first)
     second_id = cluster_id_at(first.start(command).wait_healthy())
     assert second_id != old_id
+    first.put("/own", "v")
     for node in others:
         node.resume()
     advice = wait_for_status(first, "two clusters take writes")

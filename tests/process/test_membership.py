@@ -280,6 +280,13 @@ def test_a_replacement_takes_no_id_from_a_lagging_member(make_cluster, only_own)
     assert replaced.read("/kept", timeout=15).value == "x"
 
 
+def has_kept_key(node):
+    try:
+        return node.read("/kept").status == 200
+    except UNKNOWN_OUTCOME:
+        return False
+
+
 def test_a_wiped_founder_does_not_found_a_grown_cluster_again(make_cluster, only_own):
     """n1 founded alone; with an empty directory its command line says that it is a cluster of one."""
     cluster = make_cluster(1)
@@ -293,8 +300,8 @@ def test_a_wiped_founder_does_not_found_a_grown_cluster_again(make_cluster, only
     first.kill()
     shutil.rmtree(first.data_dir)
     first.start(alone).wait_healthy(30)
-    if first.read("/kept", timeout=15).status != 200:  # A peer may have called before it founded.
-        first.wait_logged("two clusters take writes", 30)
+    wait_for("the data of its cluster", lambda: has_kept_key(first), 30)
+    first.wait_healthy(30)
     first.kill()
     write_until_done(third, "/still-one-cluster")
     first.cluster_state = "existing"

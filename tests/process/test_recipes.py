@@ -1,4 +1,4 @@
-"""The recipes of OPERATIONS.md, BACKUPS.md and DISASTERS.md in deploy/ work as written, and each has at most three commands.
+"""The recipes of the manuals in deploy/ work as written, and each has at most three commands.
 
 Only addresses, paths and the interval of backups are replaced, and this file plays the part of systemctl.
 """
@@ -19,7 +19,8 @@ from self_managed import SelfManaged, cluster_id_at, names_at, own_options, wait
 from v3 import V3, V3Error
 
 MakeCluster = Callable[..., Cluster]
-MANUAL = "".join((REPOSITORY / f"deploy/{name}.md").read_text() for name in ("OPERATIONS", "BACKUPS", "DISASTERS"))
+PAGES = ("OPERATIONS", "BACKUPS", "MIGRATION", "DISASTERS")
+MANUAL = "".join((REPOSITORY / f"deploy/{name}.md").read_text() for name in PAGES)
 RECIPES = dict(re.findall(r"^#+ ([^\n]+)\n(?:(?!^#).)*?```sh\n(.*?)```", MANUAL, re.DOTALL | re.MULTILINE))
 START = "Start a cluster that manages its members"
 
@@ -227,6 +228,7 @@ def test_a_drill_and_then_a_second_cluster(machines: Machines) -> None:
     for node in machines["bc"]:
         node.pause()
     machines.variables["ID"] = cluster_id_at(first.start(own_options(first)).wait_healthy())
+    V3(first).put("own", "v")
     for node in machines["bc"]:
         node.resume()
     first.wait_logged("two clusters take writes", 30)

@@ -20,16 +20,30 @@ class EtcdChoiceTest : public testing::Test {
     offer.set_cluster_id(7);
     offer.set_member_id(static_cast<uint64_t>(name[0] - 'a' + 1));
     offer.set_applied(applied);
+    offer.set_last_applied_write(applied);
     offer.set_last_write(last_write);
     offer.set_last_index(std::max(applied, last_write));
     for (uint64_t id = 1; id <= voters_; ++id) offer.add_voters()->set_id(id);
+    return offer;
+  }
+  /// Each letter of `writes` is what one revision has written.
+  pb::EtcdOffer& add_with_history(const std::string& name, const std::string& writes, size_t compacted = 0) {
+    pb::EtcdOffer& offer = add(name, writes.size());
+    offer.set_revision(std::ssize(writes));
+    offer.set_compacted(static_cast<int64_t>(compacted));
+    for (size_t revision = compacted; revision <= writes.size(); ++revision) {
+      pb::EtcdOffer::Hashes& hashes = *offer.add_hashes();
+      hashes.set_revision(static_cast<int64_t>(revision));
+      hashes.set_pairs(std::hash<std::string>()(writes.substr(0, revision)));
+      hashes.set_history(hashes.pairs() + compacted);
+    }
     return offer;
   }
   /// Returns the name, or why there is none.
   [[nodiscard]] std::string choice() const {
     std::vector<OfferedEtcdData> all;
     for (const auto& [name, offer] : offers_) all.insert(all.begin(), {name, &offer});
-    const Result<OfferedEtcdData> best = choose_etcd_data(all);
+    const Result<EtcdChoice> best = choose_etcd_data(all);
     return best.is_ok() ? best->by : best.status().message();
   }
 
@@ -100,6 +114,61 @@ TEST_F(EtcdChoiceTest, DataThatIsNewerThanTheImportDoesNotJoin) {
   *cluster.add_origins() = origin_of(add("a", 10));
   EXPECT_TRUE(check_not_newer_than_import(add("b", 10), cluster).is_ok());
   EXPECT_THAT(check_not_newer_than_import(add("b", 11), cluster).message(), HasSubstr("run again"));
+  offers_["b"].set_last_applied_write(10);
+  EXPECT_TRUE(check_not_newer_than_import(offers_["b"], cluster).is_ok());
+}
+
+TEST_F(EtcdChoiceTest, AMajorityAtACommonRevisionExcludesAFounder) {
+  add_with_history("a", "xXxx", 2);
+  add_with_history("b", "xx");
+  add_with_history("c", "xxxx", 1);
+  EXPECT_EQ(choice(), "c");
+  offers_["c"].set_last_write(5);
+  EXPECT_THAT(choice(), HasSubstr("may have confirmed them"));
+  add_with_history("b", "x");  // It is too old to say who is right.
+  EXPECT_THAT(choice(), HasSubstr("differs between a and c at revision 4"));
+}
+
+TEST_F(EtcdChoiceTest, TheAlarmExcludesAFounderThatNobodyConfirms) {
+  add_with_history("a", "xX").add_corrupt_members(1);
+  add_with_history("b", "xx");
+  add_with_history("c", "x");
+  EXPECT_EQ(choice(), "b");
+  // The damaged member was the leader, and has blamed another.
+  add_with_history("a", "xX").add_corrupt_members(2);
+  add_with_history("c", "xx");
+  EXPECT_EQ(choice(), "b");
+  // The alarm was cleared.
+  add_with_history("a", "xxx");
+  offers_["c"].add_corrupt_members(1);
+  EXPECT_EQ(choice(), "a");
+}
+
+TEST_F(EtcdChoiceTest, WhatCannotBeComparedIsImported) {
+  add_with_history("a", "Xxxx", 3);
+  add_with_history("b", "xx");
+  add_with_history("c", "xx");
+  EXPECT_EQ(choice(), "a");
+  add_with_history("a", "Xxxx").mutable_hashes()->DeleteSubrange(1, 3);
+  EXPECT_THAT(choice(), HasSubstr("have not compared"));
+  add("c", 2);  // release 0.3.0
+  EXPECT_EQ(choice(), "a");
+}
+
+TEST(EtcdMembers, OnlyTheAbsentOnesMayJoinAndOnlyForAWhile) {
+  pb::ClusterInfo cluster;
+  pb::ClusterInfo::Member late;
+  late.set_name("c");
+  late.add_peer_urls("http://c:2380");
+  *cluster.mutable_etcd_members()->add_awaited() = late;
+  cluster.mutable_etcd_members()->set_awaited_until_unix_s(100);
+  EXPECT_TRUE(is_awaited_after_import(late, cluster, 100));
+  EXPECT_FALSE(is_awaited_after_import(late, cluster, 101));
+  pb::ClusterInfo::Member stranger = late;
+  stranger.add_peer_urls("http://x:2380");
+  EXPECT_FALSE(is_awaited_after_import(stranger, cluster, 100));
+  cluster.add_removed(3);
+  EXPECT_FALSE(is_awaited_after_import(late, cluster, 100));
 }
 
 TEST(EtcdProgress, AStoppedEtcdHasAppliedAllThatIsCommitted) {

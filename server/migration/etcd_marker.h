@@ -1,0 +1,80 @@
+// The marker is a folder member/ in which snap/db is a directory. etcd 3.4 to 3.7 then stop before they
+// change a file, and a copy of that database fails. Without it, an etcd that returns by accident serves old
+// keys or none.
+//
+// The file `etcd-marker` records the stage. Directories of earlier releases have no such file.
+//
+//   none --(founds or joins)--> due --(marked)--> stands --(a restored member/ replaces it)--> restoring
+//     |                         ^ ^                 |                                              |
+//     |   (cluster version 7)   | +-----------------|----------------(imported)--------------------+
+//     +--------------------> deferred <-------------+
+//       (beside an older release)      (downgrade)
+//
+// Only `stands` lets a restored member/ replace the member's data. So that stage is written last and ends
+// first. Each function can be repeated after a crash. They block, and the object has no state of its own.
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+#include "server/migration/etcd_layout.h"
+
+namespace rallypoint::server {
+
+class EtcdMarker {
+ public:
+  enum class Stage : uint8_t { kNone, kDeferred, kDue, kStands, kRestoring };
+
+  /// The arguments must outlive this object.
+  EtcdMarker(const Options& options, storage::FileSystem& fs) : options_(options), fs_(fs) {}
+
+  /// False with --compat, and for an embedded member.
+  [[nodiscard]] bool is_enabled() const;
+  /// A damaged record counts as kDue.
+  [[nodiscard]] Stage stage() const;
+  Status record(Stage next);
+  /// True if the stage is kStands, and the marker was at this path. A member with --data-dir does not mark
+  /// NAME.etcd.
+  [[nodiscard]] bool has_stood_at(const std::string& member) const;
+
+  // A member calls these three. They log their failures, because it serves without the marker too.
+  /// Call it before the directory gets a new identity.
+  void plan(bool has_older_peer);
+  /// Marks the directory of a member if that is due, or if its marker is missing.
+  void maintain();
+  /// Defers the marker while an older release may run on the directory, or ends that.
+  void follow_cluster(bool allows_marker);
+
+  /// Keeps an imported folder under another name. FailedPrecondition: member/ has data that was not imported.
+  Status mark();
+  /// Records `next`, and gives member/ the content that it had before mark().
+  Status unmark(Stage next);
+  /// FailedPrecondition: a start would ignore what the operator has done. A restore has copied its files into
+  /// the marker, or the marker from before a restore is back, which would undo that restore in etcd.
+  [[nodiscard]] Status check_untouched() const;
+  /// True if the marker has stood where etcd would start, and is gone.
+  [[nodiscard]] bool was_deleted() const;
+
+  /// Frees the folder of our log if it has that of etcd. Returns the new path of etcd's folder `member`.
+  Result<std::string> make_room_for_log(const std::string& member);
+  /// Records kRestoring. The files of the last import get a number, because they are no longer the origin of
+  /// the data.
+  Status begin_restore(const std::string& former_data);
+
+ private:
+  [[nodiscard]] std::vector<std::string> own_directories() const;
+  Status vacate(const std::string& directory);
+  /// It can also update a marker.
+  Status write_marker(const std::string& member);
+  Status remove_marker(const std::string& member);
+
+  const Options& options_;
+  storage::FileSystem& fs_;
+};
+
+/// Renames an entry of `directory` durably. If `to` exists, it first gets a number. Both names begin with a
+/// slash.
+Status rename_and_keep(storage::FileSystem& fs, const std::string& directory, const std::string& from,
+                       const std::string& to);
+
+}  // namespace rallypoint::server

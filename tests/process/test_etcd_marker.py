@@ -1,0 +1,285 @@
+"""The marker that stops etcd, and restores that replace it. ETCD_BIN chooses etcd's version (real_etcd.py)."""
+
+import itertools
+import os
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import real_etcd
+from cluster import Node, wait_for, wait_for_newest_version
+from command_line import Cli
+from test_etcd_import import (
+    OPTION,
+    MakeCluster,
+    check_config,
+    check_refused,
+    contents,
+    remove_ours,
+    start_etcd,
+    with_etcds_data,
+)
+from v3 import V3
+
+
+@pytest.fixture(autouse=True)
+def only_ours(own: bool) -> None:
+    if not own:
+        pytest.skip("about the way from etcd")
+    real_etcd.require_server()
+
+
+def cli_of(node: Node) -> Cli:
+    return Cli(node.cluster.binary, node.client_url)
+
+
+def value_after_start(node: Node) -> str:
+    return V3(node.start().wait_healthy(60)).get("k")
+
+
+def is_marked(directory: Path) -> bool:
+    return (directory / "member/snap/db").is_dir()
+
+
+def check_etcd_stops(node: Node) -> None:
+    before = contents(node.data_dir)
+    assert start_etcd(node).wait_ended_by_itself(60) != 0 and "is a directory" in node.log_tail(200)
+    assert contents(node.data_dir) == before
+
+
+def save_and_spoil(node: Node) -> Path:
+    backup = node.cluster.base / "backup.db"
+    wait_for_newest_version(node)
+    V3(node).put("k", "saved")
+    cli_of(node).ok("snapshot", "save", str(backup))
+    V3(node).put("k", "mistake")
+    return backup
+
+
+def run_etcdutl(node: Node, tool: str, backup: Path, *more: str) -> Path:
+    """Restores without --data-dir, as kubeasz does. Returns the folder member/."""
+    program = [node.cluster.binary, "etcdutl"] if tool == "ours" else [real_etcd.etcdutl().program]
+    options = [f"--name={node.name}", f"--initial-advertise-peer-urls={node.peer_url}"]
+    options += [f"--initial-cluster={node.cluster.initial_cluster()}", *more]
+    shutil.rmtree(node.cluster.base / f"{node.name}.etcd", ignore_errors=True)
+    subprocess.run([*program, "snapshot", "restore", backup, *options], cwd=node.cluster.base, check=True)
+    return node.cluster.base / f"{node.name}.etcd/member"
+
+
+def replace_member(node: Node, tool: str, backup: Path, *more: str) -> None:
+    node.kill()
+    shutil.rmtree(node.data_dir / "member")
+    os.rename(run_etcdutl(node, tool, backup, *more), node.data_dir / "member")
+
+
+@pytest.mark.parametrize("wal_dir", [None, "n1/wal", "other-disk"])
+def test_etcd_starts_again_only_after_the_import_is_undone(make_cluster: MakeCluster, wal_dir: str | None) -> None:
+    node = make_cluster(1, OPTION, start=False).nodes[0]
+    node.more_arguments = [f"--wal-dir={node.cluster.base / wal_dir}"] if wal_dir else []
+    V3(start_etcd(node).wait_healthy(60)).put("k", "etcd")
+    node.terminate(60)
+    before = contents(node.data_dir)
+    assert check_config(node)[0] == 0 and value_after_start(node) == "etcd"
+    V3(node).put("k", "first")
+    V3(node).put("k", "ours")
+    undo = ("undo-import", "--data-dir", str(node.data_dir), "--yes")
+    assert "stop all members first" in cli_of(node)(*undo)[2]
+    node.terminate()
+    check_etcd_stops(node)
+    assert value_after_start(node) == "ours"
+    node.terminate()
+    assert "lack the revisions 3 to 4" in cli_of(node).ok(*undo)
+    cli_of(node).ok(*undo)  # It can be repeated.
+    assert before.items() <= contents(node.data_dir).items()
+    assert V3(start_etcd(node).wait_healthy(60)).get("k") == "etcd"
+    V3(node).put("k", "etcd again")
+    node.terminate(60)
+    assert value_after_start(node) == "etcd again"
+    kept, copy = node.data_dir / "retired-1", node.cluster.base / "copy"
+    assert "revision 4" in cli_of(node).ok("snapshot", "restore", str(kept), "--data-dir", str(copy))
+
+
+def test_founders_mark_and_a_missing_marker_costs_nothing(make_cluster: MakeCluster) -> None:
+    nodes = make_cluster(3).nodes
+    assert all(is_marked(node.data_dir) for node in nodes)
+    node = nodes[0]
+    V3(node).put("k", "v")
+    node.kill()
+    check_etcd_stops(node)
+    shutil.rmtree(node.data_dir / "member")
+    (node.data_dir / "member").touch()
+    assert value_after_start(node) == "v" and "is not marked" in node.log_tail(99)
+    node.kill()
+    (node.data_dir / "member").unlink()
+    assert value_after_start(node) == "v" and is_marked(node.data_dir)
+
+
+def test_a_copy_of_member_alone_founds_no_empty_cluster(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1).nodes[0]
+    remove_ours(node)
+    check_refused(node, "is only the marker")
+
+
+def test_the_default_directory_of_etcd_is_marked_and_restored(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, start=False).nodes[0]
+    base = node.cluster.base
+    words = [word for word in node.arguments() if word not in ("--data-dir", str(node.data_dir))]
+    backup = save_and_spoil(node.start(words, cwd=base).wait_healthy(60))
+    for tool in ("ours", "etcd's"):
+        V3(node).put("k", "mistake")
+        node.kill()
+        assert is_marked(base / "n1.etcd") and is_marked(base / "n1.rallypoint")
+        run_etcdutl(node, tool, backup)
+        assert V3(node.start(words, cwd=base).wait_healthy(60)).get("k") == "saved"
+
+
+def test_an_old_restore_in_the_default_directory_replaces_nothing(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, start=False).nodes[0]
+    words = [word for word in node.arguments() if word not in ("--data-dir", str(node.data_dir))]
+    run_etcdutl(node, "ours", save_and_spoil(make_cluster(1).nodes[0]))
+    node.data_dir = node.cluster.base / "n1.rallypoint"
+    assert value_after_start(node) == "saved"
+    V3(node).put("k", "later")
+    node.kill()
+    assert V3(node.start(words, cwd=node.cluster.base).wait_healthy(60)).get("k") == "later"
+
+
+def test_an_older_directory_is_marked_by_command_and_until_a_downgrade(make_cluster: MakeCluster) -> None:
+    node = with_etcds_data(make_cluster)
+    before, cli = contents(node.data_dir / "member"), cli_of(node)
+    for node.more_arguments in (["--compat=0.2"], []):
+        node.kill()
+        wait_for_newest_version(node.start().wait_healthy(60))
+        assert contents(node.data_dir / "member") == before
+    assert "rallypoint mark-directory" in cli("doctor")[1]
+    cli.ok("mark-directory", "--data-dir", str(node.data_dir))
+    assert is_marked(node.data_dir) and "mark-directory" not in cli("doctor")[1]
+    cli.ok("downgrade", "enable", "0.3.0")
+    node.terminate()
+    assert contents(node.data_dir / "member") == before
+    assert value_after_start(node) == "etcd" and not is_marked(node.data_dir)
+    cli.ok("downgrade", "cancel")
+    wait_for("the marker", lambda: is_marked(node.data_dir), 30)
+
+
+@pytest.mark.parametrize("tool", ["ours", "etcd's"])
+def test_a_restored_folder_replaces_the_data_once_each_time(make_cluster: MakeCluster, tool: str) -> None:
+    node = make_cluster(1).nodes[0]
+    backup = save_and_spoil(node)
+    earlier = shutil.copytree(node.data_dir / "member", node.cluster.base / "member.bak")
+    for number in (1, 2):
+        replace_member(node, tool, backup)
+        assert "sets this member's data aside" in check_config(node)[1]
+        assert value_after_start(node) == "saved" and (node.data_dir / f"retired-{number}/identity").exists()
+        V3(node).put("k", "later")
+        node.kill()
+        assert value_after_start(node) == "later" and is_marked(node.data_dir)
+    node.kill()
+    shutil.rmtree(node.data_dir / "member")
+    os.rename(earlier, node.data_dir / "member")
+    check_refused(node, f"snapshot restore {node.data_dir}/retired-2")
+    shutil.rmtree(node.data_dir / "member")
+    assert value_after_start(node) == "later"
+
+
+def test_a_member_is_replaced_by_deleting_only_member(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3)
+    leader, node = cluster.leader(), cluster.followers()[0]
+    V3(node).put("k", "v")
+    node.terminate()
+    cli_of(leader).ok("member", "remove", node.name)
+    shutil.rmtree(node.data_dir / "member")
+    cli_of(leader).ok("member", "add", node.name, f"--peer-urls={node.peer_url}")
+    node.cluster_state = "existing"
+    assert value_after_start(node) == "v" and is_marked(node.data_dir)
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_the_folder_of_our_etcdutl_is_enough_by_itself(make_cluster: MakeCluster, is_alone: bool) -> None:
+    backup = save_and_spoil(make_cluster(1).nodes[0])
+    node = make_cluster(1, start=False).nodes[0]
+    run_etcdutl(node, "ours", backup, f"--data-dir={node.data_dir}", "--bump-revision=1000", "--mark-compacted")
+    if is_alone:
+        remove_ours(node)
+    assert value_after_start(node) == "saved" and V3(node).revision() == 1002
+    assert ("imported the backup" in node.log_tail(99)) == is_alone and is_marked(node.data_dir)
+    assert not run_etcdutl(node, "ours", backup, "--compat", "0.3").exists()
+
+
+@pytest.mark.parametrize("tool", ["ours", "etcd's"])
+def test_a_restore_that_went_wrong_keeps_the_data_and_is_not_ignored(make_cluster: MakeCluster, tool: str) -> None:
+    node = make_cluster(1).nodes[0]
+    backup = save_and_spoil(node)
+    node.kill()
+    assert subprocess.run(["cp", "-rf", run_etcdutl(node, tool, backup), node.data_dir], check=False).returncode == 1
+    check_refused(node, "a restore has copied files into")
+    replace_member(node, tool, backup)
+    node.more_arguments = ["--compat=0.3"]
+    check_refused(node, "start without --compat")
+    node.more_arguments = []
+    database = node.data_dir / "member/snap/db"
+    database.write_bytes(database.read_bytes().replace(b"saved", b"sAved"))
+    check_refused(node, "member/snap/db")
+    shutil.rmtree(node.data_dir / "member/wal")
+    check_refused(node, "but no log")
+    shutil.rmtree(node.data_dir / "member")
+    assert value_after_start(node) == "mistake"
+
+
+def test_a_restore_is_refused_while_the_former_peers_have_a_quorum(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3)
+    first, second, third = cluster.nodes
+    backup = save_and_spoil(first)
+    replace_member(first, "ours", backup)
+    assert first.start().wait_ended_by_itself(30) == 1 and "still has a quorum" in first.log_tail(1)
+    assert not (first.data_dir / "retired-1").exists()
+    replace_member(second, "etcd's", backup)
+    replace_member(third, "ours", backup)
+    for count, node in enumerate(cluster.nodes, 1):  # the lists of a cluster that has grown
+        listed = ",".join(cluster.initial_cluster().split(",")[:count])
+        node.more_arguments = [f"--initial-cluster={listed}"]
+    assert [V3(node).get("k") for node in cluster.start().nodes] == ["saved"] * 3
+
+
+def crashes_of_start(node: Node) -> Iterator[None]:
+    """Starts from the same files again and again, and kills the member one rename later each time."""
+    if not shutil.which("strace") or subprocess.run(["strace", "-qo/dev/null", "true"], check=False).returncode != 0:
+        pytest.skip("strace must be installed and allowed")
+    original = node.data_dir.rename(node.cluster.base / "original")
+    for count in itertools.count(1):
+        subprocess.run(["cp", "-a", "--sparse=always", original, node.data_dir], check=True)
+        tracer = ["strace", "-Dqo/dev/null", "-etrace=/^rename", f"-einject=/^rename:signal=KILL:when={count}"]
+        node.start([*tracer, *node.arguments()]).process.signals_sent.add(signal.SIGKILL)
+        wait_for("the crash or the start", lambda: not node.alive() or node.healthy(), 60)
+        if node.alive():
+            assert count > 10
+            return
+        assert node.process.returncode == -signal.SIGKILL
+        yield
+        node.kill()
+        shutil.rmtree(node.data_dir)
+
+
+@pytest.mark.slow
+def test_each_step_of_an_import_survives_a_crash(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, OPTION, start=False).nodes[0]
+    node.more_arguments = [f"--wal-dir={node.data_dir}/wal"]
+    V3(start_etcd(node).wait_healthy(60)).put("k", "etcd")
+    node.terminate(60)
+    folder, log = contents(node.data_dir / "member"), os.listdir(node.data_dir / "wal")
+    for _ in crashes_of_start(node):
+        assert value_after_start(node) == "etcd" and is_marked(node.data_dir)
+        assert contents(node.data_dir / "etcd-member") == folder and os.listdir(node.data_dir / "etcd-wal") == log
+
+
+@pytest.mark.slow
+def test_each_step_of_a_restore_survives_a_crash(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1).nodes[0]
+    replace_member(node, "ours", save_and_spoil(node))
+    for _ in crashes_of_start(node):
+        assert value_after_start(node) == "saved" and is_marked(node.data_dir)
+        (former,) = node.data_dir.glob("retired-*")
+        assert {"identity", "state", "wal"} <= set(os.listdir(former))

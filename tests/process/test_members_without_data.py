@@ -1,0 +1,99 @@
+"""What clients and operators see of a member that has lost its data, or has not got it yet."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+import real_etcd
+from cluster import Node, free_ports, wait_for
+from command_line import Cli
+from test_etcd_import import MakeCluster, check_config, check_refused
+from v3 import V3
+
+
+@pytest.fixture(autouse=True)
+def only_ours(own: bool) -> None:
+    if not own:
+        pytest.skip("about Rallypoint's start")
+
+
+def wipe(node: Node) -> None:
+    node.kill()
+    shutil.rmtree(node.data_dir)
+    node.log_path.unlink()
+
+
+def test_etcds_client_sends_its_writes_and_logins_to_other_members(make_cluster: MakeCluster) -> None:
+    real_etcd.require_server()
+    cluster = make_cluster(3, "--bcrypt-cost=4")
+    leader, node = cluster.leader(), cluster.followers()[0]
+    node.wait_logged('"status":"SERVING"')
+    wipe(node)
+    node.more_arguments = [f"--listen-peer-urls=http://127.0.0.1:{free_ports(1)[0]}"]  # No data reaches it.
+    node.start().wait_logged("the ports are open")
+    etcdctl = Cli(real_etcd.etcdctl(node).program, f"{node.client_url},{leader.client_url}")
+    for _ in range(10):
+        etcdctl.ok("put", "k", "v")
+    assert V3(leader).revision() == 11
+    real_etcd.etcdctl(node).ok("endpoint", "status")
+    for words in ("user add root:pw", "role add root", "user grant-role root root", "auth enable"):
+        etcdctl.ok(*words.split())
+    for _ in range(10):
+        etcdctl.ok("--user=root:pw", "put", "k", "v")
+    assert "no data" in Cli(cluster.binary, leader.client_url)("--user=root:pw", "status")[1]
+    assert (node.get("/livez").status, node.get("/readyz").status) == (200, 503)
+    assert "SERVING" not in node.log_tail(99)
+
+
+@pytest.mark.parametrize("write", [None, "put k own", "user add reader:pw"])
+def test_a_lone_founder_yields_to_its_cluster_unless_it_was_used(make_cluster: MakeCluster, write: str | None) -> None:
+    first, *others = make_cluster(3, "--bcrypt-cost=4").nodes
+    V3(first).put("k", "real")
+    for node in others:
+        node.kill()
+    wipe(first)
+    first.more_arguments = [f"--initial-cluster={first.name}={first.peer_url}"]
+    first.start().wait_healthy(60)
+    if write:
+        Cli(first.cluster.binary, first.client_url).ok(*write.split())
+        for node in others:
+            node.start()
+        first.wait_logged("two clusters take writes")
+        assert V3(first).get("k") != "real"
+        return
+    others[0].start()
+    first.wait_logged("this member has founded an empty cluster, but")
+    wait_for("the end of its service", lambda: not first.healthy(), 30)
+    others[1].start()
+    assert V3(first.wait_healthy(60)).get("k") == "real"
+
+
+def test_an_empty_cluster_beside_earlier_backups_warns(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    warning = "has backups of an earlier one"
+    node = make_cluster(1, f"--backup-dir={tmp_path}").nodes[0]
+    node.wait_logged("saved and verified a backup")
+    assert warning not in node.log_tail(99)
+    wipe(node)
+    node.more_arguments = [f"--restore-from={tmp_path}"]
+    node.start().wait_logged("saved and verified a backup")
+    assert warning not in node.log_tail(99)
+    wipe(node)
+    node.more_arguments = []
+    node.start().wait_logged(warning)
+
+
+def test_the_check_reads_what_the_start_would_read(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    node = make_cluster(1).nodes[0]
+    V3(node).put("k", "saved")
+    backup = tmp_path / "backup.db"
+    Cli(node.cluster.binary, node.client_url).ok("snapshot", "save", str(backup))
+    node.terminate()
+    node.more_arguments = [f"--restore-from={backup}"]
+    backup.write_bytes(backup.read_bytes().replace(b"saved", b"sAved"))
+    assert check_config(node)[0] == 0
+    shutil.rmtree(node.data_dir / "wal")
+    check_refused(node, f"{node.data_dir}/wal")
+    wipe(node)
+    check_refused(node, str(backup))
+    backup.write_bytes(backup.read_bytes().replace(b"sAved", b"saved"))
+    assert check_config(node)[0] == 0
