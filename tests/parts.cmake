@@ -135,6 +135,7 @@ endforeach()
 
 rally_part(upgrade "  a rolling upgrade from the last release and back, under load; it builds that release" TARGETS product NEEDS last-release)
 rally_check(upgrade extra 200 CORES ALL COMMAND sh -c "exec tests/released/upgrade.py \"$RALLYPOINT_RELEASED_BINARY\"")
+rally_check(upgrade-imported extra 200 CORES ALL NEEDS etcd COMMAND sh -c "exec tests/released/upgrade.py --imported \"$RALLYPOINT_RELEASED_BINARY\"")
 
 rally_part(fast "  the unit tests and short simulations in the preset dev, which rebuilds quickly" PRESET dev TARGETS unit_tests ALSO_IN dev)
 unit_checks(dev- extra "" ${unit_programs})

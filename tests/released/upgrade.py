@@ -20,7 +20,7 @@ from collections.abc import Callable
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(REPOSITORY / "tests" / "support"), str(REPOSITORY / "client" / "python")]
-from cluster import UNKNOWN_OUTCOME, Cluster, Node, find_binary, find_c_library, wait_for
+from cluster import ETCD, UNKNOWN_OUTCOME, Cluster, Node, find_binary, find_c_library, wait_for
 from load import AppendWriter, CounterWriter, KeyWriter, check_counter, check_queue
 from rally import call, decode, store
 from scripted_job import ScriptedJob
@@ -187,17 +187,39 @@ class Upgrade:
         self.wait_for_version(version)
 
 
+def fill_with_etcds_data(cluster: Cluster) -> None:
+    for node in cluster.nodes:
+        node.start([ETCD, *node.arguments()[1:]]).process.may_end = True
+    V3(cluster.nodes[0].wait_healthy(60)).put("imported", "from etcd")
+    for node in cluster.nodes:
+        assert V3(node.wait_healthy(60)).get("imported") == "from etcd"
+    for node in [*cluster.followers(), cluster.leader()]:
+        node.terminate(60)
+    cluster.arguments.append("--import-etcd-data")
+
+
+def mark_two_directories(cluster: Cluster, binary: str) -> None:
+    """The upgrade must have left etcd's folders alone. The old release starts only if the downgrade removes the markers."""
+    assert all((node.data_dir / "member/snap/db").is_file() for node in cluster.nodes)
+    for node in cluster.nodes[:2]:
+        subprocess.run([binary, "mark-directory", "--data-dir", node.data_dir], check=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("old", help="binary of the old release")
     parser.add_argument("new", nargs="?", help="binary of the new one; default: as the other process tests")
     parser.add_argument("--one-way", action="store_true", help="without the way back")
+    parser.add_argument("--imported", action="store_true", help="the old release first imports the data of etcd")
     options = parser.parse_args()
     new = options.new or find_binary()
     os.environ.setdefault("RALLYPOINT_C_LIBRARY", find_c_library())
     new_version = newest_version(new)
 
-    with Cluster(3, binary=options.old, arguments=["--snapshot-count", "2000"]) as cluster:
+    cluster = Cluster(3, binary=options.old, arguments=["--snapshot-count", "2000"])
+    if options.imported:
+        fill_with_etcds_data(cluster)
+    with cluster:
         upgrade = Upgrade(cluster, options.old, new)
         cluster.leader().put("/counter", "0")
         keys = [KeyWriter(f"keys{i}", cluster.nodes) for i in range(2)]
@@ -225,6 +247,8 @@ def main() -> None:
             upgrade.refuse_old_member()
             stage("a member of the old release was refused")
             upgrade.compare_states()
+        if options.imported:
+            mark_two_directories(cluster, new)
         if not options.one_way:
             if new_version > old_version:
                 upgrade.downgrade(old_version)
@@ -242,6 +266,7 @@ def main() -> None:
                 writer.check(node)
             check_counter(node, counters)
             check_queue(node, queues)
+            assert not options.imported or V3(node).get("imported") == "from etcd"
         stage("no acknowledged write is lost or applied twice")
 
 
