@@ -195,6 +195,10 @@ class Gate::GuardedRpc final : public RpcHandler {
     if (handler_) return handler_->on_cancel();
     if (has_begun_ && !awaits_data_) admission_.cancel();
   }
+  /// A waiting member opens its ports anew when it joins.
+  [[nodiscard]] Status error_at_stop(const char* why) const override {
+    return awaits_data_ ? turned_away(method_) : Status::unavailable(why);
+  }
 
  private:
   [[nodiscard]] bool is_watch() const {

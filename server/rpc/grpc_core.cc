@@ -496,8 +496,9 @@ void GrpcCore::stop(const char* why) {
       http_of(*call).abort(why);
       continue;
     }
+    Status error = call->handler_ != nullptr ? call->handler_->error_at_stop(why) : Status::unavailable(why);
     cancel(*call);
-    call->finish(Status::unavailable(why));
+    call->finish(std::move(error));
   }
   go_away();
   retired_.clear();

@@ -76,6 +76,8 @@ class RpcHandler {
   /// The client is gone, or its deadline has passed; the transport has answered what there was to answer. Must free what
   /// the backend holds (CancelCall). The handler is destroyed afterwards.
   virtual void on_cancel() {}
+  /// The error with which gRPC ends the call when the port closes.
+  [[nodiscard]] virtual Status error_at_stop(const char* why) const { return Status::unavailable(why); }
 };
 
 struct RpcMethod {

@@ -64,6 +64,7 @@ def run_etcdutl(node: Node, tool: str, backup: Path, *more: str) -> Path:
     program = [node.cluster.binary, "etcdutl"] if tool == "ours" else [real_etcd.etcdutl().program]
     options = [f"--name={node.name}", f"--initial-advertise-peer-urls={node.peer_url}"]
     options += [f"--initial-cluster={node.cluster.initial_cluster()}", *more]
+    options += [] if tool == "ours" else [f"--data-dir={node.name}.etcd"]  # etcdutl 3.5 has no default.
     shutil.rmtree(node.cluster.base / f"{node.name}.etcd", ignore_errors=True)
     subprocess.run([*program, "snapshot", "restore", backup, *options], cwd=node.cluster.base, check=True)
     return node.cluster.base / f"{node.name}.etcd/member"

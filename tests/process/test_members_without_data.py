@@ -1,6 +1,7 @@
 """What clients and operators see of a member that has lost its data, or has not got it yet."""
 
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -43,6 +44,29 @@ def test_etcds_client_sends_its_writes_and_logins_to_other_members(make_cluster:
     assert "no data" in Cli(cluster.binary, leader.client_url)("--user=root:pw", "status")[1]
     assert (node.get("/livez").status, node.get("/readyz").status) == (200, 503)
     assert "SERVING" not in node.log_tail(99)
+
+
+def test_a_write_of_etcds_client_outlasts_the_join(make_cluster: MakeCluster) -> None:
+    real_etcd.require_server()
+    cluster = make_cluster(1)
+    first, node = cluster.nodes[0], cluster.prepare_node()
+    Cli(cluster.binary, first.client_url).ok("member", "add", node.name, f"--peer-urls={node.peer_url}")
+    first.terminate()
+    node.start().wait_logged("the ports are open")
+    command = [
+        real_etcd.etcdctl(node).program,
+        "--endpoints",
+        node.client_url,
+        "--command-timeout=60s",
+        "put",
+        "k",
+        "v",
+    ]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as client:
+        assert "there is no connection available" in client.stderr.readline()
+        first.start()
+        said = client.stderr.read()
+    assert client.returncode == 0 and V3(first).revision() == 2, said
 
 
 @pytest.mark.parametrize("write", [None, "put k own", "user add reader:pw"])
