@@ -101,7 +101,7 @@ struct Patient {
         lines.push_back(v1::Finding::Severity_Name(finding.severity()) + " " + finding.check() + ": " +
                         finding.text());
     }
-    EXPECT_EQ(checks.size(), 22U);
+    EXPECT_EQ(checks.size(), 23U);
     return lines;
   }
 
