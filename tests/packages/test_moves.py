@@ -174,7 +174,7 @@ def test_etcds_default_directory_in_the_working_directory_is_used(project: Proje
 def test_no_empty_store_is_served_beside_an_imported_directory(project: Project, user: int) -> None:
     service = {**MILVUS, "volumes": ["store:/etcd"], "user": user}
     assert healthy(project, service).stop() == 0
-    leave_etcds_files(project.folder / "store")
+    (project.folder / "store/etcd-member").mkdir()  # as after an import
     del service["command"]
     assert "To go on with that, give --data-dir=/etcd" in refusal(project, service)
     assert stores_in(project) == ["store"]
