@@ -131,8 +131,11 @@ void ViewPublisher::publish_with_same_members() {
   // No other member could serve the clients of a founder.
   const bool is_founding =
       replica_.applied().is_zero() && !replica_.machine->applied().membership.voters.empty();
-  lacks_data_ = (requests_.readiness().state() == Readiness::State::kWithoutData && !is_founding) ||
-                (requests_.incarnation() == 0 && !counted_.snapshot_progress.empty());
+  const bool awaits_data =
+      (requests_.readiness().state() == Readiness::State::kWithoutData && !is_founding) ||
+      (requests_.incarnation() == 0 && !counted_.snapshot_progress.empty());
+  // In release 0.3.0, a client with one endpoint waited here for its whole timeout.
+  lacks_data_ = awaits_data && replica_.settings.requests.compat > Compat::k0_3;
   add_traffic(counted_);
   add_store(counted_);
   ++counted_.serial;
