@@ -68,7 +68,8 @@ class Terminal:
     def expect(self, pattern: str) -> str:
         """Returns the new output up to the end of the first match, without carriage returns."""
         while not (match := re.search(pattern.encode(), self.unread, re.DOTALL)):
-            assert select.select([self.master], [], [], 20)[0], f"no {pattern!r} in {self.unread!r}"
+            if not select.select([self.master], [], [], 20)[0]:
+                raise TimeoutError(f"no {pattern!r} in {self.unread!r}")
             self.unread += os.read(self.master, 65536).replace(b"\r", b"")
         seen, self.unread = self.unread[: match.end()], self.unread[match.end() :]
         return seen.decode()
