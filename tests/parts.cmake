@@ -1,6 +1,6 @@
 # The table of all tests. CTest and tests/run both read it. A part is a subject, and a check is one command of a part.
 #
-# rally_part(NAME "line of the help" [PRESET name] [TARGETS ...] [NEEDS ...] [ENV ...]) sets these for the checks below it.
+# rally_part(NAME "line of the help" [PRESET name] [TARGETS ...] [NEEDS ...] [ENV ...] [BACKGROUND]) sets these for the checks below it.
 # rally_check(NAME TIER COST [options] COMMAND ... | PYTEST ...) registers a test of CTest, with its part, tier and needs as labels.
 #   TIER     `default` runs in tests/run, `ci` is added by .ci/run, and `extra` runs only with its part or with `all`.
 #   COST     is the rough time in seconds on 2 cores. CTest starts the dearest checks first.
@@ -10,6 +10,8 @@
 #   ENV      sets variables that the user has not set.
 #   CORES    is the number of cores that it uses, or ALL. PYTEST implies ALL.
 #   PYTEST   takes arguments of support/run_tests.py.
+# BACKGROUND lets tests/run run a part's checks at idle priority, beside the tests of processes. They may then stand still
+# for minutes, so real time must not matter to them. Their needs must not be downloads, which come later.
 include(${CMAKE_CURRENT_LIST_DIR}/runner/table.cmake)
 
 set(threaded_programs client_test server_test state_test storage_test)  # These tests, or the code that they call, start threads.
@@ -40,7 +42,7 @@ function(short_simulations prefix sample_tier tier)
   rally_check(${prefix}node_sim_steady_hour ${tier} 5 ${members} --mode steady --seeds 1:1)
   rally_check(${prefix}node_sim_power_losses ${tier} 5 ${members} --mode power-losses --seeds 1:5)
   rally_check(${prefix}node_sim_small_disks ${tier} 10 CORES 2 ${members} --mode small-disks --seeds 1:100 --jobs 2)
-  rally_check(${prefix}liveness_sim ${tier} 60 TARGETS rallypoint_liveness_sim COMMAND ${programs}/rallypoint_liveness_sim)
+  rally_check(${prefix}liveness_sim ${tier} 30 TARGETS rallypoint_liveness_sim ENV RALLY_TICK_MINUTES=240 COMMAND ${programs}/rallypoint_liveness_sim)
 endfunction()
 
 function(planted_bugs prefix tier)
@@ -50,7 +52,10 @@ endfunction()
 
 function(long_simulations prefix tier)
   rally_check(${prefix}sim_ci ${tier} 25 CORES 2 TARGETS rallypoint_sim COMMAND ${raft_sim} --seeds 1000:1500 --jobs 2)
-  rally_check(${prefix}node_sim_ci ${tier} 40 CORES 2 TARGETS rallypoint_node_sim COMMAND ${node_sim} --seeds 1000:400 --jobs 2)
+  rally_check(${prefix}node_sim_ci ${tier} 40 CORES 2 TARGETS rallypoint_node_sim COMMAND ${node_sim} --seeds 1000:150 --jobs 2)
+  rally_check(${prefix}node_sim_further extra 60 CORES 2 TARGETS rallypoint_node_sim COMMAND ${node_sim} --seeds 1150:250 --jobs 2)
+  rally_check(${prefix}liveness_sim_busy_year extra 60 TARGETS rallypoint_liveness_sim
+    COMMAND ${programs}/rallypoint_liveness_sim --gtest_filter=Aging.EverythingLevelsOffWithinAYear)
 endfunction()
 
 rally_part(process "* real members: kill -9, bad input, full disks, old data, and the move from etcd" TARGETS product NEEDS torch etcd)
@@ -59,7 +64,9 @@ rally_check(process-slow ci 100 NEEDS shells PYTEST tests/process tests/released
 
 rally_part(clients "* the Python package, the plug-in and the C++ client" TARGETS product NEEDS torch)
 rally_check(clients-sample default 30 PYTEST ${plug_in} tests/client/cpp -m sample)
-rally_check(clients ci 400 PYTEST ${plug_in} tests/client/cpp -m "not sample")
+rally_check(clients ci 400 PYTEST ${plug_in} tests/client/cpp -m "not (sample or current_torch or variant)")
+# CI runs the main scenarios on a current PyTorch. Only the sample also runs on the system's.
+rally_check(clients-variants extra 200 PYTEST ${plug_in} tests/client/cpp -m "not sample and (current_torch or variant)")
 
 rally_part(torch "* PyTorch's launcher with its own backends for etcd" TARGETS product NEEDS torch)
 rally_check(torch default 60 PYTEST tests/conformance/torch_elastic.py)
@@ -84,7 +91,7 @@ rally_check(file-faults ci 50 CORES ALL COMMAND tests/file_faults/sweep.py --see
 rally_part(unit "* the unit tests" TARGETS unit_tests ENV RALLY_SIM_SCALE=20)
 unit_checks("" default "" ${unit_programs})
 
-rally_part(sim "* the simulations, and whether they find every planted bug")
+rally_part(sim "* the simulations, and whether they find every planted bug" BACKGROUND)
 short_simulations("" default ci)
 planted_bugs("" ci)
 long_simulations("" ci)
@@ -101,7 +108,8 @@ rally_check(beside-c10d extra 1300 ${kept_work} -m "not current_torch" --jobs ${
 rally_check(beside-last-release extra 80 NEEDS last-release PYTEST tests/beside_c10d/test_last_release.py --jobs 1)
 
 rally_part(embedded "+ jobs that bring their own members, on hosts in namespaces; needs root" TARGETS product NEEDS torch namespaces)
-rally_check(embedded ci 100 PYTEST tests/embedded --jobs ${process_jobs})
+rally_check(embedded ci 100 PYTEST tests/embedded -m "not variant" --jobs ${process_jobs})
+rally_check(embedded-variants extra 60 PYTEST tests/embedded -m variant)
 
 rally_part(artifacts "+ the archive, the image and the compose file; with `all`, the Debian package" TARGETS product NEEDS containers etcd)
 rally_check(artifacts ci 60 PYTEST tests/packages --jobs 1)  # Each further job would pack the binary again.
@@ -118,7 +126,7 @@ rally_check(proxies ci 30 PYTEST tests/proxies)
 rally_part(buckets "+ backups in a mounted bucket; needs root and micromamba" TARGETS product NEEDS namespaces fuse micromamba s3fs)
 rally_check(buckets ci 30 PYTEST tests/buckets --jobs 1)  # Each job would fetch the server.
 
-rally_part(lint "+ the linters and type checkers, on the files that are newer than release 0.1.0" TARGETS generated_headers NEEDS linters go npm)
+rally_part(lint "+ the linters and type checkers, on the files that are newer than release 0.1.0" TARGETS generated_headers NEEDS linters go npm BACKGROUND)
 rally_check(lint ci 200 CORES ALL COMMAND tests/lint)
 
 rally_part(asan "+ the shorter unit tests under AddressSanitizer and UBSan" PRESET asan TARGETS unit_tests NEEDS clang ENV ${sanitizers} RALLY_SIM_SCALE=2)
@@ -126,7 +134,11 @@ file(STRINGS ${top}/tests/long_under_sanitizers.txt long_tests REGEX "^[^#]")
 list(JOIN long_tests ":" long_tests)
 unit_checks(asan- ci "Tidy*:${long_tests}" ${unit_programs})  # The tests of tidy_test.cc run no code of the product.
 
-rally_part(fuzz "+ each libFuzzer target on its corpus, and on inputs from a fixed seed" PRESET asan TARGETS rallypoint_fuzz NEEDS clang)
+if("$ENV{RALLYPOINT_FUZZ_SECONDS}" STREQUAL "")  # A search of a given length needs the CPU.
+  set(fuzz_priority BACKGROUND)
+endif()
+rally_part(fuzz "+ each libFuzzer target on its corpus, and on inputs from a fixed seed" PRESET asan TARGETS rallypoint_fuzz NEEDS clang
+  ${fuzz_priority})
 file(GLOB fuzzers ${top}/tests/fuzz/fuzz_*.cc)
 list(TRANSFORM fuzzers REPLACE ".*/fuzz_([^/]*)[.]cc$" "\\1")
 foreach(name IN LISTS fuzzers)

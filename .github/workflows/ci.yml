@@ -22,8 +22,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # A change gets all of .ci/run. The parts that need builds of their own run each night.
-        part: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["upgrade", "tsan", "dev"]' || '[""]') }}
+        # A change gets all of .ci/run. Further builds, variants and seeds run each night.
+        part: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["upgrade", "tsan", "dev", "clients embedded sim"]' || '[""]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:

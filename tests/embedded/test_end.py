@@ -21,7 +21,7 @@ signal.signal(signal.SIGTERM, save)
 """
 
 
-@pytest.mark.parametrize("endpoint", ["a", "a,b,c"])
+@pytest.mark.parametrize("endpoint", [pytest.param("a", marks=pytest.mark.variant), "a,b,c"])
 def test_members_outlast_a_signal_to_all_processes_until_the_last_worker_has_saved(job: LanJob, endpoint: str) -> None:
     job.start("abc", "--nnodes=3", f"--rdzv_endpoint={endpoint}")
     worker = job.next_workers(3)["c"]
@@ -64,7 +64,9 @@ def test_a_host_that_has_finished_serves_the_later_rounds_and_reports_them(job: 
     assert "succeeded after" not in job.output("b")
 
 
-@pytest.mark.parametrize(("endpoint", "interrupted"), [("a", "a"), ("a,b,c", "ab")])
+@pytest.mark.parametrize(
+    ("endpoint", "interrupted"), [pytest.param("a", "a", marks=pytest.mark.variant), ("a,b,c", "ab")]
+)
 def test_ctrl_c_on_most_hosts_leaves_no_agent_for_a_later_command(job: LanJob, endpoint: str, interrupted: str) -> None:
     job.start(interrupted + "c", f"--nnodes={len(interrupted) + 1}", f"--rdzv_endpoint={endpoint}")
     job.next_workers(len(job.agents))

@@ -63,7 +63,10 @@ def test_a_job_from_the_wheel_loses_its_first_host_and_finishes(job: LanJob, tmp
     assert job.output().count("job default succeeded after 2 rounds") == 1
 
 
-@pytest.mark.parametrize(("hosts", "lost"), [("a", "a"), ("abc", "a"), ("abc", "ab"), ("abcde", "abc")])
+@pytest.mark.parametrize(
+    ("hosts", "lost"),
+    [("a", "a"), ("abc", "a"), ("abc", "ab"), pytest.param("abcde", "abc", marks=pytest.mark.variant)],
+)
 def test_hosts_return_without_their_data(job: LanJob, hosts: str, lost: str) -> None:
     nodes = sorted({*hosts, "b"})
     options = f"--nnodes={len(nodes)}", "--rdzv_endpoint=" + ",".join(hosts), QUICK

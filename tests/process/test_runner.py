@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -53,8 +54,8 @@ def test_a_missing_need_skips_the_check_and_fails_in_ci(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "reason", "status"),
     [
-        ("clients", "this PyTorch lacks the feature", 0),
-        ("clients", "another reason", 1),
+        ("clients-variants", "this PyTorch lacks the feature", 0),
+        ("clients-variants", "another reason", 1),
         ("current-torch-main", "this PyTorch lacks the feature", 1),
     ],
 )
@@ -83,5 +84,60 @@ def test_the_table_names_known_needs_and_the_permitted_skips_name_its_checks(mon
     names = {row.name for row in table}
     assert len(names) == len(table)
     assert {need for row in table for need in row.needs} == set(NEEDS)
+    assert not [need for row in table if "background" in row.labels for need in row.needs if NEEDS[need].fetch]
     for skip in tomllib.loads((REPOSITORY / "tests/permitted_skips.toml").read_text())["skip"]:
         assert set(skip["checks"]) <= names and skip["why"]
+
+
+PROJECT = """
+cmake_minimum_required(VERSION 3.25)
+project(example NONE)
+enable_testing()
+add_custom_target(product)
+add_custom_target(simulation COMMAND test ! -e ../../broken)
+add_subdirectory(tests)
+"""
+TABLE = """
+include(${CMAKE_CURRENT_LIST_DIR}/runner/table.cmake)
+rally_part(first "" TARGETS product)
+rally_check(first default 1 COMMAND true)
+rally_part(second "" TARGETS simulation BACKGROUND)
+rally_check(second default 1 COMMAND sh second.sh)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.alone  # Other tests would leave it no idle time.
+@pytest.mark.parametrize(
+    ("script", "is_broken", "runs", "counts"),
+    [
+        ("true", False, 1, "2 passed, 0 failed"),
+        ("false", False, 1, "1 passed, 1 failed"),
+        ("[ $(wc -l <runs) = 2 ] || kill -9 $PPID", False, 2, "2 passed, 0 failed"),
+        ("kill -9 $PPID", False, 2, "1 passed, 1 failed"),
+        ("true", True, 0, "1 passed, 1 failed"),
+    ],
+)
+def test_a_check_in_the_background_counts_and_runs_again_only_without_a_result(
+    tmp_path: Path, script: str, is_broken: bool, runs: int, counts: str
+) -> None:
+    shutil.copytree(REPOSITORY / "tests/runner", tmp_path / "tests/runner", ignore=shutil.ignore_patterns("__*"))
+    files = {
+        "CMakeLists.txt": PROJECT,
+        "CMakePresets.json": (REPOSITORY / "CMakePresets.json").read_text(),
+        "tests/CMakeLists.txt": "set(RALLY_PRESET release)\ninclude(parts.cmake)",
+        "tests/parts.cmake": TABLE,
+        "tests/released/last_release.txt": "",
+        "build/test-logs/second.json": json.dumps({"name": "second", "passed": 7}),  # An earlier run has left this.
+        "second.sh": f"chrt -p $$ | grep -o 'SCHED_.*' >>runs; {script}",
+        "runs": "",
+    }
+    for name, text in (files | ({"broken": ""} if is_broken else {})).items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    environment = {"PATH": os.environ["PATH"]}
+    command = [sys.executable, "tests/runner/main.py"]
+    done = subprocess.run(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True, check=False)
+    assert done.stdout.splitlines()[-1] == f"{counts}, 0 skipped"
+    assert done.returncode == int("1 failed" in counts)
+    assert (tmp_path / "runs").read_text().split() == ["SCHED_IDLE", "SCHED_OTHER"][:runs]

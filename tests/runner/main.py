@@ -1,5 +1,6 @@
 """The body of tests/run: it installs and builds what the chosen checks need, calls CTest, and prints a summary."""
 
+import contextlib
 import dataclasses
 import os
 import shlex
@@ -7,7 +8,8 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
 
 from needs import NEEDS, TOP
 from results import LOGS, Result
@@ -52,6 +54,30 @@ def targets_of(checks: Iterable[Check], preset: str) -> list[str]:
     return distinct(check.targets for check in checks if check.preset == preset)
 
 
+def presets_of(checks: Iterable[Check]) -> list[str]:
+    return distinct([check.preset] for check in checks)
+
+
+def ctest_command(checks: Sequence[Check], folder: str) -> list[str]:
+    names = "|".join(check.name for check in checks)
+    options = ["-C", "all", "-j", CORES, "--output-on-failure", "--no-label-summary", "-R", f"^({names})$"]
+    return [*environment_of(checks[0].preset), "ctest", "--test-dir", folder, *options]
+
+
+def background_script(checks: Sequence[Check], report: Path) -> str:
+    """Its exit status does not count. The builds run again to report errors, and each check saves its own result."""
+    lines = []
+    for preset in presets_of(checks):
+        # Another CTest reads the release's files, so that is not configured again, and this one uses a subfolder.
+        line = build_script(preset, targets_of(checks, preset), configures=preset != "release")
+        if chosen := [check for check in checks if check.preset == preset and "background" in check.labels]:
+            line += (
+                f" && {shlex.join(ctest_command(chosen, f'build/{preset}/tests'))} >>{shlex.quote(str(report))} 2>&1"
+            )
+        lines.append(line)
+    return "\n".join(lines)
+
+
 def heading(text: str) -> None:
     print(f"\n== {text} ({time.strftime('%H:%M:%S')})")
 
@@ -59,11 +85,23 @@ def heading(text: str) -> None:
 class Step:
     """An installation or a build, in a process group that ends with the `with` block."""
 
-    def __init__(self, name: str, script: str) -> None:
+    def __init__(self, name: str, script: str, is_idle: bool = False) -> None:
         self.result = Result(name)
+        if is_idle:
+            # With autogroups, Linux first divides the CPU among sessions, and many tests start their own.
+            # So the step needs a session of low priority too.
+            script = (
+                "echo 19 >/proc/self/autogroup; " + shlex.join(["chrt", "--idle", "0", "sh", "-c", script]) + " || true"
+            )
         with self.result.log.open("w") as log:
             self.process = subprocess.Popen(
-                script, shell=True, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0
+                script,
+                shell=True,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=is_idle,
+                process_group=None if is_idle else 0,
             )
 
     def __enter__(self) -> "Step":  # noqa: PYI034 (there is no subclass)
@@ -112,10 +150,9 @@ class Run:
                 possible.append(check)
         return possible
 
-    def install(self, checks: list[Check]) -> None:
+    def install_packages(self, checks: list[Check]) -> None:
         """A failure counts, but the run goes on, because each check looks for its needs itself."""
-        needs = distinct(check.needs for check in checks)
-        if groups := distinct(NEEDS[need].groups for need in needs):
+        if groups := distinct(NEEDS[need].groups for check in checks for need in check.needs):
             # It keeps the terminal, because sudo may ask for a password.
             result, before = Result("packages"), os.times()
             if subprocess.call(["deploy/install-packages", *groups]) != 0:
@@ -123,42 +160,50 @@ class Run:
             result.seconds = os.times().elapsed - before.elapsed
             result.cpu_seconds = sum(os.times()[:4]) - sum(before[:4])
             self.add("install", result)
-        for need in needs:
+
+    def fetch(self, checks: list[Check]) -> None:
+        for need in distinct(check.needs for check in checks):
             if NEEDS[need].fetch:
                 self.step("install", need, shlex.join(NEEDS[need].fetch))
 
     def test(self, checks: list[Check], preset: str) -> None:
+        """Adds the results of the preset's checks. It runs those that have not ended in the background."""
         checks = [check for check in checks if check.preset == preset]
-        if not checks:
-            return
-        heading("test: " + " ".join(distinct(check.labels[:1] for check in checks)))
-        for check in checks:
-            Result.forget(check.name)
-        names = "|".join(check.name for check in checks)
-        options = ["-C", "all", "-j", CORES, "--output-on-failure", "--no-label-summary", "-R", f"^({names})$"]
-        subprocess.call([*environment_of(preset), "ctest", "--test-dir", f"build/{preset}", *options])
+        if remaining := [check for check in checks if not Result.exists(check.name)]:
+            heading("test: " + " ".join(distinct(check.labels[:1] for check in remaining)))
+            subprocess.call(ctest_command(remaining, f"build/{preset}"))
         for check in checks:
             self.add(check.labels[0], Result.load(check.name))
 
+    @contextlib.contextmanager
+    def background(self, checks: list[Check]) -> Iterator[None]:
+        """Uses the idle time during the block to build for these checks, and to run those that allow it."""
+        report = LOGS / "background-checks.log"
+        report.write_text("")
+        with Step("build-early", background_script(checks, report), is_idle=True) as step:
+            yield
+            if checks:
+                heading("background: what has begun beside the tests")
+            result = step.wait()
+        print(report.read_text(errors="replace"), end="")
+        result.cpu_seconds -= sum(Result.load(check.name).cpu_seconds for check in checks)
+        self.add("build", result)
+
     def build_and_test(self, checks: list[Check], has_apt: bool) -> None:
+        for check in checks:
+            Result.forget(check.name)
         first = [check for check in checks if check.targets == ["product"]]
         later = [check for check in checks if check not in first]
-        builds = {check.preset: targets_of(later, check.preset) for check in later}
         if first or (has_apt and any("release" in check.needs for check in later)):
             targets = [] if os.environ.get("RALLYPOINT_BINARY") else ["product"]
             if not self.step("build", "product", build_script("release", targets)):
                 return
-        if first:
-            # The tests of processes often wait, so the later builds use the idle time. They run again to report errors.
-            # The release is not configured again, because CTest is about to read its files.
-            early = "; ".join(build_script(preset, builds[preset], preset != "release") for preset in builds)
-            with Step("build-early", shlex.join(["chrt", "--idle", "0", "sh", "-c", early]) + " || true") as step:
-                self.test(first, "release")
-                if builds:
-                    heading("build: what has begun beside the tests")
-                self.add("build", step.wait())
-        for preset, targets in builds.items():
-            if self.step("build", preset, build_script(preset, targets)):
+        # Downloads and the tests of processes often wait.
+        with self.background(later) if first else contextlib.nullcontext():
+            self.fetch(checks)
+            self.test(first, "release")
+        for preset in presets_of(later):
+            if self.step("build", preset, build_script(preset, targets_of(later, preset))):
                 self.test(later, preset)
 
     def summarize(self) -> int:
@@ -194,7 +239,7 @@ def main(labels: list[str]) -> int:
         checks = [check for check in checks if set(check.labels) & set(labels or ["default"])]
     run = Run()
     checks = run.skip_impossible(checks)
-    run.install(checks)
+    run.install_packages(checks)
     run.build_and_test(checks, has_apt)
     return run.summarize()
 

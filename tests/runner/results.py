@@ -83,6 +83,10 @@ class Result:
             return cls(name, failed=1, notes=["failed: it did not start, or did not end in time"])
 
     @staticmethod
+    def exists(name: str) -> bool:
+        return (LOGS / f"{name}.json").exists()
+
+    @staticmethod
     def forget(name: str) -> None:
         (LOGS / f"{name}.json").unlink(missing_ok=True)
 

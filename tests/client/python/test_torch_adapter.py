@@ -37,9 +37,20 @@ def start_renamed(start: Start, name: str, conf: str = "") -> Nodes:
     ("name", "conf"),
     [
         pytest.param("no_such_name", "warm_restarts=true", marks=pytest.mark.current_torch),
-        *[(name, "") for name in ("_rendezvous", "_monitor_workers", "_remaining_restarts", "_stop_workers")],
-        *[(name, "") for name in ("_shutdown", "SignalException", "_exit_barrier", "_exit_barrier_timeout")],
-        ("_pcontext", ""),
+        ("_monitor_workers", ""),
+        ("SignalException", ""),
+        *[
+            pytest.param(name, "", marks=pytest.mark.variant)
+            for name in (
+                "_rendezvous",
+                "_remaining_restarts",
+                "_stop_workers",
+                "_shutdown",
+                "_exit_barrier",
+                "_exit_barrier_timeout",
+                "_pcontext",
+            )
+        ],
         ("_popen", "warm_restarts=true"),
         ("_stdout", "warm_restarts=true"),
         ("_start_workers", "on_lost=continue"),
