@@ -51,9 +51,9 @@ function(planted_bugs prefix tier)
 endfunction()
 
 function(long_simulations prefix tier)
-  rally_check(${prefix}sim_ci ${tier} 25 CORES 2 TARGETS rallypoint_sim COMMAND ${raft_sim} --seeds 1000:1500 --jobs 2)
-  rally_check(${prefix}node_sim_ci ${tier} 40 CORES 2 TARGETS rallypoint_node_sim COMMAND ${node_sim} --seeds 1000:150 --jobs 2)
-  rally_check(${prefix}node_sim_further extra 60 CORES 2 TARGETS rallypoint_node_sim COMMAND ${node_sim} --seeds 1150:250 --jobs 2)
+  rally_check(${prefix}sim_ci ${tier} 25 CORES 2 TARGETS rallypoint_sim COMMAND ${raft_sim} --seeds 1000:4000 --jobs 2)
+  # With fewer seeds, it would not check that every fault and workload is reached.
+  rally_check(${prefix}node_sim_ci ${tier} 40 CORES 2 TARGETS rallypoint_node_sim COMMAND ${node_sim} --seeds 1000:400 --jobs 2)
   rally_check(${prefix}liveness_sim_busy_year extra 60 TARGETS rallypoint_liveness_sim
     COMMAND ${programs}/rallypoint_liveness_sim --gtest_filter=Aging.EverythingLevelsOffWithinAYear)
 endfunction()
@@ -65,7 +65,7 @@ rally_check(process-slow ci 100 NEEDS shells PYTEST tests/process tests/released
 rally_part(clients "* the Python package, the plug-in and the C++ client" TARGETS product NEEDS torch)
 rally_check(clients-sample default 30 PYTEST ${plug_in} tests/client/cpp -m sample)
 rally_check(clients ci 400 PYTEST ${plug_in} tests/client/cpp -m "not (sample or current_torch or variant)")
-# CI runs the main scenarios on a current PyTorch. Only the sample also runs on the system's.
+# CI runs the main scenarios on a current PyTorch. Of these, only the sample also runs on the system's.
 rally_check(clients-variants extra 200 PYTEST ${plug_in} tests/client/cpp -m "not sample and (current_torch or variant)")
 
 rally_part(torch "* PyTorch's launcher with its own backends for etcd" TARGETS product NEEDS torch)
@@ -107,7 +107,7 @@ rally_check(beside-c10d-sample ci 100 ${kept_work} -m current_torch)
 rally_check(beside-c10d extra 1300 ${kept_work} -m "not current_torch" --jobs ${process_jobs})
 rally_check(beside-last-release extra 80 NEEDS last-release PYTEST tests/beside_c10d/test_last_release.py --jobs 1)
 
-rally_part(embedded "+ jobs that bring their own members, on hosts in namespaces; needs root" TARGETS product NEEDS torch namespaces)
+rally_part(embedded "+ jobs that bring their own members, on hosts in namespaces; needs root; CI omits variants" TARGETS product NEEDS torch namespaces)
 rally_check(embedded ci 100 PYTEST tests/embedded -m "not variant" --jobs ${process_jobs})
 rally_check(embedded-variants extra 60 PYTEST tests/embedded -m variant)
 

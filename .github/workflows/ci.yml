@@ -22,8 +22,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # A change gets all of .ci/run. Further builds, variants and seeds run each night.
-        part: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["upgrade", "tsan", "dev", "clients embedded sim"]' || '[""]') }}
+        # A change gets all of .ci/run. Further builds and variants run each night, and so do the fuzzers with their time limit.
+        part: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["upgrade", "tsan", "dev", "fuzz", "clients embedded sim"]' || '[""]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:

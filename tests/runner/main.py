@@ -127,6 +127,7 @@ class Run:
     def __init__(self) -> None:
         self.began = time.monotonic()
         self.results: dict[str, list[Result]] = {}  # The keys are the rows of the summary.
+        self.ended_in_background: list[Check] = []
 
     def add(self, row: str, result: Result) -> bool:
         self.results.setdefault(row, []).append(result)
@@ -169,8 +170,10 @@ class Run:
     def test(self, checks: list[Check], preset: str) -> None:
         """Adds the results of the preset's checks. It runs those that have not ended in the background."""
         checks = [check for check in checks if check.preset == preset]
-        if remaining := [check for check in checks if not Result.exists(check.name)]:
+        if remaining := [check for check in checks if check not in self.ended_in_background]:
             heading("test: " + " ".join(distinct(check.labels[:1] for check in remaining)))
+            for check in remaining:
+                Result.forget(check.name)
             subprocess.call(ctest_command(remaining, f"build/{preset}"))
         for check in checks:
             self.add(check.labels[0], Result.load(check.name))
@@ -180,18 +183,19 @@ class Run:
         """Uses the idle time during the block to build for these checks, and to run those that allow it."""
         report = LOGS / "background-checks.log"
         report.write_text("")
+        for check in checks:
+            Result.forget(check.name)
         with Step("build-early", background_script(checks, report), is_idle=True) as step:
             yield
             if checks:
                 heading("background: what has begun beside the tests")
             result = step.wait()
         print(report.read_text(errors="replace"), end="")
-        result.cpu_seconds -= sum(Result.load(check.name).cpu_seconds for check in checks)
+        self.ended_in_background = [check for check in checks if Result.exists(check.name)]
+        result.cpu_seconds -= sum(Result.load(check.name).cpu_seconds for check in self.ended_in_background)
         self.add("build", result)
 
     def build_and_test(self, checks: list[Check], has_apt: bool) -> None:
-        for check in checks:
-            Result.forget(check.name)
         first = [check for check in checks if check.targets == ["product"]]
         later = [check for check in checks if check not in first]
         if first or (has_apt and any("release" in check.needs for check in later)):
@@ -230,7 +234,9 @@ class Run:
 
 def main(labels: list[str]) -> int:
     LOGS.mkdir(parents=True, exist_ok=True)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT):  # The steps must end with the run.
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, signal.default_int_handler)
     has_apt = labels != ["conda"]
     checks = read_table("release" if has_apt else "conda")
     if "all" in labels:
