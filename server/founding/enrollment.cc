@@ -200,6 +200,7 @@ pb::ClusterAnswer::Plan Enrollment::plan() const {
   plan.set_goes_on_alone(goes_on_alone_);
   if (inputs_.etcd) *plan.mutable_etcd() = etcd_offer_;
   if (uses_recorded_list()) plan.mutable_given_founders()->Assign(listed_.begin(), listed_.end());
+  plan.set_has_recorded_list(!recorded_.members.empty());
   plan.set_agrees_to_import(agrees_to_import());
   plan.set_has_imported(!inputs_.lost_data_advice.empty());
   return plan;

@@ -75,13 +75,17 @@ void Enrollment::learn_from_offers(const Survey& survey) {
     else
       recorded_.dissenters.insert(member.name());
   }
-  // If all members of etcd are back, none is left out.
+  // If all members of etcd are back and can be founders, none is left out.
   const auto is_back = [&](const Listed& one) {
-    return one.name() == self_.name() || has_offer(answer_of(one, survey));
+    const pb::ClusterAnswer* answer = answer_of(one, survey);
+    return one.name() == self_.name() || (has_offer(answer) && answer->plan().has_recorded_list());
   };
+  // The options may have the former URL of a member that was replaced under the same name.
   const auto is_listed = [&](const Listed& one) {
-    return std::ranges::any_of(
-        listed_, [&](const Listed& any) { return any.name() == one.name() || is_same_member(any, one); });
+    return one.name() == self_.name() || std::ranges::any_of(listed_, [&](const Listed& any) {
+             return is_same_member(any, one) ||
+                    (any.name() == one.name() && answer_of(any, survey) != nullptr);
+           });
   };
   recorded_.is_needed |=
       std::ranges::all_of(recorded_.members, is_back) && !std::ranges::all_of(recorded_.members, is_listed);
@@ -103,9 +107,16 @@ void Enrollment::add_hashes_for(const pb::EtcdOffer& other) {
 
 bool Enrollment::follows_import(const pb::ClusterAnswer& founder) const {
   const pb::ClusterAnswer::Plan& plan = founder.plan();
-  if (!plan.has_etcd()) return uses_recorded_list() && plan.agrees_to_import();
-  return inputs_.restored && std::ranges::count(inputs_.restored->origins(), plan.etcd().cluster_id(),
-                                                &pb::Origin::cluster_id) != 0;
+  if (plan.has_etcd())
+    return inputs_.restored && std::ranges::count(inputs_.restored->origins(), plan.etcd().cluster_id(),
+                                                  &pb::Origin::cluster_id) != 0;
+  if (!uses_recorded_list() || !plan.agrees_to_import()) return false;
+  // Only the operator has given the list of a restore. A member that it lacks may have a newer backup.
+  const auto is_recorded = [&](const Listed& one) {
+    return std::ranges::any_of(recorded_.members,
+                               [&](const Listed& any) { return is_same_member(any, one); });
+  };
+  return inputs_.etcd || recorded_.is_needed || std::ranges::all_of(plan.founders(), is_recorded);
 }
 
 Enrollment::Decision Enrollment::choose_importer(const Survey& survey, const List& founders,

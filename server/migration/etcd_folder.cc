@@ -53,16 +53,6 @@ Status check_is_not_etcds_member(storage::FileSystem& fs, const std::string& dat
   return etcd_found(fs, data_dir, "--import-etcd-data and the --data-dir of etcd, which contains member/");
 }
 
-Status etcd_ran_again(const std::string& member, const std::string& data_dir) {
-  return Status::failed_precondition("etcd has run again on " + member +
-                                     " after the import, or that folder was replaced, so each side may have "
-                                     "writes that the other lacks. To keep "
-                                     "the data of Rallypoint, move that folder away. To keep the data of "
-                                     "etcd, stop all members, move all but "
-                                     "member/ out of " +
-                                     data_dir + " on each, and start them with --import-etcd-data");
-}
-
 std::filesystem::path normal_data_dir(const Options& options) {
   const std::filesystem::path path = std::filesystem::path(options.data_dir).lexically_normal();
   return path.has_filename() ? path : path.parent_path();
@@ -159,6 +149,16 @@ std::string EtcdFolder::advice_without_data(const Options& options) const {
   if (use != Use::kImported) return {};
   return path + " was imported before, and the data that has replaced it is gone" + only_joins +
          "To return to the older data of that folder, " + how_to_import_again(path, options.data_dir);
+}
+
+Status etcd_ran_again(const std::string& member, const std::string& data_dir) {
+  return Status::failed_precondition(
+      "etcd has run again on " + member +
+      " after the import or a backup, or that folder was replaced, so each side may have writes that the "
+      "other lacks. To keep the data of Rallypoint, move that folder away. To keep the data of etcd, stop "
+      "all "
+      "members, move all but member/ out of " +
+      data_dir + " on each, and start them with --import-etcd-data");
 }
 
 Status check_other_default_directory(const Options& options, storage::FileSystem& fs) {

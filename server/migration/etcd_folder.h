@@ -52,6 +52,8 @@ Result<EtcdFolder> examine_etcd_folder(const Options& options, storage::FileSyst
 Status check_ready_for_new_member(storage::FileSystem& fs, const std::string& data_dir, bool imports);
 /// For a restore into `data_dir`. FailedPrecondition: it has data of etcd that was not imported.
 Status check_no_etcd_data(storage::FileSystem& fs, const std::string& data_dir);
+/// The refusal for a folder in which etcd may have writes that `data_dir` lacks.
+Status etcd_ran_again(const std::string& member, const std::string& data_dir);
 
 /// It differs between backups, and changes when etcd starts. A copy of the folder has the same.
 Result<std::string> fingerprint_of_etcd_folder(storage::FileSystem& fs, const std::string& member);

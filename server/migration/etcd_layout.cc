@@ -37,8 +37,10 @@ std::string etcd_log_path(const Options& options, storage::FileSystem& fs, const
   std::string inside = member + "/wal";
   // A restore without --wal-dir leaves the log of the former cluster in that folder.
   if (is_freshly_restored(fs, member, inside)) return inside;
-  for (const std::string& path :
-       {options.etcd_wal_dir, inside, options.data_dir + "/wal", options.data_dir + kKeptEtcdLog})
+  // With --wal-dir, a log in member/ is an old copy, also after the import has moved the right one aside.
+  const std::string kept = options.data_dir + kKeptEtcdLog;
+  for (const std::string& path : {options.etcd_wal_dir, options.etcd_wal_dir.empty() ? inside : kept, inside,
+                                  options.data_dir + "/wal", kept})
     if (!path.empty() && storage::has_etcd_log(fs, path)) return path;
   return options.etcd_wal_dir.empty() ? inside : options.etcd_wal_dir;
 }

@@ -41,6 +41,7 @@ Result<pb::Identity::Restored> founders_of_restore(const Options& options, stora
   if (const std::optional<pb::RestoreNote> note = read_restore_note(fs, member)) {
     *agreed.mutable_founders() = note->founders();
     agreed.set_token(note->token());
+    agreed.set_note_id(note->directory_id());
     return agreed;
   }
   for (const std::string& text :
@@ -159,10 +160,27 @@ Result<EtcdutlImport> plan_restore_in_place(const EtcdMarker& marker, storage::F
 Status check_no_unusable_restore(const Options& options, storage::FileSystem& fs, const std::string& member) {
   const std::string log_path = etcd_log_path(options, fs, member);
   RALLY_RETURN_IF_ERROR(check_rights_to_read(member, log_path));
-  if (lacks_etcds_database(fs, member) || storage::has_etcd_log(fs, log_path)) return Status::ok();
-  return refuse_restore(member +
-                        " has a database in place of the marker, but no log. To restore, use the whole "
-                        "folder of `etcdutl snapshot restore`, and give the --wal-dir that this had");
+  if (lacks_etcds_database(fs, member)) return Status::ok();
+  if (!storage::has_etcd_log(fs, log_path))
+    return refuse_restore(member +
+                          " has a database in place of the marker, but no log. To restore, use the whole "
+                          "folder of `etcdutl snapshot restore`, and give the --wal-dir that this had");
+  // The operator has moved back to etcd, and has replaced only member/.
+  if (const auto head = storage::identify_backup(fs, member + "/snap/db");
+      head.is_ok() && head->has_outdated_rows &&
+      stage_of_import(fs, options.data_dir, member) == ImportStage::kNone)
+    return etcd_ran_again(member, options.data_dir);
+  return Status::ok();
+}
+
+/// The same backup may be restored again with other options, which only the note shows.
+bool differs_from_awaiting_data(storage::FileSystem& fs, const std::string& data_dir,
+                                const std::string& member) {
+  if (is_copy_of_own_restore(fs, data_dir, member)) return false;
+  const uint64_t imported = read_identity_or_empty(fs, data_dir).restored().note_id();
+  const std::optional<pb::RestoreNote> note = read_restore_note(fs, member);
+  return stage_of_import(fs, data_dir, member) == ImportStage::kNone ||
+         (note && imported != 0 && imported != note->directory_id());
 }
 
 /// For a folder that has not replaced the marker.
@@ -210,10 +228,9 @@ Result<EtcdutlImport> plan_etcdutl_import(const Options& options, storage::FileS
   }
   if (awaits_its_cluster(fs, options.data_dir)) {
     RALLY_RETURN_IF_ERROR(check_other_default_directory(options, fs));
-    // The operator has chosen another backup, and the marker has not returned since the first one.
-    if (is_fresh && marker.stage() == Stage::kDue &&
-        stage_of_import(fs, options.data_dir, member) == ImportStage::kNone &&
-        member == options.data_dir + "/member" && !is_copy_of_own_restore(fs, options.data_dir, member))
+    // The operator has restored again, and the marker has not returned since the first time.
+    if (is_fresh && marker.stage() == Stage::kDue && member == options.data_dir + "/member" &&
+        differs_from_awaiting_data(fs, options.data_dir, member))
       return plan_restore_in_place(marker, fs, member);
   }
   if (marker.stage() != Stage::kRestoring || has_identity)
@@ -234,8 +251,10 @@ Status import_from_etcdutl(const Options& options, storage::FileSystem& fs, cons
   if (!status.is_ok())
     return {status.code(), "can't import " + member + ", which etcdutl has restored: " + status.message()};
   EtcdMarker marker(options, fs);
-  // The folder stays, and the id of the directory may change.
-  if (!marker.is_enabled() && is_copy_of_own_restore(fs, options.data_dir, member) &&
+  // Without a marker the folder stays, and the id of the directory may change.
+  const bool stays = !marker.is_enabled() || (marker.stage() <= EtcdMarker::Stage::kDeferred &&
+                                              !awaits_its_cluster(fs, options.data_dir));
+  if (stays && is_copy_of_own_restore(fs, options.data_dir, member) &&
       stage_of_import(fs, options.data_dir, member) == ImportStage::kNone)
     if (const Result<std::string> fingerprint = fingerprint_of_etcd_folder(fs, member); fingerprint.is_ok())
       RALLY_RETURN_IF_ERROR(record_import(fs, options.data_dir, ImportStage::kDone, *fingerprint));

@@ -14,6 +14,7 @@
 #include "server/recovery/member_mirror.h"
 #include "server/recovery/refounding.h"
 #include "server/recovery/request_delivery.h"
+#include "storage/etcd_files/etcd_log.h"
 #include "storage/fs/posix_file_system.h"
 
 namespace rallypoint::server {
@@ -102,7 +103,8 @@ Result<std::string> give_files_back(const Options& options, storage::FileSystem&
     RALLY_RETURN_IF_ERROR(rename_and_keep(fs, dir, "/wal", kKeptEtcdLog));
   Result<std::string> aside = retire_data(fs, dir);
   if (!aside.is_ok()) return aside;
-  if (etcd_log_path(options, fs, member) == dir + kKeptEtcdLog)
+  // member/ may have an old copy of the log. Only beside a later restore is the one that was kept outdated.
+  if (storage::has_etcd_log(fs, dir + kKeptEtcdLog) && !is_freshly_restored(fs, member, member + "/wal"))
     RALLY_RETURN_IF_ERROR(rename_and_keep(fs, dir, kKeptEtcdLog, "/wal"));
   RALLY_RETURN_IF_ERROR(EtcdMarker(options, fs).unmark(EtcdMarker::Stage::kNone));
   RALLY_RETURN_IF_ERROR(fs.remove_all(dir + "/" + kFirstStartFile));
@@ -143,10 +145,7 @@ Options with_default_directory(Options options) {
   std::filesystem::path path = std::filesystem::canonical(options.data_dir, error);
   if (path.extension() == ".etcd" && !std::filesystem::exists(path / "LOCK", error))
     path.replace_extension(".rallypoint");
-  if (path.extension() != ".rallypoint" ||
-
-      ::chdir(path.parent_path().c_str()) != 0)
-    return options;
+  if (path.extension() != ".rallypoint" || ::chdir(path.parent_path().c_str()) != 0) return options;
   options.name = path.stem();
   options.data_dir = default_data_dir(options.name);
   return options;

@@ -103,6 +103,20 @@ def test_etcd_starts_again_only_after_the_import_is_undone(make_cluster: MakeClu
     assert "revision 4" in cli_of(node).ok("snapshot", "restore", str(kept), "--data-dir", str(copy))
 
 
+def test_etcd_gets_its_log_back_though_member_has_an_old_copy(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, OPTION, start=False).nodes[0]
+    start_etcd(node).wait_healthy(60).terminate(60)
+    subprocess.run(["cp", "-a", node.data_dir / "member/wal", node.data_dir / "wal"], check=True)
+    node.more_arguments = [f"--wal-dir={node.data_dir}/wal"]
+    V3(start_etcd(node).wait_healthy(60)).put("k", "etcd")
+    node.terminate(60)
+    log = contents(node.data_dir / "wal")
+    assert value_after_start(node) == "etcd"
+    node.terminate()
+    cli_of(node).ok("undo-import", "--data-dir", str(node.data_dir), "--yes")
+    assert contents(node.data_dir / "wal") == log
+
+
 def test_founders_mark_and_a_missing_marker_costs_nothing(make_cluster: MakeCluster) -> None:
     nodes = make_cluster(3).nodes
     assert all(is_marked(node.data_dir) for node in nodes)
@@ -184,6 +198,28 @@ def test_a_restored_folder_replaces_the_data_once_each_time(make_cluster: MakeCl
     check_refused(node, f"snapshot restore {node.data_dir}/retired-2")
     shutil.rmtree(node.data_dir / "member")
     assert value_after_start(node) == "later"
+
+
+def test_a_member_stops_if_etcd_has_gone_on_from_its_backup(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, OPTION).nodes[0]
+    replace_member(node, "etcd's", save_and_spoil(node))
+    V3(start_etcd(node).wait_healthy(60)).put("k", "etcd")
+    node.terminate(60)
+    check_refused(node, "etcd has run again")
+    remove_ours(node)
+    assert value_after_start(node) == "etcd"
+
+
+def test_a_restore_can_be_repeated_with_corrected_options(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(2)
+    first, second = cluster.nodes
+    backup, bump = save_and_spoil(first), ("--bump-revision=1000", "--mark-compacted")
+    replace_member(first, "ours", backup, *bump)
+    replace_member(second, "ours", backup)
+    first.start()
+    second.start().wait_logged("restore one file with equal options")
+    replace_member(second, "ours", backup, *bump)
+    assert value_after_start(second) == "saved" and V3(second).revision() > 1000
 
 
 def test_a_member_is_replaced_by_deleting_only_member(make_cluster: MakeCluster) -> None:

@@ -110,6 +110,43 @@ TEST_F(EnrollmentTest, DataOfEtcdKeepsOlderReleasesFromFoundingAndIsImportedBesi
   EXPECT_THAT(decide_later().text, testing::HasSubstr("c has imported data of etcd before"));
 }
 
+TEST_F(EnrollmentTest, AVoterOfEtcdBecomesAFounderOnlyIfItCanTakeTheListOfItsData) {
+  // The options lack c, or have the URL that it had before it was replaced.
+  for (const std::string more : {"", ",c=http://former:2380"}) {
+    pb::EtcdOffer offer;
+    offer.set_member_id(1);
+    *offer.mutable_voters() = member("a", 7, {"a", "b", "c"}).answer.info().members();
+    start("a", {"--initial-cluster=a=http://a:2380,b=http://b:2380" + more}, {.etcd = offer});
+    const int listed = enrollment_->plan().founders_size();
+    Survey survey = {waiting("b"), waiting("c")};
+    survey[1].answer.mutable_plan()->set_has_recorded_list(false);
+    decide(survey);
+    EXPECT_EQ(enrollment_->plan().given_founders_size(), 0);
+    survey[1].answer.mutable_plan()->set_has_recorded_list(true);
+    decide(survey);
+    EXPECT_EQ(enrollment_->plan().given_founders_size(), listed);
+    EXPECT_EQ(enrollment_->plan().founders(2).peer_urls(0), url_of("c"));
+  }
+}
+
+TEST_F(EnrollmentTest, ARestoredMemberWaitsForAFounderThatListsAnUnknownMember) {
+  pb::Identity::Restored restored;
+  restored.set_hash("h");
+  *restored.mutable_founders() = member("a", 7, {"a", "b", "c"}).answer.info().members();
+  for (pb::ClusterInfo::Member& founder : *restored.mutable_founders()) founder.clear_id();
+  start("a", {}, {.restored = restored});
+  Survey survey = {waiting("b"), waiting("c")};
+  for (PeerAnswer& empty : survey) {
+    empty.answer.mutable_plan()->clear_restored();
+    empty.answer.mutable_plan()->set_agrees_to_import(true);
+  }
+  pb::ClusterAnswer::Plan& plan = *survey[0].answer.mutable_plan();
+  *plan.mutable_founders() = member("b", 7, {"a", "b", "c", "d"}).answer.info().members();
+  EXPECT_THAT(decide(survey).text, testing::HasSubstr("b would found the cluster with other members"));
+  *plan.mutable_founders() = member("b", 7, {"a", "b"}).answer.info().members();
+  EXPECT_EQ(decide(survey).kind, EnrollmentKind::kFound);
+}
+
 TEST_F(EnrollmentTest, NoEmptyClusterIsFoundedWhileAnyProcessHasDataOfEtcd) {
   start("a");
   PeerAnswer guest = waiting("d");
