@@ -126,8 +126,8 @@ Duration pause_before_turning_away(const Rpc& rpc) {
 /// A member of etcd accepts no connection before it has its data, so etcd's Go client sends its calls to all
 /// members that do. Other clients would not repeat a write, and wait here. Operators need the status and the
 /// members.
-bool must_turn_away(const Backend& backend, const RpcMethod& method, const Rpc& rpc) {
-  if (!backend.lacks_data() || rpc.metadata("client-api-version").empty()) return false;
+bool goes_elsewhere(const RpcMethod& method, const Rpc& rpc) {
+  if (rpc.metadata("client-api-version").empty()) return false;
   if (method.server_streams) return method.request == etcdserverpb::LeaseKeepAliveRequest::descriptor();
   return method.request != etcdserverpb::StatusRequest::descriptor() &&
          method.request != etcdserverpb::MemberListRequest::descriptor();
@@ -195,9 +195,11 @@ class Gate::GuardedRpc final : public RpcHandler {
     if (handler_) return handler_->on_cancel();
     if (has_begun_ && !awaits_data_) admission_.cancel();
   }
-  /// A waiting member opens its ports anew when it joins.
+  /// A waiting member opens its ports anew when it joins. Without a cluster, it has executed nothing.
   [[nodiscard]] Status error_at_stop(const char* why) const override {
-    return awaits_data_ ? turned_away(method_) : Status::unavailable(why);
+    const bool is_unexecuted =
+        awaits_data_ || (gate_.backend_.cluster_id() == 0 && goes_elsewhere(method_, rpc_));
+    return is_unexecuted ? turned_away(method_) : Status::unavailable(why);
   }
 
  private:
@@ -213,7 +215,7 @@ class Gate::GuardedRpc final : public RpcHandler {
 
   void begin() {
     has_begun_ = true;
-    awaits_data_ = must_turn_away(gate_.backend_, method_, rpc_);
+    awaits_data_ = gate_.backend_.lacks_data() && goes_elsewhere(method_, rpc_);
     if (awaits_data_) return rpc_.wake_after(pause_before_turning_away(rpc_));
     admit();
   }
@@ -308,8 +310,9 @@ void Gate::guard(RpcTable& table) {
       const std::string_view token = rpc.metadata("token");
       Admission admission(authenticator_, backend_, rpc, method.permission,
                           token.empty() ? rpc.metadata("authorization") : token);
-      if (audit_log_ == nullptr && !must_turn_away(backend_, method, rpc) && admission.try_at_once())
-        return make(rpc);
+      const bool may_be_turned_away =
+          (backend_.lacks_data() || backend_.cluster_id() == 0) && goes_elsewhere(method, rpc);
+      if (audit_log_ == nullptr && !may_be_turned_away && admission.try_at_once()) return make(rpc);
       return std::make_unique<GuardedRpc>(*this, method, make, rpc, std::move(admission));
     };
   }

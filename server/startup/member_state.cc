@@ -166,6 +166,18 @@ LifecycleVerdict MemberState::judge(const Survey& survey) {
   return {};
 }
 
+/// The node serves until it has stopped, so it may have acknowledged a write since its last report.
+LifecycleVerdict MemberState::give_up_unless_written(std::function<Status()> give_up) {
+  return context_.restart_after(
+      [this, seen = data_.own.progress().last_index(), give_up = std::move(give_up)] {
+        const auto stopped = describe_stopped_member(context_.fs, context_.dir, identity_of(data_.file));
+        if (!stopped.is_ok()) return stopped.status();
+        if (stopped->progress().last_index() <= seen) return give_up();
+        log_warning("this member keeps its cluster for now, because a write has arrived while it stopped");
+        return Status::ok();
+      });
+}
+
 LifecycleVerdict MemberState::act_on(const Finding& finding) {
   const auto restart_unless = [&](const Status& status) {
     return status.is_ok() ? context_.restart_after(nullptr) : LifecycleVerdict::failure(status);
@@ -206,11 +218,12 @@ LifecycleVerdict MemberState::act_on(const Finding& finding) {
       log_error(finding.text);
       *way.mutable_info() = finding.successor->info();
       way.set_successor(finding.successor->cluster_id());
-      // A write may arrive before the node has stopped, and the data of a retired member is kept.
-      return restart_unless(data_.write_stopped(way, pb::WayBack::RETIRED, finding.text, false));
+      return give_up_unless_written([this, way, reason = finding.text] {
+        return data_.write_stopped(way, pb::WayBack::RETIRED, reason, false);
+      });
     case Finding::Kind::kPremature:
       log_warning(finding.text);
-      return context_.restart_after([this] {
+      return give_up_unless_written([this] {
         // After a crash in the next step, the directory counts as empty.
         RALLY_RETURN_IF_ERROR(write_checked_file(context_.fs, context_.dir, kFirstStartFile, "\n"));
         return retire_data(context_.fs, context_.dir).status();

@@ -2,6 +2,7 @@
 // process checks from time to time whether that is still valid.
 #pragma once
 
+#include <functional>
 #include <optional>
 #include <string>
 #include <vector>
@@ -44,6 +45,7 @@ class MemberState {
   void allow_marker(bool is_allowed);
   void set_advice(Advice advice);
   LifecycleVerdict act_on(const Finding& finding);
+  LifecycleVerdict give_up_unless_written(std::function<Status()> give_up);
   /// True if the member could act before a peer has had the chance to object.
   [[nodiscard]] bool decides_alone() const;
 

@@ -1,5 +1,6 @@
 """What clients and operators see of a member that has lost its data, or has not got it yet."""
 
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -22,6 +23,16 @@ def wipe(node: Node) -> None:
     node.kill()
     shutil.rmtree(node.data_dir)
     node.log_path.unlink()
+
+
+def begin_put(node: Node) -> "subprocess.Popen[str]":
+    command = [real_etcd.etcdctl(node).program, "--endpoints", node.client_url, "--command-timeout=60s"]
+    return subprocess.Popen([*command, "put", "k", "v"], stderr=subprocess.PIPE, text=True)
+
+
+def has_started_put(node: Node) -> bool:
+    lines = node.get("/metrics").body.decode().splitlines()
+    return any(re.fullmatch(r'grpc_server_started_total\{.*"Put".*\} [1-9]\d*', line) for line in lines)
 
 
 def test_etcds_client_sends_its_writes_and_logins_to_other_members(make_cluster: MakeCluster) -> None:
@@ -53,20 +64,27 @@ def test_a_write_of_etcds_client_outlasts_the_join(make_cluster: MakeCluster) ->
     Cli(cluster.binary, first.client_url).ok("member", "add", node.name, f"--peer-urls={node.peer_url}")
     first.terminate()
     node.start().wait_logged("the ports are open")
-    command = [
-        real_etcd.etcdctl(node).program,
-        "--endpoints",
-        node.client_url,
-        "--command-timeout=60s",
-        "put",
-        "k",
-        "v",
-    ]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as client:
+    with begin_put(node) as client:
         assert "there is no connection available" in client.stderr.readline()
         first.start()
         said = client.stderr.read()
     assert client.returncode == 0 and V3(first).revision() == 2, said
+
+
+def test_a_write_of_etcds_client_outlasts_the_wait_for_other_founders(make_cluster: MakeCluster) -> None:
+    """A member that has lost its disk takes itself for a founder until a peer answers."""
+    real_etcd.require_server()
+    node, *others = make_cluster(3).nodes
+    for other in others:
+        other.kill()
+    wipe(node)
+    node.start().wait_logged("the ports are open")
+    with begin_put(node) as client:
+        wait_for("the write", lambda: has_started_put(node), 30)
+        for other in others:
+            other.start()
+        said = client.stderr.read()
+    assert client.returncode == 0 and V3(node).revision() == 2, said
 
 
 @pytest.mark.parametrize("write", [None, "put k own", "user add reader:pw"])
