@@ -321,8 +321,15 @@ Decision Enrollment::join(Answers left, const Survey& survey, Instant now) {
   if (cluster.leader() == 0 && cluster.stage() != pb::ClusterAnswer::OLDER_RELEASE) {
     Survey with_self = survey;
     with_self.push_back({self_.peer_urls(0), Status::ok(), {}});
-    return Decision::wait("this member has no data, and joins cluster " + id_text(cluster.cluster_id()) +
-                          " when that has a leader; " + find_remains(cluster, with_self).advice());
+    const bool is_unimported =
+        inputs_.etcd && std::ranges::count(cluster.info().origins(), inputs_.etcd->cluster_id(),
+                                           &pb::Origin::cluster_id) == 0;
+    return Decision::wait(
+        "this member has no data, and joins cluster " + id_text(cluster.cluster_id()) +
+        " when that has a leader; " + find_remains(cluster, with_self).advice() +
+        (is_unimported ? ". But that cluster has not imported this member's data of etcd. To import it "
+                         "instead, stop the members of that cluster, and move their data directories away"
+                       : ""));
   }
   const Listed* listed = find_self(cluster.info());
   if (listed == nullptr || (inputs_.way_back && was_removed(inputs_.way_back->info(), NodeId(listed->id())) &&

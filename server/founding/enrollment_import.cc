@@ -152,10 +152,12 @@ Enrollment::Decision Enrollment::choose_importer(const Survey& survey, const Lis
     return await_founders(" until " + best->by + " has imported the data of etcd" +
                           (best->warning.empty() ? "" : "; " + best->warning));
   Decision decision{Decision::Kind::kImport, best->warning};
+  pb::ClusterInfo::EtcdMembers& members = *decision.imported.mutable_etcd_members();
+  for (const OfferedEtcdData& one : offers)
+    members.set_revision(std::max(members.revision(), one.offer->revision()));
   if (options_.asks_to_join()) return decision;
   decision.imported.mutable_founders()->Assign(founders.begin(), founders.end());
   note_awaited_members(etcd_offer_, offers, decision.imported);
-  pb::ClusterInfo::EtcdMembers& members = *decision.imported.mutable_etcd_members();
   members.set_are_founders(uses_recorded_list());
   members.set_awaited_until_unix_s(inputs_.unix_time + waited(now).us / 1'000'000 +
                                    kEtcdMembersAwaitedSeconds);

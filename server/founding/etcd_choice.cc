@@ -31,8 +31,8 @@ Status check_one_history(const EtcdOffers& offers, const OfferedEtcdData& best) 
                     std::to_string(offer->applied()) + " with revision " + std::to_string(offer->revision()));
   return Status::failed_precondition(
       "the founders have data of different etcd clusters: " + list_in_words(texts) +
-      ". Move the folder member/ away where it is the wrong one, and restart "
-      "that member");
+      ". A restore keeps the revision, but begins the index anew. Move the folder member/ away where it is "
+      "the wrong one, and restart that member");
 }
 
 Status check_has_confirmed_writes(const EtcdOffers& offers, const OfferedEtcdData& best) {
@@ -95,6 +95,18 @@ Status ask_for_trusted_data(const std::string& cause) {
       "--initial-cluster, and without --import-etcd-data");
 }
 
+/// etcdutl keeps the id of the cluster and the revision, but begins the index anew.
+Status check_not_restored_later(const pb::EtcdOffer& offer, const pb::ClusterInfo& cluster) {
+  const int64_t imported = cluster.etcd_members().revision();
+  if (imported == 0 || offer.revision() <= imported) return Status::ok();
+  return Status::failed_precondition(
+      "etcd has run again after the import: the cluster has imported its data up to revision " +
+      std::to_string(imported) + ", but " + offer.folder() + " is at revision " +
+      std::to_string(offer.revision()) +
+      ". To join the cluster without etcd's later writes, move that folder away. To import it, stop all "
+      "members, and move the data directories away that still have data of Rallypoint");
+}
+
 }  // namespace
 
 Result<EtcdChoice> choose_etcd_data(std::vector<OfferedEtcdData> offers) {
@@ -128,8 +140,9 @@ pb::Origin origin_of(const pb::EtcdOffer& offer) {
 
 Status check_not_newer_than_import(const pb::EtcdOffer& offer, const pb::ClusterInfo& cluster) {
   const auto origin = std::ranges::find(cluster.origins(), offer.cluster_id(), &pb::Origin::cluster_id);
+  if (origin == cluster.origins().end()) return Status::ok();
   // The last members of etcd to stop may hold an election, which adds an entry but no write.
-  if (origin == cluster.origins().end() || offer.last_applied_write() <= origin->index()) return Status::ok();
+  if (offer.last_applied_write() <= origin->index()) return check_not_restored_later(offer, cluster);
   return Status::failed_precondition(
       "etcd has run again after the import: the cluster has imported its data up to index " +
       std::to_string(origin->index()) + ", but " + offer.folder() + " is at index " +

@@ -1,8 +1,12 @@
 """Imports of etcd clusters that have grown or are damaged. ETCD_BIN chooses etcd's version (real_etcd.py)."""
 
+import shutil
+import subprocess
+
 import pytest
 import real_etcd
-from cluster import Cluster, Node, wait_for
+from cluster import Cluster, Node, wait_for, wait_for_newest_version
+from command_line import Cli
 from test_etcd_import import OPTION, MakeCluster, check_config, contents, start_etcd
 from v3 import V3
 
@@ -97,6 +101,34 @@ def test_a_founder_that_waits_leaves_the_files_of_etcd_in_place(make_cluster: Ma
     node.terminate()
     assert before.items() <= contents(node.data_dir).items()
     assert V3(start_etcd(node).wait_healthy(60)).get("k", serializable=True) == "balance=100"
+
+
+def test_a_member_that_was_forgotten_on_the_way_back_does_not_replace_etcds_writes(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(3, OPTION, start=False)
+    first, second, forgotten = nodes = running_etcd(cluster)
+    for _ in range(20):  # The restored etcd stays below this index.
+        V3(first).put("other", "v")
+    stop(*nodes)
+    assert values_of(*nodes) == {"balance=100"}
+    wait_for_newest_version(first)
+    backup = cluster.base / "backup.db"
+    Cli(cluster.binary, first.client_url).ok("snapshot", "save", str(backup))
+    for node in nodes:
+        node.kill()
+    for node in (first, second):
+        shutil.rmtree(node.data_dir)
+        options = [f"--name={node.name}", f"--initial-advertise-peer-urls={node.peer_url}"]
+        options += [f"--initial-cluster={cluster.initial_cluster()}", f"--initial-cluster-token={cluster.token}"]
+        command = [real_etcd.etcdutl().program, "snapshot", "restore", backup, f"--data-dir={node.data_dir}"]
+        subprocess.run([*command, *options], check=True)
+        start_etcd(node, "--election-timeout=500")
+    put_on_all([first, second], "k", "later")
+    stop(first, second)
+    forgotten.start()
+    assert first.start().wait_ended_by_itself(60) == 1 and "is at revision 23" in first.log_tail(1)
+    forgotten.kill()
+    shutil.rmtree(forgotten.data_dir)
+    assert values_of(*nodes) == {"later"}
 
 
 def test_the_majority_decides_which_data_is_damaged(make_cluster: MakeCluster) -> None:
