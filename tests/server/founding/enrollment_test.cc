@@ -134,7 +134,7 @@ TEST_F(EnrollmentTest, ARestoredMemberWaitsForAFounderThatListsAnUnknownMember) 
   restored.set_hash("h");
   *restored.mutable_founders() = member("a", 7, {"a", "b", "c"}).answer.info().members();
   for (pb::ClusterInfo::Member& founder : *restored.mutable_founders()) founder.clear_id();
-  start("a", {}, {.restored = restored});
+  start("a", {}, {.directory = DirectoryId(1), .restored = restored});
   Survey survey = {waiting("b"), waiting("c")};
   for (PeerAnswer& empty : survey) {
     empty.answer.mutable_plan()->clear_restored();
