@@ -1,7 +1,7 @@
 # Rallypoint. The libraries are few and large, because each one costs the compiler the time for all its headers.
 # tests/tidy_test.cc checks the finer layers of ARCHITECTURE.md. CMakePresets.json has the presets.
 cmake_minimum_required(VERSION 3.25)
-project(rallypoint VERSION 0.3.0 LANGUAGES CXX)
+project(rallypoint VERSION 0.4.0 LANGUAGES CXX)
 
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)

@@ -6,7 +6,7 @@
 name: rallypoint
 
 x-member: &member
-  image: ${RALLYPOINT_IMAGE:-localhost/rallypoint:0.3.0}
+  image: ${RALLYPOINT_IMAGE:-localhost/rallypoint:0.4.0}
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]

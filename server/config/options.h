@@ -24,7 +24,7 @@ namespace rallypoint::server {
 /// The release of etcd whose behaviour clients may expect, as /version and --version state it.
 inline constexpr const char* kEtcdVersion = "3.5.33";
 inline constexpr const char* kEtcdClusterVersion = "3.5.0";
-inline constexpr const char* kRallypointVersion = "0.3.0";
+inline constexpr const char* kRallypointVersion = "0.4.0";
 
 /// A restore raises no revision above this, which leaves room for all later writes.
 inline constexpr uint64_t kBumpedRevisionMax = uint64_t{1} << 62;
