@@ -8,6 +8,7 @@
 
 #include "client/net/tls_chain.h"
 #include "client/net/tls_stream.h"
+#include "raft/base/host_port.h"
 
 namespace rallypoint::net {
 namespace {
@@ -129,7 +130,7 @@ std::string describe_rejection(int error, const X509& certificate, const std::st
       for (const std::string& host : hosts_of(certificate)) hosts += host + ", ";
       if (hosts.empty()) return "has no subject alternative name";
       return "is valid for " + hosts.substr(0, kQuotedNameBytesMax) + "not for " +
-             server.substr(0, server.rfind(':'));
+             std::string(split_host_port(server).host);
     }
     default:
       return std::string("is invalid: ") + X509_verify_cert_error_string(error);

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <optional>
 
+#include "raft/base/host_port.h"
 #include "raft/base/option_text.h"
 
 namespace rallypoint::url_text {
@@ -30,13 +31,11 @@ std::string canonical_host(std::string host) {
 std::optional<Parts> split(std::string_view url) {
   std::string text = option_text::to_lower(url);
   if (text.ends_with('/')) text.pop_back();
-  const size_t scheme_end = text.find("://");
-  const size_t colon = text.rfind(':');
-  if (!text.starts_with("http") || scheme_end == std::string::npos || colon <= scheme_end)
-    return std::nullopt;
-  const size_t port = std::min(text.find_first_not_of('0', colon + 1), text.size());
-  return Parts{text.substr(0, scheme_end),
-               canonical_host(text.substr(scheme_end + 3, colon - scheme_end - 3)), text.substr(port)};
+  const auto [scheme, rest] = split_scheme(text);
+  const auto [host, port] = split_host_port(rest);
+  if (!scheme || !scheme->starts_with("http") || !port) return std::nullopt;
+  const size_t zeros = std::min(port->find_first_not_of('0'), port->size());
+  return Parts{std::string(*scheme), canonical_host(std::string(host)), std::string(port->substr(zeros))};
 }
 
 bool is_address(const std::string& host) {

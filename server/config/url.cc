@@ -1,8 +1,7 @@
 // Url (server/config/options.h): its text, and what is refused in one.
 #include <arpa/inet.h>
 
-#include <charconv>
-
+#include "raft/base/host_port.h"
 #include "raft/base/option_text.h"
 #include "server/config/options.h"
 
@@ -10,8 +9,7 @@ namespace rallypoint::server {
 
 std::string Url::to_string() const {
   if (is_unix()) return scheme + "://" + host;
-  const bool v6 = host.find(':') != std::string::npos;
-  return scheme + "://" + (v6 ? "[" + host + "]" : host) + ":" + std::to_string(port);
+  return scheme + "://" + join_host_port(host, std::to_string(port));
 }
 
 std::string Url::host_port() const { return to_string().substr(scheme == "http" ? std::string_view("http://").size() : 0); }
@@ -28,27 +26,22 @@ Result<Url> Url::parse(std::string_view text) {
     return Url{is_unix_tls ? "unixs" : "unix", *path, 0};
   }
   Url url;
-  const size_t scheme_end = text.find("://");
-  if (scheme_end == std::string_view::npos) return wrong("has no scheme");
-  url.scheme = option_text::to_lower(text.substr(0, scheme_end));
+  auto [written_scheme, rest] = split_scheme(text);
+  if (!written_scheme) return wrong("has no scheme");
+  url.scheme = option_text::to_lower(*written_scheme);
   if (url.scheme != "http" && url.scheme != "https") return wrong("has a scheme other than http, https, unix and unixs");
-  std::string_view rest = text.substr(scheme_end + 3);
   if (rest.ends_with('/')) rest.remove_suffix(1);
   if (rest.find_first_of("/?#@ \t") != std::string_view::npos) return wrong("has more than a host and a port");
-  const size_t colon = rest.rfind(':');
-  const std::string_view host = rest.substr(0, colon);
-  if (colon == std::string_view::npos || (host.starts_with('[') != host.ends_with(']')))
-    return wrong("has no port");
-  const std::string_view port = rest.substr(colon + 1);
-  const auto [stop, error] = std::from_chars(port.data(), port.data() + port.size(), url.port);
-  if (port.empty() || error != std::errc() || stop != port.data() + port.size())
-    return wrong("has no port from 0 to 65535");
-  if (host.starts_with('[')) {
-    url.host = host.substr(1, host.size() - 2);
+  const HostAndPort parts = split_host_port(rest);
+  if (!parts.port || parts.host.starts_with('[') != parts.host.ends_with(']')) return wrong("has no port");
+  const std::optional<uint16_t> number = parts.port_number();
+  if (!number) return wrong("has no port from 0 to 65535");
+  url.port = *number;
+  url.host = parts.bare_host();
+  if (parts.has_brackets()) {
     in6_addr address;
     if (::inet_pton(AF_INET6, url.host.c_str(), &address) != 1) return wrong("has no IPv6 address in its brackets");
   } else {
-    url.host = host;
     if (url.host.empty()) return wrong("has no host");
     if (url.host.find(':') != std::string::npos) return wrong("has an IPv6 address without brackets");
   }

@@ -5,6 +5,8 @@
 #include <algorithm>
 #include <cctype>
 
+#include "raft/base/host_port.h"
+
 namespace rallypoint::server {
 namespace {
 
@@ -21,21 +23,16 @@ WebAddress parse_web_address(std::string_view original, std::string_view default
   std::string text(original);
   std::ranges::transform(text, text.begin(),
                          [](unsigned char c) { return static_cast<char>(std::tolower(c)); });
-  WebAddress address{.scheme = std::string(default_scheme)};
-  if (const size_t end = text.find("://"); end != std::string::npos) {
-    address.scheme = text.substr(0, end);
-    text.erase(0, end + 3);
-  }
-  text.resize(std::min(text.find('/'), text.size()));
-  const size_t colon = text.rfind(':');
-  if (colon != std::string::npos && colon != 0 && (text[colon - 1] == ']' || text.find(':') == colon)) {
-    address.port = text.substr(colon + 1);
-    text.resize(colon);
-  }
+  const auto [scheme, rest] = split_scheme(text);
+  const std::string_view authority = rest.substr(0, rest.find('/'));
+  HostAndPort parts = split_host_port(authority);
+  const bool is_within_ipv6 = !parts.host.ends_with(']') && parts.host.find(':') != std::string_view::npos;
+  if (parts.host.empty() || is_within_ipv6) parts = {authority, std::nullopt};
+  WebAddress address{.scheme = std::string(scheme.value_or(default_scheme)),
+                     .host = std::string(parts.bare_host()),
+                     .port = std::string(parts.port.value_or(""))};
   if (address.port == (address.scheme == "https" ? "443" : "80")) address.port.clear();
-  if (text.starts_with('[') && text.ends_with(']')) text = text.substr(1, text.size() - 2);
-  if (text.ends_with('.')) text.pop_back();
-  address.host = std::move(text);
+  if (address.host.ends_with('.')) address.host.pop_back();
   return address;
 }
 

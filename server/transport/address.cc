@@ -1,6 +1,6 @@
 #include "server/transport/address.h"
 
-#include <charconv>
+#include "raft/base/host_port.h"
 
 namespace rallypoint::server {
 
@@ -10,21 +10,15 @@ Result<SplitAddress> split_address(const std::string& text) {
   const auto bad = [&](const char* why) {
     return Status::invalid_argument("address '" + text + "' " + why + "; expected host:port or [ipv6]:port");
   };
-  const size_t colon = text.rfind(':');
-  if (colon == std::string::npos) return bad("has no port");
-  SplitAddress address;
-  const char* first = text.data() + colon + 1;
-  const char* last = text.data() + text.size();
-  const auto parsed = std::from_chars(first, last, address.port);
-  if (parsed.ec != std::errc() || parsed.ptr != last) return bad("has a port that is no number below 65536");
-  address.host = text.substr(0, colon);
-  if (!address.host.empty() && address.host.front() == '[') {
-    if (address.host.back() != ']') return bad("has an unclosed bracket");
-    address.host = address.host.substr(1, address.host.size() - 2);
-  } else if (address.host.find(':') != std::string::npos) {
-    return bad("has an IPv6 address without brackets");
+  const HostAndPort parts = split_host_port(text);
+  if (!parts.port) return bad("has no port");
+  const std::optional<uint16_t> port = parts.port_number();
+  if (!port) return bad("has a port that is no number below 65536");
+  if (!parts.has_brackets()) {
+    if (parts.host.starts_with('[')) return bad("has an unclosed bracket");
+    if (parts.host.find(':') != std::string_view::npos) return bad("has an IPv6 address without brackets");
   }
-  return address;
+  return SplitAddress{std::string(parts.bare_host()), *port};
 }
 
 std::optional<tcp::endpoint> numeric_endpoint(const SplitAddress& address) {
@@ -36,13 +30,13 @@ std::optional<tcp::endpoint> numeric_endpoint(const SplitAddress& address) {
 }
 
 std::string to_text(const tcp::endpoint& endpoint) {
-  const std::string host = endpoint.address().to_string();
-  return (endpoint.address().is_v6() ? "[" + host + "]" : host) + ":" + std::to_string(endpoint.port());
+  return join_host_port(endpoint.address().to_string(), std::to_string(endpoint.port()));
 }
 
 std::string without_tls(const std::string& address) {
-  if (address.starts_with("https://")) return address.substr(address.find("//") + 2);
-  return address.starts_with("unixs://") ? "unix" + address.substr(address.find(':')) : address;
+  const auto [scheme, rest] = split_scheme(address);
+  if (scheme == "https") return std::string(rest);
+  return scheme == "unixs" ? "unix://" + std::string(rest) : address;
 }
 
 Result<HandshakeRules> rules_for_dialing(const std::string& address, const MemberTls& tls) {
