@@ -214,10 +214,11 @@ struct ReleaseVersion {
   ClusterVersion version;  ///< the newest one that the release knows
 };
 /// deploy/UPGRADES.md shows this table. Commit 88545e8 also calls itself 0.1.0, and knows version 4.
-inline constexpr std::array<ReleaseVersion, 3> kReleaseVersions{{
+inline constexpr std::array<ReleaseVersion, 4> kReleaseVersions{{
     {"0.1.0", ClusterVersion::k1},
     {"0.2.0", ClusterVersion::k5},
     {"0.3.0", ClusterVersion::k6},
+    {"0.4.0", ClusterVersion::k7},
 }};
 
 /// "2.0", as it is named in calls of etcd's API, where versions have a dot.
