@@ -296,6 +296,14 @@ if(NOT RALLY_SANITIZE)
   target_link_options(rallypoint_c PRIVATE -Wl,-z,defs)  # a missing source file fails the link instead of the first import
 endif()
 set_target_properties(rallypoint_c PROPERTIES POSITION_INDEPENDENT_CODE ON BUILD_RPATH "$ORIGIN" LINK_DEPENDS ${CMAKE_SOURCE_DIR}/client/c/rallypoint_c.map)
+if(RALLY_CONDA_BUILD)
+  # PyTorch loads other versions of the environment's libraries, so the client gets private copies.
+  set(bundle ${CMAKE_SOURCE_DIR}/deploy/conda/bundle-libraries)
+  set_property(TARGET rallypoint_c APPEND PROPERTY LINK_DEPENDS ${bundle})
+  target_link_options(rallypoint_c PRIVATE -Wl,--strip-debug)  # strip can damage a file that patchelf has changed.
+  add_custom_command(TARGET rallypoint_c POST_BUILD VERBATIM
+    COMMAND ${bundle} ${RALLY_CONDA_BUILD} $<TARGET_FILE:rallypoint_c> client-libraries --private)
+endif()
 if(TARGET rally_server AND EXISTS ${CMAKE_SOURCE_DIR}/server/main.cc)
   set(build_info ${CMAKE_BINARY_DIR}/generated/build_info.cc)
   add_custom_target(build_info BYPRODUCTS ${build_info} COMMENT "Reading the commit" VERBATIM

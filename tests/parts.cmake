@@ -5,6 +5,7 @@
 #   TIER     `default` runs in tests/run, `ci` is added by .ci/run, and `extra` runs only with its part or with `all`.
 #   COST     is the rough time in seconds on 2 cores. CTest starts the dearest checks first.
 #   PRESET   is the build that has the check. The default is `release`, which includes a build without a preset.
+#            Where Debian's packages cannot be used, tests/run runs the checks of `release` in the build `conda`.
 #   TARGETS  are built first.
 #   NEEDS    are rows of runner/needs.py.
 #   ENV      sets variables that the user has not set.
@@ -85,7 +86,7 @@ rally_check(faults-deaths ci 40 ${faults} --faults none --workload rendezvous --
 
 rally_part(file-faults "+ a real member whose file operations fail, one in each case" TARGETS product)
 # A busy machine runs fewer of the cases, and its members may take longer to recover.
-rally_check(file-faults ci 50 CORES ALL COMMAND tests/file_faults/sweep.py --seed 1 --cases 100 --seconds 20 --recovery-seconds 60)
+rally_check(file-faults ci 50 CORES ALL COMMAND ${python} tests/file_faults/sweep.py --seed 1 --cases 100 --seconds 20 --recovery-seconds 60)
 
 # The model of the rendezvous runs a part of its seeds, because the test code is not optimized.
 rally_part(unit "* the unit tests" TARGETS unit_tests ENV RALLY_SIM_SCALE=20)
@@ -177,11 +178,10 @@ rally_check(tsan extra 2000 ENV RALLYPOINT_THREADS=8 ${sanitized_processes})
 rally_part(package "  the C++ client in other projects: find_package, pkg-config, add_subdirectory, FetchContent" TARGETS product)
 rally_check(package extra 600 PYTEST tests/client/cpp/package.py)
 
-rally_part(conda "  the build with current libraries; alone, it needs only micromamba, mamba or conda" PRESET conda
-  TARGETS product unit_tests rallypoint_client NEEDS conda ENV RALLY_SIM_SCALE=20)
+rally_part(conda "  the build with current libraries, and its Python package; alone, it needs no root" PRESET conda
+  TARGETS product unit_tests rallypoint_client ENV RALLY_SIM_SCALE=20)
 unit_checks(conda- extra "" ${unit_programs})
-# The plug-in refuses to load, because this PyTorch has another protobuf. tests/conda checks that.
-rally_check(conda extra 500 PYTEST tests/process tests/released -k "not test_the_guide_works_up_to_training" --jobs ${process_jobs})
+rally_check(conda extra 500 PYTEST tests/process tests/released --jobs ${process_jobs})
 rally_check(conda-builds extra 200 NEEDS release static-binary PYTEST tests/conda)
 
 rally_part(conformance "  the own tests of PyTorch and python-etcd; with root and micromamba, of etcd and Kubernetes" TARGETS product NEEDS suites)

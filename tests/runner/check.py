@@ -31,6 +31,8 @@ def run(command: Sequence[str], result: Result) -> int:
 def set_variables(options: argparse.Namespace) -> None:
     # Some containers set it, and hundreds of processes would each compile the same modules.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    # A proxy for the downloads cannot reach this machine's loopback.
+    os.environ["no_proxy"] = "127.0.0.1,localhost," + os.environ.get("no_proxy", os.environ.get("NO_PROXY", ""))
     for name, _, value in (setting.partition("=") for setting in options.env):
         os.environ[name] = os.environ.get(name) or value
     for need in options.need:

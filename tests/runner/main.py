@@ -11,10 +11,11 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from needs import NEEDS, TOP
+from needs import IS_CONDA, NEEDS, TOP
 from results import LOGS, Result
 
 CORES = str(len(os.sched_getaffinity(0)))
+MAIN_PRESET = "conda" if IS_CONDA else "release"
 
 
 @dataclasses.dataclass
@@ -32,10 +33,16 @@ def environment_of(preset: str) -> list[str]:
     return ["deploy/conda-env"] if preset == "conda" else []
 
 
-def read_table(preset: str = "release") -> list[Check]:
-    text = subprocess.check_output([*environment_of(preset), "cmake", "-P", "tests/parts.cmake"], cwd=TOP, text=True)
+def read_table() -> list[Check]:
+    text = subprocess.check_output(["cmake", "-P", "tests/parts.cmake"], cwd=TOP, text=True)
     rows = [line.removeprefix("-- ").split("|") for line in text.splitlines()]
-    return [Check(row[0], row[1], *(column.replace(";", " ").split() for column in row[2:])) for row in rows]
+    checks = [Check(row[0], row[1], *(column.replace(";", " ").split() for column in row[2:])) for row in rows]
+    for check in checks:
+        if check.preset == "release":
+            check.preset = MAIN_PRESET
+        elif check.preset != "conda":
+            check.needs.append("debian")
+    return checks
 
 
 def distinct(lists: Iterable[Iterable[str]]) -> list[str]:
@@ -68,8 +75,8 @@ def background_script(checks: Sequence[Check], report: Path) -> str:
     """Its exit status does not count. The builds run again to report errors, and each check saves its own result."""
     lines = []
     for preset in presets_of(checks):
-        # Another CTest reads the release's files, so that is not configured again, and this one uses a subfolder.
-        line = build_script(preset, targets_of(checks, preset), configures=preset != "release")
+        # Another CTest reads the main build's files, so that is not configured again, and this one uses a subfolder.
+        line = build_script(preset, targets_of(checks, preset), configures=preset != MAIN_PRESET)
         if chosen := [check for check in checks if check.preset == preset and "background" in check.labels]:
             line += (
                 f" && {shlex.join(ctest_command(chosen, f'build/{preset}/tests'))} >>{shlex.quote(str(report))} 2>&1"
@@ -195,17 +202,17 @@ class Run:
         result.cpu_seconds -= sum(Result.load(check.name).cpu_seconds for check in self.ended_in_background)
         self.add("build", result)
 
-    def build_and_test(self, checks: list[Check], has_apt: bool) -> None:
+    def build_and_test(self, checks: list[Check]) -> None:
         first = [check for check in checks if check.targets == ["product"]]
         later = [check for check in checks if check not in first]
-        if first or (has_apt and any("release" in check.needs for check in later)):
+        if first or (not IS_CONDA and any("release" in check.needs for check in later)):
             targets = [] if os.environ.get("RALLYPOINT_BINARY") else ["product"]
-            if not self.step("build", "product", build_script("release", targets)):
+            if not self.step("build", "product", build_script(MAIN_PRESET, targets)):
                 return
         # Downloads and the tests of processes often wait.
         with self.background(later) if first else contextlib.nullcontext():
             self.fetch(checks)
-            self.test(first, "release")
+            self.test(first, MAIN_PRESET)
         for preset in presets_of(later):
             if self.step("build", preset, build_script(preset, targets_of(later, preset))):
                 self.test(later, preset)
@@ -237,8 +244,7 @@ def main(labels: list[str]) -> int:
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT):  # The steps must end with the run.
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, signal.default_int_handler)
-    has_apt = labels != ["conda"]
-    checks = read_table("release" if has_apt else "conda")
+    checks = read_table()
     if "all" in labels:
         os.environ["RALLYPOINT_LONG_TESTS"] = "1"
     else:
@@ -246,7 +252,7 @@ def main(labels: list[str]) -> int:
     run = Run()
     checks = run.skip_impossible(checks)
     run.install_packages(checks)
-    run.build_and_test(checks, has_apt)
+    run.build_and_test(checks)
     return run.summarize()
 
 

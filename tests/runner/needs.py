@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[2]
+IS_CONDA = "RALLY_CONDA_TEST" in os.environ  # `deploy/conda-env --test` sets it.
 CURRENT_TORCH = TOP / "build/current-torch"
 LAST_RELEASE = (TOP / "tests/released/last_release.txt").read_text().strip()
 RELEASED_BINARY = TOP / f"build/release-{LAST_RELEASE}/build/release/rallypoint"
@@ -73,10 +74,7 @@ NEEDS = {
     "fuse": Need("/dev/fuse", "test -c /dev/fuse"),
     "tun": Need("/dev/net/tun", "test -c /dev/net/tun"),
     "micromamba": Need("micromamba", "command -v micromamba"),
-    "conda": Need(
-        "micromamba, mamba or conda",
-        'type micromamba || type mamba || type conda || test -n "$MAMBA_EXE$CONDA_EXE"',
-    ),
+    "debian": Need("Debian's packages", "false" if IS_CONDA else "true"),
     "chromium": packages("console"),
     "clang": packages("fuzz"),
     "containers": packages("packages"),
@@ -109,3 +107,7 @@ NEEDS = {
     "release": Need("the release build"),
     "static-binary": Need("a static server", variables=find_static_binary),
 }
+if IS_CONDA:
+    NEEDS |= {name: NEEDS["debian"] for name, need in NEEDS.items() if need.groups or need.fetch}
+    # The environment has PyTorch and etcd. The tests of a missing shell skip themselves.
+    NEEDS |= {name: Need(name) for name in ("torch", "etcd", "shells")}

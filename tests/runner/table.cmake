@@ -6,7 +6,9 @@ get_filename_component(top ${CMAKE_CURRENT_LIST_DIR}/../.. ABSOLUTE)
 set(programs ${CMAKE_CURRENT_BINARY_DIR})
 execute_process(COMMAND env -u OMP_NUM_THREADS nproc OUTPUT_VARIABLE cores OUTPUT_STRIP_TRAILING_WHITESPACE)
 set(python /usr/bin/python3)  # Debian's has pytest and torch. Another python3 may come first in PATH.
+set(registered_presets ${RALLY_PRESET})
 if(RALLY_PRESET STREQUAL "conda")
+  list(APPEND registered_presets release)  # This build replaces that one where Debian's packages cannot be used.
   set(python ${top}/deploy/conda-env --test python3)
 endif()
 
@@ -33,7 +35,7 @@ function(rally_check name tier cost)
   if(CMAKE_SCRIPT_MODE_FILE)
     message(STATUS "${name}|${part_PRESET}|${labels}|${check_TARGETS}|${check_NEEDS}")
     return()
-  elseif(NOT part_PRESET STREQUAL RALLY_PRESET)
+  elseif(NOT part_PRESET IN_LIST registered_presets)
     return()
   endif()
 
@@ -44,7 +46,7 @@ function(rally_check name tier cost)
     list(APPEND options --pytest)
     set(check_CORES ALL)
   endif()
-  if(RALLY_PRESET STREQUAL "release")
+  if(part_PRESET STREQUAL "release")
     list(APPEND options --env=RALLYPOINT_BINARY=${CMAKE_BINARY_DIR}/rallypoint)
     if(tier STREQUAL "extra")
       set(only CONFIGURATIONS all)  # They take hours, so they need `ctest -C all`.

@@ -31,7 +31,7 @@ from processes import Process, take_unexpected_ends
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 UNPACKED_ETCD = REPOSITORY / "build/etcd/usr/bin/etcd"
-ETCD = str(UNPACKED_ETCD) if UNPACKED_ETCD.exists() else "/usr/bin/etcd"
+ETCD = str(UNPACKED_ETCD) if UNPACKED_ETCD.exists() else os.environ.get("RALLY_CONDA_TEST", "/usr") + "/bin/etcd"
 START_SECONDS_MAX = 20.0
 SANITIZED_SLOWNESS = 4
 PORTS_IN_BLOCK = 100
@@ -44,7 +44,7 @@ def find_binary():
         if not os.access(named, os.X_OK):
             raise SystemExit(f"RALLYPOINT_BINARY={named} is not an executable file")
         return os.path.abspath(named)
-    built = [REPOSITORY / "build" / preset / "rallypoint" for preset in ("release", "dev", ".")]
+    built = [REPOSITORY / "build" / preset / "rallypoint" for preset in ("release", "conda", "dev", ".")]
     built = [path for path in built if path.exists()]
     if not built:
         raise SystemExit("no binary: run `cmake --preset release && cmake --build build/release`, or set RALLYPOINT_BINARY")

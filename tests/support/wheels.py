@@ -4,6 +4,7 @@ import os
 import pathlib
 import shutil
 import subprocess
+import sys
 
 from cluster import REPOSITORY, find_binary
 
@@ -12,8 +13,9 @@ def build_wheel(folder: pathlib.Path) -> pathlib.Path:
     source = folder / "repository" / "client" / "python"  # so that nothing is left in the work tree
     ignored = shutil.ignore_patterns("__pycache__", "build", "_lib", "*.egg-info")
     shutil.copytree(REPOSITORY / "client" / "python", source, ignore=ignored)
+    shutil.copytree(REPOSITORY / "deploy" / "conda", folder / "repository" / "deploy" / "conda")
     command = [
-        "/usr/bin/python3",
+        sys.executable,
         "-m",
         "pip",
         "wheel",

@@ -5,6 +5,7 @@ A failure ends the process with one sentence, because pip would show an exceptio
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import shutil
@@ -13,13 +14,15 @@ import sys
 from pathlib import Path
 from typing import NoReturn
 
+from . import conda_build
 from .platform_tag import read_elf
 
 PACKAGE = Path(__file__).resolve().parents[1]
 _SERVER, _LIBRARY = "rallypoint", "librallypoint_c.so"
 _SDIST_FOLDER = "cpp"
-_SOURCE_FOLDERS = ("client", "raft", "rendezvous", "server", "storage")
-_SOURCE_FILES = ("CMakeLists.txt", "CMakePresets.json", "LICENSE", "deploy/install-packages", "deploy/packages.txt")
+_SOURCE_FOLDERS = ("client", "raft", "rendezvous", "server", "storage", "deploy/conda")
+_SOURCE_FILES = ("CMakeLists.txt", "CMakePresets.json", "LICENSE")
+_SOURCE_FILES_OF_DEPLOY = ("deploy/conda-env", "deploy/install-packages", "deploy/packages.txt")
 _C_LIBRARY = ("libc.", "libm.so", "libpthread.so", "libdl.so", "librt.so", "libresolv.so", "libutil.so", "ld-")
 # The package loads these only if the system's own are missing or too old, so they do not count for the wheel's tag.
 _CPP_RUNTIME = ("libstdc++.so", "libgcc_s.so")
@@ -37,14 +40,21 @@ def _fail(reason: str) -> NoReturn:
     sys.exit(f"error: rallypoint cannot be built because {reason}.")
 
 
-def _require_programs(*names: str) -> None:
-    if missing := [name for name in names if not shutil.which(name)]:
-        _fail(f"PATH has no {', '.join(missing)}; {_ADVICE}")
+def _name_missing_programs(*names: str) -> str:
+    missing = [name for name in names if not shutil.which(name)]
+    return f"PATH has no {', '.join(missing)}" if missing else ""
+
+
+def _announce(text: str) -> None:
+    """pip hides the output of a build, so the text also goes to the terminal."""
+    print(text, file=sys.stderr, flush=True)
+    with contextlib.suppress(OSError), open(os.open("/dev/tty", os.O_WRONLY), "w") as terminal:
+        print(f"\n{text}", file=terminal)
 
 
 def _find_sources() -> Path:
     for root in (PACKAGE / _SDIST_FOLDER, PACKAGE.parent.parent):
-        if (root / "client" / "c" / "rallypoint_c.h").exists():
+        if (root / "deploy" / "conda").is_dir():
             return root
     _fail("its C++ sources are missing; install it from a whole checkout, an sdist or a wheel")
 
@@ -54,30 +64,56 @@ def copy_sources(sdist: Path) -> None:
     root, copy = _find_sources(), sdist / _SDIST_FOLDER
     for name in _SOURCE_FOLDERS:
         shutil.copytree(root / name, copy / name, ignore=shutil.ignore_patterns("python"), dirs_exist_ok=True)
-    for name in _SOURCE_FILES:
-        (copy / name).parent.mkdir(exist_ok=True)
+    for name in (*_SOURCE_FILES, *_SOURCE_FILES_OF_DEPLOY):
         shutil.copy2(root / name, copy / name)
+
+
+def _configure(root: Path, cmake: list[str], preset: str) -> str:
+    """Returns why this CMake cannot build, or an empty text if it can."""
+    configured = subprocess.run([*cmake, "--preset", preset], cwd=root, stderr=subprocess.PIPE, text=True, check=False)
+    if configured.returncode == 0:
+        return ""
+    print(configured.stderr, file=sys.stderr)
+    message = " ".join(configured.stderr.partition("CMake Error")[2].split())
+    if 'Unrecognized "version"' in message:
+        return "it needs CMake 3.25 or later"
+    if "CMakeCache.txt directory" in message:
+        _fail(f"{root}/build/{preset} was made in another place; remove that folder")
+    missing = re.search(r'(?:Could NOT find|following (?:names|files):|provided by) "?([\w./+-]+)', message)
+    return f"CMake found no usable {missing[1]}" if missing else "CMake failed"
+
+
+def _choose_toolchain(root: Path) -> tuple[list[str], str]:
+    """Configures a build, with the system's tools if they suffice. Returns the command for CMake, and the preset."""
+    wanted = os.environ.get("RALLYPOINT_TOOLCHAIN", "")
+    if wanted not in ("", "system", "conda"):
+        _fail(f"RALLYPOINT_TOOLCHAIN is '{wanted}'; set it to system or conda, or unset it")
+    obstacle = "RALLYPOINT_TOOLCHAIN is conda"
+    if wanted != "conda":
+        programs = ["cmake", "ninja", "protoc", *([] if os.environ.get("CXX") else ["c++"])]
+        obstacle = _name_missing_programs(*programs) or _configure(root, ["cmake"], "release")
+    if not obstacle:
+        return ["cmake"], "release"
+    if wanted == "system":
+        _fail(f"{obstacle}; {_ADVICE}")
+    _announce(
+        f"rallypoint is built with a compiler and libraries from conda-forge, because {obstacle}.\n"
+        "The first build downloads 0.4 GB, and takes about 15 minutes on 2 cores. 'pip install -v' shows its progress."
+    )
+    os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:{Path(sys.executable).parent}"  # It may need a Python.
+    conda_env = str(root / "deploy" / "conda-env")
+    if subprocess.call([conda_env, "true"]) != 0:
+        _fail(f"{obstacle}, and the environment from conda-forge failed as shown above")
+    if obstacle := _configure(root, [conda_env, "cmake"], "conda"):
+        _fail(f"{obstacle} in the environment from conda-forge; remove {root}/build/conda, and try again")
+    return [conda_env, "cmake"], "conda"
 
 
 def _compile() -> Path:
     root = _find_sources()
-    _require_programs("cmake", "ninja", "protoc", *([] if os.environ.get("CXX") else ["c++"]))
-    configured = subprocess.run(
-        ["cmake", "--preset", "release"], cwd=root, stderr=subprocess.PIPE, text=True, check=False
-    )
-    if configured.returncode != 0:
-        print(configured.stderr, file=sys.stderr)
-        message = " ".join(configured.stderr.partition("CMake Error")[2].split())
-        if 'Unrecognized "version"' in message:
-            _fail(f"it needs CMake 3.25 or later; {_ADVICE}")
-        if "CMakeCache.txt directory" in message:
-            _fail(f"{root}/build/release was made in another place; remove that folder")
-        missing = re.search(r'(?:Could NOT find|following (?:names|files):|provided by) "?([\w./+-]+)', message)
-        _fail(
-            f"CMake found no usable {missing[1]}; {_ADVICE}" if missing else f"CMake failed as shown above; {_ADVICE}"
-        )
-    build = root / "build" / "release"
-    if subprocess.call(["cmake", "--build", str(build), "--target", "rallypoint", "rallypoint_c"]) != 0:
+    cmake, preset = _choose_toolchain(root)
+    build = root / "build" / preset
+    if subprocess.call([*cmake, "--build", str(build), "--target", "rallypoint", "rallypoint_c"]) != 0:
         _fail(f"the compiler, which needs 3 GB of memory, failed as shown above; {_ADVICE}")
     return build
 
@@ -125,19 +161,14 @@ def copy_licenses(destination: Path) -> None:
                 shutil.copy(text, destination)
 
 
-def install_binaries(destination: Path) -> None:
-    """Replaces the folder by one with the server, the library and the shared libraries that it needs."""
-    if not sys.platform.startswith("linux"):
-        _fail("it runs only on Linux")
-    build = _find_build()
-    _require_programs("readelf", "strip")
+def _install_system_build(build: Path, destination: Path) -> None:
+    if missing := _name_missing_programs("readelf", "strip"):
+        _fail(f"{missing}; {_ADVICE}")
     server, library = read_elf(build / _SERVER), read_elf(build / _LIBRARY)
     if server.architecture != library.architecture:
         _fail(f"the server is for {server.architecture} and the library for {library.architecture}")
     if server.libraries:
         print(f"warning: {build / _SERVER} is not static, so it runs only where its libraries are", file=sys.stderr)
-    shutil.rmtree(destination, ignore_errors=True)
-    destination.mkdir(parents=True)
     copy_licenses(destination / "licenses")
     for name, file in ((_SERVER, server), (_LIBRARY, library)):
         shutil.copy2(build / name, destination / name)
@@ -145,3 +176,35 @@ def install_binaries(destination: Path) -> None:
             subprocess.run(["strip", "--strip-unneeded", destination / name], check=True)
     if not all(name.startswith(_C_LIBRARY) for name in library.libraries):
         _copy_shared_libraries(build / _LIBRARY, destination)
+
+
+def _install_conda_build(build: Path, prefix: Path, destination: Path) -> None:
+    """The build has given the client its libraries already. The server gets its own here."""
+    if not prefix.is_dir():
+        _fail(f"{build} needs the environment {prefix}, which is gone; unset RALLYPOINT_BUILD")
+    os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:{prefix}/bin"  # The wheel's tag needs readelf.
+    shutil.copy2(build / _LIBRARY, destination)
+    shutil.copytree(build / "client-libraries", destination / "client-libraries")
+    server = destination / _SERVER
+    subprocess.run([prefix / "bin/strip", "--strip-unneeded", "-o", server, build / _SERVER], check=True)
+    if subprocess.call([_find_sources() / "deploy/conda/bundle-libraries", prefix, server, "server-libraries"]) != 0:
+        _fail("the server's libraries could not be copied, as shown above")
+    libraries = {path.name for path in (destination / "server-libraries").iterdir()}  # They include the client's.
+    conda_build.copy_licenses(prefix, libraries, destination / "licenses")
+
+
+def install_binaries(destination: Path) -> None:
+    """Replaces the folder by one with the server, the library and the shared libraries that they need."""
+    if not sys.platform.startswith("linux"):
+        _fail("it runs only on Linux")
+    build = _find_build()
+    # An editable installation must still work if this fails.
+    staged = destination.with_name(destination.name + ".new")
+    shutil.rmtree(staged, ignore_errors=True)
+    staged.mkdir(parents=True)
+    if prefix := conda_build.find_environment(build):
+        _install_conda_build(build, prefix, staged)
+    else:
+        _install_system_build(build, staged)
+    shutil.rmtree(destination, ignore_errors=True)
+    staged.rename(destination)

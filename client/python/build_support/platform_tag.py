@@ -57,7 +57,7 @@ def derive_tag(paths: Iterable[Path]) -> str:
     files = [read_elf(path) for path in paths]
     architecture = files[0].architecture
     if any(name.startswith("librocksdb") for file in files for name in file.libraries):
-        return f"linux_{architecture}"  # The server is not static, and the wheel does not carry its libraries.
+        return f"linux_{architecture}"  # The server is not static, so its libraries decide where it runs.
     if any(name == "libc.so" or name.startswith("libc.musl-") for file in files for name in file.libraries):
         return f"musllinux_1_2_{architecture}"  # musl's symbols have no versions
     minors = {_find_glibc_minor(version) for file in files for version in file.versions}

@@ -82,7 +82,8 @@ def _refuse_second_protobuf(path: str) -> None:
 
 def _load() -> ctypes.CDLL:
     path = packaged_path("RALLYPOINT_C_LIBRARY", "librallypoint_c.so")
-    _refuse_second_protobuf(path)
+    if not pathlib.Path(path).with_name("client-libraries").is_dir():  # Those have private names.
+        _refuse_second_protobuf(path)
     try:
         return ctypes.CDLL(path)
     except OSError as error:

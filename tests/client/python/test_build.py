@@ -13,7 +13,7 @@ from cluster import REPOSITORY
 
 def call_backend(hook: str, source: Path, output: Path, **variables: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-c", f"from setuptools import build_meta; build_meta.{hook}({str(output)!r})"]
-    environment = {"PATH": os.environ["PATH"], **variables}
+    environment = {"PATH": os.environ["PATH"], "RALLYPOINT_TOOLCHAIN": "system", **variables}
     return subprocess.run(command, cwd=source, env=environment, capture_output=True, text=True, check=False)
 
 
