@@ -3,6 +3,10 @@
 #include <array>
 #include <cstring>
 
+#if defined(__aarch64__)
+#include <sys/auxv.h>
+#endif
+
 namespace rallypoint {
 namespace {
 
@@ -31,6 +35,34 @@ constexpr Tables make_tables() {
 constexpr Tables kTables = make_tables();
 
 #if defined(__x86_64__)
+#define RALLY_CRC_TARGET __attribute__((target("sse4.2,crc32")))
+RALLY_CRC_TARGET uint64_t crc_add_word(uint64_t crc, uint64_t word) {
+  return __builtin_ia32_crc32di(crc, word);
+}
+RALLY_CRC_TARGET uint32_t crc_add_byte(uint32_t crc, unsigned char byte) {
+  return __builtin_ia32_crc32qi(crc, byte);
+}
+bool has_crc_instructions() {
+  __builtin_cpu_init();
+  return __builtin_cpu_supports("sse4.2");
+}
+#elif defined(__aarch64__)
+// g++ and clang name the target and the built-in functions differently, but both take this assembly.
+#define RALLY_CRC_TARGET
+uint64_t crc_add_word(uint64_t crc, uint64_t word) {
+  asm(".arch_extension crc\ncrc32cx %w0, %w0, %x1" : "+r"(crc) : "r"(word));
+  return crc;
+}
+uint32_t crc_add_byte(uint32_t crc, unsigned char byte) {
+  asm(".arch_extension crc\ncrc32cb %w0, %w0, %w1" : "+r"(crc) : "r"(byte));
+  return crc;
+}
+bool has_crc_instructions() {
+  return (getauxval(AT_HWCAP) & HWCAP_CRC32) != 0;
+}
+#endif
+
+#ifdef RALLY_CRC_TARGET
 // The instruction takes 8 bytes each 3 cycles when each waits for the one before, but each cycle when three
 // independent sums run beside each other. So a long input goes in blocks of three lanes, whose sums are put
 // together by "what the first would be after as many zero bytes more", a linear map of 32 bits.
@@ -68,7 +100,7 @@ uint64_t word_at(const char* at) {
   return word;
 }
 
-__attribute__((target("sse4.2,crc32"))) uint32_t crc32c_hardware(uint32_t before, std::string_view data) {
+RALLY_CRC_TARGET uint32_t crc32c_hardware(uint32_t before, std::string_view data) {
   static const SkipLane skip_lane;
   uint64_t crc = static_cast<uint32_t>(~before);
   const char* at = data.data();
@@ -77,16 +109,16 @@ __attribute__((target("sse4.2,crc32"))) uint32_t crc32c_hardware(uint32_t before
     uint64_t second = 0;
     uint64_t third = 0;
     for (size_t i = 0; i < kLaneBytes; i += 8) {
-      crc = __builtin_ia32_crc32di(crc, word_at(at + i));
-      second = __builtin_ia32_crc32di(second, word_at(at + kLaneBytes + i));
-      third = __builtin_ia32_crc32di(third, word_at(at + 2 * kLaneBytes + i));
+      crc = crc_add_word(crc, word_at(at + i));
+      second = crc_add_word(second, word_at(at + kLaneBytes + i));
+      third = crc_add_word(third, word_at(at + 2 * kLaneBytes + i));
     }
     crc = skip_lane(static_cast<uint32_t>(crc)) ^ static_cast<uint32_t>(second);
     crc = skip_lane(static_cast<uint32_t>(crc)) ^ static_cast<uint32_t>(third);
   }
-  for (; left >= 8; at += 8, left -= 8) crc = __builtin_ia32_crc32di(crc, word_at(at));
+  for (; left >= 8; at += 8, left -= 8) crc = crc_add_word(crc, word_at(at));
   auto crc32 = static_cast<uint32_t>(crc);
-  for (; left > 0; ++at, --left) crc32 = __builtin_ia32_crc32qi(crc32, static_cast<unsigned char>(*at));
+  for (; left > 0; ++at, --left) crc32 = crc_add_byte(crc32, static_cast<unsigned char>(*at));
   return ~crc32;
 }
 #endif
@@ -94,9 +126,8 @@ __attribute__((target("sse4.2,crc32"))) uint32_t crc32c_hardware(uint32_t before
 using Function = uint32_t (*)(uint32_t, std::string_view);
 
 Function choose() {
-#if defined(__x86_64__)
-  __builtin_cpu_init();
-  if (__builtin_cpu_supports("sse4.2")) return crc32c_hardware;
+#ifdef RALLY_CRC_TARGET
+  if (has_crc_instructions()) return crc32c_hardware;
 #endif
   return crc32c_portable;
 }
