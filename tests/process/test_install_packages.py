@@ -2,6 +2,7 @@
 
 import os
 import pathlib
+import shutil
 import subprocess
 
 import pytest
@@ -12,9 +13,12 @@ DEBIAN_13 = 'PRETTY_NAME="Debian GNU/Linux 13 (trixie)"\nID=debian\nVERSION_ID="
 UBUNTU_22 = 'PRETTY_NAME="Ubuntu 22.04.4 LTS"\nID=ubuntu\nID_LIKE=debian\nVERSION_ID="22.04"\nUBUNTU_CODENAME=jammy\n'
 UBUNTU_24 = 'PRETTY_NAME="Ubuntu 24.04.1 LTS"\nID=ubuntu\nID_LIKE=debian\nVERSION_ID="24.04"\nUBUNTU_CODENAME=noble\n'
 
+pytestmark = pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg to compare versions")
+
 # apt knows nothing before its first update. Then it offers version 1 of each package, unless the file `offered` names another.
 STAND_INS = {
     "id": "echo 0",
+    "micromamba": "echo micromamba was called; exit 1",
     "dpkg-query": "sed 's/^/installed /' installed",
     "apt-cache": """[ -e lists ] || exit 0
         for name; do
@@ -36,11 +40,19 @@ class System:
         (folder / "installed").write_text(installed)
         (folder / "offered").write_text("".join(f"{name} {version}\n" for name, version in offered.items()))
         for name, script in STAND_INS.items():
-            (folder / name).write_text(f"#!/bin/sh\ncd '{folder}'\n{script}\n")
-            (folder / name).chmod(0o755)
+            self.add_program(name, script)
 
-    def run(self, command: str, *arguments: str) -> tuple[int, str]:
-        environment = {"PATH": f"{self.folder}:{os.defpath}", "RALLYPOINT_OS_RELEASE": str(self.folder / "os-release")}
+    def add_program(self, name: str, script: str) -> None:
+        (self.folder / name).write_text(f"#!/bin/sh\ncd '{self.folder}'\n{script}\n")
+        (self.folder / name).chmod(0o755)
+
+    def run(self, command: str, *arguments: str, **variables: str) -> tuple[int, str]:
+        environment = {
+            "PATH": f"{self.folder}:{os.defpath}",
+            "RALLYPOINT_OS_RELEASE": str(self.folder / "os-release"),
+            "RALLYPOINT_CONDA_ENV": str(self.folder / "conda-env"),
+            **variables,
+        }
         done = subprocess.run(
             [REPOSITORY / command, *arguments],
             env=environment,
@@ -48,6 +60,7 @@ class System:
             stderr=subprocess.STDOUT,
             text=True,
             timeout=60,
+            start_new_session=True,  # It has no terminal.
             check=False,
         )
         return done.returncode, done.stdout
@@ -69,14 +82,50 @@ class System:
     ],
     ids=["debian-11", "ubuntu-22.04", "mint-21", "rocky-9"],
 )
-def test_the_first_line_refuses_a_system_that_cannot_build(
+def test_a_system_that_cannot_build_is_sent_to_conda_forge(
     tmp_path: pathlib.Path, command: str, release: str, reason: str
 ) -> None:
     # Nothing is offered, so a command that fails to refuse still builds nothing.
     code, out = System(tmp_path, release, {"g++": "(none)"}).run(command)
-    first = out.splitlines()[0]
-    assert code == 1 and first.startswith(reason) and "static binary" in first and "deploy/INSTALL.md" in first
+    assert code == 1 and reason in out and "deploy/BUILDING.md" in out
     assert not (tmp_path / "lists").exists()
+    if command == "deploy/install-packages":
+        assert "deploy/conda-env" in out and "micromamba" not in out
+    else:
+        assert out.index("Downloading") < out.index("rocksdb=") < out.index("micromamba was called")
+
+
+@pytest.mark.parametrize(
+    ("sudo", "code"),
+    [("true", 0), ("echo Sorry, user a may not run sudo; false", 1), ("echo sudo: a password is required; false", 1)],
+)
+def test_missing_packages_are_usable_only_if_sudo_would_work(tmp_path: pathlib.Path, sudo: str, code: int) -> None:
+    system = System(tmp_path, DEBIAN_13, {})
+    system.install("torch")
+    system.add_program("id", "echo 1000")
+    system.add_program("sudo", sudo)
+    assert system.run("deploy/install-packages", "--usable", "torch") == (0, "")
+    assert system.run("deploy/install-packages", "--usable", "build")[0] == code
+    assert "g++" not in (tmp_path / "installed").read_text()
+
+
+@pytest.mark.parametrize("command", ["deploy/quickstart", "tests/run"])
+@pytest.mark.parametrize(
+    ("release", "toolchain", "said"),
+    [(DEBIAN_13, "conda", "was called"), (UBUNTU_22, "system", "too old"), (UBUNTU_22, "mamba", "system or conda")],
+    ids=["conda", "system", "unknown"],
+)
+def test_the_user_may_choose(tmp_path: pathlib.Path, command: str, release: str, toolchain: str, said: str) -> None:
+    code, out = System(tmp_path, release, {"g++": "(none)"}).run(command, RALLYPOINT_TOOLCHAIN=toolchain)
+    assert code != 0 and said in out and ("Downloading" in out) == (toolchain == "conda")
+
+
+@pytest.mark.parametrize("getconf", ["echo glibc 2.17", "false"])
+def test_nothing_is_downloaded_for_a_c_library_that_cannot_run_it(tmp_path: pathlib.Path, getconf: str) -> None:
+    system = System(tmp_path, UBUNTU_22, {})
+    system.add_program("getconf", getconf)
+    code, out = system.run("deploy/conda-env", "true")
+    assert code == 1 and "need glibc 2.28" in out and "Downloading" not in out
 
 
 @pytest.mark.parametrize("release", [DEBIAN_13, UBUNTU_24, "ID=debian\n", "ID=linuxmint\nUBUNTU_CODENAME=noble\n"])

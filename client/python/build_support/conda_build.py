@@ -15,7 +15,9 @@ _HEADER_PACKAGES = ("cli11", "fmt", "libboost-headers", "spdlog")
 def find_environment(build: Path) -> Path | None:
     """Returns the prefix of the environment, or None for another kind of build."""
     cache = build / "CMakeCache.txt"
-    found = re.search(r"(?m)^RALLY_CONDA_BUILD:\w+=(.+)$", cache.read_text(errors="replace")) if cache.is_file() else None
+    found = (
+        re.search(r"(?m)^RALLY_CONDA_BUILD:\w+=(.+)$", cache.read_text(errors="replace")) if cache.is_file() else None
+    )
     return Path(found[1]) if found else None
 
 

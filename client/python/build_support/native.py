@@ -98,7 +98,7 @@ def _choose_toolchain(root: Path) -> tuple[list[str], str]:
         _fail(f"{obstacle}; {_ADVICE}")
     _announce(
         f"rallypoint is built with a compiler and libraries from conda-forge, because {obstacle}.\n"
-        "The first build downloads 0.4 GB, and takes about 15 minutes on 2 cores. 'pip install -v' shows its progress."
+        "The first build downloads 0.3 GB, and takes about 15 minutes on 2 cores. 'pip install -v' shows its progress."
     )
     os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:{Path(sys.executable).parent}"  # It may need a Python.
     conda_env = str(root / "deploy" / "conda-env")

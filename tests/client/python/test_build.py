@@ -59,6 +59,15 @@ def test_missing_library_is_named(sdist: Path) -> None:
     assert "no usable libabsent.a;" in read_refusal(sdist)
 
 
+def test_a_missing_library_leads_to_conda_forge(sdist: Path) -> None:
+    (sdist / "cpp" / "server" / "libraries.cmake").write_text("find_library(absent NAMES absent REQUIRED)")
+    (sdist / "micromamba").write_text(f'#!/bin/sh\necho "$@" >{sdist}/asked\nexit 1\n')
+    (sdist / "micromamba").chmod(0o755)
+    refusal = read_refusal(sdist, RALLYPOINT_TOOLCHAIN="", PATH=f"{sdist}:{os.environ['PATH']}")
+    assert "no usable absent, and the environment from conda-forge failed" in refusal
+    assert "rocksdb=" in (sdist / "asked").read_text()
+
+
 def test_build_folder_of_a_moved_checkout_is_named(sdist: Path) -> None:
     cache = sdist / "cpp" / "build" / "release" / "CMakeCache.txt"
     cache.parent.mkdir(parents=True)
