@@ -58,8 +58,8 @@ std::string without_comments_and_quotes(std::string text) {
 
 }  // namespace
 
-void take_join_options(const OptionValues& values, Options& options, OptionError& mistake,
-                       std::vector<std::string>& warnings) {
+void take_join_options(const OptionReading& reading) {
+  const auto& [values, options, mistake, warnings] = reading;
   const std::vector<Url>& own = options.initial_advertise_peer_urls;
   const std::string scheme = std::ranges::all_of(own, &Url::is_tls) ? "https" : "http";
   for (const std::string& text : option_text::split_list(text_value(values, "join"))) {
@@ -71,8 +71,6 @@ void take_join_options(const OptionValues& values, Options& options, OptionError
   }
   if (options.join.empty() && !text_value(values, "join").empty())
     return mistake.set("--join: it names no member; write e.g. --join=10.0.0.1:2380,n2:2380");
-  take_flag(values, "allow-join", options.allow_join, mistake);
-  options.join_secret_file = text_value(values, "join-secret-file");
   if (options.asks_to_join() && std::ranges::any_of(own, is_wildcard))
     mistake.set("the other members would be told to use " +
                 std::ranges::find_if(own, is_wildcard)->to_string() +

@@ -11,8 +11,7 @@
 namespace rallypoint::server {
 
 /// Requires the advertised peer URLs. It does not read the files.
-void take_join_options(const OptionValues& values, Options& options, OptionError& mistake,
-                       std::vector<std::string>& warnings);
+void take_join_options(const OptionReading& reading);
 
 /// False if the member is sure to found a new cluster, which it is only when it is alone. Otherwise its
 /// cluster may use a secret as an earlier release has read it, and a stricter reading would lock the member

@@ -1,5 +1,5 @@
 // Reads etcd's configuration file (--config-file), in YAML or JSON, into the texts that the same options
-// would have on the command line. server/config/options.cc validates them.
+// would have on the command line. parse_options() validates them.
 //
 // The rules are etcd's: keys are the names of flags in any case, TLS settings are in sections, an empty value
 // means the default, and a duration without a unit counts nanoseconds. In addition, lines may be indented

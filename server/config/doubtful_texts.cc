@@ -8,9 +8,10 @@
 namespace rallypoint::server {
 
 void remove_empty_flags(OptionValues& values, std::vector<std::string>& warnings) {
-  for (const std::string name : {"data-dir", "log-level", "log-outputs", "log-format", "metrics"}) {
+  for (const OptionRow& row : option_table()) {
+    const std::string name(row.name);
     const auto found = values.find(name);
-    if (found == values.end() || !found->second.empty()) continue;
+    if (!row.has(OptionRow::kDropsEmptyFlag) || found == values.end() || !found->second.empty()) continue;
     values.erase(found);
     warnings.push_back("--" + name +
                        " is empty and is ignored; a variable in the command is probably not set");

@@ -7,8 +7,8 @@
 #include <utility>
 
 #include "server/config/config_file.h"
+#include "server/config/option_rules.h"
 #include "server/config/options_table.h"
-#include "server/config/service_options.h"
 
 #include "raft/base/option_text.h"
 #include "raft/base/quantity.h"

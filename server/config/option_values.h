@@ -1,12 +1,11 @@
-// Converts the texts of options into values. Each function leaves `out` as it is if the option is absent. An
-// error names the option, its value and what is allowed.
+// The texts of options before they are parsed, and the first error in them.
 #pragma once
 
-#include <cstdint>
 #include <map>
-#include <optional>
 #include <string>
 #include <utility>
+
+#include "raft/base/option_text.h"
 
 namespace rallypoint::server {
 
@@ -22,11 +21,9 @@ struct OptionError {
 };
 
 /// Returns the trimmed text, which is empty if the option is absent.
-std::string text_value(const OptionValues& values, const std::string& name);
-
-void take_flag(const OptionValues& values, const std::string& name, bool& out, OptionError& mistake);
-/// Refuses a number out of range. quantity_options.h reads sizes, times, and counts that have a cap instead.
-void take_number(const OptionValues& values, const char* name, uint64_t low, uint64_t high, uint64_t& out,
-                 OptionError& mistake);
+inline std::string text_value(const OptionValues& values, const std::string& name) {
+  const auto found = values.find(name);
+  return found == values.end() ? "" : std::string(option_text::trim(found->second));
+}
 
 }  // namespace rallypoint::server

@@ -10,20 +10,17 @@
 #include <map>
 
 #include "raft/base/option_text.h"
-#include "raft/base/url_text.h"
-#include "server/config/backup_options.h"
-#include "server/config/cluster_options.h"
 #include "server/config/doubtful_texts.h"
 #include "server/config/embedded.h"
 #include "server/config/file_options.h"
 #include "server/config/image_defaults.h"
-#include "server/config/limit_options.h"
-#include "server/config/log_options.h"
+#include "server/config/option_parsers.h"
+#include "server/config/option_rules.h"
 #include "server/config/options_table.h"
 #include "server/config/security_options.h"
-#include "server/config/service_options.h"
 #include "server/config/variables.h"
 #include "server/system/cores.h"
+#include "server/system/memory.h"
 
 namespace rallypoint::server {
 namespace {
@@ -40,199 +37,26 @@ std::vector<std::string> double_dashes(const std::vector<std::string>& args) {
   return out;
 }
 
-// ---- texts to values: each message names the option, the value, what is allowed ------------------------------
-
-void take_urls(const OptionValues& values, const char* name, std::vector<Url>& out, OptionError& mistake) {
-  const auto found = values.find(name);
-  if (found == values.end()) return;
-  std::vector<Url> urls;
-  for (const std::string& text : option_text::split_list(found->second)) {
-    auto url = Url::parse(text);
-    if (!url.is_ok()) return mistake.set("--" + std::string(name) + ": " + url.status().message());
-    urls.push_back(std::move(url).value());
-  }
-  if (urls.empty() && !out.empty())  // An empty value is wrong only if it would remove a default.
-    return mistake.set("--" + std::string(name) + ": no URL given; write e.g. --" + name + "=http://127.0.0.1:2379");
-  out = std::move(urls);
+/// `name` is the row's name or its alias.
+void read_option_row(const OptionRow& row, std::string_view name, const OptionReading& reading) {
+  const auto found = reading.values.find(name);
+  if (found == reading.values.end()) return;
+  const GivenOption given{reading, row, found->first, found->second};
+  if (row.kind == OptionRow::Kind::kIgnored)
+    reading.warnings.push_back("--" + given.name + " is known from etcd but has no effect here" + (row.help.empty() ? "" : "; ") + row.help);
+  // Such an option ends the start, unless it asks for nothing.
+  if (row.kind == OptionRow::Kind::kRefused && !given.untrimmed.empty() && option_text::parse_bool(given.untrimmed).value_or(true))
+    given.fail(row.help + "; remove the option");
+  if (row.read != nullptr && !(given.text.empty() && row.has(OptionRow::kMayBeEmpty))) row.read(given);
 }
 
-void take_tcpstore_urls(const OptionValues& values, std::vector<TcpStoreUrl>& out, OptionError& mistake, std::vector<std::string>& warnings) {
-  const auto found = values.find("listen-tcpstore-urls");
-  if (found == values.end()) return;
-  const std::string example = "; write e.g. --listen-tcpstore-urls=my-run=tcp://127.0.0.1:29500";
-  for (const std::string& part : option_text::split_list(found->second)) {
-    const auto wrong = [&](const std::string& why) { mistake.set("--listen-tcpstore-urls: \"" + part + "\" " + why + example); };
-    const size_t equals = part.find('='), scheme_end = part.find("://");
-    if (equals == std::string::npos || equals == 0 || scheme_end == std::string::npos || scheme_end < equals) return wrong("is not run=tcp://host:port");
-    TcpStoreUrl entry;
-    entry.run = part.substr(0, equals);
-    const std::string scheme = option_text::to_lower(part.substr(equals + 1, scheme_end - equals - 1));
-    if (scheme == "tcp" || scheme == "tls") entry.dialect = "auto";
-    else if (scheme == "tcp+classic" || scheme == "tcp+2.1" || scheme == "tcp+strict") entry.dialect = scheme.substr(4);
-    else return wrong("has a scheme other than tcp, tls, tcp+classic, tcp+2.1 and tcp+strict");
-    auto url = Url::parse("http" + part.substr(scheme_end));
-    if (!url.is_ok()) return wrong("has no host and port that can be listened on");
-    entry.url = std::move(*url);
-    entry.url.scheme = scheme.substr(0, 3);
-    for (const TcpStoreUrl& other : out)
-      if (other.run != entry.run && other.url.port != 0 && other.url.port == entry.url.port && other.url.host == entry.url.host)
-        warnings.push_back("--listen-tcpstore-urls: the runs " + other.run + " and " + entry.run + " share " + entry.url.to_string() +
-                           ", so a worker may reach the store of either; give each run its own port");
-    out.push_back(std::move(entry));
-  }
-}
-
-void take_initial_cluster(const OptionValues& values, const std::string& own_name, std::vector<InitialMember>& out, OptionError& mistake) {
-  const auto found = values.find("initial-cluster");
-  if (found == values.end()) return;
-  const std::string example = "; write e.g. --initial-cluster=n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
-  for (const std::string& part : option_text::split_list(found->second)) {
-    const size_t equals = part.find('=');
-    if (equals == std::string::npos)
-      return mistake.set("--initial-cluster: \"" + part + "\" is not name=URL" + example);
-    auto url = Url::parse(std::string_view(part).substr(equals + 1));
-    if (!url.is_ok()) return mistake.set("--initial-cluster: member " + part.substr(0, equals) + ": " + url.status().message());
-    std::string name = part.substr(0, equals);
-    if (name != own_name) name = std::string(option_text::trim(name));  // --name may end with a space too.
-    if (name.empty()) name = url->to_string();  // `member add` prints no name for a member that has not started.
-    const auto member = std::find_if(out.begin(), out.end(), [&](const InitialMember& m) { return m.name == name; });
-    if (member != out.end()) {
-      member->peer_urls.push_back(std::move(url).value());  // a member with several URLs stands several times
-    } else {
-      out.push_back({name, {std::move(url).value()}});
-    }
-  }
-  if (out.empty()) return mistake.set("--initial-cluster: it names no member" + example);
-  std::vector<std::string> seen;
-  for (const InitialMember& member : out)
-    for (const Url& url : member.peer_urls) seen.push_back(url_text::canonical(url.to_string()));
-  std::sort(seen.begin(), seen.end());
-  if (const auto twice = std::adjacent_find(seen.begin(), seen.end()); twice != seen.end())
-    mistake.set("--initial-cluster: the URL " + *twice + " stands there twice; each member needs its own");
-}
-
-bool mean_the_same(const std::vector<Url>& some, const std::vector<Url>& others) {
-  const auto is_same = [](const Url& a, const Url& b) { return leads_to_same_port(a.to_string(), b.to_string()); };
-  const auto covers = [&](const std::vector<Url>& all, const std::vector<Url>& part) {
-    return std::ranges::all_of(part, [&](const Url& a) {
-      return std::ranges::count(all, a) != 0 || std::ranges::any_of(all, [&](const Url& b) { return is_same(a, b); });
-    });
-  };
-  return covers(some, others) && covers(others, some);
-}
-
-std::string join(const std::vector<Url>& urls) {
-  std::string out;
-  for (const Url& url : urls) out += (out.empty() ? "" : ",") + url.to_string();
-  return out;
-}
-
-/// What the options say together.
-void complete(const OptionValues& values, Options& options, OptionError& mistake, std::vector<std::string>& warnings) {
-  if (options.data_dir.empty()) options.data_dir = default_data_dir(options.name);
-  if (options.advertise_client_urls.empty()) options.advertise_client_urls = options.listen_client_urls;
-  for (const Url& url : options.advertise_client_urls)
-    if (url.host == "0.0.0.0" || url.host == "::")
-      warnings.push_back("clients are told to use " + url.to_string() +
-                         ", which other machines cannot reach; set --advertise-client-urls");
-
-  const auto own = std::find_if(options.initial_cluster.begin(), options.initial_cluster.end(),
-                                [&](const InitialMember& member) { return member.name == options.name; });
-  if (options.initial_cluster.empty()) {
-    if (options.initial_advertise_peer_urls.empty()) options.initial_advertise_peer_urls = options.listen_peer_urls;
-    options.initial_cluster.push_back({options.name, options.initial_advertise_peer_urls});
-  } else if (own == options.initial_cluster.end() && (has_member_data(options.data_dir) || values.contains("join") || !options.wanted_size_file.empty())) {
-    // A renamed member may keep the --initial-cluster of its first start. The start checks that the data is its own.
-    if (options.initial_advertise_peer_urls.empty()) options.initial_advertise_peer_urls = options.listen_peer_urls;
-  } else if (own == options.initial_cluster.end()) {
-    std::vector<Url> proposed = options.initial_advertise_peer_urls.empty() ? options.listen_peer_urls : options.initial_advertise_peer_urls;
-    for (Url& url : proposed)
-      if (is_wildcard(url)) url.host = "ADDRESS-OF-THIS-MACHINE";
-    return mistake.set("--initial-cluster: no member is named \"" + options.name + "\", which is this node's --name; add " +
-                       options.name + "=" + join(proposed) + ", or set --name to one of its members");
-  } else if (options.initial_advertise_peer_urls.empty()) {
-    options.initial_advertise_peer_urls = own->peer_urls;
-  } else if (!mean_the_same(options.initial_advertise_peer_urls, own->peer_urls)) {
-    return mistake.set("--initial-cluster gives member \"" + options.name + "\" the URLs " + join(own->peer_urls) +
-                       ", but --initial-advertise-peer-urls is " + join(options.initial_advertise_peer_urls) +
-                       "; make them equal");
-  }
-  take_join_options(values, options, mistake, warnings);
-  const auto is_local = [](const Url& url) { return url.host == "localhost" || url.host == "::1" || url.host.starts_with("127."); };
-  if (std::all_of(options.listen_peer_urls.begin(), options.listen_peer_urls.end(), is_local) &&
-      std::none_of(options.initial_advertise_peer_urls.begin(), options.initial_advertise_peer_urls.end(), is_local))
-    warnings.push_back("other members can't reach " + join(options.listen_peer_urls) + "; set --listen-peer-urls to an address of this machine");
-  if (options.election_timeout_ms < 5 * options.heartbeat_interval_ms)
-    mistake.set("--election-timeout: " + std::to_string(options.election_timeout_ms) +
-                " ms is less than 5 times --heartbeat-interval (" + std::to_string(options.heartbeat_interval_ms) +
-                " ms); a plain number counts milliseconds, so raise it or lower the heartbeat interval");
-  if (const auto state = values.find("initial-cluster-state"); state != values.end()) {
-    if (state->second != "new" && state->second != "existing")
-      mistake.set("--initial-cluster-state: \"" + state->second + "\" is not one of new, existing");
-    options.initial_cluster_is_new = state->second == "new";
-  }
-}
-
-void interpret(const OptionValues& values, Options& options, OptionError& mistake, std::vector<std::string>& warnings) {
-  const auto take_text = [&](const char* name, std::string& out) {
-    const auto found = values.find(name);
-    if (found == values.end()) return;
-    if (found->second.empty()) return mistake.set("--" + std::string(name) + ": the value is empty");
-    out = found->second;
-  };
-  for (const OptionRow& row : option_table()) {
-    const auto found = values.find(row.name);
-    if (found == values.end()) continue;
-    if (row.kind == OptionRow::Kind::kIgnored)
-      warnings.push_back("--" + std::string(row.name) + " is known from etcd but has no effect here" + (row.help.empty() ? "" : "; ") + std::string(row.help));
-    // Silence about security would be a lie: such an option ends the start, unless it asks for nothing.
-    if (row.kind == OptionRow::Kind::kRefused && !found->second.empty() && option_text::parse_bool(found->second).value_or(true))
-      mistake.set("--" + std::string(row.name) + ": " + std::string(row.help) + "; remove the option");
-  }
-  take_text("name", options.name);
-  take_text("data-dir", options.data_dir);
-  if (const auto token = values.find("initial-cluster-token"); token != values.end()) {
-    options.initial_cluster_token = token->second;
-    if (token->second.empty()) warnings.emplace_back("--initial-cluster-token is empty; a variable in the command is probably not set");
-  }
-  take_log_options(values, options, mistake, warnings);
-  take_flag(values, "group-access", options.group_access, mistake);
-  take_limit_options(values, options, mistake, warnings);
-  if (const auto found = values.find("metrics"); found != values.end()) {
-    options.extensive_metrics = found->second == "extensive";
-    if (!options.extensive_metrics && found->second != "basic") warnings.push_back("--metrics: \"" + found->second + "\" is not one of basic, extensive, so basic is used");
-  }
-  take_urls(values, "listen-metrics-urls", options.listen_metrics_urls, mistake);
-  take_flag(values, "import-etcd-data", options.import_etcd_data, mistake);
-  options.etcd_wal_dir = text_value(values, "wal-dir");
-  take_tcpstore_urls(values, options.listen_tcpstore_urls, mistake, warnings);
-  take_flag(values, "keep-store-keys", options.keep_store_keys, mistake);
-  if (const auto compat = parse_compat(text_value(values, "compat")); compat.is_ok()) options.compat = *compat;
-  else mistake.set("--compat: " + compat.status().message());
-  take_urls(values, "listen-client-urls", options.listen_client_urls, mistake);
-  take_urls(values, "listen-client-http-urls", options.listen_client_http_urls, mistake);
-  const auto address = [](const Url& url) { return url.host == "localhost" ? "127.0.0.1" : url.host; };
-  std::erase_if(options.listen_client_http_urls, [&](const Url& url) {
-    return std::ranges::any_of(options.listen_client_urls, [&](const Url& served) {
-      return served.scheme == url.scheme && served.port == url.port && (address(served) == address(url) || is_wildcard(served));
-    });
-  });
-  const bool closes_peer_port = values.contains("listen-peer-urls") && values.at("listen-peer-urls").empty();
-  if (!closes_peer_port) take_urls(values, "listen-peer-urls", options.listen_peer_urls, mistake);
-  take_urls(values, "advertise-client-urls", options.advertise_client_urls, mistake);
-  take_urls(values, "initial-advertise-peer-urls", options.initial_advertise_peer_urls, mistake);
-  options.wanted_size_file = text_value(values, "wanted-size-file");
-  // As in etcd, a member with data needs no list. Without data, an empty one would found a cluster of one.
-  if (!text_value(values, "initial-cluster").empty() || !has_member_data(options.data_dir.empty() ? default_data_dir(options.name) : options.data_dir))
-    take_initial_cluster(values, options.name, options.initial_cluster, mistake);
-  take_security_options(values, options, mistake, warnings);
-  take_backup_options(values, options, mistake, warnings);
-  if (mistake.text.empty()) complete(values, options, mistake, warnings);
-  take_service_options(values, options, mistake, warnings);
-  if (!closes_peer_port) return;
-  if (!options.is_single_node()) return mistake.set("--listen-peer-urls: no URL given, but other members must reach this one; write e.g. --listen-peer-urls=http://10.0.0.1:2380");
-  options.listen_peer_urls.clear();
-  warnings.emplace_back("--listen-peer-urls is empty, so no other member can reach this one");
+void interpret(const OptionReading& reading) {
+  // A refused option comes first, because it often explains why others are wrong.
+  for (const auto kind : {OptionRow::Kind::kRefused, OptionRow::Kind::kIgnored, OptionRow::Kind::kTaken})
+    for (const OptionRow& row : option_table())
+      if (row.kind == kind)
+        for (const std::string_view name : {row.alias, row.name}) read_option_row(row, name, reading);
+  if (reading.mistake.text.empty()) apply_option_rules(reading);
 }
 
 /// CLI11 converts the value of a flag later. If it cannot, Debian's version lets an exception escape, and newer ones set
@@ -254,15 +78,16 @@ void add_table_options(CLI::App& app, OptionValues& values) {
   for (const OptionRow& row : option_table()) {
     const std::string name = "--" + std::string(row.name);
     const bool hidden = row.kind == OptionRow::Kind::kIgnored || row.kind == OptionRow::Kind::kRefused;
+    const std::string help = row.help + (row.preset.text.empty() ? "" : " [" + row.preset.text + "]");
     CLI::Option* option = nullptr;
     if (row.is_flag) {
       option = app.add_flag_function(
           name, [&values, &row](int64_t count) { values[std::string(row.name)] = count > 0 ? "true" : "false"; },
-          std::string(row.help));
+          help);
       option->check(check_flag_value)->multi_option_policy(CLI::MultiOptionPolicy::TakeLast);
     } else {
       option = app.add_option_function<std::string>(
-          name, [&values, &row](const std::string& text) { values[std::string(row.name)] = text; }, std::string(row.help));
+          name, [&values, &row](const std::string& text) { values[std::string(row.name)] = text; }, help);
       option->type_name(std::string(row.value_name))->multi_option_policy(CLI::MultiOptionPolicy::TakeLast);
     }
     option->group(hidden ? kHiddenGroup : std::string(row.group));
@@ -286,8 +111,12 @@ ParsedOptions fail(std::string message) {
 
 }  // namespace
 
+Options::Options() {
+  for (const OptionRow& row : option_table()) row.set_default(*this);
+}
+
 ParsedOptions parse_options(const std::vector<std::string>& args, const std::vector<std::string>& environment, OptionUse use) {
-  CLI::App app{std::string(help_intro()), "rallypoint"};
+  CLI::App app{help_intro(), "rallypoint"};
 #if CLI11_VERSION_MAJOR > 2 || CLI11_VERSION_MINOR >= 6
   app.get_formatter()->enable_description_formatting(false);  // It would break the lines a second time.
 #endif
@@ -346,8 +175,7 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   }
 
   Options options;
-  options.listen_client_urls = {{"http", "127.0.0.1", 2379}};
-  options.listen_peer_urls = {{"http", "localhost", 2380}};
+  options.memory_bytes = usable_memory_bytes();
   OptionError mistake;
   // A command such as `recover` must not change a directory that nobody has named.
   if (use == OptionUse::kStart) remove_empty_flags(values, findings.warnings);
@@ -365,7 +193,7 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
     add_image_defaults(values, findings.dropped);
   }
   image.complete(values);
-  interpret(values, options, mistake, findings.warnings);
+  interpret({values, options, mistake, findings.warnings});
   read_root_password(environment, options, findings);
   if (embedded) options.initial_cluster_token = kEmbeddedToken;
   if (is_embedded(options) && embedded_folder(options).empty())

@@ -66,76 +66,81 @@ struct PortTls {
   bool is_automatic = false;      ///< The member makes a self-signed certificate.
   bool client_cert_auth = false;  ///< The common name of a client's certificate names its user.
   [[nodiscard]] bool has_certificate() const { return is_automatic || !settings.cert_file.empty(); }
+  [[nodiscard]] bool is_configured() const { return has_certificate() || !settings.ca_file.empty(); }
 };
 
 struct Options {
-  std::string name = "default";
-  std::string data_dir;                      ///< default: ./<name>.rallypoint
+  /// Sets the defaults, which stand in the rows of options_table.cc. Those that depend on other options are left to parse_options().
+  Options();
+
+  std::string name;
+  std::string data_dir;
   bool group_access = false;                 ///< the group may read data_dir and backup_dir
-  std::vector<Url> listen_client_urls;       ///< default: http://127.0.0.1:2379 (if the option is absent)
+  std::vector<Url> listen_client_urls;
   std::vector<Url> listen_client_http_urls;  ///< served like those, but not advertised; without those that they cover
-  std::vector<Url> advertise_client_urls;    ///< default: what is listened on
-  std::vector<Url> listen_peer_urls;         ///< default: http://localhost:2380
-  std::vector<Url> initial_advertise_peer_urls;  ///< default: what is listened on for peers
+  std::vector<Url> advertise_client_urls;
+  std::vector<Url> listen_peer_urls;
+  std::vector<Url> initial_advertise_peer_urls;
   /// Who bootstraps the cluster, this node included. Default: this node alone, with its advertised peer URLs.
   std::vector<InitialMember> initial_cluster;
-  bool initial_cluster_is_new = true;        ///< initial-cluster-state: new (true) or existing
-  std::string initial_cluster_token = "etcd-cluster";
+  bool initial_cluster_is_new = false;       ///< initial-cluster-state: new (true) or existing
+  std::string initial_cluster_token;
   std::vector<Url> join;                     ///< peer URLs of members that this one asks to be added
   bool allow_join = false;                   ///< as the leader, add the processes that ask
   std::string join_secret_file;
   std::string wanted_size_file;
   std::string backup_dir;                    ///< empty = no scheduled backups
-  Duration backup_interval = Duration::seconds(3600);
-  uint64_t backup_keep = 24;                 ///< good files
+  Duration backup_interval;
+  uint64_t backup_keep = 0;                  ///< good files
   std::string restore_from;                  ///< a backup that takes the place of an empty new cluster
   bool import_etcd_data = false;             ///< the first start takes over what etcd has left in data_dir
   std::string etcd_wal_dir;                  ///< where etcd has kept its log, if not in member/
   uint64_t restore_bump_revision = 0;        ///< A restore adds it to the revision, and compacts up to there.
-  uint32_t heartbeat_interval_ms = 100;      ///< 1 .. 60000
-  uint32_t election_timeout_ms = 1000;       ///< at least 5 heartbeats, at most 50000
+  uint32_t heartbeat_interval_ms = 0;
+  uint32_t election_timeout_ms = 0;          ///< at least 5 heartbeats
   uint32_t leader_silence_ms = 600;          ///< followers replace a leader after this time; 0 = election_timeout_ms
-  uint64_t snapshot_count = 10000;           ///< applied entries between snapshots, >= 1
-  uint64_t max_request_bytes = 3 << 19;      ///< body of one request: 1.5 MiB
-  uint64_t quota_backend_bytes = 2ull << 30; ///< live bytes of the v3 keyspace; 0 = this default
-  uint64_t max_txn_ops = 128;                ///< operations per list of a transaction
-  uint64_t watch_progress_notify_ms = 600'000;  ///< between progress notes of a quiet watch
+  uint64_t snapshot_count = 0;               ///< applied entries between snapshots, >= 1
+  uint64_t max_request_bytes = 0;            ///< body of one request
+  uint64_t quota_backend_bytes = 0;          ///< live bytes of the v3 keyspace
+  uint64_t max_txn_ops = 0;                  ///< operations per list of a transaction
+  uint64_t watch_progress_notify_ms = 0;     ///< between progress notes of a quiet watch
   bool extensive_metrics = false;            ///< besides, how long each RPC takes
   std::vector<Url> listen_metrics_urls;      ///< besides listen_client_urls; default: none
   bool anonymous_metrics = false;            ///< those URLs serve the member's series without a login
-  bool serves_gateway = true;                ///< the JSON gateway, which the web console needs
-  bool serves_v2 = true;
-  bool adds_learners = true;                 ///< false with --max-learners=0
-  std::vector<TcpStoreUrl> listen_tcpstore_urls;  ///< default: none
+  bool serves_gateway = false;               ///< the JSON gateway, which the web console needs
+  bool serves_v2 = false;
+  bool adds_learners = false;                ///< false with --max-learners=0
+  std::vector<TcpStoreUrl> listen_tcpstore_urls;
   bool keep_store_keys = false;              ///< keys in the worker store of attempt 0 last until they are cleared
-  Compat compat = Compat::kNone;
+  Compat compat = {};
   std::vector<std::string> cors;             ///< origins whose pages may call from a browser; empty = all
   std::vector<std::string> host_whitelist;   ///< further names under which plain HTTP is served; empty = all
-  uint64_t max_concurrent_streams = 10'000;  ///< gRPC calls at a time on one connection
-  uint64_t grpc_keepalive_interval_ms = 7'200'000;  ///< of silence before a gRPC client is pinged; 0 = never
-  uint64_t grpc_keepalive_timeout_ms = 20'000;      ///< for its answer
+  uint64_t max_concurrent_streams = 0;       ///< gRPC calls at a time on one connection
+  uint64_t grpc_keepalive_interval_ms = 0;   ///< of silence before a gRPC client is pinged; 0 = never
+  uint64_t grpc_keepalive_timeout_ms = 0;    ///< for its answer
+  bool compacts_by_revision = false;         ///< says how the retention is read into auto_compaction
   AutoCompaction auto_compaction;
-  uint64_t max_client_connections = 20000;   ///< per node; more are refused with a clear answer
+  uint64_t max_client_connections = 0;       ///< per node; more are refused with a clear answer
   std::optional<uint64_t> catch_up_log_bytes;
   uint64_t memory_bytes = 16ull << 30;       ///< parse_options() takes the default from the cgroup or the machine
   uint64_t threads = 0;                      ///< 0 = the usable cores; read it with planned_threads()
   uint32_t net_threads = 0;                  ///< set only by tests; 0 = derive from planned_threads()
-  std::string log_level = "info";            ///< debug, info, warn, error
-  std::vector<std::string> log_outputs = {"stderr"};  ///< stderr, stdout or file paths
+  std::string log_level;                     ///< debug, info, warn, error
+  std::vector<std::string> log_outputs;      ///< stderr, stdout or file paths
   bool logs_json = false;
-  uint64_t warning_apply_us = 100'000;       ///< a request that takes longer to apply is logged
-  uint64_t warning_request_us = 300'000;     ///< likewise from its arrival to its answer
+  uint64_t warning_apply_us = 0;             ///< a request that takes longer to apply is logged
+  uint64_t warning_request_us = 0;           ///< likewise from its arrival to its answer
   bool exit_with_parent = false;             ///< RALLYPOINT_EXIT_WITH_PARENT=1: end when the parent process ends
   PortTls client_tls;                        ///< also for the metrics and TCPStore ports
   PortTls peer_tls;
   std::string peer_client_cert_file;         ///< for connecting to peers; default: the pair of peer_tls
   std::string peer_client_key_file;
   bool peer_skip_client_san_verification = false;
-  uint64_t self_signed_cert_years = 1;
+  uint64_t self_signed_cert_years = 0;
   std::string tcpstore_psk_file;             ///< replaces client_tls on TCPStore ports
-  std::string auth_token = "simple";         ///< etcd's text, not yet validated: "simple" or "jwt,..."
-  uint64_t auth_token_ttl = 300;             ///< seconds
-  uint64_t bcrypt_cost = 10;                 ///< 4 .. 31
+  std::string auth_token;                    ///< etcd's text, not yet validated: "simple" or "jwt,..."
+  uint64_t auth_token_ttl = 0;               ///< seconds
+  uint64_t bcrypt_cost = 0;
   std::string root_password_file;            ///< if set, clients are served only while authentication is on
   std::string root_password_variable;        ///< the same, but it is used only for a cluster without data
   std::string founding_root_password;        ///< the value of that variable; it is not in `given`
@@ -147,6 +152,16 @@ struct Options {
   [[nodiscard]] bool requires_authentication() const { return !root_password_file.empty() || !root_password_variable.empty(); }
   /// If the cluster does not list this member, it asks the leader to add it.
   [[nodiscard]] bool asks_to_join() const { return !join.empty() || !wanted_size_file.empty(); }
+};
+
+/// What parsers and rules work on while the options are read.
+struct OptionReading {
+  const OptionValues& values;
+  Options& options;
+  OptionError& mistake;
+  std::vector<std::string>& warnings;
+  /// False if the option is absent or empty.
+  [[nodiscard]] bool is_set(const std::string& name) const { return !text_value(values, name).empty(); }
 };
 
 /// The options, or what to print and the exit code.

@@ -1,17 +1,13 @@
-// Interprets the options for TLS and authentication. It opens no file: server/tls/member_tls.h does that.
+// The rules between the security options. They open no file: server/tls/member_tls.h does that.
 #pragma once
-
-#include <string>
-#include <vector>
 
 #include "server/config/option_values.h"
 #include "server/config/options.h"
 
 namespace rallypoint::server {
 
-/// The URLs in `options` must be set already.
-void take_security_options(const OptionValues& values, Options& options, OptionError& mistake,
-                           std::vector<std::string>& warnings);
+/// Completes the TLS settings, and checks them against each other and against the URLs.
+void apply_tls_rules(const OptionReading& reading);
 
 /// Reports a security option that is valid, but would protect nothing with the other options.
 void check_security_has_effect(const OptionValues& values, const Options& options, OptionError& dropped);

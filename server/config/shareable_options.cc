@@ -7,12 +7,7 @@ namespace {
 
 bool is_secret_option(const std::string& name) {
   const OptionRow* row = find_option(name);
-  // Nothing has validated the value of an option without an effect, such as a URL with a password.
-  if (row == nullptr || row->kind != OptionRow::Kind::kTaken) return true;
-  if (row->value_name == "SECONDS|TIME" || row->value_name == "FILE") return false;
-  for (const char* word : {"token", "password", "secret"})
-    if (name.find(word) != std::string::npos) return true;
-  return false;
+  return row == nullptr || row->has(OptionRow::kSecret);
 }
 
 }  // namespace

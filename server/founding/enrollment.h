@@ -35,6 +35,7 @@
 #include <string>
 #include <vector>
 
+#include "raft/base/option_defaults.h"
 #include "server/config/options.h"
 #include "server/founding/hold.h"
 #include "server/founding/survey.h"
@@ -46,7 +47,7 @@ namespace rallypoint::server {
 /// the time to do so.
 inline constexpr Duration kWaitForCallers = Duration::seconds(2);
 
-inline constexpr std::string_view kDefaultPeerUrl = "http://localhost:2380";
+inline constexpr std::string_view kDefaultPeerUrl = option_defaults::kListenPeerUrl;
 
 /// The same on every member that is given these URLs and this token, as in etcd.
 NodeId member_id_of(const pb::ClusterInfo::Member& member, const std::string& token);

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "raft/base/cluster_id.h"
+#include "raft/base/option_defaults.h"
 #include "raft/core.h"
 #include "server/coordination/auto_compactor.h"
 #include "server/coordination/digest_checker.h"
@@ -28,9 +29,9 @@ struct NodeSettings {
   Duration tick = Duration::millis(10);
 
   /// The log is compacted after this many entries (--snapshot-count).
-  uint64_t compact_entries = 10000;
+  uint64_t compact_entries = option_defaults::kSnapshotCount;
   /// A compaction keeps this many entries for followers that lag a little.
-  uint64_t keep_entries = 5000;
+  uint64_t keep_entries = option_defaults::kSnapshotCount / 2;
   /// The log is also compacted when it takes this much memory. At most half of that is kept.
   uint64_t compact_bytes = 64 << 20;
   /// So much of the log is kept on the disk for a follower that does not answer (--catch-up-log-bytes).
@@ -56,8 +57,8 @@ struct NodeSettings {
   Requests::Limits requests;
   ApplyGuard* guard = nullptr;  ///< skips commands that crashed an earlier process; may be null
   WorkTimer* timer = nullptr;   ///< If it is set, it is also the guard.
-  Duration slow_apply = Duration::millis(100);  ///< --warning-apply-duration
-  bool requires_authentication = false;         ///< no client is served while it is off
+  Duration slow_apply = option_defaults::kWarningApplyDuration;
+  bool requires_authentication = false;  ///< no client is served while it is off
   bool adds_learners = true;
   ClusterVersion version_for_writes = ClusterVersion::k1;  ///< below it, the writes of clients wait
 

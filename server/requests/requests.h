@@ -20,6 +20,7 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/option_defaults.h"
 #include "server/coordination/agent_liveness.h"
 #include "server/coordination/lease_coordinator.h"
 #include "server/coordination/lease_renewals.h"
@@ -42,10 +43,11 @@ class Requests {
     Duration request_timeout = Duration::seconds(25);  ///< of v2 requests
     Duration retry_after = Duration::millis(1000);     ///< a proposal or read index counts as lost after this
     V3Requests::Settings v3;
-    int64_t memory_quota_bytes = int64_t{2} << 30;  ///< of the v2 tree, and of the jobs that have not ended
-    uint64_t session = 0;                           ///< random per process
-    bool keeps_store_keys = false;                  ///< --keep-store-keys
-    Compat compat = Compat::kNone;                  ///< --compat
+    /// The quota of the v2 tree, and of the jobs that have not ended.
+    int64_t memory_quota_bytes = option_defaults::kQuotaBackendBytes;
+    uint64_t session = 0;           ///< random per process
+    bool keeps_store_keys = false;  ///< --keep-store-keys
+    Compat compat = Compat::kNone;  ///< --compat
   };
   Requests(NodeId self, const Limits& limits);
 

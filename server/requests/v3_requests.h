@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "raft/base/cluster_id.h"
+#include "raft/base/option_defaults.h"
 #include "server/coordination/lease_coordinator.h"
 #include "server/coordination/lease_renewals.h"
 #include "server/requests/directory_counts.h"
@@ -24,8 +25,9 @@ class V3Requests {
   struct Settings {
     ClusterId cluster_id = {};
     Duration timeout = Duration::seconds(7);  ///< as in etcd: 5 s and two election timeouts
-    int64_t quota_bytes = int64_t{2} << 30;   ///< of live bytes; beyond it nothing is stored
-    size_t part_bytes = 512 << 10;            ///< of one message of a RangeStream
+    /// The quota of live bytes; beyond it nothing is stored.
+    int64_t quota_bytes = option_defaults::kQuotaBackendBytes;
+    size_t part_bytes = 512 << 10;  ///< of one message of a RangeStream
     watch::WatchHub::Settings watch;
     LongReads::Limits reads;
   };

@@ -4,15 +4,16 @@
 #include <cstddef>
 #include <cstdint>
 
+#include "raft/base/option_defaults.h"
 #include "raft/base/units.h"
 
 namespace rallypoint::server {
 
 struct GrpcLimits {
   /// One request message. etcd: max-request-bytes and 512 KiB for what is around it. Beyond: ResourceExhausted.
-  size_t message_bytes_max = (3 << 19) + (512 << 10);
+  size_t message_bytes_max = option_defaults::kMaxRequestBytes + (512 << 10);
   /// RPCs at a time on one connection; a client that wants more waits, as the protocol has it.
-  uint32_t streams_max = 10'000;
+  uint32_t streams_max = option_defaults::kMaxConcurrentStreams;
   /// Names and values of one request's headers together. Ours are below 1 KiB; more is an attack. Beyond: the stream is reset.
   size_t header_bytes_max = 64 << 10;
   /// Requests other than gRPC that are served at a time, without watches and others that wait for clients. The size of their

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "raft/base/liveness.h"
+#include "raft/base/option_defaults.h"
 #include "server/rpc/web_guard.h"
 
 namespace rallypoint::server {
@@ -26,7 +27,7 @@ struct HttpLimits {
   /// Each chunk of a body raises that limit by this much, so that a body may come in chunks of any size.
   uint32_t chunk_line_bytes = 32;
   /// One request's body, as etcd's max-request-bytes. Beyond: 413.
-  uint64_t body_bytes_max = 3 << 19;
+  uint64_t body_bytes_max = option_defaults::kMaxRequestBytes;
   /// The same of the JSON gateway: a request of that size in JSON, whose base64 takes a third more. Beyond: 413.
   uint64_t gateway_body_bytes_max = 4 << 20;
   /// Bytes that a client may send ahead of the answer (pipelining). Beyond: not read until it is answered.
@@ -35,10 +36,10 @@ struct HttpLimits {
   /// with the index it has seen last.
   size_t stream_bytes_max = 8 << 20;
   /// Calls and requests at a time on one HTTP/2 connection. Beyond: the client waits, as the protocol has it.
-  uint32_t streams_max = 10'000;
+  uint32_t streams_max = option_defaults::kMaxConcurrentStreams;
   /// Silence of a gRPC client after which it is pinged (0 = never), and how long its answer may take.
-  Millis keepalive_interval{7'200'000};
-  Millis keepalive_timeout{20'000};
+  Millis keepalive_interval{option_defaults::kGrpcKeepaliveInterval.us / 1000};
+  Millis keepalive_timeout{option_defaults::kGrpcKeepaliveTimeout.us / 1000};
   /// The same of a client that has a held call (RpcMethod::held). raft/base/liveness.h has the reasons.
   Millis held_interval{liveness::kServerPingInterval.us / 1000};
   Millis held_timeout{liveness::kServerPingTimeout.us / 1000};
@@ -46,7 +47,7 @@ struct HttpLimits {
   /// be silent here, and other members serve them.
   Millis hang_time{liveness::kNodeHang.us / 1000};
   /// Open client connections per node. Beyond: 503 and close.
-  size_t connections_max = 20000;
+  size_t connections_max = option_defaults::kMaxClientConnections;
   /// A connection whose descriptor has this number or a higher one gets the same answer (raft/base/descriptor_shares.h).
   uint64_t descriptors_end = UINT64_MAX;
   /// The pages of listen-metrics-urls are served by so many more, so that a full node can be watched. Connections.

@@ -20,6 +20,7 @@
 #include <vector>
 
 #include "raft/base/bytes.h"
+#include "raft/base/option_defaults.h"
 #include "raft/base/status.h"
 #include "storage/engine/engine.h"
 #include "storage/etcd_api/kv.pb.h"
@@ -66,7 +67,7 @@ class Keyspace {
  public:
   struct Settings {
     size_t cache_bytes_max = 32 << 20;   ///< values kept in memory beside what waits for the engine
-    size_t txn_operations_max = 128;     ///< per list of a transaction; nested: what the outer ones leave
+    size_t txn_operations_max = option_defaults::kMaxTxnOps;  ///< per list of a transaction; nested: what the outer ones leave
     /// An answer is deferred if its ranges and previous pairs visit more keys or bytes than this.
     size_t answer_keys_max = 512;
     size_t answer_bytes_max = 64 << 10;

@@ -21,6 +21,7 @@
 #include <vector>
 
 #include "raft/base/bytes.h"
+#include "raft/base/option_defaults.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "storage/etcd_api/rpc.pb.h"
@@ -57,8 +58,8 @@ class OutputMeter {
 class WatchHub {
  public:
   struct Settings {
-    size_t fragment_bytes = 3 << 19;              ///< larger responses are cut between revisions; inside one only with `fragment`
-    Duration progress_every = Duration::seconds(600);
+    size_t fragment_bytes = option_defaults::kMaxRequestBytes;  ///< larger responses are cut between revisions; inside one only with `fragment`
+    Duration progress_every = option_defaults::kWatchProgressNotifyInterval;
     size_t catch_up_bytes = 64 << 10;             ///< history read per slice
     size_t stream_bytes_max = 16 << 20;           ///< a stream gets no more events between two take_output() once above it
     size_t output_bytes_max = 32 << 20;           ///< the same for all streams together, but each may get OutputMeter::kLargeBytes

@@ -4,6 +4,7 @@
 
 #include <cstddef>
 
+#include "raft/base/option_defaults.h"
 #include "server/rpc/rpc.h"
 
 namespace rallypoint::server {
@@ -12,7 +13,7 @@ class ClientTables;
 class Tokens;
 
 struct RallySettings {
-  size_t request_bytes_max = 3 << 19;  ///< of what may go into the log: option max-request-bytes
+  size_t request_bytes_max = option_defaults::kMaxRequestBytes;  ///< of what may go into the log
   const Tokens* tokens = nullptr;      ///< without it, the tokens of runs are empty
   const ClientTables* clients = nullptr;  ///< without it, no client is listed as busy
 };

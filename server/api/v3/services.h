@@ -3,6 +3,7 @@
 
 #include <cstddef>
 
+#include "raft/base/option_defaults.h"
 #include "server/rpc/rpc.h"
 
 namespace rallypoint::server {
@@ -10,9 +11,9 @@ namespace rallypoint::server {
 struct Authenticator;
 
 struct V3Settings {
-  size_t request_bytes_max = 3 << 19;  ///< of what goes into the log: option max-request-bytes
-  size_t txn_operations_max = 128;     ///< option max-txn-ops
-  Duration election_timeout = Duration::seconds(1);
+  size_t request_bytes_max = option_defaults::kMaxRequestBytes;  ///< of what goes into the log
+  size_t txn_operations_max = option_defaults::kMaxTxnOps;
+  Duration election_timeout = option_defaults::kElectionTimeout;
   Authenticator* authenticator = nullptr;  ///< without one, requests with a password are refused
 };
 

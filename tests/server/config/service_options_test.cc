@@ -1,10 +1,11 @@
-#include "server/config/service_options.h"
-
+// Specifies the options that open or close a part of a member's API, and those of the log.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
 #include <cstdio>
 #include <fstream>
+
+#include "server/config/options.h"
 
 namespace rallypoint::server {
 namespace {
