@@ -81,7 +81,7 @@ def is_timeout(error):
     if hasattr(error, "code") and (error.code == DEADLINE_EXCEEDED or "request timed out" in str(error)):
         return True  # a server's answer
     if isinstance(error, pytest.fail.Exception):
-        return str(error).startswith("Timeout >")  # of pytest-timeout
+        return str(error).startswith(("Timeout >", "Timeout (>"))  # of pytest-timeout
     return isinstance(error, (WaitTimeout, TimeoutError, subprocess.TimeoutExpired))
 
 

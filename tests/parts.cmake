@@ -23,6 +23,9 @@ set(sanitizers ASAN_OPTIONS=detect_leaks=1:strict_string_checks=1:malloc_context
 set(plug_in tests/client/python)
 # The process tests mostly wait, so more of them run at once.
 math(EXPR process_jobs "${cores} + 3")
+if(process_jobs GREATER 16)  # Each job holds blocks of ports, and all share one disk.
+  set(process_jobs 16)
+endif()
 
 function(unit_checks prefix tier left_out)  # The further arguments are the programs.
   foreach(program IN LISTS ARGN)

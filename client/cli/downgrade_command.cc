@@ -22,8 +22,7 @@ constexpr auto kReadyWithin = std::chrono::seconds(30);
 std::string versions_text() {
   std::string pairs;
   for (const auto& [release, version] : kReleaseVersions)
-    if (version < kNewestClusterVersion)
-      pairs += fmt::format("{}{} has {}", pairs.empty() ? "" : ", ", release, text_of(version));
+    pairs += fmt::format("{}{} has {}", pairs.empty() ? "" : ", ", release, text_of(version));
   return fmt::format(
       "Name the older release, or its cluster version: {}. Commit 88545e8 also calls itself 0.1.0, and has "
       "4.0.",

@@ -43,7 +43,7 @@ class Machines:
             node.name, node.data_dir = name, cluster.base / name / "rallypoint"
             node.data_dir.mkdir(parents=True)
         (cluster.base / "rallypoint").symlink_to(cluster.binary)
-        (cluster.base / "etcdutl").symlink_to(shutil.which("etcdutl") or "/usr/bin/etcdctl")
+        (cluster.base / "etcdutl").symlink_to(shutil.which("etcdutl") or shutil.which("etcdctl"))
         self.has_size = True
         self.variables: dict[str, str] = {}
 

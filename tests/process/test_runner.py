@@ -23,6 +23,7 @@ SKIPPING_OUTPUTS = {
 
 def check(folder: Path, *arguments: str, **variables: str) -> tuple[int, dict[str, Any]]:
     environment = {**os.environ, "CI": "", "RALLYPOINT_TEST_LOGS": str(folder), **variables}
+    environment.pop("RALLY_CONDA_TEST", None)  # It would change the needs.
     status = subprocess.call([sys.executable, "tests/runner/check.py", *arguments], cwd=REPOSITORY, env=environment)
     (result,) = folder.glob("*.json")
     return status, json.loads(result.read_text())

@@ -35,6 +35,7 @@ from typing import Any
 import pytest
 
 TOP = pathlib.Path(__file__).resolve().parents[2]
+JOBS_MAX = 16  # Each job holds blocks of ports, and all share one disk.
 SECOND_RUNS_MAX = 12  # more than so many failures have one cause, and it is not time
 ERROR_CHARACTERS_MAX = 300
 USUAL = ["-v", "--tb=short", "-rN", "--durations=10", "--durations-min=5", "-p", "no:cacheprovider"]
@@ -100,7 +101,7 @@ def path(name: str) -> str:
 
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--jobs", type=int, default=(os.cpu_count() or 1) + 1)
+    parser.add_argument("--jobs", type=int, default=min(len(os.sched_getaffinity(0)) + 1, JOBS_MAX))
     parser.add_argument("--long", action="store_true")
     parser.add_argument("-m", dest="marks")
     options, rest = parser.parse_known_args(arguments)

@@ -88,8 +88,11 @@ def _choose_toolchain(root: Path) -> tuple[list[str], str]:
     wanted = os.environ.get("RALLYPOINT_TOOLCHAIN", "")
     if wanted not in ("", "system", "conda"):
         _fail(f"RALLYPOINT_TOOLCHAIN is '{wanted}'; set it to system or conda, or unset it")
-    obstacle = "RALLYPOINT_TOOLCHAIN is conda"
-    if wanted != "conda":
+    if wanted == "conda":
+        obstacle = "RALLYPOINT_TOOLCHAIN is conda"
+    elif "RALLY_CONDA_BUILD" in os.environ:
+        obstacle = "pip runs under deploy/conda-env"
+    else:
         programs = ["cmake", "ninja", "protoc", *([] if os.environ.get("CXX") else ["c++"])]
         obstacle = _name_missing_programs(*programs) or _configure(root, ["cmake"], "release")
     if not obstacle:

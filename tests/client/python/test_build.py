@@ -10,6 +10,8 @@ import pytest
 from build_support.platform_tag import derive_tag
 from cluster import REPOSITORY
 
+pytestmark = pytest.mark.skipif("RALLY_CONDA_TEST" in os.environ, reason="it is about Debian's build; see tests/conda")
+
 
 def call_backend(hook: str, source: Path, output: Path, **variables: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-c", f"from setuptools import build_meta; build_meta.{hook}({str(output)!r})"]

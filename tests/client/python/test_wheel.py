@@ -1,4 +1,5 @@
 """The wheel, as a user gets it: built from the source, put into a bare environment, used without anything of this machine but glibc."""
+import os
 import re
 import shutil
 import subprocess
@@ -10,6 +11,7 @@ import pytest
 from cluster import REPOSITORY, slowness
 from wheels import build_wheel
 
+pytestmark = pytest.mark.skipif("RALLY_CONDA_TEST" in os.environ, reason="it is about Debian's build; see tests/conda")
 PYTHON = "/usr/bin/python3"
 USE = """
 import ctypes, sys
