@@ -1,11 +1,15 @@
-"""Builds the package. The C++ library and the server come from the repository's CMake build (preset release), whose sources an
+"""Builds the package. The C++ library and the server come from the repository's CMake build (preset release or conda), whose sources an
 sdist carries along. RALLYPOINT_BUILD=folder takes them from a build that exists. INSTALL.md describes each way."""
 import pathlib
 import sys
 
-from setuptools import Distribution, setup
+from setuptools import Distribution, __version__, setup
 from setuptools.command.build_py import build_py
 from setuptools.command.sdist import sdist
+
+if int(__version__.split(".")[0]) < 61:  # It would ignore pyproject.toml, and install an empty package named UNKNOWN.
+    sys.exit(f"error: rallypoint cannot be built with setuptools {__version__}; "
+             "run 'python3 -m pip install --upgrade pip setuptools', which needs no root, and try again.")
 
 try:
     from setuptools.command.bdist_wheel import bdist_wheel
